@@ -2,7 +2,7 @@
 //!
 //! Environment variables follow the file as `NAME=value`, each preceded by a NUL.
 
-use rookery_config::{self as config, Config, Origin};
+use rookery_config::{self as config, RookeryConfig, SettingOrigin};
 
 /// Checks one configuration file.
 pub fn check(bytes: &[u8]) {
@@ -20,14 +20,14 @@ pub fn check(bytes: &[u8]) {
         Err(problems) => {
             assert!(!problems.0.is_empty(), "rejected without an error");
             for problem in &problems.0 {
-                let has_place = problem.origin != Origin::Default || !problem.key.is_empty();
+                let has_place = problem.origin != SettingOrigin::Default || !problem.key.is_empty();
                 assert!(has_place && !problem.text.is_empty(), "{problem}");
             }
         }
     }
 }
 
-fn check_settings(config: &Config) {
+fn check_settings(config: &RookeryConfig) {
     let written = toml::to_string(config);
     assert!(written.is_ok(), "{written:?}");
     let read = config::parse("r.toml", &written.unwrap_or_default(), &[]);

@@ -1,6 +1,6 @@
 //! Data forms (XEP-0004): a parsed form is unchanged after it is serialised and parsed again.
 
-use rookery_stanza::payload::data_form::Form;
+use rookery_stanza::payload::data_form::DataForm;
 use rookery_xml::Element;
 
 /// Checks one element as a data form.
@@ -10,10 +10,14 @@ pub fn check(bytes: &[u8]) {
     };
     let form = Element::parse_str(text)
         .ok()
-        .and_then(|element| Form::parse(&element));
+        .and_then(|element| DataForm::parse(&element));
     let Some(form) = form else { return };
     let written = form.to_element();
-    assert_eq!(Form::parse(&written).as_ref(), Some(&form), "form changed");
+    assert_eq!(
+        DataForm::parse(&written).as_ref(),
+        Some(&form),
+        "form changed"
+    );
     let bytes = written.to_bytes("");
     let read = std::str::from_utf8(&bytes)
         .ok()

@@ -10,8 +10,6 @@ pub mod configuration;
 pub mod data_form;
 pub mod jid;
 pub mod negotiation;
-// Excluded from unit tests: it includes a source file of another crate, whose tests run there.
-#[cfg(not(test))]
 pub mod proxy_header;
 pub mod records;
 mod reference;

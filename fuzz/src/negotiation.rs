@@ -10,10 +10,12 @@ use bytes::Bytes;
 use rookery_lifecycle::Clock;
 use rookery_stanza::{BareJid, Condition, Jid, StreamCondition};
 use rookery_stream::{
-    Config, Effect, Inline, Input, LoginGrants, Mechanisms, Negotiation, Offer, SaslCondition,
-    SaslReply, SaslRequest, Security, Service, Stage, StartTls, TlsFacts, write_features,
+    ClientStreamConfig, LoginGrants, OfferedSaslMechanisms, Sasl2InlineFeatures, SaslCondition,
+    SaslReply, SaslRequest, SerializedSaslOffer, StartTlsPolicy, StreamEffect, StreamInput,
+    StreamNegotiation, StreamNegotiationStage, StreamService, StreamTlsDetails, StreamTlsMode,
+    write_features,
 };
-use rookery_xml::{Element, Limits, Scanner};
+use rookery_xml::{Element, FrameScanner, XmlLimits};
 
 /// Event byte that answers a request made before login. The other events start at [`FIRST_EVENT`].
 const ANSWER_EVENT: u8 = 0xC0;
@@ -32,9 +34,9 @@ struct StubService;
 
 /// A negotiation under test, and the state needed to check the order of its effects.
 struct NegotiationHarness {
-    stream: Negotiation,
-    config: Arc<Config>,
-    security: Security,
+    stream: StreamNegotiation,
+    config: Arc<ClientStreamConfig>,
+    security: StreamTlsMode,
     now: Instant,
     /// The server's output since the last stream header.
     sent: Vec<u8>,
@@ -85,7 +87,7 @@ fn is_event(byte: u8) -> bool {
 
 // === impl StubService ===
 
-impl Service for StubService {
+impl StreamService for StubService {
     fn default_host(&self) -> &str {
         HOST
     }
@@ -94,31 +96,41 @@ impl Service for StubService {
         host == HOST
     }
 
-    fn offer(&self, _host: &str, tls: Option<&TlsFacts>) -> Arc<Offer> {
-        let mechanisms = Mechanisms {
+    fn offer(&self, _host: &str, tls: Option<&StreamTlsDetails>) -> Arc<SerializedSaslOffer> {
+        let mechanisms = OfferedSaslMechanisms {
             names: vec!["SCRAM-SHA-1".into(), "PLAIN".into()],
             channel_bindings: tls
                 .map(|tls| tls.channel_bindings.clone())
                 .unwrap_or_default(),
-            ..Mechanisms::default()
+            ..OfferedSaslMechanisms::default()
         };
-        let inline = Inline {
+        let inline = Sasl2InlineFeatures {
             resume: true,
-            ..Inline::default()
+            ..Sasl2InlineFeatures::default()
         };
-        Arc::new(Offer::new(mechanisms, &inline, tls.is_some()))
+        Arc::new(SerializedSaslOffer::new(mechanisms, &inline, tls.is_some()))
     }
 
-    fn features(&self, _host: &str, stage: Stage, _tls: Option<&TlsFacts>) -> Bytes {
+    fn features(
+        &self,
+        _host: &str,
+        stage: StreamNegotiationStage,
+        _tls: Option<&StreamTlsDetails>,
+    ) -> Bytes {
         match stage {
-            Stage::Authentication => Bytes::new(),
-            Stage::Binding | Stage::Bound => {
+            StreamNegotiationStage::Authentication => Bytes::new(),
+            StreamNegotiationStage::Binding | StreamNegotiationStage::Bound => {
                 write_features(&[Element::new("ver", "urn:xmpp:features:rosterver")])
             }
         }
     }
 
-    fn answers_before_login(&self, _: &str, namespace: &str, tls: Option<&TlsFacts>) -> bool {
+    fn answers_before_login(
+        &self,
+        _: &str,
+        namespace: &str,
+        tls: Option<&StreamTlsDetails>,
+    ) -> bool {
         tls.is_some() && namespace == "jabber:iq:register"
     }
 
@@ -132,26 +144,26 @@ impl Service for StubService {
 impl NegotiationHarness {
     fn new(security: u8, now: Instant) -> Self {
         let security = match security % 4 {
-            0 => Security::DirectTls,
-            1 => Security::StartTls(StartTls::Required),
-            2 => Security::StartTls(StartTls::Optional),
-            _ => Security::StartTls(StartTls::Off),
+            0 => StreamTlsMode::DirectTls,
+            1 => StreamTlsMode::StartTls(StartTlsPolicy::Required),
+            2 => StreamTlsMode::StartTls(StartTlsPolicy::Optional),
+            _ => StreamTlsMode::StartTls(StartTlsPolicy::Off),
         };
-        let config = Arc::new(Config {
+        let config = Arc::new(ClientStreamConfig {
             max_bytes_before_auth: 2048,
             max_stanza_bytes_before_auth: 1024,
             max_stanza_bytes: 1024,
             max_depth: 8,
-            ..Config::default()
+            ..ClientStreamConfig::default()
         });
         Self {
-            stream: Negotiation::new(config.clone(), Arc::new(StubService), security, now),
+            stream: StreamNegotiation::new(config.clone(), Arc::new(StubService), security, now),
             config,
             security,
             now,
             sent: Vec::new(),
             has_tls: false,
-            wants_tls: security == Security::DirectTls,
+            wants_tls: security == StreamTlsMode::DirectTls,
             wants_verdict: false,
             wants_resource: false,
             wants_resume: false,
@@ -171,7 +183,7 @@ impl NegotiationHarness {
     fn offers_starttls(&self) -> bool {
         matches!(
             self.security,
-            Security::StartTls(StartTls::Required | StartTls::Optional)
+            StreamTlsMode::StartTls(StartTlsPolicy::Required | StartTlsPolicy::Optional)
         )
     }
 
@@ -217,7 +229,7 @@ impl NegotiationHarness {
             0xF5 => {
                 self.has_tls |= self.wants_tls;
                 self.wants_tls = false;
-                Input::TlsEstablished(TlsFacts::default())
+                StreamInput::TlsEstablished(StreamTlsDetails::default())
             }
             0xF6 => {
                 self.proved = self.wants_verdict;
@@ -226,41 +238,41 @@ impl NegotiationHarness {
             0xF7 => self.verdict(None),
             0xF8 => {
                 self.wants_verdict = false;
-                Input::Sasl(SaslReply::Challenge(b"more".to_vec()))
+                StreamInput::Sasl(SaslReply::Challenge(b"more".to_vec()))
             }
             0xF9 => {
                 self.granted = std::mem::take(&mut self.wants_resource);
                 match Jid::parse("juliet@h.example/balcony") {
-                    Ok(jid) if std::mem::take(&mut self.wants_resume) => Input::Resumed {
+                    Ok(jid) if std::mem::take(&mut self.wants_resume) => StreamInput::Resumed {
                         jid,
                         reply: Element::new("resumed", "urn:xmpp:sm:3"),
                     },
-                    Ok(jid) => Input::Bound {
+                    Ok(jid) => StreamInput::Bound {
                         jid,
                         outcomes: Vec::new(),
                     },
-                    Err(_) => Input::Tick,
+                    Err(_) => StreamInput::Tick,
                 }
             }
             0xFA => {
                 self.wants_resource = false;
                 if std::mem::take(&mut self.wants_resume) {
-                    Input::ResumeRefused(Element::new("failed", "urn:xmpp:sm:3"))
+                    StreamInput::ResumeRefused(Element::new("failed", "urn:xmpp:sm:3"))
                 } else {
-                    Input::BindRefused(Condition::Conflict.into())
+                    StreamInput::BindRefused(Condition::Conflict.into())
                 }
             }
             ANSWER_EVENT => {
                 self.wants_answer = false;
-                Input::Answered(Ok(None))
+                StreamInput::PreAuthReply(Ok(None))
             }
             0xFB => {
                 self.now += Duration::from_secs(7);
-                Input::Tick
+                StreamInput::Tick
             }
-            0xFC => Input::SeeOtherHost("o.example".into()),
-            0xFD => Input::Shutdown(StreamCondition::SystemShutdown.into()),
-            0xFE => Input::Close,
+            0xFC => StreamInput::SeeOtherHost("o.example".into()),
+            0xFD => StreamInput::Shutdown(StreamCondition::SystemShutdown.into()),
+            0xFE => StreamInput::Close,
             _ => return,
         };
         let mut effects = Vec::new();
@@ -269,9 +281,9 @@ impl NegotiationHarness {
         self.drain();
     }
 
-    fn verdict(&mut self, account: Option<BareJid>) -> Input {
+    fn verdict(&mut self, account: Option<BareJid>) -> StreamInput {
         self.wants_verdict = false;
-        Input::Sasl(match account {
+        StreamInput::Sasl(match account {
             Some(jid) => SaslReply::Success {
                 data: None,
                 jid,
@@ -286,7 +298,7 @@ impl NegotiationHarness {
     }
 
     /// Checks that each effect is allowed in the current state.
-    fn check_effects(&mut self, effects: &[Effect]) {
+    fn check_effects(&mut self, effects: &[StreamEffect]) {
         assert!(
             effects.len() <= MAX_EFFECTS_PER_CALL,
             "{} effects at once",
@@ -296,14 +308,14 @@ impl NegotiationHarness {
         self.proved = false;
         for effect in effects {
             assert!(!self.is_over, "{effect:?} after the end");
-            if !matches!(effect, Effect::Send(_)) {
+            if !matches!(effect, StreamEffect::Send(_)) {
                 self.transcript.push(format!("{effect:?}"));
             }
             match effect {
-                Effect::Send(bytes) => self.check_output(bytes, had_proof),
-                Effect::StartTls => self.check_starttls(),
-                Effect::Sasl(request) => self.check_sasl(request),
-                Effect::BeforeLogin(request) => {
+                StreamEffect::Send(bytes) => self.check_output(bytes, had_proof),
+                StreamEffect::StartTls => self.check_starttls(),
+                StreamEffect::Sasl(request) => self.check_sasl(request),
+                StreamEffect::BeforeLogin(request) => {
                     assert!(
                         self.has_tls && !self.is_authenticated,
                         "{request:?} out of turn"
@@ -311,7 +323,7 @@ impl NegotiationHarness {
                     assert!(!self.wants_answer && !self.wants_verdict);
                     self.wants_answer = true;
                 }
-                Effect::Authenticated(account) => {
+                StreamEffect::Authenticated(account) => {
                     assert!(
                         had_proof && !self.is_authenticated,
                         "authenticated without a proof"
@@ -320,22 +332,22 @@ impl NegotiationHarness {
                     self.is_authenticated = true;
                     self.proved = true;
                 }
-                Effect::Bind(_) | Effect::Resume(_) => {
-                    self.wants_resume = matches!(effect, Effect::Resume(_));
+                StreamEffect::Bind(_) | StreamEffect::Resume(_) => {
+                    self.wants_resume = matches!(effect, StreamEffect::Resume(_));
                     assert!(self.is_authenticated && !self.is_bound && !self.wants_resource);
                     self.binds += 1;
                     assert!(self.binds <= 1 + self.config.bind_retries, "too many binds");
                     self.wants_resource = true;
                 }
-                Effect::Stanza(_) | Effect::StanzaFault(_) | Effect::Nonza(_) => {
+                StreamEffect::Stanza(_) | StreamEffect::StanzaFault(_) | StreamEffect::Nonza(_) => {
                     self.is_bound |= self.granted;
                     assert!(self.is_bound, "a stanza before binding");
                 }
-                Effect::Closing(_) => {
+                StreamEffect::Closing(_) => {
                     assert!(!self.is_closing, "closed twice");
                     self.is_closing = true;
                 }
-                Effect::Disconnect => {
+                StreamEffect::Disconnect => {
                     assert!(self.is_closing, "the connection is closed without a reason");
                     self.is_over = true;
                 }
@@ -357,7 +369,7 @@ impl NegotiationHarness {
         let is_ready = self.has_tls
             || matches!(
                 self.security,
-                Security::StartTls(StartTls::Optional | StartTls::Off)
+                StreamTlsMode::StartTls(StartTlsPolicy::Optional | StartTlsPolicy::Off)
             );
         assert!(is_ready, "a login without the TLS that is required");
         assert!(
@@ -419,7 +431,7 @@ impl NegotiationHarness {
 
     /// Checks that the output since the last header is a stream, or a prefix of one that ends between elements.
     fn check_written(&self) {
-        let mut scanner = Scanner::new(&Limits::default());
+        let mut scanner = FrameScanner::new(&XmlLimits::default());
         let mut rest = self.sent.as_slice();
         loop {
             let frame = scanner.scan(rest);
@@ -429,10 +441,10 @@ impl NegotiationHarness {
                 String::from_utf8_lossy(&self.sent)
             );
             let Ok(Some(frame)) = frame else { break };
-            let (rookery_xml::Frame::Header { len }
-            | rookery_xml::Frame::Stanza { len }
-            | rookery_xml::Frame::Whitespace { len }
-            | rookery_xml::Frame::End { len }) = frame;
+            let (rookery_xml::ScannedFrame::Header { len }
+            | rookery_xml::ScannedFrame::Stanza { len }
+            | rookery_xml::ScannedFrame::Whitespace { len }
+            | rookery_xml::ScannedFrame::End { len }) = frame;
             rest = rest.get(len..).unwrap_or_default();
         }
         assert!(rest.is_empty(), "an incomplete element was sent");

@@ -2,7 +2,7 @@
 //!
 //! The first byte is the size of the pieces that the rest is split into.
 
-use rookery_lifecycle::proxy::{HeaderError, HeaderReader, Source};
+use rookery_lifecycle::proxy::{ConnectionOrigin, ProxyHeaderError, ProxyHeaderParser};
 
 /// Upper bound on the length of a header.
 const MAX_HEADER_BYTES: usize = 4096;
@@ -18,8 +18,8 @@ pub fn check(bytes: &[u8]) {
     let Some(&first) = stream.first() else {
         return;
     };
-    if !HeaderReader::can_begin_with(first) {
-        assert_eq!(whole, Err(HeaderError::Missing));
+    if !ProxyHeaderParser::can_begin_with(first) {
+        assert_eq!(whole, Err(ProxyHeaderError::Missing));
     }
     if let Ok((taken, source)) = whole {
         assert!(taken <= MAX_HEADER_BYTES, "{taken} bytes are taken");
@@ -33,8 +33,8 @@ pub fn check(bytes: &[u8]) {
 }
 
 /// Reads a header from these pieces. Returns its length and the source that it names.
-fn read(pieces: &[&[u8]]) -> Result<(usize, Option<Source>), HeaderError> {
-    let mut reader = HeaderReader::default();
+fn read(pieces: &[&[u8]]) -> Result<(usize, Option<ConnectionOrigin>), ProxyHeaderError> {
+    let mut reader = ProxyHeaderParser::default();
     let mut bytes = 0;
     for piece in pieces {
         let taken = reader.read(piece)?;

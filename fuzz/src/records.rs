@@ -3,13 +3,13 @@
 use std::fmt::Debug;
 
 use rookery_session::SavedSession;
-use rookery_storage::record::Record;
-use rookery_storage::{Client, Credentials, RosterItem, StoreError};
+use rookery_storage::record::VersionedRecord;
+use rookery_storage::{RosterItem, ScramCredentials, StoreError, StoredClient};
 
 /// Checks one record as each type of value.
 pub fn check(bytes: &[u8]) {
-    check_as::<Client>(bytes);
-    check_as::<Credentials>(bytes);
+    check_as::<StoredClient>(bytes);
+    check_as::<ScramCredentials>(bytes);
     check_as::<RosterItem>(bytes);
     if let Ok(session) = SavedSession::from_record(bytes) {
         let record = session.to_record();
@@ -18,7 +18,7 @@ pub fn check(bytes: &[u8]) {
     }
 }
 
-fn check_as<R: Record + PartialEq + Debug>(bytes: &[u8]) {
+fn check_as<R: VersionedRecord + PartialEq + Debug>(bytes: &[u8]) {
     match R::from_record(bytes) {
         Ok(value) => {
             let record = value.to_record();

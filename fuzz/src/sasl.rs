@@ -8,8 +8,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use hmac::{Hmac, KeyInit as _, Mac as _};
 use rookery_auth::{
-    Context, Entropy, Exchange, FoundKeys, HostConfig, Mechanism, Offer, Outcome, Salts, StringUse,
-    Success, TlsFacts, derive, saslprep,
+    HostAuthConfig, SaslContext, SaslEntropy, SaslExchange, SaslMechanism, SaslOffer, SaslOutcome,
+    SaslSuccess, SaslprepMode, ScramKeyLookup, ScramSalts, TlsAuthDetails, derive, saslprep,
 };
 use rookery_stanza::BareJid;
 use rookery_storage::ScramHash;
@@ -22,9 +22,9 @@ const SALT: [u8; 16] = [1; 16];
 
 /// An exchange under test, and the client's view of it.
 struct SaslHarness {
-    mechanism: Mechanism,
-    context: Context,
-    exchange: Exchange,
+    mechanism: SaslMechanism,
+    context: SaslContext,
+    exchange: SaslExchange,
     /// The client's messages and the server's challenges so far.
     sent: Vec<Vec<u8>>,
     challenges: Vec<Vec<u8>>,
@@ -48,7 +48,7 @@ pub fn login(bytes: &[u8]) -> Option<BareJid> {
     let mut harness = SaslHarness {
         mechanism,
         context,
-        exchange: Exchange::new(mechanism, Entropy([9; 24])),
+        exchange: SaslExchange::new(mechanism, SaslEntropy([9; 24])),
         sent: Vec::new(),
         challenges: Vec::new(),
         account: None,
@@ -59,7 +59,7 @@ pub fn login(bytes: &[u8]) -> Option<BareJid> {
         harness.sent.push(message);
         if harness.drive(outcome) {
             let late = harness.exchange.receive(&harness.context, b"");
-            assert!(matches!(late, Outcome::Failure(_)), "finished twice");
+            assert!(matches!(late, SaslOutcome::Failure(_)), "finished twice");
             break;
         }
     }
@@ -67,10 +67,10 @@ pub fn login(bytes: &[u8]) -> Option<BareJid> {
 }
 
 /// Builds the context that the byte selects: with or without TLS, and with or without a client certificate.
-fn context(tls_flags: u8) -> Context {
+fn context(tls_flags: u8) -> SaslContext {
     let identities = [format!("{USER}@{HOST}"), format!("nurse@{HOST}")];
     let known = usize::from(tls_flags >> 1 & 3).min(2);
-    let tls = (tls_flags & 1 == 1).then(|| TlsFacts {
+    let tls = (tls_flags & 1 == 1).then(|| TlsAuthDetails {
         exporter: (tls_flags & 8 == 0).then_some([7; 32]),
         server_end_point: Some(vec![8; 32]),
         identities: identities
@@ -79,18 +79,18 @@ fn context(tls_flags: u8) -> Context {
             .filter_map(|jid| BareJid::parse(jid).ok())
             .collect(),
     });
-    let policy = HostConfig {
+    let policy = HostAuthConfig {
         plain: true,
         anonymous: true,
         fast: false,
-        ..HostConfig::default()
+        ..HostAuthConfig::default()
     };
-    Context {
+    SaslContext {
         host: HOST.to_owned(),
-        offer: Offer::new(
+        offer: SaslOffer::new(
             HOST,
             &policy,
-            tls.as_ref().map(TlsFacts::protection).as_ref(),
+            tls.as_ref().map(TlsAuthDetails::protection).as_ref(),
         ),
         tls,
     }
@@ -100,16 +100,16 @@ fn context(tls_flags: u8) -> Context {
 
 impl SaslHarness {
     /// Answers the exchange's requests from a store with one account. Returns true when the exchange has ended.
-    fn drive(&mut self, outcome: Outcome) -> bool {
+    fn drive(&mut self, outcome: SaslOutcome) -> bool {
         match outcome {
-            Outcome::Challenge(challenge) => {
+            SaslOutcome::Challenge(challenge) => {
                 self.challenges.push(challenge);
                 false
             }
-            Outcome::Find(wanted) => {
+            SaslOutcome::FindKeys(wanted) => {
                 let account = wanted.claim.account();
                 let known = account.is_some_and(|one| one.local() == Some(USER));
-                let salts = Salts {
+                let salts = ScramSalts {
                     sha1: SALT,
                     sha256: SALT,
                     sha512: SALT,
@@ -119,21 +119,26 @@ impl SaslHarness {
                 };
                 let hash = wanted.hash.unwrap_or(ScramHash::Sha256);
                 let keys = credentials.keys(hash).clone();
-                let outcome = self
-                    .exchange
-                    .found(&self.context, FoundKeys { keys, hash, known });
+                let outcome = self.exchange.on_keys_found(
+                    &self.context,
+                    ScramKeyLookup {
+                        keys,
+                        hash,
+                        account_exists: known,
+                    },
+                );
                 self.drive(outcome)
             }
-            Outcome::Verify(check) => {
-                let outcome = self.exchange.verified(check.run());
+            SaslOutcome::Verify(check) => {
+                let outcome = self.exchange.on_password_verified(check.run());
                 self.drive(outcome)
             }
             // The first three belong to mechanisms and tasks that are not offered here.
-            Outcome::FindTokens(_)
-            | Outcome::Task { .. }
-            | Outcome::TaskData(_)
-            | Outcome::Failure(_) => true,
-            Outcome::Success(success) => {
+            SaslOutcome::FindTokens(_)
+            | SaslOutcome::Task { .. }
+            | SaslOutcome::TaskData(_)
+            | SaslOutcome::Failure(_) => true,
+            SaslOutcome::Success(success) => {
                 self.check_success(&success);
                 self.account = Some(success.account);
                 true
@@ -142,7 +147,7 @@ impl SaslHarness {
     }
 
     /// Checks that a successful client has proved its identity.
-    fn check_success(&self, success: &Success) {
+    fn check_success(&self, success: &SaslSuccess) {
         assert_eq!(success.mechanism, self.mechanism);
         assert_eq!(success.account.domain(), HOST);
         let last = self.sent.last().map_or(&[][..], Vec::as_slice);
@@ -155,7 +160,7 @@ impl SaslHarness {
                 assert_eq!(proof, self.proof(hash, without_proof), "a wrong proof");
                 self.check_channel(success, without_proof);
             }
-            (Mechanism::External, _) => {
+            (SaslMechanism::External, _) => {
                 assert!(tls.is_some_and(|tls| tls.identities.contains(&success.account)));
                 assert_eq!(
                     success.account.local(),
@@ -163,12 +168,12 @@ impl SaslHarness {
                     "there is no such account"
                 );
             }
-            (Mechanism::Plain, _) => {
+            (SaslMechanism::Plain, _) => {
                 assert!(tls.is_some(), "a password in the clear");
                 assert_eq!(success.account.local(), Some(USER));
                 let text = String::from_utf8_lossy(last);
                 let password = text.rsplit('\0').next().unwrap_or_default();
-                let prepared = saslprep(password, StringUse::Query);
+                let prepared = saslprep(password, SaslprepMode::Query);
                 assert_eq!(prepared.ok().as_deref(), Some(PASSWORD), "a wrong password");
                 let authzid = text.split('\0').next().unwrap_or_default();
                 let is_own = BareJid::parse(authzid).is_ok_and(|jid| jid == success.account);
@@ -183,7 +188,7 @@ impl SaslHarness {
     }
 
     /// Checks that the client's proof is bound to this channel and this exchange (RFC 5802 §5.1).
-    fn check_channel(&self, success: &Success, without_proof: &str) {
+    fn check_channel(&self, success: &SaslSuccess, without_proof: &str) {
         let binding = success.channel_binding;
         assert_eq!(binding.is_some(), self.mechanism.is_plus());
         let data = binding.and_then(|binding| self.context.tls.as_ref()?.binding(binding));

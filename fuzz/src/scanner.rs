@@ -2,10 +2,10 @@
 //!
 //! The first byte sets the size of the pieces. An odd value selects limits that are easy to reach.
 
-use rookery_xml::{Frame, Limits, Scanner, XmlError};
+use rookery_xml::{FrameScanner, ScannedFrame, XmlError, XmlLimits};
 
 /// Limits within reach of a fuzzer.
-const SMALL_LIMITS: Limits = Limits {
+const SMALL_LIMITS: XmlLimits = XmlLimits {
     max_stanza_bytes: 160,
     max_depth: 4,
     max_attributes: 4,
@@ -24,7 +24,7 @@ pub fn check(bytes: &[u8]) {
     let limits = if cut % 2 == 1 {
         SMALL_LIMITS
     } else {
-        Limits::default()
+        XmlLimits::default()
     };
     let whole = scan(&limits, &[stream]);
     let size = usize::from(cut / 2).max(1);
@@ -35,18 +35,18 @@ pub fn check(bytes: &[u8]) {
 }
 
 /// Scans a stream in these pieces. Omits whitespace between elements, whose frames depend on the splits.
-fn scan(limits: &Limits, pieces: &[&[u8]]) -> ScanResult {
-    let mut scanner = Scanner::new(limits);
+fn scan(limits: &XmlLimits, pieces: &[&[u8]]) -> ScanResult {
+    let mut scanner = FrameScanner::new(limits);
     let mut buffer = Vec::new();
     let mut frames = Vec::new();
     for piece in pieces {
         buffer.extend_from_slice(piece);
         loop {
             let (kind, len) = match scanner.scan(&buffer) {
-                Ok(Some(Frame::Header { len })) => ("header", len),
-                Ok(Some(Frame::Stanza { len })) => ("stanza", len),
-                Ok(Some(Frame::Whitespace { len })) => ("", len),
-                Ok(Some(Frame::End { len })) => ("end", len),
+                Ok(Some(ScannedFrame::Header { len })) => ("header", len),
+                Ok(Some(ScannedFrame::Stanza { len })) => ("stanza", len),
+                Ok(Some(ScannedFrame::Whitespace { len })) => ("", len),
+                Ok(Some(ScannedFrame::End { len })) => ("end", len),
                 Ok(None) => break,
                 Err(error) => return (frames, Some(error)),
             };

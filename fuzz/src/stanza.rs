@@ -3,9 +3,12 @@
 //! The output has the form that most servers write, and a rejected stanza gets a valid error reply.
 
 use bytes::Bytes;
-use rookery_stanza::stanza::ParseError;
+use rookery_stanza::stanza::StanzaParseError;
 use rookery_stanza::{Condition, Stanza, StanzaError, ns};
-use rookery_xml::{Element, Frame, Limits, Scanner, StreamNamespaces, read_top, write_plainly};
+use rookery_xml::{
+    Element, FrameScanner, ScannedFrame, StreamNamespaces, XmlLimits, read_outline,
+    write_normalised,
+};
 
 use crate::reference;
 
@@ -13,7 +16,7 @@ use crate::reference;
 const HEADER: &[u8] = b"<stream:stream xmlns='jabber:client' \
     xmlns:stream='http://etherx.jabber.org/streams' xmlns:p='urn:p'>";
 
-const NO_LIMITS: Limits = Limits {
+const NO_LIMITS: XmlLimits = XmlLimits {
     max_stanza_bytes: usize::MAX,
     max_depth: usize::MAX,
     max_attributes: usize::MAX,
@@ -27,9 +30,9 @@ pub fn check(bytes: &[u8]) {
     let namespaces = StreamNamespaces::with_default(ns::CLIENT)
         .and_prefix("stream", ns::STREAM)
         .and_prefix("p", "urn:p");
-    let limits = Limits::default();
+    let limits = XmlLimits::default();
     let tree = Element::parse(bytes, &namespaces, &limits);
-    let top = read_top(bytes, &namespaces, &limits);
+    let top = read_outline(bytes, &namespaces, &limits);
     assert_eq!(
         top.err(),
         tree.as_ref().err().copied(),
@@ -38,7 +41,7 @@ pub fn check(bytes: &[u8]) {
     let parsed = Stanza::parse(Bytes::copy_from_slice(bytes), &namespaces, &limits);
     let Ok(tree) = tree else {
         assert!(
-            matches!(parsed, Err(ParseError::Xml(_))),
+            matches!(parsed, Err(StanzaParseError::Xml(_))),
             "a stanza of bad XML"
         );
         return;
@@ -48,17 +51,17 @@ pub fn check(bytes: &[u8]) {
     check_normalised(bytes, &namespaces);
     match parsed {
         Ok(stanza) => check_stanza(&tree, &stanza),
-        Err(ParseError::Stanza(fault)) => check_reply(fault.reply()),
-        Err(error) => assert!(!matches!(error, ParseError::Xml(_)), "{error}"),
+        Err(StanzaParseError::Stanza(fault)) => check_reply(fault.reply()),
+        Err(error) => assert!(!matches!(error, StanzaParseError::Xml(_)), "{error}"),
     }
 }
 
 /// Checks that any stored bytes that parse as a stanza can be forwarded.
 fn check_stored(bytes: &[u8]) {
-    if let Ok(stanza) = Stanza::parse_again(Bytes::copy_from_slice(bytes)) {
+    if let Ok(stanza) = Stanza::parse_trusted(Bytes::copy_from_slice(bytes)) {
         let client = StreamNamespaces::with_default(ns::CLIENT);
         let written = bytes_of(&stanza);
-        let top = read_top(&written, &client, &NO_LIMITS);
+        let top = read_outline(&written, &client, &NO_LIMITS);
         assert!(top.is_ok_and(|top| !top.is_unusual), "unfit to forward");
     }
 }
@@ -66,15 +69,18 @@ fn check_stored(bytes: &[u8]) {
 /// Checks that the scanner frames an element that the parsers accept, with the right length.
 fn check_frame(bytes: &[u8]) {
     let mut stream = [HEADER, bytes, b"<z/>"].concat();
-    let mut scanner = Scanner::new(&Limits::default());
+    let mut scanner = FrameScanner::new(&XmlLimits::default());
     let len = HEADER.len();
-    assert_eq!(scanner.scan(&stream), Ok(Some(Frame::Header { len })));
+    assert_eq!(
+        scanner.scan(&stream),
+        Ok(Some(ScannedFrame::Header { len }))
+    );
     stream.drain(..len);
     let len = bytes.len();
     let found = scanner.scan(&stream);
     // A nested stream header is returned without its end tag.
-    if !matches!(found, Ok(Some(Frame::Header { .. }))) {
-        assert_eq!(found, Ok(Some(Frame::Stanza { len })));
+    if !matches!(found, Ok(Some(ScannedFrame::Header { .. }))) {
+        assert_eq!(found, Ok(Some(ScannedFrame::Stanza { len })));
     }
 }
 
@@ -97,10 +103,10 @@ fn check_tree(bytes: &[u8], tree: &Element) {
 
 /// Checks that normalising an element keeps its canonical form and is idempotent.
 fn check_normalised(bytes: &[u8], namespaces: &StreamNamespaces) {
-    let again = |bytes: &[u8]| write_plainly(bytes, namespaces, &NO_LIMITS).unwrap_or_default();
+    let again = |bytes: &[u8]| write_normalised(bytes, namespaces, &NO_LIMITS).unwrap_or_default();
     let written = again(bytes);
     assert_eq!(again(&written), written);
-    let top = read_top(&written, namespaces, &NO_LIMITS);
+    let top = read_outline(&written, namespaces, &NO_LIMITS);
     assert!(top.is_ok_and(|top| !top.is_unusual), "still unusual");
     if !reference::is_wrong_about(&String::from_utf8_lossy(bytes)) {
         let theirs = reference::canonical(bytes);
@@ -112,7 +118,7 @@ fn check_normalised(bytes: &[u8], namespaces: &StreamNamespaces) {
 /// Checks that a forwarded stanza equals the received one.
 fn check_stanza(tree: &Element, stanza: &Stanza) {
     let written = bytes_of(stanza);
-    let again = Stanza::parse_again(written.clone());
+    let again = Stanza::parse_trusted(written.clone());
     assert!(again.is_ok(), "our own output does not parse");
     let Ok(again) = again else { return };
     assert_eq!(again.kind, stanza.kind);
@@ -123,7 +129,7 @@ fn check_stanza(tree: &Element, stanza: &Stanza) {
     assert_eq!(again.payload(), stanza.payload());
     assert_eq!(bytes_of(&again), written);
     let client = StreamNamespaces::with_default(ns::CLIENT);
-    let top = read_top(&written, &client, &NO_LIMITS);
+    let top = read_outline(&written, &client, &NO_LIMITS);
     assert!(top.is_ok_and(|top| !top.is_unusual), "not normalised");
     let read = read_again(&written);
     assert!(
@@ -168,7 +174,7 @@ fn check_reply(reply: Option<Stanza>) {
     if let Some(reply) = reply {
         assert!(reply.is_error());
         assert!(
-            Stanza::parse_again(bytes_of(&reply)).is_ok(),
+            Stanza::parse_trusted(bytes_of(&reply)).is_ok(),
             "the error reply does not parse"
         );
     }

@@ -13,9 +13,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use rookery_delivery::Delivery;
+use rookery_delivery::SessionDelivery;
 use rookery_session::stream_management::{
-    Command, Effect, Limits, Reply, Resumable, ResumeError, SmId, StreamManagement, Unacknowledged,
+    ResumptionId, SmClientElement, SmResumeError, SmResumptionOffer, SmServerElement,
+    StreamManagement, StreamManagementEffect, StreamManagementLimits, UnacknowledgedStanza,
 };
 use rookery_stanza::{MessageType, Stanza};
 use rookery_xml::Element;
@@ -67,23 +68,23 @@ pub fn check(bytes: &[u8]) {
     );
 }
 
-fn limits() -> Limits {
-    Limits {
+fn limits() -> StreamManagementLimits {
+    StreamManagementLimits {
         stanzas: 20,
         bytes: 4000,
-        ask_after_stanzas: 3,
-        ask_after_bytes: 1000,
-        answer_within: Duration::from_secs(60),
-        ask_again_after: Duration::from_secs(10),
+        request_ack_after_stanzas: 3,
+        request_ack_after_bytes: 1000,
+        ack_timeout: Duration::from_secs(60),
+        ack_request_interval: Duration::from_secs(10),
     }
 }
 
 /// The number of a stanza that was sent.
-fn number(stanza: &Unacknowledged) -> u64 {
+fn number(stanza: &UnacknowledgedStanza) -> u64 {
     number_of(&stanza.delivery)
 }
 
-fn number_of(delivery: &Delivery) -> u64 {
+fn number_of(delivery: &SessionDelivery) -> u64 {
     let number = delivery.stanza.id.as_ref().and_then(|id| id.parse().ok());
     number.unwrap_or_default()
 }
@@ -113,7 +114,7 @@ impl SmHarness {
     fn send(&mut self) {
         let number = self.sent + 1;
         let message = Stanza::message(MessageType::Chat).with_id(number.to_string());
-        let delivery = Delivery::from(message);
+        let delivery = SessionDelivery::from(message);
         if self.management.is_enabled() && self.management.has_room(std::slice::from_ref(&delivery))
         {
             self.management.sent(&delivery, number);
@@ -134,34 +135,37 @@ impl SmHarness {
         let Ok(element) = Element::parse_str(line) else {
             return true;
         };
-        let effects = match Command::parse(&element) {
-            Ok(Some(Command::Enable(enable))) => {
-                let offer = Resumable {
-                    id: SmId::new("id"),
+        let effects = match SmClientElement::parse(&element) {
+            Ok(Some(SmClientElement::Enable(enable))) => {
+                let offer = SmResumptionOffer {
+                    id: ResumptionId::new("id"),
                     max: 300,
                     location: None,
                 };
                 self.management.enable(enable, true, Some(offer))
             }
-            Ok(Some(Command::Resume(resume))) => return self.resume(resume.handled),
-            Ok(Some(Command::Request)) => {
-                let reply = self.management.requested();
-                reply.into_iter().map(Effect::Reply).collect()
+            Ok(Some(SmClientElement::Resume(resume))) => return self.resume(resume.handled),
+            Ok(Some(SmClientElement::AckRequest)) => {
+                let reply = self.management.on_ack_request();
+                reply
+                    .into_iter()
+                    .map(StreamManagementEffect::Reply)
+                    .collect()
             }
-            Ok(Some(Command::Answer(handled))) => self.management.answered(handled, self.now),
+            Ok(Some(SmClientElement::Ack(handled))) => self.management.on_ack(handled, self.now),
             Ok(None) => Vec::new(),
             Err(error) => vec![StreamManagement::malformed(error)],
         };
         effects.into_iter().all(|effect| match effect {
-            Effect::Reply(reply) => {
+            StreamManagementEffect::Reply(reply) => {
                 self.check_reply(&reply);
                 true
             }
-            Effect::Confirmed(stanzas) => {
+            StreamManagementEffect::Confirmed(stanzas) => {
                 self.confirm(&stanzas);
                 true
             }
-            Effect::Fail(_) => false,
+            StreamManagementEffect::Fail(_) => false,
         })
     }
 
@@ -171,7 +175,7 @@ impl SmHarness {
                 self.confirm(&resumed.confirmed);
                 assert!(
                     resumed
-                        .again
+                        .to_resend
                         .iter()
                         .map(number_of)
                         .eq(self.confirmed + 1..=self.sent),
@@ -181,15 +185,15 @@ impl SmHarness {
                 assert!(self.unsettled.is_empty(), "resumed with unsettled stanzas");
                 true
             }
-            Err(ResumeError::TooHigh(_)) => {
+            Err(SmResumeError::TooHigh(_)) => {
                 assert!(u64::from(handled) > self.sent || u64::from(handled) < self.confirmed);
                 false
             }
-            Err(ResumeError::Unsettled(count)) => {
+            Err(SmResumeError::Unsettled(count)) => {
                 assert_eq!(count, self.received - self.counted());
                 true
             }
-            Err(ResumeError::NotResumable) => {
+            Err(SmResumeError::NotResumable) => {
                 assert!(self.management.id().is_none());
                 true
             }
@@ -197,7 +201,7 @@ impl SmHarness {
     }
 
     /// Checks that the confirmed stanzas are the next ones, in order.
-    fn confirm(&mut self, stanzas: &[Unacknowledged]) {
+    fn confirm(&mut self, stanzas: &[UnacknowledgedStanza]) {
         for stanza in stanzas {
             self.confirmed += 1;
             assert_eq!(number(stanza), self.confirmed);
@@ -205,11 +209,11 @@ impl SmHarness {
     }
 
     /// Checks that a reply parses, and that its `h` counts only the stanzas before the first unsettled one.
-    fn check_reply(&mut self, reply: &Reply) {
+    fn check_reply(&mut self, reply: &SmServerElement) {
         let written = reply.to_element().to_bytes("");
         let read = std::str::from_utf8(&written).ok();
         assert!(read.is_some_and(|text| Element::parse_str(text).is_ok()));
-        if let Reply::Answer(handled) | Reply::Resumed { handled, .. } = reply {
+        if let SmServerElement::Ack(handled) | SmServerElement::Resumed { handled, .. } = reply {
             assert_eq!(u64::from(*handled), self.counted(), "{:?}", self.unsettled);
             assert!(*handled >= self.last_reported, "the count decreased");
             self.last_reported = *handled;
@@ -225,7 +229,7 @@ impl SmHarness {
     fn assert_invariants(&self) {
         let waiting = self.management.unacknowledged().map(number);
         assert!(waiting.eq(self.confirmed + 1..=self.sent));
-        let (stanzas, bytes) = self.management.waiting();
+        let (stanzas, bytes) = self.management.unacknowledged_size();
         assert!(stanzas <= limits().stanzas && bytes <= limits().bytes);
     }
 }

@@ -357,7 +357,7 @@ class Interop(Meeting):
             stream.writer.close()
             await self.logged(domain, cause)
         for domain, sent, cause in (
-            ("misnamed.example", "</stream:stream>", "it is for other names"),
+            ("misnamed.example", "</stream:stream>", "the certificate is for other names"),
             ("picky.example", stream_error("not-authorized", "we dislike you"), "we dislike you"),
             ("unlisted.example", f"<db:result from='unlisted.example' to='{OURS}'>x</db:result>", "has no server"),
         ):

@@ -14,7 +14,7 @@ from sources import catalogue, in_dashboards, in_documents, in_rules, rules
 COMPONENT = '[[component]]\nname = "irc.example.org"\nsecret = "only for this test"\n'
 
 #: Panels that show nothing while all is well, or before there is a snapshot.
-QUIET = {"overview: Alerts", "node: Shut readiness gates", "cluster: Unreachable nodes", "cluster: Drain deadline", "cluster: Snapshot age"}
+QUIET = {"overview: Alerts", "node: Failing readiness gates", "cluster: Unreachable nodes", "cluster: Drain deadline", "cluster: Snapshot age"}
 
 
 class Live(unittest.TestCase):

@@ -3,67 +3,67 @@
 use std::hint::black_box;
 use std::sync::Arc;
 
-use rookery_auth::{Accounts, Authenticator, Services};
+use rookery_auth::{AccountManager, Authenticator, AuthenticatorServices};
 use rookery_extension::{
-    AccountView, Addressee, Answer, EmptyRoster, FeatureState, Features, Host, Hosts, IqContext,
-    IqMethod, NoSessions, Registry, Verdict,
+    AccountView, EmptyRoster, EmptySessionsView, FeatureRegistry, FeatureStateMap, FilterVerdict,
+    InstalledFeatures, IqAddressee, IqAnswer, IqContext, IqMethod, VirtualHost, VirtualHosts,
 };
-use rookery_features::{Config, FeatureContext, catalog};
-use rookery_lifecycle::{Clock, Settings, TaskScope};
+use rookery_features::{FeatureDependencies, FeaturesConfig, catalog};
+use rookery_lifecycle::{Clock, ReloadableSettings, TaskScope};
 use rookery_stanza::{BareJid, Jid};
-use rookery_storage::Fence;
+use rookery_storage::WriteFence;
 use rookery_storage::memory::MemoryStore;
-use rookery_storage::message_log::MemoryLog;
-use rookery_xml::{Element, Limits, StreamNamespaces};
+use rookery_storage::message_log::MemoryMessageLog;
+use rookery_xml::{Element, StreamNamespaces, XmlLimits};
 use tokio::runtime::Runtime;
 
 /// Everything that the server installs, with its default configuration.
-pub(crate) fn installed() -> Features {
+pub(crate) fn installed() -> InstalledFeatures {
     let store = Arc::new(MemoryStore::new());
     let runtime = Runtime::new().unwrap();
-    let parts = FeatureContext {
+    let parts = FeatureDependencies {
         clock: Clock::system(),
         store: store.clone(),
-        log: Arc::new(MemoryLog::new()),
-        archive: Settings::new(rookery_features::archive::Config::default()),
+        log: Arc::new(MemoryMessageLog::new()),
+        archive: ReloadableSettings::new(rookery_features::archive::ArchiveConfig::default()),
         accounts: accounts(store, &runtime),
-        metrics: rookery_telemetry::Registry::new(),
+        metrics: rookery_telemetry::MetricRegistry::new(),
         files: None,
-        hosts: Hosts::default(),
+        hosts: VirtualHosts::default(),
     };
-    let mut registry = Registry::new();
-    for feature in catalog(&Settings::new(Config::default()), &parts) {
+    let mut registry = FeatureRegistry::new();
+    for feature in catalog(&ReloadableSettings::new(FeaturesConfig::default()), &parts) {
         registry.install(feature);
     }
     registry.freeze().unwrap()
 }
 
-pub(crate) fn host() -> Host {
-    Host::new(BareJid::parse("example.com").unwrap())
+pub(crate) fn host() -> VirtualHost {
+    VirtualHost::new(BareJid::parse("example.com").unwrap())
 }
 
 /// What features make accounts with; no case does.
-fn accounts(store: Arc<MemoryStore>, runtime: &Runtime) -> Accounts {
-    let config = rookery_auth::Config::default();
-    let services = Services {
+fn accounts(store: Arc<MemoryStore>, runtime: &Runtime) -> AccountManager {
+    let config = rookery_auth::AuthConfig::default();
+    let services = AuthenticatorServices {
         store: store.clone(),
         scope: TaskScope::new("instructions", runtime.handle().clone(), 1),
         clock: Clock::system(),
-        registry: rookery_telemetry::Registry::new(),
+        registry: rookery_telemetry::MetricRegistry::new(),
         secret: [7; 32],
     };
     let authenticator = Authenticator::new(&config, [], services);
     let hosts = [host().name().to_owned()];
-    Accounts::new(&config, hosts, store, authenticator.hashing().clone())
+    AccountManager::new(&config, hosts, store, authenticator.hashing().clone())
 }
 
 fn view(jid: &BareJid) -> AccountView<'_> {
     AccountView {
         jid,
-        fence: Fence::NONE,
-        kept: FeatureState::NOTHING,
+        fence: WriteFence::NONE,
+        feature_state: FeatureStateMap::EMPTY,
         roster: &EmptyRoster,
-        sessions: &NoSessions,
+        sessions: &EmptySessionsView,
         available: true,
         now: 0,
     }
@@ -78,8 +78,14 @@ pub(crate) fn filters() -> Box<dyn FnMut()> {
     stanza.from = Some(Jid::parse("juliet@example.com/balcony").unwrap());
     Box::new(move || {
         let stanza = black_box(&mut stanza);
-        assert_eq!(features.outbound(stanza, view(&sender)), Verdict::Pass);
-        assert_eq!(features.inbound(stanza, view(&receiver)), Verdict::Pass);
+        assert_eq!(
+            features.outbound(stanza, view(&sender)),
+            FilterVerdict::Pass
+        );
+        assert_eq!(
+            features.inbound(stanza, view(&receiver)),
+            FilterVerdict::Pass
+        );
     })
 }
 
@@ -90,17 +96,17 @@ pub(crate) fn disco() -> Box<dyn FnMut()> {
     let account = from.bare();
     let query = "<query xmlns='http://jabber.org/protocol/disco#info'/>";
     let namespaces = StreamNamespaces::with_default("jabber:client");
-    let query = Element::parse(query.as_bytes(), &namespaces, &Limits::default()).unwrap();
+    let query = Element::parse(query.as_bytes(), &namespaces, &XmlLimits::default()).unwrap();
     Box::new(move || {
         let context = IqContext {
             method: IqMethod::Get,
             from: &from,
-            addressee: &Addressee::Host,
+            addressee: &IqAddressee::Host,
             host: &host,
             account: view(&account),
             features: &features,
         };
         let answer = features.answer(black_box(&query), context);
-        assert!(matches!(answer, Some(Answer::Now(Ok(Some(_))))));
+        assert!(matches!(answer, Some(IqAnswer::Now(Ok(Some(_))))));
     })
 }

@@ -2,7 +2,7 @@
 
 use std::hint::black_box;
 
-use rookery_auth::scram::{Channel, ServerFirst};
+use rookery_auth::scram::{ScramChannelBindingInputs, ScramServerFirst};
 use rookery_storage::{ScramHash, ScramKeys};
 
 const FIRST: &[u8] = b"n,,n=user,r=fyko+d2lbbFgONRv9qkxdawL";
@@ -26,13 +26,13 @@ fn keys() -> ScramKeys {
 }
 
 pub(crate) fn scram() -> Box<dyn FnMut()> {
-    let channel = Channel {
+    let channel = ScramChannelBindingInputs {
         plus: false,
         plus_offered: false,
         tls: None,
     };
     Box::new(move || {
-        let server = ServerFirst::new(ScramHash::Sha1, &channel, black_box(FIRST)).unwrap();
+        let server = ScramServerFirst::new(ScramHash::Sha1, &channel, black_box(FIRST)).unwrap();
         let (server, challenge) = server.answer(keys(), true, NONCE, None);
         black_box(challenge);
         assert_eq!(server.finish(black_box(LAST)).unwrap(), ANSWER);

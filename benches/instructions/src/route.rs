@@ -5,22 +5,22 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use actix_rt::{Arbiter, System, SystemRunner};
-use rookery_accounts::Config;
+use rookery_accounts::RouterConfig;
 use rookery_delivery::{
-    BindParams, BindRequest, Close, Credit, Delivery, Homes, Load, RejectedBatch, SessionId,
-    SessionKey, SessionPort,
+    AccountHomes, BindParams, BindRequest, RejectedBatch, SenderCredit, SessionCloseReason,
+    SessionDelivery, SessionId, SessionKey, SessionPort, TrafficLoad,
 };
-use rookery_extension::{Host, Hosts};
+use rookery_extension::{VirtualHost, VirtualHosts};
 use rookery_lifecycle::{Clock, TaskScope};
-use rookery_shards::{Router, RouterDeps};
+use rookery_shards::{AccountRouter, AccountRouterDeps};
 use rookery_stanza::{BareJid, Stanza};
 use rookery_storage::memory::MemoryStore;
-use rookery_storage::message_log::{MemoryLog, MessageLog};
+use rookery_storage::message_log::{MemoryMessageLog, MessageLog};
 use rookery_storage::{
-    AccountStore, Credentials, Fence, RosterItem, RosterStore, RosterUpdate, RosterWrite,
-    ScramKeys, Subscription,
+    AccountStore, RosterItem, RosterStore, RosterUpdate, RosterWrite, ScramCredentials, ScramKeys,
+    Subscription, WriteFence,
 };
-use rookery_telemetry::Registry;
+use rookery_telemetry::MetricRegistry;
 use tokio::sync::Notify;
 
 use crate::feature::{host, installed};
@@ -37,13 +37,13 @@ struct Port {
 }
 
 impl SessionPort for Port {
-    fn deliver(&self, batch: Vec<Delivery>) -> Result<(), RejectedBatch> {
+    fn deliver(&self, batch: Vec<SessionDelivery>) -> Result<(), RejectedBatch> {
         self.stanzas.fetch_add(batch.len(), Ordering::Relaxed);
         self.changed.notify_one();
         Ok(())
     }
 
-    fn close(&self, _: Close) {}
+    fn close(&self, _: SessionCloseReason) {}
 
     fn suspended(&self, _: bytes::Bytes) {}
 
@@ -55,10 +55,10 @@ impl SessionPort for Port {
 /// A router with one arbiter: this thread.
 struct Net {
     system: SystemRunner,
-    router: Router,
-    log: Arc<MemoryLog>,
+    router: AccountRouter,
+    log: Arc<MemoryMessageLog>,
     port: Arc<Port>,
-    credit: Arc<Credit>,
+    credit: Arc<SenderCredit>,
     sessions: u64,
 }
 
@@ -74,31 +74,31 @@ impl Net {
         Self::of(host)
     }
 
-    fn of(host: Host) -> Self {
+    fn of(host: VirtualHost) -> Self {
         let system = System::new();
         let store = Arc::new(MemoryStore::new());
         system.block_on(fill(&store));
-        let log = Arc::new(MemoryLog::new());
+        let log = Arc::new(MemoryMessageLog::new());
         let runtime = system.runtime().tokio_runtime().handle().clone();
-        let parts = RouterDeps {
-            config: Config::default(),
-            hosts: Hosts::new([host]),
-            services: rookery_delivery::Services::default(),
+        let parts = AccountRouterDeps {
+            config: RouterConfig::default(),
+            hosts: VirtualHosts::new([host]),
+            services: rookery_delivery::DomainServices::default(),
             nodes: None,
             features: installed(),
             store,
             log: log.clone(),
             scope: TaskScope::new("instructions", runtime, 100),
             clock: Clock::system(),
-            registry: Registry::new(),
+            registry: MetricRegistry::new(),
         };
         let arbiter = system.block_on(async { Arbiter::current() });
         Self {
-            router: system.block_on(async { Router::start(parts, &[arbiter]) }),
+            router: system.block_on(async { AccountRouter::start(parts, &[arbiter]) }),
             system,
             log,
             port: Arc::new(Port::default()),
-            credit: Credit::new(Load {
+            credit: SenderCredit::new(TrafficLoad {
                 stanzas: 512,
                 bytes: 4 << 20,
             }),
@@ -115,7 +115,7 @@ impl Net {
             resource: None,
             session: id,
             port: self.port.clone(),
-            terms: BindParams::default(),
+            params: BindParams::default(),
         };
         let bound = self.system.block_on(self.router.bind(request)).unwrap();
         let jid = bound.jid;
@@ -141,7 +141,7 @@ impl Net {
 
     fn submit(&self, from: &SessionKey, batch: Vec<Stanza>) {
         let permit = self.credit.take(
-            Load {
+            TrafficLoad {
                 stanzas: batch.len(),
                 bytes: batch.iter().map(Stanza::size).sum(),
             },
@@ -198,7 +198,7 @@ async fn update(store: &MemoryStore, account: BareJid, writes: Vec<RosterWrite>)
         floor: 0,
         writes,
     };
-    assert!(store.update_roster(update, Fence::NONE).await.unwrap());
+    assert!(store.update_roster(update, WriteFence::NONE).await.unwrap());
 }
 
 fn contact(jid: BareJid) -> RosterWrite {
@@ -215,14 +215,14 @@ fn contact(jid: BareJid) -> RosterWrite {
     })
 }
 
-fn credentials() -> Credentials {
+fn credentials() -> ScramCredentials {
     let keys = || ScramKeys {
         salt: vec![],
         iterations: 1,
         stored_key: vec![],
         server_key: vec![],
     };
-    Credentials {
+    ScramCredentials {
         sha1: keys(),
         sha256: keys(),
         sha512: keys(),

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use rookery_delivery::SessionId;
 use rookery_session::Session;
 use rookery_stanza::{Condition, Jid, Stanza, StanzaError, ns};
-use rookery_xml::{Limits, StreamNamespaces};
+use rookery_xml::{StreamNamespaces, XmlLimits};
 
 const SENDER: &str = "juliet@example.com/balcony";
 
@@ -16,14 +16,14 @@ pub(crate) fn read(text: &'static str) -> Stanza {
     Stanza::parse(
         Bytes::from_static(text.as_bytes()),
         &namespaces,
-        &Limits::default(),
+        &XmlLimits::default(),
     )
     .unwrap()
 }
 
 pub(crate) fn parse(text: &'static str) -> Box<dyn FnMut()> {
     let namespaces = StreamNamespaces::with_default(ns::CLIENT).and_prefix("stream", ns::STREAM);
-    let limits = Limits::default();
+    let limits = XmlLimits::default();
     let bytes = Bytes::from_static(text.as_bytes());
     Box::new(move || {
         let stanza = Stanza::parse(black_box(bytes.clone()), &namespaces, &limits);

@@ -7,8 +7,9 @@ use bytes::Bytes;
 use rookery_lifecycle::Clock;
 use rookery_stanza::{BareJid, Jid};
 use rookery_stream::{
-    Config, Effect, Inline, Input, LoginGrants, Mechanisms, Negotiation, Offer, SaslReply,
-    Security, Service, Stage, StartTls, TlsFacts,
+    ClientStreamConfig, LoginGrants, OfferedSaslMechanisms, Sasl2InlineFeatures, SaslReply,
+    SerializedSaslOffer, StartTlsPolicy, StreamEffect, StreamInput, StreamNegotiation,
+    StreamNegotiationStage, StreamService, StreamTlsDetails, StreamTlsMode,
 };
 
 const HELLO: &str = "<stream:stream to='example.com' version='1.0' xml:lang='en' \
@@ -17,7 +18,7 @@ const HELLO: &str = "<stream:stream to='example.com' version='1.0' xml:lang='en'
 #[derive(Debug)]
 struct Server;
 
-impl Service for Server {
+impl StreamService for Server {
     fn default_host(&self) -> &'static str {
         "example.com"
     }
@@ -26,19 +27,28 @@ impl Service for Server {
         true
     }
 
-    fn offer(&self, _host: &str, _tls: Option<&TlsFacts>) -> Arc<Offer> {
-        let mechanisms = Mechanisms {
+    fn offer(&self, _host: &str, _tls: Option<&StreamTlsDetails>) -> Arc<SerializedSaslOffer> {
+        let mechanisms = OfferedSaslMechanisms {
             names: vec!["EXTERNAL".into()],
-            ..Mechanisms::default()
+            ..OfferedSaslMechanisms::default()
         };
-        Arc::new(Offer::new(mechanisms, &Inline::default(), false))
+        Arc::new(SerializedSaslOffer::new(
+            mechanisms,
+            &Sasl2InlineFeatures::default(),
+            false,
+        ))
     }
 
-    fn features(&self, _host: &str, _stage: Stage, _tls: Option<&TlsFacts>) -> Bytes {
+    fn features(
+        &self,
+        _host: &str,
+        _stage: StreamNegotiationStage,
+        _tls: Option<&StreamTlsDetails>,
+    ) -> Bytes {
         Bytes::new()
     }
 
-    fn answers_before_login(&self, _: &str, _: &str, _: Option<&TlsFacts>) -> bool {
+    fn answers_before_login(&self, _: &str, _: &str, _: Option<&StreamTlsDetails>) -> bool {
         false
     }
 
@@ -47,16 +57,16 @@ impl Service for Server {
     }
 }
 
-fn bound(clock: &Clock) -> Negotiation {
+fn bound(clock: &Clock) -> StreamNegotiation {
     let now = clock.now().into_std();
-    let security = Security::StartTls(StartTls::Off);
-    let config = Arc::new(Config::default());
-    let mut stream = Negotiation::new(config, Arc::new(Server), security, now);
+    let security = StreamTlsMode::StartTls(StartTlsPolicy::Off);
+    let config = Arc::new(ClientStreamConfig::default());
+    let mut stream = StreamNegotiation::new(config, Arc::new(Server), security, now);
     let mut effects = Vec::new();
     let auth = "<auth xmlns='urn:ietf:params:xml:ns:xmpp-sasl' mechanism='EXTERNAL'/>";
     stream.receive([HELLO, auth].concat().as_bytes(), now, &mut effects);
     let jid = BareJid::parse("juliet@example.com").unwrap();
-    let success = Input::Sasl(SaslReply::Success {
+    let success = StreamInput::Sasl(SaslReply::Success {
         data: None,
         jid,
         grants: LoginGrants::default(),
@@ -66,7 +76,7 @@ fn bound(clock: &Clock) -> Negotiation {
     stream.receive([HELLO, bind].concat().as_bytes(), now, &mut effects);
     let jid = Jid::parse("juliet@example.com/balcony").unwrap();
     stream.handle(
-        Input::Bound {
+        StreamInput::Bound {
             jid,
             outcomes: Vec::new(),
         },
@@ -83,7 +93,7 @@ pub(crate) fn receive(count: usize) -> Box<dyn FnMut()> {
     let read = crate::samples::MESSAGE.repeat(count);
     let mut stream = bound(&clock);
     let now = clock.now().into_std();
-    let mut effects: Vec<Effect> = Vec::new();
+    let mut effects: Vec<StreamEffect> = Vec::new();
     Box::new(move || {
         effects.clear();
         stream.receive(black_box(read.as_bytes()), now, &mut effects);

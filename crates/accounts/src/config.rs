@@ -7,16 +7,16 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 #[schemars(extend("x-reload" = true))]
-pub struct Config {
+pub struct RouterConfig {
     /// Maximum resources that one account may have connected at once. Further binds are refused with
     /// `resource-constraint` (RFC 6120 §7.6.2.1).
     pub sessions_per_account: usize,
     /// Policy for a client that binds a resource which another session holds (RFC 6120 §7.7.2.2). A session that has
     /// lost its connection is always replaced.
     #[schemars(extend("x-reload" = false))]
-    pub resource_conflict: Conflict,
+    pub resource_conflict: BindConflictPolicy,
     /// Policy for IQ requests to a full JID from senders who may not see its presence (RFC 6121 §8.5.3.1).
-    pub iq_from_strangers: StrangersRequests,
+    pub iq_from_strangers: StrangerIqPolicy,
     /// Maximum contacts in one roster.
     pub roster_items: usize,
     /// Maximum groups of one contact.
@@ -59,7 +59,7 @@ pub struct Config {
 /// Policy for a client that binds a resource which another session holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
-pub enum Conflict {
+pub enum BindConflictPolicy {
     /// The old session ends with the stream error `conflict`, and the new one gets the resource.
     TerminateOld,
     /// The new session gets the stanza error `conflict`, and the old one stays.
@@ -72,7 +72,7 @@ pub enum Conflict {
 /// presence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
-pub enum StrangersRequests {
+pub enum StrangerIqPolicy {
     /// Deliver them to the client. Rooms, file transfers and calls rely on this.
     Deliver,
     /// Answer them with `service-unavailable`, as if the resource were offline.
@@ -86,9 +86,9 @@ pub(crate) struct OfflineLimit {
     pub(crate) bytes: u64,
 }
 
-// === impl Config ===
+// === impl RouterConfig ===
 
-impl Config {
+impl RouterConfig {
     /// The limits on one account's offline messages.
     pub(crate) fn offline_limit(&self) -> OfflineLimit {
         OfflineLimit {
@@ -98,12 +98,12 @@ impl Config {
     }
 }
 
-impl Default for Config {
+impl Default for RouterConfig {
     fn default() -> Self {
         Self {
             sessions_per_account: 100,
-            resource_conflict: Conflict::TerminateOld,
-            iq_from_strangers: StrangersRequests::Deliver,
+            resource_conflict: BindConflictPolicy::TerminateOld,
+            iq_from_strangers: StrangerIqPolicy::Deliver,
             roster_items: 1000,
             roster_groups: 50,
             roster_name_bytes: 1023,

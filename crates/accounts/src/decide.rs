@@ -2,16 +2,16 @@
 
 use std::sync::Arc;
 
-use rookery_extension::{Host, Hosts};
+use rookery_extension::{VirtualHost, VirtualHosts};
 use rookery_stanza::Jid;
 
 /// Whether an address belongs to a local account, a host, a component or a remote server.
 #[derive(Clone, Debug)]
-pub enum Destination {
+pub enum StanzaDestination {
     /// A local account: `localpart@domainpart`, with or without a resourcepart (RFC 6120 §10.5.3, §10.5.4).
     Account,
     /// A host of this server: `domainpart`, with or without a resourcepart (RFC 6120 §10.5.1, §10.5.2).
-    Host(Arc<Host>),
+    Host(Arc<VirtualHost>),
     /// A domain that a service of this server handles, such as a component (XEP-0114; RFC 6120 §10.5).
     Component,
     /// A domain of another server (RFC 6120 §10.4).
@@ -19,12 +19,12 @@ pub enum Destination {
 }
 
 /// Classifies the address `to` as a local account, a host, a component or a remote server.
-pub fn decide(to: &Jid, hosts: &Hosts) -> Destination {
+pub fn destination_of(to: &Jid, hosts: &VirtualHosts) -> StanzaDestination {
     match hosts.get(to.domain()) {
-        None if hosts.is_component(to.domain()) => Destination::Component,
-        None => Destination::Remote,
-        Some(_) if to.local().is_some() => Destination::Account,
-        Some(host) => Destination::Host(Arc::clone(host)),
+        None if hosts.is_component(to.domain()) => StanzaDestination::Component,
+        None => StanzaDestination::Remote,
+        Some(_) if to.local().is_some() => StanzaDestination::Account,
+        Some(host) => StanzaDestination::Host(Arc::clone(host)),
     }
 }
 
@@ -34,34 +34,43 @@ mod tests {
 
     use super::*;
 
-    fn hosts() -> Hosts {
+    fn hosts() -> VirtualHosts {
         let jid = BareJid::parse("example.com").unwrap();
-        Hosts::new([Host::new(jid)]).with_components(["irc.example.com".to_owned()])
+        VirtualHosts::new([VirtualHost::new(jid)]).with_components(["irc.example.com".to_owned()])
     }
 
     #[test]
     fn destinations_are_classified_by_rfc6120_s10_4_and_s10_5() {
         let hosts = hosts();
-        let decided = |jid: &str| decide(&Jid::parse(jid).unwrap(), &hosts);
+        let decided = |jid: &str| destination_of(&Jid::parse(jid).unwrap(), &hosts);
         assert!(matches!(
             decided("juliet@example.com"),
-            Destination::Account
+            StanzaDestination::Account
         ));
         assert!(matches!(
             decided("juliet@example.com/balcony"),
-            Destination::Account
+            StanzaDestination::Account
         ));
-        assert!(matches!(decided("example.com"), Destination::Host(_)));
+        assert!(matches!(decided("example.com"), StanzaDestination::Host(_)));
         assert!(matches!(
             decided("example.com/announce"),
-            Destination::Host(_)
+            StanzaDestination::Host(_)
         ));
-        assert!(matches!(decided("irc.example.com"), Destination::Component));
+        assert!(matches!(
+            decided("irc.example.com"),
+            StanzaDestination::Component
+        ));
         assert!(matches!(
             decided("romeo@irc.example.com/orchard"),
-            Destination::Component
+            StanzaDestination::Component
         ));
-        assert!(matches!(decided("romeo@example.net"), Destination::Remote));
-        assert!(matches!(decided("chat.example.com"), Destination::Remote));
+        assert!(matches!(
+            decided("romeo@example.net"),
+            StanzaDestination::Remote
+        ));
+        assert!(matches!(
+            decided("chat.example.com"),
+            StanzaDestination::Remote
+        ));
     }
 }

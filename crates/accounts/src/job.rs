@@ -3,32 +3,37 @@
 use std::fmt;
 
 use futures_util::future::BoxFuture;
-use rookery_extension::Outcome;
+use rookery_extension::IqOutcome;
 use rookery_stanza::{BareJid, RowId};
-use rookery_storage::message_log::{Header, LogReads as _, LogWriter, MessageLog, NewRow};
-use rookery_storage::{DataUpdate, Entities, Fence, Opening, RosterUpdate, StoreError, removal};
+use rookery_storage::message_log::{
+    MessageLog, MessageLogPaging as _, MessageRowHeader, NewMessageRow, RowIdAssigner,
+};
+use rookery_storage::{
+    EntityOpenOutcome, EntityStorage, RecordUpdate, RosterUpdate, StoreError, WriteFence, removal,
+};
 use tokio::sync::RwLock;
 
 use crate::account::{
-    Account, Change, DIRECTED, JobResults, LogSummary, OwedSummary, PAGE_ROWS, PendingSteps,
+    Account, AccountStoreOperation, DIRECTED, JobResults, LogSummary, OwedSummary, PAGE_ROWS,
+    PendingSteps,
 };
-use crate::tombstones::Retraction;
+use crate::tombstones::PendingRetraction;
 
 /// Maximum bytes of an append that may share a batch with those of other accounts without delaying them.
 const SMALL_APPEND_BYTES: usize = 32 * 1024;
 
 /// A batch of store operations for one account.
-pub struct Job {
+pub struct AccountStoreJob {
     account: BareJid,
     epoch: u64,
     roster: Option<RosterUpdate>,
-    append: Vec<NewRow>,
-    retractions: Vec<Retraction>,
+    append: Vec<NewMessageRow>,
+    retractions: Vec<PendingRetraction>,
     read: Option<PageRead>,
-    survey: bool,
+    summarizes_log: bool,
     awaits_confirmations: bool,
-    data: Vec<DataUpdate>,
-    ask: Option<BoxFuture<'static, Outcome>>,
+    data: Vec<RecordUpdate>,
+    feature_request: Option<BoxFuture<'static, IqOutcome>>,
 }
 
 /// A request to read a page of stored messages that no client has confirmed.
@@ -37,9 +42,9 @@ struct PageRead {
     after: Option<RowId>,
 }
 
-// === impl Job ===
+// === impl AccountStoreJob ===
 
-impl Job {
+impl AccountStoreJob {
     /// Creates an empty job for a home with this fencing epoch.
     pub(crate) fn new(account: BareJid, epoch: u64) -> Self {
         Self {
@@ -49,10 +54,10 @@ impl Job {
             append: Vec::new(),
             retractions: Vec::new(),
             read: None,
-            survey: false,
+            summarizes_log: false,
             awaits_confirmations: false,
             data: Vec::new(),
-            ask: None,
+            feature_request: None,
         }
     }
 
@@ -66,29 +71,34 @@ impl Job {
     }
 
     /// Adds a store operation. A job has at most one roster change, one read and one feature request, at its end.
-    pub(crate) fn add(&mut self, change: &mut Change, writer: &mut LogWriter) {
+    pub(crate) fn add(&mut self, change: &mut AccountStoreOperation, writer: &mut RowIdAssigner) {
         match change {
-            Change::Roster(update) => self.roster = Some(update.clone()),
-            Change::Append(append) => {
+            AccountStoreOperation::Roster(update) => self.roster = Some(update.clone()),
+            AccountStoreOperation::Append(append) => {
                 self.append
-                    .push(writer.row(self.account.clone(), append.to_message()));
-                self.retractions.extend(Retraction::in_append(append));
+                    .push(writer.next_row(self.account.clone(), append.to_message()));
+                self.retractions
+                    .extend(PendingRetraction::in_append(append));
             }
-            Change::Read(after) => self.read = Some(PageRead { after: *after }),
-            Change::AwaitConfirmations => self.awaits_confirmations = true,
-            Change::Survey(_) | Change::Offline(_) => self.survey = true,
-            Change::Data(update) => self.data.push(update.clone()),
-            Change::Ask(asking) => self.ask = asking.outcome.take(),
+            AccountStoreOperation::Read(after) => self.read = Some(PageRead { after: *after }),
+            AccountStoreOperation::AwaitConfirmations => self.awaits_confirmations = true,
+            AccountStoreOperation::SummarizeLog(_) | AccountStoreOperation::Offline(_) => {
+                self.summarizes_log = true;
+            }
+            AccountStoreOperation::Data(update) => self.data.push(update.clone()),
+            AccountStoreOperation::FeatureRequest(asking) => {
+                self.feature_request = asking.outcome.take();
+            }
         }
     }
 
     /// Takes the messages to append, if they are small and the job does nothing else.
-    pub fn take_small(&mut self) -> Option<Vec<NewRow>> {
+    pub fn take_small_appends(&mut self) -> Option<Vec<NewMessageRow>> {
         let appends_only = self.roster.is_none()
             && self.retractions.is_empty()
             && !self.reads()
             && self.data.is_empty()
-            && self.ask.is_none();
+            && self.feature_request.is_none();
         let bytes: usize = self.append.iter().map(|it| it.message.payload.len()).sum();
         let is_small = !self.append.is_empty() && bytes <= SMALL_APPEND_BYTES;
         (appends_only && is_small).then(|| std::mem::take(&mut self.append))
@@ -96,12 +106,16 @@ impl Job {
 
     /// Whether the job depends on which messages are confirmed, and so must wait for pending confirmation writes.
     pub fn reads(&self) -> bool {
-        self.survey || self.awaits_confirmations || self.read.is_some()
+        self.summarizes_log || self.awaits_confirmations || self.read.is_some()
     }
 
     /// Runs the job's writes, waits for the confirmation writes that hold the lock `confirming`, then runs its reads.
-    pub async fn run(self, entities: &Entities, confirming: Option<&RwLock<()>>) -> JobResults {
-        let (store, log, fence) = (&*entities.store, &*entities.log, Fence::at(self.epoch));
+    pub async fn run(
+        self,
+        entities: &EntityStorage,
+        confirming: Option<&RwLock<()>>,
+    ) -> JobResults {
+        let (store, log, fence) = (&*entities.store, &*entities.log, WriteFence::at(self.epoch));
         let roster = match self.roster {
             Some(update) => Some(store.update_roster(update, fence).await),
             None => None,
@@ -110,28 +124,28 @@ impl Job {
             JobResults::default()
         } else {
             let appended = log.append(self.append).await;
-            appended.map_or_else(|_| JobResults::none(), JobResults::appended)
+            appended.map_or_else(|_| JobResults::unknown(), JobResults::appended)
         };
         answers.uncertain |= roster.as_ref().is_some_and(|it| *it != Ok(true));
         answers.roster = roster;
         // Replace the message before the retraction is delivered.
         for retraction in self.retractions {
-            retraction.carry_out(log, &self.account).await;
+            retraction.apply(log, &self.account).await;
         }
         for update in self.data {
             answers
                 .data
                 .push_back(store.update_data(update, fence).await);
         }
-        if let Some(ask) = self.ask {
+        if let Some(ask) = self.feature_request {
             answers.outcome = Some(Box::new(ask.await));
         }
         if let Some(confirming) = confirming {
             drop(confirming.write().await);
         }
-        if self.survey {
+        if self.summarizes_log {
             let survey = LogSummary::read(log, &self.account).await;
-            answers.survey = Some(survey.map(Box::new));
+            answers.log_summary = Some(survey.map(Box::new));
         }
         if let Some(PageRead { after }) = self.read {
             answers.page = Some(log.read_owed(&self.account, after, PAGE_ROWS).await);
@@ -148,7 +162,7 @@ impl LogSummary {
         let span = log.span(account).await?;
         let mut owed = Vec::new();
         loop {
-            let after = owed.last().map(|row: &Header| row.id);
+            let after = owed.last().map(|row: &MessageRowHeader| row.id);
             let page = log.list_owed(account, after, PAGE_ROWS).await?;
             let is_last = page.len() < PAGE_ROWS;
             owed.extend(page);
@@ -161,15 +175,15 @@ impl LogSummary {
 
 /// Loads an account from the store, with a summary of its stored messages that no client has confirmed.
 pub async fn open_account(
-    entities: &Entities,
+    entities: &EntityStorage,
     account: &BareJid,
-    fence: Fence,
+    fence: WriteFence,
     kinds: &[&'static str],
-) -> Result<(Opening, OwedSummary), StoreError> {
-    let kinds = [kinds, &[removal::REMOVED, DIRECTED]].concat();
+) -> Result<(EntityOpenOutcome, OwedSummary), StoreError> {
+    let kinds = [kinds, &[removal::REMOVED_CONTACT_KIND, DIRECTED]].concat();
     let opening = entities.open(account, fence, &kinds).await?;
     let owed_summary = match &opening {
-        Opening::Found(_, tail) if tail.owed > 0 => {
+        EntityOpenOutcome::Found(_, tail) if tail.owed > 0 => {
             read_owed_summary(&*entities.log, account, tail.owed).await?
         }
         _ => OwedSummary::default(),
@@ -192,9 +206,9 @@ async fn read_owed_summary(
     Ok(OwedSummary::of_bytes(log.owed_bytes(account).await?))
 }
 
-impl fmt::Debug for Job {
+impl fmt::Debug for AccountStoreJob {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Job")
+        f.debug_struct("AccountStoreJob")
             .field("account", &self.account)
             .finish_non_exhaustive()
     }

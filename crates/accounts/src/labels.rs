@@ -5,7 +5,7 @@ use rookery_telemetry::label;
 
 label! {
     /// The routing outcome of a stanza.
-    pub enum Outcome("outcome") {
+    pub enum RoutingOutcome("outcome") {
         /// Delivered to a session, or answered by the server.
         Local = "local",
         /// Written to the component that serves its domain.
@@ -23,7 +23,7 @@ label! {
 
 label! {
     /// The state of a session.
-    pub enum SessionState("state") {
+    pub enum SessionStateLabel("state") {
         /// A client is connected.
         Active = "active",
         /// A client is connected and inactive (XEP-0352).
@@ -33,7 +33,7 @@ label! {
     }
 }
 
-impl From<ClientState> for SessionState {
+impl From<ClientState> for SessionStateLabel {
     fn from(state: ClientState) -> Self {
         match state {
             ClientState::Active => Self::Active,

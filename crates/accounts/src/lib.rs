@@ -2,9 +2,9 @@
 //!
 //! Every stanza from or to an account passes through its home, strictly in order.
 //!
-//! * [`Account`] turns an [`Input`] into a [`Step`]: writes, and the [`Effect`]s that wait for them;
-//! * [`Home`] queues the inputs, and runs the account on the scheduler of `rookery_homes`;
-//! * [`Job`] performs the store writes of a batch of steps.
+//! * [`Account`] turns an [`AccountInput`] into a [`AccountStep`]: writes, and the [`AccountEffect`]s that wait for them;
+//! * [`AccountHome`] queues the inputs, and runs the account on the scheduler of `rookery_homes`;
+//! * [`AccountStoreJob`] performs the store writes of a batch of steps.
 //!
 //! This crate has no actors and sends nothing itself. `rookery_shards` runs it, and moves homes between nodes.
 
@@ -16,12 +16,13 @@ mod labels;
 mod tombstones;
 
 pub use account::{
-    Account, AccountEnv, AccountPanic, Bind, Cause, Context, Continuation, Effect, Effects,
-    FinishedJob, Home, IngressIds, Input, InputQueue, IqResult, JobResults, LostSession,
-    NextAction, OwedSummary, PendingSteps, QueuedInput, Step, Turn, UnconfirmedRows, Write,
-    messages, notice, written_by_earlier_versions,
+    Account, AccountContext, AccountEffect, AccountEffects, AccountEnv, AccountHome, AccountInput,
+    AccountNextAction, AccountPanic, AccountStep, AccountTurn, AccountWrite, FinishedAccountJob,
+    IngressIdGenerator, InputCause, InputQueue, IqResult, JobContinuation, JobResults, LostSession,
+    OwedSummary, PendingSteps, QueuedInput, ResourceBind, UnconfirmedRows, decode_legacy_sessions,
+    messages, removal_notice,
 };
-pub use config::{Config, Conflict, StrangersRequests};
-pub use decide::{Destination, decide};
-pub use job::{Job, open_account};
-pub use labels::{Outcome, SessionState};
+pub use config::{BindConflictPolicy, RouterConfig, StrangerIqPolicy};
+pub use decide::{StanzaDestination, destination_of};
+pub use job::{AccountStoreJob, open_account};
+pub use labels::{RoutingOutcome, SessionStateLabel};

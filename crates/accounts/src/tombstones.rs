@@ -4,10 +4,11 @@ use rookery_archive::tombstone::{retracts, tombstone};
 use rookery_stanza::{BareJid, Jid, Stanza};
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
-    Filter, LogReads as _, MessageLog, Origin, PageQuery, PageResult, Row, RowId,
+    ArchiveFilter, ArchivePageQuery, ArchivePageResult, MessageIdDigest, MessageLog,
+    MessageLogPaging as _, MessageRow, RowId,
 };
 
-use crate::account::Append;
+use crate::account::LogAppend;
 
 /// How many archived messages with the retracted id are examined. The target is among the latest, unless a sender
 /// keeps reusing ids.
@@ -17,31 +18,31 @@ const MAX_CANDIDATES: usize = 16;
 const MAX_LATER_MESSAGES: usize = 100;
 
 /// A message retraction (XEP-0424) that is being appended to an account's message log.
-pub(super) struct Retraction {
+pub(super) struct PendingRetraction {
     message: Stanza,
     with: Jid,
     received: i64,
     /// The id of the retracted message.
-    of: Origin,
+    target: MessageIdDigest,
 }
 
-// === impl Retraction ===
+// === impl PendingRetraction ===
 
-impl Retraction {
+impl PendingRetraction {
     /// Returns the retraction if the appended message is one.
-    pub(super) fn in_append(append: &Append) -> Option<Self> {
+    pub(super) fn in_append(append: &LogAppend) -> Option<Self> {
         let (message, with, received) = append.parts();
-        let of = Origin::of(&retracts(message)?.id);
+        let of = MessageIdDigest::of(&retracts(message)?.id);
         Some(Self {
             message: message.clone(),
             with: with.clone(),
             received: i64::try_from(received).unwrap_or(i64::MAX),
-            of,
+            target: of,
         })
     }
 
     /// Replaces the retracted message in the archive of `account` with a tombstone. On failure the message stays.
-    pub(super) async fn carry_out(self, log: &dyn MessageLog, account: &BareJid) {
+    pub(super) async fn apply(self, log: &dyn MessageLog, account: &BareJid) {
         if let Err(error) = self.try_apply(log, account).await {
             tracing::warn!(%account, %error, "retracted message is still in the archive: cannot replace it with a tombstone");
         }
@@ -50,7 +51,7 @@ impl Retraction {
     async fn try_apply(&self, log: &dyn MessageLog, account: &BareJid) -> Result<(), StoreError> {
         let with = self.with.bare();
         for row in log
-            .by_origin(account, &with, self.of, MAX_CANDIDATES)
+            .by_origin(account, &with, self.target, MAX_CANDIDATES)
             .await?
         {
             let id = row.id;
@@ -68,16 +69,16 @@ impl Retraction {
         log: &dyn MessageLog,
         account: &BareJid,
     ) -> Result<(), StoreError> {
-        let later = PageQuery {
-            filter: Filter {
+        let later = ArchivePageQuery {
+            filter: ArchiveFilter {
                 with: Some(self.with.bare().to_jid()),
-                ..Filter::default()
+                ..ArchiveFilter::default()
             },
             after: Some(of),
             limit: MAX_LATER_MESSAGES,
-            ..PageQuery::default()
+            ..ArchivePageQuery::default()
         };
-        if let PageResult::Page(page) = log.page(account, later).await? {
+        if let ArchivePageResult::Page(page) = log.page(account, later).await? {
             for row in page.rows {
                 self.replace(row, log, account).await?;
             }
@@ -88,7 +89,7 @@ impl Retraction {
     /// Replaces an archived message with a tombstone if the retraction applies to it. Returns whether it did.
     async fn replace(
         &self,
-        row: Row,
+        row: MessageRow,
         log: &dyn MessageLog,
         account: &BareJid,
     ) -> Result<bool, StoreError> {
@@ -102,8 +103,8 @@ impl Retraction {
     }
 
     /// Builds the tombstone for an archived message, if the retraction applies to it.
-    fn tombstone(&self, row: Row) -> Option<Stanza> {
-        let original = Stanza::parse_again(row.payload).ok()?;
+    fn tombstone(&self, row: MessageRow) -> Option<Stanza> {
+        let original = Stanza::parse_trusted(row.payload).ok()?;
         tombstone(&original, &self.message, self.received)
     }
 }

@@ -14,8 +14,8 @@ use rookery_stanza::date;
 use serde_json::Value;
 use tokio::time::timeout;
 
-use super::transport::Transport;
-use super::{AcmeConfig, AcmeError, Challenges, IssuedCertificate, write_private};
+use super::transport::AcmeHttpClient;
+use super::{AcmeChallenges, AcmeConfig, AcmeError, IssuedCertificate, write_private};
 
 /// How often to poll an ACME order while the CA validates the names, and again while it signs the certificate.
 const POLLING: RetryPolicy = RetryPolicy::new()
@@ -33,7 +33,7 @@ const ACCOUNT_DOES_NOT_EXIST: &str = "urn:ietf:params:acme:error:accountDoesNotE
 pub(crate) struct AcmeClient {
     config: AcmeConfig,
     account_file: PathBuf,
-    transport: Transport,
+    transport: AcmeHttpClient,
 }
 
 // === impl AcmeConfig ===
@@ -63,7 +63,7 @@ impl AcmeClient {
         Ok(Self {
             config: config.clone(),
             account_file,
-            transport: Transport::new(config.ca.as_deref(), clock)?,
+            transport: AcmeHttpClient::new(config.ca.as_deref(), clock)?,
         })
     }
 
@@ -80,7 +80,7 @@ impl AcmeClient {
         &self,
         names: &[String],
         replaces: Option<&IssuedCertificate>,
-        challenges: &Challenges,
+        challenges: &AcmeChallenges,
     ) -> Result<String, AcmeError> {
         let order = Box::pin(self.run_order(names, replaces, challenges));
         let result = timeout(ORDER_TIMEOUT, order).await;
@@ -98,7 +98,7 @@ impl AcmeClient {
         &self,
         names: &[String],
         replaces: Option<&IssuedCertificate>,
-        challenges: &Challenges,
+        challenges: &AcmeChallenges,
     ) -> Result<String, AcmeError> {
         let mut order = self.new_order(names, replaces).await?;
         let validated = validate(&mut order, challenges).await;
@@ -196,7 +196,10 @@ impl AcmeClient {
 }
 
 /// Publishes the HTTP challenges of an order (RFC 8555 §8.3) and waits until the CA has validated them.
-async fn validate(order: &mut Order, challenges: &Challenges) -> Result<OrderStatus, AcmeError> {
+async fn validate(
+    order: &mut Order,
+    challenges: &AcmeChallenges,
+) -> Result<OrderStatus, AcmeError> {
     let mut authorizations = order.authorizations();
     while let Some(authorization) = authorizations.next().await {
         let mut authorization = authorization?;

@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use self::client::AcmeClient;
 use self::issued::IssuedCertificate;
-pub use self::renewal::{Renewal, certificate_path, install_placeholder};
+pub use self::renewal::{CertificateRenewalTask, certificate_path, install_placeholder};
 
 /// `[acme]`: certificates from an ACME CA (RFC 8555), such as Let's Encrypt, for hosts without a configured one.
 /// The CA validates each name on port 80, so `listener.http.address` must be reachable there.
@@ -40,7 +40,7 @@ pub struct AcmeConfig {
 
 /// The responses to pending http-01 challenges, keyed by token (the last segment of the URL path).
 #[derive(Clone, Debug, Default)]
-pub struct Challenges(Arc<Mutex<HashMap<String, String>>>);
+pub struct AcmeChallenges(Arc<Mutex<HashMap<String, String>>>);
 
 /// Why an ACME request failed.
 #[derive(Debug, thiserror::Error)]
@@ -62,9 +62,9 @@ enum AcmeError {
     File(PathBuf, io::Error),
 }
 
-// === impl Challenges ===
+// === impl AcmeChallenges ===
 
-impl Challenges {
+impl AcmeChallenges {
     /// The key authorization for a pending http-01 token (RFC 8555 §8.3).
     pub fn response(&self, token: &str) -> Option<String> {
         self.0.lock().get(token).cloned()

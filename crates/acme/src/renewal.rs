@@ -6,19 +6,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rookery_lifecycle::Clock;
-use rookery_telemetry::{CounterFamily, Registry, label};
-use rookery_tls::{CertificateError, CertificateStore, DevelopmentFiles};
+use rookery_telemetry::{CounterFamily, MetricRegistry, label};
+use rookery_tls::{CertificateError, CertificateStore, DevelopmentCertificateFiles};
 use tokio::time::sleep;
 
-use crate::schedule::{Schedule, Step};
-use crate::{AcmeClient, AcmeConfig, AcmeError, Challenges, IssuedCertificate, write_private};
+use crate::schedule::{RenewalSchedule, RenewalStep};
+use crate::{AcmeChallenges, AcmeClient, AcmeConfig, AcmeError, IssuedCertificate, write_private};
 
 /// The longest time that the renewal task sleeps, so that it notices changed host names or a changed clock.
 const POLL_INTERVAL: Duration = Duration::from_secs(60);
 
 label! {
     /// How an ACME certificate order ended.
-    enum OrderOutcome("outcome") {
+    enum AcmeOrderOutcome("outcome") {
         /// The certificate was issued and stored.
         Issued = "issued",
         /// The authority refused or did not answer, or a file could not be written.
@@ -28,16 +28,16 @@ label! {
 
 /// The task that orders and renews the certificate.
 #[derive(Debug)]
-pub struct Renewal {
+pub struct CertificateRenewalTask {
     config: AcmeConfig,
     directory: PathBuf,
     /// The DNS names of the certificate whose renewal `schedule` tracks.
     names: Vec<String>,
-    schedule: Schedule,
-    challenges: Challenges,
+    schedule: RenewalSchedule,
+    challenges: AcmeChallenges,
     certificates: Arc<CertificateStore>,
     clock: Clock,
-    orders: CounterFamily<OrderOutcome>,
+    orders: CounterFamily<AcmeOrderOutcome>,
 }
 
 /// The path of the file that holds both the ACME certificate and its key.
@@ -48,7 +48,7 @@ pub fn certificate_path(directory: &Path) -> PathBuf {
 /// Installs the development certificate as a placeholder until one is issued.
 pub fn install_placeholder(
     directory: &Path,
-    made: &DevelopmentFiles,
+    made: &DevelopmentCertificateFiles,
 ) -> Result<(), CertificateError> {
     let path = certificate_path(directory);
     if path.exists() {
@@ -71,23 +71,23 @@ pub fn install_placeholder(
     written.map_err(|source| CertificateError::Unwritable { path, source })
 }
 
-// === impl Renewal ===
+// === impl CertificateRenewalTask ===
 
-impl Renewal {
+impl CertificateRenewalTask {
     /// A task that keeps its certificate and account key in `directory`. Registers its metric.
     pub fn new(
         config: AcmeConfig,
         directory: PathBuf,
         certificates: Arc<CertificateStore>,
         clock: Clock,
-        registry: &Registry,
+        registry: &MetricRegistry,
     ) -> Self {
         Self {
             config,
             directory,
             names: Vec::new(),
-            schedule: Schedule::default(),
-            challenges: Challenges::default(),
+            schedule: RenewalSchedule::default(),
+            challenges: AcmeChallenges::default(),
             certificates,
             clock,
             orders: registry.counters("acme_orders_total", "Certificate orders by ACME."),
@@ -95,7 +95,7 @@ impl Renewal {
     }
 
     /// The pending challenges, which the HTTP listener must answer.
-    pub fn challenges(&self) -> Challenges {
+    pub fn challenges(&self) -> AcmeChallenges {
         self.challenges.clone()
     }
 
@@ -113,9 +113,11 @@ impl Renewal {
         }
         match self.schedule.next(self.now()) {
             _ if self.names.is_empty() => sleep(POLL_INTERVAL).await,
-            Step::Wait { seconds } => sleep(Duration::from_secs(seconds).min(POLL_INTERVAL)).await,
-            Step::FetchInfo => self.fetch_info().await,
-            Step::Order => self.renew().await,
+            RenewalStep::Wait { seconds } => {
+                sleep(Duration::from_secs(seconds).min(POLL_INTERVAL)).await;
+            }
+            RenewalStep::FetchInfo => self.fetch_info().await,
+            RenewalStep::Order => self.renew().await,
         }
     }
 
@@ -129,18 +131,18 @@ impl Renewal {
         match result {
             Ok(IssuedCertificate { lifetime, .. }) => {
                 self.certificates.reload();
-                self.schedule.issued(self.now(), lifetime.as_secs());
+                self.schedule.record_issued(self.now(), lifetime.as_secs());
                 if let Err(error) = self.store_due_time() {
                     tracing::error!(%error, "cannot save the renewal time; a restart will order again");
                 }
-                self.orders.of(OrderOutcome::Issued).increment();
+                self.orders.of(AcmeOrderOutcome::Issued).increment();
                 let days = lifetime.as_secs() / 86_400;
                 tracing::info!(names, directory, days, "new certificate issued");
             }
             Err(error) => {
                 let retry_after = retry_after.map(|delay| delay.as_secs());
-                let retry_in_seconds = self.schedule.failed(self.now(), retry_after);
-                self.orders.of(OrderOutcome::Failed).increment();
+                let retry_in_seconds = self.schedule.record_failure(self.now(), retry_after);
+                self.orders.of(AcmeOrderOutcome::Failed).increment();
                 tracing::error!(%error, names, directory, retry_in_seconds, "certificate order failed");
             }
         }
@@ -172,7 +174,7 @@ impl Renewal {
         });
         tracing::debug!(?window, "ACME renewal information");
         let random = getrandom::u64().unwrap_or_default();
-        self.schedule.informed(self.now(), window, random);
+        self.schedule.apply_renewal_info(self.now(), window, random);
     }
 
     fn now(&self) -> u64 {

@@ -18,14 +18,14 @@ const INFO_INTERVAL: u64 = 6 * HOUR;
 
 /// The next action of the certificate renewal task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Step {
+pub(super) enum RenewalStep {
     Order,
     FetchInfo,
     Wait { seconds: u64 },
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Schedule {
+pub(super) struct RenewalSchedule {
     /// When the certificate is due for renewal; 0 if there is no certificate.
     renew_at: u64,
     /// No order is placed before this time.
@@ -34,9 +34,9 @@ pub(super) struct Schedule {
     failures: u32,
 }
 
-// === impl Schedule ===
+// === impl RenewalSchedule ===
 
-impl Schedule {
+impl RenewalSchedule {
     pub(super) fn renew_at(&self) -> u64 {
         self.renew_at
     }
@@ -46,22 +46,22 @@ impl Schedule {
         self.renew_at = renew_at;
     }
 
-    pub(super) fn next(&self, now: u64) -> Step {
+    pub(super) fn next(&self, now: u64) -> RenewalStep {
         let until = if now >= self.renew_at {
             self.not_before
         } else {
             self.renew_at.min(self.next_info)
         };
         match until.saturating_sub(now) {
-            0 if now >= self.renew_at => Step::Order,
-            0 => Step::FetchInfo,
-            seconds => Step::Wait { seconds },
+            0 if now >= self.renew_at => RenewalStep::Order,
+            0 => RenewalStep::FetchInfo,
+            seconds => RenewalStep::Wait { seconds },
         }
     }
 
     /// Schedules the renewal of a new certificate. Its lifetime is counted from `now`, not from its own dates, so that
     /// a wrong clock cannot cause a loop of orders.
-    pub(super) fn issued(&mut self, now: u64, lifetime: u64) {
+    pub(super) fn record_issued(&mut self, now: u64, lifetime: u64) {
         *self = Self {
             renew_at: now + lifetime / 3 * 2,
             not_before: now + MINUTE,
@@ -71,7 +71,7 @@ impl Schedule {
     }
 
     /// Records a failed order, and returns the seconds until the next attempt.
-    pub(super) fn failed(&mut self, now: u64, retry_after: Option<u64>) -> u64 {
+    pub(super) fn record_failure(&mut self, now: u64, retry_after: Option<u64>) -> u64 {
         let backoff = FIRST_RETRY.saturating_mul(2_u64.saturating_pow(self.failures));
         let asked = retry_after.unwrap_or(0).min(MAX_RETRY_AFTER);
         let delay = backoff.min(MAX_RETRY).max(asked);
@@ -82,7 +82,7 @@ impl Schedule {
 
     /// Moves the renewal to a random time within the CA's suggested window, if there is one (RFC 9773 §4.2).
     /// It only ever moves earlier, because the default time is safe whatever the CA suggests.
-    pub(super) fn informed(&mut self, now: u64, window: Option<Range<u64>>, random: u64) {
+    pub(super) fn apply_renewal_info(&mut self, now: u64, window: Option<Range<u64>>, random: u64) {
         self.next_info = now + INFO_INTERVAL;
         if let Some(window) = window.filter(|window| self.renew_at > window.end) {
             self.renew_at = window.start + random % (window.end - window.start).max(1);
@@ -99,25 +99,25 @@ mod tests {
     /// The times of all orders within `days`, relative to the start.
     fn orders(
         days: u64,
-        order: impl Fn(&mut Schedule, u64),
+        order: impl Fn(&mut RenewalSchedule, u64),
         window: impl Fn(u64) -> Option<Range<u64>>,
     ) -> Vec<u64> {
-        let (mut schedule, mut now, mut orders) = (Schedule::default(), START, Vec::new());
+        let (mut schedule, mut now, mut orders) = (RenewalSchedule::default(), START, Vec::new());
         while now < START + days * DAY {
             match schedule.next(now) {
-                Step::Order => {
+                RenewalStep::Order => {
                     orders.push(now - START);
                     order(&mut schedule, now);
                 }
-                Step::FetchInfo => schedule.informed(now, window(now), 7),
-                Step::Wait { seconds } => now += seconds,
+                RenewalStep::FetchInfo => schedule.apply_renewal_info(now, window(now), 7),
+                RenewalStep::Wait { seconds } => now += seconds,
             }
         }
         orders
     }
 
-    fn issue(schedule: &mut Schedule, now: u64) {
-        schedule.issued(now, 90 * DAY);
+    fn issue(schedule: &mut RenewalSchedule, now: u64) {
+        schedule.record_issued(now, 90 * DAY);
     }
 
     #[test]
@@ -127,14 +127,18 @@ mod tests {
 
     #[test]
     fn failures_back_off_to_one_order_a_day() {
-        let times = orders(30, |schedule, now| _ = schedule.failed(now, None), |_| None);
+        let times = orders(
+            30,
+            |schedule, now| _ = schedule.record_failure(now, None),
+            |_| None,
+        );
         assert_eq!(times[..5], [0, 5, 15, 35, 75].map(|it| it * MINUTE));
         assert_eq!(times[times.len() - 1] - times[times.len() - 2], DAY);
     }
 
     #[test]
     fn retry_after_only_lengthens_the_delay() {
-        let delay = |asked| Schedule::default().failed(START, Some(asked));
+        let delay = |asked| RenewalSchedule::default().record_failure(START, Some(asked));
         assert_eq!(
             [1, 2 * DAY, u64::MAX].map(delay),
             [FIRST_RETRY, 2 * DAY, 7 * DAY]
@@ -152,7 +156,7 @@ mod tests {
     #[test]
     fn no_answer_of_an_authority_causes_a_tight_loop() {
         assert_eq!(orders(1, issue, |_| Some(0..1)).len(), 4);
-        let expired = orders(1, |schedule, now| schedule.issued(now, 0), |_| None);
+        let expired = orders(1, |schedule, now| schedule.record_issued(now, 0), |_| None);
         assert_eq!(expired[..2], [0, MINUTE]);
     }
 }

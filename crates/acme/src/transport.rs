@@ -21,16 +21,16 @@ const MAX_RESPONSE_BYTES: usize = 1 << 20;
 
 /// HTTP client for requests to the ACME CA. Cheap to clone.
 #[derive(Clone, Debug)]
-pub(super) struct Transport {
+pub(super) struct AcmeHttpClient {
     client: reqwest::Client,
     clock: Clock,
     /// `Retry-After` of the latest response that had an error status and this header.
     refused_for: Arc<Mutex<Option<Duration>>>,
 }
 
-// === impl Transport ===
+// === impl AcmeHttpClient ===
 
-impl Transport {
+impl AcmeHttpClient {
     /// A client that trusts the authorities in the file `ca`, or else the system's.
     pub(super) fn new(ca: Option<&Path>, clock: Clock) -> Result<Self, AcmeError> {
         let mut builder = reqwest::Client::builder()
@@ -93,7 +93,7 @@ impl Transport {
     }
 }
 
-impl HttpClient for Transport {
+impl HttpClient for AcmeHttpClient {
     fn request(
         &self,
         request: http::Request<BodyWrapper<Bytes>>,
@@ -123,10 +123,10 @@ fn with_causes(error: reqwest::Error) -> Error {
 mod tests {
     use super::*;
 
-    fn transport() -> Transport {
+    fn transport() -> AcmeHttpClient {
         // Sun, 09 Sep 2001 01:46:40 GMT
         let clock = Clock::with_source(|| Duration::from_secs(1_000_000_000));
-        Transport::new(None, clock).unwrap()
+        AcmeHttpClient::new(None, clock).unwrap()
     }
 
     #[tokio::test(start_paused = true)]

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
 
-use crate::metrics::Method;
+use crate::metrics::AdminMethod;
 
 /// Minimum token length; a shorter one could be guessed.
 const MIN_TOKEN_LENGTH: usize = 32;
@@ -19,7 +19,7 @@ const MIN_TOKEN_LENGTH: usize = 32;
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
 )]
 #[serde(rename_all = "lowercase")]
-pub enum Role {
+pub enum AdminRole {
     /// View server and cluster status.
     #[default]
     Read,
@@ -33,36 +33,36 @@ pub enum Role {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 #[schemars(extend("x-reload" = true))]
-pub struct Token {
+pub struct AdminTokenConfig {
     /// The token's owner, as logged with each operation.
     pub name: String,
     /// `read`: view server and cluster status. `operate`: also drain nodes, transfer leadership, and compare the
     /// running settings with the file. `admin`: also manage accounts and remove nodes.
-    pub role: Role,
+    pub role: AdminRole,
     /// The SHA-256 hash of the token, in hexadecimal. The server never stores the token itself.
     pub sha256: String,
 }
 
 /// An authenticated caller of the administration API.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Actor {
+pub struct AdminCaller {
     /// The caller's name in the log.
     pub name: String,
     /// The caller's role.
-    pub role: Role,
+    pub role: AdminRole,
     /// The caller's IP address; `None` on the local socket.
     pub from: Option<IpAddr>,
 }
 
 /// The bearer tokens that are configured for the administration API.
 #[derive(Clone, Debug, Default)]
-pub struct Tokens {
-    known: Vec<([u8; 32], Token)>,
+pub struct AdminTokens {
+    known: Vec<([u8; 32], AdminTokenConfig)>,
 }
 
 /// An invalid token entry in the configuration, with its zero-based index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum TokenError {
+pub enum AdminTokenError {
     /// The token entry has no name.
     #[error("admin.token.{0}.name is missing; it identifies the caller in the log")]
     Name(usize),
@@ -73,20 +73,20 @@ pub enum TokenError {
     Hash(usize),
 }
 
-// === impl Method ===
+// === impl AdminMethod ===
 
-impl Method {
+impl AdminMethod {
     /// The minimum role for this operation.
-    pub(crate) fn role(self) -> Role {
+    pub(crate) fn role(self) -> AdminRole {
         match self {
-            Self::ClusterStatus | Self::ListHosts => Role::Read,
+            Self::ClusterStatus | Self::ListHosts => AdminRole::Read,
             Self::CompareSettings
             | Self::ListStreams
             | Self::CloseStreams
             | Self::DrainNode
             | Self::UndrainNode
             | Self::Rebalance
-            | Self::TransferLeader => Role::Operate,
+            | Self::TransferLeader => AdminRole::Operate,
             Self::AddUser
             | Self::DeleteUser
             | Self::SetPassword
@@ -99,12 +99,12 @@ impl Method {
             | Self::DestroyRoom
             | Self::SetAffiliation
             | Self::EraseMessages
-            | Self::RemoveNode => Role::Admin,
+            | Self::RemoveNode => AdminRole::Admin,
         }
     }
 
     /// Whether the operation changes the server's state.
-    pub(crate) fn changes(self) -> bool {
+    pub(crate) fn is_mutating(self) -> bool {
         !matches!(
             self,
             Self::ClusterStatus
@@ -119,21 +119,21 @@ impl Method {
     }
 }
 
-// === impl Actor ===
+// === impl AdminCaller ===
 
-impl Actor {
+impl AdminCaller {
     /// The caller on the local socket: the server's own Unix user. It gets the `admin` role, since it can access all
     /// of the server's files anyway.
     pub fn local() -> Self {
         Self {
             name: "local".to_owned(),
-            role: Role::Admin,
+            role: AdminRole::Admin,
             from: None,
         }
     }
 }
 
-impl fmt::Display for Actor {
+impl fmt::Display for AdminCaller {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.from {
             Some(address) => write!(f, "{}@{address}", self.name),
@@ -142,7 +142,7 @@ impl fmt::Display for Actor {
     }
 }
 
-impl fmt::Display for Role {
+impl fmt::Display for AdminRole {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Read => "read",
@@ -152,21 +152,21 @@ impl fmt::Display for Role {
     }
 }
 
-// === impl Tokens ===
+// === impl AdminTokens ===
 
-impl Tokens {
+impl AdminTokens {
     /// Parses the configured tokens.
     ///
     /// # Errors
     /// The first invalid entry.
-    pub fn new(tokens: &[Token]) -> Result<Self, TokenError> {
-        let read = |(index, token): (usize, &Token)| {
+    pub fn new(tokens: &[AdminTokenConfig]) -> Result<Self, AdminTokenError> {
+        let read = |(index, token): (usize, &AdminTokenConfig)| {
             if token.name.is_empty() {
-                return Err(TokenError::Name(index));
+                return Err(AdminTokenError::Name(index));
             }
             let hash = HEXLOWER_PERMISSIVE.decode(token.sha256.as_bytes()).ok();
             let hash = hash.and_then(|hash| hash.try_into().ok());
-            let hash = hash.ok_or(TokenError::Hash(index))?;
+            let hash = hash.ok_or(AdminTokenError::Hash(index))?;
             Ok((hash, token.clone()))
         };
         let known = tokens.iter().enumerate().map(read);
@@ -180,7 +180,7 @@ impl Tokens {
     }
 
     /// Authenticates a token presented from address `from`. Compares in constant time.
-    pub fn find(&self, token: &str, from: Option<IpAddr>) -> Option<Actor> {
+    pub fn authenticate(&self, token: &str, from: Option<IpAddr>) -> Option<AdminCaller> {
         let hash = hash(token);
         let mut found = None;
         for (known, owner) in &self.known {
@@ -189,7 +189,7 @@ impl Tokens {
             }
         }
         let owner = found.filter(|_| token.len() >= MIN_TOKEN_LENGTH)?;
-        Some(Actor {
+        Some(AdminCaller {
             name: owner.name.clone(),
             role: owner.role,
             from,
@@ -215,62 +215,62 @@ fn hash(token: &str) -> [u8; 32] {
 
 #[cfg(test)]
 mod tests {
-    use rookery_telemetry::Label;
+    use rookery_telemetry::MetricLabel;
 
     use super::*;
 
-    fn token(name: &str, role: Role, sha256: String) -> Token {
+    fn token(name: &str, role: AdminRole, sha256: String) -> AdminTokenConfig {
         let name = name.to_owned();
-        Token { name, role, sha256 }
+        AdminTokenConfig { name, role, sha256 }
     }
 
     #[test]
     fn a_token_is_looked_up_by_its_hash() {
         let (secret, hash) = new_token().unwrap();
-        let tokens = Tokens::new(&[token("monitoring", Role::Read, hash)]).unwrap();
-        let found = tokens.find(&secret, None).unwrap();
+        let tokens = AdminTokens::new(&[token("monitoring", AdminRole::Read, hash)]).unwrap();
+        let found = tokens.authenticate(&secret, None).unwrap();
         assert_eq!(
             (found.name.as_str(), found.role),
-            ("monitoring", Role::Read)
+            ("monitoring", AdminRole::Read)
         );
-        assert_eq!(tokens.find(&format!("{secret}0"), None), None);
-        assert_eq!(tokens.find("", None), None);
+        assert_eq!(tokens.authenticate(&format!("{secret}0"), None), None);
+        assert_eq!(tokens.authenticate("", None), None);
     }
 
     #[test]
     fn a_guessable_token_is_rejected() {
-        let tokens = Tokens::new(&[token(
+        let tokens = AdminTokens::new(&[token(
             "careless",
-            Role::Admin,
+            AdminRole::Admin,
             HEXLOWER.encode(&hash("secret")),
         )])
         .unwrap();
-        assert_eq!(tokens.find("secret", None), None);
+        assert_eq!(tokens.authenticate("secret", None), None);
     }
 
     #[test]
     fn a_token_without_name_or_hash_is_refused() {
-        let error = |token| Tokens::new(&[token]).unwrap_err();
+        let error = |token| AdminTokens::new(&[token]).unwrap_err();
         let hash = "0".repeat(64);
         assert_eq!(
-            error(token("", Role::Read, hash.clone())),
-            TokenError::Name(0)
+            error(token("", AdminRole::Read, hash.clone())),
+            AdminTokenError::Name(0)
         );
         for wrong in ["", "0", &hash.replace('0', "g"), &format!("{hash}00")] {
             assert_eq!(
-                error(token("a", Role::Read, wrong.to_owned())),
-                TokenError::Hash(0)
+                error(token("a", AdminRole::Read, wrong.to_owned())),
+                AdminTokenError::Hash(0)
             );
         }
     }
 
     #[test]
     fn the_read_role_has_no_write_or_account_operations() {
-        for method in Method::VALUES
+        for method in AdminMethod::VALUES
             .iter()
-            .filter(|method| method.role() == Role::Read)
+            .filter(|method| method.role() == AdminRole::Read)
         {
-            assert!(!method.changes(), "{method:?}");
+            assert!(!method.is_mutating(), "{method:?}");
             assert!(!method.value().contains("user"), "{method:?}");
         }
     }

@@ -6,7 +6,7 @@ use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::http::PATH;
+use crate::http::PATH_PREFIX;
 use crate::request::{Request, Response};
 
 /// Timeout of one request. The slowest is an import of many accounts.
@@ -14,26 +14,26 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A connection to the administration socket of a running server.
 #[derive(Debug)]
-pub struct Client {
+pub struct AdminClient {
     path: PathBuf,
     stream: BufReader<UnixStream>,
 }
 
 /// Why a request could not be sent or got no response.
 #[derive(Debug, thiserror::Error)]
-pub enum ClientError {
+pub enum AdminClientError {
     /// The socket belongs to another user.
     #[error(
         "the administration socket {} denies access to this user; run the command as the user that runs the server",
         .0.display()
     )]
-    NotAllowed(PathBuf),
+    PermissionDenied(PathBuf),
     /// The server has not answered in time.
     #[error(
         "the server behind {} does not answer; check its log, and restart it if it hangs",
         .0.display()
     )]
-    Silent(PathBuf),
+    Timeout(PathBuf),
     /// The server closed the connection: it is stopping, or has too many clients.
     #[error(
         "the server behind {} closed the connection without an answer; try again later",
@@ -50,15 +50,15 @@ pub enum ClientError {
     },
     /// This version cannot parse the response.
     #[error("cannot parse the server's response ({0}); use the same version of rookery")]
-    NotUnderstood(#[from] serde_json::Error),
+    InvalidResponse(#[from] serde_json::Error),
 }
 
-// === impl Client ===
+// === impl AdminClient ===
 
-impl Client {
+impl AdminClient {
     /// Connects to the socket at `path`; `None` if no server listens there.
-    pub fn connect(path: &Path) -> Result<Option<Self>, ClientError> {
-        let failed = |error| ClientError::from_io(path, error);
+    pub fn connect(path: &Path) -> Result<Option<Self>, AdminClientError> {
+        let failed = |error| AdminClientError::from_io(path, error);
         let stream = match UnixStream::connect(path) {
             Ok(stream) => stream,
             Err(error) => {
@@ -85,34 +85,34 @@ impl Client {
     }
 
     /// Sends a request and waits for the response.
-    pub fn request(&mut self, request: &Request) -> Result<Response, ClientError> {
-        let message = message(request)?;
+    pub fn request(&mut self, request: &Request) -> Result<Response, AdminClientError> {
+        let message = encode_request(request)?;
         let exchanged = self.stream.get_mut().write_all(&message);
-        let answer = exchanged.and_then(|()| answer(&mut self.stream));
-        let answer = answer.map_err(|error| ClientError::from_io(&self.path, error))?;
+        let answer = exchanged.and_then(|()| read_response_body(&mut self.stream));
+        let answer = answer.map_err(|error| AdminClientError::from_io(&self.path, error))?;
         Ok(serde_json::from_slice(&answer)?)
     }
 }
 
 /// Encodes a request as HTTP.
-fn message(request: &Request) -> serde_json::Result<Vec<u8>> {
+fn encode_request(request: &Request) -> serde_json::Result<Vec<u8>> {
     let (operation, fields) = request.parts()?;
     let name = operation.name();
-    if !operation.changes() {
+    if !operation.is_mutating() {
         let query = serde_urlencoded::to_string(&fields).map_err(serde::ser::Error::custom)?;
-        let head = format!("GET {PATH}{name}?{query} HTTP/1.1\r\nHost: localhost\r\n\r\n");
+        let head = format!("GET {PATH_PREFIX}{name}?{query} HTTP/1.1\r\nHost: localhost\r\n\r\n");
         return Ok(head.into_bytes());
     }
     let body = serde_json::to_vec(&fields)?;
     let length = body.len();
     let head = format!(
-        "POST {PATH}{name} HTTP/1.1\r\nHost: localhost\r\nContent-Length: {length}\r\n\r\n"
+        "POST {PATH_PREFIX}{name} HTTP/1.1\r\nHost: localhost\r\nContent-Length: {length}\r\n\r\n"
     );
     Ok([head.into_bytes(), body].concat())
 }
 
 /// Reads a response body. The status code is ignored, since the body has the same information.
-fn answer(stream: &mut impl BufRead) -> io::Result<Vec<u8>> {
+fn read_response_body(stream: &mut impl BufRead) -> io::Result<Vec<u8>> {
     let mut length = 0;
     let mut line = String::new();
     loop {
@@ -135,14 +135,14 @@ fn answer(stream: &mut impl BufRead) -> io::Result<Vec<u8>> {
     Ok(body)
 }
 
-// === impl ClientError ===
+// === impl AdminClientError ===
 
-impl ClientError {
+impl AdminClientError {
     fn from_io(path: &Path, source: io::Error) -> Self {
         let path = path.to_owned();
         match source.kind() {
-            io::ErrorKind::PermissionDenied => Self::NotAllowed(path),
-            io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => Self::Silent(path),
+            io::ErrorKind::PermissionDenied => Self::PermissionDenied(path),
+            io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => Self::Timeout(path),
             io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset => Self::Closed(path),
             _ => Self::Io { path, source },
         }

@@ -5,16 +5,16 @@ use std::path::PathBuf;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::access::Token;
+use crate::access::AdminTokenConfig;
 
 /// `[admin]`: access to the administration API. The server's own user connects through a local socket, as
 /// `rookery user` and other commands do. Others use HTTP on `[listener.ops]` with a token.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-pub struct Config {
+pub struct AdminConfig {
     /// The socket; only the server's own user, and root, can use it. A path has at most 107 bytes.
     /// Absent: `admin.sock` in `data_dir`.
     pub socket: Option<PathBuf>,
     /// The bearer tokens that the administration API accepts.
-    pub token: Vec<Token>,
+    pub token: Vec<AdminTokenConfig>,
 }

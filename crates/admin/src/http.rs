@@ -1,34 +1,34 @@
 //! HTTP mapping of requests and responses: `GET /admin/v1/OPERATION?FIELD=...` for read-only operations, and `POST
 //! /admin/v1/OPERATION` with the fields as a JSON object for mutating ones.
 
-use rookery_telemetry::Label;
+use rookery_telemetry::MetricLabel;
 use serde_json::{Map, Value};
 
-use crate::access::Role;
-use crate::metrics::Method;
+use crate::access::AdminRole;
+use crate::metrics::AdminMethod;
 use crate::request::{Request, Response};
 
 /// The path prefix of all operations.
-pub const PATH: &str = "/admin/v1/";
+pub const PATH_PREFIX: &str = "/admin/v1/";
 
 /// Maximum body size. It fits the largest import with passwords of the maximum length.
 pub const MAX_BODY_BYTES: usize = 4 << 20;
 
 /// An administration operation, identified by the name in its URL path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Operation(pub(crate) Method);
+pub struct AdminHttpOperation(pub(crate) AdminMethod);
 
 /// A request that cannot be parsed.
 #[derive(Debug, thiserror::Error)]
 #[error("the request is not understood ({0}); see /admin/v1/openapi.json")]
-pub struct InvalidRequest(#[from] serde_json::Error);
+pub struct InvalidAdminRequest(#[from] serde_json::Error);
 
-// === impl Operation ===
+// === impl AdminHttpOperation ===
 
-impl Operation {
+impl AdminHttpOperation {
     /// All operations of the administration API.
     pub fn all() -> impl Iterator<Item = Self> {
-        Method::VALUES.iter().copied().map(Self)
+        AdminMethod::VALUES.iter().copied().map(Self)
     }
 
     /// Finds the operation with this name.
@@ -42,12 +42,12 @@ impl Operation {
     }
 
     /// Whether the operation changes the server's state. Such operations use `POST`, and the others `GET`.
-    pub fn changes(self) -> bool {
-        self.0.changes()
+    pub fn is_mutating(self) -> bool {
+        self.0.is_mutating()
     }
 
     /// The minimum role for this operation.
-    pub fn role(self) -> Role {
+    pub fn role(self) -> AdminRole {
         self.0.role()
     }
 
@@ -55,7 +55,7 @@ impl Operation {
     ///
     /// # Errors
     /// When the fields do not match the operation.
-    pub fn request(self, mut fields: Map<String, Value>) -> Result<Request, InvalidRequest> {
+    pub fn request(self, mut fields: Map<String, Value>) -> Result<Request, InvalidAdminRequest> {
         let name = Value::String(self.name().to_owned());
         fields.insert("operation".to_owned(), name);
         Ok(serde_json::from_value(Value::Object(fields))?)
@@ -69,12 +69,12 @@ impl Request {
     ///
     /// # Errors
     /// Never, for the existing request types.
-    pub(crate) fn parts(&self) -> serde_json::Result<(Operation, Map<String, Value>)> {
+    pub(crate) fn parts(&self) -> serde_json::Result<(AdminHttpOperation, Map<String, Value>)> {
         let Value::Object(mut fields) = serde_json::to_value(self)? else {
-            return Ok((Operation(Method::of(self)), Map::new()));
+            return Ok((AdminHttpOperation(AdminMethod::of(self)), Map::new()));
         };
         fields.retain(|name, value| name != "operation" && !value.is_null());
-        Ok((Operation(Method::of(self)), fields))
+        Ok((AdminHttpOperation(AdminMethod::of(self)), fields))
     }
 }
 
@@ -117,14 +117,14 @@ mod tests {
         ];
         for request in requests {
             let (operation, fields) = request.parts().unwrap();
-            assert_eq!(Operation::named(operation.name()), Some(operation));
+            assert_eq!(AdminHttpOperation::named(operation.name()), Some(operation));
             assert_eq!(operation.request(fields).unwrap(), request);
         }
     }
 
     #[test]
     fn fields_of_another_operation_are_refused() {
-        let drain = Operation::named("drain_node").unwrap();
+        let drain = AdminHttpOperation::named("drain_node").unwrap();
         let fields = |text: &str| serde_json::from_str(text).unwrap();
         assert!(drain.request(fields(r#"{"node":7}"#)).is_ok());
         for wrong in ["{}", r#"{"node":"7"}"#, r#"{"node":7,"force":true}"#] {

@@ -1,13 +1,13 @@
 //! Administrative operations, defined once and offered by HTTP and on the command line.
 //!
 //! * [`Request`] and [`Response`] define the API; [`http`] maps it to HTTP, and [`openapi`] describes it;
-//! * [`Operations`] executes requests on the account store and, through the ports [`Nodes`], [`Rooms`],
-//!   [`Streams`] and [`Configuration`], on the cluster, rooms, server-to-server streams and settings;
+//! * [`AdminOperations`] executes requests on the account store and, through the ports [`ClusterControl`], [`RoomControl`],
+//!   [`FederationControl`] and [`SettingsComparer`], on the cluster, rooms, server-to-server streams and settings;
 //! * [`access`] has the roles and tokens;
-//! * [`Client`] sends requests to a server on this machine.
+//! * [`AdminClient`] sends requests to a server on this machine.
 //!
 //! This crate knows nothing of the command line or of sessions: it ends the sessions of an
-//! account through the port [`Sessions`].
+//! account through the port [`SessionControl`].
 
 pub mod access;
 mod client;
@@ -22,12 +22,12 @@ pub mod rooms;
 mod settings;
 pub mod streams;
 
-pub use access::{Actor, Role, TokenError, Tokens};
-pub use client::{Client, ClientError};
-pub use cluster::Nodes;
-pub use config::Config;
-pub use operations::{Operations, Sessions};
+pub use access::{AdminCaller, AdminRole, AdminTokenError, AdminTokens};
+pub use client::{AdminClient, AdminClientError};
+pub use cluster::ClusterControl;
+pub use config::AdminConfig;
+pub use operations::{AdminOperations, SessionControl};
 pub use request::{MAX_USERS_PER_BATCH, NewUser, Request, Response, Secret};
-pub use rooms::Rooms;
-pub use settings::{Configuration, Difference};
-pub use streams::Streams;
+pub use rooms::RoomControl;
+pub use settings::{Difference, SettingsComparer};
+pub use streams::FederationControl;

@@ -1,12 +1,12 @@
 //! Administration metrics.
 
-use rookery_telemetry::{CounterFamily2, Registry, label};
+use rookery_telemetry::{CounterFamily2, MetricRegistry, label};
 
 use crate::request::{Request, Response};
 
 label! {
     /// An administration operation, as a metric label. These names are also used in request paths.
-    pub(crate) enum Method("method") {
+    pub(crate) enum AdminMethod("method") {
         /// Create an account.
         AddUser = "add_user",
         /// Delete an account.
@@ -56,7 +56,7 @@ label! {
 
 label! {
     /// The outcome of a request.
-    pub(crate) enum Code("code") {
+    pub(crate) enum AdminOutcome("code") {
         /// The operation succeeded.
         Ok = "ok",
         /// The operation was refused, forbidden or not confirmed.
@@ -68,14 +68,14 @@ label! {
 
 /// The metrics of administration requests.
 #[derive(Clone, Debug)]
-pub(crate) struct Metrics {
-    requests: CounterFamily2<Method, Code>,
+pub(crate) struct AdminMetrics {
+    requests: CounterFamily2<AdminMethod, AdminOutcome>,
 }
 
-// === impl Metrics ===
+// === impl AdminMetrics ===
 
-impl Metrics {
-    pub(crate) fn register(registry: &Registry) -> Self {
+impl AdminMetrics {
+    pub(crate) fn register(registry: &MetricRegistry) -> Self {
         let requests = registry.counters2(
             "admin_requests_total",
             "Administration requests, by operation and outcome.",
@@ -83,21 +83,21 @@ impl Metrics {
         Self { requests }
     }
 
-    pub(crate) fn count(&self, method: Method, response: &Response) {
+    pub(crate) fn count(&self, method: AdminMethod, response: &Response) {
         let code = match response {
             Response::Refused { .. }
             | Response::Forbidden { .. }
-            | Response::Unconfirmed { .. } => Code::Refused,
-            Response::Failed { .. } => Code::Failed,
-            _ => Code::Ok,
+            | Response::Unconfirmed { .. } => AdminOutcome::Refused,
+            Response::Failed { .. } => AdminOutcome::Failed,
+            _ => AdminOutcome::Ok,
         };
         self.requests.of(method, code).increment();
     }
 }
 
-// === impl Method ===
+// === impl AdminMethod ===
 
-impl Method {
+impl AdminMethod {
     pub(crate) fn of(request: &Request) -> Self {
         match request {
             Request::AddUser(_) => Self::AddUser,

@@ -3,7 +3,7 @@
 use schemars::generate::SchemaSettings;
 use serde_json::{Map, Value, json};
 
-use crate::http::{Operation, PATH};
+use crate::http::{AdminHttpOperation, PATH_PREFIX};
 use crate::request::{Request, Response};
 
 const ABOUT: &str = "\
@@ -22,10 +22,10 @@ pub fn document() -> Value {
     generator.subschema_for::<Response>();
     let mut schemas = generator.take_definitions(true);
     let requests = schemas.remove("Request").unwrap_or_default();
-    let paths: Map<String, Value> = Operation::all()
+    let paths: Map<String, Value> = AdminHttpOperation::all()
         .map(|operation| {
-            let path = format!("{PATH}{}", operation.name());
-            (path, described(operation, fields(&requests, operation)))
+            let path = format!("{PATH_PREFIX}{}", operation.name());
+            (path, path_item(operation, fields(&requests, operation)))
         })
         .collect();
     json!({
@@ -41,7 +41,7 @@ pub fn document() -> Value {
 }
 
 /// The schema of an operation's fields.
-fn fields(requests: &Value, operation: Operation) -> Value {
+fn fields(requests: &Value, operation: AdminHttpOperation) -> Value {
     let all = requests.get("oneOf").and_then(Value::as_array);
     let is_it = |schema: &&Value| {
         let name = schema.pointer("/properties/operation/const");
@@ -58,7 +58,7 @@ fn fields(requests: &Value, operation: Operation) -> Value {
     schema.unwrap_or_default()
 }
 
-fn described(operation: Operation, mut fields: Value) -> Value {
+fn path_item(operation: AdminHttpOperation, mut fields: Value) -> Value {
     let text = fields
         .as_object_mut()
         .and_then(|it| it.remove("description"));
@@ -79,7 +79,7 @@ fn described(operation: Operation, mut fields: Value) -> Value {
             "503": answer("`failed`: a retry may succeed."),
         }
     });
-    let (method, key, value) = if operation.changes() {
+    let (method, key, value) = if operation.is_mutating() {
         let body =
             json!({ "required": true, "content": { "application/json": { "schema": fields } } });
         ("post", "requestBody", body)
@@ -115,8 +115,12 @@ mod tests {
                 .pointer(path)
                 .unwrap_or_else(|| panic!("{path}: {document:#}"))
         };
-        for operation in Operation::all() {
-            let method = if operation.changes() { "post" } else { "get" };
+        for operation in AdminHttpOperation::all() {
+            let method = if operation.is_mutating() {
+                "post"
+            } else {
+                "get"
+            };
             let summary = at(&format!(
                 "/paths/~1admin~1v1~1{}/{method}/summary",
                 operation.name()

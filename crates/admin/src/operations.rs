@@ -4,21 +4,21 @@ use std::fmt;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use rookery_auth::{AccountError, Accounts, NewAccount};
+use rookery_auth::{AccountError, AccountManager, NewAccount};
 use rookery_stanza::{BareJid, Stanza};
-use rookery_telemetry::{Label, Registry};
+use rookery_telemetry::{MetricLabel, MetricRegistry};
 
-use crate::access::Actor;
-use crate::cluster::{self, Nodes};
-use crate::metrics::{Method, Metrics};
+use crate::access::AdminCaller;
+use crate::cluster::{self, ClusterControl};
+use crate::metrics::{AdminMethod, AdminMetrics};
 use crate::request::{MAX_USERS_PER_BATCH, NewUser, Request, Response};
-use crate::rooms::{self, Rooms};
-use crate::settings::Configuration;
-use crate::streams::{MAX_LISTED_STREAMS, Streams};
+use crate::rooms::{self, RoomControl};
+use crate::settings::SettingsComparer;
+use crate::streams::{FederationControl, MAX_LISTED_STREAMS};
 
 /// The session operations that administration needs.
 #[async_trait]
-pub trait Sessions: Send + Sync + fmt::Debug {
+pub trait SessionControl: Send + Sync + fmt::Debug {
     /// Ends all sessions of an account, after its deletion or a password change.
     async fn end(&self, account: &BareJid);
 
@@ -28,28 +28,28 @@ pub trait Sessions: Send + Sync + fmt::Debug {
 
 /// Executes administration requests on accounts, rooms, federation, settings and the cluster. Cheap to clone.
 #[derive(Clone, Debug)]
-pub struct Operations {
-    accounts: Accounts,
+pub struct AdminOperations {
+    accounts: AccountManager,
     hosts: Arc<[String]>,
-    sessions: Option<Arc<dyn Sessions>>,
-    nodes: Option<Arc<dyn Nodes>>,
-    rooms: Option<Arc<dyn Rooms>>,
-    settings: Option<Arc<dyn Configuration>>,
-    streams: Option<Arc<dyn Streams>>,
-    metrics: Metrics,
+    sessions: Option<Arc<dyn SessionControl>>,
+    nodes: Option<Arc<dyn ClusterControl>>,
+    rooms: Option<Arc<dyn RoomControl>>,
+    settings: Option<Arc<dyn SettingsComparer>>,
+    streams: Option<Arc<dyn FederationControl>>,
+    metrics: AdminMetrics,
 }
 
-// === impl Operations ===
+// === impl AdminOperations ===
 
-impl Operations {
+impl AdminOperations {
     /// Creates the operations on the accounts of `hosts`. `sessions` is `None` while no server runs.
     pub fn new(
-        accounts: Accounts,
+        accounts: AccountManager,
         hosts: Vec<String>,
-        sessions: Option<Arc<dyn Sessions>>,
-        registry: &Registry,
+        sessions: Option<Arc<dyn SessionControl>>,
+        registry: &MetricRegistry,
     ) -> Self {
-        let metrics = Metrics::register(registry);
+        let metrics = AdminMetrics::register(registry);
         Self {
             accounts,
             hosts: hosts.into(),
@@ -63,32 +63,32 @@ impl Operations {
     }
 
     /// Enables the cluster operations.
-    pub fn in_cluster(self, nodes: Arc<dyn Nodes>) -> Self {
+    pub fn in_cluster(self, nodes: Arc<dyn ClusterControl>) -> Self {
         let nodes = Some(nodes);
         Self { nodes, ..self }
     }
 
     /// Enables the room operations.
-    pub fn with_rooms(self, rooms: Arc<dyn Rooms>) -> Self {
+    pub fn with_rooms(self, rooms: Arc<dyn RoomControl>) -> Self {
         let rooms = Some(rooms);
         Self { rooms, ..self }
     }
 
     /// Enables the comparison of the running settings with the file.
-    pub fn with_settings(self, settings: Arc<dyn Configuration>) -> Self {
+    pub fn with_settings(self, settings: Arc<dyn SettingsComparer>) -> Self {
         let settings = Some(settings);
         Self { settings, ..self }
     }
 
     /// Enables the operations on server-to-server streams.
-    pub fn with_streams(self, streams: Arc<dyn Streams>) -> Self {
+    pub fn with_streams(self, streams: Arc<dyn FederationControl>) -> Self {
         let streams = Some(streams);
         Self { streams, ..self }
     }
 
     /// Checks the caller's role and executes the request. Changes are logged with the caller's name.
-    pub async fn perform(&self, actor: &Actor, request: Request) -> Response {
-        let (method, subject) = (Method::of(&request), request.subject());
+    pub async fn perform(&self, actor: &AdminCaller, request: Request) -> Response {
+        let (method, subject) = (AdminMethod::of(&request), request.subject());
         let response = if actor.role < method.role() {
             let (needed, has) = (method.role(), actor.role);
             let reason = format!(
@@ -100,7 +100,7 @@ impl Operations {
             self.execute(request).await
         };
         let (operation, outcome) = (method.value(), outcome(&response));
-        if method.changes() {
+        if method.is_mutating() {
             tracing::info!(%actor, operation, subject, outcome, "administration");
         } else {
             tracing::debug!(%actor, operation, subject, outcome, "administration");
@@ -116,7 +116,7 @@ impl Operations {
             Request::SetPassword(user) => done(self.set_password(user).await),
             Request::UserExists { jid } => match self.accounts.exists(&jid).await {
                 Ok(exists) => Response::Exists { exists },
-                Err(error) => refusal(&error),
+                Err(error) => error_response(&error),
             },
             Request::ListHosts => Response::Hosts {
                 hosts: self.hosts.to_vec(),
@@ -184,7 +184,7 @@ impl Operations {
         // End the sessions before deleting, while the account's home still knows which contacts need unavailable
         // presence.
         self.end_sessions(&account).await;
-        let farewells = self.accounts.farewells(&account).await?;
+        let farewells = self.accounts.removal_notifications(&account).await?;
         let deleted = self.accounts.delete(jid).await;
         if let (Ok(_), Some(sessions)) = (&deleted, &self.sessions) {
             sessions.send(farewells).await;
@@ -196,7 +196,7 @@ impl Operations {
     }
 
     async fn set_password(&self, user: NewUser) -> Result<(), AccountError> {
-        let account = self.accounts.address(&user.jid)?;
+        let account = self.accounts.parse_account_jid(&user.jid)?;
         self.accounts
             .set_password(&user.jid, user.password.0)
             .await?;
@@ -213,13 +213,13 @@ impl Operations {
     async fn list(&self, host: &str, after: Option<&str>) -> Response {
         let prepared = BareJid::parse(host).map(|jid| jid.domain().to_owned());
         let Some(host) = prepared.ok().filter(|host| self.hosts.contains(host)) else {
-            return refusal(&AccountError::UnknownHost(host.to_owned()));
+            return error_response(&AccountError::UnknownHost(host.to_owned()));
         };
         match self.accounts.list(&host, after, MAX_USERS_PER_BATCH).await {
             Ok(users) => Response::Users {
                 users: users.iter().map(BareJid::to_string).collect(),
             },
-            Err(error) => refusal(&error),
+            Err(error) => error_response(&error),
         }
     }
 
@@ -253,12 +253,12 @@ fn no_streams() -> Response {
 fn done(result: Result<(), AccountError>) -> Response {
     match result {
         Ok(()) => Response::Done,
-        Err(error) => refusal(&error),
+        Err(error) => error_response(&error),
     }
 }
 
 /// Maps an error to `Failed` if a retry may help, else to `Refused`.
-fn refusal(error: &AccountError) -> Response {
+fn error_response(error: &AccountError) -> Response {
     let reason = error.to_string();
     match error {
         AccountError::Store(_) | AccountError::Hashing(_) | AccountError::Randomness(_) => {

@@ -8,34 +8,44 @@ use serde::{Deserialize, Serialize};
 
 use crate::request::{Request, Response};
 
-/// The maximum number of rooms in one [`Response::Rooms`].
+/// The maximum number of rooms in one [`Response::RoomControl`].
 pub const MAX_ROOMS_PER_PAGE: usize = 512;
 
 /// Administration of the rooms of a server or cluster. Errors carry a reason for the caller.
 #[async_trait]
-pub trait Rooms: Send + Sync + fmt::Debug {
+pub trait RoomControl: Send + Sync + fmt::Debug {
     /// Lists the JIDs of up to 512 rooms in order, starting after the room `after`.
-    async fn list(&self, after: Option<&str>) -> Result<Vec<String>, RoomError>;
+    async fn list(&self, after: Option<&str>) -> Result<Vec<String>, RoomOperationError>;
 
     /// Returns a room's settings, occupants and affiliations.
-    async fn show(&self, room: &str) -> Result<Room, RoomError>;
+    async fn show(&self, room: &str) -> Result<Room, RoomOperationError>;
 
     /// Creates a persistent room.
-    async fn create(&self, room: &str, owner: &str, name: Option<String>) -> Result<(), RoomError>;
+    async fn create(
+        &self,
+        room: &str,
+        owner: &str,
+        name: Option<String>,
+    ) -> Result<(), RoomOperationError>;
 
     /// Removes all occupants and destroys the room.
-    async fn destroy(&self, room: &str, reason: Option<String>) -> Result<(), RoomError>;
+    async fn destroy(&self, room: &str, reason: Option<String>) -> Result<(), RoomOperationError>;
 
     /// Gives an account an affiliation with a room.
-    async fn affiliate(&self, room: &str, user: &str, affiliation: &str) -> Result<(), RoomError>;
+    async fn affiliate(
+        &self,
+        room: &str,
+        user: &str,
+        affiliation: &str,
+    ) -> Result<(), RoomOperationError>;
 
     /// Erases all of an account's messages in a room, and returns their number.
-    async fn erase(&self, room: &str, user: &str) -> Result<usize, RoomError>;
+    async fn erase(&self, room: &str, user: &str) -> Result<usize, RoomOperationError>;
 }
 
 /// Why a room operation failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum RoomError {
+pub enum RoomOperationError {
     /// The operation is not allowed or not needed; a retry will not help.
     Permanent(String),
     /// The operation failed; a retry may succeed.
@@ -80,7 +90,7 @@ pub struct Affiliation {
 }
 
 /// Executes a request about rooms.
-pub(crate) async fn execute(rooms: &dyn Rooms, request: Request) -> Response {
+pub(crate) async fn execute(rooms: &dyn RoomControl, request: Request) -> Response {
     let done = match request {
         Request::ListRooms { after } => {
             let rooms = rooms.list(after.as_deref()).await;
@@ -106,10 +116,12 @@ pub(crate) async fn execute(rooms: &dyn Rooms, request: Request) -> Response {
             let erased = rooms.erase(&jid, &user).await;
             erased.map(|messages| Response::Erased { messages })
         }
-        _ => Err(RoomError::Permanent("not a room operation".to_owned())),
+        _ => Err(RoomOperationError::Permanent(
+            "not a room operation".to_owned(),
+        )),
     };
     done.unwrap_or_else(|refused| match refused {
-        RoomError::Permanent(reason) => Response::Refused { reason },
-        RoomError::Temporary(reason) => Response::Failed { reason },
+        RoomOperationError::Permanent(reason) => Response::Refused { reason },
+        RoomOperationError::Temporary(reason) => Response::Failed { reason },
     })
 }

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 /// Compares a server's running settings with its configuration file.
 #[async_trait]
-pub trait Configuration: Send + Sync + fmt::Debug {
+pub trait SettingsComparer: Send + Sync + fmt::Debug {
     /// Lists the settings whose running value differs from the file.
     ///
     /// # Errors

@@ -5,11 +5,11 @@ use std::fmt;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The maximum number of streams in one [`Response::Streams`](crate::Response::Streams).
+/// The maximum number of streams in one [`Response::FederationControl`](crate::Response::Streams).
 pub const MAX_LISTED_STREAMS: usize = 512;
 
 /// Administration of server-to-server streams.
-pub trait Streams: Send + Sync + fmt::Debug {
+pub trait FederationControl: Send + Sync + fmt::Debug {
     /// Lists the streams with `domain`, or all streams, ordered by domain.
     fn list(&self, domain: Option<&str>) -> Vec<Stream>;
 

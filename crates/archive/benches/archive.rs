@@ -2,11 +2,11 @@
 
 use bytes::Bytes;
 use criterion::{Criterion, criterion_group, criterion_main};
-use rookery_archive::{Side, Treatment};
-use rookery_stanza::payload::archive::QueryResult;
-use rookery_stanza::payload::carbon::{Carbon, Direction};
-use rookery_stanza::payload::delay::Delay;
-use rookery_stanza::payload::forwarded::Forwarded;
+use rookery_archive::{ConversationSide, MessageHandling};
+use rookery_stanza::payload::archive::MamResult;
+use rookery_stanza::payload::carbon::{CarbonDirection, CarbonPayload};
+use rookery_stanza::payload::delay::DelayedDelivery;
+use rookery_stanza::payload::forwarded::ForwardedStanza;
 use rookery_stanza::payload::stanza_id::StanzaId;
 use rookery_stanza::{BareJid, MessageType, Stanza};
 use std::hint::black_box;
@@ -21,7 +21,7 @@ const UNKNOWN: &[u8] =
     <x xmlns='urn:example:one'/><x xmlns='urn:example:two'/></message>";
 
 fn stanza(xml: &'static [u8]) -> Stanza {
-    Stanza::parse_again(Bytes::from_static(xml)).unwrap_or_else(|_| std::process::abort())
+    Stanza::parse_trusted(Bytes::from_static(xml)).unwrap_or_else(|_| std::process::abort())
 }
 
 fn romeo() -> BareJid {
@@ -32,10 +32,10 @@ fn messages(criterion: &mut Criterion) {
     let (message, unknown) = (stanza(MESSAGE), stanza(UNKNOWN));
     let account = romeo();
     criterion.bench_function("judge a chat message", |bencher| {
-        bencher.iter(|| Treatment::of(black_box(&message), Side::Recipient));
+        bencher.iter(|| MessageHandling::of(black_box(&message), ConversationSide::Recipient));
     });
     criterion.bench_function("judge a message of unknown payloads", |bencher| {
-        bencher.iter(|| Treatment::of(black_box(&unknown), Side::Recipient));
+        bencher.iter(|| MessageHandling::of(black_box(&unknown), ConversationSide::Recipient));
     });
     criterion.bench_function(
         "look for forged stanza ids where there are none",
@@ -46,16 +46,16 @@ fn messages(criterion: &mut Criterion) {
     );
     criterion.bench_function("make a carbon copy", |bencher| {
         bencher.iter(|| {
-            Carbon::new(Direction::Received, black_box(&message))
+            CarbonPayload::new(CarbonDirection::Received, black_box(&message))
                 .into_message(&account, MessageType::Chat)
         });
     });
     criterion.bench_function("make a result of a query", |bencher| {
-        let result = QueryResult {
+        let result = MamResult {
             query_id: Some("f27".into()),
             id: "28482-98726-73623".into(),
-            message: Forwarded {
-                delay: Some(Delay {
+            message: ForwardedStanza {
+                delay: Some(DelayedDelivery {
                     from: None,
                     stamp: 1_278_803_305_000,
                     reason: None,

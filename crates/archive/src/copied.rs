@@ -7,31 +7,34 @@ use std::collections::VecDeque;
 
 use rookery_stanza::{Jid, Stanza};
 
-use crate::classification::{Copies, Side, Treatment};
+use crate::classification::{CarbonEligibility, ConversationSide, MessageHandling};
 
 /// An account's most recent carbon-copied messages.
 #[derive(Debug)]
-pub struct CopiedMessages {
+pub struct RecentCarbonCopies {
     /// A hash of each message, oldest first. A collision only causes one extra error to be copied.
     marks: VecDeque<u64>,
-    most: usize,
+    capacity: usize,
 }
 
-// === impl CopiedMessages ===
+// === impl RecentCarbonCopies ===
 
-impl CopiedMessages {
+impl RecentCarbonCopies {
     /// Creates an empty list for up to `most` messages.
     pub fn new(most: usize) -> Self {
         Self {
             marks: VecDeque::new(),
-            most,
+            capacity: most,
         }
     }
 
     /// Restores a list for up to `most` messages from the hashes of another instance.
     pub fn of(most: usize, marks: Vec<u64>) -> Self {
         let marks = marks.into();
-        Self { marks, most }
+        Self {
+            marks,
+            capacity: most,
+        }
     }
 
     /// The message hashes, oldest first. They are the same on every node.
@@ -41,26 +44,31 @@ impl CopiedMessages {
 
     /// Returns whether a message is carbon-copied to the account's other clients. A copied message is remembered, so
     /// that an error reply to it is copied too.
-    pub fn copies(&mut self, message: &Stanza, treatment: Treatment, side: Side) -> bool {
+    pub fn should_copy(
+        &mut self,
+        message: &Stanza,
+        treatment: MessageHandling,
+        side: ConversationSide,
+    ) -> bool {
         let contact = match side {
-            Side::Sender => message.to.as_ref(),
-            Side::Recipient => message.from.as_ref(),
+            ConversationSide::Sender => message.to.as_ref(),
+            ConversationSide::Recipient => message.from.as_ref(),
         };
-        let mark = mark(contact, message.id.as_deref());
+        let mark = message_hash(contact, message.id.as_deref());
         match treatment.copies {
-            Copies::No => false,
-            Copies::Yes => {
+            CarbonEligibility::No => false,
+            CarbonEligibility::Yes => {
                 if let Some(mark) = mark {
                     self.remember(mark);
                 }
                 true
             }
-            Copies::AsTheOriginal => mark.is_some_and(|mark| self.marks.contains(&mark)),
+            CarbonEligibility::AsTheOriginal => mark.is_some_and(|mark| self.marks.contains(&mark)),
         }
     }
 
     fn remember(&mut self, mark: u64) {
-        if self.marks.len() >= self.most {
+        if self.marks.len() >= self.capacity {
             self.marks.pop_front();
         }
         self.marks.push_back(mark);
@@ -69,7 +77,7 @@ impl CopiedMessages {
 
 /// Hashes what a message and its error share: the contact's bare JID and the id. The function is FNV-1a and must
 /// not change, because other nodes read the hashes.
-fn mark(contact: Option<&Jid>, id: Option<&str>) -> Option<u64> {
+fn message_hash(contact: Option<&Jid>, id: Option<&str>) -> Option<u64> {
     let texts = [contact?.bare_str(), "\0", id?];
     let bytes = texts.iter().flat_map(|text| text.bytes());
     Some(bytes.fold(0xcbf2_9ce4_8422_2325, |hash: u64, byte| {
@@ -87,19 +95,19 @@ mod tests {
     const BACK: &str =
         "<message type='error' to='romeo@montague.lit/orchard' from='juliet@capulet.lit";
 
-    fn copied(memory: &mut CopiedMessages, xml: &str, side: Side) -> bool {
-        let stanza = Stanza::parse_again(Bytes::from(xml.to_owned())).unwrap();
-        let treatment = Treatment::of(&stanza, side);
-        memory.copies(&stanza, treatment, side)
+    fn copied(memory: &mut RecentCarbonCopies, xml: &str, side: ConversationSide) -> bool {
+        let stanza = Stanza::parse_trusted(Bytes::from(xml.to_owned())).unwrap();
+        let treatment = MessageHandling::of(&stanza, side);
+        memory.should_copy(&stanza, treatment, side)
     }
 
     #[test]
     fn error_is_copied_if_its_original_was_s6_1() {
-        let mut memory = CopiedMessages::new(8);
+        let mut memory = RecentCarbonCopies::new(8);
         let sent = format!("{OUT} id='1' type='chat'><body/></message>");
         let unknown = format!("{OUT} id='2'><x xmlns='urn:example:x'/></message>");
-        assert!(copied(&mut memory, &sent, Side::Sender));
-        assert!(!copied(&mut memory, &unknown, Side::Sender));
+        assert!(copied(&mut memory, &sent, ConversationSide::Sender));
+        assert!(!copied(&mut memory, &unknown, ConversationSide::Sender));
         for (error, expected) in [
             (format!("{BACK}' id='1'/>"), true),
             (format!("{BACK}/balcony' id='1'/>"), true),
@@ -108,7 +116,7 @@ mod tests {
             (format!("{BACK}.example' id='1'/>"), false),
         ] {
             assert_eq!(
-                copied(&mut memory, &error, Side::Recipient),
+                copied(&mut memory, &error, ConversationSide::Recipient),
                 expected,
                 "{error}"
             );
@@ -117,28 +125,28 @@ mod tests {
 
     #[test]
     fn error_of_an_own_client_is_copied_as_well_s6_1() {
-        let mut memory = CopiedMessages::new(8);
+        let mut memory = RecentCarbonCopies::new(8);
         let received = "<message from='juliet@capulet.lit/balcony' to='romeo@montague.lit' id='1'><body/></message>";
-        assert!(copied(&mut memory, received, Side::Recipient));
+        assert!(copied(&mut memory, received, ConversationSide::Recipient));
         let error = format!("{OUT} id='1' type='error'/>");
-        assert!(copied(&mut memory, &error, Side::Sender));
+        assert!(copied(&mut memory, &error, ConversationSide::Sender));
     }
 
     #[test]
     fn only_the_last_messages_are_remembered() {
-        let mut memory = CopiedMessages::new(2);
+        let mut memory = RecentCarbonCopies::new(2);
         for id in 1..=3 {
             copied(
                 &mut memory,
                 &format!("{OUT} id='{id}' type='chat'/>"),
-                Side::Sender,
+                ConversationSide::Sender,
             );
         }
         let mut is_known = |id| {
             copied(
                 &mut memory,
                 &format!("{BACK}' id='{id}'/>"),
-                Side::Recipient,
+                ConversationSide::Recipient,
             )
         };
         assert_eq!([is_known(1), is_known(2), is_known(3)], [false, true, true]);

@@ -14,5 +14,7 @@ pub mod preferences;
 pub mod query;
 pub mod tombstone;
 
-pub use classification::{Content, Copies, Push, Side, Treatment};
+pub use classification::{
+    CarbonEligibility, ConversationSide, MessageContentKind, MessageHandling, PushUrgency,
+};
 pub use query::ArchiveQuery;

@@ -1,7 +1,7 @@
 //! XEP-0441 §2.3: applies archiving preferences to a conversation.
 
 use rookery_stanza::Jid;
-use rookery_stanza::payload::archive::{Policy, Preferences};
+use rookery_stanza::payload::archive::{ArchivePolicy, MamPreferences};
 
 /// Whether messages exchanged with `contact` are archived under these preferences.
 ///
@@ -9,8 +9,8 @@ use rookery_stanza::payload::archive::{Policy, Preferences};
 /// called only if the result depends on it.
 ///
 /// A contact in both lists, a case that the standard leaves open, is not archived.
-pub fn archives(
-    preferences: &Preferences,
+pub fn should_archive(
+    preferences: &MamPreferences,
     contact: &Jid,
     is_in_roster: impl FnOnce() -> bool,
 ) -> bool {
@@ -20,9 +20,9 @@ pub fn archives(
     }
     lists(&preferences.always)
         || match preferences.default {
-            Policy::Always => true,
-            Policy::Never => false,
-            Policy::Roster => is_in_roster(),
+            ArchivePolicy::Always => true,
+            ArchivePolicy::Never => false,
+            ArchivePolicy::Roster => is_in_roster(),
         }
 }
 
@@ -43,9 +43,9 @@ mod tests {
         Jid::parse(text).unwrap()
     }
 
-    fn preferences(default: Policy, always: &[&str], never: &[&str]) -> Preferences {
+    fn preferences(default: ArchivePolicy, always: &[&str], never: &[&str]) -> MamPreferences {
         let jids = |list: &[&str]| list.iter().map(|text| jid(text)).collect();
-        Preferences {
+        MamPreferences {
             default,
             always: jids(always),
             never: jids(never),
@@ -56,13 +56,16 @@ mod tests {
     fn the_default_policy_applies_to_unlisted_jids_s2_1_1() {
         let contact = jid("romeo@montague.lit/orchard");
         for (default, in_roster, expected) in [
-            (Policy::Always, false, true),
-            (Policy::Never, true, false),
-            (Policy::Roster, true, true),
-            (Policy::Roster, false, false),
+            (ArchivePolicy::Always, false, true),
+            (ArchivePolicy::Never, true, false),
+            (ArchivePolicy::Roster, true, true),
+            (ArchivePolicy::Roster, false, false),
         ] {
-            let preferences = Preferences::new(default);
-            assert_eq!(archives(&preferences, &contact, || in_roster), expected);
+            let preferences = MamPreferences::new(default);
+            assert_eq!(
+                should_archive(&preferences, &contact, || in_roster),
+                expected
+            );
         }
     }
 
@@ -70,30 +73,34 @@ mod tests {
     fn the_lists_override_the_default_policy_s2_1_2() {
         let contact = jid("romeo@montague.lit/orchard");
         let not_asked = || panic!("the lists decide");
-        let always = preferences(Policy::Never, &["romeo@montague.lit"], &[]);
-        assert!(archives(&always, &contact, not_asked));
-        let never = preferences(Policy::Always, &[], &["romeo@montague.lit"]);
-        assert!(!archives(&never, &contact, not_asked));
+        let always = preferences(ArchivePolicy::Never, &["romeo@montague.lit"], &[]);
+        assert!(should_archive(&always, &contact, not_asked));
+        let never = preferences(ArchivePolicy::Always, &[], &["romeo@montague.lit"]);
+        assert!(!should_archive(&never, &contact, not_asked));
         let both = preferences(
-            Policy::Always,
+            ArchivePolicy::Always,
             &["romeo@montague.lit"],
             &["romeo@montague.lit"],
         );
-        assert!(!archives(&both, &contact, not_asked));
+        assert!(!should_archive(&both, &contact, not_asked));
     }
 
     #[test]
     fn a_listed_full_jid_matches_only_that_resource_s2_3_1() {
-        let never = preferences(Policy::Always, &[], &["romeo@montague.lit/orchard"]);
-        assert!(!archives(
+        let never = preferences(ArchivePolicy::Always, &[], &["romeo@montague.lit/orchard"]);
+        assert!(!should_archive(
             &never,
             &jid("romeo@montague.lit/orchard"),
             || true
         ));
-        assert!(archives(&never, &jid("romeo@montague.lit/garden"), || true));
-        assert!(archives(&never, &jid("romeo@montague.lit"), || true));
-        let domain = preferences(Policy::Always, &[], &["montague.lit"]);
-        assert!(archives(&domain, &jid("romeo@montague.lit"), || true));
-        assert!(!archives(&domain, &jid("montague.lit"), || true));
+        assert!(should_archive(
+            &never,
+            &jid("romeo@montague.lit/garden"),
+            || true
+        ));
+        assert!(should_archive(&never, &jid("romeo@montague.lit"), || true));
+        let domain = preferences(ArchivePolicy::Always, &[], &["montague.lit"]);
+        assert!(should_archive(&domain, &jid("romeo@montague.lit"), || true));
+        assert!(!should_archive(&domain, &jid("montague.lit"), || true));
     }
 }

@@ -1,7 +1,7 @@
 //! XEP-0424 §4: tombstones, which replace retracted messages in the archive.
 
-use rookery_stanza::payload::retraction::{Retract, Retracted};
-use rookery_stanza::{Jid, Kind, MessageType, Stanza, ns};
+use rookery_stanza::payload::retraction::{RetractionRequest, RetractionTombstone};
+use rookery_stanza::{Jid, MessageType, Stanza, StanzaType, ns};
 
 const CORRECTION: &str = "urn:xmpp:message-correct:0";
 /// Namespace of the element that rooms add to private messages (XEP-0045 §7.5).
@@ -9,17 +9,22 @@ const MUC_USER: &str = "http://jabber.org/protocol/muc#user";
 
 /// Returns a message's `<retract/>`, which names an earlier message of the conversation. `None` if there is none,
 /// for errors, and for groupchat messages, which the room handles.
-pub fn retracts(message: &Stanza) -> Option<Retract> {
+pub fn retracts(message: &Stanza) -> Option<RetractionRequest> {
     let in_conversation = matches!(
         message.kind,
-        Kind::Message(MessageType::Normal | MessageType::Chat)
+        StanzaType::Message(MessageType::Normal | MessageType::Chat)
     );
     // A tombstone must refer to the retraction's own id (§4).
-    if !in_conversation || message.id.is_none() || !message.has(Retract::NAME, ns::RETRACTION) {
+    if !in_conversation
+        || message.id.is_none()
+        || !message.has(RetractionRequest::NAME, ns::RETRACTION)
+    {
         return None;
     }
-    let element = message.child(Retract::NAME, ns::RETRACTION).ok()??;
-    Retract::parse(&element).ok()
+    let element = message
+        .child(RetractionRequest::NAME, ns::RETRACTION)
+        .ok()??;
+    RetractionRequest::parse(&element).ok()
 }
 
 /// Builds the tombstone for `original`, retracted by `retraction` at `received` (unix milliseconds).
@@ -33,12 +38,12 @@ pub fn tombstone(original: &Stanza, retraction: &Stanza, received: i64) -> Optio
     let is_meant = (is_it || corrects(original, &retract.id))
         && same_sender(original, retraction)
         && same_account(original.to.as_ref(), retraction.to.as_ref())
-        && !original.has(Retracted::NAME, ns::RETRACTION)
+        && !original.has(RetractionTombstone::NAME, ns::RETRACTION)
         && retracts(original).is_none();
-    let (true, Kind::Message(kind)) = (is_meant, original.kind) else {
+    let (true, StanzaType::Message(kind)) = (is_meant, original.kind) else {
         return None;
     };
-    let retracted = Retracted {
+    let retracted = RetractionTombstone {
         // Clients find the retraction by this id (§4), so there is no tombstone without it.
         id: retraction.id.as_deref()?.into(),
         by: None,
@@ -82,7 +87,7 @@ mod tests {
         id='wrong-recipient-1' xml:lang='en'><body>Have not saints lips</body><store xmlns='urn:xmpp:hints'/></message>";
 
     fn stanza(xml: &str) -> Stanza {
-        Stanza::parse_again(Bytes::from(xml.to_owned())).unwrap()
+        Stanza::parse_trusted(Bytes::from(xml.to_owned())).unwrap()
     }
 
     fn retraction(addresses: &str, id: &str) -> Stanza {

@@ -7,16 +7,16 @@ use std::sync::Arc;
 use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
 use rookery_stanza::jid::{JidError, enforce_localpart};
 use rookery_stanza::{BareJid, Stanza};
-use rookery_storage::message_log::{MessageLog, Tail};
+use rookery_storage::message_log::{MessageLog, MessageLogTail};
 use rookery_storage::{
-    Created, Credentials, DataUpdate, DataWrite, ExternalAccountData, Fence, Store, StoreError,
-    removal,
+    AccountDataStore, CreateOutcome, ExternalAccountData, RecordUpdate, RecordWrite,
+    ScramCredentials, StoreError, WriteFence, removal,
 };
 use zeroize::Zeroizing;
 
-use crate::clients::Clients;
-use crate::hashing::{Hashing, HashingError};
-use crate::password::{PasswordError, Salts, derive};
+use crate::clients::ClientRegistry;
+use crate::hashing::{PasswordHashingError, PasswordHashingPool};
+use crate::password::{PasswordError, ScramSalts, derive};
 use crate::stored_keys::{self, InvalidScramKeys};
 
 /// Number of accounts per store write during an import.
@@ -30,25 +30,25 @@ const MAX_APPROVALS: usize = 100_000;
 
 /// Manages the accounts of the served hosts. Cheap to clone.
 #[derive(Clone)]
-pub struct Accounts {
+pub struct AccountManager {
     hosts: Arc<BTreeSet<String>>,
-    store: Arc<dyn Store>,
+    store: Arc<dyn AccountDataStore>,
     log: Option<Arc<dyn MessageLog>>,
     /// Account data that is kept outside the store.
-    belongings: Option<Arc<dyn ExternalAccountData>>,
-    hashing: Hashing,
+    external_data: Option<Arc<dyn ExternalAccountData>>,
+    hashing: PasswordHashingPool,
     iterations: u32,
-    parallel: usize,
-    clients: Option<Clients>,
-    lists: AccountLists,
+    parallel_hash_jobs: usize,
+    clients: Option<ClientRegistry>,
+    lists: AccountReferenceLists,
 }
 
 /// Records at service domains that refer to accounts, such as the affiliation lists of rooms.
 #[derive(Clone, Debug, Default)]
-pub struct AccountLists {
+pub struct AccountReferenceLists {
     /// The normalised service domains to search for such records.
     pub domains: Vec<String>,
-    /// The record kinds to search. Records that refer to an account are indexed under [`removal::about`].
+    /// The record kinds to search. Records that refer to an account are indexed under [`removal::account_search_term`].
     pub kinds: Vec<&'static str>,
 }
 
@@ -90,27 +90,27 @@ pub enum AccountError {
     Store(#[from] StoreError),
     /// The password could not be hashed.
     #[error(transparent)]
-    Hashing(#[from] HashingError),
+    Hashing(#[from] PasswordHashingError),
     /// No random bytes are available for a salt.
     #[error("no random bytes available for a salt: {0}")]
     Randomness(getrandom::Error),
 }
 
-// === impl Accounts ===
+// === impl AccountManager ===
 
-impl Accounts {
+impl AccountManager {
     /// Record kind that indexes subscription pre-approvals (RFC 6121 §3.4). Each record is named after the approved
     /// contact.
-    pub const APPROVED: &'static str = "approved_contact";
+    pub const PRE_APPROVAL_KIND: &'static str = "approved_contact";
 
     /// Builds the write that indexes a subscription pre-approval of `contact`, so that it is found if `contact` is
     /// removed.
-    pub fn approval(contact: &BareJid) -> DataWrite {
-        DataWrite::Put {
-            kind: Self::APPROVED,
+    pub fn pre_approval_record(contact: &BareJid) -> RecordWrite {
+        RecordWrite::Put {
+            kind: Self::PRE_APPROVAL_KIND,
             name: contact.to_string(),
             value: Vec::new(),
-            terms: vec![removal::about(contact)],
+            terms: vec![removal::account_search_term(contact)],
         }
     }
 
@@ -119,27 +119,27 @@ impl Accounts {
     /// New passwords are hashed with `config`'s iterations on `hashing`, the pool that is shared with the
     /// [`Authenticator`](crate::Authenticator).
     pub fn new(
-        config: &crate::Config,
+        config: &crate::AuthConfig,
         hosts: impl IntoIterator<Item = String>,
-        store: Arc<dyn Store>,
-        hashing: Hashing,
+        store: Arc<dyn AccountDataStore>,
+        hashing: PasswordHashingPool,
     ) -> Self {
         Self {
             hosts: Arc::new(hosts.into_iter().collect()),
             store,
             log: None,
-            belongings: None,
+            external_data: None,
             hashing,
             iterations: config.iterations,
-            parallel: config.hashers(),
+            parallel_hash_jobs: config.hashers(),
             clients: None,
-            lists: AccountLists::default(),
+            lists: AccountReferenceLists::default(),
         }
     }
 
     /// Sets the lists, such as room affiliations, from which a removed account must be deleted.
     #[must_use]
-    pub fn with_lists(self, lists: AccountLists) -> Self {
+    pub fn with_lists(self, lists: AccountReferenceLists) -> Self {
         Self { lists, ..self }
     }
 
@@ -152,33 +152,36 @@ impl Accounts {
 
     /// Sets the holder of account data outside the store, so that this data is removed with the account.
     #[must_use]
-    pub fn with_belongings(self, belongings: Arc<dyn ExternalAccountData>) -> Self {
+    pub fn with_external_data(self, belongings: Arc<dyn ExternalAccountData>) -> Self {
         let belongings = Some(belongings);
-        Self { belongings, ..self }
+        Self {
+            external_data: belongings,
+            ..self
+        }
     }
 
     /// Enables listing the clients of accounts.
     #[must_use]
-    pub fn with_clients(mut self, clients: Clients) -> Self {
+    pub fn with_clients(mut self, clients: ClientRegistry) -> Self {
         self.clients = Some(clients);
         self
     }
 
     /// The client registry, if one was set.
-    pub fn clients(&self) -> Option<&Clients> {
+    pub fn clients(&self) -> Option<&ClientRegistry> {
         self.clients.as_ref()
     }
 
     /// Creates an account.
     pub async fn create(&self, jid: &str, password: String) -> Result<BareJid, AccountError> {
-        let account = self.address(jid)?;
+        let account = self.parse_account_jid(jid)?;
         let credentials = self.hash(password).await?;
-        self.forget_former(&account).await?;
+        self.erase_leftover_messages(&account).await?;
         let created = self
             .store
             .create_accounts(vec![(account.clone(), credentials)])
             .await?;
-        outcome(account, created.first())
+        creation_result(account, created.first())
     }
 
     /// Creates accounts in batches. Returns the results in input order.
@@ -190,15 +193,15 @@ impl Accounts {
             if part.is_empty() {
                 return answers;
             }
-            answers.extend(self.import_part(part).await);
+            answers.extend(self.import_batch(part).await);
         }
     }
 
     /// Replaces an account's password.
     pub async fn set_password(&self, jid: &str, password: String) -> Result<(), AccountError> {
-        let account = self.address(jid)?;
+        let account = self.parse_account_jid(jid)?;
         let credentials = self.hash(password).await?;
-        existing(self.store.set_credentials(&account, credentials).await?)
+        require_account_existed(self.store.set_credentials(&account, credentials).await?)
     }
 
     /// Removes an account and all its data. Writes removal records for its contacts first, so that even after a crash a
@@ -206,22 +209,25 @@ impl Accounts {
     pub async fn delete(&self, jid: &str) -> Result<BareJid, AccountError> {
         let account = BareJid::parse(jid)?;
         self.write_removal_records(&account).await?;
-        if let Some(belongings) = &self.belongings {
-            belongings.forget(&account).await?;
+        if let Some(belongings) = &self.external_data {
+            belongings.remove_account_data(&account).await?;
         }
         let existed = self.store.delete_account(&account).await?;
-        self.forget_messages(&account).await?;
-        existing(existed).map(|()| account)
+        self.erase_messages(&account).await?;
+        require_account_existed(existed).map(|()| account)
     }
 
     /// Builds the stanzas that notify an account's contacts on components and remote servers of its removal. Only
     /// local contacts get removal records in the store.
-    pub async fn farewells(&self, account: &BareJid) -> Result<Vec<Stanza>, AccountError> {
+    pub async fn removal_notifications(
+        &self,
+        account: &BareJid,
+    ) -> Result<Vec<Stanza>, AccountError> {
         let state = self.store.load_account(account, &[]).await?;
         let items = state.iter().flat_map(|state| &state.roster.items);
         let outside = items.filter(|item| !self.hosts.contains(item.jid.domain()));
         Ok(outside
-            .flat_map(|item| removal::farewells(account, item))
+            .flat_map(|item| removal::subscription_cancellations(account, item))
             .collect())
     }
 
@@ -233,37 +239,42 @@ impl Accounts {
         let roster = state.roster.items.into_iter().map(|item| item.jid);
         let mut contacts: BTreeSet<BareJid> = roster.collect();
         for host in self.hosts.iter() {
-            contacts.extend(self.approving(host, account).await?);
+            contacts.extend(self.find_pre_approvers(host, account).await?);
         }
         contacts.retain(|contact| self.hosts.contains(contact.domain()));
         for domain in &self.lists.domains {
             for kind in &self.lists.kinds {
-                let terms = vec![removal::about(account)];
+                let terms = vec![removal::account_search_term(account)];
                 let found = self.store.find_data(domain, kind, terms, usize::MAX);
                 contacts.extend(found.await?.into_iter().map(|(naming, _)| naming));
             }
         }
-        let notes = contacts.into_iter().map(|contact| DataUpdate {
+        let notes = contacts.into_iter().map(|contact| RecordUpdate {
             account: contact,
-            writes: vec![DataWrite::Put {
-                kind: removal::REMOVED,
+            writes: vec![RecordWrite::Put {
+                kind: removal::REMOVED_CONTACT_KIND,
                 name: account.to_string(),
                 value: Vec::new(),
-                terms: vec![removal::about(account)],
+                terms: vec![removal::account_search_term(account)],
             }],
             limit: u64::MAX,
         });
-        let written = stream::iter(notes.map(|note| self.store.update_data(note, Fence::NONE)));
+        let written =
+            stream::iter(notes.map(|note| self.store.update_data(note, WriteFence::NONE)));
         let written = written.buffer_unordered(CONCURRENT_CONTACT_WRITES);
         written.try_for_each(async |_| Ok(())).await
     }
 
     /// Finds the accounts of `host` that have pre-approved a subscription from `account`.
-    async fn approving(&self, host: &str, account: &BareJid) -> Result<Vec<BareJid>, StoreError> {
-        let terms = vec![removal::about(account)];
+    async fn find_pre_approvers(
+        &self,
+        host: &str,
+        account: &BareJid,
+    ) -> Result<Vec<BareJid>, StoreError> {
+        let terms = vec![removal::account_search_term(account)];
         let found = self
             .store
-            .find_data(host, Self::APPROVED, terms, MAX_APPROVALS);
+            .find_data(host, Self::PRE_APPROVAL_KIND, terms, MAX_APPROVALS);
         let found = found.await?.into_iter();
         // The store matches search terms by prefix, so compare the full account name.
         let approving = found.filter(|(_, datum)| datum.name == account.as_str());
@@ -272,17 +283,17 @@ impl Accounts {
 
     /// Erases messages left by an interrupted removal of an account with this name. Must run before the new account
     /// is created, because that can receive messages immediately.
-    async fn forget_former(&self, account: &BareJid) -> Result<(), StoreError> {
+    async fn erase_leftover_messages(&self, account: &BareJid) -> Result<(), StoreError> {
         if self.store.account_exists(account).await? {
             return Ok(());
         }
-        self.forget_messages(account).await
+        self.erase_messages(account).await
     }
 
     /// Erases the messages of an account that no longer exists.
-    async fn forget_messages(&self, account: &BareJid) -> Result<(), StoreError> {
+    async fn erase_messages(&self, account: &BareJid) -> Result<(), StoreError> {
         if let Some(log) = &self.log
-            && log.tail(account).await? != Tail::default()
+            && log.tail(account).await? != MessageLogTail::default()
         {
             log.erase(account).await?;
         }
@@ -305,7 +316,7 @@ impl Accounts {
     }
 
     /// Parses the JID of a new account (RFC 7622 §3.3, RFC 6120 §8.3.3.8), and checks that its host is served.
-    pub fn address(&self, jid: &str) -> Result<BareJid, AccountError> {
+    pub fn parse_account_jid(&self, jid: &str) -> Result<BareJid, AccountError> {
         let (local, host) = jid.split_once('@').ok_or(AccountError::NoLocalpart)?;
         // Check the raw localpart first: JID parsing may map disallowed characters to allowed ones.
         let local = enforce_localpart(local)?;
@@ -317,26 +328,33 @@ impl Accounts {
         }
     }
 
-    async fn hash(&self, password: String) -> Result<Credentials, AccountError> {
+    async fn hash(&self, password: String) -> Result<ScramCredentials, AccountError> {
         let (iterations, password) = (self.iterations, Zeroizing::new(password));
         self.hashing
             .run(move || credentials(&password, iterations))
             .await?
     }
 
-    async fn import_part(&self, part: Vec<NewAccount>) -> Vec<Result<BareJid, AccountError>> {
+    async fn import_batch(&self, part: Vec<NewAccount>) -> Vec<Result<BareJid, AccountError>> {
         let addressed: Vec<_> = part
             .into_iter()
-            .map(|new| (self.address(&new.jid), Zeroizing::new(new.password)))
+            .map(|new| {
+                (
+                    self.parse_account_jid(&new.jid),
+                    Zeroizing::new(new.password),
+                )
+            })
             .collect();
         let mut ready = Vec::with_capacity(addressed.len());
         let mut answers = Vec::with_capacity(addressed.len());
         for (address, credentials) in self.hash_all(addressed).await {
             let new = match (address, credentials) {
-                (Ok(account), Ok(credentials)) => match self.forget_former(&account).await {
-                    Ok(()) => Ok((account, credentials)),
-                    Err(error) => Err(error.into()),
-                },
+                (Ok(account), Ok(credentials)) => {
+                    match self.erase_leftover_messages(&account).await {
+                        Ok(()) => Ok((account, credentials)),
+                        Err(error) => Err(error.into()),
+                    }
+                }
                 (Err(error), _) | (_, Err(error)) => Err(error),
             };
             answers.push(new.map(|(account, credentials)| {
@@ -354,7 +372,7 @@ impl Accounts {
         let mut created = created.iter();
         let mut settled = Vec::with_capacity(answers.len());
         for answer in answers {
-            settled.push(answer.and_then(|account| outcome(account, created.next())));
+            settled.push(answer.and_then(|account| creation_result(account, created.next())));
         }
         settled
     }
@@ -363,7 +381,7 @@ impl Accounts {
     async fn hash_all<A: Send + 'static>(
         &self,
         passwords: Vec<(A, Zeroizing<String>)>,
-    ) -> Vec<(A, Result<Credentials, AccountError>)> {
+    ) -> Vec<(A, Result<ScramCredentials, AccountError>)> {
         let mut passwords = passwords.into_iter();
         let batches = std::iter::from_fn(|| {
             let batch: Vec<_> = passwords.by_ref().take(HASH_BATCH).collect();
@@ -390,16 +408,16 @@ impl Accounts {
         };
         let hashed: Vec<_> = stream::iter(batches)
             .map(hash_batch)
-            .buffered(self.parallel)
+            .buffered(self.parallel_hash_jobs)
             .collect()
             .await;
         hashed.into_iter().flatten().collect()
     }
 }
 
-impl fmt::Debug for Accounts {
+impl fmt::Debug for AccountManager {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Accounts")
+        f.debug_struct("AccountManager")
             .field("hosts", &self.hosts)
             .finish_non_exhaustive()
     }
@@ -413,20 +431,23 @@ impl fmt::Debug for NewAccount {
     }
 }
 
-fn credentials(password: &str, iterations: u32) -> Result<Credentials, AccountError> {
-    let salts = Salts::random().map_err(AccountError::Randomness)?;
+fn credentials(password: &str, iterations: u32) -> Result<ScramCredentials, AccountError> {
+    let salts = ScramSalts::random().map_err(AccountError::Randomness)?;
     Ok(derive(password, iterations, &salts)?)
 }
 
-fn outcome(account: BareJid, created: Option<&Created>) -> Result<BareJid, AccountError> {
+fn creation_result(
+    account: BareJid,
+    created: Option<&CreateOutcome>,
+) -> Result<BareJid, AccountError> {
     match created {
-        Some(Created::New) => Ok(account),
-        Some(Created::Exists) => Err(AccountError::Exists),
+        Some(CreateOutcome::New) => Ok(account),
+        Some(CreateOutcome::Exists) => Err(AccountError::Exists),
         None => Err(StoreError::Unavailable("no result for the new account".to_owned()).into()),
     }
 }
 
-fn existing(done: bool) -> Result<(), AccountError> {
+fn require_account_existed(done: bool) -> Result<(), AccountError> {
     if done {
         Ok(())
     } else {

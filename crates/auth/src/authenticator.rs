@@ -7,21 +7,24 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use parking_lot::{Mutex, MutexGuard};
-use rookery_lifecycle::{AddressLimiter, Clock, Settings, TaskScope};
-use rookery_storage::{ScramHash, Store, StoreError};
+use rookery_lifecycle::{Clock, IpRateLimiter, ReloadableSettings, TaskScope};
+use rookery_storage::{AccountDataStore, ScramHash, StoreError};
 use rookery_stream::SaslCondition;
-use rookery_telemetry::{Label as _, Registry};
+use rookery_telemetry::{MetricLabel as _, MetricRegistry};
 use zeroize::Zeroizing;
 
-use crate::clients::Clients;
-use crate::config::{Config, HostConfig};
-use crate::decoy::Decoys;
-use crate::exchange::{Context, Entropy, Exchange, Failure, FoundKeys, KeyRequest, Outcome};
-use crate::hashing::Hashing;
-use crate::login::{Login, Origin, Reply, Request, StoredKeyInfo};
-use crate::mechanism::Mechanism;
-use crate::metrics::{Authenticated, LoginResult, MechanismLabel, Metrics};
-use crate::offer::{Offer, Protection, TlsFacts};
+use crate::clients::ClientRegistry;
+use crate::config::{AuthConfig, HostAuthConfig};
+use crate::decoy::DecoyKeyGenerator;
+use crate::exchange::{
+    SaslContext, SaslEntropy, SaslExchange, SaslFailure, SaslOutcome, ScramKeyLookup,
+    ScramKeyRequest,
+};
+use crate::hashing::PasswordHashingPool;
+use crate::login::{LoginOrigin, LoginReply, LoginRequest, SaslLogin, StoredKeyInfo};
+use crate::mechanism::SaslMechanism;
+use crate::metrics::{AuthMetrics, LoginMetricGuard, LoginResult, MechanismLabel};
+use crate::offer::{SaslOffer, TlsAuthCapabilities, TlsAuthDetails};
 use crate::sasl2::{begin_task, finish_task};
 use crate::upgrade;
 
@@ -31,49 +34,49 @@ const PLAIN_HASHES: [ScramHash; 3] = [ScramHash::Sha256, ScramHash::Sha512, Scra
 /// Authenticates clients with SASL. Clones are cheap and share state.
 #[derive(Clone)]
 pub struct Authenticator {
-    pub(crate) inner: Arc<Inner>,
+    pub(crate) inner: Arc<AuthenticatorState>,
 }
 
-pub(crate) struct Inner {
-    hosts: HashMap<String, HostConfig>,
-    pub(crate) store: Arc<dyn Store>,
-    pub(crate) clients: Clients,
-    hashing: Hashing,
+pub(crate) struct AuthenticatorState {
+    hosts: HashMap<String, HostAuthConfig>,
+    pub(crate) store: Arc<dyn AccountDataStore>,
+    pub(crate) clients: ClientRegistry,
+    hashing: PasswordHashingPool,
     clock: Clock,
-    decoys: Decoys,
+    decoys: DecoyKeyGenerator,
     pub(crate) iterations: u32,
-    failures: Mutex<AddressLimiter>,
-    settings: Settings<Config>,
-    metrics: Metrics,
+    failures: Mutex<IpRateLimiter>,
+    settings: ReloadableSettings<AuthConfig>,
+    metrics: AuthMetrics,
 }
 
 /// Dependencies of an [`Authenticator`].
-pub struct Services {
+pub struct AuthenticatorServices {
     /// The store of accounts and client records.
-    pub store: Arc<dyn Store>,
+    pub store: Arc<dyn AccountDataStore>,
     /// The task scope whose runtime hashes passwords on its blocking threads.
     pub scope: TaskScope,
     /// Time source for token expiry and the failed-login limit.
     pub clock: Clock,
     /// The metrics registry.
-    pub registry: Registry,
+    pub registry: MetricRegistry,
     /// Server secret, stable across restarts and equal on all nodes. Decoy salts for unknown accounts derive from it.
     pub secret: [u8; 32],
 }
 
 /// Result of a login step: completed or pending.
 #[must_use]
-pub enum Step {
+pub enum LoginStep {
     /// The step completed synchronously.
-    Done(Login, Reply),
+    Done(SaslLogin, LoginReply),
     /// The step needs the store. The future owns the login, so no other step can run, and dropping it drops the login.
-    Pending(Pin<Box<dyn Future<Output = (Login, Reply)> + Send>>),
+    Pending(Pin<Box<dyn Future<Output = (SaslLogin, LoginReply)> + Send>>),
 }
 
 /// A SASL failure, with its metric labels and whether it closes the stream.
 pub(crate) struct LoginFailure {
-    failure: Failure,
-    mechanism: Option<Mechanism>,
+    failure: SaslFailure,
+    mechanism: Option<SaslMechanism>,
     result: LoginResult,
     close: bool,
 }
@@ -83,37 +86,37 @@ pub(crate) struct LoginFailure {
 impl Authenticator {
     /// Creates an authenticator for `hosts`, which are normalised domains with their settings.
     pub fn new(
-        config: &Config,
-        hosts: impl IntoIterator<Item = (String, HostConfig)>,
-        services: Services,
+        config: &AuthConfig,
+        hosts: impl IntoIterator<Item = (String, HostAuthConfig)>,
+        services: AuthenticatorServices,
     ) -> Self {
-        let metrics = Metrics::new(&services.registry);
-        let settings = Settings::new(config.clone());
-        let failures = AddressLimiter::new(
+        let metrics = AuthMetrics::new(&services.registry);
+        let settings = ReloadableSettings::new(config.clone());
+        let failures = IpRateLimiter::new(
             config.failures_per_address,
             config.window(),
             config.addresses,
         );
         let queue = metrics.queue.clone();
-        let clients = Clients::new(
+        let clients = ClientRegistry::new(
             settings.clone(),
             services.store.clone(),
             services.clock.clone(),
             services.secret,
             metrics.tokens.clone(),
         );
-        let inner = Inner {
+        let inner = AuthenticatorState {
             hosts: hosts.into_iter().collect(),
             store: services.store,
             clients,
-            hashing: Hashing::new(
+            hashing: PasswordHashingPool::new(
                 &services.scope,
                 config.hashers(),
                 config.hasher_queue,
                 queue,
             ),
             clock: services.clock,
-            decoys: Decoys::new(services.secret, config.iterations),
+            decoys: DecoyKeyGenerator::new(services.secret, config.iterations),
             iterations: config.iterations,
             failures: Mutex::new(failures),
             settings,
@@ -125,17 +128,17 @@ impl Authenticator {
     }
 
     /// Applies reloaded settings, except `iterations`, `addresses` and the hasher settings.
-    pub fn configure(&self, config: Config) {
+    pub fn configure(&self, config: AuthConfig) {
         self.inner.settings.set(config);
     }
 
-    /// The password hashing pool, to share with [`Accounts`](crate::Accounts).
-    pub fn hashing(&self) -> &Hashing {
+    /// The password hashing pool, to share with [`AccountManager`](crate::Accounts).
+    pub fn hashing(&self) -> &PasswordHashingPool {
         &self.inner.hashing
     }
 
     /// The registry of each account's clients.
-    pub fn clients(&self) -> &Clients {
+    pub fn clients(&self) -> &ClientRegistry {
         &self.inner.clients
     }
 
@@ -143,9 +146,9 @@ impl Authenticator {
     /// these TLS capabilities.
     ///
     /// A login on the stream must begin with the same TLS details, because clients verify the offer (XEP-0474).
-    pub fn offer(&self, host: &str, protection: Option<&Protection>) -> Offer {
-        let unknown = HostConfig::default();
-        Offer::new(
+    pub fn offer(&self, host: &str, protection: Option<&TlsAuthCapabilities>) -> SaslOffer {
+        let unknown = HostAuthConfig::default();
+        SaslOffer::new(
             host,
             self.inner.hosts.get(host).unwrap_or(&unknown),
             protection,
@@ -153,77 +156,81 @@ impl Authenticator {
     }
 
     /// Begins a login to `host`, a normalised domain. If `tls` is `None`, no mechanism that needs TLS is offered.
-    pub fn begin(&self, host: &str, tls: Option<TlsFacts>, origin: Origin) -> Login {
-        let protection = tls.as_ref().map(TlsFacts::protection);
+    pub fn begin(&self, host: &str, tls: Option<TlsAuthDetails>, origin: LoginOrigin) -> SaslLogin {
+        let protection = tls.as_ref().map(TlsAuthDetails::protection);
         let offer = self.offer(host, protection.as_ref());
         let host = host.to_owned();
-        Login::new(origin, Context { host, offer, tls })
+        SaslLogin::new(origin, SaslContext { host, offer, tls })
     }
 
     /// Processes one request of the client and produces the reply.
-    pub fn step(&self, mut login: Login, request: Request) -> Step {
-        if let Request::TaskData(payload) = &request {
+    pub fn step(&self, mut login: SaslLogin, request: LoginRequest) -> LoginStep {
+        if let LoginRequest::TaskData(payload) = &request {
             return match finish_task(&mut login, payload.as_ref()) {
                 Ok((tasks, keys)) => {
                     let this = self.clone();
-                    Step::Pending(Box::pin(async move {
-                        let outcome = this.keep_keys(&mut login, tasks, keys).await;
-                        this.settle(login, outcome)
+                    LoginStep::Pending(Box::pin(async move {
+                        let outcome = this.store_upgraded_keys(&mut login, tasks, keys).await;
+                        this.outcome_to_reply(login, outcome)
                     }))
                 }
                 Err(refusal) => {
-                    let (login, reply) = self.settle(login, Err(refusal));
-                    Step::Done(login, reply)
+                    let (login, reply) = self.outcome_to_reply(login, Err(refusal));
+                    LoginStep::Done(login, reply)
                 }
             };
         }
         match self.receive(&mut login, request) {
-            Ok(Outcome::Find(wanted)) => {
+            Ok(SaslOutcome::FindKeys(wanted)) => {
                 let this = self.clone();
-                Step::Pending(Box::pin(async move {
-                    let found = this.find(&mut login, wanted).await;
-                    let outcome = this.conclude(&mut login, found).await;
-                    this.settle(login, outcome)
+                LoginStep::Pending(Box::pin(async move {
+                    let found = this.find_keys_and_verify(&mut login, wanted).await;
+                    let outcome = this.complete_sasl2_login(&mut login, found).await;
+                    this.outcome_to_reply(login, outcome)
                 }))
             }
-            Ok(Outcome::FindTokens(claim)) => {
+            Ok(SaslOutcome::FindTokens(claim)) => {
                 let this = self.clone();
-                Step::Pending(Box::pin(async move {
+                LoginStep::Pending(Box::pin(async move {
                     let outcome = this.find_tokens(&mut login, &claim).await;
-                    this.settle(login, outcome)
+                    this.outcome_to_reply(login, outcome)
                 }))
             }
-            Ok(Outcome::Success(success)) if login.wishes().is_some() => {
+            Ok(SaslOutcome::Success(success)) if login.sasl2_options().is_some() => {
                 let this = self.clone();
-                Step::Pending(Box::pin(async move {
+                LoginStep::Pending(Box::pin(async move {
                     let outcome = this
-                        .conclude(&mut login, Ok(Outcome::Success(success)))
+                        .complete_sasl2_login(&mut login, Ok(SaslOutcome::Success(success)))
                         .await;
-                    this.settle(login, outcome)
+                    this.outcome_to_reply(login, outcome)
                 }))
             }
             outcome => {
-                let (login, reply) = self.settle(login, outcome);
-                Step::Done(login, reply)
+                let (login, reply) = self.outcome_to_reply(login, outcome);
+                LoginStep::Done(login, reply)
             }
         }
     }
 
     /// Counts a login that timed out.
-    pub fn timed_out(&self, login: &Login) {
+    pub fn timed_out(&self, login: &SaslLogin) {
         if let Some(mechanism) = login.mechanism() {
             self.count(login, Some(mechanism), LoginResult::Timeout);
         }
     }
 
     /// Returns the guard that records a successful authentication in the metrics.
-    pub fn authenticated(&self, login: &Login, mechanism: Mechanism) -> Authenticated {
+    pub fn authenticated(&self, login: &SaslLogin, mechanism: SaslMechanism) -> LoginMetricGuard {
         self.inner.metrics.authenticated(login, mechanism)
     }
 
-    fn receive(&self, login: &mut Login, request: Request) -> Result<Outcome, LoginFailure> {
+    fn receive(
+        &self,
+        login: &mut SaslLogin,
+        request: LoginRequest,
+    ) -> Result<SaslOutcome, LoginFailure> {
         match request {
-            Request::Start {
+            LoginRequest::Start {
                 mechanism,
                 initial,
                 wishes,
@@ -231,40 +238,44 @@ impl Authenticator {
                 let initial = initial.map(Zeroizing::new);
                 // A running exchange is discarded (RFC 6120 §6.4.2).
                 login.set_exchange(None);
-                login.set_known(StoredKeyInfo::default());
+                login.set_stored_key_info(StoredKeyInfo::default());
                 drop(login.take_tasks());
-                login.set_wishes(wishes);
-                let mechanism = offered(login, &mechanism)?;
-                self.admit(login, mechanism)?;
-                let entropy = Entropy::random().map_err(|_| LoginFailure::internal())?;
-                login.set_exchange(Some(Exchange::new(mechanism, entropy)));
+                login.set_sasl2_options(wishes);
+                let mechanism = require_offered_mechanism(login, &mechanism)?;
+                self.check_address_not_blocked(login, mechanism)?;
+                let entropy = SaslEntropy::random().map_err(|_| LoginFailure::internal())?;
+                login.set_exchange(Some(SaslExchange::new(mechanism, entropy)));
                 Ok(login.with_exchange(|exchange, context| match &initial {
                     Some(initial) => exchange.receive(context, initial),
-                    None => exchange.invite(context),
+                    None => exchange.start_without_response(context),
                 }))
             }
-            Request::Response(message) => {
+            LoginRequest::Response(message) => {
                 let message = Zeroizing::new(message);
                 if let Some(mechanism) = login.mechanism() {
-                    self.admit(login, mechanism)?;
+                    self.check_address_not_blocked(login, mechanism)?;
                 }
                 Ok(login.with_exchange(|exchange, context| exchange.receive(context, &message)))
             }
-            Request::Abort => Ok(Outcome::Failure(SaslCondition::Aborted.into())),
-            Request::Next(task) => begin_task(login, &task),
+            LoginRequest::Abort => Ok(SaslOutcome::Failure(SaslCondition::Aborted.into())),
+            LoginRequest::Next(task) => begin_task(login, &task),
             // `step` handles `TaskData` itself, so reaching this arm is a bug.
-            Request::TaskData(_) => Err(LoginFailure::internal()),
+            LoginRequest::TaskData(_) => Err(LoginFailure::internal()),
         }
     }
 
     /// Refuses the login if its IP address has had too many failed logins.
-    fn admit(&self, login: &Login, mechanism: Mechanism) -> Result<(), LoginFailure> {
+    fn check_address_not_blocked(
+        &self,
+        login: &SaslLogin,
+        mechanism: SaslMechanism,
+    ) -> Result<(), LoginFailure> {
         let now = self.inner.clock.now();
         if !self.failures().is_blocked(login.origin().address, now) {
             return Ok(());
         }
         Err(LoginFailure {
-            failure: Failure {
+            failure: SaslFailure {
                 condition: SaslCondition::TemporaryAuthFailure,
                 text: Some("too many failed logins; try again later"),
             },
@@ -275,15 +286,19 @@ impl Authenticator {
     }
 
     /// Looks up the requested keys and advances the exchange, verifying the password if there is one.
-    async fn find(&self, login: &mut Login, wanted: KeyRequest) -> Result<Outcome, LoginFailure> {
+    async fn find_keys_and_verify(
+        &self,
+        login: &mut SaslLogin,
+        wanted: ScramKeyRequest,
+    ) -> Result<SaslOutcome, LoginFailure> {
         let found = self.look_up(login.host(), &wanted).await;
         let (found, known) = found.map_err(|_| LoginFailure::temporary(LoginResult::StoreError))?;
-        login.set_known(known);
-        match login.with_exchange(|exchange, context| exchange.found(context, found)) {
-            Outcome::Verify(check) => {
+        login.set_stored_key_info(known);
+        match login.with_exchange(|exchange, context| exchange.on_keys_found(context, found)) {
+            SaslOutcome::Verify(check) => {
                 let right = self.inner.hashing.run(move || check.run()).await;
                 let right = right.map_err(|_| LoginFailure::busy())?;
-                Ok(login.with_exchange(|exchange, _| exchange.verified(right)))
+                Ok(login.with_exchange(|exchange, _| exchange.on_password_verified(right)))
             }
             outcome => Ok(outcome),
         }
@@ -294,8 +309,8 @@ impl Authenticator {
     async fn look_up(
         &self,
         host: &str,
-        wanted: &KeyRequest,
-    ) -> Result<(FoundKeys, StoredKeyInfo), StoreError> {
+        wanted: &ScramKeyRequest,
+    ) -> Result<(ScramKeyLookup, StoredKeyInfo), StoreError> {
         let usual = wanted.hash.unwrap_or(PLAIN_HASHES[0]);
         let decoy = self.inner.decoys.keys(usual, host, &wanted.claim);
         let credentials = match wanted.claim.account() {
@@ -320,24 +335,38 @@ impl Authenticator {
             salt: Some(credentials.salt().to_vec()),
         });
         Ok((
-            FoundKeys { keys, hash, known },
+            ScramKeyLookup {
+                keys,
+                hash,
+                account_exists: known,
+            },
             of_account.unwrap_or_default(),
         ))
     }
 
     /// Converts the outcome of a SASL step into the reply for the client. Failures are counted in the metrics.
-    fn settle(&self, mut login: Login, outcome: Result<Outcome, LoginFailure>) -> (Login, Reply) {
+    fn outcome_to_reply(
+        &self,
+        mut login: SaslLogin,
+        outcome: Result<SaslOutcome, LoginFailure>,
+    ) -> (SaslLogin, LoginReply) {
         let refusal = match outcome {
-            Ok(Outcome::Challenge(challenge)) => return (login, Reply::Challenge(challenge)),
-            Ok(Outcome::Task { data, task }) => return (login, Reply::Continue { data, task }),
-            Ok(Outcome::TaskData(payload)) => return (login, Reply::TaskData(payload)),
-            Ok(Outcome::Success(success)) => {
-                login.set_exchange(None);
-                return (login, Reply::Success(success));
+            Ok(SaslOutcome::Challenge(challenge)) => {
+                return (login, LoginReply::Challenge(challenge));
             }
-            Ok(Outcome::Failure(failure)) => LoginFailure::new(failure, LoginResult::AuthFailed),
+            Ok(SaslOutcome::Task { data, task }) => {
+                return (login, LoginReply::Continue { data, task });
+            }
+            Ok(SaslOutcome::TaskData(payload)) => return (login, LoginReply::TaskData(payload)),
+            Ok(SaslOutcome::Success(success)) => {
+                login.set_exchange(None);
+                return (login, LoginReply::Success(success));
+            }
+            Ok(SaslOutcome::Failure(failure)) => {
+                LoginFailure::new(failure, LoginResult::AuthFailed)
+            }
             // The caller resolves lookups and password checks first, so reaching this arm is a bug.
-            Ok(Outcome::Find(_) | Outcome::FindTokens(_) | Outcome::Verify(_)) => {
+            Ok(SaslOutcome::FindKeys(_) | SaslOutcome::FindTokens(_) | SaslOutcome::Verify(_)) => {
                 LoginFailure::internal()
             }
             Err(refusal) => refusal,
@@ -346,12 +375,12 @@ impl Authenticator {
         (login, reply)
     }
 
-    fn refuse(&self, login: &mut Login, refusal: &LoginFailure) -> Reply {
+    fn refuse(&self, login: &mut SaslLogin, refusal: &LoginFailure) -> LoginReply {
         let mechanism = login.mechanism().or(refusal.mechanism);
         login.set_exchange(None);
         drop(login.take_tasks());
         self.count(login, mechanism, refusal.result);
-        let Failure { condition, text } = refusal.failure;
+        let SaslFailure { condition, text } = refusal.failure;
         if matches!(
             condition,
             SaslCondition::NotAuthorized | SaslCondition::CredentialsExpired
@@ -359,7 +388,7 @@ impl Authenticator {
             self.remember_failure(login.origin().address);
         }
         // A retry would present the same certificate, so close the stream (XEP-0178 step 11).
-        let certified = mechanism == Some(Mechanism::External);
+        let certified = mechanism == Some(SaslMechanism::External);
         let close = refusal.close || (certified && refusal.result == LoginResult::AuthFailed);
         tracing::debug!(
             host = login.host(),
@@ -369,7 +398,7 @@ impl Authenticator {
             close,
             "login refused"
         );
-        Reply::Failure {
+        LoginReply::Failure {
             condition,
             text,
             close,
@@ -377,10 +406,10 @@ impl Authenticator {
     }
 
     /// Locks the failed-login limiter and applies the current settings to it.
-    fn failures(&self) -> MutexGuard<'_, AddressLimiter> {
+    fn failures(&self) -> MutexGuard<'_, IpRateLimiter> {
         let config = self.inner.settings.get();
         let mut failures = self.inner.failures.lock();
-        failures.bear(config.failures_per_address, config.window());
+        failures.set_limit(config.failures_per_address, config.window());
         failures
     }
 
@@ -397,7 +426,7 @@ impl Authenticator {
         self.inner.metrics.addresses.set(networks);
     }
 
-    fn count(&self, login: &Login, mechanism: Option<Mechanism>, result: LoginResult) {
+    fn count(&self, login: &SaslLogin, mechanism: Option<SaslMechanism>, result: LoginResult) {
         let metrics = &self.inner.metrics;
         metrics.login(login, mechanism, result).increment();
     }
@@ -413,17 +442,19 @@ impl fmt::Debug for Authenticator {
 
 /// Returns the named mechanism if it is offered. Token mechanisms also require the client to send `<fast/>`
 /// (XEP-0484 §"Client authenticates using FAST").
-fn offered(login: &Login, name: &str) -> Result<Mechanism, LoginFailure> {
+fn require_offered_mechanism(login: &SaslLogin, name: &str) -> Result<SaslMechanism, LoginFailure> {
     let offer = login.offer();
-    let mechanism = Mechanism::named(name);
-    let has_token = login.wishes().is_some_and(|wishes| wishes.fast.is_some());
+    let mechanism = SaslMechanism::named(name);
+    let has_token = login
+        .sasl2_options()
+        .is_some_and(|wishes| wishes.fast.is_some());
     let condition = match mechanism {
         Some(mechanism) if offer.mechanisms().contains(&mechanism) => return Ok(mechanism),
         Some(mechanism) if has_token && offer.tokens().contains(&mechanism) => {
             return Ok(mechanism);
         }
-        Some(Mechanism::Plain) if !offer.is_encrypted() => SaslCondition::EncryptionRequired,
-        Some(Mechanism::Plain) => SaslCondition::MechanismTooWeak,
+        Some(SaslMechanism::Plain) if !offer.is_encrypted() => SaslCondition::EncryptionRequired,
+        Some(SaslMechanism::Plain) => SaslCondition::MechanismTooWeak,
         _ => SaslCondition::InvalidMechanism,
     };
     Err(LoginFailure {
@@ -441,7 +472,7 @@ impl From<SaslCondition> for LoginFailure {
 }
 
 impl LoginFailure {
-    fn new(failure: Failure, result: LoginResult) -> Self {
+    fn new(failure: SaslFailure, result: LoginResult) -> Self {
         Self {
             failure,
             mechanism: None,
@@ -456,7 +487,7 @@ impl LoginFailure {
 
     /// Builds the temporary failure for a full password hashing queue (RFC 6120 §6.5.11).
     fn busy() -> Self {
-        let failure = Failure {
+        let failure = SaslFailure {
             condition: SaslCondition::TemporaryAuthFailure,
             text: Some("the server is busy; try again later"),
         };
@@ -468,7 +499,7 @@ impl LoginFailure {
     }
 }
 
-impl fmt::Debug for Step {
+impl fmt::Debug for LoginStep {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Done(_, reply) => write!(f, "Done({reply:?})"),

@@ -14,7 +14,7 @@ const TEN_YEARS: u64 = 3650 * DAY;
 /// `[auth]`: password hashing and limits on failed logins.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-pub struct Config {
+pub struct AuthConfig {
     /// PBKDF2 iterations for new passwords; at least 4096 (RFC 7677 §4; XEP-0438 recommends 10000). Doubling it
     /// doubles the server's cost of a PLAIN login and the client's cost of every login. Existing accounts keep their
     /// count until their password is set again, which makes them distinguishable from accounts that do not exist.
@@ -34,7 +34,7 @@ pub struct Config {
     /// FAST login tokens.
     pub fast: FastConfig,
     /// Records of each account's clients.
-    pub clients: ClientsConfig,
+    pub clients: ClientRecordsConfig,
 }
 
 /// `[auth.fast]`: tokens that clients log in with instead of a password (XEP-0484). Turned on or off per host by
@@ -54,7 +54,7 @@ pub struct FastConfig {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 #[schemars(extend("x-reload" = true))]
-pub struct ClientsConfig {
+pub struct ClientRecordsConfig {
     /// Whether to record clients that have no token. Clients with a valid token are always recorded.
     pub remember: bool,
     /// How long a client's record is kept after its last login, in seconds.
@@ -66,7 +66,7 @@ pub struct ClientsConfig {
 /// `[host.auth]`: authentication settings of one host.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-pub struct HostConfig {
+pub struct HostAuthConfig {
     /// Whether PLAIN is offered to clients that use TLS.
     pub plain: bool,
     /// Whether anybody may log in without an account (ANONYMOUS), under a name made up for the session.
@@ -96,7 +96,7 @@ pub enum StrongestScram {
 
 /// An invalid `[auth]` setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ConfigError {
+pub enum AuthConfigError {
     /// Fewer iterations than RFC 7677 §4 allows, or more than clients can handle.
     #[error("auth.iterations must be from 4096 to 10000000")]
     Iterations,
@@ -111,9 +111,9 @@ pub enum ConfigError {
     Rotation,
 }
 
-// === impl Config ===
+// === impl AuthConfig ===
 
-impl Default for Config {
+impl Default for AuthConfig {
     fn default() -> Self {
         Self {
             iterations: 10_000,
@@ -123,7 +123,7 @@ impl Default for Config {
             hashers: 0,
             hasher_queue: 1024,
             fast: FastConfig::default(),
-            clients: ClientsConfig::default(),
+            clients: ClientRecordsConfig::default(),
         }
     }
 }
@@ -137,7 +137,7 @@ impl Default for FastConfig {
     }
 }
 
-impl Default for ClientsConfig {
+impl Default for ClientRecordsConfig {
     fn default() -> Self {
         Self {
             remember: true,
@@ -147,11 +147,11 @@ impl Default for ClientsConfig {
     }
 }
 
-impl Config {
+impl AuthConfig {
     /// Checks the ranges of the settings.
-    pub fn validate(&self) -> Result<(), ConfigError> {
+    pub fn validate(&self) -> Result<(), AuthConfigError> {
         if !(4096..=10_000_000).contains(&self.iterations) {
-            return Err(ConfigError::Iterations);
+            return Err(AuthConfigError::Iterations);
         }
         let at_least_one = [
             ("failures_per_address", self.failures_per_address == 0),
@@ -161,7 +161,7 @@ impl Config {
             ("clients.per_account", self.clients.per_account == 0),
         ];
         if let Some((name, _)) = at_least_one.iter().find(|(_, zero)| *zero) {
-            return Err(ConfigError::Zero(name));
+            return Err(AuthConfigError::Zero(name));
         }
         let times = [
             ("fast.lifetime_seconds", self.fast.lifetime_seconds, 60),
@@ -171,10 +171,10 @@ impl Config {
         let wrong =
             |(_, seconds, least): &&(&str, u64, u64)| !(*least..=TEN_YEARS).contains(seconds);
         if let Some((name, _, least)) = times.iter().find(wrong) {
-            return Err(ConfigError::Seconds(name, *least));
+            return Err(AuthConfigError::Seconds(name, *least));
         }
         if self.fast.rotation_seconds >= self.fast.lifetime_seconds {
-            return Err(ConfigError::Rotation);
+            return Err(AuthConfigError::Rotation);
         }
         Ok(())
     }
@@ -194,9 +194,9 @@ impl Config {
     }
 }
 
-// === impl HostConfig ===
+// === impl HostAuthConfig ===
 
-impl Default for HostConfig {
+impl Default for HostAuthConfig {
     fn default() -> Self {
         Self {
             plain: true,
@@ -227,38 +227,38 @@ mod tests {
 
     #[test]
     fn anonymous_is_off_by_default_as_rfc_4505_s5_asks() {
-        assert!(!HostConfig::default().anonymous);
+        assert!(!HostAuthConfig::default().anonymous);
     }
 
     #[test]
     fn values_that_would_weaken_passwords_or_lock_everybody_out_are_refused() {
-        assert_eq!(Config::default().validate(), Ok(()));
-        let config = Config {
+        assert_eq!(AuthConfig::default().validate(), Ok(()));
+        let config = AuthConfig {
             iterations: 1000,
-            ..Config::default()
+            ..AuthConfig::default()
         };
-        assert_eq!(config.validate(), Err(ConfigError::Iterations));
-        let config = Config {
+        assert_eq!(config.validate(), Err(AuthConfigError::Iterations));
+        let config = AuthConfig {
             addresses: 0,
-            ..Config::default()
+            ..AuthConfig::default()
         };
-        assert_eq!(config.validate(), Err(ConfigError::Zero("addresses")));
+        assert_eq!(config.validate(), Err(AuthConfigError::Zero("addresses")));
         let fast = FastConfig {
             lifetime_seconds: 3600,
             rotation_seconds: 3600,
         };
-        let config = Config {
+        let config = AuthConfig {
             fast,
-            ..Config::default()
+            ..AuthConfig::default()
         };
-        assert_eq!(config.validate(), Err(ConfigError::Rotation));
-        let clients = ClientsConfig {
+        assert_eq!(config.validate(), Err(AuthConfigError::Rotation));
+        let clients = ClientRecordsConfig {
             forget_seconds: 1,
-            ..ClientsConfig::default()
+            ..ClientRecordsConfig::default()
         };
-        let config = Config {
+        let config = AuthConfig {
             clients,
-            ..Config::default()
+            ..AuthConfig::default()
         };
         let refused = config.validate().unwrap_err();
         assert_eq!(

@@ -5,19 +5,19 @@ use std::fmt;
 use rookery_storage::{ScramHash, ScramKeys};
 use zeroize::Zeroizing;
 
-use crate::identity::Claim;
-use crate::password::SALT;
+use crate::identity::ClaimedIdentity;
+use crate::password::SALT_BYTES;
 use crate::scram::hash;
 
 /// Derives decoy keys from the server secret. A name always gets the same keys, on every node.
-pub(crate) struct Decoys {
+pub(crate) struct DecoyKeyGenerator {
     secret: Zeroizing<[u8; 32]>,
     iterations: u32,
 }
 
-// === impl Decoys ===
+// === impl DecoyKeyGenerator ===
 
-impl Decoys {
+impl DecoyKeyGenerator {
     /// Creates a generator whose decoy keys have the same iteration count as new accounts.
     pub(crate) fn new(secret: [u8; 32], iterations: u32) -> Self {
         Self {
@@ -29,7 +29,7 @@ impl Decoys {
     /// Derives the decoy SCRAM keys for a user name. Without the server secret, their salt looks random.
     ///
     /// No known client key hashes to this `StoredKey`, and the login would be refused anyway.
-    pub(crate) fn keys(&self, hash: ScramHash, host: &str, claim: &Claim) -> ScramKeys {
+    pub(crate) fn keys(&self, hash: ScramHash, host: &str, claim: &ClaimedIdentity) -> ScramKeys {
         let label = match hash {
             ScramHash::Sha1 => "SHA-1",
             ScramHash::Sha256 => "SHA-256",
@@ -38,7 +38,7 @@ impl Decoys {
         // Neither the label nor the host contains a NUL, so the input is unique for each name.
         let text = [label, host, claim.name()].join("\0");
         let mut salt = hash::hmac(ScramHash::Sha256, self.secret.as_slice(), text.as_bytes());
-        salt.truncate(SALT);
+        salt.truncate(SALT_BYTES);
         let nothing = vec![0; hash::length(hash)];
         ScramKeys {
             salt,
@@ -49,9 +49,9 @@ impl Decoys {
     }
 }
 
-impl fmt::Debug for Decoys {
+impl fmt::Debug for DecoyKeyGenerator {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Decoys")
+        f.debug_struct("DecoyKeyGenerator")
             .field("iterations", &self.iterations)
             .finish_non_exhaustive()
     }
@@ -63,14 +63,14 @@ mod tests {
 
     #[test]
     fn decoy_salts_are_realistic_and_deterministic() {
-        let decoys = Decoys::new([1; 32], 10_000);
+        let decoys = DecoyKeyGenerator::new([1; 32], 10_000);
         let salt = |name: &str, hash| {
             decoys
-                .keys(hash, "localhost", &Claim::user(name, "localhost"))
+                .keys(hash, "localhost", &ClaimedIdentity::user(name, "localhost"))
                 .salt
         };
         let nobody = salt("nobody", ScramHash::Sha256);
-        assert_eq!(nobody.len(), SALT);
+        assert_eq!(nobody.len(), SALT_BYTES);
         assert_eq!(
             nobody,
             salt("NOBODY", ScramHash::Sha256),
@@ -82,11 +82,11 @@ mod tests {
             salt("nobody", ScramHash::Sha1),
             "each hash has a salt of its own"
         );
-        let other = Decoys::new([2; 32], 10_000);
+        let other = DecoyKeyGenerator::new([2; 32], 10_000);
         let other = other.keys(
             ScramHash::Sha256,
             "localhost",
-            &Claim::user("nobody", "localhost"),
+            &ClaimedIdentity::user("nobody", "localhost"),
         );
         assert_ne!(nobody, other.salt, "the salt depends on the secret");
     }

@@ -1,7 +1,7 @@
 //! One SASL exchange (RFC 4422 §3) without I/O, clock and randomness.
 //!
-//! The client's messages go in, an [`Outcome`] comes out. When it is [`Outcome::Find`] or
-//! [`Outcome::Verify`], the exchange waits for [`Exchange::found`] or [`Exchange::verified`], not for the
+//! The client's messages go in, an [`SaslOutcome`] comes out. When it is [`SaslOutcome::FindKeys`] or
+//! [`SaslOutcome::Verify`], the exchange waits for [`SaslExchange::on_keys_found`] or [`SaslExchange::on_password_verified`], not for the
 //! client.
 
 use std::fmt;
@@ -19,74 +19,78 @@ use crate::clients::TokenCandidate;
 use crate::clients::tokens::TokenSlot;
 use crate::external;
 use crate::hashed_token;
-use crate::identity::Claim;
-use crate::mechanism::{Mechanism, TokenBinding};
-use crate::offer::{ChannelBinding, Offer, TlsFacts};
+use crate::identity::ClaimedIdentity;
+use crate::mechanism::{SaslMechanism, TokenChannelBinding};
+use crate::offer::{ChannelBinding, SaslOffer, TlsAuthDetails};
 use crate::password;
 use crate::plain;
-use crate::saslprep::StringUse;
-use crate::scram::{Channel, ScramError, ServerFinal, ServerFirst};
+use crate::saslprep::SaslprepMode;
+use crate::scram::{ScramChannelBindingInputs, ScramError, ScramServerFinal, ScramServerFirst};
 
 /// Host, offer and TLS details, shared by all exchanges of one stream.
 #[derive(Clone, Debug)]
-pub struct Context {
+pub struct SaslContext {
     /// The normalised domain that the client logs in to.
     pub host: String,
     /// The mechanisms that the stream offers.
-    pub offer: Offer,
+    pub offer: SaslOffer,
     /// Details of the TLS session, if there is one.
-    pub tls: Option<TlsFacts>,
+    pub tls: Option<TlsAuthDetails>,
 }
 
 /// Random bytes for one exchange: a nonce, or the name of an anonymous user.
 #[derive(Clone, Copy)]
-pub struct Entropy(pub [u8; 24]);
+pub struct SaslEntropy(pub [u8; 24]);
 
 /// State machine of one SASL exchange in progress.
 #[derive(Debug)]
-pub struct Exchange {
-    mechanism: Mechanism,
-    entropy: Entropy,
-    state: State,
+pub struct SaslExchange {
+    mechanism: SaslMechanism,
+    entropy: SaslEntropy,
+    state: SaslExchangeState,
 }
 
 #[derive(Debug)]
-enum State {
+enum SaslExchangeState {
     /// Waiting for the client's first message. The client starts in all supported mechanisms (RFC 4422 §3).
-    First,
+    AwaitingFirstMessage,
     /// Waiting for the account's SCRAM keys from the store.
-    Finding(Claim, Pending),
+    AwaitingKeys(ClaimedIdentity, PendingMechanism),
     /// Waiting for the client's FAST tokens from the store.
-    FindingTokens(Claim, hashed_token::Proof),
+    AwaitingTokens(ClaimedIdentity, hashed_token::HashedTokenProof),
     /// Waiting for the result of the password check.
-    Verifying(Claim),
+    Verifying(ClaimedIdentity),
     /// Waiting for the client's SCRAM proof.
-    Proof(Claim, Option<ChannelBinding>, Box<ServerFinal>),
+    Proof(
+        ClaimedIdentity,
+        Option<ChannelBinding>,
+        Box<ScramServerFinal>,
+    ),
     /// The exchange has ended.
-    Over,
+    Finished,
 }
 
 /// The mechanism state that is waiting for the account's keys.
 #[derive(Debug)]
-enum Pending {
-    Scram(Box<ServerFirst>),
-    Plain(plain::Password),
+enum PendingMechanism {
+    Scram(Box<ScramServerFirst>),
+    Plain(plain::PlaintextPassword),
     External,
 }
 
 /// Result of one step of an exchange.
 #[derive(Debug)]
-pub enum Outcome {
+pub enum SaslOutcome {
     /// Send this SASL challenge to the client and wait for its response.
     Challenge(Vec<u8>),
-    /// Find the keys of an account, then call [`Exchange::found`].
-    Find(KeyRequest),
+    /// Find the keys of an account, then call [`SaslExchange::on_keys_found`].
+    FindKeys(ScramKeyRequest),
     /// Look up the client's tokens and pass them to the exchange.
-    FindTokens(Claim),
-    /// Compare a password, which takes about a millisecond, then call [`Exchange::verified`].
+    FindTokens(ClaimedIdentity),
+    /// Compare a password, which takes about a millisecond, then call [`SaslExchange::on_password_verified`].
     Verify(PasswordCheck),
     /// Authentication succeeded.
-    Success(Success),
+    Success(SaslSuccess),
     /// The credentials are valid, but the client must first complete an upgrade task (XEP-0480).
     Task {
         /// Additional data with success.
@@ -97,27 +101,27 @@ pub enum Outcome {
     /// Send this task data to the client.
     TaskData(Element),
     /// The exchange has failed.
-    Failure(Failure),
+    Failure(SaslFailure),
 }
 
 /// A request for an account's SCRAM keys.
 #[derive(Clone, Debug)]
-pub struct KeyRequest {
+pub struct ScramKeyRequest {
     /// The claimed identity.
-    pub claim: Claim,
+    pub claim: ClaimedIdentity,
     /// The hash of the SCRAM mechanism. `None` for PLAIN and EXTERNAL, which can use any.
     pub hash: Option<ScramHash>,
 }
 
 /// The requested keys, or decoys if the account does not exist.
 #[derive(Debug)]
-pub struct FoundKeys {
+pub struct ScramKeyLookup {
     /// The account's SCRAM keys, or decoy keys.
     pub keys: ScramKeys,
     /// The hash that the keys were derived with.
     pub hash: ScramHash,
     /// Whether the account exists and has these keys. If not, they are decoys.
-    pub known: bool,
+    pub account_exists: bool,
 }
 
 /// A PLAIN password and the stored SCRAM keys to verify it against.
@@ -125,18 +129,18 @@ pub struct PasswordCheck {
     password: Zeroizing<String>,
     keys: ScramKeys,
     hash: ScramHash,
-    known: bool,
+    account_exists: bool,
 }
 
 /// The account and mechanism of a successful login.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Success {
+pub struct SaslSuccess {
     /// The authenticated account.
     pub account: BareJid,
     /// Additional data with success (RFC 4422 §3.6).
     pub data: Option<Vec<u8>>,
     /// The SASL mechanism that the client used.
-    pub mechanism: Mechanism,
+    pub mechanism: SaslMechanism,
     /// The channel binding type that the client used, if any.
     pub channel_binding: Option<ChannelBinding>,
     /// Client id, resource and token for a SASL2 client (XEP-0388).
@@ -145,30 +149,30 @@ pub struct Success {
 
 /// Why an exchange has failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Failure {
+pub struct SaslFailure {
     /// The SASL error condition (RFC 6120 §6.5).
     pub condition: SaslCondition,
     /// Human-readable error text.
     pub text: Option<&'static str>,
 }
 
-// === impl Exchange ===
+// === impl SaslExchange ===
 
-impl Exchange {
+impl SaslExchange {
     /// Starts an exchange with an offered mechanism.
     ///
     /// Pass the client's initial response to [`receive`](Self::receive). If it sent none, call
-    /// [`invite`](Self::invite).
-    pub fn new(mechanism: Mechanism, entropy: Entropy) -> Self {
+    /// [`start_without_response`](Self::invite).
+    pub fn new(mechanism: SaslMechanism, entropy: SaslEntropy) -> Self {
         Self {
             mechanism,
             entropy,
-            state: State::First,
+            state: SaslExchangeState::AwaitingFirstMessage,
         }
     }
 
     /// The SASL mechanism of this exchange.
-    pub fn mechanism(&self) -> Mechanism {
+    pub fn mechanism(&self) -> SaslMechanism {
         self.mechanism
     }
 
@@ -176,200 +180,230 @@ impl Exchange {
     /// (RFC 4422 §3).
     ///
     /// ANONYMOUS needs no challenge: an absent message counts as an empty one (XEP-0175 §"Protocol Flow").
-    pub fn invite(&mut self, context: &Context) -> Outcome {
+    pub fn start_without_response(&mut self, context: &SaslContext) -> SaslOutcome {
         match self.mechanism {
-            Mechanism::Anonymous => self.receive(context, &[]),
-            _ => Outcome::Challenge(Vec::new()),
+            SaslMechanism::Anonymous => self.receive(context, &[]),
+            _ => SaslOutcome::Challenge(Vec::new()),
         }
     }
 
     /// Processes the client's next SASL message: its initial response, or its response to a challenge.
-    pub fn receive(&mut self, context: &Context, message: &[u8]) -> Outcome {
-        let outcome = match std::mem::replace(&mut self.state, State::Over) {
-            State::First => self.first(context, message),
-            State::Proof(claim, binding, scram) => match scram.finish(message) {
+    pub fn receive(&mut self, context: &SaslContext, message: &[u8]) -> SaslOutcome {
+        let outcome = match std::mem::replace(&mut self.state, SaslExchangeState::Finished) {
+            SaslExchangeState::AwaitingFirstMessage => self.handle_first_message(context, message),
+            SaslExchangeState::Proof(claim, binding, scram) => match scram.finish(message) {
                 Ok(data) => self.success(&claim, Some(data), binding),
                 Err(error) => Err(error.into()),
             },
-            State::Finding(..) | State::FindingTokens(..) | State::Verifying(_) | State::Over => {
-                Err(SaslCondition::MalformedRequest.into())
-            }
+            SaslExchangeState::AwaitingKeys(..)
+            | SaslExchangeState::AwaitingTokens(..)
+            | SaslExchangeState::Verifying(_)
+            | SaslExchangeState::Finished => Err(SaslCondition::MalformedRequest.into()),
         };
-        outcome.unwrap_or_else(Outcome::Failure)
+        outcome.unwrap_or_else(SaslOutcome::Failure)
     }
 
-    /// Continues the exchange with the keys that [`Outcome::Find`] requested.
-    pub fn found(&mut self, context: &Context, found: FoundKeys) -> Outcome {
-        let State::Finding(claim, pending) = std::mem::replace(&mut self.state, State::Over) else {
-            return Outcome::Failure(SaslCondition::MalformedRequest.into());
+    /// Continues the exchange with the keys that [`SaslOutcome::FindKeys`] requested.
+    pub fn on_keys_found(&mut self, context: &SaslContext, found: ScramKeyLookup) -> SaslOutcome {
+        let SaslExchangeState::AwaitingKeys(claim, pending) =
+            std::mem::replace(&mut self.state, SaslExchangeState::Finished)
+        else {
+            return SaslOutcome::Failure(SaslCondition::MalformedRequest.into());
         };
         match pending {
-            Pending::Scram(scram) => self.challenge(context, claim, *scram, found),
-            Pending::Plain(plain::Password(password)) => {
-                self.state = State::Verifying(claim);
-                let FoundKeys { keys, hash, known } = found;
-                Outcome::Verify(PasswordCheck {
+            PendingMechanism::Scram(scram) => self.challenge(context, claim, *scram, found),
+            PendingMechanism::Plain(plain::PlaintextPassword(password)) => {
+                self.state = SaslExchangeState::Verifying(claim);
+                let ScramKeyLookup {
+                    keys,
+                    hash,
+                    account_exists: known,
+                } = found;
+                SaslOutcome::Verify(PasswordCheck {
                     password,
                     keys,
                     hash,
-                    known,
+                    account_exists: known,
                 })
             }
-            Pending::External => self.verdict(&claim, found.known),
+            PendingMechanism::External => {
+                self.success_or_not_authorized(&claim, found.account_exists)
+            }
         }
     }
 
-    /// Continues after [`Outcome::FindTokens`]. On success, also returns the slot of the matching token. Checks every
+    /// Continues after [`SaslOutcome::FindTokens`]. On success, also returns the slot of the matching token. Checks every
     /// candidate, so that timing does not reveal which one matched.
-    pub(crate) fn found_tokens(
+    pub(crate) fn on_tokens_found(
         &mut self,
         tokens: &[TokenCandidate],
-    ) -> (Outcome, Option<TokenSlot>) {
-        let State::FindingTokens(claim, proof) = std::mem::replace(&mut self.state, State::Over)
+    ) -> (SaslOutcome, Option<TokenSlot>) {
+        let SaslExchangeState::AwaitingTokens(claim, proof) =
+            std::mem::replace(&mut self.state, SaslExchangeState::Finished)
         else {
             return (
-                Outcome::Failure(SaslCondition::MalformedRequest.into()),
+                SaslOutcome::Failure(SaslCondition::MalformedRequest.into()),
                 None,
             );
         };
         let mut found = None;
         for token in tokens {
-            let is_it = proof.is_of(&token.secret);
+            let is_it = proof.matches_token(&token.secret);
             if let (true, Some(slot), None) = (is_it, token.slot, &found) {
-                found = Some((slot, proof.answer(&token.secret)));
+                found = Some((slot, proof.server_proof(&token.secret)));
             }
         }
         let Some((slot, answer)) = found else {
-            return (Outcome::Failure(SaslCondition::NotAuthorized.into()), None);
+            return (
+                SaslOutcome::Failure(SaslCondition::NotAuthorized.into()),
+                None,
+            );
         };
         let binding = self.mechanism.token_binding().flatten();
         let success = self.success(&claim, Some(answer), binding);
-        (success.unwrap_or_else(Outcome::Failure), Some(slot))
+        (success.unwrap_or_else(SaslOutcome::Failure), Some(slot))
     }
 
-    /// Continues the exchange with the result of the password check that [`Outcome::Verify`] requested.
-    pub fn verified(&mut self, right: bool) -> Outcome {
-        match std::mem::replace(&mut self.state, State::Over) {
-            State::Verifying(claim) => self.verdict(&claim, right),
-            _ => Outcome::Failure(SaslCondition::MalformedRequest.into()),
+    /// Continues the exchange with the result of the password check that [`SaslOutcome::Verify`] requested.
+    pub fn on_password_verified(&mut self, right: bool) -> SaslOutcome {
+        match std::mem::replace(&mut self.state, SaslExchangeState::Finished) {
+            SaslExchangeState::Verifying(claim) => self.success_or_not_authorized(&claim, right),
+            _ => SaslOutcome::Failure(SaslCondition::MalformedRequest.into()),
         }
     }
 
     /// Handles the client's first SASL message, according to the mechanism.
-    fn first(&mut self, context: &Context, message: &[u8]) -> Result<Outcome, Failure> {
+    fn handle_first_message(
+        &mut self,
+        context: &SaslContext,
+        message: &[u8],
+    ) -> Result<SaslOutcome, SaslFailure> {
         if let Some(binding) = self.mechanism.token_binding() {
-            return self.first_of_token(context, binding, message);
+            return self.handle_token_message(context, binding, message);
         }
         match (self.mechanism, self.mechanism.scram_hash()) {
-            (_, Some(hash)) => self.first_of_scram(context, hash, message),
-            (Mechanism::External, _) => {
+            (_, Some(hash)) => self.handle_scram_first_message(context, hash, message),
+            (SaslMechanism::External, _) => {
                 let tls = context
                     .tls
                     .as_ref()
                     .ok_or(SaslCondition::InvalidMechanism)?;
                 let account = external::account(message, &context.host, tls)?;
-                Ok(self.find(Claim::account_of(account), None, Pending::External))
+                Ok(self.request_keys(
+                    ClaimedIdentity::from_account(account),
+                    None,
+                    PendingMechanism::External,
+                ))
             }
-            (Mechanism::Anonymous, _) => {
+            (SaslMechanism::Anonymous, _) => {
                 anonymous::check_trace(message)?;
                 let [uuid @ .., _, _, _, _, _, _, _, _] = self.entropy.0;
-                let claim = Claim::user(&anonymous::localpart(uuid), &context.host);
+                let claim = ClaimedIdentity::user(&anonymous::localpart(uuid), &context.host);
                 self.success(&claim, None, None)
             }
             _ => {
-                let message = plain::Message::parse(message)?;
-                let claim = Claim::user(&message.authcid, &context.host);
+                let message = plain::SaslPlainMessage::parse(message)?;
+                let claim = ClaimedIdentity::user(&message.authcid, &context.host);
                 claim.authorize(message.authzid.as_deref())?;
-                let password = password::prepare(&message.password.0, StringUse::Query)
+                let password = password::prepare(&message.password.0, SaslprepMode::Query)
                     .map_err(|_| SaslCondition::NotAuthorized)?;
-                let pending = Pending::Plain(plain::Password(password));
-                Ok(self.find(claim, None, pending))
+                let pending = PendingMechanism::Plain(plain::PlaintextPassword(password));
+                Ok(self.request_keys(claim, None, pending))
             }
         }
     }
 
     /// Handles the `initiator-msg` of a hashed-token login (draft-schmaus-kitten-sasl-ht-09).
-    fn first_of_token(
+    fn handle_token_message(
         &mut self,
-        context: &Context,
-        binding: TokenBinding,
+        context: &SaslContext,
+        binding: TokenChannelBinding,
         message: &[u8],
-    ) -> Result<Outcome, Failure> {
+    ) -> Result<SaslOutcome, SaslFailure> {
         let data = |binding| context.tls.as_ref()?.binding(binding);
         let data = match binding {
             None => &[],
             Some(binding) => data(binding).ok_or(SaslCondition::InvalidMechanism)?,
         };
-        let message = hashed_token::Message::parse(message, data)?;
-        let claim = Claim::user(&message.authcid, &context.host);
-        self.state = State::FindingTokens(claim.clone(), message.proof);
-        Ok(Outcome::FindTokens(claim))
+        let message = hashed_token::HashedTokenMessage::parse(message, data)?;
+        let claim = ClaimedIdentity::user(&message.authcid, &context.host);
+        self.state = SaslExchangeState::AwaitingTokens(claim.clone(), message.proof);
+        Ok(SaslOutcome::FindTokens(claim))
     }
 
     /// Handles SCRAM's `client-first-message` (RFC 5802 §5).
-    fn first_of_scram(
+    fn handle_scram_first_message(
         &mut self,
-        context: &Context,
+        context: &SaslContext,
         hash: ScramHash,
         message: &[u8],
-    ) -> Result<Outcome, Failure> {
-        let channel = Channel {
+    ) -> Result<SaslOutcome, SaslFailure> {
+        let channel = ScramChannelBindingInputs {
             plus: self.mechanism.is_plus(),
             plus_offered: context.offer.mechanisms().iter().any(|one| one.is_plus()),
             tls: context.tls.as_ref(),
         };
-        let scram = ServerFirst::new(hash, &channel, message)?;
-        let claim = Claim::user(scram.username(), &context.host);
+        let scram = ScramServerFirst::new(hash, &channel, message)?;
+        let claim = ClaimedIdentity::user(scram.username(), &context.host);
         claim.authorize(scram.authzid())?;
-        Ok(self.find(claim, Some(hash), Pending::Scram(Box::new(scram))))
+        Ok(self.request_keys(claim, Some(hash), PendingMechanism::Scram(Box::new(scram))))
     }
 
     /// Builds SCRAM's `server-first-message` as a challenge (RFC 5802 §5).
     fn challenge(
         &mut self,
-        context: &Context,
-        claim: Claim,
-        scram: ServerFirst,
-        found: FoundKeys,
-    ) -> Outcome {
+        context: &SaslContext,
+        claim: ClaimedIdentity,
+        scram: ScramServerFirst,
+        found: ScramKeyLookup,
+    ) -> SaslOutcome {
         let binding = scram.binding();
         let nonce = STANDARD.encode(self.entropy.0);
         let downgrade_hash = self
             .mechanism
             .scram_hash()
             .map(|hash| context.offer.downgrade_hash(hash));
-        let (scram, message) =
-            scram.answer(found.keys, found.known, &nonce, downgrade_hash.as_deref());
-        self.state = State::Proof(claim, binding, Box::new(scram));
-        Outcome::Challenge(message)
+        let (scram, message) = scram.answer(
+            found.keys,
+            found.account_exists,
+            &nonce,
+            downgrade_hash.as_deref(),
+        );
+        self.state = SaslExchangeState::Proof(claim, binding, Box::new(scram));
+        SaslOutcome::Challenge(message)
     }
 
-    fn find(&mut self, claim: Claim, hash: Option<ScramHash>, pending: Pending) -> Outcome {
-        self.state = State::Finding(claim.clone(), pending);
-        Outcome::Find(KeyRequest { claim, hash })
+    fn request_keys(
+        &mut self,
+        claim: ClaimedIdentity,
+        hash: Option<ScramHash>,
+        pending: PendingMechanism,
+    ) -> SaslOutcome {
+        self.state = SaslExchangeState::AwaitingKeys(claim.clone(), pending);
+        SaslOutcome::FindKeys(ScramKeyRequest { claim, hash })
     }
 
-    fn verdict(&self, claim: &Claim, right: bool) -> Outcome {
+    fn success_or_not_authorized(&self, claim: &ClaimedIdentity, right: bool) -> SaslOutcome {
         let verdict = if right {
             self.success(claim, None, None)
         } else {
             Err(SaslCondition::NotAuthorized.into())
         };
-        verdict.unwrap_or_else(Outcome::Failure)
+        verdict.unwrap_or_else(SaslOutcome::Failure)
     }
 
     fn success(
         &self,
-        claim: &Claim,
+        claim: &ClaimedIdentity,
         data: Option<Vec<u8>>,
         channel_binding: Option<ChannelBinding>,
-    ) -> Result<Outcome, Failure> {
+    ) -> Result<SaslOutcome, SaslFailure> {
         let account = claim
             .account()
             .cloned()
             .ok_or(SaslCondition::NotAuthorized)?;
         let mechanism = self.mechanism;
-        Ok(Outcome::Success(Success {
+        Ok(SaslOutcome::Success(SaslSuccess {
             account,
             data,
             mechanism,
@@ -379,9 +413,9 @@ impl Exchange {
     }
 }
 
-// === impl Entropy ===
+// === impl SaslEntropy ===
 
-impl Entropy {
+impl SaslEntropy {
     /// Draws the bytes from the operating system's random number generator.
     pub fn random() -> Result<Self, getrandom::Error> {
         let mut bytes = [0; 24];
@@ -390,7 +424,7 @@ impl Entropy {
     }
 }
 
-impl fmt::Debug for Entropy {
+impl fmt::Debug for SaslEntropy {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Entropy")
     }
@@ -402,7 +436,7 @@ impl PasswordCheck {
     /// Verifies the password. Takes the same time for an unknown account.
     pub fn run(&self) -> bool {
         let right = password::verify(&self.password, self.hash, &self.keys);
-        right & self.known
+        right & self.account_exists
     }
 }
 
@@ -412,9 +446,9 @@ impl fmt::Debug for PasswordCheck {
     }
 }
 
-// === impl Failure ===
+// === impl SaslFailure ===
 
-impl From<SaslCondition> for Failure {
+impl From<SaslCondition> for SaslFailure {
     fn from(condition: SaslCondition) -> Self {
         Self {
             condition,
@@ -423,7 +457,7 @@ impl From<SaslCondition> for Failure {
     }
 }
 
-impl From<ScramError> for Failure {
+impl From<ScramError> for SaslFailure {
     fn from(error: ScramError) -> Self {
         Self {
             condition: error.condition(),

@@ -4,14 +4,14 @@ use rookery_stanza::BareJid;
 use rookery_stream::SaslCondition;
 
 use crate::identity::authorization_identity;
-use crate::offer::TlsFacts;
+use crate::offer::TlsAuthDetails;
 
 /// Selects the account among the certificate's identities at `host` (XEP-0178 §"Client-to-Server Recommendation",
 /// steps 10 and 11). The caller must check that it exists.
 pub(crate) fn account(
     message: &[u8],
     host: &str,
-    tls: &TlsFacts,
+    tls: &TlsAuthDetails,
 ) -> Result<BareJid, SaslCondition> {
     let authzid = std::str::from_utf8(message).map_err(|_| SaslCondition::MalformedRequest)?;
     if authzid.contains('\0') {
@@ -39,14 +39,14 @@ pub(crate) fn account(
 mod tests {
     use super::*;
 
-    fn named(identities: &[&str]) -> TlsFacts {
+    fn named(identities: &[&str]) -> TlsAuthDetails {
         let identities = identities
             .iter()
             .map(|jid| BareJid::parse(jid).unwrap())
             .collect();
-        TlsFacts {
+        TlsAuthDetails {
             identities,
-            ..TlsFacts::default()
+            ..TlsAuthDetails::default()
         }
     }
 

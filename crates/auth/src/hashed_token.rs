@@ -14,26 +14,26 @@ const MAX_NAME: usize = 1023;
 const HASH: ScramHash = ScramHash::Sha256;
 
 /// The client's message: `authcid NUL initiator-hashed-token`.
-pub(crate) struct Message {
+pub(crate) struct HashedTokenMessage {
     /// The user name of the token's owner.
     pub(crate) authcid: String,
     /// Proof that the client has the token.
-    pub(crate) proof: Proof,
+    pub(crate) proof: HashedTokenProof,
 }
 
 /// The client's proof that it has a token, with the channel binding data that the proof must cover.
-pub(crate) struct Proof {
+pub(crate) struct HashedTokenProof {
     hashed: Vec<u8>,
     binding: Vec<u8>,
 }
 
 /// The value of a FAST token. It is as sensitive as a password.
 #[derive(Clone)]
-pub(crate) struct Secret(pub(crate) Zeroizing<String>);
+pub(crate) struct FastTokenSecret(pub(crate) Zeroizing<String>);
 
-// === impl Message ===
+// === impl HashedTokenMessage ===
 
-impl Message {
+impl HashedTokenMessage {
     /// Parses the message. `binding` is the channel binding data, or empty if the mechanism has none.
     pub(crate) fn parse(message: &[u8], binding: &[u8]) -> Result<Self, SaslCondition> {
         const MALFORMED: SaslCondition = SaslCondition::MalformedRequest;
@@ -48,7 +48,7 @@ impl Message {
         }
         Ok(Self {
             authcid: authcid.to_owned(),
-            proof: Proof {
+            proof: HashedTokenProof {
                 hashed: hashed.to_vec(),
                 binding: binding.to_vec(),
             },
@@ -56,24 +56,24 @@ impl Message {
     }
 }
 
-// === impl Proof ===
+// === impl HashedTokenProof ===
 
-impl Proof {
+impl HashedTokenProof {
     /// Whether the client's proof was made with this token. The comparison takes constant time.
-    pub(crate) fn is_of(&self, token: &Secret) -> bool {
+    pub(crate) fn matches_token(&self, token: &FastTokenSecret) -> bool {
         let expected = token.hashed("Initiator", &self.binding);
         expected.ct_eq(&self.hashed).into()
     }
 
     /// Computes the server's reply, which proves to the client that the server has the token too.
-    pub(crate) fn answer(&self, token: &Secret) -> Vec<u8> {
+    pub(crate) fn server_proof(&self, token: &FastTokenSecret) -> Vec<u8> {
         token.hashed("Responder", &self.binding)
     }
 }
 
-// === impl Secret ===
+// === impl FastTokenSecret ===
 
-impl Secret {
+impl FastTokenSecret {
     /// Computes `HMAC(token, role || cb-data)`, the proof of the client or the server.
     fn hashed(&self, role: &str, binding: &[u8]) -> Vec<u8> {
         hash::hmac(
@@ -84,13 +84,13 @@ impl Secret {
     }
 }
 
-impl std::fmt::Debug for Proof {
+impl std::fmt::Debug for HashedTokenProof {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Proof")
     }
 }
 
-impl std::fmt::Debug for Secret {
+impl std::fmt::Debug for FastTokenSecret {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Secret")
     }
@@ -104,46 +104,48 @@ pub(crate) mod tests {
 
     /// Builds the message of a client that has this token.
     pub(crate) fn initiate(authcid: &str, token: &str, binding: &[u8]) -> Vec<u8> {
-        let token = Secret(Zeroizing::new(token.to_owned()));
+        let token = FastTokenSecret(Zeroizing::new(token.to_owned()));
         let hashed = token.hashed("Initiator", binding);
         [authcid.as_bytes(), b"\0", &hashed].concat()
     }
 
-    fn secret(text: &str) -> Secret {
-        Secret(Zeroizing::new(text.to_owned()))
+    fn secret(text: &str) -> FastTokenSecret {
+        FastTokenSecret(Zeroizing::new(text.to_owned()))
     }
 
     #[test]
     fn client_and_server_both_prove_that_they_have_the_token() {
         let initial = initiate("juliet", "token", b"channel");
-        let message = Message::parse(&initial, b"channel").unwrap();
+        let message = HashedTokenMessage::parse(&initial, b"channel").unwrap();
         assert_eq!(message.authcid, "juliet");
-        assert!(message.proof.is_of(&secret("token")));
-        assert!(!message.proof.is_of(&secret("Token")));
-        let answer = message.proof.answer(&secret("token"));
+        assert!(message.proof.matches_token(&secret("token")));
+        assert!(!message.proof.matches_token(&secret("Token")));
+        let answer = message.proof.server_proof(&secret("token"));
         assert_eq!(answer, hash::hmac(HASH, b"token", b"Responderchannel"));
     }
 
     #[test]
     fn proof_is_valid_only_for_its_channel_binding() {
         let initial = initiate("juliet", "token", b"channel");
-        let elsewhere = Message::parse(&initial, b"another").unwrap();
-        assert!(!elsewhere.proof.is_of(&secret("token")));
-        let unbound = Message::parse(&initial, b"").unwrap();
-        assert!(!unbound.proof.is_of(&secret("token")));
+        let elsewhere = HashedTokenMessage::parse(&initial, b"another").unwrap();
+        assert!(!elsewhere.proof.matches_token(&secret("token")));
+        let unbound = HashedTokenMessage::parse(&initial, b"").unwrap();
+        assert!(!unbound.proof.matches_token(&secret("token")));
     }
 
     #[test]
     fn a_message_outside_of_the_grammar_is_malformed() {
         let malformed: [&[u8]; 5] = [b"", b"\0", b"juliet", b"juliet\0", b"\0hash"];
         for message in malformed {
-            let refused = Message::parse(message, b"").map(|_| ()).unwrap_err();
+            let refused = HashedTokenMessage::parse(message, b"")
+                .map(|_| ())
+                .unwrap_err();
             assert_eq!(refused, SaslCondition::MalformedRequest);
         }
-        assert!(Message::parse(b"\xFF\0hash", b"").is_err());
+        assert!(HashedTokenMessage::parse(b"\xFF\0hash", b"").is_err());
         let long = ["x".repeat(255).as_bytes(), b"\0hash"].concat();
         assert!(
-            Message::parse(&long, b"").is_ok(),
+            HashedTokenMessage::parse(&long, b"").is_ok(),
             "255 octets are accepted"
         );
     }
@@ -151,7 +153,7 @@ pub(crate) mod tests {
     proptest! {
         #[test]
         fn no_message_breaks_the_parser(message in prop::collection::vec(0u8..=255, 0..60)) {
-            drop(Message::parse(&message, b""));
+            drop(HashedTokenMessage::parse(&message, b""));
         }
     }
 }

@@ -9,18 +9,18 @@ use tokio::sync::Semaphore;
 
 /// Runs CPU-heavy jobs on the blocking threads of a runtime. Clones are cheap and share the limits.
 #[derive(Clone, Debug)]
-pub struct Hashing {
+pub struct PasswordHashingPool {
     runtime: Handle,
     /// Semaphore that limits the running hashing jobs.
     hashers: Arc<Semaphore>,
     /// Semaphore that limits the running and queued hashing jobs together.
-    places: Arc<Semaphore>,
+    queue_slots: Arc<Semaphore>,
     queue: Gauge,
 }
 
 /// Why a hashing job did not run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum HashingError {
+pub enum PasswordHashingError {
     /// The queue is full.
     #[error("the password hashing queue is full; try again later")]
     Busy,
@@ -28,22 +28,22 @@ pub enum HashingError {
     #[error(
         "password hashing was interrupted: the server is stopping, or the hashing job panicked"
     )]
-    Ended,
+    Interrupted,
 }
 
 /// Counts a waiting job in the queue gauge until it is dropped.
-struct QueuedJob(Gauge);
+struct QueuedHashingJob(Gauge);
 
-// === impl Hashing ===
+// === impl PasswordHashingPool ===
 
-impl Hashing {
+impl PasswordHashingPool {
     /// Runs up to `hashers` jobs concurrently on the runtime of `scope`, and queues up to `waiting` more.
     pub(crate) fn new(scope: &TaskScope, hashers: usize, waiting: usize, queue: Gauge) -> Self {
         let hashers = hashers.clamp(1, 1024);
         Self {
             runtime: scope.runtime().clone(),
             hashers: Arc::new(Semaphore::new(hashers)),
-            places: Arc::new(Semaphore::new(hashers.saturating_add(waiting).min(1 << 20))),
+            queue_slots: Arc::new(Semaphore::new(hashers.saturating_add(waiting).min(1 << 20))),
             queue,
         }
     }
@@ -52,11 +52,14 @@ impl Hashing {
     pub(crate) async fn run<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
-    ) -> Result<T, HashingError> {
-        let _place = self.places.try_acquire().map_err(|_| HashingError::Busy)?;
-        let queued = QueuedJob::new(&self.queue);
+    ) -> Result<T, PasswordHashingError> {
+        let _place = self
+            .queue_slots
+            .try_acquire()
+            .map_err(|_| PasswordHashingError::Busy)?;
+        let queued = QueuedHashingJob::new(&self.queue);
         let hasher = Arc::clone(&self.hashers).acquire_owned().await;
-        let hasher = hasher.map_err(|_| HashingError::Ended)?;
+        let hasher = hasher.map_err(|_| PasswordHashingError::Interrupted)?;
         drop(queued);
         let work = move || {
             let _hasher = hasher;
@@ -65,20 +68,20 @@ impl Hashing {
         self.runtime
             .spawn_blocking(work)
             .await
-            .map_err(|_| HashingError::Ended)
+            .map_err(|_| PasswordHashingError::Interrupted)
     }
 }
 
-// === impl QueuedJob ===
+// === impl QueuedHashingJob ===
 
-impl QueuedJob {
+impl QueuedHashingJob {
     fn new(gauge: &Gauge) -> Self {
         gauge.add(1);
         Self(gauge.clone())
     }
 }
 
-impl Drop for QueuedJob {
+impl Drop for QueuedHashingJob {
     fn drop(&mut self) {
         self.0.add(-1);
     }
@@ -86,7 +89,7 @@ impl Drop for QueuedJob {
 
 #[cfg(test)]
 mod tests {
-    use rookery_telemetry::Registry;
+    use rookery_telemetry::MetricRegistry;
     use tokio::sync::oneshot;
 
     use super::*;
@@ -94,8 +97,8 @@ mod tests {
     #[tokio::test]
     async fn full_hashing_queue_returns_busy() {
         let scope = TaskScope::new("test", Handle::current(), 1);
-        let gauge = Registry::new().gauge("login_queue", "test");
-        let hashing = Hashing::new(&scope, 1, 1, gauge.clone());
+        let gauge = MetricRegistry::new().gauge("login_queue", "test");
+        let hashing = PasswordHashingPool::new(&scope, 1, 1, gauge.clone());
         let (go, gone) = oneshot::channel::<()>();
         let mut running = Box::pin(hashing.run(move || drop(gone.blocking_recv())));
         let mut waiting = Box::pin(hashing.run(|| 2));
@@ -103,7 +106,7 @@ mod tests {
         tokio::select! { biased; _ = &mut running => (), () = std::future::ready(()) => () }
         tokio::select! { biased; _ = &mut waiting => (), () = std::future::ready(()) => () }
         assert_eq!(gauge.get(), 1);
-        assert_eq!(hashing.run(|| 3).await, Err(HashingError::Busy));
+        assert_eq!(hashing.run(|| 3).await, Err(PasswordHashingError::Busy));
         go.send(()).unwrap();
         assert_eq!(running.await, Ok(()));
         assert_eq!(waiting.await, Ok(2));

@@ -3,18 +3,18 @@
 use rookery_stanza::BareJid;
 use rookery_stream::SaslCondition;
 
-use crate::saslprep::{StringUse, saslprep};
+use crate::saslprep::{SaslprepMode, saslprep};
 
 /// The user name that a client claims in SASL, with the account at the stream's host that it names.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Claim {
+pub struct ClaimedIdentity {
     name: Box<str>,
     account: Option<BareJid>,
 }
 
-// === impl Claim ===
+// === impl ClaimedIdentity ===
 
-impl Claim {
+impl ClaimedIdentity {
     /// Creates the claim to be the user `name` of `host`.
     ///
     /// The name is the localpart (RFC 6120 §6.3.7). It is prepared by SASLprep as a query (RFC 5802 §5.1), and then as
@@ -22,7 +22,7 @@ impl Claim {
     ///
     /// A name that is not a valid localpart is treated as an account that does not exist.
     pub fn user(name: &str, host: &str) -> Self {
-        let account = saslprep(name, StringUse::Query)
+        let account = saslprep(name, SaslprepMode::Query)
             .ok()
             .and_then(|name| BareJid::from_parts(Some(&name), host).ok());
         Self {
@@ -32,7 +32,7 @@ impl Claim {
     }
 
     /// A claim to an account that was identified without a user name, such as by a certificate.
-    pub(crate) fn account_of(account: BareJid) -> Self {
+    pub(crate) fn from_account(account: BareJid) -> Self {
         Self {
             name: account.local().unwrap_or_default().into(),
             account: Some(account),
@@ -78,7 +78,7 @@ mod tests {
 
     #[test]
     fn a_name_is_prepared_before_it_is_compared() {
-        let claim = Claim::user("JULIET", "example.com");
+        let claim = ClaimedIdentity::user("JULIET", "example.com");
         assert_eq!(claim.account().unwrap().as_str(), "juliet@example.com");
         assert_eq!(claim.authorize(Some("Juliet@Example.com")), Ok(()));
     }
@@ -86,13 +86,17 @@ mod tests {
     #[test]
     fn invalid_localpart_matches_no_account() {
         for name in ["", "a b", "a@b", "a/b", "\u{7}", &"x".repeat(2000)] {
-            assert_eq!(Claim::user(name, "example.com").account(), None, "{name:?}");
+            assert_eq!(
+                ClaimedIdentity::user(name, "example.com").account(),
+                None,
+                "{name:?}"
+            );
         }
     }
 
     #[test]
     fn an_authorization_identity_is_a_bare_jid_and_ones_own_as_rfc_6120_s6_3_8_demands() {
-        let claim = Claim::user("juliet", "example.com");
+        let claim = ClaimedIdentity::user("juliet", "example.com");
         assert_eq!(claim.authorize(None), Ok(()));
         assert_eq!(claim.authorize(Some("")), Ok(()));
         for refused in [
@@ -106,7 +110,7 @@ mod tests {
             let refusal = Err(SaslCondition::InvalidAuthzid);
             assert_eq!(claim.authorize(Some(refused)), refusal, "{refused}");
         }
-        let nobody = Claim::user("a b", "example.com");
+        let nobody = ClaimedIdentity::user("a b", "example.com");
         assert!(nobody.authorize(Some("juliet@example.com")).is_err());
     }
 }

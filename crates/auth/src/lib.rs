@@ -1,17 +1,17 @@
 //! Accounts, credentials and the SASL mechanisms as state machines.
 //!
-//! A connection authenticates through a [`Login`]:
+//! A connection authenticates through a [`SaslLogin`]:
 //!
 //! 1. [`Authenticator::offer`] returns the mechanisms for the stream features (RFC 6120 §6.4.1, XEP-0440).
 //!    [`Authenticator::begin`] creates the login once TLS is established or skipped.
-//! 2. [`Authenticator::step`] takes the login and the client's request, and returns the login with a [`Reply`]:
+//! 2. [`Authenticator::step`] takes the login and the client's request, and returns the login with a [`LoginReply`]:
 //!    at once, or as a future if it needs the store or password hashing.
-//! 3. [`Reply::Success`] ends the login. After [`Reply::Failure`] the client may retry, within the stream's retry
+//! 3. [`LoginReply::SaslSuccess`] ends the login. After [`LoginReply::SaslFailure`] the client may retry, within the stream's retry
 //!    limit, unless the reply closes the stream.
 //!
-//! [`Clients`] records SASL2 clients (XEP-0388) and issues their tokens.
+//! [`ClientRegistry`] records SASL2 clients (XEP-0388) and issues their tokens.
 //!
-//! [`Exchange`] is one SASL exchange without I/O; each mechanism has a file of its own.
+//! [`SaslExchange`] is one SASL exchange without I/O; each mechanism has a file of its own.
 
 mod accounts;
 mod anonymous;
@@ -38,19 +38,22 @@ mod stored_keys;
 mod tests;
 mod upgrade;
 
-pub use accounts::{AccountError, AccountLists, Accounts, NewAccount};
-pub use authenticator::{Authenticator, Services, Step};
-pub use clients::{Clients, KnownClient, Revocation};
-pub use config::{ClientsConfig, Config, ConfigError, FastConfig, HostConfig, StrongestScram};
-pub use exchange::{
-    Context, Entropy, Exchange, Failure, FoundKeys, KeyRequest, Outcome, PasswordCheck, Success,
+pub use accounts::{AccountError, AccountManager, AccountReferenceLists, NewAccount};
+pub use authenticator::{Authenticator, AuthenticatorServices, LoginStep};
+pub use clients::{ClientRegistry, KnownClient, RevocationResult};
+pub use config::{
+    AuthConfig, AuthConfigError, ClientRecordsConfig, FastConfig, HostAuthConfig, StrongestScram,
 };
-pub use hashing::{Hashing, HashingError};
-pub use identity::Claim;
-pub use login::{Login, Origin, Reply, Request};
-pub use mechanism::Mechanism;
-pub use metrics::{Authenticated, MechanismLabel, Profile, Transport};
-pub use offer::{ChannelBinding, Offer, Protection, TlsFacts};
-pub use password::{PasswordError, Salts, derive, verify};
-pub use saslprep::{SaslprepError, StringUse, saslprep};
+pub use exchange::{
+    PasswordCheck, SaslContext, SaslEntropy, SaslExchange, SaslFailure, SaslOutcome, SaslSuccess,
+    ScramKeyLookup, ScramKeyRequest,
+};
+pub use hashing::{PasswordHashingError, PasswordHashingPool};
+pub use identity::ClaimedIdentity;
+pub use login::{LoginOrigin, LoginReply, LoginRequest, SaslLogin};
+pub use mechanism::SaslMechanism;
+pub use metrics::{LoginMetricGuard, LoginTransport, MechanismLabel, SaslProfile};
+pub use offer::{ChannelBinding, SaslOffer, TlsAuthCapabilities, TlsAuthDetails};
+pub use password::{PasswordError, ScramSalts, derive, verify};
+pub use saslprep::{SaslprepError, SaslprepMode, saslprep};
 pub use stored_keys::InvalidScramKeys;

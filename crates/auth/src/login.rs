@@ -6,34 +6,34 @@ use rookery_storage::ScramHash;
 use rookery_stream::{Sasl2Options, SaslCondition};
 use rookery_xml::Element;
 
-use crate::exchange::{Context, Exchange, Outcome, Success};
-use crate::mechanism::Mechanism;
-use crate::metrics::{Profile, Transport};
-use crate::offer::Offer;
-use crate::upgrade::Upgrade;
+use crate::exchange::{SaslContext, SaslExchange, SaslOutcome, SaslSuccess};
+use crate::mechanism::SaslMechanism;
+use crate::metrics::{LoginTransport, SaslProfile};
+use crate::offer::SaslOffer;
+use crate::upgrade::ScramUpgradeTask;
 
 /// Login state of one stream, from the features until success, when it can be dropped. Cheap to move.
 #[derive(Debug)]
-pub struct Login(Box<LoginState>);
+pub struct SaslLogin(Box<SaslLoginState>);
 
 /// Address and transport of a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Origin {
+pub struct LoginOrigin {
     /// The client's IP address, by which failed logins are limited.
     pub address: IpAddr,
     /// The transport of the stream.
-    pub transport: Transport,
+    pub transport: LoginTransport,
 }
 
 #[derive(Debug)]
-struct LoginState {
-    origin: Origin,
-    context: Context,
-    exchange: Option<Exchange>,
+struct SaslLoginState {
+    origin: LoginOrigin,
+    context: SaslContext,
+    exchange: Option<SaslExchange>,
     /// The client's SASL2 options (XEP-0388).
-    wishes: Option<Box<Sasl2Options>>,
+    sasl2_options: Option<Box<Sasl2Options>>,
     /// Details of the account's keys, once they have been read.
-    known: StoredKeyInfo,
+    stored_key_info: StoredKeyInfo,
     /// Upgrade tasks to run after the exchange.
     tasks: Option<UpgradeTasks>,
 }
@@ -51,17 +51,17 @@ pub(crate) struct StoredKeyInfo {
 #[derive(Debug)]
 pub(crate) struct UpgradeTasks {
     /// The result to send once all tasks are done.
-    pub(crate) success: Success,
+    pub(crate) success: SaslSuccess,
     /// The upgrade task in progress.
-    pub(crate) now: Upgrade,
+    pub(crate) current: ScramUpgradeTask,
     /// The hashes that remain to be upgraded, in reverse order.
-    pub(crate) later: Vec<ScramHash>,
+    pub(crate) remaining: Vec<ScramHash>,
     /// Whether the client has started the current task.
-    pub(crate) begun: bool,
+    pub(crate) is_started: bool,
 }
 
 /// A SASL request from the client (RFC 6120 §6.4). Base64 is already decoded, and a lone `=` is an empty message.
-pub enum Request {
+pub enum LoginRequest {
     /// `<auth/>`, which starts a SASL exchange and discards any in progress (RFC 6120 §6.4.2).
     Start {
         /// The name of the SASL mechanism that the client chose.
@@ -83,11 +83,11 @@ pub enum Request {
 
 /// A SASL reply to the client (RFC 6120 §6.4).
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Reply {
+pub enum LoginReply {
     /// `<challenge/>`, with data that is yet to be base64-encoded.
     Challenge(Vec<u8>),
     /// `<success/>`, with additional data that is yet to be base64-encoded.
-    Success(Success),
+    Success(SaslSuccess),
     /// `<continue/>`: the client must complete a task before the login succeeds (XEP-0388 §"Continue").
     Continue {
         /// Additional data with success of the mechanism.
@@ -108,22 +108,22 @@ pub enum Reply {
     },
 }
 
-// === impl Login ===
+// === impl SaslLogin ===
 
-impl Login {
-    pub(crate) fn new(origin: Origin, context: Context) -> Self {
-        Self(Box::new(LoginState {
+impl SaslLogin {
+    pub(crate) fn new(origin: LoginOrigin, context: SaslContext) -> Self {
+        Self(Box::new(SaslLoginState {
             origin,
             context,
             exchange: None,
-            wishes: None,
-            known: StoredKeyInfo::default(),
+            sasl2_options: None,
+            stored_key_info: StoredKeyInfo::default(),
             tasks: None,
         }))
     }
 
     /// The offer that was announced in the stream features.
-    pub fn offer(&self) -> &Offer {
+    pub fn offer(&self) -> &SaslOffer {
         &self.0.context.offer
     }
 
@@ -133,36 +133,36 @@ impl Login {
     }
 
     /// The client's address and transport.
-    pub fn origin(&self) -> Origin {
+    pub fn origin(&self) -> LoginOrigin {
         self.0.origin
     }
 
     /// The mechanism of the running exchange.
-    pub fn mechanism(&self) -> Option<Mechanism> {
-        self.0.exchange.as_ref().map(Exchange::mechanism)
+    pub fn mechanism(&self) -> Option<SaslMechanism> {
+        self.0.exchange.as_ref().map(SaslExchange::mechanism)
     }
 
     /// The client's SASL2 options (XEP-0388).
-    pub(crate) fn wishes(&self) -> Option<&Sasl2Options> {
-        self.0.wishes.as_deref()
+    pub(crate) fn sasl2_options(&self) -> Option<&Sasl2Options> {
+        self.0.sasl2_options.as_deref()
     }
 
-    pub(crate) fn set_wishes(&mut self, wishes: Option<Box<Sasl2Options>>) {
-        self.0.wishes = wishes;
+    pub(crate) fn set_sasl2_options(&mut self, wishes: Option<Box<Sasl2Options>>) {
+        self.0.sasl2_options = wishes;
     }
 
     /// Details of the account's stored keys.
-    pub(crate) fn known(&self) -> &StoredKeyInfo {
-        &self.0.known
+    pub(crate) fn stored_key_info(&self) -> &StoredKeyInfo {
+        &self.0.stored_key_info
     }
 
     /// Updates the remembered salt after a key upgrade.
-    pub(crate) fn know_salt(&mut self, salt: &[u8]) {
-        self.0.known.salt = Some(salt.to_vec());
+    pub(crate) fn update_salt(&mut self, salt: &[u8]) {
+        self.0.stored_key_info.salt = Some(salt.to_vec());
     }
 
-    pub(crate) fn set_known(&mut self, known: StoredKeyInfo) {
-        self.0.known = known;
+    pub(crate) fn set_stored_key_info(&mut self, known: StoredKeyInfo) {
+        self.0.stored_key_info = known;
     }
 
     /// Removes the pending upgrade tasks. The caller puts them back if they are not finished.
@@ -175,35 +175,35 @@ impl Login {
     }
 
     /// The SASL profile that the client uses.
-    pub fn profile(&self) -> Profile {
-        match self.wishes() {
-            None => Profile::Legacy,
-            Some(wishes) if wishes.fast.is_some() => Profile::Fast,
-            Some(_) => Profile::Sasl2,
+    pub fn profile(&self) -> SaslProfile {
+        match self.sasl2_options() {
+            None => SaslProfile::Legacy,
+            Some(wishes) if wishes.fast.is_some() => SaslProfile::Fast,
+            Some(_) => SaslProfile::Sasl2,
         }
     }
 
     /// Replaces the current SASL exchange. `None` ends it.
-    pub(crate) fn set_exchange(&mut self, exchange: Option<Exchange>) {
+    pub(crate) fn set_exchange(&mut self, exchange: Option<SaslExchange>) {
         self.0.exchange = exchange;
     }
 
     /// Runs `step` on the current exchange. Without one, the request is malformed (§6.4.3).
     pub(crate) fn with_exchange(
         &mut self,
-        step: impl FnOnce(&mut Exchange, &Context) -> Outcome,
-    ) -> Outcome {
-        let LoginState {
+        step: impl FnOnce(&mut SaslExchange, &SaslContext) -> SaslOutcome,
+    ) -> SaslOutcome {
+        let SaslLoginState {
             context, exchange, ..
         } = &mut *self.0;
         match exchange {
             Some(exchange) => step(exchange, context),
-            None => Outcome::Failure(SaslCondition::MalformedRequest.into()),
+            None => SaslOutcome::Failure(SaslCondition::MalformedRequest.into()),
         }
     }
 }
 
-impl std::fmt::Debug for Request {
+impl std::fmt::Debug for LoginRequest {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         // Omit the SASL data, which may contain a password.
         match self {

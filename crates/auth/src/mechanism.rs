@@ -9,7 +9,7 @@ use crate::offer::ChannelBinding;
 /// A SASL mechanism that the server knows. The order is that of preference (RFC 6120 §6.3.3, §6.3.4;
 /// XEP-0438 §"Mechanism Pinning").
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub enum Mechanism {
+pub enum SaslMechanism {
     /// Authentication by client certificate (RFC 4422 Appendix A, XEP-0178).
     External,
     /// SCRAM-SHA-512 with channel binding.
@@ -38,11 +38,11 @@ pub enum Mechanism {
 }
 
 /// The channel binding of a mechanism that takes a token, if it has one.
-pub(crate) type TokenBinding = Option<ChannelBinding>;
+pub(crate) type TokenChannelBinding = Option<ChannelBinding>;
 
-// === impl Mechanism ===
+// === impl SaslMechanism ===
 
-impl Mechanism {
+impl SaslMechanism {
     /// All supported SASL mechanisms, in order of preference.
     pub const ALL: [Self; 12] = [
         Self::External,
@@ -95,7 +95,7 @@ impl Mechanism {
     }
 
     /// The channel binding of a FAST token mechanism, or `None` for a mechanism that takes no token.
-    pub(crate) fn token_binding(self) -> Option<TokenBinding> {
+    pub(crate) fn token_binding(self) -> Option<TokenChannelBinding> {
         match self {
             Self::HtSha256Expr => Some(Some(ChannelBinding::TlsExporter)),
             Self::HtSha256Endp => Some(Some(ChannelBinding::TlsServerEndPoint)),
@@ -105,7 +105,7 @@ impl Mechanism {
     }
 
     /// Whether success with this mechanism proves knowledge of the password.
-    pub(crate) fn shows_password(self) -> bool {
+    pub(crate) fn proves_password(self) -> bool {
         self == Self::Plain || self.scram_hash().is_some()
     }
 
@@ -118,7 +118,7 @@ impl Mechanism {
     }
 }
 
-impl fmt::Display for Mechanism {
+impl fmt::Display for SaslMechanism {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.name())
     }
@@ -130,18 +130,18 @@ mod tests {
 
     #[test]
     fn mechanism_names_follow_rfc_4422_s3_1_and_round_trip() {
-        for mechanism in Mechanism::ALL {
+        for mechanism in SaslMechanism::ALL {
             let name = mechanism.name();
             assert!(name.len() <= 20, "{name}");
-            assert_eq!(Mechanism::named(name), Some(mechanism));
+            assert_eq!(SaslMechanism::named(name), Some(mechanism));
             assert_eq!(
-                Mechanism::named(&name.to_lowercase()),
+                SaslMechanism::named(&name.to_lowercase()),
                 None,
                 "names are upper case"
             );
         }
         assert!(
-            Mechanism::ALL.is_sorted(),
+            SaslMechanism::ALL.is_sorted(),
             "declared in the order of preference"
         );
     }

@@ -1,13 +1,15 @@
 //! Login metrics.
 
-use rookery_telemetry::{Counter, CounterFamily, CounterFamily4, Gauge, Label, Registry, label};
+use rookery_telemetry::{
+    Counter, CounterFamily, CounterFamily4, Gauge, MetricLabel, MetricRegistry, label,
+};
 
-use crate::login::Login;
-use crate::mechanism::Mechanism;
+use crate::login::SaslLogin;
+use crate::mechanism::SaslMechanism;
 
 label! {
     /// The transport of a client stream.
-    pub enum Transport("transport") {
+    pub enum LoginTransport("transport") {
         /// TCP, where TLS may begin later.
         Tcp = "tcp",
         /// Direct TLS (XEP-0368).
@@ -21,7 +23,7 @@ label! {
 
 label! {
     /// The SASL profile that a client uses.
-    pub enum Profile("profile") {
+    pub enum SaslProfile("profile") {
         /// SASL as in RFC 6120 §6.
         Legacy = "legacy",
         /// The extensible SASL profile (XEP-0388).
@@ -71,23 +73,23 @@ label! {
 
 /// A SASL mechanism as a metric label. An unsupported mechanism gets the value `unknown`.
 #[derive(Clone, Copy, Debug)]
-pub struct MechanismLabel(pub Option<Mechanism>);
+pub struct MechanismLabel(pub Option<SaslMechanism>);
 
 /// Guard that counts an authenticated login: as a success if it gets a session, otherwise as unbound.
 #[derive(Debug)]
 #[must_use]
-pub struct Authenticated {
+pub struct LoginMetricGuard {
     /// The counter to increment on drop.
-    counts: Counter,
-    /// The success counter, which `has_session` swaps in.
-    otherwise: Counter,
+    counter_on_drop: Counter,
+    /// The success counter, which `record_success` swaps in.
+    success_counter: Counter,
 }
 
 /// Metrics of logins and FAST tokens.
 #[derive(Clone, Debug)]
-pub(crate) struct Metrics {
+pub(crate) struct AuthMetrics {
     /// Logins by transport, profile, mechanism and result.
-    pub(crate) logins: CounterFamily4<Transport, Profile, MechanismLabel, LoginResult>,
+    pub(crate) logins: CounterFamily4<LoginTransport, SaslProfile, MechanismLabel, LoginResult>,
     /// Token lifecycle events.
     pub(crate) tokens: CounterFamily<TokenEvent>,
     /// Number of passwords queued for hashing.
@@ -96,10 +98,10 @@ pub(crate) struct Metrics {
     pub(crate) addresses: Gauge,
 }
 
-// === impl Metrics ===
+// === impl AuthMetrics ===
 
-impl Metrics {
-    pub(crate) fn new(registry: &Registry) -> Self {
+impl AuthMetrics {
+    pub(crate) fn new(registry: &MetricRegistry) -> Self {
         Self {
             logins: registry.counters4(
                 "logins_total",
@@ -120,8 +122,8 @@ impl Metrics {
     /// Returns the counter for this login's labels and result.
     pub(crate) fn login(
         &self,
-        login: &Login,
-        mechanism: Option<Mechanism>,
+        login: &SaslLogin,
+        mechanism: Option<SaslMechanism>,
         result: LoginResult,
     ) -> &Counter {
         let (transport, mechanism) = (login.origin().transport, MechanismLabel(mechanism));
@@ -129,57 +131,61 @@ impl Metrics {
             .of(transport, login.profile(), mechanism, result)
     }
 
-    pub(crate) fn authenticated(&self, login: &Login, mechanism: Mechanism) -> Authenticated {
+    pub(crate) fn authenticated(
+        &self,
+        login: &SaslLogin,
+        mechanism: SaslMechanism,
+    ) -> LoginMetricGuard {
         let counter = |result| self.login(login, Some(mechanism), result).clone();
-        Authenticated {
-            counts: counter(LoginResult::Unbound),
-            otherwise: counter(LoginResult::Success),
+        LoginMetricGuard {
+            counter_on_drop: counter(LoginResult::Unbound),
+            success_counter: counter(LoginResult::Success),
         }
     }
 }
 
-// === impl Authenticated ===
+// === impl LoginMetricGuard ===
 
-impl Authenticated {
+impl LoginMetricGuard {
     /// Counts the login as a success.
-    pub fn has_session(mut self) {
-        std::mem::swap(&mut self.counts, &mut self.otherwise);
+    pub fn record_success(mut self) {
+        std::mem::swap(&mut self.counter_on_drop, &mut self.success_counter);
     }
 }
 
-impl Drop for Authenticated {
+impl Drop for LoginMetricGuard {
     fn drop(&mut self) {
-        self.counts.increment();
+        self.counter_on_drop.increment();
     }
 }
 
 // === impl MechanismLabel ===
 
-impl Label for MechanismLabel {
+impl MetricLabel for MechanismLabel {
     const NAME: &'static str = "mechanism";
     const VALUES: &'static [Self] = &[
-        Self(Some(Mechanism::External)),
-        Self(Some(Mechanism::ScramSha512Plus)),
-        Self(Some(Mechanism::ScramSha256Plus)),
-        Self(Some(Mechanism::ScramSha1Plus)),
-        Self(Some(Mechanism::ScramSha512)),
-        Self(Some(Mechanism::ScramSha256)),
-        Self(Some(Mechanism::ScramSha1)),
-        Self(Some(Mechanism::Plain)),
-        Self(Some(Mechanism::Anonymous)),
-        Self(Some(Mechanism::HtSha256Expr)),
-        Self(Some(Mechanism::HtSha256Endp)),
-        Self(Some(Mechanism::HtSha256None)),
+        Self(Some(SaslMechanism::External)),
+        Self(Some(SaslMechanism::ScramSha512Plus)),
+        Self(Some(SaslMechanism::ScramSha256Plus)),
+        Self(Some(SaslMechanism::ScramSha1Plus)),
+        Self(Some(SaslMechanism::ScramSha512)),
+        Self(Some(SaslMechanism::ScramSha256)),
+        Self(Some(SaslMechanism::ScramSha1)),
+        Self(Some(SaslMechanism::Plain)),
+        Self(Some(SaslMechanism::Anonymous)),
+        Self(Some(SaslMechanism::HtSha256Expr)),
+        Self(Some(SaslMechanism::HtSha256Endp)),
+        Self(Some(SaslMechanism::HtSha256None)),
         Self(None),
     ];
 
     fn value(self) -> &'static str {
-        self.0.map_or("unknown", Mechanism::name)
+        self.0.map_or("unknown", SaslMechanism::name)
     }
 
     fn index(self) -> usize {
         self.0
-            .map_or(Mechanism::ALL.len(), |mechanism| mechanism as usize)
+            .map_or(SaslMechanism::ALL.len(), |mechanism| mechanism as usize)
     }
 }
 
@@ -192,12 +198,12 @@ mod tests {
         for (index, label) in MechanismLabel::VALUES.iter().enumerate() {
             assert_eq!(label.index(), index);
         }
-        let metrics = Metrics::new(&Registry::new());
+        let metrics = AuthMetrics::new(&MetricRegistry::new());
         metrics
             .logins
             .of(
-                Transport::Tls,
-                Profile::Legacy,
+                LoginTransport::Tls,
+                SaslProfile::Legacy,
                 MechanismLabel(None),
                 LoginResult::Internal,
             )

@@ -5,14 +5,14 @@ use base64::engine::general_purpose::STANDARD;
 use rookery_stanza::BareJid;
 use rookery_storage::ScramHash;
 
-use crate::config::HostConfig;
-use crate::mechanism::{Mechanism, TokenBinding};
+use crate::config::HostAuthConfig;
+use crate::mechanism::{SaslMechanism, TokenChannelBinding};
 use crate::scram::hash;
 use crate::upgrade;
 
 /// The details of a TLS session that authentication needs.
 #[derive(Clone, Debug, Default)]
-pub struct TlsFacts {
+pub struct TlsAuthDetails {
     /// The channel binding `tls-exporter` (RFC 9266), where the session has one.
     pub exporter: Option<[u8; 32]>,
     /// The channel binding `tls-server-end-point` (RFC 5929 §4).
@@ -23,7 +23,7 @@ pub struct TlsFacts {
 
 /// The TLS details that determine the offer: channel binding types, without their data, and identities.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Protection {
+pub struct TlsAuthCapabilities {
     /// The channel binding types that the TLS session supports.
     pub channel_bindings: Vec<ChannelBinding>,
     /// The accounts named by the client's verified certificate.
@@ -41,9 +41,9 @@ pub enum ChannelBinding {
 
 /// The mechanisms and channel bindings offered on one stream. Fixed for the life of the stream.
 #[derive(Clone, Debug)]
-pub struct Offer {
-    mechanisms: Vec<Mechanism>,
-    tokens: Vec<Mechanism>,
+pub struct SaslOffer {
+    mechanisms: Vec<SaslMechanism>,
+    tokens: Vec<SaslMechanism>,
     channel_bindings: Vec<ChannelBinding>,
     encrypted: bool,
 }
@@ -68,9 +68,9 @@ impl ChannelBinding {
     }
 }
 
-// === impl TlsFacts ===
+// === impl TlsAuthDetails ===
 
-impl TlsFacts {
+impl TlsAuthDetails {
     /// The data of a channel binding, where the session has it.
     pub fn binding(&self, binding: ChannelBinding) -> Option<&[u8]> {
         match binding {
@@ -85,20 +85,24 @@ impl TlsFacts {
     }
 
     /// Extracts the TLS capabilities that determine which SASL mechanisms are offered.
-    pub fn protection(&self) -> Protection {
+    pub fn protection(&self) -> TlsAuthCapabilities {
         let available = |binding: &ChannelBinding| self.binding(*binding).is_some();
-        Protection {
+        TlsAuthCapabilities {
             channel_bindings: ChannelBinding::ALL.into_iter().filter(available).collect(),
             identities: self.identities.clone(),
         }
     }
 }
 
-// === impl Offer ===
+// === impl SaslOffer ===
 
-impl Offer {
+impl SaslOffer {
     /// Builds the offer of `host`. `protection` is `None` without TLS.
-    pub fn new(host: &str, policy: &HostConfig, protection: Option<&Protection>) -> Self {
+    pub fn new(
+        host: &str,
+        policy: &HostAuthConfig,
+        protection: Option<&TlsAuthCapabilities>,
+    ) -> Self {
         let available = |binding: &ChannelBinding| {
             protection.is_some_and(|protection| protection.channel_bindings.contains(binding))
         };
@@ -106,10 +110,10 @@ impl Offer {
         let encrypted = protection.is_some();
         let certified = protection
             .is_some_and(|protection| at_host(&protection.identities, host).next().is_some());
-        let offered = |mechanism: &Mechanism| match mechanism {
-            Mechanism::External => certified,
-            Mechanism::Plain => policy.plain && encrypted,
-            Mechanism::Anonymous => policy.anonymous,
+        let offered = |mechanism: &SaslMechanism| match mechanism {
+            SaslMechanism::External => certified,
+            SaslMechanism::Plain => policy.plain && encrypted,
+            SaslMechanism::Anonymous => policy.anonymous,
             token if token.token_binding().is_some() => false,
             scram => {
                 let allowed = |hash| policy.strongest_scram.allows(hash);
@@ -118,28 +122,31 @@ impl Offer {
             }
         };
         // Token mechanisms are offered only over TLS (XEP-0484 §"Security Considerations").
-        let takes_tokens = |mechanism: &Mechanism| {
+        let takes_tokens = |mechanism: &SaslMechanism| {
             let binding = mechanism.token_binding();
-            let bound = |binding: TokenBinding| {
+            let bound = |binding: TokenChannelBinding| {
                 binding.is_none_or(|binding| channel_bindings.contains(&binding))
             };
             policy.fast && encrypted && binding.is_some_and(bound)
         };
         Self {
-            tokens: Mechanism::ALL.into_iter().filter(takes_tokens).collect(),
-            mechanisms: Mechanism::ALL.into_iter().filter(offered).collect(),
+            tokens: SaslMechanism::ALL
+                .into_iter()
+                .filter(takes_tokens)
+                .collect(),
+            mechanisms: SaslMechanism::ALL.into_iter().filter(offered).collect(),
             channel_bindings,
             encrypted,
         }
     }
 
     /// The mechanisms for `<mechanisms/>`, strongest first.
-    pub fn mechanisms(&self) -> &[Mechanism] {
+    pub fn mechanisms(&self) -> &[SaslMechanism] {
         &self.mechanisms
     }
 
     /// The mechanisms that take a token, for `<fast/>` (XEP-0484), strongest first.
-    pub fn tokens(&self) -> &[Mechanism] {
+    pub fn tokens(&self) -> &[SaslMechanism] {
         &self.tokens
     }
 
@@ -193,8 +200,8 @@ mod tests {
     use super::*;
     use crate::config::StrongestScram;
 
-    fn tls() -> Protection {
-        let facts = TlsFacts {
+    fn tls() -> TlsAuthCapabilities {
+        let facts = TlsAuthDetails {
             exporter: Some([7; 32]),
             server_end_point: Some(vec![8; 32]),
             identities: Vec::new(),
@@ -202,13 +209,13 @@ mod tests {
         facts.protection()
     }
 
-    fn names(offer: &Offer) -> Vec<&'static str> {
+    fn names(offer: &SaslOffer) -> Vec<&'static str> {
         offer.mechanisms().iter().map(|one| one.name()).collect()
     }
 
     #[test]
     fn nothing_that_needs_tls_is_offered_without_it_as_rfc_6120_s6_3_4_demands() {
-        let offer = Offer::new("localhost", &HostConfig::default(), None);
+        let offer = SaslOffer::new("localhost", &HostAuthConfig::default(), None);
         assert_eq!(
             names(&offer),
             ["SCRAM-SHA-512", "SCRAM-SHA-256", "SCRAM-SHA-1"]
@@ -218,16 +225,16 @@ mod tests {
 
     #[test]
     fn plus_is_offered_with_a_channel_binding_only_as_rfc_5802_s6_demands() {
-        let offer = Offer::new(
+        let offer = SaslOffer::new(
             "localhost",
-            &HostConfig::default(),
-            Some(&Protection::default()),
+            &HostAuthConfig::default(),
+            Some(&TlsAuthCapabilities::default()),
         );
         assert_eq!(
             names(&offer),
             ["SCRAM-SHA-512", "SCRAM-SHA-256", "SCRAM-SHA-1", "PLAIN"]
         );
-        let offer = Offer::new("localhost", &HostConfig::default(), Some(&tls()));
+        let offer = SaslOffer::new("localhost", &HostAuthConfig::default(), Some(&tls()));
         assert_eq!(
             names(&offer),
             [
@@ -250,50 +257,50 @@ mod tests {
     #[test]
     fn external_comes_first_and_only_for_a_certificate_of_this_host() {
         let identities = vec![BareJid::parse("juliet@example.com").unwrap()];
-        let tls = Protection {
+        let tls = TlsAuthCapabilities {
             identities,
             ..tls()
         };
-        let offer = Offer::new("example.com", &HostConfig::default(), Some(&tls));
-        assert_eq!(offer.mechanisms().first(), Some(&Mechanism::External));
-        let offer = Offer::new("example.net", &HostConfig::default(), Some(&tls));
-        assert!(!offer.mechanisms().contains(&Mechanism::External));
+        let offer = SaslOffer::new("example.com", &HostAuthConfig::default(), Some(&tls));
+        assert_eq!(offer.mechanisms().first(), Some(&SaslMechanism::External));
+        let offer = SaslOffer::new("example.net", &HostAuthConfig::default(), Some(&tls));
+        assert!(!offer.mechanisms().contains(&SaslMechanism::External));
     }
 
     #[test]
     fn host_configuration_controls_plain_and_anonymous() {
-        let policy = HostConfig {
+        let policy = HostAuthConfig {
             plain: false,
             anonymous: true,
             strongest_scram: StrongestScram::Sha256,
-            ..HostConfig::default()
+            ..HostAuthConfig::default()
         };
-        let offer = Offer::new("localhost", &policy, Some(&tls()));
+        let offer = SaslOffer::new("localhost", &policy, Some(&tls()));
         assert_eq!(
             offer.mechanisms().first(),
-            Some(&Mechanism::ScramSha256Plus)
+            Some(&SaslMechanism::ScramSha256Plus)
         );
-        assert!(!offer.mechanisms().contains(&Mechanism::Plain));
-        assert_eq!(offer.mechanisms().last(), Some(&Mechanism::Anonymous));
+        assert!(!offer.mechanisms().contains(&SaslMechanism::Plain));
+        assert_eq!(offer.mechanisms().last(), Some(&SaslMechanism::Anonymous));
     }
 
     #[test]
     fn token_mechanisms_need_tls_and_match_the_available_channel_bindings_xep_0484() {
-        let tokens = |protection: Option<&Protection>, fast| {
-            let policy = HostConfig {
+        let tokens = |protection: Option<&TlsAuthCapabilities>, fast| {
+            let policy = HostAuthConfig {
                 fast,
-                ..HostConfig::default()
+                ..HostAuthConfig::default()
             };
-            let offer = Offer::new("localhost", &policy, protection);
+            let offer = SaslOffer::new("localhost", &policy, protection);
             offer.tokens().to_vec()
         };
         let [expr, endp, none] = [
-            Mechanism::HtSha256Expr,
-            Mechanism::HtSha256Endp,
-            Mechanism::HtSha256None,
+            SaslMechanism::HtSha256Expr,
+            SaslMechanism::HtSha256Endp,
+            SaslMechanism::HtSha256None,
         ];
         assert_eq!(tokens(Some(&tls()), true), [expr, endp, none]);
-        assert_eq!(tokens(Some(&Protection::default()), true), [none]);
+        assert_eq!(tokens(Some(&TlsAuthCapabilities::default()), true), [none]);
         assert_eq!(tokens(Some(&tls()), false), []);
         assert_eq!(tokens(None, true), []);
     }
@@ -301,9 +308,9 @@ mod tests {
     /// The lists of XEP-0474 §"Full Example".
     #[test]
     fn the_downgrade_hash_is_that_of_the_example_in_xep_0474() {
-        let offer = Offer {
-            mechanisms: vec![Mechanism::ScramSha1Plus, Mechanism::ScramSha1],
-            tokens: vec![Mechanism::HtSha256None],
+        let offer = SaslOffer {
+            mechanisms: vec![SaslMechanism::ScramSha1Plus, SaslMechanism::ScramSha1],
+            tokens: vec![SaslMechanism::HtSha256None],
             channel_bindings: vec![
                 ChannelBinding::TlsServerEndPoint,
                 ChannelBinding::TlsExporter,
@@ -318,18 +325,18 @@ mod tests {
 
     #[test]
     fn the_downgrade_hash_changes_with_every_part_of_the_offer() {
-        let whole = Offer::new("localhost", &HostConfig::default(), Some(&tls()));
-        let fewer = Protection {
+        let whole = SaslOffer::new("localhost", &HostAuthConfig::default(), Some(&tls()));
+        let fewer = TlsAuthCapabilities {
             channel_bindings: vec![ChannelBinding::TlsServerEndPoint],
             identities: Vec::new(),
         };
-        let fewer = Offer::new("localhost", &HostConfig::default(), Some(&fewer));
-        let no_plain = HostConfig {
+        let fewer = SaslOffer::new("localhost", &HostAuthConfig::default(), Some(&fewer));
+        let no_plain = HostAuthConfig {
             plain: false,
-            ..HostConfig::default()
+            ..HostAuthConfig::default()
         };
-        let no_plain = Offer::new("localhost", &no_plain, Some(&tls()));
-        let hash = |offer: &Offer| offer.downgrade_hash(ScramHash::Sha256);
+        let no_plain = SaslOffer::new("localhost", &no_plain, Some(&tls()));
+        let hash = |offer: &SaslOffer| offer.downgrade_hash(ScramHash::Sha256);
         assert_ne!(hash(&whole), hash(&fewer));
         assert_ne!(hash(&whole), hash(&no_plain));
     }

@@ -1,27 +1,27 @@
 //! Derives SCRAM keys from passwords and verifies passwords against them (RFC 5802 §3, XEP-0438).
 
-use rookery_storage::{Credentials, ScramHash, ScramKeys};
+use rookery_storage::{ScramCredentials, ScramHash, ScramKeys};
 use subtle::ConstantTimeEq as _;
 use zeroize::Zeroizing;
 
-use crate::saslprep::{SaslprepError, StringUse, saslprep};
+use crate::saslprep::{SaslprepError, SaslprepMode, saslprep};
 use crate::scram::hash;
 
 /// Maximum length of a password, in bytes. RFC 4616 §2 requires at least 255; XEP-0438 advises a limit.
 const MAX_PASSWORD: usize = 1024;
 
 /// Length of a password salt, in bytes (XEP-0438 §"Storage").
-pub(crate) const SALT: usize = 16;
+pub(crate) const SALT_BYTES: usize = 16;
 
 /// Random password salts, one for each SCRAM hash (XEP-0438 §"Storage").
 #[derive(Clone, Copy)]
-pub struct Salts {
+pub struct ScramSalts {
     /// The salt of the SCRAM-SHA-1 keys.
-    pub sha1: [u8; SALT],
+    pub sha1: [u8; SALT_BYTES],
     /// The salt of the SCRAM-SHA-256 keys.
-    pub sha256: [u8; SALT],
+    pub sha256: [u8; SALT_BYTES],
     /// The salt of the SCRAM-SHA-512 keys.
-    pub sha512: [u8; SALT],
+    pub sha512: [u8; SALT_BYTES],
 }
 
 /// Why a password cannot be used.
@@ -38,15 +38,15 @@ pub enum PasswordError {
     NotAllowed(#[from] SaslprepError),
 }
 
-// === impl Salts ===
+// === impl ScramSalts ===
 
-impl Salts {
+impl ScramSalts {
     /// Draws new salts from the operating system's random number generator.
     pub fn random() -> Result<Self, getrandom::Error> {
         let mut salts = Self {
-            sha1: [0; SALT],
-            sha256: [0; SALT],
-            sha512: [0; SALT],
+            sha1: [0; SALT_BYTES],
+            sha256: [0; SALT_BYTES],
+            sha512: [0; SALT_BYTES],
         };
         getrandom::fill(&mut salts.sha1)?;
         getrandom::fill(&mut salts.sha256)?;
@@ -60,11 +60,11 @@ impl Salts {
 pub fn derive(
     password: &str,
     iterations: u32,
-    salts: &Salts,
-) -> Result<Credentials, PasswordError> {
-    let password = prepare(password, StringUse::Stored)?;
-    let keys = |hash, salt: &[u8; SALT]| scram_keys(hash, &password, salt, iterations);
-    Ok(Credentials {
+    salts: &ScramSalts,
+) -> Result<ScramCredentials, PasswordError> {
+    let password = prepare(password, SaslprepMode::Stored)?;
+    let keys = |hash, salt: &[u8; SALT_BYTES]| scram_keys(hash, &password, salt, iterations);
+    Ok(ScramCredentials {
         sha1: keys(ScramHash::Sha1, &salts.sha1),
         sha256: keys(ScramHash::Sha256, &salts.sha256),
         sha512: keys(ScramHash::Sha512, &salts.sha512),
@@ -81,7 +81,7 @@ pub fn verify(password: &str, hash: ScramHash, keys: &ScramKeys) -> bool {
 /// Prepares a password by SASLprep and checks its length (RFC 4616 §2).
 pub(crate) fn prepare(
     password: &str,
-    strings: StringUse,
+    strings: SaslprepMode,
 ) -> Result<Zeroizing<String>, PasswordError> {
     if password.len() > MAX_PASSWORD {
         return Err(PasswordError::TooLong);
@@ -97,11 +97,16 @@ pub(crate) fn prepare(
 /// Derives SCRAM's `StoredKey` and `ServerKey` from a prepared password (RFC 5802 §3).
 fn scram_keys(hash: ScramHash, password: &str, salt: &[u8], iterations: u32) -> ScramKeys {
     let salted = hash::hi(hash, password.as_bytes(), salt, iterations);
-    keys_of(hash, &salted, salt, iterations)
+    keys_from_salted_password(hash, &salted, salt, iterations)
 }
 
 /// Derives SCRAM's `StoredKey` and `ServerKey` from a `SaltedPassword`.
-pub(crate) fn keys_of(hash: ScramHash, salted: &[u8], salt: &[u8], iterations: u32) -> ScramKeys {
+pub(crate) fn keys_from_salted_password(
+    hash: ScramHash,
+    salted: &[u8],
+    salt: &[u8],
+    iterations: u32,
+) -> ScramKeys {
     let client_key = Zeroizing::new(hash::hmac(hash, salted, b"Client Key"));
     ScramKeys {
         salt: salt.to_vec(),
@@ -115,10 +120,10 @@ pub(crate) fn keys_of(hash: ScramHash, salted: &[u8], salt: &[u8], iterations: u
 mod tests {
     use super::*;
 
-    const SALTS: Salts = Salts {
-        sha1: [1; SALT],
-        sha256: [2; SALT],
-        sha512: [3; SALT],
+    const SALTS: ScramSalts = ScramSalts {
+        sha1: [1; SALT_BYTES],
+        sha256: [2; SALT_BYTES],
+        sha512: [3; SALT_BYTES],
     };
 
     #[test]
@@ -132,7 +137,7 @@ mod tests {
 
     #[test]
     fn each_hash_has_a_salt_of_its_own_of_16_bytes_as_xep_0438_demands() {
-        let salts = Salts::random().unwrap();
+        let salts = ScramSalts::random().unwrap();
         assert_ne!(salts.sha1, salts.sha256);
         assert_ne!(salts.sha256, salts.sha512);
         let credentials = derive("pencil", 4096, &salts).unwrap();
@@ -142,7 +147,7 @@ mod tests {
     #[test]
     fn passwords_with_the_same_saslprep_form_match() {
         let credentials = derive("I\u{AD}X", 4096, &SALTS).unwrap();
-        let other = prepare("\u{2168}", StringUse::Query).unwrap();
+        let other = prepare("\u{2168}", SaslprepMode::Query).unwrap();
         assert!(verify(&other, ScramHash::Sha256, &credentials.sha256));
     }
 

@@ -5,21 +5,21 @@ use zeroize::Zeroizing;
 
 /// The client's only message in SASL PLAIN (RFC 4616 §2).
 #[derive(Debug)]
-pub(crate) struct Message {
+pub(crate) struct SaslPlainMessage {
     /// The identity to act as, where one is given.
     pub(crate) authzid: Option<String>,
     /// The user name of the password's owner.
     pub(crate) authcid: String,
     /// The password as the client sent it.
-    pub(crate) password: Password,
+    pub(crate) password: PlaintextPassword,
 }
 
 /// A password as the client sent it; wiped when dropped, and never shown.
-pub(crate) struct Password(pub(crate) Zeroizing<String>);
+pub(crate) struct PlaintextPassword(pub(crate) Zeroizing<String>);
 
-// === impl Message ===
+// === impl SaslPlainMessage ===
 
-impl Message {
+impl SaslPlainMessage {
     /// Reads `[authzid] NUL authcid NUL passwd`.
     pub(crate) fn parse(message: &[u8]) -> Result<Self, SaslCondition> {
         const MALFORMED: SaslCondition = SaslCondition::MalformedRequest;
@@ -32,12 +32,12 @@ impl Message {
         Ok(Self {
             authzid: (!authzid.is_empty()).then(|| authzid.to_owned()),
             authcid: authcid.to_owned(),
-            password: Password(Zeroizing::new(password.to_owned())),
+            password: PlaintextPassword(Zeroizing::new(password.to_owned())),
         })
     }
 }
 
-impl std::fmt::Debug for Password {
+impl std::fmt::Debug for PlaintextPassword {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Password")
     }
@@ -51,11 +51,11 @@ mod tests {
 
     #[test]
     fn the_examples_of_rfc_4616_s4() {
-        let message = Message::parse(b"\0tim\0tanstaaftanstaaf").unwrap();
+        let message = SaslPlainMessage::parse(b"\0tim\0tanstaaftanstaaf").unwrap();
         assert_eq!(message.authzid, None);
         assert_eq!(message.authcid, "tim");
         assert_eq!(message.password.0.as_str(), "tanstaaftanstaaf");
-        let message = Message::parse(b"Ursel\0Kurt\0xipj3plmq").unwrap();
+        let message = SaslPlainMessage::parse(b"Ursel\0Kurt\0xipj3plmq").unwrap();
         assert_eq!(message.authzid.as_deref(), Some("Ursel"));
         assert_eq!(message.authcid, "Kurt");
     }
@@ -74,7 +74,7 @@ mod tests {
         ];
         for message in malformed {
             assert_eq!(
-                Message::parse(message).unwrap_err(),
+                SaslPlainMessage::parse(message).unwrap_err(),
                 SaslCondition::MalformedRequest
             );
         }
@@ -85,7 +85,11 @@ mod tests {
         let part = "x".repeat(255);
         let message = [part.as_str(), &part, &part].join("\0");
         assert_eq!(
-            Message::parse(message.as_bytes()).unwrap().password.0.len(),
+            SaslPlainMessage::parse(message.as_bytes())
+                .unwrap()
+                .password
+                .0
+                .len(),
             255
         );
     }
@@ -93,7 +97,7 @@ mod tests {
     proptest! {
         #[test]
         fn no_message_breaks_the_parser(message in prop::collection::vec(0u8..=130, 0..40)) {
-            drop(Message::parse(&message));
+            drop(SaslPlainMessage::parse(&message));
         }
     }
 }

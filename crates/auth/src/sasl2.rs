@@ -8,23 +8,24 @@ use rookery_xml::Element;
 use crate::authenticator::{Authenticator, LoginFailure};
 use crate::clients::tokens::TokenRejection;
 use crate::clients::{ClientLogin, TokenFailure};
-use crate::exchange::{Outcome, Success};
-use crate::identity::Claim;
-use crate::login::{Login, UpgradeTasks};
-use crate::mechanism::Mechanism;
+use crate::exchange::{SaslOutcome, SaslSuccess};
+use crate::identity::ClaimedIdentity;
+use crate::login::{SaslLogin, UpgradeTasks};
+use crate::mechanism::SaslMechanism;
 use crate::metrics::LoginResult;
-use crate::password::Salts;
-use crate::upgrade::{self, Upgrade};
+use crate::password::ScramSalts;
+use crate::upgrade::{self, ScramUpgradeTask};
 
 impl Authenticator {
     /// Verifies a token login (XEP-0484 §"Client authenticates using FAST").
     pub(crate) async fn find_tokens(
         &self,
-        login: &mut Login,
-        claim: &Claim,
-    ) -> Result<Outcome, LoginFailure> {
+        login: &mut SaslLogin,
+        claim: &ClaimedIdentity,
+    ) -> Result<SaslOutcome, LoginFailure> {
         let malformed = || LoginFailure::from(SaslCondition::MalformedRequest);
-        let (Some(mechanism), Some(wishes)) = (login.mechanism(), login.wishes().cloned()) else {
+        let (Some(mechanism), Some(wishes)) = (login.mechanism(), login.sasl2_options().cloned())
+        else {
             return Err(malformed());
         };
         // A token login must include a user agent id (XEP-0484 §"Client responsibilities").
@@ -35,21 +36,25 @@ impl Authenticator {
         let account = claim.account().unwrap_or(&nobody);
         check_from(login, account)?;
         let clients = &self.inner.clients;
-        let held = clients.hold(account, agent, mechanism.name()).await;
+        let held = clients
+            .lock_for_token_login(account, agent, mechanism.name())
+            .await;
         let held = held.map_err(|_| LoginFailure::temporary(LoginResult::StoreError))?;
         let mut slot = None;
         let outcome = login.with_exchange(|exchange, _| {
-            let (outcome, found) = exchange.found_tokens(&held.tokens);
+            let (outcome, found) = exchange.on_tokens_found(&held.tokens);
             slot = found;
             outcome
         });
         // §"Server responsibilities": a revoked or replaced token is deleted, so it looks like an unknown one. Every
         // invalid token gets the same error, whether or not the account exists.
-        let (Outcome::Success(mut success), Some(slot)) = (outcome, slot) else {
+        let (SaslOutcome::Success(mut success), Some(slot)) = (outcome, slot) else {
             return Err(SaslCondition::CredentialsExpired.into());
         };
-        let wanted = wanted_token(login);
-        let granted = clients.used(held, slot, &wishes, wanted.as_deref()).await;
+        let wanted = requested_token_mechanism(login);
+        let granted = clients
+            .record_token_login(held, slot, &wishes, wanted.as_deref())
+            .await;
         success.grants = granted.map_err(|failure| match failure {
             TokenFailure::Rejected(TokenRejection::Expired) => SaslCondition::CredentialsExpired.into(),
             TokenFailure::Rejected(TokenRejection::Replayed) => SaslCondition::NotAuthorized.into(),
@@ -58,105 +63,107 @@ impl Authenticator {
                 LoginFailure::temporary(LoginResult::StoreError)
             }
         })?;
-        Ok(Outcome::Success(success))
+        Ok(SaslOutcome::Success(success))
     }
 
     /// Completes a successful SASL2 login: starts any upgrade tasks, or else grants the client id, resource and token.
-    pub(crate) async fn conclude(
+    pub(crate) async fn complete_sasl2_login(
         &self,
-        login: &mut Login,
-        outcome: Result<Outcome, LoginFailure>,
-    ) -> Result<Outcome, LoginFailure> {
-        let Ok(Outcome::Success(success)) = outcome else {
+        login: &mut SaslLogin,
+        outcome: Result<SaslOutcome, LoginFailure>,
+    ) -> Result<SaslOutcome, LoginFailure> {
+        let Ok(SaslOutcome::Success(success)) = outcome else {
             return outcome;
         };
-        if login.wishes().is_none() {
-            return Ok(Outcome::Success(success));
+        if login.sasl2_options().is_none() {
+            return Ok(SaslOutcome::Success(success));
         }
         check_from(login, &success.account)?;
-        let later = wanted_upgrades(login, success.mechanism);
+        let later = requested_upgrades(login, success.mechanism);
         if !later.is_empty() {
-            return self.ask_for_keys(login, success, later);
+            return self.request_next_upgrade(login, success, later);
         }
-        self.admit_client(login, success).await
+        self.record_client(login, success).await
     }
 
     /// Starts the next upgrade task, or returns success if none is left.
-    fn ask_for_keys(
+    fn request_next_upgrade(
         &self,
-        login: &mut Login,
-        mut success: Success,
+        login: &mut SaslLogin,
+        mut success: SaslSuccess,
         mut later: Vec<ScramHash>,
-    ) -> Result<Outcome, LoginFailure> {
+    ) -> Result<SaslOutcome, LoginFailure> {
         let Some(hash) = later.pop() else {
-            return Ok(Outcome::Success(success));
+            return Ok(SaslOutcome::Success(success));
         };
-        let salts = Salts::random().map_err(|_| LoginFailure::internal())?;
+        let salts = ScramSalts::random().map_err(|_| LoginFailure::internal())?;
         let data = success.data.take();
         login.set_tasks(UpgradeTasks {
             success,
-            now: Upgrade::new(hash, salts.sha256, self.inner.iterations),
-            later,
-            begun: false,
+            current: ScramUpgradeTask::new(hash, salts.sha256, self.inner.iterations),
+            remaining: later,
+            is_started: false,
         });
         let task = upgrade::name(hash);
-        Ok(Outcome::Task { data, task })
+        Ok(SaslOutcome::Task { data, task })
     }
 
     /// Stores the keys from an upgrade task and continues (XEP-0480 §"Performing the upgrade"). Drops them if the
     /// password has changed in the meantime.
-    pub(crate) async fn keep_keys(
+    pub(crate) async fn store_upgraded_keys(
         &self,
-        login: &mut Login,
+        login: &mut SaslLogin,
         tasks: UpgradeTasks,
         keys: ScramKeys,
-    ) -> Result<Outcome, LoginFailure> {
+    ) -> Result<SaslOutcome, LoginFailure> {
         let (store, account) = (&self.inner.store, &tasks.success.account);
         let failed = |_: StoreError| LoginFailure::temporary(LoginResult::StoreError);
         let before = store.credentials(account).await.map_err(failed)?;
         if let Some(before) = before
-            && login.known().salt.as_deref() == Some(before.salt())
+            && login.stored_key_info().salt.as_deref() == Some(before.salt())
         {
-            let after = before.clone().with_keys(tasks.now.hash(), keys);
+            let after = before.clone().with_keys(tasks.current.hash(), keys);
             let salt = after.salt().to_vec();
             let kept = store.replace_credentials(account, before, after).await;
             if kept.map_err(failed)? {
                 // The salt may have changed, but the password has not.
-                login.know_salt(&salt);
+                login.update_salt(&salt);
             }
         }
-        if tasks.later.is_empty() {
-            return self.admit_client(login, tasks.success).await;
+        if tasks.remaining.is_empty() {
+            return self.record_client(login, tasks.success).await;
         }
-        self.ask_for_keys(login, tasks.success, tasks.later)
+        self.request_next_upgrade(login, tasks.success, tasks.remaining)
     }
 
     /// Records an authenticated SASL2 client, and grants it a client id, a resource and any requested token.
-    async fn admit_client(
+    async fn record_client(
         &self,
-        login: &mut Login,
-        mut success: Success,
-    ) -> Result<Outcome, LoginFailure> {
-        let Some(wishes) = login.wishes() else {
-            return Ok(Outcome::Success(success));
+        login: &mut SaslLogin,
+        mut success: SaslSuccess,
+    ) -> Result<SaslOutcome, LoginFailure> {
+        let Some(wishes) = login.sasl2_options() else {
+            return Ok(SaslOutcome::Success(success));
         };
-        let token = wanted_token(login);
+        let token = requested_token_mechanism(login);
         let arrival = ClientLogin {
             account: &success.account,
-            salt: login.known().salt.as_deref(),
-            knows_password: success.mechanism.shows_password(),
-            wishes,
+            salt: login.stored_key_info().salt.as_deref(),
+            knows_password: success.mechanism.proves_password(),
+            sasl2_options: wishes,
             token: token.as_deref(),
         };
-        success.grants = self.inner.clients.arrived(arrival).await;
-        Ok(Outcome::Success(success))
+        success.grants = self.inner.clients.record_login(arrival).await;
+        Ok(SaslOutcome::Success(success))
     }
 }
 
 /// Checks that the account matches the `from` of the stream header (XEP-0388 §"Initiation"). A bare domain matches
 /// any of its accounts.
-fn check_from(login: &Login, account: &BareJid) -> Result<(), LoginFailure> {
-    let from = login.wishes().and_then(|wishes| wishes.from.as_ref());
+fn check_from(login: &SaslLogin, account: &BareJid) -> Result<(), LoginFailure> {
+    let from = login
+        .sasl2_options()
+        .and_then(|wishes| wishes.from.as_ref());
     let is_another = |from: &BareJid| {
         from != account && (from.local().is_some() || from.domain() != account.domain())
     };
@@ -168,46 +175,50 @@ fn check_from(login: &Login, account: &BareJid) -> Result<(), LoginFailure> {
 
 /// The outdated hashes that the client can upgrade, the next one last. Only password logins may upgrade: a token must
 /// not be enough to set new keys.
-fn wanted_upgrades(login: &Login, mechanism: Mechanism) -> Vec<ScramHash> {
-    let Some(wishes) = login.wishes().filter(|_| mechanism.shows_password()) else {
+fn requested_upgrades(login: &SaslLogin, mechanism: SaslMechanism) -> Vec<ScramHash> {
+    let Some(wishes) = login
+        .sasl2_options()
+        .filter(|_| mechanism.proves_password())
+    else {
         return Vec::new();
     };
     let is_wanted = |hash: &&ScramHash| {
         let name = upgrade::name(**hash);
         wishes.upgrades.iter().any(|wanted| wanted == name)
     };
-    let outdated = login.known().outdated.iter().filter(is_wanted);
+    let outdated = login.stored_key_info().outdated.iter().filter(is_wanted);
     outdated.copied().collect()
 }
 
 /// Handles `<next/>`, with which the client starts the requested task.
-pub(crate) fn begin_task(login: &mut Login, task: &str) -> Result<Outcome, LoginFailure> {
+pub(crate) fn begin_task(login: &mut SaslLogin, task: &str) -> Result<SaslOutcome, LoginFailure> {
     let tasks = login.take_tasks();
-    let is_it = |tasks: &UpgradeTasks| upgrade::name(tasks.now.hash()) == task && !tasks.begun;
+    let is_it =
+        |tasks: &UpgradeTasks| upgrade::name(tasks.current.hash()) == task && !tasks.is_started;
     let Some(mut tasks) = tasks.filter(is_it) else {
         return Err(SaslCondition::MalformedRequest.into());
     };
-    tasks.begun = true;
-    let payload = tasks.now.ask();
+    tasks.is_started = true;
+    let payload = tasks.current.salt_element();
     login.set_tasks(tasks);
-    Ok(Outcome::TaskData(payload))
+    Ok(SaslOutcome::TaskData(payload))
 }
 
 /// Handles `<task-data/>`, with which the client completes the task.
 pub(crate) fn finish_task(
-    login: &mut Login,
+    login: &mut SaslLogin,
     payload: Option<&Element>,
 ) -> Result<(UpgradeTasks, ScramKeys), LoginFailure> {
-    let Some(tasks) = login.take_tasks().filter(|tasks| tasks.begun) else {
+    let Some(tasks) = login.take_tasks().filter(|tasks| tasks.is_started) else {
         return Err(SaslCondition::MalformedRequest.into());
     };
-    let keys = tasks.now.finish(payload)?;
+    let keys = tasks.current.finish(payload)?;
     Ok((tasks, keys))
 }
 
 /// The mechanism for which the client requests a token, if it is offered.
-fn wanted_token(login: &Login) -> Option<String> {
-    let wanted = login.wishes()?.token.as_deref()?;
+fn requested_token_mechanism(login: &SaslLogin) -> Option<String> {
+    let wanted = login.sasl2_options()?.token.as_deref()?;
     let offered = login.offer().tokens().iter();
     let mut names = offered.map(|mechanism| mechanism.name());
     names.find(|name| *name == wanted).map(str::to_owned)

@@ -7,7 +7,7 @@ use unicode_normalization::UnicodeNormalization as _;
 
 /// The use of a string, which decides whether code points unassigned in Unicode 3.2 are allowed (RFC 3454 §7).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum StringUse {
+pub enum SaslprepMode {
     /// The string or its hash will be stored, so unassigned code points are prohibited.
     Stored,
     /// The string is only compared with a stored one, so unassigned code points are allowed.
@@ -29,7 +29,7 @@ pub enum SaslprepError {
 }
 
 /// Normalises a user name or password with SASLprep (RFC 4013).
-pub fn saslprep(text: &str, strings: StringUse) -> Result<Cow<'_, str>, SaslprepError> {
+pub fn saslprep(text: &str, strings: SaslprepMode) -> Result<Cow<'_, str>, SaslprepError> {
     if text.bytes().all(|byte| matches!(byte, b' '..=b'~')) {
         return Ok(Cow::Borrowed(text));
     }
@@ -53,7 +53,7 @@ pub fn saslprep(text: &str, strings: StringUse) -> Result<Cow<'_, str>, Saslprep
     if !is_bidi_ordered(&prepared) {
         return Err(SaslprepError::Bidirectional);
     }
-    if strings == StringUse::Stored && prepared.contains(tables::unassigned_code_point) {
+    if strings == SaslprepMode::Stored && prepared.contains(tables::unassigned_code_point) {
         return Err(SaslprepError::Unassigned);
     }
     Ok(Cow::Owned(prepared))
@@ -86,7 +86,7 @@ mod tests {
     use super::*;
 
     fn stored(text: &str) -> Result<Cow<'_, str>, SaslprepError> {
-        saslprep(text, StringUse::Stored)
+        saslprep(text, SaslprepMode::Stored)
     }
 
     #[test]
@@ -115,6 +115,6 @@ mod tests {
     fn unassigned_code_points_are_for_queries_only_as_rfc_3454_s7_demands() {
         let newer = "\u{1F511}";
         assert_eq!(stored(newer), Err(SaslprepError::Unassigned));
-        assert_eq!(saslprep(newer, StringUse::Query).unwrap(), newer);
+        assert_eq!(saslprep(newer, SaslprepMode::Query).unwrap(), newer);
     }
 }

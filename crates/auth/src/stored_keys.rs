@@ -2,9 +2,9 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use rookery_storage::{Credentials, ScramHash, ScramKeys};
+use rookery_storage::{ScramCredentials, ScramHash, ScramKeys};
 
-use crate::mechanism::Mechanism;
+use crate::mechanism::SaslMechanism;
 use crate::scram::hash;
 
 /// Imported SCRAM keys are malformed or name an unsupported hash.
@@ -13,10 +13,10 @@ use crate::scram::hash;
 pub struct InvalidScramKeys;
 
 /// Parses space-separated keys for one or more hashes. Returns `None` if the text is a password.
-pub(crate) fn read(text: &str) -> Option<Result<Credentials, InvalidScramKeys>> {
+pub(crate) fn read(text: &str) -> Option<Result<ScramCredentials, InvalidScramKeys>> {
     let is_keys = text.starts_with("SCRAM-") && text.contains('$');
     is_keys.then(|| {
-        let mut credentials = Credentials::default();
+        let mut credentials = ScramCredentials::default();
         for one in text.split_whitespace() {
             let (hash, keys) = read_one(one).ok_or(InvalidScramKeys)?;
             credentials = credentials.with_keys(hash, keys);
@@ -27,7 +27,7 @@ pub(crate) fn read(text: &str) -> Option<Result<Credentials, InvalidScramKeys>> 
 
 fn read_one(text: &str) -> Option<(ScramHash, ScramKeys)> {
     let mut parts = text.split('$');
-    let mechanism = Mechanism::named(parts.next()?)?;
+    let mechanism = SaslMechanism::named(parts.next()?)?;
     let hash = mechanism.scram_hash().filter(|_| !mechanism.is_plus())?;
     let (iterations, salt) = parts.next()?.split_once(':')?;
     let (stored, server) = parts.next()?.split_once(':')?;

@@ -6,12 +6,12 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use rookery_stanza::ns;
-use rookery_storage::{Credentials, ScramHash, ScramKeys};
+use rookery_storage::{ScramCredentials, ScramHash, ScramKeys};
 use rookery_stream::SaslCondition;
 use rookery_xml::Element;
 use zeroize::Zeroizing;
 
-use crate::password::{self, SALT};
+use crate::password::{self, SALT_BYTES};
 use crate::scram::hash;
 
 /// The hashes that have an upgrade task. SHA-1 has none, because it is the weakest.
@@ -19,17 +19,17 @@ pub(crate) const HASHES: [ScramHash; 2] = [ScramHash::Sha512, ScramHash::Sha256]
 
 /// An XEP-0480 upgrade task, in which the client derives new SCRAM keys for one hash.
 #[derive(Debug)]
-pub(crate) struct Upgrade {
+pub(crate) struct ScramUpgradeTask {
     hash: ScramHash,
-    salt: [u8; SALT],
+    salt: [u8; SALT_BYTES],
     iterations: u32,
 }
 
-// === impl Upgrade ===
+// === impl ScramUpgradeTask ===
 
-impl Upgrade {
+impl ScramUpgradeTask {
     /// Creates a task that derives new keys for `hash`. `salt` must never have been used before.
-    pub(crate) fn new(hash: ScramHash, salt: [u8; SALT], iterations: u32) -> Self {
+    pub(crate) fn new(hash: ScramHash, salt: [u8; SALT_BYTES], iterations: u32) -> Self {
         Self {
             hash,
             salt,
@@ -43,7 +43,7 @@ impl Upgrade {
     }
 
     /// Builds the task data with the salt and iteration count (§"SCRAM upgrade tasks").
-    pub(crate) fn ask(&self) -> Element {
+    pub(crate) fn salt_element(&self) -> Element {
         Element::new("salt", ns::SCRAM_UPGRADE)
             .with_attribute("iterations", self.iterations.to_string())
             .with_text(STANDARD.encode(self.salt))
@@ -61,7 +61,7 @@ impl Upgrade {
         if salted.len() != hash::length(self.hash) {
             return Err(SaslCondition::MalformedRequest);
         }
-        Ok(password::keys_of(
+        Ok(password::keys_from_salted_password(
             self.hash,
             &salted,
             &self.salt,
@@ -80,7 +80,7 @@ pub(crate) fn name(hash: ScramHash) -> &'static str {
 }
 
 /// The hashes for which there are no keys, or whose keys have fewer iterations than new ones would have.
-pub(crate) fn outdated(credentials: &Credentials, iterations: u32) -> Vec<ScramHash> {
+pub(crate) fn outdated(credentials: &ScramCredentials, iterations: u32) -> Vec<ScramHash> {
     let old = |hash: &ScramHash| credentials.keys(*hash).iterations < iterations;
     HASHES.into_iter().filter(old).collect()
 }
@@ -97,11 +97,11 @@ mod tests {
     #[test]
     fn salted_password_from_the_client_becomes_scram_keys_s_scram_upgrade_tasks() {
         for hash in HASHES {
-            let task = Upgrade::new(hash, [7; SALT], 4096);
-            let asked = task.ask();
+            let task = ScramUpgradeTask::new(hash, [7; SALT_BYTES], 4096);
+            let asked = task.salt_element();
             assert_eq!(asked.attribute("iterations"), Some("4096"));
-            assert_eq!(STANDARD.decode(&*asked.text()).unwrap(), [7; SALT]);
-            let salted = hash::hi(hash, b"pencil", &[7; SALT], 4096);
+            assert_eq!(STANDARD.decode(&*asked.text()).unwrap(), [7; SALT_BYTES]);
+            let salted = hash::hi(hash, b"pencil", &[7; SALT_BYTES], 4096);
             let keys = task.finish(Some(&answer(&STANDARD.encode(&*salted))));
             assert!(verify("pencil", hash, &keys.unwrap()));
         }
@@ -109,7 +109,7 @@ mod tests {
 
     #[test]
     fn malformed_task_data_is_rejected() {
-        let task = Upgrade::new(ScramHash::Sha256, [7; SALT], 4096);
+        let task = ScramUpgradeTask::new(ScramHash::Sha256, [7; SALT_BYTES], 4096);
         let refused = |answer: Option<&Element>| task.finish(answer).unwrap_err();
         assert_eq!(refused(None), SaslCondition::MalformedRequest);
         let other = Element::new("hash", ns::SASL2);

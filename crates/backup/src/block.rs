@@ -35,7 +35,7 @@ const HEADER: usize = 8;
 
 /// Writes records in blocks.
 #[derive(Debug)]
-pub(crate) struct BlockWriter<W> {
+pub(crate) struct BackupBlockWriter<W> {
     into: W,
     records: Vec<u8>,
     chain: u32,
@@ -43,7 +43,7 @@ pub(crate) struct BlockWriter<W> {
 
 /// Reads records from blocks.
 #[derive(Debug)]
-pub(crate) struct BlockReader<R> {
+pub(crate) struct BackupBlockReader<R> {
     from: R,
     records: Bytes,
     chain: u32,
@@ -60,9 +60,9 @@ fn checksum(chain: u32, length: u32, compressed: &[u8]) -> u32 {
     hasher.finalize()
 }
 
-// === impl BlockWriter ===
+// === impl BackupBlockWriter ===
 
-impl<W: Write> BlockWriter<W> {
+impl<W: Write> BackupBlockWriter<W> {
     /// Writes the first line of a backup, which names the format version.
     pub(crate) fn begin(mut into: W, format: u32) -> io::Result<Self> {
         let line = format!("{MAGIC_PREFIX}{format}\n");
@@ -112,9 +112,9 @@ impl<W: Write> BlockWriter<W> {
     }
 }
 
-// === impl BlockReader ===
+// === impl BackupBlockReader ===
 
-impl<R: Read> BlockReader<R> {
+impl<R: Read> BackupBlockReader<R> {
     /// Reads the first line of a backup, and checks its format version.
     pub(crate) fn begin(mut from: R) -> Result<Self, BackupError> {
         let mut line = Vec::new();

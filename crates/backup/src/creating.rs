@@ -4,14 +4,16 @@ use std::io::Write;
 
 use futures_util::TryStreamExt;
 use rookery_stanza::{BareJid, RowId};
-use rookery_storage::backup::{AccountCopy, CopyFiles, ExportAccounts, ExportLogs, LogPart};
-use rookery_storage::record::Record;
-use rookery_storage::{Credentials, StoreError};
+use rookery_storage::backup::{
+    AccountBackup, ExportAccounts, ExportMessageLogs, MessageLogExportPage, UploadBackupStore,
+};
+use rookery_storage::record::VersionedRecord;
+use rookery_storage::{ScramCredentials, StoreError};
 
-use crate::block::{BlockWriter, FORMAT, FORMAT_WITHOUT_FILES};
+use crate::block::{BackupBlockWriter, FORMAT, FORMAT_WITHOUT_FILES};
 use crate::error::BackupError;
-use crate::record::{BackupRecord, Heading};
-use crate::summary::{Host, Summary};
+use crate::record::{BackupHeader, BackupRecord};
+use crate::summary::{BackupHostTotals, BackupSummary};
 
 /// Number of accounts listed per page.
 const ACCOUNTS_PER_PAGE: usize = 512;
@@ -20,20 +22,20 @@ const MAX_ATTEMPTS: usize = 8;
 
 /// The stores from which a backup is created.
 #[derive(Clone, Copy)]
-pub struct Source<'a> {
+pub struct BackupSource<'a> {
     /// Exports the accounts and their records.
     pub accounts: &'a dyn ExportAccounts,
     /// Exports the accounts' message logs.
-    pub logs: &'a dyn ExportLogs,
+    pub logs: &'a dyn ExportMessageLogs,
     /// Exports the accounts' uploaded files; `None` to leave uploads out of the backup.
-    pub files: Option<&'a dyn CopyFiles>,
+    pub files: Option<&'a dyn UploadBackupStore>,
 }
 
 /// State of a backup in progress.
 struct BackupWriter<'a, W, P> {
-    from: Source<'a>,
-    into: BlockWriter<W>,
-    summary: Summary,
+    from: BackupSource<'a>,
+    into: BackupBlockWriter<W>,
+    summary: BackupSummary,
     progress: P,
 }
 
@@ -42,20 +44,20 @@ struct BackupWriter<'a, W, P> {
 /// # Errors
 /// The store cannot be read, or the backup cannot be written. The output is then unusable.
 pub async fn create<W: Write>(
-    from: Source<'_>,
-    heading: Heading,
+    from: BackupSource<'_>,
+    heading: BackupHeader,
     into: W,
-    progress: impl FnMut(&Summary),
-) -> Result<(W, Summary), BackupError> {
-    let summary = Summary {
-        made: heading.made,
+    progress: impl FnMut(&BackupSummary),
+) -> Result<(W, BackupSummary), BackupError> {
+    let summary = BackupSummary {
+        created_at: heading.created_at,
         version: heading.version.clone(),
-        ..Summary::default()
+        ..BackupSummary::default()
     };
     let format = from.files.map_or(FORMAT_WITHOUT_FILES, |_| FORMAT);
     let mut creating = BackupWriter {
         from,
-        into: BlockWriter::begin(into, format).map_err(BackupError::Write)?,
+        into: BackupBlockWriter::begin(into, format).map_err(BackupError::Write)?,
         summary,
         progress,
     };
@@ -71,7 +73,7 @@ pub async fn create<W: Write>(
 
 // === impl BackupWriter ===
 
-impl<W: Write, P: FnMut(&Summary)> BackupWriter<'_, W, P> {
+impl<W: Write, P: FnMut(&BackupSummary)> BackupWriter<'_, W, P> {
     fn write(&mut self, piece: &BackupRecord) -> Result<(), BackupError> {
         let written = self.into.add(&piece.to_record());
         written.map_err(BackupError::Write)
@@ -105,7 +107,7 @@ impl<W: Write, P: FnMut(&Summary)> BackupWriter<'_, W, P> {
             };
             let end = self.log(account).await?;
             self.files(account).await?;
-            if end.is_none() && self.summary.pending == Host::default() {
+            if end.is_none() && self.summary.pending == BackupHostTotals::default() {
                 return self.complete(before, end);
             }
             match self.from.accounts.account(account).await? {
@@ -114,7 +116,7 @@ impl<W: Write, P: FnMut(&Summary)> BackupWriter<'_, W, P> {
                 }
                 _ => {
                     self.write(&BackupRecord::Void(account.clone()))?;
-                    self.summary.void();
+                    self.summary.discard_pending();
                 }
             }
         }
@@ -122,8 +124,8 @@ impl<W: Write, P: FnMut(&Summary)> BackupWriter<'_, W, P> {
         Err(StoreError::Unavailable(busy).into())
     }
 
-    fn complete(&mut self, copy: AccountCopy, end: Option<RowId>) -> Result<(), BackupError> {
-        self.summary.account(&copy.account);
+    fn complete(&mut self, copy: AccountBackup, end: Option<RowId>) -> Result<(), BackupError> {
+        self.summary.count_account(&copy.account);
         self.write(&BackupRecord::Account(Box::new(copy), end))?;
         (self.progress)(&self.summary);
         Ok(())
@@ -164,21 +166,21 @@ impl<W: Write, P: FnMut(&Summary)> BackupWriter<'_, W, P> {
     /// never finish.
     async fn log(&mut self, account: &BareJid) -> Result<Option<RowId>, BackupError> {
         let logs = self.from.logs;
-        let end = logs.log_end(account).await?;
+        let end = logs.last_row_id(account).await?;
         let is_later = |id: RowId| end.is_some_and(|end| id > end);
         let mut after = None;
         loop {
-            let part = logs.log_part(account, after).await?;
+            let part = logs.export_page(account, after).await?;
             let Some(last) = part.last() else { break };
             after = Some(last);
-            let LogPart {
+            let MessageLogExportPage {
                 mut rows,
                 mut damaged,
             } = part;
             rows.retain(|copy| !is_later(copy.row.id));
             damaged.retain(|id| !is_later(*id));
             let missing = damaged.len() as u64;
-            self.summary.rows(rows.len(), missing);
+            self.summary.count_messages(rows.len(), missing);
             if !rows.is_empty() || missing > 0 {
                 self.write(&BackupRecord::Rows {
                     account: account.clone(),
@@ -196,6 +198,6 @@ impl<W: Write, P: FnMut(&Summary)> BackupWriter<'_, W, P> {
 }
 
 /// The account's password salt, which distinguishes it from a later account with the same name.
-fn salt(copy: &AccountCopy) -> Option<&[u8]> {
-    copy.entity.credentials().map(Credentials::salt)
+fn salt(copy: &AccountBackup) -> Option<&[u8]> {
+    copy.entity.credentials().map(ScramCredentials::salt)
 }

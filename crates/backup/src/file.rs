@@ -9,16 +9,16 @@ use std::path::{Path, PathBuf};
 /// A file that appears atomically and that only its owner can read. It is written with the suffix `.part`, and deleted
 /// on drop unless it was committed.
 #[derive(Debug)]
-pub struct NewFile {
+pub struct AtomicFile {
     path: PathBuf,
     temporary_path: PathBuf,
     file: File,
-    is_kept: bool,
+    is_committed: bool,
 }
 
-// === impl NewFile ===
+// === impl AtomicFile ===
 
-impl NewFile {
+impl AtomicFile {
     /// Creates the temporary file, which replaces `path` when it is committed.
     ///
     /// # Errors
@@ -38,7 +38,7 @@ impl NewFile {
             path: path.to_owned(),
             file: file.open(&temporary_path)?,
             temporary_path,
-            is_kept: false,
+            is_committed: false,
         })
     }
 
@@ -46,17 +46,17 @@ impl NewFile {
     ///
     /// # Errors
     /// The disk has failed or is full. The file is then deleted, unless only the final directory sync failed.
-    pub fn keep(mut self) -> io::Result<()> {
+    pub fn commit(mut self) -> io::Result<()> {
         self.file.sync_all()?;
         fs::rename(&self.temporary_path, &self.path)?;
-        self.is_kept = true;
+        self.is_committed = true;
         let folder = self.path.parent();
         let folder = folder.filter(|folder| !folder.as_os_str().is_empty());
         File::open(folder.unwrap_or(Path::new(".")))?.sync_all()
     }
 }
 
-impl Write for NewFile {
+impl Write for AtomicFile {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.file.write(bytes)
     }
@@ -66,9 +66,9 @@ impl Write for NewFile {
     }
 }
 
-impl Drop for NewFile {
+impl Drop for AtomicFile {
     fn drop(&mut self) {
-        if !self.is_kept {
+        if !self.is_committed {
             // Drop cannot report errors. The next attempt with this name removes the file.
             drop(fs::remove_file(&self.temporary_path));
         }
@@ -92,10 +92,10 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("backup");
         fs::write(&path, "earlier").unwrap();
-        let mut file = NewFile::begin(&path).unwrap();
+        let mut file = AtomicFile::begin(&path).unwrap();
         file.write_all(b"later").unwrap();
         assert_eq!(fs::read(&path).unwrap(), b"earlier");
-        file.keep().unwrap();
+        file.commit().unwrap();
         assert_eq!(fs::read(&path).unwrap(), b"later");
         assert_eq!(names(folder.path()), ["backup"]);
         let mode = fs::metadata(&path).unwrap().permissions().mode();
@@ -111,10 +111,10 @@ mod tests {
             "of a process that was killed",
         )
         .unwrap();
-        let mut file = NewFile::begin(&path).unwrap();
+        let mut file = AtomicFile::begin(&path).unwrap();
         file.write_all(b"half").unwrap();
         drop(file);
         assert_eq!(names(folder.path()), [""; 0]);
-        assert!(NewFile::begin(&folder.path().join("nowhere/backup")).is_err());
+        assert!(AtomicFile::begin(&folder.path().join("nowhere/backup")).is_err());
     }
 }

@@ -1,9 +1,9 @@
 //! Backups: all account data in one stream, in a format that is independent of the store.
 //!
 //! * [`create`] writes the stream, account by account, while a server is running;
-//! * [`Backup`] reads and verifies a stream;
+//! * [`BackupReader`] reads and verifies a stream;
 //! * [`restore`] imports accounts into any store;
-//! * [`NewFile`] creates a file atomically.
+//! * [`AtomicFile`] creates a file atomically.
 //!
 //! A backup starts with a text line that names the format and its version. Compressed, checksummed blocks follow
 //! (`block.rs`), which contain records (`record.rs`). An account's log and uploads precede the account itself, so a
@@ -24,10 +24,10 @@ mod tests;
 #[cfg(test)]
 mod upload_tests;
 
-pub use creating::{Source, create};
+pub use creating::{BackupSource, create};
 pub use error::BackupError;
-pub use file::NewFile;
-pub use reading::Backup;
-pub use record::Heading;
-pub use restoring::{RestoreScope, RestoreSummary, Target, restore};
-pub use summary::{Host, Summary};
+pub use file::AtomicFile;
+pub use reading::BackupReader;
+pub use record::BackupHeader;
+pub use restoring::{RestoreScope, RestoreSummary, RestoreTarget, restore};
+pub use summary::{BackupHostTotals, BackupSummary};

@@ -5,54 +5,54 @@ use std::io::Read;
 use bytes::Bytes;
 use rookery_stanza::{BareJid, RowId};
 use rookery_storage::StoreError;
-use rookery_storage::backup::RowCopy;
-use rookery_storage::record::Record;
+use rookery_storage::backup::MessageRowBackup;
+use rookery_storage::record::VersionedRecord;
 
-use crate::block::BlockReader;
+use crate::block::BackupBlockReader;
 use crate::error::BackupError;
-use crate::record::{BackupRecord, Heading};
-use crate::summary::Summary;
+use crate::record::{BackupHeader, BackupRecord};
+use crate::summary::BackupSummary;
 
 /// A backup that is being read.
 #[derive(Debug)]
-pub struct Backup<R> {
-    from: BlockReader<R>,
-    heading: Heading,
-    summary: Summary,
+pub struct BackupReader<R> {
+    from: BackupBlockReader<R>,
+    heading: BackupHeader,
+    summary: BackupSummary,
     /// The account whose messages are being read, and the id of the last message read.
-    reading: Option<(BareJid, Option<RowId>)>,
+    current_account: Option<(BareJid, Option<RowId>)>,
     /// Number of bytes of the current uploaded file that are still to be read.
     remaining: u64,
 }
 
-// === impl Backup ===
+// === impl BackupReader ===
 
-impl<R: Read> Backup<R> {
+impl<R: Read> BackupReader<R> {
     /// Reads the header of a backup.
     ///
     /// # Errors
     /// The input is not a backup, has a newer format, or is damaged.
     pub fn open(from: R) -> Result<Self, BackupError> {
-        let mut from = BlockReader::begin(from)?;
+        let mut from = BackupBlockReader::begin(from)?;
         let Some(BackupRecord::Heading(heading)) = read(&mut from)? else {
             return Err(from.damaged("the header is missing"));
         };
-        let summary = Summary {
-            made: heading.made,
+        let summary = BackupSummary {
+            created_at: heading.created_at,
             version: heading.version.clone(),
-            ..Summary::default()
+            ..BackupSummary::default()
         };
         Ok(Self {
             from,
             heading,
             summary,
-            reading: None,
+            current_account: None,
             remaining: 0,
         })
     }
 
     /// The backup's header.
-    pub fn heading(&self) -> &Heading {
+    pub fn heading(&self) -> &BackupHeader {
         &self.heading
     }
 
@@ -60,7 +60,10 @@ impl<R: Read> Backup<R> {
     ///
     /// # Errors
     /// The backup is damaged or cannot be read.
-    pub fn verify(mut self, mut progress: impl FnMut(&Summary)) -> Result<Summary, BackupError> {
+    pub fn verify(
+        mut self,
+        mut progress: impl FnMut(&BackupSummary),
+    ) -> Result<BackupSummary, BackupError> {
         while self.next()?.is_some() {
             progress(&self.summary);
         }
@@ -68,7 +71,7 @@ impl<R: Read> Backup<R> {
     }
 
     /// The totals of the records read so far.
-    pub(crate) fn summary(&self) -> &Summary {
+    pub(crate) fn summary(&self) -> &BackupSummary {
         &self.summary
     }
 
@@ -101,7 +104,7 @@ impl<R: Read> Backup<R> {
                 missing,
             } => {
                 self.rows(account, rows)?;
-                self.summary.rows(rows.len(), *missing);
+                self.summary.count_messages(rows.len(), *missing);
             }
             BackupRecord::File { account, size, .. } => {
                 self.rows(account, &[])?;
@@ -113,14 +116,14 @@ impl<R: Read> Backup<R> {
             }
             BackupRecord::Account(copy, _) => {
                 self.close(&copy.account)?;
-                self.summary.account(&copy.account);
+                self.summary.count_account(&copy.account);
             }
             BackupRecord::Void(account) => {
                 self.close(account)?;
-                self.summary.void();
+                self.summary.discard_pending();
             }
             BackupRecord::End(end) => {
-                let is_all = self.reading.is_none()
+                let is_all = self.current_account.is_none()
                     && (&end.hosts, end.missing) == (&self.summary.hosts, self.summary.missing);
                 if !is_all {
                     return Err(self.from.damaged("its contents do not match its totals"));
@@ -135,8 +138,8 @@ impl<R: Read> Backup<R> {
     }
 
     /// Checks that stored messages are in order, and that each account's messages are contiguous in the backup.
-    fn rows(&mut self, account: &BareJid, rows: &[RowCopy]) -> Result<(), BackupError> {
-        let mut last = match self.reading.take() {
+    fn rows(&mut self, account: &BareJid, rows: &[MessageRowBackup]) -> Result<(), BackupError> {
+        let mut last = match self.current_account.take() {
             Some((reading, last)) if reading == *account => last,
             None => None,
             Some(_) => return Err(self.from.damaged("an account is incomplete")),
@@ -147,13 +150,13 @@ impl<R: Read> Backup<R> {
             }
             last = Some(copy.row.id);
         }
-        self.reading = Some((account.clone(), last));
+        self.current_account = Some((account.clone(), last));
         Ok(())
     }
 
     /// Finishes an account, and checks that the preceding messages and files belonged to it.
     fn close(&mut self, account: &BareJid) -> Result<(), BackupError> {
-        let reading = self.reading.take();
+        let reading = self.current_account.take();
         if reading.is_some_and(|(reading, _)| reading != *account) {
             return Err(self.from.damaged("an account is incomplete"));
         }
@@ -161,7 +164,7 @@ impl<R: Read> Backup<R> {
     }
 }
 
-fn read<R: Read>(from: &mut BlockReader<R>) -> Result<Option<BackupRecord>, BackupError> {
+fn read<R: Read>(from: &mut BackupBlockReader<R>) -> Result<Option<BackupRecord>, BackupError> {
     let Some(record) = from.next()? else {
         return Ok(None);
     };

@@ -5,18 +5,18 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use prost::{Message, Oneof};
 use rookery_stanza::{BareJid, IngressId, Jid, RowId};
-use rookery_storage::backup::{AccountCopy, DatumCopy, RowCopy};
-use rookery_storage::message_log::{Origin, Purpose, Row};
-use rookery_storage::record::{Record, RecordError};
-use rookery_storage::{Datum, Entity, Roster, RosterItem, Tombstone};
+use rookery_storage::backup::{AccountBackup, MessageRowBackup, RecordBackup};
+use rookery_storage::message_log::{MessageIdDigest, MessageRow, RetentionReason};
+use rookery_storage::record::{RecordError, VersionedRecord};
+use rookery_storage::{AccountRecord, Roster, RosterItem, RosterTombstone, StoredEntityKind};
 
-use crate::summary::{Host, Summary};
+use crate::summary::{BackupHostTotals, BackupSummary};
 
 /// The first record of a backup: its creation time, the Rookery version and the server's secret.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Heading {
+pub struct BackupHeader {
     /// Start time of the backup, in milliseconds since the Unix epoch.
-    pub made: u64,
+    pub created_at: u64,
     /// The Rookery version that created the backup.
     pub version: String,
     /// The server's secret, without which clients' login tokens are invalid.
@@ -27,11 +27,11 @@ pub struct Heading {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum BackupRecord {
     /// The header, which is the first record of a backup.
-    Heading(Heading),
+    Heading(BackupHeader),
     /// Message log entries, in order, of an account whose own record follows later.
     Rows {
         account: BareJid,
-        rows: Vec<RowCopy>,
+        rows: Vec<MessageRowBackup>,
         /// Number of log entries in this range that could not be read from the store.
         missing: u64,
     },
@@ -44,39 +44,39 @@ pub(crate) enum BackupRecord {
     /// The next bytes of the current uploaded file.
     Chunk(Bytes),
     /// An account, and the last id that its message log assigned.
-    Account(Box<AccountCopy>, Option<RowId>),
+    Account(Box<AccountBackup>, Option<RowId>),
     /// Cancels the preceding messages and files of this account, which was deleted or changed while they were read.
     Void(BareJid),
     /// The last record, with the totals.
-    End(Summary),
+    End(BackupSummary),
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct BackupRecordMessage {
-    #[prost(oneof = "RecordBody", tags = "1, 2, 3, 4, 5, 6, 7")]
-    content: Option<RecordBody>,
+struct BackupRecordProto {
+    #[prost(oneof = "BackupRecordBody", tags = "1, 2, 3, 4, 5, 6, 7")]
+    content: Option<BackupRecordBody>,
 }
 
 #[derive(Clone, PartialEq, Oneof)]
-enum RecordBody {
+enum BackupRecordBody {
     #[prost(message, tag = "1")]
-    Heading(HeadingMessage),
+    Heading(BackupHeaderProto),
     #[prost(message, tag = "2")]
-    Rows(RowsMessage),
+    Rows(BackupLogBatchProto),
     #[prost(message, tag = "3")]
-    Account(AccountMessage),
+    Account(BackupAccountProto),
     #[prost(string, tag = "4")]
     Void(String),
     #[prost(message, tag = "5")]
-    End(EndMessage),
+    End(BackupTotalsProto),
     #[prost(message, tag = "6")]
-    File(FileMessage),
+    File(BackupFileProto),
     #[prost(bytes = "bytes", tag = "7")]
     Chunk(Bytes),
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct FileMessage {
+struct BackupFileProto {
     #[prost(string, tag = "1")]
     account: String,
     #[prost(string, tag = "2")]
@@ -86,7 +86,7 @@ struct FileMessage {
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct HeadingMessage {
+struct BackupHeaderProto {
     #[prost(uint64, tag = "1")]
     made: u64,
     #[prost(string, tag = "2")]
@@ -96,17 +96,17 @@ struct HeadingMessage {
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct RowsMessage {
+struct BackupLogBatchProto {
     #[prost(string, tag = "1")]
     account: String,
     #[prost(message, repeated, tag = "2")]
-    rows: Vec<RowMessage>,
+    rows: Vec<BackupLogEntryProto>,
     #[prost(uint64, tag = "3")]
     missing: u64,
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct RowMessage {
+struct BackupLogEntryProto {
     #[prost(fixed64, tag = "1")]
     order: u64,
     #[prost(fixed64, tag = "2")]
@@ -133,7 +133,7 @@ struct RowMessage {
 
 /// The protobuf form of an account. Its credentials and roster items are nested records, encoded as in a store.
 #[derive(Clone, PartialEq, Message)]
-struct AccountMessage {
+struct BackupAccountProto {
     #[prost(string, tag = "1")]
     account: String,
     #[prost(bytes = "vec", tag = "2")]
@@ -145,15 +145,15 @@ struct AccountMessage {
     #[prost(bytes = "vec", repeated, tag = "5")]
     items: Vec<Vec<u8>>,
     #[prost(message, repeated, tag = "6")]
-    tombstones: Vec<TombstoneMessage>,
+    tombstones: Vec<RosterTombstoneProto>,
     #[prost(message, repeated, tag = "7")]
-    data: Vec<DatumMessage>,
+    data: Vec<BackupAccountDataProto>,
     #[prost(message, optional, tag = "8")]
-    end: Option<IdMessage>,
+    end: Option<LogEntryIdProto>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct IdMessage {
+struct LogEntryIdProto {
     #[prost(fixed64, tag = "1")]
     order: u64,
     #[prost(fixed64, tag = "2")]
@@ -161,7 +161,7 @@ struct IdMessage {
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct TombstoneMessage {
+struct RosterTombstoneProto {
     #[prost(string, tag = "1")]
     jid: String,
     #[prost(uint64, tag = "2")]
@@ -169,7 +169,7 @@ struct TombstoneMessage {
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct DatumMessage {
+struct BackupAccountDataProto {
     #[prost(string, tag = "1")]
     kind: String,
     #[prost(string, tag = "2")]
@@ -177,11 +177,11 @@ struct DatumMessage {
     #[prost(bytes = "vec", tag = "3")]
     value: Vec<u8>,
     #[prost(message, repeated, tag = "4")]
-    terms: Vec<TermMessage>,
+    terms: Vec<BackupSearchTermProto>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct TermMessage {
+struct BackupSearchTermProto {
     #[prost(string, tag = "1")]
     field: String,
     #[prost(string, tag = "2")]
@@ -189,15 +189,15 @@ struct TermMessage {
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct EndMessage {
+struct BackupTotalsProto {
     #[prost(message, repeated, tag = "1")]
-    hosts: Vec<HostMessage>,
+    hosts: Vec<HostTotalsProto>,
     #[prost(uint64, tag = "2")]
     missing: u64,
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct HostMessage {
+struct HostTotalsProto {
     #[prost(string, tag = "1")]
     name: String,
     #[prost(uint64, tag = "2")]
@@ -213,20 +213,20 @@ fn bare(text: &str) -> Result<BareJid, RecordError> {
 }
 
 /// Decodes a nested record, such as a roster item inside an account.
-fn inner<R: Record>(record: &[u8]) -> Result<R, RecordError> {
+fn inner<R: VersionedRecord>(record: &[u8]) -> Result<R, RecordError> {
     R::from_record(record).map_err(|_| RecordError::Field(R::NAME))
 }
 
 // === impl BackupRecord ===
 
-impl Record for BackupRecord {
+impl VersionedRecord for BackupRecord {
     const NAME: &'static str = "record of a backup";
     const VERSION: u32 = 1;
 
     fn encode_body(&self) -> Vec<u8> {
         let content = match self {
-            Self::Heading(heading) => RecordBody::Heading(HeadingMessage {
-                made: heading.made,
+            Self::Heading(heading) => BackupRecordBody::Heading(BackupHeaderProto {
+                made: heading.created_at,
                 version: heading.version.clone(),
                 secret: heading.secret.clone(),
             }),
@@ -234,58 +234,60 @@ impl Record for BackupRecord {
                 account,
                 rows,
                 missing,
-            } => RecordBody::Rows(RowsMessage {
+            } => BackupRecordBody::Rows(BackupLogBatchProto {
                 account: account.as_str().to_owned(),
-                rows: rows.iter().map(RowMessage::from).collect(),
+                rows: rows.iter().map(BackupLogEntryProto::from).collect(),
                 missing: *missing,
             }),
             Self::File {
                 account,
                 name,
                 size,
-            } => RecordBody::File(FileMessage {
+            } => BackupRecordBody::File(BackupFileProto {
                 account: account.as_str().to_owned(),
                 name: name.clone(),
                 size: *size,
             }),
-            Self::Chunk(bytes) => RecordBody::Chunk(bytes.clone()),
-            Self::Account(copy, end) => RecordBody::Account(AccountMessage::of(copy, *end)),
-            Self::Void(account) => RecordBody::Void(account.as_str().to_owned()),
-            Self::End(summary) => RecordBody::End(EndMessage::of(summary)),
+            Self::Chunk(bytes) => BackupRecordBody::Chunk(bytes.clone()),
+            Self::Account(copy, end) => {
+                BackupRecordBody::Account(BackupAccountProto::of(copy, *end))
+            }
+            Self::Void(account) => BackupRecordBody::Void(account.as_str().to_owned()),
+            Self::End(summary) => BackupRecordBody::End(BackupTotalsProto::of(summary)),
         };
-        BackupRecordMessage {
+        BackupRecordProto {
             content: Some(content),
         }
         .encode_to_vec()
     }
 
     fn decode_body(body: &[u8]) -> Result<Self, RecordError> {
-        let content = BackupRecordMessage::decode(body)?.content;
+        let content = BackupRecordProto::decode(body)?.content;
         Ok(
             match content.ok_or(RecordError::Field("unknown record type"))? {
-                RecordBody::Heading(heading) => Self::Heading(Heading {
-                    made: heading.made,
+                BackupRecordBody::Heading(heading) => Self::Heading(BackupHeader {
+                    created_at: heading.made,
                     version: heading.version,
                     secret: heading.secret,
                 }),
-                RecordBody::Rows(rows) => Self::Rows {
+                BackupRecordBody::Rows(rows) => Self::Rows {
                     account: bare(&rows.account)?,
                     rows: rows
                         .rows
                         .into_iter()
-                        .map(RowMessage::read)
+                        .map(BackupLogEntryProto::read)
                         .collect::<Result<_, _>>()?,
                     missing: rows.missing,
                 },
-                RecordBody::File(file) => Self::File {
+                BackupRecordBody::File(file) => Self::File {
                     account: bare(&file.account)?,
                     name: file.name,
                     size: file.size,
                 },
-                RecordBody::Chunk(bytes) => Self::Chunk(bytes),
-                RecordBody::Account(account) => account.read()?,
-                RecordBody::Void(account) => Self::Void(bare(&account)?),
-                RecordBody::End(end) => Self::End(end.read()),
+                BackupRecordBody::Chunk(bytes) => Self::Chunk(bytes),
+                BackupRecordBody::Account(account) => account.read()?,
+                BackupRecordBody::Void(account) => Self::Void(bare(&account)?),
+                BackupRecordBody::End(end) => Self::End(end.read()),
             },
         )
     }
@@ -293,8 +295,8 @@ impl Record for BackupRecord {
 
 // === impl From ===
 
-impl From<&RowCopy> for RowMessage {
-    fn from(RowCopy { row, origin }: &RowCopy) -> Self {
+impl From<&MessageRowBackup> for BackupLogEntryProto {
+    fn from(MessageRowBackup { row, origin }: &MessageRowBackup) -> Self {
         Self {
             order: row.id.order(),
             salt: row.id.salt(),
@@ -305,16 +307,16 @@ impl From<&RowCopy> for RowMessage {
             archived: row.purpose.is_archived(),
             owed: row.purpose.is_owed(),
             routed: row.purpose.routed().unwrap_or_default().to_vec(),
-            origin: origin.map(Origin::bits),
+            origin: origin.map(MessageIdDigest::bits),
             payload: row.payload.clone(),
         }
     }
 }
 
-impl RowMessage {
-    fn read(self) -> Result<RowCopy, RecordError> {
-        let purpose = Purpose::of(self.archived, self.owed.then_some(self.routed));
-        let row = Row {
+impl BackupLogEntryProto {
+    fn read(self) -> Result<MessageRowBackup, RecordError> {
+        let purpose = RetentionReason::of(self.archived, self.owed.then_some(self.routed));
+        let row = MessageRow {
             id: RowId::from_halves(self.order, self.salt),
             ingress: IngressId {
                 session: self.session,
@@ -328,17 +330,17 @@ impl RowMessage {
             ))?,
             payload: self.payload,
         };
-        let origin = self.origin.map(Origin::from_bits);
-        Ok(RowCopy { row, origin })
+        let origin = self.origin.map(MessageIdDigest::from_bits);
+        Ok(MessageRowBackup { row, origin })
     }
 }
 
-// === impl AccountMessage ===
+// === impl BackupAccountProto ===
 
-impl AccountMessage {
-    fn of(copy: &AccountCopy, end: Option<RowId>) -> Self {
+impl BackupAccountProto {
+    fn of(copy: &AccountBackup, end: Option<RowId>) -> Self {
         let roster = &copy.roster;
-        let tombstone = |gone: &Tombstone| TombstoneMessage {
+        let tombstone = |gone: &RosterTombstone| RosterTombstoneProto {
             jid: gone.jid.as_str().to_owned(),
             removed: gone.removed,
         };
@@ -347,10 +349,14 @@ impl AccountMessage {
             credentials: copy.entity.to_record(),
             roster_version: roster.version,
             roster_floor: roster.floor,
-            items: roster.items.iter().map(Record::to_record).collect(),
+            items: roster
+                .items
+                .iter()
+                .map(VersionedRecord::to_record)
+                .collect(),
             tombstones: roster.tombstones.iter().map(tombstone).collect(),
-            data: copy.data.iter().map(DatumMessage::from).collect(),
-            end: end.map(|end| IdMessage {
+            data: copy.data.iter().map(BackupAccountDataProto::from).collect(),
+            end: end.map(|end| LogEntryIdProto {
                 order: end.order(),
                 salt: end.salt(),
             }),
@@ -359,16 +365,16 @@ impl AccountMessage {
 
     fn read(self) -> Result<BackupRecord, RecordError> {
         let items = self.items.iter().map(|item| inner::<RosterItem>(item));
-        let tombstone = |gone: TombstoneMessage| {
-            Ok(Tombstone {
+        let tombstone = |gone: RosterTombstoneProto| {
+            Ok(RosterTombstone {
                 jid: bare(&gone.jid)?,
                 removed: gone.removed,
             })
         };
         let tombstones = self.tombstones.into_iter().map(tombstone);
         let account = bare(&self.account)?;
-        let entity = Entity::from_record(&account, &self.credentials);
-        let copy = AccountCopy {
+        let entity = StoredEntityKind::from_record(&account, &self.credentials);
+        let copy = AccountBackup {
             account,
             entity: entity
                 .map_err(|_| RecordError::Field("the account's credentials cannot be read"))?,
@@ -378,7 +384,11 @@ impl AccountMessage {
                 items: items.collect::<Result<_, _>>()?,
                 tombstones: tombstones.collect::<Result<_, RecordError>>()?,
             },
-            data: self.data.into_iter().map(DatumMessage::read).collect(),
+            data: self
+                .data
+                .into_iter()
+                .map(BackupAccountDataProto::read)
+                .collect(),
         };
         let end = self.end.map(|end| RowId::from_halves(end.order, end.salt));
         Ok(BackupRecord::Account(Box::new(copy), end))
@@ -387,9 +397,14 @@ impl AccountMessage {
 
 // === impl From ===
 
-impl From<&DatumCopy> for DatumMessage {
-    fn from(DatumCopy { datum, terms }: &DatumCopy) -> Self {
-        let term = |(field, text): &(String, String)| TermMessage {
+impl From<&RecordBackup> for BackupAccountDataProto {
+    fn from(
+        RecordBackup {
+            record: datum,
+            terms,
+        }: &RecordBackup,
+    ) -> Self {
+        let term = |(field, text): &(String, String)| BackupSearchTermProto {
             field: field.clone(),
             text: text.clone(),
         };
@@ -402,11 +417,11 @@ impl From<&DatumCopy> for DatumMessage {
     }
 }
 
-impl DatumMessage {
-    fn read(self) -> DatumCopy {
+impl BackupAccountDataProto {
+    fn read(self) -> RecordBackup {
         let terms = self.terms.into_iter();
-        DatumCopy {
-            datum: Datum {
+        RecordBackup {
+            record: AccountRecord {
                 kind: self.kind,
                 name: self.name,
                 value: self.value,
@@ -416,11 +431,11 @@ impl DatumMessage {
     }
 }
 
-// === impl EndMessage ===
+// === impl BackupTotalsProto ===
 
-impl EndMessage {
-    fn of(summary: &Summary) -> Self {
-        let host = |(name, host): (&String, &Host)| HostMessage {
+impl BackupTotalsProto {
+    fn of(summary: &BackupSummary) -> Self {
+        let host = |(name, host): (&String, &BackupHostTotals)| HostTotalsProto {
             name: name.clone(),
             accounts: host.accounts,
             messages: host.messages,
@@ -433,9 +448,9 @@ impl EndMessage {
     }
 
     /// Reads the totals. The rest of a summary comes from the header.
-    fn read(self) -> Summary {
-        let host = |host: HostMessage| {
-            let HostMessage {
+    fn read(self) -> BackupSummary {
+        let host = |host: HostTotalsProto| {
+            let HostTotalsProto {
                 name,
                 accounts,
                 messages,
@@ -443,17 +458,17 @@ impl EndMessage {
             } = host;
             (
                 name,
-                Host {
+                BackupHostTotals {
                     accounts,
                     messages,
                     files,
                 },
             )
         };
-        Summary {
+        BackupSummary {
             hosts: self.hosts.into_iter().map(host).collect::<BTreeMap<_, _>>(),
             missing: self.missing,
-            ..Summary::default()
+            ..BackupSummary::default()
         }
     }
 }

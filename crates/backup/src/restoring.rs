@@ -5,18 +5,20 @@ use std::iter;
 
 use futures_util::{StreamExt, stream};
 use rookery_stanza::BareJid;
-use rookery_storage::backup::{CopyFiles, FileCopy, ImportAccounts, ImportLogs};
-use rookery_storage::message_log::{MessageLog, Tail};
-use rookery_storage::{AccountStore, Created, StoreError};
+use rookery_storage::backup::{
+    ImportAccounts, ImportMessageLogs, UploadBackupStore, UploadedFileBackup,
+};
+use rookery_storage::message_log::{MessageLog, MessageLogTail};
+use rookery_storage::{AccountStore, CreateOutcome, StoreError};
 
 use crate::error::BackupError;
-use crate::reading::Backup;
+use crate::reading::BackupReader;
 use crate::record::BackupRecord;
-use crate::summary::Summary;
+use crate::summary::BackupSummary;
 
 /// The store that a backup is restored into.
 #[derive(Clone, Copy)]
-pub struct Target<'a> {
+pub struct RestoreTarget<'a> {
     /// Used to check which accounts exist.
     pub accounts: &'a dyn AccountStore,
     /// Used to find and erase message logs left by earlier accounts of the same name.
@@ -24,9 +26,9 @@ pub struct Target<'a> {
     /// Imports accounts.
     pub put_accounts: &'a dyn ImportAccounts,
     /// Imports the accounts' message logs.
-    pub put_logs: &'a dyn ImportLogs,
+    pub put_logs: &'a dyn ImportMessageLogs,
     /// Imports uploads. If `None`, they are skipped and counted.
-    pub files: Option<&'a dyn CopyFiles>,
+    pub files: Option<&'a dyn UploadBackupStore>,
 }
 
 /// Which accounts of a backup to restore.
@@ -56,7 +58,7 @@ pub struct RestoreSummary {
 }
 
 /// The account that is being restored.
-struct AccountInProgress {
+struct AccountRestoreProgress {
     account: BareJid,
     messages: u64,
     /// The names of the uploads that were stored.
@@ -66,10 +68,10 @@ struct AccountInProgress {
     is_skipped: bool,
 }
 
-struct Restorer<'a> {
-    into: Target<'a>,
+struct BackupRestorer<'a> {
+    into: RestoreTarget<'a>,
     only: &'a RestoreScope,
-    current: Option<AccountInProgress>,
+    current: Option<AccountRestoreProgress>,
     restored: RestoreSummary,
 }
 
@@ -79,12 +81,12 @@ struct Restorer<'a> {
 /// # Errors
 /// The backup is damaged, or the store failed. Some accounts may have been restored, each completely.
 pub async fn restore<R: Read + Send>(
-    mut backup: Backup<R>,
-    into: Target<'_>,
+    mut backup: BackupReader<R>,
+    into: RestoreTarget<'_>,
     only: &RestoreScope,
-    mut progress: impl FnMut(&Summary),
+    mut progress: impl FnMut(&BackupSummary),
 ) -> Result<RestoreSummary, BackupError> {
-    let mut restoring = Restorer {
+    let mut restoring = BackupRestorer {
         into,
         only,
         current: None,
@@ -100,7 +102,7 @@ pub async fn restore<R: Read + Send>(
 // === impl RestoreScope ===
 
 impl RestoreScope {
-    fn is(&self, account: &BareJid) -> bool {
+    fn includes(&self, account: &BareJid) -> bool {
         match self {
             Self::All => true,
             Self::Host(host) => account.domain() == host,
@@ -109,20 +111,20 @@ impl RestoreScope {
     }
 }
 
-// === impl Restorer ===
+// === impl BackupRestorer ===
 
-impl Restorer<'_> {
+impl BackupRestorer<'_> {
     async fn put<R: Read + Send>(
         &mut self,
         piece: BackupRecord,
-        backup: &mut Backup<R>,
+        backup: &mut BackupReader<R>,
     ) -> Result<(), StoreError> {
         match piece {
             BackupRecord::Rows { account, rows, .. } => {
                 let mut current = self.begin(&account).await?;
                 if !current.is_skipped {
                     current.messages += rows.len() as u64;
-                    self.into.put_logs.put_rows(&account, rows, None).await?;
+                    self.into.put_logs.import_rows(&account, rows, None).await?;
                 }
                 self.current = Some(current);
             }
@@ -135,7 +137,7 @@ impl Restorer<'_> {
                 let chunks =
                     chunks.map(|it| it.map_err(|error| StoreError::Corrupt(error.to_string())));
                 let bytes = stream::iter(chunks).boxed();
-                self.put_file(&account, name, FileCopy { size, bytes })
+                self.put_file(&account, name, UploadedFileBackup { size, bytes })
                     .await?;
             }
             BackupRecord::Account(copy, end) => {
@@ -144,15 +146,15 @@ impl Restorer<'_> {
                     return Ok(());
                 }
                 let logs = self.into.put_logs;
-                logs.put_rows(&copy.account, Vec::new(), end).await?;
-                match self.into.put_accounts.put_account(*copy).await? {
-                    Created::New => {
+                logs.import_rows(&copy.account, Vec::new(), end).await?;
+                match self.into.put_accounts.import_account(*copy).await? {
+                    CreateOutcome::New => {
                         self.restored.accounts += 1;
                         self.restored.messages += current.messages;
                         self.restored.files += current.files.len() as u64;
                         self.restored.skipped_files += current.skipped_files;
                     }
-                    Created::Exists => self.restored.existing += 1,
+                    CreateOutcome::Exists => self.restored.existing += 1,
                 }
             }
             BackupRecord::Void(account) => self.discard(&account).await?,
@@ -165,7 +167,7 @@ impl Restorer<'_> {
         &mut self,
         account: &BareJid,
         name: String,
-        file: FileCopy<'_>,
+        file: UploadedFileBackup<'_>,
     ) -> Result<(), StoreError> {
         let mut current = self.begin(account).await?;
         if let Some(files) = self.into.files.filter(|_| !current.is_skipped) {
@@ -194,7 +196,7 @@ impl Restorer<'_> {
 
     /// Returns the restore progress of an account, starting it if needed. Erases any message log left by an earlier
     /// account of that name.
-    async fn begin(&mut self, account: &BareJid) -> Result<AccountInProgress, StoreError> {
+    async fn begin(&mut self, account: &BareJid) -> Result<AccountRestoreProgress, StoreError> {
         if let Some(current) = self
             .current
             .take()
@@ -202,12 +204,12 @@ impl Restorer<'_> {
         {
             return Ok(current);
         }
-        let mut current = AccountInProgress {
+        let mut current = AccountRestoreProgress {
             account: account.clone(),
             messages: 0,
             files: Vec::new(),
             skipped_files: 0,
-            is_skipped: !self.only.is(account),
+            is_skipped: !self.only.includes(account),
         };
         if current.is_skipped {
             return Ok(current);
@@ -215,7 +217,7 @@ impl Restorer<'_> {
         if self.into.accounts.account_exists(account).await? {
             self.restored.existing += 1;
             current.is_skipped = true;
-        } else if self.into.logs.tail(account).await? != Tail::default() {
+        } else if self.into.logs.tail(account).await? != MessageLogTail::default() {
             self.into.logs.erase(account).await?;
         }
         Ok(current)

@@ -2,15 +2,19 @@
 
 use proptest::prelude::*;
 use rookery_stanza::{BareJid, Jid, RowId};
-use rookery_storage::backup::{ExportAccounts, ExportLogs, LogPart};
+use rookery_storage::backup::{ExportAccounts, ExportMessageLogs, MessageLogExportPage};
 use rookery_storage::memory::MemoryStore;
-use rookery_storage::message_log::{IngressId, MemoryLog, MessageLog, Purpose};
+use rookery_storage::message_log::{IngressId, MemoryMessageLog, MessageLog, RetentionReason};
 use rookery_storage::{
-    AccountStore, Credentials, DataStore, DataUpdate, DataWrite, Fence, ScramKeys, StoreError,
+    AccountStore, RecordStore, RecordUpdate, RecordWrite, ScramCredentials, ScramKeys, StoreError,
+    WriteFence,
 };
 use rookery_storage_suite::{AppendDrafts as _, Draft};
 
-use crate::{Backup, BackupError, Heading, RestoreScope, RestoreSummary, Source, Summary, Target};
+use crate::{
+    BackupError, BackupHeader, BackupReader, BackupSource, BackupSummary, RestoreScope,
+    RestoreSummary, RestoreTarget,
+};
 use crate::{create, restore};
 
 /// Number of messages per account.
@@ -19,20 +23,20 @@ const MESSAGES: u64 = 25;
 #[derive(Debug, Default)]
 pub(crate) struct MemoryBackend {
     pub(crate) store: MemoryStore,
-    log: MemoryLog,
+    log: MemoryMessageLog,
 }
 
 impl MemoryBackend {
-    pub(crate) fn source(&self) -> Source<'_> {
-        Source {
+    pub(crate) fn source(&self) -> BackupSource<'_> {
+        BackupSource {
             accounts: &self.store,
             logs: &self.log,
             files: None,
         }
     }
 
-    pub(crate) fn target(&self) -> Target<'_> {
-        Target {
+    pub(crate) fn target(&self) -> RestoreTarget<'_> {
+        RestoreTarget {
             accounts: &self.store,
             logs: &self.log,
             put_accounts: &self.store,
@@ -48,15 +52,15 @@ impl MemoryBackend {
             stored_key: vec![mark; 20],
             server_key: vec![mark; 20],
         };
-        let credentials = Credentials {
+        let credentials = ScramCredentials {
             sha1: keys,
-            ..Credentials::default()
+            ..ScramCredentials::default()
         };
         let created = self.store.create_accounts(vec![(jid(name), credentials)]);
         created.await.unwrap();
     }
 
-    async fn message(&self, name: &str, count: u64, purpose: Purpose) {
+    async fn message(&self, name: &str, count: u64, purpose: RetentionReason) {
         let message = Draft {
             ingress: IngressId { session: 1, count },
             received: 1_700_000_000_000 + count,
@@ -74,12 +78,12 @@ impl MemoryBackend {
     async fn all(&self, name: &str) -> impl PartialEq + std::fmt::Debug + use<> {
         let (mut parts, mut after) = (Vec::new(), None);
         loop {
-            let part = self.log.log_part(&jid(name), after).await.unwrap();
+            let part = self.log.export_page(&jid(name), after).await.unwrap();
             let Some(last) = part.last() else { break };
             after = Some(last);
             parts.push(part);
         }
-        let end = self.log.log_end(&jid(name)).await.unwrap();
+        let end = self.log.last_row_id(&jid(name)).await.unwrap();
         let account = self.store.account(&jid(name)).await.unwrap();
         (account, parts, end)
     }
@@ -98,39 +102,45 @@ async fn server() -> MemoryBackend {
         server.add(name, mark).await;
         for count in 0..MESSAGES {
             let purpose = match count % 3 {
-                0 => Purpose::Archive,
-                1 => Purpose::Delivery(vec!["home".to_owned()]),
-                _ => Purpose::Both(Vec::new()),
+                0 => RetentionReason::Archive,
+                1 => RetentionReason::Delivery(vec!["home".to_owned()]),
+                _ => RetentionReason::Both(Vec::new()),
             };
             server.message(name, count, purpose).await;
         }
     }
-    let write = DataWrite::Put {
+    let write = RecordWrite::Put {
         kind: "private",
         name: "notes".to_owned(),
         value: vec![7; 300],
         terms: Vec::new(),
     };
-    let update = DataUpdate {
+    let update = RecordUpdate {
         account: jid(NAMES[0]),
         writes: vec![write],
         limit: u64::MAX,
     };
-    server.store.update_data(update, Fence::NONE).await.unwrap();
+    server
+        .store
+        .update_data(update, WriteFence::NONE)
+        .await
+        .unwrap();
     server
 }
 
-pub(crate) async fn written(source: Source<'_>) -> Result<(Vec<u8>, Summary), BackupError> {
-    let heading = Heading {
-        made: 1_700_000_000_000,
+pub(crate) async fn written(
+    source: BackupSource<'_>,
+) -> Result<(Vec<u8>, BackupSummary), BackupError> {
+    let heading = BackupHeader {
+        created_at: 1_700_000_000_000,
         version: "0.1.0".to_owned(),
         secret: vec![1; 32],
     };
     create(source, heading, Vec::new(), |_| ()).await
 }
 
-pub(crate) fn verified(bytes: &[u8]) -> Result<Summary, BackupError> {
-    Backup::open(bytes)?.verify(|_| ())
+pub(crate) fn verified(bytes: &[u8]) -> Result<BackupSummary, BackupError> {
+    BackupReader::open(bytes)?.verify(|_| ())
 }
 
 #[tokio::test]
@@ -141,7 +151,7 @@ async fn a_backup_restores_all_accounts_and_messages() {
     assert_eq!((total.accounts, total.messages), (3, 3 * MESSAGES));
     assert_eq!(verified(&bytes).unwrap(), summary);
 
-    let backup = Backup::open(&*bytes).unwrap();
+    let backup = BackupReader::open(&*bytes).unwrap();
     assert_eq!(backup.heading().secret, [1; 32]);
     let other = MemoryBackend::default();
     let put = restore(backup, other.target(), &RestoreScope::All, |_| ()).await;
@@ -162,14 +172,14 @@ async fn a_partial_restore_leaves_existing_accounts_unchanged() {
     let (bytes, _) = written(server.source()).await.unwrap();
     other.add(NAMES[0], 9).await;
     // A leftover message of an earlier account with this name.
-    other.message(NAMES[1], 900, Purpose::Archive).await;
+    other.message(NAMES[1], 900, RetentionReason::Archive).await;
     let before = other.all(NAMES[0]).await;
     for (only, accounts, existing) in [
         (RestoreScope::Account(jid(NAMES[2])), 1, 0),
         (RestoreScope::Host("a.example".to_owned()), 1, 1),
         (RestoreScope::All, 0, 3),
     ] {
-        let backup = Backup::open(&*bytes).unwrap();
+        let backup = BackupReader::open(&*bytes).unwrap();
         let put = restore(backup, other.target(), &only, |_| ())
             .await
             .unwrap();
@@ -197,19 +207,19 @@ enum ExportEvent {
 }
 
 #[async_trait::async_trait]
-impl ExportLogs for DisturbedExport<'_> {
-    async fn log_end(&self, account: &BareJid) -> Result<Option<RowId>, StoreError> {
-        self.server.log.log_end(account).await
+impl ExportMessageLogs for DisturbedExport<'_> {
+    async fn last_row_id(&self, account: &BareJid) -> Result<Option<RowId>, StoreError> {
+        self.server.log.last_row_id(account).await
     }
 
-    async fn log_part(
+    async fn export_page(
         &self,
         account: &BareJid,
         after: Option<RowId>,
-    ) -> Result<LogPart, StoreError> {
+    ) -> Result<MessageLogExportPage, StoreError> {
         let MemoryBackend { store, log } = self.server;
         let romeo = jid(NAMES[1]);
-        let mut part = log.log_part(account, after).await?;
+        let mut part = log.export_page(account, after).await?;
         if *account != romeo {
             return Ok(part);
         }
@@ -217,7 +227,7 @@ impl ExportLogs for DisturbedExport<'_> {
             ExportEvent::Messages => {
                 let count = after.map_or(0, |after| after.time() - 1_700_000_000_000);
                 for more in 1000..1020 {
-                    let purpose = Purpose::Archive;
+                    let purpose = RetentionReason::Archive;
                     self.server.message(NAMES[1], count + more, purpose).await;
                 }
             }
@@ -227,7 +237,9 @@ impl ExportLogs for DisturbedExport<'_> {
                     store.delete_account(&romeo).await?;
                     log.erase(&romeo).await?;
                     self.server.add(NAMES[1], 77).await;
-                    self.server.message(NAMES[1], 5000, Purpose::Archive).await;
+                    self.server
+                        .message(NAMES[1], 5000, RetentionReason::Archive)
+                        .await;
                 }
             }
             ExportEvent::Damage if after.is_none() => {
@@ -239,20 +251,23 @@ impl ExportLogs for DisturbedExport<'_> {
     }
 }
 
-async fn read_while(event: ExportEvent) -> (MemoryBackend, Summary, MemoryBackend) {
+async fn read_while(event: ExportEvent) -> (MemoryBackend, BackupSummary, MemoryBackend) {
     let server = server().await;
     let busy = DisturbedExport {
         server: &server,
         event,
     };
-    let source = Source {
+    let source = BackupSource {
         accounts: &server.store,
         logs: &busy,
         files: None,
     };
     let (bytes, summary) = written(source).await.unwrap();
     assert_eq!(verified(&bytes).unwrap(), summary);
-    let (other, backup) = (MemoryBackend::default(), Backup::open(&*bytes).unwrap());
+    let (other, backup) = (
+        MemoryBackend::default(),
+        BackupReader::open(&*bytes).unwrap(),
+    );
     let put = restore(backup, other.target(), &RestoreScope::All, |_| ()).await;
     assert_eq!(put.unwrap().accounts, 3);
     (server, summary, other)
@@ -282,7 +297,7 @@ async fn an_unreadable_message_is_counted_as_missing() {
 async fn a_store_failure_aborts_the_backup() {
     let server = server().await;
     let failure = StoreError::Unavailable("injected failure".to_owned());
-    server.log.fail(Some(failure.clone()));
+    server.log.inject_failure(Some(failure.clone()));
     let failed = written(server.source()).await.unwrap_err();
     assert!(matches!(failed, BackupError::Store(error) if error == failure));
 }

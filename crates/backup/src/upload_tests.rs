@@ -7,12 +7,14 @@ use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;
 use rookery_stanza::BareJid;
-use rookery_storage::backup::{CopyFiles, FileCopy};
+use rookery_storage::backup::{UploadBackupStore, UploadedFileBackup};
 use rookery_storage::memory::MemoryStore;
 use rookery_storage::{AccountStore, StoreError};
 
 use crate::tests::{MemoryBackend, jid, verified, written};
-use crate::{Backup, BackupError, RestoreScope, RestoreSummary, Source, Target, restore};
+use crate::{
+    BackupError, BackupReader, BackupSource, RestoreScope, RestoreSummary, RestoreTarget, restore,
+};
 
 const ROMEO: &str = "romeo@a.example";
 const JULIET: &str = "juliet@a.example";
@@ -27,7 +29,7 @@ struct Uploads<'a> {
 }
 
 #[async_trait]
-impl CopyFiles for Uploads<'_> {
+impl UploadBackupStore for Uploads<'_> {
     async fn list(&self, account: &BareJid) -> Result<Vec<String>, StoreError> {
         let own = self
             .contents()
@@ -43,14 +45,14 @@ impl CopyFiles for Uploads<'_> {
         &self,
         account: &BareJid,
         name: &str,
-    ) -> Result<Option<FileCopy<'static>>, StoreError> {
+    ) -> Result<Option<UploadedFileBackup<'static>>, StoreError> {
         if let Some(store) = self.deletes_from {
             store.delete_account(account).await?;
         }
         let content = self.contents().remove(&(account.clone(), name.to_owned()));
         Ok(content.map(|content| {
             let chunks = content.chunks(300_000).map(Bytes::copy_from_slice);
-            FileCopy {
+            UploadedFileBackup {
                 size: content.len() as u64 + self.lost,
                 bytes: stream::iter(chunks.map(Ok).collect::<Vec<_>>()).boxed(),
             }
@@ -61,7 +63,7 @@ impl CopyFiles for Uploads<'_> {
         &self,
         account: &BareJid,
         name: &str,
-        file: FileCopy<'_>,
+        file: UploadedFileBackup<'_>,
     ) -> Result<bool, StoreError> {
         let content = file.bytes.try_collect::<Vec<_>>().await?.concat();
         let key = (account.clone(), name.to_owned());
@@ -109,7 +111,7 @@ async fn server() -> MemoryBackend {
 }
 
 async fn back_up(server: &MemoryBackend, uploads: &Uploads<'_>) -> Result<Vec<u8>, BackupError> {
-    let source = Source {
+    let source = BackupSource {
         files: Some(uploads),
         ..server.source()
     };
@@ -118,15 +120,15 @@ async fn back_up(server: &MemoryBackend, uploads: &Uploads<'_>) -> Result<Vec<u8
 
 async fn restored(
     bytes: &[u8],
-    files: Option<&dyn CopyFiles>,
+    files: Option<&dyn UploadBackupStore>,
     only: &RestoreScope,
 ) -> RestoreSummary {
     let server = MemoryBackend::default();
-    let target = Target {
+    let target = RestoreTarget {
         files,
         ..server.target()
     };
-    restore(Backup::open(bytes).unwrap(), target, only, |_| ())
+    restore(BackupReader::open(bytes).unwrap(), target, only, |_| ())
         .await
         .unwrap()
 }

@@ -4,30 +4,30 @@ use std::collections::HashMap;
 
 use parking_lot::Mutex;
 
-use crate::options::Options;
-use crate::scram::Keys;
+use crate::options::BenchOptions;
+use crate::scram::ClientScramKeys;
 
 /// The cached SCRAM keys of the benchmark accounts, by account index.
 #[derive(Debug)]
-pub(crate) struct Accounts {
+pub(crate) struct ScramKeyCache {
     /// SCRAM keys of earlier logins; at most one entry for each account.
-    keys: Mutex<HashMap<u32, Keys>>,
+    keys: Mutex<HashMap<u32, ClientScramKeys>>,
 }
 
-// === impl Accounts ===
+// === impl ScramKeyCache ===
 
-impl Accounts {
+impl ScramKeyCache {
     pub(crate) fn new() -> Self {
         Self {
             keys: Mutex::new(HashMap::new()),
         }
     }
 
-    pub(crate) fn keys(&self, index: u32) -> Option<Keys> {
+    pub(crate) fn keys(&self, index: u32) -> Option<ClientScramKeys> {
         self.keys.lock().get(&index).cloned()
     }
 
-    pub(crate) fn keep(&self, index: u32, keys: Option<Keys>) {
+    pub(crate) fn insert(&self, index: u32, keys: Option<ClientScramKeys>) {
         if let Some(keys) = keys {
             self.keys.lock().insert(index, keys);
         }
@@ -35,18 +35,18 @@ impl Accounts {
 }
 
 /// The local part of an account.
-pub(crate) fn user(options: &Options, index: u32) -> String {
+pub(crate) fn user(options: &BenchOptions, index: u32) -> String {
     let number = options.first + index;
     options.user.replace("%d", &number.to_string())
 }
 
 /// The bare JID of an account.
-pub(crate) fn jid(options: &Options, index: u32) -> String {
+pub(crate) fn jid(options: &BenchOptions, index: u32) -> String {
     format!("{}@{}", user(options, index), options.domain)
 }
 
 /// All accounts with their passwords, as `rookery user import` reads them.
-pub(crate) fn lines(options: &Options) -> String {
+pub(crate) fn lines(options: &BenchOptions) -> String {
     let line = |index| format!("{} {}\n", jid(options, index), options.password);
     (0..options.users).map(line).collect()
 }
@@ -57,10 +57,10 @@ mod tests {
 
     #[test]
     fn accounts_are_listed_in_the_import_format() {
-        let options = Options {
+        let options = BenchOptions {
             users: 2,
             first: 7,
-            ..Options::default()
+            ..BenchOptions::default()
         };
         assert_eq!(
             lines(&options),

@@ -30,7 +30,7 @@ pub enum BenchError {
     Xml(#[from] XmlError),
     /// The server did not answer in time.
     #[error("the server did not answer in time")]
-    Silence,
+    Timeout,
     /// The server does not offer what was asked for.
     #[error("the server does not offer {0}")]
     NotOffered(&'static str),
@@ -57,5 +57,5 @@ pub enum BenchError {
     Report(#[from] serde_json::Error),
     /// The server lacks something that the scenario needs.
     #[error("{0}")]
-    Unprepared(&'static str),
+    MissingPrerequisite(&'static str),
 }

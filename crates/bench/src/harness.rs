@@ -8,21 +8,21 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 
 use crate::error::BenchError;
-use crate::latency::Latency;
-use crate::options::Options;
+use crate::latency::LatencyHistogram;
+use crate::options::BenchOptions;
 use crate::process::ProcessTree;
-use crate::progress::Progress;
-use crate::report::TimeUsed;
-use crate::session::{Login, Session};
+use crate::progress::BenchProgress;
+use crate::report::WallAndCpuTime;
+use crate::session::{BenchSession, LoginContext};
 use crate::stamp;
 
 /// The state that every scenario uses.
 #[derive(Clone, Debug)]
-pub(crate) struct Harness {
-    pub(crate) login: Arc<Login>,
-    pub(crate) progress: Progress,
+pub(crate) struct BenchHarness {
+    pub(crate) login: Arc<LoginContext>,
+    pub(crate) progress: BenchProgress,
     /// A random id that distinguishes the stanzas of this benchmark run from those of other runs.
-    pub(crate) run: u32,
+    pub(crate) run_id: u32,
     /// The origin of the send times that measured stanzas carry.
     epoch: Instant,
     server: Option<ProcessTree>,
@@ -30,7 +30,7 @@ pub(crate) struct Harness {
 
 /// The measurement window.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Window {
+pub(crate) struct MeasurementWindow {
     pub(crate) from: Instant,
     pub(crate) until: Instant,
     /// Stanzas not received by this time count as lost.
@@ -39,29 +39,29 @@ pub(crate) struct Window {
 
 /// An optional limit on logins started per second.
 #[derive(Debug)]
-struct RateLimit(Option<tokio::time::Interval>);
+struct LoginRateLimiter(Option<tokio::time::Interval>);
 
 /// Generates a random id for this benchmark run.
 fn run() -> Result<u32, BenchError> {
     let mut bytes = [0; 4];
     getrandom::fill(&mut bytes).map_err(|error| std::io::Error::other(error.to_string()))?;
-    Ok(u32::from_be_bytes(bytes) % stamp::RUNS)
+    Ok(u32::from_be_bytes(bytes) % stamp::RUN_ID_LIMIT)
 }
 
-// === impl Harness ===
+// === impl BenchHarness ===
 
-impl Harness {
-    pub(crate) fn new(options: Options) -> Result<Self, BenchError> {
+impl BenchHarness {
+    pub(crate) fn new(options: BenchOptions) -> Result<Self, BenchError> {
         Ok(Self {
             server: options.pid.map(ProcessTree::new),
-            login: Arc::new(Login::new(options)?),
-            progress: Progress::default(),
-            run: run()?,
+            login: Arc::new(LoginContext::new(options)?),
+            progress: BenchProgress::default(),
+            run_id: run()?,
             epoch: Instant::now(),
         })
     }
 
-    pub(crate) fn options(&self) -> &Options {
+    pub(crate) fn options(&self) -> &BenchOptions {
         &self.login.options
     }
 
@@ -79,13 +79,13 @@ impl Harness {
     pub(crate) async fn log_in(
         &self,
         accounts: impl Iterator<Item = u32>,
-    ) -> Result<(Vec<Session>, Latency), BenchError> {
+    ) -> Result<(Vec<BenchSession>, LatencyHistogram), BenchError> {
         let parallel = usize::try_from(self.options().parallel).unwrap_or(1);
         let permits = Arc::new(Semaphore::new(parallel));
-        let mut pace = RateLimit::new(self.options().login_rate);
+        let mut pace = LoginRateLimiter::new(self.options().login_rate);
         let mut logins = JoinSet::new();
         let mut sessions = Vec::new();
-        let mut latency = Latency::new();
+        let mut latency = LatencyHistogram::new();
         for index in accounts {
             pace.wait().await;
             let harness = self.clone();
@@ -117,12 +117,12 @@ impl Harness {
     }
 
     /// Creates the measurement window, which opens after a warm-up that starts now.
-    pub(crate) fn window(&self) -> Window {
+    pub(crate) fn window(&self) -> MeasurementWindow {
         let options = self.options();
         let from = Instant::now() + Duration::from_secs(options.warm_up);
         let until = from + Duration::from_secs(options.seconds);
         let deadline = until + Duration::from_secs(options.settle);
-        Window {
+        MeasurementWindow {
             from,
             until,
             deadline,
@@ -130,7 +130,10 @@ impl Harness {
     }
 
     /// Waits until the window ends, and returns the wall-clock and CPU time used in it.
-    pub(crate) async fn measure(&self, window: Window) -> Result<TimeUsed, BenchError> {
+    pub(crate) async fn measure(
+        &self,
+        window: MeasurementWindow,
+    ) -> Result<WallAndCpuTime, BenchError> {
         sleep_until(window.from).await;
         let begun = self.mark()?;
         sleep_until(window.until).await;
@@ -138,8 +141,8 @@ impl Harness {
     }
 
     /// Records the current wall-clock and CPU times as the start of a measurement.
-    pub(crate) fn mark(&self) -> Result<Mark, BenchError> {
-        Ok(Mark {
+    pub(crate) fn mark(&self) -> Result<MeasurementStart, BenchError> {
+        Ok(MeasurementStart {
             at: Instant::now(),
             server: self.server.map(ProcessTree::cpu).transpose()?,
             generator: ProcessTree::new(std::process::id()).cpu()?,
@@ -152,12 +155,15 @@ impl Harness {
     }
 
     /// Closes all sessions cleanly, `--parallel` at a time.
-    pub(crate) async fn leave(&self, sessions: Vec<Session>) -> Result<(), BenchError> {
+    pub(crate) async fn close_sessions(
+        &self,
+        sessions: Vec<BenchSession>,
+    ) -> Result<(), BenchError> {
         let parallel = usize::try_from(self.options().parallel).unwrap_or(1);
         let mut leaving = JoinSet::new();
         for session in sessions {
             let login = self.login.clone();
-            leaving.spawn(async move { session.leave(&login.options).await });
+            leaving.spawn(async move { session.close(&login.options).await });
             if leaving.len() >= parallel {
                 leaving.join_next().await.transpose()?.transpose()?;
             }
@@ -171,20 +177,20 @@ impl Harness {
 
 /// The start of a measurement.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Mark {
+pub(crate) struct MeasurementStart {
     at: Instant,
     server: Option<Duration>,
     generator: Duration,
 }
 
-// === impl Mark ===
+// === impl MeasurementStart ===
 
-impl Mark {
+impl MeasurementStart {
     /// The wall-clock and CPU time used since the measurement started.
-    pub(crate) fn used(self, harness: &Harness) -> Result<TimeUsed, BenchError> {
+    pub(crate) fn used(self, harness: &BenchHarness) -> Result<WallAndCpuTime, BenchError> {
         let now = harness.mark()?;
         let server = now.server.zip(self.server);
-        Ok(TimeUsed {
+        Ok(WallAndCpuTime {
             time: now.at - self.at,
             server: server.map(|(now, then)| now.saturating_sub(then)),
             generator: now.generator.saturating_sub(self.generator),
@@ -192,17 +198,17 @@ impl Mark {
     }
 }
 
-// === impl Window ===
+// === impl MeasurementWindow ===
 
-impl Window {
+impl MeasurementWindow {
     pub(crate) fn contains(&self, at: Instant) -> bool {
         self.from <= at && at < self.until
     }
 }
 
-// === impl RateLimit ===
+// === impl LoginRateLimiter ===
 
-impl RateLimit {
+impl LoginRateLimiter {
     fn new(rate: Option<u32>) -> Self {
         Self(rate.map(|rate| {
             let mut interval = interval(Duration::from_secs(1) / rate.max(1));

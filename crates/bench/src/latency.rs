@@ -10,13 +10,13 @@ const MAX_NANOSECONDS: u64 = 60_000_000_000;
 
 /// A distribution of durations, exact to 1 %.
 #[derive(Clone, Debug)]
-pub(crate) struct Latency {
+pub(crate) struct LatencyHistogram {
     histogram: Option<Histogram<u64>>,
 }
 
 /// Percentiles of a distribution, in milliseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
-pub struct Percentiles {
+pub struct LatencyPercentiles {
     /// The median.
     pub p50: f64,
     /// The 99th percentile.
@@ -27,9 +27,9 @@ pub struct Percentiles {
     pub max: f64,
 }
 
-// === impl Latency ===
+// === impl LatencyHistogram ===
 
-impl Latency {
+impl LatencyHistogram {
     pub(crate) fn new() -> Self {
         let histogram = Histogram::new_with_bounds(1, MAX_NANOSECONDS, 2).ok();
         Self { histogram }
@@ -50,10 +50,10 @@ impl Latency {
     }
 
     /// The percentiles of the recorded durations; `None` if nothing was recorded.
-    pub(crate) fn percentiles(&self) -> Option<Percentiles> {
+    pub(crate) fn percentiles(&self) -> Option<LatencyPercentiles> {
         let histogram = self.histogram.as_ref().filter(|it| !it.is_empty())?;
         let at = |quantile| milliseconds(histogram.value_at_quantile(quantile));
-        Some(Percentiles {
+        Some(LatencyPercentiles {
             p50: at(0.5),
             p99: at(0.99),
             p999: at(0.999),
@@ -79,7 +79,7 @@ mod tests {
 
     #[test]
     fn percentiles_approximate_the_recorded_latencies() {
-        let mut latency = Latency::new();
+        let mut latency = LatencyHistogram::new();
         for thousandth in 1..=1000 {
             latency.record(Duration::from_micros(thousandth * 10));
         }
@@ -92,9 +92,9 @@ mod tests {
 
     #[test]
     fn histograms_merge_and_clamp_out_of_range_values() {
-        let mut sum = Latency::new();
+        let mut sum = LatencyHistogram::new();
         assert_eq!(sum.percentiles(), None);
-        let mut other = Latency::new();
+        let mut other = LatencyHistogram::new();
         other.record(Duration::from_secs(3600));
         sum.add(&other);
         close(sum.percentiles().unwrap().max, 60_000.0);

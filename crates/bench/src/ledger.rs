@@ -9,12 +9,12 @@ const MAX_TRACKED_GAPS: usize = 1 << 16;
 
 /// Tracks the sequence numbers that one receiver gets from one sender, who numbers its stanzas from 0 without gaps.
 #[derive(Debug, Default)]
-pub(crate) struct Ledger {
+pub(crate) struct SequenceTracker {
     /// The next expected sequence number.
     next: u64,
     /// Sequence numbers that were skipped and have not arrived since.
     missing: BTreeSet<u64>,
-    forgotten: u64,
+    untracked_missing: u64,
     received: u64,
     repeated: u64,
     reordered: u64,
@@ -37,9 +37,9 @@ pub struct DeliveryCounts {
     pub refused: u64,
 }
 
-// === impl Ledger ===
+// === impl SequenceTracker ===
 
-impl Ledger {
+impl SequenceTracker {
     /// Records a received stanza.
     pub(crate) fn receive(&mut self, number: u64) {
         if number < self.next {
@@ -55,7 +55,7 @@ impl Ledger {
         let gap = number - self.next;
         let remembered = gap.min(u64::try_from(room).unwrap_or(u64::MAX));
         self.missing.extend(self.next..self.next + remembered);
-        self.forgotten += gap - remembered;
+        self.untracked_missing += gap - remembered;
         self.next = number.saturating_add(1);
         self.received += 1;
     }
@@ -66,12 +66,12 @@ impl Ledger {
     }
 
     /// The final counts, given that `sent` stanzas were sent.
-    pub(crate) fn close(&self, sent: u64) -> DeliveryCounts {
+    pub(crate) fn final_counts(&self, sent: u64) -> DeliveryCounts {
         let passed_over = u64::try_from(self.missing.len()).unwrap_or(u64::MAX);
         DeliveryCounts {
             sent,
             received: self.received,
-            lost: passed_over + self.forgotten + sent.saturating_sub(self.next),
+            lost: passed_over + self.untracked_missing + sent.saturating_sub(self.next),
             repeated: self.repeated,
             reordered: self.reordered,
             refused: 0,
@@ -103,11 +103,11 @@ mod tests {
     use super::*;
 
     fn tally(numbers: &[u64], sent: u64) -> DeliveryCounts {
-        let mut ledger = Ledger::default();
+        let mut ledger = SequenceTracker::default();
         for &number in numbers {
             ledger.receive(number);
         }
-        ledger.close(sent)
+        ledger.final_counts(sent)
     }
 
     fn balance(

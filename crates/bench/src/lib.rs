@@ -25,18 +25,18 @@ mod transport;
 mod websocket;
 
 pub use error::BenchError;
-pub use options::{Command, Options, Scenario};
-pub use report::Report;
+pub use options::{BenchCommand, BenchOptions, BenchScenario};
+pub use report::BenchReport;
 
 /// Runs a scenario, and returns the text for standard output.
 ///
 /// # Errors
 /// Conflicting options, or any failure that aborts the scenario.
-/// Lost stanzas are not an error: the report lists them, and [`Outcome::is_clean`] is false.
-pub fn run(command: &Command) -> Result<Outcome, BenchError> {
+/// Lost stanzas are not an error: the report lists them, and [`BenchOutcome::is_clean`] is false.
+pub fn run(command: &BenchCommand) -> Result<BenchOutcome, BenchError> {
     let options = &command.options;
-    if let Scenario::Accounts = command.scenario {
-        return Ok(Outcome {
+    if let BenchScenario::Accounts = command.scenario {
+        return Ok(BenchOutcome {
             text: accounts::lines(options),
             clean: true,
         });
@@ -64,20 +64,20 @@ pub fn run(command: &Command) -> Result<Outcome, BenchError> {
         }
         None => report.table(),
     };
-    Ok(Outcome { text, clean })
+    Ok(BenchOutcome { text, clean })
 }
 
 /// The result of a `rookery bench` command.
 #[derive(Debug)]
-pub struct Outcome {
+pub struct BenchOutcome {
     /// The report or account list to print on standard output.
     pub text: String,
     clean: bool,
 }
 
-// === impl Outcome ===
+// === impl BenchOutcome ===
 
-impl Outcome {
+impl BenchOutcome {
     /// Whether nothing was lost, repeated, reordered or refused.
     pub fn is_clean(&self) -> bool {
         self.clean

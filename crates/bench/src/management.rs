@@ -3,14 +3,14 @@
 use bytes::BytesMut;
 
 /// An ack request (XEP-0198 §4).
-pub(crate) const REQUEST: &[u8] = b"<r xmlns='urn:xmpp:sm:3'/>";
+pub(crate) const ACK_REQUEST: &[u8] = b"<r xmlns='urn:xmpp:sm:3'/>";
 
 /// The request that enables stream management with resumption (XEP-0198 §3).
 pub(crate) const ENABLE: &str = "<enable xmlns='urn:xmpp:sm:3' resume='true'/>";
 
 /// The state of enabled stream management.
 #[derive(Debug, Default)]
-pub(crate) struct StreamManagement {
+pub(crate) struct ClientStreamManagement {
     /// Stanzas received, modulo 2^32.
     handled: u32,
     /// Stanzas that the server has acknowledged, modulo 2^32.
@@ -18,10 +18,10 @@ pub(crate) struct StreamManagement {
     /// The resumption id.
     id: String,
     /// Acknowledgements that have yet to be sent.
-    pub(crate) answers: BytesMut,
+    pub(crate) pending_acks: BytesMut,
 }
 
-impl StreamManagement {
+impl ClientStreamManagement {
     /// Creates the state from the server's `<enabled/>`.
     pub(crate) fn of(enabled: &str) -> Self {
         let id = enabled.split_once(" id='").map(|(_, rest)| rest);
@@ -43,20 +43,20 @@ impl StreamManagement {
     pub(crate) fn resumed(&self, resumed: &str) -> Self {
         Self {
             acknowledged: handled(resumed.as_bytes()).unwrap_or(self.acknowledged),
-            answers: BytesMut::new(),
+            pending_acks: BytesMut::new(),
             id: self.id.clone(),
             ..*self
         }
     }
 
     /// Handles a received element. Returns true if it is an ack or ack request, which the caller should skip.
-    pub(crate) fn takes(&mut self, element: &[u8]) -> bool {
-        if is(element, b"<r") {
+    pub(crate) fn consume_ack(&mut self, element: &[u8]) -> bool {
+        if has_name(element, b"<r") {
             let answer = format!("<a xmlns='urn:xmpp:sm:3' h='{}'/>", self.handled);
-            self.answers.extend_from_slice(answer.as_bytes());
+            self.pending_acks.extend_from_slice(answer.as_bytes());
             return true;
         }
-        if is(element, b"<a") {
+        if has_name(element, b"<a") {
             self.acknowledged = handled(element).unwrap_or(self.acknowledged);
             return true;
         }
@@ -74,7 +74,7 @@ fn handled(acknowledgement: &[u8]) -> Option<u32> {
 }
 
 /// Whether the element has this name.
-fn is(element: &[u8], opening: &[u8]) -> bool {
+fn has_name(element: &[u8], opening: &[u8]) -> bool {
     let rest = element.strip_prefix(opening);
     rest.is_some_and(|rest| matches!(rest.first(), Some(b' ' | b'/' | b'>')))
 }
@@ -89,8 +89,8 @@ mod tests {
             "<enabled id='some-id' resume='true'/>",
             "<enabled id=\"some-id\"/>",
         ] {
-            let mut management = StreamManagement::of(enabled);
-            management.takes(b"<message/>");
+            let mut management = ClientStreamManagement::of(enabled);
+            management.consume_ack(b"<message/>");
             let resume = "<resume xmlns='urn:xmpp:sm:3' previd='some-id' h='1'/>";
             let again = management.resumed("<resumed h='3' previd='some-id'/>");
             assert_eq!((&*again.resume(), again.acknowledged), (resume, 3));
@@ -99,12 +99,15 @@ mod tests {
 
     #[test]
     fn ack_requests_are_answered_with_the_stanza_count_s4() {
-        let mut management = StreamManagement::default();
-        assert!(!management.takes(b"<message/>"));
-        assert!(!management.takes(b"<abc/>"));
-        assert!(management.takes(b"<a xmlns='urn:xmpp:sm:3' h='7'/>"));
+        let mut management = ClientStreamManagement::default();
+        assert!(!management.consume_ack(b"<message/>"));
+        assert!(!management.consume_ack(b"<abc/>"));
+        assert!(management.consume_ack(b"<a xmlns='urn:xmpp:sm:3' h='7'/>"));
         assert_eq!(management.acknowledged, 7);
-        assert!(management.takes(REQUEST));
-        assert_eq!(management.answers, &b"<a xmlns='urn:xmpp:sm:3' h='2'/>"[..]);
+        assert!(management.consume_ack(ACK_REQUEST));
+        assert_eq!(
+            management.pending_acks,
+            &b"<a xmlns='urn:xmpp:sm:3' h='2'/>"[..]
+        );
     }
 }

@@ -1,48 +1,54 @@
 //! Selects the SASL mechanism.
 
 use crate::error::BenchError;
-use crate::options::Mechanism;
-use crate::sasl::Profile;
-use crate::scram::Hash;
+use crate::options::BenchSaslMechanism;
+use crate::sasl::BenchSaslProfile;
+use crate::scram::ClientScramHash;
 
 /// The mechanism of one login.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ChosenMechanism {
     pub(crate) name: &'static str,
     /// The SCRAM hash; `None` for PLAIN.
-    pub(crate) hash: Option<Hash>,
+    pub(crate) hash: Option<ClientScramHash>,
     /// The `tls-exporter` value, if channel binding is used.
     pub(crate) exported: Option<[u8; 32]>,
 }
 
 /// The SCRAM mechanisms with channel binding, strongest first.
-const BOUND: [(&str, Hash); 2] = [
-    ("SCRAM-SHA-256-PLUS", Hash::Sha256),
-    ("SCRAM-SHA-1-PLUS", Hash::Sha1),
+const CHANNEL_BOUND_MECHANISMS: [(&str, ClientScramHash); 2] = [
+    ("SCRAM-SHA-256-PLUS", ClientScramHash::Sha256),
+    ("SCRAM-SHA-1-PLUS", ClientScramHash::Sha1),
 ];
-const UNBOUND: [(&str, Hash); 2] = [("SCRAM-SHA-256", Hash::Sha256), ("SCRAM-SHA-1", Hash::Sha1)];
+const UNBOUND_MECHANISMS: [(&str, ClientScramHash); 2] = [
+    ("SCRAM-SHA-256", ClientScramHash::Sha256),
+    ("SCRAM-SHA-1", ClientScramHash::Sha1),
+];
 
 /// Selects the wanted mechanism, if the stream features offer it.
 pub(crate) fn choose(
-    wanted: Mechanism,
-    profile: Profile,
+    wanted: BenchSaslMechanism,
+    profile: BenchSaslProfile,
     features: &str,
     exporter: impl FnOnce() -> Option<[u8; 32]>,
 ) -> Result<ChosenMechanism, BenchError> {
-    let offered = |(name, _): &&(&str, Hash)| profile.offers(features, name);
+    let offered = |(name, _): &&(&str, ClientScramHash)| profile.offers(features, name);
     let hash = match wanted {
-        Mechanism::ScramSha1 => Some(Hash::Sha1),
-        Mechanism::ScramSha256 => Some(Hash::Sha256),
-        Mechanism::Plain | Mechanism::None => None,
-        Mechanism::Scram => {
+        BenchSaslMechanism::ScramSha1 => Some(ClientScramHash::Sha1),
+        BenchSaslMechanism::ScramSha256 => Some(ClientScramHash::Sha256),
+        BenchSaslMechanism::Plain | BenchSaslMechanism::None => None,
+        BenchSaslMechanism::Scram => {
             // XEP-0440: a server that lists no binding types is assumed to support `tls-exporter`.
             let is_known = features.contains("'tls-exporter'") || !features.contains("sasl-cb:0");
-            let bound = BOUND.iter().find(offered).filter(|_| is_known);
+            let bound = CHANNEL_BOUND_MECHANISMS
+                .iter()
+                .find(offered)
+                .filter(|_| is_known);
             let bound = bound.and_then(|it| Some((it, exporter()?)));
             let (&(name, hash), exported) = match bound {
                 Some((it, exported)) => (it, Some(exported)),
                 None => (
-                    UNBOUND
+                    UNBOUND_MECHANISMS
                         .iter()
                         .find(offered)
                         .ok_or(BenchError::NotOffered("SCRAM"))?,
@@ -79,7 +85,12 @@ mod tests {
 
     fn chosen(mechanisms: &[&str], more: &str) -> Result<ChosenMechanism, BenchError> {
         let features = features(mechanisms, more);
-        choose(Mechanism::Scram, Profile::Sasl, &features, || Some([7; 32]))
+        choose(
+            BenchSaslMechanism::Scram,
+            BenchSaslProfile::Sasl,
+            &features,
+            || Some([7; 32]),
+        )
     }
 
     #[test]
@@ -104,7 +115,14 @@ mod tests {
     #[test]
     fn mechanism_that_is_not_offered_is_not_chosen() {
         chosen(&["PLAIN"], "").unwrap_err();
-        let plain = |features: &str| choose(Mechanism::Plain, Profile::Sasl, features, || None);
+        let plain = |features: &str| {
+            choose(
+                BenchSaslMechanism::Plain,
+                BenchSaslProfile::Sasl,
+                features,
+                || None,
+            )
+        };
         plain(&features(&["SCRAM-SHA-1"], "")).unwrap_err();
         assert_eq!(plain(&features(&["PLAIN"], "")).unwrap().hash, None);
     }

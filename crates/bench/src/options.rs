@@ -11,18 +11,18 @@ use crate::stamp;
 
 /// `rookery bench`: a load generator for any XMPP server.
 #[derive(Clone, Debug, Args)]
-pub struct Command {
+pub struct BenchCommand {
     /// The scenario to run.
     #[command(subcommand)]
-    pub scenario: Scenario,
+    pub scenario: BenchScenario,
     /// The options shared by all scenarios.
     #[command(flatten)]
-    pub options: Options,
+    pub options: BenchOptions,
 }
 
 /// A benchmark scenario.
 #[derive(Clone, Debug, PartialEq, Eq, Subcommand)]
-pub enum Scenario {
+pub enum BenchScenario {
     /// Print the accounts that a run needs, for `rookery user import -`
     Accounts,
     /// Subscribe each account to its neighbours in a ring, mutually; `idle` and `presence` need this
@@ -89,7 +89,7 @@ pub enum Scenario {
 
 /// The target server, and the options shared by all scenarios.
 #[derive(Clone, Debug, Serialize, Args)]
-pub struct Options {
+pub struct BenchOptions {
     /// Where the server listens
     #[arg(
         long,
@@ -105,8 +105,8 @@ pub struct Options {
     #[arg(long, global = true, default_value = "localhost")]
     pub domain: String,
     /// How the connection is secured
-    #[arg(long, global = true, value_enum, default_value_t = Mode::Starttls)]
-    pub mode: Mode,
+    #[arg(long, global = true, value_enum, default_value_t = BenchTransportMode::Starttls)]
+    pub mode: BenchTransportMode,
     /// The trusted CA certificates, in PEM
     #[arg(long, global = true, value_name = "FILE", conflicts_with = "insecure")]
     pub ca: Option<String>,
@@ -114,11 +114,11 @@ pub struct Options {
     #[arg(long, global = true)]
     pub insecure: bool,
     /// How to authenticate
-    #[arg(long, global = true, value_enum, default_value_t = Mechanism::ScramSha1)]
-    pub mechanism: Mechanism,
+    #[arg(long, global = true, value_enum, default_value_t = BenchSaslMechanism::ScramSha1)]
+    pub mechanism: BenchSaslMechanism,
     /// The login protocol
-    #[arg(long, global = true, value_enum, default_value_t = LogIn::Sasl)]
-    pub login: LogIn,
+    #[arg(long, global = true, value_enum, default_value_t = LoginProtocol::Sasl)]
+    pub login: LoginProtocol,
     /// Enable stream management (XEP-0198) after each login: send acks and request them
     #[arg(long, global = true)]
     pub stream_management: bool,
@@ -171,7 +171,7 @@ pub struct Options {
 /// How the connection is secured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
-pub enum Mode {
+pub enum BenchTransportMode {
     /// TLS is negotiated in the stream (RFC 6120 §5).
     Starttls,
     /// Direct TLS (XEP-0368).
@@ -185,7 +185,7 @@ pub enum Mode {
 /// How to authenticate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
-pub enum Mechanism {
+pub enum BenchSaslMechanism {
     /// SCRAM-SHA-1 (RFC 5802).
     #[value(name = "scram-sha-1")]
     ScramSha1,
@@ -204,16 +204,16 @@ pub enum Mechanism {
 /// The login protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
-pub enum LogIn {
+pub enum LoginProtocol {
     /// SASL and resource binding (RFC 6120 §6, §7).
     Sasl,
     /// Authentication and resource binding in one step (XEP-0388, XEP-0386).
     Sasl2,
 }
 
-// === impl Scenario ===
+// === impl BenchScenario ===
 
-impl Scenario {
+impl BenchScenario {
     /// The subcommand's name.
     pub(crate) fn name(&self) -> &'static str {
         match self {
@@ -231,18 +231,18 @@ impl Scenario {
     }
 }
 
-// === impl Options ===
+// === impl BenchOptions ===
 
-impl Options {
+impl BenchOptions {
     /// Rejects conflicting options.
-    pub(crate) fn check(&self, scenario: &Scenario) -> Result<(), BenchError> {
-        let ring = matches!(scenario, Scenario::Rosters | Scenario::Presence);
+    pub(crate) fn check(&self, scenario: &BenchScenario) -> Result<(), BenchError> {
+        let ring = matches!(scenario, BenchScenario::Rosters | BenchScenario::Presence);
         if !self.user.contains("%d") && self.users > 1 {
             return Err(BenchError::Options(
                 "--user needs a %d when there are several accounts",
             ));
         }
-        if matches!(scenario, Scenario::Chat { .. }) && self.users < 2 {
+        if matches!(scenario, BenchScenario::Chat { .. }) && self.users < 2 {
             return Err(BenchError::Options("chat needs at least two accounts"));
         }
         if ring && (self.users <= self.contacts || !self.contacts.is_multiple_of(2)) {
@@ -250,25 +250,35 @@ impl Options {
                 "--contacts must be even, and fewer than --users",
             ));
         }
-        let memory = matches!(scenario, Scenario::Idle { .. } | Scenario::Away { .. });
+        let memory = matches!(
+            scenario,
+            BenchScenario::Idle { .. } | BenchScenario::Away { .. }
+        );
         if memory && self.pid.is_none() {
             return Err(BenchError::Options("idle and away need the server's --pid"));
         }
-        if matches!(scenario, Scenario::Rooms { size, .. } if *size > self.users) {
+        if matches!(scenario, BenchScenario::Rooms { size, .. } if *size > self.users) {
             return Err(BenchError::Options("--size must not be more than --users"));
         }
-        let managed = matches!(scenario, Scenario::Away { .. } | Scenario::Travel { .. });
+        let managed = matches!(
+            scenario,
+            BenchScenario::Away { .. } | BenchScenario::Travel { .. }
+        );
         if managed && !self.stream_management {
             return Err(BenchError::Options(
                 "away and travel need --stream-management",
             ));
         }
-        if matches!(scenario, Scenario::Travel { .. }) && self.login == LogIn::Sasl2 {
+        if matches!(scenario, BenchScenario::Travel { .. }) && self.login == LoginProtocol::Sasl2 {
             return Err(BenchError::Options("travel needs --login sasl"));
         }
-        let needs_server = ring || matches!(scenario, Scenario::Churn);
+        let needs_server = ring || matches!(scenario, BenchScenario::Churn);
         if self.is_relay()
-            && (needs_server || matches!(self.mode, Mode::Starttls | Mode::Websocket))
+            && (needs_server
+                || matches!(
+                    self.mode,
+                    BenchTransportMode::Starttls | BenchTransportMode::Websocket
+                ))
         {
             return Err(BenchError::Options(
                 "--mechanism none is for login, idle and chat, with --mode tls or plain",
@@ -279,7 +289,7 @@ impl Options {
                 "--mechanism none does not support --stream-management",
             ));
         }
-        if self.mode != Mode::Plain && self.ca.is_none() && !self.insecure {
+        if self.mode != BenchTransportMode::Plain && self.ca.is_none() && !self.insecure {
             return Err(BenchError::Options("TLS needs --ca or --insecure"));
         }
         Ok(())
@@ -294,7 +304,7 @@ impl Options {
 
     /// Whether the target is the baseline relay instead of an XMPP server.
     pub(crate) fn is_relay(&self) -> bool {
-        self.mechanism == Mechanism::None
+        self.mechanism == BenchSaslMechanism::None
     }
 
     /// The address that the connection of an account comes from.
@@ -318,17 +328,17 @@ impl Options {
     }
 }
 
-impl Default for Options {
+impl Default for BenchOptions {
     fn default() -> Self {
         Self {
             server: (Ipv4Addr::LOCALHOST, 5222).into(),
             nodes: Vec::new(),
             domain: "localhost".to_owned(),
-            mode: Mode::Starttls,
+            mode: BenchTransportMode::Starttls,
             ca: None,
             insecure: false,
-            mechanism: Mechanism::ScramSha1,
-            login: LogIn::Sasl,
+            mechanism: BenchSaslMechanism::ScramSha1,
+            login: LoginProtocol::Sasl,
             stream_management: false,
             users: 200,
             first: 0,
@@ -348,7 +358,7 @@ impl Default for Options {
     }
 }
 
-impl Mechanism {
+impl BenchSaslMechanism {
     /// The mechanism's SASL name.
     pub(crate) fn name(self) -> &'static str {
         match self {
@@ -370,10 +380,10 @@ mod tests {
     #[derive(Debug, Parser)]
     struct Cli {
         #[command(flatten)]
-        command: Command,
+        command: BenchCommand,
     }
 
-    fn parse(line: &str) -> Result<Command, clap::Error> {
+    fn parse(line: &str) -> Result<BenchCommand, clap::Error> {
         Cli::try_parse_from(line.split(' ')).map(|cli| cli.command)
     }
 
@@ -387,7 +397,7 @@ mod tests {
         let command =
             parse("bench --users 10 chat --in-flight 1 --mode tls --source 127.0.0.2,127.0.0.3");
         let command = command.unwrap();
-        let Scenario::Chat {
+        let BenchScenario::Chat {
             in_flight: 1,
             rate: None,
             body: 100,
@@ -396,15 +406,15 @@ mod tests {
             panic!("{command:?}");
         };
         let options = command.options;
-        assert_eq!((options.users, options.mode), (10, Mode::Tls));
+        assert_eq!((options.users, options.mode), (10, BenchTransportMode::Tls));
         assert_eq!(options.source(3), Some([127, 0, 0, 3].into()));
-        assert_eq!(Options::default().source(3), None);
+        assert_eq!(BenchOptions::default().source(3), None);
     }
 
     #[test]
     fn command_line_defaults_match_the_default_options() {
         let command = parse("bench login").unwrap();
-        let defaults = Options::default();
+        let defaults = BenchOptions::default();
         assert_eq!(format!("{:?}", command.options), format!("{defaults:?}"));
     }
 
@@ -426,22 +436,24 @@ mod tests {
         assert!(parse("bench chat --body 3").is_err());
         assert!(parse("bench login --ca x --insecure").is_err());
         assert!(parse("bench").is_err());
-        let plain = Options {
-            mode: Mode::Plain,
-            ..Options::default()
+        let plain = BenchOptions {
+            mode: BenchTransportMode::Plain,
+            ..BenchOptions::default()
         };
-        plain.check(&Scenario::Presence).unwrap();
+        plain.check(&BenchScenario::Presence).unwrap();
         plain
-            .check(&Scenario::Idle { warm_up_logins: 0 })
+            .check(&BenchScenario::Idle { warm_up_logins: 0 })
             .unwrap_err();
-        Options::default().check(&Scenario::Login).unwrap_err();
-        let few = Options { users: 20, ..plain };
-        few.check(&Scenario::Rosters).unwrap_err();
+        BenchOptions::default()
+            .check(&BenchScenario::Login)
+            .unwrap_err();
+        let few = BenchOptions { users: 20, ..plain };
+        few.check(&BenchScenario::Rosters).unwrap_err();
     }
 
     #[test]
     fn neighbours_are_mutual_and_match_the_contact_count() {
-        let options = Options::default();
+        let options = BenchOptions::default();
         for index in [0, 7, 199] {
             let neighbours: Vec<_> = options.neighbours(index).collect();
             assert_eq!(neighbours.len(), 20);

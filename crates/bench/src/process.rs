@@ -18,7 +18,7 @@ pub(crate) struct ProcessTree {
 
 /// The relevant fields of `/proc/PID/stat`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Stat {
+struct ProcessStat {
     parent: u32,
     ticks: u64,
 }
@@ -51,7 +51,7 @@ impl ProcessTree {
         Ok(bytes)
     }
 
-    fn members(self) -> Result<BTreeMap<u32, Stat>, BenchError> {
+    fn members(self) -> Result<BTreeMap<u32, ProcessStat>, BenchError> {
         let failed = |error| BenchError::Process(self.root, error);
         let mut all = BTreeMap::new();
         for entry in fs::read_dir("/proc").map_err(failed)? {
@@ -59,7 +59,7 @@ impl ProcessTree {
             let pid = name.to_str().and_then(|name| name.parse().ok());
             if let Some(pid) = pid
                 && let Ok(text) = fs::read_to_string(format!("/proc/{pid}/stat"))
-                && let Some(stat) = Stat::parse(&text)
+                && let Some(stat) = ProcessStat::parse(&text)
             {
                 all.insert(pid, stat);
             }
@@ -72,9 +72,9 @@ impl ProcessTree {
     }
 }
 
-// === impl Stat ===
+// === impl ProcessStat ===
 
-impl Stat {
+impl ProcessStat {
     /// Parses a line of `/proc/PID/stat`. The process name in parentheses may contain anything, so fields are counted
     /// from its end (proc(5)).
     fn parse(line: &str) -> Option<Self> {
@@ -89,7 +89,7 @@ impl Stat {
 }
 
 /// Selects `root` and its descendants from all processes.
-fn descendants(root: u32, all: &BTreeMap<u32, Stat>) -> BTreeMap<u32, Stat> {
+fn descendants(root: u32, all: &BTreeMap<u32, ProcessStat>) -> BTreeMap<u32, ProcessStat> {
     let mut found = BTreeMap::new();
     let mut waiting = vec![root];
     while let Some(pid) = waiting.pop() {
@@ -117,18 +117,18 @@ mod tests {
     fn proc_stat_fields_are_read_after_the_process_name() {
         let line = "77 (a) b (c) S 12 77 77 0 -1 4194304 1 2 3 4 250 50 7 8 20 0 1 0 9 10 11";
         assert_eq!(
-            Stat::parse(line),
-            Some(Stat {
+            ProcessStat::parse(line),
+            Some(ProcessStat {
                 parent: 12,
                 ticks: 300
             })
         );
-        assert_eq!(Stat::parse("77 (a"), None);
+        assert_eq!(ProcessStat::parse("77 (a"), None);
     }
 
     #[test]
     fn process_tree_contains_the_process_and_its_descendants() {
-        let stat = |parent| Stat { parent, ticks: 1 };
+        let stat = |parent| ProcessStat { parent, ticks: 1 };
         let all = BTreeMap::from([(1, stat(0)), (2, stat(1)), (3, stat(2)), (4, stat(1))]);
         let found: Vec<_> = descendants(2, &all).into_keys().collect();
         assert_eq!(found, [2, 3]);

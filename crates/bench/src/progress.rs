@@ -9,13 +9,13 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 
 /// A live count of completed operations.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Progress {
+pub(crate) struct BenchProgress {
     done: Arc<AtomicU64>,
 }
 
-// === impl Progress ===
+// === impl BenchProgress ===
 
-impl Progress {
+impl BenchProgress {
     pub(crate) fn count(&self, done: u64) {
         self.done.fetch_add(done, Ordering::Relaxed);
     }

@@ -6,19 +6,19 @@ use std::time::Duration;
 use serde::Serialize;
 
 use crate::error::BenchError;
-use crate::latency::{Latency, Percentiles};
+use crate::latency::{LatencyHistogram, LatencyPercentiles};
 use crate::ledger::DeliveryCounts;
-use crate::options::{Command, Options, Scenario};
+use crate::options::{BenchCommand, BenchOptions, BenchScenario};
 
 /// The results of a benchmark.
 #[derive(Clone, Debug, Serialize)]
-pub struct Report {
+pub struct BenchReport {
     /// The name of the scenario.
     pub scenario: &'static str,
     /// The scenario's own options, if it has any.
     pub detail: String,
     /// The command-line options that the benchmark ran with.
-    pub options: Options,
+    pub options: BenchOptions,
     /// What is counted: `messages`, `logins`, …
     pub unit: &'static str,
     /// How many operations of that unit completed in the measurement window.
@@ -28,26 +28,26 @@ pub struct Report {
     /// Completed operations per second.
     pub per_second: f64,
     /// The latency of one operation, in milliseconds.
-    pub latency_ms: Option<Percentiles>,
+    pub latency_ms: Option<LatencyPercentiles>,
     /// The distribution of each room's longest broadcast time, in milliseconds.
-    pub pauses_ms: Option<Percentiles>,
+    pub pauses_ms: Option<LatencyPercentiles>,
     /// How far the generator fell behind its sending schedule with `--rate`, in milliseconds.
-    pub generator_late_ms: Option<Percentiles>,
+    pub generator_late_ms: Option<LatencyPercentiles>,
     /// The server's CPU time in milliseconds per 1000 units.
     pub server_cpu_ms_per_1000: Option<f64>,
     /// The generator's CPU time in milliseconds per 1000 units.
     pub generator_cpu_ms_per_1000: Option<f64>,
     /// The server's resident memory, in the `idle` scenario.
-    pub memory: Option<Memory>,
+    pub memory: Option<IdleSessionMemory>,
     /// The server's resident memory, in the `away` scenario.
-    pub away: Option<DetachedMemory>,
+    pub away: Option<DetachedSessionMemory>,
     /// Delivery counts of the whole benchmark, including the warm-up and the final wait, if stanzas are numbered.
     pub balance: Option<DeliveryCounts>,
 }
 
 /// Resident memory of the server.
 #[derive(Clone, Copy, Debug, Serialize)]
-pub struct Memory {
+pub struct IdleSessionMemory {
     /// Bytes before the logins.
     pub before: u64,
     /// Bytes with all sessions connected.
@@ -60,7 +60,7 @@ pub struct Memory {
 
 /// Resident memory of the server, in bytes, as clients lose their connections.
 #[derive(Clone, Copy, Debug, Serialize)]
-pub struct DetachedMemory {
+pub struct DetachedSessionMemory {
     /// Resident bytes before the logins.
     pub before: u64,
     /// Resident bytes while the clients were connected.
@@ -77,32 +77,37 @@ pub struct DetachedMemory {
 
 /// Wall-clock and CPU time used in the measurement window.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct TimeUsed {
+pub(crate) struct WallAndCpuTime {
     pub(crate) time: Duration,
     pub(crate) server: Option<Duration>,
     pub(crate) generator: Duration,
 }
 
-// === impl Report ===
+// === impl BenchReport ===
 
-impl Report {
-    pub(crate) fn new(command: &Command, unit: &'static str, done: u64, used: TimeUsed) -> Self {
+impl BenchReport {
+    pub(crate) fn new(
+        command: &BenchCommand,
+        unit: &'static str,
+        done: u64,
+        used: WallAndCpuTime,
+    ) -> Self {
         let per_1000 = |time: Duration| (done > 0).then(|| time.as_secs_f64() * 1e6 / float(done));
         let seconds = used.time.as_secs_f64();
         let detail = match command.scenario {
-            Scenario::Chat {
+            BenchScenario::Chat {
                 rate: Some(rate),
                 body,
                 ..
             } => {
                 format!("open loop, {rate}/s, bodies of {body} bytes")
             }
-            Scenario::Chat {
+            BenchScenario::Chat {
                 in_flight, body, ..
             } => {
                 format!("closed loop, {in_flight} in flight, bodies of {body} bytes")
             }
-            Scenario::Presence => format!("{} contacts", command.options.contacts),
+            BenchScenario::Presence => format!("{} contacts", command.options.contacts),
             _ => String::new(),
         };
         Self {
@@ -128,17 +133,17 @@ impl Report {
         }
     }
 
-    pub(crate) fn with_latency(mut self, latency: &Latency) -> Self {
+    pub(crate) fn with_latency(mut self, latency: &LatencyHistogram) -> Self {
         self.latency_ms = latency.percentiles();
         self
     }
 
-    pub(crate) fn with_pauses(mut self, pauses: &Latency) -> Self {
+    pub(crate) fn with_pauses(mut self, pauses: &LatencyHistogram) -> Self {
         self.pauses_ms = pauses.percentiles();
         self
     }
 
-    pub(crate) fn with_balance(mut self, balance: DeliveryCounts) -> Self {
+    pub(crate) fn with_delivery_counts(mut self, balance: DeliveryCounts) -> Self {
         self.balance = Some(balance);
         self
     }
@@ -164,7 +169,7 @@ impl Report {
                     .trim()
                     .to_owned(),
             ),
-            ("against", self.against()),
+            ("against", self.describe_target()),
             (
                 self.unit,
                 format!(
@@ -179,7 +184,7 @@ impl Report {
             ("generator late", self.generator_late_ms),
         ];
         for (name, times) in times {
-            if let Some(Percentiles {
+            if let Some(LatencyPercentiles {
                 p50,
                 p99,
                 p999,
@@ -192,7 +197,7 @@ impl Report {
                 rows.push((name, text));
             }
         }
-        self.costs(&mut rows);
+        self.add_cost_rows(&mut rows);
         let mut table = String::new();
         for (name, text) in rows {
             // Writing to a `String` cannot fail.
@@ -202,7 +207,7 @@ impl Report {
     }
 
     /// Adds the rows for CPU, memory and delivery counts.
-    fn costs(&self, rows: &mut Vec<(&'static str, String)>) {
+    fn add_cost_rows(&self, rows: &mut Vec<(&'static str, String)>) {
         if let Some(cpu) = self.server_cpu_ms_per_1000 {
             rows.push(("server CPU", format!("{cpu:.2} ms per 1000 {}", self.unit)));
         }
@@ -220,7 +225,7 @@ impl Report {
             ));
         }
         if let Some(memory) = self.memory {
-            let Memory {
+            let IdleSessionMemory {
                 before,
                 with_sessions,
                 after,
@@ -255,8 +260,8 @@ impl Report {
         }
     }
 
-    fn against(&self) -> String {
-        let Options {
+    fn describe_target(&self) -> String {
+        let BenchOptions {
             server,
             domain,
             mode,
@@ -283,16 +288,16 @@ fn float(number: u64) -> f64 {
 mod tests {
     use super::*;
 
-    fn report() -> Report {
-        let command = Command {
-            scenario: Scenario::Chat {
+    fn report() -> BenchReport {
+        let command = BenchCommand {
+            scenario: BenchScenario::Chat {
                 in_flight: 10,
                 rate: None,
                 body: 100,
             },
-            options: Options::default(),
+            options: BenchOptions::default(),
         };
-        let used = TimeUsed {
+        let used = WallAndCpuTime {
             time: Duration::from_secs(2),
             server: Some(Duration::from_millis(60)),
             generator: Duration::from_millis(30),
@@ -303,10 +308,10 @@ mod tests {
             lost: 1,
             ..DeliveryCounts::default()
         };
-        let mut latency = Latency::new();
+        let mut latency = LatencyHistogram::new();
         latency.record(Duration::from_millis(1));
-        Report::new(&command, "messages", 10_000, used)
-            .with_balance(balance)
+        BenchReport::new(&command, "messages", 10_000, used)
+            .with_delivery_counts(balance)
             .with_latency(&latency)
     }
 

@@ -8,7 +8,7 @@ use crate::error::BenchError;
 
 /// A SASL profile.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Profile {
+pub(crate) enum BenchSaslProfile {
     /// Classic SASL (RFC 6120 §6).
     Sasl,
     /// SASL2 (XEP-0388), with inline resource binding (XEP-0386).
@@ -18,9 +18,9 @@ pub(crate) enum Profile {
 /// The inline bind request.
 const BIND: &str = "<bind xmlns='urn:xmpp:bind:0'><tag>bench</tag></bind>";
 
-// === impl Profile ===
+// === impl BenchSaslProfile ===
 
-impl Profile {
+impl BenchSaslProfile {
     /// Whether authentication also binds a resource.
     pub(crate) fn binds(self) -> bool {
         self == Self::Sasl2

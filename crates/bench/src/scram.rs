@@ -13,14 +13,14 @@ const MAX_ITERATIONS: u32 = 1_000_000;
 
 /// The hash function of a SCRAM mechanism.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Hash {
+pub(crate) enum ClientScramHash {
     Sha1,
     Sha256,
 }
 
 /// The keys derived from a password and salt; cached between logins, as §5.1 allows.
 #[derive(Clone, Debug)]
-pub(crate) struct Keys {
+pub(crate) struct ClientScramKeys {
     salt: Vec<u8>,
     iterations: u32,
     client_key: Vec<u8>,
@@ -29,8 +29,8 @@ pub(crate) struct Keys {
 
 /// The client's state in a SCRAM exchange.
 #[derive(Debug)]
-pub(crate) struct Exchange {
-    hash: Hash,
+pub(crate) struct ClientScramExchange {
+    hash: ClientScramHash,
     bare: String,
     nonce: String,
     /// The channel binding data; empty without channel binding.
@@ -39,16 +39,16 @@ pub(crate) struct Exchange {
 
 /// The client's final message, and the expected server signature.
 #[derive(Debug)]
-pub(crate) struct ClientFinal {
+pub(crate) struct ScramClientFinalMessage {
     pub(crate) message: String,
     signature: Vec<u8>,
 }
 
-// === impl Exchange ===
+// === impl ClientScramExchange ===
 
-impl Exchange {
+impl ClientScramExchange {
     /// Starts a SCRAM exchange. [`first`](Self::first) returns its `client-first-message`.
-    pub(crate) fn new(hash: Hash, user: &str, nonce: &str) -> Self {
+    pub(crate) fn new(hash: ClientScramHash, user: &str, nonce: &str) -> Self {
         let user = user.replace('=', "=3D").replace(',', "=2C");
         Self {
             hash,
@@ -82,8 +82,8 @@ impl Exchange {
         &self,
         server_first: &str,
         password: &str,
-        keys: &mut Option<Keys>,
-    ) -> Result<ClientFinal, BenchError> {
+        keys: &mut Option<ClientScramKeys>,
+    ) -> Result<ScramClientFinalMessage, BenchError> {
         let wrong = BenchError::Scram("the server's first message is malformed");
         let mut parts = server_first.split(',');
         let mut value = |name| parts.next()?.strip_prefix(name);
@@ -104,9 +104,10 @@ impl Exchange {
                 "the server's iteration count is too high",
             ));
         }
-        let fits = |keys: &Keys| keys.salt == salt && keys.iterations == iterations;
+        let fits = |keys: &ClientScramKeys| keys.salt == salt && keys.iterations == iterations;
         let known = keys.take().filter(fits);
-        let known = known.unwrap_or_else(|| Keys::derive(self.hash, password, salt, iterations));
+        let known =
+            known.unwrap_or_else(|| ClientScramKeys::derive(self.hash, password, salt, iterations));
         let channel = STANDARD.encode([self.header().as_bytes(), &self.binding].concat());
         let without_proof = format!("c={channel},r={nonce}");
         let auth_message = [&self.bare, server_first, &without_proof].join(",");
@@ -117,28 +118,28 @@ impl Exchange {
         }
         let signature = self.hash.mac(&known.server_key, auth_message.as_bytes());
         *keys = Some(known);
-        Ok(ClientFinal {
+        Ok(ScramClientFinalMessage {
             message: format!("{without_proof},p={}", STANDARD.encode(proof)),
             signature,
         })
     }
 }
 
-// === impl ClientFinal ===
+// === impl ScramClientFinalMessage ===
 
-impl ClientFinal {
+impl ScramClientFinalMessage {
     /// Whether `server-final-message` shows that the server knows the password's keys.
-    pub(crate) fn is_answered_by(&self, server_final: &str) -> bool {
+    pub(crate) fn verify_server_final(&self, server_final: &str) -> bool {
         let verifier = server_final.strip_prefix("v=");
         let verifier = verifier.and_then(|verifier| STANDARD.decode(verifier).ok());
         verifier.as_deref() == Some(self.signature.as_slice())
     }
 }
 
-// === impl Keys ===
+// === impl ClientScramKeys ===
 
-impl Keys {
-    fn derive(hash: Hash, password: &str, salt: Vec<u8>, iterations: u32) -> Self {
+impl ClientScramKeys {
+    fn derive(hash: ClientScramHash, password: &str, salt: Vec<u8>, iterations: u32) -> Self {
         let salted = hash.hi(password.as_bytes(), &salt, iterations);
         Self {
             client_key: hash.mac(&salted, b"Client Key"),
@@ -149,9 +150,9 @@ impl Keys {
     }
 }
 
-// === impl Hash ===
+// === impl ClientScramHash ===
 
-impl Hash {
+impl ClientScramHash {
     fn of(self, text: &[u8]) -> Vec<u8> {
         match self {
             Self::Sha1 => Sha1::digest(text).to_vec(),
@@ -194,7 +195,8 @@ mod tests {
 
     #[test]
     fn the_exchange_is_that_of_rfc_5802_s5() {
-        let exchange = Exchange::new(Hash::Sha1, "user", "fyko+d2lbbFgONRv9qkxdawL");
+        let exchange =
+            ClientScramExchange::new(ClientScramHash::Sha1, "user", "fyko+d2lbbFgONRv9qkxdawL");
         assert_eq!(exchange.first(), "n,,n=user,r=fyko+d2lbbFgONRv9qkxdawL");
         let mut keys = None;
         for _ in 0..2 {
@@ -203,26 +205,28 @@ mod tests {
                 last.message,
                 "c=biws,r=fyko+d2lbbFgONRv9qkxdawL3rfcNHYJY1ZVvWVs7j,p=v0X8v3Bz2T0CJGbJQyF0X+HI4Ts="
             );
-            assert!(last.is_answered_by("v=rmF9pqV8S7suAoZWja4dJRkFsKQ="));
-            assert!(!last.is_answered_by("v=rmF9pqV8S7suAoZWja4dJRkFsKR="));
+            assert!(last.verify_server_final("v=rmF9pqV8S7suAoZWja4dJRkFsKQ="));
+            assert!(!last.verify_server_final("v=rmF9pqV8S7suAoZWja4dJRkFsKR="));
         }
     }
 
     #[test]
     fn the_exchange_is_that_of_rfc_7677_s3() {
-        let exchange = Exchange::new(Hash::Sha256, "user", "rOprNGfwEbeRWgbNEkqO");
+        let exchange =
+            ClientScramExchange::new(ClientScramHash::Sha256, "user", "rOprNGfwEbeRWgbNEkqO");
         let first = "r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,s=W22ZaJ0SNY7soEsUEjb6gQ==,i=4096";
         let last = exchange.prove(first, "pencil", &mut None).unwrap();
         assert!(
             last.message
                 .ends_with("p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ=")
         );
-        assert!(last.is_answered_by("v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4="));
+        assert!(last.verify_server_final("v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4="));
     }
 
     #[test]
     fn channel_binding_input_is_the_gs2_header_and_exporter_data_s7() {
-        let exchange = Exchange::new(Hash::Sha1, "user", "fyko+d2lbbFgONRv9qkxdawL");
+        let exchange =
+            ClientScramExchange::new(ClientScramHash::Sha1, "user", "fyko+d2lbbFgONRv9qkxdawL");
         let exchange = exchange.bound_to(Some([7; 32]));
         assert!(exchange.first().starts_with("p=tls-exporter,,n=user,"));
         let last = exchange.prove(FIRST, "pencil", &mut None).unwrap();
@@ -232,7 +236,7 @@ mod tests {
 
     #[test]
     fn a_nonce_that_is_not_ours_is_refused() {
-        let exchange = Exchange::new(Hash::Sha1, "user", "another");
+        let exchange = ClientScramExchange::new(ClientScramHash::Sha1, "user", "another");
         assert!(exchange.prove(FIRST, "pencil", &mut None).is_err());
         assert!(
             exchange

@@ -6,19 +6,19 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::{Buf as _, BytesMut};
 use memchr::memmem;
-use rookery_xml::{Frame, Limits, Scanner};
+use rookery_xml::{FrameScanner, ScannedFrame, XmlLimits};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::timeout;
 
-use crate::accounts::{self, Accounts};
+use crate::accounts::{self, ScramKeyCache};
 use crate::error::BenchError;
-use crate::management::{self, StreamManagement};
+use crate::management::{self, ClientStreamManagement};
 use crate::mechanism::{self, ChosenMechanism};
-use crate::options::{LogIn, Mode, Options};
-use crate::sasl::Profile;
-use crate::scram::Exchange;
-use crate::transport::{Tls, Transport};
-use crate::websocket::WebSocket;
+use crate::options::{BenchOptions, BenchTransportMode, LoginProtocol};
+use crate::sasl::BenchSaslProfile;
+use crate::scram::ClientScramExchange;
+use crate::transport::{BenchTlsConnector, BenchTransport};
+use crate::websocket::ClientWebSocket;
 
 /// The buffer space reserved for one read.
 const READ_BYTES: usize = 16 * 1024;
@@ -27,48 +27,48 @@ const MAX_QUOTED_CHARS: usize = 200;
 
 /// A client session.
 #[derive(Debug)]
-pub(crate) struct Session {
-    transport: Transport,
+pub(crate) struct BenchSession {
+    transport: BenchTransport,
     input: BytesMut,
     /// The bytes that the next [`flush`](Self::flush) sends.
     pub(crate) output: Vec<u8>,
-    scanner: Scanner,
-    limits: Limits,
+    scanner: FrameScanner,
+    limits: XmlLimits,
     /// Stream management, once it is enabled.
-    management: Option<Box<StreamManagement>>,
+    management: Option<Box<ClientStreamManagement>>,
     /// The WebSocket framing, if used.
-    web: Option<Box<WebSocket>>,
+    web: Option<Box<ClientWebSocket>>,
     /// Unsent acks, already framed for the connection.
-    answers: BytesMut,
+    pending_acks: BytesMut,
     /// The SASL mechanism that was used.
     pub(crate) mechanism: &'static str,
 }
 
 /// The options, TLS settings and SCRAM key cache that all logins of a benchmark share.
 #[derive(Debug)]
-pub(crate) struct Login {
-    pub(crate) options: Options,
-    tls: Option<Tls>,
-    pub(crate) accounts: Accounts,
+pub(crate) struct LoginContext {
+    pub(crate) options: BenchOptions,
+    tls: Option<BenchTlsConnector>,
+    pub(crate) accounts: ScramKeyCache,
 }
 
-// === impl Session ===
+// === impl BenchSession ===
 
-impl Session {
-    fn new(transport: Transport) -> Self {
-        let limits = Limits {
+impl BenchSession {
+    fn new(transport: BenchTransport) -> Self {
+        let limits = XmlLimits {
             max_stanza_bytes: 1 << 20,
-            ..Limits::default()
+            ..XmlLimits::default()
         };
         Self {
             transport,
             input: BytesMut::new(),
             output: Vec::new(),
-            scanner: Scanner::new(&limits),
+            scanner: FrameScanner::new(&limits),
             limits,
             management: None,
             web: None,
-            answers: BytesMut::new(),
+            pending_acks: BytesMut::new(),
             mechanism: "",
         }
     }
@@ -77,7 +77,7 @@ impl Session {
     pub(crate) async fn flush(&mut self) -> Result<(), BenchError> {
         if !self.output.is_empty() {
             if self.management.is_some() {
-                self.output.extend_from_slice(management::REQUEST);
+                self.output.extend_from_slice(management::ACK_REQUEST);
             }
             if let Some(web) = &mut self.web {
                 let mut messages = BytesMut::new();
@@ -100,17 +100,17 @@ impl Session {
     /// Waits for more input. Cancel-safe.
     pub(crate) async fn fill(&mut self) -> Result<(), BenchError> {
         if let Some(management) = &mut self.management
-            && !management.answers.is_empty()
+            && !management.pending_acks.is_empty()
         {
-            let answers = management.answers.split();
+            let answers = management.pending_acks.split();
             match &mut self.web {
-                Some(web) => web.wrap(&answers, &mut self.answers)?,
-                None => self.answers.unsplit(answers),
+                Some(web) => web.wrap(&answers, &mut self.pending_acks)?,
+                None => self.pending_acks.unsplit(answers),
             }
         }
-        if !self.answers.is_empty() {
-            while !self.answers.is_empty() {
-                self.transport.write_buf(&mut self.answers).await?;
+        if !self.pending_acks.is_empty() {
+            while !self.pending_acks.is_empty() {
+                self.transport.write_buf(&mut self.pending_acks).await?;
             }
             self.transport.flush().await?;
         }
@@ -138,7 +138,7 @@ impl Session {
         &mut self,
         mut see: impl FnMut(&[u8]) -> Result<(), BenchError>,
     ) -> Result<(), BenchError> {
-        while let Some(len) = self.whole()? {
+        while let Some(len) = self.next_stanza_length()? {
             see(self.input.get(..len).unwrap_or_default())?;
             self.input.advance(len);
         }
@@ -146,20 +146,22 @@ impl Session {
     }
 
     /// The length of the complete stanza at the start of the input, if any. Other frames are consumed.
-    fn whole(&mut self) -> Result<Option<usize>, BenchError> {
+    fn next_stanza_length(&mut self) -> Result<Option<usize>, BenchError> {
         while !self.input.is_empty() {
             match self.scanner.scan(&self.input)? {
                 None => break,
-                Some(Frame::Stanza { len }) => {
+                Some(ScannedFrame::Stanza { len }) => {
                     let element = self.input.get(..len).unwrap_or_default();
                     let management = self.management.as_mut();
-                    if !management.is_some_and(|management| management.takes(element)) {
+                    if !management.is_some_and(|management| management.consume_ack(element)) {
                         return Ok(Some(len));
                     }
                     self.input.advance(len);
                 }
-                Some(Frame::End { .. }) => return Err(BenchError::Closed),
-                Some(Frame::Header { len } | Frame::Whitespace { len }) => self.input.advance(len),
+                Some(ScannedFrame::End { .. }) => return Err(BenchError::Closed),
+                Some(ScannedFrame::Header { len } | ScannedFrame::Whitespace { len }) => {
+                    self.input.advance(len);
+                }
             }
         }
         Ok(None)
@@ -168,7 +170,7 @@ impl Session {
     /// The next stanza, as text.
     async fn stanza(&mut self) -> Result<String, BenchError> {
         loop {
-            if let Some(len) = self.whole()? {
+            if let Some(len) = self.next_stanza_length()? {
                 let bytes = self.input.split_to(len);
                 return Ok(String::from_utf8_lossy(&bytes).into_owned());
             }
@@ -188,7 +190,7 @@ impl Session {
     }
 
     /// Sends an IQ and returns the response with the same id. Earlier stanzas are discarded.
-    pub(crate) async fn ask(&mut self, id: &str, request: &str) -> Result<String, BenchError> {
+    pub(crate) async fn send_iq(&mut self, id: &str, request: &str) -> Result<String, BenchError> {
         self.send(request).await?;
         let quoted = [format!("id='{id}'"), format!("id=\"{id}\"")];
         loop {
@@ -203,13 +205,13 @@ impl Session {
     async fn enable_management(&mut self) -> Result<(), BenchError> {
         self.send(management::ENABLE).await?;
         let enabled = self.expect("enabled").await?;
-        self.management = Some(Box::new(StreamManagement::of(&enabled)));
+        self.management = Some(Box::new(ClientStreamManagement::of(&enabled)));
         Ok(())
     }
 
     /// Opens a stream, and returns the features.
     async fn open(&mut self, domain: &str) -> Result<String, BenchError> {
-        self.scanner = Scanner::new(&self.limits);
+        self.scanner = FrameScanner::new(&self.limits);
         if let Some(web) = &mut self.web {
             web.restart();
         }
@@ -224,7 +226,7 @@ impl Session {
     }
 
     /// Closes the stream, and waits for the server to do the same.
-    pub(crate) async fn leave(mut self, options: &Options) -> Result<(), BenchError> {
+    pub(crate) async fn close(mut self, options: &BenchOptions) -> Result<(), BenchError> {
         if options.is_relay() {
             return Ok(());
         }
@@ -240,17 +242,17 @@ impl Session {
         match timeout(options.timeout(), goodbye).await {
             Ok(Err(BenchError::Closed | BenchError::Connection(_)) | Ok(())) => Ok(()),
             Ok(Err(error)) => Err(error),
-            Err(_) => Err(BenchError::Silence),
+            Err(_) => Err(BenchError::Timeout),
         }
     }
 
     /// Authenticates with the given SASL profile.
     pub(crate) async fn authenticate(
         &mut self,
-        login: &Login,
+        login: &LoginContext,
         index: u32,
         features: &str,
-        profile: Profile,
+        profile: BenchSaslProfile,
     ) -> Result<(), BenchError> {
         let options = &login.options;
         let exported = || self.transport.exporter();
@@ -265,17 +267,17 @@ impl Session {
         let Some(hash) = hash else {
             let message = format!("\0{user}\0{}", options.password);
             self.send(&profile.begin(name, &message)).await?;
-            return self.succeed(&user, profile).await.map(drop);
+            return self.expect_success(&user, profile).await.map(drop);
         };
-        let exchange = Exchange::new(hash, &user, &nonce()?).bound_to(exported);
+        let exchange = ClientScramExchange::new(hash, &user, &nonce()?).bound_to(exported);
         self.send(&profile.begin(name, &exchange.first())).await?;
         let challenge = self.expect("challenge").await?;
         let mut keys = login.accounts.keys(index);
         let last = exchange.prove(&decoded(&challenge)?, &options.password, &mut keys)?;
-        login.accounts.keep(index, keys);
+        login.accounts.insert(index, keys);
         self.send(&profile.respond(&last.message)).await?;
-        let success = self.succeed(&user, profile).await?;
-        if last.is_answered_by(&decoded(&success)?) {
+        let success = self.expect_success(&user, profile).await?;
+        if last.verify_server_final(&decoded(&success)?) {
             Ok(())
         } else {
             Err(BenchError::Scram(
@@ -290,7 +292,11 @@ impl Session {
     }
 
     /// Waits for `<success/>`, and returns the part with the additional data.
-    async fn succeed(&mut self, user: &str, profile: Profile) -> Result<String, BenchError> {
+    async fn expect_success(
+        &mut self,
+        user: &str,
+        profile: BenchSaslProfile,
+    ) -> Result<String, BenchError> {
         let success = match self.expect("success").await {
             Err(BenchError::Unexpected(_, answer)) => {
                 return Err(BenchError::Login(user.to_owned(), answer));
@@ -304,23 +310,25 @@ impl Session {
     }
 }
 
-// === impl Login ===
+// === impl LoginContext ===
 
-impl Login {
-    pub(crate) fn new(options: Options) -> Result<Self, BenchError> {
+impl LoginContext {
+    pub(crate) fn new(options: BenchOptions) -> Result<Self, BenchError> {
         let tls = match options.mode {
-            Mode::Plain => None,
-            Mode::Starttls | Mode::Tls | Mode::Websocket => Some(Tls::new(&options)?),
+            BenchTransportMode::Plain => None,
+            BenchTransportMode::Starttls
+            | BenchTransportMode::Tls
+            | BenchTransportMode::Websocket => Some(BenchTlsConnector::new(&options)?),
         };
         Ok(Self {
             options,
             tls,
-            accounts: Accounts::new(),
+            accounts: ScramKeyCache::new(),
         })
     }
 
     /// Connects, authenticates and binds.
-    pub(crate) async fn log_in(&self, index: u32) -> Result<Session, BenchError> {
+    pub(crate) async fn log_in(&self, index: u32) -> Result<BenchSession, BenchError> {
         self.log_in_at(self.options.node(index), index).await
     }
 
@@ -329,7 +337,7 @@ impl Login {
         &self,
         server: SocketAddr,
         index: u32,
-    ) -> Result<Session, BenchError> {
+    ) -> Result<BenchSession, BenchError> {
         let attempt = async {
             let mut session = self.attempt(server, index).await?;
             if self.options.stream_management {
@@ -339,7 +347,7 @@ impl Login {
         };
         timeout(self.options.timeout(), attempt)
             .await
-            .map_err(|_| BenchError::Silence)?
+            .map_err(|_| BenchError::Timeout)?
     }
 
     /// Resumes a disconnected session's stream at `server`.
@@ -347,8 +355,8 @@ impl Login {
         &self,
         server: SocketAddr,
         index: u32,
-        lost: &Session,
-    ) -> Result<Session, BenchError> {
+        lost: &BenchSession,
+    ) -> Result<BenchSession, BenchError> {
         let management = lost.management.as_ref();
         let management =
             management.ok_or(BenchError::Options("travel needs --stream-management"))?;
@@ -362,19 +370,19 @@ impl Login {
         };
         timeout(self.options.timeout(), attempt)
             .await
-            .map_err(|_| BenchError::Silence)?
+            .map_err(|_| BenchError::Timeout)?
     }
 
-    async fn attempt(&self, server: SocketAddr, index: u32) -> Result<Session, BenchError> {
+    async fn attempt(&self, server: SocketAddr, index: u32) -> Result<BenchSession, BenchError> {
         let options = &self.options;
         let mut session = self.authenticated(server, index).await?;
-        if options.is_relay() || options.login == LogIn::Sasl2 {
+        if options.is_relay() || options.login == LoginProtocol::Sasl2 {
             return Ok(session);
         }
         session.open(&options.domain).await?;
         let request = "<iq type='set' id='bind'><bind xmlns='urn:ietf:params:xml:ns:xmpp-bind'>\
                        <resource>bench</resource></bind></iq>";
-        let answer = session.ask("bind", request).await?;
+        let answer = session.send_iq("bind", request).await?;
         if memmem::find(answer.as_bytes(), b"<jid>").is_none() {
             return Err(BenchError::Unexpected("a bound resource", quote(&answer)));
         }
@@ -382,17 +390,22 @@ impl Login {
     }
 
     /// Connects and authenticates; SASL2 also binds a resource.
-    async fn authenticated(&self, server: SocketAddr, index: u32) -> Result<Session, BenchError> {
+    async fn authenticated(
+        &self,
+        server: SocketAddr,
+        index: u32,
+    ) -> Result<BenchSession, BenchError> {
         let options = &self.options;
-        let mut transport = Transport::connect(server, options.source(index)).await?;
-        if options.mode != Mode::Starttls
+        let mut transport = BenchTransport::connect(server, options.source(index)).await?;
+        if options.mode != BenchTransportMode::Starttls
             && let Some(tls) = &self.tls
         {
             transport = tls.secure(transport).await?;
         }
-        let mut session = Session::new(transport);
-        if options.mode == Mode::Websocket {
-            let opened = WebSocket::open(&mut session.transport, &options.domain, session.limits);
+        let mut session = BenchSession::new(transport);
+        if options.mode == BenchTransportMode::Websocket {
+            let opened =
+                ClientWebSocket::open(&mut session.transport, &options.domain, session.limits);
             session.web = Some(Box::new(opened.await?));
         }
         if options.is_relay() {
@@ -400,20 +413,20 @@ impl Login {
             return Ok(session);
         }
         let mut features = session.open(&options.domain).await?;
-        if options.mode == Mode::Starttls
+        if options.mode == BenchTransportMode::Starttls
             && let Some(tls) = &self.tls
         {
             session
                 .send("<starttls xmlns='urn:ietf:params:xml:ns:xmpp-tls'/>")
                 .await?;
             session.expect("proceed").await?;
-            let transport = std::mem::replace(&mut session.transport, Transport::Gone);
+            let transport = std::mem::replace(&mut session.transport, BenchTransport::Upgrading);
             session.transport = tls.secure(transport).await?;
             features = session.open(&options.domain).await?;
         }
         let profile = match options.login {
-            LogIn::Sasl2 => Profile::Sasl2,
-            LogIn::Sasl => Profile::Sasl,
+            LoginProtocol::Sasl2 => BenchSaslProfile::Sasl2,
+            LoginProtocol::Sasl => BenchSaslProfile::Sasl,
         };
         session
             .authenticate(self, index, &features, profile)

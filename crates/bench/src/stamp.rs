@@ -6,9 +6,9 @@ use memchr::memmem;
 
 /// The payload of a measured stanza, written as fixed-length text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Stamp {
+pub(crate) struct StanzaStamp {
     /// The id of the benchmark run, so that stanzas stored by an earlier run are not counted.
-    pub(crate) run: u32,
+    pub(crate) run_id: u32,
     /// The sender's account index.
     pub(crate) sender: u32,
     /// The stanza's sequence number among those of its sender to this receiver.
@@ -21,15 +21,15 @@ pub(crate) struct Stamp {
 pub(crate) const LENGTH: usize = 49;
 
 /// Exclusive upper bound of a benchmark run id, which has eight digits.
-pub(crate) const RUNS: u32 = 100_000_000;
+pub(crate) const RUN_ID_LIMIT: u32 = 100_000_000;
 
-// === impl Stamp ===
+// === impl StanzaStamp ===
 
-impl Stamp {
+impl StanzaStamp {
     /// Appends the stamp as fixed-length text.
     pub(crate) fn write(self, out: &mut Vec<u8>) {
         let Self {
-            run,
+            run_id: run,
             sender,
             number,
             nanoseconds,
@@ -45,12 +45,12 @@ impl Stamp {
         let stamp = stanza.get(at..at + LENGTH)?.strip_prefix(b"#")?;
         let mut numbers = stamp.split(|&byte| byte == b' ').map(number);
         let stamp = Self {
-            run: u32::try_from(numbers.next()??).ok()?,
+            run_id: u32::try_from(numbers.next()??).ok()?,
             sender: u32::try_from(numbers.next()??).ok()?,
             number: numbers.next()??,
             nanoseconds: numbers.next()??,
         };
-        (stamp.run == run).then_some(stamp)
+        (stamp.run_id == run).then_some(stamp)
     }
 }
 
@@ -67,8 +67,8 @@ mod tests {
 
     #[test]
     fn a_stamp_is_found_in_the_stanza_that_carries_it() {
-        let stamp = Stamp {
-            run: 7,
+        let stamp = StanzaStamp {
+            run_id: 7,
             sender: 12,
             number: 345,
             nanoseconds: 6_789,
@@ -78,9 +78,13 @@ mod tests {
         stamp.write(&mut stanza);
         assert_eq!(stanza.len() - before, LENGTH);
         stanza.extend_from_slice(b"xxx</body></message>");
-        assert_eq!(Stamp::find(&stanza, b"<body>", 7), Some(stamp));
-        assert_eq!(Stamp::find(&stanza, b"<status>", 7), None);
-        assert_eq!(Stamp::find(&stanza, b"<body>", 8), None, "of another run");
+        assert_eq!(StanzaStamp::find(&stanza, b"<body>", 7), Some(stamp));
+        assert_eq!(StanzaStamp::find(&stanza, b"<status>", 7), None);
+        assert_eq!(
+            StanzaStamp::find(&stanza, b"<body>", 8),
+            None,
+            "of another run"
+        );
     }
 
     #[test]
@@ -92,7 +96,11 @@ mod tests {
             "#00000007 0000012 0000000000345 -000000000006789x",
         ] {
             let stanza = format!("<body>{text}</body>");
-            assert_eq!(Stamp::find(stanza.as_bytes(), b"<body>", 7), None, "{text}");
+            assert_eq!(
+                StanzaStamp::find(stanza.as_bytes(), b"<body>", 7),
+                None,
+                "{text}"
+            );
         }
     }
 }

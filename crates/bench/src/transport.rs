@@ -20,32 +20,32 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 use crate::error::BenchError;
-use crate::options::{Mode, Options};
+use crate::options::{BenchOptions, BenchTransportMode};
 
 /// The TLS client settings. Resumption is off, so that each login costs the same.
 #[derive(Clone)]
-pub(crate) struct Tls {
+pub(crate) struct BenchTlsConnector {
     connector: TlsConnector,
     name: ServerName<'static>,
 }
 
 /// A benchmark client's TCP or TLS connection.
 #[derive(Debug)]
-pub(crate) enum Transport {
+pub(crate) enum BenchTransport {
     Plain(TcpStream),
     Tls(Box<TlsStream<TcpStream>>),
     /// A placeholder while the socket is being upgraded to TLS.
-    Gone,
+    Upgrading,
 }
 
 /// Accepts any certificate, for `--insecure`. Handshake signatures are still verified.
 #[derive(Debug)]
 struct AcceptAnyCertificate(Arc<CryptoProvider>);
 
-// === impl Tls ===
+// === impl BenchTlsConnector ===
 
-impl Tls {
-    pub(crate) fn new(options: &Options) -> Result<Self, BenchError> {
+impl BenchTlsConnector {
+    pub(crate) fn new(options: &BenchOptions) -> Result<Self, BenchError> {
         let bad = |error: &dyn std::fmt::Display| BenchError::Tls(error.to_string());
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let builder = ClientConfig::builder_with_provider(provider.clone())
@@ -62,7 +62,7 @@ impl Tls {
             builder.with_root_certificates(roots).with_no_client_auth()
         };
         config.resumption = Resumption::disabled();
-        if options.mode == Mode::Tls {
+        if options.mode == BenchTransportMode::Tls {
             // Direct TLS uses the ALPN protocol `xmpp-client` (XEP-0368 §3).
             config.alpn_protocols = vec![b"xmpp-client".to_vec()];
         }
@@ -72,12 +72,12 @@ impl Tls {
     }
 
     /// Performs the TLS handshake on a plain connection.
-    pub(crate) async fn secure(&self, transport: Transport) -> io::Result<Transport> {
-        let Transport::Plain(socket) = transport else {
+    pub(crate) async fn secure(&self, transport: BenchTransport) -> io::Result<BenchTransport> {
+        let BenchTransport::Plain(socket) = transport else {
             return Ok(transport);
         };
         let stream = self.connector.connect(self.name.clone(), socket).await?;
-        Ok(Transport::Tls(Box::new(stream)))
+        Ok(BenchTransport::Tls(Box::new(stream)))
     }
 }
 
@@ -101,17 +101,17 @@ fn authorities(file: Option<&str>) -> Result<RootCertStore, BenchError> {
     Ok(roots)
 }
 
-impl std::fmt::Debug for Tls {
+impl std::fmt::Debug for BenchTlsConnector {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Tls")
+        f.debug_struct("BenchTlsConnector")
             .field("name", &self.name)
             .finish_non_exhaustive()
     }
 }
 
-// === impl Transport ===
+// === impl BenchTransport ===
 
-impl Transport {
+impl BenchTransport {
     pub(crate) async fn connect(server: SocketAddr, source: Option<IpAddr>) -> io::Result<Self> {
         let socket = match server {
             SocketAddr::V4(_) => TcpSocket::new_v4()?,
@@ -149,7 +149,7 @@ impl Transport {
     }
 }
 
-impl AsyncRead for Transport {
+impl AsyncRead for BenchTransport {
     fn poll_read(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -158,12 +158,12 @@ impl AsyncRead for Transport {
         match self.get_mut() {
             Self::Plain(socket) => Pin::new(socket).poll_read(cx, buffer),
             Self::Tls(stream) => Pin::new(stream).poll_read(cx, buffer),
-            Self::Gone => Poll::Ready(Err(io::ErrorKind::NotConnected.into())),
+            Self::Upgrading => Poll::Ready(Err(io::ErrorKind::NotConnected.into())),
         }
     }
 }
 
-impl AsyncWrite for Transport {
+impl AsyncWrite for BenchTransport {
     fn poll_write(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -172,7 +172,7 @@ impl AsyncWrite for Transport {
         match self.get_mut() {
             Self::Plain(socket) => Pin::new(socket).poll_write(cx, bytes),
             Self::Tls(stream) => Pin::new(stream).poll_write(cx, bytes),
-            Self::Gone => Poll::Ready(Err(io::ErrorKind::NotConnected.into())),
+            Self::Upgrading => Poll::Ready(Err(io::ErrorKind::NotConnected.into())),
         }
     }
 
@@ -180,7 +180,7 @@ impl AsyncWrite for Transport {
         match self.get_mut() {
             Self::Plain(socket) => Pin::new(socket).poll_flush(cx),
             Self::Tls(stream) => Pin::new(stream).poll_flush(cx),
-            Self::Gone => Poll::Ready(Err(io::ErrorKind::NotConnected.into())),
+            Self::Upgrading => Poll::Ready(Err(io::ErrorKind::NotConnected.into())),
         }
     }
 
@@ -188,7 +188,7 @@ impl AsyncWrite for Transport {
         match self.get_mut() {
             Self::Plain(socket) => Pin::new(socket).poll_shutdown(cx),
             Self::Tls(stream) => Pin::new(stream).poll_shutdown(cx),
-            Self::Gone => Poll::Ready(Err(io::ErrorKind::NotConnected.into())),
+            Self::Upgrading => Poll::Ready(Err(io::ErrorKind::NotConnected.into())),
         }
     }
 }

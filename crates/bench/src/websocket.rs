@@ -2,40 +2,40 @@
 
 use actix_http::ws::{Codec, Frame, Message};
 use bytes::BytesMut;
-use rookery_xml::{Frame as Piece, Limits, Scanner};
+use rookery_xml::{FrameScanner, ScannedFrame as Piece, XmlLimits};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio_util::codec::{Decoder as _, Encoder as _};
 
 use crate::error::BenchError;
 use crate::session::header;
-use crate::transport::Transport;
+use crate::transport::BenchTransport;
 
 const CLOSE: &str = "<close xmlns='urn:ietf:params:xml:ns:xmpp-framing'/>";
 
 /// Converts between an XML stream and WebSocket messages.
-pub(crate) struct WebSocket {
+pub(crate) struct ClientWebSocket {
     codec: Codec,
     /// Splits the client's output into elements.
-    scanner: Scanner,
-    limits: Limits,
+    scanner: FrameScanner,
+    limits: XmlLimits,
     domain: String,
     input: BytesMut,
 }
 
-impl std::fmt::Debug for WebSocket {
+impl std::fmt::Debug for ClientWebSocket {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("WebSocket")
     }
 }
 
-// === impl WebSocket ===
+// === impl ClientWebSocket ===
 
-impl WebSocket {
+impl ClientWebSocket {
     /// Performs the opening handshake (RFC 6455 §4.1).
     pub(crate) async fn open(
-        transport: &mut Transport,
+        transport: &mut BenchTransport,
         domain: &str,
-        limits: Limits,
+        limits: XmlLimits,
     ) -> Result<Self, BenchError> {
         let request = format!(
             "GET /xmpp-websocket HTTP/1.1\r\nHost: {domain}\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\
@@ -54,7 +54,7 @@ impl WebSocket {
         }
         Ok(Self {
             codec: Codec::new().client_mode().max_size(limits.max_stanza_bytes),
-            scanner: Scanner::new(&limits),
+            scanner: FrameScanner::new(&limits),
             limits,
             domain: domain.to_owned(),
             input: BytesMut::new(),
@@ -63,7 +63,7 @@ impl WebSocket {
 
     /// Resets the scanner for a new stream.
     pub(crate) fn restart(&mut self) {
-        self.scanner = Scanner::new(&self.limits);
+        self.scanner = FrameScanner::new(&self.limits);
     }
 
     /// Wraps each element of the client's output in its own WebSocket message (RFC 7395 §3.3.3).
@@ -78,7 +78,7 @@ impl WebSocket {
             said = said.get(len..).unwrap_or_default();
             if !text.is_empty() {
                 let message = Message::Text(text.into());
-                self.codec.encode(message, out).map_err(broken)?;
+                self.codec.encode(message, out).map_err(protocol_error)?;
             }
         }
         Ok(())
@@ -92,13 +92,13 @@ impl WebSocket {
     /// Reads WebSocket messages and appends their XML to `stream`. Cancel-safe.
     pub(crate) async fn fill(
         &mut self,
-        transport: &mut Transport,
+        transport: &mut BenchTransport,
         room: usize,
         stream: &mut BytesMut,
     ) -> Result<usize, BenchError> {
         self.input.reserve(room);
         let read = transport.read_buf(&mut self.input).await?;
-        while let Some(frame) = self.codec.decode(&mut self.input).map_err(broken)? {
+        while let Some(frame) = self.codec.decode(&mut self.input).map_err(protocol_error)? {
             match frame {
                 Frame::Text(text) if text.starts_with(b"<open") => {
                     stream.extend_from_slice(header("").as_bytes());
@@ -130,6 +130,6 @@ fn standalone(element: &[u8]) -> String {
     text
 }
 
-fn broken(error: actix_http::ws::ProtocolError) -> BenchError {
+fn protocol_error(error: actix_http::ws::ProtocolError) -> BenchError {
     BenchError::Unexpected("a WebSocket", error.to_string())
 }

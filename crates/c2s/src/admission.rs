@@ -8,12 +8,12 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use rookery_lifecycle::{AddressLimiter, Network, Settings};
+use rookery_lifecycle::{ClientNetwork, IpRateLimiter, ReloadableSettings};
 use tokio::time::Instant;
 
-use crate::config::Limits;
+use crate::config::ClientConnectionLimits;
 use crate::login_limit::LoginPermit;
-use crate::metrics::Rejection;
+use crate::metrics::ConnectionRejectReason;
 
 /// Maximum number of networks that the connection rate limiter tracks.
 const MAX_TRACKED_NETWORKS: usize = 65_536;
@@ -21,24 +21,24 @@ const MINUTE: Duration = Duration::from_secs(60);
 
 /// Counts connections against the limits. Cheap to clone.
 #[derive(Clone, Debug)]
-pub(crate) struct Admission {
-    shared: Arc<AdmissionState>,
+pub(crate) struct ConnectionAdmission {
+    shared: Arc<ConnectionAdmissionState>,
 }
 
 #[derive(Debug)]
-struct AdmissionState {
-    limits: Settings<Limits>,
+struct ConnectionAdmissionState {
+    limits: ReloadableSettings<ClientConnectionLimits>,
     connections: AtomicUsize,
     short_of_memory: AtomicBool,
     draining: AtomicBool,
     // Connection counts by client network. Bounded: there is at most one entry per open connection.
-    networks: Mutex<HashMap<Network, NetworkCounts>>,
-    opened: Mutex<AddressLimiter>,
+    networks: Mutex<HashMap<ClientNetwork, ClientNetworkConnectionCounts>>,
+    rate_limiter: Mutex<IpRateLimiter>,
 }
 
 /// Connection counts of one network.
 #[derive(Debug, Default)]
-struct NetworkCounts {
+struct ClientNetworkConnectionCounts {
     all: usize,
     unauthenticated: usize,
 }
@@ -46,26 +46,26 @@ struct NetworkCounts {
 /// Counts one connection against the limits until it is dropped.
 #[derive(Debug)]
 pub(crate) struct ConnectionPermit {
-    shared: Arc<AdmissionState>,
+    shared: Arc<ConnectionAdmissionState>,
     // The network whose count includes this connection, if any.
-    network: Option<Network>,
+    network: Option<ClientNetwork>,
     // The connection's slot in the limit on concurrent logins, held until the client has authenticated.
-    turn: Option<LoginPermit>,
+    login_permit: Option<LoginPermit>,
 }
 
-// === impl Admission ===
+// === impl ConnectionAdmission ===
 
-impl Admission {
-    pub(crate) fn new(limits: Settings<Limits>) -> Self {
+impl ConnectionAdmission {
+    pub(crate) fn new(limits: ReloadableSettings<ClientConnectionLimits>) -> Self {
         let opened = limits.get().new_connections_per_address_and_minute;
         Self {
-            shared: Arc::new(AdmissionState {
+            shared: Arc::new(ConnectionAdmissionState {
                 limits,
                 connections: AtomicUsize::new(0),
                 short_of_memory: AtomicBool::new(false),
                 draining: AtomicBool::new(false),
                 networks: Mutex::default(),
-                opened: Mutex::new(AddressLimiter::new(opened, MINUTE, MAX_TRACKED_NETWORKS)),
+                rate_limiter: Mutex::new(IpRateLimiter::new(opened, MINUTE, MAX_TRACKED_NETWORKS)),
             }),
         }
     }
@@ -95,47 +95,57 @@ impl Admission {
         address: IpAddr,
         turn: LoginPermit,
         now: Instant,
-    ) -> Result<ConnectionPermit, Rejection> {
+    ) -> Result<ConnectionPermit, ConnectionRejectReason> {
         let shared = &self.shared;
         if self.is_short_of_memory() {
-            return Err(Rejection::Memory);
+            return Err(ConnectionRejectReason::Memory);
         }
         if shared.draining.load(Ordering::Relaxed) {
-            return Err(Rejection::Draining);
+            return Err(ConnectionRejectReason::Draining);
         }
         let limits = shared.limits.get();
         if shared.connections.fetch_add(1, Ordering::Relaxed) >= limits.connections {
             shared.connections.fetch_sub(1, Ordering::Relaxed);
-            return Err(Rejection::MaxConnections);
+            return Err(ConnectionRejectReason::MaxConnections);
         }
         // From here on, dropping the permit decrements the connection count.
         let mut permit = ConnectionPermit {
             shared: Arc::clone(shared),
             network: None,
-            turn: Some(turn),
+            login_permit: Some(turn),
         };
         let most = limits.new_connections_per_address_and_minute;
-        if most > 0 && !shared.opened.lock().bear(most, MINUTE).admit(address, now) {
-            return Err(Rejection::AddressRate);
+        if most > 0
+            && !shared
+                .rate_limiter
+                .lock()
+                .set_limit(most, MINUTE)
+                .admit(address, now)
+        {
+            return Err(ConnectionRejectReason::AddressRate);
         }
-        let network = Network::of(address);
-        shared.enter(network, &limits)?;
+        let network = ClientNetwork::of(address);
+        shared.add_to_network(network, &limits)?;
         permit.network = Some(network);
         Ok(permit)
     }
 }
 
-// === impl AdmissionState ===
+// === impl ConnectionAdmissionState ===
 
-impl AdmissionState {
+impl ConnectionAdmissionState {
     /// Adds a connection to its network's count, unless the network has reached a limit.
-    fn enter(&self, network: Network, limits: &Limits) -> Result<(), Rejection> {
+    fn add_to_network(
+        &self,
+        network: ClientNetwork,
+        limits: &ClientConnectionLimits,
+    ) -> Result<(), ConnectionRejectReason> {
         let mut networks = self.networks.lock();
         let count = networks.entry(network).or_default();
         let full = if count.all >= limits.connections_per_address {
-            Some(Rejection::AddressConnections)
+            Some(ConnectionRejectReason::AddressConnections)
         } else if count.unauthenticated >= limits.unauthenticated_per_address {
-            Some(Rejection::AddressUnauthenticated)
+            Some(ConnectionRejectReason::AddressUnauthenticated)
         } else {
             None
         };
@@ -156,12 +166,12 @@ impl AdmissionState {
 impl ConnectionPermit {
     /// Releases the login permit and removes the connection from its network's unauthenticated count.
     pub(crate) fn authenticated(&mut self) {
-        if self.turn.take().is_some() {
+        if self.login_permit.take().is_some() {
             self.change(|count| count.unauthenticated = count.unauthenticated.saturating_sub(1));
         }
     }
 
-    fn change(&self, change: impl FnOnce(&mut NetworkCounts)) {
+    fn change(&self, change: impl FnOnce(&mut ClientNetworkConnectionCounts)) {
         let Some(network) = self.network else { return };
         if let Entry::Occupied(mut count) = self.shared.networks.lock().entry(network) {
             change(count.get_mut());
@@ -183,23 +193,26 @@ impl Drop for ConnectionPermit {
 #[cfg(test)]
 mod tests {
     use futures_util::FutureExt;
-    use rookery_telemetry::Registry;
+    use rookery_telemetry::MetricRegistry;
 
     use super::*;
-    use crate::login_limit::LoginLimit;
+    use crate::login_limit::ConcurrentLoginLimit;
 
-    fn admission(change: impl FnOnce(&mut Limits)) -> Admission {
-        let mut limits = Limits::default();
+    fn admission(change: impl FnOnce(&mut ClientConnectionLimits)) -> ConnectionAdmission {
+        let mut limits = ClientConnectionLimits::default();
         change(&mut limits);
-        Admission::new(Settings::new(limits))
+        ConnectionAdmission::new(ReloadableSettings::new(limits))
     }
 
     fn login_permit() -> LoginPermit {
-        let login_limit = LoginLimit::new(1, &Registry::new());
+        let login_limit = ConcurrentLoginLimit::new(1, &MetricRegistry::new());
         login_limit.enter().now_or_never().unwrap()
     }
 
-    fn admit(admission: &Admission, address: &str) -> Result<ConnectionPermit, Rejection> {
+    fn admit(
+        admission: &ConnectionAdmission,
+        address: &str,
+    ) -> Result<ConnectionPermit, ConnectionRejectReason> {
         admission.admit(address.parse().unwrap(), login_permit(), Instant::now())
     }
 
@@ -208,7 +221,10 @@ mod tests {
         let admission = admission(|limits| limits.unauthenticated_per_address = 1);
         let mut first = admit(&admission, "2001:db8::1").unwrap();
         let second = admit(&admission, "2001:db8::2");
-        assert_eq!(second.unwrap_err(), Rejection::AddressUnauthenticated);
+        assert_eq!(
+            second.unwrap_err(),
+            ConnectionRejectReason::AddressUnauthenticated
+        );
         admit(&admission, "2001:db8:0:1::2").unwrap();
         first.authenticated();
         admit(&admission, "2001:db8::2").unwrap();
@@ -220,7 +236,10 @@ mod tests {
         let mut permits = [(); 2].map(|()| admit(&admission, "192.0.2.1").unwrap());
         permits.iter_mut().for_each(ConnectionPermit::authenticated);
         let third = admit(&admission, "192.0.2.1");
-        assert_eq!(third.unwrap_err(), Rejection::AddressConnections);
+        assert_eq!(
+            third.unwrap_err(),
+            ConnectionRejectReason::AddressConnections
+        );
         admit(&admission, "192.0.2.2").unwrap();
         drop(permits);
         admit(&admission, "192.0.2.1").unwrap();
@@ -233,7 +252,7 @@ mod tests {
             drop(admit(&admission, "192.0.2.1").unwrap());
         }
         let fourth = admit(&admission, "192.0.2.1");
-        assert_eq!(fourth.unwrap_err(), Rejection::AddressRate);
+        assert_eq!(fourth.unwrap_err(), ConnectionRejectReason::AddressRate);
         let later = Instant::now() + MINUTE;
         admission
             .admit("192.0.2.1".parse().unwrap(), login_permit(), later)
@@ -242,22 +261,22 @@ mod tests {
 
     #[test]
     fn changed_limits_apply_to_the_next_connection() {
-        let limits = Settings::new(Limits::default());
-        let admission = Admission::new(limits.clone());
+        let limits = ReloadableSettings::new(ClientConnectionLimits::default());
+        let admission = ConnectionAdmission::new(limits.clone());
         let _first = admit(&admission, "192.0.2.1").unwrap();
-        limits.set(Limits {
+        limits.set(ClientConnectionLimits {
             connections: 1,
-            ..Limits::default()
+            ..ClientConnectionLimits::default()
         });
         let second = admit(&admission, "192.0.2.1");
-        assert_eq!(second.unwrap_err(), Rejection::MaxConnections);
-        limits.set(Limits {
+        assert_eq!(second.unwrap_err(), ConnectionRejectReason::MaxConnections);
+        limits.set(ClientConnectionLimits {
             new_connections_per_address_and_minute: 1,
-            ..Limits::default()
+            ..ClientConnectionLimits::default()
         });
         drop(admit(&admission, "192.0.2.1").unwrap());
         let fourth = admit(&admission, "192.0.2.1");
-        assert_eq!(fourth.unwrap_err(), Rejection::AddressRate);
+        assert_eq!(fourth.unwrap_err(), ConnectionRejectReason::AddressRate);
     }
 
     #[test]
@@ -265,7 +284,7 @@ mod tests {
         let admission = admission(|limits| limits.connections = 1);
         let permit = admit(&admission, "192.0.2.1").unwrap();
         let full = admit(&admission, "192.0.2.2");
-        assert_eq!(full.unwrap_err(), Rejection::MaxConnections);
+        assert_eq!(full.unwrap_err(), ConnectionRejectReason::MaxConnections);
         drop(permit);
         drop(admit(&admission, "192.0.2.1").unwrap());
         assert!(admission.shared.networks.lock().is_empty());
@@ -277,7 +296,7 @@ mod tests {
         admission.set_short_of_memory(true);
         assert_eq!(
             admit(&admission, "192.0.2.1").unwrap_err(),
-            Rejection::Memory
+            ConnectionRejectReason::Memory
         );
         admission.set_short_of_memory(false);
         admit(&admission, "192.0.2.1").unwrap();

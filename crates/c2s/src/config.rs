@@ -2,34 +2,34 @@
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
-use rookery_lifecycle::Rate;
-use rookery_lifecycle::proxy::ProxyProtocol;
-use rookery_stream::StartTls;
+use rookery_lifecycle::RefillRate;
+use rookery_lifecycle::proxy::ProxyProtocolConfig;
+use rookery_stream::StartTlsPolicy;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// `[listener.c2s]`: the listener for clients that connect in plain text and upgrade with STARTTLS.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-pub struct StartTlsListener {
+pub struct StartTlsListenerConfig {
     /// Addresses to listen on. An empty list turns the listener off.
     pub address: Vec<SocketAddr>,
     /// `required`: clients must start TLS first. `optional`: clients may skip TLS, but then cannot use PLAIN.
     /// `off`: TLS is not offered. The last two are allowed only on loopback addresses, for tests or for a
     /// local proxy that terminates TLS.
-    pub starttls: StartTls,
+    pub starttls: StartTlsPolicy,
     /// PROXY protocol settings, for load balancers in front of this listener.
-    pub proxy_protocol: ProxyProtocol,
+    pub proxy_protocol: ProxyProtocolConfig,
 }
 
 /// `[listener.c2s_tls]`: the listener for clients that use direct TLS (XEP-0368).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-pub struct DirectTlsListener {
+pub struct DirectTlsListenerConfig {
     /// Addresses to listen on. An empty list turns the listener off.
     pub address: Vec<SocketAddr>,
     /// PROXY protocol settings, for load balancers in front of this listener.
-    pub proxy_protocol: ProxyProtocol,
+    pub proxy_protocol: ProxyProtocolConfig,
 }
 
 /// `[limits]`: limits per node, per address and per connection. An address is an IPv4 address or an IPv6 /64
@@ -37,7 +37,7 @@ pub struct DirectTlsListener {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 #[schemars(extend("x-reload" = true))]
-pub struct Limits {
+pub struct ClientConnectionLimits {
     /// Maximum number of client connections. Further ones are closed as soon as they are accepted.
     pub connections: usize,
     /// Maximum number of unauthenticated connections; at least 16. Further ones wait to be accepted, so that a
@@ -62,32 +62,32 @@ pub struct Limits {
     pub stanzas_per_second: u32,
 }
 
-// === impl StartTlsListener ===
+// === impl StartTlsListenerConfig ===
 
-impl Default for StartTlsListener {
+impl Default for StartTlsListenerConfig {
     fn default() -> Self {
         Self {
             address: vec![loopback(5222)],
-            starttls: StartTls::Required,
-            proxy_protocol: ProxyProtocol::default(),
+            starttls: StartTlsPolicy::Required,
+            proxy_protocol: ProxyProtocolConfig::default(),
         }
     }
 }
 
-// === impl DirectTlsListener ===
+// === impl DirectTlsListenerConfig ===
 
-impl Default for DirectTlsListener {
+impl Default for DirectTlsListenerConfig {
     fn default() -> Self {
         Self {
             address: vec![loopback(5223)],
-            proxy_protocol: ProxyProtocol::default(),
+            proxy_protocol: ProxyProtocolConfig::default(),
         }
     }
 }
 
-// === impl Limits ===
+// === impl ClientConnectionLimits ===
 
-impl Default for Limits {
+impl Default for ClientConnectionLimits {
     fn default() -> Self {
         Self {
             connections: 100_000,
@@ -102,16 +102,16 @@ impl Default for Limits {
     }
 }
 
-impl Limits {
-    pub(crate) fn bytes(&self) -> Option<Rate> {
-        Rate::new(
+impl ClientConnectionLimits {
+    pub(crate) fn bytes(&self) -> Option<RefillRate> {
+        RefillRate::new(
             self.bytes_per_second,
             self.bytes_per_second.saturating_mul(2),
         )
     }
 
-    pub(crate) fn stanzas(&self) -> Option<Rate> {
-        Rate::new(
+    pub(crate) fn stanzas(&self) -> Option<RefillRate> {
+        RefillRate::new(
             self.stanzas_per_second,
             self.stanzas_per_second.saturating_mul(2),
         )

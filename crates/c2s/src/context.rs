@@ -4,56 +4,58 @@ use std::sync::Arc;
 
 use actix::ArbiterHandle;
 use rookery_auth::Authenticator;
-use rookery_delivery::Homes;
-use rookery_lifecycle::{Clock, DrainSignal, Lease, Settings};
-use rookery_stanza::{Condition, Kind};
-use rookery_stream::StartTls;
-use rookery_tls::Acceptor;
+use rookery_delivery::AccountHomes;
+use rookery_lifecycle::{Clock, DrainSignal, Lease, ReloadableSettings};
+use rookery_stanza::{Condition, StanzaType};
+use rookery_stream::StartTlsPolicy;
+use rookery_tls::ClientTlsAcceptor;
 
-use crate::admission::Admission;
-use crate::config::Limits;
+use crate::admission::ConnectionAdmission;
+use crate::config::ClientConnectionLimits;
 use crate::handshakes::HandshakeScheduler;
-use crate::login_limit::LoginLimit;
-use crate::metrics::Metrics;
-use crate::service::ClientService;
+use crate::login_limit::ConcurrentLoginLimit;
+use crate::metrics::C2sMetrics;
+use crate::service::ClientStreamService;
 
 /// Settings and services shared by all client connections of a node.
 #[derive(Debug)]
-pub(crate) struct ConnectionContext {
+pub(crate) struct ClientConnectionContext {
     /// The worker threads, in the order of the indexes that `homes` uses.
     pub(crate) arbiters: Vec<ArbiterHandle>,
-    pub(crate) admission: Admission,
-    pub(crate) login_limit: LoginLimit,
+    pub(crate) admission: ConnectionAdmission,
+    pub(crate) login_limit: ConcurrentLoginLimit,
     pub(crate) authenticator: Authenticator,
     pub(crate) clock: Clock,
     /// Signals that the node is draining.
     pub(crate) drain: DrainSignal,
-    pub(crate) homes: Arc<dyn Homes>,
+    pub(crate) homes: Arc<dyn AccountHomes>,
     /// The node's cluster lease. Clients are served only while it is valid.
     pub(crate) lease: Lease,
-    pub(crate) metrics: Metrics,
+    pub(crate) metrics: C2sMetrics,
     /// Limits the CPU time of unauthenticated connections.
     pub(crate) handshakes: HandshakeScheduler,
     /// The current `[limits]` settings.
-    pub(crate) limits: Settings<Limits>,
-    pub(crate) service: Arc<ClientService>,
+    pub(crate) limits: ReloadableSettings<ClientConnectionLimits>,
+    pub(crate) service: Arc<ClientStreamService>,
     /// State shared by all sessions.
     pub(crate) sessions: Arc<rookery_session::SessionContext>,
-    pub(crate) session_metrics: Arc<rookery_session::Metrics>,
-    pub(crate) stream: Settings<rookery_stream::Config>,
+    pub(crate) session_metrics: Arc<rookery_session::SessionMetrics>,
+    pub(crate) stream: ReloadableSettings<rookery_stream::ClientStreamConfig>,
     /// STARTTLS policy of the plain-text listener.
-    pub(crate) policy: StartTls,
+    pub(crate) policy: StartTlsPolicy,
     /// Creates TLS sessions after STARTTLS.
-    pub(crate) starttls: Acceptor,
+    pub(crate) starttls: ClientTlsAcceptor,
     /// Creates TLS sessions for direct TLS.
-    pub(crate) direct: Acceptor,
+    pub(crate) direct: ClientTlsAcceptor,
 }
 
-// === impl ConnectionContext ===
+// === impl ClientConnectionContext ===
 
-impl ConnectionContext {
+impl ClientConnectionContext {
     /// Counts an error reply to a stanza that did not reach a session.
-    pub(crate) fn answered(&self, kind: Kind, condition: Condition) {
-        self.session_metrics.shared.answered(kind, condition);
+    pub(crate) fn count_error_reply(&self, kind: StanzaType, condition: Condition) {
+        self.session_metrics
+            .shared
+            .count_error_reply(kind, condition);
     }
 }

@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use actix::fut::wrap_future;
 use actix::{Actor, ArbiterHandle, AsyncContext, Context};
-use rookery_telemetry::{Counter, Registry};
+use rookery_telemetry::{Counter, MetricRegistry};
 use tokio::sync::{Notify, Semaphore, SemaphorePermit};
 use tokio::task::yield_now;
 
@@ -28,13 +28,13 @@ const KEY_EXCHANGE_COST: u32 = 8;
 #[derive(Debug)]
 pub(crate) struct HandshakeScheduler {
     /// The handshake allowance of each worker thread, by thread index.
-    shares: Vec<Arc<Allowance>>,
+    allowances: Vec<Arc<HandshakeAllowance>>,
     waits: Counter,
 }
 
 /// Cost class of one read on an unauthenticated connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ReadCost {
+pub(crate) enum HandshakeReadCost {
     /// A TLS key exchange and signature.
     KeyExchange,
     /// A cheap read: a few stream elements, or the end of a TLS handshake.
@@ -42,15 +42,15 @@ pub(crate) enum ReadCost {
 }
 
 /// Completes when a waiting connection may read.
-pub(crate) type ReadTurn = Pin<Box<dyn Future<Output = ()> + Send>>;
+pub(crate) type HandshakeReadTurn = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// The CPU allowance that the unauthenticated connections of one worker thread share per event loop pass.
 #[derive(Debug)]
-struct Allowance {
-    /// Lets only one key exchange at a time queue for `left`. The others wait here in FIFO order.
+struct HandshakeAllowance {
+    /// Lets only one key exchange at a time queue for `remaining`. The others wait here in FIFO order.
     key_exchange_queue: Semaphore,
     /// Handshake allowance remaining in this event loop pass.
-    left: Semaphore,
+    remaining: Semaphore,
     /// Handshake allowance used in this event loop pass.
     used: AtomicUsize,
     /// Wakes the refill actor when the remaining allowance is too small.
@@ -59,21 +59,21 @@ struct Allowance {
 }
 
 /// Actor on each worker thread that refills the handshake allowance one event loop pass after it ran out.
-struct RefillActor(Arc<Allowance>);
+struct AllowanceRefillActor(Arc<HandshakeAllowance>);
 
 // === impl HandshakeScheduler ===
 
 impl HandshakeScheduler {
     /// Creates the scheduler, and starts a refill actor on each worker thread.
-    pub(crate) fn new(arbiters: &[ArbiterHandle], registry: &Registry) -> Self {
+    pub(crate) fn new(arbiters: &[ArbiterHandle], registry: &MetricRegistry) -> Self {
         let start = |arbiter: &ArbiterHandle| {
-            let share = Arc::new(Allowance::new());
-            let refill = RefillActor(Arc::clone(&share));
-            RefillActor::start_in_arbiter(arbiter, |_| refill);
+            let share = Arc::new(HandshakeAllowance::new());
+            let refill = AllowanceRefillActor(Arc::clone(&share));
+            AllowanceRefillActor::start_in_arbiter(arbiter, |_| refill);
             share
         };
         Self {
-            shares: arbiters.iter().map(start).collect(),
+            allowances: arbiters.iter().map(start).collect(),
             waits: registry.counter(
                 "newcomer_waits_total",
                 "Times that a login waited so that authenticated connections could run.",
@@ -82,9 +82,13 @@ impl HandshakeScheduler {
     }
 
     /// Returns `None` if the connection may read now, or else a future that completes when it may.
-    pub(crate) fn wait(&self, arbiter: usize, step: ReadCost) -> Option<ReadTurn> {
-        let share = self.shares.get(arbiter)?;
-        if share.admits(step) {
+    pub(crate) fn request_turn(
+        &self,
+        arbiter: usize,
+        step: HandshakeReadCost,
+    ) -> Option<HandshakeReadTurn> {
+        let share = self.allowances.get(arbiter)?;
+        if share.try_consume(step) {
             return None;
         }
         self.waits.increment();
@@ -94,16 +98,16 @@ impl HandshakeScheduler {
 
 impl Drop for HandshakeScheduler {
     fn drop(&mut self) {
-        for share in &self.shares {
-            share.left.close();
+        for share in &self.allowances {
+            share.remaining.close();
             share.exhausted.notify_one();
         }
     }
 }
 
-// === impl ReadCost ===
+// === impl HandshakeReadCost ===
 
-impl ReadCost {
+impl HandshakeReadCost {
     fn cost(self) -> u32 {
         match self {
             Self::KeyExchange => KEY_EXCHANGE_COST,
@@ -112,53 +116,55 @@ impl ReadCost {
     }
 }
 
-// === impl Allowance ===
+// === impl HandshakeAllowance ===
 
-impl Allowance {
+impl HandshakeAllowance {
     fn new() -> Self {
         Self {
             key_exchange_queue: Semaphore::new(1),
-            left: Semaphore::new(ALLOWANCE_PER_PASS as usize),
+            remaining: Semaphore::new(ALLOWANCE_PER_PASS as usize),
             used: AtomicUsize::new(0),
             exhausted: Notify::new(),
             is_exhausted: AtomicBool::new(false),
         }
     }
 
-    fn admits(&self, step: ReadCost) -> bool {
-        if step == ReadCost::KeyExchange && self.key_exchange_queue.available_permits() == 0 {
+    fn try_consume(&self, step: HandshakeReadCost) -> bool {
+        if step == HandshakeReadCost::KeyExchange
+            && self.key_exchange_queue.available_permits() == 0
+        {
             return false;
         }
-        let permit = self.left.try_acquire_many(step.cost());
+        let permit = self.remaining.try_acquire_many(step.cost());
         permit.is_ok_and(|permit| {
-            self.use_up(permit);
+            self.consume(permit);
             true
         })
     }
 
     /// Waits in FIFO order for enough allowance.
-    async fn turn(self: Arc<Self>, step: ReadCost) {
+    async fn turn(self: Arc<Self>, step: HandshakeReadCost) {
         // Acquiring cannot fail here: neither semaphore is closed while connections exist.
         let _queued = match step {
-            ReadCost::KeyExchange => self.key_exchange_queue.acquire().await.ok(),
-            ReadCost::Small => None,
+            HandshakeReadCost::KeyExchange => self.key_exchange_queue.acquire().await.ok(),
+            HandshakeReadCost::Small => None,
         };
-        self.exhaust();
-        if let Ok(permit) = self.left.acquire_many(step.cost()).await {
-            self.use_up(permit);
+        self.request_refill();
+        if let Ok(permit) = self.remaining.acquire_many(step.cost()).await {
+            self.consume(permit);
         }
     }
 
     /// Consumes handshake allowance. If none remains, requests a refill, because other connections may be waiting.
-    fn use_up(&self, permit: SemaphorePermit<'_>) {
+    fn consume(&self, permit: SemaphorePermit<'_>) {
         self.used.fetch_add(permit.num_permits(), Ordering::Relaxed);
         permit.forget();
-        if self.left.available_permits() == 0 {
-            self.exhaust();
+        if self.remaining.available_permits() == 0 {
+            self.request_refill();
         }
     }
 
-    fn exhaust(&self) {
+    fn request_refill(&self) {
         if !self.is_exhausted.swap(true, Ordering::Relaxed) {
             self.exhausted.notify_one();
         }
@@ -166,19 +172,20 @@ impl Allowance {
 
     /// Refills the allowance each time it is exhausted.
     async fn refill(self: Arc<Self>) {
-        while !self.left.is_closed() {
+        while !self.remaining.is_closed() {
             self.exhausted.notified().await;
             // Let all ready tasks run and the runtime poll the sockets first.
             yield_now().await;
             self.is_exhausted.store(false, Ordering::Relaxed);
-            self.left.add_permits(self.used.swap(0, Ordering::Relaxed));
+            self.remaining
+                .add_permits(self.used.swap(0, Ordering::Relaxed));
         }
     }
 }
 
-// === impl RefillActor ===
+// === impl AllowanceRefillActor ===
 
-impl Actor for RefillActor {
+impl Actor for AllowanceRefillActor {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Self::Context) {
@@ -198,9 +205,14 @@ mod tests {
 
     type Log = Rc<RefCell<String>>;
 
-    async fn pending_login(share: Arc<Allowance>, steps: Vec<ReadCost>, name: char, log: Log) {
+    async fn pending_login(
+        share: Arc<HandshakeAllowance>,
+        steps: Vec<HandshakeReadCost>,
+        name: char,
+        log: Log,
+    ) {
         for step in steps {
-            if !share.admits(step) {
+            if !share.try_consume(step) {
                 Arc::clone(&share).turn(step).await;
             }
             log.borrow_mut().push(name);
@@ -208,16 +220,16 @@ mod tests {
     }
 
     /// Simulates a session that is always ready.
-    async fn session(share: Arc<Allowance>, log: Log) {
-        while !share.left.is_closed() {
+    async fn session(share: Arc<HandshakeAllowance>, log: Log) {
+        while !share.remaining.is_closed() {
             log.borrow_mut().push('.');
             yield_now().await;
         }
     }
 
     /// Runs new connections with these steps next to one session, and returns the order in which they ran.
-    async fn history(handshakes: Vec<Vec<ReadCost>>) -> String {
-        let (share, log) = (Arc::new(Allowance::new()), Log::default());
+    async fn history(handshakes: Vec<Vec<HandshakeReadCost>>) -> String {
+        let (share, log) = (Arc::new(HandshakeAllowance::new()), Log::default());
         let arbiter = LocalSet::new();
         arbiter.spawn_local(Arc::clone(&share).refill());
         arbiter.spawn_local(session(Arc::clone(&share), Rc::clone(&log)));
@@ -236,7 +248,7 @@ mod tests {
 
     #[tokio::test]
     async fn after_two_handshakes_every_session_that_is_ready_runs() {
-        let history = history(vec![vec![ReadCost::KeyExchange; 3]; 4]).await;
+        let history = history(vec![vec![HandshakeReadCost::KeyExchange; 3]; 4]).await;
         let handshakes = history.matches(char::is_alphabetic).count();
         assert_eq!(handshakes, 12, "{history}");
         let turns = history.split('.');
@@ -246,7 +258,7 @@ mod tests {
 
     #[tokio::test]
     async fn new_connections_are_served_in_arrival_order() {
-        let history = history(vec![vec![ReadCost::KeyExchange; 2]; 3]).await;
+        let history = history(vec![vec![HandshakeReadCost::KeyExchange; 2]; 3]).await;
         let order = history.replace('.', "");
         // The first connection ran its second step before the others were queued.
         assert_eq!(order, "aabcbc", "{history}");
@@ -254,8 +266,8 @@ mod tests {
 
     #[tokio::test]
     async fn started_handshakes_have_priority_over_new_ones() {
-        let mut steps = vec![ReadCost::KeyExchange];
-        steps.extend([ReadCost::Small; 6]);
+        let mut steps = vec![HandshakeReadCost::KeyExchange];
+        steps.extend([HandshakeReadCost::Small; 6]);
         let history = history(vec![steps; 26]).await;
         let order = history.replace('.', "");
         let ends: Vec<_> = ('a'..='z').map(|name| order.rfind(name)).collect();
@@ -268,7 +280,7 @@ mod tests {
 
     #[tokio::test]
     async fn small_reads_share_one_scheduler_pass() {
-        let history = history(vec![vec![ReadCost::Small; 20]; 4]).await;
+        let history = history(vec![vec![HandshakeReadCost::Small; 20]; 4]).await;
         let turns: Vec<_> = history.split('.').map(str::len).collect();
         assert_eq!(turns.iter().sum::<usize>(), 80, "{history}");
         let most = turns.iter().max().copied();
@@ -277,10 +289,13 @@ mod tests {
 
     #[tokio::test]
     async fn cancelled_waiter_does_not_block_the_queue() {
-        let share = Arc::new(Allowance::new());
-        assert!(share.admits(ReadCost::KeyExchange) && share.admits(ReadCost::KeyExchange));
-        let mut gone = Box::pin(Arc::clone(&share).turn(ReadCost::KeyExchange));
-        let waits = Box::pin(Arc::clone(&share).turn(ReadCost::Small));
+        let share = Arc::new(HandshakeAllowance::new());
+        assert!(
+            share.try_consume(HandshakeReadCost::KeyExchange)
+                && share.try_consume(HandshakeReadCost::KeyExchange)
+        );
+        let mut gone = Box::pin(Arc::clone(&share).turn(HandshakeReadCost::KeyExchange));
+        let waits = Box::pin(Arc::clone(&share).turn(HandshakeReadCost::Small));
         assert!(futures_util::poll!(&mut gone).is_pending());
         drop(gone);
         tokio::select! {

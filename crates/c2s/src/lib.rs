@@ -29,44 +29,44 @@ use std::sync::Arc;
 
 use actix::ArbiterHandle;
 use rookery_auth::Authenticator;
-use rookery_delivery::{Homes, LocalSessions, SessionTransfer};
-use rookery_extension::{Features, Hosts};
-use rookery_lifecycle::{Clock, DrainSignal, Lease, ScopeClosed, Settings, TaskScope};
-use rookery_telemetry::Registry;
+use rookery_delivery::{AccountHomes, LocalSessions, SessionTransfer};
+use rookery_extension::{InstalledFeatures, VirtualHosts};
+use rookery_lifecycle::{Clock, DrainSignal, Lease, ReloadableSettings, TaskScope, TaskSpawnError};
+use rookery_telemetry::MetricRegistry;
 use rookery_tls::CertificateStore;
 use tokio::net::TcpListener;
 
-use admission::Admission;
+use admission::ConnectionAdmission;
 use handshakes::HandshakeScheduler;
-use login_limit::LoginLimit;
-use service::ClientService;
+use login_limit::ConcurrentLoginLimit;
+use service::ClientStreamService;
 
-pub use config::{DirectTlsListener, Limits, StartTlsListener};
-pub use metrics::{CloseReason, Listener, Metrics, Rejection};
+pub use config::{ClientConnectionLimits, DirectTlsListenerConfig, StartTlsListenerConfig};
+pub use metrics::{C2sMetrics, ClientListenerKind, ConnectionCloseReason, ConnectionRejectReason};
 pub use rookery_lifecycle::ListenError;
-pub use rookery_lifecycle::proxy::{ProxyHeader, ProxyProtocol};
-pub use web_clients::{WebClients, WebPermit};
+pub use rookery_lifecycle::proxy::{ProxyHeaderPolicy, ProxyProtocolConfig};
+pub use web_clients::{WebClientAcceptor, WebClientPermit};
 
 /// The ALPN protocol name of client streams over direct TLS (XEP-0368 §3).
 const ALPN: &str = "xmpp-client";
 
 /// Settings of the client listeners, streams and sessions.
 #[derive(Clone, Debug)]
-pub struct Config {
+pub struct C2sConfig {
     /// The STARTTLS listener's settings, from `[listener.c2s]`.
-    pub starttls: StartTlsListener,
+    pub starttls: StartTlsListenerConfig,
     /// The direct TLS listener's settings, from `[listener.c2s_tls]`.
-    pub direct: DirectTlsListener,
+    pub direct: DirectTlsListenerConfig,
     /// The connection and rate limits, from `[limits]`.
-    pub limits: Limits,
+    pub limits: ClientConnectionLimits,
     /// The session settings, from `[session]`.
-    pub session: rookery_session::Config,
+    pub session: rookery_session::SessionConfig,
     /// The stream limits and timeouts, from `[stream]`.
-    pub stream: rookery_stream::Config,
+    pub stream: rookery_stream::ClientStreamConfig,
 }
 
 /// Dependencies of the client listeners.
-pub struct Services {
+pub struct C2sServices {
     /// The worker threads, in the order of the indexes that `homes` uses.
     pub arbiters: Vec<ArbiterHandle>,
     /// Authenticates clients with SASL.
@@ -76,63 +76,63 @@ pub struct Services {
     /// Time source for timeouts and rate limits.
     pub clock: Clock,
     /// The enabled server features, which add their own stream features.
-    pub features: Features,
+    pub features: InstalledFeatures,
     /// The account homes, which bind sessions.
-    pub homes: Arc<dyn Homes>,
+    pub homes: Arc<dyn AccountHomes>,
     /// Transfers sessions between nodes, if that is available.
     pub session_transfer: Option<Arc<dyn SessionTransfer>>,
     /// The served hosts.
-    pub hosts: Hosts,
+    pub hosts: VirtualHosts,
     /// The node's cluster lease. Clients are served only while it is valid.
     pub lease: Lease,
     /// The host to use when a stream header names none.
     pub default_host: String,
     /// The metrics registry.
-    pub registry: Registry,
+    pub registry: MetricRegistry,
     /// The group of background tasks in which the accept loops run.
     pub scope: TaskScope,
     /// Signals to stop accepting and to close connections that have no session.
     pub drain: DrainSignal,
 }
 
-/// Bound client listeners that do not accept yet. Connections wait in the backlog until [`let_in`](Self::let_in).
+/// Bound client listeners that do not accept yet. Connections wait in the backlog until [`start_accepting`](Self::let_in).
 #[derive(Debug)]
-pub struct Clients {
-    context: Arc<context::ConnectionContext>,
-    starttls: (Vec<TcpListener>, Settings<ProxyProtocol>),
-    direct: (Vec<TcpListener>, Settings<ProxyProtocol>),
+pub struct BoundClientListeners {
+    context: Arc<context::ClientConnectionContext>,
+    starttls: (Vec<TcpListener>, ReloadableSettings<ProxyProtocolConfig>),
+    direct: (Vec<TcpListener>, ReloadableSettings<ProxyProtocolConfig>),
     scope: TaskScope,
 }
 
 /// Handle to the running client listeners.
 #[derive(Clone, Debug)]
-pub struct Listening {
+pub struct RunningClientListeners {
     /// Bound addresses of the STARTTLS listener.
     pub starttls: Vec<SocketAddr>,
     /// Bound addresses of the direct TLS listener.
     pub direct: Vec<SocketAddr>,
     /// PROXY protocol settings of the STARTTLS and the direct TLS listener.
-    proxies: [Settings<ProxyProtocol>; 2],
-    context: Arc<context::ConnectionContext>,
+    proxies: [ReloadableSettings<ProxyProtocolConfig>; 2],
+    context: Arc<context::ClientConnectionContext>,
     sessions: rookery_session::NodeSessions,
-    web: WebClients,
+    web: WebClientAcceptor,
 }
 
-impl Listening {
+impl RunningClientListeners {
     /// Applies reloaded settings: limits at once, stream settings to new connections. Listen addresses, the STARTTLS
     /// policy and `logins_in_progress` do not change.
-    pub fn configure(&self, config: Config) {
+    pub fn configure(&self, config: C2sConfig) {
         let [starttls, direct] = &self.proxies;
         starttls.set(config.starttls.proxy_protocol);
         direct.set(config.direct.proxy_protocol);
-        self.context.metrics.measure_capacity(&config.limits);
+        self.context.metrics.set_capacity(&config.limits);
         self.context.limits.set(config.limits);
         self.context.stream.set(config.stream);
         self.context.sessions.configure(config.session);
     }
 
     /// Returns the entry point for WebSocket and BOSH clients.
-    pub fn web(&self) -> WebClients {
+    pub fn web(&self) -> WebClientAcceptor {
         self.web.clone()
     }
 
@@ -161,8 +161,11 @@ impl Listening {
 ///
 /// # Errors
 /// Fails on the first address that cannot be bound.
-pub fn listen(config: Config, services: Services) -> Result<Clients, ListenError> {
-    let Services {
+pub fn listen(
+    config: C2sConfig,
+    services: C2sServices,
+) -> Result<BoundClientListeners, ListenError> {
+    let C2sServices {
         authenticator,
         hosts,
         features,
@@ -172,17 +175,18 @@ pub fn listen(config: Config, services: Services) -> Result<Clients, ListenError
         ..
     } = services;
     let can_resume = config.session.resumption().is_some();
-    let service = ClientService::new(
+    let service = ClientStreamService::new(
         hosts,
         default_host,
         features,
         authenticator.clone(),
         can_resume,
     );
-    let metrics = Metrics::register(&services.registry);
-    metrics.measure_capacity(&config.limits);
-    let login_limit = LoginLimit::new(config.limits.logins_in_progress, &services.registry);
-    let limits = Settings::new(config.limits);
+    let metrics = C2sMetrics::register(&services.registry);
+    metrics.set_capacity(&config.limits);
+    let login_limit =
+        ConcurrentLoginLimit::new(config.limits.logins_in_progress, &services.registry);
+    let limits = ReloadableSettings::new(config.limits);
     let sessions = rookery_session::SessionContext::new(
         Arc::clone(&services.homes),
         services.session_transfer,
@@ -190,10 +194,10 @@ pub fn listen(config: Config, services: Services) -> Result<Clients, ListenError
         services.clock.clone(),
         &services.registry,
     );
-    let context = Arc::new(context::ConnectionContext {
+    let context = Arc::new(context::ClientConnectionContext {
         handshakes: HandshakeScheduler::new(&services.arbiters, &services.registry),
         arbiters: services.arbiters,
-        admission: Admission::new(limits.clone()),
+        admission: ConnectionAdmission::new(limits.clone()),
         login_limit,
         authenticator,
         clock: services.clock,
@@ -205,16 +209,19 @@ pub fn listen(config: Config, services: Services) -> Result<Clients, ListenError
         service: Arc::new(service),
         session_metrics: Arc::clone(&sessions.metrics),
         sessions,
-        stream: Settings::new(config.stream),
+        stream: ReloadableSettings::new(config.stream),
         policy: config.starttls.starttls,
         starttls: services.certificates.acceptor(&[]),
         direct: services.certificates.acceptor(&[ALPN]),
     });
     let bind = |addresses: &[SocketAddr], proxies| -> Result<_, ListenError> {
-        Ok((listener::bind(addresses, &scope)?, Settings::new(proxies)))
+        Ok((
+            listener::bind(addresses, &scope)?,
+            ReloadableSettings::new(proxies),
+        ))
     };
     let (starttls, direct) = (config.starttls, config.direct);
-    Ok(Clients {
+    Ok(BoundClientListeners {
         context,
         starttls: bind(&starttls.address, starttls.proxy_protocol)?,
         direct: bind(&direct.address, direct.proxy_protocol)?,
@@ -222,7 +229,7 @@ pub fn listen(config: Config, services: Services) -> Result<Clients, ListenError
     })
 }
 
-impl Clients {
+impl BoundClientListeners {
     /// Returns this node's sessions, for session transfer between nodes.
     pub fn local_sessions(&self) -> Arc<dyn LocalSessions> {
         Arc::new(self.sessions())
@@ -236,18 +243,18 @@ impl Clients {
     ///
     /// # Errors
     /// Fails if the node is stopping.
-    pub fn let_in(self) -> Result<Listening, ScopeClosed> {
+    pub fn start_accepting(self) -> Result<RunningClientListeners, TaskSpawnError> {
         let sessions = self.sessions();
         let proxies = [&self.starttls, &self.direct].map(|(_, proxies)| proxies.clone());
         let open = |listener, (listeners, proxies)| {
             listener::open(listener, listeners, &proxies, &self.context, &self.scope)
         };
-        Ok(Listening {
-            starttls: open(Listener::C2s, self.starttls)?,
-            direct: open(Listener::C2sTls, self.direct)?,
+        Ok(RunningClientListeners {
+            starttls: open(ClientListenerKind::C2s, self.starttls)?,
+            direct: open(ClientListenerKind::C2sTls, self.direct)?,
             proxies,
             sessions,
-            web: WebClients::new(Arc::clone(&self.context)),
+            web: WebClientAcceptor::new(Arc::clone(&self.context)),
             context: self.context,
         })
     }

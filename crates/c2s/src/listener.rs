@@ -10,32 +10,33 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
-use rookery_lifecycle::proxy::{self, Proxied, ProxyProtocol};
+use rookery_lifecycle::proxy::{self, ProxiedConnection, ProxyProtocolConfig};
 use rookery_lifecycle::{
-    DrainSignal, ListenError, ListenerOptions, ScopeClosed, Settings, TaskScope, accepted,
+    DrainSignal, ListenError, ListenerOptions, ReloadableSettings, TaskScope, TaskSpawnError,
+    handle_accept,
 };
 use rookery_stanza::{StreamCondition, StreamError};
-use rookery_stream::{Effect, Input, Negotiation, Security, StartTls};
-use rookery_telemetry::Label as _;
+use rookery_stream::{StartTlsPolicy, StreamEffect, StreamInput, StreamNegotiation, StreamTlsMode};
+use rookery_telemetry::MetricLabel as _;
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::admission::ConnectionPermit;
 use crate::connection::{self, AcceptedConnection};
-use crate::context::ConnectionContext;
+use crate::context::ClientConnectionContext;
 use crate::login_limit::LoginPermit;
-use crate::metrics::{Listener, Rejection};
+use crate::metrics::{ClientListenerKind, ConnectionRejectReason};
 use crate::{socket, transport};
 
-const ACCEPTING: ListenerOptions = ListenerOptions {
+const LISTENER_OPTIONS: ListenerOptions = ListenerOptions {
     backlog: 4096,
     keepalive: Duration::from_secs(120),
 };
 
 /// The accept loop of one listen address.
-struct AcceptLoop {
-    kind: Listener,
-    proxies: Settings<ProxyProtocol>,
-    context: Arc<ConnectionContext>,
+struct ClientAcceptLoop {
+    kind: ClientListenerKind,
+    proxies: ReloadableSettings<ProxyProtocolConfig>,
+    context: Arc<ClientConnectionContext>,
     /// Round-robin counter that picks the next worker thread.
     next: AtomicUsize,
 }
@@ -46,22 +47,22 @@ pub(crate) fn bind(
     scope: &TaskScope,
 ) -> Result<Vec<TcpListener>, ListenError> {
     let _runtime = scope.runtime().enter();
-    ACCEPTING.bind(addresses)
+    LISTENER_OPTIONS.bind(addresses)
 }
 
 /// Spawns accept loops that run until the drain begins. Returns the bound addresses.
 pub(crate) fn open(
-    kind: Listener,
+    kind: ClientListenerKind,
     listeners: Vec<TcpListener>,
-    proxies: &Settings<ProxyProtocol>,
-    context: &Arc<ConnectionContext>,
+    proxies: &ReloadableSettings<ProxyProtocolConfig>,
+    context: &Arc<ClientConnectionContext>,
     scope: &TaskScope,
-) -> Result<Vec<SocketAddr>, ScopeClosed> {
+) -> Result<Vec<SocketAddr>, TaskSpawnError> {
     let mut local = Vec::with_capacity(listeners.len());
     for listener in listeners {
         let address = listener.local_addr();
         local.extend(address);
-        let accept_loop = AcceptLoop {
+        let accept_loop = ClientAcceptLoop {
             kind,
             proxies: proxies.clone(),
             context: Arc::clone(context),
@@ -77,9 +78,9 @@ pub(crate) fn open(
     Ok(local)
 }
 
-// === impl AcceptLoop ===
+// === impl ClientAcceptLoop ===
 
-impl AcceptLoop {
+impl ClientAcceptLoop {
     /// Accepts connections until the drain begins.
     async fn run(self, listener: TcpListener, mut drain: DrainSignal) {
         let mut pending_headers = FuturesUnordered::new();
@@ -103,7 +104,7 @@ impl AcceptLoop {
                 }
             };
             let Some(turn) = turn else { break };
-            match accepted(outcome, self.kind.value()).await {
+            match handle_accept(outcome, self.kind.value()).await {
                 Some((socket, peer)) if !self.proxies.get().trusts(peer) => {
                     self.admit(socket, peer, turn);
                 }
@@ -111,7 +112,7 @@ impl AcceptLoop {
                     let read_header = proxy::accept(socket, proxy, self.proxies.get().header);
                     pending_headers.push(read_header.map(|proxied| (proxied, turn)));
                 }
-                Some(_) => self.reject(Rejection::ProxyHeader),
+                Some(_) => self.reject(ConnectionRejectReason::ProxyHeader),
                 None => {}
             }
         }
@@ -119,12 +120,16 @@ impl AcceptLoop {
     }
 
     /// Admits a proxied connection, or rejects it if no valid PROXY header arrived.
-    fn admit_proxied(&self, Proxied { proxy, outcome }: Proxied, turn: LoginPermit) {
+    fn admit_proxied(
+        &self,
+        ProxiedConnection { proxy, outcome }: ProxiedConnection,
+        turn: LoginPermit,
+    ) {
         match outcome {
             Ok((socket, client)) => self.admit(socket, client, turn),
             Err(error) => {
                 tracing::warn!(%proxy, %error, "connection rejected: the proxy sent no valid PROXY protocol header");
-                self.reject(Rejection::ProxyHeader);
+                self.reject(ConnectionRejectReason::ProxyHeader);
             }
         }
     }
@@ -135,7 +140,7 @@ impl AcceptLoop {
         let handed_over = match admitted {
             Ok(permit) => {
                 self.context.metrics.accepted.of(self.kind).increment();
-                self.hand_over(socket, peer, permit)
+                self.dispatch_to_thread(socket, peer, permit)
             }
             Err(reason) => {
                 self.reject(reason);
@@ -147,7 +152,7 @@ impl AcceptLoop {
         }
     }
 
-    fn reject(&self, reason: Rejection) {
+    fn reject(&self, reason: ConnectionRejectReason) {
         self.context
             .metrics
             .rejected
@@ -157,20 +162,23 @@ impl AcceptLoop {
 
     /// Sends `resource-constraint` to a rejected client (RFC 6120 §4.9.3.17), if that is possible without TLS.
     fn send_rejection(&self, socket: TcpStream) -> io::Result<()> {
-        if self.kind != Listener::C2s {
+        if self.kind != ClientListenerKind::C2s {
             return Ok(());
         }
         let (config, service) = (
-            self.context.stream.keep(),
+            self.context.stream.snapshot(),
             Arc::clone(&self.context.service),
         );
-        let (security, now) = (Security::StartTls(StartTls::Off), self.context.clock.now());
-        let mut negotiation = Negotiation::new(config, service, security, now.into_std());
+        let (security, now) = (
+            StreamTlsMode::StartTls(StartTlsPolicy::Off),
+            self.context.clock.now(),
+        );
+        let mut negotiation = StreamNegotiation::new(config, service, security, now.into_std());
         let (mut effects, mut stream_error) = (Vec::new(), Vec::new());
         let error = StreamError::new(StreamCondition::ResourceConstraint);
-        negotiation.handle(Input::Shutdown(error), now.into_std(), &mut effects);
+        negotiation.handle(StreamInput::Shutdown(error), now.into_std(), &mut effects);
         for effect in effects {
-            if let Effect::Send(bytes) = effect {
+            if let StreamEffect::Send(bytes) = effect {
                 stream_error.extend_from_slice(&bytes);
             }
         }
@@ -180,7 +188,7 @@ impl AcceptLoop {
 
     /// Passes the socket to the next worker thread, round-robin. After authentication, the connection migrates to the
     /// thread of its account's home.
-    fn hand_over(
+    fn dispatch_to_thread(
         &self,
         socket: TcpStream,
         peer: SocketAddr,
@@ -191,7 +199,9 @@ impl AcceptLoop {
         let arbiter = self.next.fetch_add(1, Ordering::Relaxed) % arbiters.len().max(1);
         let accepted = AcceptedConnection {
             listener: self.kind,
-            transport: transport::Detached::new(socket::Detached::Tcp(socket)),
+            transport: transport::UnregisteredTransport::new(socket::UnregisteredSocket::Tcp(
+                socket,
+            )),
             is_https: false,
             peer,
             permit,

@@ -3,13 +3,13 @@
 
 use std::sync::Arc;
 
-use rookery_telemetry::{Counter, Gauge, Registry};
+use rookery_telemetry::{Counter, Gauge, MetricRegistry};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// Semaphore that limits concurrent logins. Cheap to clone.
 #[derive(Clone, Debug)]
-pub(crate) struct LoginLimit {
-    turns: Arc<Semaphore>,
+pub(crate) struct ConcurrentLoginLimit {
+    permits: Arc<Semaphore>,
     in_progress: Gauge,
     waits: Counter,
 }
@@ -21,12 +21,12 @@ pub(crate) struct LoginPermit {
     _permit: Option<OwnedSemaphorePermit>,
 }
 
-// === impl LoginLimit ===
+// === impl ConcurrentLoginLimit ===
 
-impl LoginLimit {
-    pub(crate) fn new(limit: usize, registry: &Registry) -> Self {
+impl ConcurrentLoginLimit {
+    pub(crate) fn new(limit: usize, registry: &MetricRegistry) -> Self {
         Self {
-            turns: Arc::new(Semaphore::new(limit.min(Semaphore::MAX_PERMITS))),
+            permits: Arc::new(Semaphore::new(limit.min(Semaphore::MAX_PERMITS))),
             in_progress: registry.gauge(
                 "logins_in_progress",
                 "Connections that have not authenticated yet.",
@@ -40,7 +40,7 @@ impl LoginLimit {
 
     /// Waits for a free slot in the limit on concurrent logins.
     pub(crate) async fn enter(&self) -> LoginPermit {
-        let turns = Arc::clone(&self.turns);
+        let turns = Arc::clone(&self.permits);
         if turns.available_permits() == 0 {
             self.waits.increment();
         }
@@ -68,8 +68,8 @@ mod tests {
 
     #[test]
     fn login_over_the_limit_waits_for_a_free_permit() {
-        let registry = Registry::new();
-        let login_limit = LoginLimit::new(1, &registry);
+        let registry = MetricRegistry::new();
+        let login_limit = ConcurrentLoginLimit::new(1, &registry);
         let first = login_limit.enter().now_or_never().unwrap();
         let mut second = Box::pin(login_limit.enter());
         assert!((&mut second).now_or_never().is_none());

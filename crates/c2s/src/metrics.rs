@@ -1,18 +1,19 @@
 //! Metrics of client connections.
 
-use rookery_auth::Profile;
+use rookery_auth::SaslProfile;
 use rookery_telemetry::{
-    CounterFamily, CounterFamily2, Gauge, GaugeFamily, Histogram, HistogramFamily, Registry, label,
+    CounterFamily, CounterFamily2, Gauge, GaugeFamily, Histogram, HistogramFamily, MetricRegistry,
+    label,
 };
 
-use crate::config::Limits;
-use crate::security::SecuredSessions;
-use crate::stream_errors::StreamErrors;
-use rookery_tls::HandshakeResult;
+use crate::config::ClientConnectionLimits;
+use crate::security::SessionSecurityGauges;
+use crate::stream_errors::StreamErrorMetrics;
+use rookery_tls::TlsHandshakeResult;
 
 label! {
     /// Which listener accepted a connection.
-    pub enum Listener("listener") {
+    pub enum ClientListenerKind("listener") {
         /// The plain-text TCP listener, where clients upgrade with STARTTLS.
         C2s = "c2s",
         /// The direct TLS listener (XEP-0368).
@@ -26,7 +27,7 @@ label! {
 
 label! {
     /// Why a connection ended.
-    pub enum CloseReason("reason") {
+    pub enum ConnectionCloseReason("reason") {
         /// The client closed its stream, or its side of the connection.
         Client = "client",
         /// The client violated the stream protocol.
@@ -52,7 +53,7 @@ label! {
 
 label! {
     /// Why a connection was not accepted.
-    pub enum Rejection("reason") {
+    pub enum ConnectionRejectReason("reason") {
         /// The node has reached its connection limit.
         MaxConnections = "max_connections",
         /// One address has too many connections.
@@ -72,44 +73,44 @@ label! {
 
 /// Metrics of client connections and listeners.
 #[derive(Clone, Debug)]
-pub struct Metrics {
+pub struct C2sMetrics {
     /// Open connections.
-    pub connections: GaugeFamily<Listener>,
+    pub connections: GaugeFamily<ClientListenerKind>,
     /// Accepted connections.
-    pub accepted: CounterFamily<Listener>,
+    pub accepted: CounterFamily<ClientListenerKind>,
     /// The configured maximum number of client connections.
     pub capacity: Gauge,
     /// Session counts by TLS version, SASL mechanism and channel binding.
-    pub(crate) sessions: SecuredSessions,
+    pub(crate) sessions: SessionSecurityGauges,
     /// Stream errors that were sent to or received from clients.
-    pub(crate) stream_errors: StreamErrors,
+    pub(crate) stream_errors: StreamErrorMetrics,
     /// Closed connections, by listener and reason.
-    pub closed: CounterFamily2<Listener, CloseReason>,
+    pub closed: CounterFamily2<ClientListenerKind, ConnectionCloseReason>,
     /// Connections that were not accepted.
-    pub rejected: CounterFamily2<Listener, Rejection>,
+    pub rejected: CounterFamily2<ClientListenerKind, ConnectionRejectReason>,
     /// Whether each listener is bound.
-    pub up: GaugeFamily<Listener>,
+    pub up: GaugeFamily<ClientListenerKind>,
     /// TLS handshakes, by listener and result.
-    pub handshakes: CounterFamily2<Listener, HandshakeResult>,
+    pub handshakes: CounterFamily2<ClientListenerKind, TlsHandshakeResult>,
     /// How long TLS handshakes take.
-    pub handshake_seconds: HistogramFamily<Listener>,
+    pub handshake_seconds: HistogramFamily<ClientListenerKind>,
     /// Time from accepting a connection to binding its resource.
-    pub login_seconds: HistogramFamily<Profile>,
+    pub login_seconds: HistogramFamily<SaslProfile>,
     /// Time from a read until its stanzas are passed to the session.
     pub processing_seconds: Histogram,
 }
 
-// === impl Metrics ===
+// === impl C2sMetrics ===
 
-impl Metrics {
+impl C2sMetrics {
     /// Updates the gauge of the connection limit.
-    pub(crate) fn measure_capacity(&self, limits: &Limits) {
+    pub(crate) fn set_capacity(&self, limits: &ClientConnectionLimits) {
         let connections = i64::try_from(limits.connections);
         self.capacity.set(connections.unwrap_or(i64::MAX));
     }
 
     /// Registers the metrics.
-    pub fn register(registry: &Registry) -> Self {
+    pub fn register(registry: &MetricRegistry) -> Self {
         Self {
             connections: registry.gauges("connections", "Open client connections, by listener."),
             accepted: registry
@@ -118,8 +119,8 @@ impl Metrics {
                 "connection_capacity",
                 "Maximum number of client connections.",
             ),
-            sessions: SecuredSessions::register(registry),
-            stream_errors: StreamErrors::register(registry),
+            sessions: SessionSecurityGauges::register(registry),
+            stream_errors: StreamErrorMetrics::register(registry),
             closed: registry.counters2(
                 "connections_closed_total",
                 "Closed client connections, by reason.",

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use rookery_delivery::Delivery;
+use rookery_delivery::SessionDelivery;
 use rookery_stanza::{RowId, Stanza};
 
 /// Approximate size of the plaintext chunks passed to the transport: one TLS record.
@@ -17,48 +17,48 @@ const STANZAS_PER_CHUNK: usize = 64;
 /// `session.max_outgoing_bytes` bounds the stanzas in it. Stream-level output stays small, because the server stops
 /// reading from a client that does not read.
 #[derive(Debug, Default)]
-pub(crate) struct OutputQueue {
-    queue: VecDeque<OutputItem>,
+pub(crate) struct ClientOutputQueue {
+    queue: VecDeque<ClientOutputItem>,
     // Total size of `queue`.
     queued_bytes: usize,
     // Bytes passed to the transport that the socket may not have accepted yet.
     passed_bytes: usize,
     // Stanzas that were passed to the transport and that the socket may not have accepted yet.
-    in_transport: Vec<Delivery>,
+    in_transport: Vec<SessionDelivery>,
     // Stanzas that were withheld from the closing connection, to be returned to the session.
-    aside: Vec<Delivery>,
+    withheld: Vec<SessionDelivery>,
 }
 
 /// An entry of the output queue.
 #[derive(Debug)]
-pub(crate) enum OutputItem {
+pub(crate) enum ClientOutputItem {
     /// Stream-level output: headers, features, errors, keepalives and stream management.
     Raw(Bytes),
     /// A stanza that is returned to the session if it cannot be sent.
-    Delivery(Delivery),
+    Delivery(SessionDelivery),
     /// A stanza of which the session retains a copy until the client acknowledges it (XEP-0198).
-    Kept(Stanza),
+    Retained(Stanza),
 }
 
 /// Output that the socket has accepted since the last flush.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Flushed {
+pub(crate) struct FlushedOutput {
     /// Size of the written stanzas, which no longer count against the session's output limit.
     pub(crate) bytes: usize,
     /// Ids of the stored messages that were written to the socket, in order.
     pub(crate) rows: Vec<RowId>,
 }
 
-// === impl OutputQueue ===
+// === impl ClientOutputQueue ===
 
-impl OutputQueue {
+impl ClientOutputQueue {
     /// Queues stream-level output.
     pub(crate) fn push_raw(&mut self, bytes: Bytes) {
-        self.push([OutputItem::Raw(bytes)]);
+        self.push([ClientOutputItem::Raw(bytes)]);
     }
 
     /// Appends items to the queue.
-    pub(crate) fn push(&mut self, items: impl IntoIterator<Item = OutputItem>) {
+    pub(crate) fn push(&mut self, items: impl IntoIterator<Item = ClientOutputItem>) {
         let items = items.into_iter();
         self.queue.reserve(items.size_hint().0);
         for item in items {
@@ -88,9 +88,9 @@ impl OutputQueue {
             self.queued_bytes -= item.size();
             self.passed_bytes += item.size();
             match item {
-                OutputItem::Raw(bytes) => plaintext.extend_from_slice(&bytes),
-                OutputItem::Kept(stanza) => stanza.write(plaintext),
-                OutputItem::Delivery(delivery) => {
+                ClientOutputItem::Raw(bytes) => plaintext.extend_from_slice(&bytes),
+                ClientOutputItem::Retained(stanza) => stanza.write(plaintext),
+                ClientOutputItem::Delivery(delivery) => {
                     delivery.stanza.write(plaintext);
                     self.in_transport.push(delivery);
                 }
@@ -102,11 +102,11 @@ impl OutputQueue {
     }
 
     /// Records that the socket has accepted everything passed to the transport.
-    pub(crate) fn flushed(&mut self) -> Flushed {
+    pub(crate) fn flushed(&mut self) -> FlushedOutput {
         self.passed_bytes = 0;
         let taken = std::mem::take(&mut self.in_transport);
         let rows = taken.iter().filter_map(|delivery| delivery.custody.row());
-        Flushed {
+        FlushedOutput {
             bytes: taken.iter().map(|delivery| delivery.stanza.size()).sum(),
             rows: rows.collect(),
         }
@@ -116,57 +116,57 @@ impl OutputQueue {
     ///
     /// [`undelivered`](Self::undelivered) returns them. Stream-level output, such as acknowledgements (XEP-0198 §4),
     /// stays queued.
-    pub(crate) fn set_aside(&mut self) {
+    pub(crate) fn withhold_stanzas(&mut self) {
         let queue = std::mem::take(&mut self.queue).into_iter();
         let (said, stanzas): (Vec<_>, Vec<_>) =
-            queue.partition(|it| matches!(it, OutputItem::Raw(_)));
-        self.queued_bytes = said.iter().map(OutputItem::size).sum();
+            queue.partition(|it| matches!(it, ClientOutputItem::Raw(_)));
+        self.queued_bytes = said.iter().map(ClientOutputItem::size).sum();
         self.queue = said.into();
-        self.aside
-            .extend(stanzas.into_iter().filter_map(OutputItem::delivery));
+        self.withheld
+            .extend(stanzas.into_iter().filter_map(ClientOutputItem::delivery));
     }
 
     /// Removes and returns the stanzas that the client did not receive, in order.
-    pub(crate) fn undelivered(&mut self) -> Vec<Delivery> {
-        self.set_aside();
+    pub(crate) fn undelivered(&mut self) -> Vec<SessionDelivery> {
+        self.withhold_stanzas();
         let mut undelivered = std::mem::take(&mut self.in_transport);
-        undelivered.append(&mut self.aside);
+        undelivered.append(&mut self.withheld);
         undelivered
     }
 }
 
-// === impl OutputItem ===
+// === impl ClientOutputItem ===
 
-impl OutputItem {
+impl ClientOutputItem {
     fn size(&self) -> usize {
         match self {
             Self::Raw(bytes) => bytes.len(),
             Self::Delivery(delivery) => delivery.stanza.size(),
-            Self::Kept(stanza) => stanza.size(),
+            Self::Retained(stanza) => stanza.size(),
         }
     }
 
     /// Returns the delivery to hand back to the session if this item is not sent.
-    pub(crate) fn delivery(self) -> Option<Delivery> {
+    pub(crate) fn delivery(self) -> Option<SessionDelivery> {
         match self {
             Self::Delivery(delivery) => Some(delivery),
-            Self::Raw(_) | Self::Kept(_) => None,
+            Self::Raw(_) | Self::Retained(_) => None,
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use rookery_delivery::Custody;
+    use rookery_delivery::StanzaCustody;
     use rookery_stanza::MessageType;
 
     use super::*;
 
-    fn message(id: &str, row: Option<u64>) -> OutputItem {
+    fn message(id: &str, row: Option<u64>) -> ClientOutputItem {
         let stanza = Stanza::message(MessageType::Chat).with_id(id);
-        OutputItem::Delivery(Delivery {
-            custody: row.map_or(Custody::Session, |row| Custody::Log(id_of(row))),
-            ..Delivery::from(stanza)
+        ClientOutputItem::Delivery(SessionDelivery {
+            custody: row.map_or(StanzaCustody::Session, |row| StanzaCustody::Log(id_of(row))),
+            ..SessionDelivery::from(stanza)
         })
     }
 
@@ -176,9 +176,9 @@ mod tests {
 
     #[test]
     fn unflushed_deliveries_are_returned_in_order() {
-        let mut outgoing = OutputQueue::default();
+        let mut outgoing = ClientOutputQueue::default();
         let kept = Stanza::message(MessageType::Chat).with_id("kept");
-        outgoing.push([message("1", None), OutputItem::Kept(kept)]);
+        outgoing.push([message("1", None), ClientOutputItem::Retained(kept)]);
         outgoing.next_chunk(&mut Vec::new());
         outgoing.push_raw(Bytes::from_static(b"<r/>"));
         outgoing.push(vec![message("2", None)]);
@@ -192,11 +192,11 @@ mod tests {
 
     #[test]
     fn deliveries_set_aside_stay_undelivered_after_a_flush() {
-        let mut outgoing = OutputQueue::default();
+        let mut outgoing = ClientOutputQueue::default();
         outgoing.push(vec![message("1", None)]);
         outgoing.next_chunk(&mut Vec::new());
         outgoing.push(vec![message("2", None)]);
-        outgoing.set_aside();
+        outgoing.withhold_stanzas();
         outgoing.flushed();
         let ids: Vec<_> = outgoing
             .undelivered()
@@ -208,7 +208,7 @@ mod tests {
 
     #[test]
     fn flush_confirms_each_logged_message_once() {
-        let mut outgoing = OutputQueue::default();
+        let mut outgoing = ClientOutputQueue::default();
         outgoing.push(vec![
             message("1", Some(7)),
             message("2", Some(8)),
@@ -216,13 +216,13 @@ mod tests {
         ]);
         outgoing.next_chunk(&mut Vec::new());
         assert_eq!(outgoing.flushed().rows, [id_of(7), id_of(8)]);
-        assert_eq!(outgoing.flushed(), Flushed::default());
+        assert_eq!(outgoing.flushed(), FlushedOutput::default());
         assert!(outgoing.undelivered().is_empty());
     }
 
     #[test]
     fn output_chunks_are_about_one_tls_record_long() {
-        let mut outgoing = OutputQueue::default();
+        let mut outgoing = ClientOutputQueue::default();
         outgoing.push_raw(Bytes::from(vec![b' '; CHUNK_BYTES]));
         outgoing.push(vec![message("1", None)]);
         let mut piece = Vec::new();

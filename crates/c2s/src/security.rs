@@ -1,11 +1,11 @@
 //! Session counts by TLS version, mechanism and channel binding. They show whom a stricter setting would lock out.
 
-use rookery_auth::{ChannelBinding, MechanismLabel, Success};
-use rookery_telemetry::{Gauge, GaugeFamily3, Registry, label};
+use rookery_auth::{ChannelBinding, MechanismLabel, SaslSuccess};
+use rookery_telemetry::{Gauge, GaugeFamily3, MetricRegistry, label};
 
 label! {
     /// The TLS version of a session's connection, as a metric label.
-    pub(crate) enum TlsVersion("tls_version") {
+    pub(crate) enum TlsVersionLabel("tls_version") {
         None = "none",
         Tls12 = "1.2",
         Tls13 = "1.3",
@@ -15,7 +15,7 @@ label! {
 
 label! {
     /// The channel binding type of a login (RFC 5802 §6).
-    pub(crate) enum Binding("channel_binding") {
+    pub(crate) enum ChannelBindingLabel("channel_binding") {
         None = "none",
         TlsExporter = "tls-exporter",
         TlsServerEndPoint = "tls-server-end-point",
@@ -27,24 +27,26 @@ pub(crate) const HTTPS: &str = "https";
 
 /// Gauges that count sessions by TLS version, SASL mechanism and channel binding.
 #[derive(Clone, Debug)]
-pub(crate) struct SecuredSessions(GaugeFamily3<TlsVersion, MechanismLabel, Binding>);
+pub(crate) struct SessionSecurityGauges(
+    GaugeFamily3<TlsVersionLabel, MechanismLabel, ChannelBindingLabel>,
+);
 
 /// TLS version, mechanism and channel binding of a login.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LoginSecurity {
-    tls: TlsVersion,
+    tls: TlsVersionLabel,
     mechanism: MechanismLabel,
-    binding: Binding,
+    binding: ChannelBindingLabel,
 }
 
 /// Guard that counts one session in a gauge until it is dropped.
 #[derive(Debug)]
-pub(crate) struct SessionGauge(Gauge);
+pub(crate) struct SessionGaugeGuard(Gauge);
 
-// === impl SecuredSessions ===
+// === impl SessionSecurityGauges ===
 
-impl SecuredSessions {
-    pub(crate) fn register(registry: &Registry) -> Self {
+impl SessionSecurityGauges {
+    pub(crate) fn register(registry: &MetricRegistry) -> Self {
         Self(registry.gauges3(
             "sessions_by_security",
             "Sessions by TLS version, SASL mechanism and channel binding.",
@@ -52,10 +54,10 @@ impl SecuredSessions {
     }
 
     /// Counts one session under its security labels until the returned guard is dropped.
-    pub(crate) fn count(&self, how: LoginSecurity) -> SessionGauge {
+    pub(crate) fn count(&self, how: LoginSecurity) -> SessionGaugeGuard {
         let gauge = self.0.of(how.tls, how.mechanism, how.binding).clone();
         gauge.add(1);
-        SessionGauge(gauge)
+        SessionGaugeGuard(gauge)
     }
 }
 
@@ -63,25 +65,25 @@ impl SecuredSessions {
 
 impl LoginSecurity {
     /// Builds the security labels of a successful login. `tls_version` is `None` for an unencrypted connection.
-    pub(crate) fn new(tls_version: Option<&str>, login: &Success) -> Self {
+    pub(crate) fn new(tls_version: Option<&str>, login: &SaslSuccess) -> Self {
         Self {
             tls: match tls_version {
-                Some(HTTPS) => TlsVersion::Https,
-                Some("1.3") => TlsVersion::Tls13,
-                Some(_) => TlsVersion::Tls12,
-                None => TlsVersion::None,
+                Some(HTTPS) => TlsVersionLabel::Https,
+                Some("1.3") => TlsVersionLabel::Tls13,
+                Some(_) => TlsVersionLabel::Tls12,
+                None => TlsVersionLabel::None,
             },
             mechanism: MechanismLabel(Some(login.mechanism)),
             binding: match login.channel_binding {
-                Some(ChannelBinding::TlsExporter) => Binding::TlsExporter,
-                Some(ChannelBinding::TlsServerEndPoint) => Binding::TlsServerEndPoint,
-                None => Binding::None,
+                Some(ChannelBinding::TlsExporter) => ChannelBindingLabel::TlsExporter,
+                Some(ChannelBinding::TlsServerEndPoint) => ChannelBindingLabel::TlsServerEndPoint,
+                None => ChannelBindingLabel::None,
             },
         }
     }
 }
 
-impl Drop for SessionGauge {
+impl Drop for SessionGaugeGuard {
     fn drop(&mut self) {
         self.0.add(-1);
     }

@@ -1,4 +1,4 @@
-//! Implements the stream's `Service` trait: hosts, mechanisms, features and stream ids.
+//! Implements the stream's `StreamService` trait: hosts, mechanisms, features and stream ids.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -6,46 +6,49 @@ use std::sync::Arc;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
-use rookery_auth::{Authenticator, ChannelBinding, Protection};
-use rookery_extension::{Features, Host, Hosts};
+use rookery_auth::{Authenticator, ChannelBinding, TlsAuthCapabilities};
+use rookery_extension::{InstalledFeatures, VirtualHost, VirtualHosts};
 use rookery_stanza::ns;
-use rookery_stream::{Inline, Mechanisms, Offer, Service, Stage, TlsFacts, write_features};
+use rookery_stream::{
+    OfferedSaslMechanisms, Sasl2InlineFeatures, SerializedSaslOffer, StreamNegotiationStage,
+    StreamService, StreamTlsDetails, write_features,
+};
 
 use crate::tls_facts;
 
 /// Provides hosts, SASL offers and stream features to client streams.
 #[derive(Debug)]
-pub(crate) struct ClientService {
-    pub(crate) hosts: Hosts,
-    pub(crate) features: Features,
+pub(crate) struct ClientStreamService {
+    pub(crate) hosts: VirtualHosts,
+    pub(crate) features: InstalledFeatures,
     default_host: String,
     authenticator: Authenticator,
     /// Precomputed stream features, by host.
-    announced: HashMap<String, HostFeatures>,
+    announced: HashMap<String, HostStreamFeatures>,
     /// Features that a client can enable inline with authentication (XEP-0386).
-    inline: Inline,
+    inline: Sasl2InlineFeatures,
 }
 
 /// The stream features of one host, which do not change while the node runs.
 #[derive(Debug, Default)]
-struct HostFeatures {
-    in_clear: Bytes,
-    secure: Bytes,
+struct HostStreamFeatures {
+    before_auth_plaintext: Bytes,
+    before_auth_tls: Bytes,
     binding: Bytes,
     /// Stream features for clients that bound a resource during authentication (XEP-0386).
     bound: Bytes,
-    offer_in_clear: Arc<Offer>,
+    plaintext_offer: Arc<SerializedSaslOffer>,
     /// SASL offers for clients without certificates, keyed by the channel bindings of their TLS sessions.
-    offers: Vec<(Vec<&'static str>, Arc<Offer>)>,
+    offers: Vec<(Vec<&'static str>, Arc<SerializedSaslOffer>)>,
 }
 
-// === impl ClientService ===
+// === impl ClientStreamService ===
 
-impl ClientService {
+impl ClientStreamService {
     pub(crate) fn new(
-        hosts: Hosts,
+        hosts: VirtualHosts,
         default_host: String,
-        features: Features,
+        features: InstalledFeatures,
         authenticator: Authenticator,
         can_resume: bool,
     ) -> Self {
@@ -65,73 +68,82 @@ impl ClientService {
         service
     }
 
-    fn announced(&self, host: &Host) -> HostFeatures {
-        use rookery_extension::Stage::{Authentication, Binding};
+    fn announced(&self, host: &VirtualHost) -> HostStreamFeatures {
+        use rookery_extension::StreamFeatureStage::{Authentication, Binding};
         let before_login = |secure| {
             let mut announced = self.features.stream_features(Authentication, host);
-            announced.extend(self.features.announced_before_login(host, secure));
+            announced.extend(self.features.pre_login_stream_features(host, secure));
             write_features(&announced)
         };
         let binding = self.features.stream_features(Binding, host);
         // Omit the legacy session feature for Bind 2: it is only requested right after RFC 6120 binding (RFC 3921 §3).
         let mut bound = binding.clone();
         bound.retain(|feature| feature.namespace() != ns::SESSION);
-        let offers = bindings().map(|channel_bindings| {
+        let offers = channel_binding_subsets().map(|channel_bindings| {
             let names = channel_bindings.iter().map(|one| one.name()).collect();
-            let protection = Protection {
+            let protection = TlsAuthCapabilities {
                 channel_bindings,
-                ..Protection::default()
+                ..TlsAuthCapabilities::default()
             };
-            let offer = self.offer_to(host.name(), Some(&protection));
+            let offer = self.build_offer(host.name(), Some(&protection));
             (names, Arc::new(offer))
         });
-        HostFeatures {
-            in_clear: before_login(false),
-            secure: before_login(true),
+        HostStreamFeatures {
+            before_auth_plaintext: before_login(false),
+            before_auth_tls: before_login(true),
             binding: write_features(&binding),
             bound: write_features(&bound),
-            offer_in_clear: Arc::new(self.offer_to(host.name(), None)),
+            plaintext_offer: Arc::new(self.build_offer(host.name(), None)),
             offers: offers.collect(),
         }
     }
 
     /// Builds the SASL offer of `host`. `protection` is `None` without TLS.
-    fn offer_to(&self, host: &str, protection: Option<&Protection>) -> Offer {
+    fn build_offer(
+        &self,
+        host: &str,
+        protection: Option<&TlsAuthCapabilities>,
+    ) -> SerializedSaslOffer {
         let offer = self.authenticator.offer(host, protection);
         let names = offer.mechanisms().iter();
         let channel_bindings = offer.channel_bindings().iter();
-        let mechanisms = Mechanisms {
+        let mechanisms = OfferedSaslMechanisms {
             names: names.map(|mechanism| mechanism.name().into()).collect(),
             channel_bindings: channel_bindings.map(|one| one.name()).collect(),
             tokens: offer.tokens().iter().map(|token| token.name()).collect(),
             upgrades: offer.upgrades(),
         };
-        Offer::new(mechanisms, &self.inline, protection.is_some())
+        SerializedSaslOffer::new(mechanisms, &self.inline, protection.is_some())
     }
 }
 
 /// Lists the built-in and enabled features that a client can request inline (XEP-0386).
-fn inline(features: &Features, hosts: &Hosts, can_resume: bool) -> Inline {
+fn inline(
+    features: &InstalledFeatures,
+    hosts: &VirtualHosts,
+    can_resume: bool,
+) -> Sasl2InlineFeatures {
     let announces = |namespace| {
         let mut specs = features.specs().iter();
         specs.any(|spec| spec.host_features.contains(&namespace))
     };
     let has_states = hosts.iter().any(|host| {
-        let binding = features.stream_features(rookery_extension::Stage::Binding, host);
+        let binding =
+            features.stream_features(rookery_extension::StreamFeatureStage::Binding, host);
         let mut binding = binding.iter();
         binding.any(|feature| feature.namespace() == ns::CLIENT_STATE)
     });
     let mut bind = vec![ns::STREAM_MANAGEMENT];
     bind.extend(announces(ns::CARBONS).then_some(ns::CARBONS));
     bind.extend(has_states.then_some(ns::CLIENT_STATE));
-    Inline {
+    Sasl2InlineFeatures {
         bind,
         resume: can_resume,
     }
 }
 
 /// Iterates over all subsets of the channel binding types, each ordered strongest first.
-fn bindings() -> impl Iterator<Item = Vec<ChannelBinding>> {
+fn channel_binding_subsets() -> impl Iterator<Item = Vec<ChannelBinding>> {
     let all = ChannelBinding::ALL;
     (0..1_u32 << all.len()).map(move |chosen| {
         let numbered = all.into_iter().enumerate();
@@ -140,9 +152,9 @@ fn bindings() -> impl Iterator<Item = Vec<ChannelBinding>> {
     })
 }
 
-// === impl ClientService ===
+// === impl ClientStreamService ===
 
-impl Service for ClientService {
+impl StreamService for ClientStreamService {
     fn default_host(&self) -> &str {
         &self.default_host
     }
@@ -151,10 +163,10 @@ impl Service for ClientService {
         self.hosts.get(host).is_some()
     }
 
-    fn offer(&self, host: &str, tls: Option<&TlsFacts>) -> Arc<Offer> {
+    fn offer(&self, host: &str, tls: Option<&StreamTlsDetails>) -> Arc<SerializedSaslOffer> {
         let announced = self.announced.get(host);
         let known = announced.and_then(|announced| match tls {
-            None => Some(&announced.offer_in_clear),
+            None => Some(&announced.plaintext_offer),
             // With a client certificate, the offer depends on the identities in it.
             Some(tls) if !tls.client_addresses.is_empty() => None,
             Some(tls) => {
@@ -165,24 +177,36 @@ impl Service for ClientService {
         });
         known.cloned().unwrap_or_else(|| {
             let protection = tls.map(tls_facts::for_offer);
-            Arc::new(self.offer_to(host, protection.as_ref()))
+            Arc::new(self.build_offer(host, protection.as_ref()))
         })
     }
 
-    fn features(&self, host: &str, stage: Stage, tls: Option<&TlsFacts>) -> Bytes {
+    fn features(
+        &self,
+        host: &str,
+        stage: StreamNegotiationStage,
+        tls: Option<&StreamTlsDetails>,
+    ) -> Bytes {
         let announced = self.announced.get(host);
         let features = announced.map(|announced| match (stage, tls) {
-            (Stage::Authentication, None) => &announced.in_clear,
-            (Stage::Authentication, Some(_)) => &announced.secure,
-            (Stage::Binding, _) => &announced.binding,
-            (Stage::Bound, _) => &announced.bound,
+            (StreamNegotiationStage::Authentication, None) => &announced.before_auth_plaintext,
+            (StreamNegotiationStage::Authentication, Some(_)) => &announced.before_auth_tls,
+            (StreamNegotiationStage::Binding, _) => &announced.binding,
+            (StreamNegotiationStage::Bound, _) => &announced.bound,
         });
         features.cloned().unwrap_or_default()
     }
 
-    fn answers_before_login(&self, host: &str, namespace: &str, tls: Option<&TlsFacts>) -> bool {
+    fn answers_before_login(
+        &self,
+        host: &str,
+        namespace: &str,
+        tls: Option<&StreamTlsDetails>,
+    ) -> bool {
         let is_answered = |host| {
-            let handler = self.features.before_login(namespace, host, tls.is_some());
+            let handler = self
+                .features
+                .pre_login_handler(namespace, host, tls.is_some());
             handler.is_some()
         };
         self.hosts.get(host).is_some_and(|host| is_answered(host))

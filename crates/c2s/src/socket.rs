@@ -13,40 +13,40 @@ const READ_AHEAD_BYTES: usize = 4096;
 
 /// A client's socket that is registered with a worker thread's event loop.
 #[derive(Debug)]
-pub(crate) enum Socket {
+pub(crate) enum ClientSocket {
     Tcp(TcpStream),
-    Pipe(Box<Pipe>),
+    Pipe(Box<HttpListenerPipe>),
 }
 
 #[derive(Debug)]
-pub(crate) struct Pipe {
+pub(crate) struct HttpListenerPipe {
     /// Bytes that were read ahead to test readability.
-    seen: Vec<u8>,
+    read_ahead: Vec<u8>,
     /// This connection's end of the in-memory pipe to the HTTP listener.
     stream: DuplexStream,
 }
 
 /// A socket that is not registered with any event loop.
 #[derive(Debug)]
-pub(crate) enum Detached {
+pub(crate) enum UnregisteredSocket {
     Tcp(std::net::TcpStream),
-    Pipe(Box<Pipe>),
+    Pipe(Box<HttpListenerPipe>),
 }
 
-// === impl Socket ===
+// === impl ClientSocket ===
 
-impl Socket {
+impl ClientSocket {
     /// Ready when the socket may be readable.
     pub(crate) fn poll_readable(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         match self {
             // Ignore an error here, because the read that follows reports it.
             Self::Tcp(socket) => socket.poll_read_ready(cx).map(drop),
-            Self::Pipe(pipe) if !pipe.seen.is_empty() => Poll::Ready(()),
+            Self::Pipe(pipe) if !pipe.read_ahead.is_empty() => Poll::Ready(()),
             Self::Pipe(pipe) => {
                 let mut bytes = [0; READ_AHEAD_BYTES];
                 let mut buffer = ReadBuf::new(&mut bytes);
                 let read = Pin::new(&mut pipe.stream).poll_read(cx, &mut buffer);
-                pipe.seen.extend_from_slice(buffer.filled());
+                pipe.read_ahead.extend_from_slice(buffer.filled());
                 read.map(drop)
             }
         }
@@ -59,11 +59,11 @@ impl Socket {
     ) -> Poll<io::Result<()>> {
         match self {
             Self::Tcp(socket) => Pin::new(socket).poll_read(cx, buffer),
-            Self::Pipe(pipe) if pipe.seen.is_empty() => {
+            Self::Pipe(pipe) if pipe.read_ahead.is_empty() => {
                 Pin::new(&mut pipe.stream).poll_read(cx, buffer)
             }
             Self::Pipe(pipe) => {
-                buffer.put_slice(&std::mem::take(&mut pipe.seen));
+                buffer.put_slice(&std::mem::take(&mut pipe.read_ahead));
                 Poll::Ready(Ok(()))
             }
         }
@@ -97,30 +97,33 @@ impl Socket {
     }
 
     /// Deregisters the socket from this worker thread's event loop.
-    pub(crate) fn detach(self) -> io::Result<Detached> {
+    pub(crate) fn detach(self) -> io::Result<UnregisteredSocket> {
         Ok(match self {
-            Self::Tcp(socket) => Detached::Tcp(socket.into_std()?),
-            Self::Pipe(pipe) => Detached::Pipe(pipe),
+            Self::Tcp(socket) => UnregisteredSocket::Tcp(socket.into_std()?),
+            Self::Pipe(pipe) => UnregisteredSocket::Pipe(pipe),
         })
     }
 }
 
-// === impl Detached ===
+// === impl UnregisteredSocket ===
 
-impl Detached {
+impl UnregisteredSocket {
     /// Registers the socket with this worker thread's event loop.
-    pub(crate) fn attach(self) -> io::Result<Socket> {
+    pub(crate) fn attach(self) -> io::Result<ClientSocket> {
         Ok(match self {
-            Self::Tcp(socket) => Socket::Tcp(TcpStream::from_std(socket)?),
-            Self::Pipe(pipe) => Socket::Pipe(pipe),
+            Self::Tcp(socket) => ClientSocket::Tcp(TcpStream::from_std(socket)?),
+            Self::Pipe(pipe) => ClientSocket::Pipe(pipe),
         })
     }
 }
 
-impl From<DuplexStream> for Detached {
+impl From<DuplexStream> for UnregisteredSocket {
     fn from(stream: DuplexStream) -> Self {
         let seen = Vec::new();
-        Self::Pipe(Box::new(Pipe { seen, stream }))
+        Self::Pipe(Box::new(HttpListenerPipe {
+            read_ahead: seen,
+            stream,
+        }))
     }
 }
 
@@ -139,13 +142,13 @@ mod tests {
         let (socket, _) = listener.accept().await.unwrap();
         client.write_all(b"hello").await.unwrap();
         socket.readable().await.unwrap();
-        let socket = Socket::Tcp(socket);
+        let socket = ClientSocket::Tcp(socket);
         assert!(!socket.is_closed_by_peer());
         client.shutdown().await.unwrap();
         while !socket.is_closed_by_peer() {
             tokio::task::yield_now().await;
         }
-        let Socket::Tcp(socket) = socket else {
+        let ClientSocket::Tcp(socket) = socket else {
             panic!("a socket")
         };
         let mut text = [0; 9];

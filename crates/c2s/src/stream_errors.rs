@@ -1,13 +1,13 @@
 //! Stream errors, counted by condition (RFC 6120 §4.9.3).
 
-use rookery_delivery::Limit;
+use rookery_delivery::ExceededLimit;
 use rookery_stanza::{StreamCondition, StreamError};
-use rookery_stream::Ending;
-use rookery_telemetry::{CounterFamily2, Label, Registry, label};
+use rookery_stream::StreamEndReason;
+use rookery_telemetry::{CounterFamily2, MetricLabel, MetricRegistry, label};
 
 label! {
     /// Who sent a stream error.
-    pub(crate) enum Direction("direction") {
+    pub(crate) enum StreamErrorDirection("direction") {
         /// The client sent the stream error.
         In = "in",
         /// The server sent the stream error.
@@ -18,7 +18,7 @@ label! {
 label! {
     /// The condition of a stream error.
     #[expect(clippy::enum_variant_names, reason = "one of them is named `undefined-condition`")]
-    pub(crate) enum Condition("condition") {
+    pub(crate) enum StreamConditionLabel("condition") {
         BadFormat = "bad-format",
         BadNamespacePrefix = "bad-namespace-prefix",
         Conflict = "conflict",
@@ -49,42 +49,44 @@ label! {
 
 /// Counts the stream errors that are sent to or received from clients.
 #[derive(Clone, Debug)]
-pub(crate) struct StreamErrors {
-    errors: CounterFamily2<Direction, Condition>,
-    shared: rookery_delivery::Metrics,
+pub(crate) struct StreamErrorMetrics {
+    errors: CounterFamily2<StreamErrorDirection, StreamConditionLabel>,
+    shared: rookery_delivery::DeliveryMetrics,
 }
 
-// === impl StreamErrors ===
+// === impl StreamErrorMetrics ===
 
-impl StreamErrors {
-    pub(crate) fn register(registry: &Registry) -> Self {
+impl StreamErrorMetrics {
+    pub(crate) fn register(registry: &MetricRegistry) -> Self {
         Self {
             errors: registry.counters2(
                 "stream_errors_total",
                 "Stream errors on client streams, by direction and condition.",
             ),
-            shared: rookery_delivery::Metrics::of(registry),
+            shared: rookery_delivery::DeliveryMetrics::of(registry),
         }
     }
 
     /// Counts the stream error that ended a stream. Does nothing if the stream ended without one.
-    pub(crate) fn count(&self, ending: &Ending) {
+    pub(crate) fn count(&self, ending: &StreamEndReason) {
         let (direction, error) = match ending {
-            Ending::Error(error) => (Direction::Out, error),
-            Ending::Exceeded(limit, error) => {
-                self.shared.exceeded(counted(*limit));
-                (Direction::Out, error)
+            StreamEndReason::Error(error) => (StreamErrorDirection::Out, error),
+            StreamEndReason::Exceeded(limit, error) => {
+                self.shared.count_exceeded(limit_label(*limit));
+                (StreamErrorDirection::Out, error)
             }
-            Ending::PeerError(error) => (Direction::In, error),
+            StreamEndReason::PeerError(error) => (StreamErrorDirection::In, error),
             _ => return,
         };
-        self.errors.of(direction, Condition::of(error)).increment();
+        self.errors
+            .of(direction, StreamConditionLabel::of(error))
+            .increment();
     }
 }
 
-// === impl Condition ===
+// === impl StreamConditionLabel ===
 
-impl Condition {
+impl StreamConditionLabel {
     fn of(error: &StreamError) -> Self {
         let named = |condition: StreamCondition| {
             Self::VALUES
@@ -97,17 +99,17 @@ impl Condition {
 }
 
 /// Maps a stream limit to its metric label.
-fn counted(limit: rookery_stream::Limit) -> Limit {
-    use rookery_stream::Limit as Met;
+fn limit_label(limit: rookery_stream::StreamLimitKind) -> ExceededLimit {
+    use rookery_stream::StreamLimitKind as Met;
     match limit {
-        Met::StanzaBytes => Limit::StanzaBytes,
-        Met::Depth => Limit::Depth,
-        Met::Attributes => Limit::Attributes,
-        Met::Namespaces => Limit::Namespaces,
-        Met::NameBytes => Limit::NameBytes,
-        Met::BytesBeforeAuth => Limit::BytesBeforeAuth,
-        Met::SaslRetries => Limit::SaslRetries,
-        Met::BindRetries => Limit::BindRetries,
+        Met::StanzaBytes => ExceededLimit::StanzaBytes,
+        Met::Depth => ExceededLimit::Depth,
+        Met::Attributes => ExceededLimit::Attributes,
+        Met::Namespaces => ExceededLimit::Namespaces,
+        Met::NameBytes => ExceededLimit::NameBytes,
+        Met::BytesBeforeAuth => ExceededLimit::BytesBeforeAuth,
+        Met::SaslRetries => ExceededLimit::SaslRetries,
+        Met::BindRetries => ExceededLimit::BindRetries,
     }
 }
 
@@ -119,7 +121,7 @@ mod tests {
     fn each_condition_has_a_label_of_its_name() {
         for condition in StreamCondition::ALL {
             assert_eq!(
-                Condition::of(&(*condition).into()).value(),
+                StreamConditionLabel::of(&(*condition).into()).value(),
                 condition.as_str()
             );
         }

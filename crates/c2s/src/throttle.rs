@@ -1,16 +1,16 @@
 //! Read rate limit per client (RFC 6120 §13.12, rule 6).
 
-use rookery_lifecycle::{Rate, TokenBucket};
-use rookery_session::Limiter;
+use rookery_lifecycle::{RefillRate, TokenBucket};
+use rookery_session::SessionLimitLabel;
 use tokio::time::Instant;
 
-use crate::config::Limits;
+use crate::config::ClientConnectionLimits;
 
 /// The configured rate limits, which apply to every client.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct ReadRates {
-    pub(crate) bytes: Option<Rate>,
-    pub(crate) stanzas: Option<Rate>,
+pub(crate) struct ReadRateLimits {
+    pub(crate) bytes: Option<RefillRate>,
+    pub(crate) stanzas: Option<RefillRate>,
 }
 
 /// Read rate limiter of one client. Its token buckets are created when a rate first applies. Within the limits, a read
@@ -25,11 +25,11 @@ pub(crate) struct ReadThrottle {
     has_warned: bool,
 }
 
-// === impl ReadRates ===
+// === impl ReadRateLimits ===
 
-impl ReadRates {
+impl ReadRateLimits {
     /// Extracts the byte and stanza rates from the `[limits]` settings.
-    pub(crate) fn of(limits: &Limits) -> Self {
+    pub(crate) fn of(limits: &ClientConnectionLimits) -> Self {
         Self {
             bytes: limits.bytes(),
             stanzas: limits.stanzas(),
@@ -48,20 +48,20 @@ impl ReadThrottle {
     /// Counts a socket read against the rate limits. If it exceeds one, pauses reading and returns that limit.
     pub(crate) fn read(
         &mut self,
-        rates: &ReadRates,
+        rates: &ReadRateLimits,
         bytes: usize,
         stanzas: usize,
         now: Instant,
-    ) -> Option<Limiter> {
-        let spend = |bucket: &mut Option<TokenBucket>, rate: Option<Rate>, tokens| {
+    ) -> Option<SessionLimitLabel> {
+        let spend = |bucket: &mut Option<TokenBucket>, rate: Option<RefillRate>, tokens| {
             let rate = rate?;
             let bucket = bucket.get_or_insert_with(|| TokenBucket::new(rate, now));
             bucket.spend(rate, tokens, now)
         };
         let for_bytes = spend(&mut self.bytes, rates.bytes, bytes);
         let for_stanzas = spend(&mut self.stanzas, rates.stanzas, stanzas);
-        let bytes = for_bytes.map(|time| (time, Limiter::ReadBytes));
-        let stanzas = for_stanzas.map(|time| (time, Limiter::ReadStanzas));
+        let bytes = for_bytes.map(|time| (time, SessionLimitLabel::ReadBytes));
+        let stanzas = for_stanzas.map(|time| (time, SessionLimitLabel::ReadStanzas));
         let longest = bytes
             .into_iter()
             .chain(stanzas)
@@ -94,22 +94,22 @@ mod tests {
 
     #[test]
     fn longer_of_the_byte_and_stanza_pauses_applies() {
-        let rates = ReadRates {
-            bytes: Rate::new(1_000, 2_000),
-            stanzas: Rate::new(10, 20),
+        let rates = ReadRateLimits {
+            bytes: RefillRate::new(1_000, 2_000),
+            stanzas: RefillRate::new(10, 20),
         };
         let now = Instant::now();
         let mut throttle = ReadThrottle::default();
         assert_eq!(throttle.read(&rates, 2_000, 20, now), None);
         assert_eq!(
             throttle.read(&rates, 1_000, 1, now),
-            Some(Limiter::ReadBytes)
+            Some(SessionLimitLabel::ReadBytes)
         );
         let pause = |throttle: &ReadThrottle| (throttle.paused_until().unwrap() - now).as_secs();
         assert_eq!(pause(&throttle), 1);
         assert_eq!(
             throttle.read(&rates, 0, 19, now),
-            Some(Limiter::ReadStanzas)
+            Some(SessionLimitLabel::ReadStanzas)
         );
         assert_eq!(pause(&throttle), 2);
         assert!(!throttle.resume(now));
@@ -122,7 +122,7 @@ mod tests {
 
     #[test]
     fn reads_are_not_throttled_without_rate_limits() {
-        let rates = ReadRates {
+        let rates = ReadRateLimits {
             bytes: None,
             stanzas: None,
         };

@@ -5,11 +5,11 @@ use std::io;
 use std::task::{Context, Poll};
 
 use bytes::BytesMut;
-use rookery_stream::Subprotocol;
-use rookery_tls::{Acceptor, TlsError, TlsSession};
+use rookery_stream::TransportFraming;
+use rookery_tls::{ClientTlsAcceptor, TlsError, TlsSession};
 use tokio::io::ReadBuf;
 
-use crate::socket::{self, Socket};
+use crate::socket::{self, ClientSocket};
 
 /// Maximum number of bytes per read.
 const READ_BUFFER_BYTES: usize = 64 * 1024;
@@ -21,22 +21,22 @@ thread_local! {
 
 /// The socket of a connection, with its TLS session if it has one.
 #[derive(Debug)]
-pub(crate) struct Transport<S = Socket> {
+pub(crate) struct ClientTransport<S = ClientSocket> {
     socket: S,
     tls: Option<Box<TlsSession>>,
-    messages: Option<Box<MessageFraming>>,
+    messages: Option<Box<TransportFramingState>>,
     // Output for the socket. The first `sent` bytes are already written.
     wire: Vec<u8>,
     sent: usize,
 }
 
 /// A transport whose socket is not registered with any event loop, so that it can move between worker threads.
-pub(crate) type Detached = Transport<socket::Detached>;
+pub(crate) type UnregisteredTransport = ClientTransport<socket::UnregisteredSocket>;
 
 /// State of the message framing (WebSocket) around the stream.
 #[derive(Debug)]
-struct MessageFraming {
-    subprotocol: Box<dyn Subprotocol>,
+struct TransportFramingState {
+    subprotocol: Box<dyn TransportFraming>,
     /// Whether input that arrived with the HTTP upgrade may still be unprocessed.
     has_more: bool,
     /// Whether the client has stopped sending.
@@ -45,7 +45,7 @@ struct MessageFraming {
 
 /// Why the transport ended.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum TransportError {
+pub(crate) enum ClientTransportError {
     /// The socket failed.
     #[error(transparent)]
     Socket(#[from] io::Error),
@@ -56,18 +56,18 @@ pub(crate) enum TransportError {
 
 /// Result of a successful read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ReadOutcome {
+pub(crate) enum TransportReadOutcome {
     /// Data arrived.
     Some,
     /// The peer has closed its side.
     End,
 }
 
-// === impl Detached ===
+// === impl UnregisteredTransport ===
 
-impl Detached {
+impl UnregisteredTransport {
     /// Wraps a newly accepted socket.
-    pub(crate) fn new(socket: impl Into<socket::Detached>) -> Self {
+    pub(crate) fn new(socket: impl Into<socket::UnregisteredSocket>) -> Self {
         Self {
             socket: socket.into(),
             tls: None,
@@ -81,9 +81,9 @@ impl Detached {
     pub(crate) fn upgraded(
         socket: std::net::TcpStream,
         tls: Option<TlsSession>,
-        subprotocol: Box<dyn Subprotocol>,
+        subprotocol: Box<dyn TransportFraming>,
     ) -> Self {
-        let messages = MessageFraming {
+        let messages = TransportFramingState {
             subprotocol,
             has_more: true,
             has_ended: false,
@@ -91,20 +91,23 @@ impl Detached {
         Self {
             tls: tls.map(Box::new),
             messages: Some(Box::new(messages)),
-            ..Self::new(socket::Detached::Tcp(socket))
+            ..Self::new(socket::UnregisteredSocket::Tcp(socket))
         }
     }
 
     /// Registers the socket with this worker thread's event loop.
-    pub(crate) fn attach(self) -> io::Result<Transport> {
-        self.with_socket(socket::Detached::attach)
+    pub(crate) fn attach(self) -> io::Result<ClientTransport> {
+        self.with_socket(socket::UnregisteredSocket::attach)
     }
 }
 
-// === impl Transport ===
+// === impl ClientTransport ===
 
-impl<S> Transport<S> {
-    fn with_socket<T>(self, change: impl FnOnce(S) -> io::Result<T>) -> io::Result<Transport<T>> {
+impl<S> ClientTransport<S> {
+    fn with_socket<T>(
+        self,
+        change: impl FnOnce(S) -> io::Result<T>,
+    ) -> io::Result<ClientTransport<T>> {
         let Self {
             socket,
             tls,
@@ -112,7 +115,7 @@ impl<S> Transport<S> {
             wire,
             sent,
         } = self;
-        Ok(Transport {
+        Ok(ClientTransport {
             socket: change(socket)?,
             tls,
             messages,
@@ -122,11 +125,11 @@ impl<S> Transport<S> {
     }
 }
 
-impl Transport {
+impl ClientTransport {
     /// Starts TLS. `host` is the domain from the stream header, if the client has sent one.
-    pub(crate) fn secure(
+    pub(crate) fn start_tls(
         &mut self,
-        acceptor: &Acceptor,
+        acceptor: &ClientTlsAcceptor,
         host: Option<&str>,
     ) -> Result<(), TlsError> {
         self.tls = Some(Box::new(acceptor.session_for(host)?));
@@ -155,7 +158,7 @@ impl Transport {
     }
 
     /// Whether the peer closed its side before the key exchange, so that the handshake cannot complete.
-    pub(crate) fn has_given_up(&self) -> bool {
+    pub(crate) fn closed_before_key_exchange(&self) -> bool {
         self.awaits_key_exchange() && self.socket.is_closed_by_peer()
     }
 
@@ -164,30 +167,30 @@ impl Transport {
         &mut self,
         cx: &mut Context<'_>,
         plaintext: &mut BytesMut,
-    ) -> Poll<Result<ReadOutcome, TransportError>> {
+    ) -> Poll<Result<TransportReadOutcome, ClientTransportError>> {
         let Some(mut messages) = self.messages.take() else {
             return self.poll_plaintext(cx, plaintext);
         };
         let mut received = BytesMut::new();
         let read = if messages.has_ended {
-            Poll::Ready(Ok(ReadOutcome::End))
+            Poll::Ready(Ok(TransportReadOutcome::End))
         } else if std::mem::take(&mut messages.has_more) {
-            Poll::Ready(Ok(ReadOutcome::Some))
+            Poll::Ready(Ok(TransportReadOutcome::Some))
         } else {
             self.poll_plaintext(cx, &mut received)
         };
         let read = match read {
             // The peer may have sent data before closing.
-            Poll::Ready(Ok(read)) if read == ReadOutcome::Some || !received.is_empty() => {
+            Poll::Ready(Ok(read)) if read == TransportReadOutcome::Some || !received.is_empty() => {
                 let mut answer = BytesMut::new();
                 let subprotocol = &mut messages.subprotocol;
                 messages.has_ended = !subprotocol.receive(&received, plaintext, &mut answer);
                 let ended = if messages.has_ended {
-                    ReadOutcome::End
+                    TransportReadOutcome::End
                 } else {
                     read
                 };
-                let answered = self.write(&answer).map_err(TransportError::from);
+                let answered = self.write(&answer).map_err(ClientTransportError::from);
                 Poll::Ready(answered.map(|()| ended))
             }
             other => other,
@@ -201,25 +204,25 @@ impl Transport {
         &mut self,
         cx: &mut Context<'_>,
         plaintext: &mut BytesMut,
-    ) -> Poll<Result<ReadOutcome, TransportError>> {
+    ) -> Poll<Result<TransportReadOutcome, ClientTransportError>> {
         SCRATCH.with_borrow_mut(|scratch| {
             let mut buffer = ReadBuf::new(scratch);
             std::task::ready!(self.socket.poll_read(cx, &mut buffer))?;
             let arrived = buffer.filled();
             if arrived.is_empty() {
-                return Poll::Ready(Ok(ReadOutcome::End));
+                return Poll::Ready(Ok(TransportReadOutcome::End));
             }
             let Some(tls) = &mut self.tls else {
                 plaintext.extend_from_slice(arrived);
-                return Poll::Ready(Ok(ReadOutcome::Some));
+                return Poll::Ready(Ok(TransportReadOutcome::Some));
             };
             let received = tls.receive(arrived, plaintext);
             tls.take_urgent_output(&mut self.wire);
             received?;
             Poll::Ready(Ok(if tls.peer_closed() {
-                ReadOutcome::End
+                TransportReadOutcome::End
             } else {
-                ReadOutcome::Some
+                TransportReadOutcome::Some
             }))
         })
     }
@@ -290,7 +293,7 @@ impl Transport {
     }
 
     /// Deregisters the socket from this worker thread's event loop.
-    pub(crate) fn detach(self) -> io::Result<Detached> {
-        self.with_socket(Socket::detach)
+    pub(crate) fn detach(self) -> io::Result<UnregisteredTransport> {
+        self.with_socket(ClientSocket::detach)
     }
 }

@@ -4,41 +4,41 @@ use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use rookery_stream::Subprotocol;
+use rookery_stream::TransportFraming;
 use rookery_tls::TlsSession;
 use tokio::io::DuplexStream;
 
 use crate::admission::ConnectionPermit;
 use crate::connection::{self, AcceptedConnection};
-use crate::context::ConnectionContext;
-use crate::metrics::{Listener, Rejection};
-use crate::transport::Detached;
+use crate::context::ClientConnectionContext;
+use crate::metrics::{ClientListenerKind, ConnectionRejectReason};
+use crate::transport::UnregisteredTransport;
 
 /// Capacity of the pipe between the HTTP listener and a connection, in bytes per direction.
 const PIPE_BYTES: usize = 64 * 1024;
 
 /// Admits WebSocket and BOSH clients. Cheap to clone.
 #[derive(Clone, Debug)]
-pub struct WebClients {
-    context: Arc<ConnectionContext>,
+pub struct WebClientAcceptor {
+    context: Arc<ClientConnectionContext>,
     /// Round-robin counter that picks the next worker thread.
     next: Arc<AtomicUsize>,
 }
 
 /// Permit for one admitted WebSocket or BOSH client to open its connection.
 #[derive(Debug)]
-pub struct WebPermit {
-    clients: WebClients,
-    listener: Listener,
+pub struct WebClientPermit {
+    clients: WebClientAcceptor,
+    listener: ClientListenerKind,
     peer: SocketAddr,
     is_https: bool,
     permit: ConnectionPermit,
 }
 
-// === impl WebClients ===
+// === impl WebClientAcceptor ===
 
-impl WebClients {
-    pub(crate) fn new(context: Arc<ConnectionContext>) -> Self {
+impl WebClientAcceptor {
+    pub(crate) fn new(context: Arc<ClientConnectionContext>) -> Self {
         Self {
             context,
             next: Arc::default(),
@@ -46,7 +46,7 @@ impl WebClients {
     }
 
     /// Sets the `listener_up` metric of an HTTP transport.
-    pub fn bound(&self, listener: Listener, is_bound: bool) {
+    pub fn set_listener_up(&self, listener: ClientListenerKind, is_bound: bool) {
         let up = self.context.metrics.up.of(listener);
         up.set(i64::from(is_bound));
     }
@@ -62,10 +62,10 @@ impl WebClients {
     /// Returns the reason for rejecting the client.
     pub async fn admit(
         &self,
-        listener: Listener,
+        listener: ClientListenerKind,
         peer: SocketAddr,
         is_https: bool,
-    ) -> Result<WebPermit, Rejection> {
+    ) -> Result<WebClientPermit, ConnectionRejectReason> {
         let context = &self.context;
         let turn = context.login_limit.enter().await;
         let admitted = context
@@ -75,7 +75,7 @@ impl WebClients {
             context.metrics.rejected.of(listener, *reason).increment();
         })?;
         context.metrics.accepted.of(listener).increment();
-        Ok(WebPermit {
+        Ok(WebClientPermit {
             clients: self.clone(),
             listener,
             peer,
@@ -85,13 +85,14 @@ impl WebClients {
     }
 }
 
-// === impl WebPermit ===
+// === impl WebClientPermit ===
 
-impl WebPermit {
+impl WebClientPermit {
     /// Opens a connection over an in-memory pipe. Returns `None` if the node has just stopped.
     pub fn pipe(self) -> Option<DuplexStream> {
         let (outside, inside) = tokio::io::duplex(PIPE_BYTES);
-        self.start(Detached::new(inside)).then_some(outside)
+        self.start(UnregisteredTransport::new(inside))
+            .then_some(outside)
     }
 
     /// Takes over a connection that was upgraded from HTTP. Returns `false` if the node has just stopped.
@@ -99,13 +100,13 @@ impl WebPermit {
         self,
         socket: TcpStream,
         tls: Option<TlsSession>,
-        subprotocol: Box<dyn Subprotocol>,
+        subprotocol: Box<dyn TransportFraming>,
     ) -> bool {
-        self.start(Detached::upgraded(socket, tls, subprotocol))
+        self.start(UnregisteredTransport::upgraded(socket, tls, subprotocol))
     }
 
-    fn start(self, transport: Detached) -> bool {
-        let WebClients { context, next } = self.clients;
+    fn start(self, transport: UnregisteredTransport) -> bool {
+        let WebClientAcceptor { context, next } = self.clients;
         let accepted = AcceptedConnection {
             listener: self.listener,
             transport,

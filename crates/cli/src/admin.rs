@@ -1,10 +1,10 @@
 //! `rookery admin`: tokens for the administration API.
 
 use clap::{Subcommand, ValueEnum};
-use rookery_admin::Role;
+use rookery_admin::AdminRole;
 use rookery_admin::access;
 
-use crate::exit::Failure;
+use crate::exit::CliError;
 use crate::output;
 
 #[derive(Debug, Subcommand)]
@@ -30,13 +30,13 @@ pub(crate) enum RoleArg {
     Admin,
 }
 
-pub(crate) fn execute(AdminCommand::Token { name, role }: AdminCommand) -> Result<(), Failure> {
+pub(crate) fn execute(AdminCommand::Token { name, role }: AdminCommand) -> Result<(), CliError> {
     let made = access::new_token();
-    let (token, hash) = made.map_err(|error| Failure::Failed(error.to_string()))?;
+    let (token, hash) = made.map_err(|error| CliError::Failed(error.to_string()))?;
     let role = match role {
-        RoleArg::Read => Role::Read,
-        RoleArg::Operate => Role::Operate,
-        RoleArg::Admin => Role::Admin,
+        RoleArg::Read => AdminRole::Read,
+        RoleArg::Operate => AdminRole::Operate,
+        RoleArg::Admin => AdminRole::Admin,
     };
     // A JSON string is also a valid TOML string.
     let name = serde_json::Value::String(name);

@@ -2,17 +2,17 @@
 
 use clap::{Args, Subcommand};
 use rookery_admin::cluster::Cluster;
-use rookery_admin::{Client, Request, Response};
+use rookery_admin::{AdminClient, Request, Response};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::exit::Failure;
+use crate::exit::CliError;
 use crate::output;
-use crate::overview::{self, Column};
-use crate::rebalance::{Rebalance, rebalance};
+use crate::overview::{self, NodeTableColumn};
+use crate::rebalance::{RebalanceArgs, rebalance};
 use crate::reform::reform;
 use crate::user::unexpected;
-use rookery_config::Config;
+use rookery_config::RookeryConfig;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClusterCommand {
@@ -23,7 +23,7 @@ pub(crate) enum ClusterCommand {
     /// Check the cluster's health and print its problems: exit code 0 or 3; for monitoring
     Check(OutputFormat),
     /// Move sessions from overloaded nodes to the others, for example after adding nodes
-    Rebalance(Rebalance),
+    Rebalance(RebalanceArgs),
     /// Recover as a new cluster after a majority of the voters is permanently lost
     Reform {
         /// Confirm by giving the id of the lost cluster
@@ -53,14 +53,14 @@ pub(crate) struct OutputFormat {
 
 /// A connection to the running node.
 #[derive(Debug)]
-pub(crate) struct RunningNode(Client);
+pub(crate) struct NodeConnection(AdminClient);
 
-pub(crate) fn execute(command: ClusterCommand, config: &Config) -> Result<(), Failure> {
-    let cluster = || RunningNode::connect(config)?.cluster();
+pub(crate) fn execute(command: ClusterCommand, config: &RookeryConfig) -> Result<(), CliError> {
+    let cluster = || NodeConnection::connect(config)?.cluster();
     match command {
         ClusterCommand::Status(form) => form.print(&cluster()?, overview::status),
         ClusterCommand::Members(form) => form.print(&cluster()?, |cluster| {
-            use Column::{Address, Node, Role, State};
+            use NodeTableColumn::{Address, Node, Role, State};
             overview::table(cluster, &[Node, Address, Role, State])
         }),
         ClusterCommand::Check(form) => check(form, &cluster()?),
@@ -69,14 +69,14 @@ pub(crate) fn execute(command: ClusterCommand, config: &Config) -> Result<(), Fa
     }
 }
 
-pub(crate) fn raft(command: RaftCommand, config: &Config) -> Result<(), Failure> {
-    let mut server = RunningNode::connect(config)?;
+pub(crate) fn raft(command: RaftCommand, config: &RookeryConfig) -> Result<(), CliError> {
+    let mut server = NodeConnection::connect(config)?;
     let cluster = server.cluster()?;
     match command {
-        RaftCommand::Status(form) => form.print(&cluster, overview::log),
+        RaftCommand::Status(form) => form.print(&cluster, overview::raft_status),
         RaftCommand::TransferLeader { node } => {
             let to = node.map(|name| find(&cluster, &name)).transpose()?;
-            match server.ask(&Request::TransferLeader { to })? {
+            match server.request(&Request::TransferLeader { to })? {
                 Response::Leader { node } => output::print(&format!("node {node} leads\n")),
                 other => Err(unexpected(other)),
             }
@@ -84,7 +84,7 @@ pub(crate) fn raft(command: RaftCommand, config: &Config) -> Result<(), Failure>
     }
 }
 
-fn check(form: OutputFormat, cluster: &Cluster) -> Result<(), Failure> {
+fn check(form: OutputFormat, cluster: &Cluster) -> Result<(), CliError> {
     let problems = cluster.problems();
     if form.json {
         form.print(&problems, |_| String::new())?;
@@ -93,12 +93,12 @@ fn check(form: OutputFormat, cluster: &Cluster) -> Result<(), Failure> {
     }
     match problems.as_slice() {
         [] => Ok(()),
-        problems => Err(Failure::RefusedWithDetails(problems.to_vec())),
+        problems => Err(CliError::RefusedWithDetails(problems.to_vec())),
     }
 }
 
 /// Finds a node by its id, its address, or the host part of its address.
-pub(crate) fn find(cluster: &Cluster, name: &str) -> Result<u64, Failure> {
+pub(crate) fn find(cluster: &Cluster, name: &str) -> Result<u64, CliError> {
     let named = |address: &str| {
         let host = address.rsplit_once(':').map(|(host, _)| host);
         address == name || host == Some(name)
@@ -109,10 +109,10 @@ pub(crate) fn find(cluster: &Cluster, name: &str) -> Result<u64, Failure> {
         .filter(|node| node.id.to_string() == name || named(&node.address));
     match (meant.next(), meant.next()) {
         (Some(node), None) => Ok(node.id),
-        (Some(_), Some(_)) => Err(Failure::Usage(format!(
+        (Some(_), Some(_)) => Err(CliError::Usage(format!(
             "{name} is the host of several nodes: name one by its id"
         ))),
-        (None, _) => Err(Failure::Usage(format!(
+        (None, _) => Err(CliError::Usage(format!(
             "there is no node {name}; `rookery node list` lists them"
         ))),
     }
@@ -125,36 +125,36 @@ impl OutputFormat {
         self,
         value: &T,
         text: impl FnOnce(&T) -> String,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), CliError> {
         if !self.json {
             return output::print_table(value, text);
         }
         let json = serde_json::to_string_pretty(value);
-        let json = json.map_err(|error| Failure::Failed(error.to_string()))?;
+        let json = json.map_err(|error| CliError::Failed(error.to_string()))?;
         output::print_document(&(json + "\n"))
     }
 }
 
-// === impl RunningNode ===
+// === impl NodeConnection ===
 
-impl RunningNode {
+impl NodeConnection {
     /// Connects to the node with this configuration, which must be running.
-    pub(crate) fn connect(config: &Config) -> Result<Self, Failure> {
+    pub(crate) fn connect(config: &RookeryConfig) -> Result<Self, CliError> {
         let socket = config.admin_socket();
-        Client::connect(&socket)?.map(Self).ok_or_else(|| {
-            Failure::Absent(format!(
+        AdminClient::connect(&socket)?.map(Self).ok_or_else(|| {
+            CliError::NoServer(format!(
                 "no server answers on {}: run this where a node runs, with its configuration (--config)",
                 socket.display()
             ))
         })
     }
 
-    pub(crate) fn ask(&mut self, request: &Request) -> Result<Response, Failure> {
+    pub(crate) fn request(&mut self, request: &Request) -> Result<Response, CliError> {
         Ok(self.0.request(request)?)
     }
 
-    pub(crate) fn cluster(&mut self) -> Result<Cluster, Failure> {
-        match self.ask(&Request::ClusterStatus)? {
+    pub(crate) fn cluster(&mut self) -> Result<Cluster, CliError> {
+        match self.request(&Request::ClusterStatus)? {
             Response::Cluster(cluster) => Ok(cluster),
             other => Err(unexpected(other)),
         }

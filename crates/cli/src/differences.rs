@@ -2,14 +2,14 @@
 
 use rookery_admin::{Difference, Request, Response};
 
-use crate::cluster::{OutputFormat, RunningNode};
-use crate::exit::Failure;
+use crate::cluster::{NodeConnection, OutputFormat};
+use crate::exit::CliError;
 use crate::user::unexpected;
-use rookery_config::Config;
+use rookery_config::RookeryConfig;
 
-pub(crate) fn print(form: OutputFormat, config: &Config) -> Result<(), Failure> {
-    let mut server = RunningNode::connect(config)?;
-    let differences = match server.ask(&Request::CompareSettings)? {
+pub(crate) fn print(form: OutputFormat, config: &RookeryConfig) -> Result<(), CliError> {
+    let mut server = NodeConnection::connect(config)?;
+    let differences = match server.request(&Request::CompareSettings)? {
         Response::Settings { differences } => differences,
         other => return Err(unexpected(other)),
     };
@@ -18,7 +18,7 @@ pub(crate) fn print(form: OutputFormat, config: &Config) -> Result<(), Failure> 
         return Ok(());
     }
     let pending = differences.iter().filter(|it| it.needs_restart).count();
-    Err(Failure::Refused(format!(
+    Err(CliError::Refused(format!(
         "the running server differs from its file: {} in all, {pending} until it restarts",
         differences.len()
     )))

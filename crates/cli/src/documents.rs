@@ -4,19 +4,19 @@ use std::fmt::Write;
 use std::sync::Arc;
 
 use clap_complete::Shell;
-use rookery_auth::{Accounts, Authenticator, Services};
-use rookery_extension::{Features, Hosts};
+use rookery_auth::{AccountManager, Authenticator, AuthenticatorServices};
+use rookery_extension::{InstalledFeatures, VirtualHosts};
 use rookery_features::support;
-use rookery_lifecycle::{Clock, Settings, TaskScope};
+use rookery_lifecycle::{Clock, ReloadableSettings, TaskScope};
 use rookery_storage::memory::MemoryStore;
-use rookery_storage::message_log::MemoryLog;
-use rookery_telemetry::{Description, Kind, Registry};
+use rookery_storage::message_log::MemoryMessageLog;
+use rookery_telemetry::{MetricDescription, MetricKind, MetricRegistry};
 use rookery_web::{SERIES, process};
 use serde_json::{Value, json};
 
-use crate::exit::Failure;
-use rookery_config::Config;
-use rookery_node::StartError;
+use crate::exit::CliError;
+use rookery_config::RookeryConfig;
+use rookery_node::NodeError;
 
 const METRICS_HEAD: &str = "\
 # Metrics
@@ -45,14 +45,14 @@ pub(crate) struct MetricInfo {
 }
 
 /// Renders the metrics reference as Markdown.
-pub(crate) fn metrics_reference() -> Result<String, Failure> {
+pub(crate) fn metrics_reference() -> Result<String, CliError> {
     let mut text = METRICS_HEAD.to_owned();
     for MetricInfo {
         name,
         kind,
         labels,
         help,
-    } in rows()?
+    } in all_metrics()?
     {
         let labels: Vec<String> = labels.iter().map(label_text).collect();
         let line = writeln!(
@@ -66,14 +66,14 @@ pub(crate) fn metrics_reference() -> Result<String, Failure> {
 }
 
 /// Lists the metrics as text, one per line.
-pub(crate) fn metrics_text() -> Result<String, Failure> {
+pub(crate) fn metrics_text() -> Result<String, CliError> {
     let mut text = String::new();
     for MetricInfo {
         name,
         kind,
         labels,
         help,
-    } in rows()?
+    } in all_metrics()?
     {
         let labels: Vec<&str> = labels.iter().map(|(label, _)| *label).collect();
         let line = writeln!(text, "{name} {kind} [{}] {help}", labels.join(","));
@@ -83,8 +83,8 @@ pub(crate) fn metrics_text() -> Result<String, Failure> {
 }
 
 /// Lists the metrics as JSON.
-pub(crate) fn metrics_json() -> Result<String, Failure> {
-    let rows = rows()?.into_iter().map(
+pub(crate) fn metrics_json() -> Result<String, CliError> {
+    let rows = all_metrics()?.into_iter().map(
         |MetricInfo {
              name,
              kind,
@@ -109,20 +109,20 @@ pub(crate) fn completions(shell: Shell, mut command: clap::Command) -> String {
 }
 
 /// The manual page.
-pub(crate) fn man(command: clap::Command) -> Result<String, Failure> {
+pub(crate) fn man(command: clap::Command) -> Result<String, CliError> {
     let mut text = Vec::new();
     let written = clap_mangen::Man::new(command).render(&mut text);
-    written.map_err(StartError::Output)?;
+    written.map_err(NodeError::Output)?;
     Ok(String::from_utf8_lossy(&text).into_owned())
 }
 
 /// The table of supported standards.
-pub(crate) fn support() -> Result<String, Failure> {
+pub(crate) fn support() -> Result<String, CliError> {
     Ok(support::support_table(features()?.specs()))
 }
 
 /// The DOAP file (XEP-0453), which lists the supported standards.
-pub(crate) fn doap() -> Result<String, Failure> {
+pub(crate) fn doap() -> Result<String, CliError> {
     Ok(support::doap(features()?.specs()))
 }
 
@@ -131,13 +131,17 @@ pub(crate) fn openapi() -> String {
     format!("{:#}\n", rookery_admin::openapi::document())
 }
 
-fn features() -> Result<Features, StartError> {
+fn features() -> Result<InstalledFeatures, NodeError> {
     // Nothing runs on this runtime: the features are only built to list their specifications.
     let runtime = tokio::runtime::Builder::new_current_thread().build();
-    let runtime = runtime.map_err(StartError::Threads)?;
-    let (config, clock, metrics) = (Config::default(), Clock::system(), Registry::new());
+    let runtime = runtime.map_err(NodeError::Threads)?;
+    let (config, clock, metrics) = (
+        RookeryConfig::default(),
+        Clock::system(),
+        MetricRegistry::new(),
+    );
     let store = Arc::new(MemoryStore::new());
-    let services = Services {
+    let services = AuthenticatorServices {
         store: store.clone(),
         scope: TaskScope::new("documents", runtime.handle().clone(), 1),
         clock: clock.clone(),
@@ -146,23 +150,23 @@ fn features() -> Result<Features, StartError> {
     };
     let authenticator = Authenticator::new(&config.auth, [], services);
     let hashing = authenticator.hashing().clone();
-    let parts = rookery_features::FeatureContext {
+    let parts = rookery_features::FeatureDependencies {
         clock,
-        accounts: Accounts::new(&config.auth, [], store.clone(), hashing)
+        accounts: AccountManager::new(&config.auth, [], store.clone(), hashing)
             .with_clients(authenticator.clients().clone()),
         store,
-        log: Arc::new(MemoryLog::new()),
-        archive: Settings::new(config.archive),
+        log: Arc::new(MemoryMessageLog::new()),
+        archive: ReloadableSettings::new(config.archive),
         files: None,
-        hosts: Hosts::default(),
+        hosts: VirtualHosts::default(),
         metrics,
     };
-    rookery_node::features(&Settings::new(config.features), &parts)
+    rookery_node::features(&ReloadableSettings::new(config.features), &parts)
 }
 
 /// All metrics, in the order of their names.
-pub(crate) fn rows() -> Result<Vec<MetricInfo>, Failure> {
-    let described = |Description {
+pub(crate) fn all_metrics() -> Result<Vec<MetricInfo>, CliError> {
+    let described = |MetricDescription {
                          name,
                          kind,
                          labels,
@@ -170,9 +174,9 @@ pub(crate) fn rows() -> Result<Vec<MetricInfo>, Failure> {
                      }| MetricInfo {
         name,
         kind: match kind {
-            Kind::Counter => "counter",
-            Kind::Gauge => "gauge",
-            Kind::Histogram => "histogram",
+            MetricKind::Counter => "counter",
+            MetricKind::Gauge => "gauge",
+            MetricKind::Histogram => "histogram",
         },
         labels,
         help,

@@ -3,14 +3,14 @@
 use std::io;
 use std::process::ExitCode;
 
-use rookery_admin::ClientError;
+use rookery_admin::AdminClientError;
 
-use rookery_config::Problems;
-use rookery_node::StartError;
+use rookery_config::ConfigProblems;
+use rookery_node::NodeError;
 
 /// The exit codes. Scripts rely on them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Exit {
+pub enum CliExitCode {
     /// The command succeeded.
     Done = 0,
     /// The command failed; a retry may succeed.
@@ -20,23 +20,23 @@ pub enum Exit {
     /// The command was refused; a retry will not help.
     Refused = 3,
     /// The running server does not answer.
-    Silent = 4,
+    NoResponse = 4,
     /// The command did only part of its work.
-    Partly = 5,
+    Partial = 5,
 }
 
 /// Why a command failed.
 #[derive(Debug, thiserror::Error)]
-pub enum Failure {
+pub enum CliError {
     /// The configuration is wrong.
     #[error(transparent)]
-    Config(#[from] Problems),
+    Config(#[from] ConfigProblems),
     /// The server did not start, or the store was not opened.
     #[error(transparent)]
-    Start(#[from] StartError),
+    Start(#[from] NodeError),
     /// The running server was not reached.
     #[error(transparent)]
-    Client(#[from] ClientError),
+    Client(#[from] AdminClientError),
     /// The command line contradicts itself.
     #[error("{0}")]
     Usage(String),
@@ -51,10 +51,10 @@ pub enum Failure {
     Failed(String),
     /// The command needs a running server, and there is none.
     #[error("{0}")]
-    Absent(String),
+    NoServer(String),
     /// Only some of the items were processed.
     #[error("{0}")]
-    Partly(String),
+    Partial(String),
     /// A file could not be read.
     #[error("cannot read {0}: {1}")]
     Unreadable(String, io::Error),
@@ -68,22 +68,22 @@ pub enum Failure {
 
 // === impl ExitCode ===
 
-impl From<Exit> for ExitCode {
-    fn from(exit: Exit) -> Self {
+impl From<CliExitCode> for ExitCode {
+    fn from(exit: CliExitCode) -> Self {
         Self::from(match exit {
-            Exit::Done => 0_u8,
-            Exit::Failed => 1,
-            Exit::Usage => 2,
-            Exit::Refused => 3,
-            Exit::Silent => 4,
-            Exit::Partly => 5,
+            CliExitCode::Done => 0_u8,
+            CliExitCode::Failed => 1,
+            CliExitCode::Usage => 2,
+            CliExitCode::Refused => 3,
+            CliExitCode::NoResponse => 4,
+            CliExitCode::Partial => 5,
         })
     }
 }
 
-// === impl Failure ===
+// === impl CliError ===
 
-impl Failure {
+impl CliError {
     /// The lines of the error message. Only configuration, start-up and detailed errors span lines; in any other, a
     /// line break is untrusted data and stays within one line.
     pub(crate) fn lines(&self) -> Vec<String> {
@@ -97,18 +97,20 @@ impl Failure {
     }
 
     /// The process exit code for this error.
-    pub fn exit(&self) -> Exit {
+    pub fn exit(&self) -> CliExitCode {
         match self {
-            Self::Config(_) | Self::Password(_) | Self::Usage(_) => Exit::Usage,
-            Self::Start(error) if error.is_configuration() => Exit::Usage,
-            Self::Client(ClientError::Silent(_)) | Self::Absent(_) => Exit::Silent,
-            Self::Refused(_) | Self::RefusedWithDetails(_) => Exit::Refused,
-            Self::Partly(_) => Exit::Partly,
+            Self::Config(_) | Self::Password(_) | Self::Usage(_) => CliExitCode::Usage,
+            Self::Start(error) if error.is_configuration_error() => CliExitCode::Usage,
+            Self::Client(AdminClientError::Timeout(_)) | Self::NoServer(_) => {
+                CliExitCode::NoResponse
+            }
+            Self::Refused(_) | Self::RefusedWithDetails(_) => CliExitCode::Refused,
+            Self::Partial(_) => CliExitCode::Partial,
             Self::Start(_)
             | Self::Client(_)
             | Self::Failed(_)
             | Self::Unreadable(..)
-            | Self::Output(_) => Exit::Failed,
+            | Self::Output(_) => CliExitCode::Failed,
         }
     }
 }

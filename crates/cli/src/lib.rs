@@ -26,9 +26,9 @@ use std::path::PathBuf;
 use clap::{CommandFactory, Parser, Subcommand, ValueEnum};
 use clap_complete::Shell;
 
-pub use exit::{Exit, Failure};
+pub use exit::{CliError, CliExitCode};
 
-use rookery_config::{self as config, Loaded, Sources, example, reference};
+use rookery_config::{self as config, ConfigSources, LoadedConfig, example, reference};
 use rookery_node::build;
 
 const AFTER_HELP: &str = "\
@@ -50,11 +50,11 @@ struct Cli {
     #[arg(long, global = true, value_name = "FILE", env = "ROOKERY_CONFIG")]
     config: Option<PathBuf>,
     #[command(subcommand)]
-    command: Option<Command>,
+    command: Option<CliCommand>,
 }
 
 #[derive(Debug, Subcommand)]
-enum Command {
+enum CliCommand {
     /// Run the server until SIGTERM or SIGINT
     Serve,
     /// Check a configuration and print all its problems
@@ -91,9 +91,9 @@ enum Command {
     Backup(backup::BackupCommand),
     /// Check and repair the message log while the server is stopped
     #[command(subcommand)]
-    Log(log::LogCommand),
+    Log(log::MessageLogCommand),
     /// Benchmark any XMPP server
-    Bench(Box<rookery_bench::Command>),
+    Bench(Box<rookery_bench::BenchCommand>),
     /// Test a running server from the outside: exit code 0 or 1
     #[command(subcommand)]
     Check(check::CheckCommand),
@@ -129,8 +129,8 @@ enum MetricsCommand {
     /// List every metric with its labels
     List {
         /// The output format
-        #[arg(long, value_enum, default_value_t = Format::Text)]
-        format: Format,
+        #[arg(long, value_enum, default_value_t = MetricsListFormat::Text)]
+        format: MetricsListFormat,
     },
     /// Print the reference of all metrics as Markdown
     Reference,
@@ -147,7 +147,7 @@ enum DocsCommand {
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
-enum Format {
+enum MetricsListFormat {
     Text,
     Json,
     /// Markdown, like the reference
@@ -155,67 +155,72 @@ enum Format {
 }
 
 /// Runs the command given on the command line, and prints any error to standard error.
-pub fn run() -> Exit {
+pub fn run() -> CliExitCode {
     match execute(Cli::parse()) {
-        Ok(()) => Exit::Done,
+        Ok(()) => CliExitCode::Done,
         Err(failure) => {
             for line in failure.lines() {
-                output::complain(&line);
+                output::print_error(&line);
             }
             failure.exit()
         }
     }
 }
 
-fn execute(cli: Cli) -> Result<(), Failure> {
+fn execute(cli: Cli) -> Result<(), CliError> {
     let file = cli.config;
-    match cli.command.unwrap_or(Command::Serve) {
-        Command::Serve => Ok(rookery_node::serve(load(file)?)?),
-        Command::CheckConfig { file: named } => check_config(named.or(file)),
-        Command::Config(ConfigCommand::Diff(form)) => differences::print(form, &load(file)?.config),
-        Command::Config(ConfigCommand::Reference) => output::print_document(&reference::text()),
-        Command::Config(ConfigCommand::Example) => output::print_document(&example::text()),
-        Command::User(command) => user::execute(command, &load(file)?.config),
-        Command::Room(command) => room::execute(command, &load(file)?.config),
-        Command::S2s(command) => s2s::execute(command, || Ok(load(file)?.config)),
-        Command::Cluster(command) => cluster::execute(command, &load(file)?.config),
-        Command::Node(command) => node::execute(command, &load(file)?.config),
-        Command::Raft(command) => cluster::raft(command, &load(file)?.config),
-        Command::Admin(command) => admin::execute(command),
-        Command::Backup(command) => backup::execute(command, &load(file)?.config),
-        Command::Log(command) => log::execute(command, &load(file)?.config),
-        Command::Bench(command) => bench::execute(&command),
-        Command::Check(command) => check::execute(command, || Ok(load(file)?.config)),
-        Command::Metrics(MetricsCommand::List {
-            format: Format::Text,
+    match cli.command.unwrap_or(CliCommand::Serve) {
+        CliCommand::Serve => Ok(rookery_node::serve(load(file)?)?),
+        CliCommand::CheckConfig { file: named } => check_config(named.or(file)),
+        CliCommand::Config(ConfigCommand::Diff(form)) => {
+            differences::print(form, &load(file)?.config)
+        }
+        CliCommand::Config(ConfigCommand::Reference) => output::print_document(&reference::text()),
+        CliCommand::Config(ConfigCommand::Example) => output::print_document(&example::text()),
+        CliCommand::User(command) => user::execute(command, &load(file)?.config),
+        CliCommand::Room(command) => room::execute(command, &load(file)?.config),
+        CliCommand::S2s(command) => s2s::execute(command, || Ok(load(file)?.config)),
+        CliCommand::Cluster(command) => cluster::execute(command, &load(file)?.config),
+        CliCommand::Node(command) => node::execute(command, &load(file)?.config),
+        CliCommand::Raft(command) => cluster::raft(command, &load(file)?.config),
+        CliCommand::Admin(command) => admin::execute(command),
+        CliCommand::Backup(command) => backup::execute(command, &load(file)?.config),
+        CliCommand::Log(command) => log::execute(command, &load(file)?.config),
+        CliCommand::Bench(command) => bench::execute(&command),
+        CliCommand::Check(command) => check::execute(command, || Ok(load(file)?.config)),
+        CliCommand::Metrics(MetricsCommand::List {
+            format: MetricsListFormat::Text,
         }) => output::print_document(&documents::metrics_text()?),
-        Command::Metrics(MetricsCommand::List {
-            format: Format::Json,
+        CliCommand::Metrics(MetricsCommand::List {
+            format: MetricsListFormat::Json,
         }) => output::print_document(&documents::metrics_json()?),
-        Command::Metrics(
-            MetricsCommand::Reference | MetricsCommand::List { format: Format::Md },
+        CliCommand::Metrics(
+            MetricsCommand::Reference
+            | MetricsCommand::List {
+                format: MetricsListFormat::Md,
+            },
         ) => output::print_document(&documents::metrics_reference()?),
-        Command::Docs(DocsCommand::Support) => output::print_document(&documents::support()?),
-        Command::Docs(DocsCommand::Doap) => output::print_document(&documents::doap()?),
-        Command::Docs(DocsCommand::Openapi) => output::print_document(&documents::openapi()),
-        Command::Completions { shell } => {
+        CliCommand::Docs(DocsCommand::Support) => output::print_document(&documents::support()?),
+        CliCommand::Docs(DocsCommand::Doap) => output::print_document(&documents::doap()?),
+        CliCommand::Docs(DocsCommand::Openapi) => output::print_document(&documents::openapi()),
+        CliCommand::Completions { shell } => {
             output::print_document(&documents::completions(shell, Cli::command()))
         }
-        Command::Man => output::print_document(&documents::man(Cli::command())?),
-        Command::Version => output::print(&format!("{}\n", build::line())),
+        CliCommand::Man => output::print_document(&documents::man(Cli::command())?),
+        CliCommand::Version => output::print(&format!("{}\n", build::version_line())),
     }
 }
 
 /// Loads the configuration from `file`, or the default file, and the environment.
-fn load(file: Option<PathBuf>) -> Result<Loaded, Failure> {
+fn load(file: Option<PathBuf>) -> Result<LoadedConfig, CliError> {
     let text = |text: std::ffi::OsString| text.to_string_lossy().into_owned();
     let variables = std::env::vars_os()
         .map(|(name, value)| (text(name), text(value)))
         .collect();
-    Ok(config::load(&Sources { file, variables })?)
+    Ok(config::load(&ConfigSources { file, variables })?)
 }
 
-fn check_config(file: Option<PathBuf>) -> Result<(), Failure> {
+fn check_config(file: Option<PathBuf>) -> Result<(), CliError> {
     let loaded = load(file)?;
     let mut warnings = 0;
     for finding in rookery_node::check_certificates(&loaded.config)? {
@@ -224,16 +229,16 @@ fn check_config(file: Option<PathBuf>) -> Result<(), Failure> {
         } else {
             "note"
         };
-        output::complain(&format!("{kind}: {finding}"));
+        output::print_error(&format!("{kind}: {finding}"));
         warnings += usize::from(finding.is_certain);
     }
     let warnings = warnings + rookery_node::check_files(&loaded.config);
     let acme = rookery_node::acme_warning(&loaded.config);
-    let acme = acme.inspect(|warning| output::complain(&format!("warning: {warning}")));
+    let acme = acme.inspect(|warning| output::print_error(&format!("warning: {warning}")));
     let warnings = warnings + usize::from(acme.is_some());
     rookery_node::check_components(&loaded.config)?;
     rookery_node::check_federation_files(&loaded.config)?;
-    rookery_traces::check(&loaded.config.tracing).map_err(rookery_node::StartError::from)?;
+    rookery_traces::check(&loaded.config.tracing).map_err(rookery_node::NodeError::from)?;
     let place = match loaded.file {
         Some(file) => file.display().to_string(),
         None => "there is no rookery.toml here; the defaults and the environment".to_owned(),

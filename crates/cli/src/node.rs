@@ -6,12 +6,12 @@ use clap::{Args, Subcommand};
 use rookery_admin::cluster::{Cluster, Node, State};
 use rookery_admin::{Request, Response};
 
-use crate::cluster::{OutputFormat, RunningNode, find};
-use crate::exit::Failure;
+use crate::cluster::{NodeConnection, OutputFormat, find};
+use crate::exit::CliError;
 use crate::output;
-use crate::overview::{self, Column};
+use crate::overview::{self, NodeTableColumn};
 use crate::user::unexpected;
-use rookery_config::Config;
+use rookery_config::RookeryConfig;
 
 /// How often the remaining sessions are counted.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -46,19 +46,19 @@ pub(crate) struct DrainArgs {
     timeout: u64,
 }
 
-pub(crate) fn execute(command: NodeCommand, config: &Config) -> Result<(), Failure> {
-    let mut server = RunningNode::connect(config)?;
+pub(crate) fn execute(command: NodeCommand, config: &RookeryConfig) -> Result<(), CliError> {
+    let mut server = NodeConnection::connect(config)?;
     let cluster = server.cluster()?;
     match command {
         NodeCommand::List(form) => form.print(&cluster, |cluster| {
             overview::table(
                 cluster,
                 &[
-                    Column::Node,
-                    Column::Address,
-                    Column::State,
-                    Column::Sessions,
-                    Column::Leaving,
+                    NodeTableColumn::Node,
+                    NodeTableColumn::Address,
+                    NodeTableColumn::State,
+                    NodeTableColumn::Sessions,
+                    NodeTableColumn::Leaving,
                 ],
             )
         }),
@@ -68,7 +68,7 @@ pub(crate) fn execute(command: NodeCommand, config: &Config) -> Result<(), Failu
         }
         NodeCommand::Undrain { node } => {
             let node = resolve_node(&cluster, node.as_deref())?;
-            done(server.ask(&Request::UndrainNode { node })?)?;
+            done(server.request(&Request::UndrainNode { node })?)?;
             output::print(&format!("node {node} is back in service\n"))
         }
         NodeCommand::Decommission { drained, yes } => {
@@ -79,7 +79,7 @@ pub(crate) fn execute(command: NodeCommand, config: &Config) -> Result<(), Failu
     }
 }
 
-fn resolve_node(cluster: &Cluster, name: Option<&str>) -> Result<u64, Failure> {
+fn resolve_node(cluster: &Cluster, name: Option<&str>) -> Result<u64, CliError> {
     name.map_or(Ok(cluster.seen_by), |name| find(cluster, name))
 }
 
@@ -87,8 +87,8 @@ fn resolve_node(cluster: &Cluster, name: Option<&str>) -> Result<u64, Failure> {
     clippy::disallowed_methods,
     reason = "a command may block its own thread"
 )]
-fn drain(server: &mut RunningNode, node: u64, timeout: Duration) -> Result<(), Failure> {
-    done(server.ask(&Request::DrainNode { node })?)?;
+fn drain(server: &mut NodeConnection, node: u64, timeout: Duration) -> Result<(), CliError> {
+    done(server.request(&Request::DrainNode { node })?)?;
     let deadline = Instant::now() + timeout;
     let mut last_printed = None;
     loop {
@@ -104,7 +104,7 @@ fn drain(server: &mut RunningNode, node: u64, timeout: Duration) -> Result<(), F
             return Ok(());
         }
         if Instant::now() > deadline {
-            return Err(Failure::Partly(format!(
+            return Err(CliError::Partial(format!(
                 "{now} still has {} sessions; the drain continues: see `rookery node list`",
                 now.sessions
             )));
@@ -115,16 +115,16 @@ fn drain(server: &mut RunningNode, node: u64, timeout: Duration) -> Result<(), F
 
 /// Drains and removes a node. Checks first that removal is allowed, so that no node is drained in vain.
 fn decommission(
-    server: &mut RunningNode,
+    server: &mut NodeConnection,
     cluster: &Cluster,
     node: u64,
     yes: bool,
     timeout: Duration,
-) -> Result<(), Failure> {
+) -> Result<(), CliError> {
     let remove = |confirmed| Request::RemoveNode { node, confirmed };
-    match server.ask(&remove(false))? {
+    match server.request(&remove(false))? {
         Response::Unconfirmed { consequence } if !yes => {
-            return Err(Failure::RefusedWithDetails(vec![
+            return Err(CliError::RefusedWithDetails(vec![
                 format!("{consequence}."),
                 "To confirm, add --yes".to_owned(),
             ]));
@@ -132,16 +132,16 @@ fn decommission(
         Response::Unconfirmed { consequence } => output::print(&format!("{consequence}\n"))?,
         other => return Err(unexpected(other)),
     }
-    if !cluster.node(node).is_some_and(Node::is_gone) {
+    if !cluster.node(node).is_some_and(Node::is_unreachable) {
         drain(server, node, timeout)?;
     }
-    done(server.ask(&remove(true))?)?;
+    done(server.request(&remove(true))?)?;
     output::print(&format!(
         "node {node} does not belong to the cluster any more: stop its process, if it runs\n"
     ))
 }
 
-fn done(response: Response) -> Result<(), Failure> {
+fn done(response: Response) -> Result<(), CliError> {
     match response {
         Response::Done => Ok(()),
         other => Err(unexpected(other)),

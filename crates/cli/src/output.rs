@@ -10,10 +10,10 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::exit::Failure;
+use crate::exit::CliError;
 
 /// Prints one line. Line breaks inside it are escaped; a final one is optional.
-pub(crate) fn print(line: &str) -> Result<(), Failure> {
+pub(crate) fn print(line: &str) -> Result<(), CliError> {
     write(&escape_line(line))
 }
 
@@ -21,18 +21,18 @@ pub(crate) fn print(line: &str) -> Result<(), Failure> {
 pub(crate) fn print_table<T: Serialize + DeserializeOwned>(
     data: &T,
     layout: impl FnOnce(&T) -> String,
-) -> Result<(), Failure> {
-    let data = escape_strings(data).map_err(|error| Failure::Failed(error.to_string()))?;
+) -> Result<(), CliError> {
+    let data = escape_strings(data).map_err(|error| CliError::Failed(error.to_string()))?;
     print_document(&layout(&data))
 }
 
 /// Prints JSON, or a text of several lines that contains no untrusted values. Line breaks and tabs are kept.
-pub(crate) fn print_document(text: &str) -> Result<(), Failure> {
+pub(crate) fn print_document(text: &str) -> Result<(), CliError> {
     write(&escape_document(text))
 }
 
 /// Prints one line to standard error, after the program's name.
-pub(crate) fn complain(line: &str) {
+pub(crate) fn print_error(line: &str) {
     // A failure to write to standard error cannot be reported anywhere.
     write!(io::stderr().lock(), "rookery: {}", escape_line(line)).unwrap_or_default();
 }
@@ -45,10 +45,10 @@ pub(crate) fn replace_line(text: &str) {
 }
 
 /// Writes to standard output. A closed pipe is not an error.
-fn write(text: &str) -> Result<(), Failure> {
+fn write(text: &str) -> Result<(), CliError> {
     let mut out = io::stdout().lock();
     match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
-        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(Failure::Output(error)),
+        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(CliError::Output(error)),
         _ => Ok(()),
     }
 }

@@ -4,7 +4,7 @@ use rookery_admin::cluster::{Cluster, Node};
 
 /// A column of the node table.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Column {
+pub(crate) enum NodeTableColumn {
     Node,
     Address,
     State,
@@ -17,7 +17,7 @@ pub(crate) enum Column {
 
 /// The output of `rookery cluster status`.
 pub(crate) fn status(cluster: &Cluster) -> String {
-    use Column::{Address, Behind, Node, Role, Sessions, State};
+    use NodeTableColumn::{Address, Behind, Node, Role, Sessions, State};
     let problems = cluster.problems();
     let verdict = match problems.len() {
         0 => "all is well".to_owned(),
@@ -46,8 +46,8 @@ pub(crate) fn status(cluster: &Cluster) -> String {
 }
 
 /// The output of `rookery raft status`.
-pub(crate) fn log(cluster: &Cluster) -> String {
-    use Column::{Address, Applied, Behind, Node, Role};
+pub(crate) fn raft_status(cluster: &Cluster) -> String {
+    use NodeTableColumn::{Address, Applied, Behind, Node, Role};
     let Cluster {
         term, last_entry, ..
     } = cluster;
@@ -65,7 +65,7 @@ fn leader(cluster: &Cluster) -> String {
 
 fn voters(cluster: &Cluster) -> String {
     let (voters, answering) = cluster.voters();
-    let spare = match cluster.spare() {
+    let spare = match cluster.spare_voters() {
         _ if !cluster.has_quorum() => "no quorum".to_owned(),
         None | Some(0) => "none may be lost".to_owned(),
         Some(spare) => format!("{spare} may be lost"),
@@ -77,7 +77,7 @@ fn voters(cluster: &Cluster) -> String {
 }
 
 /// A table with a header and one line per node.
-pub(crate) fn table(cluster: &Cluster, columns: &[Column]) -> String {
+pub(crate) fn table(cluster: &Cluster, columns: &[NodeTableColumn]) -> String {
     let head = columns
         .iter()
         .map(|column| column.name().to_owned())
@@ -106,9 +106,9 @@ pub(crate) fn table(cluster: &Cluster, columns: &[Column]) -> String {
     written.collect()
 }
 
-// === impl Column ===
+// === impl NodeTableColumn ===
 
-impl Column {
+impl NodeTableColumn {
     fn name(self) -> &'static str {
         match self {
             Self::Node => "NODE",

@@ -2,27 +2,27 @@
 
 use std::io::{self, IsTerminal};
 
-use crate::exit::Failure;
+use crate::exit::CliError;
 use rookery_config::text;
 
 /// Returns the password for `jid`: the `given` one, or else one read from the terminal or standard input.
-pub(crate) fn password(given: Option<String>, jid: &str) -> Result<String, Failure> {
+pub(crate) fn password(given: Option<String>, jid: &str) -> Result<String, CliError> {
     if let Some(password) = given {
         return Ok(password);
     }
     let password = if io::stdin().is_terminal() {
-        ask(jid)
+        prompt(jid)
     } else {
         text::first_line(&mut io::stdin().lock())
     };
     match password {
         Ok(password) if password.is_empty() => Err(missing()),
         Ok(password) => Ok(password),
-        Err(error) => Err(Failure::Unreadable("the password".to_owned(), error)),
+        Err(error) => Err(CliError::Unreadable("the password".to_owned(), error)),
     }
 }
 
-fn ask(jid: &str) -> io::Result<String> {
+fn prompt(jid: &str) -> io::Result<String> {
     let password = rpassword::prompt_password(format!("Password for {jid}: "))?;
     if rpassword::prompt_password("Repeat the password: ")? == password {
         Ok(password)
@@ -33,7 +33,7 @@ fn ask(jid: &str) -> io::Result<String> {
     }
 }
 
-fn missing() -> Failure {
+fn missing() -> CliError {
     let text = "no password; give it by --password, or as a line on standard input";
-    Failure::Password(text.to_owned())
+    CliError::Password(text.to_owned())
 }

@@ -6,18 +6,18 @@ use clap::Args;
 use rookery_admin::cluster::Node;
 use rookery_admin::{Request, Response};
 
-use crate::cluster::RunningNode;
-use crate::exit::Failure;
+use crate::cluster::NodeConnection;
+use crate::exit::CliError;
 use crate::output;
-use crate::overview::{self, Column};
+use crate::overview::{self, NodeTableColumn};
 use crate::user::unexpected;
-use rookery_config::Config;
+use rookery_config::RookeryConfig;
 
 /// How often the sessions still to move are counted.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Clone, Copy, Debug, Args)]
-pub(crate) struct Rebalance {
+pub(crate) struct RebalanceArgs {
     /// Maximum sessions per second that leave each node; each of their clients has to reconnect
     #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..=1000))]
     rate: u32,
@@ -34,15 +34,15 @@ pub(crate) struct Rebalance {
     clippy::disallowed_methods,
     reason = "a command may block its own thread"
 )]
-pub(crate) fn rebalance(options: Rebalance, config: &Config) -> Result<(), Failure> {
-    let mut server = RunningNode::connect(config)?;
-    let Rebalance {
+pub(crate) fn rebalance(options: RebalanceArgs, config: &RookeryConfig) -> Result<(), CliError> {
+    let mut server = NodeConnection::connect(config)?;
+    let RebalanceArgs {
         rate,
         min_age,
         stop,
     } = options;
     let rate = if stop { 0 } else { rate };
-    match server.ask(&Request::Rebalance { rate, min_age })? {
+    match server.request(&Request::Rebalance { rate, min_age })? {
         Response::Done => {}
         other => return Err(unexpected(other)),
     }
@@ -51,7 +51,7 @@ pub(crate) fn rebalance(options: Rebalance, config: &Config) -> Result<(), Failu
         let cluster = server.cluster()?;
         let left: u64 = cluster.nodes.iter().map(|node: &Node| node.leaving).sum();
         if left == 0 || stop {
-            use Column::{Address, Node, Sessions, State};
+            use NodeTableColumn::{Address, Node, Sessions, State};
             return output::print_table(&cluster, |cluster| {
                 overview::table(cluster, &[Node, Address, State, Sessions])
             });

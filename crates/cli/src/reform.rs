@@ -1,26 +1,26 @@
 //! `rookery cluster reform`: recovers from the loss of a quorum by forming a new cluster.
 
-use rookery_admin::{Client, Request, Response};
+use rookery_admin::{AdminClient, Request, Response};
 
-use crate::exit::Failure;
+use crate::exit::CliError;
 use crate::output;
-use rookery_config::Config;
-use rookery_node::{DataDirectory, StartError};
+use rookery_config::RookeryConfig;
+use rookery_node::{DataDirectory, NodeError};
 
 /// Records that this node's cluster is lost. Takes effect when the node restarts.
-pub(crate) fn reform(confirmed: Option<&str>, config: &Config) -> Result<(), Failure> {
+pub(crate) fn reform(confirmed: Option<&str>, config: &RookeryConfig) -> Result<(), CliError> {
     DataDirectory::switch_to_owner(&config.data_dir)?;
     let directory = DataDirectory::prepare(&config.data_dir)?.cluster();
-    let failed = |error: rookery_cluster::IdentityError| {
-        Failure::from(StartError::from(rookery_cluster::ClusterError::from(error)))
+    let failed = |error: rookery_cluster::NodeIdentityError| {
+        CliError::from(NodeError::from(rookery_cluster::ClusterError::from(error)))
     };
     let Some(cluster) = rookery_cluster::cluster_in(&directory).map_err(failed)? else {
         let none = "the node of this configuration belongs to no cluster".to_owned();
-        return Err(Failure::Refused(none));
+        return Err(CliError::Refused(none));
     };
-    is_lost(config)?;
+    check_quorum_is_lost(config)?;
     if confirmed != Some(&*cluster) {
-        return Err(Failure::RefusedWithDetails(vec![
+        return Err(CliError::RefusedWithDetails(vec![
             format!(
                 "this node belongs to cluster {cluster}. If the majority of its voters is lost for good, it can \
                  form a new cluster with the same store. Nodes of {cluster} that come back after that join the \
@@ -29,7 +29,7 @@ pub(crate) fn reform(confirmed: Option<&str>, config: &Config) -> Result<(), Fai
             format!("To confirm, add --confirm {cluster}"),
         ]));
     }
-    rookery_cluster::give_up(&directory, &cluster).map_err(failed)?;
+    rookery_cluster::mark_lost(&directory, &cluster).map_err(failed)?;
     output::print(&format!(
         "cluster {cluster} is abandoned. Now restart this node gracefully (SIGTERM), so that its sessions \
          survive: it founds a new cluster, which all other nodes join when they restart\n"
@@ -38,14 +38,14 @@ pub(crate) fn reform(confirmed: Option<&str>, config: &Config) -> Result<(), Fai
 
 /// Fails if the running node reports a quorum. Succeeds if the node is stopped or still joining, since it cannot
 /// report one.
-fn is_lost(config: &Config) -> Result<(), Failure> {
-    let Some(mut server) = Client::connect(&config.admin_socket())? else {
+fn check_quorum_is_lost(config: &RookeryConfig) -> Result<(), CliError> {
+    let Some(mut server) = AdminClient::connect(&config.admin_socket())? else {
         return Ok(());
     };
     match server.request(&Request::ClusterStatus)? {
         Response::Cluster(cluster) if cluster.has_quorum() => {
             let (voters, answering) = cluster.voters();
-            Err(Failure::Refused(format!(
+            Err(CliError::Refused(format!(
                 "{answering} of {voters} voters answer: the cluster is not lost; see `rookery cluster status`"
             )))
         }

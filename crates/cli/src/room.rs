@@ -4,11 +4,11 @@ use clap::{Subcommand, ValueEnum};
 use rookery_admin::rooms::{MAX_ROOMS_PER_PAGE, Room};
 use rookery_admin::{Request, Response};
 
-use crate::exit::Failure;
+use crate::exit::CliError;
 use crate::output;
 use crate::target::AdminTarget;
 use crate::user::{ask, unexpected};
-use rookery_config::Config;
+use rookery_config::RookeryConfig;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum RoomCommand {
@@ -47,7 +47,7 @@ pub(crate) enum RoomCommand {
         user: Option<String>,
         /// The new affiliation
         #[arg(value_enum)]
-        affiliation: Option<Affiliation>,
+        affiliation: Option<AffiliationArg>,
     },
     /// Erase all of an account's messages in a room
     Erase {
@@ -60,7 +60,7 @@ pub(crate) enum RoomCommand {
 
 /// The affiliation argument.
 #[derive(Clone, Copy, Debug, ValueEnum)]
-pub(crate) enum Affiliation {
+pub(crate) enum AffiliationArg {
     /// Has full control of the room
     Owner,
     /// May ban users and add members
@@ -73,12 +73,12 @@ pub(crate) enum Affiliation {
     Outcast,
 }
 
-pub(crate) fn execute(command: RoomCommand, config: &Config) -> Result<(), Failure> {
+pub(crate) fn execute(command: RoomCommand, config: &RookeryConfig) -> Result<(), CliError> {
     match command {
         RoomCommand::List => list(config),
         RoomCommand::Show { jid } => {
             let room = find(config, jid)?;
-            output::print_table(&room, shown)
+            output::print_table(&room, format_room)
         }
         RoomCommand::Create { jid, owner, name } => {
             let done = format!("{jid} created\n");
@@ -94,11 +94,11 @@ pub(crate) fn execute(command: RoomCommand, config: &Config) -> Result<(), Failu
             affiliation: Some(affiliation),
         } => {
             let affiliation = match affiliation {
-                Affiliation::Owner => "owner",
-                Affiliation::Admin => "admin",
-                Affiliation::Member => "member",
-                Affiliation::None => "none",
-                Affiliation::Outcast => "outcast",
+                AffiliationArg::Owner => "owner",
+                AffiliationArg::Admin => "admin",
+                AffiliationArg::Member => "member",
+                AffiliationArg::None => "none",
+                AffiliationArg::Outcast => "outcast",
             };
             let done = format!("{user}: {affiliation}\n");
             let affiliation = affiliation.to_owned();
@@ -110,7 +110,7 @@ pub(crate) fn execute(command: RoomCommand, config: &Config) -> Result<(), Failu
             ask(config, request, &done)
         }
         RoomCommand::Erase { jid, user } => {
-            match AdminTarget::open(config)?.ask(Request::EraseMessages { jid, user })? {
+            match AdminTarget::open(config)?.request(Request::EraseMessages { jid, user })? {
                 Response::Erased { messages } => {
                     output::print(&format!("{messages} messages are erased\n"))
                 }
@@ -125,14 +125,14 @@ pub(crate) fn execute(command: RoomCommand, config: &Config) -> Result<(), Failu
     }
 }
 
-fn find(config: &Config, jid: String) -> Result<Room, Failure> {
-    match AdminTarget::open(config)?.ask(Request::ShowRoom { jid })? {
+fn find(config: &RookeryConfig, jid: String) -> Result<Room, CliError> {
+    match AdminTarget::open(config)?.request(Request::ShowRoom { jid })? {
         Response::Room(room) => Ok(room),
         other => Err(unexpected(other)),
     }
 }
 
-fn shown(room: &Room) -> String {
+fn format_room(room: &Room) -> String {
     let Room {
         jid,
         name,
@@ -153,11 +153,11 @@ fn shown(room: &Room) -> String {
     )
 }
 
-fn list(config: &Config) -> Result<(), Failure> {
+fn list(config: &RookeryConfig) -> Result<(), CliError> {
     let mut target = AdminTarget::open(config)?;
     let mut after = None;
     loop {
-        let rooms = match target.ask(Request::ListRooms { after })? {
+        let rooms = match target.request(Request::ListRooms { after })? {
             Response::Rooms { rooms } => rooms,
             other => return Err(unexpected(other)),
         };

@@ -5,11 +5,11 @@ use rookery_admin::streams::{Direction, MAX_LISTED_STREAMS, Stream};
 use rookery_admin::{Request, Response};
 use tokio::runtime::Runtime;
 
-use crate::cluster::{OutputFormat, RunningNode};
-use crate::exit::Failure;
+use crate::cluster::{NodeConnection, OutputFormat};
+use crate::exit::CliError;
 use crate::output;
 use crate::user::unexpected;
-use rookery_config::Config;
+use rookery_config::RookeryConfig;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum S2sCommand {
@@ -39,25 +39,25 @@ pub(crate) enum S2sCommand {
 
 pub(crate) fn execute(
     command: S2sCommand,
-    load: impl FnOnce() -> Result<Config, Failure>,
-) -> Result<(), Failure> {
+    load: impl FnOnce() -> Result<RookeryConfig, CliError>,
+) -> Result<(), CliError> {
     match command {
         S2sCommand::List { domain, form } => {
             let request = Request::ListStreams { domain };
-            match RunningNode::connect(&load()?)?.ask(&request)? {
+            match NodeConnection::connect(&load()?)?.request(&request)? {
                 Response::Streams { streams } => form.print(&streams, |streams| table(streams)),
                 other => Err(unexpected(other)),
             }
         }
         S2sCommand::Check { domain, from } => {
             let config = load()?;
-            let runtime = Runtime::new().map_err(|error| Failure::Failed(error.to_string()))?;
+            let runtime = Runtime::new().map_err(|error| CliError::Failed(error.to_string()))?;
             let said = runtime.block_on(Box::pin(check(&config, &domain, from)))?;
             output::print(&format!("{said}\n"))
         }
         S2sCommand::Close { domain } => {
             let request = Request::CloseStreams { domain };
-            match RunningNode::connect(&load()?)?.ask(&request)? {
+            match NodeConnection::connect(&load()?)?.request(&request)? {
                 Response::Closed { streams: 1 } => output::print("closing 1 stream\n"),
                 Response::Closed { streams } => {
                     output::print(&format!("closing {streams} streams\n"))
@@ -68,16 +68,20 @@ pub(crate) fn execute(
     }
 }
 
-async fn check(config: &Config, domain: &str, from: Option<String>) -> Result<String, Failure> {
+async fn check(
+    config: &RookeryConfig,
+    domain: &str,
+    from: Option<String>,
+) -> Result<String, CliError> {
     let tell = |step: String| {
         if output::print(&format!("{step}\n")).is_err() {
             tracing::debug!(step, "cannot write to standard output");
         }
     };
     let checked = rookery_node::check_federation(config, from, domain, tell).await;
-    match checked.map_err(|error| Failure::Failed(error.to_string()))? {
+    match checked.map_err(|error| CliError::Failed(error.to_string()))? {
         Ok(()) => Ok(format!("local users can send to {domain}")),
-        Err(reason) => Err(Failure::Failed(format!("{domain}: {reason}"))),
+        Err(reason) => Err(CliError::Failed(format!("{domain}: {reason}"))),
     }
 }
 

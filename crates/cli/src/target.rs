@@ -1,20 +1,20 @@
 //! Sends administration requests to the running server, or executes them on the store if no server runs.
 
-use rookery_admin::{Actor, Client, Operations, Request, Response};
-use rookery_storage_embedded::OpenError;
-use rookery_telemetry::Registry;
+use rookery_admin::{AdminCaller, AdminClient, AdminOperations, Request, Response};
+use rookery_storage_embedded::EmbeddedOpenError;
+use rookery_telemetry::MetricRegistry;
 use tokio::runtime::Runtime;
 
-use crate::exit::Failure;
+use crate::exit::CliError;
 use crate::output;
-use rookery_config::Config;
-use rookery_node::{StartError, Stores};
+use rookery_config::RookeryConfig;
+use rookery_node::{NodeError, OpenedStores};
 
 /// The target of administration requests.
 #[derive(Debug)]
 pub(crate) enum AdminTarget {
     /// The running server.
-    Server(Client),
+    Server(AdminClient),
     /// The store, opened directly because no server runs.
     Store(Box<LocalStore>),
 }
@@ -23,26 +23,26 @@ pub(crate) enum AdminTarget {
 #[derive(Debug)]
 pub(crate) struct LocalStore {
     runtime: Runtime,
-    operations: Operations,
-    stores: Stores,
+    operations: AdminOperations,
+    stores: OpenedStores,
     /// Whether other nodes may use the store.
-    is_of_cluster: bool,
+    is_clustered: bool,
 }
 
 // === impl AdminTarget ===
 
 impl AdminTarget {
     /// Finds the server of this configuration, or opens its store.
-    pub(crate) fn open(config: &Config) -> Result<Self, Failure> {
+    pub(crate) fn open(config: &RookeryConfig) -> Result<Self, CliError> {
         let socket = config.admin_socket();
-        if let Some(client) = Client::connect(&socket)? {
+        if let Some(client) = AdminClient::connect(&socket)? {
             return Ok(Self::Server(client));
         }
         match LocalStore::open(config) {
             Ok(opened) => Ok(Self::Store(Box::new(opened))),
-            Err(StartError::Store(error @ OpenError::InUse { .. })) => {
+            Err(NodeError::Store(error @ EmbeddedOpenError::InUse { .. })) => {
                 let socket = socket.display();
-                Err(Failure::Failed(format!(
+                Err(CliError::Failed(format!(
                     "no server answers on {socket}, and {error}"
                 )))
             }
@@ -50,7 +50,7 @@ impl AdminTarget {
         }
     }
 
-    pub(crate) fn ask(&mut self, request: Request) -> Result<Response, Failure> {
+    pub(crate) fn request(&mut self, request: Request) -> Result<Response, CliError> {
         match self {
             Self::Server(client) => Ok(client.request(&request)?),
             Self::Store(opened) => opened.perform(request),
@@ -61,7 +61,7 @@ impl AdminTarget {
 // === impl LocalStore ===
 
 impl LocalStore {
-    fn open(config: &Config) -> Result<Self, StartError> {
+    fn open(config: &RookeryConfig) -> Result<Self, NodeError> {
         let is_new = !config.data_dir.exists();
         rookery_node::DataDirectory::switch_to_owner(&config.data_dir)?;
         let runtime = rookery_node::control_runtime(config)?;
@@ -70,17 +70,17 @@ impl LocalStore {
         // import batch ends.
         config.auth.hashers = 2 * std::thread::available_parallelism().map_or(1, usize::from);
         let directory = rookery_node::DataDirectory::prepare(&config.data_dir)?;
-        if is_new && directory.is_of_root() {
+        if is_new && directory.is_owned_by_root() {
             let path = config.data_dir.display();
-            output::complain(&format!(
+            output::print_error(&format!(
                 "{path} is new and belongs to root; if the server runs as another user, change its owner first: \
                  chown -R USER {path}"
             ));
         }
-        let registry = Registry::new();
-        let opened = Stores::open(&config.store, &directory, runtime.handle(), &registry);
+        let registry = MetricRegistry::new();
+        let opened = OpenedStores::open(&config.store, &directory, runtime.handle(), &registry);
         let stores = runtime.block_on(Box::pin(opened))?;
-        let accounts = rookery_node::Accounts {
+        let accounts = rookery_node::AccountDependencies {
             config: &config,
             hosts: &rookery_node::hosts(&config),
             stores: stores.clone(),
@@ -94,22 +94,22 @@ impl LocalStore {
             runtime,
             operations,
             stores,
-            is_of_cluster: config.cluster.listen.is_some(),
+            is_clustered: config.cluster.listen.is_some(),
         })
     }
 
     /// Executes a request on the store. In a cluster, requests that end sessions are refused, since only a running
     /// node can notify the other nodes.
-    fn perform(&self, request: Request) -> Result<Response, Failure> {
+    fn perform(&self, request: Request) -> Result<Response, CliError> {
         let ends_sessions = matches!(
             request,
             Request::SetPassword(_) | Request::DeleteUser { .. }
         );
-        if self.is_of_cluster && ends_sessions {
+        if self.is_clustered && ends_sessions {
             let why = "no server answers here, and the account may be logged in elsewhere: run this on a running node";
-            return Err(Failure::Absent(why.to_owned()));
+            return Err(CliError::NoServer(why.to_owned()));
         }
-        let actor = Actor::local();
+        let actor = AdminCaller::local();
         let performed = self.operations.perform(&actor, request);
         Ok(self.runtime.block_on(Box::pin(performed)))
     }

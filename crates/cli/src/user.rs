@@ -3,11 +3,11 @@
 use clap::{Args, Subcommand};
 use rookery_admin::{MAX_USERS_PER_BATCH, NewUser, Request, Response, Secret};
 
-use crate::exit::Failure;
+use crate::exit::CliError;
 use crate::password::password;
 use crate::target::AdminTarget;
 use crate::{import, output};
-use rookery_config::Config;
+use rookery_config::RookeryConfig;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum UserCommand {
@@ -50,15 +50,15 @@ pub(crate) struct AccountArgs {
     rest: Vec<String>,
 }
 
-pub(crate) fn execute(command: UserCommand, config: &Config) -> Result<(), Failure> {
+pub(crate) fn execute(command: UserCommand, config: &RookeryConfig) -> Result<(), CliError> {
     match command {
         UserCommand::Add(user) => {
-            let user = user.ask()?;
+            let user = user.into_new_user()?;
             let done = format!("{} created\n", user.jid);
             ask(config, Request::AddUser(user), &done)
         }
         UserCommand::Password(user) => {
-            let user = user.ask()?;
+            let user = user.into_new_user()?;
             let done = format!("password of {} changed\n", user.jid);
             ask(config, Request::SetPassword(user), &done)
         }
@@ -75,10 +75,10 @@ pub(crate) fn execute(command: UserCommand, config: &Config) -> Result<(), Failu
 // === impl AccountArgs ===
 
 impl AccountArgs {
-    fn ask(self) -> Result<NewUser, Failure> {
+    fn into_new_user(self) -> Result<NewUser, CliError> {
         if !self.rest.is_empty() {
             let text = "too many arguments; a password is given by --password, or is asked for";
-            return Err(Failure::Usage(text.to_owned()));
+            return Err(CliError::Usage(text.to_owned()));
         }
         let password = Secret(password(self.password, &self.jid)?);
         Ok(NewUser {
@@ -88,29 +88,29 @@ impl AccountArgs {
     }
 }
 
-pub(crate) fn ask(config: &Config, request: Request, done: &str) -> Result<(), Failure> {
-    match AdminTarget::open(config)?.ask(request)? {
+pub(crate) fn ask(config: &RookeryConfig, request: Request, done: &str) -> Result<(), CliError> {
+    match AdminTarget::open(config)?.request(request)? {
         Response::Done => output::print(done),
         other => Err(unexpected(other)),
     }
 }
 
-fn exists(config: &Config, jid: String) -> Result<(), Failure> {
+fn exists(config: &RookeryConfig, jid: String) -> Result<(), CliError> {
     let request = Request::UserExists { jid: jid.clone() };
-    match AdminTarget::open(config)?.ask(request)? {
+    match AdminTarget::open(config)?.request(request)? {
         Response::Exists { exists: true } => output::print(&format!("{jid} exists\n")),
         Response::Exists { exists: false } => {
-            Err(Failure::Refused(format!("there is no account {jid}")))
+            Err(CliError::Refused(format!("there is no account {jid}")))
         }
         other => Err(unexpected(other)),
     }
 }
 
-fn list(config: &Config, host: Option<String>) -> Result<(), Failure> {
+fn list(config: &RookeryConfig, host: Option<String>) -> Result<(), CliError> {
     let mut target = AdminTarget::open(config)?;
     let hosts = match host {
         Some(host) => vec![host],
-        None => match target.ask(Request::ListHosts)? {
+        None => match target.request(Request::ListHosts)? {
             Response::Hosts { hosts } => hosts,
             other => return Err(unexpected(other)),
         },
@@ -122,7 +122,7 @@ fn list(config: &Config, host: Option<String>) -> Result<(), Failure> {
                 host: host.clone(),
                 after: after.clone(),
             };
-            let users = match target.ask(request)? {
+            let users = match target.request(request)? {
                 Response::Users { users } => users,
                 other => return Err(unexpected(other)),
             };
@@ -138,11 +138,11 @@ fn list(config: &Config, host: Option<String>) -> Result<(), Failure> {
 }
 
 /// Converts an unsuccessful or unexpected response to a failure.
-pub(crate) fn unexpected(response: Response) -> Failure {
+pub(crate) fn unexpected(response: Response) -> CliError {
     match response {
-        Response::Refused { reason } | Response::Forbidden { reason } => Failure::Refused(reason),
-        Response::Failed { reason } => Failure::Failed(reason),
-        _ => Failure::Failed(
+        Response::Refused { reason } | Response::Forbidden { reason } => CliError::Refused(reason),
+        Response::Failed { reason } => CliError::Failed(reason),
+        _ => CliError::Failed(
             "unexpected response from the server; use the same version of rookery".to_owned(),
         ),
     }

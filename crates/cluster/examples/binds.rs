@@ -15,10 +15,10 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use hdrhistogram::Histogram;
 use node::Result;
-use rookery_cluster::Proposals;
+use rookery_cluster::ProposalQueue;
 use rookery_delivery::SessionId;
 use rookery_lifecycle::TaskScope;
-use rookery_routing::{Change, OnConflict, Outcome, SessionName};
+use rookery_routing::{OnResourceConflict, RouteChange, RouteChangeOutcome, SessionName};
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
@@ -107,7 +107,7 @@ async fn run(load: Load, listen: &str, founder: &str) -> Result<()> {
     std::future::pending().await
 }
 
-async fn measure(load: Load, node: u64, proposals: &Proposals) -> Result<String> {
+async fn measure(load: Load, node: u64, proposals: &ProposalQueue) -> Result<String> {
     let begin = Instant::now();
     let end = begin + Duration::from_secs(load.seconds);
     let changes = AtomicU64::new(0);
@@ -129,7 +129,7 @@ async fn measure(load: Load, node: u64, proposals: &Proposals) -> Result<String>
 async fn come_and_go(
     load: Load,
     (node, session): (u64, u64),
-    proposals: &Proposals,
+    proposals: &ProposalQueue,
     changes: &AtomicU64,
     end: Instant,
 ) -> Result<Histogram<u64>> {
@@ -155,12 +155,12 @@ async fn come_and_go(
         } else {
             Instant::now()
         };
-        let bind = Change::Bind(named.clone(), OnConflict::Displace);
-        if proposals.change(bind).await? != Outcome::Done {
+        let bind = RouteChange::Bind(named.clone(), OnResourceConflict::Displace);
+        if proposals.change(bind).await? != RouteChangeOutcome::Done {
             return Err("a session did not get its resource".into());
         }
         taken.record(u64::try_from(begin.elapsed().as_micros())?)?;
-        proposals.change(Change::Unbind(named.clone())).await?;
+        proposals.change(RouteChange::Unbind(named.clone())).await?;
         changes.fetch_add(2, Ordering::Relaxed);
         next = pause.map_or_else(Instant::now, |pause| next + pause);
     }

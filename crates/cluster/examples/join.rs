@@ -11,10 +11,10 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use node::{Result, start};
-use rookery_cluster::{Node, Proposals};
+use rookery_cluster::{ClusterNode, ProposalQueue};
 use rookery_delivery::SessionId;
 use rookery_lifecycle::TaskScope;
-use rookery_routing::{Change, OnConflict, Outcome, SessionName};
+use rookery_routing::{OnResourceConflict, RouteChange, RouteChangeOutcome, SessionName};
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
@@ -51,7 +51,7 @@ async fn main() -> Result<()> {
     let joining = async {
         let second = start(another.path(), listen().await?, address, &scope).await?;
         let has_all =
-            |node: &Node| node.table().accounts() >= usize::try_from(sessions).unwrap_or(0);
+            |node: &ClusterNode| node.table().accounts() >= usize::try_from(sessions).unwrap_or(0);
         second.until(has_all).await?;
         println!(
             "a node has joined after {:.1} s",
@@ -80,7 +80,7 @@ async fn main() -> Result<()> {
 }
 
 /// Binds a session of a new account, and returns the latency.
-async fn bind(proposals: &Proposals, session: u64) -> Result<Duration> {
+async fn bind(proposals: &ProposalQueue, session: u64) -> Result<Duration> {
     let named = SessionName {
         account: format!("user{session}@example.com").parse()?,
         resource: "Conversations.a8Fq".into(),
@@ -88,10 +88,10 @@ async fn bind(proposals: &Proposals, session: u64) -> Result<Duration> {
     };
     let began = Instant::now();
     match proposals
-        .change(Change::Bind(named, OnConflict::Displace))
+        .change(RouteChange::Bind(named, OnResourceConflict::Displace))
         .await?
     {
-        Outcome::Done => Ok(began.elapsed()),
+        RouteChangeOutcome::Done => Ok(began.elapsed()),
         _ => Err("a session did not get its resource".into()),
     }
 }

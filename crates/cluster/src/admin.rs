@@ -10,7 +10,7 @@ use tonic::Request;
 
 use crate::leader_transfer::LeaderTransferError;
 use crate::member::ProposeError;
-use crate::node::Node;
+use crate::node::ClusterNode;
 
 /// Timeout of a status request.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
@@ -26,20 +26,20 @@ const REQUIRED_CONFIRMATIONS: u32 = 3;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeProgress {
     /// Index of the last entry in the node's Raft log.
-    pub last: u64,
+    pub last_index: u64,
     /// Index of the last Raft log entry that the node has applied.
-    pub applied: u64,
+    pub applied_index: u64,
     /// Number of sessions that the node has yet to move to other nodes for rebalancing.
-    pub leaving: u64,
+    pub sessions_to_move: u64,
     /// Names of the readiness conditions that the node does not meet yet.
     pub closed_gates: Vec<String>,
     /// Whether the node was told to stop.
     pub stopping: bool,
 }
 
-// === impl Node ===
+// === impl ClusterNode ===
 
-impl Node {
+impl ClusterNode {
     /// The name of the cluster.
     pub fn cluster(&self) -> &str {
         &self.member.identity.cluster
@@ -51,12 +51,12 @@ impl Node {
     }
 
     /// Whether there is a leader with a quorum, as far as this node knows.
-    pub fn is_led(&self) -> bool {
-        self.member.is_led()
+    pub fn has_leader(&self) -> bool {
+        self.member.has_leader()
     }
 
     /// Returns when this node process was declared dead while the node is still a member. It then needs a restart.
-    pub async fn given_up(&self) {
+    pub async fn until_declared_dead(&self) {
         // A node that is being removed is declared dead just before it loses its membership, so check several times.
         let mut looks = 0;
         while looks < REQUIRED_CONFIRMATIONS {
@@ -83,7 +83,7 @@ impl Node {
     }
 
     /// Asks all nodes for their progress. Omits nodes that do not reply, or reply with another member id.
-    pub async fn survey(&self) -> BTreeMap<MemberId, NodeProgress> {
+    pub async fn query_progress(&self) -> BTreeMap<MemberId, NodeProgress> {
         let members = self.table().members();
         let asked = members.iter().map(|(id, member)| async move {
             if id == self.id() {
@@ -105,9 +105,9 @@ impl Node {
                     ..
                 } = status;
                 let progress = NodeProgress {
-                    last,
-                    applied,
-                    leaving,
+                    last_index: last,
+                    applied_index: applied,
+                    sessions_to_move: leaving,
                     closed_gates,
                     stopping,
                 };
@@ -120,21 +120,28 @@ impl Node {
     ///
     /// # Errors
     /// When the voter does not become the leader.
-    pub async fn have_lead(&self, successor: MemberId) -> Result<(), LeaderTransferError> {
+    pub async fn transfer_leadership(
+        &self,
+        successor: MemberId,
+    ) -> Result<(), LeaderTransferError> {
         let member = &self.member;
         let (leader, address) = member.leader().ok_or(ProposeError::NoLeader)?;
         if leader == successor.0 {
             return Ok(());
         }
         if leader == member.identity.member {
-            return member.have_lead(successor.0).await;
+            return member.transfer_leadership(successor.0).await;
         }
         let mut request = Request::new(wire::LeadRequest {
             member: successor.0,
         });
         request.set_timeout(TRANSFER_TIMEOUT);
-        let asked = member.peers.member(leader, &address).lead(request).await;
+        let asked = member
+            .peers
+            .raft_client(leader, &address)
+            .lead(request)
+            .await;
         asked.map_err(|status| LeaderTransferError::Refused(status.message().to_owned()))?;
-        member.until_it_leads(successor.0).await
+        member.until_elected(successor.0).await
     }
 }

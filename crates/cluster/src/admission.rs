@@ -6,22 +6,22 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use rookery_routing::{Answer, Command, MemberId};
+use rookery_routing::{CommandAnswer, MemberId, RoutingCommand};
 use rookery_storage::ClaimStore;
 use tokio::time::timeout;
 
-use crate::config::Bootstrap;
-use crate::directory::{Directory, PeerStatuses};
+use crate::config::BootstrapMode;
+use crate::directory::{PeerDirectory, PeerStatuses};
 use crate::error::ClusterError;
-use crate::identity::{Identity, Secret};
+use crate::identity::{ClusterSecret, NodeIdentity};
 use crate::member::ProposeError;
-use crate::node::{Settings, VERSIONS};
-use crate::peers::Peers;
+use crate::node::{ClusterNodeSettings, VERSIONS};
+use crate::peers::PeerChannels;
 use crate::reform;
-use crate::retry::Retry;
+use crate::retry::StartupRetry;
 
 /// Key in the shared store whose value is the id of the cluster that owns the store.
-pub(crate) const CLAIM: &str = "cluster";
+pub(crate) const CLUSTER_CLAIM_KEY: &str = "cluster";
 
 /// Timeout for reading a cluster claim from the store.
 pub(crate) const STORE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -31,35 +31,35 @@ const FOUNDER: u64 = 1;
 
 /// Returns the id of the cluster that owns this store; `None` if there is none or the store does not answer in time.
 pub async fn cluster_of(claims: &dyn ClaimStore) -> Option<String> {
-    let claimed = timeout(STORE_TIMEOUT, claims.claimed(CLAIM)).await;
+    let claimed = timeout(STORE_TIMEOUT, claims.claimed(CLUSTER_CLAIM_KEY)).await;
     claimed.ok()?.ok()?
 }
 
 /// Reads this node's identity. If the node has left its cluster, was removed while offline, or its cluster was
 /// replaced, archives its files so that it starts as a new member.
-pub(crate) async fn forget_former(
-    settings: &Settings,
-    others: &Directory,
-) -> Result<Option<Identity>, ClusterError> {
+pub(crate) async fn load_valid_identity(
+    settings: &ClusterNodeSettings,
+    others: &PeerDirectory,
+) -> Result<Option<NodeIdentity>, ClusterError> {
     let directory = &settings.directory;
-    let Some(identity) = Identity::read(directory)? else {
+    let Some(identity) = NodeIdentity::read(directory)? else {
         return Ok(None);
     };
-    let Some(identity) = reform::part(settings, others, identity).await? else {
+    let Some(identity) = reform::leave_if_replaced(settings, others, identity).await? else {
         return Ok(None);
     };
-    let Identity {
+    let NodeIdentity {
         cluster, member, ..
     } = &identity;
     let mut is_former = identity.left;
     if !is_former && *member != 0 {
-        let heard = others.ask(*member).await;
+        let heard = others.query_peers(*member).await;
         heard.check_versions()?;
         let mut own = heard.answers().iter().filter(|one| one.cluster == *cluster);
         if let Some(first) = own.next() {
             is_former = first.removed || own.any(|one| one.removed);
         } else {
-            let heard = reform::living(&*settings.claims, heard).await;
+            let heard = reform::without_replaced_clusters(&*settings.claims, heard).await;
             if let Some(theirs) = heard.cluster()? {
                 return Err(ClusterError::OtherCluster {
                     own: cluster.clone(),
@@ -77,25 +77,26 @@ pub(crate) async fn forget_former(
         directory = %directory.display(),
         "this node was removed from its cluster; its old files are archived and it joins as a new member"
     );
-    identity.put_away(directory)?;
+    identity.archive_files(directory)?;
     Ok(None)
 }
 
 /// Returns this node's identity: the stored one, a founder's, or one assigned by the leader.
 pub(crate) async fn identify(
-    settings: &Settings,
-    others: &Directory,
-    known: Option<Identity>,
-) -> Result<Identity, ClusterError> {
+    settings: &ClusterNodeSettings,
+    others: &PeerDirectory,
+    known: Option<NodeIdentity>,
+) -> Result<NodeIdentity, ClusterError> {
     // Discard a pending admission to a cluster that `cluster.replaces` names as lost.
-    let is_lost = |it: &Identity| it.member == 0 && settings.replaces.as_ref() == Some(&it.cluster);
+    let is_lost =
+        |it: &NodeIdentity| it.member == 0 && settings.replaces.as_ref() == Some(&it.cluster);
     let mut identity = match known.filter(|it| !is_lost(it)) {
         Some(identity) if identity.member != 0 => {
             check_store(settings, &identity).await?;
             return Ok(identity);
         }
         Some(identity) => identity,
-        None => begin(settings, others).await?,
+        None => create_identity(settings, others).await?,
     };
     // Save the identity before requesting admission: a retry after a crash then sends the same admission number, and
     // gets the same member id.
@@ -112,7 +113,7 @@ pub(crate) async fn identify(
         tracing::info!(cluster = identity.cluster, "founding a cluster");
         FOUNDER
     } else {
-        let (member, secret) = admit(settings, others, &identity).await?;
+        let (member, secret) = request_admission(settings, others, &identity).await?;
         identity.secret = secret;
         member
     };
@@ -120,20 +121,24 @@ pub(crate) async fn identify(
 }
 
 /// Creates the identity of a new node. It joins the cluster of its peers, if they have one.
-async fn begin(settings: &Settings, others: &Directory) -> Result<Identity, ClusterError> {
-    let mut retry = Retry::new(&settings.wait, "a peer that belongs to a cluster");
+async fn create_identity(
+    settings: &ClusterNodeSettings,
+    others: &PeerDirectory,
+) -> Result<NodeIdentity, ClusterError> {
+    let mut retry = StartupRetry::new(&settings.wait, "a peer that belongs to a cluster");
     loop {
-        let heard = reform::living(&*settings.claims, others.ask(0).await).await;
+        let heard =
+            reform::without_replaced_clusters(&*settings.claims, others.query_peers(0).await).await;
         if let Some(cluster) = heard.cluster()? {
             return unadmitted_identity(settings, cluster.to_owned(), false);
         }
-        let mut reason = format!("cluster.bootstrap is \"never\"; {}", heard.silent());
-        if settings.bootstrap == Bootstrap::Auto {
+        let mut reason = format!("cluster.bootstrap is \"never\"; {}", heard.unreachable());
+        if settings.bootstrap == BootstrapMode::Auto {
             let Some(lost) = &settings.replaces else {
-                return found(settings);
+                return founder_identity(settings);
             };
             let Some(socket) = others.running_node_of(lost).await else {
-                return found(settings);
+                return founder_identity(settings);
             };
             reason = format!(
                 "cluster.replaces names cluster {lost} as lost, but a node that uses this store runs at {socket}: remove the setting; \
@@ -145,18 +150,20 @@ async fn begin(settings: &Settings, others: &Directory) -> Result<Identity, Clus
 }
 
 /// Creates the identity of a founder. Another node may still claim the store first.
-pub(crate) fn found(settings: &Settings) -> Result<Identity, ClusterError> {
+pub(crate) fn founder_identity(
+    settings: &ClusterNodeSettings,
+) -> Result<NodeIdentity, ClusterError> {
     let now = settings.clock.unix_millis().saturating_mul(1000);
-    let random = getrandom::u32().map_err(no_random)?;
-    unadmitted_identity(settings, Identity::name_cluster(now, random), true)
+    let random = getrandom::u32().map_err(randomness_error)?;
+    unadmitted_identity(settings, NodeIdentity::new_cluster_id(now, random), true)
 }
 
 fn unadmitted_identity(
-    settings: &Settings,
+    settings: &ClusterNodeSettings,
     cluster: String,
     founder: bool,
-) -> Result<Identity, ClusterError> {
-    Ok(Identity {
+) -> Result<NodeIdentity, ClusterError> {
+    Ok(NodeIdentity {
         cluster,
         // TOML integers are signed.
         admission: random()? >> 1,
@@ -169,7 +176,10 @@ fn unadmitted_identity(
 
 /// Checks that the store still belongs to the cluster of a returning member. Skipped if the store is unreachable,
 /// because the cluster must be able to restart without it.
-async fn check_store(settings: &Settings, identity: &Identity) -> Result<(), ClusterError> {
+async fn check_store(
+    settings: &ClusterNodeSettings,
+    identity: &NodeIdentity,
+) -> Result<(), ClusterError> {
     let Ok(store) = timeout(STORE_TIMEOUT, claim(settings, identity)).await else {
         tracing::warn!(
             "the store is unreachable; rejoining the cluster without checking that the store belongs to it"
@@ -189,19 +199,22 @@ async fn check_store(settings: &Settings, identity: &Identity) -> Result<(), Clu
 }
 
 /// Returns the cluster id recorded in the store. A founder first tries to claim the store for its own.
-async fn claim(settings: &Settings, identity: &Identity) -> Result<String, ClusterError> {
+async fn claim(
+    settings: &ClusterNodeSettings,
+    identity: &NodeIdentity,
+) -> Result<String, ClusterError> {
     let (claims, own) = (&settings.claims, &identity.cluster);
     let may_claim = settings.replaces.is_some() || (identity.founder && identity.member == 0);
-    let mut retry = Retry::new(&settings.wait, "the store to name its cluster");
+    let mut retry = StartupRetry::new(&settings.wait, "the store to name its cluster");
     loop {
         let claimed = async {
             if let Some(lost) = &settings.replaces {
-                claims.release_claim(CLAIM, lost).await?;
+                claims.release_claim(CLUSTER_CLAIM_KEY, lost).await?;
             }
             if may_claim {
-                claims.claim(CLAIM, own).await.map(Some)
+                claims.claim(CLUSTER_CLAIM_KEY, own).await.map(Some)
             } else {
-                claims.claimed(CLAIM).await
+                claims.claimed(CLUSTER_CLAIM_KEY).await
             }
         };
         match claimed.await {
@@ -216,54 +229,59 @@ async fn claim(settings: &Settings, identity: &Identity) -> Result<String, Clust
 }
 
 /// Requests a member id and the cluster secret from the leader.
-async fn admit(
-    settings: &Settings,
-    others: &Directory,
-    identity: &Identity,
-) -> Result<(u64, Secret), ClusterError> {
-    let command = Command::Admit {
+async fn request_admission(
+    settings: &ClusterNodeSettings,
+    others: &PeerDirectory,
+    identity: &NodeIdentity,
+) -> Result<(u64, ClusterSecret), ClusterError> {
+    let command = RoutingCommand::Admit {
         admission: identity.admission,
         address: settings.address.as_str().into(),
         versions: VERSIONS,
     };
     let command = Bytes::from(command.encode());
     let caller = identity.caller(&settings.address);
-    let peers = Peers::new(caller, others.resolver().clone(), &settings.registry);
-    let mut retry = Retry::new(
+    let peers = PeerChannels::new(caller, others.resolver().clone(), &settings.registry);
+    let mut retry = StartupRetry::new(
         &settings.wait,
         "admission to the cluster that the store names",
     );
     loop {
-        reform::check(&*settings.claims, &identity.cluster).await?;
-        let heard = reform::living(&*settings.claims, others.ask(0).await).await;
+        reform::check_not_replaced(&*settings.claims, &identity.cluster).await?;
+        let heard =
+            reform::without_replaced_clusters(&*settings.claims, others.query_peers(0).await).await;
         if let Some(theirs) = heard.cluster()?
             && theirs != identity.cluster
         {
             let (store, theirs) = (identity.cluster.clone(), theirs.to_owned());
             return Err(ClusterError::OtherStore { store, theirs });
         }
-        let mut why = heard.silent();
+        let mut why = heard.unreachable();
         if let Some((leader, address)) = heard.leader(&identity.cluster) {
             match peers.propose(leader, address, command.clone()).await {
-                Ok((_, answer)) => match Answer::decode(&answer).map_err(ProposeError::from)? {
-                    Answer::Admitted(MemberId(id)) => match peers.secret(leader, address).await {
-                        Some(secret) => return Ok((id, secret)),
-                        None => why = format!("{address} did not return the cluster secret"),
-                    },
-                    Answer::Refused(refusal) => return Err(ClusterError::Refused(refusal)),
+                Ok((_, answer)) => match CommandAnswer::decode(&answer)
+                    .map_err(ProposeError::from)?
+                {
+                    CommandAnswer::Admitted(MemberId(id)) => {
+                        match peers.secret(leader, address).await {
+                            Some(secret) => return Ok((id, secret)),
+                            None => why = format!("{address} did not return the cluster secret"),
+                        }
+                    }
+                    CommandAnswer::Refused(refusal) => return Err(ClusterError::Refused(refusal)),
                     other => why = format!("unexpected reply from the leader: {other:?}"),
                 },
                 Err(status) => why = format!("{address}: {}", status.message()),
             }
         }
         retry
-            .pause(not_admitted(&heard, &identity.cluster, &why))
+            .pause(admission_failure_reason(&heard, &identity.cluster, &why))
             .await;
     }
 }
 
 /// Builds the message that tells an operator why this node was not admitted, and what to do.
-fn not_admitted(heard: &PeerStatuses, cluster: &str, why: &str) -> String {
+fn admission_failure_reason(heard: &PeerStatuses, cluster: &str, why: &str) -> String {
     if heard.leader(cluster).is_some() {
         return format!("the leader has not admitted this node ({why})");
     }
@@ -281,9 +299,9 @@ fn not_admitted(heard: &PeerStatuses, cluster: &str, why: &str) -> String {
 }
 
 pub(crate) fn random() -> Result<u64, ClusterError> {
-    getrandom::u64().map_err(no_random)
+    getrandom::u64().map_err(randomness_error)
 }
 
-fn no_random(error: getrandom::Error) -> ClusterError {
+fn randomness_error(error: getrandom::Error) -> ClusterError {
     ClusterError::Disk(format!("no random bytes available: {error}"))
 }

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::num::{NonZeroU32, NonZeroUsize};
 use std::time::Duration;
 
-use rookery_tls::NodeConfig;
+use rookery_tls::NodeTlsConfig;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 /// may use the same settings.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-pub struct Config {
+pub struct ClusterConfig {
     /// Address to listen on for other nodes. If unset, the server runs as a single node.
     pub listen: Option<SocketAddr>,
     /// Address at which other nodes reach this one, as `host:port`. Defaults to `listen`. A name need not resolve yet:
@@ -23,14 +23,14 @@ pub struct Config {
     pub peers: Vec<String>,
     /// Whether this node may found a cluster. `auto`: yes, if neither it nor a peer belongs to one and no other node
     /// has claimed the store first. `never`: no.
-    pub bootstrap: Bootstrap,
+    pub bootstrap: BootstrapMode,
     /// Id of a cluster whose nodes and disks are all permanently lost, as shown in the log. A new cluster is founded
     /// on the same store, unless a node of the old one still runs.
     ///
     /// Remove or empty the setting afterwards.
     pub replaces: Option<String>,
     /// Mutual TLS between the nodes.
-    pub tls: NodeConfig,
+    pub tls: NodeTlsConfig,
     /// Allows running without `tls` although `listen` is reachable from other machines. Anyone who can reach that port
     /// can then read and change everything.
     pub plaintext: bool,
@@ -45,7 +45,7 @@ pub struct Config {
 /// Whether this node may found a cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
-pub enum Bootstrap {
+pub enum BootstrapMode {
     /// Found a cluster if none exists.
     #[default]
     Auto,
@@ -56,22 +56,22 @@ pub enum Bootstrap {
 /// An invalid `[cluster]` setting.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{key} {what}")]
-pub struct ConfigError {
+pub struct ClusterConfigError {
     /// Name of the invalid setting within `[cluster]`.
     pub key: &'static str,
     /// The problem with the setting, and how to fix it.
     pub what: String,
 }
 
-// === impl Config ===
+// === impl ClusterConfig ===
 
-impl Config {
+impl ClusterConfig {
     /// Checks the constraints that the types do not express.
     ///
     /// # Errors
     /// Returns the first invalid setting.
-    pub fn validate(&self) -> Result<(), ConfigError> {
-        let wrong = |key, what: String| Err(ConfigError { key, what });
+    pub fn validate(&self) -> Result<(), ClusterConfigError> {
+        let wrong = |key, what: String| Err(ClusterConfigError { key, what });
         let named = self.advertise.iter().map(|at| ("advertise", at));
         let named = named.chain(self.peers.iter().map(|at| ("peers", at)));
         for (key, address) in named {
@@ -121,15 +121,15 @@ impl Config {
     }
 }
 
-impl Default for Config {
+impl Default for ClusterConfig {
     fn default() -> Self {
         Self {
             listen: None,
             advertise: None,
             peers: Vec::new(),
-            bootstrap: Bootstrap::Auto,
+            bootstrap: BootstrapMode::Auto,
             replaces: None,
-            tls: NodeConfig::default(),
+            tls: NodeTlsConfig::default(),
             plaintext: false,
             max_voters: NonZeroUsize::MIN.saturating_add(4),
             heartbeat_ms: NonZeroU32::MIN.saturating_add(249),
@@ -150,8 +150,8 @@ fn is_address(text: &str) -> bool {
 mod tests {
     use super::*;
 
-    fn error_for(change: impl FnOnce(&mut Config)) -> String {
-        let mut config = Config::default();
+    fn error_for(change: impl FnOnce(&mut ClusterConfig)) -> String {
+        let mut config = ClusterConfig::default();
         change(&mut config);
         let checked = config.validate();
         checked.map_or_else(|error| error.to_string(), |()| String::new())
@@ -169,7 +169,7 @@ mod tests {
         assert!(message.starts_with("listen is missing"), "{message}");
         let message = error_for(|config| config.listen = "0.0.0.0:7280".parse().ok());
         assert!(message.starts_with("advertise is missing"), "{message}");
-        let reachable = |config: &mut Config| config.listen = "192.0.2.1:7280".parse().ok();
+        let reachable = |config: &mut ClusterConfig| config.listen = "192.0.2.1:7280".parse().ok();
         let message = error_for(reachable);
         assert!(
             message.starts_with("tls.certificate is missing"),

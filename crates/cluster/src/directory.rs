@@ -16,8 +16,8 @@ use rookery_wire::raft::directory_client::DirectoryClient;
 use rookery_wire::raft::{StatusRequest, StatusResponse};
 use tonic::Status;
 
-use crate::addresses::announcements::digest;
-use crate::addresses::{LOOKUP_TIMEOUT, Resolver};
+use crate::addresses::announcements::peers_digest;
+use crate::addresses::{LOOKUP_TIMEOUT, PeerAddressResolver};
 use crate::error::ClusterError;
 
 /// Timeout of one status request.
@@ -28,58 +28,65 @@ const SHORT_LOOKUP_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// Discovers other nodes and queries their status.
 #[derive(Clone, Debug)]
-pub(crate) struct Directory {
-    names: Vec<String>,
-    own: String,
-    resolver: Resolver,
+pub(crate) struct PeerDirectory {
+    peer_names: Vec<String>,
+    own_address: String,
+    resolver: PeerAddressResolver,
 }
 
 /// The replies and failures of one round of status requests.
 #[derive(Debug, Default)]
 pub(crate) struct PeerStatuses {
     answers: Vec<StatusResponse>,
-    silent: Vec<(String, StatusFailure)>,
+    unreachable: Vec<(String, StatusRequestFailure)>,
 }
 
 /// Why a status request failed.
 #[derive(Debug)]
-enum StatusFailure {
+enum StatusRequestFailure {
     /// No node is reachable at the address, or none yet.
     Unreachable(String),
     /// The TLS handshake failed: one side rejects the other's certificate.
     TlsMismatch(String),
 }
 
-// === impl Directory ===
+// === impl PeerDirectory ===
 
-impl Directory {
+impl PeerDirectory {
     /// Creates a directory of the peers in `names` (each `host:port`) for the node that advertises `own`.
-    pub(crate) fn new(names: &[String], own: &str, resolver: Resolver) -> Self {
+    pub(crate) fn new(names: &[String], own: &str, resolver: PeerAddressResolver) -> Self {
         Self {
-            names: names.to_vec(),
-            own: own.to_owned(),
+            peer_names: names.to_vec(),
+            own_address: own.to_owned(),
             resolver,
         }
     }
 
     /// The resolver that finds the nodes.
-    pub(crate) fn resolver(&self) -> &Resolver {
+    pub(crate) fn resolver(&self) -> &PeerAddressResolver {
         &self.resolver
     }
 
     /// Queries all peers. Each also reports whether member `about` was removed; pass 0 for no member.
-    pub(crate) async fn ask(&self, about: u64) -> PeerStatuses {
+    pub(crate) async fn query_peers(&self, about: u64) -> PeerStatuses {
         let mut announced = self.resolver.announcements.all().await;
-        let own = announced.remove(&self.own).unwrap_or_default().sockets;
+        let own = announced
+            .remove(&self.own_address)
+            .unwrap_or_default()
+            .sockets;
         // Another deployment may have been given this store by mistake. It must not join through the store alone.
-        let peers = digest(&self.names);
-        announced.retain(|address, it| it.peers == peers || self.names.contains(address));
+        let peers = peers_digest(&self.peer_names);
+        announced
+            .retain(|address, it| it.peers_digest == peers || self.peer_names.contains(address));
         let limit = if announced.is_empty() {
             LOOKUP_TIMEOUT
         } else {
             SHORT_LOOKUP_TIMEOUT
         };
-        let names = self.names.iter().filter(|name| **name != self.own);
+        let names = self
+            .peer_names
+            .iter()
+            .filter(|name| **name != self.own_address);
         let lookups = names
             .clone()
             .map(|name| self.resolver.dns.look_up(name, limit));
@@ -88,18 +95,20 @@ impl Directory {
         for (name, found) in names.zip(join_all(lookups).await) {
             match found {
                 Ok(found) => configured.extend(found),
-                Err(reason) => unresolved.push((name.clone(), StatusFailure::Unreachable(reason))),
+                Err(reason) => {
+                    unresolved.push((name.clone(), StatusRequestFailure::Unreachable(reason)));
+                }
             }
         }
-        configured.retain(|socket| !own.contains(socket) && socket.to_string() != self.own);
+        configured.retain(|socket| !own.contains(socket) && socket.to_string() != self.own_address);
         let mut further: BTreeSet<SocketAddr> =
             announced.into_values().flat_map(|it| it.sockets).collect();
         further.retain(|socket| !configured.contains(socket) && !own.contains(socket));
         let (mut heard, further) = tokio::join!(
-            self.ask_at(&configured, about),
-            self.ask_at(&further, about)
+            self.query_sockets(&configured, about),
+            self.query_sockets(&further, about)
         );
-        heard.silent.extend(unresolved);
+        heard.unreachable.extend(unresolved);
         heard.add_announced(further);
         heard
     }
@@ -109,13 +118,17 @@ impl Directory {
     /// # Errors
     /// When a running node responds at a socket address announced for this node's advertised address.
     pub(crate) async fn check_address_is_free(&self) -> Result<(), ClusterError> {
-        let announced = self.resolver.announcements.of(&self.own).await;
+        let announced = self
+            .resolver
+            .announcements
+            .sockets_of(&self.own_address)
+            .await;
         match self
-            .find_running(announced, |status| status.address == self.own)
+            .find_running(announced, |status| status.address == self.own_address)
             .await
         {
             Some(socket) => Err(ClusterError::AddressInUse {
-                address: self.own.clone(),
+                address: self.own_address.clone(),
                 socket,
             }),
             None => Ok(()),
@@ -125,7 +138,7 @@ impl Directory {
     /// Finds a running node of `cluster` among all nodes announced in the store, whatever their `cluster.peers` are.
     pub(crate) async fn running_node_of(&self, cluster: &str) -> Option<SocketAddr> {
         let mut announced = self.resolver.announcements.all().await;
-        announced.remove(&self.own);
+        announced.remove(&self.own_address);
         let sockets = announced.into_values().flat_map(|it| it.sockets).collect();
         self.find_running(sockets, |status| status.cluster == cluster)
             .await
@@ -140,18 +153,18 @@ impl Directory {
         let answers = join_all(sockets.iter().map(|socket| self.status(*socket, 0))).await;
         let found = answers.iter().position(|answer| match answer {
             Ok(status) => is_wanted(status),
-            Err(silence) => matches!(silence, StatusFailure::TlsMismatch(_)),
+            Err(silence) => matches!(silence, StatusRequestFailure::TlsMismatch(_)),
         });
         sockets.get(found?).copied()
     }
 
-    async fn ask_at(&self, sockets: &BTreeSet<SocketAddr>, about: u64) -> PeerStatuses {
+    async fn query_sockets(&self, sockets: &BTreeSet<SocketAddr>, about: u64) -> PeerStatuses {
         let mut heard = PeerStatuses::default();
         let asked = sockets.iter().map(|socket| self.status(*socket, about));
         for (socket, answer) in sockets.iter().zip(join_all(asked).await) {
             match answer {
                 Ok(status) => heard.answers.push(status),
-                Err(silence) => heard.silent.push((socket.to_string(), silence)),
+                Err(silence) => heard.unreachable.push((socket.to_string(), silence)),
             }
         }
         heard
@@ -162,7 +175,7 @@ impl Directory {
         &self,
         socket: SocketAddr,
         about: u64,
-    ) -> Result<StatusResponse, StatusFailure> {
+    ) -> Result<StatusResponse, StatusRequestFailure> {
         let dialer = &self.resolver.dialer;
         let mut client = DirectoryClient::new(dialer.channel_to(socket));
         // A node that is still discovering its peers accepts connections but does not reply yet.
@@ -170,8 +183,10 @@ impl Directory {
             tokio::time::timeout(STATUS_TIMEOUT, client.status(StatusRequest { about })).await;
         match answer {
             Ok(Ok(response)) => Ok(response.into_inner()),
-            Ok(Err(status)) => Err(StatusFailure::of(&status, dialer.is_plain())),
-            Err(_) => Err(StatusFailure::Unreachable("does not answer yet".to_owned())),
+            Ok(Err(status)) => Err(StatusRequestFailure::of(&status, dialer.is_plaintext())),
+            Err(_) => Err(StatusRequestFailure::Unreachable(
+                "does not answer yet".to_owned(),
+            )),
         }
     }
 }
@@ -189,11 +204,13 @@ impl PeerStatuses {
             |one: &StatusResponse| configured.is_empty() || configured.contains(&one.cluster);
         self.answers
             .extend(announced.answers.into_iter().filter(fits));
-        for (address, StatusFailure::Unreachable(reason) | StatusFailure::TlsMismatch(reason)) in
-            announced.silent
+        for (
+            address,
+            StatusRequestFailure::Unreachable(reason) | StatusRequestFailure::TlsMismatch(reason),
+        ) in announced.unreachable
         {
-            self.silent
-                .push((address, StatusFailure::Unreachable(reason)));
+            self.unreachable
+                .push((address, StatusRequestFailure::Unreachable(reason)));
         }
     }
 
@@ -211,9 +228,9 @@ impl PeerStatuses {
     /// Discards the replies from a cluster that has been replaced.
     pub(crate) fn ignore(&mut self, cluster: &str) {
         let over = self.answers.extract_if(.., |one| one.cluster == cluster);
-        self.silent.extend(over.map(|one| {
+        self.unreachable.extend(over.map(|one| {
             let reason = "belongs to a cluster that was replaced".to_owned();
-            (one.address, StatusFailure::Unreachable(reason))
+            (one.address, StatusRequestFailure::Unreachable(reason))
         }));
     }
 
@@ -265,10 +282,12 @@ impl PeerStatuses {
     }
 
     /// Lists the peers that did not reply and why, for operators.
-    pub(crate) fn silent(&self) -> String {
+    pub(crate) fn unreachable(&self) -> String {
         let mut text = String::new();
-        for (address, StatusFailure::Unreachable(reason) | StatusFailure::TlsMismatch(reason)) in
-            &self.silent
+        for (
+            address,
+            StatusRequestFailure::Unreachable(reason) | StatusRequestFailure::TlsMismatch(reason),
+        ) in &self.unreachable
         {
             let comma = if text.is_empty() { "" } else { ", " };
             write!(text, "{comma}{address}: {reason}").unwrap_or_default();
@@ -281,18 +300,20 @@ impl PeerStatuses {
     /// # Errors
     /// When a peer failed the TLS handshake.
     fn check_tls_failures(&self) -> Result<Option<&str>, ClusterError> {
-        let mut silent = self.silent.iter();
+        let mut silent = self.unreachable.iter();
         let stranger = silent.find_map(|(address, silence)| match silence {
-            StatusFailure::TlsMismatch(reason) => Some(format!("{address}: {reason}")),
-            StatusFailure::Unreachable(_) => None,
+            StatusRequestFailure::TlsMismatch(reason) => Some(format!("{address}: {reason}")),
+            StatusRequestFailure::Unreachable(_) => None,
         });
-        stranger.map_or(Ok(None), |stranger| Err(ClusterError::Distrusted(stranger)))
+        stranger.map_or(Ok(None), |stranger| {
+            Err(ClusterError::TlsMismatch(stranger))
+        })
     }
 }
 
-// === impl StatusFailure ===
+// === impl StatusRequestFailure ===
 
-impl StatusFailure {
+impl StatusRequestFailure {
     fn of(status: &Status, is_plain: bool) -> Self {
         let mut reason = status.message().to_owned();
         let mut cause = status.source();
@@ -304,7 +325,7 @@ impl StatusFailure {
             if failure.is_some_and(|failure| failure.kind() == io::ErrorKind::InvalidData) {
                 return Self::TlsMismatch(reason);
             }
-            hangs_up &= failure.is_none_or(|failure| hung_up(failure.kind()));
+            hangs_up &= failure.is_none_or(|failure| is_closed_by_peer(failure.kind()));
             cause = error.source();
         }
         if hangs_up && is_plain {
@@ -315,7 +336,7 @@ impl StatusFailure {
 }
 
 /// Whether the peer accepted the connection and then closed it.
-fn hung_up(failure: io::ErrorKind) -> bool {
+fn is_closed_by_peer(failure: io::ErrorKind) -> bool {
     use io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, UnexpectedEof};
     matches!(
         failure,
@@ -330,7 +351,7 @@ mod tests {
     use tokio::net::TcpListener;
 
     use super::*;
-    use crate::reform::living;
+    use crate::reform::without_replaced_clusters;
 
     fn status(cluster: &str, member: u64, leader: u64) -> StatusResponse {
         StatusResponse {
@@ -344,14 +365,14 @@ mod tests {
     }
 
     /// The directory of a node at `localhost:2`, with an empty store.
-    fn directory(names: &[String]) -> Directory {
-        Directory::new(names, "localhost:2", Resolver::for_tests())
+    fn directory(names: &[String]) -> PeerDirectory {
+        PeerDirectory::new(names, "localhost:2", PeerAddressResolver::for_tests())
     }
 
     fn statuses(answers: Vec<StatusResponse>) -> PeerStatuses {
         PeerStatuses {
             answers,
-            silent: Vec::new(),
+            unreachable: Vec::new(),
         }
     }
 
@@ -372,9 +393,9 @@ mod tests {
         store.claim("cluster-over-padua", "over").await.unwrap();
         let both = statuses(vec![status("padua", 2, 2), status("verona", 1, 1)]);
         assert!(both.cluster().is_err());
-        let living = living(&store, both).await;
+        let living = without_replaced_clusters(&store, both).await;
         assert_eq!(living.cluster().unwrap(), Some("verona"));
-        assert!(living.silent().contains("a cluster that was replaced"));
+        assert!(living.unreachable().contains("a cluster that was replaced"));
     }
 
     #[test]
@@ -422,10 +443,10 @@ mod tests {
             }
         };
         let statuses = tokio::select! {
-            statuses = directory.ask(0) => statuses,
+            statuses = directory.query_peers(0) => statuses,
             () = hanging_up => PeerStatuses::default(),
         };
-        let words = statuses.silent();
+        let words = statuses.unreachable();
         assert!(words.contains("cluster.tls"), "{words}");
     }
 
@@ -435,9 +456,9 @@ mod tests {
             "localhost:1".to_owned(),
             "no-such-name.invalid:1".to_owned(),
         ];
-        let statuses = directory(&names).ask(0).await;
+        let statuses = directory(&names).query_peers(0).await;
         assert!(matches!(statuses.cluster(), Ok(None)));
-        let words = statuses.silent();
+        let words = statuses.unreachable();
         assert!(words.contains("no-such-name.invalid:1: "), "{words}");
         assert!(words.contains("127.0.0.1:1: "), "{words}");
         assert!(!words.contains("cluster.tls"), "{words}");

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use rookery_routing::CommandRefusal;
 
-use crate::identity::IdentityError;
+use crate::identity::NodeIdentityError;
 use crate::member::ProposeError;
 
 /// Why a node cannot join, stay in or leave its cluster.
@@ -12,7 +12,7 @@ use crate::member::ProposeError;
 pub enum ClusterError {
     /// The node's directory is unreadable or inconsistent.
     #[error(transparent)]
-    Identity(#[from] IdentityError),
+    Identity(#[from] NodeIdentityError),
     /// The node's Raft log or snapshot cannot be read or written.
     #[error("{0}")]
     Disk(String),
@@ -71,12 +71,12 @@ pub enum ClusterError {
         "TLS handshake failed with the nodes in cluster.peers ({0}): set cluster.tls on all nodes or on none; \
          certificates must be signed by an authority in cluster.tls.ca and issued for cluster.tls.name"
     )]
-    Distrusted(String),
+    TlsMismatch(String),
     /// The cluster lost its quorum permanently and was replaced.
     #[error(
         "cluster {0} was replaced by a new cluster: restart this node to join it as a new member"
     )]
-    Over(String),
+    Replaced(String),
     /// A running node has the address that this new node advertises.
     #[error(
         "a running node at {socket} already advertises {address} in this store: give each node its own cluster.advertise, and each \
@@ -98,7 +98,7 @@ pub enum ClusterError {
     Refused(CommandRefusal),
     /// The last node cannot leave.
     #[error("cannot remove the only node of a cluster")]
-    Alone,
+    OnlyNode,
     /// Raft has stopped on this node.
     #[error("the Raft log has stopped: {0}")]
     Stopped(String),
@@ -111,7 +111,7 @@ pub enum ClusterError {
 
 impl ClusterError {
     /// The error for an operation that shutdown interrupted.
-    pub(crate) fn ended() -> Self {
+    pub(crate) fn stopping() -> Self {
         Self::Stopped("the node is being stopped".to_owned())
     }
 }

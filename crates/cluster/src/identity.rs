@@ -9,18 +9,18 @@ use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-use rookery_wire::Caller;
+use rookery_wire::RpcCaller;
 use serde::{Deserialize, Serialize};
 
 const FILE: &str = "identity.toml";
 
 /// The secret that all nodes of a cluster share, so that any node can verify a token that another has issued.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Secret(pub [u8; 32]);
+pub struct ClusterSecret(pub [u8; 32]);
 
 /// This node's cluster and member id, as stored on disk.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Identity {
+pub(crate) struct NodeIdentity {
     /// Id of the cluster that this node belongs to.
     pub(crate) cluster: String,
     /// The random number that makes this node's admission request idempotent.
@@ -33,12 +33,12 @@ pub(crate) struct Identity {
     #[serde(default)]
     pub(crate) left: bool,
     /// The cluster secret; the node's own secret until it is admitted.
-    pub(crate) secret: Secret,
+    pub(crate) secret: ClusterSecret,
 }
 
 /// Why a node cannot start with its stored identity.
 #[derive(Debug, thiserror::Error)]
-pub enum IdentityError {
+pub enum NodeIdentityError {
     /// A file cannot be read or written.
     #[error("{path}: {source}")]
     Io {
@@ -73,17 +73,17 @@ pub enum IdentityError {
     },
 }
 
-// === impl Identity ===
+// === impl NodeIdentity ===
 
-impl Identity {
+impl NodeIdentity {
     /// Builds a cluster id that starts with the founding time, in Unix microseconds.
-    pub(crate) fn name_cluster(now: u64, random: u32) -> String {
+    pub(crate) fn new_cluster_id(now: u64, random: u32) -> String {
         format!("{now:013x}-{random:08x}")
     }
 
     /// The RPC metadata that identifies this node before its process is registered with the cluster.
-    pub(crate) fn caller(&self, address: &str) -> Caller {
-        Caller {
+    pub(crate) fn caller(&self, address: &str) -> RpcCaller {
+        RpcCaller {
             cluster: self.cluster.clone(),
             member: self.member,
             run_id: 0,
@@ -102,14 +102,14 @@ impl Identity {
     }
 
     /// Reads the identity in a directory, if there is one.
-    pub(crate) fn read(directory: &Path) -> Result<Option<Self>, IdentityError> {
+    pub(crate) fn read(directory: &Path) -> Result<Option<Self>, NodeIdentityError> {
         let path = directory.join(FILE);
         let text = match fs::read_to_string(&path) {
             Ok(text) => text,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            Err(source) => return Err(failed(&path, source)),
+            Err(source) => return Err(io_error(&path, source)),
         };
-        let identity = toml::from_str(&text).map_err(|error| IdentityError::Unreadable {
+        let identity = toml::from_str(&text).map_err(|error| NodeIdentityError::Unreadable {
             path: path.display().to_string(),
             reason: error.message().to_owned(),
         })?;
@@ -121,19 +121,19 @@ impl Identity {
         identity: Option<&Self>,
         directory: &Path,
         log_is_empty: bool,
-    ) -> Result<(), IdentityError> {
+    ) -> Result<(), NodeIdentityError> {
         let path = directory.display().to_string();
         match identity {
-            None if !log_is_empty => Err(IdentityError::LogWithoutIdentity(path)),
+            None if !log_is_empty => Err(NodeIdentityError::LogWithoutIdentity(path)),
             Some(&Self { member, .. }) if log_is_empty && member != 0 => {
-                Err(IdentityError::IdentityWithoutLog { path, member })
+                Err(NodeIdentityError::IdentityWithoutLog { path, member })
             }
             _ => Ok(()),
         }
     }
 
     /// Archives all files into a subdirectory, so that the node starts as a new member.
-    pub(crate) fn put_away(&self, directory: &Path) -> Result<(), IdentityError> {
+    pub(crate) fn archive_files(&self, directory: &Path) -> Result<(), NodeIdentityError> {
         let away = directory.join(format!("member-{}", self.member));
         let put = || {
             fs::create_dir_all(&away)?;
@@ -147,13 +147,13 @@ impl Identity {
             }
             File::open(directory)?.sync_all()
         };
-        put().map_err(|source| failed(&away, source))
+        put().map_err(|source| io_error(&away, source))
     }
 
     /// Writes the identity atomically and durably.
-    pub(crate) fn write(&self, directory: &Path) -> Result<(), IdentityError> {
+    pub(crate) fn write(&self, directory: &Path) -> Result<(), NodeIdentityError> {
         let path = directory.join(FILE);
-        let text = toml::to_string(self).map_err(|error| IdentityError::Unreadable {
+        let text = toml::to_string(self).map_err(|error| NodeIdentityError::Unreadable {
             path: path.display().to_string(),
             reason: error.to_string(),
         })?;
@@ -167,52 +167,52 @@ impl Identity {
             fs::rename(&beside, &path)?;
             File::open(directory)?.sync_all()
         };
-        write().map_err(|source| failed(&path, source))
+        write().map_err(|source| io_error(&path, source))
     }
 }
 
-impl fmt::Debug for Secret {
+impl fmt::Debug for ClusterSecret {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Secret")
     }
 }
 
-pub(crate) fn failed(path: &Path, source: io::Error) -> IdentityError {
+pub(crate) fn io_error(path: &Path, source: io::Error) -> NodeIdentityError {
     let path = path.display().to_string();
-    IdentityError::Io { path, source }
+    NodeIdentityError::Io { path, source }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn identity(member: u64) -> Identity {
-        Identity {
+    fn identity(member: u64) -> NodeIdentity {
+        NodeIdentity {
             cluster: "verona".to_owned(),
             admission: 5,
             member,
             founder: false,
             left: false,
-            secret: Secret([7; 32]),
+            secret: ClusterSecret([7; 32]),
         }
     }
 
     /// Reads and checks the identity in a directory.
-    fn read(path: &Path, log_is_empty: bool) -> Result<Option<Identity>, IdentityError> {
-        let identity = Identity::read(path)?;
-        Identity::check(identity.as_ref(), path, log_is_empty)?;
+    fn read(path: &Path, log_is_empty: bool) -> Result<Option<NodeIdentity>, NodeIdentityError> {
+        let identity = NodeIdentity::read(path)?;
+        NodeIdentity::check(identity.as_ref(), path, log_is_empty)?;
         Ok(identity)
     }
 
     #[test]
     fn a_later_cluster_has_later_epochs() {
-        let named = |cluster| Identity {
+        let named = |cluster| NodeIdentity {
             cluster,
             ..identity(1)
         };
         let now = 1_766_000_000_000_000;
-        let earlier = named(Identity::name_cluster(now, 7)).first_epoch();
-        let later = named(Identity::name_cluster(now + 1_000_000, 0)).first_epoch();
+        let earlier = named(NodeIdentity::new_cluster_id(now, 7)).first_epoch();
+        let later = named(NodeIdentity::new_cluster_id(now + 1_000_000, 0)).first_epoch();
         assert_eq!((earlier, later), (now, now + 1_000_000));
         assert_eq!(named("verona".to_owned()).first_epoch(), 0);
     }
@@ -234,7 +234,7 @@ mod tests {
         fs::write(path.join(FILE), "member = ").unwrap();
         assert!(matches!(
             read(path, false),
-            Err(IdentityError::Unreadable { .. })
+            Err(NodeIdentityError::Unreadable { .. })
         ));
     }
 
@@ -252,7 +252,7 @@ mod tests {
         let path = directory.path();
         identity(7).write(path).unwrap();
         fs::write(path.join("1.log"), "promises").unwrap();
-        identity(7).put_away(path).unwrap();
+        identity(7).archive_files(path).unwrap();
         assert_eq!(read(path, true).unwrap(), None);
         let kept = fs::read_to_string(path.join("member-7/1.log")).unwrap();
         assert_eq!(kept, "promises");

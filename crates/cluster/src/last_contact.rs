@@ -8,29 +8,29 @@ use tokio::time::Instant;
 
 /// Times of the last Raft contact with other nodes.
 #[derive(Debug)]
-pub(crate) struct LastContact {
+pub(crate) struct LastRaftContact {
     /// When each follower last replied, while this node is the leader.
     followers: Mutex<BTreeMap<u64, Instant>>,
     /// When the last message from the leader arrived.
     leader: Mutex<Instant>,
 }
 
-// === impl LastContact ===
+// === impl LastRaftContact ===
 
-impl LastContact {
+impl LastRaftContact {
     /// Starts tracking a member that this node begins to call as leader or candidate.
-    pub(crate) fn follower_is_asked(&self, member: u64) {
+    pub(crate) fn track_follower(&self, member: u64) {
         let mut followers = self.followers.lock();
         followers.entry(member).or_insert_with(Instant::now);
     }
 
     /// Records a reply from a follower.
-    pub(crate) fn follower_answers(&self, member: u64) {
+    pub(crate) fn record_follower_reply(&self, member: u64) {
         self.followers.lock().insert(member, Instant::now());
     }
 
     /// Time since a follower's last reply.
-    pub(crate) fn of_follower(&self, member: u64) -> Duration {
+    pub(crate) fn since_follower_reply(&self, member: u64) -> Duration {
         let followers = self.followers.lock();
         followers
             .get(&member)
@@ -38,22 +38,22 @@ impl LastContact {
     }
 
     /// Clears the followers' reply times. Called while this node is not the leader.
-    pub(crate) fn nobody_follows(&self) {
+    pub(crate) fn clear_followers(&self) {
         self.followers.lock().clear();
     }
 
     /// Records a message from the leader.
-    pub(crate) fn leader_speaks(&self) {
+    pub(crate) fn record_leader_message(&self) {
         *self.leader.lock() = Instant::now();
     }
 
     /// Time since the last message from the leader.
-    pub(crate) fn of_leader(&self) -> Duration {
+    pub(crate) fn since_leader_message(&self) -> Duration {
         self.leader.lock().elapsed()
     }
 }
 
-impl Default for LastContact {
+impl Default for LastRaftContact {
     fn default() -> Self {
         Self {
             followers: Mutex::default(),
@@ -68,16 +68,16 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn follower_silence_counts_from_its_last_reply_or_the_first_request() {
-        let unresponsive = LastContact::default();
+        let unresponsive = LastRaftContact::default();
         let minute = Duration::from_secs(60);
-        unresponsive.follower_is_asked(2);
-        unresponsive.follower_is_asked(3);
+        unresponsive.track_follower(2);
+        unresponsive.track_follower(3);
         tokio::time::advance(minute).await;
-        unresponsive.follower_answers(2);
-        unresponsive.follower_is_asked(3);
-        let both = || [2, 3].map(|member| unresponsive.of_follower(member));
+        unresponsive.record_follower_reply(2);
+        unresponsive.track_follower(3);
+        let both = || [2, 3].map(|member| unresponsive.since_follower_reply(member));
         assert_eq!(both(), [Duration::ZERO, minute]);
-        unresponsive.nobody_follows();
+        unresponsive.clear_followers();
         assert_eq!(both(), [Duration::ZERO; 2]);
     }
 }

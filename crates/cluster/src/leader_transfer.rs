@@ -16,9 +16,9 @@ use openraft::raft::AppendEntriesRequest;
 use rookery_wire::raft as wire;
 use tonic::Request;
 
-use crate::member::{Member, ProposeError};
+use crate::member::{ProposeError, RaftMember};
 use crate::raft::message;
-use crate::raft::{Address, LogId, Vote};
+use crate::raft::{LogId, NodeAddress, Vote};
 
 /// Timeout for the successor to catch up, and again for its election.
 const STEP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -48,42 +48,45 @@ pub enum LeaderTransferError {
 pub(crate) struct ProposalPause(AtomicBool);
 
 /// Guard that pauses proposals until it is dropped.
-struct PausedProposals<'a>(&'a ProposalPause);
+struct ProposalPauseGuard<'a>(&'a ProposalPause);
 
 // === impl ProposalPause ===
 
 impl ProposalPause {
-    pub(crate) fn is_on(&self) -> bool {
+    pub(crate) fn is_paused(&self) -> bool {
         self.0.load(Ordering::Acquire)
     }
 
-    fn hold(&self) -> PausedProposals<'_> {
+    fn pause(&self) -> ProposalPauseGuard<'_> {
         self.0.store(true, Ordering::Release);
-        PausedProposals(self)
+        ProposalPauseGuard(self)
     }
 }
 
-impl Drop for PausedProposals<'_> {
+impl Drop for ProposalPauseGuard<'_> {
     fn drop(&mut self) {
         self.0.0.store(false, Ordering::Release);
     }
 }
 
-// === impl Member ===
+// === impl RaftMember ===
 
-impl Member {
+impl RaftMember {
     /// Makes `successor` the leader: starts an election if it is this node, and otherwise transfers leadership to it.
-    pub(crate) async fn have_lead(&self, successor: u64) -> Result<(), LeaderTransferError> {
+    pub(crate) async fn transfer_leadership(
+        &self,
+        successor: u64,
+    ) -> Result<(), LeaderTransferError> {
         let stopped = |error: String| LeaderTransferError::from(ProposeError::Stopped(error));
         if successor == self.identity.member {
             let stands = self.raft.trigger().elect().await;
             return stands.map_err(|error| stopped(error.to_string()));
         }
-        let _held = self.pause.hold();
+        let _held = self.pause.pause();
         self.until_caught_up(successor).await?;
         let metrics = self.raft.metrics().borrow().clone();
         let group = metrics.membership_config.membership();
-        let address = |id: u64| group.get_node(&id).map(|Address(at)| at.clone());
+        let address = |id: u64| group.get_node(&id).map(|NodeAddress(at)| at.clone());
         let next = Vote::new(metrics.current_term + 1, successor);
         let nowhere = LogId::new(
             CommittedLeaderId::new(next.leader_id.term, successor),
@@ -93,7 +96,7 @@ impl Member {
             .voter_ids()
             .filter(|id| *id != successor && *id != self.identity.member);
         let told = others.filter_map(|id| {
-            let mut client = self.peers.member(id, &address(id)?);
+            let mut client = self.peers.raft_client(id, &address(id)?);
             let mut request = Request::new(wire::AppendRequest {
                 vote: Some(message::vote(&next)),
                 previous: Some(message::log_id(&nowhere)),
@@ -115,9 +118,13 @@ impl Member {
         let address = address(successor).unwrap_or_default();
         let mut request = Request::new(wire::LeadRequest { member: successor });
         request.set_timeout(RPC_TIMEOUT);
-        let asked = self.peers.member(successor, &address).lead(request).await;
+        let asked = self
+            .peers
+            .raft_client(successor, &address)
+            .lead(request)
+            .await;
         asked.map_err(|status| LeaderTransferError::Refused(status.message().to_owned()))?;
-        self.until_it_leads(successor).await
+        self.until_elected(successor).await
     }
 
     async fn until_caught_up(&self, successor: u64) -> Result<(), LeaderTransferError> {
@@ -132,7 +139,7 @@ impl Member {
         }
     }
 
-    pub(crate) async fn until_it_leads(&self, successor: u64) -> Result<(), LeaderTransferError> {
+    pub(crate) async fn until_elected(&self, successor: u64) -> Result<(), LeaderTransferError> {
         let mut metrics = self.raft.metrics();
         let leads = metrics.wait_for(|now| now.current_leader == Some(successor));
         match tokio::time::timeout(STEP_TIMEOUT, leads).await {

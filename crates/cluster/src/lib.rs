@@ -1,8 +1,8 @@
 //! Clustering: several nodes that act as one server.
 //!
-//! * [`Node`]: founds or joins a cluster, and maintains the replicated routing table;
-//! * [`Proposals`]: batches this node's changes to the table, in order;
-//! * [`Forwarder`]: forwards peer messages between homes on different nodes;
+//! * [`ClusterNode`]: founds or joins a cluster, and maintains the replicated routing table;
+//! * [`ProposalQueue`]: batches this node's changes to the table, in order;
+//! * [`PeerForwarder`]: forwards peer messages between homes on different nodes;
 //! * `raft`: the replicated log; `autopilot`: voter selection; `leader_transfer`: leadership transfer; `reform`:
 //!   recovery from permanent quorum loss;
 //! * `lease`: leases and failure detection;
@@ -43,24 +43,24 @@ mod votes;
 
 pub use admin::NodeProgress;
 pub use admission::cluster_of;
-pub use config::{Bootstrap, Config, ConfigError};
+pub use config::{BootstrapMode, ClusterConfig, ClusterConfigError};
 pub use error::ClusterError;
-pub use forwarding::{Forwarder, QueueLimits, TableView};
-pub use identity::{IdentityError, Secret};
+pub use forwarding::{PeerForwarder, PeerQueueLimits, RoutingTableView};
+pub use identity::{ClusterSecret, NodeIdentityError};
 pub use leader_transfer::LeaderTransferError;
 pub use member::ProposeError;
-pub use node::{Node, Settings};
-pub use peer_api::{PeerApi, ProgressStream};
-pub use proposals::{ChangeError, Proposals, ReplicatedLog};
-pub use raft::machine::AppliedEntry;
-pub use reform::{cluster_in, give_up};
+pub use node::{ClusterNode, ClusterNodeSettings};
+pub use peer_api::{PeerApi, ProgressReportStream};
+pub use proposals::{ProposalQueue, ReplicatedLog, RouteChangeError};
+pub use raft::machine::AppliedRaftEntry;
+pub use reform::{cluster_in, mark_lost};
 pub use view::{
-    ClusterHomes, ClusterView, ConflictPolicy, DrainOutcome, PeerSessions, SessionsService,
-    ViewParts,
+    ClusterHomes, ClusterSessionTransfer, ClusterView, ClusterViewParts, ResourceConflictPolicy,
+    SessionDrainOutcome, SessionTransferService,
 };
 
 /// Registers all cluster metrics, for the metrics reference.
-pub fn describe(registry: &rookery_telemetry::Registry) {
-    metrics::Metrics::of(registry);
-    view::rebalancing::Metrics::of(registry);
+pub fn describe(registry: &rookery_telemetry::MetricRegistry) {
+    metrics::ClusterMetrics::of(registry);
+    view::rebalancing::RebalanceMetrics::of(registry);
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use rookery_lifecycle::TaskScope;
-use rookery_wire::ClusterCheck;
+use rookery_wire::SameClusterInterceptor;
 use rookery_wire::forwarding::forwarding_server::ForwardingServer;
 use rookery_wire::leases::leases_server::LeasesServer;
 use rookery_wire::raft::directory_server::DirectoryServer;
@@ -17,14 +17,14 @@ use tonic::transport::server::TcpIncoming;
 use crate::error::ClusterError;
 use crate::forwarding::ForwardingService;
 use crate::lease;
-use crate::member::Member;
-use crate::node::Settings;
+use crate::member::RaftMember;
+use crate::node::ClusterNodeSettings;
 use crate::peers::MAX_MESSAGE_BYTES;
-use crate::raft::appends::AppendLimiter;
+use crate::raft::appends::AppendEntriesLimiter;
 use crate::raft::incoming::SnapshotReceiver;
-use crate::raft::service::Service;
+use crate::raft::service::RaftRpcService;
 use crate::transport::{KEEP_ALIVE, incoming};
-use crate::view::SessionsService;
+use crate::view::SessionTransferService;
 
 /// HTTP/2 flow-control window of one stream.
 const STREAM_WINDOW: u32 = 1 << 20;
@@ -42,10 +42,10 @@ pub(crate) fn server() -> Server {
 }
 
 /// Builds the forwarding service, restricted to nodes of this cluster.
-pub(crate) fn messages(
+pub(crate) fn forwarding_server(
     forwarding_service: ForwardingService,
-    checking: ClusterCheck,
-) -> InterceptedService<ForwardingServer<ForwardingService>, ClusterCheck> {
+    checking: SameClusterInterceptor,
+) -> InterceptedService<ForwardingServer<ForwardingService>, SameClusterInterceptor> {
     let messages =
         ForwardingServer::new(forwarding_service).max_decoding_message_size(MAX_MESSAGE_BYTES);
     InterceptedService::new(messages, checking)
@@ -53,22 +53,22 @@ pub(crate) fn messages(
 
 /// Starts serving all cluster RPCs.
 pub(crate) fn serve(
-    member: &Arc<Member>,
+    member: &Arc<RaftMember>,
     listener: TcpListener,
-    settings: &Settings,
-    (forwarding_service, exit): (ForwardingService, SessionsService),
+    settings: &ClusterNodeSettings,
+    (forwarding_service, exit): (ForwardingService, SessionTransferService),
     scope: &TaskScope,
 ) -> Result<(), ClusterError> {
-    let service = Service {
+    let service = RaftRpcService {
         member: Arc::clone(member),
-        appends: AppendLimiter::new(scope.clone()),
+        appends: AppendEntriesLimiter::new(scope.clone()),
         incoming: SnapshotReceiver::new(&settings.directory),
     };
-    let leases = lease::service::Service(Arc::clone(member));
+    let leases = lease::service::LeaseService(Arc::clone(member));
     let cluster = member.identity.cluster.clone();
     let raft = RaftServer::new(service.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES);
     let sessions = SessionsServer::new(exit).max_decoding_message_size(MAX_MESSAGE_BYTES);
-    let checking = ClusterCheck { cluster };
+    let checking = SameClusterInterceptor { cluster };
     let server = server()
         .add_service(DirectoryServer::new(service))
         .add_service(InterceptedService::new(raft, checking.clone()))
@@ -76,7 +76,7 @@ pub(crate) fn serve(
             LeasesServer::new(leases),
             checking.clone(),
         ))
-        .add_service(messages(forwarding_service, checking.clone()))
+        .add_service(forwarding_server(forwarding_service, checking.clone()))
         .add_service(InterceptedService::new(sessions, checking));
     let tls = settings.tls.clone();
     let serving = async move {
@@ -92,5 +92,5 @@ pub(crate) fn serve(
     };
     scope
         .spawn("cluster listener", serving)
-        .map_err(|_| ClusterError::ended())
+        .map_err(|_| ClusterError::stopping())
 }

@@ -12,24 +12,24 @@ use openraft::error::{ClientWriteError, RaftError};
 use parking_lot::Mutex;
 use rookery_delivery::NodeId;
 use rookery_lifecycle::Clock;
-use rookery_routing::entry::EntryError;
-use rookery_routing::{Answer, Command, MemberId, RunId, Table};
+use rookery_routing::entry::CommandDecodeError;
+use rookery_routing::{ClusterRoutingTable, CommandAnswer, MemberId, RoutingCommand, RunId};
 use rookery_telemetry::Tracer;
 use rookery_wire::raft as wire;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
 use tonic::{Code, Status};
 
-use crate::forwarding::TableView;
-use crate::identity::Identity;
-use crate::last_contact::LastContact;
+use crate::forwarding::RoutingTableView;
+use crate::identity::NodeIdentity;
+use crate::last_contact::LastRaftContact;
 use crate::leader_transfer::ProposalPause;
-use crate::lease::Leases;
-use crate::metrics::{Metrics, ProposalResult};
-use crate::peers::Peers;
+use crate::lease::ClusterLeaseState;
+use crate::metrics::{ClusterMetrics, ProposalResult};
+use crate::peers::PeerChannels;
 use crate::proposals::ReplicatedLog;
-use crate::raft::{self, Address, Raft};
-use crate::view::rebalancing::Rebalancing;
+use crate::raft::{self, NodeAddress, Raft};
+use crate::view::rebalancing::RebalanceState;
 
 /// How long a proposal is retried while there is no leader. Longer than an election.
 const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(30);
@@ -48,25 +48,25 @@ const LEADER_TIMEOUT_MS: u64 = 3_000;
 pub(crate) const MAX_CONCURRENT_PROPOSALS: usize = 4;
 
 /// This node's state as a cluster member.
-pub(crate) struct Member {
+pub(crate) struct RaftMember {
     pub(crate) raft: Raft,
-    pub(crate) peers: Peers,
-    pub(crate) identity: Identity,
-    pub(crate) table: Arc<Table>,
-    pub(crate) metrics: Metrics,
+    pub(crate) peers: PeerChannels,
+    pub(crate) identity: NodeIdentity,
+    pub(crate) table: Arc<ClusterRoutingTable>,
+    pub(crate) metrics: ClusterMetrics,
     pub(crate) clock: Clock,
     pub(crate) pause: ProposalPause,
-    pub(crate) turns: Semaphore,
-    pub(crate) unresponsive: Arc<LastContact>,
-    pub(crate) leases: Leases,
-    pub(crate) rebalancing: Arc<Rebalancing>,
+    pub(crate) proposal_slots: Semaphore,
+    pub(crate) last_contact: Arc<LastRaftContact>,
+    pub(crate) leases: ClusterLeaseState,
+    pub(crate) rebalancing: Arc<RebalanceState>,
     pub(crate) tracer: Tracer,
-    pub(crate) readiness: Mutex<Readiness>,
+    pub(crate) readiness: Mutex<NodeReadiness>,
 }
 
 /// This node's readiness, as reported by its server.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Readiness {
+pub(crate) struct NodeReadiness {
     pub(crate) closed_gates: Vec<String>,
     pub(crate) is_stopping: bool,
 }
@@ -82,40 +82,40 @@ pub enum ProposeError {
     Stopped(String),
     /// The leader's reply cannot be decoded.
     #[error("cannot decode the leader's reply: {0}")]
-    Answer(#[from] EntryError),
+    Answer(#[from] CommandDecodeError),
 }
 
 /// Why this node could not append a command as the leader.
 #[derive(Debug)]
-pub(crate) enum AppendError {
+pub(crate) enum LeaderAppendError {
     /// This node is not the leader.
-    Elsewhere,
+    NotLeader,
     /// Raft has stopped on this node.
     Stopped(String),
 }
 
-// === impl Member ===
+// === impl RaftMember ===
 
-impl Member {
+impl RaftMember {
     /// Member id and address of the leader, as far as this node knows.
     pub(crate) fn leader(&self) -> Option<(u64, String)> {
         let metrics = self.raft.metrics().borrow().clone();
         let leader = metrics.current_leader?;
         let group = metrics.membership_config.membership();
-        let Address(address) = group.get_node(&leader)?;
+        let NodeAddress(address) = group.get_node(&leader)?;
         Some((leader, self.peers.address(leader, address)))
     }
 
     /// Whether there is a leader with a quorum, as far as this node knows. A learner never starts an election and
     /// would trust its last leader for ever, so it requires a recent message.
-    pub(crate) fn is_led(&self) -> bool {
+    pub(crate) fn has_leader(&self) -> bool {
         let metrics = self.raft.metrics().borrow().clone();
         let is_confirmed = match metrics.state {
             ServerState::Leader => metrics
                 .millis_since_quorum_ack
                 .is_some_and(|it| it < LEADER_TIMEOUT_MS),
             ServerState::Learner => {
-                self.unresponsive.of_leader() < Duration::from_millis(LEADER_TIMEOUT_MS)
+                self.last_contact.since_leader_message() < Duration::from_millis(LEADER_TIMEOUT_MS)
             }
             _ => true,
         };
@@ -136,8 +136,11 @@ impl Member {
     }
 
     /// Commits a command through the leader, and returns once this node has applied it.
-    pub(crate) async fn propose(&self, command: &Command) -> Result<Answer, ProposeError> {
-        let done = Metrics::time(&self.metrics.durations.proposing);
+    pub(crate) async fn propose(
+        &self,
+        command: &RoutingCommand,
+    ) -> Result<CommandAnswer, ProposeError> {
+        let done = ClusterMetrics::time(&self.metrics.durations.proposing);
         let proposed = async {
             let (index, answer) = self.propose_with_retries(command).await?;
             self.applied(index).await?;
@@ -155,7 +158,10 @@ impl Member {
     }
 
     /// Proposes a command with retries, and returns its index and answer.
-    async fn propose_with_retries(&self, command: &Command) -> Result<(u64, Answer), ProposeError> {
+    async fn propose_with_retries(
+        &self,
+        command: &RoutingCommand,
+    ) -> Result<(u64, CommandAnswer), ProposeError> {
         let bytes = Bytes::from(command.encode());
         let deadline = Instant::now() + PROPOSAL_TIMEOUT;
         loop {
@@ -171,40 +177,43 @@ impl Member {
     }
 
     /// Appends a command as the leader, and returns its index and answer.
-    pub(crate) async fn lead(&self, command: Bytes) -> Result<(u64, Answer), AppendError> {
-        let turn = self.turns.acquire().await;
-        let _turn = turn.map_err(|closed| AppendError::Stopped(closed.to_string()))?;
-        if self.pause.is_on() {
-            return Err(AppendError::Elsewhere);
+    pub(crate) async fn append_as_leader(
+        &self,
+        command: Bytes,
+    ) -> Result<(u64, CommandAnswer), LeaderAppendError> {
+        let turn = self.proposal_slots.acquire().await;
+        let _turn = turn.map_err(|closed| LeaderAppendError::Stopped(closed.to_string()))?;
+        if self.pause.is_paused() {
+            return Err(LeaderAppendError::NotLeader);
         }
         // openraft never replies if the entry was truncated after a leader change and replaced by a snapshot.
         let written = timeout(
             COMMIT_TIMEOUT,
-            self.raft.client_write(raft::Command(command)),
+            self.raft.client_write(raft::EncodedCommand(command)),
         )
         .await;
         let Ok(written) = written else {
-            return Err(AppendError::Elsewhere);
+            return Err(LeaderAppendError::NotLeader);
         };
         match written {
             Ok(written) => {
-                let answer = written.data.unwrap_or(Answer::Done);
+                let answer = written.data.unwrap_or(CommandAnswer::Done);
                 Ok((written.log_id.index, answer))
             }
             Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_))) => {
-                Err(AppendError::Elsewhere)
+                Err(LeaderAppendError::NotLeader)
             }
-            Err(error) => Err(AppendError::Stopped(error.to_string())),
+            Err(error) => Err(LeaderAppendError::Stopped(error.to_string())),
         }
     }
 
     /// Removes a member that is down or about to stop.
-    pub(crate) async fn remove(&self, member: MemberId) -> Result<Answer, ProposeError> {
+    pub(crate) async fn remove(&self, member: MemberId) -> Result<CommandAnswer, ProposeError> {
         let run = self.table.members().run(member);
         if let Some(run) = run {
-            self.propose(&Command::Down(run)).await?;
+            self.propose(&RoutingCommand::Down(run)).await?;
         }
-        let remove = Command::Remove(member);
+        let remove = RoutingCommand::Remove(member);
         if member.0 == self.identity.member {
             // A removed member receives no more entries, so do not wait to apply this one.
             return Ok(self.propose_with_retries(&remove).await?.1);
@@ -235,7 +244,7 @@ impl Member {
             .last_applied
             .map_or(applied, |id| applied.max(id.index));
         // Report no leader until the founder is in the table, so that no node is admitted before it.
-        let leads = self.is_led() && !members.is_empty();
+        let leads = self.has_leader() && !members.is_empty();
         let leader = self.leader().filter(|_| leads);
         let (leader, leader_address) = leader.unwrap_or_default();
         let readiness = self.readiness.lock().clone();
@@ -260,15 +269,15 @@ impl Member {
     pub(crate) async fn try_once(
         &self,
         command: &Bytes,
-    ) -> Result<Option<(u64, Answer)>, ProposeError> {
+    ) -> Result<Option<(u64, CommandAnswer)>, ProposeError> {
         let Some((leader, address)) = self.leader() else {
             return Ok(None);
         };
         if leader == self.identity.member {
-            return match self.lead(command.clone()).await {
+            return match self.append_as_leader(command.clone()).await {
                 Ok(done) => Ok(Some(done)),
-                Err(AppendError::Elsewhere) => Ok(None),
-                Err(AppendError::Stopped(error)) => Err(ProposeError::Stopped(error)),
+                Err(LeaderAppendError::NotLeader) => Ok(None),
+                Err(LeaderAppendError::Stopped(error)) => Err(ProposeError::Stopped(error)),
             };
         }
         self.try_at(leader, &address, command).await
@@ -280,9 +289,9 @@ impl Member {
         leader: u64,
         address: &str,
         command: &Bytes,
-    ) -> Result<Option<(u64, Answer)>, ProposeError> {
+    ) -> Result<Option<(u64, CommandAnswer)>, ProposeError> {
         match self.peers.propose(leader, address, command.clone()).await {
-            Ok((index, answer)) => Ok(Some((index, Answer::decode(&answer)?))),
+            Ok((index, answer)) => Ok(Some((index, CommandAnswer::decode(&answer)?))),
             Err(status) => {
                 tracing::debug!(%status, leader, "proposal to the leader failed");
                 Ok(None)
@@ -301,18 +310,21 @@ impl Member {
     }
 }
 
-impl ReplicatedLog for Member {
-    fn propose<'a>(&'a self, command: &'a Command) -> BoxFuture<'a, Result<Answer, ProposeError>> {
+impl ReplicatedLog for RaftMember {
+    fn propose<'a>(
+        &'a self,
+        command: &'a RoutingCommand,
+    ) -> BoxFuture<'a, Result<CommandAnswer, ProposeError>> {
         Box::pin(self.propose(command))
     }
 }
 
-impl TableView for Member {
+impl RoutingTableView for RaftMember {
     fn applied(&self) -> u64 {
         self.table.applied()
     }
 
-    fn reaches(&self, index: u64) -> BoxFuture<'_, ()> {
+    fn until_applied(&self, index: u64) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             if self.table.applied() < index && self.applied(index).await.is_err() {
                 // The entry will never be applied, because the node is being stopped.
@@ -329,22 +341,22 @@ impl TableView for Member {
     }
 }
 
-impl fmt::Debug for Member {
+impl fmt::Debug for RaftMember {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let identity = &self.identity;
-        f.debug_struct("Member")
+        f.debug_struct("RaftMember")
             .field("identity", identity)
             .finish_non_exhaustive()
     }
 }
 
-impl From<AppendError> for Status {
-    fn from(not: AppendError) -> Self {
+impl From<LeaderAppendError> for Status {
+    fn from(not: LeaderAppendError) -> Self {
         match not {
-            AppendError::Elsewhere => {
+            LeaderAppendError::NotLeader => {
                 Self::new(Code::FailedPrecondition, "this node is not the leader")
             }
-            AppendError::Stopped(error) => Self::unavailable(error),
+            LeaderAppendError::Stopped(error) => Self::unavailable(error),
         }
     }
 }

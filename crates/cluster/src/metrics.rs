@@ -1,17 +1,17 @@
 //! Metrics of Raft, leases and peers.
 
 use rookery_telemetry::{
-    Counter, CounterFamily, CounterFamily2, DynamicFamily, Gauge, GaugeFamily, Histogram,
-    HistogramFamily, Registry, Seconds, label,
+    Counter, CounterFamily, CounterFamily2, DurationGauge, DynamicLabelMetric, Gauge, GaugeFamily,
+    Histogram, HistogramFamily, MetricRegistry, label,
 };
 use tokio::time::Instant;
 
 use crate::forwarding;
-use crate::rpc_metrics::RpcMetrics;
+use crate::rpc_metrics::PeerRpcMetrics;
 
 label! {
     /// A node's Raft state.
-    pub(crate) enum Role("state") {
+    pub(crate) enum RaftRole("state") {
         /// Leader.
         Leader = "leader",
         /// Voter that follows the leader.
@@ -27,13 +27,13 @@ label! {
 
 label! {
     /// A position in the Raft log.
-    pub(crate) enum LogPosition("pointer") {
+    pub(crate) enum RaftLogPosition("pointer") {
         /// The newest entry on this node.
         Last = "last",
         /// The newest applied entry.
         Applied = "applied",
         /// The last entry in the newest snapshot.
-        Snapshot = "snapshot",
+        SnapshotOperation = "snapshot",
         /// The newest purged entry.
         Purged = "purged",
     }
@@ -41,7 +41,7 @@ label! {
 
 label! {
     /// The role of a member.
-    pub(crate) enum MemberRole("role") {
+    pub(crate) enum RaftMemberRole("role") {
         /// The member votes in Raft elections.
         Voter = "voter",
         /// The member replicates the Raft log without voting.
@@ -51,7 +51,7 @@ label! {
 
 label! {
     /// The kind of a membership change.
-    pub(crate) enum Operation("operation") {
+    pub(crate) enum MembershipOperation("operation") {
         /// Learners are added.
         AddLearner = "add_learner",
         /// Member addresses change.
@@ -67,7 +67,7 @@ label! {
 
 label! {
     /// The result of a membership change.
-    pub(crate) enum ChangeResult("result") {
+    pub(crate) enum MembershipChangeResult("result") {
         /// The membership change was committed.
         Ok = "ok",
         /// The membership change failed or timed out.
@@ -101,7 +101,7 @@ label! {
 
 label! {
     /// The kind of a routing table entry.
-    pub(crate) enum EntryKind("kind") {
+    pub(crate) enum RoutingEntryKind("kind") {
         /// Accounts with sessions.
         Account = "account",
         /// Members of the cluster.
@@ -111,7 +111,7 @@ label! {
 
 label! {
     /// A peer's state, as this node sees it.
-    pub(crate) enum PeerState("state") {
+    pub(crate) enum PeerHealth("state") {
         /// The peer responds to status requests.
         Up = "up",
         /// The peer responds, and is about to stop.
@@ -123,47 +123,47 @@ label! {
 
 /// All metric handles of the cluster.
 #[derive(Clone, Debug)]
-pub(crate) struct Metrics {
-    pub(crate) role: GaugeFamily<Role>,
+pub(crate) struct ClusterMetrics {
+    pub(crate) role: GaugeFamily<RaftRole>,
     pub(crate) term: Gauge,
     pub(crate) leader: Gauge,
     pub(crate) leader_changes: Counter,
-    pub(crate) index: GaugeFamily<LogPosition>,
-    pub(crate) lag: DynamicFamily<Gauge, ()>,
-    pub(crate) quorum_age: Seconds,
+    pub(crate) index: GaugeFamily<RaftLogPosition>,
+    pub(crate) lag: DynamicLabelMetric<Gauge, ()>,
+    pub(crate) quorum_age: DurationGauge,
     pub(crate) tolerance: Gauge,
-    pub(crate) members: GaugeFamily<MemberRole>,
-    pub(crate) changes: CounterFamily2<Operation, ChangeResult>,
+    pub(crate) members: GaugeFamily<RaftMemberRole>,
+    pub(crate) changes: CounterFamily2<MembershipOperation, MembershipChangeResult>,
     pub(crate) proposals: CounterFamily<ProposalResult>,
     pub(crate) retries: Counter,
     pub(crate) fatal: Gauge,
     pub(crate) leases: LeaseMetrics,
-    pub(crate) durations: DurationMetrics,
-    pub(crate) sizes: SizeMetrics,
+    pub(crate) durations: RaftDurationMetrics,
+    pub(crate) sizes: RaftSizeMetrics,
     pub(crate) peers: PeerHealthMetrics,
-    pub(crate) forwarder: forwarding::Metrics,
+    pub(crate) forwarder: forwarding::ForwardingMetrics,
 }
 
 /// Lease metrics.
 #[derive(Clone, Debug)]
 pub(crate) struct LeaseMetrics {
     pub(crate) held: Gauge,
-    pub(crate) given_up: Counter,
+    pub(crate) declared_dead: Counter,
 }
 
 /// Sizes of the log, the snapshot and the routing table.
 #[derive(Clone, Debug)]
-pub(crate) struct SizeMetrics {
+pub(crate) struct RaftSizeMetrics {
     pub(crate) log: Gauge,
     pub(crate) snapshot: Gauge,
-    pub(crate) written: Gauge,
-    pub(crate) entries: GaugeFamily<EntryKind>,
+    pub(crate) snapshot_timestamp: Gauge,
+    pub(crate) entries: GaugeFamily<RoutingEntryKind>,
     pub(crate) table: Gauge,
 }
 
 /// Durations of Raft operations.
 #[derive(Clone, Debug)]
-pub(crate) struct DurationMetrics {
+pub(crate) struct RaftDurationMetrics {
     pub(crate) proposing: Histogram,
     pub(crate) appending: Histogram,
     pub(crate) applying: Histogram,
@@ -173,18 +173,18 @@ pub(crate) struct DurationMetrics {
 /// Metrics by peer.
 #[derive(Clone, Debug)]
 pub(crate) struct PeerHealthMetrics {
-    pub(crate) states: DynamicFamily<Gauge, (PeerState,)>,
-    pub(crate) heartbeat_age: DynamicFamily<Seconds, ()>,
-    pub(crate) round_trip: DynamicFamily<Seconds, ()>,
-    pub(crate) clock: DynamicFamily<Seconds, ()>,
+    pub(crate) states: DynamicLabelMetric<Gauge, (PeerHealth,)>,
+    pub(crate) heartbeat_age: DynamicLabelMetric<DurationGauge, ()>,
+    pub(crate) round_trip: DynamicLabelMetric<DurationGauge, ()>,
+    pub(crate) clock: DynamicLabelMetric<DurationGauge, ()>,
     pub(crate) version: Gauge,
-    pub(crate) calls: RpcMetrics,
+    pub(crate) calls: PeerRpcMetrics,
 }
 
-// === impl Metrics ===
+// === impl ClusterMetrics ===
 
-impl Metrics {
-    pub(crate) fn of(registry: &Registry) -> Self {
+impl ClusterMetrics {
+    pub(crate) fn of(registry: &MetricRegistry) -> Self {
         registry.shared(Self::new)
     }
 
@@ -194,7 +194,7 @@ impl Metrics {
         move || histogram.observe(begin.elapsed())
     }
 
-    fn new(registry: &Registry) -> Self {
+    fn new(registry: &MetricRegistry) -> Self {
         let gauge = |name, help| registry.gauge(name, help);
         Self {
             role: registry.gauges(
@@ -214,13 +214,13 @@ impl Metrics {
                 "raft_log_index",
                 "Last, applied, snapshot and purged index of this node's Raft log.",
             ),
-            lag: registry.growing(
+            lag: registry.dynamic_family(
                 "raft_replication_lag_entries",
                 "Log entries that a peer is behind, as the leader sees it.",
-                PEER,
+                PEER_LABEL,
             ),
             quorum_age: registry
-                .family::<Seconds, ()>(
+                .family::<DurationGauge, ()>(
                     "raft_quorum_ack_age_seconds",
                     "Time since a quorum last acknowledged this node as leader; 0 on other nodes.",
                 )
@@ -245,10 +245,10 @@ impl Metrics {
             ),
             fatal: gauge("raft_fatal", "1 if Raft has stopped for good on this node."),
             leases: LeaseMetrics::new(registry),
-            durations: DurationMetrics::new(registry),
-            sizes: SizeMetrics::new(registry),
+            durations: RaftDurationMetrics::new(registry),
+            sizes: RaftSizeMetrics::new(registry),
             peers: PeerHealthMetrics::new(registry),
-            forwarder: forwarding::Metrics::new(registry),
+            forwarder: forwarding::ForwardingMetrics::new(registry),
         }
     }
 }
@@ -256,14 +256,14 @@ impl Metrics {
 // === impl LeaseMetrics ===
 
 impl LeaseMetrics {
-    fn new(registry: &Registry) -> Self {
+    fn new(registry: &MetricRegistry) -> Self {
         Self {
             held: registry.gauge(
                 "cluster_lease_held",
                 "1 if this node holds its lease. At 0, no quorum has renewed it in time and the node serves no \
                  clients.",
             ),
-            given_up: registry.counter(
+            declared_dead: registry.counter(
                 "cluster_nodes_given_up_total",
                 "Nodes that this node, as leader, declared dead.",
             ),
@@ -271,10 +271,10 @@ impl LeaseMetrics {
     }
 }
 
-// === impl DurationMetrics ===
+// === impl RaftDurationMetrics ===
 
-impl DurationMetrics {
-    fn new(registry: &Registry) -> Self {
+impl RaftDurationMetrics {
+    fn new(registry: &MetricRegistry) -> Self {
         Self {
             proposing: registry.histogram(
                 "raft_proposal_duration_seconds",
@@ -296,15 +296,15 @@ impl DurationMetrics {
     }
 }
 
-// === impl SizeMetrics ===
+// === impl RaftSizeMetrics ===
 
-impl SizeMetrics {
-    fn new(registry: &Registry) -> Self {
+impl RaftSizeMetrics {
+    fn new(registry: &MetricRegistry) -> Self {
         let gauge = |name, help| registry.gauge(name, help);
         Self {
             log: gauge("raft_log_bytes", "Size of the Raft log on disk."),
             snapshot: gauge("raft_snapshot_bytes", "Size of the newest snapshot."),
-            written: gauge(
+            snapshot_timestamp: gauge(
                 "raft_snapshot_timestamp_seconds",
                 "Unix time at which the newest snapshot was written; 0 if there is none.",
             ),
@@ -323,29 +323,29 @@ impl SizeMetrics {
 // === impl PeerHealthMetrics ===
 
 impl PeerHealthMetrics {
-    fn new(registry: &Registry) -> Self {
+    fn new(registry: &MetricRegistry) -> Self {
         Self {
-            states: registry.growing(
+            states: registry.dynamic_family(
                 "cluster_peer_state",
                 "State of a peer as this node sees it: 1 for the current state, 0 for the others.",
-                PEER,
+                PEER_LABEL,
             ),
-            heartbeat_age: registry.growing(
+            heartbeat_age: registry.dynamic_family(
                 "raft_peer_heartbeat_age_seconds",
                 "Time since a peer last answered this node's heartbeat; 0 if this node is not the leader.",
-                PEER,
+                PEER_LABEL,
             ),
-            round_trip: registry.growing(
+            round_trip: registry.dynamic_family(
                 "cluster_peer_rtt_seconds",
                 "Round-trip time of a status request to a peer.",
-                PEER,
+                PEER_LABEL,
             ),
-            clock: registry.growing(
+            clock: registry.dynamic_family(
                 "cluster_clock_offset_seconds",
                 "Absolute difference between a peer's clock and this node's.",
-                PEER,
+                PEER_LABEL,
             ),
-            calls: RpcMetrics::new(registry),
+            calls: PeerRpcMetrics::new(registry),
             version: registry.gauge(
                 "cluster_protocol_version",
                 "Active protocol version of the cluster.",
@@ -355,4 +355,4 @@ impl PeerHealthMetrics {
 }
 
 /// The label that names another node, by its address.
-pub(crate) const PEER: &str = "peer";
+pub(crate) const PEER_LABEL: &str = "peer";

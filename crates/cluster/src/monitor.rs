@@ -8,15 +8,17 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use futures_util::future::join_all;
 use openraft::ServerState;
-use rookery_routing::{MemberId, MemberState, Members};
-use rookery_telemetry::{Gauge, Label};
+use rookery_routing::{ClusterMembers, MemberId, MemberState};
+use rookery_telemetry::{Gauge, MetricLabel};
 use rookery_wire::raft::StatusResponse;
 use tokio::time::{Instant, MissedTickBehavior};
 
-use crate::last_contact::LastContact;
-use crate::member::Member;
-use crate::metrics::{EntryKind, LogPosition, MemberRole, Metrics, PeerState, Role};
-use crate::raft::{Address, RaftMetrics};
+use crate::last_contact::LastRaftContact;
+use crate::member::RaftMember;
+use crate::metrics::{
+    ClusterMetrics, PeerHealth, RaftLogPosition, RaftMemberRole, RaftRole, RoutingEntryKind,
+};
+use crate::raft::{NodeAddress, RaftMetrics};
 
 /// Interval between samples of the Raft state.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
@@ -28,7 +30,7 @@ const SAMPLES_PER_PEER_POLL: u32 = 5;
 type ReachablePeers = BTreeMap<u64, bool>;
 
 /// Periodically updates the cluster metrics and logs leader and peer changes, until Raft stops.
-pub(crate) async fn run(member: Arc<Member>, metrics: Metrics, directory: PathBuf) {
+pub(crate) async fn run(member: Arc<RaftMember>, metrics: ClusterMetrics, directory: PathBuf) {
     let mut ticks = tokio::time::interval(SAMPLE_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let (mut leader, mut led_by) = (None, None);
@@ -46,19 +48,19 @@ pub(crate) async fn run(member: Arc<Member>, metrics: Metrics, directory: PathBu
         let members = member.table.members();
         let runs: Vec<_> = members
             .iter()
-            .map(|(id, it)| (id, it.run, it.standing))
+            .map(|(id, it)| (id, it.run, it.state))
             .collect();
         if look.is_multiple_of(SAMPLES_PER_PEER_POLL) || runs != asked {
             asked = runs;
-            let before = std::mem::replace(&mut up, peers(&member, &metrics).await);
+            let before = std::mem::replace(&mut up, poll_peers(&member, &metrics).await);
             log_reachability(&members, &before, &up);
-            table(&member, &metrics);
-            disk(&directory, &metrics).await;
+            update_table_metrics(&member, &metrics);
+            update_disk_metrics(&directory, &metrics).await;
         }
-        log(&now, has_stopped, &metrics);
-        group(&now, &serving(&member, &up), &metrics);
-        followers(&now, &member.unresponsive, &metrics);
-        forget(&member.table.members(), &now, &mut known, &metrics);
+        update_raft_metrics(&now, has_stopped, &metrics);
+        update_membership_metrics(&now, &serving(&member, &up), &metrics);
+        update_heartbeat_ages(&now, &member.last_contact, &metrics);
+        reset_removed_members(&member.table.members(), &now, &mut known, &metrics);
         metrics
             .peers
             .version
@@ -73,24 +75,27 @@ pub(crate) async fn run(member: Arc<Member>, metrics: Metrics, directory: PathBu
 }
 
 /// Sets the metrics of the Raft state and log positions.
-fn log(now: &RaftMetrics, has_stopped: bool, metrics: &Metrics) {
+fn update_raft_metrics(now: &RaftMetrics, has_stopped: bool, metrics: &ClusterMetrics) {
     metrics.fatal.set(i64::from(has_stopped));
     metrics.role.set_only(match now.state {
-        _ if has_stopped => Role::Stopped,
-        ServerState::Leader => Role::Leader,
-        ServerState::Follower => Role::Follower,
-        ServerState::Candidate => Role::Candidate,
-        ServerState::Learner => Role::Learner,
-        ServerState::Shutdown => Role::Stopped,
+        _ if has_stopped => RaftRole::Stopped,
+        ServerState::Leader => RaftRole::Leader,
+        ServerState::Follower => RaftRole::Follower,
+        ServerState::Candidate => RaftRole::Candidate,
+        ServerState::Learner => RaftRole::Learner,
+        ServerState::Shutdown => RaftRole::Stopped,
     });
     set(&metrics.term, now.current_term);
     set(&metrics.leader, now.current_leader.unwrap_or_default());
     let index = |id: Option<crate::raft::LogId>| id.map_or(0, |id| id.index);
     for (pointer, index) in [
-        (LogPosition::Last, now.last_log_index.unwrap_or_default()),
-        (LogPosition::Applied, index(now.last_applied)),
-        (LogPosition::Snapshot, index(now.snapshot)),
-        (LogPosition::Purged, index(now.purged)),
+        (
+            RaftLogPosition::Last,
+            now.last_log_index.unwrap_or_default(),
+        ),
+        (RaftLogPosition::Applied, index(now.last_applied)),
+        (RaftLogPosition::SnapshotOperation, index(now.snapshot)),
+        (RaftLogPosition::Purged, index(now.purged)),
     ] {
         set(metrics.index.of(pointer), index);
     }
@@ -103,7 +108,7 @@ fn is_ready(status: &StatusResponse) -> bool {
 }
 
 /// The members that serve clients: they are marked as serving in the routing table, respond, and are ready.
-fn serving(member: &Member, others: &ReachablePeers) -> Vec<u64> {
+fn serving(member: &RaftMember, others: &ReachablePeers) -> Vec<u64> {
     let serves = |id: &u64| {
         if *id == member.identity.member {
             member.status(0).as_ref().is_some_and(is_ready)
@@ -121,13 +126,13 @@ fn serving(member: &Member, others: &ReachablePeers) -> Vec<u64> {
 }
 
 /// Sets the metrics of membership, failure tolerance and replication lag.
-fn group(now: &RaftMetrics, serving: &[u64], metrics: &Metrics) {
+fn update_membership_metrics(now: &RaftMetrics, serving: &[u64], metrics: &ClusterMetrics) {
     let group = now.membership_config.membership();
     let voters: Vec<u64> = group.voter_ids().collect();
     let learners = group.learner_ids().count();
     for (part, count) in [
-        (MemberRole::Voter, voters.len()),
-        (MemberRole::Learner, learners),
+        (RaftMemberRole::Voter, voters.len()),
+        (RaftMemberRole::Learner, learners),
     ] {
         set(metrics.members.of(part), count as u64);
     }
@@ -139,7 +144,7 @@ fn group(now: &RaftMetrics, serving: &[u64], metrics: &Metrics) {
         .tolerance
         .set(if leads { tolerance.max(-1) } else { 0 });
     let last = now.last_log_index.unwrap_or_default();
-    for (member, Address(address)) in group.nodes() {
+    for (member, NodeAddress(address)) in group.nodes() {
         let has = now.replication.as_ref().and_then(|all| all.get(member));
         let has = has.map_or(last, |matched| matched.map_or(0, |id| id.index));
         set(metrics.lag.of(address).get(()), last.saturating_sub(has));
@@ -147,18 +152,22 @@ fn group(now: &RaftMetrics, serving: &[u64], metrics: &Metrics) {
 }
 
 /// Sets each follower's heartbeat age.
-fn followers(now: &RaftMetrics, unresponsive: &LastContact, metrics: &Metrics) {
+fn update_heartbeat_ages(
+    now: &RaftMetrics,
+    unresponsive: &LastRaftContact,
+    metrics: &ClusterMetrics,
+) {
     if now.state != ServerState::Leader {
-        unresponsive.nobody_follows();
+        unresponsive.clear_followers();
     }
-    for (member, Address(address)) in now.membership_config.membership().nodes() {
-        let age = unresponsive.of_follower(*member);
+    for (member, NodeAddress(address)) in now.membership_config.membership().nodes() {
+        let age = unresponsive.since_follower_reply(*member);
         metrics.peers.heartbeat_age.of(address).get(()).set(age);
     }
 }
 
 /// Polls the peers' status and sets their metrics.
-async fn peers(member: &Member, metrics: &Metrics) -> ReachablePeers {
+async fn poll_peers(member: &RaftMember, metrics: &ClusterMetrics) -> ReachablePeers {
     let members = member.table.members();
     let own = MemberId(member.identity.member);
     let others = members.iter().filter(|(id, _)| *id != own);
@@ -167,13 +176,13 @@ async fn peers(member: &Member, metrics: &Metrics) -> ReachablePeers {
         let begin = Instant::now();
         let status = member.peers.status(id.0, &other.address).await;
         let is_up = status.as_ref().is_some_and(|status| status.member == id.0);
-        let state = match other.standing {
-            _ if !is_up || other.run.is_none() => PeerState::Down,
-            MemberState::Draining => PeerState::Draining,
-            MemberState::Joining | MemberState::Serving => PeerState::Up,
+        let state = match other.state {
+            _ if !is_up || other.run.is_none() => PeerHealth::Down,
+            MemberState::Draining => PeerHealth::Draining,
+            MemberState::Joining | MemberState::Serving => PeerHealth::Up,
         };
         let states = metrics.peers.states.of(&other.address);
-        for value in PeerState::VALUES {
+        for value in PeerHealth::VALUES {
             states
                 .of(*value)
                 .set(i64::from(value.index() == state.index()));
@@ -192,8 +201,8 @@ async fn peers(member: &Member, metrics: &Metrics) -> ReachablePeers {
 }
 
 /// Logs a change or loss of the leader.
-fn log_leader_change(member: &Member, told: &mut Option<u64>) {
-    let leader = member.leader().filter(|_| member.is_led());
+fn log_leader_change(member: &RaftMember, told: &mut Option<u64>) {
+    let leader = member.leader().filter(|_| member.has_leader());
     let id = leader.as_ref().map(|(id, _)| *id);
     if std::mem::replace(told, id) == id {
         return;
@@ -206,7 +215,7 @@ fn log_leader_change(member: &Member, told: &mut Option<u64>) {
 }
 
 /// Logs the peers that became unreachable or reachable.
-fn log_reachability(members: &Members, before: &ReachablePeers, up: &ReachablePeers) {
+fn log_reachability(members: &ClusterMembers, before: &ReachablePeers, up: &ReachablePeers) {
     for (id, node) in members.iter() {
         let address = &*node.address;
         match (before.contains_key(&id.0), up.contains_key(&id.0)) {
@@ -218,14 +227,21 @@ fn log_reachability(members: &Members, before: &ReachablePeers, up: &ReachablePe
 }
 
 /// Zeroes the metrics of removed members, so that their alerts clear.
-fn forget(members: &Members, now: &RaftMetrics, known: &mut BTreeSet<String>, metrics: &Metrics) {
+fn reset_removed_members(
+    members: &ClusterMembers,
+    now: &RaftMetrics,
+    known: &mut BTreeSet<String>,
+    metrics: &ClusterMetrics,
+) {
     let members = members.iter().map(|(_, it)| it.address.to_string());
     let group = now.membership_config.membership();
-    let group = group.nodes().map(|(_, Address(address))| address.clone());
+    let group = group
+        .nodes()
+        .map(|(_, NodeAddress(address))| address.clone());
     let now: BTreeSet<String> = members.chain(group).collect();
     for gone in known.difference(&now) {
         let states = metrics.peers.states.of(gone);
-        for value in PeerState::VALUES {
+        for value in PeerHealth::VALUES {
             states.of(*value).set(0);
         }
         metrics.lag.of(gone).get(()).set(0);
@@ -240,11 +256,11 @@ fn forget(members: &Members, now: &RaftMetrics, known: &mut BTreeSet<String>, me
 }
 
 /// Sets the size metrics of the routing table.
-fn table(member: &Member, metrics: &Metrics) {
+fn update_table_metrics(member: &RaftMember, metrics: &ClusterMetrics) {
     let table = &member.table;
     for (kind, count) in [
-        (EntryKind::Account, table.accounts()),
-        (EntryKind::Node, table.members().len()),
+        (RoutingEntryKind::Account, table.accounts()),
+        (RoutingEntryKind::Node, table.members().len()),
     ] {
         set(metrics.sizes.entries.of(kind), count as u64);
     }
@@ -252,7 +268,7 @@ fn table(member: &Member, metrics: &Metrics) {
 }
 
 /// Sets the disk usage of the log and the newest snapshot. Unreadable files are skipped until the next sample.
-async fn disk(directory: &Path, metrics: &Metrics) {
+async fn update_disk_metrics(directory: &Path, metrics: &ClusterMetrics) {
     let (mut log, mut snapshot) = (0, (0, 0));
     let Ok(mut files) = tokio::fs::read_dir(directory).await else {
         return;
@@ -273,7 +289,7 @@ async fn disk(directory: &Path, metrics: &Metrics) {
         }
     }
     set(&metrics.sizes.log, log);
-    set(&metrics.sizes.written, snapshot.0);
+    set(&metrics.sizes.snapshot_timestamp, snapshot.0);
     set(&metrics.sizes.snapshot, snapshot.1);
 }
 

@@ -7,45 +7,47 @@ use std::time::Duration;
 use openraft::ServerState;
 use openraft::storage::RaftLogStorage;
 use parking_lot::Mutex;
-use rookery_lifecycle::{Clock, Lease, TaskScope, WaitStatus};
-use rookery_routing::{Answer, Command, MemberId, RunId, Table, VersionRange};
+use rookery_lifecycle::{Clock, Lease, NodeWaitStatus, TaskScope};
+use rookery_routing::{
+    ClusterRoutingTable, CommandAnswer, MemberId, ProtocolVersionRange, RoutingCommand, RunId,
+};
 use rookery_storage::ClaimStore;
-use rookery_telemetry::{Registry, Tracer};
+use rookery_telemetry::{MetricRegistry, Tracer};
 use rookery_tls::NodeTls;
 use tokio::net::TcpListener;
 use tokio::sync::{Semaphore, mpsc};
 
-use crate::addresses::Resolver;
-use crate::addresses::announcements::LocalNode;
-use crate::admission::{forget_former, identify};
-use crate::config::Bootstrap;
-use crate::directory::Directory;
+use crate::addresses::PeerAddressResolver;
+use crate::addresses::announcements::AnnouncedNode;
+use crate::admission::{identify, load_valid_identity};
+use crate::config::BootstrapMode;
+use crate::directory::PeerDirectory;
 use crate::error::ClusterError;
-use crate::forwarding::{Forwarder, ForwardingService, QueueLimits};
-use crate::identity::{Identity, Secret};
-use crate::last_contact::LastContact;
+use crate::forwarding::{ForwardingService, PeerForwarder, PeerQueueLimits};
+use crate::identity::{ClusterSecret, NodeIdentity};
+use crate::last_contact::LastRaftContact;
 use crate::leader_transfer::ProposalPause;
-use crate::lease::Leases;
-use crate::member::{MAX_CONCURRENT_PROPOSALS, Member, ProposeError};
-use crate::metrics::Metrics;
+use crate::lease::ClusterLeaseState;
+use crate::member::{MAX_CONCURRENT_PROPOSALS, ProposeError, RaftMember};
+use crate::metrics::ClusterMetrics;
 use crate::peer_api::PeerApi;
-use crate::peers::Peers;
-use crate::proposals::Proposals;
-use crate::raft::log::Log;
-use crate::raft::machine::{AppliedEntry, Machine};
-use crate::raft::network::Network;
+use crate::peers::PeerChannels;
+use crate::proposals::ProposalQueue;
+use crate::raft::log::RaftLog;
+use crate::raft::machine::{AppliedRaftEntry, RoutingStateMachine};
+use crate::raft::network::RaftClientFactory;
 use crate::raft::{self, Raft};
-use crate::registration::Registration;
-use crate::transport::Dialer;
-use crate::view::{ClusterView, SessionsService, ViewParts};
+use crate::registration::RunRegistration;
+use crate::transport::PeerDialer;
+use crate::view::{ClusterView, ClusterViewParts, SessionTransferService};
 use crate::{autopilot, listener, monitor, reform};
 
 /// The wire, log and snapshot versions that this node supports.
-pub(crate) const VERSIONS: VersionRange = VersionRange { min: 1, max: 1 };
+pub(crate) const VERSIONS: ProtocolVersionRange = ProtocolVersionRange { min: 1, max: 1 };
 
 /// Everything that a node needs to join a cluster.
 #[derive(Clone, Debug)]
-pub struct Settings {
+pub struct ClusterNodeSettings {
     /// Directory of this node's identity file, Raft log and snapshots. Not shared with other nodes.
     pub directory: PathBuf,
     /// This node's advertised address, as `host:port`.
@@ -53,17 +55,17 @@ pub struct Settings {
     /// Seed nodes. An empty list does not mean that the node is alone.
     pub peers: Vec<String>,
     /// Whether this node may found a cluster.
-    pub bootstrap: Bootstrap,
+    pub bootstrap: BootstrapMode,
     /// The shared store, which elects the founder and holds the nodes' addresses.
     pub claims: Arc<dyn ClaimStore>,
     /// Id of a permanently lost cluster that a new one may replace.
     pub replaces: Option<String>,
     /// This node's own secret. The founder's becomes the cluster secret.
-    pub secret: Secret,
+    pub secret: ClusterSecret,
     /// The clock that peers' clocks are compared with.
     pub clock: Clock,
     /// The registry for the cluster's metrics.
-    pub registry: Registry,
+    pub registry: MetricRegistry,
     /// Mutual TLS between nodes. Without it, anyone who reaches `address` is trusted as a node.
     pub tls: Option<NodeTls>,
     /// Maximum number of voters, which must be odd. Further nodes are learners.
@@ -73,62 +75,62 @@ pub struct Settings {
     /// How long a node that a quorum has registered may be unable to serve before its start fails.
     pub join_timeout: Duration,
     /// Where start-up reports the step that it is waiting for.
-    pub wait: WaitStatus,
+    pub wait: NodeWaitStatus,
 }
 
 /// Announces this node's address in the store, and returns the directory that discovers its peers.
-async fn find_others(
-    settings: &Settings,
+async fn discover_peers(
+    settings: &ClusterNodeSettings,
     listener: &TcpListener,
     scope: &TaskScope,
-) -> Result<Directory, ClusterError> {
-    let dialer = Dialer::new(settings.tls.clone());
-    let resolver = Resolver::start(Arc::clone(&settings.claims), dialer, scope);
-    let resolver = resolver.map_err(|_| ClusterError::ended())?;
-    let others = Directory::new(&settings.peers, &settings.address, resolver.clone());
+) -> Result<PeerDirectory, ClusterError> {
+    let dialer = PeerDialer::new(settings.tls.clone());
+    let resolver = PeerAddressResolver::start(Arc::clone(&settings.claims), dialer, scope);
+    let resolver = resolver.map_err(|_| ClusterError::stopping())?;
+    let others = PeerDirectory::new(&settings.peers, &settings.address, resolver.clone());
     // A new node with a member's address would replace that member, so check that the member is not running.
-    if Identity::read(&settings.directory)?.is_none_or(|identity| identity.member == 0) {
+    if NodeIdentity::read(&settings.directory)?.is_none_or(|identity| identity.member == 0) {
         others.check_address_is_free().await?;
     }
     let listen = listener.local_addr();
-    let own = LocalNode {
+    let own = AnnouncedNode {
         address: settings.address.clone(),
         listen: listen.map_err(|error| ClusterError::Stopped(error.to_string()))?,
         peers: settings.peers.clone(),
     };
     let announcing = resolver.announcements.announce(own, &resolver.dns, scope);
-    announcing.map_err(|_| ClusterError::ended())?;
+    announcing.map_err(|_| ClusterError::stopping())?;
     Ok(others)
 }
 
 /// A member's persistent state: identity, Raft log and state machine.
-struct PersistentState {
-    identity: Identity,
-    log: Log,
-    machine: Machine,
+struct PersistentRaftState {
+    identity: NodeIdentity,
+    log: RaftLog,
+    machine: RoutingStateMachine,
 }
 
 /// Opens the node's directory. A node without an identity founds a cluster or is admitted to one.
 async fn open(
-    settings: &Settings,
-    others: &Directory,
-    table: &Arc<Table>,
-    applied: mpsc::Sender<AppliedEntry>,
-) -> Result<PersistentState, ClusterError> {
+    settings: &ClusterNodeSettings,
+    others: &PeerDirectory,
+    table: &Arc<ClusterRoutingTable>,
+    applied: mpsc::Sender<AppliedRaftEntry>,
+) -> Result<PersistentRaftState, ClusterError> {
     let directory = &settings.directory;
     let disk = |error: &dyn std::fmt::Display| ClusterError::Disk(error.to_string());
     std::fs::create_dir_all(directory)
         .map_err(|error| ClusterError::Disk(format!("{}: {error}", directory.display())))?;
-    let metrics = Metrics::of(&settings.registry);
+    let metrics = ClusterMetrics::of(&settings.registry);
     settings
         .wait
         .begin("the store and the peers to confirm this node's cluster");
-    let known = forget_former(settings, others).await?;
+    let known = load_valid_identity(settings, others).await?;
     settings.wait.begin("the Raft log to be read from disk");
-    let mut log = Log::open(directory, &metrics).map_err(|error| disk(&error))?;
-    Identity::check(known.as_ref(), directory, log.is_empty())?;
-    let machine = Machine::open(Arc::clone(table), directory, applied, &metrics);
-    let machine = machine.and_then(|machine| machine.before(&log, directory));
+    let mut log = RaftLog::open(directory, &metrics).map_err(|error| disk(&error))?;
+    NodeIdentity::check(known.as_ref(), directory, log.is_empty())?;
+    let machine = RoutingStateMachine::open(Arc::clone(table), directory, applied, &metrics);
+    let machine = machine.and_then(|machine| machine.check_against_log(&log, directory));
     let machine = machine.map_err(|error| disk(&error))?;
     let identity = identify(settings, others, known).await?;
     if log.is_empty() {
@@ -138,7 +140,7 @@ async fn open(
         identity.write(directory)?;
     }
     settings.wait.begin("the Raft log to be replayed");
-    Ok(PersistentState {
+    Ok(PersistentRaftState {
         identity,
         log,
         machine,
@@ -147,9 +149,9 @@ async fn open(
 
 /// Starts the autopilot and the metrics monitor.
 fn start_background_tasks(
-    member: &Arc<Member>,
-    metrics: Metrics,
-    settings: &Settings,
+    member: &Arc<RaftMember>,
+    metrics: ClusterMetrics,
+    settings: &ClusterNodeSettings,
     scope: &TaskScope,
 ) -> Result<(), ClusterError> {
     let pilot = autopilot::run(Arc::clone(member), settings.max_voters);
@@ -157,25 +159,25 @@ fn start_background_tasks(
     scope
         .spawn("autopilot", pilot)
         .and_then(|()| scope.spawn("cluster metrics", monitoring))
-        .map_err(|_| ClusterError::ended())
+        .map_err(|_| ClusterError::stopping())
 }
 
 /// This node, and the routing table that it shares with the others.
 #[derive(Debug)]
-pub struct Node {
-    pub(crate) member: Arc<Member>,
+pub struct ClusterNode {
+    pub(crate) member: Arc<RaftMember>,
     run_id: RunId,
     forwarding_service: ForwardingService,
-    exit: SessionsService,
+    sessions_service: SessionTransferService,
     directory: PathBuf,
     claims: Arc<dyn ClaimStore>,
     lease: Lease,
     pub(crate) max_voters: usize,
 }
 
-// === impl Node ===
+// === impl ClusterNode ===
 
-impl Node {
+impl ClusterNode {
     /// Founds, joins or rejoins a cluster, and registers this node process. Returns when the process holds a lease.
     ///
     /// The events of applied entries are sent to `applied`. While that channel is full, no entries are applied.
@@ -183,28 +185,31 @@ impl Node {
     /// # Errors
     /// When the node's files or settings do not fit the cluster, or the cluster refuses it or cannot reach it.
     pub async fn start(
-        settings: Settings,
-        table: Arc<Table>,
+        settings: ClusterNodeSettings,
+        table: Arc<ClusterRoutingTable>,
         listener: TcpListener,
-        applied: mpsc::Sender<AppliedEntry>,
+        applied: mpsc::Sender<AppliedRaftEntry>,
         scope: &TaskScope,
     ) -> Result<Self, ClusterError> {
-        let metrics = Metrics::of(&settings.registry);
-        let others = find_others(&settings, &listener, scope).await?;
-        let PersistentState {
+        let metrics = ClusterMetrics::of(&settings.registry);
+        let others = discover_peers(&settings, &listener, scope).await?;
+        let PersistentRaftState {
             identity,
             log,
             machine,
         } = open(&settings, &others, &table, applied).await?;
         let caller = identity.caller(&settings.address);
-        let peers = Peers::new(caller, others.resolver().clone(), &settings.registry);
-        let unresponsive = Arc::<LastContact>::default();
-        let network = Network::new(&peers, &unresponsive, settings.heartbeat, &metrics);
+        let peers = PeerChannels::new(caller, others.resolver().clone(), &settings.registry);
+        let unresponsive = Arc::<LastRaftContact>::default();
+        let network = RaftClientFactory::new(&peers, &unresponsive, settings.heartbeat, &metrics);
         let config = Arc::new(raft::config(settings.heartbeat));
         let raft = Raft::new(identity.member, config, network, log, machine).await;
         let raft = raft.map_err(|error| ClusterError::Stopped(error.to_string()))?;
-        let services = (ForwardingService::default(), SessionsService::default());
-        let member = Arc::new(Member {
+        let services = (
+            ForwardingService::default(),
+            SessionTransferService::default(),
+        );
+        let member = Arc::new(RaftMember {
             raft,
             peers,
             identity,
@@ -212,15 +217,15 @@ impl Node {
             metrics: metrics.clone(),
             clock: settings.clock.clone(),
             pause: ProposalPause::default(),
-            unresponsive,
-            turns: Semaphore::new(MAX_CONCURRENT_PROPOSALS),
-            leases: Leases::default(),
+            last_contact: unresponsive,
+            proposal_slots: Semaphore::new(MAX_CONCURRENT_PROPOSALS),
+            leases: ClusterLeaseState::default(),
             rebalancing: Arc::clone(&services.1.rebalancing),
             tracer: Tracer::of(&settings.registry),
             readiness: Mutex::default(),
         });
         listener::serve(&member, listener, &settings, services.clone(), scope)?;
-        let registration = Registration {
+        let registration = RunRegistration {
             member: &member,
             settings: &settings,
             others: &others,
@@ -231,7 +236,7 @@ impl Node {
             member,
             run_id,
             forwarding_service: services.0,
-            exit: services.1,
+            sessions_service: services.1,
             directory: settings.directory,
             claims: settings.claims,
             lease,
@@ -255,17 +260,17 @@ impl Node {
     }
 
     /// Returns when this node's cluster has been replaced after a permanent loss of quorum.
-    pub async fn over(&self) {
-        reform::until_over(&*self.claims, &self.member.identity.cluster).await;
+    pub async fn until_replaced(&self) {
+        reform::until_replaced(&*self.claims, &self.member.identity.cluster).await;
     }
 
     /// The cluster secret.
-    pub fn secret(&self) -> &Secret {
+    pub fn secret(&self) -> &ClusterSecret {
         &self.member.identity.secret
     }
 
     /// The routing table.
-    pub fn table(&self) -> &Arc<Table> {
+    pub fn table(&self) -> &Arc<ClusterRoutingTable> {
         &self.member.table
     }
 
@@ -278,7 +283,7 @@ impl Node {
     ///
     /// # Errors
     /// When the command is not known to have been committed.
-    pub async fn propose(&self, command: &Command) -> Result<Answer, ProposeError> {
+    pub async fn propose(&self, command: &RoutingCommand) -> Result<CommandAnswer, ProposeError> {
         self.member.propose(command).await
     }
 
@@ -287,8 +292,8 @@ impl Node {
     ///
     /// # Errors
     /// As [`propose`](Self::propose).
-    pub async fn serve(&self) -> Result<Answer, ProposeError> {
-        let answer = self.propose(&Command::Serve(self.id())).await?;
+    pub async fn serve(&self) -> Result<CommandAnswer, ProposeError> {
+        let answer = self.propose(&RoutingCommand::Serve(self.id())).await?;
         self.await_promotion().await;
         Ok(answer)
     }
@@ -297,14 +302,14 @@ impl Node {
     ///
     /// # Errors
     /// When the node is being stopped.
-    pub fn proposals(&self, scope: &TaskScope) -> Result<Proposals, ClusterError> {
+    pub fn proposals(&self, scope: &TaskScope) -> Result<ProposalQueue, ClusterError> {
         let log = Arc::clone(&self.member);
-        Proposals::start(log, self.run_id, scope).map_err(|_| ClusterError::ended())
+        ProposalQueue::start(log, self.run_id, scope).map_err(|_| ClusterError::stopping())
     }
 
     /// An RPC client for the other nodes that identifies the caller as this node process.
     fn peers(&self) -> Arc<dyn PeerApi> {
-        Arc::new(self.member.peers.of_run(self.run_id.0))
+        Arc::new(self.member.peers.for_run(self.run_id.0))
     }
 
     /// Creates the cluster view for this node's homes and sessions. Peer messages are forwarded on tasks of `scope`.
@@ -313,31 +318,31 @@ impl Node {
     /// When the node is being stopped.
     pub fn cluster_view(
         &self,
-        registry: &Registry,
+        registry: &MetricRegistry,
         scope: &TaskScope,
     ) -> Result<Arc<ClusterView>, ClusterError> {
-        Ok(ClusterView::new(ViewParts {
+        Ok(ClusterView::new(ClusterViewParts {
             member: self.id(),
             run: self.run_id,
             first_epoch: self.member.identity.first_epoch(),
             table: Arc::clone(self.table()),
-            forwarder: self.forwarder(QueueLimits::default(), registry, scope),
+            forwarder: self.forwarder(PeerQueueLimits::default(), registry, scope),
             proposals: self.proposals(scope)?,
             peers: self.peers(),
-            exit: self.exit.clone(),
+            sessions_service: self.sessions_service.clone(),
         }))
     }
 
     /// Creates the queues to the other nodes. They accept peer messages at once, and send them on tasks of `scope`.
     pub fn forwarder(
         &self,
-        settings: QueueLimits,
-        registry: &Registry,
+        settings: PeerQueueLimits,
+        registry: &MetricRegistry,
         scope: &TaskScope,
-    ) -> Forwarder {
+    ) -> PeerForwarder {
         let member = Arc::clone(&self.member);
         let peers = (self.run_id, self.peers());
-        let forwarder = Forwarder::new(settings, member, peers, registry, scope);
+        let forwarder = PeerForwarder::new(settings, member, peers, registry, scope);
         self.forwarding_service.open(forwarder.clone());
         forwarder
     }
@@ -372,7 +377,7 @@ impl Node {
     ///
     /// # Errors
     /// When Raft has stopped on this node.
-    pub async fn forget_entries(&self) -> Result<(), ClusterError> {
+    pub async fn purge_log(&self) -> Result<(), ClusterError> {
         let raft = &self.member.raft;
         let mut metrics = raft.metrics();
         let Some(upto) = metrics.borrow().snapshot else {
@@ -410,7 +415,7 @@ impl Node {
     /// When it is the only node, or when the others do not agree in time; it may be tried again.
     pub async fn leave(&self) -> Result<(), ClusterError> {
         self.remove(self.id()).await?;
-        let identity = Identity {
+        let identity = NodeIdentity {
             left: true,
             ..self.member.identity.clone()
         };
@@ -424,9 +429,9 @@ impl Node {
     /// When it is the only node, or when there is no leader.
     pub async fn remove(&self, member: MemberId) -> Result<(), ClusterError> {
         if self.table().members().len() < 2 {
-            return Err(ClusterError::Alone);
+            return Err(ClusterError::OnlyNode);
         }
-        if let Answer::Refused(refusal) = self.member.remove(member).await? {
+        if let CommandAnswer::Refused(refusal) = self.member.remove(member).await? {
             return Err(ClusterError::Refused(refusal));
         }
         self.until(|node| !node.has_vote(member)).await

@@ -11,7 +11,7 @@ use rookery_wire::sessions::{GiveRequest, GiveResponse, RebalanceRequest, TakeRe
 use tonic::Status;
 
 /// A peer's progress reports on the messages that it receives.
-pub type ProgressStream = BoxStream<'static, Result<Progress, Status>>;
+pub type ProgressReportStream = BoxStream<'static, Result<Progress, Status>>;
 
 /// Client interface to the other nodes.
 pub trait PeerApi: Send + Sync + fmt::Debug {
@@ -20,10 +20,10 @@ pub trait PeerApi: Send + Sync + fmt::Debug {
         &self,
         address: &str,
         messages: BoxStream<'static, Batch>,
-    ) -> BoxFuture<'static, Result<ProgressStream, Status>>;
+    ) -> BoxFuture<'static, Result<ProgressReportStream, Status>>;
 
     /// Asks a member to transfer a session to this node.
-    fn give(
+    fn request_session(
         &self,
         member: MemberId,
         address: &str,
@@ -31,7 +31,7 @@ pub trait PeerApi: Send + Sync + fmt::Debug {
     ) -> BoxFuture<'static, Result<GiveResponse, Status>>;
 
     /// Sends a saved session to the member that will host it.
-    fn take(
+    fn send_session(
         &self,
         member: MemberId,
         address: &str,

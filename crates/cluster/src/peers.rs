@@ -12,7 +12,7 @@ use futures_util::stream::BoxStream;
 use futures_util::{FutureExt, Stream, StreamExt};
 use parking_lot::Mutex;
 use rookery_routing::MemberId;
-use rookery_telemetry::Registry;
+use rookery_telemetry::MetricRegistry;
 use rookery_wire::forwarding::Batch;
 use rookery_wire::forwarding::forwarding_client::ForwardingClient;
 use rookery_wire::leases::leases_client::LeasesClient;
@@ -23,16 +23,16 @@ use rookery_wire::sessions::sessions_client::SessionsClient;
 use rookery_wire::sessions::{
     GiveRequest, GiveResponse, RebalanceRequest, RelayRequest, TakeRequest,
 };
-use rookery_wire::{Caller, TargetedCaller};
+use rookery_wire::{RpcCaller, TargetedRpcCaller};
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
-use crate::addresses::Resolver;
-use crate::identity::Secret;
-use crate::metrics::Metrics;
-use crate::peer_api::{PeerApi, ProgressStream};
-use crate::rpc_metrics::{Rpc, RpcMetrics};
+use crate::addresses::PeerAddressResolver;
+use crate::identity::ClusterSecret;
+use crate::metrics::ClusterMetrics;
+use crate::peer_api::{PeerApi, ProgressReportStream};
+use crate::rpc_metrics::{PeerRpcMetrics, RpcMethod};
 
 /// Maximum size of a gRPC message. 64 entries with 256 binds each take a few MiB.
 pub(crate) const MAX_MESSAGE_BYTES: usize = 64 << 20;
@@ -46,24 +46,24 @@ const RELAY_TIMEOUT: Duration = Duration::from_secs(90);
 /// Timeout of one short RPC, such as a proposal. A leader that cannot commit never replies, and may be replaced.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
 
-pub(crate) type Client = RaftClient<InterceptedService<Channel, TargetedCaller>>;
+pub(crate) type RaftRpcClient = RaftClient<InterceptedService<Channel, TargetedRpcCaller>>;
 
 /// One channel to each member, connected when it is needed.
 #[derive(Clone, Debug)]
-pub(crate) struct Peers {
-    caller: Caller,
-    pub(crate) resolver: Resolver,
-    pub(crate) calls: RpcMetrics,
+pub(crate) struct PeerChannels {
+    caller: RpcCaller,
+    pub(crate) resolver: PeerAddressResolver,
+    pub(crate) calls: PeerRpcMetrics,
     /// The channel to each member, with its address.
     channels: Arc<Mutex<HashMap<u64, (String, Channel)>>>,
     /// The addresses that members reported themselves. The Raft membership may lag behind them.
-    moved: Arc<Mutex<HashMap<u64, String>>>,
+    reported_addresses: Arc<Mutex<HashMap<u64, String>>>,
 }
 
 /// The outgoing stream of batches. The newtype lets the compiler prove that it is `Send`.
-struct Messages(BoxStream<'static, Batch>);
+struct SendableBatchStream(BoxStream<'static, Batch>);
 
-impl Stream for Messages {
+impl Stream for SendableBatchStream {
     type Item = Batch;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Batch>> {
@@ -71,21 +71,25 @@ impl Stream for Messages {
     }
 }
 
-// === impl Peers ===
+// === impl PeerChannels ===
 
-impl Peers {
-    pub(crate) fn new(caller: Caller, resolver: Resolver, registry: &Registry) -> Self {
+impl PeerChannels {
+    pub(crate) fn new(
+        caller: RpcCaller,
+        resolver: PeerAddressResolver,
+        registry: &MetricRegistry,
+    ) -> Self {
         Self {
             caller,
             resolver,
-            calls: Metrics::of(registry).peers.calls,
+            calls: ClusterMetrics::of(registry).peers.calls,
             channels: Arc::default(),
-            moved: Arc::default(),
+            reported_addresses: Arc::default(),
         }
     }
 
     /// Returns a copy whose RPCs identify the caller as the registered node process `run_id`.
-    pub(crate) fn of_run(&self, run_id: u32) -> Self {
+    pub(crate) fn for_run(&self, run_id: u32) -> Self {
         let mut peers = self.clone();
         peers.caller.run_id = run_id;
         peers
@@ -101,7 +105,7 @@ impl Peers {
         &self,
         member: MemberId,
         known: &str,
-    ) -> SessionsClient<InterceptedService<Channel, Caller>> {
+    ) -> SessionsClient<InterceptedService<Channel, RpcCaller>> {
         SessionsClient::with_interceptor(self.channel(member.0, known), self.caller.clone())
     }
 
@@ -110,18 +114,18 @@ impl Peers {
         &self,
         member: u64,
         known: &str,
-    ) -> LeasesClient<InterceptedService<Channel, TargetedCaller>> {
+    ) -> LeasesClient<InterceptedService<Channel, TargetedRpcCaller>> {
         let caller = self.caller.clone();
         LeasesClient::with_interceptor(
             self.channel(member, known),
-            TargetedCaller { caller, member },
+            TargetedRpcCaller { caller, member },
         )
     }
 
     /// Records the address that a member reported itself. Otherwise a leader that knows only a follower's old address
     /// could never update the membership.
-    pub(crate) fn learn(&self, member: u64, address: &str) {
-        let mut moved = self.moved.lock();
+    pub(crate) fn record_address(&self, member: u64, address: &str) {
+        let mut moved = self.reported_addresses.lock();
         if member != 0 && moved.get(&member).is_none_or(|known| known != address) {
             moved.insert(member, address.to_owned());
         }
@@ -129,24 +133,24 @@ impl Peers {
 
     /// A member's current address. `known` is its address in the Raft membership.
     pub(crate) fn address(&self, member: u64, known: &str) -> String {
-        let moved = self.moved.lock().get(&member).cloned();
+        let moved = self.reported_addresses.lock().get(&member).cloned();
         moved.unwrap_or_else(|| known.to_owned())
     }
 
     /// A Raft client for a member. Another member at the same address rejects its calls.
-    pub(crate) fn member(&self, member: u64, known: &str) -> Client {
+    pub(crate) fn raft_client(&self, member: u64, known: &str) -> RaftRpcClient {
         self.client(member, self.channel(member, known))
     }
 
     /// A Raft client on a separate channel, so that heartbeats do not queue behind a large transfer.
-    pub(crate) fn apart(&self, member: u64, known: &str) -> Client {
+    pub(crate) fn dedicated_client(&self, member: u64, known: &str) -> RaftRpcClient {
         let address = self.address(member, known);
         self.client(member, self.dial(&address))
     }
 
-    fn client(&self, member: u64, channel: Channel) -> Client {
+    fn client(&self, member: u64, channel: Channel) -> RaftRpcClient {
         let caller = self.caller.clone();
-        RaftClient::with_interceptor(channel, TargetedCaller { caller, member })
+        RaftClient::with_interceptor(channel, TargetedRpcCaller { caller, member })
             .max_decoding_message_size(MAX_MESSAGE_BYTES)
     }
 
@@ -156,19 +160,23 @@ impl Peers {
         let mut request = Request::new(StatusRequest { about: 0 });
         request.set_timeout(ATTEMPT_TIMEOUT);
         let asked = client.status(request);
-        let answer = self.calls.note(Rpc::Status, known, asked).await;
+        let answer = self.calls.measure(RpcMethod::Status, known, asked).await;
         answer.ok().map(Response::into_inner)
     }
 
     /// Asks a member for the secret of the cluster.
-    pub(crate) async fn secret(&self, member: u64, known: &str) -> Option<Secret> {
+    pub(crate) async fn secret(&self, member: u64, known: &str) -> Option<ClusterSecret> {
         let mut client = DirectoryClient::new(self.channel(member, known));
         let mut request = Request::new(Nothing {});
         request.set_timeout(ATTEMPT_TIMEOUT);
         let asked = client.secret(request);
-        let answer = self.calls.note(Rpc::Secret, known, asked).await.ok()?;
+        let answer = self
+            .calls
+            .measure(RpcMethod::Secret, known, asked)
+            .await
+            .ok()?;
         let secret = answer.into_inner().secret;
-        <[u8; 32]>::try_from(&*secret).ok().map(Secret)
+        <[u8; 32]>::try_from(&*secret).ok().map(ClusterSecret)
     }
 
     /// A new channel to the node of this cluster that advertises `address`.
@@ -203,16 +211,18 @@ impl Peers {
     ) -> Result<(u64, Bytes), Status> {
         let mut request = Request::new(ProposeRequest { command });
         request.set_timeout(ATTEMPT_TIMEOUT);
-        let mut client = self.member(member, known);
+        let mut client = self.raft_client(member, known);
         let asked = client.propose(request);
-        let response = self.calls.note(Rpc::Propose, known, asked).await?;
+        let response = self.calls.measure(RpcMethod::Propose, known, asked).await?;
         let ProposeResponse { index, answer } = response.into_inner();
         Ok((index, answer))
     }
 
     /// Forgets the channels and addresses of removed members.
     pub(crate) fn retain(&self, is_member: impl Fn(u64) -> bool) {
-        self.moved.lock().retain(|member, _| is_member(*member));
+        self.reported_addresses
+            .lock()
+            .retain(|member, _| is_member(*member));
         let mut channels = self.channels.lock();
         channels.retain(|member, _| is_member(*member));
         self.resolver
@@ -220,23 +230,23 @@ impl Peers {
     }
 }
 
-impl PeerApi for Peers {
+impl PeerApi for PeerChannels {
     /// Opens a separate connection, so that Raft traffic never waits behind peer messages.
     fn forward(
         &self,
         address: &str,
         messages: BoxStream<'static, Batch>,
-    ) -> BoxFuture<'static, Result<ProgressStream, Status>> {
+    ) -> BoxFuture<'static, Result<ProgressReportStream, Status>> {
         let channel = self.dial(address);
         let mut client = ForwardingClient::with_interceptor(channel, self.caller.clone());
         async move {
-            let answers = client.forward(Messages(messages)).await?;
+            let answers = client.forward(SendableBatchStream(messages)).await?;
             Ok(answers.into_inner().boxed())
         }
         .boxed()
     }
 
-    fn give(
+    fn request_session(
         &self,
         member: MemberId,
         address: &str,
@@ -248,7 +258,7 @@ impl PeerApi for Peers {
         Box::pin(async move { client.give(request).await.map(Response::into_inner) })
     }
 
-    fn take(
+    fn send_session(
         &self,
         member: MemberId,
         address: &str,

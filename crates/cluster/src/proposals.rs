@@ -8,9 +8,11 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
-use rookery_lifecycle::{ScopeClosed, TaskScope};
-use rookery_routing::{Answer, Change, Command, CommandRefusal, Outcome, RunId};
-use rookery_telemetry::{Span, span};
+use rookery_lifecycle::{TaskScope, TaskSpawnError};
+use rookery_routing::{
+    CommandAnswer, CommandRefusal, RouteChange, RouteChangeOutcome, RoutingCommand, RunId,
+};
+use rookery_telemetry::{TraceSpan, span};
 use tokio::sync::{Notify, mpsc, oneshot};
 
 use crate::member::ProposeError;
@@ -24,36 +26,39 @@ const MAX_QUEUED_CHANGES: usize = 8192;
 /// Write access to the replicated log.
 pub trait ReplicatedLog: Send + Sync + fmt::Debug {
     /// Commits a command through the leader, and returns once this node has applied it.
-    fn propose<'a>(&'a self, command: &'a Command) -> BoxFuture<'a, Result<Answer, ProposeError>>;
+    fn propose<'a>(
+        &'a self,
+        command: &'a RoutingCommand,
+    ) -> BoxFuture<'a, Result<CommandAnswer, ProposeError>>;
 }
 
 /// The queue of this node's changes to the routing table. Cheap to clone.
 #[derive(Clone, Debug)]
-pub struct Proposals {
-    queue: mpsc::Sender<Proposal>,
-    background: Arc<BackgroundChanges>,
+pub struct ProposalQueue {
+    queue: mpsc::Sender<QueuedProposal>,
+    background: Arc<BackgroundRouteChanges>,
 }
 
 #[derive(Debug)]
-struct Proposal {
-    change: Change,
+struct QueuedProposal {
+    change: RouteChange,
     /// Sends the result to the caller that waits for it; `None` for a background change.
-    answer: Option<oneshot::Sender<Result<Outcome, ChangeError>>>,
+    answer: Option<oneshot::Sender<Result<RouteChangeOutcome, RouteChangeError>>>,
     /// The caller's span, if it is traced.
-    span: Option<Span>,
+    span: Option<TraceSpan>,
 }
 
 /// Changes that no caller waits for but that must be committed: removals, at most one per table entry, and component
 /// connections.
 #[derive(Debug, Default)]
-struct BackgroundChanges {
-    changes: Mutex<Vec<Change>>,
-    some: Notify,
+struct BackgroundRouteChanges {
+    changes: Mutex<Vec<RouteChange>>,
+    has_changes: Notify,
 }
 
 /// Why a change was not made, or is not known to have been made.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ChangeError {
+pub enum RouteChangeError {
     /// The cluster refused the change, because this node process was declared dead.
     #[error("{0}")]
     Refused(CommandRefusal),
@@ -65,9 +70,9 @@ pub enum ChangeError {
     Stopped,
 }
 
-// === impl Proposals ===
+// === impl ProposalQueue ===
 
-impl Proposals {
+impl ProposalQueue {
     /// Starts the task that proposes the changes of the node process `by` to the Raft log.
     ///
     /// # Errors
@@ -76,9 +81,9 @@ impl Proposals {
         log: Arc<dyn ReplicatedLog>,
         by: RunId,
         scope: &TaskScope,
-    ) -> Result<Self, ScopeClosed> {
+    ) -> Result<Self, TaskSpawnError> {
         let (queue, waiting) = mpsc::channel(MAX_QUEUED_CHANGES);
-        let background = Arc::<BackgroundChanges>::default();
+        let background = Arc::<BackgroundRouteChanges>::default();
         scope.spawn("proposals", run(log, by, waiting, Arc::clone(&background)))?;
         Ok(Self { queue, background })
     }
@@ -87,52 +92,55 @@ impl Proposals {
     ///
     /// # Errors
     /// When the change was not committed, or is not known to have been. It may be proposed again.
-    pub async fn change(&self, change: Change) -> Result<Outcome, ChangeError> {
+    pub async fn change(
+        &self,
+        change: RouteChange,
+    ) -> Result<RouteChangeOutcome, RouteChangeError> {
         let (answer, answered) = oneshot::channel();
         let span = span::child("raft.propose");
-        let proposal = Proposal {
+        let proposal = QueuedProposal {
             change,
             answer: Some(answer),
             span: span.clone(),
         };
         let sent = self.queue.send(proposal).await;
-        sent.map_err(|_| ChangeError::Stopped)?;
-        answered.await.unwrap_or(Err(ChangeError::Stopped))
+        sent.map_err(|_| RouteChangeError::Stopped)?;
+        answered.await.unwrap_or(Err(RouteChangeError::Stopped))
     }
 
     /// Queues a change in the background, and retries it until it commits or this node is declared dead. For removals
     /// and component connections.
-    pub fn tell(&self, change: Change) {
+    pub fn propose_in_background(&self, change: RouteChange) {
         self.background.changes.lock().push(change);
-        self.background.some.notify_one();
+        self.background.has_changes.notify_one();
     }
 }
 
-// === impl BackgroundChanges ===
+// === impl BackgroundRouteChanges ===
 
-impl BackgroundChanges {
+impl BackgroundRouteChanges {
     /// Moves as many changes into `batch` as fit.
-    fn take(&self, batch: &mut Vec<Proposal>) {
+    fn take(&self, batch: &mut Vec<QueuedProposal>) {
         let mut changes = self.changes.lock();
         let room = MAX_BATCH_CHANGES
             .saturating_sub(batch.len())
             .min(changes.len());
         let taken = changes.drain(..room);
-        batch.extend(taken.map(|change| Proposal {
+        batch.extend(taken.map(|change| QueuedProposal {
             change,
             answer: None,
             span: None,
         }));
         if !changes.is_empty() {
-            self.some.notify_one();
+            self.has_changes.notify_one();
         }
     }
 
     /// Requeues changes for a retry.
-    fn put_back(&self, changes: Vec<Change>) {
+    fn requeue(&self, changes: Vec<RouteChange>) {
         if !changes.is_empty() {
             self.changes.lock().splice(..0, changes);
-            self.some.notify_one();
+            self.has_changes.notify_one();
         }
     }
 }
@@ -140,15 +148,15 @@ impl BackgroundChanges {
 async fn run(
     log: Arc<dyn ReplicatedLog>,
     by: RunId,
-    mut waiting: mpsc::Receiver<Proposal>,
-    background: Arc<BackgroundChanges>,
+    mut waiting: mpsc::Receiver<QueuedProposal>,
+    background: Arc<BackgroundRouteChanges>,
 ) {
     let mut batch = Vec::with_capacity(MAX_BATCH_CHANGES);
     loop {
         tokio::select! {
             biased;
             received = waiting.recv_many(&mut batch, MAX_BATCH_CHANGES) => if received == 0 { return },
-            () = background.some.notified() => {}
+            () = background.has_changes.notified() => {}
         }
         background.take(&mut batch);
         if batch.is_empty() {
@@ -160,15 +168,17 @@ async fn run(
             .drain(..)
             .map(|proposal| (proposal.change, proposal.answer))
             .unzip();
-        let command = Command::Batch { by, changes };
-        let proposed = span::running_under(span.as_ref(), log.propose(&command));
+        let command = RoutingCommand::Batch { by, changes };
+        let proposed = span::instrument(span.as_ref(), log.propose(&command));
         let outcomes = match proposed.await {
-            Ok(Answer::Changed(outcomes)) => outcomes.into_iter().map(Ok).collect(),
-            Ok(Answer::Refused(refusal)) => vec![Err(ChangeError::Refused(refusal)); answers.len()],
-            Ok(_) => vec![Err(ChangeError::Refused(CommandRefusal::NoRun)); answers.len()],
+            Ok(CommandAnswer::Changed(outcomes)) => outcomes.into_iter().map(Ok).collect(),
+            Ok(CommandAnswer::Refused(refusal)) => {
+                vec![Err(RouteChangeError::Refused(refusal)); answers.len()]
+            }
+            Ok(_) => vec![Err(RouteChangeError::Refused(CommandRefusal::NoRun)); answers.len()],
             Err(error) => {
-                background.put_back(unanswered(command, &answers));
-                vec![Err(ChangeError::Unknown(error)); answers.len()]
+                background.requeue(background_changes(command, &answers));
+                vec![Err(RouteChangeError::Unknown(error)); answers.len()]
             }
         };
         for (answer, outcome) in answers.into_iter().zip(outcomes) {
@@ -181,8 +191,8 @@ async fn run(
 }
 
 /// The changes that no caller waits for.
-fn unanswered<T>(command: Command, answers: &[Option<T>]) -> Vec<Change> {
-    let Command::Batch { changes, .. } = command else {
+fn background_changes<T>(command: RoutingCommand, answers: &[Option<T>]) -> Vec<RouteChange> {
+    let RoutingCommand::Batch { changes, .. } = command else {
         return Vec::new();
     };
     let with_answers = changes.into_iter().zip(answers);

@@ -1,8 +1,8 @@
 //! Quorum recovery: replaces a cluster that has permanently lost the majority of its voters.
 //!
-//! An operator marks the cluster as lost on a surviving node ([`give_up`]). At its next start, that node records this
+//! An operator marks the cluster as lost on a surviving node ([`mark_lost`]). At its next start, that node records this
 //! in the store and founds a new cluster. Every node of the old cluster finds the record, whichever peers it can
-//! reach. It then stops ([`until_over`]), and joins the new cluster as a new member after a restart.
+//! reach. It then stops ([`until_replaced`]), and joins the new cluster as a new member after a restart.
 //!
 //! The two clusters never both write for an account: the homes of the new cluster have higher epochs, and the store
 //! rejects writes with older ones.
@@ -15,12 +15,12 @@ use std::time::Duration;
 use rookery_storage::{ClaimStore, StoreError};
 use tokio::time::{sleep, timeout};
 
-use crate::admission::{CLAIM, STORE_TIMEOUT, found};
-use crate::directory::{Directory, PeerStatuses};
+use crate::admission::{CLUSTER_CLAIM_KEY, STORE_TIMEOUT, founder_identity};
+use crate::directory::{PeerDirectory, PeerStatuses};
 use crate::error::ClusterError;
-use crate::identity::{Identity, IdentityError, failed};
-use crate::node::Settings;
-use crate::retry::Retry;
+use crate::identity::{NodeIdentity, NodeIdentityError, io_error};
+use crate::node::ClusterNodeSettings;
+use crate::retry::StartupRetry;
 
 /// Name of the marker file. It holds the id of the cluster that an operator declared lost.
 const LOST_MARKER_FILE: &str = "given-up";
@@ -32,8 +32,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 ///
 /// # Errors
 /// When the identity file cannot be read.
-pub fn cluster_in(directory: &Path) -> Result<Option<String>, IdentityError> {
-    let identity = Identity::read(directory)?;
+pub fn cluster_in(directory: &Path) -> Result<Option<String>, NodeIdentityError> {
+    let identity = NodeIdentity::read(directory)?;
     Ok(identity.map(|identity| identity.cluster))
 }
 
@@ -41,42 +41,45 @@ pub fn cluster_in(directory: &Path) -> Result<Option<String>, IdentityError> {
 ///
 /// # Errors
 /// When the marker file cannot be written.
-pub fn give_up(directory: &Path, cluster: &str) -> Result<(), IdentityError> {
+pub fn mark_lost(directory: &Path, cluster: &str) -> Result<(), NodeIdentityError> {
     let path = directory.join(LOST_MARKER_FILE);
     let write = || {
         fs::write(&path, cluster)?;
         File::open(&path)?.sync_all()?;
         File::open(directory)?.sync_all()
     };
-    write().map_err(|source| failed(&path, source))
+    write().map_err(|source| io_error(&path, source))
 }
 
 /// Whether an operator has marked this cluster as lost on this node.
-fn is_given_up(directory: &Path, cluster: &str) -> Result<bool, IdentityError> {
+fn is_marked_lost(directory: &Path, cluster: &str) -> Result<bool, NodeIdentityError> {
     let path = directory.join(LOST_MARKER_FILE);
     match fs::read_to_string(&path) {
         Ok(named) => Ok(named.trim() == cluster),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
-        Err(source) => Err(failed(&path, source)),
+        Err(source) => Err(io_error(&path, source)),
     }
 }
 
 /// Key of the store claim that marks a cluster as replaced.
-fn over(cluster: &str) -> String {
-    format!("{CLAIM}-over-{cluster}")
+fn replaced_claim_key(cluster: &str) -> String {
+    format!("{CLUSTER_CLAIM_KEY}-over-{cluster}")
 }
 
 /// Whether a cluster was replaced.
-pub(crate) async fn is_over(claims: &dyn ClaimStore, cluster: &str) -> Result<bool, StoreError> {
-    let claimed = claims.claimed(&over(cluster)).await?;
+pub(crate) async fn is_replaced(
+    claims: &dyn ClaimStore,
+    cluster: &str,
+) -> Result<bool, StoreError> {
+    let claimed = claims.claimed(&replaced_claim_key(cluster)).await?;
     Ok(claimed.is_some())
 }
 
 /// Returns when the cluster has been replaced.
-pub(crate) async fn until_over(claims: &dyn ClaimStore, cluster: &str) {
+pub(crate) async fn until_replaced(claims: &dyn ClaimStore, cluster: &str) {
     loop {
         sleep(POLL_INTERVAL).await;
-        if matches!(is_over(claims, cluster).await, Ok(true)) {
+        if matches!(is_replaced(claims, cluster).await, Ok(true)) {
             return;
         }
     }
@@ -86,17 +89,23 @@ pub(crate) async fn until_over(claims: &dyn ClaimStore, cluster: &str) {
 ///
 /// # Errors
 /// When the cluster was replaced. An unreachable store is not an error.
-pub(crate) async fn check(claims: &dyn ClaimStore, cluster: &str) -> Result<(), ClusterError> {
-    match timeout(STORE_TIMEOUT, is_over(claims, cluster)).await {
-        Ok(Ok(true)) => Err(ClusterError::Over(cluster.to_owned())),
+pub(crate) async fn check_not_replaced(
+    claims: &dyn ClaimStore,
+    cluster: &str,
+) -> Result<(), ClusterError> {
+    match timeout(STORE_TIMEOUT, is_replaced(claims, cluster)).await {
+        Ok(Ok(true)) => Err(ClusterError::Replaced(cluster.to_owned())),
         _ => Ok(()),
     }
 }
 
 /// Drops the replies from replaced clusters, whose nodes may not have noticed yet.
-pub(crate) async fn living(claims: &dyn ClaimStore, mut heard: PeerStatuses) -> PeerStatuses {
+pub(crate) async fn without_replaced_clusters(
+    claims: &dyn ClaimStore,
+    mut heard: PeerStatuses,
+) -> PeerStatuses {
     for cluster in heard.clusters() {
-        if check(claims, &cluster).await.is_err() {
+        if check_not_replaced(claims, &cluster).await.is_err() {
             heard.ignore(&cluster);
         }
     }
@@ -106,14 +115,14 @@ pub(crate) async fn living(claims: &dyn ClaimStore, mut heard: PeerStatuses) -> 
 /// If the cluster was replaced or marked as lost, leaves it and archives this member's files.
 ///
 /// Returns the identity to continue with: the unchanged one, none, or that of the new cluster's founder.
-pub(crate) async fn part(
-    settings: &Settings,
-    others: &Directory,
-    identity: Identity,
-) -> Result<Option<Identity>, ClusterError> {
+pub(crate) async fn leave_if_replaced(
+    settings: &ClusterNodeSettings,
+    others: &PeerDirectory,
+    identity: NodeIdentity,
+) -> Result<Option<NodeIdentity>, ClusterError> {
     let (directory, cluster) = (&settings.directory, identity.cluster.clone());
-    let mut founds = is_given_up(directory, &cluster)?;
-    if founds && let Some((leader, address)) = others.ask(0).await.leader(&cluster) {
+    let mut founds = is_marked_lost(directory, &cluster)?;
+    if founds && let Some((leader, address)) = others.query_peers(0).await.leader(&cluster) {
         tracing::error!(
             cluster,
             leader,
@@ -122,14 +131,18 @@ pub(crate) async fn part(
              stays a member"
         );
         fs::remove_file(directory.join(LOST_MARKER_FILE))
-            .map_err(|source| failed(directory, source))?;
+            .map_err(|source| io_error(directory, source))?;
         founds = false;
     }
-    if !founds && check(&*settings.claims, &cluster).await.is_ok() {
+    if !founds
+        && check_not_replaced(&*settings.claims, &cluster)
+            .await
+            .is_ok()
+    {
         return Ok(Some(identity));
     }
-    end(settings, &cluster).await;
-    identity.put_away(directory)?;
+    record_replacement(settings, &cluster).await;
+    identity.archive_files(directory)?;
     let directory = directory.display();
     if founds {
         tracing::warn!(
@@ -137,7 +150,7 @@ pub(crate) async fn part(
             cluster,
             "the cluster was marked as lost; this node archives its old files and founds a new cluster"
         );
-        return found(settings).map(Some);
+        return founder_identity(settings).map(Some);
     }
     tracing::warn!(
         %directory,
@@ -148,16 +161,16 @@ pub(crate) async fn part(
 }
 
 /// Records in the store that a cluster was replaced, and releases its claim on the store.
-async fn end(settings: &Settings, cluster: &str) {
+async fn record_replacement(settings: &ClusterNodeSettings, cluster: &str) {
     let claims = &settings.claims;
-    let mut retry = Retry::new(
+    let mut retry = StartupRetry::new(
         &settings.wait,
         "the store to record that the cluster is being replaced",
     );
     loop {
         let noted = async {
-            claims.claim(&over(cluster), "over").await?;
-            claims.release_claim(CLAIM, cluster).await
+            claims.claim(&replaced_claim_key(cluster), "over").await?;
+            claims.release_claim(CLUSTER_CLAIM_KEY, cluster).await
         };
         match noted.await {
             Ok(()) => return,

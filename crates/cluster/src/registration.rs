@@ -10,16 +10,16 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use rookery_lifecycle::{Lease, TaskScope};
-use rookery_routing::{Answer, Command, MemberId, RunId};
+use rookery_routing::{CommandAnswer, MemberId, RoutingCommand, RunId};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::admission::random;
-use crate::directory::{Directory, PeerStatuses};
+use crate::directory::{PeerDirectory, PeerStatuses};
 use crate::error::ClusterError;
-use crate::member::Member;
-use crate::node::{Settings, VERSIONS};
-use crate::raft::Address;
-use crate::retry::Retry;
+use crate::member::RaftMember;
+use crate::node::{ClusterNodeSettings, VERSIONS};
+use crate::raft::NodeAddress;
+use crate::retry::StartupRetry;
 use crate::{lease, reform};
 
 /// After this time without a commit, the leader and addresses on disk may be outdated, so the peers are asked for them.
@@ -29,21 +29,21 @@ const ASK_PEERS_AFTER: Duration = Duration::from_millis(250);
 const INTRODUCTION_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A node process that is registered in the Raft log, and when its registration was proposed.
-struct Registered {
+struct RegisteredRun {
     run: RunId,
     proposed_at: Instant,
 }
 
 /// The steps that register this node process with the cluster at start-up.
-pub(crate) struct Registration<'a> {
-    pub(crate) member: &'a Arc<Member>,
-    pub(crate) settings: &'a Settings,
-    pub(crate) others: &'a Directory,
+pub(crate) struct RunRegistration<'a> {
+    pub(crate) member: &'a Arc<RaftMember>,
+    pub(crate) settings: &'a ClusterNodeSettings,
+    pub(crate) others: &'a PeerDirectory,
 }
 
-// === impl Registration ===
+// === impl RunRegistration ===
 
-impl Registration<'_> {
+impl RunRegistration<'_> {
     /// Registers this node process, and returns its id and its lease.
     ///
     /// The wait for a quorum has no limit, since a restart would not help. Once a quorum has registered the node,
@@ -56,13 +56,13 @@ impl Registration<'_> {
         let mut registered = self.register().await?;
         let deadline = Instant::now() + self.settings.join_timeout;
         loop {
-            let Registered { run, proposed_at } = registered;
+            let RegisteredRun { run, proposed_at } = registered;
             let acquired = lease::acquire(self.member, run, &self.settings.wait, scope);
             let Ok(acquired) = timeout_at(deadline, acquired).await else {
                 return Err(self.timed_out());
             };
             match acquired? {
-                Some(lease) if proposed_at.elapsed() < lease::UNREACHABLE => {
+                Some(lease) if proposed_at.elapsed() < lease::UNREACHABLE_AFTER => {
                     return Ok((run, lease));
                 }
                 // Peers may have reported this node as unreachable, and the leader may already be declaring it dead.
@@ -79,28 +79,28 @@ impl Registration<'_> {
 
     /// Creates the Raft group and puts the founder into the routing table. Repeating it changes nothing.
     async fn found(&self) -> Result<(), ClusterError> {
-        let Member { raft, identity, .. } = &**self.member;
+        let RaftMember { raft, identity, .. } = &**self.member;
         let address = self.settings.address.as_str();
         let initialized = raft.is_initialized().await;
         if !initialized.map_err(|error| ClusterError::Stopped(error.to_string()))? {
-            let group = BTreeMap::from([(identity.member, Address(address.to_owned()))]);
+            let group = BTreeMap::from([(identity.member, NodeAddress(address.to_owned()))]);
             let founded = raft.initialize(group).await;
             founded.map_err(|error| ClusterError::Stopped(error.to_string()))?;
         }
-        let found = Command::Found {
+        let found = RoutingCommand::Found {
             admission: identity.admission,
             address: address.into(),
             versions: VERSIONS,
         };
         match self.commit(&found).await?.0 {
-            Answer::Refused(refusal) => Err(ClusterError::Refused(refusal)),
+            CommandAnswer::Refused(refusal) => Err(ClusterError::Refused(refusal)),
             _ => Ok(()),
         }
     }
 
     /// Registers a new process id for this member, which ends the member's previous one.
-    async fn register(&self) -> Result<Registered, ClusterError> {
-        let register = Command::Register {
+    async fn register(&self) -> Result<RegisteredRun, ClusterError> {
+        let register = RoutingCommand::Register {
             member: MemberId(self.member.identity.member),
             nonce: random()?,
             address: self.settings.address.as_str().into(),
@@ -108,11 +108,11 @@ impl Registration<'_> {
         };
         let (answer, proposed_at) = self.commit(&register).await?;
         match answer {
-            Answer::Registered(run) => {
-                self.introduce(&register).await;
-                Ok(Registered { run, proposed_at })
+            CommandAnswer::Registered(run) => {
+                self.announce_to_followers(&register).await;
+                Ok(RegisteredRun { run, proposed_at })
             }
-            Answer::Refused(refusal) => Err(ClusterError::Refused(refusal)),
+            CommandAnswer::Refused(refusal) => Err(ClusterError::Refused(refusal)),
             other => Err(ClusterError::Stopped(format!(
                 "unexpected reply to this node's registration: {other:?}"
             ))),
@@ -123,7 +123,7 @@ impl Registration<'_> {
     ///
     /// A node of revision `1ca6625` learns a member's new address only from a Raft call by that member, and would
     /// otherwise keep dialling the old address.
-    async fn introduce(&self, register: &Command) {
+    async fn announce_to_followers(&self, register: &RoutingCommand) {
         let member = self.member;
         let (command, members) = (Bytes::from(register.encode()), member.table.members());
         let leader = member.leader().map(|(id, _)| id);
@@ -138,11 +138,14 @@ impl Registration<'_> {
 
     /// Commits a command and waits until this node has applied it. Returns the answer, and when the successful attempt
     /// began. Works even if all nodes have restarted at other addresses.
-    async fn commit(&self, command: &Command) -> Result<(Answer, Instant), ClusterError> {
+    async fn commit(
+        &self,
+        command: &RoutingCommand,
+    ) -> Result<(CommandAnswer, Instant), ClusterError> {
         let member = self.member;
         let command = Bytes::from(command.encode());
         let cluster = &member.identity.cluster;
-        let mut retry = Retry::new(
+        let mut retry = StartupRetry::new(
             &self.settings.wait,
             "a quorum of the voters to elect a leader",
         );
@@ -154,14 +157,14 @@ impl Registration<'_> {
             let (mut done, mut heard) = (None, PeerStatuses::default());
             let attempt = Instant::now();
             // A restarted former leader still acts as leader without a quorum, and would block the command for seconds.
-            if member.is_led() {
+            if member.has_leader() {
                 done = member.try_once(&command).await?;
             }
             if done.is_none() && retry.elapsed() > ASK_PEERS_AFTER {
-                reform::check(&*self.settings.claims, cluster).await?;
-                heard = self.others.ask(0).await;
+                reform::check_not_replaced(&*self.settings.claims, cluster).await?;
+                heard = self.others.query_peers(0).await;
                 for one in heard.answers().iter().filter(|one| one.cluster == *cluster) {
-                    member.peers.learn(one.member, &one.address);
+                    member.peers.record_address(one.member, &one.address);
                 }
                 if let Some((leader, address)) = heard.leader(cluster) {
                     done = member.try_at(leader, address, &command).await?;
@@ -169,7 +172,7 @@ impl Registration<'_> {
             }
             match done {
                 // Do not wait to catch up: the leader does not replicate to a node that it refuses.
-                Some((_, refused @ Answer::Refused(_))) => return Ok((refused, attempt)),
+                Some((_, refused @ CommandAnswer::Refused(_))) => return Ok((refused, attempt)),
                 Some((index, answer)) => {
                     return self.catch_up(index).await.map(|()| (answer, attempt));
                 }
@@ -196,7 +199,7 @@ impl Registration<'_> {
                 "start them, or see `rookery cluster reform` if they are lost for good".to_owned(),
             );
         }
-        reasons.extend(Some(heard.silent()).filter(|silent| !silent.is_empty()));
+        reasons.extend(Some(heard.unreachable()).filter(|silent| !silent.is_empty()));
         reasons.join("; ")
     }
 
@@ -206,13 +209,16 @@ impl Registration<'_> {
         let member = self.member;
         // Disable elections: without this entry the node cannot win one, and starting one would depose the leader.
         member.raft.runtime_config().elect(false);
-        let mut retry = Retry::new(
+        let mut retry = StartupRetry::new(
             &self.settings.wait,
             "the leader to replicate its log to this node",
         );
         let mut applied = pin!(member.applied(index));
         loop {
-            let silence = member.unresponsive.of_leader().min(retry.elapsed());
+            let silence = member
+                .last_contact
+                .since_leader_message()
+                .min(retry.elapsed());
             if silence > self.settings.join_timeout {
                 return Err(self.timed_out());
             }

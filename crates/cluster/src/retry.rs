@@ -2,32 +2,32 @@
 
 use std::time::Duration;
 
-use rookery_lifecycle::WaitStatus;
+use rookery_lifecycle::NodeWaitStatus;
 use tokio::time::Instant;
 
 /// Backoff after the first failed attempt. It doubles after each further failure.
-const FIRST_PAUSE: Duration = Duration::from_millis(50);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(50);
 
-const MAX_PAUSE: Duration = Duration::from_secs(1);
+const MAX_BACKOFF: Duration = Duration::from_secs(1);
 
-/// Backoff state of one start-up step. The node's [`WaitStatus`] shows the step and why its last attempt failed.
+/// Backoff state of one start-up step. The node's [`NodeWaitStatus`] shows the step and why its last attempt failed.
 #[derive(Debug)]
-pub(crate) struct Retry {
-    status: WaitStatus,
+pub(crate) struct StartupRetry {
+    status: NodeWaitStatus,
     since: Instant,
     pause: Duration,
 }
 
-// === impl Retry ===
+// === impl StartupRetry ===
 
-impl Retry {
+impl StartupRetry {
     /// Begins a start-up step. `target` is the text that follows "waiting for" in the node's status.
-    pub(crate) fn new(status: &WaitStatus, target: &'static str) -> Self {
+    pub(crate) fn new(status: &NodeWaitStatus, target: &'static str) -> Self {
         status.begin(target);
         Self {
             status: status.clone(),
             since: Instant::now(),
-            pause: FIRST_PAUSE,
+            pause: INITIAL_BACKOFF,
         }
     }
 
@@ -38,11 +38,11 @@ impl Retry {
 
     /// Records why an attempt failed, and sleeps until the next one.
     pub(crate) async fn pause(&mut self, reason: String) {
-        self.status.explain(reason);
+        self.status.set_reason(reason);
         // Add jitter, so that nodes that start together do not retry together.
         let jitter = getrandom::u32().map_or(0, |random| random % 256);
         tokio::time::sleep(self.pause * (256 + jitter) / 512).await;
-        self.pause = MAX_PAUSE.min(self.pause * 2);
+        self.pause = MAX_BACKOFF.min(self.pause * 2);
     }
 }
 
@@ -52,16 +52,16 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn backoff_is_bounded_and_the_status_has_the_last_reason() {
-        let status = WaitStatus::default();
-        let mut retry = Retry::new(&status, "the store");
+        let status = NodeWaitStatus::default();
+        let mut retry = StartupRetry::new(&status, "the store");
         let mut last = Duration::ZERO;
         for attempt in 0..100 {
             let before = Instant::now();
             retry.pause(format!("attempt {attempt}")).await;
             last = before.elapsed();
-            assert!(last <= MAX_PAUSE);
+            assert!(last <= MAX_BACKOFF);
         }
-        assert!(last >= MAX_PAUSE / 2);
+        assert!(last >= MAX_BACKOFF / 2);
         assert_eq!(status.current().unwrap().reason, "attempt 99");
     }
 }

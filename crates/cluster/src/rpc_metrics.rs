@@ -1,13 +1,15 @@
 //! Metrics of RPCs to other nodes.
 
-use rookery_telemetry::{Counter, CounterFamily2, DynamicFamily, HistogramFamily, Registry, label};
+use rookery_telemetry::{
+    Counter, CounterFamily2, DynamicLabelMetric, HistogramFamily, MetricRegistry, label,
+};
 use tonic::{Code, Status};
 
-use crate::metrics::{Metrics, PEER};
+use crate::metrics::{ClusterMetrics, PEER_LABEL};
 
 label! {
     /// The RPC method.
-    pub(crate) enum Rpc("method") {
+    pub(crate) enum RpcMethod("method") {
         /// Append log entries.
         Append = "append",
         /// Request a vote.
@@ -45,16 +47,16 @@ label! {
 
 /// Metric handles for outgoing RPCs.
 #[derive(Clone, Debug)]
-pub(crate) struct RpcMetrics {
-    answers: CounterFamily2<Rpc, RpcResult>,
-    durations: HistogramFamily<Rpc>,
-    failures: DynamicFamily<Counter, ()>,
+pub(crate) struct PeerRpcMetrics {
+    answers: CounterFamily2<RpcMethod, RpcResult>,
+    durations: HistogramFamily<RpcMethod>,
+    failures: DynamicLabelMetric<Counter, ()>,
 }
 
-// === impl RpcMetrics ===
+// === impl PeerRpcMetrics ===
 
-impl RpcMetrics {
-    pub(crate) fn new(registry: &Registry) -> Self {
+impl PeerRpcMetrics {
+    pub(crate) fn new(registry: &MetricRegistry) -> Self {
         Self {
             answers: registry.family(
                 "cluster_rpc_client_total",
@@ -64,22 +66,22 @@ impl RpcMetrics {
                 "cluster_rpc_client_duration_seconds",
                 "Duration of RPCs to other nodes, by method.",
             ),
-            failures: registry.growing(
+            failures: registry.dynamic_family(
                 "cluster_rpc_peer_failures_total",
                 "Failed RPCs, by peer.",
-                PEER,
+                PEER_LABEL,
             ),
         }
     }
 
     /// Awaits an RPC to `address` and records its duration and result.
-    pub(crate) async fn note<T>(
+    pub(crate) async fn measure<T>(
         &self,
-        rpc: Rpc,
+        rpc: RpcMethod,
         address: &str,
         call: impl Future<Output = Result<T, Status>>,
     ) -> Result<T, Status> {
-        let done = Metrics::time(self.durations.of(rpc));
+        let done = ClusterMetrics::time(self.durations.of(rpc));
         let failures = self.failures.of(address);
         let answer = call.await;
         done();

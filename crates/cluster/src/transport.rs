@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use futures_util::{Stream, StreamExt, TryFutureExt, stream};
 use hyper_util::rt::TokioIo;
-use rookery_lifecycle::accepted;
-use rookery_tls::{NodeStream, NodeTls};
+use rookery_lifecycle::handle_accept;
+use rookery_tls::{NodeTls, NodeTlsStream};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::Instant;
 use tonic::transport::{Channel, Endpoint, Uri};
@@ -27,20 +27,20 @@ const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Connects to other nodes. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Dialer {
+pub(crate) struct PeerDialer {
     tls: Option<NodeTls>,
 }
 
-// === impl Dialer ===
+// === impl PeerDialer ===
 
-impl Dialer {
+impl PeerDialer {
     /// Creates a dialer, which uses TLS if `tls` is set.
     pub(crate) fn new(tls: Option<NodeTls>) -> Self {
         Self { tls }
     }
 
     /// Whether connections to other nodes are plaintext, without TLS.
-    pub(crate) fn is_plain(&self) -> bool {
+    pub(crate) fn is_plaintext(&self) -> bool {
         self.tls.is_none()
     }
 
@@ -87,9 +87,9 @@ async fn connect(located: impl Future<Output = io::Result<SocketAddr>>) -> io::R
 pub(crate) fn incoming(
     listener: TcpListener,
     tls: NodeTls,
-) -> impl Stream<Item = io::Result<NodeStream>> {
+) -> impl Stream<Item = io::Result<NodeTlsStream>> {
     let sockets = stream::unfold(listener, async |listener| {
-        let accepted = accepted(listener.accept().await, "cluster").await;
+        let accepted = handle_accept(listener.accept().await, "cluster").await;
         Some((accepted, listener))
     });
     let mut last_logged: Option<Instant> = None;
@@ -112,7 +112,7 @@ async fn accept_tls(
     socket: TcpStream,
     from: SocketAddr,
     tls: NodeTls,
-) -> (SocketAddr, io::Result<NodeStream>) {
+) -> (SocketAddr, io::Result<NodeTlsStream>) {
     let handshake = async {
         socket.set_nodelay(true)?;
         tls.accept(socket).await

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-use crate::autopilot::voters::{Availability, Electorate};
-use crate::node::Node;
+use crate::autopilot::voters::{VoterAvailability, VoterCandidates};
+use crate::node::ClusterNode;
 
 /// How long a node that starts to serve waits for its promotion.
 const PROMOTION_TIMEOUT: Duration = Duration::from_secs(2);
@@ -13,9 +13,9 @@ const PROMOTION_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a draining node waits for the leader to choose voters that have a quorum without it.
 const DEMOTION_TIMEOUT: Duration = Duration::from_secs(4);
 
-// === impl Node ===
+// === impl ClusterNode ===
 
-impl Node {
+impl ClusterNode {
     /// Waits until this node votes, if the leader is going to promote it.
     pub(crate) async fn await_promotion(&self) {
         let own = self.id().0;
@@ -23,7 +23,7 @@ impl Node {
             let [voters] = &*node.member.voters() else {
                 return false;
             };
-            let chosen = node.electorate().choose(voters);
+            let chosen = node.voter_candidates().choose(voters);
             voters.contains(&own) || chosen.is_none_or(|chosen| !chosen.contains(&own))
         };
         // A timeout is harmless: the node can serve before it is promoted.
@@ -33,9 +33,12 @@ impl Node {
     /// Prepares the cluster for this draining node's stop: waits until the others have a quorum without it, and
     /// transfers the leadership to one of them.
     pub async fn step_down(&self) {
-        if timeout(DEMOTION_TIMEOUT, self.until(Self::is_dispensable))
-            .await
-            .is_err()
+        if timeout(
+            DEMOTION_TIMEOUT,
+            self.until(Self::can_stop_without_quorum_loss),
+        )
+        .await
+        .is_err()
         {
             tracing::warn!(
                 "the other nodes have no quorum without this one, and the votes were not moved in time: logins fail while it is away"
@@ -44,19 +47,19 @@ impl Node {
         let Some(successor) = self.successor() else {
             return;
         };
-        if let Err(error) = self.member.have_lead(successor).await {
+        if let Err(error) = self.member.transfer_leadership(successor).await {
             tracing::info!(%error, "leadership transfer failed; the others will elect a leader");
         }
     }
 
     /// Whether the other voters are a quorum, or no node is left that would need one.
-    fn is_dispensable(&self) -> bool {
-        let mut others = self.electorate();
+    fn can_stop_without_quorum_loss(&self) -> bool {
+        let mut others = self.voter_candidates();
         others.members.remove(&self.id().0);
         if !others
             .members
             .values()
-            .any(|it| *it == Availability::Serving)
+            .any(|it| *it == VoterAvailability::Serving)
         {
             return true;
         }
@@ -88,8 +91,8 @@ impl Node {
         best.map(|(id, _)| *id)
     }
 
-    fn electorate(&self) -> Electorate {
+    fn voter_candidates(&self) -> VoterCandidates {
         let leader = self.leader().map(|id| id.0);
-        Electorate::of(&self.table().members(), leader, self.max_voters)
+        VoterCandidates::of(&self.table().members(), leader, self.max_voters)
     }
 }

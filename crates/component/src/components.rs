@@ -8,87 +8,89 @@ use std::task::Waker;
 use std::time::Instant;
 
 use parking_lot::Mutex;
-use rookery_delivery::{Placement, RejectedStanza, Service, ServiceStanza, Unreachable};
-use rookery_stanza::{Jid, Kind};
-use rookery_telemetry::Registry;
+use rookery_delivery::{
+    DomainService, RejectedStanza, ServicePlacement, ServiceStanza, UnreachableReason,
+};
+use rookery_stanza::{Jid, StanzaType};
+use rookery_telemetry::MetricRegistry;
 use tokio::sync::watch;
 
-use crate::config::Listener;
-use crate::metrics::{BounceReason, Direction, Metrics};
-use crate::queue::{ConnectionId, Queue, QueueLimits};
-use crate::secret::Secret;
-use crate::stream::SecretDirectory;
+use crate::config::ComponentListenerConfig;
+use crate::metrics::{ComponentBounceReason, ComponentMetrics, ComponentStanzaDirection};
+use crate::queue::{ComponentConnectionId, ComponentQueue, ComponentQueueLimits};
+use crate::secret::ComponentSecret;
+use crate::stream::ComponentSecretLookup;
 
 /// The configuration of one component.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Credentials {
+pub struct ComponentCredentials {
     /// The component's domain, normalised.
     pub name: String,
     /// The secret with which the component authenticates.
-    pub secret: Secret,
+    pub secret: ComponentSecret,
     /// Serialised stanzas to send to the component after its handshake.
     pub greeting: Vec<u8>,
 }
 
 /// The registry of configured external components, with their secrets and outgoing queues. Cheap to clone.
 #[derive(Clone)]
-pub struct Components {
-    inner: Arc<Inner>,
+pub struct ComponentRegistry {
+    inner: Arc<ComponentRegistryState>,
 }
 
-struct Inner {
-    by_name: BTreeMap<String, Component>,
-    metrics: Metrics,
+struct ComponentRegistryState {
+    by_name: BTreeMap<String, RegisteredComponent>,
+    metrics: ComponentMetrics,
     connections: AtomicU64,
     /// True while the node drains, which disconnects all components.
     draining: watch::Sender<bool>,
 }
 
-struct Component {
+struct RegisteredComponent {
     greeting: Vec<u8>,
-    secret: Mutex<Secret>,
-    link: Mutex<Link>,
+    secret: Mutex<ComponentSecret>,
+    outbox: Mutex<ComponentOutbox>,
 }
 
 /// A component's queue, and the waker of its connection.
-struct Link {
-    queue: Queue,
+struct ComponentOutbox {
+    queue: ComponentQueue,
     /// Whether the component has opened a newer connection to another cluster node.
     is_replaced: bool,
     waker: Option<Waker>,
 }
 
-// === impl Components ===
+// === impl ComponentRegistry ===
 
-impl Components {
+impl ComponentRegistry {
     /// Creates the registry, with no component connected.
     pub fn new(
-        credentials: impl IntoIterator<Item = Credentials>,
-        limits: &Listener,
-        registry: &Registry,
+        credentials: impl IntoIterator<Item = ComponentCredentials>,
+        limits: &ComponentListenerConfig,
+        registry: &MetricRegistry,
     ) -> Self {
-        let room = QueueLimits {
+        let room = ComponentQueueLimits {
             stanzas: limits.queue_stanzas,
             bytes: limits.queue_bytes,
         };
-        let component = |credentials: Credentials| {
-            let link = Mutex::new(Link {
-                queue: Queue::new(room),
+        let component = |credentials: ComponentCredentials| {
+            let link = Mutex::new(ComponentOutbox {
+                queue: ComponentQueue::new(room),
                 is_replaced: false,
                 waker: None,
             });
-            let component = Component {
+            let component = RegisteredComponent {
                 greeting: credentials.greeting,
                 secret: Mutex::new(credentials.secret),
-                link,
+                outbox: link,
             };
             (credentials.name, component)
         };
         let by_name: BTreeMap<_, _> = credentials.into_iter().map(component).collect();
         let names: Vec<&str> = by_name.keys().map(String::as_str).collect();
-        let metrics = Metrics::register(registry, &names);
+        let metrics = ComponentMetrics::register(registry, &names);
         Self {
-            inner: Arc::new(Inner {
+            inner: Arc::new(ComponentRegistryState {
                 by_name,
                 metrics,
                 connections: AtomicU64::new(0),
@@ -100,17 +102,21 @@ impl Components {
     /// Replaces the secrets, and returns how many changed. Open streams are unaffected.
     ///
     /// Components that are not listed keep their secret, and unknown names are ignored.
-    pub fn change_secrets(&self, credentials: impl IntoIterator<Item = Credentials>) -> usize {
-        let changed = credentials
-            .into_iter()
-            .filter(|Credentials { name, secret, .. }| {
-                let component = self.inner.by_name.get(name);
-                component.is_some_and(|component| {
-                    let mut known = component.secret.lock();
-                    let before = std::mem::replace(&mut *known, secret.clone());
-                    before != *secret
-                })
-            });
+    pub fn change_secrets(
+        &self,
+        credentials: impl IntoIterator<Item = ComponentCredentials>,
+    ) -> usize {
+        let changed =
+            credentials
+                .into_iter()
+                .filter(|ComponentCredentials { name, secret, .. }| {
+                    let component = self.inner.by_name.get(name);
+                    component.is_some_and(|component| {
+                        let mut known = component.secret.lock();
+                        let before = std::mem::replace(&mut *known, secret.clone());
+                        before != *secret
+                    })
+                });
         changed.count()
     }
 
@@ -132,19 +138,19 @@ impl Components {
         drop(draining.wait_for(|is_draining| *is_draining).await);
     }
 
-    pub(crate) fn metrics(&self) -> &Metrics {
+    pub(crate) fn metrics(&self) -> &ComponentMetrics {
         &self.inner.metrics
     }
 
     /// Allocates a connection id.
-    pub(crate) fn next_id(&self) -> ConnectionId {
-        ConnectionId(self.inner.connections.fetch_add(1, Ordering::Relaxed))
+    pub(crate) fn next_id(&self) -> ComponentConnectionId {
+        ComponentConnectionId(self.inner.connections.fetch_add(1, Ordering::Relaxed))
     }
 
     /// Makes an authenticated connection the component's current one. Returns whether it replaces an older one,
     /// which is then closed with `conflict`.
-    pub(crate) fn take_over(&self, component: &str, connection: ConnectionId) -> bool {
-        let replaced = self.with(component, |link| {
+    pub(crate) fn take_over(&self, component: &str, connection: ComponentConnectionId) -> bool {
+        let replaced = self.with_outbox(component, |link| {
             let replaced = link.queue.take_over(connection);
             link.is_replaced = false;
             link.wake();
@@ -160,9 +166,14 @@ impl Components {
 
     /// Whether the connection is still the component's current one. If so, registers `waker` for new stanzas and for
     /// a takeover.
-    pub(crate) fn owns(&self, component: &str, connection: ConnectionId, waker: &Waker) -> bool {
-        let owns = self.with(component, |link| {
-            let owns = link.is_present() && link.queue.owner() == Some(connection);
+    pub(crate) fn owns(
+        &self,
+        component: &str,
+        connection: ComponentConnectionId,
+        waker: &Waker,
+    ) -> bool {
+        let owns = self.with_outbox(component, |link| {
+            let owns = link.is_connected_here() && link.queue.owner() == Some(connection);
             if owns
                 && !link
                     .waker
@@ -180,12 +191,12 @@ impl Components {
     pub(crate) fn write(
         &self,
         component: &str,
-        connection: ConnectionId,
+        connection: ComponentConnectionId,
         before: u64,
         buffer: &mut Vec<u8>,
         piece: usize,
     ) -> bool {
-        let wrote = self.with(component, |link| {
+        let wrote = self.with_outbox(component, |link| {
             let writes = link.queue.owner() == Some(connection) && !link.queue.is_empty();
             if writes {
                 link.queue.write(before, buffer, piece);
@@ -199,66 +210,75 @@ impl Components {
     pub(crate) fn written(
         &self,
         component: &str,
-        connection: ConnectionId,
+        connection: ComponentConnectionId,
         bytes: u64,
-    ) -> Vec<Kind> {
-        let through = self.with(component, |link| {
+    ) -> Vec<StanzaType> {
+        let through = self.with_outbox(component, |link| {
             let owns = link.queue.owner() == Some(connection);
             let through = owns.then(|| link.queue.written(bytes));
-            self.measure(component, &link.queue);
+            self.update_queue_gauge(component, &link.queue);
             through.unwrap_or_default()
         });
         let through = through.unwrap_or_default();
         for kind in &through {
-            self.metrics().passed(component, Direction::Out, *kind);
+            self.metrics()
+                .count_stanza(component, ComponentStanzaDirection::Out, *kind);
         }
         through
     }
 
     /// Detaches a closed connection. Returns the undelivered stanzas, unless a newer connection has taken over.
-    pub(crate) fn leave(&self, component: &str, connection: ConnectionId) -> Vec<ServiceStanza> {
-        let left = self.with(component, |link| {
+    pub(crate) fn detach(
+        &self,
+        component: &str,
+        connection: ComponentConnectionId,
+    ) -> Vec<ServiceStanza> {
+        let left = self.with_outbox(component, |link| {
             if link.queue.owner() != Some(connection) {
                 return Vec::new();
             }
             let left = link.queue.abandon();
             link.waker = None;
-            self.measure(component, &link.queue);
+            self.update_queue_gauge(component, &link.queue);
             self.metrics().connected.of(component).get(()).set(0);
             left
         });
         let left = left.unwrap_or_default();
-        self.count(component, BounceReason::ConnectionLost, &left);
+        self.count_bounces(component, ComponentBounceReason::ConnectionLost, &left);
         left
     }
 
-    fn with<T>(&self, component: &str, act: impl FnOnce(&mut Link) -> T) -> Option<T> {
+    fn with_outbox<T>(
+        &self,
+        component: &str,
+        act: impl FnOnce(&mut ComponentOutbox) -> T,
+    ) -> Option<T> {
         let component = self.inner.by_name.get(component)?;
-        Some(act(&mut component.link.lock()))
+        Some(act(&mut component.outbox.lock()))
     }
 
     /// Counts bounced stanzas.
-    fn count(&self, component: &str, why: BounceReason, batch: &[ServiceStanza]) {
+    fn count_bounces(&self, component: &str, why: ComponentBounceReason, batch: &[ServiceStanza]) {
         let returned = self.metrics().returned.of(component);
         for _ in batch {
             returned.of(why).increment();
         }
     }
 
-    fn measure(&self, component: &str, queue: &Queue) {
+    fn update_queue_gauge(&self, component: &str, queue: &ComponentQueue) {
         let bytes = i64::try_from(queue.bytes()).unwrap_or(i64::MAX);
         self.metrics().queued.of(component).get(()).set(bytes);
     }
 }
 
-impl Service for Components {
+impl DomainService for ComponentRegistry {
     fn domains(&self) -> Vec<String> {
         self.names().map(str::to_owned).collect()
     }
 
-    fn placement(&self, to: &Jid) -> Placement {
-        let is_here = self.with(to.domain(), |link| link.is_present());
-        Placement::Connection {
+    fn placement(&self, to: &Jid) -> ServicePlacement {
+        let is_here = self.with_outbox(to.domain(), |link| link.is_connected_here());
+        ServicePlacement::Connection {
             is_here: is_here.unwrap_or(false),
         }
     }
@@ -269,8 +289,11 @@ impl Service for Components {
 
     fn deliver(&self, outward: ServiceStanza) -> Result<(), Box<RejectedStanza>> {
         let absent = |outward| {
-            let why = Unreachable::Absent;
-            Err(Box::new(RejectedStanza { outward, why }))
+            let why = UnreachableReason::NotConnected;
+            Err(Box::new(RejectedStanza {
+                service_stanza: outward,
+                why,
+            }))
         };
         let to = outward.stanza.to.as_ref();
         let Some((name, component)) =
@@ -279,19 +302,22 @@ impl Service for Components {
             return absent(outward);
         };
         let returned = self.metrics().returned.of(name);
-        let mut link = component.link.lock();
-        if !link.is_present() {
-            returned.of(BounceReason::Absent).increment();
+        let mut link = component.outbox.lock();
+        if !link.is_connected_here() {
+            returned.of(ComponentBounceReason::Absent).increment();
             return absent(outward);
         }
         if !link.queue.has_room(outward.stanza.size()) {
-            returned.of(BounceReason::QueueFull).increment();
-            let why = Unreachable::Unread;
-            return Err(Box::new(RejectedStanza { outward, why }));
+            returned.of(ComponentBounceReason::QueueFull).increment();
+            let why = UnreachableReason::NotReading;
+            return Err(Box::new(RejectedStanza {
+                service_stanza: outward,
+                why,
+            }));
         }
         let was_empty = link.queue.is_empty();
         link.queue.push(outward);
-        self.measure(name, &link.queue);
+        self.update_queue_gauge(name, &link.queue);
         if was_empty {
             link.wake();
         }
@@ -301,21 +327,21 @@ impl Service for Components {
     fn take_overdue(&self, before: Instant) -> Vec<ServiceStanza> {
         let mut overdue = Vec::new();
         for name in self.names() {
-            let late = self.with(name, |link| {
+            let late = self.with_outbox(name, |link| {
                 let late = link.queue.take_overdue(before);
-                self.measure(name, &link.queue);
+                self.update_queue_gauge(name, &link.queue);
                 late
             });
             let late = late.unwrap_or_default();
-            self.count(name, BounceReason::Unread, &late);
+            self.count_bounces(name, ComponentBounceReason::Unread, &late);
             overdue.extend(late);
         }
         overdue
     }
 
     fn replaced(&self, domain: &str) {
-        self.with(domain, |link| {
-            if link.is_present() {
+        self.with_outbox(domain, |link| {
+            if link.is_connected_here() {
                 link.is_replaced = true;
                 link.wake();
                 self.metrics().replaced.of(domain).get(()).increment();
@@ -324,24 +350,24 @@ impl Service for Components {
     }
 }
 
-impl SecretDirectory for Components {
-    fn secret(&self, component: &str) -> Option<Secret> {
+impl ComponentSecretLookup for ComponentRegistry {
+    fn secret(&self, component: &str) -> Option<ComponentSecret> {
         let component = self.inner.by_name.get(component)?;
         Some(component.secret.lock().clone())
     }
 }
 
-impl fmt::Debug for Components {
+impl fmt::Debug for ComponentRegistry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_set().entries(self.names()).finish()
     }
 }
 
-// === impl Link ===
+// === impl ComponentOutbox ===
 
-impl Link {
+impl ComponentOutbox {
     /// Whether the component's latest connection is to this node.
-    fn is_present(&self) -> bool {
+    fn is_connected_here(&self) -> bool {
         self.queue.owner().is_some() && !self.is_replaced
     }
 

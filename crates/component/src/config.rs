@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 /// services. It starts only if a `[[component]]` is configured.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-pub struct Listener {
+pub struct ComponentListenerConfig {
     /// Addresses to listen on. An empty list turns the listener off.
     pub address: Vec<SocketAddr>,
     /// Whether to allow listen addresses that other machines can reach. Component traffic is not encrypted, so the
@@ -35,7 +35,7 @@ pub struct Listener {
 /// `[[component]]`: a domain that an external component serves. Repeat the table for each component.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-pub struct Component {
+pub struct ComponentConfig {
     /// The component's domain, such as `irc.example.org`. It must differ from every host.
     pub name: String,
     /// The shared secret with which the component authenticates, at least 8 characters. Never shown.
@@ -45,7 +45,7 @@ pub struct Component {
     #[schemars(extend("x-reload" = true))]
     pub secret_file: Option<PathBuf>,
     /// The component's access to rosters (XEP-0356), for accounts on the hosts that advertise the component.
-    pub rosters: RosterAccess,
+    pub rosters: ComponentRosterAccess,
     /// Whether the component may send messages from the bare JIDs of those accounts (XEP-0356).
     pub messages: bool,
     /// The namespaces of IQ requests that the component may send on behalf of those accounts (XEP-0356), such as
@@ -56,7 +56,7 @@ pub struct Component {
 /// A component's access to rosters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
-pub enum RosterAccess {
+pub enum ComponentRosterAccess {
     /// The component has no access to rosters.
     #[default]
     None,
@@ -69,16 +69,16 @@ pub enum RosterAccess {
 /// An invalid `[listener.component]` setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("listener.component.{0} must be at least 1")]
-pub struct ConfigError(&'static str);
+pub struct ComponentConfigError(&'static str);
 
-// === impl Listener ===
+// === impl ComponentListenerConfig ===
 
-impl Listener {
+impl ComponentListenerConfig {
     /// Checks the constraints that the types cannot express.
     ///
     /// # Errors
     /// Returns an error that names the first limit that is zero.
-    pub fn validate(&self) -> Result<(), ConfigError> {
+    pub fn validate(&self) -> Result<(), ComponentConfigError> {
         let limits = [
             ("connections", self.connections),
             ("queue_stanzas", self.queue_stanzas),
@@ -87,11 +87,11 @@ impl Listener {
             ("in_flight_bytes", self.in_flight_bytes),
         ];
         let none = limits.iter().find(|(_, limit)| *limit == 0);
-        none.map_or(Ok(()), |(key, _)| Err(ConfigError(key)))
+        none.map_or(Ok(()), |(key, _)| Err(ComponentConfigError(key)))
     }
 }
 
-impl Default for Listener {
+impl Default for ComponentListenerConfig {
     fn default() -> Self {
         Self {
             address: vec![SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 5347)],
@@ -106,11 +106,11 @@ impl Default for Listener {
     }
 }
 
-// === impl Component ===
+// === impl ComponentConfig ===
 
-impl fmt::Debug for Component {
+impl fmt::Debug for ComponentConfig {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Component")
+        f.debug_struct("ComponentConfig")
             .field("name", &self.name)
             .field("secret_file", &self.secret_file)
             .finish_non_exhaustive()
@@ -123,22 +123,22 @@ mod tests {
 
     #[test]
     fn zero_limit_is_rejected() {
-        let limits = Listener {
+        let limits = ComponentListenerConfig {
             queue_bytes: 0,
-            ..Listener::default()
+            ..ComponentListenerConfig::default()
         };
         assert_eq!(
             limits.validate().unwrap_err().to_string(),
             "listener.component.queue_bytes must be at least 1"
         );
-        assert_eq!(Listener::default().validate(), Ok(()));
+        assert_eq!(ComponentListenerConfig::default().validate(), Ok(()));
     }
 
     #[test]
     fn debug_output_hides_the_secret() {
-        let component = Component {
+        let component = ComponentConfig {
             secret: "hush".to_owned(),
-            ..Component::default()
+            ..ComponentConfig::default()
         };
         assert!(!format!("{component:?}").contains("hush"));
     }

@@ -1,6 +1,6 @@
 //! One connection of a component: an actor that owns the socket and drives the stream on it.
 //!
-//! [`Stream`] makes all protocol decisions and the component's queue holds the outgoing stanzas. This actor only moves
+//! [`ComponentStream`] makes all protocol decisions and the component's queue holds the outgoing stanzas. This actor only moves
 //! bytes between them and the socket.
 
 use std::net::SocketAddr;
@@ -15,16 +15,16 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use rookery_delivery::{Credit, Load, Unreachable};
-use rookery_stanza::{Jid, Stanza, StanzaFault, StreamCondition, StreamError};
+use rookery_delivery::{SenderCredit, TrafficLoad, UnreachableReason};
+use rookery_stanza::{InvalidStanza, Jid, Stanza, StreamCondition, StreamError};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, Sleep};
 
-use crate::edge::{ConnectionPermit, ListenerContext};
-use crate::metrics::{Attempt, Direction};
-use crate::queue::ConnectionId;
-use crate::stream::{CloseReason, Effect, Stream};
+use crate::edge::{ComponentConnectionPermit, ComponentListenerContext};
+use crate::metrics::{ComponentConnectOutcome, ComponentStanzaDirection};
+use crate::queue::ComponentConnectionId;
+use crate::stream::{ComponentCloseReason, ComponentStream, ComponentStreamEffect};
 
 /// Size of the read buffer.
 const READ_BUFFER_BYTES: usize = 64 * 1024;
@@ -41,26 +41,26 @@ const STREAM_ID_BYTES: usize = 16;
 
 /// The actor for one component connection.
 #[derive(Debug)]
-struct Connection {
-    edge: Arc<ListenerContext>,
-    id: ConnectionId,
+struct ComponentConnection {
+    listener: Arc<ComponentListenerContext>,
+    id: ComponentConnectionId,
     peer: SocketAddr,
-    _place: ConnectionPermit,
+    _permit: ComponentConnectionPermit,
     socket: TcpStream,
-    stream: Stream,
+    stream: ComponentStream,
     /// The component's domain, once it has authenticated.
     component: Option<String>,
     /// Whether the other cluster nodes have been told that the component is connected here.
     is_attached: bool,
-    credit: Arc<Credit>,
+    credit: Arc<SenderCredit>,
     input: Box<[u8]>,
-    output: WriteBuffer,
-    phase: Phase,
+    output: ComponentWriteBuffer,
+    phase: ComponentConnectionPhase,
 }
 
 /// The write buffer of a connection.
 #[derive(Debug, Default)]
-struct WriteBuffer {
+struct ComponentWriteBuffer {
     /// Total bytes written before the current buffer.
     before: u64,
     buffer: Vec<u8>,
@@ -70,20 +70,20 @@ struct WriteBuffer {
 
 /// The lifecycle phase of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Phase {
+enum ComponentConnectionPhase {
     /// The stream is open or being negotiated.
     Open,
     /// The stream is closing.
     Closing,
     /// Both sides have closed the stream. The remaining bytes are written until this deadline.
-    Leaving(Instant),
+    Flushing(Instant),
 }
 
 /// The future that drives a connection's reads, writes and timer.
-struct ConnectionDriver {
+struct ComponentConnectionDriver {
     timer: Option<Pin<Box<Sleep>>>,
     /// Completes when the node stops or drains.
-    ends: Option<BoxFuture<'static, ()>>,
+    shutdown: Option<BoxFuture<'static, ()>>,
     /// Completes when the node loses its lease.
     lease_lost: Option<BoxFuture<'static, ()>>,
 }
@@ -92,8 +92,8 @@ struct ConnectionDriver {
 pub(crate) fn accept(
     socket: std::net::TcpStream,
     peer: SocketAddr,
-    place: ConnectionPermit,
-    edge: Arc<ListenerContext>,
+    place: ComponentConnectionPermit,
+    edge: Arc<ComponentListenerContext>,
 ) {
     let mut random = [0; STREAM_ID_BYTES];
     if let Err(error) = getrandom::fill(&mut random) {
@@ -106,74 +106,81 @@ pub(crate) fn accept(
             return tracing::warn!(%peer, %error, "component connection closed: cannot register its socket with the runtime");
         }
     };
-    let stream = Stream::new(
-        edge.stream.keep(),
+    let stream = ComponentStream::new(
+        edge.stream.snapshot(),
         Arc::new(edge.components.clone()),
         URL_SAFE_NO_PAD.encode(random),
         edge.clock.now().into_std(),
     );
-    let connection = Connection {
+    let connection = ComponentConnection {
         id: edge.components.next_id(),
         peer,
-        _place: place,
+        _permit: place,
         socket,
         stream,
         component: None,
         is_attached: false,
-        credit: Credit::new(edge.in_flight),
+        credit: SenderCredit::new(edge.in_flight),
         input: vec![0; READ_BUFFER_BYTES].into_boxed_slice(),
-        output: WriteBuffer::default(),
-        phase: Phase::Open,
-        edge,
+        output: ComponentWriteBuffer::default(),
+        phase: ComponentConnectionPhase::Open,
+        listener: edge,
     };
     connection.start();
 }
 
-// === impl Connection ===
+// === impl ComponentConnection ===
 
-impl Actor for Connection {
+impl Actor for ComponentConnection {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Self::Context) {
-        ctx.spawn(ConnectionDriver {
+        ctx.spawn(ComponentConnectionDriver {
             timer: None,
-            ends: Some(Arc::clone(&self.edge).ends().boxed()),
-            lease_lost: self.edge.lease.lost().map(FutureExt::boxed),
+            shutdown: Some(Arc::clone(&self.listener).wait_for_shutdown().boxed()),
+            lease_lost: self.listener.lease.lost().map(FutureExt::boxed),
         });
     }
 
     fn stopped(&mut self, _: &mut Self::Context) {
         self.release_queue();
-        if self.phase == Phase::Open {
-            self.failed(Attempt::Incomplete);
+        if self.phase == ComponentConnectionPhase::Open {
+            self.count_failed_attempt(ComponentConnectOutcome::Incomplete);
         }
         let component = self.component.as_deref();
         tracing::info!(peer = %self.peer, component, "a component's connection ended");
     }
 }
 
-impl Connection {
+impl ComponentConnection {
     /// Calls the stream state machine, and performs the actions that it requests.
-    fn drive(&mut self, act: impl FnOnce(&mut Stream, std::time::Instant, &mut Vec<Effect>)) {
-        let now = self.edge.clock.now();
+    fn drive(
+        &mut self,
+        act: impl FnOnce(&mut ComponentStream, std::time::Instant, &mut Vec<ComponentStreamEffect>),
+    ) {
+        let now = self.listener.clock.now();
         let (mut effects, mut stanzas) = (Vec::new(), Vec::new());
         act(&mut self.stream, now.into_std(), &mut effects);
         let is_new = self.component.is_none();
         for effect in effects {
             match effect {
-                Effect::Send(bytes) => self.output.buffer.extend_from_slice(&bytes),
-                Effect::Opened(component) => self.opened(component),
-                Effect::Stanza(stanza) => stanzas.push(stanza),
-                Effect::Fault(fault) => self.refuse(&fault),
-                Effect::Closing(ending) => {
-                    self.submit(std::mem::take(&mut stanzas), now);
-                    self.closing(&ending);
+                ComponentStreamEffect::Send(bytes) => self.output.buffer.extend_from_slice(&bytes),
+                ComponentStreamEffect::Authenticated(component) => {
+                    self.handle_authenticated(component);
                 }
-                Effect::Disconnect => self.phase = Phase::Leaving(now + CLOSE_TIMEOUT),
+                ComponentStreamEffect::Stanza(stanza) => stanzas.push(stanza),
+                ComponentStreamEffect::Fault(fault) => self.refuse(&fault),
+                ComponentStreamEffect::Closing(ending) => {
+                    self.submit(std::mem::take(&mut stanzas), now);
+                    self.handle_closing(&ending);
+                }
+                ComponentStreamEffect::Disconnect => {
+                    self.phase = ComponentConnectionPhase::Flushing(now + CLOSE_TIMEOUT);
+                }
             }
         }
         if let Some(component) = self.component.as_deref().filter(|_| is_new) {
-            let greeting = self.edge.components.greeting(component);
+            let greeting = self.listener.components.greeting(component);
             self.output.buffer.extend_from_slice(greeting);
         }
         self.submit(stanzas, now);
@@ -181,16 +188,16 @@ impl Connection {
 
     /// Registers the authenticated component. The newer connection wins (RFC 6120 §4.9.3.3 leaves the choice), because
     /// a component may reconnect before the server notices that its old connection is dead.
-    fn opened(&mut self, component: String) {
-        let components = &self.edge.components;
+    fn handle_authenticated(&mut self, component: String) {
+        let components = &self.listener.components;
         let attempts = &components.metrics().attempts;
-        attempts.of(Attempt::Accepted).increment();
+        attempts.of(ComponentConnectOutcome::Accepted).increment();
         if components.take_over(&component, self.id) {
             tracing::warn!(peer = %self.peer, component, "a component connected again; the older connection ends");
         } else {
             tracing::info!(peer = %self.peer, component, "a component connected");
         }
-        if let Some(attendance) = &self.edge.attendance {
+        if let Some(attendance) = &self.listener.service_directory {
             attendance.attached(&component, self.id.0);
             self.is_attached = true;
         }
@@ -204,26 +211,26 @@ impl Connection {
         if stanzas.is_empty() {
             return;
         }
-        let metrics = self.edge.components.metrics();
+        let metrics = self.listener.components.metrics();
         for stanza in &stanzas {
-            metrics.passed(component, Direction::In, stanza.kind);
+            metrics.count_stanza(component, ComponentStanzaDirection::In, stanza.kind);
         }
-        let load = Load {
+        let load = TrafficLoad {
             stanzas: stanzas.len(),
             bytes: stanzas.iter().map(Stanza::size).sum(),
         };
         let span = metrics.shared.tracer.begin("xmpp.route");
         let permit = self.credit.take(load, now.into_std()).traced(span);
-        (self.edge.inlet).submit(stanzas.into_iter().map(|it| (it, None)).collect(), permit);
+        (self.listener.inlet).submit(stanzas.into_iter().map(|it| (it, None)).collect(), permit);
     }
 
     /// Answers a faulty stanza with an error, unless it is itself a response or an error.
-    fn refuse(&mut self, fault: &StanzaFault) {
+    fn refuse(&mut self, fault: &InvalidStanza) {
         let Some(component) = self.component.as_deref() else {
             return;
         };
         let (kind, error) = (fault.stanza.kind, &fault.error);
-        let metrics = self.edge.components.metrics();
+        let metrics = self.listener.components.metrics();
         metrics.refused.of(component).get(()).increment();
         tracing::debug!(component, kind = kind.name(), %error, "rejected an invalid stanza from a component");
         let Some(mut reply) = fault.reply() else {
@@ -233,37 +240,37 @@ impl Connection {
         let component = Jid::parse(component).ok();
         reply.from = reply.from.or_else(|| component.clone());
         reply.to = reply.to.or(component);
-        metrics.shared.answered(kind, error.condition);
+        metrics.shared.count_error_reply(kind, error.condition);
         reply.write(&mut self.output.buffer);
     }
 
-    fn closing(&mut self, ending: &CloseReason) {
+    fn handle_closing(&mut self, ending: &ComponentCloseReason) {
         if self.component.is_none() {
             let attempt = match ending {
-                CloseReason::ByPeer => Attempt::Incomplete,
-                CloseReason::Error(error) => match error.condition {
-                    StreamCondition::NotAuthorized => Attempt::NotAuthorized,
-                    StreamCondition::HostUnknown => Attempt::HostUnknown,
+                ComponentCloseReason::ByPeer => ComponentConnectOutcome::Incomplete,
+                ComponentCloseReason::Error(error) => match error.condition {
+                    StreamCondition::NotAuthorized => ComponentConnectOutcome::NotAuthorized,
+                    StreamCondition::HostUnknown => ComponentConnectOutcome::HostUnknown,
                     StreamCondition::ConnectionTimeout | StreamCondition::SystemShutdown => {
-                        Attempt::Incomplete
+                        ComponentConnectOutcome::Incomplete
                     }
-                    _ => Attempt::StreamError,
+                    _ => ComponentConnectOutcome::StreamError,
                 },
             };
-            self.failed(attempt);
+            self.count_failed_attempt(attempt);
         }
-        if let CloseReason::Error(error) = ending {
+        if let ComponentCloseReason::Error(error) = ending {
             let component = self.component.as_deref();
             tracing::warn!(peer = %self.peer, component, %error, "a component's stream ends");
         }
-        self.phase = Phase::Closing;
+        self.phase = ComponentConnectionPhase::Closing;
         self.release_queue();
     }
 
     /// Counts a failed connection attempt, if the peer never authenticated.
-    fn failed(&self, attempt: Attempt) {
+    fn count_failed_attempt(&self, attempt: ComponentConnectOutcome) {
         if self.component.is_none() {
-            let metrics = self.edge.components.metrics();
+            let metrics = self.listener.components.metrics();
             metrics.attempts.of(attempt).increment();
         }
     }
@@ -273,11 +280,11 @@ impl Connection {
         let Some(component) = self.component.as_deref() else {
             return;
         };
-        if let (true, Some(attendance)) = (self.is_attached, &self.edge.attendance) {
+        if let (true, Some(attendance)) = (self.is_attached, &self.listener.service_directory) {
             attendance.detached(component, self.id.0);
             self.is_attached = false;
         }
-        let left = self.edge.components.leave(component, self.id);
+        let left = self.listener.components.detach(component, self.id);
         if left.is_empty() {
             return;
         }
@@ -286,15 +293,18 @@ impl Connection {
             stanzas = left.len(),
             "bouncing stanzas that a component did not read"
         );
-        let returning = self.edge.inlet.returned(left, Unreachable::Unread);
-        if let Err(error) = self.edge.scope.spawn("component-returns", returning) {
+        let returning = self
+            .listener
+            .inlet
+            .returned(left, UnreachableReason::NotReading);
+        if let Err(error) = self.listener.scope.spawn("component-returns", returning) {
             tracing::error!(%error, "cannot bounce stanzas that a component did not read; their senders get no error");
         }
     }
 
     /// Whether backpressure allows reading now.
     fn may_read(&self, cx: &TaskContext<'_>) -> bool {
-        self.output.waiting() < MAX_UNWRITTEN_BYTES && self.credit.available(cx.waker())
+        self.output.unwritten() < MAX_UNWRITTEN_BYTES && self.credit.available(cx.waker())
     }
 
     /// Reads and processes input, yielding after a few reads so that other tasks can run. Returns `Ready` when the
@@ -309,7 +319,7 @@ impl Connection {
                 continue;
             }
             // When closing, input is read and discarded, because unread data would cause a TCP reset.
-            if !matches!(self.phase, Phase::Leaving(_)) && !self.may_read(cx) {
+            if !matches!(self.phase, ComponentConnectionPhase::Flushing(_)) && !self.may_read(cx) {
                 return Poll::Pending;
             }
             let mut input = std::mem::take(&mut self.input);
@@ -317,7 +327,7 @@ impl Connection {
             let read = Pin::new(&mut self.socket).poll_read(cx, &mut buffer);
             let arrived = buffer.filled();
             let is_end = read.is_ready() && arrived.is_empty();
-            if !arrived.is_empty() && self.edge.lease.holds() {
+            if !arrived.is_empty() && self.listener.lease.holds() {
                 self.drive(|stream, now, effects| stream.receive(arrived, now, effects));
             }
             self.input = input;
@@ -337,19 +347,20 @@ impl Connection {
             let flushed = self.output.poll_flush(&mut self.socket, cx);
             if let Some(component) = &self.component {
                 let through =
-                    self.edge
+                    self.listener
                         .components
                         .written(component, self.id, self.output.written());
                 for kind in through {
-                    self.edge.inlet.written(kind);
+                    self.listener.inlet.written(kind);
                 }
             }
             ready!(flushed)?;
-            let (Some(component), Phase::Open) = (&self.component, self.phase) else {
+            let (Some(component), ComponentConnectionPhase::Open) = (&self.component, self.phase)
+            else {
                 return Poll::Ready(Ok(()));
             };
             let (before, buffer) = (self.output.before, &mut self.output.buffer);
-            let components = &self.edge.components;
+            let components = &self.listener.components;
             if !components.write(component, self.id, before, buffer, WRITE_BATCH_BYTES) {
                 return Poll::Ready(Ok(()));
             }
@@ -357,22 +368,27 @@ impl Connection {
     }
 
     /// Closes the stream with `conflict` if a newer connection has replaced this one.
-    fn watch_owner(&mut self, cx: &TaskContext<'_>) {
-        let (Some(component), Phase::Open) = (&self.component, self.phase) else {
+    fn close_if_replaced(&mut self, cx: &TaskContext<'_>) {
+        let (Some(component), ComponentConnectionPhase::Open) = (&self.component, self.phase)
+        else {
             return;
         };
-        if !self.edge.components.owns(component, self.id, cx.waker()) {
+        if !self
+            .listener
+            .components
+            .owns(component, self.id, cx.waker())
+        {
             let error = StreamError::new(StreamCondition::Conflict);
             self.drive(|stream, now, effects| stream.shut_down(error, now, effects));
         }
     }
 }
 
-// === impl WriteBuffer ===
+// === impl ComponentWriteBuffer ===
 
-impl WriteBuffer {
+impl ComponentWriteBuffer {
     /// Number of unwritten bytes.
-    fn waiting(&self) -> usize {
+    fn unwritten(&self) -> usize {
         self.buffer.len().saturating_sub(self.sent)
     }
 
@@ -401,46 +417,48 @@ impl WriteBuffer {
     }
 }
 
-// === impl ConnectionDriver ===
+// === impl ComponentConnectionDriver ===
 
-impl ActorFuture<Connection> for ConnectionDriver {
+impl ActorFuture<ComponentConnection> for ComponentConnectionDriver {
     type Output = ();
 
     fn poll(
         mut self: Pin<&mut Self>,
-        connection: &mut Connection,
-        ctx: &mut Context<Connection>,
+        connection: &mut ComponentConnection,
+        ctx: &mut Context<ComponentConnection>,
         cx: &mut TaskContext<'_>,
     ) -> Poll<()> {
-        if let Some(ends) = &mut self.ends
+        if let Some(ends) = &mut self.shutdown
             && ends.as_mut().poll(cx).is_ready()
         {
-            self.ends = None;
+            self.shutdown = None;
             let error = StreamError::new(StreamCondition::SystemShutdown);
             connection.drive(|stream, now, effects| stream.shut_down(error, now, effects));
         }
         while let Some(lost) = &mut self.lease_lost
             && lost.as_mut().poll(cx).is_ready()
         {
-            self.lease_lost = connection.edge.lease.lost().map(FutureExt::boxed);
+            self.lease_lost = connection.listener.lease.lost().map(FutureExt::boxed);
         }
         let ended = connection.poll_read(cx).is_ready();
-        if !connection.edge.lease.holds() {
+        if !connection.listener.lease.holds() {
             // This node has lost its cluster lease. Disconnect, so that the component reconnects to a healthy node.
             ctx.stop();
             return Poll::Ready(());
         }
         // Check for a newer connection after the read, which may complete the handshake, and before writing queued
         // stanzas.
-        connection.watch_owner(cx);
-        let wrote_first = connection.output.waiting() >= MAX_UNWRITTEN_BYTES;
+        connection.close_if_replaced(cx);
+        let wrote_first = connection.output.unwritten() >= MAX_UNWRITTEN_BYTES;
         let written = connection.poll_write(cx);
-        if wrote_first && connection.output.waiting() < MAX_UNWRITTEN_BYTES {
+        if wrote_first && connection.output.unwritten() < MAX_UNWRITTEN_BYTES {
             // The write has freed buffer space. Wake the task to resume reading, because nothing else would.
             cx.waker().wake_by_ref();
         }
         let broken = matches!(&written, Poll::Ready(Err(_)));
-        if let (Phase::Leaving(_), Poll::Ready(Ok(()))) = (connection.phase, &written) {
+        if let (ComponentConnectionPhase::Flushing(_), Poll::Ready(Ok(()))) =
+            (connection.phase, &written)
+        {
             // Shut down the write side; the component then closes its side of the connection.
             drop(Pin::new(&mut connection.socket).poll_shutdown(cx));
         }
@@ -452,14 +470,18 @@ impl ActorFuture<Connection> for ConnectionDriver {
     }
 }
 
-impl ConnectionDriver {
+impl ComponentConnectionDriver {
     /// Sets the timer to the next deadline and runs what is due. Ready when the closing deadline has passed.
-    fn poll_timer(&mut self, connection: &mut Connection, cx: &mut TaskContext<'_>) -> Poll<()> {
+    fn poll_timer(
+        &mut self,
+        connection: &mut ComponentConnection,
+        cx: &mut TaskContext<'_>,
+    ) -> Poll<()> {
         loop {
             let stream = connection.stream.deadline().map(Instant::from_std);
             let leaving = match connection.phase {
-                Phase::Leaving(deadline) => Some(deadline),
-                Phase::Open | Phase::Closing => None,
+                ComponentConnectionPhase::Flushing(deadline) => Some(deadline),
+                ComponentConnectionPhase::Open | ComponentConnectionPhase::Closing => None,
             };
             let Some(deadline) = leaving.or(stream) else {
                 self.timer = None;
@@ -472,13 +494,13 @@ impl ConnectionDriver {
             };
             ready!(timer.as_mut().poll(cx));
             self.timer = None;
-            if connection.edge.clock.now() < deadline {
+            if connection.listener.clock.now() < deadline {
                 continue;
             }
             if leaving.is_some() {
                 return Poll::Ready(());
             }
-            connection.drive(Stream::tick);
+            connection.drive(ComponentStream::tick);
             cx.waker().wake_by_ref();
         }
     }

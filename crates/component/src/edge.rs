@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use actix::ArbiterHandle;
 use parking_lot::Mutex;
-use rookery_delivery::{Load, ServiceDirectory, ServiceInlet};
-use rookery_lifecycle::{AddressLimiter, Clock, DrainSignal, Lease, Settings, TaskScope};
+use rookery_delivery::{ServiceDirectory, ServiceInlet, TrafficLoad};
+use rookery_lifecycle::{Clock, DrainSignal, IpRateLimiter, Lease, ReloadableSettings, TaskScope};
 
-use crate::components::Components;
-use crate::config::Listener;
-use crate::metrics::Attempt;
+use crate::components::ComponentRegistry;
+use crate::config::ComponentListenerConfig;
+use crate::metrics::ComponentConnectOutcome;
 
 /// Maximum number of networks that the connection rate limiter tracks.
 const MAX_TRACKED_NETWORKS: usize = 4096;
@@ -19,13 +19,13 @@ const MINUTE: Duration = Duration::from_secs(60);
 
 /// The dependencies and state shared by all component connections.
 #[derive(Debug)]
-pub(crate) struct ListenerContext {
+pub(crate) struct ComponentListenerContext {
     /// Tells the other nodes which components are connected here; `None` without a cluster.
-    pub(crate) attendance: Option<Arc<dyn ServiceDirectory>>,
+    pub(crate) service_directory: Option<Arc<dyn ServiceDirectory>>,
     /// The threads that run connections.
     pub(crate) arbiters: Vec<ArbiterHandle>,
     pub(crate) clock: Clock,
-    pub(crate) components: Components,
+    pub(crate) components: ComponentRegistry,
     /// Signals that connections must close.
     pub(crate) drain: DrainSignal,
     /// The node's cluster lease. Without it, the node must not serve components.
@@ -33,30 +33,30 @@ pub(crate) struct ListenerContext {
     /// Receives inbound stanzas for routing.
     pub(crate) inlet: Arc<dyn ServiceInlet>,
     /// The limit on stanzas and bytes from one component that may be in processing at once.
-    pub(crate) in_flight: Load,
-    pub(crate) places: ConnectionLimiter,
+    pub(crate) in_flight: TrafficLoad,
+    pub(crate) limiter: ComponentConnectionLimiter,
     /// Runs the listeners, and the tasks that bounce undelivered stanzas.
     pub(crate) scope: TaskScope,
-    pub(crate) stream: Settings<rookery_stream::Config>,
+    pub(crate) stream: ReloadableSettings<rookery_stream::ClientStreamConfig>,
 }
 
 /// Counts connections against their limit.
 #[derive(Debug)]
-pub(crate) struct ConnectionLimiter {
+pub(crate) struct ComponentConnectionLimiter {
     taken: AtomicUsize,
     limit: usize,
-    opened: Option<Mutex<AddressLimiter>>,
+    rate_limiter: Option<Mutex<IpRateLimiter>>,
 }
 
 /// A connection's slot within the limit; released on drop.
 #[derive(Debug)]
-pub(crate) struct ConnectionPermit(Arc<ListenerContext>);
+pub(crate) struct ComponentConnectionPermit(Arc<ComponentListenerContext>);
 
-// === impl ListenerContext ===
+// === impl ComponentListenerContext ===
 
-impl ListenerContext {
+impl ComponentListenerContext {
     /// Waits until the node stops or drains, which disconnects all components.
-    pub(crate) async fn ends(self: Arc<Self>) {
+    pub(crate) async fn wait_for_shutdown(self: Arc<Self>) {
         let mut drain = self.drain.clone();
         tokio::select! {
             () = drain.draining() => {}
@@ -68,33 +68,32 @@ impl ListenerContext {
     pub(crate) fn admit(
         self: &Arc<Self>,
         address: std::net::IpAddr,
-    ) -> Result<ConnectionPermit, Attempt> {
-        let places = &self.places;
-        if let Some(opened) = &places.opened
+    ) -> Result<ComponentConnectionPermit, ComponentConnectOutcome> {
+        let places = &self.limiter;
+        if let Some(opened) = &places.rate_limiter
             && !opened.lock().admit(address, self.clock.now())
         {
-            return Err(Attempt::Rate);
+            return Err(ComponentConnectOutcome::Rate);
         }
         if places.taken.fetch_add(1, Ordering::Relaxed) >= places.limit {
             places.taken.fetch_sub(1, Ordering::Relaxed);
-            return Err(Attempt::MaxConnections);
+            return Err(ComponentConnectOutcome::MaxConnections);
         }
         self.components.metrics().connections.add(1);
-        Ok(ConnectionPermit(Arc::clone(self)))
+        Ok(ComponentConnectionPermit(Arc::clone(self)))
     }
 }
 
-// === impl ConnectionLimiter ===
+// === impl ComponentConnectionLimiter ===
 
-impl ConnectionLimiter {
-    pub(crate) fn new(limits: &Listener) -> Self {
+impl ComponentConnectionLimiter {
+    pub(crate) fn new(limits: &ComponentListenerConfig) -> Self {
         let opened = limits.connections_per_address_and_minute;
-        let opened =
-            (opened > 0).then(|| AddressLimiter::new(opened, MINUTE, MAX_TRACKED_NETWORKS));
+        let opened = (opened > 0).then(|| IpRateLimiter::new(opened, MINUTE, MAX_TRACKED_NETWORKS));
         Self {
             taken: AtomicUsize::new(0),
             limit: limits.connections,
-            opened: opened.map(Mutex::new),
+            rate_limiter: opened.map(Mutex::new),
         }
     }
 
@@ -104,9 +103,9 @@ impl ConnectionLimiter {
     }
 }
 
-impl Drop for ConnectionPermit {
+impl Drop for ComponentConnectionPermit {
     fn drop(&mut self) {
-        self.0.places.taken.fetch_sub(1, Ordering::Relaxed);
+        self.0.limiter.taken.fetch_sub(1, Ordering::Relaxed);
         self.0.components.metrics().connections.add(-1);
     }
 }

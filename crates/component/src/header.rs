@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use rookery_stanza::{BareJid, StreamCondition, ns};
-use rookery_xml::{Header, StreamNamespaces, escape_attribute};
+use rookery_xml::{StreamNamespaces, XmlStreamHeader, escape_attribute};
 
 /// The content namespace of streams opened by components.
 pub(crate) const ACCEPT: &str = "jabber:component:accept";
@@ -13,7 +13,7 @@ const MAX_LANGUAGE_TAG_BYTES: usize = 35;
 
 /// A component's valid stream header.
 #[derive(Debug)]
-pub(crate) struct PeerHeader {
+pub(crate) struct ComponentStreamHeader {
     /// The domain that the component claims, normalised.
     pub(crate) component: String,
     /// The default language of the component's stanzas, from the header's `xml:lang`.
@@ -22,14 +22,14 @@ pub(crate) struct PeerHeader {
     pub(crate) declared: StreamNamespaces,
 }
 
-// === impl PeerHeader ===
+// === impl ComponentStreamHeader ===
 
-impl PeerHeader {
+impl ComponentStreamHeader {
     /// Validates a stream header.
     ///
     /// # Errors
     /// The stream error for an invalid header. The caller checks whether the component is configured.
-    pub(crate) fn read(header: Header) -> Result<Self, StreamCondition> {
+    pub(crate) fn read(header: XmlStreamHeader) -> Result<Self, StreamCondition> {
         if header.namespace != ns::STREAM {
             return Err(StreamCondition::InvalidNamespace);
         }

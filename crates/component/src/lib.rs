@@ -1,7 +1,7 @@
 //! External components (XEP-0114): gateways, bots and push services that serve their own domains.
 //!
 //! A component connects to the [listener](listen) and authenticates with its secret. It then receives the stanzas for
-//! its domain and may send from any JID in it. [`Components`] is the registry of the configured components: each has a
+//! its domain and may send from any JID in it. [`ComponentRegistry`] is the registry of the configured components: each has a
 //! bounded queue, from which its connection writes.
 //!
 //! * `stream`: a stream as a pure state machine, with `header` and `secret`;
@@ -27,30 +27,32 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::ArbiterHandle;
-use rookery_delivery::{Load, ServiceDirectory, ServiceInlet};
-use rookery_lifecycle::{Clock, Drain, Lease, Settings, TaskScope};
+use rookery_delivery::{ServiceDirectory, ServiceInlet, TrafficLoad};
+use rookery_lifecycle::{Clock, DrainTrigger, Lease, ReloadableSettings, TaskScope};
 
-pub use components::{Components, Credentials};
-pub use config::{Component, ConfigError, Listener, RosterAccess};
+pub use components::{ComponentCredentials, ComponentRegistry};
+pub use config::{
+    ComponentConfig, ComponentConfigError, ComponentListenerConfig, ComponentRosterAccess,
+};
 pub use rookery_lifecycle::ListenError;
-pub use secret::Secret;
+pub use secret::ComponentSecret;
 
-use edge::{ConnectionLimiter, ListenerContext};
+use edge::{ComponentConnectionLimiter, ComponentListenerContext};
 
 /// How often shutdown checks whether all components have disconnected.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// What the listener needs from the rest of the server.
 #[derive(Debug)]
-pub struct ListenerDependencies {
+pub struct ComponentListenerDependencies {
     /// Tells the other nodes which components are connected here; `None` without a cluster.
-    pub attendance: Option<Arc<dyn ServiceDirectory>>,
+    pub service_directory: Option<Arc<dyn ServiceDirectory>>,
     /// The threads that run connections.
     pub arbiters: Vec<ArbiterHandle>,
     /// The clock for timeouts and rate limits.
     pub clock: Clock,
     /// The configured components.
-    pub components: Components,
+    pub components: ComponentRegistry,
     /// The node's cluster lease. Without it, the node must not serve components.
     pub lease: Lease,
     /// Receives inbound stanzas for routing.
@@ -58,16 +60,16 @@ pub struct ListenerDependencies {
     /// The task scope that runs the accept loops.
     pub scope: TaskScope,
     /// `[stream]`: limits and timeouts, the same as for clients.
-    pub stream: rookery_stream::Config,
+    pub stream: rookery_stream::ClientStreamConfig,
 }
 
 /// A handle to the running component listener.
 #[derive(Debug)]
-pub struct ListenerHandle {
+pub struct ComponentListenerHandle {
     /// The bound addresses.
     pub addresses: Vec<SocketAddr>,
-    drain: Drain,
-    edge: Arc<ListenerContext>,
+    drain: DrainTrigger,
+    context: Arc<ComponentListenerContext>,
 }
 
 /// Starts the listener, if any component is configured.
@@ -75,41 +77,41 @@ pub struct ListenerHandle {
 /// # Errors
 /// The first address that cannot be listened on.
 pub fn listen(
-    config: &Listener,
-    services: ListenerDependencies,
-) -> Result<ListenerHandle, ListenError> {
-    let (drain, signal) = Drain::new();
-    let edge = Arc::new(ListenerContext {
-        attendance: services.attendance,
+    config: &ComponentListenerConfig,
+    services: ComponentListenerDependencies,
+) -> Result<ComponentListenerHandle, ListenError> {
+    let (drain, signal) = DrainTrigger::new();
+    let edge = Arc::new(ComponentListenerContext {
+        service_directory: services.service_directory,
         arbiters: services.arbiters,
         clock: services.clock,
         components: services.components,
         drain: signal,
         lease: services.lease,
         inlet: services.inlet,
-        in_flight: Load {
+        in_flight: TrafficLoad {
             stanzas: config.in_flight_stanzas,
             bytes: config.in_flight_bytes,
         },
-        places: ConnectionLimiter::new(config),
+        limiter: ComponentConnectionLimiter::new(config),
         scope: services.scope,
-        stream: Settings::new(services.stream),
+        stream: ReloadableSettings::new(services.stream),
     });
     let none = edge.components.names().next().is_none();
     let addresses = if none { &[][..] } else { &config.address };
-    Ok(ListenerHandle {
+    Ok(ComponentListenerHandle {
         addresses: listener::listen(addresses, &edge)?,
         drain,
-        edge,
+        context: edge,
     })
 }
 
-// === impl ListenerHandle ===
+// === impl ComponentListenerHandle ===
 
-impl ListenerHandle {
+impl ComponentListenerHandle {
     /// The reloadable settings for new streams.
-    pub fn stream(&self) -> Settings<rookery_stream::Config> {
-        self.edge.stream.clone()
+    pub fn stream(&self) -> ReloadableSettings<rookery_stream::ClientStreamConfig> {
+        self.context.stream.clone()
     }
 
     /// Stops accepting connections, closes all streams with `system-shutdown`, and waits up to `patience` for the
@@ -117,12 +119,12 @@ impl ListenerHandle {
     pub async fn stop(&self, patience: Duration) {
         self.drain.start();
         let gone = async {
-            while self.edge.places.taken() > 0 {
+            while self.context.limiter.taken() > 0 {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
         };
         if tokio::time::timeout(patience, gone).await.is_err() {
-            let connections = self.edge.places.taken();
+            let connections = self.context.limiter.taken();
             tracing::info!(
                 connections,
                 "components did not disconnect in time; continuing to shut down"

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use rookery_lifecycle::{ListenError, ListenerOptions, accepted};
+use rookery_lifecycle::{ListenError, ListenerOptions, handle_accept};
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::connection;
-use crate::edge::ListenerContext;
+use crate::edge::ComponentListenerContext;
 
 const LISTENER_OPTIONS: ListenerOptions = ListenerOptions {
     backlog: 64,
@@ -20,7 +20,7 @@ const LISTENER_OPTIONS: ListenerOptions = ListenerOptions {
 /// Listens on `addresses` until the node begins to shut down. Binds all addresses or none.
 pub(crate) fn listen(
     addresses: &[SocketAddr],
-    edge: &Arc<ListenerContext>,
+    edge: &Arc<ComponentListenerContext>,
 ) -> Result<Vec<SocketAddr>, ListenError> {
     let _runtime = edge.scope.runtime().enter();
     let listeners = LISTENER_OPTIONS.bind(addresses)?;
@@ -34,14 +34,14 @@ pub(crate) fn listen(
 }
 
 /// Accepts component connections until the node begins to shut down.
-async fn accept_loop(listener: TcpListener, edge: Arc<ListenerContext>) {
+async fn accept_loop(listener: TcpListener, edge: Arc<ComponentListenerContext>) {
     let (mut drain, next) = (edge.drain.clone(), AtomicUsize::new(0));
     loop {
         let outcome = tokio::select! {
             outcome = listener.accept() => outcome,
             () = drain.draining() => return,
         };
-        let Some((socket, peer)) = accepted(outcome, "component").await else {
+        let Some((socket, peer)) = handle_accept(outcome, "component").await else {
             continue;
         };
         if let Err(error) = admit(socket, peer, &edge, &next) {
@@ -53,7 +53,7 @@ async fn accept_loop(listener: TcpListener, edge: Arc<ListenerContext>) {
 fn admit(
     socket: TcpStream,
     peer: SocketAddr,
-    edge: &Arc<ListenerContext>,
+    edge: &Arc<ComponentListenerContext>,
     next: &AtomicUsize,
 ) -> io::Result<()> {
     let place = match edge.admit(peer.ip()) {

@@ -1,12 +1,12 @@
 //! Component metrics.
 
 use rookery_delivery::StanzaKind;
-use rookery_stanza::Kind;
-use rookery_telemetry::{ByName, Counter, CounterFamily, Gauge, Registry, label};
+use rookery_stanza::StanzaType;
+use rookery_telemetry::{Counter, CounterFamily, Gauge, MetricRegistry, MetricsByName, label};
 
 label! {
     /// Direction of a stanza.
-    pub(crate) enum Direction("direction") {
+    pub(crate) enum ComponentStanzaDirection("direction") {
         /// From the component.
         In = "in",
         /// To the component.
@@ -16,7 +16,7 @@ label! {
 
 label! {
     /// How an attempt to connect as a component ended.
-    pub(crate) enum Attempt("outcome") {
+    pub(crate) enum ComponentConnectOutcome("outcome") {
         /// The component authenticated.
         Accepted = "accepted",
         /// The secret was wrong, or another element preceded the handshake.
@@ -36,7 +36,7 @@ label! {
 
 label! {
     /// Why a stanza was returned to its sender.
-    pub(crate) enum BounceReason("reason") {
+    pub(crate) enum ComponentBounceReason("reason") {
         /// The component is not connected.
         Absent = "absent",
         /// The component's queue is full.
@@ -50,22 +50,22 @@ label! {
 
 /// The metrics of external components.
 #[derive(Clone, Debug)]
-pub(crate) struct Metrics {
+pub(crate) struct ComponentMetrics {
     pub(crate) connections: Gauge,
-    pub(crate) attempts: CounterFamily<Attempt>,
-    pub(crate) replaced: ByName<Counter, ()>,
-    pub(crate) connected: ByName<Gauge, ()>,
-    pub(crate) stanzas: ByName<Counter, (Direction, StanzaKind)>,
-    pub(crate) refused: ByName<Counter, ()>,
-    pub(crate) returned: ByName<Counter, (BounceReason,)>,
-    pub(crate) queued: ByName<Gauge, ()>,
-    pub(crate) shared: rookery_delivery::Metrics,
+    pub(crate) attempts: CounterFamily<ComponentConnectOutcome>,
+    pub(crate) replaced: MetricsByName<Counter, ()>,
+    pub(crate) connected: MetricsByName<Gauge, ()>,
+    pub(crate) stanzas: MetricsByName<Counter, (ComponentStanzaDirection, StanzaKind)>,
+    pub(crate) refused: MetricsByName<Counter, ()>,
+    pub(crate) returned: MetricsByName<Counter, (ComponentBounceReason,)>,
+    pub(crate) queued: MetricsByName<Gauge, ()>,
+    pub(crate) shared: rookery_delivery::DeliveryMetrics,
 }
 
-// === impl Metrics ===
+// === impl ComponentMetrics ===
 
-impl Metrics {
-    pub(crate) fn register(registry: &Registry, components: &[&str]) -> Self {
+impl ComponentMetrics {
+    pub(crate) fn register(registry: &MetricRegistry, components: &[&str]) -> Self {
         let label = "component";
         Self {
             connections: registry.gauge(
@@ -112,12 +112,17 @@ impl Metrics {
                 label,
                 components,
             ),
-            shared: rookery_delivery::Metrics::of(registry),
+            shared: rookery_delivery::DeliveryMetrics::of(registry),
         }
     }
 
     /// Counts a stanza from or to a component.
-    pub(crate) fn passed(&self, component: &str, direction: Direction, kind: Kind) {
+    pub(crate) fn count_stanza(
+        &self,
+        component: &str,
+        direction: ComponentStanzaDirection,
+        kind: StanzaType,
+    ) {
         let family = self.stanzas.of(component);
         family.get((direction, kind.into())).increment();
     }

@@ -7,46 +7,46 @@ use std::collections::VecDeque;
 use std::time::Instant;
 
 use rookery_delivery::ServiceStanza;
-use rookery_stanza::Kind;
+use rookery_stanza::StanzaType;
 
 /// The maximum number of stanzas and bytes queued for one component.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct QueueLimits {
+pub(crate) struct ComponentQueueLimits {
     pub(crate) stanzas: usize,
     pub(crate) bytes: usize,
 }
 
 /// Identifies a connection uniquely within the node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct ConnectionId(pub(crate) u64);
+pub(crate) struct ComponentConnectionId(pub(crate) u64);
 
 /// The stanzas queued for a component, and the connection that owns them.
 #[derive(Debug)]
-pub(crate) struct Queue {
-    room: QueueLimits,
-    owner: Option<ConnectionId>,
+pub(crate) struct ComponentQueue {
+    limits: ComponentQueueLimits,
+    owner: Option<ComponentConnectionId>,
     waiting: VecDeque<ServiceStanza>,
     /// Stanzas in the connection's write buffer, each with the stream offset at which it ends.
-    handed: VecDeque<(u64, ServiceStanza)>,
+    buffered: VecDeque<(u64, ServiceStanza)>,
     /// Total size of `waiting` and `handed`.
     bytes: usize,
 }
 
-// === impl Queue ===
+// === impl ComponentQueue ===
 
-impl Queue {
-    pub(crate) fn new(room: QueueLimits) -> Self {
+impl ComponentQueue {
+    pub(crate) fn new(room: ComponentQueueLimits) -> Self {
         Self {
-            room,
+            limits: room,
             owner: None,
             waiting: VecDeque::new(),
-            handed: VecDeque::new(),
+            buffered: VecDeque::new(),
             bytes: 0,
         }
     }
 
     /// The connection that currently writes the queue.
-    pub(crate) fn owner(&self) -> Option<ConnectionId> {
+    pub(crate) fn owner(&self) -> Option<ComponentConnectionId> {
         self.owner
     }
 
@@ -62,9 +62,9 @@ impl Queue {
 
     /// Whether a stanza of this size fits. One larger than the limit is accepted into an empty queue.
     pub(crate) fn has_room(&self, bytes: usize) -> bool {
-        let stanzas = self.waiting.len() + self.handed.len();
-        let fits = self.bytes.saturating_add(bytes) <= self.room.bytes || stanzas == 0;
-        fits && stanzas < self.room.stanzas
+        let stanzas = self.waiting.len() + self.buffered.len();
+        let fits = self.bytes.saturating_add(bytes) <= self.limits.bytes || stanzas == 0;
+        fits && stanzas < self.limits.stanzas
     }
 
     pub(crate) fn push(&mut self, outward: ServiceStanza) {
@@ -74,8 +74,11 @@ impl Queue {
 
     /// Assigns the queue to a new connection, and returns the previous one. Stanzas that the previous connection had
     /// buffered but not written are sent first.
-    pub(crate) fn take_over(&mut self, owner: ConnectionId) -> Option<ConnectionId> {
-        for (_, outward) in std::mem::take(&mut self.handed).into_iter().rev() {
+    pub(crate) fn take_over(
+        &mut self,
+        owner: ComponentConnectionId,
+    ) -> Option<ComponentConnectionId> {
+        for (_, outward) in std::mem::take(&mut self.buffered).into_iter().rev() {
             self.waiting.push_front(outward);
         }
         self.owner.replace(owner)
@@ -89,22 +92,22 @@ impl Queue {
         {
             outward.stanza.write(buffer);
             let end = before.saturating_add(buffer.len() as u64);
-            self.handed.push_back((end, outward));
+            self.buffered.push_back((end, outward));
         }
     }
 
     /// Records the total bytes that the connection has written to its socket. Returns the kinds of the stanzas now
     /// delivered.
-    pub(crate) fn written(&mut self, bytes: u64) -> Vec<Kind> {
+    pub(crate) fn written(&mut self, bytes: u64) -> Vec<StanzaType> {
         let mut kinds = Vec::new();
-        while self.handed.front().is_some_and(|(end, _)| *end <= bytes)
-            && let Some((_, outward)) = self.handed.pop_front()
+        while self.buffered.front().is_some_and(|(end, _)| *end <= bytes)
+            && let Some((_, outward)) = self.buffered.pop_front()
         {
             self.bytes = self.bytes.saturating_sub(outward.stanza.size());
             kinds.push(outward.stanza.kind);
         }
-        if self.handed.is_empty() && self.waiting.is_empty() {
-            (self.handed, self.waiting) = (VecDeque::new(), VecDeque::new());
+        if self.buffered.is_empty() && self.waiting.is_empty() {
+            (self.buffered, self.waiting) = (VecDeque::new(), VecDeque::new());
         }
         kinds
     }
@@ -112,7 +115,7 @@ impl Queue {
     /// Removes and returns the queued stanzas that entered the server before this time. Overdue stanzas already in the
     /// write buffer stay, but stop counting against their sender's in-flight limit.
     pub(crate) fn take_overdue(&mut self, before: Instant) -> Vec<ServiceStanza> {
-        let handed = self.handed.iter_mut().map(|(_, outward)| outward);
+        let handed = self.buffered.iter_mut().map(|(_, outward)| outward);
         let overdue = ServiceStanza::take_overdue(&mut self.waiting, handed, before);
         let bytes = overdue.iter().map(|outward| outward.stanza.size());
         self.bytes = self.bytes.saturating_sub(bytes.sum());
@@ -123,7 +126,7 @@ impl Queue {
     pub(crate) fn abandon(&mut self) -> Vec<ServiceStanza> {
         self.owner = None;
         self.bytes = 0;
-        let handed = std::mem::take(&mut self.handed).into_iter();
+        let handed = std::mem::take(&mut self.buffered).into_iter();
         let waiting = std::mem::take(&mut self.waiting);
         handed.map(|(_, outward)| outward).chain(waiting).collect()
     }
@@ -134,12 +137,12 @@ mod tests {
     use std::time::Duration;
 
     use proptest::prelude::*;
-    use rookery_delivery::{Credit, Load};
+    use rookery_delivery::{SenderCredit, TrafficLoad};
     use rookery_stanza::{MessageType, Stanza};
 
     use super::*;
 
-    const LIMITS: QueueLimits = QueueLimits {
+    const LIMITS: ComponentQueueLimits = ComponentQueueLimits {
         stanzas: 4,
         bytes: 1_000,
     };
@@ -159,7 +162,7 @@ mod tests {
 
     #[test]
     fn queue_is_limited_by_stanza_count_and_bytes() {
-        let mut queue = Queue::new(LIMITS);
+        let mut queue = ComponentQueue::new(LIMITS);
         assert!(queue.has_room(5_000), "an empty queue accepts any size");
         queue.push(message(0));
         assert!(!queue.has_room(5_000));
@@ -172,8 +175,8 @@ mod tests {
 
     #[test]
     fn only_fully_sent_stanzas_count_as_written() {
-        let mut queue = Queue::new(LIMITS);
-        queue.take_over(ConnectionId(1));
+        let mut queue = ComponentQueue::new(LIMITS);
+        queue.take_over(ComponentConnectionId(1));
         (0..3).for_each(|id| queue.push(message(id)));
         let mut buffer = Vec::new();
         queue.write(7, &mut buffer, usize::MAX);
@@ -188,20 +191,20 @@ mod tests {
         reason = "any moment will do, and nothing waits"
     )]
     fn overdue_stanzas_bounce_and_release_their_credit() {
-        let load = Load {
+        let load = TrafficLoad {
             stanzas: 1,
             bytes: 1,
         };
-        let (start, credit) = (Instant::now(), Credit::new(load));
+        let (start, credit) = (Instant::now(), SenderCredit::new(load));
         let late = start + Duration::from_secs(30);
-        let mut queue = Queue::new(LIMITS);
-        queue.take_over(ConnectionId(1));
+        let mut queue = ComponentQueue::new(LIMITS);
+        queue.take_over(ComponentConnectionId(1));
         for (id, since) in [(0, start), (1, start), (2, start), (3, late)] {
             let mut outward = message(id);
             outward.permit = Some(credit.take(load, since));
             if id == 2 {
                 // An error cannot bounce, so it stays.
-                outward.stanza.kind = Kind::Message(MessageType::Error);
+                outward.stanza.kind = StanzaType::Message(MessageType::Error);
             }
             queue.push(outward);
             if id == 0 {
@@ -220,12 +223,15 @@ mod tests {
 
     #[test]
     fn new_connection_takes_over_the_queue() {
-        let mut queue = Queue::new(LIMITS);
-        assert_eq!(queue.take_over(ConnectionId(1)), None);
+        let mut queue = ComponentQueue::new(LIMITS);
+        assert_eq!(queue.take_over(ComponentConnectionId(1)), None);
         (0..2).for_each(|id| queue.push(message(id)));
         queue.write(0, &mut Vec::new(), usize::MAX);
         queue.push(message(2));
-        assert_eq!(queue.take_over(ConnectionId(2)), Some(ConnectionId(1)));
+        assert_eq!(
+            queue.take_over(ComponentConnectionId(2)),
+            Some(ComponentConnectionId(1))
+        );
         assert_eq!(ids(&queue.abandon()), [0, 1, 2]);
         assert_eq!((queue.bytes(), queue.owner()), (0, None));
     }
@@ -233,7 +239,7 @@ mod tests {
     proptest! {
         #[test]
         fn stanzas_are_never_lost_duplicated_or_reordered(steps in prop::collection::vec((0_u8..4, 1_usize..200), 0..80)) {
-            let mut queue = Queue::new(QueueLimits { stanzas: usize::MAX, bytes: usize::MAX });
+            let mut queue = ComponentQueue::new(ComponentQueueLimits { stanzas: usize::MAX, bytes: usize::MAX });
             let (mut pushed, mut through) = (0, 0);
             let (mut connections, mut sent, mut taken) = (0, 0_u64, 0_u64);
             for (step, amount) in steps {
@@ -253,7 +259,7 @@ mod tests {
                     }
                     _ => {
                         connections += 1;
-                        queue.take_over(ConnectionId(connections));
+                        queue.take_over(ComponentConnectionId(connections));
                         (sent, taken) = (0, 0);
                     }
                 }

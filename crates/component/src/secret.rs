@@ -8,11 +8,11 @@ use zeroize::Zeroizing;
 
 /// The secret that a component shares with the server. Its `Debug` output hides it.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Secret(Zeroizing<String>);
+pub struct ComponentSecret(Zeroizing<String>);
 
-// === impl Secret ===
+// === impl ComponentSecret ===
 
-impl Secret {
+impl ComponentSecret {
     /// Wraps a secret.
     pub fn new(text: &str) -> Self {
         Self(Zeroizing::new(text.to_owned()))
@@ -41,7 +41,7 @@ impl Secret {
     }
 }
 
-impl fmt::Debug for Secret {
+impl fmt::Debug for ComponentSecret {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Secret")
     }
@@ -55,16 +55,16 @@ mod tests {
     fn handshake_is_the_sha1_of_id_and_secret_in_lowercase_by_s3() {
         // The example of the standard.
         let right = "aaee83c26aeeafcbabeabfcbcd50df997e0a2a1e";
-        assert!(Secret::new("test").is_proved_by(right, "3BF96D32"));
+        assert!(ComponentSecret::new("test").is_proved_by(right, "3BF96D32"));
     }
 
     #[test]
     fn handshake_with_wrong_id_secret_case_or_length_is_rejected_by_s3() {
-        let secret = Secret::new("test");
+        let secret = ComponentSecret::new("test");
         let right = secret.handshake("3BF96D32");
         for wrong in [
             secret.handshake("3BF96D33"),
-            Secret::new("tesT").handshake("3BF96D32"),
+            ComponentSecret::new("tesT").handshake("3BF96D32"),
             right.to_uppercase(),
             right.chars().take(39).collect(),
             String::new(),
@@ -75,6 +75,6 @@ mod tests {
 
     #[test]
     fn debug_output_hides_the_secret() {
-        assert_eq!(format!("{:?}", Secret::new("hush")), "Secret");
+        assert_eq!(format!("{:?}", ComponentSecret::new("hush")), "Secret");
     }
 }

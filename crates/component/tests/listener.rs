@@ -16,14 +16,16 @@ use actix::Arbiter;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, ready};
 use rookery_component::{
-    Components, Credentials, Listener, ListenerDependencies, ListenerHandle, Secret, listen,
+    ComponentCredentials, ComponentListenerConfig, ComponentListenerDependencies,
+    ComponentListenerHandle, ComponentRegistry, ComponentSecret, listen,
 };
 use rookery_delivery::{
-    BindStatus, Permit, Routed, Service, ServiceInlet, ServiceStanza, Unreachable,
+    BindStatus, CreditPermit, DomainService, RoutedStanzas, ServiceInlet, ServiceStanza,
+    UnreachableReason,
 };
 use rookery_lifecycle::{Clock, Lease, TaskScope};
-use rookery_stanza::{IngressId, Jid, Kind, MessageType, Stanza};
-use rookery_telemetry::Registry;
+use rookery_stanza::{IngressId, Jid, MessageType, Stanza, StanzaType};
+use rookery_telemetry::MetricRegistry;
 use rookery_xml::Element;
 use sha1::{Digest, Sha1};
 use tokio::runtime::{Handle, Runtime};
@@ -36,8 +38,8 @@ const SECRET: &str = "correct horse";
 /// A call that the listener made to the homes.
 #[derive(Debug)]
 enum Event {
-    Submitted(Vec<Stanza>, Permit),
-    Written(Kind),
+    Submitted(Vec<Stanza>, CreditPermit),
+    Written(StanzaType),
     Returned(Vec<ServiceStanza>),
 }
 
@@ -56,65 +58,69 @@ impl ServiceInlet for FakeHomes {
         assert!(batch.is_empty(), "a component has no home that could move");
     }
 
-    fn submit(&self, batch: Vec<(Stanza, Option<IngressId>)>, permit: Permit) {
+    fn submit(&self, batch: Vec<(Stanza, Option<IngressId>)>, permit: CreditPermit) {
         let stanzas = batch.into_iter().map(|(stanza, _)| stanza);
         self.record(Event::Submitted(stanzas.collect(), permit));
     }
 
-    fn pass(&self, _: Vec<Routed>) -> Option<BoxFuture<'static, ()>> {
+    fn submit_with_backpressure(&self, _: Vec<RoutedStanzas>) -> Option<BoxFuture<'static, ()>> {
         None // Components do not use it.
     }
 
-    fn bound(&self, clients: Vec<Jid>) -> BoxFuture<'static, Vec<BindStatus>> {
+    fn bind_statuses(&self, clients: Vec<Jid>) -> BoxFuture<'static, Vec<BindStatus>> {
         ready(vec![BindStatus::Unknown; clients.len()]).boxed()
     }
 
-    fn written(&self, kind: Kind) {
+    fn written(&self, kind: StanzaType) {
         self.record(Event::Written(kind));
     }
 
-    fn returned(&self, batch: Vec<ServiceStanza>, _why: Unreachable) -> BoxFuture<'static, ()> {
+    fn returned(
+        &self,
+        batch: Vec<ServiceStanza>,
+        _why: UnreachableReason,
+    ) -> BoxFuture<'static, ()> {
         self.record(Event::Returned(batch));
         ready(()).boxed()
     }
 }
 
 struct Fixture {
-    listening: ListenerHandle,
-    components: Components,
+    listening: ComponentListenerHandle,
+    components: ComponentRegistry,
     events: Receiver<Event>,
-    registry: Registry,
+    registry: MetricRegistry,
 }
 
 /// Runs a test against a listener that is configured for one component.
-fn run(change: impl FnOnce(&mut Listener), test: impl FnOnce(&Fixture)) {
+fn run(change: impl FnOnce(&mut ComponentListenerConfig), test: impl FnOnce(&Fixture)) {
     let runtime = Runtime::new().unwrap();
-    let mut config = Listener {
+    let mut config = ComponentListenerConfig {
         address: vec!["127.0.0.1:0".parse().unwrap()],
-        ..Listener::default()
+        ..ComponentListenerConfig::default()
     };
     change(&mut config);
-    let registry = Registry::new();
-    let credentials = Credentials {
+    let registry = MetricRegistry::new();
+    let credentials = ComponentCredentials {
         name: NAME.to_owned(),
-        secret: Secret::new(SECRET),
+        secret: ComponentSecret::new(SECRET),
         greeting: Vec::new(),
     };
-    let components = Components::new([credentials], &config, &registry);
+    let components = ComponentRegistry::new([credentials], &config, &registry);
     let (sender, events) = sync_channel(100_000);
     let system = actix::System::new();
     let arbiters = [Arbiter::new(), Arbiter::new()];
-    let services = ListenerDependencies {
-        attendance: None,
+    let services = ComponentListenerDependencies {
+        service_directory: None,
         arbiters: arbiters.iter().map(Arbiter::handle).collect(),
         clock: Clock::system(),
         components: components.clone(),
         lease: Lease::unlimited(),
         inlet: Arc::new(FakeHomes(sender)),
         scope: TaskScope::new("test", runtime.handle().clone(), 100),
-        stream: rookery_stream::Config {
+        stream: rookery_stream::ClientStreamConfig {
             close_timeout_seconds: 1,
-            ..rookery_stream::Config::default()
+            ..rookery_stream::ClientStreamConfig::default()
         },
     };
     let fixture = Fixture {
@@ -166,11 +172,11 @@ impl Fixture {
         peer
     }
 
-    fn deliver(&self, id: usize) -> Result<(), Unreachable> {
+    fn deliver(&self, id: usize) -> Result<(), UnreachableReason> {
         self.deliver_with(id, Vec::new())
     }
 
-    fn deliver_with(&self, id: usize, payload: Vec<Element>) -> Result<(), Unreachable> {
+    fn deliver_with(&self, id: usize, payload: Vec<Element>) -> Result<(), UnreachableReason> {
         let stanza = Stanza::message(MessageType::Chat)
             .with_payloads(&payload)
             .with_id(id.to_string())
@@ -241,7 +247,7 @@ fn a_component_sends_and_receives_by_xep0114_s3() {
     run(
         |_| {},
         |fixture| {
-            assert_eq!(fixture.deliver(1), Err(Unreachable::Absent));
+            assert_eq!(fixture.deliver(1), Err(UnreachableReason::NotConnected));
             let mut peer = fixture.connect();
             peer.send(&format!(
                 "<presence from='a@{NAME}' to='romeo@example.com'/>"
@@ -253,7 +259,10 @@ fn a_component_sends_and_receives_by_xep0114_s3() {
             drop(permit);
             fixture.deliver(2).unwrap();
             assert!(peer.until("/>").contains("id='2'"));
-            assert!(matches!(fixture.next(), Event::Written(Kind::Message(_))));
+            assert!(matches!(
+                fixture.next(),
+                Event::Written(StanzaType::Message(_))
+            ));
             fixture.metric("rookery_component_connected{component=\"irc.example.com\"} 1");
             fixture.metric(
                 "rookery_component_stanzas_total{component=\"irc.example.com\",direction=\"out\",kind=\"message\"} 1",
@@ -286,9 +295,9 @@ fn changed_secret_applies_to_new_connections_only() {
         |_| {},
         |fixture| {
             let mut before = fixture.connect();
-            let secret = |text: &str| Credentials {
+            let secret = |text: &str| ComponentCredentials {
                 name: NAME.to_owned(),
-                secret: Secret::new(text),
+                secret: ComponentSecret::new(text),
                 greeting: Vec::new(),
             };
             assert_eq!(fixture.components.change_secrets([secret(SECRET)]), 0);
@@ -306,9 +315,9 @@ fn changed_secret_applies_to_new_connections_only() {
             let (mut new, id) = fixture.greet();
             new.send(&handshake(&id, "battery staple"));
             new.until("<handshake/>");
-            let other = Credentials {
+            let other = ComponentCredentials {
                 name: "nobody.example.com".to_owned(),
-                secret: Secret::new("battery staple"),
+                secret: ComponentSecret::new("battery staple"),
                 greeting: Vec::new(),
             };
             assert_eq!(fixture.components.change_secrets([other]), 0);
@@ -389,7 +398,7 @@ fn slow_component_fills_its_queue_and_unsent_stanzas_are_returned() {
                     Err(why) => break why,
                 }
             };
-            assert_eq!(why, Unreachable::Unread);
+            assert_eq!(why, UnreachableReason::NotReading);
             drop(peer);
             let mut written = 0;
             loop {
@@ -399,7 +408,7 @@ fn slow_component_fills_its_queue_and_unsent_stanzas_are_returned() {
                     Event::Submitted(..) => {}
                 }
             }
-            assert_eq!(fixture.deliver(0), Err(Unreachable::Absent));
+            assert_eq!(fixture.deliver(0), Err(UnreachableReason::NotConnected));
         },
     );
 }
@@ -480,16 +489,16 @@ fn stopping_node_sends_system_shutdown_by_rfc6120_s4_9_3_20() {
 fn nothing_listens_without_components() {
     let runtime = Runtime::new().unwrap();
     let system = actix::System::new();
-    let config = Listener::default();
-    let services = ListenerDependencies {
-        attendance: None,
+    let config = ComponentListenerConfig::default();
+    let services = ComponentListenerDependencies {
+        service_directory: None,
         arbiters: Vec::new(),
         clock: Clock::system(),
-        components: Components::new([], &config, &Registry::new()),
+        components: ComponentRegistry::new([], &config, &MetricRegistry::new()),
         lease: Lease::unlimited(),
         inlet: Arc::new(FakeHomes(sync_channel(1).0)),
         scope: TaskScope::new("test", runtime.handle().clone(), 1),
-        stream: rookery_stream::Config::default(),
+        stream: rookery_stream::ClientStreamConfig::default(),
     };
     let listening = listen(&config, services).unwrap();
     assert!(listening.addresses.is_empty());

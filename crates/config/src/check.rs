@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use rookery_stanza::BareJid;
-use rookery_stream::StartTls;
+use rookery_stream::StartTlsPolicy;
 
-use crate::sections::{Component, Config, Contact, Host, StoreKind};
+use crate::sections::{ComponentConfig, HostContactConfig, HostSection, RookeryConfig, StoreKind};
 
 /// Minimum secret length; a shorter one is easy to guess.
 pub const MIN_SECRET_LENGTH: usize = 8;
@@ -21,12 +21,12 @@ const MIN_CONCURRENT_LOGINS: usize = 16;
 const MAX_GRACE_SECONDS: u64 = 300;
 
 /// Returns the key and description of every problem.
-pub(crate) fn check(config: &Config) -> Vec<(String, String)> {
-    let mut found = Findings::default();
+pub(crate) fn check(config: &RookeryConfig) -> Vec<(String, String)> {
+    let mut found = ConfigValidator::default();
     found.hosts(&config.host);
     found.components(config);
     found.service_domains(config);
-    found.pair(
+    found.certificate_and_key(
         "tls",
         config.tls.certificate.is_some(),
         config.tls.key.is_some(),
@@ -38,7 +38,7 @@ pub(crate) fn check(config: &Config) -> Vec<(String, String)> {
         );
     }
     found.listeners(config);
-    found.of_crates(config);
+    found.crate_sections(config);
     for (key, threads) in [
         ("runtime.arbiters", config.runtime.arbiters),
         ("runtime.control_threads", config.runtime.control_threads),
@@ -66,18 +66,18 @@ pub(crate) fn check(config: &Config) -> Vec<(String, String)> {
 }
 
 #[derive(Default)]
-struct Findings {
+struct ConfigValidator {
     all: Vec<(String, String)>,
 }
 
-// === impl Findings ===
+// === impl ConfigValidator ===
 
-impl Findings {
+impl ConfigValidator {
     fn add(&mut self, key: impl Into<String>, text: impl Into<String>) {
         self.all.push((key.into(), text.into()));
     }
 
-    fn hosts(&mut self, hosts: &[Host]) {
+    fn hosts(&mut self, hosts: &[HostSection]) {
         if hosts.is_empty() {
             self.add(
                 "host",
@@ -98,7 +98,7 @@ impl Findings {
                 Err(text) => self.add(at("name"), text),
             }
             let tls = &host.tls;
-            self.pair(&at("tls"), tls.certificate.is_some(), tls.key.is_some());
+            self.certificate_and_key(&at("tls"), tls.certificate.is_some(), tls.key.is_some());
             for address in host.outages.iter().filter(|address| !is_uri(address)) {
                 let text = format!(
                     "\"{address}\" is not a URI; write it like https://status.example.net/example.json"
@@ -116,7 +116,7 @@ impl Findings {
         }
     }
 
-    fn components(&mut self, config: &Config) {
+    fn components(&mut self, config: &RookeryConfig) {
         let hosts = config
             .host
             .iter()
@@ -149,7 +149,7 @@ impl Findings {
     }
 
     /// Checks that the MUC and pubsub domains are valid and not served by anything else.
-    fn service_domains(&mut self, config: &Config) {
+    fn service_domains(&mut self, config: &RookeryConfig) {
         let hosts = config.host.iter().map(|host| (&host.name, "[[host]]"));
         let components = config.component.iter();
         let components = components.map(|component| (&component.name, "[[component]]"));
@@ -176,7 +176,7 @@ impl Findings {
         }
     }
 
-    fn pair(&mut self, table: &str, certificate: bool, key: bool) {
+    fn certificate_and_key(&mut self, table: &str, certificate: bool, key: bool) {
         match (certificate, key) {
             (true, false) => {
                 self.add(
@@ -194,14 +194,14 @@ impl Findings {
         }
     }
 
-    fn listeners(&mut self, config: &Config) {
+    fn listeners(&mut self, config: &RookeryConfig) {
         let c2s = &config.listener.c2s;
         let open: Vec<_> = c2s
             .address
             .iter()
             .filter(|address| !address.ip().is_loopback())
             .collect();
-        if c2s.starttls != StartTls::Required
+        if c2s.starttls != StartTlsPolicy::Required
             && let Some(address) = open.first()
         {
             let text = format!(
@@ -234,7 +234,7 @@ impl Findings {
             ("federation.tls_address", &config.federation.tls_address),
         ];
         if let Some(url) = &http.url
-            && !is_web(url)
+            && !is_http_url(url)
         {
             let text =
                 format!("\"{url}\" is not a valid URL; write it like https://chat.example.org");
@@ -252,7 +252,7 @@ impl Findings {
     }
 
     /// Runs each crate's own validation.
-    fn of_crates(&mut self, config: &Config) {
+    fn crate_sections(&mut self, config: &RookeryConfig) {
         if let Err(error) = config.stream.validate() {
             self.add(
                 format!("stream.{}", error.key),
@@ -299,22 +299,22 @@ impl Findings {
                 "needs listener.http.address: the CA validates the HTTP challenge there",
             );
         }
-        self.keyed(rookery_admin::Tokens::new(&config.admin.token).err());
-        self.keyed(config.auth.validate().err());
-        self.keyed(config.listener.component.validate().err());
-        self.keyed(config.federation.validate().err());
-        self.keyed(config.muc.validate().err());
-        self.keyed(config.pubsub.validate().err());
-        self.keyed(config.log.validate().err());
-        self.keyed(config.tracing.validate().err());
-        self.keyed(config.features.validate().err());
-        self.keyed(config.archive.validate().err());
+        self.add_keyed_error(rookery_admin::AdminTokens::new(&config.admin.token).err());
+        self.add_keyed_error(config.auth.validate().err());
+        self.add_keyed_error(config.listener.component.validate().err());
+        self.add_keyed_error(config.federation.validate().err());
+        self.add_keyed_error(config.muc.validate().err());
+        self.add_keyed_error(config.pubsub.validate().err());
+        self.add_keyed_error(config.log.validate().err());
+        self.add_keyed_error(config.tracing.validate().err());
+        self.add_keyed_error(config.features.validate().err());
+        self.add_keyed_error(config.archive.validate().err());
         let is_cluster = config.cluster.listen.is_some();
-        self.keyed(config.uploads.validate(is_cluster).err());
+        self.add_keyed_error(config.uploads.validate(is_cluster).err());
     }
 
     /// An error whose message begins with its key: `auth.retries must be …`, `log.level: …`.
-    fn keyed(&mut self, error: Option<impl ToString>) {
+    fn add_keyed_error(&mut self, error: Option<impl ToString>) {
         let Some(message) = error.map(|error| error.to_string()) else {
             return;
         };
@@ -326,7 +326,7 @@ impl Findings {
 }
 
 /// The normalised domain of a component, or the problem with its name.
-fn domain_of(component: &Component) -> Result<String, String> {
+fn domain_of(component: &ComponentConfig) -> Result<String, String> {
     if component.name.is_empty() {
         let text = "is missing; every [[component]] has a name, the domain that it serves";
         return Err(text.to_owned());
@@ -362,7 +362,7 @@ fn is_uri(text: &str) -> bool {
 }
 
 /// Whether a text is an HTTP or HTTPS URL without a query or fragment.
-fn is_web(text: &str) -> bool {
+fn is_http_url(text: &str) -> bool {
     let rest = text
         .strip_prefix("https://")
         .or(text.strip_prefix("http://"));
@@ -372,9 +372,9 @@ fn is_web(text: &str) -> bool {
     })
 }
 
-// === impl Contact ===
+// === impl HostContactConfig ===
 
-impl Contact {
+impl HostContactConfig {
     /// The contact addresses of each kind, with the name of the kind's key.
     pub fn by_kind(&self) -> [(&'static str, &[String]); 7] {
         [

@@ -2,13 +2,13 @@
 
 use serde_json::{Map, Value};
 
-use crate::keys::{Entry, Key, Keys, Section, join, written};
-use crate::problem::{Origin, Problem, Problems};
-use crate::sections::Config;
+use crate::keys::{ConfigKey, ConfigKeys, ConfigSchemaEntry, ConfigSection, join, to_toml};
+use crate::problem::{ConfigProblem, ConfigProblems, SettingOrigin};
+use crate::sections::RookeryConfig;
 
 /// A key whose value has changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Change {
+pub struct SettingChange {
     /// The key's path. In a repeated section it includes the table's name: `host[example.org].registration`.
     pub key: String,
     /// The running value in TOML syntax; secrets are hidden.
@@ -16,44 +16,47 @@ pub struct Change {
     /// The value in the file.
     pub file: Option<String>,
     /// Whether the change applies without a restart.
-    pub reload: bool,
+    pub is_reloadable: bool,
 }
 
 /// The result of comparing two configurations.
 #[derive(Clone, Debug)]
-pub struct Comparison {
+pub struct ConfigComparison {
     /// The running configuration with all reloadable changes applied.
-    pub config: Config,
+    pub config: RookeryConfig,
     /// The changes, ordered by key.
-    pub changes: Vec<Change>,
+    pub changes: Vec<SettingChange>,
 }
 
 /// Compares `running` with `file`, and applies the reloadable changes.
 ///
 /// # Errors
 /// Never, for configurations that were read from files.
-pub fn compare(running: &Config, file: &Config) -> Result<Comparison, Problems> {
+pub fn compare(
+    running: &RookeryConfig,
+    file: &RookeryConfig,
+) -> Result<ConfigComparison, ConfigProblems> {
     compared(running, file).map_err(|error| {
-        Problems(vec![Problem {
-            origin: Origin::Default,
+        ConfigProblems(vec![ConfigProblem {
+            origin: SettingOrigin::Default,
             key: String::new(),
             text: format!("settings cannot be compared: {error}"),
         }])
     })
 }
 
-fn compared(running: &Config, file: &Config) -> serde_json::Result<Comparison> {
+fn compared(running: &RookeryConfig, file: &RookeryConfig) -> serde_json::Result<ConfigComparison> {
     let mut config = serde_json::to_value(running)?;
     let file = serde_json::to_value(file)?;
-    let mut walk = Differ {
-        keys: Keys::new(),
+    let mut walk = ConfigDiffer {
+        keys: ConfigKeys::new(),
         changes: Vec::new(),
     };
     if let (Value::Object(config), Value::Object(file)) = (&mut config, &file) {
-        walk.table(&KeyPath::default(), config, file);
+        walk.table(&ComparedKeyPath::default(), config, file);
     }
     walk.changes.sort_by(|one, other| one.key.cmp(&other.key));
-    Ok(Comparison {
+    Ok(ConfigComparison {
         config: serde_json::from_value(config)?,
         changes: walk.changes,
     })
@@ -61,29 +64,34 @@ fn compared(running: &Config, file: &Config) -> serde_json::Result<Comparison> {
 
 /// The path of a key, in the schema and as displayed.
 #[derive(Default)]
-struct KeyPath {
+struct ComparedKeyPath {
     schema: String,
-    shown: String,
+    displayed: String,
 }
 
-struct Differ {
-    keys: Keys,
-    changes: Vec<Change>,
+struct ConfigDiffer {
+    keys: ConfigKeys,
+    changes: Vec<SettingChange>,
 }
 
-// === impl Differ ===
+// === impl ConfigDiffer ===
 
-impl Differ {
+impl ConfigDiffer {
     /// Copies the reloadable values into the running table. Both tables have all keys.
-    fn table(&mut self, at: &KeyPath, running: &mut Map<String, Value>, file: &Map<String, Value>) {
+    fn table(
+        &mut self,
+        at: &ComparedKeyPath,
+        running: &mut Map<String, Value>,
+        file: &Map<String, Value>,
+    ) {
         for (name, running) in running {
             let Some(file) = file.get(name).filter(|file| *file != running) else {
                 continue;
             };
             let path = at.child(name);
             let (section, key) = match self.keys.entry(&path.schema) {
-                Some(Entry::Section(section)) => (Some(section.clone()), None),
-                Some(Entry::Key(key)) => (None, Some(key.clone())),
+                Some(ConfigSchemaEntry::Section(section)) => (Some(section.clone()), None),
+                Some(ConfigSchemaEntry::Key(key)) => (None, Some(key.clone())),
                 None => (None, None),
             };
             match (section, key, running, file) {
@@ -95,8 +103,8 @@ impl Differ {
                 }
                 (_, Some(key), running, file) => {
                     let values = [&*running, file].map(|value| shown(&key, value));
-                    self.change(path.shown, values, key.reload);
-                    if key.reload {
+                    self.change(path.displayed, values, key.is_reloadable);
+                    if key.is_reloadable {
                         running.clone_from(file);
                     }
                 }
@@ -108,16 +116,16 @@ impl Differ {
     /// Compares the tables of a repeated section, matched by name.
     fn tables(
         &mut self,
-        section: &Section,
-        at: &KeyPath,
+        section: &ConfigSection,
+        at: &ComparedKeyPath,
         running: &mut Vec<Value>,
         file: &[Value],
     ) {
         let (before, after) = (names(running), names(file));
         if before != after {
-            let values = [&before, &after].map(|names| Some(written(names)));
-            self.change(at.shown.clone(), values, section.reload);
-            if section.reload {
+            let values = [&before, &after].map(|names| Some(to_toml(names)));
+            self.change(at.displayed.clone(), values, section.is_reloadable);
+            if section.is_reloadable {
                 return file.clone_into(running);
             }
         }
@@ -131,11 +139,11 @@ impl Differ {
     }
 
     fn change(&mut self, key: String, [running, file]: [Option<String>; 2], reload: bool) {
-        self.changes.push(Change {
+        self.changes.push(SettingChange {
             key,
             running,
             file,
-            reload,
+            is_reloadable: reload,
         });
     }
 }
@@ -145,29 +153,29 @@ fn names(tables: &[Value]) -> Value {
     names.cloned().collect()
 }
 
-fn shown(key: &Key, value: &Value) -> Option<String> {
+fn shown(key: &ConfigKey, value: &Value) -> Option<String> {
     match value {
         Value::Null => None,
         Value::String(text) if text.is_empty() => None,
         _ if key.is_secret() => Some("(hidden)".to_owned()),
-        value => Some(written(value)),
+        value => Some(to_toml(value)),
     }
 }
 
-// === impl KeyPath ===
+// === impl ComparedKeyPath ===
 
-impl KeyPath {
+impl ComparedKeyPath {
     fn child(&self, name: &str) -> Self {
         Self {
             schema: join(&self.schema, name),
-            shown: join(&self.shown, name),
+            displayed: join(&self.displayed, name),
         }
     }
 
     fn named(&self, name: &Value) -> Self {
         Self {
             schema: self.schema.clone(),
-            shown: format!("{}[{}]", self.shown, name.as_str().unwrap_or_default()),
+            displayed: format!("{}[{}]", self.displayed, name.as_str().unwrap_or_default()),
         }
     }
 }
@@ -177,15 +185,15 @@ mod tests {
     use super::*;
     use crate::parse;
 
-    fn read(text: &str) -> Config {
+    fn read(text: &str) -> RookeryConfig {
         parse("test.toml", text, &[]).unwrap()
     }
 
     /// The changes as `key: running -> file`, those that need a restart with `!`.
-    fn changes(running: &str, file: &str) -> (Config, Vec<String>) {
-        let Comparison { config, changes } = compare(&read(running), &read(file)).unwrap();
-        let tell = |change: Change| {
-            let mark = if change.reload { "" } else { "!" };
+    fn changes(running: &str, file: &str) -> (RookeryConfig, Vec<String>) {
+        let ConfigComparison { config, changes } = compare(&read(running), &read(file)).unwrap();
+        let tell = |change: SettingChange| {
+            let mark = if change.is_reloadable { "" } else { "!" };
             let [running, file] = [change.running, change.file].map(Option::unwrap_or_default);
             format!("{mark}{}: {running} -> {file}", change.key)
         };

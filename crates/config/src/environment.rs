@@ -1,9 +1,9 @@
 //! Environment overrides: `ROOKERY_LISTENER_C2S_ADDRESS` sets `listener.c2s.address`.
 
 use crate::hints;
-use crate::keys::{Key, Keys, Kind, shown};
-use crate::load::{Draft, understood};
-use crate::problem::Origin;
+use crate::keys::{ConfigKey, ConfigKeys, ConfigValueKind, quote_redacted};
+use crate::load::{ConfigDraft, check_deserializes};
+use crate::problem::SettingOrigin;
 
 /// The prefix of Rookery's variables.
 const PREFIX: &str = "ROOKERY_";
@@ -19,15 +19,18 @@ const NON_SETTINGS: [&str; 1] = ["ROOKERY_CONFIG"];
 const SERVICE_LINKS: [&str; 3] = ["_SERVICE_HOST", "_SERVICE_PORT", "_PORT"];
 
 /// Reads all `ROOKERY_` variables into the configuration being assembled.
-pub(crate) fn read(keys: &Keys, variables: &[(String, String)], draft: &mut Draft) {
-    for (name, text) in variables.iter().filter(|(name, _)| is_ours(name)) {
-        let origin = Origin::Variable(name.clone());
+pub(crate) fn read(keys: &ConfigKeys, variables: &[(String, String)], draft: &mut ConfigDraft) {
+    for (name, text) in variables
+        .iter()
+        .filter(|(name, _)| is_setting_variable(name))
+    {
+        let origin = SettingOrigin::Variable(name.clone());
         if text.contains(char::REPLACEMENT_CHARACTER) {
             let text = "is not in UTF-8; set it again in a terminal that uses UTF-8".to_owned();
             draft.problem(origin, "", text);
         } else if name == HOST {
             hosts(text, origin, draft);
-        } else if let Some(key) = known(keys, name) {
+        } else if let Some(key) = key_of_variable(keys, name) {
             setting(keys, key, text, origin, draft);
         } else {
             let text = hints::unknown_variable(keys, name);
@@ -37,20 +40,26 @@ pub(crate) fn read(keys: &Keys, variables: &[(String, String)], draft: &mut Draf
 }
 
 /// The configuration key that an environment variable overrides.
-fn known<'a>(keys: &'a Keys, name: &str) -> Option<&'a Key> {
+fn key_of_variable<'a>(keys: &'a ConfigKeys, name: &str) -> Option<&'a ConfigKey> {
     let mut known = keys.keys().filter(|key| !keys.is_repeated(&key.path));
     known.find(|key| key.variable() == name)
 }
 
-fn is_ours(name: &str) -> bool {
+fn is_setting_variable(name: &str) -> bool {
     name.starts_with(PREFIX)
         && !NON_SETTINGS.contains(&name)
         && !SERVICE_LINKS.iter().any(|link| name.contains(link))
 }
 
-fn setting(keys: &Keys, key: &Key, text: &str, origin: Origin, draft: &mut Draft) {
+fn setting(
+    keys: &ConfigKeys,
+    key: &ConfigKey,
+    text: &str,
+    origin: SettingOrigin,
+    draft: &mut ConfigDraft,
+) {
     let value = value(&key.kind, text);
-    match value.and_then(|value| understood(keys, key, value)) {
+    match value.and_then(|value| check_deserializes(keys, key, value)) {
         Ok(value) => {
             draft.origins.insert(key.path.clone(), origin);
             insert(&mut draft.table, &key.path, value);
@@ -60,7 +69,7 @@ fn setting(keys: &Keys, key: &Key, text: &str, origin: Origin, draft: &mut Draft
 }
 
 /// Replaces the list of hosts. Hosts that are also in the file keep their settings.
-fn hosts(text: &str, origin: Origin, draft: &mut Draft) {
+fn hosts(text: &str, origin: SettingOrigin, draft: &mut ConfigDraft) {
     let known = match draft.table.remove("host") {
         Some(toml::Value::Array(known)) => known,
         _ => Vec::new(),
@@ -86,33 +95,41 @@ fn hosts(text: &str, origin: Origin, draft: &mut Draft) {
 }
 
 /// Parses a variable as the type of its key.
-fn value(kind: &Kind, text: &str) -> Result<toml::Value, String> {
-    let expected = |kind: &Kind| Err(format!("expected {}, found {}", plain(kind), shown(text)));
+fn value(kind: &ConfigValueKind, text: &str) -> Result<toml::Value, String> {
+    let expected = |kind: &ConfigValueKind| {
+        Err(format!(
+            "expected {}, found {}",
+            describe_expected(kind),
+            quote_redacted(text)
+        ))
+    };
     match kind {
-        Kind::Text => Ok(toml::Value::String(text.to_owned())),
-        Kind::Choice(words) if words.iter().any(|word| word == text) => {
+        ConfigValueKind::Text => Ok(toml::Value::String(text.to_owned())),
+        ConfigValueKind::Choice(words) if words.iter().any(|word| word == text) => {
             Ok(toml::Value::String(text.to_owned()))
         }
-        Kind::Switch if text == "true" || text == "false" => {
+        ConfigValueKind::Boolean if text == "true" || text == "false" => {
             Ok(toml::Value::Boolean(text == "true"))
         }
-        Kind::Whole => match text.parse::<i64>() {
+        ConfigValueKind::Integer => match text.parse::<i64>() {
             Ok(number @ 0..) => Ok(toml::Value::Integer(number)),
             _ => expected(kind),
         },
-        Kind::List(kind) => {
+        ConfigValueKind::List(kind) => {
             let items = items(text).map(|item| value(kind, item));
             items.collect::<Result<_, _>>().map(toml::Value::Array)
         }
-        Kind::Choice(_) | Kind::Switch => expected(kind),
+        ConfigValueKind::Choice(_) | ConfigValueKind::Boolean => expected(kind),
     }
 }
 
 /// Describes the expected value of a variable, which has no quotes or brackets.
-fn plain(kind: &Kind) -> String {
+fn describe_expected(kind: &ConfigValueKind) -> String {
     match kind {
-        Kind::Text => "text".to_owned(),
-        Kind::List(kind) => format!("{}, several separated by commas", plain(kind)),
+        ConfigValueKind::Text => "text".to_owned(),
+        ConfigValueKind::List(kind) => {
+            format!("{}, several separated by commas", describe_expected(kind))
+        }
         other => other.expected().replace('"', ""),
     }
 }

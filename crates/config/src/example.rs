@@ -1,6 +1,6 @@
 //! Generates the example file: every key with its description and default.
 
-use crate::keys::{Key, Keys, Section};
+use crate::keys::{ConfigKey, ConfigKeys, ConfigSection};
 
 const WIDTH: usize = 100;
 
@@ -12,17 +12,20 @@ const HEAD: &str = "\
 /// Generates the example configuration file.
 pub fn text() -> String {
     let mut lines = vec![HEAD.to_owned()];
-    for section in Keys::new().sections() {
+    for section in ConfigKeys::new().sections() {
         if section.keys.is_empty() {
             continue;
         }
         if !section.path.is_empty() {
-            lines.extend(comment(&section.text));
-            lines.push(mark(section) + &section.heading());
+            lines.extend(comment(&section.description));
+            lines.push(line_prefix(section) + &section.heading());
         }
         for key in &section.keys {
-            lines.extend(comment(&key.text));
-            lines.push(mark(section) + setting(key).trim_start_matches(mark(section).as_str()));
+            lines.extend(comment(&key.description));
+            lines.push(
+                line_prefix(section)
+                    + setting(key).trim_start_matches(line_prefix(section).as_str()),
+            );
         }
         lines.push(String::new());
     }
@@ -33,13 +36,13 @@ pub fn text() -> String {
 }
 
 /// The line prefix of a section. Repeated sections are commented out, except `[[host]]`, which has a default entry.
-fn mark(section: &Section) -> String {
+fn line_prefix(section: &ConfigSection) -> String {
     let is_absent = section.repeated && section.path != "host";
     (if is_absent { "#" } else { "" }).to_owned()
 }
 
 /// The key with its default; a key that has none is commented out.
-fn setting(key: &Key) -> String {
+fn setting(key: &ConfigKey) -> String {
     match (key.path.as_str(), key.default_text()) {
         // Show the host that the default configuration serves.
         ("host.name", _) => "name = \"localhost\"".to_owned(),

@@ -6,27 +6,29 @@ use toml::Spanned;
 use toml::de::{DeArray, DeTable, DeValue};
 
 use crate::hints;
-use crate::keys::{Entry, Key, Keys, Kind, Section, join, shown};
-use crate::load::{Draft, understood};
-use crate::problem::Origin;
+use crate::keys::{
+    ConfigKey, ConfigKeys, ConfigSchemaEntry, ConfigSection, ConfigValueKind, join, quote_redacted,
+};
+use crate::load::{ConfigDraft, check_deserializes};
+use crate::problem::SettingOrigin;
 
 /// A key path, in the schema and with the indices of repeated sections.
 #[derive(Clone, Default)]
-struct KeyPath {
+struct FileKeyPath {
     schema: String,
     concrete: String,
 }
 
-struct Reader<'a> {
-    keys: &'a Keys,
+struct ConfigFileReader<'a> {
+    keys: &'a ConfigKeys,
     name: &'a str,
     text: &'a str,
-    draft: &'a mut Draft,
+    draft: &'a mut ConfigDraft,
 }
 
 /// Parses the text of the file called `name` into the configuration being assembled.
-pub(crate) fn read(keys: &Keys, name: &str, text: &str, draft: &mut Draft) {
-    let mut reader = Reader {
+pub(crate) fn read(keys: &ConfigKeys, name: &str, text: &str, draft: &mut ConfigDraft) {
+    let mut reader = ConfigFileReader {
         keys,
         name,
         text,
@@ -37,7 +39,7 @@ pub(crate) fn read(keys: &Keys, name: &str, text: &str, draft: &mut Draft) {
     for error in &errors {
         // The message names what TOML expects. It never quotes the line, which may hold a secret.
         let span = error.span().unwrap_or_default();
-        let hint = hints::look_alike(line(text, span.start)).unwrap_or_default();
+        let hint = hints::copy_paste_hint(line(text, span.start)).unwrap_or_default();
         let problem = format!("this is not TOML: {}{hint}", error.message());
         let origin = reader.origin(span);
         // Report only the first error in each line.
@@ -46,7 +48,7 @@ pub(crate) fn read(keys: &Keys, name: &str, text: &str, draft: &mut Draft) {
         }
     }
     if errors.is_empty() {
-        let table = reader.table(document.get_ref(), &KeyPath::default());
+        let table = reader.table(document.get_ref(), &FileKeyPath::default());
         reader.draft.table = table;
     }
 }
@@ -59,10 +61,10 @@ fn line(text: &str, at: usize) -> &str {
     text.get(begin..end).unwrap_or_default()
 }
 
-// === impl Reader ===
+// === impl ConfigFileReader ===
 
-impl Reader<'_> {
-    fn table(&mut self, table: &DeTable<'_>, at: &KeyPath) -> toml::Table {
+impl ConfigFileReader<'_> {
+    fn table(&mut self, table: &DeTable<'_>, at: &FileKeyPath) -> toml::Table {
         let mut read = toml::Table::new();
         for (name, value) in table {
             let path = at.child(name.get_ref());
@@ -71,8 +73,10 @@ impl Reader<'_> {
                 .origins
                 .insert(path.concrete.clone(), origin.clone());
             let value = match self.keys.entry(&path.schema) {
-                Some(Entry::Section(section)) => self.section(section, value, &path, origin),
-                Some(Entry::Key(key)) => self.value(key, value, origin),
+                Some(ConfigSchemaEntry::Section(section)) => {
+                    self.section(section, value, &path, origin)
+                }
+                Some(ConfigSchemaEntry::Key(key)) => self.value(key, value, origin),
                 None => {
                     let text = hints::unknown_key(self.keys, &at.schema, name.get_ref());
                     self.draft.problem(origin, &path.schema, text);
@@ -88,10 +92,10 @@ impl Reader<'_> {
 
     fn section(
         &mut self,
-        section: &Section,
+        section: &ConfigSection,
         value: &Spanned<DeValue<'_>>,
-        path: &KeyPath,
-        origin: Origin,
+        path: &FileKeyPath,
+        origin: SettingOrigin,
     ) -> Option<toml::Value> {
         let read = match value.get_ref() {
             DeValue::Array(items) if section.repeated => self.tables(items, path),
@@ -108,7 +112,7 @@ impl Reader<'_> {
     }
 
     /// Reads the tables of a repeated section; `None` if any item is not a table.
-    fn tables(&mut self, items: &DeArray<'_>, path: &KeyPath) -> Option<toml::Value> {
+    fn tables(&mut self, items: &DeArray<'_>, path: &FileKeyPath) -> Option<toml::Value> {
         let mut read = Vec::new();
         for (index, item) in items.iter().enumerate() {
             let (table, path) = (item.get_ref().as_table()?, path.item(index));
@@ -121,12 +125,12 @@ impl Reader<'_> {
 
     fn value(
         &mut self,
-        key: &Key,
+        key: &ConfigKey,
         value: &Spanned<DeValue<'_>>,
-        origin: Origin,
+        origin: SettingOrigin,
     ) -> Option<toml::Value> {
-        let read = fits(&key.kind, value.get_ref());
-        let read = read.and_then(|value| understood(self.keys, key, value));
+        let read = convert(&key.kind, value.get_ref());
+        let read = read.and_then(|value| check_deserializes(self.keys, key, value));
         let problem = |text| {
             let text = key.without_secret(text);
             self.draft.problem(origin, &key.path, text);
@@ -134,19 +138,19 @@ impl Reader<'_> {
         read.map_err(problem).ok()
     }
 
-    fn origin(&self, span: Range<usize>) -> Origin {
+    fn origin(&self, span: Range<usize>) -> SettingOrigin {
         let before = self.text.as_bytes().iter().take(span.start);
         let line = 1 + before.filter(|byte| **byte == b'\n').count();
-        Origin::Line {
+        SettingOrigin::Line {
             file: self.name.to_owned(),
             line,
         }
     }
 }
 
-// === impl KeyPath ===
+// === impl FileKeyPath ===
 
-impl KeyPath {
+impl FileKeyPath {
     fn child(&self, name: &str) -> Self {
         Self {
             schema: join(&self.schema, name),
@@ -163,25 +167,31 @@ impl KeyPath {
 }
 
 /// Converts the value if it has the expected kind; otherwise describes the mismatch.
-fn fits(kind: &Kind, value: &DeValue<'_>) -> Result<toml::Value, String> {
-    let expected = || format!("expected {}, found {}", kind.expected(), found(value));
+fn convert(kind: &ConfigValueKind, value: &DeValue<'_>) -> Result<toml::Value, String> {
+    let expected = || {
+        format!(
+            "expected {}, found {}",
+            kind.expected(),
+            describe_value(value)
+        )
+    };
     match (kind, value) {
-        (Kind::Text, DeValue::String(text)) => Ok(toml::Value::String(text.to_string())),
-        (Kind::Choice(words), DeValue::String(text)) => {
+        (ConfigValueKind::Text, DeValue::String(text)) => Ok(toml::Value::String(text.to_string())),
+        (ConfigValueKind::Choice(words), DeValue::String(text)) => {
             let known = words.iter().any(|word| word == text);
             known
                 .then(|| toml::Value::String(text.to_string()))
                 .ok_or_else(expected)
         }
-        (Kind::Switch, DeValue::Boolean(on)) => Ok(toml::Value::Boolean(*on)),
-        (Kind::Whole, DeValue::Integer(number)) => {
+        (ConfigValueKind::Boolean, DeValue::Boolean(on)) => Ok(toml::Value::Boolean(*on)),
+        (ConfigValueKind::Integer, DeValue::Integer(number)) => {
             let read = i64::from_str_radix(number.as_str(), number.radix()).ok();
             read.filter(|number| *number >= 0)
                 .map(toml::Value::Integer)
                 .ok_or_else(expected)
         }
-        (Kind::List(kind), DeValue::Array(items)) => {
-            let items = items.iter().map(|item| fits(kind, item.get_ref()));
+        (ConfigValueKind::List(kind), DeValue::Array(items)) => {
+            let items = items.iter().map(|item| convert(kind, item.get_ref()));
             items.collect::<Result<_, _>>().map(toml::Value::Array)
         }
         _ => Err(expected()),
@@ -189,9 +199,9 @@ fn fits(kind: &Kind, value: &DeValue<'_>) -> Result<toml::Value, String> {
 }
 
 /// Describes a value for an error message.
-fn found(value: &DeValue<'_>) -> String {
+fn describe_value(value: &DeValue<'_>) -> String {
     match value {
-        DeValue::String(text) => shown(text),
+        DeValue::String(text) => quote_redacted(text),
         DeValue::Integer(number) => format!("the number {}", number.as_str()),
         DeValue::Float(number) => format!("the number {}", number.as_str()),
         DeValue::Boolean(on) => on.to_string(),

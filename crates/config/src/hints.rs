@@ -1,6 +1,6 @@
 //! "Did you mean" suggestions for unknown keys and variables.
 
-use crate::keys::{Keys, Section, join};
+use crate::keys::{ConfigKeys, ConfigSection, join};
 
 /// Settings, each with its names in Prosody, ejabberd and other servers.
 const FOREIGN_NAMES: [(&str, &str); 13] = [
@@ -38,8 +38,8 @@ const FOREIGN_NAMES: [(&str, &str); 13] = [
 ];
 
 /// The error message for an unknown key, with a suggestion.
-pub(crate) fn unknown_key(keys: &Keys, section: &str, name: &str) -> String {
-    let Some(path) = meant(keys, section, name) else {
+pub(crate) fn unknown_key(keys: &ConfigKeys, section: &str, name: &str) -> String {
+    let Some(path) = suggest_path(keys, section, name) else {
         return "unknown key; `rookery config reference` lists all keys".to_owned();
     };
     let (parent, last) = path.rsplit_once('.').unwrap_or(("", path));
@@ -60,13 +60,13 @@ pub(crate) fn unknown_key(keys: &Keys, section: &str, name: &str) -> String {
 
 /// The error message for an unknown variable, with a suggestion. Keys in repeated sections have no variable,
 /// except for the host names.
-pub(crate) fn unknown_variable(keys: &Keys, name: &str) -> String {
+pub(crate) fn unknown_variable(keys: &ConfigKeys, name: &str) -> String {
     if let Some(key) = keys.keys().find(|key| key.variable() == name) {
         let section = keys
             .sections()
             .iter()
             .find(|it| it.path == parent(&key.path));
-        let heading = section.map(Section::heading).unwrap_or_default();
+        let heading = section.map(ConfigSection::heading).unwrap_or_default();
         return format!(
             "there is no such variable; set {} in the file, below {heading}",
             key.name
@@ -79,7 +79,7 @@ pub(crate) fn unknown_variable(keys: &Keys, name: &str) -> String {
         .map(|path| (path, path.replace('.', "_")))
         .collect();
     let wanted = name.strip_prefix("ROOKERY_").unwrap_or(name).to_lowercase();
-    let alike = most_alike(&wanted, known.iter().map(|(_, name)| name.as_str()), 0.6);
+    let alike = most_similar(&wanted, known.iter().map(|(_, name)| name.as_str()), 0.6);
     let meant = known
         .iter()
         .find(|(path, _)| foreign(&wanted) == Some(path))
@@ -95,7 +95,7 @@ pub(crate) fn unknown_variable(keys: &Keys, name: &str) -> String {
 }
 
 /// A hint if the line has artefacts of copying from a web page, chat or word processor.
-pub(crate) fn look_alike(line: &str) -> Option<&'static str> {
+pub(crate) fn copy_paste_hint(line: &str) -> Option<&'static str> {
     let quotes = [
         '\u{201c}', '\u{201d}', '\u{201e}', '\u{2018}', '\u{2019}', '\u{ff02}', '\u{ab}', '\u{bb}',
     ];
@@ -114,13 +114,13 @@ pub(crate) fn look_alike(line: &str) -> Option<&'static str> {
 }
 
 /// The path of the key or section that was probably meant.
-fn meant<'a>(keys: &'a Keys, section: &str, name: &str) -> Option<&'a str> {
+fn suggest_path<'a>(keys: &'a ConfigKeys, section: &str, name: &str) -> Option<&'a str> {
     let name = name.to_lowercase().replace('-', "_");
     let (here, elsewhere): (Vec<&str>, Vec<&str>) =
         paths(keys).partition(|path| parent(path) == section);
     let here = |enough| {
         let names = here.iter().map(|path| last(path));
-        let found = most_alike(&name, names, enough)?;
+        let found = most_similar(&name, names, enough)?;
         here.iter().copied().find(|path| last(path) == found)
     };
     // Look for the same key name in another section. Prefer subsections of this one, then the shortest path.
@@ -129,7 +129,7 @@ fn meant<'a>(keys: &'a Keys, section: &str, name: &str) -> Option<&'a str> {
         same.min_by_key(|path| (!path.starts_with(&join(section, "")), path.len()))
     };
     let foreign = || paths(keys).find(|path| Some(*path) == foreign(&name));
-    let alike = || most_alike(&join(section, &name), paths(keys), 0.75);
+    let alike = || most_similar(&join(section, &name), paths(keys), 0.75);
     foreign()
         .or_else(|| here(0.75))
         .or_else(same)
@@ -144,7 +144,7 @@ fn foreign(name: &str) -> Option<&'static str> {
 }
 
 /// The paths of all sections and keys.
-fn paths(keys: &Keys) -> impl Iterator<Item = &str> {
+fn paths(keys: &ConfigKeys) -> impl Iterator<Item = &str> {
     let sections = keys.sections().iter().map(|section| section.path.as_str());
     let paths = sections.chain(keys.keys().map(|key| key.path.as_str()));
     paths.filter(|path| !path.is_empty())
@@ -159,7 +159,7 @@ fn last(path: &str) -> &str {
 }
 
 /// The most similar name, if its similarity (0 to 1) is at least `enough`.
-fn most_alike<'a>(
+fn most_similar<'a>(
     name: &str,
     known: impl Iterator<Item = &'a str>,
     enough: f64,
@@ -176,18 +176,18 @@ mod tests {
 
     #[test]
     fn what_others_call_a_setting_leads_to_one_that_there_is() {
-        let keys = Keys::new();
+        let keys = ConfigKeys::new();
         for (path, names) in FOREIGN_NAMES {
             assert!(paths(&keys).any(|known| known == path), "{path}");
             for name in names.split(' ') {
-                assert_eq!(meant(&keys, "", name), Some(path), "{name}");
+                assert_eq!(suggest_path(&keys, "", name), Some(path), "{name}");
             }
         }
     }
 
     #[test]
     fn a_key_in_the_wrong_place_is_told_its_own() {
-        let keys = Keys::new();
+        let keys = ConfigKeys::new();
         for (section, name, advice) in [
             (
                 "host",
@@ -225,7 +225,7 @@ mod tests {
 
     #[test]
     fn a_variable_that_there_is_not_leads_to_one_that_there_is() {
-        let keys = Keys::new();
+        let keys = ConfigKeys::new();
         for (name, advice) in [
             (
                 "ROOKERY_HOSTS",

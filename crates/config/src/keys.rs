@@ -1,98 +1,98 @@
-//! The list of all sections and keys, derived from the schema of [`Config`].
+//! The list of all sections and keys, derived from the schema of [`RookeryConfig`].
 
-use rookery_admin::access::Token;
+use rookery_admin::access::AdminTokenConfig;
 use schemars::generate::SchemaSettings;
 use serde_json::Value;
 
-use crate::sections::{Component, Config, Host};
+use crate::sections::{ComponentConfig, HostSection, RookeryConfig};
 
 /// All configuration sections with their keys, in the order in which they are declared.
 #[derive(Clone, Debug)]
-pub struct Keys {
-    sections: Vec<Section>,
+pub struct ConfigKeys {
+    sections: Vec<ConfigSection>,
 }
 
 /// A section (TOML table) of the configuration file.
 #[derive(Clone, Debug)]
-pub struct Section {
+pub struct ConfigSection {
     /// The section's path, such as `listener.c2s`; empty for the top of the file.
     pub path: String,
     /// Whether the section is an array of tables, like `[[host]]`.
     pub repeated: bool,
     /// Whether the section is reloadable; for a repeated section, whether tables can be added and removed at run time.
-    pub reload: bool,
+    pub is_reloadable: bool,
     /// The section's description, from its doc comment.
-    pub text: String,
+    pub description: String,
     /// The keys directly in this section.
-    pub keys: Vec<Key>,
+    pub keys: Vec<ConfigKey>,
 }
 
 /// The description of one configuration key.
 #[derive(Clone, Debug)]
-pub struct Key {
+pub struct ConfigKey {
     /// The key's name within its section.
     pub name: String,
     /// The key's full path, such as `listener.c2s.address`.
     pub path: String,
     /// The type of the key's value.
-    pub kind: Kind,
+    pub kind: ConfigValueKind,
     /// Whether the key is reloadable; otherwise a change needs a restart.
-    pub reload: bool,
+    pub is_reloadable: bool,
     /// The key's default value; `Null` if there is none.
     pub default: Value,
     /// The key's description, from its doc comment.
-    pub text: String,
+    pub description: String,
 }
 
 /// The type of a setting's value.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub enum ConfigValueKind {
     /// A string.
     Text,
     /// A non-negative integer.
-    Whole,
+    Integer,
     /// A boolean: `true` or `false`.
-    Switch,
+    Boolean,
     /// A string that must be one of these values.
     Choice(Vec<String>),
     /// A list of values of this type.
-    List(Box<Kind>),
+    List(Box<ConfigValueKind>),
 }
 
 /// The section or key at a path.
-pub(crate) enum Entry<'a> {
-    Section(&'a Section),
-    Key(&'a Key),
+pub(crate) enum ConfigSchemaEntry<'a> {
+    Section(&'a ConfigSection),
+    Key(&'a ConfigKey),
 }
 
-// === impl Keys ===
+// === impl ConfigKeys ===
 
-impl Keys {
+impl ConfigKeys {
     /// Builds the list of sections and keys from the configuration's JSON schema.
     pub fn new() -> Self {
         let schema = SchemaSettings::default()
             .into_generator()
-            .into_root_schema_for::<Config>();
+            .into_root_schema_for::<RookeryConfig>();
         let schema = schema.to_value();
-        let mut defaults = serde_json::to_value(Config::default()).unwrap_or_default();
+        let mut defaults = serde_json::to_value(RookeryConfig::default()).unwrap_or_default();
         // The default of a repeated section is the default of one of its tables.
         if let Some(host) = defaults.get_mut("host") {
-            *host = serde_json::to_value(Host::default()).unwrap_or_default();
+            *host = serde_json::to_value(HostSection::default()).unwrap_or_default();
         }
         if let Some(token) = defaults.pointer_mut("/admin/token") {
-            *token = serde_json::to_value(Token::default()).unwrap_or_default();
+            *token = serde_json::to_value(AdminTokenConfig::default()).unwrap_or_default();
         }
         if let Some(component) = defaults.get_mut("component") {
-            *component = serde_json::to_value(Component::default()).unwrap_or_default();
+            *component = serde_json::to_value(ComponentConfig::default()).unwrap_or_default();
         }
-        let mut walk = SchemaWalk {
+        let mut walk = ConfigSchemaWalker {
             definitions: schema.get("$defs"),
             sections: Vec::new(),
         };
         let top = SectionContext {
             path: String::new(),
             repeated: false,
-            reload: is_reloaded(&schema).unwrap_or_default(),
+            reload: reload_annotation(&schema).unwrap_or_default(),
         };
         walk.section(top, &schema, &defaults);
         Self {
@@ -101,24 +101,28 @@ impl Keys {
     }
 
     /// The sections in order, the top of the file first.
-    pub fn sections(&self) -> &[Section] {
+    pub fn sections(&self) -> &[ConfigSection] {
         &self.sections
     }
 
     /// The keys of all sections.
-    pub fn keys(&self) -> impl Iterator<Item = &Key> {
+    pub fn keys(&self) -> impl Iterator<Item = &ConfigKey> {
         self.sections.iter().flat_map(|section| &section.keys)
     }
 
-    pub(crate) fn entry(&self, path: &str) -> Option<Entry<'_>> {
+    pub(crate) fn entry(&self, path: &str) -> Option<ConfigSchemaEntry<'_>> {
         let section = self.sections.iter().find(|section| section.path == path);
-        let key = || self.keys().find(|key| key.path == path).map(Entry::Key);
-        section.map(Entry::Section).or_else(key)
+        let key = || {
+            self.keys()
+                .find(|key| key.path == path)
+                .map(ConfigSchemaEntry::Key)
+        };
+        section.map(ConfigSchemaEntry::Section).or_else(key)
     }
 
     /// Whether a path leads into a repeated section, whose keys have no environment variable.
     pub(crate) fn is_repeated(&self, path: &str) -> bool {
-        let within = |section: &Section| {
+        let within = |section: &ConfigSection| {
             let rest = path.strip_prefix(&section.path);
             section.repeated && rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
         };
@@ -126,15 +130,15 @@ impl Keys {
     }
 }
 
-impl Default for Keys {
+impl Default for ConfigKeys {
     fn default() -> Self {
         Self::new()
     }
 }
 
-// === impl Section ===
+// === impl ConfigSection ===
 
-impl Section {
+impl ConfigSection {
     /// The section's TOML header, such as `[tls]`; empty for the top level.
     pub fn heading(&self) -> String {
         match (self.path.as_str(), self.repeated) {
@@ -145,9 +149,9 @@ impl Section {
     }
 }
 
-// === impl Key ===
+// === impl ConfigKey ===
 
-impl Key {
+impl ConfigKey {
     /// The name of the environment variable that overrides this key.
     pub fn variable(&self) -> String {
         format!("ROOKERY_{}", self.path.to_uppercase().replace('.', "_"))
@@ -156,7 +160,7 @@ impl Key {
     /// The default in TOML syntax; `None` for a key without a default.
     pub fn default_text(&self) -> Option<String> {
         let none = self.default.is_null() || self.default.as_str() == Some("");
-        (!none).then(|| written(&self.default))
+        (!none).then(|| to_toml(&self.default))
     }
 
     /// Whether the key's value is a secret that must not be printed.
@@ -175,7 +179,7 @@ impl Key {
 }
 
 /// Quotes a value for an error message, but hides URLs that contain a password.
-pub(crate) fn shown(text: &str) -> String {
+pub(crate) fn quote_redacted(text: &str) -> String {
     match text.split_once("://") {
         Some((scheme, rest)) if rest.contains('@') => format!("an address of {scheme}"),
         _ => format!("\"{text}\""),
@@ -183,25 +187,25 @@ pub(crate) fn shown(text: &str) -> String {
 }
 
 /// Formats a value as TOML. For the types that defaults use, JSON syntax is valid TOML.
-pub(crate) fn written(value: &Value) -> String {
+pub(crate) fn to_toml(value: &Value) -> String {
     match value {
         Value::Array(items) => {
-            let items: Vec<String> = items.iter().map(written).collect();
+            let items: Vec<String> = items.iter().map(to_toml).collect();
             format!("[{}]", items.join(", "))
         }
         other => other.to_string(),
     }
 }
 
-// === impl Kind ===
+// === impl ConfigValueKind ===
 
-impl Kind {
+impl ConfigValueKind {
     /// Describes the expected value for an error message.
     pub fn expected(&self) -> String {
         match self {
             Self::Text => "text in quotes".to_owned(),
-            Self::Whole => "a whole number that is not negative".to_owned(),
-            Self::Switch => "true or false".to_owned(),
+            Self::Integer => "a whole number that is not negative".to_owned(),
+            Self::Boolean => "true or false".to_owned(),
             Self::Choice(words) => {
                 let words: Vec<String> = words.iter().map(|word| format!("\"{word}\"")).collect();
                 words.join(" or ")
@@ -214,24 +218,24 @@ impl Kind {
     pub fn placeholder(&self) -> String {
         match self {
             Self::Text => "\"\"".to_owned(),
-            Self::Whole => "0".to_owned(),
-            Self::Switch => "true".to_owned(),
+            Self::Integer => "0".to_owned(),
+            Self::Boolean => "true".to_owned(),
             Self::Choice(words) => format!("{:?}", words.first().map_or("", String::as_str)),
             Self::List(_) => "[]".to_owned(),
         }
     }
 
-    fn of(schema: &Value, walk: &SchemaWalk<'_>) -> Self {
+    fn of(schema: &Value, walk: &ConfigSchemaWalker<'_>) -> Self {
         let schema = walk.resolve(schema);
-        if let Some(words) = words(schema) {
+        if let Some(words) = enum_values(schema) {
             return Self::Choice(words);
         }
         let kind = schema.get("type");
         // An optional value has the types `[its type, "null"]`.
         let kind = kind.and_then(|kind| kind.get(0).unwrap_or(kind).as_str());
         match kind {
-            Some("integer") => Self::Whole,
-            Some("boolean") => Self::Switch,
+            Some("integer") => Self::Integer,
+            Some("boolean") => Self::Boolean,
             Some("array") => {
                 let item = schema
                     .get("items")
@@ -244,7 +248,7 @@ impl Kind {
 }
 
 /// The values of an enum schema, in either `enum` or `oneOf` form.
-fn words(schema: &Value) -> Option<Vec<String>> {
+fn enum_values(schema: &Value) -> Option<Vec<String>> {
     if let Some(words) = schema.get("enum").and_then(Value::as_array) {
         return words
             .iter()
@@ -262,9 +266,9 @@ fn words(schema: &Value) -> Option<Vec<String>> {
 }
 
 /// The state of a schema traversal.
-struct SchemaWalk<'a> {
+struct ConfigSchemaWalker<'a> {
     definitions: Option<&'a Value>,
-    sections: Vec<Section>,
+    sections: Vec<ConfigSection>,
 }
 
 /// A section's path, and the properties that its keys inherit.
@@ -274,16 +278,16 @@ struct SectionContext {
     reload: bool,
 }
 
-// === impl SchemaWalk ===
+// === impl ConfigSchemaWalker ===
 
-impl<'a> SchemaWalk<'a> {
+impl<'a> ConfigSchemaWalker<'a> {
     fn section(&mut self, at: SectionContext, schema: &'a Value, defaults: &Value) {
         let place = self.sections.len();
-        let mut section = Section {
-            text: text(schema),
+        let mut section = ConfigSection {
+            description: text(schema),
             keys: Vec::new(),
             repeated: at.repeated,
-            reload: at.reload,
+            is_reloadable: at.reload,
             path: at.path,
         };
         self.sections.push(section.clone());
@@ -300,8 +304,9 @@ impl<'a> SchemaWalk<'a> {
             let items = target.get("items").map(|items| self.resolve(items));
             let items = items.filter(|items| items.get("properties").is_some());
             // Precedence: the key's annotation, then its type's, then the enclosing section's.
-            let own = is_reloaded(property).or_else(|| is_reloaded(items.unwrap_or(target)));
-            let reload = own.unwrap_or(section.reload);
+            let own =
+                reload_annotation(property).or_else(|| reload_annotation(items.unwrap_or(target)));
+            let reload = own.unwrap_or(section.is_reloadable);
             let place = |repeated| SectionContext {
                 path: path.clone(),
                 repeated,
@@ -312,10 +317,10 @@ impl<'a> SchemaWalk<'a> {
                 None if target.get("properties").is_some() => {
                     tables.push((place(false), target, default));
                 }
-                None => section.keys.push(Key {
-                    reload,
-                    kind: Kind::of(property, self),
-                    text: text(property),
+                None => section.keys.push(ConfigKey {
+                    is_reloadable: reload,
+                    kind: ConfigValueKind::of(property, self),
+                    description: text(property),
                     default: default.clone(),
                     name: name.clone(),
                     path,
@@ -344,7 +349,7 @@ impl<'a> SchemaWalk<'a> {
 }
 
 /// The schema's own `x-reload` annotation.
-fn is_reloaded(schema: &Value) -> Option<bool> {
+fn reload_annotation(schema: &Value) -> Option<bool> {
     schema.get("x-reload").and_then(Value::as_bool)
 }
 

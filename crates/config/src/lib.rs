@@ -1,6 +1,6 @@
 //! The configuration of all crates: a TOML file with environment overrides.
 //!
-//! [`Config`] is the structure, and [`Keys`] lists its keys. [`load`] reads it and reports all problems at once.
+//! [`RookeryConfig`] is the structure, and [`ConfigKeys`] lists its keys. [`load`] reads it and reports all problems at once.
 //! [`compare()`] finds the changes that apply without a restart. [`mod@reference`] and [`mod@example`] document it.
 
 mod check;
@@ -20,10 +20,11 @@ pub mod text;
 mod tests;
 
 pub use check::MIN_SECRET_LENGTH;
-pub use compare::{Change, Comparison, compare};
-pub use keys::{Key, Keys, Kind, Section};
-pub use load::{Loaded, Sources, load, parse, validate};
-pub use problem::{Origin, Problem, Problems};
+pub use compare::{ConfigComparison, SettingChange, compare};
+pub use keys::{ConfigKey, ConfigKeys, ConfigSection, ConfigValueKind};
+pub use load::{ConfigSources, LoadedConfig, load, parse, validate};
+pub use problem::{ConfigProblem, ConfigProblems, SettingOrigin};
 pub use sections::{
-    Component, Config, Contact, Host, Listeners, Runtime, Shutdown, Store, StoreKind,
+    ComponentConfig, HostContactConfig, HostSection, ListenersConfig, RookeryConfig, RuntimeConfig,
+    ShutdownConfig, StoreConfig, StoreKind,
 };

@@ -4,15 +4,15 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::path::{Path, PathBuf};
 
-use crate::keys::{Key, Keys};
-use crate::problem::{Origin, Problem, Problems};
-use crate::sections::Config;
+use crate::keys::{ConfigKey, ConfigKeys};
+use crate::problem::{ConfigProblem, ConfigProblems, SettingOrigin};
+use crate::sections::RookeryConfig;
 use crate::text;
 use crate::{check, environment, file};
 
 /// Where the configuration comes from.
 #[derive(Clone, Default)]
-pub struct Sources {
+pub struct ConfigSources {
     /// The file given by `--config` or `ROOKERY_CONFIG`.
     pub file: Option<PathBuf>,
     /// All environment variables.
@@ -21,25 +21,25 @@ pub struct Sources {
 
 /// A validated configuration.
 #[derive(Clone, Debug)]
-pub struct Loaded {
+pub struct LoadedConfig {
     /// The settings from the file and the environment.
-    pub config: Config,
+    pub config: RookeryConfig,
     /// The file that was read, if any.
     pub file: Option<PathBuf>,
     /// Whether the file was empty.
     pub is_empty: bool,
     /// The sources, for reloading from the same file.
-    pub sources: Sources,
+    pub sources: ConfigSources,
 }
 
 /// A configuration being assembled.
 #[derive(Debug, Default)]
-pub(crate) struct Draft {
+pub(crate) struct ConfigDraft {
     /// The valid settings read so far.
     pub(crate) table: toml::Table,
     /// The origin of each setting, by path. Paths in repeated sections include the index: `host.0.name`.
-    pub(crate) origins: BTreeMap<String, Origin>,
-    pub(crate) problems: Vec<Problem>,
+    pub(crate) origins: BTreeMap<String, SettingOrigin>,
+    pub(crate) problems: Vec<ConfigProblem>,
 }
 
 /// The file that is read by default, if it exists.
@@ -51,20 +51,20 @@ const DEFAULT_FILE: &str = "rookery.toml";
 ///
 /// # Errors
 /// All problems found in the configuration.
-pub fn load(sources: &Sources) -> Result<Loaded, Problems> {
+pub fn load(sources: &ConfigSources) -> Result<LoadedConfig, ConfigProblems> {
     let file = sources.file();
     let (name, text) = match &file {
         Some(path) => {
-            let text = read_file(path).map_err(|problem| Problems(vec![problem]))?;
+            let text = read_file(path).map_err(|problem| ConfigProblems(vec![problem]))?;
             (path.display().to_string(), text)
         }
         None => Default::default(),
     };
     let variables = sources.variables.clone();
-    Ok(Loaded {
+    Ok(LoadedConfig {
         config: parse(&name, &text, &variables)?,
         is_empty: text.trim().is_empty(),
-        sources: Sources {
+        sources: ConfigSources {
             file: file.clone(),
             variables,
         },
@@ -76,16 +76,20 @@ pub fn load(sources: &Sources) -> Result<Loaded, Problems> {
 ///
 /// # Errors
 /// All problems found in the configuration.
-pub fn parse(name: &str, text: &str, variables: &[(String, String)]) -> Result<Config, Problems> {
-    let keys = Keys::new();
-    let mut draft = Draft::default();
+pub fn parse(
+    name: &str,
+    text: &str,
+    variables: &[(String, String)],
+) -> Result<RookeryConfig, ConfigProblems> {
+    let keys = ConfigKeys::new();
+    let mut draft = ConfigDraft::default();
     file::read(&keys, name, text, &mut draft);
     environment::read(&keys, variables, &mut draft);
     draft.finish()
 }
 
-fn read_file(path: &Path) -> Result<String, Problem> {
-    let problem = |origin, text| Problem {
+fn read_file(path: &Path) -> Result<String, ConfigProblem> {
+    let problem = |origin, text| ConfigProblem {
         origin,
         key: String::new(),
         text,
@@ -93,12 +97,12 @@ fn read_file(path: &Path) -> Result<String, Problem> {
     let file = path.display().to_string();
     let bytes = std::fs::read(path).map_err(|error| {
         let text = format!("cannot read the configuration {file}: {error}");
-        problem(Origin::Default, text)
+        problem(SettingOrigin::Default, text)
     })?;
     text::decode(&bytes, None).map_err(|error| {
         let line = error.line();
         let text = "this line is not in UTF-8; save the file as UTF-8".to_owned();
-        problem(Origin::Line { file, line }, text)
+        problem(SettingOrigin::Line { file, line }, text)
     })
 }
 
@@ -106,23 +110,23 @@ fn read_file(path: &Path) -> Result<String, Problem> {
 ///
 /// # Errors
 /// All problems found in the configuration.
-pub fn validate(config: &Config) -> Result<(), Problems> {
-    let problem = |(path, text): (String, String)| Problem {
-        origin: Origin::Default,
-        key: named(&path),
+pub fn validate(config: &RookeryConfig) -> Result<(), ConfigProblems> {
+    let problem = |(path, text): (String, String)| ConfigProblem {
+        origin: SettingOrigin::Default,
+        key: without_indices(&path),
         text,
     };
     let problems: Vec<_> = check::check(config).into_iter().map(problem).collect();
     if problems.is_empty() {
         Ok(())
     } else {
-        Err(Problems(problems))
+        Err(ConfigProblems(problems))
     }
 }
 
-// === impl Sources ===
+// === impl ConfigSources ===
 
-impl Sources {
+impl ConfigSources {
     /// The configuration file to read: the given one, else `rookery.toml` if it exists.
     pub fn file(&self) -> Option<PathBuf> {
         let usual = || Some(PathBuf::from(DEFAULT_FILE)).filter(|path| path.exists());
@@ -130,71 +134,74 @@ impl Sources {
     }
 }
 
-impl fmt::Debug for Sources {
+impl fmt::Debug for ConfigSources {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         // Variables may hold secrets.
         let file = &self.file;
-        f.debug_struct("Sources")
+        f.debug_struct("ConfigSources")
             .field("file", file)
             .finish_non_exhaustive()
     }
 }
 
-// === impl Draft ===
+// === impl ConfigDraft ===
 
-impl Draft {
-    pub(crate) fn problem(&mut self, origin: Origin, key: &str, text: String) {
-        self.problems.push(Problem {
+impl ConfigDraft {
+    pub(crate) fn problem(&mut self, origin: SettingOrigin, key: &str, text: String) {
+        self.problems.push(ConfigProblem {
             origin,
             key: key.to_owned(),
             text,
         });
     }
 
-    fn finish(mut self) -> Result<Config, Problems> {
-        let config = match self.table.clone().try_into::<Config>() {
+    fn finish(mut self) -> Result<RookeryConfig, ConfigProblems> {
+        let config = match self.table.clone().try_into::<RookeryConfig>() {
             Ok(config) => config,
             Err(error) if self.problems.is_empty() => {
-                self.problem(Origin::Default, "", error.message().to_owned());
-                return Err(Problems(self.problems));
+                self.problem(SettingOrigin::Default, "", error.message().to_owned());
+                return Err(ConfigProblems(self.problems));
             }
-            Err(_) => return Err(Problems(self.problems)),
+            Err(_) => return Err(ConfigProblems(self.problems)),
         };
         for (path, text) in check::check(&config) {
             let origin = self.origin(&path);
-            self.problem(origin, &named(&path), text);
+            self.problem(origin, &without_indices(&path), text);
         }
         self.problems.sort();
         if self.problems.is_empty() {
             Ok(config)
         } else {
-            Err(Problems(self.problems))
+            Err(ConfigProblems(self.problems))
         }
     }
 
     /// The origin of a setting, or of its nearest ancestor that has one.
-    fn origin(&self, path: &str) -> Origin {
+    fn origin(&self, path: &str) -> SettingOrigin {
         let mut path = path;
         loop {
             match (self.origins.get(path), path.rsplit_once('.')) {
                 (Some(origin), _) => return origin.clone(),
                 (None, Some((parent, _))) => path = parent,
-                (None, None) => return Origin::Default,
+                (None, None) => return SettingOrigin::Default,
             }
         }
     }
 }
 
 /// Checks that the owning crate accepts the value, by deserialising a configuration with only this key set.
-pub(crate) fn understood(
-    keys: &Keys,
-    key: &Key,
+pub(crate) fn check_deserializes(
+    keys: &ConfigKeys,
+    key: &ConfigKey,
     value: toml::Value,
 ) -> Result<toml::Value, String> {
-    let Some(table) = alone(keys, &key.path, value.clone()).as_table().cloned() else {
+    let Some(table) = config_with_only(keys, &key.path, value.clone())
+        .as_table()
+        .cloned()
+    else {
         return Ok(value);
     };
-    match table.try_into::<Config>() {
+    match table.try_into::<RookeryConfig>() {
         Ok(_) => Ok(value),
         Err(error) => {
             let like = key
@@ -210,7 +217,7 @@ pub(crate) fn understood(
 }
 
 /// Removes the indices of repeated sections from a path.
-fn named(path: &str) -> String {
+fn without_indices(path: &str) -> String {
     let names = path
         .split('.')
         .filter(|name| name.parse::<usize>().is_err());
@@ -218,7 +225,7 @@ fn named(path: &str) -> String {
 }
 
 /// Builds a TOML document that sets only the key at `path`.
-fn alone(keys: &Keys, path: &str, value: toml::Value) -> toml::Value {
+fn config_with_only(keys: &ConfigKeys, path: &str, value: toml::Value) -> toml::Value {
     let Some((parent, name)) = path.rsplit_once('.') else {
         return toml::Value::Table([(path.to_owned(), value)].into_iter().collect());
     };
@@ -232,5 +239,5 @@ fn alone(keys: &Keys, path: &str, value: toml::Value) -> toml::Value {
     } else {
         table
     };
-    alone(keys, parent, value)
+    config_with_only(keys, parent, value)
 }

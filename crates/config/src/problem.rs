@@ -4,7 +4,7 @@ use std::fmt;
 
 /// Where a setting's value comes from.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Origin {
+pub enum SettingOrigin {
     /// A line of the file, counted from 1.
     Line {
         /// The path of the configuration file.
@@ -21,9 +21,9 @@ pub enum Origin {
 
 /// One configuration error.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Problem {
+pub struct ConfigProblem {
     /// The file line or environment variable that has the problem.
-    pub origin: Origin,
+    pub origin: SettingOrigin,
     /// The key that has the problem; empty if the problem concerns no single key.
     pub key: String,
     /// What is wrong, and what to do.
@@ -32,16 +32,16 @@ pub struct Problem {
 
 /// All errors of a configuration; never empty.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub struct Problems(pub Vec<Problem>);
+pub struct ConfigProblems(pub Vec<ConfigProblem>);
 
-// === impl Problem ===
+// === impl ConfigProblem ===
 
-impl fmt::Display for Problem {
+impl fmt::Display for ConfigProblem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.origin {
-            Origin::Line { file, line } => write!(f, "{file}:{line}: ")?,
-            Origin::Variable(name) => write!(f, "{name}: ")?,
-            Origin::Default => {}
+            SettingOrigin::Line { file, line } => write!(f, "{file}:{line}: ")?,
+            SettingOrigin::Variable(name) => write!(f, "{name}: ")?,
+            SettingOrigin::Default => {}
         }
         if !self.key.is_empty() {
             write!(f, "{}: ", self.key)?;
@@ -50,9 +50,9 @@ impl fmt::Display for Problem {
     }
 }
 
-// === impl Problems ===
+// === impl ConfigProblems ===
 
-impl fmt::Display for Problems {
+impl fmt::Display for ConfigProblems {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (index, problem) in self.0.iter().enumerate() {
             if index > 0 {

@@ -1,6 +1,6 @@
 //! Generates the configuration reference as Markdown.
 
-use crate::keys::{Keys, Kind, Section};
+use crate::keys::{ConfigKeys, ConfigSection, ConfigValueKind};
 
 const HEAD: &str = "\
 # Configuration
@@ -30,7 +30,7 @@ file; [running a server](../operations/running.md#reload-the-configuration) says
 
 /// Generates the configuration reference page.
 pub fn text() -> String {
-    let keys = Keys::new();
+    let keys = ConfigKeys::new();
     let mut text = HEAD.to_owned();
     for section in keys
         .sections()
@@ -42,7 +42,7 @@ pub fn text() -> String {
     text
 }
 
-fn write_section(keys: &Keys, section: &Section, text: &mut String) {
+fn write_section(keys: &ConfigKeys, section: &ConfigSection, text: &mut String) {
     let heading = if section.path.is_empty() {
         "The top of the file".to_owned()
     } else {
@@ -51,7 +51,10 @@ fn write_section(keys: &Keys, section: &Section, text: &mut String) {
     text.extend(["\n## ", &heading, "\n\n"]);
     // Drop the section name from the text, since the heading has it.
     let name = format!("`{}`: ", section.heading());
-    let about = section.text.strip_prefix(&name).unwrap_or(&section.text);
+    let about = section
+        .description
+        .strip_prefix(&name)
+        .unwrap_or(&section.description);
     if !section.path.is_empty() {
         text.extend([&capital(about), "\n\n"]);
     }
@@ -60,29 +63,29 @@ fn write_section(keys: &Keys, section: &Section, text: &mut String) {
         let default = key
             .default_text()
             .map_or_else(|| "none".to_owned(), |it| format!("`{it}`"));
-        let meaning = key.text.replace('|', "\\|");
+        let meaning = key.description.replace('|', "\\|");
         let variable = if keys.is_repeated(&key.path) {
             String::new()
         } else {
             format!(" (`{}`)", key.variable())
         };
-        let change = if key.reload { "live" } else { "restart" };
+        let change = if key.is_reloadable { "live" } else { "restart" };
         let values = values(&key.kind);
         let cells = [&values, &default, change, &(meaning + &variable)].join(" | ");
         text.extend(["| `", &key.name, "` | ", &cells, " |\n"]);
     }
 }
 
-fn values(kind: &Kind) -> String {
+fn values(kind: &ConfigValueKind) -> String {
     match kind {
-        Kind::Text => "text".to_owned(),
-        Kind::Whole => "number".to_owned(),
-        Kind::Switch => "`true`, `false`".to_owned(),
-        Kind::Choice(words) => {
+        ConfigValueKind::Text => "text".to_owned(),
+        ConfigValueKind::Integer => "number".to_owned(),
+        ConfigValueKind::Boolean => "`true`, `false`".to_owned(),
+        ConfigValueKind::Choice(words) => {
             let words: Vec<String> = words.iter().map(|word| format!("`\"{word}\"`")).collect();
             words.join(", ")
         }
-        Kind::List(kind) => format!("list of {}", values(kind)),
+        ConfigValueKind::List(kind) => format!("list of {}", values(kind)),
     }
 }
 

@@ -5,64 +5,64 @@
 
 use std::path::PathBuf;
 
-pub use rookery_component::Component;
+pub use rookery_component::ComponentConfig;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Everything that can be configured.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-pub struct Config {
+pub struct RookeryConfig {
     /// The directory for all of the server's data: accounts, messages, secrets, the development certificate. It is
     /// created at the first start, readable only by the server's user. Like every path, it is relative to the
     /// working directory.
     pub data_dir: PathBuf,
     /// The served domains, one `[[host]]` table each.
-    pub host: Vec<Host>,
+    pub host: Vec<HostSection>,
     /// The external components (XEP-0114), one `[[component]]` table each.
-    pub component: Vec<Component>,
+    pub component: Vec<ComponentConfig>,
     /// The addresses and settings of the listeners.
-    pub listener: Listeners,
+    pub listener: ListenersConfig,
     /// Server-to-server federation.
-    pub federation: rookery_s2s::Federation,
+    pub federation: rookery_s2s::FederationConfig,
     /// The TLS certificate for hosts without their own.
-    pub tls: rookery_tls::Config,
+    pub tls: rookery_tls::TlsConfig,
     /// Automatic certificates from an ACME certificate authority.
     pub acme: rookery_acme::AcmeConfig,
     /// The store of accounts, rosters and messages.
-    pub store: Store,
+    pub store: StoreConfig,
     /// This node's membership in a cluster.
-    pub cluster: rookery_cluster::Config,
+    pub cluster: rookery_cluster::ClusterConfig,
     /// The level and format of log lines.
     pub log: rookery_telemetry::LogConfig,
     /// The export of traces.
     pub tracing: rookery_telemetry::TracingConfig,
     /// The number of threads.
-    pub runtime: Runtime,
+    pub runtime: RuntimeConfig,
     /// The timeouts of a graceful shutdown.
-    pub shutdown: Shutdown,
+    pub shutdown: ShutdownConfig,
     /// Access to the administration API.
-    pub admin: rookery_admin::Config,
+    pub admin: rookery_admin::AdminConfig,
     /// Client authentication.
-    pub auth: rookery_auth::Config,
+    pub auth: rookery_auth::AuthConfig,
     /// Connection limits.
-    pub limits: rookery_c2s::Limits,
+    pub limits: rookery_c2s::ClientConnectionLimits,
     /// The limits and timeouts of XML streams.
-    pub stream: rookery_stream::Config,
+    pub stream: rookery_stream::ClientStreamConfig,
     /// The settings of client sessions.
-    pub session: rookery_session::Config,
+    pub session: rookery_session::SessionConfig,
     /// Stanza routing for accounts.
-    pub router: rookery_accounts::Config,
+    pub router: rookery_accounts::RouterConfig,
     /// The multi-user chat service (XEP-0045).
-    pub muc: rookery_muc::Config,
+    pub muc: rookery_muc::MucConfig,
     /// The pubsub service.
-    pub pubsub: rookery_pubsub::Config,
+    pub pubsub: rookery_pubsub::PubsubConfig,
     /// The settings of optional XMPP features.
-    pub features: rookery_features::Config,
+    pub features: rookery_features::FeaturesConfig,
     /// Message archives (XEP-0313) and their retention.
-    pub archive: rookery_features::archive::Config,
+    pub archive: rookery_features::archive::ArchiveConfig,
     /// File uploads.
-    pub uploads: rookery_files::Config,
+    pub uploads: rookery_files::UploadsConfig,
 }
 
 /// `[[host]]`: a served domain. Add one table per host, each with its own certificate and
@@ -70,7 +70,7 @@ pub struct Config {
 /// table in the file keeps its settings.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-pub struct Host {
+pub struct HostSection {
     /// The domain part of its accounts' JIDs.
     pub name: String,
     /// Whether in-band registration (XEP-0077) is open to anyone; `[features.registration]` sets its limits.
@@ -97,11 +97,11 @@ pub struct Host {
     /// the URIs and check them when they cannot connect (XEP-0455).
     pub outages: Vec<String>,
     /// This host's own TLS certificate.
-    pub tls: rookery_tls::HostConfig,
+    pub tls: rookery_tls::HostTlsConfig,
     /// This host's authentication methods.
-    pub auth: rookery_auth::HostConfig,
+    pub auth: rookery_auth::HostAuthConfig,
     /// The contact addresses of this host's operators.
-    pub contact: Contact,
+    pub contact: HostContactConfig,
 }
 
 /// `[host.contact]`: contact addresses of the host's operators, as URIs such as
@@ -109,7 +109,7 @@ pub struct Host {
 /// (XEP-0157).
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-pub struct Contact {
+pub struct HostContactConfig {
     /// Where to report abuse.
     pub abuse: Vec<String>,
     /// The server's administrators.
@@ -129,33 +129,33 @@ pub struct Contact {
 /// Where the server listens.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-pub struct Listeners {
+pub struct ListenersConfig {
     /// The client listener that uses STARTTLS.
-    pub c2s: rookery_c2s::StartTlsListener,
+    pub c2s: rookery_c2s::StartTlsListenerConfig,
     /// The client listener that uses direct TLS.
-    pub c2s_tls: rookery_c2s::DirectTlsListener,
+    pub c2s_tls: rookery_c2s::DirectTlsListenerConfig,
     /// The listener for external components.
-    pub component: rookery_component::Listener,
+    pub component: rookery_component::ComponentListenerConfig,
     /// HTTP for clients.
-    pub http: rookery_web::HttpListener,
+    pub http: rookery_web::HttpListenerConfig,
     /// The file transfer proxy.
-    pub relay: rookery_relay::Config,
+    pub relay: rookery_relay::RelayConfig,
     /// HTTP for operators.
-    pub ops: rookery_web::OpsListener,
+    pub ops: rookery_web::OpsListenerConfig,
 }
 
 /// `[store]`: where accounts, rosters and messages are kept.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-pub struct Store {
+pub struct StoreConfig {
     /// `embedded`: in files in `data_dir`, for one node. `redis`: in Redis.
     pub kind: StoreKind,
     /// The settings of the embedded store.
-    pub embedded: rookery_storage_embedded::Config,
+    pub embedded: rookery_storage_embedded::EmbeddedStoreConfig,
     /// The settings of the embedded store's message log.
-    pub log: rookery_storage_embedded::LogConfig,
+    pub log: rookery_storage_embedded::MessageLogConfig,
     /// The connection to Redis.
-    pub redis: rookery_storage_redis::Config,
+    pub redis: rookery_storage_redis::RedisConfig,
 }
 
 /// The storage backend.
@@ -172,7 +172,7 @@ pub enum StoreKind {
 /// `[runtime]`: the threads.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-pub struct Runtime {
+pub struct RuntimeConfig {
     /// Number of threads for connections and sessions; 0 means one per CPU.
     pub arbiters: usize,
     /// Number of threads for everything else: the store, password hashing, HTTP; 0 means one per
@@ -184,7 +184,7 @@ pub struct Runtime {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 #[schemars(extend("x-reload" = true))]
-pub struct Shutdown {
+pub struct ShutdownConfig {
     /// For how many seconds new clients are still accepted after the signal, up to 300. Load balancers and Kubernetes
     /// keep sending clients until they notice that the server is not ready; set this to the time they need. Applies
     /// only if `/readyz` was requested within the last minute.
@@ -193,44 +193,44 @@ pub struct Shutdown {
     pub timeout_seconds: u64,
 }
 
-// === impl Config ===
+// === impl RookeryConfig ===
 
-impl Default for Config {
+impl Default for RookeryConfig {
     fn default() -> Self {
-        let host = Host {
+        let host = HostSection {
             name: "localhost".to_owned(),
-            ..Host::default()
+            ..HostSection::default()
         };
         Self {
             data_dir: PathBuf::from("rookery-data"),
             host: vec![host],
             component: Vec::new(),
-            listener: Listeners::default(),
-            federation: rookery_s2s::Federation::default(),
-            tls: rookery_tls::Config::default(),
+            listener: ListenersConfig::default(),
+            federation: rookery_s2s::FederationConfig::default(),
+            tls: rookery_tls::TlsConfig::default(),
             acme: rookery_acme::AcmeConfig::default(),
-            store: Store::default(),
-            cluster: rookery_cluster::Config::default(),
+            store: StoreConfig::default(),
+            cluster: rookery_cluster::ClusterConfig::default(),
             log: rookery_telemetry::LogConfig::default(),
             tracing: rookery_telemetry::TracingConfig::default(),
-            runtime: Runtime::default(),
-            shutdown: Shutdown::default(),
-            admin: rookery_admin::Config::default(),
-            auth: rookery_auth::Config::default(),
-            limits: rookery_c2s::Limits::default(),
-            stream: rookery_stream::Config::default(),
-            session: rookery_session::Config::default(),
-            router: rookery_accounts::Config::default(),
-            muc: rookery_muc::Config::default(),
-            pubsub: rookery_pubsub::Config::default(),
-            features: rookery_features::Config::default(),
-            archive: rookery_features::archive::Config::default(),
-            uploads: rookery_files::Config::default(),
+            runtime: RuntimeConfig::default(),
+            shutdown: ShutdownConfig::default(),
+            admin: rookery_admin::AdminConfig::default(),
+            auth: rookery_auth::AuthConfig::default(),
+            limits: rookery_c2s::ClientConnectionLimits::default(),
+            stream: rookery_stream::ClientStreamConfig::default(),
+            session: rookery_session::SessionConfig::default(),
+            router: rookery_accounts::RouterConfig::default(),
+            muc: rookery_muc::MucConfig::default(),
+            pubsub: rookery_pubsub::PubsubConfig::default(),
+            features: rookery_features::FeaturesConfig::default(),
+            archive: rookery_features::archive::ArchiveConfig::default(),
+            uploads: rookery_files::UploadsConfig::default(),
         }
     }
 }
 
-impl Config {
+impl RookeryConfig {
     /// The path of the administration socket, which `rookery user` and other commands use.
     pub fn admin_socket(&self) -> PathBuf {
         let configured = self.admin.socket.clone();
@@ -238,9 +238,9 @@ impl Config {
     }
 }
 
-// === impl Shutdown ===
+// === impl ShutdownConfig ===
 
-impl Default for Shutdown {
+impl Default for ShutdownConfig {
     fn default() -> Self {
         Self {
             grace_seconds: 5,

@@ -24,12 +24,12 @@ fn write(text: &(impl AsRef<[u8]> + ?Sized)) -> Written {
 fn read(
     text: &(impl AsRef<[u8]> + ?Sized),
     variables: &[(&str, &str)],
-) -> Result<Config, Vec<String>> {
+) -> Result<RookeryConfig, Vec<String>> {
     let written = write(text);
     let variables = variables
         .iter()
         .map(|&(name, value)| (name.to_owned(), value.to_owned()));
-    let sources = Sources {
+    let sources = ConfigSources {
         file: Some(written.path.clone()),
         variables: variables.collect(),
     };
@@ -51,12 +51,15 @@ fn problems(text: &(impl AsRef<[u8]> + ?Sized)) -> Vec<String> {
 
 #[test]
 fn nothing_written_is_the_default() {
-    assert_eq!(read("", &[]).unwrap(), Config::default());
+    assert_eq!(read("", &[]).unwrap(), RookeryConfig::default());
 }
 
 #[test]
 fn the_example_is_the_default() {
-    assert_eq!(read(&example::text(), &[]).unwrap(), Config::default());
+    assert_eq!(
+        read(&example::text(), &[]).unwrap(),
+        RookeryConfig::default()
+    );
 }
 
 #[test]
@@ -70,7 +73,7 @@ fn what_the_example_leaves_open_is_written_as_its_kind_wants_it() {
 #[test]
 fn the_reference_and_the_example_name_every_key() {
     let (reference, example) = (reference::text(), example::text());
-    let keys = Keys::new();
+    let keys = ConfigKeys::new();
     assert!(keys.keys().count() > 40);
     for section in keys
         .sections()
@@ -84,11 +87,11 @@ fn the_reference_and_the_example_name_every_key() {
             );
             let begins = |mark: &str| example.contains(&format!("\n{mark}{}\n", section.heading()));
             assert!(begins("") || begins("#"), "{section:?}");
-            assert!(!section.text.is_empty(), "{section:?} has no text");
+            assert!(!section.description.is_empty(), "{section:?} has no text");
         }
     }
     for key in keys.keys() {
-        assert!(!key.text.is_empty(), "{} has no text", key.path);
+        assert!(!key.description.is_empty(), "{} has no text", key.path);
         assert!(
             reference.contains(&format!("| `{}` |", key.name)),
             "{}",
@@ -101,7 +104,7 @@ fn the_reference_and_the_example_name_every_key() {
 
 #[test]
 fn every_variable_means_one_key() {
-    let mut variables: Vec<String> = Keys::new().keys().map(Key::variable).collect();
+    let mut variables: Vec<String> = ConfigKeys::new().keys().map(ConfigKey::variable).collect();
     let count = variables.len();
     variables.sort_unstable();
     variables.dedup();
@@ -300,7 +303,7 @@ fn no_message_repeats_a_secret() {
 
 #[test]
 fn the_environment_is_not_shown_with_the_sources() {
-    let sources = Sources {
+    let sources = ConfigSources {
         file: Some("rookery.toml".into()),
         variables: vec![("SECRET".to_owned(), "hunter2".to_owned())],
     };
@@ -313,9 +316,9 @@ fn the_environment_is_not_shown_with_the_sources() {
 
 #[test]
 fn a_file_that_is_not_there_is_named() {
-    let sources = Sources {
+    let sources = ConfigSources {
         file: Some(PathBuf::from("/nowhere/r.toml")),
-        ..Sources::default()
+        ..ConfigSources::default()
     };
     let error = load(&sources).unwrap_err().to_string();
     assert!(error.contains("/nowhere/r.toml"), "{error}");
@@ -323,8 +326,8 @@ fn a_file_that_is_not_there_is_named() {
 
 #[test]
 fn no_setting_has_the_name_of_a_service_link() {
-    let keys = Keys::new();
-    let mut variables = keys.keys().map(Key::variable);
+    let keys = ConfigKeys::new();
+    let mut variables = keys.keys().map(ConfigKey::variable);
     assert!(
         !variables.any(|variable| variable.contains("_PORT") || variable.contains("_SERVICE_"))
     );
@@ -475,7 +478,7 @@ fn the_nodes_that_docker_starts_have_a_good_configuration() {
 
 #[test]
 fn more_may_wait_for_an_account_than_one_sender_may_have_in_flight() {
-    let config = Config::default();
+    let config = RookeryConfig::default();
     let (client, component) = (&config.session, &config.listener.component);
     let server = &config.federation;
     for (stanzas, bytes) in [

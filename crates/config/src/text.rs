@@ -7,7 +7,7 @@ use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE};
 
 /// Why bytes cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum TextError {
+pub enum TextDecodeError {
     /// The bytes are invalid in this encoding.
     #[error("line {line} is not in {encoding}")]
     Encoding {
@@ -21,9 +21,9 @@ pub enum TextError {
     Utf8(&'static str),
 }
 
-// === impl TextError ===
+// === impl TextDecodeError ===
 
-impl TextError {
+impl TextDecodeError {
     /// The first line that cannot be read.
     pub fn line(self) -> usize {
         match self {
@@ -37,7 +37,7 @@ impl TextError {
 ///
 /// A byte order mark decides the encoding. Without one it is UTF-16 if one of the first two bytes is zero, else
 /// the `named` encoding, else UTF-8.
-pub fn decode(bytes: &[u8], named: Option<&'static Encoding>) -> Result<String, TextError> {
+pub fn decode(bytes: &[u8], named: Option<&'static Encoding>) -> Result<String, TextDecodeError> {
     let (mut encoding, mark) = encoding(bytes);
     let bytes = bytes.get(mark..).unwrap_or_default();
     if let Some(named) = named
@@ -46,13 +46,13 @@ pub fn decode(bytes: &[u8], named: Option<&'static Encoding>) -> Result<String, 
     {
         let is_utf8 = !bytes.is_ascii() && std::str::from_utf8(bytes).is_ok();
         if is_utf8 && named != UTF_8 {
-            return Err(TextError::Utf8(named.name()));
+            return Err(TextDecodeError::Utf8(named.name()));
         }
         encoding = named;
     }
     match encoding.decode_without_bom_handling_and_without_replacement(bytes) {
-        Some(text) => Ok(with_usual_line_ends(&text)),
-        None => Err(TextError::Encoding {
+        Some(text) => Ok(normalize_line_endings(&text)),
+        None => Err(TextDecodeError::Encoding {
             line: first_bad_line(bytes, encoding),
             encoding: encoding.name(),
         }),
@@ -82,14 +82,14 @@ fn encoding(bytes: &[u8]) -> (&'static Encoding, usize) {
     })
 }
 
-fn with_usual_line_ends(text: &str) -> String {
+fn normalize_line_endings(text: &str) -> String {
     text.replace("\r\n", "\n").replace('\r', "\n")
 }
 
 fn first_bad_line(bytes: &[u8], encoding: &'static Encoding) -> usize {
     let (text, _) = encoding.decode_without_bom_handling(bytes);
     let good = text.split(char::REPLACEMENT_CHARACTER).next();
-    let good = with_usual_line_ends(good.unwrap_or_default());
+    let good = normalize_line_endings(good.unwrap_or_default());
     1 + good.matches('\n').count()
 }
 

@@ -6,35 +6,35 @@ use rookery_telemetry::Gauge;
 
 /// Counts the bytes queued for one session against a limit.
 #[derive(Debug)]
-pub struct Budget {
+pub struct QueueBudget {
     queued: AtomicUsize,
     limit: usize,
     /// The client has lost its connection, so the queue is not being read.
-    is_away: AtomicBool,
+    is_detached: AtomicBool,
     /// The session has ended and accepts no more stanzas.
     is_closed: AtomicBool,
     /// Bytes queued for all sessions together.
-    all: Gauge,
+    total_queued: Gauge,
 }
 
-// === impl Budget ===
+// === impl QueueBudget ===
 
-impl Budget {
+impl QueueBudget {
     /// Creates an empty budget of `limit` bytes. Reserved bytes are also added to `all`, the gauge for all sessions.
     pub fn new(limit: usize, all: Gauge) -> Self {
         Self {
             queued: AtomicUsize::new(0),
             limit,
-            is_away: AtomicBool::new(false),
+            is_detached: AtomicBool::new(false),
             is_closed: AtomicBool::new(false),
-            all,
+            total_queued: all,
         }
     }
 
     /// Reserves `bytes`. Returns `false` and reserves nothing if they do not fit.
     ///
     /// An empty queue accepts any size, so a stanza larger than the budget cannot get stuck.
-    pub fn take(&self, bytes: usize) -> bool {
+    pub fn try_reserve(&self, bytes: usize) -> bool {
         let fits = |queued: usize| {
             (queued == 0 || queued.saturating_add(bytes) <= self.limit)
                 .then(|| queued.saturating_add(bytes))
@@ -44,29 +44,29 @@ impl Budget {
             .fetch_update(Ordering::Relaxed, Ordering::Relaxed, fits)
             .is_ok();
         if taken {
-            self.all.add(signed(bytes));
+            self.total_queued.add(signed(bytes));
         }
         taken
     }
 
     /// Releases `bytes` of the budget after their stanzas were written to the client or returned to the home.
-    pub fn give_back(&self, bytes: usize) {
+    pub fn release(&self, bytes: usize) {
         let less = |queued: usize| Some(queued.saturating_sub(bytes));
         let before = self
             .queued
             .fetch_update(Ordering::Relaxed, Ordering::Relaxed, less)
             .unwrap_or_default();
-        self.all.add(-signed(before.min(bytes)));
+        self.total_queued.add(-signed(before.min(bytes)));
     }
 
     /// Records whether the client has lost its connection.
-    pub fn set_away(&self, is_away: bool) {
-        self.is_away.store(is_away, Ordering::Relaxed);
+    pub fn set_detached(&self, is_away: bool) {
+        self.is_detached.store(is_away, Ordering::Relaxed);
     }
 
     /// Whether the client has lost its connection.
-    pub fn is_away(&self) -> bool {
-        self.is_away.load(Ordering::Relaxed)
+    pub fn is_detached(&self) -> bool {
+        self.is_detached.load(Ordering::Relaxed)
     }
 
     /// Marks the session as ended.
@@ -85,9 +85,9 @@ impl Budget {
     }
 }
 
-impl Drop for Budget {
+impl Drop for QueueBudget {
     fn drop(&mut self) {
-        self.all.add(-signed(self.queued()));
+        self.total_queued.add(-signed(self.queued()));
     }
 }
 
@@ -97,23 +97,23 @@ fn signed(bytes: usize) -> i64 {
 
 #[cfg(test)]
 mod tests {
-    use rookery_telemetry::Registry;
+    use rookery_telemetry::MetricRegistry;
 
     use super::*;
 
     #[test]
     fn a_full_budget_refuses_and_recovers() {
-        let all = Registry::new().gauge("session_queue_bytes", "How many?");
-        let budget = Budget::new(100, all.clone());
-        assert!(budget.take(80));
-        assert!(!budget.take(30));
-        budget.give_back(80);
-        assert!(budget.take(500), "an empty queue accepts any size");
-        assert!(!budget.take(1));
+        let all = MetricRegistry::new().gauge("session_queue_bytes", "How many?");
+        let budget = QueueBudget::new(100, all.clone());
+        assert!(budget.try_reserve(80));
+        assert!(!budget.try_reserve(30));
+        budget.release(80);
+        assert!(budget.try_reserve(500), "an empty queue accepts any size");
+        assert!(!budget.try_reserve(1));
         assert_eq!((budget.queued(), all.get()), (500, 500));
-        budget.give_back(600);
+        budget.release(600);
         assert_eq!((budget.queued(), all.get()), (0, 0));
-        assert!(budget.take(7));
+        assert!(budget.try_reserve(7));
         drop(budget);
         assert_eq!(all.get(), 0, "dropping a budget releases its bytes");
     }

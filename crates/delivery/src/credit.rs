@@ -7,24 +7,24 @@ use std::task::Waker;
 use std::time::Instant;
 
 use futures_util::task::AtomicWaker;
-use rookery_telemetry::Span;
+use rookery_telemetry::TraceSpan;
 
-use crate::settlement::Settlements;
+use crate::settlement::SettledStanzaNumbers;
 
 /// Counts the stanzas, and their bytes, that one connection has in flight inside the server.
 ///
 /// The connection reads from its socket only while there is credit; TCP does the rest.
 #[derive(Debug)]
-pub struct Credit {
+pub struct SenderCredit {
     stanzas: AtomicUsize,
     bytes: AtomicUsize,
-    limit: Load,
+    limit: TrafficLoad,
     waker: AtomicWaker,
 }
 
 /// An amount of traffic in flight, or a limit on it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Load {
+pub struct TrafficLoad {
     /// Number of stanzas.
     pub stanzas: usize,
     /// Total size of the stanzas in bytes.
@@ -35,59 +35,59 @@ pub struct Load {
 ///
 /// Dropping the last clone releases the credit and *settles* the stanzas: they count as delivered, stored or answered.
 #[derive(Clone, Debug)]
-pub struct Permit {
+pub struct CreditPermit {
     held: Arc<CreditGuard>,
     /// Observers to notify when the last clone of this permit is dropped.
-    observers: Option<Arc<ObserverList>>,
+    observers: Option<Arc<PermitObserverList>>,
 }
 
 /// Counts the stanzas in flight on one route. A sender waits until none is left before it switches routes.
 #[derive(Clone, Debug, Default)]
-pub struct InFlight(Arc<()>);
+pub struct InFlightCounter(Arc<()>);
 
-/// A weak [`InFlight`], which observes a route without keeping it in use. The default value observes no route.
+/// A weak [`InFlightCounter`], which observes a route without keeping it in use. The default value observes no route.
 #[derive(Clone, Debug, Default)]
-pub struct WeakInFlight(Weak<()>);
+pub struct WeakInFlightCounter(Weak<()>);
 
 /// An entry in the linked list of a permit's observers.
 #[derive(Debug)]
-struct ObserverList {
-    observer: Observer,
+struct PermitObserverList {
+    observer: PermitObserver,
     next: Option<Arc<Self>>,
 }
 
 #[derive(Debug)]
-enum Observer {
+enum PermitObserver {
     /// Reports the stanzas' sequence numbers to the session or peer queue that assigned them.
     Numbered(SettlementGuard),
     /// The in-flight counter of a route.
-    InFlight { _counted: InFlight },
+    InFlight { _counted: InFlightCounter },
     /// Other permits that were merged into this one.
-    Others(Vec<Permit>),
+    Merged(Vec<CreditPermit>),
     /// A tracing span.
-    Traced(Span),
+    Traced(TraceSpan),
 }
 
 /// When dropped, reports that the stanzas with these sequence numbers are delivered, stored or bounced.
 #[derive(Debug)]
 struct SettlementGuard {
-    settlements: Arc<Settlements>,
+    settlements: Arc<SettledStanzaNumbers>,
     numbers: Range<u64>,
     is_awaited: bool,
 }
 
 #[derive(Debug)]
 struct CreditGuard {
-    credit: Arc<Credit>,
-    load: Load,
+    credit: Arc<SenderCredit>,
+    load: TrafficLoad,
     since: Instant,
 }
 
-// === impl Credit ===
+// === impl SenderCredit ===
 
-impl Credit {
+impl SenderCredit {
     /// Creates the credit of a sender that may have up to `limit` in flight.
-    pub fn new(limit: Load) -> Arc<Self> {
+    pub fn new(limit: TrafficLoad) -> Arc<Self> {
         Arc::new(Self {
             stanzas: AtomicUsize::new(0),
             bytes: AtomicUsize::new(0),
@@ -106,10 +106,10 @@ impl Credit {
     }
 
     /// Takes credit for a batch that was read at `since`. The limit may be exceeded by one batch.
-    pub fn take(self: &Arc<Self>, load: Load, since: Instant) -> Permit {
+    pub fn take(self: &Arc<Self>, load: TrafficLoad, since: Instant) -> CreditPermit {
         self.stanzas.fetch_add(load.stanzas, Ordering::AcqRel);
         self.bytes.fetch_add(load.bytes, Ordering::AcqRel);
-        Permit {
+        CreditPermit {
             held: Arc::new(CreditGuard {
                 credit: Arc::clone(self),
                 load,
@@ -120,8 +120,8 @@ impl Credit {
     }
 
     /// The number and size of the sender's stanzas that are in flight now.
-    pub fn in_flight(&self) -> Load {
-        Load {
+    pub fn in_flight(&self) -> TrafficLoad {
+        TrafficLoad {
             stanzas: self.stanzas.load(Ordering::Acquire),
             bytes: self.bytes.load(Ordering::Acquire),
         }
@@ -129,14 +129,14 @@ impl Credit {
 
     /// Whether both the stanzas and the bytes in flight are below their limits.
     pub fn is_within_limit(&self) -> bool {
-        let Load { stanzas, bytes } = self.in_flight();
+        let TrafficLoad { stanzas, bytes } = self.in_flight();
         stanzas < self.limit.stanzas && bytes < self.limit.bytes
     }
 }
 
-// === impl Permit ===
+// === impl CreditPermit ===
 
-impl Permit {
+impl CreditPermit {
     /// When the server read the permit's stanzas from their sender.
     pub fn since(&self) -> Instant {
         self.held.since
@@ -145,11 +145,11 @@ impl Permit {
     /// Whether a session waits for this permit to be released, in order to acknowledge the stanzas to its client.
     pub fn is_awaited(&self) -> bool {
         let mut observers = self.observers.as_deref();
-        while let Some(ObserverList { observer, next }) = observers {
+        while let Some(PermitObserverList { observer, next }) = observers {
             let is_awaited = match observer {
-                Observer::Numbered(numbered) => numbered.is_awaited,
-                Observer::InFlight { .. } | Observer::Traced(_) => false,
-                Observer::Others(permits) => permits.iter().any(Self::is_awaited),
+                PermitObserver::Numbered(numbered) => numbered.is_awaited,
+                PermitObserver::InFlight { .. } | PermitObserver::Traced(_) => false,
+                PermitObserver::Merged(permits) => permits.iter().any(Self::is_awaited),
             };
             if is_awaited {
                 return true;
@@ -160,10 +160,10 @@ impl Permit {
     }
 
     /// The span of the stanzas, if they are traced.
-    pub fn span(&self) -> Option<&Span> {
+    pub fn span(&self) -> Option<&TraceSpan> {
         let mut observers = self.observers.as_deref();
-        while let Some(ObserverList { observer, next }) = observers {
-            if let Observer::Traced(span) = observer {
+        while let Some(PermitObserverList { observer, next }) = observers {
+            if let PermitObserver::Traced(span) = observer {
                 return Some(span);
             }
             observers = next.as_deref();
@@ -173,9 +173,9 @@ impl Permit {
 
     /// Attaches a tracing span that ends when the stanzas are delivered, stored or bounced.
     #[must_use]
-    pub fn traced(self, span: Option<Span>) -> Self {
+    pub fn traced(self, span: Option<TraceSpan>) -> Self {
         match span {
-            Some(span) => self.observed_by(Observer::Traced(span)),
+            Some(span) => self.observed_by(PermitObserver::Traced(span)),
             None => self,
         }
     }
@@ -191,31 +191,40 @@ impl Permit {
 
     /// Reports the stanzas' sequence `numbers` to their session once they are delivered, stored or bounced.
     #[must_use]
-    pub fn settling(self, settlements: &Arc<Settlements>, numbers: Range<u64>) -> Self {
+    pub fn report_when_settled(
+        self,
+        settlements: &Arc<SettledStanzaNumbers>,
+        numbers: Range<u64>,
+    ) -> Self {
         self.numbered(settlements, numbers, true)
     }
 
     /// Reports the sequence number of a peer message to `settlements` once the message is fully processed.
     /// `is_awaited` says whether a session on the sending node waits for that, to acknowledge its client.
     #[must_use]
-    pub fn of_letter(self, settlements: &Arc<Settlements>, number: u64, is_awaited: bool) -> Self {
+    pub fn for_peer_message(
+        self,
+        settlements: &Arc<SettledStanzaNumbers>,
+        number: u64,
+        is_awaited: bool,
+    ) -> Self {
         self.numbered(settlements, number..number + 1, is_awaited)
     }
 
     /// Counts the stanzas as in flight on a route.
     #[must_use]
-    pub fn by(self, way: &InFlight) -> Self {
-        self.observed_by(Observer::InFlight {
+    pub fn counted_on(self, way: &InFlightCounter) -> Self {
+        self.observed_by(PermitObserver::InFlight {
             _counted: way.clone(),
         })
     }
 
     /// Stops counting the stanzas on their last route, because they were returned.
     #[must_use]
-    pub fn back(self) -> Self {
+    pub fn leave_route(self) -> Self {
         match self.observers.as_deref() {
-            Some(ObserverList {
-                observer: Observer::InFlight { .. },
+            Some(PermitObserverList {
+                observer: PermitObserver::InFlight { .. },
                 next,
             }) => Self {
                 observers: next.clone(),
@@ -226,56 +235,56 @@ impl Permit {
     }
 
     /// Merges several permits into one, which takes the read time of the last. Returns `None` for an empty list.
-    pub fn of_all(mut permits: Vec<Self>) -> Option<Self> {
+    pub fn merge(mut permits: Vec<Self>) -> Option<Self> {
         let last = permits.pop()?;
         if permits.is_empty() {
             return Some(last);
         }
-        Some(last.observed_by(Observer::Others(permits)))
+        Some(last.observed_by(PermitObserver::Merged(permits)))
     }
 
     fn numbered(
         self,
-        settlements: &Arc<Settlements>,
+        settlements: &Arc<SettledStanzaNumbers>,
         numbers: Range<u64>,
         is_awaited: bool,
     ) -> Self {
         let settlements = Arc::clone(settlements);
-        self.observed_by(Observer::Numbered(SettlementGuard {
+        self.observed_by(PermitObserver::Numbered(SettlementGuard {
             settlements,
             numbers,
             is_awaited,
         }))
     }
 
-    fn observed_by(self, observer: Observer) -> Self {
+    fn observed_by(self, observer: PermitObserver) -> Self {
         let next = self.observers;
         Self {
             held: self.held,
-            observers: Some(Arc::new(ObserverList { observer, next })),
+            observers: Some(Arc::new(PermitObserverList { observer, next })),
         }
     }
 }
 
-// === impl InFlight ===
+// === impl InFlightCounter ===
 
-impl InFlight {
+impl InFlightCounter {
     /// Whether no stanza is in flight on this route.
-    pub fn is_over(&self) -> bool {
+    pub fn is_drained(&self) -> bool {
         Arc::strong_count(&self.0) == 1
     }
 
     /// Returns a weak handle, which can tell when the route has drained but does not count as a stanza in flight.
-    pub fn settling(&self) -> WeakInFlight {
-        WeakInFlight(Arc::downgrade(&self.0))
+    pub fn downgrade(&self) -> WeakInFlightCounter {
+        WeakInFlightCounter(Arc::downgrade(&self.0))
     }
 }
 
-// === impl WeakInFlight ===
+// === impl WeakInFlightCounter ===
 
-impl WeakInFlight {
+impl WeakInFlightCounter {
     /// Whether the route's counter was dropped and none of its stanzas is still in flight.
-    pub fn is_over(&self) -> bool {
+    pub fn is_drained(&self) -> bool {
         self.0.strong_count() == 0
     }
 }
@@ -307,23 +316,23 @@ mod tests {
         clippy::disallowed_methods,
         reason = "the test needs an arbitrary instant and never sleeps"
     )]
-    fn take(credit: &Arc<Credit>, load: Load) -> Permit {
+    fn take(credit: &Arc<SenderCredit>, load: TrafficLoad) -> CreditPermit {
         credit.take(load, Instant::now())
     }
 
     /// The starts of the ranges that were settled since the last call.
-    fn settled(settlements: &Settlements) -> Option<Vec<u64>> {
+    fn settled(settlements: &SettledStanzaNumbers) -> Option<Vec<u64>> {
         let ranges = settlements.next().now_or_never()?;
         Some(ranges.into_iter().map(|range| range.start).collect())
     }
 
-    const fn load(stanzas: usize, bytes: usize) -> Load {
-        Load { stanzas, bytes }
+    const fn load(stanzas: usize, bytes: usize) -> TrafficLoad {
+        TrafficLoad { stanzas, bytes }
     }
 
     #[test]
     fn credit_is_limited_by_bytes_as_well_as_by_stanzas() {
-        let credit = Credit::new(load(10, 1_000));
+        let credit = SenderCredit::new(load(10, 1_000));
         let waker = futures_util::task::noop_waker();
         let large = take(&credit, load(1, 1_000));
         assert!(!credit.available(&waker));
@@ -334,7 +343,7 @@ mod tests {
 
     #[test]
     fn credit_returns_when_the_last_clone_is_dropped() {
-        let credit = Credit::new(load(2, 1_000));
+        let credit = SenderCredit::new(load(2, 1_000));
         let waker = futures_util::task::noop_waker();
         let permit = take(&credit, load(3, 300));
         let copy = permit.clone();
@@ -347,10 +356,10 @@ mod tests {
 
     #[test]
     fn a_peer_message_permit_is_awaited_only_if_it_was_on_the_sending_node() {
-        let credit = Credit::new(load(10, 1_000));
-        let settlements = Settlements::new();
+        let credit = SenderCredit::new(load(10, 1_000));
+        let settlements = SettledStanzaNumbers::new();
         for is_awaited in [false, true] {
-            let permit = take(&credit, load(0, 0)).of_letter(&settlements, 7, is_awaited);
+            let permit = take(&credit, load(0, 0)).for_peer_message(&settlements, 7, is_awaited);
             assert_eq!(permit.is_awaited(), is_awaited);
             drop(permit);
             assert_eq!(settled(&settlements), Some(vec![7]));
@@ -359,16 +368,16 @@ mod tests {
 
     #[test]
     fn a_returned_permit_leaves_its_route_but_stays_unsettled() {
-        let credit = Credit::new(load(10, 1_000));
-        let (settlements, way) = (Settlements::new(), InFlight::default());
-        let permit = take(&credit, load(1, 1)).settling(&settlements, 7..8);
-        let permit = permit.by(&way);
-        assert!(!way.is_over() && permit.is_awaited());
-        let permit = permit.back();
-        assert!(way.is_over() && permit.is_awaited());
+        let credit = SenderCredit::new(load(10, 1_000));
+        let (settlements, way) = (SettledStanzaNumbers::new(), InFlightCounter::default());
+        let permit = take(&credit, load(1, 1)).report_when_settled(&settlements, 7..8);
+        let permit = permit.counted_on(&way);
+        assert!(!way.is_drained() && permit.is_awaited());
+        let permit = permit.leave_route();
+        assert!(way.is_drained() && permit.is_awaited());
         assert_eq!(settled(&settlements), None);
-        let all = Permit::of_all(vec![permit, take(&credit, load(1, 1))]);
-        assert!(all.as_ref().is_some_and(Permit::is_awaited));
+        let all = CreditPermit::merge(vec![permit, take(&credit, load(1, 1))]);
+        assert!(all.as_ref().is_some_and(CreditPermit::is_awaited));
         drop(all);
         assert_eq!(settled(&settlements), Some(vec![7]));
         assert_eq!(credit.in_flight(), load(0, 0));
@@ -376,10 +385,10 @@ mod tests {
 
     #[test]
     fn sequence_numbers_are_settled_when_the_last_clone_is_dropped() {
-        let credit = Credit::new(load(10, 1_000));
-        let settlements = Settlements::new();
-        drop(take(&credit, load(3, 300)).settling(&settlements, 1..4));
-        let permit = take(&credit, load(3, 300)).settling(&settlements, 4..7);
+        let credit = SenderCredit::new(load(10, 1_000));
+        let settlements = SettledStanzaNumbers::new();
+        drop(take(&credit, load(3, 300)).report_when_settled(&settlements, 1..4));
+        let permit = take(&credit, load(3, 300)).report_when_settled(&settlements, 4..7);
         let copy = permit.clone();
         drop(permit);
         assert_eq!(settled(&settlements), Some(vec![1]));

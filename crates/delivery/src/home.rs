@@ -7,12 +7,12 @@ use std::fmt;
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use rookery_stanza::payload::archive::Metadata;
+use rookery_stanza::payload::archive::ArchiveMetadata;
 use rookery_stanza::payload::client_state::ClientState;
 use rookery_stanza::{BareJid, ClientId, Jid, RowId, Stanza, StanzaError};
 
-use crate::credit::Permit;
-use crate::session::{Delivery, SessionId, SessionKey, SessionPort};
+use crate::credit::CreditPermit;
+use crate::session::{SessionDelivery, SessionId, SessionKey, SessionPort};
 
 /// A client's request to bind a resource (RFC 6120 §7).
 #[derive(Debug)]
@@ -26,7 +26,7 @@ pub struct BindRequest {
     /// The port through which the home delivers stanzas to the session.
     pub port: Arc<dyn SessionPort>,
     /// Options of the bind request.
-    pub terms: BindParams,
+    pub params: BindParams,
 }
 
 /// Options of a Bind 2 request (XEP-0386 §"Performing the bind"). A plain RFC 6120 bind enables none.
@@ -34,7 +34,7 @@ pub struct BindRequest {
 pub struct BindParams {
     /// When the client connected, in unix milliseconds, if known. A login from before an account removal or password
     /// change is rejected.
-    pub connected: Option<u64>,
+    pub connected_at: Option<u64>,
     /// The client's id, if known. Earlier sessions of the same client are closed.
     pub client: Option<ClientId>,
     /// Whether to enable message carbons (XEP-0280).
@@ -50,7 +50,7 @@ pub struct BoundResource {
     /// The full JID that was bound.
     pub jid: Jid,
     /// The archive's metadata at bind time. `None` if the client did not ask for it or nothing is archived.
-    pub archive: Option<Metadata>,
+    pub archive: Option<ArchiveMetadata>,
 }
 
 /// Why a resource was not bound; the error that the client gets (RFC 6120 §7.6, §7.7).
@@ -60,10 +60,10 @@ pub struct BindRefused(pub StanzaError);
 
 /// Error: the mailbox of the account's home is full. Holds the rejected batch, so that the caller can retry.
 #[derive(Debug)]
-pub struct Overloaded<T>(pub T);
+pub struct HomeOverloaded<T>(pub T);
 
 /// The homes of all accounts.
-pub trait Homes: Send + Sync + fmt::Debug {
+pub trait AccountHomes: Send + Sync + fmt::Debug {
     /// The index of the worker thread that runs the home, sessions and connections of `account`.
     fn arbiter(&self, account: &BareJid) -> usize;
 
@@ -83,23 +83,23 @@ pub trait Homes: Send + Sync + fmt::Debug {
     fn unbind(
         &self,
         session: &SessionKey,
-        undelivered: Vec<Delivery>,
-    ) -> Result<(), Overloaded<Vec<Delivery>>>;
+        undelivered: Vec<SessionDelivery>,
+    ) -> Result<(), HomeOverloaded<Vec<SessionDelivery>>>;
 
     /// Submits a client's stanzas, in order, with `from` stamped. Stanzas without `to` are for the account itself.
     fn submit(
         &self,
         session: &SessionKey,
         batch: Vec<Stanza>,
-        permit: Permit,
-    ) -> Result<(), Overloaded<Vec<Stanza>>>;
+        permit: CreditPermit,
+    ) -> Result<(), HomeOverloaded<Vec<Stanza>>>;
 
     /// Reports that the client has received these stored messages. `rows` are their ids, in delivery order.
     fn confirmed(
         &self,
         session: &SessionKey,
         rows: Vec<RowId>,
-    ) -> Result<(), Overloaded<Vec<RowId>>>;
+    ) -> Result<(), HomeOverloaded<Vec<RowId>>>;
 
     /// Reports that the session has lost its connection and stays bound for resumption (XEP-0198 §5).
     ///
@@ -108,16 +108,17 @@ pub trait Homes: Send + Sync + fmt::Debug {
     fn detached(
         &self,
         session: &SessionKey,
-        waiting: Vec<Delivery>,
-    ) -> Result<(), Overloaded<Vec<Delivery>>>;
+        waiting: Vec<SessionDelivery>,
+    ) -> Result<(), HomeOverloaded<Vec<SessionDelivery>>>;
 
     /// Stops deliveries to a session that is about to move to another node.
     ///
     /// The home confirms with [`SessionPort::suspended`]. If the move is cancelled, the session restarts deliveries by
-    /// calling [`detached`](Self::detached) or [`connected`](Self::connected).
-    fn suspend(&self, session: &SessionKey) -> Result<(), Overloaded<()>>;
+    /// calling [`detached`](Self::detached) or [`connected_at`](Self::connected).
+    fn suspend(&self, session: &SessionKey) -> Result<(), HomeOverloaded<()>>;
 
     /// Reports that the client is connected, and whether it is active or inactive (XEP-0352). Called on resumption and
     /// on every state change.
-    fn connected(&self, session: &SessionKey, state: ClientState) -> Result<(), Overloaded<()>>;
+    fn connected(&self, session: &SessionKey, state: ClientState)
+    -> Result<(), HomeOverloaded<()>>;
 }

@@ -1,14 +1,14 @@
 //! Interfaces and flow control for passing stanzas between sessions, homes, services and nodes.
 //!
-//! Sessions and account homes meet only at two traits: [`SessionPort`] (home to session) and [`Homes`] (session to
+//! Sessions and account homes meet only at two traits: [`SessionPort`] (home to session) and [`AccountHomes`] (session to
 //! home). Passing a batch never blocks and never loses a stanza: the receiver either accepts the batch, or returns all
 //! of it with a reason.
 //!
-//! Stanzas for a component go to its [`Service`], and its stanzas enter through a [`ServiceInlet`]. Messages for
-//! other nodes leave through [`Nodes`] and arrive at the [`ClusterHandler`]. A moving session leaves through
+//! Stanzas for a component go to its [`DomainService`], and its stanzas enter through a [`ServiceInlet`]. Messages for
+//! other nodes leave through [`ClusterNodes`] and arrive at the [`ClusterHandler`]. A moving session leaves through
 //! [`SessionTransfer`] and arrives at [`LocalSessions`].
 //!
-//! [`Credit`] limits what a sender has in flight, and [`Budget`] limits the queue of a slow reader. [`Metrics`] holds
+//! [`SenderCredit`] limits what a sender has in flight, and [`QueueBudget`] limits the queue of a slow reader. [`DeliveryMetrics`] holds
 //! the metrics that all sides share.
 //!
 //! This crate does not know actors, sockets, the store or the routing table.
@@ -27,26 +27,31 @@ mod session;
 mod session_transfer;
 mod settlement;
 
-pub use budget::Budget;
-pub use credit::{Credit, InFlight, Load, Permit, WeakInFlight};
-pub use home::{BindParams, BindRefused, BindRequest, BoundResource, Homes, Overloaded};
-pub use metrics::{ErrorCondition, Limit, Lost, Metrics, Path, StanzaKind};
-pub use notice::Notice;
-pub use peer_message::{
-    ClientStanza, ClusterHandler, Envelope, FromSession, NodeId, Nodes, PeerMessage, Registration,
-    ReturnedMessages, Source, ToSession, UnprocessedItems,
+pub use budget::QueueBudget;
+pub use credit::{CreditPermit, InFlightCounter, SenderCredit, TrafficLoad, WeakInFlightCounter};
+pub use home::{AccountHomes, BindParams, BindRefused, BindRequest, BoundResource, HomeOverloaded};
+pub use metrics::{
+    DeliveryMetrics, DeliveryPath, ErrorCondition, ExceededLimit, MessageLossReason, StanzaKind,
 };
-pub use remote_occupants::RemoteOccupants;
+pub use notice::FederationNotice;
+pub use peer_message::{
+    ClientStanza, ClusterHandler, ClusterNodes, HomeToSessionMessage, InputSource, NodeId,
+    PeerEnvelope, PeerMessage, ReturnedMessages, SessionRegistration, SessionToHomeMessage,
+    UnprocessedItems,
+};
+pub use remote_occupants::RemoteOccupantPositions;
 pub use room_positions::RoomPositions;
-pub use routed::{Routed, Stanzas};
+pub use routed::{RoutedPayload, RoutedStanzas};
 pub use service::{
-    BindStatus, Placement, RejectedStanza, Service, ServiceDirectory, ServiceInlet, ServiceStanza,
-    Services, Unreachable,
+    BindStatus, DomainService, DomainServices, RejectedStanza, ServiceDirectory, ServiceInlet,
+    ServicePlacement, ServiceStanza, UnreachableReason,
 };
 pub use session::{
-    Close, Custody, Delivery, RejectReason, RejectedBatch, SessionId, SessionKey, SessionPort,
+    BatchRejectReason, RejectedBatch, SessionCloseReason, SessionDelivery, SessionId, SessionKey,
+    SessionPort, StanzaCustody,
 };
 pub use session_transfer::{
-    HttpSessions, LocalSessions, MoveError, MoveReason, Peers, ReceivedSession, SessionTransfer,
+    HttpSessions, LocalSessions, ReceivedSession, SessionMoveError, SessionMoveReason,
+    SessionRestorePeers, SessionTransfer,
 };
-pub use settlement::Settlements;
+pub use settlement::SettledStanzaNumbers;

@@ -2,12 +2,13 @@
 
 use std::time::Instant;
 
-use rookery_stanza::{Condition, Kind};
+use rookery_stanza::{Condition, StanzaType};
 use rookery_telemetry::{
-    Counter, CounterFamily, CounterFamily2, Gauge, HistogramFamily, Label, Registry, Tracer, label,
+    Counter, CounterFamily, CounterFamily2, Gauge, HistogramFamily, MetricLabel, MetricRegistry,
+    Tracer, label,
 };
 
-use crate::session::Delivery;
+use crate::session::SessionDelivery;
 
 label! {
     /// The three kinds of stanza.
@@ -23,7 +24,7 @@ label! {
 
 label! {
     /// A limit that was exceeded. The label value is the name of its setting, if it has one.
-    pub enum Limit("limit") {
+    pub enum ExceededLimit("limit") {
         /// The size of a stanza, or of an element during negotiation.
         StanzaBytes = "stream.max_stanza_bytes",
         /// How deep elements are nested.
@@ -53,9 +54,9 @@ label! {
         /// Offline messages of one account, or their bytes.
         Offline = "router.offline_messages",
         /// Stanzas queued for one account, or their bytes.
-        Waiting = "router.waiting_stanzas",
+        QueuedStanzas = "router.waiting_stanzas",
         /// Bytes that one worker thread buffers for another whose mailbox is full.
-        Parcels = "router.waiting_parcel_bytes",
+        CrossThreadBytes = "router.waiting_parcel_bytes",
         /// The number of recipients of one session's directed presence.
         DirectedPresence = "directed_presence",
         /// The number of background tasks that wait for the store or for a feature.
@@ -65,7 +66,7 @@ label! {
 
 label! {
     /// Whether a message was delivered to a client or stored offline.
-    pub enum Path("path") {
+    pub enum DeliveryPath("path") {
         /// The message was delivered to a client of this node.
         Local = "local",
         /// The message was stored for an offline account.
@@ -75,7 +76,7 @@ label! {
 
 label! {
     /// Why a message was lost.
-    pub enum Lost("reason") {
+    pub enum MessageLossReason("reason") {
         /// An internal queue was full, and the message was an error, which cannot be bounced.
         Overflow = "overflow",
         /// A stored message could not be read.
@@ -133,23 +134,23 @@ conditions! {
 
 /// Handles of the shared metrics. All instances from one registry update the same series.
 #[derive(Clone, Debug)]
-pub struct Metrics {
+pub struct DeliveryMetrics {
     errors: CounterFamily2<StanzaKind, ErrorCondition>,
-    durations: HistogramFamily<Path>,
-    limits: CounterFamily<Limit>,
+    durations: HistogramFamily<DeliveryPath>,
+    limits: CounterFamily<ExceededLimit>,
     accepted: Counter,
-    lost: CounterFamily<Lost>,
+    lost: CounterFamily<MessageLossReason>,
     /// Bytes queued for clients.
     pub queued: Gauge,
     /// Traces a sample of the inbound stanzas.
     pub tracer: Tracer,
 }
 
-// === impl Metrics ===
+// === impl DeliveryMetrics ===
 
-impl Metrics {
+impl DeliveryMetrics {
     /// Returns the delivery metrics of `registry`, and registers them on first use.
-    pub fn of(registry: &Registry) -> Self {
+    pub fn of(registry: &MetricRegistry) -> Self {
         let tracer = Tracer::of(registry);
         registry.shared(|registry| Self {
             tracer,
@@ -178,47 +179,47 @@ impl Metrics {
     }
 
     /// Counts an error reply to a stanza of this kind.
-    pub fn answered(&self, kind: Kind, condition: Condition) {
+    pub fn count_error_reply(&self, kind: StanzaType, condition: Condition) {
         self.errors.of(kind.into(), condition.into()).increment();
     }
 
     /// Counts a refusal caused by `limit`.
-    pub fn exceeded(&self, limit: Limit) {
+    pub fn count_exceeded(&self, limit: ExceededLimit) {
         self.limits.of(limit).increment();
     }
 
     /// Counts accepted messages.
-    pub fn accept(&self, count: u64) {
+    pub fn count_accepted(&self, count: u64) {
         self.accepted.add(count);
     }
 
     /// Counts accepted messages that were lost.
-    pub fn lose(&self, reason: Lost, count: u64) {
+    pub fn count_lost(&self, reason: MessageLossReason, count: u64) {
         self.lost.of(reason).add(count);
     }
 
     /// The totals of accepted and of lost messages.
     pub fn accepted_and_lost(&self) -> (u64, u64) {
-        let lost = Lost::VALUES
+        let lost = MessageLossReason::VALUES
             .iter()
             .map(|&reason| self.lost.of(reason).get());
         (self.accepted.get(), lost.sum())
     }
 
     /// Records the latency of a message that was read at `since` and stored at `now`.
-    pub fn stored(&self, since: Instant, now: Instant) {
+    pub fn record_stored(&self, since: Instant, now: Instant) {
         let duration = now.saturating_duration_since(since);
-        self.durations.of(Path::Offline).observe(duration);
+        self.durations.of(DeliveryPath::Offline).observe(duration);
     }
 
     /// Records the latency of a batch passed to a client's connection. Calls `now` at most once, and only if the
     /// batch has live messages.
-    pub fn delivered(&self, batch: &[Delivery], now: impl FnOnce() -> Instant) {
+    pub fn record_delivered(&self, batch: &[SessionDelivery], now: impl FnOnce() -> Instant) {
         let mut fresh = batch.iter().filter_map(read_at).peekable();
         if fresh.peek().is_none() {
             return;
         }
-        let (now, durations) = (now(), self.durations.of(Path::Local));
+        let (now, durations) = (now(), self.durations.of(DeliveryPath::Local));
         // Messages from one read share a timestamp, so they are recorded together.
         while let Some(since) = fresh.next() {
             let mut times = 1;
@@ -231,19 +232,19 @@ impl Metrics {
 }
 
 /// When the server read a message that is delivered live. `None` for stored messages and other stanzas.
-fn read_at(delivery: &Delivery) -> Option<Instant> {
+fn read_at(delivery: &SessionDelivery) -> Option<Instant> {
     match delivery.stanza.kind {
-        Kind::Message(_) => delivery.since,
-        Kind::Presence(_) | Kind::Iq(_) => None,
+        StanzaType::Message(_) => delivery.since,
+        StanzaType::Presence(_) | StanzaType::Iq(_) => None,
     }
 }
 
-impl From<Kind> for StanzaKind {
-    fn from(kind: Kind) -> Self {
+impl From<StanzaType> for StanzaKind {
+    fn from(kind: StanzaType) -> Self {
         match kind {
-            Kind::Message(_) => Self::Message,
-            Kind::Presence(_) => Self::Presence,
-            Kind::Iq(_) => Self::Iq,
+            StanzaType::Message(_) => Self::Message,
+            StanzaType::Presence(_) => Self::Presence,
+            StanzaType::Iq(_) => Self::Iq,
         }
     }
 }
@@ -256,10 +257,10 @@ mod tests {
 
     use super::*;
 
-    fn since(stanza: Stanza, since: Option<Instant>) -> Delivery {
-        Delivery {
+    fn since(stanza: Stanza, since: Option<Instant>) -> SessionDelivery {
+        SessionDelivery {
             since,
-            ..Delivery::from(stanza)
+            ..SessionDelivery::from(stanza)
         }
     }
 
@@ -269,8 +270,8 @@ mod tests {
         reason = "the test needs an arbitrary instant and never sleeps"
     )]
     fn delivery_latency_is_recorded_only_for_messages_with_a_read_time() {
-        let registry = Registry::new();
-        let metrics = Metrics::of(&registry);
+        let registry = MetricRegistry::new();
+        let metrics = DeliveryMetrics::of(&registry);
         let begin = Instant::now();
         let (message, presence) = (
             || Stanza::message(MessageType::Chat),
@@ -284,11 +285,11 @@ mod tests {
             since(message(), None),
             since(message(), Some(later)),
         ];
-        metrics.delivered(&batch, || begin + Duration::from_millis(200));
-        metrics.delivered(&[since(presence, Some(begin))], || {
+        metrics.record_delivered(&batch, || begin + Duration::from_millis(200));
+        metrics.record_delivered(&[since(presence, Some(begin))], || {
             panic!("nothing to time")
         });
-        metrics.stored(begin, later);
+        metrics.record_stored(begin, later);
         let text = registry.render();
         let name = "rookery_message_delivery_duration_seconds";
         for line in [
@@ -304,10 +305,10 @@ mod tests {
 
     #[test]
     fn all_metrics_handles_share_one_error_counter() {
-        let registry = Registry::new();
+        let registry = MetricRegistry::new();
         for _ in 0..2 {
-            let kind = Kind::Message(MessageType::Chat);
-            Metrics::of(&registry).answered(kind, Condition::JidMalformed);
+            let kind = StanzaType::Message(MessageType::Chat);
+            DeliveryMetrics::of(&registry).count_error_reply(kind, Condition::JidMalformed);
         }
         let line = "rookery_stanza_errors_total{condition=\"jid-malformed\",kind=\"message\"} 2\n";
         assert!(registry.render().contains(line));

@@ -1,22 +1,22 @@
 //! Notices between the federation services of the nodes.
 
-use rookery_stanza::{IqType, Jid, Kind, Stanza};
+use rookery_stanza::{IqType, Jid, Stanza, StanzaType};
 
-/// The IQ id that identifies a [`Notice::Suspended`] when it is encoded as a stanza.
+/// The IQ id that identifies a [`FederationNotice::Suspended`] when it is encoded as a stanza.
 const SUSPEND_ID: &str = "suspend";
 
 /// Information about a remote server that every node needs.
 #[derive(Clone, Debug)]
-pub enum Notice {
+pub enum FederationNotice {
     /// This remote user or domain has probed for existing accounts, so its stanzas are refused for a while.
     Suspended(Jid),
     /// A pubsub service has sent a page of a block list, or a change to one.
     BlockList(Stanza),
 }
 
-// === impl Notice ===
+// === impl FederationNotice ===
 
-impl Notice {
+impl FederationNotice {
     /// Encodes the notice as a stanza from a remote domain to itself, which nodes of the previous version understand.
     pub fn to_stanza(&self) -> Stanza {
         let mut stanza = match self {
@@ -31,7 +31,7 @@ impl Notice {
     /// Decodes the result of [`Self::to_stanza`].
     pub fn from_stanza(stanza: Stanza) -> Self {
         let is_suspension =
-            stanza.kind == Kind::Iq(IqType::Set) && stanza.id.as_deref() == Some(SUSPEND_ID);
+            stanza.kind == StanzaType::Iq(IqType::Set) && stanza.id.as_deref() == Some(SUSPEND_ID);
         match &stanza.from {
             Some(name) if is_suspension => Self::Suspended(name.clone()),
             _ => Self::BlockList(stanza),

@@ -14,11 +14,13 @@ use futures_util::future::BoxFuture;
 use rookery_stanza::payload::client_state::ClientState;
 use rookery_stanza::{BareJid, IngressId, Jid, RowId, Stanza, StanzaError};
 
-use crate::credit::Permit;
+use crate::credit::CreditPermit;
 use crate::home::{BindParams, BoundResource};
-use crate::notice::Notice;
-use crate::routed::Stanzas;
-use crate::session::{Close, Delivery, RejectReason, SessionId, SessionKey};
+use crate::notice::FederationNotice;
+use crate::routed::RoutedPayload;
+use crate::session::{
+    BatchRejectReason, SessionCloseReason, SessionDelivery, SessionId, SessionKey,
+};
 
 /// Identifies a node from the start of its process to its exit. A restarted node gets a new id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -26,7 +28,7 @@ pub struct NodeId(pub u64);
 
 /// Where an input came from, so that it can be returned if the recipient's home is not on this node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Source {
+pub enum InputSource {
     /// The input originated on this node, and has no sequence number.
     #[default]
     Here,
@@ -41,7 +43,7 @@ pub enum Source {
     },
 }
 
-impl Source {
+impl InputSource {
     /// The node whose outbox has sent the input.
     pub fn node(self) -> Option<NodeId> {
         match self {
@@ -62,12 +64,12 @@ impl Source {
 
 /// A peer message with its delivery metadata.
 #[derive(Debug)]
-pub struct Envelope {
+pub struct PeerEnvelope {
     /// The peer message to deliver.
     pub message: PeerMessage,
     /// The original sender's flow-control credit, released when the message's stanzas are delivered, stored or
     /// bounced. Each receiving node creates its own permit.
-    pub permit: Option<Permit>,
+    pub permit: Option<CreditPermit>,
     /// The message's sequence number between this sender and receiver; 0 until the message is sent.
     pub number: u64,
     /// If the message was split, the indices that its remaining recipients had in the original message.
@@ -79,17 +81,17 @@ pub struct Envelope {
 pub enum PeerMessage {
     /// Stanzas for accounts whose homes are on the receiving node. Nodes of the previous version also send stanzas for
     /// services this way, and cannot accept those back.
-    Stanzas(Stanzas),
+    Stanzas(RoutedPayload),
     /// A stanza for a room, a pubsub service, a remote domain or a component.
     ForService(Stanza, Option<IngressId>),
     /// A notice for the federation service of the receiving node.
-    Notice(Notice),
+    Notice(FederationNotice),
     /// A message from a session on the sending node to the home of its account.
-    FromSession(SessionKey, FromSession),
+    FromSession(SessionKey, SessionToHomeMessage),
     /// A message from the home of an account to a session on the receiving node.
-    ToSession(SessionKey, ToSession),
+    ToSession(SessionKey, HomeToSessionMessage),
     /// Registers the sender's sessions of an account with its new home.
-    Register(BareJid, Vec<Registration>),
+    Register(BareJid, Vec<SessionRegistration>),
     /// A new home asks the receiver to register its sessions of the account.
     AskToRegister(BareJid),
     /// Asks the former home of an account, room or domain to return the sender's unprocessed messages.
@@ -98,7 +100,7 @@ pub enum PeerMessage {
     /// Unprocessed messages, returned by a node that does not have their recipient's home.
     Returned(ReturnedMessages),
     /// The account was removed or its password changed: its sessions end, and its data are read again.
-    CloseAccount(BareJid, Close),
+    CloseAccount(BareJid, SessionCloseReason),
     /// Sent by a node that is about to exit. The receiver acknowledges it once nothing is in flight to that node, and
     /// passes it to no home.
     Flush,
@@ -110,9 +112,9 @@ pub struct ReturnedMessages {
     /// The account, room or domain that the messages were for.
     pub key: BareJid,
     /// The unprocessed peer messages, in the order in which they were sent.
-    pub unbegun: Vec<UnprocessedItems>,
+    pub unprocessed: Vec<UnprocessedItems>,
     /// The number of the last peer message that the node has examined.
-    pub upto: u64,
+    pub last_examined: u64,
 }
 
 /// Identifies a returned peer message, or a part of it.
@@ -126,10 +128,10 @@ pub struct UnprocessedItems {
 
 /// The state of a session, which its node sends to a new home of the account.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Registration {
+pub struct SessionRegistration {
     /// The full JID and id of the session.
     pub key: SessionKey,
-    /// The [state](ToSession::State) that the previous home last sent.
+    /// The [state](HomeToSessionMessage::State) that the previous home last sent.
     pub state: Bytes,
     /// Ids of the stored messages that were delivered to the session and that its client has not confirmed.
     pub unconfirmed: Vec<RowId>,
@@ -148,24 +150,24 @@ pub struct ClientStanza {
     pub ingress: Option<IngressId>,
 }
 
-/// A message from a session to a remote home: a call of [`Homes`](crate::Homes), or the result of a call of
+/// A message from a session to a remote home: a call of [`AccountHomes`](crate::Homes), or the result of a call of
 /// [`SessionPort`](crate::SessionPort).
 #[derive(Clone, Debug)]
-pub enum FromSession {
+pub enum SessionToHomeMessage {
     /// Binds the resource in the session's key, which the routing table has granted.
     Bind(BindParams),
     /// Stanzas from the client, in order.
     Submit(Vec<ClientStanza>),
     /// The session has ended with these stanzas undelivered.
-    Unbind(Vec<Delivery>),
+    Unbind(Vec<SessionDelivery>),
     /// The client has received the stored messages with these ids.
     Confirmed(Vec<RowId>),
     /// The session has lost its connection, and has these messages queued.
-    Detached(Vec<Delivery>),
+    Detached(Vec<SessionDelivery>),
     /// The client is connected, and is active or inactive (XEP-0352).
     Connected(ClientState),
     /// The session rejected these deliveries.
-    Refused(RejectReason, Vec<Delivery>),
+    Refused(BatchRejectReason, Vec<SessionDelivery>),
     /// Bytes queued for the client. Sent when the queue grows long, and when it has drained.
     Queued(usize),
     /// The session is about to move to another node.
@@ -174,14 +176,14 @@ pub enum FromSession {
 
 /// A message from a home to a session on another node.
 #[derive(Clone, Debug)]
-pub enum ToSession {
+pub enum HomeToSessionMessage {
     /// The result of the session's bind request.
     Bound(Result<BoundResource, StanzaError>),
     /// Stanzas for the session's client, in order.
-    Deliver(Vec<Delivery>),
+    Deliver(Vec<SessionDelivery>),
     /// Closes the session.
-    Close(Close),
-    /// The home has unbound the session: see [`Nodes::released`].
+    Close(SessionCloseReason),
+    /// The home has unbound the session: see [`ClusterNodes::released`].
     Released,
     /// The home's state for the session, which the session's node passes to the next home.
     State(Bytes),
@@ -190,9 +192,9 @@ pub enum ToSession {
 }
 
 /// The other nodes, as the homes of this one see them.
-pub trait Nodes: Send + Sync + fmt::Debug {
+pub trait ClusterNodes: Send + Sync + fmt::Debug {
     /// The id of this node.
-    fn own(&self) -> NodeId;
+    fn own_id(&self) -> NodeId;
 
     /// The ids of the other nodes that are serving clients.
     fn others(&self) -> Vec<NodeId> {
@@ -225,14 +227,14 @@ pub trait Nodes: Send + Sync + fmt::Debug {
     ///
     /// # Errors
     /// Returns the message if the node is down, or if the queue is full and the message may be refused.
-    fn post(&self, to: NodeId, envelope: Envelope) -> Result<u64, Box<Envelope>>;
+    fn post(&self, to: NodeId, envelope: PeerEnvelope) -> Result<u64, Box<PeerEnvelope>>;
 
     /// The sequence number up to which the node `by` has acknowledged all peer messages as processed.
-    fn settled(&self, by: NodeId) -> u64;
+    fn settled_up_to(&self, by: NodeId) -> u64;
 
     /// Removes returned messages from the queue to the node `from`, and returns them in order. That node is no longer
     /// expected to acknowledge them.
-    fn take_back(&self, from: NodeId, unbegun: &[UnprocessedItems]) -> Vec<Envelope>;
+    fn take_back(&self, from: NodeId, unbegun: &[UnprocessedItems]) -> Vec<PeerEnvelope>;
 
     /// Frees the resource of a local session that its home has unbound. Called by the account's shard on the
     /// session's node.
@@ -243,26 +245,26 @@ pub trait Nodes: Send + Sync + fmt::Debug {
 pub trait ClusterHandler: Send + Sync + fmt::Debug {
     /// Handles peer messages from a node, in order, each with a permit. The caller awaits the future before it passes
     /// more.
-    fn receive(&self, from: NodeId, messages: Vec<Envelope>) -> BoxFuture<'_, ()>;
+    fn receive(&self, from: NodeId, messages: Vec<PeerEnvelope>) -> BoxFuture<'_, ()>;
 
     /// Handles a node going down: reroutes, in order, the peer messages that the node has not acknowledged.
-    fn fell(&self, node: NodeId, unsettled: Vec<Envelope>) -> BoxFuture<'_, ()>;
+    fn node_down(&self, node: NodeId, unsettled: Vec<PeerEnvelope>) -> BoxFuture<'_, ()>;
 
     /// Restores a session that has moved to this node from its serialised state.
-    fn arrived(&self, session: SessionKey, written: Bytes) -> BoxFuture<'_, ()>;
+    fn session_arrived(&self, session: SessionKey, written: Bytes) -> BoxFuture<'_, ()>;
 
     /// Handles a local session having moved to another node.
-    fn left(&self, session: SessionKey) -> BoxFuture<'_, ()>;
+    fn session_left(&self, session: SessionKey) -> BoxFuture<'_, ()>;
 
     /// Handles a move of an account's home: away from this node, or to another node while the account has sessions
     /// here.
-    fn moved(&self, account: BareJid) -> BoxFuture<'_, ()>;
+    fn home_moved(&self, account: BareJid) -> BoxFuture<'_, ()>;
 
     /// Handles a membership change, after which homes without sessions may belong to other nodes.
     fn nodes_changed(&self) -> BoxFuture<'_, ()>;
 
     /// Sends unavailable presence, through the accounts' homes, for sessions that were lost when their node crashed.
-    fn departed(&self, sessions: Vec<Jid>) -> BoxFuture<'_, ()>;
+    fn sessions_lost(&self, sessions: Vec<Jid>) -> BoxFuture<'_, ()>;
 }
 
 // === impl PeerMessage ===
@@ -272,7 +274,7 @@ impl PeerMessage {
     ///
     /// A message with a single item is taken whole.
     #[must_use]
-    pub fn take(&mut self, items: &[u32]) -> (Self, bool) {
+    pub fn split_off(&mut self, items: &[u32]) -> (Self, bool) {
         fn divide<T>(all: &mut Vec<T>, items: &[u32]) -> Vec<T> {
             let mut at = 0_u32;
             let is_taken = |_: &mut T| {
@@ -282,16 +284,16 @@ impl PeerMessage {
             all.extract_if(.., is_taken).collect()
         }
         match self {
-            Self::FromSession(session, FromSession::Submit(batch)) => {
-                let taken = FromSession::Submit(divide(batch, items));
+            Self::FromSession(session, SessionToHomeMessage::Submit(batch)) => {
+                let taken = SessionToHomeMessage::Submit(divide(batch, items));
                 (Self::FromSession(session.clone(), taken), batch.is_empty())
             }
-            Self::Stanzas(Stanzas::Many(stanza, to)) => {
-                let taken = Stanzas::Many(stanza.clone(), divide(to, items));
+            Self::Stanzas(RoutedPayload::Many(stanza, to)) => {
+                let taken = RoutedPayload::Many(stanza.clone(), divide(to, items));
                 (Self::Stanzas(taken), to.is_empty())
             }
-            Self::Stanzas(Stanzas::Probe(from, to)) => {
-                let taken = Stanzas::Probe(from.clone(), divide(to, items));
+            Self::Stanzas(RoutedPayload::Probe(from, to)) => {
+                let taken = RoutedPayload::Probe(from.clone(), divide(to, items));
                 (Self::Stanzas(taken), to.is_empty())
             }
             whole => (whole.clone(), true),
@@ -299,9 +301,9 @@ impl PeerMessage {
     }
 }
 
-// === impl Envelope ===
+// === impl PeerEnvelope ===
 
-impl From<PeerMessage> for Envelope {
+impl From<PeerMessage> for PeerEnvelope {
     fn from(message: PeerMessage) -> Self {
         Self {
             message,
@@ -322,14 +324,15 @@ mod tests {
     fn take_splits_the_recipients_of_a_peer_message() {
         let jid = |number: u32| Jid::parse(&format!("user{number}@example.com")).unwrap();
         let presence = Stanza::presence(PresenceType::Available);
-        let mut message = PeerMessage::Stanzas(Stanzas::Many(presence, (0..4).map(jid).collect()));
+        let mut message =
+            PeerMessage::Stanzas(RoutedPayload::Many(presence, (0..4).map(jid).collect()));
         let to = |message: &PeerMessage| match message {
-            PeerMessage::Stanzas(Stanzas::Many(_, to)) => to.clone(),
+            PeerMessage::Stanzas(RoutedPayload::Many(_, to)) => to.clone(),
             _ => Vec::new(),
         };
-        let (taken, is_empty) = message.take(&[1, 3]);
+        let (taken, is_empty) = message.split_off(&[1, 3]);
         assert_eq!((to(&taken), is_empty), (vec![jid(1), jid(3)], false));
         assert_eq!(to(&message), [jid(0), jid(2)]);
-        assert!(PeerMessage::Recall(jid(1).bare()).take(&[0]).1);
+        assert!(PeerMessage::Recall(jid(1).bare()).split_off(&[0]).1);
     }
 }

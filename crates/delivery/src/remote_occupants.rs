@@ -5,7 +5,7 @@
 
 use std::collections::HashMap;
 
-use rookery_stanza::{Jid, Kind, MessageType, PresenceType, Stanza};
+use rookery_stanza::{Jid, MessageType, PresenceType, Stanza, StanzaType};
 
 use crate::RoomPositions;
 
@@ -14,17 +14,17 @@ const GENERATION_SIZE: usize = 32_768;
 
 /// The newest message sent from each room, for every remote occupant that was recently sent a room message.
 #[derive(Debug, Default)]
-pub struct RemoteOccupants {
+pub struct RemoteOccupantPositions {
     current: HashMap<Jid, RoomPositions>,
     previous: HashMap<Jid, RoomPositions>,
 }
 
-impl RemoteOccupants {
+impl RemoteOccupantPositions {
     /// Records a stanza for another server, and returns whether it is a duplicate. `has_rooms` tests whether a domain
     /// hosts local rooms.
     pub fn is_duplicate(&mut self, stanza: &Stanza, has_rooms: impl Fn(&str) -> bool) -> bool {
-        let (Kind::Message(MessageType::Groupchat) | Kind::Presence(PresenceType::Unavailable)) =
-            stanza.kind
+        let (StanzaType::Message(MessageType::Groupchat)
+        | StanzaType::Presence(PresenceType::Unavailable)) = stanza.kind
         else {
             return false;
         };
@@ -32,7 +32,7 @@ impl RemoteOccupants {
         let Some((_, to)) = addresses.filter(|(from, _)| has_rooms(from.domain())) else {
             return false;
         };
-        self.of(to).is_duplicate(stanza, |_| true)
+        self.positions_of(to).is_duplicate(stanza, |_| true)
     }
 
     /// Forgets which room messages a recipient was sent, so that the retry of a failed send is not taken for a
@@ -44,7 +44,7 @@ impl RemoteOccupants {
         }
     }
 
-    fn of(&mut self, occupant: &Jid) -> &mut RoomPositions {
+    fn positions_of(&mut self, occupant: &Jid) -> &mut RoomPositions {
         if self.current.len() >= GENERATION_SIZE {
             self.previous = std::mem::take(&mut self.current);
         }
@@ -62,17 +62,17 @@ mod tests {
     #[test]
     fn an_active_occupant_is_remembered_and_the_number_of_others_is_bounded() {
         let jid = |number: usize| Jid::parse(&format!("u{number}@far.example/a")).unwrap();
-        let mut occupants = RemoteOccupants::default();
+        let mut occupants = RemoteOccupantPositions::default();
         let position = [("hall@rooms.example".into(), RowId::from_halves(1, 1))];
-        *occupants.of(&jid(0)) = position.into_iter().collect();
+        *occupants.positions_of(&jid(0)) = position.into_iter().collect();
         for number in 1..3 * GENERATION_SIZE {
-            occupants.of(&jid(number));
+            occupants.positions_of(&jid(number));
             if number % (GENERATION_SIZE / 2) == 0 {
-                assert_eq!(occupants.of(&jid(0)).iter().count(), 1);
+                assert_eq!(occupants.positions_of(&jid(0)).iter().count(), 1);
             }
         }
         assert!(occupants.current.len() + occupants.previous.len() <= 2 * GENERATION_SIZE);
         occupants.forget(Some(&jid(0)));
-        assert_eq!(occupants.of(&jid(0)).iter().count(), 0);
+        assert_eq!(occupants.positions_of(&jid(0)).iter().count(), 0);
     }
 }

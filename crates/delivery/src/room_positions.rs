@@ -5,7 +5,7 @@
 
 use rookery_stanza::payload::room_status;
 use rookery_stanza::payload::stanza_id::StanzaId;
-use rookery_stanza::{Kind, MessageType, PresenceType, RowId, Stanza};
+use rookery_stanza::{MessageType, PresenceType, RowId, Stanza, StanzaType};
 
 /// How many rooms are remembered for one occupant. Beyond that, the room that has been silent longest is forgotten.
 const MAX_ROOMS: usize = 1024;
@@ -31,9 +31,11 @@ impl RoomPositions {
     #[inline]
     pub fn is_duplicate(&mut self, stanza: &Stanza, has_rooms: impl Fn(&str) -> bool) -> bool {
         match stanza.kind {
-            Kind::Message(MessageType::Groupchat) => self.advance(stanza, has_rooms) == Some(false),
-            Kind::Presence(PresenceType::Unavailable) => {
-                self.note_leaving(stanza);
+            StanzaType::Message(MessageType::Groupchat) => {
+                self.advance(stanza, has_rooms) == Some(false)
+            }
+            StanzaType::Presence(PresenceType::Unavailable) => {
+                self.forget_if_left(stanza);
                 false
             }
             _ => false,
@@ -72,7 +74,7 @@ impl RoomPositions {
 
     /// Forgets a room if this presence shows that the session has left it (XEP-0045 §7.14). A later room with the same
     /// name starts a new sequence of ids.
-    fn note_leaving(&mut self, presence: &Stanza) {
+    fn forget_if_left(&mut self, presence: &Stanza) {
         let Some(Ok(at)) = presence.from.as_ref().map(|it| self.find(it.bare_str())) else {
             return;
         };

@@ -1,21 +1,21 @@
 //! Stanzas in transit from one home to another.
 
-use rookery_stanza::{IngressId, Jid, Kind, Stanza};
+use rookery_stanza::{IngressId, Jid, Stanza, StanzaType};
 
-use crate::credit::Permit;
+use crate::credit::CreditPermit;
 
 /// A stanza on its way to the home of its recipient, with its originator's credit.
 #[derive(Debug)]
-pub struct Routed {
+pub struct RoutedStanzas {
     /// The stanza and its recipients.
-    pub content: Stanzas,
+    pub content: RoutedPayload,
     /// The sender's flow-control credit, released when the stanza is delivered, stored or bounced.
-    pub permit: Option<Permit>,
+    pub permit: Option<CreditPermit>,
 }
 
-/// The payload of a [`Routed`].
+/// The payload of a [`RoutedStanzas`].
 #[derive(Clone, Debug)]
-pub enum Stanzas {
+pub enum RoutedPayload {
     /// A stanza for the account in its `to`. A message may have an id for deduplication, set by its sender's home.
     One(Stanza, Option<IngressId>),
     /// One stanza to be sent to each of several accounts.
@@ -27,9 +27,9 @@ pub enum Stanzas {
 /// Approximate size of a JID in memory, in bytes.
 const JID_BYTES: usize = 100;
 
-// === impl Stanzas ===
+// === impl RoutedPayload ===
 
-impl Stanzas {
+impl RoutedPayload {
     /// Approximate size of the stanza and its recipient list in memory, in bytes.
     pub fn size(&self) -> usize {
         match self {
@@ -40,24 +40,26 @@ impl Stanzas {
     }
 }
 
-// === impl Routed ===
+// === impl RoutedStanzas ===
 
-impl Routed {
+impl RoutedStanzas {
     /// The number of recipients of a fan-out; 0 for a single stanza.
     pub fn recipients(&self) -> usize {
         match &self.content {
-            Stanzas::One(..) => 0,
-            Stanzas::Many(_, to) | Stanzas::Probe(_, to) => to.len(),
+            RoutedPayload::One(..) => 0,
+            RoutedPayload::Many(_, to) | RoutedPayload::Probe(_, to) => to.len(),
         }
     }
 
     /// The number of `<message/>` stanzas, counted once for each recipient.
     pub fn messages(&self) -> i64 {
-        let messages = |stanza: &Stanza| i64::from(matches!(stanza.kind, Kind::Message(_)));
+        let messages = |stanza: &Stanza| i64::from(matches!(stanza.kind, StanzaType::Message(_)));
         match &self.content {
-            Stanzas::One(stanza, _) => messages(stanza),
-            Stanzas::Many(stanza, to) => messages(stanza) * i64::try_from(to.len()).unwrap_or(0),
-            Stanzas::Probe(..) => 0,
+            RoutedPayload::One(stanza, _) => messages(stanza),
+            RoutedPayload::Many(stanza, to) => {
+                messages(stanza) * i64::try_from(to.len()).unwrap_or(0)
+            }
+            RoutedPayload::Probe(..) => 0,
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Services: the handlers of domains other than the hosts, such as external components (XEP-0114).
 //!
-//! Each kind implements [`Service`], and a node keeps them in its [`Services`]. Homes deliver stanzas for those
+//! Each kind implements [`DomainService`], and a node keeps them in its [`DomainServices`]. Homes deliver stanzas for those
 //! domains there, and receive stanzas from them through a [`ServiceInlet`]. If a service runs only on some nodes, the
 //! routing table records which ([`ServiceDirectory`]).
 
@@ -10,12 +10,14 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use futures_util::future::{BoxFuture, join_all};
-use rookery_stanza::{BareJid, Condition, ErrorType, IngressId, Jid, Kind, Stanza, StanzaError};
+use rookery_stanza::{
+    BareJid, Condition, IngressId, Jid, Stanza, StanzaError, StanzaErrorType, StanzaType,
+};
 
-use crate::credit::Permit;
-use crate::notice::Notice;
-use crate::peer_message::Source;
-use crate::routed::Routed;
+use crate::credit::CreditPermit;
+use crate::notice::FederationNotice;
+use crate::peer_message::InputSource;
+use crate::routed::RoutedStanzas;
 use crate::session::SessionId;
 
 /// A stanza addressed to a service, with its originator's credit.
@@ -24,16 +26,16 @@ pub struct ServiceStanza {
     /// The stanza, with sender and recipient.
     pub stanza: Stanza,
     /// The sender's flow-control credit, released when the stanza has been written to the service.
-    pub permit: Option<Permit>,
+    pub permit: Option<CreditPermit>,
     /// Deduplicates a message that is resent after a node crash. For presence, it identifies the available session.
     pub ingress: Option<IngressId>,
     /// The outbox that the stanza came from, to which it returns if its recipient's home has moved.
-    pub source: Source,
+    pub source: InputSource,
 }
 
 /// Which node of a cluster handles the stanzas for an address.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Placement {
+pub enum ServicePlacement {
     /// The sender's own node handles the stanza.
     AnyNode,
     /// The node that the routing table names as the home of this address.
@@ -47,11 +49,11 @@ pub enum Placement {
 
 /// Why a stanza did not reach its component or remote server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Unreachable {
+pub enum UnreachableReason {
     /// The component is not connected.
-    Absent,
+    NotConnected,
     /// The service is not reading, or disconnected before it read the stanza.
-    Unread,
+    NotReading,
     /// The remote domain has no server, or none that this server federates with.
     NoServer,
     /// The server of the domain does not answer.
@@ -59,11 +61,11 @@ pub enum Unreachable {
     /// The remote server refuses the stream or the stanza, or its certificate is not trusted.
     Refused,
     /// The queue for this server, or for all remote servers, is full.
-    Full,
+    QueueFull,
     /// The stanza exceeds the remote server's size limit (XEP-0478).
     TooLarge,
     /// The remote server did not authenticate this server for the sender's domain.
-    Disbelieved,
+    NotAuthenticated,
     /// The request was sent to a node that then crashed, and may have been executed there.
     NodeDown,
 }
@@ -72,16 +74,16 @@ pub enum Unreachable {
 #[derive(Debug)]
 pub struct RejectedStanza {
     /// The rejected stanza, with its sender's credit.
-    pub outward: ServiceStanza,
+    pub service_stanza: ServiceStanza,
     /// Why the service rejected the stanza.
-    pub why: Unreachable,
+    pub why: UnreachableReason,
 }
 
 /// Whether a full JID is bound to a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BindStatus {
     /// No session has the JID.
-    Nobody,
+    Unbound,
     /// This session has the JID.
     Session(SessionId),
     /// The JID belongs to another server or a component, or its state is unknown for now.
@@ -89,7 +91,7 @@ pub enum BindStatus {
 }
 
 /// Handles the stanzas for domains other than the hosts.
-pub trait Service: Send + Sync + fmt::Debug {
+pub trait DomainService: Send + Sync + fmt::Debug {
     /// The service's normalised domains, connected or not; the same on every node. The hosts list them in service
     /// discovery (XEP-0030 §4).
     fn domains(&self) -> Vec<String>;
@@ -99,9 +101,9 @@ pub trait Service: Send + Sync + fmt::Debug {
     fn deliver(&self, outward: ServiceStanza) -> Result<(), Box<RejectedStanza>>;
 
     /// Which node handles the stanzas for an address of these domains.
-    fn placement(&self, to: &Jid) -> Placement {
+    fn placement(&self, to: &Jid) -> ServicePlacement {
         let _ = to;
-        Placement::AnyNode
+        ServicePlacement::AnyNode
     }
 
     /// Whether the service hosts rooms, which send their messages in the order of their stanza ids.
@@ -125,7 +127,7 @@ pub trait Service: Send + Sync + fmt::Debug {
     }
 
     /// Whether a sender on this service gets an error for a message to an account that does not exist.
-    fn is_told(&self, message: &Stanza) -> bool {
+    fn reveals_unknown_account(&self, message: &Stanza) -> bool {
         let _ = message;
         true
     }
@@ -137,7 +139,7 @@ pub trait Service: Send + Sync + fmt::Debug {
     }
 
     /// Handles a notice from the same service on another node.
-    fn notify(&self, notice: &Notice) {
+    fn notify(&self, notice: &FederationNotice) {
         let _ = notice;
     }
 
@@ -166,14 +168,15 @@ pub trait ServiceDirectory: Send + Sync + fmt::Debug {
 pub trait ServiceInlet: Send + Sync + fmt::Debug {
     /// Routes stanzas from a service, in order, and bounces the undeliverable ones. Each has a `from` on the
     /// service's domain, a `to`, and an id for deduplication if it may be resent.
-    fn submit(&self, batch: Vec<(Stanza, Option<IngressId>)>, permit: Permit);
+    fn submit(&self, batch: Vec<(Stanza, Option<IngressId>)>, permit: CreditPermit);
 
     /// Like [`submit`](Self::submit), but if the homes are overloaded, returns a future that resolves when they have
     /// accepted the whole batch.
-    fn pass(&self, batch: Vec<Routed>) -> Option<BoxFuture<'static, ()>>;
+    fn submit_with_backpressure(&self, batch: Vec<RoutedStanzas>)
+    -> Option<BoxFuture<'static, ()>>;
 
     /// Looks up the sessions that are bound to these full JIDs.
-    fn bound(&self, clients: Vec<Jid>) -> BoxFuture<'static, Vec<BindStatus>>;
+    fn bind_statuses(&self, clients: Vec<Jid>) -> BoxFuture<'static, Vec<BindStatus>>;
 
     /// Whether `domain` hosts local rooms.
     fn has_rooms(&self, domain: &str) -> bool {
@@ -182,23 +185,24 @@ pub trait ServiceInlet: Send + Sync + fmt::Debug {
     }
 
     /// Reports that a stanza of this kind was written to its service.
-    fn written(&self, kind: Kind);
+    fn written(&self, kind: StanzaType);
 
     /// Returns unprocessed stanzas, whose home has moved, to the outboxes that sent them.
     fn not_owner(&self, batch: Vec<ServiceStanza>);
 
     /// Bounces accepted stanzas that could not be written. The future resolves when all error replies are on their
     /// way.
-    fn returned(&self, batch: Vec<ServiceStanza>, why: Unreachable) -> BoxFuture<'static, ()>;
+    fn returned(&self, batch: Vec<ServiceStanza>, why: UnreachableReason)
+    -> BoxFuture<'static, ()>;
 }
 
 /// All services of a node, by their domains. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub struct Services {
-    all: Arc<[Arc<dyn Service>]>,
-    by_domain: Arc<BTreeMap<String, Arc<dyn Service>>>,
+pub struct DomainServices {
+    all: Arc<[Arc<dyn DomainService>]>,
+    by_domain: Arc<BTreeMap<String, Arc<dyn DomainService>>>,
     /// The service for all other domains (federation), if there is one.
-    others: Option<Arc<dyn Service>>,
+    federation: Option<Arc<dyn DomainService>>,
     /// The domains of this server's own hosts, which are never routed to a service.
     hosts: Arc<BTreeSet<String>>,
 }
@@ -207,12 +211,12 @@ pub struct Services {
 
 impl ServiceStanza {
     /// Creates a stanza for a service that has not passed through an outbox yet.
-    pub fn new(stanza: Stanza, ingress: Option<IngressId>, permit: Option<Permit>) -> Self {
+    pub fn new(stanza: Stanza, ingress: Option<IngressId>, permit: Option<CreditPermit>) -> Self {
         Self {
             stanza,
             permit,
             ingress,
-            source: Source::Here,
+            source: InputSource::Here,
         }
     }
 
@@ -232,7 +236,7 @@ impl ServiceStanza {
         let mut overdue = Vec::new();
         if waiting.iter().any(is_overdue) {
             let goes_back =
-                |outward: &Self| is_overdue(outward) && !outward.stanza.kind.is_answer();
+                |outward: &Self| is_overdue(outward) && !outward.stanza.kind.is_response();
             let left: Vec<_>;
             (overdue, left) = waiting.drain(..).partition(goes_back);
             *waiting = left.into();
@@ -244,20 +248,20 @@ impl ServiceStanza {
     }
 }
 
-// === impl Unreachable ===
+// === impl UnreachableReason ===
 
-impl Unreachable {
+impl UnreachableReason {
     /// The error for the sender. Most causes are temporary, so the type is `wait`: a client should retry and keep its
     /// state while a service restarts.
     pub fn error(self) -> StanzaError {
         let (condition, text) = match self {
             // RFC 6120 §8.3.3.19: it "does not currently provide the requested service".
-            Self::Absent => (
+            Self::NotConnected => (
                 Condition::ServiceUnavailable,
                 "the component is not connected",
             ),
             // RFC 6120 §8.3.3.17: it could not be reached "within a reasonable amount of time".
-            Self::Unread => (
+            Self::NotReading => (
                 Condition::RemoteServerTimeout,
                 "the component is not reading stanzas",
             ),
@@ -267,7 +271,7 @@ impl Unreachable {
             }
             Self::NoServer => return Condition::RemoteServerNotFound.into(),
             // XEP-0220 §2.1.1.
-            Self::Disbelieved => (
+            Self::NotAuthenticated => (
                 Condition::InternalServerError,
                 "the remote server did not authenticate this server",
             ),
@@ -275,7 +279,7 @@ impl Unreachable {
                 Condition::RemoteServerTimeout,
                 "the remote server refused the stream or stanza, or is not trusted",
             ),
-            Self::Full => (
+            Self::QueueFull => (
                 Condition::RemoteServerTimeout,
                 "the queue for the remote server is full",
             ),
@@ -288,18 +292,18 @@ impl Unreachable {
                 "the other server does not answer",
             ),
         };
-        let error = StanzaError::new(condition).with_type(ErrorType::Wait);
+        let error = StanzaError::new(condition).with_type(StanzaErrorType::Wait);
         error.with_text(text)
     }
 }
 
-// === impl Services ===
+// === impl DomainServices ===
 
-impl Services {
+impl DomainServices {
     /// Indexes `services` by their domains.
-    pub fn new(services: impl IntoIterator<Item = Arc<dyn Service>>) -> Self {
+    pub fn new(services: impl IntoIterator<Item = Arc<dyn DomainService>>) -> Self {
         let all: Arc<[_]> = services.into_iter().collect();
-        let named = |service: &Arc<dyn Service>| {
+        let named = |service: &Arc<dyn DomainService>| {
             let domains = service.domains().into_iter();
             let named: Vec<_> = domains.map(|it| (it, Arc::clone(service))).collect();
             named
@@ -314,14 +318,18 @@ impl Services {
 
     /// Adds the service for every domain that is neither one of `hosts` nor served by another service.
     #[must_use]
-    pub fn with_others(mut self, others: Arc<dyn Service>, hosts: BTreeSet<String>) -> Self {
-        (self.others, self.hosts) = (Some(others), Arc::new(hosts));
+    pub fn with_federation(
+        mut self,
+        others: Arc<dyn DomainService>,
+        hosts: BTreeSet<String>,
+    ) -> Self {
+        (self.federation, self.hosts) = (Some(others), Arc::new(hosts));
         self
     }
 
-    fn of(&self, domain: &str) -> Option<&Arc<dyn Service>> {
+    fn of(&self, domain: &str) -> Option<&Arc<dyn DomainService>> {
         let others = || {
-            self.others
+            self.federation
                 .as_ref()
                 .filter(|_| !self.hosts.contains(domain))
         };
@@ -342,8 +350,8 @@ impl Services {
         match to.and_then(|to| self.of(to.domain())) {
             Some(service) => service.deliver(stanza),
             None => Err(Box::new(RejectedStanza {
-                outward: stanza,
-                why: Unreachable::Absent,
+                service_stanza: stanza,
+                why: UnreachableReason::NotConnected,
             })),
         }
     }
@@ -359,26 +367,26 @@ impl Services {
     }
 
     /// Which node handles the stanzas for an address.
-    pub fn placement(&self, to: &Jid) -> Placement {
+    pub fn placement(&self, to: &Jid) -> ServicePlacement {
         let service = self.of(to.domain());
-        service.map_or(Placement::AnyNode, |it| it.placement(to))
+        service.map_or(ServicePlacement::AnyNode, |it| it.placement(to))
     }
 
-    /// Closes all services at node shutdown: see [`Service::close`].
+    /// Closes all services at node shutdown: see [`DomainService::close`].
     pub async fn close(&self) {
         join_all(self.all.iter().map(|service| service.close())).await;
     }
 
     /// Whether this domain belongs to a remote server, and so is reached through federation.
-    pub fn is_of_others(&self, domain: &str) -> bool {
+    pub fn is_remote_domain(&self, domain: &str) -> bool {
         !self.by_domain.contains_key(domain) && self.of(domain).is_some()
     }
 
     /// Whether the sender gets an error for a message to an account that does not exist.
-    pub fn is_told(&self, message: &Stanza) -> bool {
+    pub fn reveals_unknown_account(&self, message: &Stanza) -> bool {
         let from = message.from.as_ref();
         let service = from.and_then(|from| self.of(from.domain()));
-        service.is_none_or(|service| service.is_told(message))
+        service.is_none_or(|service| service.reveals_unknown_account(message))
     }
 
     /// Whether the operator has blocked this sender.
@@ -388,13 +396,13 @@ impl Services {
     }
 
     /// Passes a notice from another node to the federation service.
-    pub fn notify(&self, notice: &Notice) {
-        self.others.iter().for_each(|it| it.notify(notice));
+    pub fn notify(&self, notice: &FederationNotice) {
+        self.federation.iter().for_each(|it| it.notify(notice));
     }
 
     /// Notifies all services of a membership change.
     pub fn nodes_changed(&self) {
-        for service in self.all.iter().chain(&self.others) {
+        for service in self.all.iter().chain(&self.federation) {
             service.nodes_changed();
         }
     }
@@ -408,7 +416,7 @@ impl Services {
 
     /// Removes the stanzas read before `before` from the queues of all services.
     pub fn take_overdue(&self, before: Instant) -> Vec<ServiceStanza> {
-        let all = self.all.iter().chain(&self.others);
+        let all = self.all.iter().chain(&self.federation);
         let overdue = all.map(|service| service.take_overdue(before));
         overdue.flatten().collect()
     }

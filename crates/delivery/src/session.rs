@@ -21,24 +21,24 @@ pub struct SessionKey {
 
 /// A stanza on its way from a home to a client.
 #[derive(Clone, Debug)]
-pub struct Delivery {
+pub struct SessionDelivery {
     /// The stanza for the client.
     pub stanza: Stanza,
     /// Who is responsible for the stanza if the client does not get it.
-    pub custody: Custody,
+    pub custody: StanzaCustody,
     /// When the server read the stanza, or the request that it answers. `None` unless it is delivered live.
     pub since: Option<Instant>,
 }
 
 /// Which component is responsible for a stanza until the client has received it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Custody {
+pub enum StanzaCustody {
     /// The session holds the only copy, and returns the stanza to the home if the client does not receive it.
     #[default]
     Session,
     /// The stanza is stored in the account's message log under this id.
     ///
-    /// The session reports the id through [`Homes::confirmed`](crate::Homes::confirmed) once the client has the
+    /// The session reports the id through [`AccountHomes::confirmed`](crate::Homes::confirmed) once the client has the
     /// stanza, or else returns the stanza.
     Log(RowId),
     /// The stanza may be lost: it is a carbon (XEP-0280), or the result of a repeatable query. A carbon of an archived
@@ -51,7 +51,7 @@ pub enum Custody {
 
 /// Why a session is asked to end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Close {
+pub enum SessionCloseReason {
     /// Another session took this session's resource (RFC 6120 §7.7.2.2). The stream error is `conflict`.
     Conflict,
     /// The account was removed or its password changed: `not-authorized`.
@@ -68,7 +68,7 @@ pub enum Close {
 
 /// Why a session rejected a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RejectReason {
+pub enum BatchRejectReason {
     /// The session's queue is full.
     Busy,
     /// The session has ended.
@@ -79,20 +79,20 @@ pub enum RejectReason {
 #[derive(Debug)]
 pub struct RejectedBatch {
     /// Why the session rejected the batch.
-    pub why: RejectReason,
+    pub why: BatchRejectReason,
     /// The rejected deliveries, in order.
-    pub batch: Vec<Delivery>,
+    pub batch: Vec<SessionDelivery>,
 }
 
 /// A session, as the home of its account sees it.
 pub trait SessionPort: Send + Sync + fmt::Debug {
     /// Delivers a batch, in order. The session accepts all of it or none.
-    fn deliver(&self, batch: Vec<Delivery>) -> Result<(), RejectedBatch>;
+    fn deliver(&self, batch: Vec<SessionDelivery>) -> Result<(), RejectedBatch>;
 
     /// Asks the session to end, after which the session unbinds itself. Repeating the request has no effect.
-    fn close(&self, reason: Close);
+    fn close(&self, reason: SessionCloseReason);
 
-    /// Confirms that the home delivers nothing more until the session [continues](crate::Homes::detached), here or on
+    /// Confirms that the home delivers nothing more until the session [continues](crate::AccountHomes::detached), here or on
     /// another node. `state` is the home's state for the session.
     fn suspended(&self, state: Bytes);
 
@@ -101,14 +101,14 @@ pub trait SessionPort: Send + Sync + fmt::Debug {
 
     /// Whether the client has lost its connection, so that the queue is not draining. Unknown for a session on
     /// another node.
-    fn is_away(&self) -> bool {
+    fn is_detached(&self) -> bool {
         false
     }
 }
 
-// === impl Custody ===
+// === impl StanzaCustody ===
 
-impl Custody {
+impl StanzaCustody {
     /// Whether the stanza is a copy that may be lost.
     pub fn is_copy(self) -> bool {
         matches!(self, Self::Copy(_) | Self::RepeatedCopy(_))
@@ -123,11 +123,11 @@ impl Custody {
     }
 }
 
-impl From<Stanza> for Delivery {
+impl From<Stanza> for SessionDelivery {
     fn from(stanza: Stanza) -> Self {
         Self {
             stanza,
-            custody: Custody::Session,
+            custody: StanzaCustody::Session,
             since: None,
         }
     }

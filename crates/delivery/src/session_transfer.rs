@@ -3,11 +3,11 @@
 //! A session moves when its client resumes on another node (XEP-0198 §5), or when its node stops. From node A to node
 //! B:
 //!
-//! 1. B requests the stream ([`SessionTransfer::fetch`]), or A hands it over ([`LocalSessions::give`]). The session
+//! 1. B requests the stream ([`SessionTransfer::fetch`]), or A hands it over ([`LocalSessions::hand_over`]). The session
 //!    drops its connection, and waits until all stanzas of its client are delivered, stored or bounced.
-//! 2. Its home stops delivering ([`Homes::suspend`](crate::Homes::suspend)), and sends its state for the session.
+//! 2. Its home stops delivering ([`AccountHomes::suspend`](crate::Homes::suspend)), and sends its state for the session.
 //! 3. A serialises the session and sends it to B. The routing table then places the session on B
-//!    ([`SessionTransfer::go`]). It ends on A, and B restores it ([`LocalSessions::take`]) and registers it with its
+//!    ([`SessionTransfer::transfer`]). It ends on A, and B restores it ([`LocalSessions::restore`]) and registers it with its
 //!    home.
 //!
 //! If anything fails before the table changes, the session stays on A, detached.
@@ -25,31 +25,35 @@ use crate::session::{SessionKey, SessionPort};
 
 /// Why a session moves to another node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum MoveReason {
+pub enum SessionMoveReason {
     /// The client resumes its stream on the other node, which replaces any remaining connection.
     Resumed,
     /// The session's node is stopping or rebalancing, so the client must reconnect elsewhere.
-    GivenAway,
+    HandedOver,
 }
 
 /// Why a session did not move to another node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum MoveError {
+pub enum SessionMoveError {
     /// The account has no resumable stream with this id.
     #[error("the account has no resumable stream with this id")]
     Unknown,
     /// The stream was not resumed in time. Holds the number of handled client stanzas, modulo 2^32.
     #[error("the stream was not resumed in time")]
-    Over(u32),
+    Expired(u32),
     /// The session stays on its node. The request may be repeated.
     #[error("the session could not be moved to another node")]
-    Stays,
+    NotMoved,
 }
 
 /// The other nodes, as the sessions of this one see them.
 pub trait SessionTransfer: Send + Sync + fmt::Debug {
     /// Fetches the session with this stream from the node that has it, if any. Resolves when the transfer has begun.
-    fn fetch(&self, account: &BareJid, stream: &str) -> BoxFuture<'static, Result<(), MoveError>>;
+    fn fetch(
+        &self,
+        account: &BareJid,
+        stream: &str,
+    ) -> BoxFuture<'static, Result<(), SessionMoveError>>;
 
     /// Whether this node is stopping and saves the resumable sessions of this account.
     fn saves(&self, _account: &BareJid) -> bool {
@@ -60,22 +64,26 @@ pub trait SessionTransfer: Send + Sync + fmt::Debug {
     ///
     /// # Errors
     /// Fails if this node is stopping and can no longer save the session, which must then end.
-    fn ready(&self, account: &BareJid, to: NodeId) -> BoxFuture<'static, Result<(), MoveError>>;
+    fn ready(
+        &self,
+        account: &BareJid,
+        to: NodeId,
+    ) -> BoxFuture<'static, Result<(), SessionMoveError>>;
 
     /// Transfers a serialised session to another node. Resolves when the session belongs to that node.
     ///
     /// # Errors
     /// Fails if the transfer did not happen. The session then stays on this node.
-    fn go(
+    fn transfer(
         &self,
         session: &SessionKey,
         to: NodeId,
         written: Bytes,
-    ) -> BoxFuture<'static, Result<(), MoveError>>;
+    ) -> BoxFuture<'static, Result<(), SessionMoveError>>;
 }
 
 /// The view of the cluster that a node needs to save or restore its sessions.
-pub trait Peers: SessionTransfer {
+pub trait SessionRestorePeers: SessionTransfer {
     /// Whether another member is starting or has stopped cleanly, and so may be about to restore saved sessions.
     fn is_any_returning(&self) -> bool;
 
@@ -90,11 +98,11 @@ pub trait Peers: SessionTransfer {
 
     /// Whether a session is moving to this node. Once the node is draining, the only sessions that still arrive are
     /// those that the Raft log has already assigned to it.
-    fn are_coming(&self) -> bool;
+    fn has_incoming_sessions(&self) -> bool;
 
     /// Enters a restored session in the routing table. Returns false if its resource is taken or the nodes reach no
     /// agreement; the session then counts as ended.
-    fn bring_back<'a>(&'a self, session: &'a SessionKey) -> BoxFuture<'a, bool>;
+    fn claim_restored<'a>(&'a self, session: &'a SessionKey) -> BoxFuture<'a, bool>;
 }
 
 /// A session that was transferred from another node, or restored after a restart of this one.
@@ -120,15 +128,15 @@ pub trait LocalSessions: Send + Sync + fmt::Debug {
     fn streams(&self, age: Duration) -> Vec<(BareJid, Box<str>)>;
 
     /// Moves the session with this stream to another node. Resolves when it has been sent.
-    fn give(
+    fn hand_over(
         &self,
         account: &BareJid,
         stream: &str,
         to: NodeId,
-        why: MoveReason,
-    ) -> BoxFuture<'static, Result<(), MoveError>>;
+        why: SessionMoveReason,
+    ) -> BoxFuture<'static, Result<(), SessionMoveError>>;
 
     /// Restores a session from another node, detached. Called on the arbiter of its account. `None` if `written`
     /// cannot be decoded.
-    fn take(&self, session: &SessionKey, written: &[u8]) -> Option<ReceivedSession>;
+    fn restore(&self, session: &SessionKey, written: &[u8]) -> Option<ReceivedSession>;
 }

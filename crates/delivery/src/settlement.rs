@@ -14,14 +14,14 @@ use parking_lot::Mutex;
 ///
 /// The collection is bounded, because the client's credit limits its stanzas in flight.
 #[derive(Debug, Default)]
-pub struct Settlements {
+pub struct SettledStanzaNumbers {
     settled: Mutex<Vec<Range<u64>>>,
     waker: AtomicWaker,
 }
 
-// === impl Settlements ===
+// === impl SettledStanzaNumbers ===
 
-impl Settlements {
+impl SettledStanzaNumbers {
     /// Creates an empty collector.
     pub fn new() -> Arc<Self> {
         Arc::default()

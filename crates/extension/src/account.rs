@@ -5,10 +5,10 @@ use std::fmt;
 use std::sync::Arc;
 
 use rookery_stanza::{BareJid, Jid};
-use rookery_storage::{Datum, Fence, StoreError, Subscription};
+use rookery_storage::{AccountRecord, StoreError, Subscription, WriteFence};
 
-use crate::session_data::{SerializedState, Serializer, SessionData};
-use crate::sessions::{SessionView, Sessions};
+use crate::session_data::{SerializedSessionData, SessionData, SessionDataSerializer};
+use crate::sessions::{AccountSessionsView, SessionView};
 
 /// A feature's in-memory state for an account whose home is on this node. It is loaded with the roster, so access
 /// never waits for the store.
@@ -23,35 +23,35 @@ pub trait AccountData: Any + Send + Sync + fmt::Debug + Sized {
     /// # Errors
     /// A record cannot be read. The account is not served until the record is readable, because otherwise a filter
     /// could let blocked senders through.
-    fn read(records: &[Datum]) -> Result<Option<Self>, StoreError>;
+    fn read(records: &[AccountRecord]) -> Result<Option<Self>, StoreError>;
 }
 
 /// The in-memory state of all features for one account or session.
 #[derive(Clone, Default)]
-pub struct FeatureState {
-    list: Vec<StateEntry>,
+pub struct FeatureStateMap {
+    entries: Vec<FeatureStateEntry>,
 }
 
 /// The state of one feature.
 #[derive(Clone)]
-struct StateEntry {
-    of: TypeId,
+struct FeatureStateEntry {
+    type_id: TypeId,
     /// Serialises session data when the home moves. `None` for account data, which is reloaded from the store.
-    writing: Option<&'static Serializer>,
+    serializer: Option<&'static SessionDataSerializer>,
     data: Arc<dyn Any + Send + Sync>,
 }
 
 /// An update of one feature's state for an account or session.
 #[derive(Clone)]
-pub struct StateUpdate {
-    of: TypeId,
-    item: Option<StateEntry>,
+pub struct FeatureStateUpdate {
+    type_id: TypeId,
+    entry: Option<FeatureStateEntry>,
 }
 
 /// The roster of an account, as features see it.
-pub trait Roster: Send + Sync + fmt::Debug {
+pub trait RosterView: Send + Sync + fmt::Debug {
     /// Whether the bare JID of `jid` is a roster item that is visible to clients (RFC 6121 §2).
-    fn lists(&self, jid: &Jid) -> bool;
+    fn has_contact(&self, jid: &Jid) -> bool;
 
     /// The subscription state of the bare address of `jid`; `none` if it is not in the roster.
     fn subscription(&self, jid: &Jid) -> Subscription;
@@ -77,13 +77,13 @@ pub struct AccountView<'a> {
     /// The account's bare JID.
     pub jid: &'a BareJid,
     /// The fencing token of the account's home. Writes carry it, so that the store can reject those of a former home.
-    pub fence: Fence,
+    pub fence: WriteFence,
     /// The features' state for the account.
-    pub kept: &'a FeatureState,
+    pub feature_state: &'a FeatureStateMap,
     /// The account's roster.
-    pub roster: &'a dyn Roster,
+    pub roster: &'a dyn RosterView,
     /// The account's bound sessions.
-    pub sessions: &'a dyn Sessions,
+    pub sessions: &'a dyn AccountSessionsView,
     /// Whether the account has an available resource.
     pub available: bool,
     /// The current time, in unix milliseconds.
@@ -92,8 +92,8 @@ pub struct AccountView<'a> {
 
 // === impl EmptyRoster ===
 
-impl Roster for EmptyRoster {
-    fn lists(&self, _: &Jid) -> bool {
+impl RosterView for EmptyRoster {
+    fn has_contact(&self, _: &Jid) -> bool {
         false
     }
 
@@ -129,101 +129,116 @@ impl<'a> AccountView<'a> {
     }
 }
 
-// === impl FeatureState ===
+// === impl FeatureStateMap ===
 
-impl FeatureState {
+impl FeatureStateMap {
     /// The empty state.
-    pub const NOTHING: &'static Self = &Self { list: Vec::new() };
+    pub const EMPTY: &'static Self = &Self {
+        entries: Vec::new(),
+    };
 
     /// The state of type `T`, if there is any.
     pub fn get<T: Any + Send + Sync>(&self) -> Option<&T> {
         let of = TypeId::of::<T>();
-        let item = self.list.iter().find(|item| item.of == of)?;
+        let item = self.entries.iter().find(|item| item.type_id == of)?;
         item.data.downcast_ref()
     }
 
     /// Replaces or removes the state of the one feature that the update is for.
-    pub fn apply(&mut self, StateUpdate { of, item }: StateUpdate) {
-        self.list.retain(|kept| kept.of != of);
-        self.list.extend(item);
-        self.list.shrink_to_fit();
+    pub fn apply(
+        &mut self,
+        FeatureStateUpdate {
+            type_id: of,
+            entry: item,
+        }: FeatureStateUpdate,
+    ) {
+        self.entries.retain(|kept| kept.type_id != of);
+        self.entries.extend(item);
+        self.entries.shrink_to_fit();
     }
 
     /// Replaces the account data with a copy that was reloaded from the store. Session data is preserved.
-    pub fn read_again(&mut self, recorded: Self) {
-        self.list.retain(|item| item.writing.is_some());
-        self.list.extend(recorded.list);
-        self.list.shrink_to_fit();
+    pub fn replace_account_data(&mut self, recorded: Self) {
+        self.entries.retain(|item| item.serializer.is_some());
+        self.entries.extend(recorded.entries);
+        self.entries.shrink_to_fit();
     }
 
     /// Whether no feature has state.
     pub fn is_empty(&self) -> bool {
-        self.list.is_empty()
+        self.entries.is_empty()
     }
 
     /// Takes over the state of each feature that has state in `other` but none in `self`.
     pub fn add_missing(&mut self, other: Self) {
-        let is_here = |item: &StateEntry| self.list.iter().any(|here| here.of == item.of);
-        let missing: Vec<StateEntry> = (other.list.into_iter())
+        let is_here =
+            |item: &FeatureStateEntry| self.entries.iter().any(|here| here.type_id == item.type_id);
+        let missing: Vec<FeatureStateEntry> = (other.entries.into_iter())
             .filter(|item| !is_here(item))
             .collect();
-        self.list.extend(missing);
-        self.list.shrink_to_fit();
+        self.entries.extend(missing);
+        self.entries.shrink_to_fit();
     }
 
     /// Serialises the session data, for moving the home to another node. Account data is already in the store.
-    pub fn write_down(&self) -> Vec<SerializedState> {
-        let written = |item: &StateEntry| Some(item.writing?.write_down(&*item.data));
-        self.list.iter().filter_map(written).collect()
+    pub fn serialize_session_data(&self) -> Vec<SerializedSessionData> {
+        let written = |item: &FeatureStateEntry| Some(item.serializer?.serialize(&*item.data));
+        self.entries.iter().filter_map(written).collect()
     }
 }
 
-// === impl StateUpdate ===
+// === impl FeatureStateUpdate ===
 
-impl StateUpdate {
+impl FeatureStateUpdate {
     /// Sets or clears a feature's account data.
     pub fn new<T: AccountData>(data: Option<T>) -> Self {
-        Self::made(data, None)
+        Self::with_serializer(data, None)
     }
 
     /// Sets or clears a feature's session data.
-    pub fn about_sessions<T: SessionData>(data: Option<T>) -> Self {
-        Self::made(data, Some(Serializer::of::<T>()))
+    pub fn for_session_data<T: SessionData>(data: Option<T>) -> Self {
+        Self::with_serializer(data, Some(SessionDataSerializer::of::<T>()))
     }
 
-    fn made<T: Any + Send + Sync>(data: Option<T>, writing: Option<&'static Serializer>) -> Self {
+    fn with_serializer<T: Any + Send + Sync>(
+        data: Option<T>,
+        writing: Option<&'static SessionDataSerializer>,
+    ) -> Self {
         let of = TypeId::of::<T>();
-        let item = data.map(|data| StateEntry {
-            of,
-            writing,
+        let item = data.map(|data| FeatureStateEntry {
+            type_id: of,
+            serializer: writing,
             data: Arc::new(data),
         });
-        Self { of, item }
+        Self {
+            type_id: of,
+            entry: item,
+        }
     }
 }
 
-impl fmt::Debug for FeatureState {
+impl fmt::Debug for FeatureStateMap {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("FeatureState")
-            .field("features", &self.list.len())
+        f.debug_struct("FeatureStateMap")
+            .field("features", &self.entries.len())
             .finish_non_exhaustive()
     }
 }
 
-impl fmt::Debug for StateUpdate {
+impl fmt::Debug for FeatureStateUpdate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("StateUpdate")
-            .field("anything", &self.item.is_some())
+        f.debug_struct("FeatureStateUpdate")
+            .field("anything", &self.entry.is_some())
             .finish_non_exhaustive()
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use rookery_storage::record::{Record, RecordError};
+    use rookery_storage::record::{RecordError, VersionedRecord};
 
     use super::*;
-    use crate::{Feature, Registry, Spec};
+    use crate::{Feature, FeatureRegistry, FeatureSpec};
 
     #[derive(Debug, PartialEq)]
     struct StoredLength(usize);
@@ -231,26 +246,26 @@ mod tests {
     impl AccountData for StoredLength {
         const KIND: &'static str = "noted";
 
-        fn read(records: &[Datum]) -> Result<Option<Self>, StoreError> {
+        fn read(records: &[AccountRecord]) -> Result<Option<Self>, StoreError> {
             Ok(records.first().map(|datum| Self(datum.value.len())))
         }
     }
 
     #[test]
     fn feature_state_is_looked_up_by_type_and_can_be_removed() {
-        let mut kept = FeatureState::default();
+        let mut kept = FeatureStateMap::default();
         assert_eq!(kept.get::<StoredLength>(), None);
-        kept.apply(StateUpdate::new(Some(StoredLength(1))));
-        kept.apply(StateUpdate::new(Some(StoredLength(2))));
+        kept.apply(FeatureStateUpdate::new(Some(StoredLength(1))));
+        kept.apply(FeatureStateUpdate::new(Some(StoredLength(2))));
         assert_eq!(kept.get::<StoredLength>(), Some(&StoredLength(2)));
-        kept.apply(StateUpdate::new(None::<StoredLength>));
+        kept.apply(FeatureStateUpdate::new(None::<StoredLength>));
         assert_eq!(kept.get::<StoredLength>(), None);
     }
 
     #[derive(Debug, PartialEq)]
     struct LastLocation(&'static str);
 
-    impl Record for LastLocation {
+    impl VersionedRecord for LastLocation {
         const NAME: &'static str = "seen";
         const VERSION: u32 = 1;
 
@@ -267,23 +282,25 @@ mod tests {
     }
 
     impl SessionData for LastLocation {
-        const NEEDED: bool = true;
+        const REQUIRED: bool = true;
     }
 
     #[test]
     fn session_data_survives_a_reload_of_the_records() {
-        let mut kept = FeatureState::default();
-        kept.apply(StateUpdate::about_sessions(Some(LastLocation("balcony"))));
-        kept.apply(StateUpdate::new(Some(StoredLength(1))));
-        kept.read_again(FeatureState::default());
+        let mut kept = FeatureStateMap::default();
+        kept.apply(FeatureStateUpdate::for_session_data(Some(LastLocation(
+            "balcony",
+        ))));
+        kept.apply(FeatureStateUpdate::new(Some(StoredLength(1))));
+        kept.replace_account_data(FeatureStateMap::default());
         assert_eq!(kept.get::<StoredLength>(), None);
         assert_eq!(kept.get::<LastLocation>(), Some(&LastLocation("balcony")));
-        let mut recorded = FeatureState::default();
-        recorded.apply(StateUpdate::new(Some(StoredLength(2))));
-        kept.read_again(recorded);
+        let mut recorded = FeatureStateMap::default();
+        recorded.apply(FeatureStateUpdate::new(Some(StoredLength(2))));
+        kept.replace_account_data(recorded);
         assert_eq!(kept.get::<StoredLength>(), Some(&StoredLength(2)));
         assert_eq!(kept.get::<LastLocation>(), Some(&LastLocation("balcony")));
-        kept.apply(StateUpdate::about_sessions(None::<LastLocation>));
+        kept.apply(FeatureStateUpdate::for_session_data(None::<LastLocation>));
         assert_eq!(kept.get::<LastLocation>(), None);
     }
 
@@ -291,37 +308,47 @@ mod tests {
     struct LocationFeature;
 
     impl Feature for LocationFeature {
-        fn spec(&self) -> Spec {
-            Spec::EMPTY
+        fn spec(&self) -> FeatureSpec {
+            FeatureSpec::EMPTY
         }
 
-        fn install(self: Box<Self>, registry: &mut Registry) {
+        fn install(self: Box<Self>, registry: &mut FeatureRegistry) {
             registry.session_data(LastLocation::from_record);
         }
     }
 
     #[test]
     fn session_data_round_trips_and_undecodable_required_data_is_an_error() {
-        let mut registry = Registry::new();
+        let mut registry = FeatureRegistry::new();
         registry.install(Box::new(LocationFeature));
-        let (features, none) = (registry.freeze().unwrap(), crate::Features::default());
-        let mut kept = FeatureState::default();
-        kept.apply(StateUpdate::new(Some(StoredLength(1))));
-        kept.apply(StateUpdate::about_sessions(Some(LastLocation("balcony"))));
-        let mut written = kept.write_down();
+        let (features, none) = (
+            registry.freeze().unwrap(),
+            crate::InstalledFeatures::default(),
+        );
+        let mut kept = FeatureStateMap::default();
+        kept.apply(FeatureStateUpdate::new(Some(StoredLength(1))));
+        kept.apply(FeatureStateUpdate::for_session_data(Some(LastLocation(
+            "balcony",
+        ))));
+        let mut written = kept.serialize_session_data();
         assert_eq!(written.len(), 1, "the store has the rest");
-        let again = features.keep_again(&written).unwrap();
+        let again = features.restore_session_data(&written).unwrap();
         assert_eq!(again.get::<LastLocation>(), Some(&LastLocation("balcony")));
-        assert!(none.keep_again(&written).is_err());
+        assert!(none.restore_session_data(&written).is_err());
         written[0].record.push(0);
-        assert!(features.keep_again(&written).is_err());
-        written[0].needed = false;
+        assert!(features.restore_session_data(&written).is_err());
+        written[0].required = false;
         assert_eq!(
-            features.keep_again(&written).unwrap().get::<LastLocation>(),
+            features
+                .restore_session_data(&written)
+                .unwrap()
+                .get::<LastLocation>(),
             None
         );
         assert_eq!(
-            none.keep_again(&written).unwrap().get::<LastLocation>(),
+            none.restore_session_data(&written)
+                .unwrap()
+                .get::<LastLocation>(),
             None
         );
     }

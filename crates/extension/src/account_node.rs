@@ -2,34 +2,34 @@
 
 use rookery_xml::Element;
 
-use crate::iq::{Answer, IqContext};
+use crate::iq::{IqAnswer, IqContext};
 
 /// Answers service discovery for a node that every account has. Only the account's own sessions may query it.
-pub trait AccountNode: Send + Sync + 'static {
+pub trait OwnerOnlyDiscoNode: Send + Sync + 'static {
     /// The name of the service discovery node.
     fn node(&self) -> &'static str;
 
     /// Answers a disco#info request for the node.
-    fn info(&self, context: IqContext<'_>) -> Answer;
+    fn info(&self, context: IqContext<'_>) -> IqAnswer;
 
     /// Answers a disco#items request for the node.
-    fn items(&self, context: IqContext<'_>) -> Answer;
+    fn items(&self, context: IqContext<'_>) -> IqAnswer;
 }
 
 /// Answers service discovery about per-account nodes, such as PEP nodes, to any sender that has access.
-pub trait AccountNodes: Send + Sync + 'static {
+pub trait AccountDiscoNodes: Send + Sync + 'static {
     /// Lists the nodes visible to the sender, as items of the account.
     fn list(&self, context: &IqContext<'_>) -> Vec<Element>;
 
     /// Answers disco#info. `None` if there is no such node.
-    fn info(&self, node: &str, context: &IqContext<'_>) -> Option<Answer>;
+    fn info(&self, node: &str, context: &IqContext<'_>) -> Option<IqAnswer>;
 
     /// Answers disco#items. `None` if the account has no such node.
-    fn items(&self, node: &str, context: &IqContext<'_>) -> Option<Answer>;
+    fn items(&self, node: &str, context: &IqContext<'_>) -> Option<IqAnswer>;
 }
 
 /// Answers service discovery about nodes of a host.
-pub trait HostNodes: Send + Sync + 'static {
+pub trait HostDiscoNodes: Send + Sync + 'static {
     /// Answers disco#info. `None` if the node is unknown to this handler.
     fn info(&self, node: &str, context: &IqContext<'_>) -> Option<Element>;
 

@@ -7,28 +7,28 @@ use futures_util::future::BoxFuture;
 use rookery_stanza::StanzaError;
 use rookery_xml::Element;
 
-use crate::host::Host;
+use crate::host::VirtualHost;
 use crate::iq::IqMethod;
 
 /// Answers IQ requests of one namespace on streams that are not authenticated yet.
 ///
 /// Unauthenticated streams have strict limits and no JID. The server answers only stanzas that have such a handler.
-pub trait BeforeLogin: Send + Sync + 'static {
+pub trait PreLoginIqHandler: Send + Sync + 'static {
     /// The namespace of the IQ payloads that this handler answers.
     fn namespace(&self) -> &'static str;
 
     /// The stream feature that advertises the handler.
-    fn announcement(&self) -> Element;
+    fn stream_feature(&self) -> Element;
 
     /// Whether the handler is enabled for this host and stream. `secure` is true on an encrypted stream.
-    fn is_open(&self, host: &Host, secure: bool) -> bool;
+    fn is_enabled(&self, host: &VirtualHost, secure: bool) -> bool;
 
     /// Answers one request. `peer` is the client's socket address, which identifies its connection.
     fn handle(
         &self,
         method: IqMethod,
         payload: Element,
-        host: &Arc<Host>,
+        host: &Arc<VirtualHost>,
         peer: SocketAddr,
     ) -> BoxFuture<'static, Result<Option<Element>, StanzaError>>;
 }

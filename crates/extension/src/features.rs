@@ -8,65 +8,65 @@ use std::sync::Arc;
 
 use futures_util::FutureExt;
 use rookery_stanza::{BareJid, Condition, Jid, Stanza, StanzaError};
-use rookery_storage::{Datum, StoreError};
+use rookery_storage::{AccountRecord, StoreError};
 use rookery_xml::Element;
 
-use crate::account::{AccountView, FeatureState, StateUpdate};
-use crate::account_node::{AccountNode, AccountNodes, HostNodes};
-use crate::archiving::Archiving;
-use crate::before_login::BeforeLogin;
+use crate::account::{AccountView, FeatureStateMap, FeatureStateUpdate};
+use crate::account_node::{AccountDiscoNodes, HostDiscoNodes, OwnerOnlyDiscoNode};
+use crate::archiving::ArchivingPolicy;
+use crate::before_login::PreLoginIqHandler;
 use crate::command::AdHocCommand;
-use crate::filter::{StanzaFilter, Verdict};
-use crate::host::Host;
-use crate::host_handler::HostHandler;
-use crate::iq::{Answer, ErasedIqHandler, IqContext};
-use crate::order::Order;
-use crate::session_data::SerializedState;
-use crate::session_events::{PresenceEvent, SessionEvents};
+use crate::filter::{FilterVerdict, StanzaFilter};
+use crate::host::VirtualHost;
+use crate::host_handler::HostStanzaHandler;
+use crate::iq::{ErasedIqHandler, IqAnswer, IqContext};
+use crate::order::FeatureAction;
+use crate::session_data::SerializedSessionData;
+use crate::session_events::{PresenceEvent, SessionEventHandler};
 use crate::sessions::SessionView;
-use crate::spec::Spec;
-use crate::stream_feature::{Stage, StreamFeature};
+use crate::spec::FeatureSpec;
+use crate::stream_feature::{StreamFeature, StreamFeatureStage};
 use crate::waiting::{WaitingMessage, WaitingMessageHandler};
 
 /// All installed features. Cheap to clone.
 #[derive(Clone, Default)]
-pub struct Features {
+pub struct InstalledFeatures {
     pub(crate) inner: Arc<InstalledHandlers>,
 }
 
 /// The handlers that features have registered.
 #[derive(Default)]
 pub(crate) struct InstalledHandlers {
-    pub(crate) specs: Vec<Spec>,
+    pub(crate) specs: Vec<FeatureSpec>,
     pub(crate) iq: HashMap<(&'static str, &'static str), Box<dyn ErasedIqHandler>>,
     pub(crate) stream: Vec<Box<dyn StreamFeature>>,
-    pub(crate) before_login: Vec<Box<dyn BeforeLogin>>,
+    pub(crate) before_login: Vec<Box<dyn PreLoginIqHandler>>,
     pub(crate) filters: Vec<Box<dyn StanzaFilter>>,
-    pub(crate) events: Vec<Box<dyn SessionEvents>>,
-    pub(crate) host: Vec<Box<dyn HostHandler>>,
-    pub(crate) archiving: Vec<Box<dyn Archiving>>,
-    pub(crate) account_nodes: Vec<Box<dyn AccountNode>>,
-    pub(crate) own_nodes: Vec<Box<dyn AccountNodes>>,
-    pub(crate) host_nodes: Vec<Box<dyn HostNodes>>,
+    pub(crate) events: Vec<Box<dyn SessionEventHandler>>,
+    pub(crate) host: Vec<Box<dyn HostStanzaHandler>>,
+    pub(crate) archiving: Vec<Box<dyn ArchivingPolicy>>,
+    pub(crate) account_nodes: Vec<Box<dyn OwnerOnlyDiscoNode>>,
+    pub(crate) per_account_nodes: Vec<Box<dyn AccountDiscoNodes>>,
+    pub(crate) host_nodes: Vec<Box<dyn HostDiscoNodes>>,
     pub(crate) commands: Vec<Box<dyn AdHocCommand>>,
-    pub(crate) waiting: Vec<Box<dyn WaitingMessageHandler>>,
-    pub(crate) kinds: Vec<&'static str>,
-    pub(crate) readers: Vec<AccountDataReader>,
-    pub(crate) records: HashMap<&'static str, SessionDataReader>,
+    pub(crate) waiting_message_handlers: Vec<Box<dyn WaitingMessageHandler>>,
+    pub(crate) account_data_kinds: Vec<&'static str>,
+    pub(crate) account_data_readers: Vec<AccountDataReader>,
+    pub(crate) session_data_readers: HashMap<&'static str, SessionDataReader>,
 }
 
 /// Builds a feature's account data from the records of its kind.
-pub(crate) type AccountDataReader = fn(&[Datum]) -> Result<StateUpdate, StoreError>;
+pub(crate) type AccountDataReader = fn(&[AccountRecord]) -> Result<FeatureStateUpdate, StoreError>;
 
 /// Deserialises a feature's session data.
 pub(crate) type SessionDataReader =
-    Box<dyn Fn(&[u8]) -> Result<StateUpdate, StoreError> + Send + Sync>;
+    Box<dyn Fn(&[u8]) -> Result<FeatureStateUpdate, StoreError> + Send + Sync>;
 
-// === impl Features ===
+// === impl InstalledFeatures ===
 
-impl Features {
+impl InstalledFeatures {
     /// The specs of the installed features, in order.
-    pub fn specs(&self) -> &[Spec] {
+    pub fn specs(&self) -> &[FeatureSpec] {
         &self.inner.specs
     }
 
@@ -74,28 +74,28 @@ impl Features {
     /// addressee.
     ///
     /// If the handler panics, the requester gets `internal-server-error`.
-    pub fn answer(&self, payload: &Element, context: IqContext<'_>) -> Option<Answer> {
+    pub fn answer(&self, payload: &Element, context: IqContext<'_>) -> Option<IqAnswer> {
         let handler = self.inner.iq.get(&(payload.namespace(), payload.name()))?;
         let answer = AssertUnwindSafe(|| handler.handle(payload, context));
         catch_unwind(answer).map_or_else(
-            |panic| Some(Answer::Now(failed(panic))),
-            |answer| answer.map(contained),
+            |panic| Some(IqAnswer::Now(panic_error(panic))),
+            |answer| answer.map(catch_panics),
         )
     }
 
     /// The service discovery handler for the owner-only account node with this name.
-    pub fn account_node(&self, node: &str) -> Option<&dyn AccountNode> {
+    pub fn account_node(&self, node: &str) -> Option<&dyn OwnerOnlyDiscoNode> {
         let mut nodes = self.inner.account_nodes.iter().map(AsRef::as_ref);
         nodes.find(|known| known.node() == node)
     }
 
     /// The service discovery handlers for per-account nodes.
-    pub fn nodes_of_accounts(&self) -> impl Iterator<Item = &dyn AccountNodes> {
-        self.inner.own_nodes.iter().map(AsRef::as_ref)
+    pub fn nodes_of_accounts(&self) -> impl Iterator<Item = &dyn AccountDiscoNodes> {
+        self.inner.per_account_nodes.iter().map(AsRef::as_ref)
     }
 
     /// The service discovery handlers for host nodes.
-    pub fn nodes_of_hosts(&self) -> impl Iterator<Item = &dyn HostNodes> {
+    pub fn nodes_of_hosts(&self) -> impl Iterator<Item = &dyn HostDiscoNodes> {
         self.inner.host_nodes.iter().map(AsRef::as_ref)
     }
 
@@ -110,7 +110,7 @@ impl Features {
     }
 
     /// The elements to announce among the stream features.
-    pub fn stream_features(&self, stage: Stage, host: &Host) -> Vec<Element> {
+    pub fn stream_features(&self, stage: StreamFeatureStage, host: &VirtualHost) -> Vec<Element> {
         let features = self.inner.stream.iter();
         features
             .filter_map(|feature| feature.advertise(stage, host, self))
@@ -119,19 +119,27 @@ impl Features {
 }
 
 /// Hooks that the home of an account calls.
-impl Features {
+impl InstalledFeatures {
     /// The kinds of stored records that must be loaded with an account to build its feature state.
     pub fn data_kinds(&self) -> &[&'static str] {
-        &self.inner.kinds
+        &self.inner.account_data_kinds
     }
 
     /// Builds the feature state of an account from its records.
     ///
     /// # Errors
     /// A record cannot be read.
-    pub fn keep(&self, records: &[Datum]) -> Result<FeatureState, StoreError> {
-        let mut kept = FeatureState::default();
-        for (kind, read) in self.inner.kinds.iter().zip(&self.inner.readers) {
+    pub fn load_account_data(
+        &self,
+        records: &[AccountRecord],
+    ) -> Result<FeatureStateMap, StoreError> {
+        let mut kept = FeatureStateMap::default();
+        for (kind, read) in self
+            .inner
+            .account_data_kinds
+            .iter()
+            .zip(&self.inner.account_data_readers)
+        {
             let mut of_kind = records.chunk_by(|one, other| one.kind == other.kind);
             let mine = of_kind
                 .find(|records| records.first().is_some_and(|datum| datum.kind == *kind))
@@ -150,11 +158,14 @@ impl Features {
     ///
     /// # Errors
     /// Required session data cannot be read. The session must be closed, because a filter depends on that data.
-    pub fn keep_again(&self, written: &[SerializedState]) -> Result<FeatureState, StoreError> {
-        let mut kept = FeatureState::default();
+    pub fn restore_session_data(
+        &self,
+        written: &[SerializedSessionData],
+    ) -> Result<FeatureStateMap, StoreError> {
+        let mut kept = FeatureStateMap::default();
         for it in written {
             let corrupt = |why: &str| Err(StoreError::Corrupt(format!("{}: {why}", it.name)));
-            let read = match self.inner.records.get(&*it.name) {
+            let read = match self.inner.session_data_readers.get(&*it.name) {
                 Some(read) => {
                     catch_unwind(AssertUnwindSafe(|| read(&it.record))).unwrap_or_else(|_| {
                         corrupt("the feature panicked while decoding its session data")
@@ -164,7 +175,7 @@ impl Features {
             };
             match read {
                 Ok(keep) => kept.apply(keep),
-                Err(error) if it.needed => return Err(error),
+                Err(error) if it.required => return Err(error),
                 Err(error) => {
                     tracing::debug!(%error, "unreadable session data of a feature dropped");
                 }
@@ -174,34 +185,34 @@ impl Features {
     }
 
     /// Runs the filters on a stanza that a client of the account sent.
-    pub fn outbound(&self, stanza: &mut Stanza, account: AccountView<'_>) -> Verdict {
-        self.ask_filters(|filter| filter.outbound(stanza, account))
+    pub fn outbound(&self, stanza: &mut Stanza, account: AccountView<'_>) -> FilterVerdict {
+        self.run_filters(|filter| filter.outbound(stanza, account))
     }
 
     /// Runs the filters on a stanza for the account.
-    pub fn inbound(&self, stanza: &mut Stanza, account: AccountView<'_>) -> Verdict {
-        self.ask_filters(|filter| filter.inbound(stanza, account))
+    pub fn inbound(&self, stanza: &mut Stanza, account: AccountView<'_>) -> FilterVerdict {
+        self.run_filters(|filter| filter.inbound(stanza, account))
     }
 
     /// Whether any filter needs to check this stanza for each session separately, through
-    /// [`reaches`](Self::reaches). If a filter panics, the result is true.
-    pub fn judges_sessions(&self, stanza: &Stanza, account: AccountView<'_>) -> bool {
+    /// [`allows_delivery`](Self::reaches). If a filter panics, the result is true.
+    pub fn filters_per_session(&self, stanza: &Stanza, account: AccountView<'_>) -> bool {
         self.inner.filters.iter().any(|filter| {
-            let asked = || filter.judges_sessions(stanza, account);
+            let asked = || filter.filters_per_session(stanza, account);
             catch_unwind(AssertUnwindSafe(asked)).unwrap_or(true)
         })
     }
 
     /// Whether a message or presence to the bare JID may be delivered to `session`, or with `None`, be stored
     /// offline. If a filter panics, the result is false.
-    pub fn reaches(
+    pub fn allows_delivery(
         &self,
         stanza: &Stanza,
         session: Option<SessionView<'_>>,
         account: AccountView<'_>,
     ) -> bool {
         self.inner.filters.iter().all(|filter| {
-            let asked = || filter.reaches(stanza, session, account);
+            let asked = || filter.allows_delivery(stanza, session, account);
             catch_unwind(AssertUnwindSafe(asked)).unwrap_or(false)
         })
     }
@@ -215,9 +226,14 @@ impl Features {
     }
 
     /// Whether the account's messages with this address are archived. Any feature can veto.
-    pub fn archives(&self, contact: &Jid, host: &Host, account: AccountView<'_>) -> bool {
+    pub fn should_archive(
+        &self,
+        contact: &Jid,
+        host: &VirtualHost,
+        account: AccountView<'_>,
+    ) -> bool {
         self.inner.archiving.iter().all(|archiving| {
-            let asked = || archiving.archives(contact, host, account);
+            let asked = || archiving.should_archive(contact, host, account);
             catch_unwind(AssertUnwindSafe(asked)).unwrap_or(false)
         })
     }
@@ -232,84 +248,112 @@ impl Features {
     }
 
     /// Runs the filters in order, and returns the first verdict that drops or bounces the stanza.
-    fn ask_filters(&self, mut ask: impl FnMut(&dyn StanzaFilter) -> Verdict) -> Verdict {
+    fn run_filters(
+        &self,
+        mut ask: impl FnMut(&dyn StanzaFilter) -> FilterVerdict,
+    ) -> FilterVerdict {
         for filter in &self.inner.filters {
             let asked = AssertUnwindSafe(|| ask(&**filter));
             let verdict = catch_unwind(asked)
-                .unwrap_or_else(|_| Verdict::Refuse(Condition::InternalServerError.into()));
-            if verdict != Verdict::Pass {
+                .unwrap_or_else(|_| FilterVerdict::Refuse(Condition::InternalServerError.into()));
+            if verdict != FilterVerdict::Pass {
                 return verdict;
             }
         }
-        Verdict::Pass
+        FilterVerdict::Pass
     }
 
     /// Notifies the features of a presence broadcast, and returns the actions that they request.
-    pub fn presence(&self, event: PresenceEvent<'_>, account: AccountView<'_>) -> Vec<Order> {
-        self.react(|events| events.presence(event, account))
+    pub fn on_presence(
+        &self,
+        event: PresenceEvent<'_>,
+        account: AccountView<'_>,
+    ) -> Vec<FeatureAction> {
+        self.dispatch_session_event(|events| events.on_presence(event, account))
     }
 
     /// Notifies the features of presence or an IQ result from a remote subscriber's client, and returns their actions.
-    pub fn heard_from_contact(&self, stanza: &Stanza, account: AccountView<'_>) -> Vec<Order> {
-        self.react(|events| events.heard_from_contact(stanza, account))
+    pub fn on_remote_contact_stanza(
+        &self,
+        stanza: &Stanza,
+        account: AccountView<'_>,
+    ) -> Vec<FeatureAction> {
+        self.dispatch_session_event(|events| events.on_remote_contact_stanza(stanza, account))
     }
 
     /// Notifies the features of a client's reply to a feature's IQ, and returns the actions that they request.
-    pub fn answered(
+    pub fn on_client_reply(
         &self,
         session: &Jid,
         tag: &str,
         answer: &Result<Option<Element>, StanzaError>,
         account: AccountView<'_>,
-    ) -> Vec<Order> {
-        self.react(|events| events.answered(session, tag, answer, account))
+    ) -> Vec<FeatureAction> {
+        self.dispatch_session_event(|events| events.on_client_reply(session, tag, answer, account))
     }
 
     /// Notifies the features of a client's newly discovered capabilities, and returns the actions that they request.
-    pub fn learned(
+    pub fn on_features_discovered(
         &self,
         session: &Jid,
         features: &[Box<str>],
         account: AccountView<'_>,
-    ) -> Vec<Order> {
-        self.react(|events| events.learned(session, features, account))
+    ) -> Vec<FeatureAction> {
+        self.dispatch_session_event(|events| {
+            events.on_features_discovered(session, features, account)
+        })
     }
 
     /// The messages to send to a new presence subscriber.
-    pub fn admitted(&self, contact: &Jid, account: AccountView<'_>) -> Vec<Stanza> {
-        self.react(|events| events.admitted(contact, account))
+    pub fn on_subscriber_approved(&self, contact: &Jid, account: AccountView<'_>) -> Vec<Stanza> {
+        self.dispatch_session_event(|events| events.on_subscriber_approved(contact, account))
     }
 
     /// Notifies the features that a client's stanza is about to go to another server, and returns their actions.
-    pub fn sent_to_other_server(&self, stanza: &Stanza, account: AccountView<'_>) -> Vec<Order> {
-        self.react(|events| events.sent_to_other_server(stanza, account))
+    pub fn on_send_to_remote(
+        &self,
+        stanza: &Stanza,
+        account: AccountView<'_>,
+    ) -> Vec<FeatureAction> {
+        self.dispatch_session_event(|events| events.on_send_to_remote(stanza, account))
     }
 
     /// Offers a presence probe to the features, and returns the actions of the first that understands its payload.
-    pub fn probed(&self, probe: &Stanza, account: AccountView<'_>) -> Option<Vec<Order>> {
+    pub fn on_probe(&self, probe: &Stanza, account: AccountView<'_>) -> Option<Vec<FeatureAction>> {
         let mut events = self.inner.events.iter();
         events.find_map(|events| {
-            let asked = AssertUnwindSafe(|| events.probed(probe, account));
+            let asked = AssertUnwindSafe(|| events.on_probe(probe, account));
             catch_unwind(asked).unwrap_or_default()
         })
     }
 
     /// Offers a subscription request to the features, and returns the actions of the first that finds it pre-approved.
-    pub fn requested(&self, request: &Stanza, account: AccountView<'_>) -> Option<Vec<Order>> {
+    pub fn on_subscription_request(
+        &self,
+        request: &Stanza,
+        account: AccountView<'_>,
+    ) -> Option<Vec<FeatureAction>> {
         let mut events = self.inner.events.iter();
         events.find_map(|events| {
-            let asked = AssertUnwindSafe(|| events.requested(request, account));
+            let asked = AssertUnwindSafe(|| events.on_subscription_request(request, account));
             catch_unwind(asked).unwrap_or_default()
         })
     }
 
     /// Notifies the features that another account was removed, and returns the actions that they request.
-    pub fn removed(&self, somebody: &BareJid, account: AccountView<'_>) -> Vec<Order> {
-        self.react(|events| events.removed(somebody, account))
+    pub fn on_account_removed(
+        &self,
+        somebody: &BareJid,
+        account: AccountView<'_>,
+    ) -> Vec<FeatureAction> {
+        self.dispatch_session_event(|events| events.on_account_removed(somebody, account))
     }
 
     /// Collects the results of all session event handlers, and skips those that panic.
-    fn react<T>(&self, ask: impl Fn(&dyn SessionEvents) -> Vec<T>) -> Vec<T> {
+    fn dispatch_session_event<T>(
+        &self,
+        ask: impl Fn(&dyn SessionEventHandler) -> Vec<T>,
+    ) -> Vec<T> {
         let events = self.inner.events.iter();
         events
             .flat_map(|events| {
@@ -319,29 +363,40 @@ impl Features {
     }
 
     /// Notifies the features of messages that have reached no actively used client, and returns their actions.
-    pub fn waits(&self, messages: &[WaitingMessage<'_>], account: AccountView<'_>) -> Vec<Order> {
-        self.call(|waiting| waiting.waits(messages, account))
+    pub fn on_messages_waiting(
+        &self,
+        messages: &[WaitingMessage<'_>],
+        account: AccountView<'_>,
+    ) -> Vec<FeatureAction> {
+        self.dispatch_to_waiting_handlers(|waiting| waiting.on_messages_waiting(messages, account))
     }
 
     /// Notifies the features that a session in MUC rooms ended because it was not resumed, and returns their actions.
-    pub fn expired(&self, session: &Jid, account: AccountView<'_>) -> Vec<Order> {
-        self.call(|waiting| waiting.expired(session, account))
+    pub fn on_session_expired(
+        &self,
+        session: &Jid,
+        account: AccountView<'_>,
+    ) -> Vec<FeatureAction> {
+        self.dispatch_to_waiting_handlers(|waiting| waiting.on_session_expired(session, account))
     }
 
     /// Notifies the features of an IQ reply to the account, such as from a push service, and returns their actions.
-    pub fn answered_from_outside(
+    pub fn on_iq_reply(
         &self,
         from: &Jid,
         id: &str,
         answer: Result<(), &StanzaError>,
         account: AccountView<'_>,
-    ) -> Vec<Order> {
-        self.call(|waiting| waiting.answered(from, id, answer, account))
+    ) -> Vec<FeatureAction> {
+        self.dispatch_to_waiting_handlers(|waiting| waiting.on_iq_reply(from, id, answer, account))
     }
 
     /// Collects the actions of all handlers for waiting messages, and skips the handlers that panic.
-    fn call(&self, ask: impl Fn(&dyn WaitingMessageHandler) -> Vec<Order>) -> Vec<Order> {
-        let waiting = self.inner.waiting.iter();
+    fn dispatch_to_waiting_handlers(
+        &self,
+        ask: impl Fn(&dyn WaitingMessageHandler) -> Vec<FeatureAction>,
+    ) -> Vec<FeatureAction> {
+        let waiting = self.inner.waiting_message_handlers.iter();
         waiting
             .flat_map(|waiting| {
                 catch_unwind(AssertUnwindSafe(|| ask(&**waiting))).unwrap_or_default()
@@ -351,10 +406,10 @@ impl Features {
 
     /// Handles a client's stanza to a host. Returns the stanzas to send in its place or an error; `None` if no
     /// handler understands it.
-    pub fn to_host(
+    pub fn handle_client_stanza_to_host(
         &self,
         stanza: &Stanza,
-        host: &Arc<Host>,
+        host: &Arc<VirtualHost>,
         account: AccountView<'_>,
     ) -> Option<Result<Vec<Stanza>, StanzaError>> {
         self.inner.host.iter().find_map(|handler| {
@@ -366,7 +421,11 @@ impl Features {
 
     /// Handles a message to a host from another server or a component. Returns the messages to send in its place, if
     /// a handler understands it.
-    pub fn received_at_host(&self, message: &Stanza, host: &Arc<Host>) -> Option<Vec<Stanza>> {
+    pub fn handle_external_message_to_host(
+        &self,
+        message: &Stanza,
+        host: &Arc<VirtualHost>,
+    ) -> Option<Vec<Stanza>> {
         self.inner.host.iter().find_map(|handler| {
             let received = AssertUnwindSafe(|| handler.receive(message, host));
             catch_unwind(received).unwrap_or_default()
@@ -374,63 +433,67 @@ impl Features {
     }
 
     /// The pre-authentication handler for this namespace on a host.
-    pub fn before_login(
+    pub fn pre_login_handler(
         &self,
         namespace: &str,
-        host: &Host,
+        host: &VirtualHost,
         secure: bool,
-    ) -> Option<&dyn BeforeLogin> {
-        self.open_before_login(host, secure)
+    ) -> Option<&dyn PreLoginIqHandler> {
+        self.enabled_pre_login_handlers(host, secure)
             .find(|handler| handler.namespace() == namespace)
     }
 
     /// The stream features that advertise the pre-authentication handlers of a host.
-    pub fn announced_before_login(&self, host: &Host, secure: bool) -> Vec<Element> {
-        self.open_before_login(host, secure)
-            .map(BeforeLogin::announcement)
+    pub fn pre_login_stream_features(&self, host: &VirtualHost, secure: bool) -> Vec<Element> {
+        self.enabled_pre_login_handlers(host, secure)
+            .map(PreLoginIqHandler::stream_feature)
             .collect()
     }
 
-    fn open_before_login(
+    fn enabled_pre_login_handlers(
         &self,
-        host: &Host,
+        host: &VirtualHost,
         secure: bool,
-    ) -> impl Iterator<Item = &dyn BeforeLogin> {
+    ) -> impl Iterator<Item = &dyn PreLoginIqHandler> {
         let handlers = self.inner.before_login.iter().map(AsRef::as_ref);
-        handlers.filter(move |handler| handler.is_open(host, secure))
+        handlers.filter(move |handler| handler.is_enabled(host, secure))
     }
 }
 
 /// The error for a request whose handler panicked. The panic was logged where it happened.
-fn failed(_: Box<dyn Any + Send>) -> Result<Option<Element>, StanzaError> {
+fn panic_error(_: Box<dyn Any + Send>) -> Result<Option<Element>, StanzaError> {
     Err(StanzaError::new(Condition::InternalServerError))
 }
 
 /// Wraps an answer so that a panic in its asynchronous part is answered with `internal-server-error`.
-fn contained(answer: Answer) -> Answer {
+fn catch_panics(answer: IqAnswer) -> IqAnswer {
     match answer {
-        Answer::Now(_) => answer,
-        Answer::Later(future) => {
+        IqAnswer::Now(_) => answer,
+        IqAnswer::Later(future) => {
             let caught = AssertUnwindSafe(future).catch_unwind();
-            Answer::Later(caught.map(|answer| answer.unwrap_or_else(failed)).boxed())
+            IqAnswer::Later(
+                caught
+                    .map(|answer| answer.unwrap_or_else(panic_error))
+                    .boxed(),
+            )
         }
-        Answer::Ordered(future) => {
+        IqAnswer::Ordered(future) => {
             let caught = AssertUnwindSafe(future).catch_unwind();
             let outcome =
-                caught.map(|outcome| outcome.unwrap_or_else(|panic| failed(panic).into()));
-            Answer::Ordered(outcome.boxed())
+                caught.map(|outcome| outcome.unwrap_or_else(|panic| panic_error(panic).into()));
+            IqAnswer::Ordered(outcome.boxed())
         }
-        Answer::Results(results) => Answer::Results(results.contained(failed)),
-        Answer::Offline(answer) => Answer::Offline(Box::new(|offline| {
+        IqAnswer::Results(results) => IqAnswer::Results(results.catch_panics(panic_error)),
+        IqAnswer::Offline(answer) => IqAnswer::Offline(Box::new(|offline| {
             let caught = catch_unwind(AssertUnwindSafe(|| answer(offline)));
-            caught.map_or_else(|panic| Answer::Now(failed(panic)), contained)
+            caught.map_or_else(|panic| IqAnswer::Now(panic_error(panic)), catch_panics)
         })),
     }
 }
 
-impl fmt::Debug for Features {
+impl fmt::Debug for InstalledFeatures {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Features")
+        f.debug_struct("InstalledFeatures")
             .field("installed", &self.inner.specs.len())
             .finish_non_exhaustive()
     }

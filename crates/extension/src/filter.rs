@@ -7,7 +7,7 @@ use crate::sessions::SessionView;
 
 /// A filter's decision about a stanza.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum FilterVerdict {
     /// Pass the stanza on, with the filter's changes.
     Pass,
     /// Drop the stanza silently.
@@ -21,25 +21,25 @@ pub enum Verdict {
 /// A filter that panics fails closed: the stanza is refused with `internal-server-error`.
 pub trait StanzaFilter: Send + Sync + 'static {
     /// Filters a stanza from a client of the account, after `from` is stamped and before routing.
-    fn outbound(&self, _stanza: &mut Stanza, _account: AccountView<'_>) -> Verdict {
-        Verdict::Pass
+    fn outbound(&self, _stanza: &mut Stanza, _account: AccountView<'_>) -> FilterVerdict {
+        FilterVerdict::Pass
     }
 
     /// Filters a stanza to the account's bare or full JID before it is delivered or stored, including those from its
     /// own clients.
-    fn inbound(&self, _stanza: &mut Stanza, _account: AccountView<'_>) -> Verdict {
-        Verdict::Pass
+    fn inbound(&self, _stanza: &mut Stanza, _account: AccountView<'_>) -> FilterVerdict {
+        FilterVerdict::Pass
     }
 
     /// Whether the filter checks this message or presence to the bare JID for each session separately. If so,
-    /// [`inbound`](Self::inbound) must pass the stanza, and [`reaches`](Self::reaches) decides.
-    fn judges_sessions(&self, _stanza: &Stanza, _account: AccountView<'_>) -> bool {
+    /// [`inbound`](Self::inbound) must pass the stanza, and [`allows_delivery`](Self::reaches) decides.
+    fn filters_per_session(&self, _stanza: &Stanza, _account: AccountView<'_>) -> bool {
         false
     }
 
     /// Whether a message or presence to the bare JID may be delivered to the session, or with `None`, be stored
     /// offline. Called only if some filter asked to check the stanza per session.
-    fn reaches(
+    fn allows_delivery(
         &self,
         _stanza: &Stanza,
         _session: Option<SessionView<'_>>,

@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use rookery_stanza::{BareJid, Jid};
 
-use crate::privileges::Privileges;
+use crate::privileges::ComponentPrivileges;
 
 /// The purpose of a host's contact address (XEP-0157).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum ContactKind {
+pub enum ContactAddressKind {
     /// Reports of abuse.
     Abuse,
     /// The server's administrators.
@@ -28,14 +28,14 @@ pub enum ContactKind {
 
 /// The contact addresses of a host (XEP-0157).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Contacts {
+pub struct HostContactAddresses {
     /// URIs by purpose.
-    pub addresses: BTreeMap<ContactKind, Vec<String>>,
+    pub addresses: BTreeMap<ContactAddressKind, Vec<String>>,
 }
 
 /// A host's settings for HTTP file upload (XEP-0363).
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Uploads {
+pub struct HostUploadSettings {
     /// The maximum size of a file.
     pub max_file_bytes: u64,
     /// The public URL of the HTTP listener, which is the prefix of all file URLs.
@@ -44,11 +44,11 @@ pub struct Uploads {
 
 /// A virtual host and its settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Host {
+pub struct VirtualHost {
     /// The host's JID, which consists of only the domain.
     pub jid: BareJid,
     /// The contact addresses of the host's operator (XEP-0157).
-    pub contacts: Contacts,
+    pub contacts: HostContactAddresses,
     /// Whether anonymous login is allowed (RFC 4505).
     pub anonymous: bool,
     /// Whether anonymous logins may send stanzas to other servers (XEP-0175).
@@ -66,30 +66,30 @@ pub struct Host {
     /// URIs of outage status documents (XEP-0455).
     pub outages: Vec<String>,
     /// The host's file upload settings, if uploads are enabled.
-    pub uploads: Option<Uploads>,
-    /// The component domains that the host lists in service discovery (XEP-0030 §4): see [`Hosts::with_components`].
+    pub uploads: Option<HostUploadSettings>,
+    /// The component domains that the host lists in service discovery (XEP-0030 §4): see [`VirtualHosts::with_components`].
     pub components: Vec<String>,
     /// The privileges that components have over the host's accounts, by component domain (XEP-0356).
-    pub privileged: BTreeMap<String, Privileges>,
+    pub privileged: BTreeMap<String, ComponentPrivileges>,
 }
 
 /// All virtual hosts of the server, and the domains of its components. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub struct Hosts {
-    by_name: Arc<BTreeMap<String, Arc<Host>>>,
+pub struct VirtualHosts {
+    by_name: Arc<BTreeMap<String, Arc<VirtualHost>>>,
     components: Arc<BTreeSet<String>>,
     /// Whether federation is on, so that all unknown domains are remote.
-    has_others: bool,
+    federation_enabled: bool,
 }
 
-// === impl Host ===
+// === impl VirtualHost ===
 
-impl Host {
+impl VirtualHost {
     /// Creates a host with all optional features off.
     pub fn new(jid: BareJid) -> Self {
         Self {
             jid,
-            contacts: Contacts::default(),
+            contacts: HostContactAddresses::default(),
             anonymous: false,
             anonymous_federation: false,
             registration: false,
@@ -105,7 +105,7 @@ impl Host {
     }
 
     /// The privileges of `from`, if it is a privileged component (XEP-0356).
-    pub fn privileges(&self, from: &Jid) -> Option<&Privileges> {
+    pub fn privileges(&self, from: &Jid) -> Option<&ComponentPrivileges> {
         let is_component = from.local().is_none() && from.is_bare();
         self.privileged.get(from.domain()).filter(|_| is_component)
     }
@@ -116,23 +116,26 @@ impl Host {
     }
 }
 
-// === impl Hosts ===
+// === impl VirtualHosts ===
 
-impl Hosts {
+impl VirtualHosts {
     /// Indexes `hosts` by their domains.
-    pub fn new(hosts: impl IntoIterator<Item = Host>) -> Self {
-        let named = |host: Host| (host.name().to_owned(), Arc::new(host));
+    pub fn new(hosts: impl IntoIterator<Item = VirtualHost>) -> Self {
+        let named = |host: VirtualHost| (host.name().to_owned(), Arc::new(host));
         Self {
             by_name: Arc::new(hosts.into_iter().map(named).collect()),
             components: Arc::default(),
-            has_others: false,
+            federation_enabled: false,
         }
     }
 
     /// Sets whether federation is on, so that all unknown domains are remote.
     #[must_use]
-    pub fn with_other_servers(self, has_others: bool) -> Self {
-        Self { has_others, ..self }
+    pub fn with_federation(self, has_others: bool) -> Self {
+        Self {
+            federation_enabled: has_others,
+            ..self
+        }
     }
 
     /// Adds the normalised domains of components (XEP-0114), connected or not.
@@ -148,36 +151,36 @@ impl Hosts {
         };
         let is_everybodys =
             |domain: &String| !self.iter().any(|host| is_below(domain, host.name()));
-        let told = |host: &Host| {
+        let told = |host: &VirtualHost| {
             let told = components.iter();
             told.filter(|domain| is_below(domain, host.name()) || is_everybodys(domain))
                 .cloned()
                 .collect()
         };
         let by_name = self.by_name.iter().map(|(name, host)| {
-            let host = Host {
+            let host = VirtualHost {
                 components: told(host),
-                ..Host::clone(host)
+                ..VirtualHost::clone(host)
             };
             (name.clone(), Arc::new(host))
         });
         Self {
             by_name: Arc::new(by_name.collect()),
             components: Arc::new(components),
-            has_others: self.has_others,
+            federation_enabled: self.federation_enabled,
         }
     }
 
     /// Grants each component its privileges over the accounts of the hosts that list it in service discovery.
     #[must_use]
-    pub fn with_privileges(self, privileges: &BTreeMap<String, Privileges>) -> Self {
+    pub fn with_privileges(self, privileges: &BTreeMap<String, ComponentPrivileges>) -> Self {
         let by_name = self.by_name.iter().map(|(name, host)| {
             let own = privileges
                 .iter()
                 .filter(|(it, _)| host.components.contains(it));
-            let host = Host {
+            let host = VirtualHost {
                 privileged: own.map(|(name, it)| (name.clone(), it.clone())).collect(),
-                ..Host::clone(host)
+                ..VirtualHost::clone(host)
             };
             (name.clone(), Arc::new(host))
         });
@@ -189,7 +192,7 @@ impl Hosts {
 
     /// Whether this normalised domain belongs to a component or, if federation is on, to a remote server.
     pub fn is_component(&self, domain: &str) -> bool {
-        if self.has_others {
+        if self.federation_enabled {
             return !self.by_name.contains_key(domain);
         }
         // Most servers have no components, so skip the lookup.
@@ -197,17 +200,17 @@ impl Hosts {
     }
 
     /// Whether a normalised domain is one of this server's hosts or components.
-    pub fn serve(&self, domain: &str) -> bool {
+    pub fn is_local_domain(&self, domain: &str) -> bool {
         self.by_name.contains_key(domain) || self.components.contains(domain)
     }
 
     /// Looks up the virtual host for a normalised domain.
-    pub fn get(&self, domain: &str) -> Option<&Arc<Host>> {
+    pub fn get(&self, domain: &str) -> Option<&Arc<VirtualHost>> {
         self.by_name.get(domain)
     }
 
     /// All hosts, sorted by name.
-    pub fn iter(&self) -> impl Iterator<Item = &Arc<Host>> {
+    pub fn iter(&self) -> impl Iterator<Item = &Arc<VirtualHost>> {
         self.by_name.values()
     }
 }
@@ -218,10 +221,10 @@ mod tests {
 
     #[test]
     fn a_host_lists_its_own_components_and_those_under_no_host() {
-        let hosts =
-            ["example.com", "example.org"].map(|name| Host::new(BareJid::parse(name).unwrap()));
+        let hosts = ["example.com", "example.org"]
+            .map(|name| VirtualHost::new(BareJid::parse(name).unwrap()));
         let components = ["irc.example.com", "bot.example.net", "notexample.org"];
-        let hosts = Hosts::new(hosts).with_components(components.map(str::to_owned));
+        let hosts = VirtualHosts::new(hosts).with_components(components.map(str::to_owned));
         let listed = |name: &str| hosts.get(name).unwrap().components.clone();
         assert_eq!(
             listed("example.com"),

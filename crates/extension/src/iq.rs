@@ -5,14 +5,14 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use rookery_stanza::{BareJid, Condition, Jid, StanzaError};
-use rookery_storage::message_log::Header;
+use rookery_storage::message_log::MessageRowHeader;
 use rookery_xml::Element;
 
 use crate::account::AccountView;
-use crate::features::Features;
-use crate::host::Host;
-use crate::order::Outcome;
-use crate::results::ResultStream;
+use crate::features::InstalledFeatures;
+use crate::host::VirtualHost;
+use crate::order::IqOutcome;
+use crate::results::ResultMessageStream;
 
 /// The type of an IQ request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,7 +25,7 @@ pub enum IqMethod {
 
 /// The sender's relation to the addressed account, from closest to most distant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Relation {
+pub enum SenderRelation {
     /// A session of the account itself.
     Own,
     /// A contact that is allowed to see the account's presence.
@@ -36,22 +36,22 @@ pub enum Relation {
 
 /// The entity that a request is addressed to.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Addressee {
+pub enum IqAddressee {
     /// The host itself.
     Host,
     /// An account, on whose behalf the server answers.
-    Account(BareJid, Relation),
+    Account(BareJid, SenderRelation),
 }
 
 /// The addressees that a handler answers for. Other requests get `service-unavailable`, as if the payload were
 /// unknown or the account did not exist.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Scope {
+pub struct IqHandlerScope {
     /// Whether the handler answers requests that are addressed to a host.
     pub host: bool,
     /// The most distant kind of sender that the handler answers on behalf of an account. `None` if it does not answer
     /// requests to accounts.
-    pub account: Option<Relation>,
+    pub account: Option<SenderRelation>,
 }
 
 /// The context of an IQ request: its addresses, method and account.
@@ -62,37 +62,37 @@ pub struct IqContext<'a> {
     /// The sender's full JID.
     pub from: &'a Jid,
     /// The host or account that the request is addressed to.
-    pub addressee: &'a Addressee,
+    pub addressee: &'a IqAddressee,
     /// The host of the addressee.
-    pub host: &'a Arc<Host>,
+    pub host: &'a Arc<VirtualHost>,
     /// The account whose home handles the request: the addressed account, or the sender's if a host is addressed.
     pub account: AccountView<'a>,
     /// All installed features.
-    pub features: &'a Features,
+    pub features: &'a InstalledFeatures,
 }
 
 /// The answer to a request: the payload of the result, if it has one, or an error.
-pub enum Answer {
+pub enum IqAnswer {
     /// The answer is available immediately.
     Now(Result<Option<Element>, StanzaError>),
     /// The answer is computed asynchronously, while the account continues to handle other stanzas.
     Later(BoxFuture<'static, Result<Option<Element>, StanzaError>>),
     /// The answer needs the store. The account handles nothing else meanwhile, so the client's next stanza sees the
     /// change (RFC 6120 §10.1).
-    Ordered(BoxFuture<'static, Outcome>),
+    Ordered(BoxFuture<'static, IqOutcome>),
     /// The answer is sent after a series of result messages, without blocking the account. Only the account's own
     /// sessions can receive results; other senders get `service-unavailable`.
-    Results(ResultStream),
+    Results(ResultMessageStream),
     /// The answer depends on the account's offline messages, which the home lists first. A request to a host gets
     /// `service-unavailable`, because hosts have no offline messages.
-    Offline(OfflineHandler),
+    Offline(OfflineMessagesCallback),
 }
 
 /// Builds an IQ answer from an account's offline messages: the stored messages that no client has received, in order.
 ///
 /// The home supplies the list, because the message log still marks a delivered message as pending until shortly
 /// after the client confirms it.
-pub type OfflineHandler = Box<dyn FnOnce(Vec<Header>) -> Answer + Send>;
+pub type OfflineMessagesCallback = Box<dyn FnOnce(Vec<MessageRowHeader>) -> IqAnswer + Send>;
 
 /// The payload of a request that a handler understands.
 pub trait IqRequest: Sized {
@@ -111,19 +111,19 @@ pub trait IqHandler: Send + Sync + 'static {
     /// The parsed payload type that this handler answers.
     type Request: IqRequest;
     /// The addressees (hosts, accounts) that this handler answers for.
-    const SCOPE: Scope;
+    const SCOPE: IqHandlerScope;
     /// The error for all senders other than the account itself, whatever the payload. With `None`, the handler checks
     /// the sender.
-    const OTHERS: Option<Condition> = None;
+    const NON_OWNER_ERROR: Option<Condition> = None;
 
     /// Answers a parsed request.
-    fn handle(&self, request: Self::Request, context: IqContext<'_>) -> Answer;
+    fn handle(&self, request: Self::Request, context: IqContext<'_>) -> IqAnswer;
 }
 
 /// Describes a request with an empty payload, which a function answers
-/// ([`Registry::answer`](crate::Registry::answer)).
+/// ([`FeatureRegistry::answer`](crate::Registry::answer)).
 #[derive(Clone, Copy, Debug)]
-pub struct PlainRequest {
+pub struct EmptyIqRequest {
     /// The IQ type that the request must have. The other type gets `bad-request`.
     pub method: IqMethod,
     /// The name of the payload's element.
@@ -131,20 +131,20 @@ pub struct PlainRequest {
     /// The namespace of the payload's element.
     pub namespace: &'static str,
     /// The addressees (hosts, accounts) that the request is answered for.
-    pub scope: Scope,
+    pub scope: IqHandlerScope,
 }
 
 /// A type-erased handler, as the registry stores it.
 pub(crate) trait ErasedIqHandler: Send + Sync {
     /// Parses and answers a request. Returns `None` if the handler does not answer for this addressee.
-    fn handle(&self, payload: &Element, context: IqContext<'_>) -> Option<Answer>;
+    fn handle(&self, payload: &Element, context: IqContext<'_>) -> Option<IqAnswer>;
 }
 
 /// An IQ handler that consists of a function, for a request with an empty payload.
-pub(crate) struct PlainHandler<F>(pub(crate) PlainRequest, pub(crate) F);
+pub(crate) struct EmptyIqHandler<F>(pub(crate) EmptyIqRequest, pub(crate) F);
 
 /// Adapts a typed IQ handler to the type-erased trait that the registry stores.
-pub(crate) struct ErasedHandler<H>(pub(crate) H);
+pub(crate) struct IqHandlerAdapter<H>(pub(crate) H);
 
 // === impl IqMethod ===
 
@@ -167,56 +167,56 @@ impl IqMethod {
 impl IqContext<'_> {
     /// Whether the sender is a session of the addressed account.
     pub fn is_own(&self) -> bool {
-        matches!(self.addressee, Addressee::Account(_, Relation::Own))
+        matches!(self.addressee, IqAddressee::Account(_, SenderRelation::Own))
     }
 }
 
-// === impl Scope ===
+// === impl IqHandlerScope ===
 
-impl Scope {
-    fn covers(self, addressee: &Addressee) -> bool {
+impl IqHandlerScope {
+    fn covers(self, addressee: &IqAddressee) -> bool {
         match addressee {
-            Addressee::Host => self.host,
-            Addressee::Account(_, relation) => {
+            IqAddressee::Host => self.host,
+            IqAddressee::Account(_, relation) => {
                 self.account.is_some_and(|farthest| *relation <= farthest)
             }
         }
     }
 }
 
-// === impl ErasedHandler ===
+// === impl IqHandlerAdapter ===
 
-impl<H: IqHandler> ErasedIqHandler for ErasedHandler<H> {
-    fn handle(&self, payload: &Element, context: IqContext<'_>) -> Option<Answer> {
+impl<H: IqHandler> ErasedIqHandler for IqHandlerAdapter<H> {
+    fn handle(&self, payload: &Element, context: IqContext<'_>) -> Option<IqAnswer> {
         if !H::SCOPE.covers(context.addressee) {
             return None;
         }
-        if let Some(condition) = H::OTHERS.filter(|_| !context.is_own()) {
-            return Some(Answer::Now(Err(condition.into())));
+        if let Some(condition) = H::NON_OWNER_ERROR.filter(|_| !context.is_own()) {
+            return Some(IqAnswer::Now(Err(condition.into())));
         }
         Some(match H::Request::parse(context.method, payload) {
             Ok(request) => self.0.handle(request, context),
-            Err(error) => Answer::Now(Err(error)),
+            Err(error) => IqAnswer::Now(Err(error)),
         })
     }
 }
 
-impl<F> ErasedIqHandler for PlainHandler<F>
+impl<F> ErasedIqHandler for EmptyIqHandler<F>
 where
-    F: Fn(IqContext<'_>) -> Answer + Send + Sync,
+    F: Fn(IqContext<'_>) -> IqAnswer + Send + Sync,
 {
-    fn handle(&self, _: &Element, context: IqContext<'_>) -> Option<Answer> {
+    fn handle(&self, _: &Element, context: IqContext<'_>) -> Option<IqAnswer> {
         let Self(request, answer) = self;
         let is_right = context.method.must_be(request.method);
         let covers = request.scope.covers(context.addressee);
         covers.then(|| match is_right {
             Ok(()) => answer(context),
-            Err(error) => Answer::Now(Err(error)),
+            Err(error) => IqAnswer::Now(Err(error)),
         })
     }
 }
 
-impl fmt::Debug for Answer {
+impl fmt::Debug for IqAnswer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Now(answer) => f.debug_tuple("Now").field(answer).finish(),

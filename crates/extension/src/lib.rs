@@ -1,18 +1,18 @@
 //! The extension points for protocol features, and the metadata that a feature declares.
 //!
-//! A [`Feature`] declares its standards and service discovery entries in its [`Spec`], and registers its handlers
-//! only in `install`. A protocol built into another crate is a feature that has only a [`Spec`]. The binary lists all
-//! features once, in order, and [`Registry::freeze`] builds the [`Features`] that account homes call. Service
+//! A [`Feature`] declares its standards and service discovery entries in its [`FeatureSpec`], and registers its handlers
+//! only in `install`. A protocol built into another crate is a feature that has only a [`FeatureSpec`]. The binary lists all
+//! features once, in order, and [`FeatureRegistry::freeze`] builds the [`InstalledFeatures`] that account homes call. Service
 //! discovery, the protocol support table and the DOAP file are generated from the specs, so only installed features
 //! are advertised.
 //!
 //! The extension points are a closed set: [`IqHandler`] (requests to a host or account), [`StanzaFilter`] (inbound
-//! and outbound stanzas), [`SessionEvents`] (presence of sessions), [`HostHandler`] (messages to a host),
-//! [`AccountData`] (in-memory state of an account), [`Archiving`] (which conversations are archived),
-//! [`WaitingMessageHandler`] (push notifications), [`AccountNode`], [`AccountNodes`] and
-//! [`HostNodes`] (service discovery nodes), [`StreamFeature`], [`AdHocCommand`] and
-//! [`BeforeLogin`] (requests before authentication). A feature acts on an account by returning
-//! [`Order`]s. A new kind of extension point needs a decision record.
+//! and outbound stanzas), [`SessionEventHandler`] (presence of sessions), [`HostStanzaHandler`] (messages to a host),
+//! [`AccountData`] (in-memory state of an account), [`ArchivingPolicy`] (which conversations are archived),
+//! [`WaitingMessageHandler`] (push notifications), [`OwnerOnlyDiscoNode`], [`AccountDiscoNodes`] and
+//! [`HostDiscoNodes`] (service discovery nodes), [`StreamFeature`], [`AdHocCommand`] and
+//! [`PreLoginIqHandler`] (requests before authentication). A feature acts on an account by returning
+//! [`FeatureAction`]s. A new kind of extension point needs a decision record.
 //!
 //! This crate does not depend on any concrete feature.
 
@@ -37,35 +37,41 @@ mod spec;
 mod stream_feature;
 mod waiting;
 
-pub use account::{AccountData, AccountView, EmptyRoster, FeatureState, Roster, StateUpdate};
-pub use account_node::{AccountNode, AccountNodes, HostNodes};
-pub use archiving::Archiving;
-pub use before_login::BeforeLogin;
-pub use command::AdHocCommand;
-pub use features::Features;
-pub use filter::{StanzaFilter, Verdict};
-pub use host::{ContactKind, Contacts, Host, Hosts, Uploads};
-pub use host_handler::HostHandler;
-pub use iq::{
-    Addressee, Answer, IqContext, IqHandler, IqMethod, IqRequest, OfflineHandler, PlainRequest,
-    Relation, Scope,
+pub use account::{
+    AccountData, AccountView, EmptyRoster, FeatureStateMap, FeatureStateUpdate, RosterView,
 };
-pub use order::{ClientQuery, Order, Outcome};
-pub use privileges::{PRIVILEGE, Privileges};
-pub use registry::{Registry, RegistryError};
-pub use results::{ResultSink, ResultStream};
-pub use session_data::{SerializedState, SessionData};
-pub use session_events::{PresenceEvent, SessionEvents};
-pub use sessions::{NoSessions, SessionView, Sessions};
-pub use spec::{HostForm, Identity, Spec, Standard, Status};
-pub use stream_feature::{Stage, StreamFeature};
+pub use account_node::{AccountDiscoNodes, HostDiscoNodes, OwnerOnlyDiscoNode};
+pub use archiving::ArchivingPolicy;
+pub use before_login::PreLoginIqHandler;
+pub use command::AdHocCommand;
+pub use features::InstalledFeatures;
+pub use filter::{FilterVerdict, StanzaFilter};
+pub use host::{
+    ContactAddressKind, HostContactAddresses, HostUploadSettings, VirtualHost, VirtualHosts,
+};
+pub use host_handler::HostStanzaHandler;
+pub use iq::{
+    EmptyIqRequest, IqAddressee, IqAnswer, IqContext, IqHandler, IqHandlerScope, IqMethod,
+    IqRequest, OfflineMessagesCallback, SenderRelation,
+};
+pub use order::{FeatureAction, IqOutcome, IqToClient};
+pub use privileges::{ComponentPrivileges, PRIVILEGE};
+pub use registry::{FeatureConflictError, FeatureRegistry};
+pub use results::{ResultMessageSink, ResultMessageStream};
+pub use session_data::{SerializedSessionData, SessionData};
+pub use session_events::{PresenceEvent, SessionEventHandler};
+pub use sessions::{AccountSessionsView, EmptySessionsView, SessionView};
+pub use spec::{
+    DiscoIdentity, FeatureSpec, HostDiscoFormBuilder, SupportStatus, SupportedStandard,
+};
+pub use stream_feature::{StreamFeature, StreamFeatureStage};
 pub use waiting::{WaitingMessage, WaitingMessageHandler};
 
 /// A protocol feature of the server.
 pub trait Feature: Send + Sync {
     /// The standards and service discovery entries of the feature.
-    fn spec(&self) -> Spec;
+    fn spec(&self) -> FeatureSpec;
 
     /// Registers the feature's handlers. They are registered nowhere else.
-    fn install(self: Box<Self>, registry: &mut Registry);
+    fn install(self: Box<Self>, registry: &mut FeatureRegistry);
 }

@@ -1,26 +1,26 @@
 //! Actions that a feature requests from the home of an account.
 
-use rookery_delivery::Close;
+use rookery_delivery::SessionCloseReason;
 use rookery_stanza::{ClientId, Jid, RowId, Stanza, StanzaError};
-use rookery_storage::DataUpdate;
+use rookery_storage::RecordUpdate;
 use rookery_xml::Element;
 
-use crate::account::StateUpdate;
+use crate::account::FeatureStateUpdate;
 
 /// An action that a feature requests from the home of an account.
 #[derive(Clone, Debug)]
-pub enum Order {
+pub enum FeatureAction {
     /// Update the feature's state for the account.
-    Keep(StateUpdate),
+    UpdateState(FeatureStateUpdate),
     /// Update the feature's state for the requesting session. The state is dropped when the session ends.
-    KeepForSession(StateUpdate),
+    UpdateSessionState(FeatureStateUpdate),
     /// Write records of the account in the background. A failure is only logged, and counted in the store's
     /// operation metrics.
-    Store(DataUpdate),
+    Store(RecordUpdate),
     /// Subscribe the requesting session to pushes about a topic, which is named by an XML namespace.
-    Follow(&'static str),
+    SubscribeToPushes(&'static str),
     /// Unsubscribe the requesting session from pushes about this topic.
-    Unfollow(&'static str),
+    UnsubscribeFromPushes(&'static str),
     /// Send an IQ set with this payload to every session that is subscribed to the topic.
     Push {
         /// The XML namespace that sessions subscribe to in order to get this push.
@@ -31,15 +31,15 @@ pub enum Order {
     /// Send an IQ set with this payload to every session of the account.
     PushToAll(Element),
     /// Deliver a stanza to the session with this full JID, bypassing the inbound filters.
-    Tell(Jid, Stanza),
+    DeliverToSession(Jid, Stanza),
     /// Send these addresses unavailable presence from every available resource of the account.
-    Hide(Vec<Jid>),
+    HidePresence(Vec<Jid>),
     /// Send these addresses the presence of every available resource, as far as they may see it.
-    Show(Vec<Jid>),
-    /// Send an IQ get to a session's client. The reply goes to the [`SessionEvents`](crate::SessionEvents) handlers.
-    Ask(ClientQuery),
+    ShowPresence(Vec<Jid>),
+    /// Send an IQ get to a session's client. The reply goes to the [`SessionEventHandler`](crate::SessionEvents) handlers.
+    QueryClient(IqToClient),
     /// Notify all features of the newly discovered disco features of a session's client.
-    Learned(Jid, Vec<Box<str>>),
+    FeaturesDiscovered(Jid, Vec<Box<str>>),
     /// Send a stanza from the account, with its `from` already set. A subscription request is recorded in the
     /// roster, as if a client had sent it.
     Send(Stanza),
@@ -48,20 +48,20 @@ pub enum Order {
     /// Record that a client has displayed the messages from this address, up to this message id (XEP-0490).
     Displayed(Jid, RowId),
     /// Record that a client has deleted these offline messages, of this total size in bytes (XEP-0013 §2.5).
-    Removed(Vec<RowId>, u64),
+    OfflineMessagesRemoved(Vec<RowId>, u64),
     /// End all sessions of the account.
-    End(Close),
+    EndAllSessions(SessionCloseReason),
     /// End the session with this full JID.
-    EndSession(Jid, Close),
+    EndSession(Jid, SessionCloseReason),
     /// End all sessions of the account except the requesting one, after a password change.
-    EndOthers(Close),
+    EndOtherSessions(SessionCloseReason),
     /// End the sessions of one client of the account.
-    EndClient(ClientId, Close),
+    EndClientSessions(ClientId, SessionCloseReason),
 }
 
 /// An IQ get to the client of a session. Nothing waits for the reply, which may never come.
 #[derive(Clone, Debug)]
-pub struct ClientQuery {
+pub struct IqToClient {
     /// The session's full JID.
     pub session: Jid,
     /// The payload of the IQ get.
@@ -73,18 +73,18 @@ pub struct ClientQuery {
 
 /// The answer to an IQ request that needed the store, and the actions that the home performs with it.
 #[derive(Debug)]
-pub struct Outcome {
+pub struct IqOutcome {
     /// The payload of the result, if it has one, or an error.
     pub answer: Result<Option<Element>, StanzaError>,
     /// Actions that the home performs before it sends the answer.
-    pub before: Vec<Order>,
+    pub before: Vec<FeatureAction>,
     /// Actions that the home performs after it sends the answer.
-    pub after: Vec<Order>,
+    pub after: Vec<FeatureAction>,
 }
 
-// === impl Outcome ===
+// === impl IqOutcome ===
 
-impl From<Result<Option<Element>, StanzaError>> for Outcome {
+impl From<Result<Option<Element>, StanzaError>> for IqOutcome {
     fn from(answer: Result<Option<Element>, StanzaError>) -> Self {
         Self {
             answer,

@@ -7,7 +7,7 @@ pub const PRIVILEGE: &str = "urn:xmpp:privilege:2";
 
 /// The permissions of a privileged component.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Privileges {
+pub struct ComponentPrivileges {
     /// Whether the component may read rosters and receives roster pushes.
     pub reads_rosters: bool,
     /// Whether the component may change rosters.
@@ -15,14 +15,14 @@ pub struct Privileges {
     /// Whether the component may send messages from the bare JIDs of accounts.
     pub sends_messages: bool,
     /// The namespaces in which the component may send IQ requests on behalf of an account.
-    pub requests: Vec<String>,
+    pub iq_namespaces: Vec<String>,
 }
 
-// === impl Privileges ===
+// === impl ComponentPrivileges ===
 
-impl Privileges {
+impl ComponentPrivileges {
     /// Whether any permission is granted.
-    pub fn is_some(&self) -> bool {
+    pub fn grants_any(&self) -> bool {
         *self != Self::default()
     }
 
@@ -45,8 +45,8 @@ impl Privileges {
         if self.sends_messages {
             told.push(perm("message").with_attribute("type", "outgoing"));
         }
-        if !self.requests.is_empty() {
-            let namespaces = self.requests.iter().map(|namespace| {
+        if !self.iq_namespaces.is_empty() {
+            let namespaces = self.iq_namespaces.iter().map(|namespace| {
                 Element::new("namespace", PRIVILEGE)
                     .with_attribute("ns", namespace.clone())
                     .with_attribute("type", "both")

@@ -6,31 +6,31 @@ use std::sync::Arc;
 use rookery_storage::StoreError;
 
 use crate::Feature;
-use crate::account::{AccountData, StateUpdate};
-use crate::account_node::{AccountNode, AccountNodes, HostNodes};
-use crate::archiving::Archiving;
-use crate::before_login::BeforeLogin;
+use crate::account::{AccountData, FeatureStateUpdate};
+use crate::account_node::{AccountDiscoNodes, HostDiscoNodes, OwnerOnlyDiscoNode};
+use crate::archiving::ArchivingPolicy;
+use crate::before_login::PreLoginIqHandler;
 use crate::command::AdHocCommand;
-use crate::features::{Features, InstalledHandlers, SessionDataReader};
+use crate::features::{InstalledFeatures, InstalledHandlers, SessionDataReader};
 use crate::filter::StanzaFilter;
-use crate::host_handler::HostHandler;
+use crate::host_handler::HostStanzaHandler;
 use crate::iq::{
-    Answer, ErasedHandler, ErasedIqHandler, IqContext, IqHandler, IqRequest, PlainHandler,
-    PlainRequest,
+    EmptyIqHandler, EmptyIqRequest, ErasedIqHandler, IqAnswer, IqContext, IqHandler,
+    IqHandlerAdapter, IqRequest,
 };
 use crate::session_data::SessionData;
-use crate::session_events::SessionEvents;
+use crate::session_events::SessionEventHandler;
 use crate::stream_feature::StreamFeature;
 use crate::waiting::WaitingMessageHandler;
 
 /// A conflict between features. Detected only at startup.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum RegistryError {
+pub enum FeatureConflictError {
     /// Two features registered a handler for the same IQ payload.
     #[error(
         "two features handle the IQ payload {{{namespace}}}{name} (the second is {feature}); this is a bug"
     )]
-    Taken {
+    DuplicateIqHandler {
         /// The payload's namespace.
         namespace: &'static str,
         /// The payload's name.
@@ -42,7 +42,7 @@ pub enum RegistryError {
     #[error(
         "two features store records of the kind {kind:?} (the second is {feature}); this is a bug"
     )]
-    Kind {
+    DuplicateRecordKind {
         /// The record kind that both features use.
         kind: &'static str,
         /// The name of the feature that was installed second.
@@ -52,7 +52,7 @@ pub enum RegistryError {
     #[error(
         "two features serialise session data as {name:?} (the second is {feature}); this is a bug"
     )]
-    Written {
+    DuplicateSessionData {
         /// The session data name that both features use.
         name: &'static str,
         /// The name of the feature that was installed second.
@@ -60,20 +60,20 @@ pub enum RegistryError {
     },
     /// Two features have the same name.
     #[error("the feature {0} is installed twice; this is a bug")]
-    Twice(&'static str),
+    DuplicateFeature(&'static str),
 }
 
 /// Collects the handlers that features register.
 #[derive(Default)]
-pub struct Registry {
+pub struct FeatureRegistry {
     inner: InstalledHandlers,
     installing: &'static str,
-    error: Option<RegistryError>,
+    error: Option<FeatureConflictError>,
 }
 
-// === impl Registry ===
+// === impl FeatureRegistry ===
 
-impl Registry {
+impl FeatureRegistry {
     /// An empty registry.
     pub fn new() -> Self {
         Self::default()
@@ -83,7 +83,7 @@ impl Registry {
     pub fn install(&mut self, feature: Box<dyn Feature>) {
         let spec = feature.spec();
         if self.inner.specs.iter().any(|other| other.name == spec.name) {
-            self.refuse(RegistryError::Twice(spec.name));
+            self.record_conflict(FeatureConflictError::DuplicateFeature(spec.name));
             return;
         }
         self.installing = spec.name;
@@ -94,27 +94,27 @@ impl Registry {
     /// Attaches a handler of IQ requests.
     pub fn iq<H: IqHandler>(&mut self, handler: H) {
         let name = (H::Request::NAMESPACE, H::Request::NAME);
-        self.handle(name, Box::new(ErasedHandler(handler)));
+        self.add_iq_handler(name, Box::new(IqHandlerAdapter(handler)));
     }
 
     /// Attaches a function that answers a request with an empty payload.
     pub fn answer(
         &mut self,
-        request: PlainRequest,
-        answer: impl Fn(IqContext<'_>) -> Answer + Send + Sync + 'static,
+        request: EmptyIqRequest,
+        answer: impl Fn(IqContext<'_>) -> IqAnswer + Send + Sync + 'static,
     ) {
         let name = (request.namespace, request.name);
-        self.handle(name, Box::new(PlainHandler(request, answer)));
+        self.add_iq_handler(name, Box::new(EmptyIqHandler(request, answer)));
     }
 
-    fn handle(
+    fn add_iq_handler(
         &mut self,
         (namespace, name): (&'static str, &'static str),
         handler: Box<dyn ErasedIqHandler>,
     ) {
         if self.inner.iq.insert((namespace, name), handler).is_some() {
             let feature = self.installing;
-            self.refuse(RegistryError::Taken {
+            self.record_conflict(FeatureConflictError::DuplicateIqHandler {
                 namespace,
                 name,
                 feature,
@@ -128,7 +128,7 @@ impl Registry {
     }
 
     /// Attaches a handler for requests from unauthenticated clients.
-    pub fn before_login(&mut self, handler: impl BeforeLogin) {
+    pub fn before_login(&mut self, handler: impl PreLoginIqHandler) {
         self.inner.before_login.push(Box::new(handler));
     }
 
@@ -138,32 +138,32 @@ impl Registry {
     }
 
     /// Attaches a handler of session events.
-    pub fn session_events(&mut self, events: impl SessionEvents) {
+    pub fn session_events(&mut self, events: impl SessionEventHandler) {
         self.inner.events.push(Box::new(events));
     }
 
     /// Attaches a handler of messages and presence to a host.
-    pub fn host_handler(&mut self, handler: impl HostHandler) {
+    pub fn host_handler(&mut self, handler: impl HostStanzaHandler) {
         self.inner.host.push(Box::new(handler));
     }
 
     /// Attaches a policy that decides which conversations are archived.
-    pub fn archiving(&mut self, archiving: impl Archiving) {
+    pub fn archiving(&mut self, archiving: impl ArchivingPolicy) {
         self.inner.archiving.push(Box::new(archiving));
     }
 
     /// Registers a service discovery node that every account has and only its owner may query.
-    pub fn account_node(&mut self, node: impl AccountNode) {
+    pub fn account_node(&mut self, node: impl OwnerOnlyDiscoNode) {
         self.inner.account_nodes.push(Box::new(node));
     }
 
     /// Registers a handler for service discovery nodes that differ between accounts, such as PEP nodes.
-    pub fn account_nodes(&mut self, nodes: impl AccountNodes) {
-        self.inner.own_nodes.push(Box::new(nodes));
+    pub fn account_nodes(&mut self, nodes: impl AccountDiscoNodes) {
+        self.inner.per_account_nodes.push(Box::new(nodes));
     }
 
     /// Registers a handler for service discovery nodes of hosts.
-    pub fn host_nodes(&mut self, nodes: impl HostNodes) {
+    pub fn host_nodes(&mut self, nodes: impl HostDiscoNodes) {
         self.inner.host_nodes.push(Box::new(nodes));
     }
 
@@ -173,20 +173,21 @@ impl Registry {
     }
 
     /// Attaches a handler that notifies clients of pending messages.
-    pub fn waiting(&mut self, waiting: impl WaitingMessageHandler) {
-        self.inner.waiting.push(Box::new(waiting));
+    pub fn waiting_message_handler(&mut self, waiting: impl WaitingMessageHandler) {
+        self.inner.waiting_message_handlers.push(Box::new(waiting));
     }
 
     /// Registers in-memory state that is loaded with each account.
     pub fn account_data<T: AccountData>(&mut self) {
-        if self.inner.kinds.contains(&T::KIND) {
+        if self.inner.account_data_kinds.contains(&T::KIND) {
             let (kind, feature) = (T::KIND, self.installing);
-            return self.refuse(RegistryError::Kind { kind, feature });
+            return self
+                .record_conflict(FeatureConflictError::DuplicateRecordKind { kind, feature });
         }
-        self.inner.kinds.push(T::KIND);
+        self.inner.account_data_kinds.push(T::KIND);
         self.inner
-            .readers
-            .push(|records| T::read(records).map(StateUpdate::new));
+            .account_data_readers
+            .push(|records| T::read(records).map(FeatureStateUpdate::new));
     }
 
     /// Registers `read` as the deserialiser for session data of type `T`.
@@ -194,33 +195,41 @@ impl Registry {
         &mut self,
         read: impl Fn(&[u8]) -> Result<T, StoreError> + Send + Sync + 'static,
     ) {
-        let read: SessionDataReader =
-            Box::new(move |record| read(record).map(Some).map(StateUpdate::about_sessions));
-        if self.inner.records.insert(T::NAME, read).is_some() {
+        let read: SessionDataReader = Box::new(move |record| {
+            read(record)
+                .map(Some)
+                .map(FeatureStateUpdate::for_session_data)
+        });
+        if self
+            .inner
+            .session_data_readers
+            .insert(T::NAME, read)
+            .is_some()
+        {
             let (name, feature) = (T::NAME, self.installing);
-            self.refuse(RegistryError::Written { name, feature });
+            self.record_conflict(FeatureConflictError::DuplicateSessionData { name, feature });
         }
     }
 
     /// Remembers the first conflict between features, which `freeze` then returns.
-    fn refuse(&mut self, error: RegistryError) {
+    fn record_conflict(&mut self, error: FeatureConflictError) {
         self.error.get_or_insert(error);
     }
 
     /// Ends the installation, and returns the immutable set of features or the first conflict between them.
-    pub fn freeze(self) -> Result<Features, RegistryError> {
+    pub fn freeze(self) -> Result<InstalledFeatures, FeatureConflictError> {
         match self.error {
             Some(error) => Err(error),
-            None => Ok(Features {
+            None => Ok(InstalledFeatures {
                 inner: Arc::new(self.inner),
             }),
         }
     }
 }
 
-impl fmt::Debug for Registry {
+impl fmt::Debug for FeatureRegistry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Registry")
+        f.debug_struct("FeatureRegistry")
             .field("installed", &self.inner.specs.len())
             .finish_non_exhaustive()
     }

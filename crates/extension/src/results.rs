@@ -9,26 +9,27 @@ use futures_util::future::BoxFuture;
 use rookery_stanza::{Stanza, StanzaError};
 use rookery_xml::Element;
 
-use crate::order::Order;
+use crate::order::FeatureAction;
 
 /// The result messages for a request of the account's own session. They are sent in order, before the IQ answer.
 ///
 /// They are dropped if the session ends, because the client can repeat the query. The queries of one session are
 /// answered one at a time, in order.
-pub struct ResultStream {
+pub struct ResultMessageStream {
     /// Actions that the home performs before the first result message is sent.
-    pub orders: Vec<Order>,
-    answering: ResultProducer,
+    pub actions: Vec<FeatureAction>,
+    producer: ResultMessageProducer,
 }
 
 /// Sends the results and produces the answer.
-type ResultProducer = Box<dyn FnOnce(Box<dyn ResultSink>) -> BoxFuture<'static, IqResult> + Send>;
+type ResultMessageProducer =
+    Box<dyn FnOnce(Box<dyn ResultMessageSink>) -> BoxFuture<'static, IqResult> + Send>;
 
 /// The payload of the answer, if it has one, or an error.
 type IqResult = Result<Option<Element>, StanzaError>;
 
 /// Sends result messages to the requesting session.
-pub trait ResultSink: Send {
+pub trait ResultMessageSink: Send {
     /// Sends the stanzas as fast as the client reads them. The iterator advances only when the session can queue more.
     ///
     /// # Errors
@@ -39,43 +40,49 @@ pub trait ResultSink: Send {
     ) -> BoxFuture<'a, Result<(), StanzaError>>;
 }
 
-// === impl ResultStream ===
+// === impl ResultMessageStream ===
 
-impl ResultStream {
+impl ResultMessageStream {
     /// Wraps a function that sends the results and returns the answer.
-    pub fn new<F>(answering: impl FnOnce(Box<dyn ResultSink>) -> F + Send + 'static) -> Self
+    pub fn new<F>(answering: impl FnOnce(Box<dyn ResultMessageSink>) -> F + Send + 'static) -> Self
     where
         F: Future<Output = IqResult> + Send + 'static,
     {
         Self {
-            orders: Vec::new(),
-            answering: Box::new(|asker| answering(asker).boxed()),
+            actions: Vec::new(),
+            producer: Box::new(|asker| answering(asker).boxed()),
         }
     }
 
     /// Catches a panic while the results are produced, and answers with the result of `failed` instead.
-    pub(crate) fn contained(self, failed: fn(Box<dyn Any + Send>) -> IqResult) -> Self {
-        let Self { orders, answering } = self;
-        let answering: ResultProducer = Box::new(move |asker| {
+    pub(crate) fn catch_panics(self, failed: fn(Box<dyn Any + Send>) -> IqResult) -> Self {
+        let Self {
+            actions: orders,
+            producer: answering,
+        } = self;
+        let answering: ResultMessageProducer = Box::new(move |asker| {
             let answer = AssertUnwindSafe(async move { answering(asker).await });
             let contained = answer.catch_unwind();
             contained
                 .map(move |answer| answer.unwrap_or_else(failed))
                 .boxed()
         });
-        Self { orders, answering }
+        Self {
+            actions: orders,
+            producer: answering,
+        }
     }
 
     /// Sends the results and returns the answer.
-    pub fn answer(self, asker: Box<dyn ResultSink>) -> BoxFuture<'static, IqResult> {
-        (self.answering)(asker)
+    pub fn answer(self, asker: Box<dyn ResultMessageSink>) -> BoxFuture<'static, IqResult> {
+        (self.producer)(asker)
     }
 }
 
-impl fmt::Debug for ResultStream {
+impl fmt::Debug for ResultMessageStream {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ResultStream")
-            .field("orders", &self.orders)
+        f.debug_struct("ResultMessageStream")
+            .field("orders", &self.actions)
             .finish_non_exhaustive()
     }
 }

@@ -4,60 +4,60 @@ use std::any::Any;
 use std::fmt;
 use std::marker::PhantomData;
 
-use rookery_storage::record::Record;
+use rookery_storage::record::VersionedRecord;
 
 /// A feature's in-memory state about one or all sessions of an account.
 ///
 /// Session data is not in the store, and survives a reload of the account. The feature drops the state of a session
 /// that ends. When the home moves, the data is serialised under a name that is unique among features, and read through
-/// [`Registry::session_data`](crate::Registry::session_data).
-pub trait SessionData: Record + Any + Send + Sync + fmt::Debug {
+/// [`FeatureRegistry::session_data`](crate::Registry::session_data).
+pub trait SessionData: VersionedRecord + Any + Send + Sync + fmt::Debug {
     /// Whether a stanza filter depends on this data. If so, a session whose data cannot be read is closed, because
     /// its stanzas could not be filtered.
-    const NEEDED: bool = false;
+    const REQUIRED: bool = false;
 }
 
 /// The serialised session data of one feature.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SerializedState {
+pub struct SerializedSessionData {
     /// The name of the session data type, which selects the deserialiser.
     pub name: String,
     /// Whether a stanza filter depends on this data, so that the session must be closed if it is unreadable.
-    pub needed: bool,
+    pub required: bool,
     /// The encoded session data.
     pub record: Vec<u8>,
 }
 
 /// The serialiser for one type of session data.
-pub(crate) struct Serializer {
+pub(crate) struct SessionDataSerializer {
     name: &'static str,
-    needed: bool,
+    required: bool,
     write: fn(&(dyn Any + Send + Sync)) -> Option<Vec<u8>>,
 }
 
 /// Provides the static serialiser for `T`.
-struct SerializerOf<T>(PhantomData<T>);
+struct StaticSessionDataSerializer<T>(PhantomData<T>);
 
-// === impl SerializerOf ===
+// === impl StaticSessionDataSerializer ===
 
-impl<T: SessionData> SerializerOf<T> {
-    const SERIALIZER: &'static Serializer = &Serializer {
+impl<T: SessionData> StaticSessionDataSerializer<T> {
+    const SERIALIZER: &'static SessionDataSerializer = &SessionDataSerializer {
         name: T::NAME,
-        needed: T::NEEDED,
+        required: T::REQUIRED,
         write: |data| data.downcast_ref().map(T::to_record),
     };
 }
 
-impl Serializer {
+impl SessionDataSerializer {
     pub(crate) fn of<T: SessionData>() -> &'static Self {
-        SerializerOf::<T>::SERIALIZER
+        StaticSessionDataSerializer::<T>::SERIALIZER
     }
 
     /// Serialises `data`, which must be of this serialiser's type.
-    pub(crate) fn write_down(&self, data: &(dyn Any + Send + Sync)) -> SerializedState {
-        SerializedState {
+    pub(crate) fn serialize(&self, data: &(dyn Any + Send + Sync)) -> SerializedSessionData {
+        SerializedSessionData {
             name: self.name.to_owned(),
-            needed: self.needed,
+            required: self.required,
             record: (self.write)(data).unwrap_or_default(),
         }
     }

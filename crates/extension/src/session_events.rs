@@ -4,7 +4,7 @@ use rookery_stanza::{BareJid, Jid, Stanza, StanzaError};
 use rookery_xml::Element;
 
 use crate::account::AccountView;
-use crate::order::Order;
+use crate::order::FeatureAction;
 
 /// A session has broadcast presence, or has become unavailable.
 #[derive(Clone, Copy, Debug)]
@@ -18,65 +18,81 @@ pub struct PresenceEvent<'a> {
 }
 
 /// Reacts to events of an account's sessions.
-pub trait SessionEvents: Send + Sync + 'static {
+pub trait SessionEventHandler: Send + Sync + 'static {
     /// Called after a session's presence was broadcast. The view shows the account after the change, so it is not
     /// available if its last resource has just become unavailable.
-    fn presence(&self, _event: PresenceEvent<'_>, _account: AccountView<'_>) -> Vec<Order> {
+    fn on_presence(
+        &self,
+        _event: PresenceEvent<'_>,
+        _account: AccountView<'_>,
+    ) -> Vec<FeatureAction> {
         Vec::new()
     }
 
     /// Called when a client of a subscriber on another server sends the account an IQ result, or available or
     /// unavailable presence.
-    fn heard_from_contact(&self, _stanza: &Stanza, _account: AccountView<'_>) -> Vec<Order> {
+    fn on_remote_contact_stanza(
+        &self,
+        _stanza: &Stanza,
+        _account: AccountView<'_>,
+    ) -> Vec<FeatureAction> {
         Vec::new()
     }
 
     /// Called when the disco features (XEP-0030) of an available session's client or a contact's client become known.
-    fn learned(
+    fn on_features_discovered(
         &self,
         _session: &Jid,
         _features: &[Box<str>],
         _account: AccountView<'_>,
-    ) -> Vec<Order> {
+    ) -> Vec<FeatureAction> {
         Vec::new()
     }
 
     /// Returns the messages to send to a new presence subscriber.
-    fn admitted(&self, _contact: &Jid, _account: AccountView<'_>) -> Vec<Stanza> {
+    fn on_subscriber_approved(&self, _contact: &Jid, _account: AccountView<'_>) -> Vec<Stanza> {
         Vec::new()
     }
 
     /// Called before a stanza from one of the account's clients is sent to another server.
-    fn sent_to_other_server(&self, _stanza: &Stanza, _account: AccountView<'_>) -> Vec<Order> {
+    fn on_send_to_remote(&self, _stanza: &Stanza, _account: AccountView<'_>) -> Vec<FeatureAction> {
         Vec::new()
     }
 
     /// Handles a presence probe with a payload. `None` if the payload is not for this feature.
-    fn probed(&self, _probe: &Stanza, _account: AccountView<'_>) -> Option<Vec<Order>> {
+    fn on_probe(&self, _probe: &Stanza, _account: AccountView<'_>) -> Option<Vec<FeatureAction>> {
         None
     }
 
     /// Handles a subscription request from a non-subscriber. Returns `Some` if the request's payload, such as an
     /// invitation token, shows that the user has pre-approved it and wants a mutual subscription.
-    fn requested(&self, _request: &Stanza, _account: AccountView<'_>) -> Option<Vec<Order>> {
+    fn on_subscription_request(
+        &self,
+        _request: &Stanza,
+        _account: AccountView<'_>,
+    ) -> Option<Vec<FeatureAction>> {
         None
     }
 
     /// Called when another account was removed. The feature must drop its data about that account, so that the next
     /// owner of the username inherits nothing.
-    fn removed(&self, _somebody: &BareJid, _account: AccountView<'_>) -> Vec<Order> {
+    fn on_account_removed(
+        &self,
+        _somebody: &BareJid,
+        _account: AccountView<'_>,
+    ) -> Vec<FeatureAction> {
         Vec::new()
     }
 
-    /// Called when a session's client answers the [`ClientQuery`](crate::ClientQuery) with this tag. All features are
+    /// Called when a session's client answers the [`IqToClient`](crate::ClientQuery) with this tag. All features are
     /// called, so the query may be another feature's.
-    fn answered(
+    fn on_client_reply(
         &self,
         _session: &Jid,
         _tag: &str,
         _answer: &Result<Option<Element>, StanzaError>,
         _account: AccountView<'_>,
-    ) -> Vec<Order> {
+    ) -> Vec<FeatureAction> {
         Vec::new()
     }
 }

@@ -4,7 +4,7 @@ use std::fmt;
 
 use rookery_stanza::{ClientId, Jid, Stanza};
 
-use crate::account::FeatureState;
+use crate::account::FeatureStateMap;
 
 /// A session, as features see it.
 #[derive(Clone, Copy, Debug)]
@@ -18,17 +18,17 @@ pub struct SessionView<'a> {
     /// The session's last broadcast presence; `None` while it is unavailable.
     pub presence: Option<&'a Stanza>,
     /// The features' state for the session.
-    pub kept: &'a FeatureState,
+    pub feature_state: &'a FeatureStateMap,
 }
 
 /// All bound sessions of an account.
-pub trait Sessions: Send + Sync + fmt::Debug {
+pub trait AccountSessionsView: Send + Sync + fmt::Debug {
     /// Calls `look` for each session.
     fn each<'a>(&'a self, look: &mut dyn FnMut(SessionView<'a>));
 
     /// Whether any session has sent directed presence (RFC 6121 §4.6) to the bare address of `jid` or one of its
     /// resources, such as a room that it has joined.
-    fn show_themselves_to(&self, _jid: &Jid) -> bool {
+    fn sent_directed_presence_to(&self, _jid: &Jid) -> bool {
         false
     }
 
@@ -41,10 +41,10 @@ pub trait Sessions: Send + Sync + fmt::Debug {
 
 /// The view of an account that has no sessions.
 #[derive(Clone, Copy, Debug)]
-pub struct NoSessions;
+pub struct EmptySessionsView;
 
-// === impl NoSessions ===
+// === impl EmptySessionsView ===
 
-impl Sessions for NoSessions {
+impl AccountSessionsView for EmptySessionsView {
     fn each<'a>(&'a self, _: &mut dyn FnMut(SessionView<'a>)) {}
 }

@@ -2,12 +2,12 @@
 
 use rookery_xml::Element;
 
-use crate::features::Features;
-use crate::host::Host;
+use crate::features::InstalledFeatures;
+use crate::host::VirtualHost;
 
 /// The point in stream negotiation at which `<stream:features/>` is sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Stage {
+pub enum StreamFeatureStage {
     /// The stream is secure enough, and the client has yet to authenticate.
     Authentication,
     /// The client is authenticated and has yet to bind a resource.
@@ -17,5 +17,10 @@ pub enum Stage {
 /// Adds an element to `<stream:features/>`, either purely informational or for an extension to negotiate.
 pub trait StreamFeature: Send + Sync + 'static {
     /// The element to announce at this stage, if any.
-    fn advertise(&self, stage: Stage, host: &Host, features: &Features) -> Option<Element>;
+    fn advertise(
+        &self,
+        stage: StreamFeatureStage,
+        host: &VirtualHost,
+        features: &InstalledFeatures,
+    ) -> Option<Element>;
 }

@@ -3,7 +3,7 @@
 use rookery_stanza::{Jid, Stanza, StanzaError};
 
 use crate::account::AccountView;
-use crate::order::Order;
+use crate::order::FeatureAction;
 
 /// A message that has not yet reached any client that the user is actively using.
 #[derive(Clone, Copy, Debug)]
@@ -21,22 +21,26 @@ pub trait WaitingMessageHandler: Send + Sync + 'static {
     ///
     /// An incoming call is reported even if another client has it, because the user may be at another device. The
     /// returned actions run immediately. A stored message is not reported again once a feature has acted on it.
-    fn waits(&self, messages: &[WaitingMessage<'_>], account: AccountView<'_>) -> Vec<Order>;
+    fn on_messages_waiting(
+        &self,
+        messages: &[WaitingMessage<'_>],
+        account: AccountView<'_>,
+    ) -> Vec<FeatureAction>;
 
     /// Called when a session that had joined MUC rooms ends because its client did not resume it in time.
-    fn expired(&self, _session: &Jid, _account: AccountView<'_>) -> Vec<Order> {
+    fn on_session_expired(&self, _session: &Jid, _account: AccountView<'_>) -> Vec<FeatureAction> {
         Vec::new()
     }
 
-    /// Called for a reply to an IQ that a feature may have sent with [`Order::Send`]. The reply may be
+    /// Called for a reply to an IQ that a feature may have sent with [`FeatureAction::Send`]. The reply may be
     /// forged or meant for another feature, so check `from` and `id`.
-    fn answered(
+    fn on_iq_reply(
         &self,
         _from: &Jid,
         _id: &str,
         _answer: Result<(), &StanzaError>,
         _account: AccountView<'_>,
-    ) -> Vec<Order> {
+    ) -> Vec<FeatureAction> {
         Vec::new()
     }
 }

@@ -5,9 +5,9 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use rookery_pubsub::{Change, Item, Service, all_items};
+use rookery_pubsub::{PubsubEngine, PubsubItem, PubsubNodeChange, all_items};
 use rookery_stanza::{BareJid, StanzaError};
-use rookery_storage::records::{AccountRecords, refusal};
+use rookery_storage::records::{AccountRecords, to_stanza_error};
 use rookery_xml::Element;
 
 use crate::vcard::NAMESPACE as VCARD;
@@ -40,13 +40,13 @@ pub(crate) async fn photo(
 ) -> Result<Option<Element>, StanzaError> {
     let newest = async |node| {
         let items = all_items(records, account, node).await;
-        items.map_err(|error| refusal(&error))
+        items.map_err(|error| to_stanza_error(&error))
     };
     let described = newest(METADATA).await?.pop().and_then(|item| item.payload);
     let Some(info) = described.as_ref().and_then(info) else {
         return Ok(None);
     };
-    let is_it = |item: &Item| info.attribute("id") == Some(&item.id);
+    let is_it = |item: &PubsubItem| info.attribute("id") == Some(&item.id);
     let data = newest(DATA).await?.into_iter().find(is_it);
     let Some(data) = data.and_then(|item| item.payload) else {
         return Ok(None);
@@ -60,17 +60,17 @@ pub(crate) async fn photo(
 
 /// Returns the changes to the avatar PEP nodes that a new vCard requires. `hash` is the hash of its photo.
 pub(crate) fn changes(
-    service: Service<'_>,
+    service: PubsubEngine<'_>,
     vcard: &Element,
     hash: Option<&PhotoHash>,
     before: Option<&PhotoHash>,
-) -> Result<Vec<Change>, StanzaError> {
+) -> Result<Vec<PubsubNodeChange>, StanzaError> {
     if hash == before {
         return Ok(Vec::new());
     }
     let Some((hash, (kind, image))) = hash.zip(image(vcard)) else {
         let nothing = ("none".into(), Element::new("metadata", METADATA));
-        let metadata = service.on_behalf(METADATA, SETTINGS)?;
+        let metadata = service.change_as_account(METADATA, SETTINGS)?;
         return Ok(vec![metadata.replacing(vec![nothing], Vec::new())]);
     };
     let id: Box<str> = hash.as_str().into();
@@ -81,7 +81,7 @@ pub(crate) fn changes(
     let metadata = Element::new("metadata", METADATA).with_child(info);
     let data = Element::new("data", DATA).with_text(STANDARD.encode(image));
     let publish = |node, payload| {
-        let change = service.on_behalf(node, SETTINGS)?;
+        let change = service.change_as_account(node, SETTINGS)?;
         Ok::<_, StanzaError>(change.replacing(vec![(id.clone(), payload)], Vec::new()))
     };
     Ok(vec![publish(DATA, data)?, publish(METADATA, metadata)?])
@@ -100,7 +100,7 @@ fn image(vcard: &Element) -> Option<(String, Vec<u8>)> {
 
 #[cfg(test)]
 mod tests {
-    use rookery_extension::Relation;
+    use rookery_extension::SenderRelation;
     use rookery_xml::Element;
 
     use crate::fixture::TestHost;
@@ -137,12 +137,12 @@ mod tests {
         }
         let photo = "<vCard xmlns='vcard-temp'><PHOTO><TYPE>image/png</TYPE><BINVAL>aW1hZ2U=</BINVAL></PHOTO></vCard>";
         assert_eq!(
-            fixture.account_reply(GET, Relation::Own),
+            fixture.account_reply(GET, SenderRelation::Own),
             Element::parse_str(photo).unwrap()
         );
         assert!(
             fixture
-                .get_on_account(GET, Relation::Stranger)
+                .get_on_account(GET, SenderRelation::Stranger)
                 .unwrap()
                 .is_err()
         );
@@ -153,11 +153,11 @@ mod tests {
         let fixture = TestHost::new();
         let vcard = "<vCard xmlns='vcard-temp'><FN>Juliet</FN><PHOTO><TYPE>image/png</TYPE><BINVAL>aW1h Z2U=</BINVAL></PHOTO></vCard>";
         fixture.set_on_own(vcard).unwrap().unwrap();
-        let data = fixture.account_reply(&items("urn:xmpp:avatar:data"), Relation::Stranger);
+        let data = fixture.account_reply(&items("urn:xmpp:avatar:data"), SenderRelation::Stranger);
         let data = String::from_utf8(data.to_bytes("").to_vec()).unwrap();
         assert!(data.contains(HASH) && data.contains(">aW1hZ2U=<"), "{data}");
         let metadata =
-            fixture.account_reply(&items("urn:xmpp:avatar:metadata"), Relation::Stranger);
+            fixture.account_reply(&items("urn:xmpp:avatar:metadata"), SenderRelation::Stranger);
         let metadata = String::from_utf8(metadata.to_bytes("").to_vec()).unwrap();
         assert!(
             metadata.contains("bytes='5'") && metadata.contains("type='image/png'"),
@@ -169,7 +169,7 @@ mod tests {
             .unwrap()
             .unwrap();
         let metadata =
-            fixture.account_reply(&items("urn:xmpp:avatar:metadata"), Relation::Stranger);
+            fixture.account_reply(&items("urn:xmpp:avatar:metadata"), SenderRelation::Stranger);
         let metadata = String::from_utf8(metadata.to_bytes("").to_vec()).unwrap();
         assert!(!metadata.contains("<info"), "{metadata}");
     }

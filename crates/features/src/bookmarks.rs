@@ -4,9 +4,9 @@
 //! changes the same bookmarks; other children of its element stay in private storage. Existing legacy bookmarks are
 //! imported on the first request to the node.
 
-use rookery_pubsub::{Change, Item, Nodes, Service, all_items};
+use rookery_pubsub::{PubsubEngine, PubsubItem, PubsubNodeChange, PubsubNodeMap, all_items};
 use rookery_stanza::{BareJid, Jid, StanzaError};
-use rookery_storage::records::{AccountRecords, refusal};
+use rookery_storage::records::{AccountRecords, to_stanza_error};
 use rookery_xml::Element;
 
 /// The name of the XEP-0402 PEP node, which is also the payload namespace.
@@ -26,9 +26,9 @@ type Bookmark = (Box<str>, Element);
 
 /// Forces both bookmark nodes to be private, whatever their configuration. Bookmarks hold room passwords, and
 /// clients that write them through private XML storage expect them to stay private.
-pub(crate) fn keep_private(nodes: &mut Nodes) {
-    nodes.keep_private(NODE);
-    nodes.keep_private(LEGACY);
+pub(crate) fn keep_private(nodes: &mut PubsubNodeMap) {
+    nodes.force_whitelist(NODE);
+    nodes.force_whitelist(LEGACY);
 }
 
 /// Whether this is the XEP-0048 `<storage/>` element.
@@ -57,7 +57,7 @@ pub(crate) fn legacy_items(namespace: &'static str, storage: Element) -> Element
 pub(crate) fn of_storage(storage: &Element) -> Vec<Bookmark> {
     let rooms = storage.children().filter(|it| it.is("conference", LEGACY));
     let mut bookmarks: Vec<Bookmark> = Vec::new();
-    for (room, bookmark) in rooms.filter_map(newer) {
+    for (room, bookmark) in rooms.filter_map(from_legacy) {
         bookmarks.retain(|(other, _)| *other != room);
         bookmarks.push((room, bookmark));
     }
@@ -65,7 +65,7 @@ pub(crate) fn of_storage(storage: &Element) -> Vec<Bookmark> {
 }
 
 /// Converts a XEP-0048 bookmark to XEP-0402. Returns `None` if it has no valid JID.
-fn newer(older: &Element) -> Option<Bookmark> {
+fn from_legacy(older: &Element) -> Option<Bookmark> {
     let room = Jid::parse(older.attribute("jid")?.trim()).ok()?;
     let mut newer = Element::new("conference", NODE);
     for attribute in ["name", "autojoin"] {
@@ -103,7 +103,7 @@ fn add_extensions(bookmark: &mut Element, mut added: Vec<Element>) {
 }
 
 /// Converts a XEP-0402 bookmark to XEP-0048.
-fn older(item: &Item) -> Option<Element> {
+fn to_legacy(item: &PubsubItem) -> Option<Element> {
     let newer = item.payload.as_ref()?;
     let mut older = Element::new("conference", LEGACY).with_attribute("jid", item.id.to_string());
     for attribute in ["name", "autojoin"] {
@@ -127,31 +127,34 @@ pub(crate) async fn storage(
     account: &BareJid,
 ) -> Result<Element, StanzaError> {
     let items = all_items(records, account, NODE).await;
-    let items = items.map_err(|error| refusal(&error))?;
+    let items = items.map_err(|error| to_stanza_error(&error))?;
     remove_rooms(&mut storage);
     items
         .iter()
-        .filter_map(older)
+        .filter_map(to_legacy)
         .for_each(|it| storage.push(it));
     Ok(storage)
 }
 
 /// Starts a change of the bookmarks node, and raises its item limit to `count` if a client set a lower one.
-pub(crate) fn node(service: Service<'_>, count: usize) -> Result<Change, StanzaError> {
-    service.with_room_for(service.on_behalf(NODE, SETTINGS)?, count)
+pub(crate) fn node(
+    service: PubsubEngine<'_>,
+    count: usize,
+) -> Result<PubsubNodeChange, StanzaError> {
+    service.ensure_capacity(service.change_as_account(NODE, SETTINGS)?, count)
 }
 
 /// Replaces the node's bookmarks. Unchanged ones are not republished (§"Publishing via the old specification"), and
 /// extensions missing from the legacy form are preserved (§2).
 pub(crate) async fn replace(
-    change: Change,
+    change: PubsubNodeChange,
     wanted: Vec<Bookmark>,
     records: &AccountRecords,
     account: &BareJid,
-) -> Result<Change, StanzaError> {
+) -> Result<PubsubNodeChange, StanzaError> {
     let items = all_items(records, account, NODE).await;
-    let items = items.map_err(|error| refusal(&error))?;
-    let is_gone = |item: &&Item| wanted.iter().all(|(room, _)| *room != item.id);
+    let items = items.map_err(|error| to_stanza_error(&error))?;
+    let is_gone = |item: &&PubsubItem| wanted.iter().all(|(room, _)| *room != item.id);
     let gone = items
         .iter()
         .filter(is_gone)
@@ -172,7 +175,7 @@ pub(crate) async fn replace(
 
 #[cfg(test)]
 mod tests {
-    use rookery_extension::Relation;
+    use rookery_extension::SenderRelation;
     use rookery_xml::Element;
 
     use crate::fixture::TestHost;
@@ -200,11 +203,11 @@ mod tests {
         for room in ["play", "orchard"] {
             fixture.set_on_own(&publish(room, "")).unwrap().unwrap();
         }
-        let items = text(&fixture.account_reply(ITEMS, Relation::Own));
+        let items = text(&fixture.account_reply(ITEMS, SenderRelation::Own));
         assert_eq!(items.matches("<item ").count(), 2);
         assert!(
             fixture
-                .get_on_account(ITEMS, Relation::Subscriber)
+                .get_on_account(ITEMS, SenderRelation::Subscriber)
                 .unwrap()
                 .is_err()
         );
@@ -220,7 +223,7 @@ mod tests {
             <field var='pubsub#access_model'><value>open</value></field></x></configure></pubsub>";
         let is_refused = || {
             fixture
-                .get_on_account(ITEMS, Relation::Subscriber)
+                .get_on_account(ITEMS, SenderRelation::Subscriber)
                 .unwrap()
                 .is_err()
         };
@@ -245,7 +248,7 @@ mod tests {
             "<conference jid='orchard@muc.example'/></storage>",
         );
         fixture.set_on_own(&two).unwrap().unwrap();
-        let storage = text(&fixture.account_reply(STORAGE, Relation::Own));
+        let storage = text(&fixture.account_reply(STORAGE, SenderRelation::Own));
         assert_eq!(storage.matches("<conference ").count(), 2);
     }
 
@@ -256,9 +259,9 @@ mod tests {
             let minimize = format!("<minimize xmlns='xmpp:gajim.org/bookmarks'>{value}</minimize>");
             let request = LEGACY.replace("</nick>", &format!("</nick>{minimize}"));
             fixture.set_on_own(&request).unwrap().unwrap();
-            let storage = text(&fixture.account_reply(STORAGE, Relation::Own));
+            let storage = text(&fixture.account_reply(STORAGE, SenderRelation::Own));
             assert!(storage.contains(&format!("</nick>{minimize}</conference>")));
-            let items = text(&fixture.account_reply(ITEMS, Relation::Own));
+            let items = text(&fixture.account_reply(ITEMS, SenderRelation::Own));
             assert!(items.contains(&format!("<extensions>{minimize}</extensions>")));
         }
     }
@@ -267,18 +270,18 @@ mod tests {
     fn legacy_and_pep_clients_see_the_same_bookmarks() {
         let fixture = TestHost::new();
         fixture.set_on_own(LEGACY).unwrap().unwrap();
-        let items = text(&fixture.account_reply(ITEMS, Relation::Own));
+        let items = text(&fixture.account_reply(ITEMS, SenderRelation::Own));
         assert!(items.contains("<item id='play@muc.example'><conference xmlns='urn:xmpp:bookmarks:1' name='The Play' autojoin='1'><nick>JC</nick>"), "{items}");
         assert!(
             fixture
-                .get_on_account(ITEMS, Relation::Subscriber)
+                .get_on_account(ITEMS, SenderRelation::Subscriber)
                 .unwrap()
                 .is_err()
         );
         let publish = "<pubsub xmlns='http://jabber.org/protocol/pubsub'><publish node='urn:xmpp:bookmarks:1'><item id='orchard@muc.example'>\
             <conference xmlns='urn:xmpp:bookmarks:1'><extensions><x xmlns='urn:example'/></extensions></conference></item></publish></pubsub>";
         fixture.set_on_own(publish).unwrap().unwrap();
-        let storage = text(&fixture.account_reply(STORAGE, Relation::Own));
+        let storage = text(&fixture.account_reply(STORAGE, SenderRelation::Own));
         assert!(
             storage.contains("jid='orchard@muc.example'") && storage.contains("<url "),
             "{storage}"
@@ -286,7 +289,7 @@ mod tests {
         // The older client removes one, and renames the other, whose extensions stay.
         let renamed = "<query xmlns='jabber:iq:private'><storage xmlns='storage:bookmarks'><conference jid='orchard@muc.example' name='O'/></storage></query>";
         fixture.set_on_own(renamed).unwrap().unwrap();
-        let items = text(&fixture.account_reply(ITEMS, Relation::Own));
+        let items = text(&fixture.account_reply(ITEMS, SenderRelation::Own));
         assert!(
             items.contains("name='O'><extensions>") && !items.contains("play@"),
             "{items}"

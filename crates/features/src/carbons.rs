@@ -6,70 +6,70 @@
 use futures_util::FutureExt;
 use futures_util::future::ready;
 use rookery_extension::{
-    Answer, Feature, IqMethod, Order, Outcome, PlainRequest, Registry, Relation, Scope, Spec,
-    Standard, Status,
+    EmptyIqRequest, Feature, FeatureAction, FeatureRegistry, FeatureSpec, IqAnswer, IqHandlerScope,
+    IqMethod, IqOutcome, SenderRelation, SupportStatus, SupportedStandard,
 };
 use rookery_stanza::ns;
-use rookery_stanza::payload::carbon::Switch;
+use rookery_stanza::payload::carbon::CarbonsToggle;
 
 /// The disco feature that promises that the server follows the copying rules of §6.1 exactly (§6.2).
 const RULES: &str = "urn:xmpp:carbons:rules:0";
 
 /// Lets clients enable and disable carbons.
 #[derive(Debug)]
-pub struct Carbons;
+pub struct CarbonsFeature;
 
 /// `<enable/>` (§4) or `<disable/>` (§5). It is addressed to the client's own account and affects only that client.
-const fn asking(switch: Switch) -> PlainRequest {
-    PlainRequest {
+const fn switch_request(switch: CarbonsToggle) -> EmptyIqRequest {
+    EmptyIqRequest {
         method: IqMethod::Set,
         name: switch.as_str(),
         namespace: ns::CARBONS,
-        scope: Scope {
+        scope: IqHandlerScope {
             host: false,
-            account: Some(Relation::Own),
+            account: Some(SenderRelation::Own),
         },
     }
 }
 
-// === impl Carbons ===
+// === impl CarbonsFeature ===
 
-impl Feature for Carbons {
-    fn spec(&self) -> Spec {
-        Spec {
+impl Feature for CarbonsFeature {
+    fn spec(&self) -> FeatureSpec {
+        FeatureSpec {
             name: "carbons",
             source: file!(),
-            standards: &[Standard {
+            standards: &[SupportedStandard {
                 document: "XEP-0280",
                 title: "Message Carbons",
                 version: "1.0.1",
-                status: Status::Complete,
+                status: SupportStatus::Complete,
                 note: "",
             }],
             host_features: &[ns::CARBONS, RULES],
-            ..Spec::EMPTY
+            ..FeatureSpec::EMPTY
         }
     }
 
-    fn install(self: Box<Self>, registry: &mut Registry) {
+    fn install(self: Box<Self>, registry: &mut FeatureRegistry) {
         // A repeated request is not an error (§10.1).
-        registry.answer(asking(Switch::Enable), |_| {
-            switched(Order::Follow(ns::CARBONS))
+        registry.answer(switch_request(CarbonsToggle::Enable), |_| {
+            apply_and_reply(FeatureAction::SubscribeToPushes(ns::CARBONS))
         });
-        registry.answer(asking(Switch::Disable), |_| {
-            switched(Order::Unfollow(ns::CARBONS))
+        registry.answer(switch_request(CarbonsToggle::Disable), |_| {
+            apply_and_reply(FeatureAction::UnsubscribeFromPushes(ns::CARBONS))
         });
     }
 }
 
 /// Builds an answer that switches carbons on or off for the session, and then sends an empty result.
-fn switched(order: Order) -> Answer {
-    let outcome = Outcome {
+fn apply_and_reply(order: FeatureAction) -> IqAnswer {
+    let outcome = IqOutcome {
         answer: Ok(None),
         before: vec![order],
         after: Vec::new(),
     };
-    Answer::Ordered(ready(outcome).boxed())
+    IqAnswer::Ordered(ready(outcome).boxed())
 }
 
 #[cfg(test)]
@@ -85,12 +85,12 @@ mod tests {
     /// Whether the session follows the topic after this request; the answer is an empty result.
     fn follows_after(fixture: &TestHost, request: &str) -> bool {
         assert_eq!(
-            fixture.set_on_account(request, Relation::Own),
+            fixture.set_on_account(request, SenderRelation::Own),
             Some(Ok(None))
         );
         match fixture.orders()[..] {
-            [Order::Follow(ns::CARBONS)] => true,
-            [Order::Unfollow(ns::CARBONS)] => false,
+            [FeatureAction::SubscribeToPushes(ns::CARBONS)] => true,
+            [FeatureAction::UnsubscribeFromPushes(ns::CARBONS)] => false,
             ref others => panic!("{others:?}"),
         }
     }
@@ -117,7 +117,10 @@ mod tests {
     fn carbons_can_be_toggled_only_on_the_own_account_by_s5_1() {
         let fixture = TestHost::new();
         for request in [ENABLE, DISABLE] {
-            assert_eq!(fixture.set_on_account(request, Relation::Subscriber), None);
+            assert_eq!(
+                fixture.set_on_account(request, SenderRelation::Subscriber),
+                None
+            );
             assert_eq!(fixture.set_on_host(request), None);
         }
         assert!(fixture.orders().is_empty());

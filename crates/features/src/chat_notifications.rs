@@ -6,11 +6,11 @@
 use std::collections::BTreeMap;
 
 use prost::Message;
-use rookery_archive::Content;
+use rookery_archive::MessageContentKind;
 use rookery_extension::{AccountData, AccountView};
 use rookery_stanza::{Jid, Stanza, ns};
-use rookery_storage::record::{Record, RecordError};
-use rookery_storage::{DataWrite, Datum, StoreError};
+use rookery_storage::record::{RecordError, VersionedRecord};
+use rookery_storage::{AccountRecord, RecordWrite, StoreError};
 use rookery_xml::Element;
 
 use crate::bookmarks;
@@ -28,24 +28,24 @@ const MENTIONS: &str = "urn:xmpp:mmn:0";
 
 /// A chat's push setting, if it is not the default of always notifying.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum NotifySetting {
+enum ChatPushSetting {
     Never,
     OnMention,
 }
 
 /// An account's push notification settings, by the bare JID of the chat.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct ChatSettings(BTreeMap<Box<str>, NotifySetting>);
+pub(crate) struct ChatPushSettings(BTreeMap<Box<str>, ChatPushSetting>);
 
 #[derive(Clone, PartialEq, Message)]
-struct SettingMessage {
+struct ChatPushSettingProto {
     #[prost(bool, tag = "1")]
     on_mention: bool,
 }
 
-// === impl NotifySetting ===
+// === impl ChatPushSetting ===
 
-impl NotifySetting {
+impl ChatPushSetting {
     /// Returns the most specific setting in a bookmark that applies to phones (§4).
     fn of(bookmark: &Element) -> Option<Self> {
         let extensions = bookmark.child("extensions", bookmarks::NODE)?;
@@ -73,17 +73,17 @@ impl NotifySetting {
     }
 }
 
-impl Record for NotifySetting {
+impl VersionedRecord for ChatPushSetting {
     const NAME: &'static str = "notifications of a chat";
     const VERSION: u32 = 1;
 
     fn encode_body(&self) -> Vec<u8> {
         let on_mention = *self == Self::OnMention;
-        SettingMessage { on_mention }.encode_to_vec()
+        ChatPushSettingProto { on_mention }.encode_to_vec()
     }
 
     fn decode_body(body: &[u8]) -> Result<Self, RecordError> {
-        Ok(if SettingMessage::decode(body)?.on_mention {
+        Ok(if ChatPushSettingProto::decode(body)?.on_mention {
             Self::OnMention
         } else {
             Self::Never
@@ -91,14 +91,14 @@ impl Record for NotifySetting {
     }
 }
 
-// === impl ChatSettings ===
+// === impl ChatPushSettings ===
 
-impl AccountData for ChatSettings {
+impl AccountData for ChatPushSettings {
     const KIND: &'static str = KIND;
 
-    fn read(records: &[Datum]) -> Result<Option<Self>, StoreError> {
-        let read = |datum: &Datum| {
-            let setting = NotifySetting::from_record(&datum.value)?;
+    fn read(records: &[AccountRecord]) -> Result<Option<Self>, StoreError> {
+        let read = |datum: &AccountRecord| {
+            let setting = ChatPushSetting::from_record(&datum.value)?;
             Ok((datum.name.as_str().into(), setting))
         };
         let settings: BTreeMap<_, _> = records
@@ -109,18 +109,18 @@ impl AccountData for ChatSettings {
     }
 }
 
-impl ChatSettings {
+impl ChatPushSettings {
     /// Updates a chat's setting from its changed or removed bookmark. Returns a store write if the setting changed.
-    pub(crate) fn change(&mut self, chat: &str, bookmark: Option<&Element>) -> Option<DataWrite> {
-        let setting = bookmark.and_then(NotifySetting::of);
+    pub(crate) fn change(&mut self, chat: &str, bookmark: Option<&Element>) -> Option<RecordWrite> {
+        let setting = bookmark.and_then(ChatPushSetting::of);
         let before = match setting {
             Some(setting) => self.0.insert(chat.into(), setting),
             None => self.0.remove(chat),
         };
         let name = chat.to_owned();
         (before != setting).then(|| match setting {
-            None => DataWrite::Remove { kind: KIND, name },
-            Some(setting) => DataWrite::Put {
+            None => RecordWrite::Remove { kind: KIND, name },
+            Some(setting) => RecordWrite::Put {
                 kind: KIND,
                 name,
                 value: setting.to_record(),
@@ -130,9 +130,9 @@ impl ChatSettings {
     }
 
     /// Removes all notification settings, and returns the store write that deletes their records.
-    pub(crate) fn clear(&mut self) -> DataWrite {
+    pub(crate) fn clear(&mut self) -> RecordWrite {
         self.0.clear();
-        DataWrite::Clear { kind: KIND }
+        RecordWrite::Clear { kind: KIND }
     }
 
     pub(crate) fn or_none(self) -> Option<Self> {
@@ -142,15 +142,15 @@ impl ChatSettings {
 
 /// Whether the chat's setting allows a push notification for this message.
 pub(crate) fn allows_push(message: &Stanza, account: AccountView<'_>) -> bool {
-    let settings = account.kept.get::<ChatSettings>();
+    let settings = account.feature_state.get::<ChatPushSettings>();
     let chat = message.from.as_ref().map(Jid::bare_str);
     let setting = settings
         .zip(chat)
-        .and_then(|(ChatSettings(all), chat)| all.get(chat));
+        .and_then(|(ChatPushSettings(all), chat)| all.get(chat));
     match setting {
         None => true,
-        Some(NotifySetting::Never) => false,
-        Some(NotifySetting::OnMention) => mentions(message, account),
+        Some(ChatPushSetting::Never) => false,
+        Some(ChatPushSetting::OnMention) => mentions(message, account),
     }
 }
 
@@ -175,7 +175,8 @@ fn mentions(message: &Stanza, account: AccountView<'_>) -> bool {
         _ => false,
     };
     let children = message.children().unwrap_or_default();
-    Content::of(message.names()) == Content::Encrypted || children.iter().any(names_user)
+    MessageContentKind::of(message.names()) == MessageContentKind::Encrypted
+        || children.iter().any(names_user)
 }
 
 /// Whether `word` occurs in `text` outside of a longer word, whatever its case.
@@ -193,11 +194,11 @@ fn has_word(text: &str, word: &str) -> bool {
 mod tests {
     use super::*;
 
-    fn setting(notify: &str) -> Option<NotifySetting> {
+    fn setting(notify: &str) -> Option<ChatPushSetting> {
         let xml = format!(
             "<conference xmlns='urn:xmpp:bookmarks:1'><extensions><notify xmlns='urn:xmpp:notification-settings:1'>{notify}</notify></extensions></conference>"
         );
-        NotifySetting::of(&Element::parse_str(&xml).unwrap())
+        ChatPushSetting::of(&Element::parse_str(&xml).unwrap())
     }
 
     #[test]
@@ -205,15 +206,15 @@ mod tests {
         let xml = "<conference xmlns='urn:xmpp:bookmarks:1'><extensions><notify xmlns='urn:xmpp:notification-settings:0'>\
             <never/><always client-type='desktop'/></notify></extensions></conference>";
         assert_eq!(
-            NotifySetting::of(&Element::parse_str(xml).unwrap()),
-            Some(NotifySetting::Never)
+            ChatPushSetting::of(&Element::parse_str(xml).unwrap()),
+            Some(ChatPushSetting::Never)
         );
     }
 
     #[test]
     fn the_most_specific_setting_for_a_phone_applies_s4() {
         let rows = [
-            ("<never/>", Some(NotifySetting::Never)),
+            ("<never/>", Some(ChatPushSetting::Never)),
             ("<always/>", None),
             (
                 "<never identity-category='client' identity-type='pc'/><always/>",
@@ -221,7 +222,7 @@ mod tests {
             ),
             (
                 "<on-mention identity-category='client' identity-type='phone'/><never identity-category='client'/><always/>",
-                Some(NotifySetting::OnMention),
+                Some(ChatPushSetting::OnMention),
             ),
         ];
         for (notify, expected) in rows {

@@ -3,7 +3,8 @@
 //! The session implements the behaviour: `crates/session/src/client_state/mod.rs`.
 
 use rookery_extension::{
-    Feature, Features, Host, Registry, Spec, Stage, Standard, Status, StreamFeature,
+    Feature, FeatureRegistry, FeatureSpec, InstalledFeatures, StreamFeature, StreamFeatureStage,
+    SupportStatus, SupportedStandard, VirtualHost,
 };
 use rookery_stanza::payload::client_state::ClientState;
 use rookery_xml::Element;
@@ -15,22 +16,22 @@ pub struct ClientStateIndication;
 // === impl ClientStateIndication ===
 
 impl Feature for ClientStateIndication {
-    fn spec(&self) -> Spec {
-        Spec {
+    fn spec(&self) -> FeatureSpec {
+        FeatureSpec {
             name: "client_state",
             source: file!(),
-            standards: &[Standard {
+            standards: &[SupportedStandard {
                 document: "XEP-0352",
                 title: "Client State Indication",
                 version: "1.0.0",
-                status: Status::Complete,
+                status: SupportStatus::Complete,
                 note: "Presence and chat states are held back, and only the latest from each sender is delivered.",
             }],
-            ..Spec::EMPTY
+            ..FeatureSpec::EMPTY
         }
     }
 
-    fn install(self: Box<Self>, registry: &mut Registry) {
+    fn install(self: Box<Self>, registry: &mut FeatureRegistry) {
         registry.stream_feature(*self);
     }
 }
@@ -38,8 +39,13 @@ impl Feature for ClientStateIndication {
 // === impl ClientStateIndication ===
 
 impl StreamFeature for ClientStateIndication {
-    fn advertise(&self, stage: Stage, _host: &Host, _features: &Features) -> Option<Element> {
-        (stage == Stage::Binding).then(ClientState::feature)
+    fn advertise(
+        &self,
+        stage: StreamFeatureStage,
+        _host: &VirtualHost,
+        _features: &InstalledFeatures,
+    ) -> Option<Element> {
+        (stage == StreamFeatureStage::Binding).then(ClientState::feature)
     }
 }
 
@@ -55,6 +61,9 @@ mod tests {
             let features = fixture.features.stream_features(stage, &fixture.host);
             features.contains(&ClientState::feature())
         };
-        assert!(announced(Stage::Binding) && !announced(Stage::Authentication));
+        assert!(
+            announced(StreamFeatureStage::Binding)
+                && !announced(StreamFeatureStage::Authentication)
+        );
     }
 }

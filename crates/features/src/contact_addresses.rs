@@ -1,70 +1,73 @@
 //! XEP-0157: Contact Addresses for XMPP Services.
 
-use rookery_extension::{ContactKind, Feature, Host, Registry, Spec, Standard, Status};
+use rookery_extension::{
+    ContactAddressKind, Feature, FeatureRegistry, FeatureSpec, SupportStatus, SupportedStandard,
+    VirtualHost,
+};
 use rookery_stanza::ns;
-use rookery_stanza::payload::data_form::{Field, FieldType, Form, FormType};
+use rookery_stanza::payload::data_form::{DataForm, FormField, FormFieldType, FormType};
 
 /// Publishes the operator's contact addresses in the host's service discovery.
 #[derive(Debug)]
-pub struct ContactAddresses;
+pub struct ContactAddressesFeature;
 
-// === impl ContactAddresses ===
+// === impl ContactAddressesFeature ===
 
-impl Feature for ContactAddresses {
-    fn spec(&self) -> Spec {
-        Spec {
+impl Feature for ContactAddressesFeature {
+    fn spec(&self) -> FeatureSpec {
+        FeatureSpec {
             name: "contact_addresses",
             source: file!(),
-            standards: &[Standard {
+            standards: &[SupportedStandard {
                 document: "XEP-0157",
                 title: "Contact Addresses for XMPP Services",
                 version: "1.1.1",
-                status: Status::Complete,
+                status: SupportStatus::Complete,
                 note: "",
             }],
             host_forms: &[form],
-            ..Spec::EMPTY
+            ..FeatureSpec::EMPTY
         }
     }
 
-    fn install(self: Box<Self>, _registry: &mut Registry) {}
+    fn install(self: Box<Self>, _registry: &mut FeatureRegistry) {}
 }
 
 /// Builds the disco#info form with the host's contact addresses (§3). `None` if none is configured.
-fn form(host: &Host) -> Option<Form> {
+fn form(host: &VirtualHost) -> Option<DataForm> {
     let known = host
         .contacts
         .addresses
         .iter()
         .filter(|(_, addresses)| !addresses.is_empty());
     let fields = known.map(|(kind, addresses)| {
-        let field = Field::new(variable(*kind)).with_type(FieldType::ListMulti);
+        let field = FormField::new(variable(*kind)).with_type(FormFieldType::ListMulti);
         field.with_values(addresses.iter().cloned())
     });
     let mut fields = fields.peekable();
     fields.peek()?;
     Some(fields.fold(
-        Form::of_kind(FormType::Result, ns::SERVER_INFO),
-        Form::with_field,
+        DataForm::of_kind(FormType::Result, ns::SERVER_INFO),
+        DataForm::with_field,
     ))
 }
 
 /// The name of the form field for a kind of contact address (§7.1).
-fn variable(kind: ContactKind) -> &'static str {
+fn variable(kind: ContactAddressKind) -> &'static str {
     match kind {
-        ContactKind::Abuse => "abuse-addresses",
-        ContactKind::Admin => "admin-addresses",
-        ContactKind::Feedback => "feedback-addresses",
-        ContactKind::Sales => "sales-addresses",
-        ContactKind::Security => "security-addresses",
-        ContactKind::Status => "status-addresses",
-        ContactKind::Support => "support-addresses",
+        ContactAddressKind::Abuse => "abuse-addresses",
+        ContactAddressKind::Admin => "admin-addresses",
+        ContactAddressKind::Feedback => "feedback-addresses",
+        ContactAddressKind::Sales => "sales-addresses",
+        ContactAddressKind::Security => "security-addresses",
+        ContactAddressKind::Status => "status-addresses",
+        ContactAddressKind::Support => "support-addresses",
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use rookery_extension::Relation;
+    use rookery_extension::SenderRelation;
 
     use super::*;
     use crate::fixture::{TestHost, host_with_contacts};
@@ -75,7 +78,7 @@ mod tests {
     fn host_publishes_its_contact_addresses_in_a_form_s3() {
         let fixture = TestHost::with_host(host_with_contacts());
         let info = fixture.host_reply(INFO);
-        let form = info.children().find_map(Form::parse).unwrap();
+        let form = info.children().find_map(DataForm::parse).unwrap();
         assert_eq!(form.form_type, FormType::Result);
         assert_eq!(form.kind(), Some("http://jabber.org/network/serverinfo"));
         let abuse = form.field("abuse-addresses").unwrap();
@@ -93,13 +96,13 @@ mod tests {
     #[test]
     fn host_without_contacts_has_no_form() {
         let info = TestHost::new().host_reply(INFO);
-        assert_eq!(info.children().find_map(Form::parse), None);
+        assert_eq!(info.children().find_map(DataForm::parse), None);
     }
 
     #[test]
     fn accounts_have_no_contact_form() {
         let fixture = TestHost::with_host(host_with_contacts());
-        let info = fixture.account_reply(INFO, Relation::Own);
-        assert_eq!(info.children().find_map(Form::parse), None);
+        let info = fixture.account_reply(INFO, SenderRelation::Own);
+        assert_eq!(info.children().find_map(DataForm::parse), None);
     }
 }

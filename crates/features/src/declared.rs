@@ -1,10 +1,10 @@
 //! Standards that other crates implement, and that have no handler in this crate.
 
-use rookery_extension::{Spec, Standard, Status};
+use rookery_extension::{FeatureSpec, SupportStatus, SupportedStandard};
 use rookery_stanza::ns;
 
 /// The specs of the standards that other crates implement, ordered by crate from the lowest layer up.
-pub const SPECS: &[Spec] = &[
+pub const SPECS: &[FeatureSpec] = &[
     ADDRESSES,
     PAYLOADS,
     ENCRYPTION,
@@ -26,34 +26,34 @@ pub const SPECS: &[Spec] = &[
     OFFLINE,
 ];
 
-const RELAY: Spec = Spec {
+const RELAY: FeatureSpec = FeatureSpec {
     name: "relay",
     source: "crates/relay",
-    standards: &[Standard {
+    standards: &[SupportedStandard {
         document: "XEP-0065",
         title: "SOCKS5 Bytestreams",
         version: "1.8.2",
-        status: Status::Partial,
+        status: SupportStatus::Partial,
         note: "The proxy (relay), over TCP.",
     }],
-    ..Spec::EMPTY
+    ..FeatureSpec::EMPTY
 };
 
-const WEB: Spec = Spec {
+const WEB: FeatureSpec = FeatureSpec {
     name: "web",
     source: "crates/web/src/clients",
     standards: &[
         rfc(
             "RFC 7395",
             "XMPP Subprotocol for WebSocket",
-            Status::Complete,
+            SupportStatus::Complete,
             "",
         ),
-        Standard {
+        SupportedStandard {
             document: "XEP-0124",
             title: "Bidirectional-streams Over Synchronous HTTP (BOSH)",
             version: "1.11.2",
-            status: Status::Partial,
+            status: SupportStatus::Partial,
             note: "Without the optional acknowledgements and multiple streams per session.",
         },
         complete(
@@ -63,46 +63,51 @@ const WEB: Spec = Spec {
         ),
         complete("XEP-0206", "XMPP Over BOSH", "1.4"),
     ],
-    ..Spec::EMPTY
+    ..FeatureSpec::EMPTY
 };
 
-const ADDRESSES: Spec = Spec {
+const ADDRESSES: FeatureSpec = FeatureSpec {
     name: "addresses",
     source: "crates/stanza/src/jid",
     standards: &[rfc(
         "RFC 7622",
         "XMPP: Address Format",
-        Status::Complete,
+        SupportStatus::Complete,
         "",
     )],
-    ..Spec::EMPTY
+    ..FeatureSpec::EMPTY
 };
 
-const PAYLOADS: Spec = Spec {
+const PAYLOADS: FeatureSpec = FeatureSpec {
     name: "payloads",
     source: "crates/stanza",
     standards: &[
-        Standard {
+        SupportedStandard {
             document: "XEP-0004",
             title: "Data Forms",
             version: "2.13.2",
-            status: Status::Partial,
+            status: SupportStatus::Partial,
             note: "Forms that the server itself reads and writes. Result tables are written but not read.",
         },
         complete("XEP-0068", "Field Standardization for Data Forms", "1.3.0"),
         complete("XEP-0082", "XMPP Date and Time Profiles", "1.1.1"),
     ],
-    ..Spec::EMPTY
+    ..FeatureSpec::EMPTY
 };
 
-const ENCRYPTION: Spec = Spec {
+const ENCRYPTION: FeatureSpec = FeatureSpec {
     name: "encryption",
     source: "crates/tls",
-    standards: &[rfc("RFC 7590", "Use of TLS in XMPP", Status::Complete, "")],
-    ..Spec::EMPTY
+    standards: &[rfc(
+        "RFC 7590",
+        "Use of TLS in XMPP",
+        SupportStatus::Complete,
+        "",
+    )],
+    ..FeatureSpec::EMPTY
 };
 
-const DIRECT_TLS: Spec = Spec {
+const DIRECT_TLS: FeatureSpec = FeatureSpec {
     name: "direct_tls",
     source: "crates/c2s",
     standards: &[complete(
@@ -110,24 +115,24 @@ const DIRECT_TLS: Spec = Spec {
         "SRV records for XMPP over TLS",
         "1.1.0",
     )],
-    ..Spec::EMPTY
+    ..FeatureSpec::EMPTY
 };
 
-const STREAMS: Spec = Spec {
+const STREAMS: FeatureSpec = FeatureSpec {
     name: "streams",
     source: "crates/stream",
-    standards: &[rfc("RFC 6120", "XMPP: Core", Status::Complete, "")],
-    ..Spec::EMPTY
+    standards: &[rfc("RFC 6120", "XMPP: Core", SupportStatus::Complete, "")],
+    ..FeatureSpec::EMPTY
 };
 
-const FEDERATION: Spec = Spec {
+const FEDERATION: FeatureSpec = FeatureSpec {
     name: "federation",
     source: "crates/s2s",
     standards: &[
         rfc(
             "RFC 7673",
             "Using DANE TLSA Records with SRV Records",
-            Status::Complete,
+            SupportStatus::Complete,
             "With `federation.dnssec`.",
         ),
         complete("XEP-0220", "Server Dialback", "1.1.1"),
@@ -138,54 +143,54 @@ const FEDERATION: Spec = Spec {
             "1.0.1",
         ),
     ],
-    ..Spec::EMPTY
+    ..FeatureSpec::EMPTY
 };
 
-const STREAM_LIMITS: Spec = Spec {
+const STREAM_LIMITS: FeatureSpec = FeatureSpec {
     name: "stream_limits",
     source: "crates/stream",
     standards: &[complete("XEP-0478", "Stream Limits Advertisement", "0.2.0")],
-    ..Spec::EMPTY
+    ..FeatureSpec::EMPTY
 };
 
-const AUTHENTICATION: Spec = Spec {
+const AUTHENTICATION: FeatureSpec = FeatureSpec {
     name: "authentication",
     source: "crates/auth",
     standards: &[
         rfc(
             "RFC 4505",
             "Anonymous SASL Mechanism",
-            Status::Complete,
+            SupportStatus::Complete,
             "Per host; off by default.",
         ),
         rfc(
             "RFC 4616",
             "PLAIN SASL Mechanism",
-            Status::Complete,
+            SupportStatus::Complete,
             "Over TLS only.",
         ),
         rfc(
             "RFC 5802",
             "SCRAM SASL and GSS-API Mechanisms",
-            Status::Partial,
+            SupportStatus::Partial,
             "SASL only.",
         ),
         rfc(
             "RFC 5929",
             "Channel Bindings for TLS",
-            Status::Partial,
+            SupportStatus::Partial,
             "tls-server-end-point only.",
         ),
         rfc(
             "RFC 7677",
             "SCRAM-SHA-256 and SCRAM-SHA-256-PLUS",
-            Status::Complete,
+            SupportStatus::Complete,
             "",
         ),
         rfc(
             "RFC 9266",
             "Channel Bindings for TLS 1.3",
-            Status::Complete,
+            SupportStatus::Complete,
             "",
         ),
         complete(
@@ -196,68 +201,68 @@ const AUTHENTICATION: Spec = Spec {
         complete("XEP-0440", "SASL Channel-Binding Type Capability", "1.0.0"),
         complete("XEP-0474", "SASL SCRAM Downgrade Protection", "0.5.0"),
     ],
-    ..Spec::EMPTY
+    ..FeatureSpec::EMPTY
 };
 
-const SASL2: Spec = Spec {
+const SASL2: FeatureSpec = FeatureSpec {
     name: "sasl2",
     source: "crates/stream/src/sasl2.rs",
     standards: &[
-        Standard {
+        SupportedStandard {
             document: "XEP-0386",
             title: "Bind 2",
             version: "1.1.0",
-            status: Status::Complete,
+            status: SupportStatus::Complete,
             note: "With stream management, carbons, client state and archive metadata. Offline messages that are not archived are sent to the client.",
         },
-        Standard {
+        SupportedStandard {
             document: "XEP-0388",
             title: "Extensible SASL Profile",
             version: "1.0.4",
-            status: Status::Complete,
+            status: SupportStatus::Complete,
             note: "Over TLS only.",
         },
     ],
-    ..Spec::EMPTY
+    ..FeatureSpec::EMPTY
 };
 
-const TOKENS: Spec = Spec {
+const TOKENS: FeatureSpec = FeatureSpec {
     name: "tokens",
     source: "crates/auth/src/clients",
     standards: &[
-        Standard {
+        SupportedStandard {
             document: "XEP-0480",
             title: "SASL Upgrade Tasks",
             version: "0.2.0",
-            status: Status::Complete,
+            status: SupportStatus::Complete,
             note: "For keys with fewer iterations than new keys get. Up-to-date accounts get no task.",
         },
-        Standard {
+        SupportedStandard {
             document: "XEP-0484",
             title: "Fast Authentication Streamlining Tokens",
             version: "0.2.0",
-            status: Status::Complete,
+            status: SupportStatus::Complete,
             note: "Without TLS 0-RTT, and without the channel binding tls-unique, which TLS 1.3 does not have.",
         },
     ],
-    ..Spec::EMPTY
+    ..FeatureSpec::EMPTY
 };
 
-const PASSWORDS: Spec = Spec {
+const PASSWORDS: FeatureSpec = FeatureSpec {
     name: "passwords",
     source: "crates/auth",
-    standards: &[Standard {
+    standards: &[SupportedStandard {
         document: "XEP-0438",
         title: "Best practices for password hashing and storage",
         version: "0.2.0",
-        status: Status::Partial,
+        status: SupportStatus::Partial,
         note: "Without the recommended pepper.",
     }],
-    ..Spec::EMPTY
+    ..FeatureSpec::EMPTY
 };
 
 /// End-to-end standards, for which the server only routes stanzas unchanged.
-const PRACTICES: Spec = Spec {
+const PRACTICES: FeatureSpec = FeatureSpec {
     name: "practices",
     source: "crates/stream",
     standards: &[
@@ -266,102 +271,102 @@ const PRACTICES: Spec = Spec {
             "Recommended Order of Stream Feature Negotiation",
             "1.0",
         ),
-        Standard {
+        SupportedStandard {
             document: "XEP-0175",
             title: "Best Practices for Use of SASL ANONYMOUS",
             version: "1.2",
-            status: Status::Complete,
+            status: SupportStatus::Complete,
             note: "Off by default.",
         },
-        Standard {
+        SupportedStandard {
             document: "XEP-0182",
             title: "Application-Specific Error Conditions",
             version: "1.1",
-            status: Status::Complete,
+            status: SupportStatus::Complete,
             note: "Sends `stanza-too-big`.",
         },
-        Standard {
+        SupportedStandard {
             document: "XEP-0205",
             title: "Best Practices to Discourage Denial of Service Attacks",
             version: "1.0.2",
-            status: Status::Partial,
+            status: SupportStatus::Partial,
             note: "Limits connections, time to log in, resources, stanza size, bandwidth and offline storage, but not the number of recipients.",
         },
     ],
-    ..Spec::EMPTY
+    ..FeatureSpec::EMPTY
 };
 
-const PASSING_THROUGH: Spec = Spec {
+const PASSING_THROUGH: FeatureSpec = FeatureSpec {
     name: "passing_through",
     source: "crates/accounts",
     standards: &[
         rfc(
             "RFC 3923",
             "XMPP: End-to-End Signing and Object Encryption",
-            Status::Complete,
+            SupportStatus::Complete,
             ROUTED,
         ),
-        Standard {
+        SupportedStandard {
             document: "XEP-0085",
             title: "Chat State Notifications",
             version: "2.1",
-            status: Status::Complete,
+            status: SupportStatus::Complete,
             note: "Routed untouched. A chat state alone is neither stored nor archived.",
         },
-        Standard {
+        SupportedStandard {
             document: "XEP-0249",
             title: "Direct MUC Invitations",
             version: "1.2",
-            status: Status::Complete,
+            status: SupportStatus::Complete,
             note: ROUTED,
         },
-        Standard {
+        SupportedStandard {
             document: "XEP-0333",
             title: "Displayed Markers",
             version: "1.0.0",
-            status: Status::Complete,
+            status: SupportStatus::Complete,
             note: ROUTED,
         },
-        Standard {
+        SupportedStandard {
             document: "XEP-0009",
             title: "Jabber-RPC",
             version: "2.2.1",
-            status: Status::Complete,
+            status: SupportStatus::Complete,
             note: ROUTED,
         },
     ],
-    ..Spec::EMPTY
+    ..FeatureSpec::EMPTY
 };
 
-const COMPONENTS: Spec = Spec {
+const COMPONENTS: FeatureSpec = FeatureSpec {
     name: "components",
     source: "crates/component",
-    standards: &[Standard {
+    standards: &[SupportedStandard {
         document: "XEP-0114",
         title: "Jabber Component Protocol",
         version: "1.6",
-        status: Status::Complete,
+        status: SupportStatus::Complete,
         note: "Components connect to the server (`jabber:component:accept`).",
     }],
-    ..Spec::EMPTY
+    ..FeatureSpec::EMPTY
 };
 
-const ROOMS: Spec = Spec {
+const ROOMS: FeatureSpec = FeatureSpec {
     name: "rooms",
     source: "crates/muc",
     standards: &[
-        Standard {
+        SupportedStandard {
             document: "XEP-0045",
             title: "Multi-User Chat",
             version: "1.35.5",
-            status: Status::Complete,
+            status: SupportStatus::Complete,
             note: "",
         },
-        Standard {
+        SupportedStandard {
             document: "XEP-0317",
             title: "Hats",
             version: "0.3.1",
-            status: Status::Complete,
+            status: SupportStatus::Complete,
             note: "In rooms. Room administrators manage hats with ad-hoc commands.",
         },
         complete("XEP-0410", "MUC Self-Ping", "1.1.0"),
@@ -374,17 +379,17 @@ const ROOMS: Spec = Spec {
         complete("XEP-0452", "MUC Mention Notifications", "0.2.2"),
         complete("XEP-0486", "MUC Avatars", "0.1.0"),
     ],
-    ..Spec::EMPTY
+    ..FeatureSpec::EMPTY
 };
 
-const STREAM_MANAGEMENT: Spec = Spec {
+const STREAM_MANAGEMENT: FeatureSpec = FeatureSpec {
     name: "stream_management",
     source: "crates/session/src/stream_management",
     standards: &[complete("XEP-0198", "Stream Management", "1.6.3")],
-    ..Spec::EMPTY
+    ..FeatureSpec::EMPTY
 };
 
-const OFFLINE: Spec = Spec {
+const OFFLINE: FeatureSpec = FeatureSpec {
     name: "offline",
     source: "crates/accounts",
     standards: &[
@@ -398,17 +403,21 @@ const OFFLINE: Spec = Spec {
     ],
     // A server that stores offline messages advertises the `msgoffline` feature (XEP-0160 §4).
     host_features: &[ns::OFFLINE],
-    ..Spec::EMPTY
+    ..FeatureSpec::EMPTY
 };
 
 const ROUTED: &str = "Routed between clients untouched.";
 
-const fn complete(document: &'static str, title: &'static str, version: &'static str) -> Standard {
-    Standard {
+const fn complete(
+    document: &'static str,
+    title: &'static str,
+    version: &'static str,
+) -> SupportedStandard {
+    SupportedStandard {
         document,
         title,
         version,
-        status: Status::Complete,
+        status: SupportStatus::Complete,
         note: "",
     }
 }
@@ -416,10 +425,10 @@ const fn complete(document: &'static str, title: &'static str, version: &'static
 const fn rfc(
     document: &'static str,
     title: &'static str,
-    status: Status,
+    status: SupportStatus,
     note: &'static str,
-) -> Standard {
-    Standard {
+) -> SupportedStandard {
+    SupportedStandard {
         document,
         title,
         version: "",

@@ -2,7 +2,7 @@
 //!
 //! Messages that one client has displayed no longer count as unread in push notifications (XEP-0357).
 
-use rookery_extension::Order;
+use rookery_extension::FeatureAction;
 use rookery_stanza::payload::stanza_id::StanzaId;
 use rookery_stanza::{BareJid, Jid, RowId, ns};
 use rookery_xml::Element;
@@ -11,7 +11,11 @@ use rookery_xml::Element;
 pub(crate) const NODE: &str = "urn:xmpp:mds:displayed:0";
 
 /// Builds the action that tells the account's home that `chat` was displayed up to a message.
-pub(crate) fn shown(account: &BareJid, chat: &str, displayed: &Element) -> Option<Order> {
+pub(crate) fn displayed_action(
+    account: &BareJid,
+    chat: &str,
+    displayed: &Element,
+) -> Option<FeatureAction> {
     let chat = Jid::parse(chat).ok()?;
     let last = displayed.child(StanzaId::NAME, ns::STANZA_ID)?;
     // A room's stanza id is not in the account's message log, so treat all messages from the room as displayed.
@@ -20,5 +24,5 @@ pub(crate) fn shown(account: &BareJid, chat: &str, displayed: &Element) -> Optio
     } else {
         RowId::from_halves(u64::MAX, u64::MAX)
     };
-    Some(Order::Displayed(chat, row))
+    Some(FeatureAction::Displayed(chat, row))
 }

@@ -1,7 +1,8 @@
 //! XEP-0202: Entity Time.
 
 use rookery_extension::{
-    Answer, Feature, IqMethod, PlainRequest, Registry, Scope, Spec, Standard, Status,
+    EmptyIqRequest, Feature, FeatureRegistry, FeatureSpec, IqAnswer, IqHandlerScope, IqMethod,
+    SupportStatus, SupportedStandard,
 };
 use rookery_lifecycle::Clock;
 use rookery_stanza::date;
@@ -12,24 +13,24 @@ const NAMESPACE: &str = "urn:xmpp:time";
 
 /// Answers time requests to a host.
 #[derive(Debug)]
-pub struct EntityTime {
+pub struct EntityTimeFeature {
     clock: Clock,
 }
 
 /// The IQ request that asks a host for its time.
-const TIME: PlainRequest = PlainRequest {
+const TIME: EmptyIqRequest = EmptyIqRequest {
     method: IqMethod::Get,
     name: "time",
     namespace: NAMESPACE,
-    scope: Scope {
+    scope: IqHandlerScope {
         host: true,
         account: None,
     },
 };
 
-// === impl EntityTime ===
+// === impl EntityTimeFeature ===
 
-impl EntityTime {
+impl EntityTimeFeature {
     /// Creates the feature with this clock.
     pub fn new(clock: Clock) -> Self {
         Self { clock }
@@ -45,27 +46,27 @@ impl EntityTime {
     }
 }
 
-// === impl EntityTime ===
+// === impl EntityTimeFeature ===
 
-impl Feature for EntityTime {
-    fn spec(&self) -> Spec {
-        Spec {
+impl Feature for EntityTimeFeature {
+    fn spec(&self) -> FeatureSpec {
+        FeatureSpec {
             name: "entity_time",
             source: file!(),
-            standards: &[Standard {
+            standards: &[SupportedStandard {
                 document: "XEP-0202",
                 title: "Entity Time",
                 version: "2.0",
-                status: Status::Complete,
+                status: SupportStatus::Complete,
                 note: "The offset is always UTC, regardless of the server's time zone.",
             }],
             host_features: &[NAMESPACE],
-            ..Spec::EMPTY
+            ..FeatureSpec::EMPTY
         }
     }
 
-    fn install(self: Box<Self>, registry: &mut Registry) {
-        registry.answer(TIME, move |_| Answer::Now(Ok(Some(self.time()))));
+    fn install(self: Box<Self>, registry: &mut FeatureRegistry) {
+        registry.answer(TIME, move |_| IqAnswer::Now(Ok(Some(self.time()))));
     }
 }
 
@@ -73,7 +74,7 @@ impl Feature for EntityTime {
 mod tests {
     use std::time::Duration;
 
-    use rookery_extension::Relation;
+    use rookery_extension::SenderRelation;
     use rookery_stanza::Condition;
 
     use super::*;
@@ -110,7 +111,10 @@ mod tests {
 
     #[test]
     fn accounts_do_not_answer_time_requests() {
-        assert_eq!(TestHost::new().get_on_account(TIME, Relation::Own), None);
+        assert_eq!(
+            TestHost::new().get_on_account(TIME, SenderRelation::Own),
+            None
+        );
     }
 
     #[test]

@@ -6,16 +6,17 @@
 use std::collections::BTreeSet;
 
 use rookery_extension::{
-    AccountView, Feature, Host, HostHandler, Registry, Spec, Standard, Status,
+    AccountView, Feature, FeatureRegistry, FeatureSpec, HostStanzaHandler, SupportStatus,
+    SupportedStandard, VirtualHost,
 };
-use rookery_lifecycle::Settings;
-use rookery_stanza::{Condition, Jid, Kind, MessageType, PresenceType, Stanza, StanzaError};
+use rookery_lifecycle::ReloadableSettings;
+use rookery_stanza::{Condition, Jid, MessageType, PresenceType, Stanza, StanzaError, StanzaType};
 use rookery_telemetry::{Counter, CounterFamily, label};
 use rookery_xml::Element;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{ConfigError, FeatureContext};
+use crate::{FeatureDependencies, FeaturesConfigError};
 
 /// The XEP-0033 namespace, which is also the disco feature.
 const NAMESPACE: &str = "http://jabber.org/protocol/address";
@@ -24,7 +25,7 @@ const NAMESPACE: &str = "http://jabber.org/protocol/address";
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 #[schemars(extend("x-reload" = true))]
-pub struct Config {
+pub struct ExtendedAddressingConfig {
     /// Maximum number of addresses per stanza, from 21 to 99. A stanza with more gets `not-acceptable`.
     pub max_addresses: usize,
     /// Maximum total size of all copies of one stanza, in bytes. A stanza that exceeds it gets `not-acceptable`.
@@ -33,15 +34,15 @@ pub struct Config {
 
 /// Multicasts stanzas to the listed recipients.
 #[derive(Debug)]
-pub struct ExtendedAddressing {
-    settings: Settings<crate::Config>,
+pub struct ExtendedAddressingFeature {
+    settings: ReloadableSettings<crate::FeaturesConfig>,
     copies: Counter,
-    refused: CounterFamily<Reason>,
+    refused: CounterFamily<MulticastRejectionReason>,
 }
 
 label! {
     /// Why a multicast stanza was rejected.
-    enum Reason("reason") {
+    enum MulticastRejectionReason("reason") {
         /// The stanza's addresses are invalid.
         Malformed = "malformed",
         /// The stanza has too many addresses, or its copies are too large.
@@ -53,7 +54,7 @@ label! {
 
 /// The type of an address (§4.6).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Role {
+enum MulticastAddressType {
     To,
     Cc,
     Bcc,
@@ -64,16 +65,16 @@ enum Role {
 
 /// One `<address/>` (§4).
 #[derive(Debug)]
-struct Address {
-    role: Role,
+struct MulticastAddress {
+    role: MulticastAddressType,
     /// The JID that gets a copy. `None` if the address is not `to`, `cc` or `bcc`, or is marked as delivered.
     receiver: Option<Jid>,
     element: Element,
 }
 
-// === impl Config ===
+// === impl ExtendedAddressingConfig ===
 
-impl Default for Config {
+impl Default for ExtendedAddressingConfig {
     fn default() -> Self {
         Self {
             max_addresses: 50,
@@ -82,21 +83,24 @@ impl Default for Config {
     }
 }
 
-impl Config {
+impl ExtendedAddressingConfig {
     /// Checks the limits. §9 requires an address limit of "more than 20 and less than 100".
-    pub(crate) fn validate(&self) -> Result<(), ConfigError> {
+    pub(crate) fn validate(&self) -> Result<(), FeaturesConfigError> {
         if !(21..=99).contains(&self.max_addresses) {
             let key = "extended_addressing.max_addresses";
-            return Err(ConfigError::new(key, "must be from 21 to 99"));
+            return Err(FeaturesConfigError::new(key, "must be from 21 to 99"));
         }
-        ConfigError::at_least_one("extended_addressing.max_bytes", self.max_bytes)
+        FeaturesConfigError::at_least_one("extended_addressing.max_bytes", self.max_bytes)
     }
 }
 
-// === impl ExtendedAddressing ===
+// === impl ExtendedAddressingFeature ===
 
-impl ExtendedAddressing {
-    pub(crate) fn new(settings: &Settings<crate::Config>, parts: &FeatureContext) -> Self {
+impl ExtendedAddressingFeature {
+    pub(crate) fn new(
+        settings: &ReloadableSettings<crate::FeaturesConfig>,
+        parts: &FeatureDependencies,
+    ) -> Self {
         Self {
             settings: settings.clone(),
             copies: parts.metrics.counter(
@@ -111,7 +115,10 @@ impl ExtendedAddressing {
     }
 
     /// Builds one copy of the stanza for each recipient, in address order.
-    fn copies(&self, stanza: &Stanza) -> Result<Vec<Stanza>, (Reason, StanzaError)> {
+    fn copies(
+        &self,
+        stanza: &Stanza,
+    ) -> Result<Vec<Stanza>, (MulticastRejectionReason, StanzaError)> {
         let addresses = self.addresses(stanza)?;
         let mut stripped = stanza.clone();
         stripped.retain(|child| !(child.namespace() == NAMESPACE && child.name() == "addresses"));
@@ -121,7 +128,7 @@ impl ExtendedAddressing {
         // A recipient who is listed twice gets one copy, without a `bcc` entry if also listed openly.
         let blind_last = |blind: bool| {
             let of_kind = addresses.iter();
-            of_kind.filter(move |address| (address.role == Role::Bcc) == blind)
+            of_kind.filter(move |address| (address.role == MulticastAddressType::Bcc) == blind)
         };
         for address in blind_last(false).chain(blind_last(true)) {
             let Some(receiver) = &address.receiver else {
@@ -131,7 +138,9 @@ impl ExtendedAddressing {
                 continue;
             }
             let copy = match address.role {
-                Role::Bcc => with_addresses(&stripped, &addresses, Some(&address.element)),
+                MulticastAddressType::Bcc => {
+                    with_addresses(&stripped, &addresses, Some(&address.element))
+                }
                 _ => open.clone(),
             };
             copies.push(copy.with_to(receiver.clone()));
@@ -140,14 +149,18 @@ impl ExtendedAddressing {
         if copies.iter().map(Stanza::size).sum::<usize>() > most {
             let error = StanzaError::new(Condition::NotAcceptable);
             let error = error.with_text("the stanza is too large for this many recipients");
-            return Err((Reason::TooMany, error));
+            return Err((MulticastRejectionReason::TooMany, error));
         }
         Ok(copies)
     }
 
     /// Parses the addresses. An invalid one rejects the stanza before any copy is sent (§6, step 5).
-    fn addresses(&self, stanza: &Stanza) -> Result<Vec<Address>, (Reason, StanzaError)> {
-        let malformed = |condition: Condition| (Reason::Malformed, condition.into());
+    fn addresses(
+        &self,
+        stanza: &Stanza,
+    ) -> Result<Vec<MulticastAddress>, (MulticastRejectionReason, StanzaError)> {
+        let malformed =
+            |condition: Condition| (MulticastRejectionReason::Malformed, condition.into());
         let children = stanza.children();
         let children = children.map_err(|_| malformed(Condition::BadRequest))?;
         let mut headers = children
@@ -161,21 +174,34 @@ impl ExtendedAddressing {
             .filter(|child| child.is("address", NAMESPACE))
             .collect();
         if elements.len() > self.settings.get().extended_addressing.max_addresses {
-            return Err((Reason::TooMany, Condition::NotAcceptable.into()));
+            return Err((
+                MulticastRejectionReason::TooMany,
+                Condition::NotAcceptable.into(),
+            ));
         }
-        let addresses: Result<Vec<_>, _> = elements.into_iter().map(Address::read).collect();
+        let addresses: Result<Vec<_>, _> =
+            elements.into_iter().map(MulticastAddress::read).collect();
         addresses.map_err(malformed)
     }
 }
 
 /// Builds a copy with the non-`bcc` addresses marked as delivered (§4.5, §4.6.3), plus the recipient's own `bcc`
 /// address.
-fn with_addresses(stripped: &Stanza, addresses: &[Address], blind: Option<&Element>) -> Stanza {
+fn with_addresses(
+    stripped: &Stanza,
+    addresses: &[MulticastAddress],
+    blind: Option<&Element>,
+) -> Stanza {
     let mut header = Element::new("addresses", NAMESPACE);
-    for address in addresses.iter().filter(|address| address.role != Role::Bcc) {
+    for address in addresses
+        .iter()
+        .filter(|address| address.role != MulticastAddressType::Bcc)
+    {
         let element = address.element.clone();
         header.push(match address.role {
-            Role::To | Role::Cc => element.with_attribute("delivered", "true"),
+            MulticastAddressType::To | MulticastAddressType::Cc => {
+                element.with_attribute("delivered", "true")
+            }
             _ => element,
         });
     }
@@ -187,31 +213,38 @@ fn with_addresses(stripped: &Stanza, addresses: &[Address], blind: Option<&Eleme
     copy
 }
 
-// === impl Address ===
+// === impl MulticastAddress ===
 
-impl Address {
+impl MulticastAddress {
     fn read(element: &Element) -> Result<Self, Condition> {
         let role = match element.attribute("type") {
-            Some("to") => Role::To,
-            Some("cc") => Role::Cc,
-            Some("bcc") => Role::Bcc,
-            Some("replyto" | "replyroom" | "ofrom") => Role::Other,
-            Some("noreply") => Role::NoReply,
+            Some("to") => MulticastAddressType::To,
+            Some("cc") => MulticastAddressType::Cc,
+            Some("bcc") => MulticastAddressType::Bcc,
+            Some("replyto" | "replyroom" | "ofrom") => MulticastAddressType::Other,
+            Some("noreply") => MulticastAddressType::NoReply,
             _ => return Err(Condition::BadRequest),
         };
         let jid = element.attribute("jid");
         let receiver = match (jid, element.attribute("uri"), role) {
-            (None, None, Role::NoReply) => None,
+            (None, None, MulticastAddressType::NoReply) => None,
             // §4: a multicast service needs exactly one of `jid` and `uri`.
             (Some(_), Some(_), _) | (None, None, _) => return Err(Condition::BadRequest),
             // §4.2: a `uri` cannot be delivered to, but is allowed in addresses that are not recipients.
-            (None, Some(_), Role::To | Role::Cc | Role::Bcc) => {
+            (
+                None,
+                Some(_),
+                MulticastAddressType::To | MulticastAddressType::Cc | MulticastAddressType::Bcc,
+            ) => {
                 return Err(Condition::JidMalformed);
             }
             (None, Some(_), _) => None,
             (Some(jid), None, _) => Some(Jid::parse(jid).map_err(|_| Condition::JidMalformed)?),
         };
-        let is_receiver = matches!(role, Role::To | Role::Cc | Role::Bcc);
+        let is_receiver = matches!(
+            role,
+            MulticastAddressType::To | MulticastAddressType::Cc | MulticastAddressType::Bcc
+        );
         let is_delivered = element.attribute("delivered") == Some("true");
         Ok(Self {
             role,
@@ -221,37 +254,37 @@ impl Address {
     }
 }
 
-// === impl ExtendedAddressing ===
+// === impl ExtendedAddressingFeature ===
 
-impl Feature for ExtendedAddressing {
-    fn spec(&self) -> Spec {
-        Spec {
+impl Feature for ExtendedAddressingFeature {
+    fn spec(&self) -> FeatureSpec {
+        FeatureSpec {
             name: "extended_addressing",
             source: file!(),
-            standards: &[Standard {
+            standards: &[SupportedStandard {
                 document: "XEP-0033",
                 title: "Extended Stanza Addressing",
                 version: "1.2.1",
-                status: Status::Complete,
+                status: SupportStatus::Complete,
                 note: "For users of the server; `uri` addresses are not delivered to.",
             }],
             host_features: &[NAMESPACE],
-            ..Spec::EMPTY
+            ..FeatureSpec::EMPTY
         }
     }
 
-    fn install(self: Box<Self>, registry: &mut Registry) {
+    fn install(self: Box<Self>, registry: &mut FeatureRegistry) {
         registry.host_handler(*self);
     }
 }
 
-// === impl ExtendedAddressing ===
+// === impl ExtendedAddressingFeature ===
 
-impl HostHandler for ExtendedAddressing {
+impl HostStanzaHandler for ExtendedAddressingFeature {
     fn handle(
         &self,
         stanza: &Stanza,
-        _host: &std::sync::Arc<Host>,
+        _host: &std::sync::Arc<VirtualHost>,
         _account: AccountView<'_>,
     ) -> Option<Result<Vec<Stanza>, StanzaError>> {
         if !stanza.has("addresses", NAMESPACE) {
@@ -259,17 +292,22 @@ impl HostHandler for ExtendedAddressing {
         }
         // §3: the stanza must be addressed to the service itself. Subscription requests are not multicast.
         let is_allowed = match stanza.kind {
-            Kind::Message(MessageType::Error) | Kind::Presence(PresenceType::Error) => return None,
-            Kind::Message(_)
-            | Kind::Presence(PresenceType::Available | PresenceType::Unavailable) => {
+            StanzaType::Message(MessageType::Error) | StanzaType::Presence(PresenceType::Error) => {
+                return None;
+            }
+            StanzaType::Message(_)
+            | StanzaType::Presence(PresenceType::Available | PresenceType::Unavailable) => {
                 stanza.to.as_ref().is_some_and(Jid::is_bare)
             }
-            Kind::Presence(_) | Kind::Iq(_) => false,
+            StanzaType::Presence(_) | StanzaType::Iq(_) => false,
         };
         let copies = if is_allowed {
             self.copies(stanza)
         } else {
-            Err((Reason::Forbidden, Condition::Forbidden.into()))
+            Err((
+                MulticastRejectionReason::Forbidden,
+                Condition::Forbidden.into(),
+            ))
         };
         Some(match copies {
             Ok(copies) => {
@@ -451,9 +489,9 @@ mod tests {
     #[test]
     fn limits_stay_within_s9() {
         for max_addresses in [20, 100] {
-            let config = Config {
+            let config = ExtendedAddressingConfig {
                 max_addresses,
-                ..Config::default()
+                ..ExtendedAddressingConfig::default()
             };
             assert!(config.validate().is_err());
         }

@@ -4,10 +4,10 @@
 use data_encoding::{BASE64, HEXLOWER};
 use hmac::{Hmac, KeyInit, Mac};
 use rookery_extension::{
-    Answer, Feature, IqContext, IqHandler, IqMethod, IqRequest, Registry, Scope, Spec, Standard,
-    Status,
+    Feature, FeatureRegistry, FeatureSpec, IqAnswer, IqContext, IqHandler, IqHandlerScope,
+    IqMethod, IqRequest, SupportStatus, SupportedStandard,
 };
-use rookery_lifecycle::Settings;
+use rookery_lifecycle::ReloadableSettings;
 use rookery_stanza::{BareJid, Condition, StanzaError, date};
 use rookery_xml::Element;
 use schemars::JsonSchema;
@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use sha1::Sha1;
 use sha2::Sha256;
 
-use crate::ConfigError;
+use crate::FeaturesConfigError;
 
 /// The XEP-0215 namespace, which is also the disco feature.
 const NAMESPACE: &str = "urn:xmpp:extdisco:2";
@@ -23,7 +23,7 @@ const NAMESPACE: &str = "urn:xmpp:extdisco:2";
 /// `[features.external_services]`: STUN and TURN servers, such as coturn, for audio and video calls (XEP-0215).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-pub struct Config {
+pub struct ExternalServicesConfig {
     /// Server URIs as in RFC 7064 and RFC 7065: `stun:stun.example.org:3478`,
     /// `turn:turn.example.org?transport=udp`, `turns:turn.example.org:5349?transport=tcp`.
     pub addresses: Vec<String>,
@@ -48,14 +48,14 @@ struct IceServer {
 
 /// Gives clients the configured STUN and TURN servers (XEP-0215).
 #[derive(Debug)]
-pub(crate) struct ExternalServices {
+pub(crate) struct ExternalServicesFeature {
     servers: Vec<IceServer>,
-    settings: Settings<crate::Config>,
+    settings: ReloadableSettings<crate::FeaturesConfig>,
 }
 
 /// Selects the servers that a client asks for.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct ServiceFilter {
+pub(crate) struct IceServerFilter {
     /// If set, matches only servers of this type, such as `turn`.
     kind: Option<String>,
     /// If set, matches only servers with this host name.
@@ -64,15 +64,15 @@ pub(crate) struct ServiceFilter {
 }
 
 /// A `<services/>` request, which lists the STUN and TURN servers.
-pub(crate) struct ServicesRequest(ServiceFilter);
+pub(crate) struct ExternalServicesRequest(IceServerFilter);
 /// A `<credentials/>` request, which asks for temporary credentials for one server.
-pub(crate) struct CredentialsRequest(ServiceFilter);
+pub(crate) struct TurnCredentialsRequest(IceServerFilter);
 
-struct CredentialsHandler(ExternalServices);
+struct TurnCredentialsHandler(ExternalServicesFeature);
 
-// === impl Config ===
+// === impl ExternalServicesConfig ===
 
-impl Default for Config {
+impl Default for ExternalServicesConfig {
     fn default() -> Self {
         Self {
             addresses: Vec::new(),
@@ -82,17 +82,20 @@ impl Default for Config {
     }
 }
 
-impl Config {
-    pub(crate) fn validate(&self) -> Result<(), ConfigError> {
+impl ExternalServicesConfig {
+    pub(crate) fn validate(&self) -> Result<(), FeaturesConfigError> {
         let unreadable = |address: &&String| IceServer::read(address).is_none();
         if let Some(address) = self.addresses.iter().find(unreadable) {
             let text = format!(
                 "contains \"{address}\", which is not a STUN or TURN URI like turn:turn.example.org:3478?transport=udp"
             );
-            return Err(ConfigError::new("external_services.addresses", text));
+            return Err(FeaturesConfigError::new(
+                "external_services.addresses",
+                text,
+            ));
         }
         if self.lifetime_seconds == 0 {
-            return Err(ConfigError::new(
+            return Err(FeaturesConfigError::new(
                 "external_services.lifetime_seconds",
                 "must be at least 1",
             ));
@@ -143,11 +146,11 @@ impl IceServer {
     }
 }
 
-// === impl ExternalServices ===
+// === impl ExternalServicesFeature ===
 
-impl ExternalServices {
-    pub(crate) fn new(settings: &Settings<crate::Config>) -> Self {
-        let config = settings.keep();
+impl ExternalServicesFeature {
+    pub(crate) fn new(settings: &ReloadableSettings<crate::FeaturesConfig>) -> Self {
+        let config = settings.snapshot();
         let servers = config.external_services.addresses.iter();
         Self {
             servers: servers
@@ -158,7 +161,7 @@ impl ExternalServices {
     }
 
     /// Describes the matching servers, with credentials for those that need them.
-    fn matching(&self, wanted: &ServiceFilter, context: &IqContext<'_>) -> Vec<Element> {
+    fn matching(&self, wanted: &IceServerFilter, context: &IqContext<'_>) -> Vec<Element> {
         let is_wanted = |server: &&IceServer| {
             wanted.kind.as_ref().is_none_or(|kind| *kind == server.kind)
                 && wanted.host.as_ref().is_none_or(|host| *host == server.host)
@@ -212,16 +215,16 @@ fn pseudonym(secret: &str, account: &BareJid) -> Option<String> {
     Some(HEXLOWER.encode(hash.finalize().into_bytes().get(..16)?))
 }
 
-impl Feature for ExternalServices {
-    fn spec(&self) -> Spec {
-        Spec {
+impl Feature for ExternalServicesFeature {
+    fn spec(&self) -> FeatureSpec {
+        FeatureSpec {
             name: "external_services",
             source: file!(),
-            standards: &[Standard {
+            standards: &[SupportedStandard {
                 document: "XEP-0215",
                 title: "External Service Discovery",
                 version: "1.0.0",
-                status: Status::Complete,
+                status: SupportStatus::Complete,
                 note: "If STUN or TURN servers are configured.",
             }],
             host_features: if self.servers.is_empty() {
@@ -229,13 +232,13 @@ impl Feature for ExternalServices {
             } else {
                 &[NAMESPACE]
             },
-            ..Spec::EMPTY
+            ..FeatureSpec::EMPTY
         }
     }
 
-    fn install(self: Box<Self>, registry: &mut Registry) {
+    fn install(self: Box<Self>, registry: &mut FeatureRegistry) {
         let Self { servers, settings } = *self;
-        registry.iq(CredentialsHandler(Self {
+        registry.iq(TurnCredentialsHandler(Self {
             servers: servers.clone(),
             settings: settings.clone(),
         }));
@@ -244,62 +247,66 @@ impl Feature for ExternalServices {
 }
 
 /// The requests must be addressed to a host, and only local users get a reply.
-const SCOPE: Scope = Scope {
+const SCOPE: IqHandlerScope = IqHandlerScope {
     host: true,
     account: None,
 };
 
-impl IqHandler for ExternalServices {
-    type Request = ServicesRequest;
-    const SCOPE: Scope = SCOPE;
+impl IqHandler for ExternalServicesFeature {
+    type Request = ExternalServicesRequest;
+    const SCOPE: IqHandlerScope = SCOPE;
 
-    fn handle(&self, ServicesRequest(wanted): ServicesRequest, context: IqContext<'_>) -> Answer {
+    fn handle(
+        &self,
+        ExternalServicesRequest(wanted): ExternalServicesRequest,
+        context: IqContext<'_>,
+    ) -> IqAnswer {
         if self.servers.is_empty() {
-            return Answer::Now(Err(Condition::ServiceUnavailable.into()));
+            return IqAnswer::Now(Err(Condition::ServiceUnavailable.into()));
         }
         let mut services = Element::new("services", NAMESPACE);
         if let Some(kind) = &wanted.kind {
             services.set_attribute("type", kind.clone());
         }
         let matching = self.matching(&wanted, &context).into_iter();
-        Answer::Now(Ok(Some(matching.fold(services, Element::with_child))))
+        IqAnswer::Now(Ok(Some(matching.fold(services, Element::with_child))))
     }
 }
 
-impl IqHandler for CredentialsHandler {
-    type Request = CredentialsRequest;
-    const SCOPE: Scope = SCOPE;
+impl IqHandler for TurnCredentialsHandler {
+    type Request = TurnCredentialsRequest;
+    const SCOPE: IqHandlerScope = SCOPE;
 
     fn handle(
         &self,
-        CredentialsRequest(wanted): CredentialsRequest,
+        TurnCredentialsRequest(wanted): TurnCredentialsRequest,
         context: IqContext<'_>,
-    ) -> Answer {
+    ) -> IqAnswer {
         let matching = self.0.matching(&wanted, &context);
         if matching.is_empty() {
-            return Answer::Now(Err(Condition::ItemNotFound.into()));
+            return IqAnswer::Now(Err(Condition::ItemNotFound.into()));
         }
         let credentials = Element::new("credentials", NAMESPACE);
-        Answer::Now(Ok(Some(
+        IqAnswer::Now(Ok(Some(
             matching.into_iter().fold(credentials, Element::with_child),
         )))
     }
 }
 
-impl IqRequest for ServicesRequest {
+impl IqRequest for ExternalServicesRequest {
     const NAME: &'static str = "services";
     const NAMESPACE: &'static str = NAMESPACE;
 
     fn parse(method: IqMethod, payload: &Element) -> Result<Self, StanzaError> {
         method.must_be(IqMethod::Get)?;
-        Ok(Self(ServiceFilter {
+        Ok(Self(IceServerFilter {
             kind: payload.attribute("type").map(str::to_owned),
-            ..ServiceFilter::default()
+            ..IceServerFilter::default()
         }))
     }
 }
 
-impl IqRequest for CredentialsRequest {
+impl IqRequest for TurnCredentialsRequest {
     const NAME: &'static str = "credentials";
     const NAMESPACE: &'static str = NAMESPACE;
 
@@ -310,7 +317,7 @@ impl IqRequest for CredentialsRequest {
         let (Some(kind), Some(host)) = (named("type"), named("host")) else {
             return Err(Condition::BadRequest.into());
         };
-        Ok(Self(ServiceFilter {
+        Ok(Self(IceServerFilter {
             kind: Some(kind),
             host: Some(host),
             port: named("port").and_then(|port| port.parse().ok()),
@@ -324,7 +331,7 @@ mod tests {
     use crate::fixture::TestHost;
 
     fn fixture() -> TestHost {
-        let external_services = Config {
+        let external_services = ExternalServicesConfig {
             addresses: [
                 "stun:a.example",
                 "turn:b.example:3479?transport=tcp",
@@ -333,11 +340,11 @@ mod tests {
             .map(str::to_owned)
             .to_vec(),
             secret: "north".to_owned(),
-            ..Config::default()
+            ..ExternalServicesConfig::default()
         };
-        TestHost::with_config(&crate::Config {
+        TestHost::with_config(&crate::FeaturesConfig {
             external_services,
-            ..crate::Config::default()
+            ..crate::FeaturesConfig::default()
         })
     }
 

@@ -7,43 +7,44 @@ use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, ready};
 use parking_lot::Mutex;
 use rookery_extension::{
-    AccountView, Addressee, Answer, ContactKind, Contacts, EmptyRoster, FeatureState, Features,
-    Host, Hosts, IqContext, IqMethod, NoSessions, Order, Outcome, PresenceEvent, Registry,
-    Relation, ResultSink, Verdict, WaitingMessage,
+    AccountView, ContactAddressKind, EmptyRoster, EmptySessionsView, FeatureAction,
+    FeatureRegistry, FeatureStateMap, FilterVerdict, HostContactAddresses, InstalledFeatures,
+    IqAddressee, IqAnswer, IqContext, IqMethod, IqOutcome, PresenceEvent, ResultMessageSink,
+    SenderRelation, VirtualHost, VirtualHosts, WaitingMessage,
 };
-use rookery_lifecycle::{Clock, Settings, TaskScope};
+use rookery_lifecycle::{Clock, ReloadableSettings, TaskScope};
 use rookery_stanza::{BareJid, Jid, Stanza, StanzaError, ns};
 use rookery_storage::memory::MemoryStore;
-use rookery_storage::message_log::{LogReads as _, MemoryLog};
-use rookery_storage::records::refusal;
-use rookery_storage::{AccountStore, Credentials, DataStore, Fence, ScramKeys};
-use rookery_xml::{Element, Limits, StreamNamespaces};
+use rookery_storage::message_log::{MemoryMessageLog, MessageLogPaging as _};
+use rookery_storage::records::to_stanza_error;
+use rookery_storage::{AccountStore, RecordStore, ScramCredentials, ScramKeys, WriteFence};
+use rookery_xml::{Element, StreamNamespaces, XmlLimits};
 
 use tokio::runtime::Handle;
 
-use crate::{Config, FeatureContext, archive, catalog};
+use crate::{FeatureDependencies, FeaturesConfig, archive, catalog};
 
 /// The reply to a request, or `None` if no handler matched.
 pub(crate) type IqReply = Option<Result<Option<Element>, StanzaError>>;
 
 /// A host with all features installed.
 pub(crate) struct TestHost {
-    pub(crate) host: Arc<Host>,
-    pub(crate) features: Features,
+    pub(crate) host: Arc<VirtualHost>,
+    pub(crate) features: InstalledFeatures,
     pub(crate) clock: Clock,
     pub(crate) store: Arc<MemoryStore>,
-    pub(crate) log: Arc<MemoryLog>,
-    pub(crate) metrics: rookery_telemetry::Registry,
+    pub(crate) log: Arc<MemoryMessageLog>,
+    pub(crate) metrics: rookery_telemetry::MetricRegistry,
     home: Mutex<FakeHome>,
 }
 
 /// Fake home of juliet's account: its state and the orders that it received.
 #[derive(Default)]
 struct FakeHome {
-    kept: FeatureState,
+    kept: FeatureStateMap,
     available: bool,
     now: u64,
-    orders: Vec<Order>,
+    orders: Vec<FeatureAction>,
     /// Stanzas other than replies that were sent to the requesting session.
     results: Arc<Mutex<Vec<Stanza>>>,
 }
@@ -51,7 +52,7 @@ struct FakeHome {
 /// Collects the results sent to the requesting session.
 struct ResultCollector(Arc<Mutex<Vec<Stanza>>>);
 
-impl ResultSink for ResultCollector {
+impl ResultMessageSink for ResultCollector {
     fn send<'a>(
         &'a mut self,
         results: &'a mut (dyn Iterator<Item = Stanza> + Send),
@@ -63,27 +64,30 @@ impl ResultSink for ResultCollector {
 
 impl TestHost {
     pub(crate) fn new() -> Self {
-        Self::build(host(Contacts::default()), &Config::default())
+        Self::build(
+            host(HostContactAddresses::default()),
+            &FeaturesConfig::default(),
+        )
     }
 
-    pub(crate) fn with_host(host: Host) -> Self {
-        Self::build(host, &Config::default())
+    pub(crate) fn with_host(host: VirtualHost) -> Self {
+        Self::build(host, &FeaturesConfig::default())
     }
 
-    pub(crate) fn with_config(config: &Config) -> Self {
-        Self::build(host(Contacts::default()), config)
+    pub(crate) fn with_config(config: &FeaturesConfig) -> Self {
+        Self::build(host(HostContactAddresses::default()), config)
     }
 
-    fn build(host: Host, config: &Config) -> Self {
+    fn build(host: VirtualHost, config: &FeaturesConfig) -> Self {
         let store = store();
         let parts = parts_on(store.clone());
-        let log = Arc::new(MemoryLog::new());
-        let parts = FeatureContext {
+        let log = Arc::new(MemoryMessageLog::new());
+        let parts = FeatureDependencies {
             log: log.clone(),
             ..parts
         };
-        let mut registry = Registry::new();
-        for feature in catalog(&Settings::new(config.clone()), &parts) {
+        let mut registry = FeatureRegistry::new();
+        for feature in catalog(&ReloadableSettings::new(config.clone()), &parts) {
             registry.install(feature);
         }
         Self {
@@ -102,8 +106,8 @@ impl TestHost {
         self.home.lock().now = now;
     }
 
-    /// Takes the orders since the last call. `Keep` and `Store` orders are applied at once and not returned.
-    pub(crate) fn orders(&self) -> Vec<Order> {
+    /// Takes the orders since the last call. `UpdateState` and `Store` orders are applied at once and not returned.
+    pub(crate) fn orders(&self) -> Vec<FeatureAction> {
         std::mem::take(&mut self.home.lock().orders)
     }
 
@@ -112,24 +116,24 @@ impl TestHost {
         let kinds = self.features.data_kinds();
         let loaded = resolve(self.store.load_account(&juliet(), kinds));
         let data = loaded.unwrap().unwrap().data;
-        self.home.lock().kept = self.features.keep(&data).unwrap();
+        self.home.lock().kept = self.features.load_account_data(&data).unwrap();
     }
 
     /// Runs the outbound filters on a stanza from one of juliet's clients.
-    pub(crate) fn outbound(&self, xml: &str) -> (Verdict, Stanza) {
-        self.filtered(xml, Features::outbound)
+    pub(crate) fn outbound(&self, xml: &str) -> (FilterVerdict, Stanza) {
+        self.filtered(xml, InstalledFeatures::outbound)
     }
 
     /// Runs the inbound filters on a stanza for juliet.
-    pub(crate) fn inbound(&self, xml: &str) -> (Verdict, Stanza) {
-        self.filtered(xml, Features::inbound)
+    pub(crate) fn inbound(&self, xml: &str) -> (FilterVerdict, Stanza) {
+        self.filtered(xml, InstalledFeatures::inbound)
     }
 
     fn filtered(
         &self,
         xml: &str,
-        filter: impl Fn(&Features, &mut Stanza, AccountView<'_>) -> Verdict,
-    ) -> (Verdict, Stanza) {
+        filter: impl Fn(&InstalledFeatures, &mut Stanza, AccountView<'_>) -> FilterVerdict,
+    ) -> (FilterVerdict, Stanza) {
         let mut stanza = stanza(xml);
         let verdict = self.with_view(|view| filter(&self.features, &mut stanza, view));
         (verdict, stanza)
@@ -138,17 +142,21 @@ impl TestHost {
     /// Runs the host handlers on a stanza from one of juliet's clients.
     pub(crate) fn to_host(&self, xml: &str) -> Option<Result<Vec<Stanza>, StanzaError>> {
         let stanza = stanza(xml);
-        self.with_view(|view| self.features.to_host(&stanza, &self.host, view))
+        self.with_view(|view| {
+            self.features
+                .handle_client_stanza_to_host(&stanza, &self.host, view)
+        })
     }
 
     /// Runs the host handlers on a message from another server, and returns the stanzas that they send.
     pub(crate) fn received_at_host(&self, xml: &str) -> Option<Vec<Stanza>> {
-        self.features.received_at_host(&stanza(xml), &self.host)
+        self.features
+            .handle_external_message_to_host(&stanza(xml), &self.host)
     }
 
     /// Simulates one of juliet's clients sending a stanza to another server.
     pub(crate) fn send_to_other_server(&self, xml: &str) {
-        let orders = self.with_view(|view| self.features.sent_to_other_server(&stanza(xml), view));
+        let orders = self.with_view(|view| self.features.on_send_to_remote(&stanza(xml), view));
         self.apply_orders(orders);
     }
 
@@ -168,13 +176,13 @@ impl TestHost {
             stanza: &presence,
             initial: !before,
         };
-        let orders = self.with_view(|view| self.features.presence(event, view));
+        let orders = self.with_view(|view| self.features.on_presence(event, view));
         self.apply_orders(orders);
     }
 
     /// Simulates a subscription request to juliet. `None` if no feature approves it for her.
-    pub(crate) fn requested(&self, request: &Stanza) -> Option<Vec<Order>> {
-        let orders = self.with_view(|view| self.features.requested(request, view))?;
+    pub(crate) fn requested(&self, request: &Stanza) -> Option<Vec<FeatureAction>> {
+        let orders = self.with_view(|view| self.features.on_subscription_request(request, view))?;
         self.apply_orders(orders.clone());
         Some(orders)
     }
@@ -186,7 +194,7 @@ impl TestHost {
             stanza: &message,
             count,
         };
-        let orders = self.with_view(|view| self.features.waits(&[waiting], view));
+        let orders = self.with_view(|view| self.features.on_messages_waiting(&[waiting], view));
         self.apply_orders(orders);
     }
 
@@ -197,8 +205,7 @@ impl TestHost {
         id: &str,
         answer: Result<(), &StanzaError>,
     ) {
-        let orders =
-            self.with_view(|view| self.features.answered_from_outside(from, id, answer, view));
+        let orders = self.with_view(|view| self.features.on_iq_reply(from, id, answer, view));
         self.apply_orders(orders);
     }
 
@@ -214,21 +221,21 @@ impl TestHost {
         };
         look(AccountView {
             jid: &juliet(),
-            fence: Fence::NONE,
-            kept: &kept,
+            fence: WriteFence::NONE,
+            feature_state: &kept,
             roster: &EmptyRoster,
-            sessions: &NoSessions,
+            sessions: &EmptySessionsView,
             available,
             now,
         })
     }
 
-    fn apply_orders(&self, orders: Vec<Order>) {
+    fn apply_orders(&self, orders: Vec<FeatureAction>) {
         for order in orders {
             match order {
-                Order::Keep(keep) => self.home.lock().kept.apply(keep),
-                Order::Store(update) => {
-                    resolve(self.store.update_data(update, Fence::NONE)).unwrap();
+                FeatureAction::UpdateState(keep) => self.home.lock().kept.apply(keep),
+                FeatureAction::Store(update) => {
+                    resolve(self.store.update_data(update, WriteFence::NONE)).unwrap();
                 }
                 order => self.home.lock().orders.push(order),
             }
@@ -237,37 +244,37 @@ impl TestHost {
 
     /// Sends an IQ get to the host.
     pub(crate) fn get_on_host(&self, payload: &str) -> IqReply {
-        self.request(IqMethod::Get, payload, &Addressee::Host)
+        self.request(IqMethod::Get, payload, &IqAddressee::Host)
     }
 
     /// Sends an IQ set to the host.
     pub(crate) fn set_on_host(&self, payload: &str) -> IqReply {
-        self.request(IqMethod::Set, payload, &Addressee::Host)
+        self.request(IqMethod::Set, payload, &IqAddressee::Host)
     }
 
     /// Sends an IQ get to juliet's account from a requester with this relation.
-    pub(crate) fn get_on_account(&self, payload: &str, relation: Relation) -> IqReply {
+    pub(crate) fn get_on_account(&self, payload: &str, relation: SenderRelation) -> IqReply {
         self.request(IqMethod::Get, payload, &to_juliet(relation))
     }
 
     /// Sends an IQ get from juliet to her own account.
     pub(crate) fn get_on_own(&self, payload: &str) -> IqReply {
-        self.get_on_account(payload, Relation::Own)
+        self.get_on_account(payload, SenderRelation::Own)
     }
 
     /// Sends an IQ set from juliet to her own account.
     pub(crate) fn set_on_own(&self, payload: &str) -> IqReply {
-        self.set_on_account(payload, Relation::Own)
+        self.set_on_account(payload, SenderRelation::Own)
     }
 
     /// Whether juliet's conversation with an address is archived.
     pub(crate) fn archives(&self, contact: &str) -> bool {
         let contact = Jid::parse(contact).unwrap();
-        self.with_view(|view| self.features.archives(&contact, &self.host, view))
+        self.with_view(|view| self.features.should_archive(&contact, &self.host, view))
     }
 
     /// Sends an IQ set to juliet's account from a requester with this relation.
-    pub(crate) fn set_on_account(&self, payload: &str, relation: Relation) -> IqReply {
+    pub(crate) fn set_on_account(&self, payload: &str, relation: SenderRelation) -> IqReply {
         self.request(IqMethod::Set, payload, &to_juliet(relation))
     }
 
@@ -277,7 +284,7 @@ impl TestHost {
     }
 
     /// Returns the payload of the server's reply on behalf of an account.
-    pub(crate) fn account_reply(&self, payload: &str, relation: Relation) -> Element {
+    pub(crate) fn account_reply(&self, payload: &str, relation: SenderRelation) -> Element {
         result(self.get_on_account(payload, relation))
     }
 
@@ -286,12 +293,12 @@ impl TestHost {
     }
 
     pub(crate) fn account_announces(&self, feature: &str) -> bool {
-        announces(&self.account_reply(INFO, Relation::Own), feature)
+        announces(&self.account_reply(INFO, SenderRelation::Own), feature)
     }
 
-    fn request(&self, method: IqMethod, payload: &str, addressee: &Addressee) -> IqReply {
+    fn request(&self, method: IqMethod, payload: &str, addressee: &IqAddressee) -> IqReply {
         let from = match addressee {
-            Addressee::Account(_, Relation::Own) => "juliet@montague.lit/balcony",
+            IqAddressee::Account(_, SenderRelation::Own) => "juliet@montague.lit/balcony",
             _ => "romeo@montague.lit/orchard",
         };
         let from = Jid::parse(from).unwrap();
@@ -312,12 +319,12 @@ impl TestHost {
     }
 
     /// Completes an answer as the home would. No session holds any row.
-    fn finish(&self, answer: Answer) -> Result<Option<Element>, StanzaError> {
+    fn finish(&self, answer: IqAnswer) -> Result<Option<Element>, StanzaError> {
         match answer {
-            Answer::Now(answer) => answer,
-            Answer::Later(answer) => resolve(answer),
-            Answer::Ordered(outcome) => {
-                let Outcome {
+            IqAnswer::Now(answer) => answer,
+            IqAnswer::Later(answer) => resolve(answer),
+            IqAnswer::Ordered(outcome) => {
+                let IqOutcome {
                     answer,
                     before,
                     after,
@@ -326,56 +333,56 @@ impl TestHost {
                 self.apply_orders(after);
                 answer
             }
-            Answer::Results(results) => {
-                self.apply_orders(results.orders.clone());
+            IqAnswer::Results(results) => {
+                self.apply_orders(results.actions.clone());
                 let reader = ResultCollector(self.home.lock().results.clone());
                 resolve(results.answer(Box::new(reader)))
             }
-            Answer::Offline(answer) => {
+            IqAnswer::Offline(answer) => {
                 let offline = resolve(self.log.list_owed(&juliet(), None, usize::MAX));
-                self.finish(answer(offline.map_err(|error| refusal(&error))?))
+                self.finish(answer(offline.map_err(|error| to_stanza_error(&error))?))
             }
         }
     }
 }
 
 /// Feature dependencies for tests.
-pub(crate) fn parts() -> FeatureContext {
+pub(crate) fn parts() -> FeatureDependencies {
     parts_on(store())
 }
 
-pub(crate) fn parts_on(store: Arc<MemoryStore>) -> FeatureContext {
-    FeatureContext {
+pub(crate) fn parts_on(store: Arc<MemoryStore>) -> FeatureDependencies {
+    FeatureDependencies {
         clock: Clock::system(),
         accounts: accounts(store.clone()),
         files: None,
-        hosts: Hosts::default(),
+        hosts: VirtualHosts::default(),
         store,
-        log: Arc::new(MemoryLog::new()),
-        archive: Settings::new(archive::Config::default()),
-        metrics: rookery_telemetry::Registry::new(),
+        log: Arc::new(MemoryMessageLog::new()),
+        archive: ReloadableSettings::new(archive::ArchiveConfig::default()),
+        metrics: rookery_telemetry::MetricRegistry::new(),
     }
 }
 
 /// Builds the account service. It hashes passwords only while the caller's runtime lives, and never without one.
-fn accounts(store: Arc<MemoryStore>) -> rookery_auth::Accounts {
+fn accounts(store: Arc<MemoryStore>) -> rookery_auth::AccountManager {
     let runtime = Handle::try_current().unwrap_or_else(|_| {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .build()
             .unwrap();
         runtime.handle().clone()
     });
-    let config = rookery_auth::Config::default();
-    let services = rookery_auth::Services {
+    let config = rookery_auth::AuthConfig::default();
+    let services = rookery_auth::AuthenticatorServices {
         store: store.clone(),
         scope: TaskScope::new("test", runtime, 1),
         clock: Clock::system(),
-        registry: rookery_telemetry::Registry::new(),
+        registry: rookery_telemetry::MetricRegistry::new(),
         secret: [7; 32],
     };
     let authenticator = rookery_auth::Authenticator::new(&config, [], services);
     let hosts = [montague().name().to_owned()];
-    rookery_auth::Accounts::new(&config, hosts, store, authenticator.hashing().clone())
+    rookery_auth::AccountManager::new(&config, hosts, store, authenticator.hashing().clone())
         .with_clients(authenticator.clients().clone())
 }
 
@@ -387,7 +394,7 @@ pub(crate) fn store() -> Arc<MemoryStore> {
         stored_key: Vec::new(),
         server_key: Vec::new(),
     };
-    let credentials = Credentials {
+    let credentials = ScramCredentials {
         sha1: keys(),
         sha256: keys(),
         sha512: keys(),
@@ -406,42 +413,45 @@ fn resolve<T>(future: impl Future<Output = T>) -> T {
 
 pub(crate) fn stanza(xml: &str) -> Stanza {
     let namespaces = StreamNamespaces::with_default(ns::CLIENT);
-    Stanza::parse(xml.to_owned().into(), &namespaces, &Limits::default()).unwrap()
+    Stanza::parse(xml.to_owned().into(), &namespaces, &XmlLimits::default()).unwrap()
 }
 
 const INFO: &str = "<query xmlns='http://jabber.org/protocol/disco#info'/>";
 
-pub(crate) fn host_with_contacts() -> Host {
+pub(crate) fn host_with_contacts() -> VirtualHost {
     let uris = |uris: &[&str]| uris.iter().map(ToString::to_string).collect();
     let addresses = BTreeMap::from([
-        (ContactKind::Status, uris(&["https://status.montague.lit"])),
         (
-            ContactKind::Abuse,
+            ContactAddressKind::Status,
+            uris(&["https://status.montague.lit"]),
+        ),
+        (
+            ContactAddressKind::Abuse,
             uris(&["mailto:abuse@montague.lit", "xmpp:abuse@montague.lit"]),
         ),
-        (ContactKind::Sales, Vec::new()),
+        (ContactAddressKind::Sales, Vec::new()),
     ]);
-    host(Contacts { addresses })
+    host(HostContactAddresses { addresses })
 }
 
-fn host(contacts: Contacts) -> Host {
-    Host {
+fn host(contacts: HostContactAddresses) -> VirtualHost {
+    VirtualHost {
         contacts,
         ..montague()
     }
 }
 
 /// The test host, with default settings.
-pub(crate) fn montague() -> Host {
-    Host::new(BareJid::parse("montague.lit").unwrap())
+pub(crate) fn montague() -> VirtualHost {
+    VirtualHost::new(BareJid::parse("montague.lit").unwrap())
 }
 
 pub(crate) fn juliet() -> BareJid {
     BareJid::parse("juliet@montague.lit").unwrap()
 }
 
-fn to_juliet(relation: Relation) -> Addressee {
-    Addressee::Account(juliet(), relation)
+fn to_juliet(relation: SenderRelation) -> IqAddressee {
+    IqAddressee::Account(juliet(), relation)
 }
 
 fn result(got: IqReply) -> Element {

@@ -3,65 +3,76 @@
 //! Account homes implement rosters, presence and delivery, in `crates/accounts`.
 
 use rookery_extension::{
-    Feature, Features, Host, Registry, Spec, Stage, Standard, Status, StreamFeature,
+    Feature, FeatureRegistry, FeatureSpec, InstalledFeatures, StreamFeature, StreamFeatureStage,
+    SupportStatus, SupportedStandard, VirtualHost,
 };
 use rookery_stanza::ns;
 use rookery_xml::Element;
 
 /// Announces the optional parts of RFC 6121.
 #[derive(Debug)]
-pub struct InstantMessaging;
+pub struct InstantMessagingFeature;
 
 /// Roster versioning (§2.6.1).
-struct RosterVersioning;
+struct RosterVersioningStreamFeature;
 
 /// Pre-approval of subscription requests (§3.4).
-struct PreApproval;
+struct PreApprovalStreamFeature;
 
-// === impl InstantMessaging ===
+// === impl InstantMessagingFeature ===
 
-impl Feature for InstantMessaging {
-    fn spec(&self) -> Spec {
-        Spec {
+impl Feature for InstantMessagingFeature {
+    fn spec(&self) -> FeatureSpec {
+        FeatureSpec {
             name: "instant_messaging",
             source: "crates/accounts",
             standards: &[
-                Standard {
+                SupportedStandard {
                     document: "RFC 6121",
                     title: "XMPP: Instant Messaging and Presence",
                     version: "",
-                    status: Status::Complete,
+                    status: SupportStatus::Complete,
                     note: "",
                 },
-                Standard {
+                SupportedStandard {
                     document: "XEP-0237",
                     title: "Roster Versioning",
                     version: "1.3",
-                    status: Status::Complete,
+                    status: SupportStatus::Complete,
                     note: "Now part of RFC 6121.",
                 },
             ],
-            ..Spec::EMPTY
+            ..FeatureSpec::EMPTY
         }
     }
 
-    fn install(self: Box<Self>, registry: &mut Registry) {
-        registry.stream_feature(RosterVersioning);
-        registry.stream_feature(PreApproval);
+    fn install(self: Box<Self>, registry: &mut FeatureRegistry) {
+        registry.stream_feature(RosterVersioningStreamFeature);
+        registry.stream_feature(PreApprovalStreamFeature);
     }
 }
 
-// === impl RosterVersioning ===
+// === impl RosterVersioningStreamFeature ===
 
-impl StreamFeature for RosterVersioning {
-    fn advertise(&self, stage: Stage, _host: &Host, _features: &Features) -> Option<Element> {
-        (stage == Stage::Binding).then(|| Element::new("ver", ns::ROSTER_VERSIONING))
+impl StreamFeature for RosterVersioningStreamFeature {
+    fn advertise(
+        &self,
+        stage: StreamFeatureStage,
+        _host: &VirtualHost,
+        _features: &InstalledFeatures,
+    ) -> Option<Element> {
+        (stage == StreamFeatureStage::Binding).then(|| Element::new("ver", ns::ROSTER_VERSIONING))
     }
 }
 
-impl StreamFeature for PreApproval {
-    fn advertise(&self, stage: Stage, _host: &Host, _features: &Features) -> Option<Element> {
-        (stage == Stage::Binding).then(|| Element::new("sub", ns::PRE_APPROVAL))
+impl StreamFeature for PreApprovalStreamFeature {
+    fn advertise(
+        &self,
+        stage: StreamFeatureStage,
+        _host: &VirtualHost,
+        _features: &InstalledFeatures,
+    ) -> Option<Element> {
+        (stage == StreamFeatureStage::Binding).then(|| Element::new("sub", ns::PRE_APPROVAL))
     }
 }
 
@@ -70,7 +81,7 @@ mod tests {
     use super::*;
     use crate::fixture::TestHost;
 
-    fn announced(stage: Stage, name: &str, namespace: &str) -> bool {
+    fn announced(stage: StreamFeatureStage, name: &str, namespace: &str) -> bool {
         let fixture = TestHost::new();
         let features = fixture.features.stream_features(stage, &fixture.host);
         features.iter().any(|feature| feature.is(name, namespace))
@@ -79,12 +90,12 @@ mod tests {
     #[test]
     fn roster_versioning_is_announced_by_s2_6_1() {
         assert!(announced(
-            Stage::Binding,
+            StreamFeatureStage::Binding,
             "ver",
             "urn:xmpp:features:rosterver"
         ));
         assert!(!announced(
-            Stage::Authentication,
+            StreamFeatureStage::Authentication,
             "ver",
             "urn:xmpp:features:rosterver"
         ));
@@ -93,12 +104,12 @@ mod tests {
     #[test]
     fn pre_approval_is_announced_by_s3_4() {
         assert!(announced(
-            Stage::Binding,
+            StreamFeatureStage::Binding,
             "sub",
             "urn:xmpp:features:pre-approval"
         ));
         assert!(!announced(
-            Stage::Authentication,
+            StreamFeatureStage::Authentication,
             "sub",
             "urn:xmpp:features:pre-approval"
         ));

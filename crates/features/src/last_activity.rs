@@ -5,14 +5,15 @@
 
 use prost::Message;
 use rookery_extension::{
-    AccountData, AccountView, Addressee, Answer, Feature, IqContext, IqHandler, IqMethod,
-    IqRequest, Order, PresenceEvent, Registry, Relation, Scope, SessionEvents, Spec, Standard,
-    StateUpdate, Status,
+    AccountData, AccountView, Feature, FeatureAction, FeatureRegistry, FeatureSpec,
+    FeatureStateUpdate, IqAddressee, IqAnswer, IqContext, IqHandler, IqHandlerScope, IqMethod,
+    IqRequest, PresenceEvent, SenderRelation, SessionEventHandler, SupportStatus,
+    SupportedStandard,
 };
 use rookery_lifecycle::Clock;
-use rookery_stanza::{Condition, Kind, PresenceType, Stanza, StanzaError, ns};
-use rookery_storage::record::{Record, RecordError};
-use rookery_storage::{DataUpdate, DataWrite, Datum, StoreError};
+use rookery_stanza::{Condition, PresenceType, Stanza, StanzaError, StanzaType, ns};
+use rookery_storage::record::{RecordError, VersionedRecord};
+use rookery_storage::{AccountRecord, RecordUpdate, RecordWrite, StoreError};
 use rookery_xml::Element;
 
 /// The XEP-0012 namespace, which is also the disco feature.
@@ -26,8 +27,8 @@ const MAX_STATUS_BYTES: usize = 1024;
 
 /// Reports the uptime of hosts and how long accounts have been offline.
 #[derive(Debug)]
-pub struct LastActivity {
-    answers: LastActivityHandler,
+pub struct LastActivityFeature {
+    handler: LastActivityHandler,
 }
 
 /// Answers last activity requests to hosts and accounts.
@@ -54,21 +55,21 @@ struct LastLogout {
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct LastLogoutMessage {
+struct LastLogoutProto {
     #[prost(uint64, tag = "1")]
     at: u64,
     #[prost(string, tag = "2")]
     status: String,
 }
 
-// === impl LastActivity ===
+// === impl LastActivityFeature ===
 
-impl LastActivity {
+impl LastActivityFeature {
     /// Creates the feature. Uptime counts from now.
     pub fn new(clock: Clock) -> Self {
         let started = clock.unix_millis();
         Self {
-            answers: LastActivityHandler { clock, started },
+            handler: LastActivityHandler { clock, started },
         }
     }
 }
@@ -80,30 +81,30 @@ fn query(milliseconds: u64, status: &str) -> Element {
         .with_text(status)
 }
 
-// === impl LastActivity ===
+// === impl LastActivityFeature ===
 
-impl Feature for LastActivity {
-    fn spec(&self) -> Spec {
-        Spec {
+impl Feature for LastActivityFeature {
+    fn spec(&self) -> FeatureSpec {
+        FeatureSpec {
             name: "last_activity",
             source: file!(),
-            standards: &[Standard {
+            standards: &[SupportedStandard {
                 document: "XEP-0012",
                 title: "Last Activity",
                 version: "2.0",
-                status: Status::Partial,
+                status: SupportStatus::Partial,
                 note: "Requests from strangers to a full JID are handled like their other requests.",
             }],
             host_features: &[NAMESPACE],
             account_features: &[NAMESPACE],
-            ..Spec::EMPTY
+            ..FeatureSpec::EMPTY
         }
     }
 
-    fn install(self: Box<Self>, registry: &mut Registry) {
+    fn install(self: Box<Self>, registry: &mut FeatureRegistry) {
         registry.account_data::<LastLogout>();
         registry.session_events(LogoutRecorder);
-        registry.iq(self.answers);
+        registry.iq(self.handler);
     }
 }
 
@@ -111,25 +112,25 @@ impl Feature for LastActivity {
 
 impl IqHandler for LastActivityHandler {
     type Request = LastActivityRequest;
-    const SCOPE: Scope = Scope {
+    const SCOPE: IqHandlerScope = IqHandlerScope {
         host: true,
-        account: Some(Relation::Stranger),
+        account: Some(SenderRelation::Stranger),
     };
 
-    fn handle(&self, LastActivityRequest: LastActivityRequest, context: IqContext<'_>) -> Answer {
+    fn handle(&self, LastActivityRequest: LastActivityRequest, context: IqContext<'_>) -> IqAnswer {
         let account = context.account;
-        Answer::Now(match context.addressee {
+        IqAnswer::Now(match context.addressee {
             // A host reports its uptime (§5).
-            Addressee::Host => {
+            IqAddressee::Host => {
                 let up = self.clock.unix_millis().saturating_sub(self.started);
                 Ok(Some(query(up, "")))
             }
             // Only presence subscribers may see an account's last activity (§3, §8).
-            Addressee::Account(_, Relation::Stranger) => Err(Condition::Forbidden.into()),
+            IqAddressee::Account(_, SenderRelation::Stranger) => Err(Condition::Forbidden.into()),
             // An online account reports 0 seconds (§3). An account that asks about itself is online.
-            Addressee::Account(_, Relation::Own) => Ok(Some(query(0, ""))),
-            Addressee::Account(..) if account.available => Ok(Some(query(0, ""))),
-            Addressee::Account(..) => match account.kept.get::<LastLogout>() {
+            IqAddressee::Account(_, SenderRelation::Own) => Ok(Some(query(0, ""))),
+            IqAddressee::Account(..) if account.available => Ok(Some(query(0, ""))),
+            IqAddressee::Account(..) => match account.feature_state.get::<LastLogout>() {
                 Some(departure) => {
                     let away = account.now.saturating_sub(departure.at);
                     Ok(Some(query(away, &departure.status)))
@@ -154,27 +155,36 @@ impl IqRequest for LastActivityRequest {
 
 // === impl LogoutRecorder ===
 
-impl SessionEvents for LogoutRecorder {
-    fn presence(&self, event: PresenceEvent<'_>, account: AccountView<'_>) -> Vec<Order> {
+impl SessionEventHandler for LogoutRecorder {
+    fn on_presence(
+        &self,
+        event: PresenceEvent<'_>,
+        account: AccountView<'_>,
+    ) -> Vec<FeatureAction> {
         match event.stanza.kind {
-            Kind::Presence(PresenceType::Unavailable) if !account.available => {
+            StanzaType::Presence(PresenceType::Unavailable) if !account.available => {
                 let departure = LastLogout {
                     at: account.now,
                     status: status(event.stanza),
                 };
-                let update = DataUpdate {
+                let update = RecordUpdate {
                     account: account.jid.clone(),
                     writes: vec![departure.write()],
                     limit: u64::MAX, // No quota: the record is small, and the client did not request it.
                 };
-                let kept = StateUpdate::new(Some(departure));
-                vec![Order::Keep(kept), Order::Store(update)]
+                let kept = FeatureStateUpdate::new(Some(departure));
+                vec![
+                    FeatureAction::UpdateState(kept),
+                    FeatureAction::Store(update),
+                ]
             }
             // The last logout is not reported while the account is online, so free its memory.
-            Kind::Presence(PresenceType::Available)
-                if account.kept.get::<LastLogout>().is_some() =>
+            StanzaType::Presence(PresenceType::Available)
+                if account.feature_state.get::<LastLogout>().is_some() =>
             {
-                vec![Order::Keep(StateUpdate::new(None::<LastLogout>))]
+                vec![FeatureAction::UpdateState(FeatureStateUpdate::new(
+                    None::<LastLogout>,
+                ))]
             }
             _ => Vec::new(),
         }
@@ -194,8 +204,8 @@ fn status(presence: &Stanza) -> String {
 // === impl LastLogout ===
 
 impl LastLogout {
-    fn write(&self) -> DataWrite {
-        DataWrite::Put {
+    fn write(&self) -> RecordWrite {
+        RecordWrite::Put {
             kind: KIND,
             name: String::new(),
             value: self.to_record(),
@@ -204,12 +214,12 @@ impl LastLogout {
     }
 }
 
-impl Record for LastLogout {
+impl VersionedRecord for LastLogout {
     const NAME: &'static str = "last activity";
     const VERSION: u32 = 1;
 
     fn encode_body(&self) -> Vec<u8> {
-        let message = LastLogoutMessage {
+        let message = LastLogoutProto {
             at: self.at,
             status: self.status.clone(),
         };
@@ -217,7 +227,7 @@ impl Record for LastLogout {
     }
 
     fn decode_body(body: &[u8]) -> Result<Self, RecordError> {
-        let LastLogoutMessage { at, status } = LastLogoutMessage::decode(body)?;
+        let LastLogoutProto { at, status } = LastLogoutProto::decode(body)?;
         Ok(Self { at, status })
     }
 }
@@ -225,7 +235,7 @@ impl Record for LastLogout {
 impl AccountData for LastLogout {
     const KIND: &'static str = KIND;
 
-    fn read(records: &[Datum]) -> Result<Option<Self>, StoreError> {
+    fn read(records: &[AccountRecord]) -> Result<Option<Self>, StoreError> {
         let departure = records.first().map(|datum| Self::from_record(&datum.value));
         departure.transpose()
     }
@@ -258,7 +268,7 @@ mod tests {
 
     #[test]
     fn an_offline_account_reports_seconds_since_logout_and_its_status_by_s3() {
-        let got = left().get_on_account(LAST, Relation::Subscriber);
+        let got = left().get_on_account(LAST, SenderRelation::Subscriber);
         assert_eq!(reported(got), (903, "Heading Home".to_owned()));
     }
 
@@ -266,7 +276,7 @@ mod tests {
     fn last_activity_survives_an_account_reload() {
         let fixture = left();
         fixture.reload();
-        let got = fixture.get_on_account(LAST, Relation::Subscriber);
+        let got = fixture.get_on_account(LAST, SenderRelation::Subscriber);
         assert_eq!(reported(got), (903, "Heading Home".to_owned()));
     }
 
@@ -274,11 +284,11 @@ mod tests {
     fn an_online_account_reports_zero_seconds_by_s3() {
         let fixture = left();
         fixture.broadcast("<presence/>", true);
-        let got = fixture.get_on_account(LAST, Relation::Subscriber);
+        let got = fixture.get_on_account(LAST, SenderRelation::Subscriber);
         assert_eq!(reported(got), (0, String::new()));
         // One of several resources goes offline.
         fixture.broadcast(GONE, true);
-        let got = fixture.get_on_account(LAST, Relation::Subscriber);
+        let got = fixture.get_on_account(LAST, SenderRelation::Subscriber);
         assert_eq!(reported(got), (0, String::new()));
     }
 
@@ -290,14 +300,14 @@ mod tests {
     #[test]
     fn strangers_learn_nothing_by_s3_and_s8() {
         for fixture in [left(), TestHost::new()] {
-            let got = fixture.get_on_account(LAST, Relation::Stranger);
+            let got = fixture.get_on_account(LAST, SenderRelation::Stranger);
             assert_eq!(got, Some(Err(Condition::Forbidden.into())));
         }
     }
 
     #[test]
     fn an_account_that_was_never_online_has_no_last_activity() {
-        let got = TestHost::new().get_on_account(LAST, Relation::Subscriber);
+        let got = TestHost::new().get_on_account(LAST, SenderRelation::Subscriber);
         assert_eq!(got, Some(Err(Condition::ItemNotFound.into())));
     }
 
@@ -307,7 +317,7 @@ mod tests {
         let long = "é".repeat(2000);
         let gone = format!("<presence type='unavailable'><status>a{long}</status></presence>");
         fixture.broadcast(&gone, false);
-        let (_, status) = reported(fixture.get_on_account(LAST, Relation::Subscriber));
+        let (_, status) = reported(fixture.get_on_account(LAST, SenderRelation::Subscriber));
         assert_eq!(status.len(), MAX_STATUS_BYTES - 1);
     }
 

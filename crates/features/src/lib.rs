@@ -48,72 +48,72 @@ mod fixture;
 #[cfg(test)]
 mod tests;
 
-pub use file_upload::{UploadContext, UploadService};
+pub use file_upload::{UploadService, UploadServiceContext};
 
 use std::sync::Arc;
 
-use rookery_auth::Accounts;
-use rookery_extension::{Feature, Hosts};
-use rookery_files::Files;
-use rookery_lifecycle::{Clock, Settings};
-use rookery_storage::Store;
+use rookery_auth::AccountManager;
+use rookery_extension::{Feature, VirtualHosts};
+use rookery_files::UploadManager;
+use rookery_lifecycle::{Clock, ReloadableSettings};
+use rookery_storage::AccountDataStore;
 use rookery_storage::message_log::MessageLog;
-use rookery_telemetry::Registry;
+use rookery_telemetry::MetricRegistry;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use rookery_storage::records::AccountRecords;
 
-use self::blocking::Blocking;
-use self::extended_addressing::ExtendedAddressing;
-use self::invitations::AccountInvitations;
-use self::privacy_lists::PrivacyLists;
-use self::registration::Registration;
-use self::software_version::SoftwareVersion;
+use self::blocking::BlockingFeature;
+use self::extended_addressing::ExtendedAddressingFeature;
+use self::invitations::InvitationsFeature;
+use self::privacy_lists::PrivacyListsFeature;
+use self::registration::RegistrationFeature;
+use self::software_version::SoftwareVersionFeature;
 
 /// `[features]`: settings of protocol features.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-pub struct Config {
+pub struct FeaturesConfig {
     /// Storage quota per account, in bytes, for data other than the roster and messages: vCard, private XML, block
     /// list. A request that exceeds it gets `resource-constraint`.
     pub bytes_per_account: u64,
     /// Discovery of client capabilities.
-    pub caps: caps::Config,
+    pub caps: caps::CapsConfig,
     /// Replies to software version requests.
-    pub software_version: software_version::Config,
+    pub software_version: software_version::SoftwareVersionConfig,
     /// Block lists.
-    pub blocking: blocking::Config,
+    pub blocking: blocking::BlockingConfig,
     /// Privacy lists.
-    pub privacy_lists: privacy_lists::Config,
+    pub privacy_lists: privacy_lists::PrivacyListsConfig,
     /// Spam and abuse reports.
-    pub reports: reports::Config,
+    pub reports: reports::AbuseReportsConfig,
     /// Personal eventing (PEP).
-    pub personal_eventing: personal_eventing::Config,
+    pub personal_eventing: personal_eventing::PepConfig,
     /// Private XML storage.
-    pub private_storage: private_storage::Config,
+    pub private_storage: private_storage::PrivateStorageConfig,
     /// Push notifications.
-    pub push: push::Config,
+    pub push: push::PushConfig,
     /// User profiles (vCards).
-    pub vcard: vcard::Config,
+    pub vcard: vcard::VCardConfig,
     /// Invitation links.
-    pub invitations: invitations::Config,
+    pub invitations: invitations::InvitationsConfig,
     /// In-band registration, password change and account removal.
-    pub registration: registration::Config,
+    pub registration: registration::RegistrationConfig,
     /// Messages from unknown users on other servers.
-    pub strangers: strangers::Config,
+    pub strangers: strangers::StrangersConfig,
     /// Multicast of stanzas.
-    pub extended_addressing: extended_addressing::Config,
+    pub extended_addressing: extended_addressing::ExtendedAddressingConfig,
     /// User directory search.
-    pub user_search: user_search::Config,
+    pub user_search: user_search::UserSearchConfig,
     /// STUN and TURN servers for calls.
-    pub external_services: external_services::Config,
+    pub external_services: external_services::ExternalServicesConfig,
 }
 
 /// An invalid setting in the `[features]` section.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("features.{key} {text}")]
-pub struct ConfigError {
+pub struct FeaturesConfigError {
     /// The path of the setting within `[features]`.
     pub key: &'static str,
     /// Why the setting's value is invalid.
@@ -122,56 +122,56 @@ pub struct ConfigError {
 
 /// Dependencies of the features, other than their configuration.
 #[derive(Clone, Debug)]
-pub struct FeatureContext {
+pub struct FeatureDependencies {
     /// The source of the current time.
     pub clock: Clock,
     /// The store of accounts and their records.
-    pub store: Arc<dyn Store>,
+    pub store: Arc<dyn AccountDataStore>,
     /// The message log, with archived and undelivered messages.
     pub log: Arc<dyn MessageLog>,
     /// The `[archive]` settings, which are outside `[features]`.
-    pub archive: Settings<archive::Config>,
+    pub archive: ReloadableSettings<archive::ArchiveConfig>,
     /// Creates, changes and removes accounts.
-    pub accounts: Accounts,
+    pub accounts: AccountManager,
     /// The file store, if uploads are enabled.
-    pub files: Option<Files>,
+    pub files: Option<UploadManager>,
     /// The local domains.
-    pub hosts: Hosts,
+    pub hosts: VirtualHosts,
     /// The metrics registry.
-    pub metrics: Registry,
+    pub metrics: MetricRegistry,
 }
 
-// === impl Config ===
+// === impl FeaturesConfig ===
 
-impl Default for Config {
+impl Default for FeaturesConfig {
     fn default() -> Self {
         Self {
             bytes_per_account: 1024 * 1024,
-            caps: caps::Config::default(),
-            software_version: software_version::Config::default(),
-            blocking: blocking::Config::default(),
-            privacy_lists: privacy_lists::Config::default(),
-            reports: reports::Config::default(),
-            personal_eventing: personal_eventing::Config::default(),
-            private_storage: private_storage::Config::default(),
-            push: push::Config::default(),
-            vcard: vcard::Config::default(),
-            invitations: invitations::Config::default(),
-            registration: registration::Config::default(),
-            strangers: strangers::Config::default(),
-            extended_addressing: extended_addressing::Config::default(),
-            user_search: user_search::Config::default(),
-            external_services: external_services::Config::default(),
+            caps: caps::CapsConfig::default(),
+            software_version: software_version::SoftwareVersionConfig::default(),
+            blocking: blocking::BlockingConfig::default(),
+            privacy_lists: privacy_lists::PrivacyListsConfig::default(),
+            reports: reports::AbuseReportsConfig::default(),
+            personal_eventing: personal_eventing::PepConfig::default(),
+            private_storage: private_storage::PrivateStorageConfig::default(),
+            push: push::PushConfig::default(),
+            vcard: vcard::VCardConfig::default(),
+            invitations: invitations::InvitationsConfig::default(),
+            registration: registration::RegistrationConfig::default(),
+            strangers: strangers::StrangersConfig::default(),
+            extended_addressing: extended_addressing::ExtendedAddressingConfig::default(),
+            user_search: user_search::UserSearchConfig::default(),
+            external_services: external_services::ExternalServicesConfig::default(),
         }
     }
 }
 
-impl Config {
+impl FeaturesConfig {
     /// Checks the constraints that the field types cannot express.
     ///
     /// # Errors
     /// Returns the first invalid setting.
-    pub fn validate(&self) -> Result<(), ConfigError> {
+    pub fn validate(&self) -> Result<(), FeaturesConfigError> {
         self.caps.validate()?;
         self.blocking.validate()?;
         self.privacy_lists.validate()?;
@@ -188,9 +188,9 @@ impl Config {
     }
 }
 
-// === impl ConfigError ===
+// === impl FeaturesConfigError ===
 
-impl ConfigError {
+impl FeaturesConfigError {
     pub(crate) fn new(key: &'static str, text: impl Into<String>) -> Self {
         let text = text.into();
         Self { key, text }
@@ -206,51 +206,54 @@ impl ConfigError {
 }
 
 /// Returns all features in installation order. They read `settings` on each use, so configuration reloads apply.
-pub fn catalog(settings: &Settings<Config>, parts: &FeatureContext) -> Vec<Box<dyn Feature>> {
-    let config = settings.keep();
+pub fn catalog(
+    settings: &ReloadableSettings<FeaturesConfig>,
+    parts: &FeatureDependencies,
+) -> Vec<Box<dyn Feature>> {
+    let config = settings.snapshot();
     let records = AccountRecords::new(parts.store.clone(), config.bytes_per_account);
-    let eventing = personal_eventing::PersonalEventing::new(settings, &records);
-    let reports = reports::Reports::new(settings, parts);
+    let eventing = personal_eventing::PepFeature::new(settings, &records);
+    let reports = reports::AbuseReportsFeature::new(settings, parts);
     let mut features: Vec<Box<dyn Feature>> = vec![
-        Box::new(disco::Disco),
-        Box::new(caps::Caps::new(&config.caps, parts)),
-        Box::new(commands::Commands),
-        Box::new(contact_addresses::ContactAddresses),
-        Box::new(ping::Ping),
-        Box::new(SoftwareVersion::new(&config.software_version)),
-        Box::new(entity_time::EntityTime::new(parts.clock.clone())),
-        Box::new(session_request::SessionRequest),
-        Box::new(instant_messaging::InstantMessaging),
-        Box::new(carbons::Carbons),
+        Box::new(disco::DiscoFeature),
+        Box::new(caps::CapsFeature::new(&config.caps, parts)),
+        Box::new(commands::AdHocCommandsFeature),
+        Box::new(contact_addresses::ContactAddressesFeature),
+        Box::new(ping::PingFeature),
+        Box::new(SoftwareVersionFeature::new(&config.software_version)),
+        Box::new(entity_time::EntityTimeFeature::new(parts.clock.clone())),
+        Box::new(session_request::LegacySessionFeature),
+        Box::new(instant_messaging::InstantMessagingFeature),
+        Box::new(carbons::CarbonsFeature),
         Box::new(client_state::ClientStateIndication),
         Box::new(reports.clone()),
-        Box::new(Blocking::new(settings, &records, reports, parts)),
-        Box::new(PrivacyLists::new(settings, &records)),
-        Box::new(strangers::Strangers::new(settings, parts)),
-        Box::new(archive::Archive::new(&records, parts)),
-        Box::new(flexible_offline::FlexibleOffline::new(parts)),
+        Box::new(BlockingFeature::new(settings, &records, reports, parts)),
+        Box::new(PrivacyListsFeature::new(settings, &records)),
+        Box::new(strangers::StrangerFilter::new(settings, parts)),
+        Box::new(archive::ArchiveFeature::new(&records, parts)),
+        Box::new(flexible_offline::FlexibleOfflineFeature::new(parts)),
         Box::new(eventing.clone()),
-        Box::new(private_storage::PrivateStorage::new(
+        Box::new(private_storage::PrivateStorageFeature::new(
             settings, &records, &eventing,
         )),
-        Box::new(push::PushNotifications::new(
+        Box::new(push::PushFeature::new(
             settings,
             &records,
             config.bytes_per_account,
             &parts.metrics,
         )),
-        Box::new(vcard::VCard::new(settings, &records, &eventing)),
-        Box::new(vcard_avatar::VCardAvatar),
-        Box::new(last_activity::LastActivity::new(parts.clock.clone())),
-        Box::new(AccountInvitations::new(settings, &records)),
-        Box::new(Registration::new(settings, &records, parts)),
-        Box::new(client_access::ClientAccess::new(parts)),
-        Box::new(ExtendedAddressing::new(settings, parts)),
-        Box::new(user_search::UserSearch::new(settings, parts)),
-        Box::new(outage_status::OutageStatus),
-        Box::new(file_upload::FileUpload::new(parts)),
-        Box::new(external_services::ExternalServices::new(settings)),
-        Box::new(privileged_entity::PrivilegedEntity),
+        Box::new(vcard::VCardFeature::new(settings, &records, &eventing)),
+        Box::new(vcard_avatar::VCardAvatarFeature),
+        Box::new(last_activity::LastActivityFeature::new(parts.clock.clone())),
+        Box::new(InvitationsFeature::new(settings, &records)),
+        Box::new(RegistrationFeature::new(settings, &records, parts)),
+        Box::new(client_access::ClientAccessFeature::new(parts)),
+        Box::new(ExtendedAddressingFeature::new(settings, parts)),
+        Box::new(user_search::UserSearchFeature::new(settings, parts)),
+        Box::new(outage_status::OutageStatusFeature),
+        Box::new(file_upload::FileUploadFeature::new(parts)),
+        Box::new(external_services::ExternalServicesFeature::new(settings)),
+        Box::new(privileged_entity::PrivilegedEntityFeature),
     ];
     for spec in declared::SPECS {
         features.push(Box::new(*spec));

@@ -1,44 +1,46 @@
 //! XEP-0455: Service Outage Status.
 
-use rookery_extension::{Feature, Host, Registry, Spec, Standard, Status};
-use rookery_stanza::payload::data_form::{Field, FieldType, Form, FormType};
+use rookery_extension::{
+    Feature, FeatureRegistry, FeatureSpec, SupportStatus, SupportedStandard, VirtualHost,
+};
+use rookery_stanza::payload::data_form::{DataForm, FormField, FormFieldType, FormType};
 
 /// The `FORM_TYPE` of the form (§2.1).
 const FORM_TYPE: &str = "urn:xmpp:sos:0";
 
 /// Publishes the URLs of outage status documents in the host's service discovery.
 #[derive(Debug)]
-pub struct OutageStatus;
+pub struct OutageStatusFeature;
 
-// === impl OutageStatus ===
+// === impl OutageStatusFeature ===
 
-impl Feature for OutageStatus {
-    fn spec(&self) -> Spec {
-        Spec {
+impl Feature for OutageStatusFeature {
+    fn spec(&self) -> FeatureSpec {
+        FeatureSpec {
             name: "outage_status",
             source: file!(),
-            standards: &[Standard {
+            standards: &[SupportedStandard {
                 document: "XEP-0455",
                 title: "Service Outage Status",
                 version: "0.4.0",
-                status: Status::Complete,
+                status: SupportStatus::Complete,
                 note: "Host the status documents on another machine.",
             }],
             host_forms: &[form],
-            ..Spec::EMPTY
+            ..FeatureSpec::EMPTY
         }
     }
 
-    fn install(self: Box<Self>, _registry: &mut Registry) {}
+    fn install(self: Box<Self>, _registry: &mut FeatureRegistry) {}
 }
 
 /// Builds the disco#info form with the URLs of the host's status documents (§2.1). `None` if none is configured.
-fn form(host: &Host) -> Option<Form> {
+fn form(host: &VirtualHost) -> Option<DataForm> {
     let known = !host.outages.is_empty();
-    let addresses = Field::new("external-status-addresses")
-        .with_type(FieldType::ListMulti)
+    let addresses = FormField::new("external-status-addresses")
+        .with_type(FormFieldType::ListMulti)
         .with_values(host.outages.iter().cloned());
-    known.then(|| Form::of_kind(FormType::Result, FORM_TYPE).with_field(addresses))
+    known.then(|| DataForm::of_kind(FormType::Result, FORM_TYPE).with_field(addresses))
 }
 
 #[cfg(test)]
@@ -51,11 +53,14 @@ mod tests {
     #[test]
     fn host_publishes_its_status_addresses_in_a_form_s2_1() {
         let document = "https://status.example.net/montague.json";
-        let fixture = TestHost::with_host(Host {
+        let fixture = TestHost::with_host(VirtualHost {
             outages: vec![document.to_owned()],
             ..montague()
         });
-        let form = fixture.host_reply(INFO).children().find_map(Form::parse);
+        let form = fixture
+            .host_reply(INFO)
+            .children()
+            .find_map(DataForm::parse);
         let form = form.unwrap();
         assert_eq!(form.form_type, FormType::Result);
         assert_eq!(form.kind(), Some("urn:xmpp:sos:0"));

@@ -3,48 +3,49 @@
 //! Pings to full JIDs are delivered like any other request and answered by the client.
 
 use rookery_extension::{
-    Answer, Feature, IqMethod, PlainRequest, Registry, Relation, Scope, Spec, Standard, Status,
+    EmptyIqRequest, Feature, FeatureRegistry, FeatureSpec, IqAnswer, IqHandlerScope, IqMethod,
+    SenderRelation, SupportStatus, SupportedStandard,
 };
 use rookery_stanza::ns;
 
 /// Answers pings to hosts and accounts.
 #[derive(Debug)]
-pub struct Ping;
+pub struct PingFeature;
 
 /// A ping (§3). A ping to the sender's own account is one to the server (§4.2). The server also answers for other
 /// accounts, but only to their presence subscribers (§4.4).
-const PING: PlainRequest = PlainRequest {
+const PING: EmptyIqRequest = EmptyIqRequest {
     method: IqMethod::Get,
     name: "ping",
     namespace: ns::PING,
-    scope: Scope {
+    scope: IqHandlerScope {
         host: true,
-        account: Some(Relation::Subscriber),
+        account: Some(SenderRelation::Subscriber),
     },
 };
 
-// === impl Ping ===
+// === impl PingFeature ===
 
-impl Feature for Ping {
-    fn spec(&self) -> Spec {
-        Spec {
+impl Feature for PingFeature {
+    fn spec(&self) -> FeatureSpec {
+        FeatureSpec {
             name: "ping",
             source: file!(),
-            standards: &[Standard {
+            standards: &[SupportedStandard {
                 document: "XEP-0199",
                 title: "XMPP Ping",
                 version: "2.0.1",
-                status: Status::Complete,
+                status: SupportStatus::Complete,
                 note: "",
             }],
             host_features: &[ns::PING],
             account_features: &[ns::PING],
-            ..Spec::EMPTY
+            ..FeatureSpec::EMPTY
         }
     }
 
-    fn install(self: Box<Self>, registry: &mut Registry) {
-        registry.answer(PING, |_| Answer::Now(Ok(None)));
+    fn install(self: Box<Self>, registry: &mut FeatureRegistry) {
+        registry.answer(PING, |_| IqAnswer::Now(Ok(None)));
     }
 }
 
@@ -71,10 +72,10 @@ mod tests {
     fn an_account_answers_pings_from_subscribers_but_not_strangers_by_s4_4() {
         let fixture = TestHost::new();
         assert_eq!(
-            fixture.get_on_account(PING, Relation::Subscriber),
+            fixture.get_on_account(PING, SenderRelation::Subscriber),
             Some(Ok(None))
         );
-        assert_eq!(fixture.get_on_account(PING, Relation::Stranger), None);
+        assert_eq!(fixture.get_on_account(PING, SenderRelation::Stranger), None);
     }
 
     #[test]

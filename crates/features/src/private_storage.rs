@@ -7,20 +7,20 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::FutureExt;
 use rookery_extension::{
-    AccountView, Answer, Feature, IqContext, IqHandler, IqMethod, IqRequest, Registry, Relation,
-    Scope, Spec, Standard, Status,
+    AccountView, Feature, FeatureRegistry, FeatureSpec, IqAnswer, IqContext, IqHandler,
+    IqHandlerScope, IqMethod, IqRequest, SenderRelation, SupportStatus, SupportedStandard,
 };
-use rookery_lifecycle::Settings;
+use rookery_lifecycle::ReloadableSettings;
 use rookery_stanza::{BareJid, Condition, StanzaError};
-use rookery_storage::DataWrite;
-use rookery_storage::record::Record;
+use rookery_storage::RecordWrite;
+use rookery_storage::record::VersionedRecord;
 use rookery_xml::Element;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::personal_eventing::{PersonalEventing, SideEffects};
-use crate::{ConfigError, bookmarks};
-use rookery_storage::records::{AccountRecords, StoredElement, refusal};
+use crate::personal_eventing::{PepFeature, PepSideEffects};
+use crate::{FeaturesConfigError, bookmarks};
+use rookery_storage::records::{AccountRecords, StoredElement, to_stanza_error};
 
 const NAMESPACE: &str = "jabber:iq:private";
 
@@ -32,7 +32,7 @@ const KIND: &str = "private";
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 #[schemars(extend("x-reload" = true))]
-pub struct Config {
+pub struct PrivateStorageConfig {
     /// Maximum size of one element, in bytes. A larger one gets `not-acceptable`.
     pub max_element_bytes: usize,
     /// Maximum number of elements per account. A request for more gets `resource-constraint`.
@@ -41,23 +41,23 @@ pub struct Config {
 
 /// Stores private XML elements for clients.
 #[derive(Debug)]
-pub struct PrivateStorage {
-    settings: Settings<crate::Config>,
+pub struct PrivateStorageFeature {
+    settings: ReloadableSettings<crate::FeaturesConfig>,
     records: AccountRecords,
-    eventing: PersonalEventing,
+    eventing: PepFeature,
 }
 
 /// A private storage request (§2.2).
-pub enum PrivateRequest {
+pub enum PrivateStorageRequest {
     /// Gets the elements with these names.
     Get(Vec<Element>),
     /// Stores these elements, replacing those with the same names.
     Set(Vec<Element>),
 }
 
-// === impl Config ===
+// === impl PrivateStorageConfig ===
 
-impl Default for Config {
+impl Default for PrivateStorageConfig {
     fn default() -> Self {
         Self {
             max_element_bytes: 64 * 1024,
@@ -66,20 +66,23 @@ impl Default for Config {
     }
 }
 
-impl Config {
-    pub(crate) fn validate(&self) -> Result<(), ConfigError> {
-        ConfigError::at_least_one("private_storage.max_element_bytes", self.max_element_bytes)?;
-        ConfigError::at_least_one("private_storage.max_elements", self.max_elements)
+impl PrivateStorageConfig {
+    pub(crate) fn validate(&self) -> Result<(), FeaturesConfigError> {
+        FeaturesConfigError::at_least_one(
+            "private_storage.max_element_bytes",
+            self.max_element_bytes,
+        )?;
+        FeaturesConfigError::at_least_one("private_storage.max_elements", self.max_elements)
     }
 }
 
-// === impl PrivateStorage ===
+// === impl PrivateStorageFeature ===
 
-impl PrivateStorage {
+impl PrivateStorageFeature {
     pub(crate) fn new(
-        settings: &Settings<crate::Config>,
+        settings: &ReloadableSettings<crate::FeaturesConfig>,
         records: &AccountRecords,
-        eventing: &PersonalEventing,
+        eventing: &PepFeature,
     ) -> Self {
         Self {
             settings: settings.clone(),
@@ -88,7 +91,7 @@ impl PrivateStorage {
         }
     }
 
-    fn set(&self, view: AccountView<'_>, elements: Vec<Element>) -> Answer {
+    fn set(&self, view: AccountView<'_>, elements: Vec<Element>) -> IqAnswer {
         let account = view.jid.clone();
         // Bookmarks are also updated in their PEP node.
         let storage = elements.iter().find(|it| bookmarks::is_storage(it));
@@ -96,27 +99,27 @@ impl PrivateStorage {
         let node = if let Some(rooms) = &rooms {
             match self
                 .eventing
-                .look(view, |service| bookmarks::node(service, rooms.len()))
+                .with_service(view, |service| bookmarks::node(service, rooms.len()))
             {
                 Ok(node) => Some(node),
-                Err(error) => return Answer::Now(Err(error)),
+                Err(error) => return IqAnswer::Now(Err(error)),
             }
         } else {
             None
         };
         let mut names: Vec<String> = elements.iter().map(record_name).collect();
-        let writes: Vec<DataWrite> = elements.into_iter().map(write).collect();
-        let Config {
+        let writes: Vec<RecordWrite> = elements.into_iter().map(write).collect();
+        let PrivateStorageConfig {
             max_element_bytes,
             max_elements: most,
         } = self.settings.get().private_storage;
-        let too_large = |write: &DataWrite| match write {
-            DataWrite::Put { value, .. } => value.len() > max_element_bytes,
+        let too_large = |write: &RecordWrite| match write {
+            RecordWrite::Put { value, .. } => value.len() > max_element_bytes,
             _ => false,
         };
         if writes.iter().any(too_large) {
             let error = StanzaError::new(Condition::NotAcceptable);
-            return Answer::Now(Err(error.with_text("the element is too large")));
+            return IqAnswer::Now(Err(error.with_text("the element is too large")));
         }
         let records = self.records.clone();
         let counted = async move {
@@ -134,18 +137,18 @@ impl PrivateStorage {
             let node = bookmarks::replace(node, rooms, &records, &account).await?;
             Ok(vec![node])
         };
-        let besides = SideEffects {
+        let besides = PepSideEffects {
             writes,
-            orders: Vec::new(),
-            is_complete: true,
+            actions: Vec::new(),
+            skip_legacy_sync: true,
         };
-        self.eventing.make_soon(view, counted, besides)
+        self.eventing.apply_async_changes(view, counted, besides)
     }
 
     /// Gets the requested elements with a single store read.
-    fn get(&self, view: AccountView<'_>, asked: Vec<Element>) -> Answer {
+    fn get(&self, view: AccountView<'_>, asked: Vec<Element>) -> IqAnswer {
         let (records, account) = (self.records.clone(), view.jid.clone());
-        let has_node = PersonalEventing::has(view, bookmarks::NODE);
+        let has_node = PepFeature::has_node(view, bookmarks::NODE);
         let read = async move {
             let only = match asked.as_slice() {
                 [only] => Some(record_name(only)),
@@ -161,7 +164,7 @@ impl PrivateStorage {
                 let element = match kept.get(&record_name(&empty)) {
                     Some(value) => {
                         let read = StoredElement::from_record(value);
-                        read.map_err(|error| refusal(&error))?.0
+                        read.map_err(|error| to_stanza_error(&error))?.0
                     }
                     None => Element::new(empty.name().to_owned(), empty.namespace().to_owned()),
                 };
@@ -173,7 +176,7 @@ impl PrivateStorage {
             }
             Ok(Some(query))
         };
-        Answer::Later(read.boxed())
+        IqAnswer::Later(read.boxed())
     }
 }
 
@@ -187,12 +190,12 @@ pub(crate) async fn bookmarks(
     let read = kept
         .first()
         .map(|datum| StoredElement::from_record(&datum.value));
-    let read = read.transpose().map_err(|error| refusal(&error))?;
+    let read = read.transpose().map_err(|error| to_stanza_error(&error))?;
     Ok(read.map_or_else(bookmarks::empty_storage, |StoredElement(it)| it))
 }
 
 /// Stores the part of a XEP-0048 element that the XEP-0402 node does not hold.
-pub(crate) fn without_rooms(mut storage: Element) -> DataWrite {
+pub(crate) fn without_rooms(mut storage: Element) -> RecordWrite {
     bookmarks::remove_rooms(&mut storage);
     write(storage)
 }
@@ -203,15 +206,15 @@ fn record_name(element: &Element) -> String {
 }
 
 /// Builds the write for an element. An empty element is removed, because a missing one is returned as empty anyway.
-fn write(element: Element) -> DataWrite {
+fn write(element: Element) -> RecordWrite {
     let (kind, name) = (KIND, record_name(&element));
     let empty = element.attributes().next().is_none()
         && element.children().next().is_none()
         && element.text().is_empty();
     if empty {
-        return DataWrite::Remove { kind, name };
+        return RecordWrite::Remove { kind, name };
     }
-    DataWrite::Put {
+    RecordWrite::Put {
         kind,
         name,
         value: StoredElement(element).to_record(),
@@ -219,51 +222,51 @@ fn write(element: Element) -> DataWrite {
     }
 }
 
-// === impl PrivateStorage ===
+// === impl PrivateStorageFeature ===
 
-impl Feature for PrivateStorage {
-    fn spec(&self) -> Spec {
-        Spec {
+impl Feature for PrivateStorageFeature {
+    fn spec(&self) -> FeatureSpec {
+        FeatureSpec {
             name: "private_storage",
             source: file!(),
-            standards: &[Standard {
+            standards: &[SupportedStandard {
                 document: "XEP-0049",
                 title: "Private XML Storage",
                 version: "1.2",
-                status: Status::Complete,
+                status: SupportStatus::Complete,
                 note: "One element per name and namespace. Any namespace is allowed.",
             }],
             host_features: &[NAMESPACE],
-            ..Spec::EMPTY
+            ..FeatureSpec::EMPTY
         }
     }
 
-    fn install(self: Box<Self>, registry: &mut Registry) {
+    fn install(self: Box<Self>, registry: &mut FeatureRegistry) {
         registry.iq(*self);
     }
 }
 
-// === impl PrivateStorage ===
+// === impl PrivateStorageFeature ===
 
-impl IqHandler for PrivateStorage {
-    type Request = PrivateRequest;
+impl IqHandler for PrivateStorageFeature {
+    type Request = PrivateStorageRequest;
     // §4: only the account itself has access.
-    const SCOPE: Scope = Scope {
+    const SCOPE: IqHandlerScope = IqHandlerScope {
         host: false,
-        account: Some(Relation::Own),
+        account: Some(SenderRelation::Own),
     };
 
-    fn handle(&self, request: PrivateRequest, context: IqContext<'_>) -> Answer {
+    fn handle(&self, request: PrivateStorageRequest, context: IqContext<'_>) -> IqAnswer {
         match request {
-            PrivateRequest::Get(asked) => self.get(context.account, asked),
-            PrivateRequest::Set(elements) => self.set(context.account, elements),
+            PrivateStorageRequest::Get(asked) => self.get(context.account, asked),
+            PrivateStorageRequest::Set(elements) => self.set(context.account, elements),
         }
     }
 }
 
-// === impl PrivateRequest ===
+// === impl PrivateStorageRequest ===
 
-impl IqRequest for PrivateRequest {
+impl IqRequest for PrivateStorageRequest {
     const NAME: &'static str = "query";
     const NAMESPACE: &'static str = NAMESPACE;
 
@@ -310,11 +313,11 @@ mod tests {
     }
 
     fn set(fixture: &TestHost, children: &str) -> IqReply {
-        fixture.set_on_account(&query(children), Relation::Own)
+        fixture.set_on_account(&query(children), SenderRelation::Own)
     }
 
     fn get(fixture: &TestHost, children: &str) -> Element {
-        fixture.account_reply(&query(children), Relation::Own)
+        fixture.account_reply(&query(children), SenderRelation::Own)
     }
 
     fn condition(got: IqReply) -> Option<Condition> {
@@ -419,7 +422,7 @@ mod tests {
     fn other_users_cannot_read_or_write_private_elements_by_s4() {
         let fixture = TestHost::new();
         set(&fixture, EXODUS);
-        for relation in [Relation::Subscriber, Relation::Stranger] {
+        for relation in [SenderRelation::Subscriber, SenderRelation::Stranger] {
             assert_eq!(fixture.get_on_account(&query(EXODUS), relation), None);
             assert_eq!(fixture.set_on_account(&query(EXODUS), relation), None);
         }
@@ -427,12 +430,12 @@ mod tests {
 
     #[test]
     fn element_size_and_count_are_limited() {
-        let fixture = TestHost::with_config(&crate::Config {
-            private_storage: Config {
+        let fixture = TestHost::with_config(&crate::FeaturesConfig {
+            private_storage: PrivateStorageConfig {
                 max_element_bytes: 100,
                 max_elements: 2,
             },
-            ..crate::Config::default()
+            ..crate::FeaturesConfig::default()
         });
         let large = format!("<a xmlns='urn:a'>{}</a>", "x".repeat(100));
         assert_eq!(
@@ -451,9 +454,9 @@ mod tests {
 
     #[test]
     fn private_storage_counts_towards_the_account_quota() {
-        let fixture = TestHost::with_config(&crate::Config {
+        let fixture = TestHost::with_config(&crate::FeaturesConfig {
             bytes_per_account: 200,
-            ..crate::Config::default()
+            ..crate::FeaturesConfig::default()
         });
         let large = format!("<a xmlns='urn:a'>{}</a>", "x".repeat(200));
         assert_eq!(

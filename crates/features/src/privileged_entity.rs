@@ -4,19 +4,20 @@
 
 use futures_util::FutureExt;
 use rookery_extension::{
-    Addressee, Answer, Feature, IqContext, IqHandler, IqMethod, IqRequest, Outcome, PRIVILEGE,
-    Registry, Relation, Scope, Spec, Standard, Status,
+    Feature, FeatureRegistry, FeatureSpec, IqAddressee, IqAnswer, IqContext, IqHandler,
+    IqHandlerScope, IqMethod, IqOutcome, IqRequest, PRIVILEGE, SenderRelation, SupportStatus,
+    SupportedStandard,
 };
-use rookery_stanza::payload::forwarded::Forwarded;
+use rookery_stanza::payload::forwarded::ForwardedStanza;
 use rookery_stanza::{BareJid, Condition, IqType, Jid, Stanza, StanzaError, ns};
 use rookery_xml::Element;
 
 /// Handles requests from components that act for accounts.
 #[derive(Debug)]
-pub struct PrivilegedEntity;
+pub struct PrivilegedEntityFeature;
 
 /// A component's request on behalf of an account.
-pub struct PrivilegedRequest {
+pub struct PrivilegedIqRequest {
     method: IqMethod,
     id: String,
     from: Option<Jid>,
@@ -24,77 +25,77 @@ pub struct PrivilegedRequest {
     payload: Element,
 }
 
-impl Feature for PrivilegedEntity {
-    fn spec(&self) -> Spec {
-        Spec {
+impl Feature for PrivilegedEntityFeature {
+    fn spec(&self) -> FeatureSpec {
+        FeatureSpec {
             name: "privileged_entity",
             source: file!(),
-            standards: &[Standard {
+            standards: &[SupportedStandard {
                 document: "XEP-0356",
                 title: "Privileged Entity",
                 version: "0.4.1",
-                status: Status::Partial,
+                status: SupportStatus::Partial,
                 note: "Without presence access. Requests on behalf of an account must be addressed to that account.",
             }],
-            ..Spec::EMPTY
+            ..FeatureSpec::EMPTY
         }
     }
 
-    fn install(self: Box<Self>, registry: &mut Registry) {
+    fn install(self: Box<Self>, registry: &mut FeatureRegistry) {
         registry.iq(*self);
     }
 }
 
-impl IqHandler for PrivilegedEntity {
-    type Request = PrivilegedRequest;
-    const SCOPE: Scope = Scope {
+impl IqHandler for PrivilegedEntityFeature {
+    type Request = PrivilegedIqRequest;
+    const SCOPE: IqHandlerScope = IqHandlerScope {
         host: false,
-        account: Some(Relation::Stranger),
+        account: Some(SenderRelation::Stranger),
     };
 
-    fn handle(&self, request: PrivilegedRequest, context: IqContext<'_>) -> Answer {
+    fn handle(&self, request: PrivilegedIqRequest, context: IqContext<'_>) -> IqAnswer {
         let account = context.account.jid;
         let privileges = context.host.privileges(context.from);
         let namespace = request.payload.namespace();
-        let may = privileges.is_some_and(|it| it.requests.iter().any(|it| it == namespace));
+        let may = privileges.is_some_and(|it| it.iq_namespaces.iter().any(|it| it == namespace));
         let is_own = |jid: &Option<Jid>| jid.as_ref().is_none_or(|it| it == account.as_jid());
         if !may || !is_own(&request.from) || request.method != context.method {
-            return Answer::Now(Err(Condition::Forbidden.into()));
+            return IqAnswer::Now(Err(Condition::Forbidden.into()));
         }
         if !is_own(&request.to) {
-            return Answer::Now(Err(Condition::FeatureNotImplemented.into()));
+            return IqAnswer::Now(Err(Condition::FeatureNotImplemented.into()));
         }
-        let addressee = Addressee::Account(account.clone(), Relation::Own);
+        let addressee = IqAddressee::Account(account.clone(), SenderRelation::Own);
         let inner = IqContext {
             from: account.as_jid(),
             addressee: &addressee,
             ..context
         };
         let answer = context.features.answer(&request.payload, inner);
-        let unknown = || Answer::Now(Err(Condition::ServiceUnavailable.into()));
+        let unknown = || IqAnswer::Now(Err(Condition::ServiceUnavailable.into()));
         forwarded(answer.unwrap_or_else(unknown), account.clone(), request.id)
     }
 }
 
 /// Converts the answer for the account into the answer for the component.
-fn forwarded(answer: Answer, account: BareJid, id: String) -> Answer {
+fn forwarded(answer: IqAnswer, account: BareJid, id: String) -> IqAnswer {
     match answer {
-        Answer::Now(answer) => Answer::Now(Ok(Some(wrapped(&account, &id, answer)))),
-        Answer::Later(answer) => {
+        IqAnswer::Now(answer) => IqAnswer::Now(Ok(Some(wrapped(&account, &id, answer)))),
+        IqAnswer::Later(answer) => {
             let wrapped = answer.map(move |answer| Ok(Some(wrapped(&account, &id, answer))));
-            Answer::Later(wrapped.boxed())
+            IqAnswer::Later(wrapped.boxed())
         }
-        Answer::Ordered(outcome) => {
-            let wrapped = outcome.map(move |outcome| Outcome {
+        IqAnswer::Ordered(outcome) => {
+            let wrapped = outcome.map(move |outcome| IqOutcome {
                 answer: Ok(Some(wrapped(&account, &id, outcome.answer))),
                 ..outcome
             });
-            Answer::Ordered(wrapped.boxed())
+            IqAnswer::Ordered(wrapped.boxed())
         }
         // Replies that come with separate result messages are for clients only.
-        Answer::Results(_) => Answer::Now(Err(Condition::Forbidden.into())),
-        Answer::Offline(answer) => {
-            Answer::Offline(Box::new(|offline| forwarded(answer(offline), account, id)))
+        IqAnswer::Results(_) => IqAnswer::Now(Err(Condition::Forbidden.into())),
+        IqAnswer::Offline(answer) => {
+            IqAnswer::Offline(Box::new(|offline| forwarded(answer(offline), account, id)))
         }
     }
 }
@@ -109,7 +110,7 @@ fn wrapped(account: &BareJid, id: &str, answer: Result<Option<Element>, StanzaEr
         Ok(payload) => request.result_reply(payload),
         Err(error) => request.error_reply(&error).unwrap_or(request),
     };
-    let forwarded = Element::new(Forwarded::NAME, ns::FORWARD);
+    let forwarded = Element::new(ForwardedStanza::NAME, ns::FORWARD);
     let forwarded = match answer.to_element() {
         Ok(answer) => forwarded.with_child(answer),
         Err(_) => forwarded,
@@ -117,7 +118,7 @@ fn wrapped(account: &BareJid, id: &str, answer: Result<Option<Element>, StanzaEr
     Element::new("privilege", PRIVILEGE).with_child(forwarded)
 }
 
-impl IqRequest for PrivilegedRequest {
+impl IqRequest for PrivilegedIqRequest {
     const NAME: &'static str = "privileged_iq";
     const NAMESPACE: &'static str = PRIVILEGE;
 

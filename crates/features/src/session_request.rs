@@ -4,56 +4,64 @@
 //! for the feature and send the request; newer ones see that it is optional.
 
 use rookery_extension::{
-    Answer, Feature, Features, Host, IqMethod, PlainRequest, Registry, Relation, Scope, Spec,
-    Stage, Standard, Status, StreamFeature,
+    EmptyIqRequest, Feature, FeatureRegistry, FeatureSpec, InstalledFeatures, IqAnswer,
+    IqHandlerScope, IqMethod, SenderRelation, StreamFeature, StreamFeatureStage, SupportStatus,
+    SupportedStandard, VirtualHost,
 };
 use rookery_stanza::ns;
 use rookery_xml::Element;
 
 /// Advertises and answers the legacy session establishment request of RFC 3921.
 #[derive(Debug)]
-pub struct SessionRequest;
+pub struct LegacySessionFeature;
 
 /// The session request. Without `to`, it is addressed to the sender's own account.
-const SESSION: PlainRequest = PlainRequest {
+const SESSION: EmptyIqRequest = EmptyIqRequest {
     method: IqMethod::Set,
     name: "session",
     namespace: ns::SESSION,
-    scope: Scope {
+    scope: IqHandlerScope {
         host: true,
-        account: Some(Relation::Own),
+        account: Some(SenderRelation::Own),
     },
 };
 
-// === impl SessionRequest ===
+// === impl LegacySessionFeature ===
 
-impl Feature for SessionRequest {
-    fn spec(&self) -> Spec {
-        Spec {
+impl Feature for LegacySessionFeature {
+    fn spec(&self) -> FeatureSpec {
+        FeatureSpec {
             name: "session_request",
             source: file!(),
-            standards: &[Standard {
+            standards: &[SupportedStandard {
                 document: "RFC 3921",
                 title: "XMPP: Instant Messaging and Presence (obsolete)",
                 version: "",
-                status: Status::Partial,
+                status: SupportStatus::Partial,
                 note: "Only the session request (§3), which does nothing.",
             }],
-            ..Spec::EMPTY
+            ..FeatureSpec::EMPTY
         }
     }
 
-    fn install(self: Box<Self>, registry: &mut Registry) {
+    fn install(self: Box<Self>, registry: &mut FeatureRegistry) {
         registry.stream_feature(Self);
-        registry.answer(SESSION, |_| Answer::Now(Ok(None)));
+        registry.answer(SESSION, |_| IqAnswer::Now(Ok(None)));
     }
 }
 
-// === impl SessionRequest ===
+// === impl LegacySessionFeature ===
 
-impl StreamFeature for SessionRequest {
-    fn advertise(&self, stage: Stage, _host: &Host, _features: &Features) -> Option<Element> {
-        let Stage::Binding = stage else { return None };
+impl StreamFeature for LegacySessionFeature {
+    fn advertise(
+        &self,
+        stage: StreamFeatureStage,
+        _host: &VirtualHost,
+        _features: &InstalledFeatures,
+    ) -> Option<Element> {
+        let StreamFeatureStage::Binding = stage else {
+            return None;
+        };
         let optional = Element::new("optional", ns::SESSION);
         Some(Element::new("session", ns::SESSION).with_child(optional))
     }
@@ -77,8 +85,8 @@ mod tests {
                 .into_iter()
                 .find(|feature| feature.is("session", ns::SESSION))
         };
-        assert_eq!(announced(Stage::Authentication), None);
-        let session = announced(Stage::Binding).unwrap();
+        assert_eq!(announced(StreamFeatureStage::Authentication), None);
+        let session = announced(StreamFeatureStage::Binding).unwrap();
         assert!(session.child("optional", ns::SESSION).is_some());
     }
 
@@ -87,7 +95,7 @@ mod tests {
         let fixture = TestHost::new();
         assert_eq!(fixture.set_on_host(SESSION), Some(Ok(None)));
         assert_eq!(
-            fixture.set_on_account(SESSION, Relation::Own),
+            fixture.set_on_account(SESSION, SenderRelation::Own),
             Some(Ok(None))
         );
     }
@@ -101,7 +109,7 @@ mod tests {
     #[test]
     fn a_session_request_to_another_account_is_not_handled() {
         assert_eq!(
-            TestHost::new().set_on_account(SESSION, Relation::Subscriber),
+            TestHost::new().set_on_account(SESSION, SenderRelation::Subscriber),
             None
         );
     }

@@ -1,7 +1,8 @@
 //! XEP-0092: Software Version.
 
 use rookery_extension::{
-    Answer, Feature, IqMethod, PlainRequest, Registry, Scope, Spec, Standard, Status,
+    EmptyIqRequest, Feature, FeatureRegistry, FeatureSpec, IqAnswer, IqHandlerScope, IqMethod,
+    SupportStatus, SupportedStandard,
 };
 use rookery_stanza::ns;
 use rookery_xml::Element;
@@ -11,33 +12,33 @@ use serde::{Deserialize, Serialize};
 /// `[features.software_version]`: replies to software version requests (XEP-0092).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-pub struct Config {
+pub struct SoftwareVersionConfig {
     /// Whether replies include the operating system, which is mostly useful to attackers.
     pub operating_system: bool,
 }
 
 /// Reports the server's software name and version.
 #[derive(Debug)]
-pub struct SoftwareVersion {
+pub struct SoftwareVersionFeature {
     operating_system: Option<&'static str>,
 }
 
 /// The IQ request that asks a host for its software version.
-const VERSION: PlainRequest = PlainRequest {
+const VERSION: EmptyIqRequest = EmptyIqRequest {
     method: IqMethod::Get,
     name: "query",
     namespace: ns::VERSION,
-    scope: Scope {
+    scope: IqHandlerScope {
         host: true,
         account: None,
     },
 };
 
-// === impl SoftwareVersion ===
+// === impl SoftwareVersionFeature ===
 
-impl SoftwareVersion {
+impl SoftwareVersionFeature {
     /// Creates the feature from its settings.
-    pub fn new(config: &Config) -> Self {
+    pub fn new(config: &SoftwareVersionConfig) -> Self {
         Self {
             operating_system: config.operating_system.then_some(std::env::consts::OS),
         }
@@ -55,33 +56,33 @@ impl SoftwareVersion {
     }
 }
 
-// === impl SoftwareVersion ===
+// === impl SoftwareVersionFeature ===
 
-impl Feature for SoftwareVersion {
-    fn spec(&self) -> Spec {
-        Spec {
+impl Feature for SoftwareVersionFeature {
+    fn spec(&self) -> FeatureSpec {
+        FeatureSpec {
             name: "software_version",
             source: file!(),
-            standards: &[Standard {
+            standards: &[SupportedStandard {
                 document: "XEP-0092",
                 title: "Software Version",
                 version: "1.1",
-                status: Status::Complete,
+                status: SupportStatus::Complete,
                 note: "The operating system is included only if configured.",
             }],
             host_features: &[ns::VERSION],
-            ..Spec::EMPTY
+            ..FeatureSpec::EMPTY
         }
     }
 
-    fn install(self: Box<Self>, registry: &mut Registry) {
-        registry.answer(VERSION, move |_| Answer::Now(Ok(Some(self.version()))));
+    fn install(self: Box<Self>, registry: &mut FeatureRegistry) {
+        registry.answer(VERSION, move |_| IqAnswer::Now(Ok(Some(self.version()))));
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use rookery_extension::Relation;
+    use rookery_extension::SenderRelation;
     use rookery_stanza::Condition;
 
     use super::*;
@@ -109,19 +110,22 @@ mod tests {
     #[test]
     fn operating_system_is_disclosed_only_if_configured_by_s5() {
         assert_eq!(reported(&TestHost::new(), "os"), None);
-        let config = Config {
+        let config = SoftwareVersionConfig {
             operating_system: true,
         };
-        let open = TestHost::with_config(&crate::Config {
+        let open = TestHost::with_config(&crate::FeaturesConfig {
             software_version: config,
-            ..crate::Config::default()
+            ..crate::FeaturesConfig::default()
         });
         assert_eq!(reported(&open, "os").as_deref(), Some(std::env::consts::OS));
     }
 
     #[test]
     fn accounts_do_not_answer_version_requests() {
-        assert_eq!(TestHost::new().get_on_account(VERSION, Relation::Own), None);
+        assert_eq!(
+            TestHost::new().get_on_account(VERSION, SenderRelation::Own),
+            None
+        );
     }
 
     #[test]

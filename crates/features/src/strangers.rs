@@ -3,17 +3,17 @@
 use std::collections::BTreeMap;
 
 use rookery_extension::{
-    AccountData, AccountView, Feature, Hosts, Order, Registry, SessionEvents, Spec, StanzaFilter,
-    StateUpdate, Verdict,
+    AccountData, AccountView, Feature, FeatureAction, FeatureRegistry, FeatureSpec,
+    FeatureStateUpdate, FilterVerdict, SessionEventHandler, StanzaFilter, VirtualHosts,
 };
-use rookery_lifecycle::Settings;
-use rookery_stanza::{Condition, IqType, Jid, Kind, MessageType, Stanza, StanzaError, ns};
-use rookery_storage::{DataUpdate, DataWrite, Datum, StoreError, Subscription};
+use rookery_lifecycle::ReloadableSettings;
+use rookery_stanza::{Condition, IqType, Jid, MessageType, Stanza, StanzaError, StanzaType, ns};
+use rookery_storage::{AccountRecord, RecordUpdate, RecordWrite, StoreError, Subscription};
 use rookery_telemetry::Counter;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::FeatureContext;
+use crate::FeatureDependencies;
 
 /// Maximum number of strangers that an account is remembered to have written to.
 const MAX_CORRESPONDENTS: usize = 500;
@@ -23,15 +23,15 @@ const MAX_CORRESPONDENTS: usize = 500;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 #[schemars(extend("x-reload" = true))]
-pub struct Config {
+pub struct StrangersConfig {
     /// Whether to accept or refuse messages from strangers. Subscription requests are always allowed.
-    pub messages: Messages,
+    pub messages: StrangerMessagePolicy,
 }
 
 /// Policy for messages from strangers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
-pub enum Messages {
+pub enum StrangerMessagePolicy {
     /// Deliver the messages.
     #[default]
     Accept,
@@ -41,24 +41,24 @@ pub enum Messages {
 
 /// Refuses messages from strangers, if so configured.
 #[derive(Clone, Debug)]
-pub(crate) struct Strangers {
-    settings: Settings<crate::Config>,
-    hosts: Hosts,
+pub(crate) struct StrangerFilter {
+    settings: ReloadableSettings<crate::FeaturesConfig>,
+    hosts: VirtualHosts,
     refused: Counter,
 }
 
 /// Bare JIDs of strangers that an account has written to, with the time in unix milliseconds. Each is the name of a
 /// record that holds the time as a big-endian `u64`.
 #[derive(Clone, Debug, Default)]
-struct Correspondents(BTreeMap<String, u64>);
+struct ContactedStrangers(BTreeMap<String, u64>);
 
-// === impl Correspondents ===
+// === impl ContactedStrangers ===
 
-impl AccountData for Correspondents {
+impl AccountData for ContactedStrangers {
     const KIND: &'static str = "correspondent";
 
-    fn read(records: &[Datum]) -> Result<Option<Self>, StoreError> {
-        let read = |record: &Datum| {
+    fn read(records: &[AccountRecord]) -> Result<Option<Self>, StoreError> {
+        let read = |record: &AccountRecord| {
             let time = record.value.first_chunk().copied().unwrap_or_default();
             (record.name.clone(), u64::from_be_bytes(time))
         };
@@ -66,18 +66,18 @@ impl AccountData for Correspondents {
     }
 }
 
-impl Correspondents {
+impl ContactedStrangers {
     /// Adds a correspondent, evicting the oldest if the list is full. Returns the store writes.
-    fn add(&mut self, name: String, now: u64) -> Vec<DataWrite> {
+    fn add(&mut self, name: String, now: u64) -> Vec<RecordWrite> {
         let (kind, mut writes) = (Self::KIND, Vec::new());
         let earliest = self.0.iter().min_by_key(|(_, time)| **time);
         if let Some((name, _)) = earliest.filter(|_| self.0.len() >= MAX_CORRESPONDENTS) {
             let name = name.clone();
             self.0.remove(&name);
-            writes.push(DataWrite::Remove { kind, name });
+            writes.push(RecordWrite::Remove { kind, name });
         }
         self.0.insert(name.clone(), now);
-        writes.push(DataWrite::Put {
+        writes.push(RecordWrite::Put {
             kind,
             name,
             value: now.to_be_bytes().to_vec(),
@@ -87,10 +87,13 @@ impl Correspondents {
     }
 }
 
-// === impl Strangers ===
+// === impl StrangerFilter ===
 
-impl Strangers {
-    pub(crate) fn new(settings: &Settings<crate::Config>, parts: &FeatureContext) -> Self {
+impl StrangerFilter {
+    pub(crate) fn new(
+        settings: &ReloadableSettings<crate::FeaturesConfig>,
+        parts: &FeatureDependencies,
+    ) -> Self {
         Self {
             settings: settings.clone(),
             hosts: parts.hosts.clone(),
@@ -104,41 +107,41 @@ impl Strangers {
     /// Whether messages from this address are refused.
     fn refuses(&self, from: &Jid, account: AccountView<'_>) -> bool {
         let roster = account.roster;
-        let has_written = |to: &Correspondents| to.0.contains_key(from.bare_str());
-        self.settings.get().strangers.messages == Messages::Refuse
-            && !self.hosts.serve(from.domain())
-            && !roster.lists(from)
+        let has_written = |to: &ContactedStrangers| to.0.contains_key(from.bare_str());
+        self.settings.get().strangers.messages == StrangerMessagePolicy::Refuse
+            && !self.hosts.is_local_domain(from.domain())
+            && !roster.has_contact(from)
             && roster.subscription(from) == Subscription::None
-            && !account.kept.get().is_some_and(has_written)
-            && !account.sessions.show_themselves_to(from)
+            && !account.feature_state.get().is_some_and(has_written)
+            && !account.sessions.sent_directed_presence_to(from)
     }
 }
 
-impl Feature for Strangers {
-    fn spec(&self) -> Spec {
-        Spec {
+impl Feature for StrangerFilter {
+    fn spec(&self) -> FeatureSpec {
+        FeatureSpec {
             name: "strangers",
             source: file!(),
-            ..Spec::EMPTY
+            ..FeatureSpec::EMPTY
         }
     }
 
-    fn install(self: Box<Self>, registry: &mut Registry) {
-        registry.account_data::<Correspondents>();
+    fn install(self: Box<Self>, registry: &mut FeatureRegistry) {
+        registry.account_data::<ContactedStrangers>();
         registry.session_events((*self).clone());
         registry.filter(*self);
     }
 }
 
-impl SessionEvents for Strangers {
+impl SessionEventHandler for StrangerFilter {
     /// Remembers the recipient of a message or an IQ set (such as a pubsub subscription), so that their replies are
     /// accepted. Receipts and IQ gets do not count, because clients send them automatically, even to strangers.
-    fn sent_to_other_server(&self, stanza: &Stanza, account: AccountView<'_>) -> Vec<Order> {
+    fn on_send_to_remote(&self, stanza: &Stanza, account: AccountView<'_>) -> Vec<FeatureAction> {
         let is_meant = match stanza.kind {
-            Kind::Message(MessageType::Chat | MessageType::Normal) => {
+            StanzaType::Message(MessageType::Chat | MessageType::Normal) => {
                 stanza.has("body", ns::CLIENT)
             }
-            kind => kind == Kind::Iq(IqType::Set),
+            kind => kind == StanzaType::Iq(IqType::Set),
         };
         let Some(to) = stanza
             .to
@@ -147,36 +150,37 @@ impl SessionEvents for Strangers {
         else {
             return Vec::new();
         };
-        let mut correspondents: Correspondents = account.kept.get().cloned().unwrap_or_default();
-        let update = DataUpdate {
+        let mut correspondents: ContactedStrangers =
+            account.feature_state.get().cloned().unwrap_or_default();
+        let update = RecordUpdate {
             account: account.jid.clone(),
             writes: correspondents.add(to.bare_str().to_owned(), account.now),
             limit: self.settings.get().bytes_per_account,
         };
         vec![
-            Order::Keep(StateUpdate::new(Some(correspondents))),
-            Order::Store(update),
+            FeatureAction::UpdateState(FeatureStateUpdate::new(Some(correspondents))),
+            FeatureAction::Store(update),
         ]
     }
 }
 
-impl StanzaFilter for Strangers {
-    fn inbound(&self, stanza: &mut Stanza, account: AccountView<'_>) -> Verdict {
-        let Kind::Message(MessageType::Chat | MessageType::Normal | MessageType::Headline) =
+impl StanzaFilter for StrangerFilter {
+    fn inbound(&self, stanza: &mut Stanza, account: AccountView<'_>) -> FilterVerdict {
+        let StanzaType::Message(MessageType::Chat | MessageType::Normal | MessageType::Headline) =
             stanza.kind
         else {
-            return Verdict::Pass;
+            return FilterVerdict::Pass;
         };
         let own = account.jid.domain();
         let Some(from) = stanza.from.as_ref().filter(|from| from.domain() != own) else {
-            return Verdict::Pass;
+            return FilterVerdict::Pass;
         };
         if !self.refuses(from, account) {
-            return Verdict::Pass;
+            return FilterVerdict::Pass;
         }
         self.refused.increment();
         let error = StanzaError::new(Condition::PolicyViolation);
-        Verdict::Refuse(error.with_text("this account takes messages from its contacts only"))
+        FilterVerdict::Refuse(error.with_text("this account takes messages from its contacts only"))
     }
 }
 
@@ -192,13 +196,13 @@ mod tests {
                 "<message from='{from}' to='juliet@montague.lit' type='{kind}'><body>x</body></message>"
             )
         };
-        let mut config = crate::Config::default();
+        let mut config = crate::FeaturesConfig::default();
         let fixture = TestHost::with_config(&config);
         let stranger = message("tybalt@capulet.lit/x", "chat");
-        assert_eq!(fixture.inbound(&stranger).0, Verdict::Pass);
-        config.strangers.messages = Messages::Refuse;
+        assert_eq!(fixture.inbound(&stranger).0, FilterVerdict::Pass);
+        config.strangers.messages = StrangerMessagePolicy::Refuse;
         let fixture = TestHost::with_config(&config);
-        let Verdict::Refuse(error) = fixture.inbound(&stranger).0 else {
+        let FilterVerdict::Refuse(error) = fixture.inbound(&stranger).0 else {
             panic!("the message was not refused");
         };
         assert_eq!(error.condition, Condition::PolicyViolation);
@@ -207,19 +211,19 @@ mod tests {
             message("orchard@conference.capulet.lit/tybalt", "groupchat"),
             message("tybalt@capulet.lit/x", "error"),
         ] {
-            assert_eq!(fixture.inbound(&known).0, Verdict::Pass, "{known}");
+            assert_eq!(fixture.inbound(&known).0, FilterVerdict::Pass, "{known}");
         }
     }
 
     fn refusing() -> TestHost {
-        let mut config = crate::Config::default();
-        config.strangers.messages = Messages::Refuse;
+        let mut config = crate::FeaturesConfig::default();
+        config.strangers.messages = StrangerMessagePolicy::Refuse;
         TestHost::with_config(&config)
     }
 
     fn is_accepted(fixture: &TestHost, from: &str) -> bool {
         let message = format!("<message from='{from}' to='juliet@montague.lit'/>");
-        fixture.inbound(&message).0 == Verdict::Pass
+        fixture.inbound(&message).0 == FilterVerdict::Pass
     }
 
     #[test]

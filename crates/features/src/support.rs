@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use rookery_extension::{Spec, Standard, Status};
+use rookery_extension::{FeatureSpec, SupportStatus, SupportedStandard};
 use rookery_xml::escape_text;
 
 /// The repository root, relative to `docs/protocol/support.md`.
 const ROOT: &str = "../..";
 
 /// The table of supported standards, `docs/protocol/support.md`: Markdown, ordered by document.
-pub fn support_table(specs: &[Spec]) -> String {
+pub fn support_table(specs: &[FeatureSpec]) -> String {
     let mut table = String::from(
         "# Supported standards\n\
         \n\
@@ -20,10 +20,10 @@ pub fn support_table(specs: &[Spec]) -> String {
     );
     for (document, (standard, source)) in by_document(specs) {
         let row = [
-            format!("[{document}]({})", address(document)),
+            format!("[{document}]({})", document_url(document)),
             standard.title.to_owned(),
             standard.version.to_owned(),
-            word(standard.status).to_owned(),
+            status_name(standard.status).to_owned(),
             standard.note.to_owned(),
             format!("[{source}]({ROOT}/{source})"),
         ];
@@ -38,13 +38,13 @@ pub fn support_table(specs: &[Spec]) -> String {
 }
 
 /// The description of the project, `docs/protocol/rookery.doap`: RDF/XML (XEP-0453).
-pub fn doap(specs: &[Spec]) -> String {
+pub fn doap(specs: &[FeatureSpec]) -> String {
     let mut doap = String::from(HEAD);
     for (document, (standard, _)) in by_document(specs) {
         if document.starts_with("XEP") {
             supported_xep(&mut doap, standard);
         } else {
-            let address = address(document);
+            let address = document_url(document);
             line(
                 &mut doap,
                 4,
@@ -73,15 +73,18 @@ const HEAD: &str = "\
 const TAIL: &str = "  </Project>\n</rdf:RDF>\n";
 
 /// XEP-0453 §5.2: the statement of support for one XEP.
-fn supported_xep(doap: &mut String, standard: &Standard) {
+fn supported_xep(doap: &mut String, standard: &SupportedStandard) {
     line(doap, 4, "<implements>");
     line(doap, 6, "<xmpp:SupportedXep>");
-    let address = address(standard.document);
+    let address = document_url(standard.document);
     line(doap, 8, &format!("<xmpp:xep rdf:resource='{address}'/>"));
     line(
         doap,
         8,
-        &format!("<xmpp:status>{}</xmpp:status>", word(standard.status)),
+        &format!(
+            "<xmpp:status>{}</xmpp:status>",
+            status_name(standard.status)
+        ),
     );
     if !standard.version.is_empty() {
         line(
@@ -103,7 +106,9 @@ fn supported_xep(doap: &mut String, standard: &Standard) {
 }
 
 /// Sorts the standards by document, each with its source path. The first declaration of a document wins.
-fn by_document(specs: &[Spec]) -> BTreeMap<&'static str, (&'static Standard, &'static str)> {
+fn by_document(
+    specs: &[FeatureSpec],
+) -> BTreeMap<&'static str, (&'static SupportedStandard, &'static str)> {
     let mut sorted = BTreeMap::new();
     for spec in specs {
         for standard in spec.standards {
@@ -116,15 +121,15 @@ fn by_document(specs: &[Spec]) -> BTreeMap<&'static str, (&'static Standard, &'s
 }
 
 /// The status value of XEP-0453 §5.2.
-fn word(status: Status) -> &'static str {
+fn status_name(status: SupportStatus) -> &'static str {
     match status {
-        Status::Complete => "complete",
-        Status::Partial => "partial",
+        SupportStatus::Complete => "complete",
+        SupportStatus::Partial => "partial",
     }
 }
 
 /// The URL of a document.
-fn address(document: &str) -> String {
+fn document_url(document: &str) -> String {
     match document.split_once([' ', '-']) {
         Some(("XEP", number)) => format!("https://xmpp.org/extensions/xep-{number}.html"),
         Some((_, number)) => format!("https://www.rfc-editor.org/info/rfc{number}"),
@@ -155,30 +160,30 @@ mod tests {
     const XMPP: &str = "https://linkmauve.fr/ns/xmpp-doap#";
     const RDF: &str = "http://www.w3.org/1999/02/22-rdf-syntax-ns#";
 
-    const PAIR: &[Spec] = &[
-        Spec {
+    const PAIR: &[FeatureSpec] = &[
+        FeatureSpec {
             name: "later",
             source: "crates/later",
-            standards: &[Standard {
+            standards: &[SupportedStandard {
                 document: "XEP-0999",
                 title: "Later",
                 version: "1.0",
-                status: Status::Partial,
+                status: SupportStatus::Partial,
                 note: "Not <all> & everything.",
             }],
-            ..Spec::EMPTY
+            ..FeatureSpec::EMPTY
         },
-        Spec {
+        FeatureSpec {
             name: "first",
             source: "crates/first.rs",
-            standards: &[Standard {
+            standards: &[SupportedStandard {
                 document: "RFC 6120",
                 title: "Core",
                 version: "",
-                status: Status::Complete,
+                status: SupportStatus::Complete,
                 note: "",
             }],
-            ..Spec::EMPTY
+            ..FeatureSpec::EMPTY
         },
     ];
 

@@ -3,13 +3,15 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use rookery_extension::{Feature, Registry, RegistryError, Spec, Standard, Status};
-use rookery_lifecycle::Settings;
+use rookery_extension::{
+    Feature, FeatureConflictError, FeatureRegistry, FeatureSpec, SupportStatus, SupportedStandard,
+};
+use rookery_lifecycle::ReloadableSettings;
 use rookery_stanza::ns;
 use rookery_xml::Element;
 
 use crate::fixture::TestHost;
-use crate::{Config, catalog, disco, ping};
+use crate::{FeaturesConfig, catalog, disco, ping};
 
 /// Disco features of hosts that are not the namespace of an IQ get, each with the feature that declares it.
 const WITHOUT_REQUEST: [(&str, &str); 11] = [
@@ -36,23 +38,23 @@ const SUB_FEATURE_PREFIXES: [&str; 3] = [
     "urn:xmpp:pep-vcard-conversion:0",
 ];
 
-fn standards(specs: &[Spec]) -> impl Iterator<Item = &'static Standard> {
+fn standards(specs: &[FeatureSpec]) -> impl Iterator<Item = &'static SupportedStandard> {
     specs.iter().flat_map(|spec| spec.standards)
 }
 
-/// Handles the same requests as [`ping::Ping`].
+/// Handles the same requests as [`ping::PingFeature`].
 struct DuplicatePing;
 
 impl Feature for DuplicatePing {
-    fn spec(&self) -> Spec {
-        Spec {
+    fn spec(&self) -> FeatureSpec {
+        FeatureSpec {
             name: "twin",
-            ..Spec::EMPTY
+            ..FeatureSpec::EMPTY
         }
     }
 
-    fn install(self: Box<Self>, registry: &mut Registry) {
-        Box::new(ping::Ping).install(registry);
+    fn install(self: Box<Self>, registry: &mut FeatureRegistry) {
+        Box::new(ping::PingFeature).install(registry);
     }
 }
 
@@ -103,10 +105,10 @@ fn every_announced_account_feature_is_implemented() {
 
 #[test]
 fn two_handlers_for_the_same_request_are_refused() {
-    let mut registry = Registry::new();
-    registry.install(Box::new(ping::Ping));
+    let mut registry = FeatureRegistry::new();
+    registry.install(Box::new(ping::PingFeature));
     registry.install(Box::new(DuplicatePing));
-    let taken = RegistryError::Taken {
+    let taken = FeatureConflictError::DuplicateIqHandler {
         namespace: "urn:xmpp:ping",
         name: "ping",
         feature: "twin",
@@ -116,12 +118,12 @@ fn two_handlers_for_the_same_request_are_refused() {
 
 #[test]
 fn a_feature_that_is_installed_twice_is_refused() {
-    let mut registry = Registry::new();
-    registry.install(Box::new(disco::Disco));
-    registry.install(Box::new(disco::Disco));
+    let mut registry = FeatureRegistry::new();
+    registry.install(Box::new(disco::DiscoFeature));
+    registry.install(Box::new(disco::DiscoFeature));
     assert_eq!(
         registry.freeze().unwrap_err(),
-        RegistryError::Twice("disco")
+        FeatureConflictError::DuplicateFeature("disco")
     );
 }
 
@@ -136,7 +138,7 @@ fn every_standard_is_declared_once_and_partial_support_has_a_note() {
             standard.document
         );
         assert!(
-            standard.status == Status::Complete || !standard.note.is_empty(),
+            standard.status == SupportStatus::Complete || !standard.note.is_empty(),
             "{} is partial: which part?",
             standard.document
         );
@@ -167,7 +169,10 @@ fn the_source_path_of_every_feature_exists() {
 #[test]
 fn every_feature_file_begins_with_its_standard() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-    for feature in catalog(&Settings::new(Config::default()), &crate::fixture::parts()) {
+    for feature in catalog(
+        &ReloadableSettings::new(FeaturesConfig::default()),
+        &crate::fixture::parts(),
+    ) {
         let spec = feature.spec();
         if !spec.source.starts_with("crates/features/") {
             continue;
@@ -180,7 +185,7 @@ fn every_feature_file_begins_with_its_standard() {
         };
         let text = std::fs::read_to_string(file).unwrap();
         // A feature without a standard describes itself.
-        let Some(Standard { document, .. }) = spec.standards.first() else {
+        let Some(SupportedStandard { document, .. }) = spec.standards.first() else {
             continue;
         };
         let first = text.lines().next().unwrap();

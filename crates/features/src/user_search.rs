@@ -7,32 +7,32 @@ use std::sync::Arc;
 
 use futures_util::FutureExt;
 use rookery_extension::{
-    Answer, Feature, Host, IqContext, IqHandler, IqMethod, IqRequest, Registry, Scope, Spec,
-    Standard, Status,
+    Feature, FeatureRegistry, FeatureSpec, IqAnswer, IqContext, IqHandler, IqHandlerScope,
+    IqMethod, IqRequest, SupportStatus, SupportedStandard, VirtualHost,
 };
-use rookery_lifecycle::Settings;
-use rookery_stanza::payload::data_form::{Field, FieldType, Form, FormType};
+use rookery_lifecycle::ReloadableSettings;
+use rookery_stanza::payload::data_form::{DataForm, FormField, FormFieldType, FormType};
 use rookery_stanza::{BareJid, Condition, StanzaError, ns};
-use rookery_storage::record::Record as _;
-use rookery_storage::{Datum, Store, Term};
+use rookery_storage::record::VersionedRecord as _;
+use rookery_storage::{AccountDataStore, AccountRecord, SearchTerm};
 use rookery_telemetry::Counter;
 use rookery_xml::Element;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use unicode_normalization::UnicodeNormalization as _;
 
-use crate::{ConfigError, FeatureContext, vcard, vcard4};
-use rookery_storage::records::{StoredElement, refusal};
+use crate::{FeatureDependencies, FeaturesConfigError, vcard, vcard4};
+use rookery_storage::records::{StoredElement, to_stanza_error};
 
 /// The XEP-0055 namespace, which is also the disco feature.
 const NAMESPACE: &str = "jabber:iq:search";
 
 /// The searchable fields (§5.2), with their labels and vCard paths.
-const FIELDS: [SearchField; 4] = [
-    SearchField::new("first", "Given name", &["N", "GIVEN"]),
-    SearchField::new("last", "Family name", &["N", "FAMILY"]),
-    SearchField::new("nick", "Nickname", &["NICKNAME"]),
-    SearchField::new("email", "Email address", &["EMAIL", "USERID"]),
+const FIELDS: [UserSearchField; 4] = [
+    UserSearchField::new("first", "Given name", &["N", "GIVEN"]),
+    UserSearchField::new("last", "Family name", &["N", "FAMILY"]),
+    UserSearchField::new("nick", "Nickname", &["NICKNAME"]),
+    UserSearchField::new("email", "Email address", &["EMAIL", "USERID"]),
 ];
 
 /// Maximum number of indexed values per vCard field.
@@ -45,57 +45,60 @@ const MAX_TERM_CHARS: usize = 100;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 #[schemars(extend("x-reload" = true))]
-pub struct Config {
+pub struct UserSearchConfig {
     /// Maximum number of results per search.
     pub max_results: usize,
 }
 
 /// Searches the user directory.
 #[derive(Debug)]
-pub struct UserSearch {
-    settings: Settings<crate::Config>,
-    store: Arc<dyn Store>,
+pub struct UserSearchFeature {
+    settings: ReloadableSettings<crate::FeaturesConfig>,
+    store: Arc<dyn AccountDataStore>,
     searches: Counter,
 }
 
 /// A search request (§2).
-pub enum SearchRequest {
+pub enum UserSearchRequest {
     /// Gets the searchable fields.
     Fields,
     /// Finds the users that match all terms.
     Search {
         /// The submitted search terms.
-        terms: Vec<Term>,
+        terms: Vec<SearchTerm>,
         /// Whether the request used a data form, so that the reply must too (§3).
         form: bool,
     },
 }
 
 #[derive(Clone, Copy, Debug)]
-struct SearchField {
+struct UserSearchField {
     name: &'static str,
     label: &'static str,
     path: &'static [&'static str],
 }
 
-// === impl Config ===
+// === impl UserSearchConfig ===
 
-impl Default for Config {
+impl Default for UserSearchConfig {
     fn default() -> Self {
         Self { max_results: 50 }
     }
 }
 
-impl Config {
-    pub(crate) fn validate(&self) -> Result<(), ConfigError> {
-        ConfigError::at_least_one("user_search.max_results", self.max_results)
+impl UserSearchConfig {
+    pub(crate) fn validate(&self) -> Result<(), FeaturesConfigError> {
+        FeaturesConfigError::at_least_one("user_search.max_results", self.max_results)
     }
 }
 
-// === impl UserSearch ===
+// === impl UserSearchFeature ===
 
-impl UserSearch {
-    pub(crate) fn new(settings: &Settings<crate::Config>, parts: &FeatureContext) -> Self {
+impl UserSearchFeature {
+    pub(crate) fn new(
+        settings: &ReloadableSettings<crate::FeaturesConfig>,
+        parts: &FeatureDependencies,
+    ) -> Self {
         Self {
             settings: settings.clone(),
             store: parts.store.clone(),
@@ -105,22 +108,22 @@ impl UserSearch {
         }
     }
 
-    fn search(&self, host: &Host, terms: Vec<Term>, form: bool) -> Answer {
+    fn search(&self, host: &VirtualHost, terms: Vec<SearchTerm>, form: bool) -> IqAnswer {
         if terms.is_empty() {
             // An empty search would list all users.
             let error = StanzaError::new(Condition::NotAcceptable);
-            return Answer::Now(Err(error.with_text("fill in at least one field")));
+            return IqAnswer::Now(Err(error.with_text("fill in at least one field")));
         }
         self.searches.increment();
         let limit = self.settings.get().user_search.max_results;
         let (store, host) = (self.store.clone(), host.name().to_owned());
         let search = async move {
             let found = store.find_data(&host, vcard::KIND, terms, limit).await;
-            let found = found.map_err(|error| refusal(&error))?;
+            let found = found.map_err(|error| to_stanza_error(&error))?;
             let mut users = Vec::new();
             for (account, vcard) in found.iter().filter_map(user) {
                 let is_public = vcard4::is_public(&*store, account).await;
-                if is_public.map_err(|error| refusal(&error))? {
+                if is_public.map_err(|error| to_stanza_error(&error))? {
                     users.push((account, vcard));
                 }
             }
@@ -130,13 +133,13 @@ impl UserSearch {
                 field_results(&users)
             }))
         };
-        Answer::Later(search.boxed())
+        IqAnswer::Later(search.boxed())
     }
 }
 
 /// Returns the search terms under which a vCard is indexed.
-pub(crate) fn terms(vcard: &Element) -> Vec<Term> {
-    let of_field = |field: SearchField| {
+pub(crate) fn terms(vcard: &Element) -> Vec<SearchTerm> {
+    let of_field = |field: UserSearchField| {
         let texts = field.texts(vcard).take(MAX_VALUES_PER_FIELD);
         let folded = texts.filter_map(move |text| field.term(&text));
         folded.collect::<Vec<_>>()
@@ -151,7 +154,7 @@ fn fold(text: &str) -> String {
 }
 
 /// Decodes a search hit into the account and its vCard.
-fn user((account, datum): &(BareJid, Datum)) -> Option<(&BareJid, Element)> {
+fn user((account, datum): &(BareJid, AccountRecord)) -> Option<(&BareJid, Element)> {
     let vcard = StoredElement::from_record(&datum.value).ok()?;
     Some((account, vcard.0))
 }
@@ -171,7 +174,7 @@ fn field_results(users: &[(&BareJid, Element)]) -> Element {
 
 /// Builds the search results as a data form (§3).
 fn form_results(users: &[(&BareJid, Element)]) -> Element {
-    let mut form = Form::of_kind(FormType::Result, NAMESPACE).to_element();
+    let mut form = DataForm::of_kind(FormType::Result, NAMESPACE).to_element();
     let field = |name, label, kind| {
         Element::new("field", ns::DATA_FORMS)
             .with_attribute("var", name)
@@ -180,7 +183,7 @@ fn form_results(users: &[(&BareJid, Element)]) -> Element {
     };
     let mut reported =
         Element::new("reported", ns::DATA_FORMS).with_child(field("jid", "Address", "jid-single"));
-    for SearchField { name, label, .. } in FIELDS {
+    for UserSearchField { name, label, .. } in FIELDS {
         reported.push(field(name, label, "text-single"));
     }
     form.push(reported);
@@ -206,22 +209,22 @@ fn fields() -> Element {
     const INSTRUCTIONS: &str = "Fill in what you know; the beginning of a name is enough.";
     let instructions = Element::new("instructions", NAMESPACE).with_text(INSTRUCTIONS);
     let mut query = Element::new("query", NAMESPACE).with_child(instructions);
-    let mut form = Form::of_kind(FormType::Form, NAMESPACE)
+    let mut form = DataForm::of_kind(FormType::Form, NAMESPACE)
         .with_title("Search for users")
         .with_instructions(INSTRUCTIONS);
-    for SearchField { name, label, .. } in FIELDS {
+    for UserSearchField { name, label, .. } in FIELDS {
         query.push(Element::new(name, NAMESPACE));
-        let field = Field::new(name)
-            .with_type(FieldType::TextSingle)
+        let field = FormField::new(name)
+            .with_type(FormFieldType::TextSingle)
             .with_label(label);
         form = form.with_field(field);
     }
     query.with_child(form.to_element())
 }
 
-// === impl SearchField ===
+// === impl UserSearchField ===
 
-impl SearchField {
+impl UserSearchField {
     const fn new(name: &'static str, label: &'static str, path: &'static [&'static str]) -> Self {
         Self { name, label, path }
     }
@@ -243,63 +246,63 @@ impl SearchField {
         self.texts(vcard).next().unwrap_or_default()
     }
 
-    fn term(self, text: &str) -> Option<Term> {
+    fn term(self, text: &str) -> Option<SearchTerm> {
         let (field, text) = (self.name, fold(text));
-        (!text.is_empty()).then_some(Term { field, text })
+        (!text.is_empty()).then_some(SearchTerm { field, text })
     }
 }
 
-// === impl UserSearch ===
+// === impl UserSearchFeature ===
 
-impl Feature for UserSearch {
-    fn spec(&self) -> Spec {
-        Spec {
+impl Feature for UserSearchFeature {
+    fn spec(&self) -> FeatureSpec {
+        FeatureSpec {
             name: "user_search",
             source: file!(),
-            standards: &[Standard {
+            standards: &[SupportedStandard {
                 document: "XEP-0055",
                 title: "Jabber Search",
                 version: "1.3",
-                status: Status::Complete,
+                status: SupportStatus::Complete,
                 note: "Off by default; enabled per host. Finds only that host's users.",
             }],
-            switched_host_features: |host| if host.user_search { &[NAMESPACE] } else { &[] },
-            ..Spec::EMPTY
+            conditional_host_features: |host| if host.user_search { &[NAMESPACE] } else { &[] },
+            ..FeatureSpec::EMPTY
         }
     }
 
-    fn install(self: Box<Self>, registry: &mut Registry) {
+    fn install(self: Box<Self>, registry: &mut FeatureRegistry) {
         registry.iq(*self);
     }
 }
 
-// === impl UserSearch ===
+// === impl UserSearchFeature ===
 
-impl IqHandler for UserSearch {
-    type Request = SearchRequest;
-    const SCOPE: Scope = Scope {
+impl IqHandler for UserSearchFeature {
+    type Request = UserSearchRequest;
+    const SCOPE: IqHandlerScope = IqHandlerScope {
         host: true,
         account: None,
     };
 
-    fn handle(&self, request: SearchRequest, context: IqContext<'_>) -> Answer {
+    fn handle(&self, request: UserSearchRequest, context: IqContext<'_>) -> IqAnswer {
         let host = context.host;
         if !host.user_search {
-            return Answer::Now(Err(Condition::ServiceUnavailable.into()));
+            return IqAnswer::Now(Err(Condition::ServiceUnavailable.into()));
         }
         if context.from.domain() != host.name() {
-            return Answer::Now(Err(Condition::Forbidden.into()));
+            return IqAnswer::Now(Err(Condition::Forbidden.into()));
         }
         match request {
-            SearchRequest::Fields => Answer::Now(Ok(Some(fields()))),
-            SearchRequest::Search { terms, form } => self.search(host, terms, form),
+            UserSearchRequest::Fields => IqAnswer::Now(Ok(Some(fields()))),
+            UserSearchRequest::Search { terms, form } => self.search(host, terms, form),
         }
     }
 }
 
-// === impl SearchRequest ===
+// === impl UserSearchRequest ===
 
-impl IqRequest for SearchRequest {
+impl IqRequest for UserSearchRequest {
     const NAME: &'static str = "query";
     const NAMESPACE: &'static str = NAMESPACE;
 
@@ -307,8 +310,8 @@ impl IqRequest for SearchRequest {
         if method == IqMethod::Get {
             return Ok(Self::Fields);
         }
-        let form = Form::child_of(payload)?;
-        let is_wrong = |form: &Form| {
+        let form = DataForm::child_of(payload)?;
+        let is_wrong = |form: &DataForm| {
             form.form_type != FormType::Submit || form.kind().is_some_and(|kind| kind != NAMESPACE)
         };
         if form.as_ref().is_some_and(is_wrong) {
@@ -330,7 +333,7 @@ impl IqRequest for SearchRequest {
 
 #[cfg(test)]
 mod tests {
-    use rookery_extension::Relation;
+    use rookery_extension::SenderRelation;
 
     use super::*;
     use crate::fixture::{TestHost, montague};
@@ -341,12 +344,12 @@ mod tests {
         <EMAIL><USERID>other@shakespeare.lit</USERID></EMAIL></vCard>";
 
     fn with_juliet() -> TestHost {
-        let fixture = TestHost::with_host(Host {
+        let fixture = TestHost::with_host(VirtualHost {
             user_search: true,
             ..montague()
         });
         assert_eq!(
-            fixture.set_on_account(JULIET, Relation::Own),
+            fixture.set_on_account(JULIET, SenderRelation::Own),
             Some(Ok(None))
         );
         fixture
@@ -364,7 +367,7 @@ mod tests {
     #[test]
     fn search_fields_are_offered_as_legacy_elements_and_as_a_form_s2_s3() {
         let query = with_juliet().host_reply("<query xmlns='jabber:iq:search'/>");
-        let form = query.children().find_map(Form::parse).unwrap();
+        let form = query.children().find_map(DataForm::parse).unwrap();
         assert_eq!(form.kind(), Some(NAMESPACE));
         for field in ["first", "last", "nick", "email"] {
             assert!(query.child(field, NAMESPACE).is_some(), "{field}");

@@ -5,21 +5,22 @@
 
 use futures_util::FutureExt;
 use rookery_extension::{
-    Addressee, Answer, ContactKind, Feature, Host, IqContext, IqHandler, IqMethod, IqRequest,
-    Order, Registry, Relation, Scope, Spec, Standard, StateUpdate, Status,
+    ContactAddressKind, Feature, FeatureAction, FeatureRegistry, FeatureSpec, FeatureStateUpdate,
+    IqAddressee, IqAnswer, IqContext, IqHandler, IqHandlerScope, IqMethod, IqRequest,
+    SenderRelation, SupportStatus, SupportedStandard, VirtualHost,
 };
-use rookery_lifecycle::Settings;
+use rookery_lifecycle::ReloadableSettings;
 use rookery_stanza::{BareJid, Condition, StanzaError};
-use rookery_storage::DataWrite;
-use rookery_storage::record::Record;
+use rookery_storage::RecordWrite;
+use rookery_storage::record::VersionedRecord;
 use rookery_xml::Element;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::personal_eventing::{PersonalEventing, SideEffects};
+use crate::personal_eventing::{PepFeature, PepSideEffects};
 use crate::vcard_avatar::{self, PhotoHash};
-use crate::{ConfigError, avatar_conversion, user_search, vcard4};
-use rookery_storage::records::{AccountRecords, StoredElement, refusal};
+use crate::{FeaturesConfigError, avatar_conversion, user_search, vcard4};
+use rookery_storage::records::{AccountRecords, StoredElement, to_stanza_error};
 
 /// The XEP-0054 namespace, which is also the disco feature.
 pub(crate) const NAMESPACE: &str = "vcard-temp";
@@ -31,7 +32,7 @@ pub(crate) const KIND: &str = "vcard";
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 #[schemars(extend("x-reload" = true))]
-pub struct Config {
+pub struct VCardConfig {
     /// Maximum size of a vCard with its photo, in bytes. An encoded photo is a third larger than its file. A larger
     /// vCard gets `not-acceptable`.
     pub max_bytes: usize,
@@ -39,10 +40,10 @@ pub struct Config {
 
 /// Stores and serves vCards.
 #[derive(Debug)]
-pub struct VCard {
-    settings: Settings<crate::Config>,
+pub struct VCardFeature {
+    settings: ReloadableSettings<crate::FeaturesConfig>,
     records: AccountRecords,
-    eventing: PersonalEventing,
+    eventing: PepFeature,
 }
 
 /// A vCard request (§3).
@@ -53,9 +54,9 @@ pub enum VCardRequest {
     Set(Element),
 }
 
-// === impl Config ===
+// === impl VCardConfig ===
 
-impl Default for Config {
+impl Default for VCardConfig {
     fn default() -> Self {
         Self {
             max_bytes: 128 * 1024,
@@ -63,19 +64,19 @@ impl Default for Config {
     }
 }
 
-impl Config {
-    pub(crate) fn validate(&self) -> Result<(), ConfigError> {
-        ConfigError::at_least_one("vcard.max_bytes", self.max_bytes)
+impl VCardConfig {
+    pub(crate) fn validate(&self) -> Result<(), FeaturesConfigError> {
+        FeaturesConfigError::at_least_one("vcard.max_bytes", self.max_bytes)
     }
 }
 
-// === impl VCard ===
+// === impl VCardFeature ===
 
-impl VCard {
+impl VCardFeature {
     pub(crate) fn new(
-        settings: &Settings<crate::Config>,
+        settings: &ReloadableSettings<crate::FeaturesConfig>,
         records: &AccountRecords,
-        eventing: &PersonalEventing,
+        eventing: &PepFeature,
     ) -> Self {
         Self {
             settings: settings.clone(),
@@ -88,13 +89,15 @@ impl VCard {
     ///
     /// To other users, an account without a vCard looks like one that does not exist, but an emptied vCard is
     /// returned as empty. The avatar nodes control access to the photo (XEP-0398), and the vCard4 node to the rest.
-    fn get(&self, context: &IqContext<'_>, relation: Relation) -> Answer {
+    fn get(&self, context: &IqContext<'_>, relation: SenderRelation) -> IqAnswer {
         let records = self.records.clone();
         let account = context.account.jid.clone();
         let nodes = [avatar_conversion::METADATA, avatar_conversion::DATA];
-        let sees_avatar = nodes.iter().all(|node| self.eventing.admits(node, context));
-        let sees_profile = self.eventing.admits_to_copy(vcard4::NODE, context);
-        let has_avatar_node = PersonalEventing::has(context.account, avatar_conversion::METADATA);
+        let sees_avatar = nodes
+            .iter()
+            .all(|node| self.eventing.may_read(node, context));
+        let sees_profile = self.eventing.may_read_legacy_copy(vcard4::NODE, context);
+        let has_avatar_node = PepFeature::has_node(context.account, avatar_conversion::METADATA);
         let read = async move {
             let avatar = if sees_avatar {
                 avatar_conversion::photo(&records, &account).await?
@@ -106,7 +109,7 @@ impl VCard {
             } else {
                 None
             };
-            if vcard.is_none() && avatar.is_none() && relation != Relation::Own {
+            if vcard.is_none() && avatar.is_none() && relation != SenderRelation::Own {
                 return Err(Condition::ServiceUnavailable.into());
             }
             let mut vcard = vcard.unwrap_or_else(empty);
@@ -122,12 +125,12 @@ impl VCard {
             }
             Ok(Some(vcard))
         };
-        Answer::Later(read.boxed())
+        IqAnswer::Later(read.boxed())
     }
 
     /// Replaces the vCard (§3.2), and with it the photo hash, the PEP avatar (XEP-0398) and the vCard4 (XEP-0292).
-    fn set(&self, context: &IqContext<'_>, mut vcard: Element) -> Answer {
-        let (photo, before) = (PhotoHash::of(&vcard), context.account.kept.get());
+    fn set(&self, context: &IqContext<'_>, mut vcard: Element) -> IqAnswer {
+        let (photo, before) = (PhotoHash::of(&vcard), context.account.feature_state.get());
         // An unchanged photo does not count against the size limit. A PEP avatar may be larger than the limit, and
         // clients send back the photo that they received.
         let is_unchanged = photo.is_some() && photo.as_ref() == before;
@@ -136,35 +139,36 @@ impl VCard {
         let new_bytes = size(&vcard).saturating_sub(unchanged.map_or(0, size));
         if new_bytes > self.settings.get().vcard.max_bytes {
             let error = StanzaError::new(Condition::NotAcceptable);
-            return Answer::Now(Err(error.with_text("the vCard is too large")));
+            return IqAnswer::Now(Err(error.with_text("the vCard is too large")));
         }
         // A photo stored before PEP was supported is not in the nodes yet.
-        let has_node = PersonalEventing::has(context.account, avatar_conversion::METADATA);
+        let has_node = PepFeature::has_node(context.account, avatar_conversion::METADATA);
         let before = before.filter(|_| has_node);
-        let changes = self.eventing.look(context.account, |service| {
+        let changes = self.eventing.with_service(context.account, |service| {
             let mut changes = avatar_conversion::changes(service, &vcard, photo.as_ref(), before)?;
             // Update the vCard4 node only if it exists. Without it, vCard4 requests get a conversion of this vCard.
             if service.nodes.get(vcard4::NODE).is_some() {
                 let newer = ("current".into(), vcard4::from_temp(&vcard));
-                let change = service.on_behalf(vcard4::NODE, &[])?;
+                let change = service.change_as_account(vcard4::NODE, &[])?;
                 changes.push(change.replacing(vec![newer], Vec::new()));
             }
             Ok(changes)
         });
         let changes = match changes {
             Ok(changes) => changes,
-            Err(error) => return Answer::Now(Err(error)),
+            Err(error) => return IqAnswer::Now(Err(error)),
         };
         if photo.is_some() {
             // Remove the photo from the stored vCard, because the avatar nodes store it.
             vcard.retain_children(|child| !child.is("PHOTO", NAMESPACE));
         }
-        let besides = SideEffects {
+        let besides = PepSideEffects {
             writes: vec![write(vcard), vcard_avatar::write(photo.as_ref())],
-            orders: vec![Order::Keep(StateUpdate::new(photo))],
-            is_complete: true,
+            actions: vec![FeatureAction::UpdateState(FeatureStateUpdate::new(photo))],
+            skip_legacy_sync: true,
         };
-        self.eventing.make(context.account, changes, besides)
+        self.eventing
+            .apply_changes(context.account, changes, besides)
     }
 }
 
@@ -177,23 +181,23 @@ pub(crate) async fn read(
     let read = found
         .first()
         .map(|datum| StoredElement::from_record(&datum.value));
-    let read = read.transpose().map_err(|error| refusal(&error))?;
+    let read = read.transpose().map_err(|error| to_stanza_error(&error))?;
     Ok(read.map(|StoredElement(vcard)| vcard))
 }
 
 /// Replaces the vCard by the conversion of a vCard4, or removes it. Keeps a photo that predates PEP support.
-pub(crate) async fn renewed(
+pub(crate) async fn replace_from_vcard4(
     newer: Option<&Element>,
     records: &AccountRecords,
     account: &BareJid,
-) -> Result<DataWrite, StanzaError> {
+) -> Result<RecordWrite, StanzaError> {
     let mut vcard = newer.map(vcard4::to_temp);
     let before = read(records, account).await?;
     if let Some(photo) = before.as_ref().and_then(|it| it.child("PHOTO", NAMESPACE)) {
         vcard.get_or_insert_with(empty).push(photo.clone());
     }
     let (kind, name) = (KIND, String::new());
-    Ok(vcard.map_or(DataWrite::Remove { kind, name }, write))
+    Ok(vcard.map_or(RecordWrite::Remove { kind, name }, write))
 }
 
 fn empty() -> Element {
@@ -201,8 +205,8 @@ fn empty() -> Element {
 }
 
 /// Builds the write that stores a vCard.
-fn write(vcard: Element) -> DataWrite {
-    DataWrite::Put {
+fn write(vcard: Element) -> RecordWrite {
+    RecordWrite::Put {
         kind: KIND,
         name: String::new(),
         terms: user_search::terms(&vcard),
@@ -211,12 +215,12 @@ fn write(vcard: Element) -> DataWrite {
 }
 
 /// Builds a host's vCard (§3.3, note) from its name and its admin email addresses.
-fn of_host(host: &Host) -> Element {
+fn of_host(host: &VirtualHost) -> Element {
     let said = |name: &'static str, text: &str| Element::new(name, NAMESPACE).with_text(text);
     let vcard = Element::new("vCard", NAMESPACE)
         .with_child(said("FN", host.name()))
         .with_child(said("JABBERID", host.name()));
-    let people = host.contacts.addresses.get(&ContactKind::Admin);
+    let people = host.contacts.addresses.get(&ContactAddressKind::Admin);
     let addresses = people
         .into_iter()
         .flatten()
@@ -227,66 +231,68 @@ fn of_host(host: &Host) -> Element {
     })
 }
 
-// === impl VCard ===
+// === impl VCardFeature ===
 
-impl Feature for VCard {
-    fn spec(&self) -> Spec {
-        Spec {
+impl Feature for VCardFeature {
+    fn spec(&self) -> FeatureSpec {
+        FeatureSpec {
             name: "vcard",
             source: file!(),
             standards: &[
-                Standard {
+                SupportedStandard {
                     document: "XEP-0054",
                     title: "vcard-temp",
                     version: "1.3.0",
-                    status: Status::Complete,
+                    status: SupportStatus::Complete,
                     note: "",
                 },
-                Standard {
+                SupportedStandard {
                     document: "XEP-0292",
                     title: "vCard4 Over XMPP",
                     version: "0.12.0",
-                    status: Status::Complete,
+                    status: SupportStatus::Complete,
                     note: "Converted to and from vcard-temp, for the properties that both have.",
                 },
-                Standard {
+                SupportedStandard {
                     document: "XEP-0398",
                     title: "User Avatar to vCard-Based Avatars Conversion",
                     version: "1.0.0",
-                    status: Status::Complete,
+                    status: SupportStatus::Complete,
                     note: "A vCard reply includes the avatar if the requester may read the avatar nodes.",
                 },
             ],
             host_features: &[NAMESPACE],
             account_features: &[NAMESPACE, "urn:xmpp:pep-vcard-conversion:0"],
-            ..Spec::EMPTY
+            ..FeatureSpec::EMPTY
         }
     }
 
-    fn install(self: Box<Self>, registry: &mut Registry) {
+    fn install(self: Box<Self>, registry: &mut FeatureRegistry) {
         registry.iq(*self);
     }
 }
 
-// === impl VCard ===
+// === impl VCardFeature ===
 
-impl IqHandler for VCard {
+impl IqHandler for VCardFeature {
     type Request = VCardRequest;
     // §5: vCards are public.
-    const SCOPE: Scope = Scope {
+    const SCOPE: IqHandlerScope = IqHandlerScope {
         host: true,
-        account: Some(Relation::Stranger),
+        account: Some(SenderRelation::Stranger),
     };
 
-    fn handle(&self, request: VCardRequest, context: IqContext<'_>) -> Answer {
+    fn handle(&self, request: VCardRequest, context: IqContext<'_>) -> IqAnswer {
         match (request, context.addressee) {
-            (VCardRequest::Get, Addressee::Host) => Answer::Now(Ok(Some(of_host(context.host)))),
-            (VCardRequest::Get, Addressee::Account(_, relation)) => self.get(&context, *relation),
-            (VCardRequest::Set(vcard), Addressee::Account(_, Relation::Own)) => {
+            (VCardRequest::Get, IqAddressee::Host) => {
+                IqAnswer::Now(Ok(Some(of_host(context.host))))
+            }
+            (VCardRequest::Get, IqAddressee::Account(_, relation)) => self.get(&context, *relation),
+            (VCardRequest::Set(vcard), IqAddressee::Account(_, SenderRelation::Own)) => {
                 self.set(&context, vcard)
             }
             // Only the owner may change a vCard (§3.2).
-            (VCardRequest::Set(_), _) => Answer::Now(Err(Condition::Forbidden.into())),
+            (VCardRequest::Set(_), _) => IqAnswer::Now(Err(Condition::Forbidden.into())),
         }
     }
 }
@@ -325,7 +331,7 @@ mod tests {
     fn with_vcard() -> TestHost {
         let fixture = TestHost::new();
         assert_eq!(
-            fixture.set_on_account(JULIET, Relation::Own),
+            fixture.set_on_account(JULIET, SenderRelation::Own),
             Some(Ok(None))
         );
         fixture
@@ -334,7 +340,7 @@ mod tests {
     #[test]
     fn the_own_vcard_is_stored_and_retrieved_by_s3_1() {
         assert_eq!(
-            with_vcard().account_reply(GET, Relation::Own),
+            with_vcard().account_reply(GET, SenderRelation::Own),
             parsed(JULIET)
         );
     }
@@ -342,7 +348,7 @@ mod tests {
     #[test]
     fn a_missing_own_vcard_is_returned_empty_by_s3_1() {
         assert_eq!(
-            TestHost::new().account_reply(GET, Relation::Own),
+            TestHost::new().account_reply(GET, SenderRelation::Own),
             parsed(GET)
         );
     }
@@ -351,16 +357,19 @@ mod tests {
     fn an_update_replaces_the_whole_vcard_by_s3_2() {
         let fixture = with_vcard();
         let update = "<vCard xmlns='vcard-temp'><DESC>new</DESC></vCard>";
-        fixture.set_on_account(update, Relation::Own);
-        assert_eq!(fixture.account_reply(GET, Relation::Own), parsed(update));
-        fixture.set_on_account(GET, Relation::Own);
-        assert_eq!(fixture.account_reply(GET, Relation::Own), parsed(GET));
+        fixture.set_on_account(update, SenderRelation::Own);
+        assert_eq!(
+            fixture.account_reply(GET, SenderRelation::Own),
+            parsed(update)
+        );
+        fixture.set_on_account(GET, SenderRelation::Own);
+        assert_eq!(fixture.account_reply(GET, SenderRelation::Own), parsed(GET));
     }
 
     #[test]
     fn setting_the_vcard_of_another_entity_is_forbidden_by_s3_2() {
         let fixture = with_vcard();
-        for relation in [Relation::Subscriber, Relation::Stranger] {
+        for relation in [SenderRelation::Subscriber, SenderRelation::Stranger] {
             let answer = fixture.set_on_account(GET, relation);
             assert_eq!(condition(answer), Some(Condition::Forbidden));
         }
@@ -368,13 +377,16 @@ mod tests {
             condition(fixture.set_on_host(JULIET)),
             Some(Condition::Forbidden)
         );
-        assert_eq!(fixture.account_reply(GET, Relation::Own), parsed(JULIET));
+        assert_eq!(
+            fixture.account_reply(GET, SenderRelation::Own),
+            parsed(JULIET)
+        );
     }
 
     #[test]
     fn a_vcard_is_public_by_s3_3_and_s5() {
         let fixture = with_vcard();
-        for relation in [Relation::Subscriber, Relation::Stranger] {
+        for relation in [SenderRelation::Subscriber, SenderRelation::Stranger] {
             assert_eq!(fixture.account_reply(GET, relation), parsed(JULIET));
         }
     }
@@ -382,16 +394,23 @@ mod tests {
     #[test]
     fn an_emptied_vcard_is_returned_empty_to_all_requesters_by_s3_3() {
         let fixture = with_vcard();
-        assert_eq!(fixture.set_on_account(GET, Relation::Own), Some(Ok(None)));
+        assert_eq!(
+            fixture.set_on_account(GET, SenderRelation::Own),
+            Some(Ok(None))
+        );
         fixture.reload();
-        for relation in [Relation::Own, Relation::Subscriber, Relation::Stranger] {
+        for relation in [
+            SenderRelation::Own,
+            SenderRelation::Subscriber,
+            SenderRelation::Stranger,
+        ] {
             assert_eq!(fixture.account_reply(GET, relation), parsed(GET));
         }
     }
 
     #[test]
     fn an_account_without_a_vcard_answers_as_if_it_did_not_exist_by_s3_3() {
-        for relation in [Relation::Subscriber, Relation::Stranger] {
+        for relation in [SenderRelation::Subscriber, SenderRelation::Stranger] {
             let answer = TestHost::new().get_on_account(GET, relation);
             assert_eq!(condition(answer), Some(Condition::ServiceUnavailable));
         }
@@ -406,7 +425,9 @@ mod tests {
             "xmpp:a@b".to_owned(),
             "mailto:prince@montague.lit".to_owned(),
         ];
-        host.contacts.addresses.insert(ContactKind::Admin, admin);
+        host.contacts
+            .addresses
+            .insert(ContactAddressKind::Admin, admin);
         let vcard = TestHost::with_host(host).host_reply(GET);
         let email = vcard.child("EMAIL", NAMESPACE).unwrap();
         let address = email.child("USERID", NAMESPACE).unwrap();
@@ -415,20 +436,20 @@ mod tests {
 
     #[test]
     fn vcard_has_a_limit() {
-        let fixture = TestHost::with_config(&crate::Config {
-            vcard: Config { max_bytes: 100 },
-            ..crate::Config::default()
+        let fixture = TestHost::with_config(&crate::FeaturesConfig {
+            vcard: VCardConfig { max_bytes: 100 },
+            ..crate::FeaturesConfig::default()
         });
         let large = format!(
             "<vCard xmlns='vcard-temp'><DESC>{}</DESC></vCard>",
             "x".repeat(100)
         );
-        let answer = fixture.set_on_account(&large, Relation::Own);
+        let answer = fixture.set_on_account(&large, SenderRelation::Own);
         assert_eq!(
             answer.unwrap().unwrap_err().condition,
             Condition::NotAcceptable
         );
-        assert_eq!(fixture.account_reply(GET, Relation::Own), parsed(GET));
+        assert_eq!(fixture.account_reply(GET, SenderRelation::Own), parsed(GET));
     }
 
     #[test]

@@ -2,10 +2,10 @@
 //!
 //! `avatar_conversion.rs` converts photos.
 
-use rookery_pubsub::{AccessModel, NODES, Nodes, PUBSUB};
+use rookery_pubsub::{AccessModel, NODES, PUBSUB, PubsubNodeMap};
 use rookery_stanza::{BareJid, Condition, StanzaError};
 use rookery_storage::records::AccountRecords;
-use rookery_storage::{Store, StoreError};
+use rookery_storage::{AccountDataStore, StoreError};
 use rookery_xml::Element;
 
 use crate::vcard::{self, NAMESPACE as TEMP};
@@ -16,36 +16,36 @@ const VCARD4: &str = "urn:ietf:params:xml:ns:vcard-4.0";
 
 /// Mapping of a single-valued property: its vcard-temp path, its vCard4 element, the vCard4 value element, and the
 /// value's prefix.
-struct Property(
+struct VCardPropertyMapping(
     &'static [&'static str],
     &'static str,
     &'static str,
     &'static str,
 );
 
-const PROPERTIES: &[Property] = &[
-    Property(&["FN"], "fn", "text", ""),
-    Property(&["NICKNAME"], "nickname", "text", ""),
-    Property(&["BDAY"], "bday", "date", ""),
-    Property(&["TEL", "NUMBER"], "tel", "uri", "tel:"),
-    Property(&["EMAIL", "USERID"], "email", "text", ""),
-    Property(&["JABBERID"], "impp", "uri", "xmpp:"),
-    Property(&["TZ"], "tz", "text", ""),
-    Property(&["TITLE"], "title", "text", ""),
-    Property(&["ROLE"], "role", "text", ""),
-    Property(&["ORG", "ORGNAME"], "org", "text", ""),
-    Property(&["DESC"], "note", "text", ""),
-    Property(&["NOTE"], "note", "text", ""),
-    Property(&["REV"], "rev", "timestamp", ""),
-    Property(&["UID"], "uid", "uri", ""),
-    Property(&["URL"], "url", "uri", ""),
+const PROPERTIES: &[VCardPropertyMapping] = &[
+    VCardPropertyMapping(&["FN"], "fn", "text", ""),
+    VCardPropertyMapping(&["NICKNAME"], "nickname", "text", ""),
+    VCardPropertyMapping(&["BDAY"], "bday", "date", ""),
+    VCardPropertyMapping(&["TEL", "NUMBER"], "tel", "uri", "tel:"),
+    VCardPropertyMapping(&["EMAIL", "USERID"], "email", "text", ""),
+    VCardPropertyMapping(&["JABBERID"], "impp", "uri", "xmpp:"),
+    VCardPropertyMapping(&["TZ"], "tz", "text", ""),
+    VCardPropertyMapping(&["TITLE"], "title", "text", ""),
+    VCardPropertyMapping(&["ROLE"], "role", "text", ""),
+    VCardPropertyMapping(&["ORG", "ORGNAME"], "org", "text", ""),
+    VCardPropertyMapping(&["DESC"], "note", "text", ""),
+    VCardPropertyMapping(&["NOTE"], "note", "text", ""),
+    VCardPropertyMapping(&["REV"], "rev", "timestamp", ""),
+    VCardPropertyMapping(&["UID"], "uid", "uri", ""),
+    VCardPropertyMapping(&["URL"], "url", "uri", ""),
 ];
 
 /// An element's name in vcard-temp and in vCard4.
-type Names = (&'static str, &'static str);
+type VCardElementNames = (&'static str, &'static str);
 
 /// Structured properties: their element names and those of their parts.
-const STRUCTURED: &[(Names, &[Names])] = &[
+const STRUCTURED: &[(VCardElementNames, &[VCardElementNames])] = &[
     (
         ("N", "n"),
         &[
@@ -83,8 +83,11 @@ const TYPES: [&str; 8] = [
 ];
 
 /// Whether everybody may read an account's vCard, in either form.
-pub(crate) async fn is_public(store: &dyn Store, account: &BareJid) -> Result<bool, StoreError> {
-    let nodes = Nodes::read(&store.read_data(account, NODES, Some(NODE)).await?)?;
+pub(crate) async fn is_public(
+    store: &dyn AccountDataStore,
+    account: &BareJid,
+) -> Result<bool, StoreError> {
+    let nodes = PubsubNodeMap::read(&store.read_data(account, NODES, Some(NODE)).await?)?;
     let configuration = nodes.get(NODE).map(|node| &node.configuration);
     Ok(configuration.is_none_or(|it| it.access() == AccessModel::Open && it.is_permanent()))
 }
@@ -116,7 +119,7 @@ pub(crate) fn from_temp(vcard: &Element) -> Element {
                 }
             }
             newer.push(element);
-        } else if let Some(Property(path, to, kind, prefix)) =
+        } else if let Some(VCardPropertyMapping(path, to, kind, prefix)) =
             PROPERTIES.iter().find(|it| it.0.first() == Some(&name))
         {
             let inner = path.get(1).map(|inner| property.child(inner, TEMP));
@@ -159,7 +162,8 @@ pub(crate) fn to_temp(vcard: &Element) -> Element {
                 }
             }
             older.push(element);
-        } else if let Some(Property(path, _, _, prefix)) = PROPERTIES.iter().find(|it| it.1 == name)
+        } else if let Some(VCardPropertyMapping(path, _, _, prefix)) =
+            PROPERTIES.iter().find(|it| it.1 == name)
         {
             let values = property.children().filter(|it| it.name() != "parameters");
             let Some(value) = values.map(|it| it.text().trim().to_owned()).next() else {

@@ -8,11 +8,12 @@ use base64::engine::general_purpose::STANDARD;
 use data_encoding::HEXLOWER;
 use prost::Message;
 use rookery_extension::{
-    AccountData, AccountView, Feature, Registry, Spec, Standard, StanzaFilter, Status, Verdict,
+    AccountData, AccountView, Feature, FeatureRegistry, FeatureSpec, FilterVerdict, StanzaFilter,
+    SupportStatus, SupportedStandard,
 };
-use rookery_stanza::{Kind, PresenceType, Stanza};
-use rookery_storage::record::{Record, RecordError};
-use rookery_storage::{DataWrite, Datum, StoreError};
+use rookery_stanza::{PresenceType, Stanza, StanzaType};
+use rookery_storage::record::{RecordError, VersionedRecord};
+use rookery_storage::{AccountRecord, RecordWrite, StoreError};
 use rookery_xml::Element;
 use sha1::{Digest as _, Sha1};
 
@@ -26,14 +27,14 @@ const KIND: &str = "vcard_avatar";
 
 /// Puts the hash of an account's photo into the presence of its clients.
 #[derive(Debug)]
-pub struct VCardAvatar;
+pub struct VCardAvatarFeature;
 
 /// The SHA-1 hash of the photo of an account's vCard (§3.1), in hexadecimal digits.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct PhotoHash(Box<str>);
 
 #[derive(Clone, PartialEq, Message)]
-struct PhotoHashMessage {
+struct PhotoHashProto {
     #[prost(string, tag = "1")]
     sha1: String,
 }
@@ -77,35 +78,35 @@ impl PhotoHash {
     }
 }
 
-impl Record for PhotoHash {
+impl VersionedRecord for PhotoHash {
     const NAME: &'static str = "hash of a photo";
     const VERSION: u32 = 1;
 
     fn encode_body(&self) -> Vec<u8> {
         let sha1 = self.0.to_string();
-        PhotoHashMessage { sha1 }.encode_to_vec()
+        PhotoHashProto { sha1 }.encode_to_vec()
     }
 
     fn decode_body(body: &[u8]) -> Result<Self, RecordError> {
-        Ok(Self(PhotoHashMessage::decode(body)?.sha1.into()))
+        Ok(Self(PhotoHashProto::decode(body)?.sha1.into()))
     }
 }
 
 impl AccountData for PhotoHash {
     const KIND: &'static str = KIND;
 
-    fn read(records: &[Datum]) -> Result<Option<Self>, StoreError> {
+    fn read(records: &[AccountRecord]) -> Result<Option<Self>, StoreError> {
         let hash = records.first().map(|datum| Self::from_record(&datum.value));
         hash.transpose()
     }
 }
 
 /// Builds the write that stores the photo hash, or removes it for `None`.
-pub(crate) fn write(photo: Option<&PhotoHash>) -> DataWrite {
+pub(crate) fn write(photo: Option<&PhotoHash>) -> RecordWrite {
     let (kind, name) = (KIND, String::new());
     match photo {
-        None => DataWrite::Remove { kind, name },
-        Some(hash) => DataWrite::Put {
+        None => RecordWrite::Remove { kind, name },
+        Some(hash) => RecordWrite::Put {
             kind,
             name,
             value: hash.to_record(),
@@ -114,38 +115,38 @@ pub(crate) fn write(photo: Option<&PhotoHash>) -> DataWrite {
     }
 }
 
-// === impl VCardAvatar ===
+// === impl VCardAvatarFeature ===
 
-impl Feature for VCardAvatar {
-    fn spec(&self) -> Spec {
-        Spec {
+impl Feature for VCardAvatarFeature {
+    fn spec(&self) -> FeatureSpec {
+        FeatureSpec {
             name: "vcard_avatar",
             source: file!(),
-            standards: &[Standard {
+            standards: &[SupportedStandard {
                 document: "XEP-0153",
                 title: "vCard-Based Avatars",
                 version: "1.1.1",
-                status: Status::Complete,
+                status: SupportStatus::Complete,
                 note: "The server adds the hash to the presence of the account's clients, starting with their next presence.",
             }],
-            ..Spec::EMPTY
+            ..FeatureSpec::EMPTY
         }
     }
 
-    fn install(self: Box<Self>, registry: &mut Registry) {
+    fn install(self: Box<Self>, registry: &mut FeatureRegistry) {
         registry.account_data::<PhotoHash>();
         registry.filter(*self);
     }
 }
 
-// === impl VCardAvatar ===
+// === impl VCardAvatarFeature ===
 
-impl StanzaFilter for VCardAvatar {
+impl StanzaFilter for VCardAvatarFeature {
     /// Adds the hash to available presence, broadcast or directed, unless the client advertises no image. A
     /// different hash is stale and is replaced. XEP-0398 §4 has the same rules.
-    fn outbound(&self, stanza: &mut Stanza, account: AccountView<'_>) -> Verdict {
-        if stanza.kind == Kind::Presence(PresenceType::Available)
-            && let Some(PhotoHash(hash)) = account.kept.get()
+    fn outbound(&self, stanza: &mut Stanza, account: AccountView<'_>) -> FilterVerdict {
+        if stanza.kind == StanzaType::Presence(PresenceType::Available)
+            && let Some(PhotoHash(hash)) = account.feature_state.get()
         {
             match advertised_avatar(stanza) {
                 AdvertisedAvatar::NoImage => {}
@@ -157,7 +158,7 @@ impl StanzaFilter for VCardAvatar {
                 }
             }
         }
-        Verdict::Pass
+        FilterVerdict::Pass
     }
 }
 
@@ -175,7 +176,7 @@ fn advertised_avatar(presence: &Stanza) -> AdvertisedAvatar {
 
 #[cfg(test)]
 mod tests {
-    use rookery_extension::Relation;
+    use rookery_extension::SenderRelation;
 
     use super::*;
     use crate::fixture::TestHost;
@@ -188,7 +189,7 @@ mod tests {
     fn with_photo() -> TestHost {
         let fixture = TestHost::new();
         assert_eq!(
-            fixture.set_on_account(WITH_PHOTO, Relation::Own),
+            fixture.set_on_account(WITH_PHOTO, SenderRelation::Own),
             Some(Ok(None))
         );
         fixture
@@ -198,7 +199,7 @@ mod tests {
     fn sent(fixture: &TestHost, to: &str, inside: &str) -> Vec<AdvertisedAvatar> {
         let xml = format!("<presence{to} from='juliet@montague.lit/balcony'>{inside}</presence>");
         let (verdict, presence) = fixture.outbound(&xml);
-        assert_eq!(verdict, Verdict::Pass);
+        assert_eq!(verdict, FilterVerdict::Pass);
         let updates = presence.names().iter().filter(|name| name.is("x", UPDATE));
         updates.map(|_| advertised_avatar(&presence)).collect()
     }
@@ -254,8 +255,8 @@ mod tests {
             "<vCard xmlns='vcard-temp'><PHOTO><BINVAL>!</BINVAL></PHOTO></vCard>",
             "<vCard xmlns='vcard-temp'><PHOTO><EXTVAL>http://a.lit/b</EXTVAL></PHOTO></vCard>",
         ] {
-            fixture.set_on_account(WITH_PHOTO, Relation::Own);
-            fixture.set_on_account(vcard, Relation::Own);
+            fixture.set_on_account(WITH_PHOTO, SenderRelation::Own);
+            fixture.set_on_account(vcard, SenderRelation::Own);
             assert_eq!(sent(&fixture, "", ""), [], "{vcard}");
         }
     }

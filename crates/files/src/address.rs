@@ -28,16 +28,16 @@ pub(crate) const NEVER_EXPIRES: u64 = (1 << (8 * EXPIRY_BYTES)) - 1;
 
 /// The cluster-wide key that signs upload URLs and hides their owners.
 #[derive(Clone)]
-pub(crate) struct Secret(Arc<[u8]>);
+pub(crate) struct UploadSecret(Arc<[u8]>);
 
 /// Keyed hash of an account, which names the folder of its files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct OwnerId([u8; 16]);
+pub(crate) struct FileOwnerId([u8; 16]);
 
 /// Identifies a stored file: owner, random id and expiry time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct FileLocation {
-    pub(crate) owner: OwnerId,
+    pub(crate) owner: FileOwnerId,
     random: [u8; 16],
     /// Expiry time, in seconds since the Unix epoch.
     pub(crate) expires: u64,
@@ -45,7 +45,7 @@ pub(crate) struct FileLocation {
 
 /// The signed query parameters of a PUT URL.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Claims {
+pub struct SignedUploadParams {
     /// Size of the file in bytes.
     pub size: u64,
     /// When the upload slot expires, in seconds since the Unix epoch.
@@ -56,9 +56,9 @@ pub struct Claims {
     pub signature: String,
 }
 
-// === impl Secret ===
+// === impl UploadSecret ===
 
-impl Secret {
+impl UploadSecret {
     pub(crate) fn new(secret: &[u8]) -> Self {
         Self(secret.into())
     }
@@ -73,27 +73,27 @@ impl Secret {
         Some(hash)
     }
 
-    fn half(&self, parts: &[&[u8]]) -> [u8; 16] {
+    fn truncated_hash(&self, parts: &[&[u8]]) -> [u8; 16] {
         let hash = self.hash(parts).map(|hash| hash.finalize().into_bytes());
         let half = hash.and_then(|hash| hash.first_chunk().copied());
         half.unwrap_or_default()
     }
 
     /// The owner id of an account.
-    pub(crate) fn owner(&self, account: &BareJid) -> OwnerId {
-        OwnerId(self.half(&[b"owner", account.as_str().as_bytes()]))
+    pub(crate) fn owner(&self, account: &BareJid) -> FileOwnerId {
+        FileOwnerId(self.truncated_hash(&[b"owner", account.as_str().as_bytes()]))
     }
 }
 
-impl fmt::Debug for Secret {
+impl fmt::Debug for UploadSecret {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Secret")
     }
 }
 
-// === impl OwnerId ===
+// === impl FileOwnerId ===
 
-impl OwnerId {
+impl FileOwnerId {
     /// The name of the folder that holds this owner's files.
     pub(crate) fn folder(self) -> String {
         HEXLOWER.encode(&self.0)
@@ -104,7 +104,7 @@ impl OwnerId {
 
 impl FileLocation {
     /// Generates a location that cannot be guessed.
-    pub(crate) fn new(owner: OwnerId, expires: u64) -> Result<Self, getrandom::Error> {
+    pub(crate) fn new(owner: FileOwnerId, expires: u64) -> Result<Self, getrandom::Error> {
         let mut random = [0; 16];
         getrandom::fill(&mut random)?;
         Ok(Self {
@@ -115,7 +115,7 @@ impl FileLocation {
     }
 
     /// Parses a file name in the owner's folder; `None` if it is not the name of an upload.
-    pub(crate) fn named(owner: OwnerId, file: &str) -> Option<Self> {
+    pub(crate) fn from_file_name(owner: FileOwnerId, file: &str) -> Option<Self> {
         let (expires, random) = file.split_once('-')?;
         let place = Self {
             owner,
@@ -126,7 +126,7 @@ impl FileLocation {
     }
 
     /// Encodes the location as the token in a URL.
-    pub(crate) fn token(&self, secret: &Secret) -> String {
+    pub(crate) fn token(&self, secret: &UploadSecret) -> String {
         let owner = self.masked(self.owner.0, secret);
         let expires = self.expires.to_be_bytes();
         let expires = expires.get(8 - EXPIRY_BYTES..).unwrap_or_default();
@@ -134,25 +134,25 @@ impl FileLocation {
     }
 
     /// Decodes a URL token; `None` if it is malformed.
-    pub(crate) fn read(token: &str, secret: &Secret) -> Option<Self> {
+    pub(crate) fn from_token(token: &str, secret: &UploadSecret) -> Option<Self> {
         let bytes = BASE64URL_NOPAD.decode(token.as_bytes()).ok()?;
         let (random, rest) = bytes.split_first_chunk::<16>()?;
         let (owner, rest) = rest.split_first_chunk::<16>()?;
         let rest: [u8; EXPIRY_BYTES] = rest.try_into().ok()?;
         let expires = rest.iter().fold(0, |sum, byte| sum << 8 | u64::from(*byte));
         let mut place = Self {
-            owner: OwnerId(*owner),
+            owner: FileOwnerId(*owner),
             random: *random,
             expires,
         };
-        place.owner = OwnerId(place.masked(*owner, secret));
+        place.owner = FileOwnerId(place.masked(*owner, secret));
         Some(place)
     }
 
     /// XORs the owner id with a mask that is specific to this file, so that URLs do not reveal their owner. Applying
     /// it twice restores the id.
-    fn masked(&self, owner: [u8; 16], secret: &Secret) -> [u8; 16] {
-        let mask = secret.half(&[b"mask", &self.random, &self.expires.to_be_bytes()]);
+    fn masked(&self, owner: [u8; 16], secret: &UploadSecret) -> [u8; 16] {
+        let mask = secret.truncated_hash(&[b"mask", &self.random, &self.expires.to_be_bytes()]);
         std::array::from_fn(|at| {
             owner.get(at).copied().unwrap_or(0) ^ mask.get(at).copied().unwrap_or(0)
         })
@@ -184,11 +184,11 @@ pub(crate) fn is_id(name: &str) -> bool {
         .is_ok_and(|bytes| bytes.len() == 16)
 }
 
-// === impl Claims ===
+// === impl SignedUploadParams ===
 
-impl Claims {
+impl SignedUploadParams {
     /// Signs the claims for the file with this token.
-    pub(crate) fn sign(mut self, token: &str, secret: &Secret) -> Self {
+    pub(crate) fn sign(mut self, token: &str, secret: &UploadSecret) -> Self {
         let hash = self.hash(token, secret);
         let hash = hash
             .map(|hash| hash.finalize().into_bytes())
@@ -198,14 +198,14 @@ impl Claims {
     }
 
     /// Verifies the signature for the file with this token.
-    pub(crate) fn verify(&self, token: &str, secret: &Secret) -> bool {
+    pub(crate) fn verify(&self, token: &str, secret: &UploadSecret) -> bool {
         let signature = BASE64URL_NOPAD.decode(self.signature.as_bytes());
         let hash = self.hash(token, secret);
         let verified = hash.zip(signature.ok());
         verified.is_some_and(|(hash, signature)| hash.verify_slice(&signature).is_ok())
     }
 
-    fn hash(&self, token: &str, secret: &Secret) -> Option<Hmac<Sha256>> {
+    fn hash(&self, token: &str, secret: &UploadSecret) -> Option<Hmac<Sha256>> {
         let (size, until) = (self.size.to_be_bytes(), self.until.to_be_bytes());
         secret.hash(&[
             b"put",
@@ -252,11 +252,11 @@ pub fn name_in_url(name: &str) -> String {
 mod tests {
     use super::*;
 
-    fn secret() -> Secret {
-        Secret::new(b"what only the server knows")
+    fn secret() -> UploadSecret {
+        UploadSecret::new(b"what only the server knows")
     }
 
-    fn owner(jid: &str) -> OwnerId {
+    fn owner(jid: &str) -> FileOwnerId {
         secret().owner(&BareJid::parse(jid).unwrap())
     }
 
@@ -266,7 +266,7 @@ mod tests {
         let places = [(); 2].map(|()| FileLocation::new(romeo, 1_800_000_000).unwrap());
         let tokens = places.map(|place| place.token(&secret()));
         for (place, token) in places.iter().zip(&tokens) {
-            assert_eq!(FileLocation::read(token, &secret()), Some(*place));
+            assert_eq!(FileLocation::from_token(token, &secret()), Some(*place));
         }
         let masked =
             |token: &String| BASE64URL_NOPAD.decode(token.as_bytes()).unwrap()[16..32].to_vec();
@@ -281,13 +281,13 @@ mod tests {
     #[test]
     fn invalid_url_tokens_are_rejected() {
         for token in ["", "../../etc/passwd", "AAAA", &"A".repeat(200)] {
-            assert_eq!(FileLocation::read(token, &secret()), None, "{token}");
+            assert_eq!(FileLocation::from_token(token, &secret()), None, "{token}");
         }
     }
 
     #[test]
     fn tampered_upload_claims_fail_verification() {
-        let claims = Claims {
+        let claims = SignedUploadParams {
             size: 10,
             until: 1_700_000_300,
             content_type: "image/png".to_owned(),
@@ -296,15 +296,15 @@ mod tests {
         let signed = claims.sign("token", &secret());
         assert!(signed.verify("token", &secret()));
         assert!(!signed.verify("another", &secret()));
-        let larger = Claims {
+        let larger = SignedUploadParams {
             size: 11,
             ..signed.clone()
         };
-        let later = Claims {
+        let later = SignedUploadParams {
             until: u64::MAX,
             ..signed.clone()
         };
-        let other = Claims {
+        let other = SignedUploadParams {
             content_type: "text/html".to_owned(),
             ..signed
         };

@@ -6,29 +6,29 @@ use async_trait::async_trait;
 use futures_util::{StreamExt, TryStreamExt};
 use rookery_stanza::BareJid;
 use rookery_storage::StoreError;
-use rookery_storage::backup::{CopyFiles, FileCopy};
+use rookery_storage::backup::{UploadBackupStore, UploadedFileBackup};
 
 use crate::address::FileLocation;
-use crate::file_store::{ByteRange, PutError};
-use crate::files::Files;
+use crate::file_store::{ByteRange, FileTransferError};
+use crate::files::UploadManager;
 
 fn unavailable(error: impl Display) -> StoreError {
     StoreError::Unavailable(format!("uploads: {error}"))
 }
 
-// === impl Files ===
+// === impl UploadManager ===
 
-impl Files {
-    fn place(&self, account: &BareJid, name: &str) -> Result<FileLocation, StoreError> {
-        let place = FileLocation::named(self.secret.owner(account), name);
+impl UploadManager {
+    fn location(&self, account: &BareJid, name: &str) -> Result<FileLocation, StoreError> {
+        let place = FileLocation::from_file_name(self.secret.owner(account), name);
         place.ok_or_else(|| StoreError::Corrupt(format!("{name:?} is not the name of an upload")))
     }
 }
 
 #[async_trait]
-impl CopyFiles for Files {
+impl UploadBackupStore for UploadManager {
     async fn list(&self, account: &BareJid) -> Result<Vec<String>, StoreError> {
-        let places = self.file_store.places(self.secret.owner(account)).await;
+        let places = self.file_store.locations(self.secret.owner(account)).await;
         let (places, now) = (places.map_err(unavailable)?, self.now());
         Ok(places
             .iter()
@@ -41,12 +41,12 @@ impl CopyFiles for Files {
         &self,
         account: &BareJid,
         name: &str,
-    ) -> Result<Option<FileCopy<'static>>, StoreError> {
+    ) -> Result<Option<UploadedFileBackup<'static>>, StoreError> {
         let found = self
             .file_store
-            .get(&self.place(account, name)?, ByteRange::Whole)
+            .get(&self.location(account, name)?, ByteRange::Whole)
             .await;
-        Ok(found.map_err(unavailable)?.map(|found| FileCopy {
+        Ok(found.map_err(unavailable)?.map(|found| UploadedFileBackup {
             size: found.size,
             bytes: found.bytes.map_err(unavailable).boxed(),
         }))
@@ -56,15 +56,15 @@ impl CopyFiles for Files {
         &self,
         account: &BareJid,
         name: &str,
-        file: FileCopy<'_>,
+        file: UploadedFileBackup<'_>,
     ) -> Result<bool, StoreError> {
-        let place = self.place(account, name)?;
+        let place = self.location(account, name)?;
         if place.expires <= self.now() {
             return Ok(false);
         }
         match self.file_store.put(&place, file.size, file.bytes).await {
             Ok(()) => Ok(true),
-            Err(PutError::Exists) => Ok(false),
+            Err(FileTransferError::Exists) => Ok(false),
             Err(error) => Err(unavailable(error)),
         }
     }
@@ -72,7 +72,7 @@ impl CopyFiles for Files {
     async fn remove(&self, account: &BareJid, name: &str) -> Result<(), StoreError> {
         let removed = self
             .file_store
-            .remove_one(&self.place(account, name)?)
+            .remove_one(&self.location(account, name)?)
             .await;
         removed.map_err(unavailable)
     }

@@ -5,8 +5,8 @@ use std::time::Duration;
 use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Key};
 use object_store::{ClientConfigKey, RetryConfig};
 
-use crate::config::Bucket;
-use crate::file_store::OpenError;
+use crate::config::S3BucketConfig;
+use crate::file_store::FileStoreOpenError;
 
 /// The sets of `AWS_*` variables that each provide credentials: an access key, a web identity (IRSA), an ECS task
 /// role, and EKS Pod Identity.
@@ -25,7 +25,7 @@ const IDENTITIES: [&[Key]; 4] = [
 
 /// Builds an S3 client with the configured access key, or else with credentials from the `AWS_*` environment
 /// variables.
-pub(crate) fn client(bucket: &Bucket) -> Result<AmazonS3, OpenError> {
+pub(crate) fn client(bucket: &S3BucketConfig) -> Result<AmazonS3, FileStoreOpenError> {
     let builder = if bucket.key.is_empty() {
         with_identity(AmazonS3Builder::from_env())?
     } else {
@@ -54,15 +54,15 @@ pub(crate) fn client(bucket: &Bucket) -> Result<AmazonS3, OpenError> {
         builder = builder.with_config(Key::S3Endpoint, endpoint);
         builder = builder.with_allow_http(endpoint.starts_with("http://"));
     }
-    builder.build().map_err(OpenError::Bucket)
+    builder.build().map_err(FileStoreOpenError::Bucket)
 }
 
-fn with_identity(builder: AmazonS3Builder) -> Result<AmazonS3Builder, OpenError> {
+fn with_identity(builder: AmazonS3Builder) -> Result<AmazonS3Builder, FileStoreOpenError> {
     let is_set = |key: &Key| builder.get_config_value(key).is_some();
     if IDENTITIES.iter().any(|keys| keys.iter().all(is_set)) {
         return Ok(builder);
     }
-    Err(OpenError::NoCredentials)
+    Err(FileStoreOpenError::NoCredentials)
 }
 
 #[cfg(test)]

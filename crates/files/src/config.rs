@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 /// publicly reachable: set `listener.http.tls_address` or `listener.http.url`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-pub struct Config {
+pub struct UploadsConfig {
     /// Whether users can upload files.
     pub enabled: bool,
     /// Directory for uploaded files. The default is `uploads` in `data_dir`; with the default, a cluster node accepts
@@ -29,13 +29,13 @@ pub struct Config {
     #[schemars(extend("x-reload" = true))]
     pub max_age_days: u32,
     /// An S3 bucket to use instead of a directory.
-    pub bucket: Bucket,
+    pub bucket: S3BucketConfig,
 }
 
 /// `[uploads.bucket]`: an S3-compatible bucket to use instead of a directory. All nodes of a cluster can share it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-pub struct Bucket {
+pub struct S3BucketConfig {
     /// Bucket name. If empty, files are stored in a directory.
     pub name: String,
     /// Prefix of all object names.
@@ -54,16 +54,16 @@ pub struct Bucket {
 /// An invalid `[uploads]` setting.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("uploads.{key} {text}")]
-pub struct ConfigError {
+pub struct UploadsConfigError {
     /// The name of the invalid setting, without the `uploads.` prefix.
     pub key: &'static str,
     /// What is wrong with the setting's value.
     pub text: &'static str,
 }
 
-// === impl Config ===
+// === impl UploadsConfig ===
 
-impl Default for Config {
+impl Default for UploadsConfig {
     fn default() -> Self {
         Self {
             enabled: true,
@@ -73,18 +73,18 @@ impl Default for Config {
             bytes_per_account: 1 << 30,
             bytes_per_day: 500 << 20,
             max_age_days: 90,
-            bucket: Bucket::default(),
+            bucket: S3BucketConfig::default(),
         }
     }
 }
 
-impl Config {
+impl UploadsConfig {
     /// Checks the constraints that the types cannot express.
     ///
     /// # Errors
     /// The first setting that cannot be used.
-    pub fn validate(&self, is_cluster: bool) -> Result<(), ConfigError> {
-        let wrong = |key, text| Err(ConfigError { key, text });
+    pub fn validate(&self, is_cluster: bool) -> Result<(), UploadsConfigError> {
+        let wrong = |key, text| Err(UploadsConfigError { key, text });
         let has_bucket = !self.bucket.name.is_empty();
         if self.max_file_bytes == 0 {
             return wrong(
@@ -128,9 +128,9 @@ mod tests {
 
     #[test]
     fn cluster_requires_the_directory_to_be_marked_shared() {
-        let mut config = Config {
+        let mut config = UploadsConfig {
             directory: Some(PathBuf::from("files")),
-            ..Config::default()
+            ..UploadsConfig::default()
         };
         assert_eq!(config.validate(false), Ok(()));
         assert_eq!(config.validate(true).unwrap_err().key, "directory");
@@ -140,7 +140,7 @@ mod tests {
 
     #[test]
     fn bucket_needs_both_key_and_secret_or_neither_and_excludes_a_directory() {
-        let mut config = Config::default();
+        let mut config = UploadsConfig::default();
         config.bucket.name = "chat".to_owned();
         assert_eq!(config.validate(false), Ok(()));
         config.bucket.key = "k".to_owned();

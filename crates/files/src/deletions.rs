@@ -15,7 +15,7 @@ const MAX_PENDING: usize = 10_000;
 
 /// A pending removal of all files of one deleted account.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Deletion {
+pub(crate) struct AccountFilesDeletion {
     /// The account's folder.
     pub(crate) folder: String,
     /// When the account's last slot expires, in seconds since the Unix epoch.
@@ -23,15 +23,15 @@ pub(crate) struct Deletion {
 }
 
 #[derive(Clone, Debug)]
-pub(crate) struct PendingDeletions {
+pub(crate) struct FileDeletionQueue {
     pub(crate) directory: PathBuf,
 }
 
-// === impl PendingDeletions ===
+// === impl FileDeletionQueue ===
 
-impl PendingDeletions {
+impl FileDeletionQueue {
     /// Adds a deletion to the queue, and syncs it to disk.
-    pub(crate) async fn add(&self, deletion: &Deletion) -> io::Result<()> {
+    pub(crate) async fn add(&self, deletion: &AccountFilesDeletion) -> io::Result<()> {
         if self.list().await?.len() >= MAX_PENDING {
             return Err(io::Error::other("too many file deletions are pending"));
         }
@@ -45,11 +45,11 @@ impl PendingDeletions {
         Ok(())
     }
 
-    pub(crate) async fn remove(&self, deletion: &Deletion) -> io::Result<()> {
+    pub(crate) async fn remove(&self, deletion: &AccountFilesDeletion) -> io::Result<()> {
         fs::remove_file(self.path(deletion)).await
     }
 
-    pub(crate) async fn list(&self) -> io::Result<Vec<Deletion>> {
+    pub(crate) async fn list(&self) -> io::Result<Vec<AccountFilesDeletion>> {
         let mut entries = match fs::read_dir(&self.directory).await {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
             entries => entries?,
@@ -61,14 +61,14 @@ impl PendingDeletions {
         Ok(deletions)
     }
 
-    fn path(&self, Deletion { folder, until }: &Deletion) -> PathBuf {
+    fn path(&self, AccountFilesDeletion { folder, until }: &AccountFilesDeletion) -> PathBuf {
         self.directory.join(format!("v1.{folder}.{until}"))
     }
 }
 
-fn parse(name: &str) -> Option<Deletion> {
+fn parse(name: &str) -> Option<AccountFilesDeletion> {
     let (folder, until) = name.strip_prefix("v1.")?.split_once('.')?;
-    Some(Deletion {
+    Some(AccountFilesDeletion {
         folder: is_id(folder).then(|| folder.to_owned())?,
         until: until.parse().ok()?,
     })

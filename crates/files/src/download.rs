@@ -17,17 +17,17 @@ use crate::file_store::{OpenedFile, store_error, with_timeout};
 /// Size of one read from a file on disk.
 const READ_BYTES: usize = 256 << 10;
 
-type Body = BoxStream<'static, Result<Bytes, Error>>;
+type DownloadBody = BoxStream<'static, Result<Bytes, Error>>;
 
 /// A download that resumes after an error, provided that the last request made progress.
 ///
 /// S3 services close connections that a slow reader leaves idle, and `object_store` itself resumes only early in a
 /// download.
-struct Download {
+struct ResumableDownload {
     store: Arc<dyn ObjectStore>,
     path: Path,
     remaining: Range<u64>,
-    body: Body,
+    body: DownloadBody,
     has_progressed: bool,
 }
 
@@ -37,14 +37,14 @@ pub(crate) async fn open(
     range: Option<GetRange>,
 ) -> Result<OpenedFile, Error> {
     let mut found = request(&**store, path, range).await?;
-    let download = Download {
+    let download = ResumableDownload {
         store: Arc::clone(store),
         path: path.clone(),
         remaining: found.range.clone(),
         body: found.bytes,
         has_progressed: false,
     };
-    found.bytes = stream::try_unfold(download, Download::next).boxed();
+    found.bytes = stream::try_unfold(download, ResumableDownload::next).boxed();
     Ok(found)
 }
 
@@ -70,7 +70,7 @@ async fn request(
     })
 }
 
-async fn read(file: std::fs::File, range: &Range<u64>) -> Result<Body, Error> {
+async fn read(file: std::fs::File, range: &Range<u64>) -> Result<DownloadBody, Error> {
     let mut file = tokio::fs::File::from_std(file);
     let start = file.seek(SeekFrom::Start(range.start)).await;
     start.map_err(store_error)?;
@@ -78,9 +78,9 @@ async fn read(file: std::fs::File, range: &Range<u64>) -> Result<Body, Error> {
     Ok(part.map_err(store_error).boxed())
 }
 
-// === impl Download ===
+// === impl ResumableDownload ===
 
-impl Download {
+impl ResumableDownload {
     async fn next(mut self) -> Result<Option<(Bytes, Self)>, Error> {
         while !self.remaining.is_empty() {
             match self.body.try_next().await {
@@ -124,14 +124,14 @@ mod tests {
         let (store, path) = (InMemory::new(), Path::from("file"));
         store.put(&path, "0123456789".into()).await?;
         let reset = store_error(io::ErrorKind::ConnectionReset.into());
-        let download = Download {
+        let download = ResumableDownload {
             store: Arc::new(store),
             path,
             remaining: 2..8,
             body: stream::iter([Ok(received.into()), Err(reset)]).boxed(),
             has_progressed: false,
         };
-        stream::try_unfold(download, Download::next)
+        stream::try_unfold(download, ResumableDownload::next)
             .try_collect()
             .await
     }

@@ -16,9 +16,9 @@ use object_store::prefix::PrefixStore;
 use object_store::{GetRange, ObjectMeta, ObjectStore, ObjectStoreExt};
 use tokio::io::AsyncWriteExt;
 
-use crate::address::{DELETED, FileLocation, OwnerId, expiry, is_id};
-use crate::config::Bucket;
-use crate::deletions::Deletion;
+use crate::address::{DELETED, FileLocation, FileOwnerId, expiry, is_id};
+use crate::config::S3BucketConfig;
+use crate::deletions::AccountFilesDeletion;
 use crate::download;
 
 /// Bytes buffered before a write: the minimum part size of an S3 multipart upload.
@@ -47,7 +47,7 @@ pub(crate) struct FileStore {
 
 /// Why the configured file storage cannot be used.
 #[derive(Debug, thiserror::Error)]
-pub enum OpenError {
+pub enum FileStoreOpenError {
     /// The directory cannot be used.
     #[error("uploads.directory: {} cannot be created or used: {source}; choose a directory that this user can write", path.display())]
     Directory {
@@ -70,7 +70,7 @@ pub enum OpenError {
 
 /// Why an upload or download failed.
 #[derive(Debug, thiserror::Error)]
-pub enum PutError {
+pub enum FileTransferError {
     /// The URL is invalid, has expired, or does not match its signature.
     #[error("the upload URL is invalid or has expired")]
     NotAllowed,
@@ -127,12 +127,12 @@ pub struct OpenedFile {
 
 /// An account's storage usage.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Usage {
+pub(crate) struct UploadQuotaUsage {
     pub(crate) bytes: u64,
     /// Bytes uploaded in the last 24 hours.
-    pub(crate) today: u64,
+    pub(crate) bytes_last_day: u64,
     /// Time of the oldest upload in the last 24 hours, in seconds since the Unix epoch.
-    pub(crate) since: Option<u64>,
+    pub(crate) oldest_upload_last_day: Option<u64>,
     /// Set if an account of this name was deleted. Upload slots that expire by this time were issued to the deleted
     /// account, and are refused.
     pub(crate) deleted: Option<u64>,
@@ -141,8 +141,8 @@ pub(crate) struct Usage {
 // === impl FileStore ===
 
 impl FileStore {
-    pub(crate) fn in_directory(path: &FilePath) -> Result<Self, OpenError> {
-        let unusable = |source| OpenError::Directory {
+    pub(crate) fn in_directory(path: &FilePath) -> Result<Self, FileStoreOpenError> {
+        let unusable = |source| FileStoreOpenError::Directory {
             path: path.to_owned(),
             source,
         };
@@ -156,7 +156,7 @@ impl FileStore {
         })
     }
 
-    pub(crate) fn in_bucket(bucket: &Bucket) -> Result<Self, OpenError> {
+    pub(crate) fn in_bucket(bucket: &S3BucketConfig) -> Result<Self, FileStoreOpenError> {
         let store = crate::bucket::client(bucket)?;
         let prefix = Path::from(bucket.prefix.as_str());
         Ok(Self {
@@ -171,10 +171,10 @@ impl FileStore {
         place: &FileLocation,
         size: u64,
         mut bytes: impl Stream<Item = Result<Bytes, E>> + Unpin,
-    ) -> Result<(), PutError> {
+    ) -> Result<(), FileTransferError> {
         let path = path(place);
         if with_timeout(self.store.head(&path)).await.is_ok() {
-            return Err(PutError::Exists);
+            return Err(FileTransferError::Exists);
         }
         let writer = BufWriter::with_capacity(Arc::clone(&self.store), path, MULTIPART_BYTES);
         let mut writer = writer.with_max_concurrency(CONCURRENT_PARTS);
@@ -184,14 +184,14 @@ impl FileStore {
                 Some(Ok(piece)) => {
                     taken += piece.len() as u64;
                     if taken > size {
-                        break Err(PutError::Length);
+                        break Err(FileTransferError::Length);
                     }
                     if let Err(error) = writer.put(piece).await {
                         break Err(error.into());
                     }
                 }
                 None if taken == size => break Ok(()),
-                None | Some(Err(_)) => break Err(PutError::Length),
+                None | Some(Err(_)) => break Err(FileTransferError::Length),
             }
         };
         if outcome.is_err() {
@@ -207,7 +207,7 @@ impl FileStore {
         &self,
         place: &FileLocation,
         part: ByteRange,
-    ) -> Result<Option<OpenedFile>, PutError> {
+    ) -> Result<Option<OpenedFile>, FileTransferError> {
         let range = match part {
             ByteRange::Whole => None,
             ByteRange::Between(first, last) => {
@@ -219,7 +219,7 @@ impl FileStore {
         let path = path(place);
         let error = match download::open(&self.store, &path, range).await {
             Ok(found) if part.starts_within(found.size) => return Ok(Some(found)),
-            Ok(OpenedFile { size, .. }) => return Err(PutError::OutOfRange { size }),
+            Ok(OpenedFile { size, .. }) => return Err(FileTransferError::OutOfRange { size }),
             Err(object_store::Error::NotFound { .. }) => return Ok(None),
             Err(error) if part == ByteRange::Whole => return Err(error.into()),
             Err(error) => error,
@@ -228,7 +228,7 @@ impl FileStore {
         // from a storage failure.
         match with_timeout(self.store.head(&path)).await {
             Ok(file) if !part.starts_within(file.size) => {
-                Err(PutError::OutOfRange { size: file.size })
+                Err(FileTransferError::OutOfRange { size: file.size })
             }
             _ => Err(error.into()),
         }
@@ -237,13 +237,13 @@ impl FileStore {
     /// Sums an account's usage at `now`, in seconds since the Unix epoch.
     pub(crate) async fn usage(
         &self,
-        owner: OwnerId,
+        owner: FileOwnerId,
         now: u64,
-    ) -> Result<Usage, object_store::Error> {
+    ) -> Result<UploadQuotaUsage, object_store::Error> {
         let folder = Path::from(owner.folder());
         let files = self.store.list(Some(&folder));
         let day = now.saturating_sub(24 * 60 * 60);
-        let count = |mut usage: Usage, file: ObjectMeta| async move {
+        let count = |mut usage: UploadQuotaUsage, file: ObjectMeta| async move {
             let name = file.location.filename().unwrap_or_default();
             if name.ends_with(DELETED) {
                 usage.deleted = usage.deleted.max(expiry(file.location.as_ref()));
@@ -252,28 +252,36 @@ impl FileStore {
             usage.bytes += file.size;
             let sent = u64::try_from(file.last_modified.timestamp()).unwrap_or_default();
             if sent > day {
-                usage.today += file.size;
-                usage.since = Some(usage.since.map_or(sent, |since| since.min(sent)));
+                usage.bytes_last_day += file.size;
+                usage.oldest_upload_last_day = Some(
+                    usage
+                        .oldest_upload_last_day
+                        .map_or(sent, |since| since.min(sent)),
+                );
             }
             Ok(usage)
         };
-        with_timeout(files.try_fold(Usage::default(), count)).await
+        with_timeout(files.try_fold(UploadQuotaUsage::default(), count)).await
     }
 
     /// The uploads of an account.
-    pub(crate) async fn places(
+    pub(crate) async fn locations(
         &self,
-        owner: OwnerId,
+        owner: FileOwnerId,
     ) -> Result<Vec<FileLocation>, object_store::Error> {
         let files = self.store.list(Some(&Path::from(owner.folder())));
         let files: Vec<ObjectMeta> = with_timeout(files.try_collect()).await?;
-        let place = |file: &ObjectMeta| FileLocation::named(owner, file.location.filename()?);
+        let place =
+            |file: &ObjectMeta| FileLocation::from_file_name(owner, file.location.filename()?);
         Ok(files.iter().filter_map(place).collect())
     }
 
     /// Invalidates the slots of a deleted account and removes its files.
-    pub(crate) async fn forget(&self, deletion: &Deletion) -> Result<(), object_store::Error> {
-        let Deletion { folder, until } = deletion;
+    pub(crate) async fn delete_account_files(
+        &self,
+        deletion: &AccountFilesDeletion,
+    ) -> Result<(), object_store::Error> {
+        let AccountFilesDeletion { folder, until } = deletion;
         let note = Path::from_iter([folder.clone(), format!("{until}-{DELETED}")]);
         self.store.put(&note, Bytes::new().into()).await?;
         let until = i64::try_from(*until).unwrap_or(i64::MAX);

@@ -11,19 +11,22 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::Stream;
 use parking_lot::Mutex;
-use rookery_lifecycle::{Clock, ScopeClosed, Settings, TaskScope};
+use rookery_lifecycle::{Clock, ReloadableSettings, TaskScope, TaskSpawnError};
 use rookery_stanza::BareJid;
 use rookery_storage::{ExternalAccountData, StoreError};
-use rookery_telemetry::Registry;
+use rookery_telemetry::MetricRegistry;
 use tokio::sync::OwnedMutexGuard;
 
-use crate::address::{Claims, FileLocation, NEVER_EXPIRES, OwnerId, Secret, name_in_url};
-use crate::config::Config;
-use crate::deletions::{Deletion, PendingDeletions};
-use crate::file_store::{
-    ByteRange, FileStore, MAX_FAILED_REMOVALS, OpenError, OpenedFile, PutError, Usage, with_timeout,
+use crate::address::{
+    FileLocation, FileOwnerId, NEVER_EXPIRES, SignedUploadParams, UploadSecret, name_in_url,
 };
-use crate::metrics::{Metrics, Outcome};
+use crate::config::UploadsConfig;
+use crate::deletions::{AccountFilesDeletion, FileDeletionQueue};
+use crate::file_store::{
+    ByteRange, FileStore, FileStoreOpenError, FileTransferError, MAX_FAILED_REMOVALS, OpenedFile,
+    UploadQuotaUsage, with_timeout,
+};
+use crate::metrics::{UploadMetrics, UploadOutcome};
 
 /// Lifetime of an upload slot, in seconds (XEP-0363, "Implementation Notes").
 const SLOT_LIFETIME_SECONDS: u64 = 300;
@@ -41,28 +44,28 @@ const DAY: u64 = 24 * 60 * 60;
 
 /// Stores and serves uploaded files. Cheap to clone.
 #[derive(Clone)]
-pub struct Files {
-    config: Settings<Config>,
+pub struct UploadManager {
+    config: ReloadableSettings<UploadsConfig>,
     pub(crate) file_store: FileStore,
-    pending: PendingDeletions,
-    pub(crate) secret: Secret,
+    pending: FileDeletionQueue,
+    pub(crate) secret: UploadSecret,
     /// Per-account locks that serialise uploads.
-    turns: Arc<Mutex<HashMap<OwnerId, Arc<tokio::sync::Mutex<()>>>>>,
+    upload_locks: Arc<Mutex<HashMap<FileOwnerId, Arc<tokio::sync::Mutex<()>>>>>,
     clock: Clock,
-    metrics: Metrics,
+    metrics: UploadMetrics,
 }
 
-/// Dependencies of [`Files`].
+/// Dependencies of [`UploadManager`].
 #[derive(Debug)]
-pub struct FilesDependencies<'a> {
+pub struct UploadDependencies<'a> {
     /// The default upload directory. Pending deletions are always kept below it.
-    pub usual: PathBuf,
+    pub default_directory: PathBuf,
     /// The cluster-wide key that signs upload URLs.
     pub secret: &'a [u8],
     /// The clock for slot and file expiry.
     pub clock: Clock,
     /// Where metrics are registered.
-    pub registry: &'a Registry,
+    pub registry: &'a MetricRegistry,
 }
 
 /// A client's request for an upload slot.
@@ -89,45 +92,53 @@ pub struct SlotUrls {
 
 /// Why a slot request was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum SlotError {
+pub enum UploadSlotError {
     /// The file exceeds this maximum size in bytes.
     TooLarge(u64),
     /// The account's storage quota would be exceeded.
-    Full,
+    StorageQuotaExceeded,
     /// The daily quota would be exceeded. The account can retry at this time, in seconds since the Unix epoch.
-    Until(u64),
+    DailyQuotaExceeded(u64),
     /// The directory or bucket is unavailable.
     Unavailable,
 }
 
-// === impl Files ===
+// === impl UploadManager ===
 
-impl Files {
+impl UploadManager {
     /// Opens the configured directory or bucket.
     ///
     /// # Errors
     /// The directory or bucket cannot be used.
-    pub fn open(config: &Config, parts: FilesDependencies<'_>) -> Result<Self, OpenError> {
+    pub fn open(
+        config: &UploadsConfig,
+        parts: UploadDependencies<'_>,
+    ) -> Result<Self, FileStoreOpenError> {
         let file_store = if config.bucket.name.is_empty() {
-            FileStore::in_directory(config.directory.as_ref().unwrap_or(&parts.usual))?
+            FileStore::in_directory(
+                config
+                    .directory
+                    .as_ref()
+                    .unwrap_or(&parts.default_directory),
+            )?
         } else {
             FileStore::in_bucket(&config.bucket)?
         };
         Ok(Self {
-            config: Settings::new(config.clone()),
+            config: ReloadableSettings::new(config.clone()),
             file_store,
-            pending: PendingDeletions {
-                directory: parts.usual.join("pending-deletions"),
+            pending: FileDeletionQueue {
+                directory: parts.default_directory.join("pending-deletions"),
             },
-            secret: Secret::new(parts.secret),
-            turns: Arc::default(),
+            secret: UploadSecret::new(parts.secret),
+            upload_locks: Arc::default(),
             clock: parts.clock,
-            metrics: Metrics::register(parts.registry),
+            metrics: UploadMetrics::register(parts.registry),
         })
     }
 
     /// Applies reloaded quota and expiry settings. The storage location does not change.
-    pub fn configure(&self, config: Config) {
+    pub fn configure(&self, config: UploadsConfig) {
         self.config.set(config);
     }
 
@@ -144,14 +155,14 @@ impl Files {
         account: &BareJid,
         base: &str,
         request: SlotRequest,
-    ) -> Result<SlotUrls, SlotError> {
+    ) -> Result<SlotUrls, UploadSlotError> {
         let (most, days) = {
             let config = self.config.get();
             (config.max_file_bytes, config.max_age_days)
         };
         if request.size > most {
-            self.metrics.uploads.of(Outcome::TooLarge).increment();
-            return Err(SlotError::TooLarge(most));
+            self.metrics.uploads.of(UploadOutcome::TooLarge).increment();
+            return Err(UploadSlotError::TooLarge(most));
         }
         let (now, owner) = (self.now(), self.secret.owner(account));
         let place = match days {
@@ -161,11 +172,11 @@ impl Files {
         let expires = request.expires.unwrap_or(NEVER_EXPIRES).min(place);
         let place = FileLocation::new(owner, expires).map_err(|error| {
             tracing::error!(%error, "upload slot not created: no random bytes available");
-            SlotError::Unavailable
+            UploadSlotError::Unavailable
         })?;
         self.check_quota(&place, request.size, now).await?;
         let token = place.token(&self.secret);
-        let claims = Claims {
+        let claims = SignedUploadParams {
             size: request.size,
             until: now + SLOT_LIFETIME_SECONDS,
             content_type: request.content_type.unwrap_or_default(),
@@ -185,24 +196,24 @@ impl Files {
         place: &FileLocation,
         size: u64,
         now: u64,
-    ) -> Result<Usage, SlotError> {
+    ) -> Result<UploadQuotaUsage, UploadSlotError> {
         let usage = self
             .file_store
             .usage(place.owner, now)
             .await
             .map_err(|error| {
                 tracing::error!(%error, "cannot read an account's upload usage");
-                SlotError::Unavailable
+                UploadSlotError::Unavailable
             })?;
         let config = self.config.get();
         let refused = if usage.bytes.saturating_add(size) > config.bytes_per_account {
-            SlotError::Full
-        } else if usage.today.saturating_add(size) > config.bytes_per_day {
-            SlotError::Until(usage.since.unwrap_or(now) + DAY)
+            UploadSlotError::StorageQuotaExceeded
+        } else if usage.bytes_last_day.saturating_add(size) > config.bytes_per_day {
+            UploadSlotError::DailyQuotaExceeded(usage.oldest_upload_last_day.unwrap_or(now) + DAY)
         } else {
             return Ok(usage);
         };
-        self.metrics.uploads.of(Outcome::Quota).increment();
+        self.metrics.uploads.of(UploadOutcome::Quota).increment();
         Err(refused)
     }
 
@@ -215,66 +226,69 @@ impl Files {
     pub async fn receive<E>(
         &self,
         token: &str,
-        claims: &Claims,
+        claims: &SignedUploadParams,
         bytes: impl Stream<Item = Result<Bytes, E>> + Unpin,
-    ) -> Result<(), PutError> {
-        let received = self.take(token, claims, bytes).await;
+    ) -> Result<(), FileTransferError> {
+        let received = self.store_upload(token, claims, bytes).await;
         let outcome = match &received {
             Ok(()) => {
                 self.metrics.received.add(claims.size);
-                Outcome::Stored
+                UploadOutcome::Stored
             }
-            Err(PutError::Quota) => return received, // `check_quota` has already counted this outcome.
-            Err(PutError::Store(error)) => {
+            Err(FileTransferError::Quota) => return received, // `check_quota` has already counted this outcome.
+            Err(FileTransferError::Store(error)) => {
                 tracing::error!(%error, "cannot store an uploaded file");
-                Outcome::Failed
+                UploadOutcome::Failed
             }
-            Err(_) => Outcome::Refused,
+            Err(_) => UploadOutcome::Refused,
         };
         self.metrics.uploads.of(outcome).increment();
         received
     }
 
-    async fn take<E>(
+    async fn store_upload<E>(
         &self,
         token: &str,
-        claims: &Claims,
+        claims: &SignedUploadParams,
         bytes: impl Stream<Item = Result<Bytes, E>> + Unpin,
-    ) -> Result<(), PutError> {
+    ) -> Result<(), FileTransferError> {
         let now = self.now();
-        let place = FileLocation::read(token, &self.secret);
+        let place = FileLocation::from_token(token, &self.secret);
         let place = place.filter(|_| claims.verify(token, &self.secret) && now <= claims.until);
-        let place = place.ok_or(PutError::NotAllowed)?;
+        let place = place.ok_or(FileTransferError::NotAllowed)?;
         // Check the quota again: a client may request many slots and use them concurrently.
-        let _turn = self.turn(place.owner).await?;
+        let _turn = self.lock_uploads(place.owner).await?;
         let usage = self.check_quota(&place, claims.size, now).await;
         let usage = usage.map_err(|refusal| match refusal {
-            SlotError::Unavailable => PutError::Unavailable,
-            _ => PutError::Quota,
+            UploadSlotError::Unavailable => FileTransferError::Unavailable,
+            _ => FileTransferError::Quota,
         })?;
-        let is_for_deleted_account = |usage: Usage| usage.deleted >= Some(claims.until);
+        let is_for_deleted_account = |usage: UploadQuotaUsage| usage.deleted >= Some(claims.until);
         if is_for_deleted_account(usage) {
-            return Err(PutError::NotAllowed);
+            return Err(FileTransferError::NotAllowed);
         }
         self.file_store.put(&place, claims.size, bytes).await?;
         // The account may have been deleted meanwhile.
         if is_for_deleted_account(self.file_store.usage(place.owner, now).await?) {
             self.file_store.remove_one(&place).await?;
-            return Err(PutError::NotAllowed);
+            return Err(FileTransferError::NotAllowed);
         }
         Ok(())
     }
 
     /// Waits for the account's other uploads. One upload at a time keeps the quota exact and bounds memory.
-    async fn turn(&self, owner: OwnerId) -> Result<OwnedMutexGuard<()>, PutError> {
+    async fn lock_uploads(
+        &self,
+        owner: FileOwnerId,
+    ) -> Result<OwnedMutexGuard<()>, FileTransferError> {
         let turn = {
-            let mut turns = self.turns.lock();
+            let mut turns = self.upload_locks.lock();
             turns.retain(|_, turn| Arc::strong_count(turn) > 1);
             Arc::clone(turns.entry(owner).or_default())
         };
         // Each upload holds one reference to the lock, and the map holds one more.
         if Arc::strong_count(&turn) > MAX_UPLOADS_PER_ACCOUNT + 1 {
-            return Err(PutError::Busy);
+            return Err(FileTransferError::Busy);
         }
         Ok(turn.lock_owned().await)
     }
@@ -283,8 +297,12 @@ impl Files {
     ///
     /// # Errors
     /// The range is outside the file, or the directory or bucket failed.
-    pub async fn find(&self, token: &str, part: ByteRange) -> Result<Option<OpenedFile>, PutError> {
-        let place = FileLocation::read(token, &self.secret);
+    pub async fn find(
+        &self,
+        token: &str,
+        part: ByteRange,
+    ) -> Result<Option<OpenedFile>, FileTransferError> {
+        let place = FileLocation::from_token(token, &self.secret);
         let Some(place) = place.filter(|place| place.expires > self.now()) else {
             return Ok(None);
         };
@@ -301,7 +319,7 @@ impl Files {
         gauge.set(i64::try_from(deletions.len()).unwrap_or(i64::MAX));
         let mut failures = Vec::new();
         for deletion in &deletions {
-            match self.file_store.forget(deletion).await {
+            match self.file_store.delete_account_files(deletion).await {
                 Ok(()) => {
                     self.pending.remove(deletion).await?;
                     gauge.add(-1);
@@ -316,22 +334,22 @@ impl Files {
     }
 }
 
-impl fmt::Debug for Files {
+impl fmt::Debug for UploadManager {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Files")
+        f.debug_struct("UploadManager")
             .field("file_store", &self.file_store)
             .finish_non_exhaustive()
     }
 }
 
 #[async_trait]
-impl ExternalAccountData for Files {
-    async fn forget(&self, account: &BareJid) -> Result<(), StoreError> {
-        let deletion = Deletion {
+impl ExternalAccountData for UploadManager {
+    async fn remove_account_data(&self, account: &BareJid) -> Result<(), StoreError> {
+        let deletion = AccountFilesDeletion {
             folder: self.secret.owner(account).folder(),
             until: self.now() + SLOT_LIFETIME_SECONDS,
         };
-        let Err(error) = with_timeout(self.file_store.forget(&deletion)).await else {
+        let Err(error) = with_timeout(self.file_store.delete_account_files(&deletion)).await else {
             return Ok(());
         };
         // An operator must be able to delete an abusive account while the bucket is down.
@@ -350,7 +368,7 @@ impl ExternalAccountData for Files {
 ///
 /// # Errors
 /// When the node is being stopped.
-pub fn sweep(files: Files, scope: &TaskScope) -> Result<(), ScopeClosed> {
+pub fn sweep(files: UploadManager, scope: &TaskScope) -> Result<(), TaskSpawnError> {
     let retrying = files.clone();
     scope.spawn("upload deletions", async move {
         loop {

@@ -3,7 +3,7 @@
 //! There is no database of files. A file's path contains its owner and expiry time, and its URL resolves to that path
 //! with the server's secret. So there is no metadata to keep consistent, on one node or many.
 //!
-//! * [`Files`] is the entry point: [`slot`](Files::slot) serves XMPP requests, and [`receive`](Files::receive) and
+//! * [`UploadManager`] is the entry point: [`slot`](Files::slot) serves XMPP requests, and [`receive`](Files::receive) and
 //!   [`find`](Files::find) serve HTTP;
 //! * `address`: URLs and their upload signatures;
 //! * `file_store`: a directory or a bucket; `bucket`: the S3 client and its credentials;
@@ -20,20 +20,20 @@ mod file_store;
 mod files;
 mod metrics;
 
-pub use address::{Claims, name_in_url};
-pub use config::{Bucket, Config, ConfigError};
-pub use file_store::{ByteRange, OpenError, OpenedFile, PutError};
-pub use files::{Files, FilesDependencies, SlotError, SlotRequest, SlotUrls, sweep};
+pub use address::{SignedUploadParams, name_in_url};
+pub use config::{S3BucketConfig, UploadsConfig, UploadsConfigError};
+pub use file_store::{ByteRange, FileStoreOpenError, FileTransferError, OpenedFile};
+pub use files::{SlotRequest, SlotUrls, UploadDependencies, UploadManager, UploadSlotError, sweep};
 
 /// Registers the upload metrics without opening a file store.
-pub fn describe(registry: &rookery_telemetry::Registry) {
-    metrics::Metrics::register(registry);
+pub fn describe(registry: &rookery_telemetry::MetricRegistry) {
+    metrics::UploadMetrics::register(registry);
 }
 
 /// Checks that the bucket settings and the environment suffice to build an S3 client. Makes no network requests.
 ///
 /// # Errors
 /// When there are no credentials, or the settings are invalid.
-pub fn check_bucket(bucket: &Bucket) -> Result<(), OpenError> {
+pub fn check_bucket(bucket: &S3BucketConfig) -> Result<(), FileStoreOpenError> {
     bucket::client(bucket).map(drop)
 }

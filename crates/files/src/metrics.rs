@@ -1,10 +1,10 @@
 //! Metrics of file uploads.
 
-use rookery_telemetry::{Counter, CounterFamily, Gauge, Registry, label};
+use rookery_telemetry::{Counter, CounterFamily, Gauge, MetricRegistry, label};
 
 label! {
     /// Outcome of a slot request or an upload.
-    pub(crate) enum Outcome("outcome") {
+    pub(crate) enum UploadOutcome("outcome") {
         /// The file was stored.
         Stored = "stored",
         /// The file exceeds the maximum size.
@@ -21,17 +21,17 @@ label! {
 
 /// The metrics of the upload service.
 #[derive(Clone, Debug)]
-pub(crate) struct Metrics {
-    pub(crate) uploads: CounterFamily<Outcome>,
+pub(crate) struct UploadMetrics {
+    pub(crate) uploads: CounterFamily<UploadOutcome>,
     pub(crate) received: Counter,
     pub(crate) expired: Counter,
     pub(crate) pending_deletions: Gauge,
 }
 
-// === impl Metrics ===
+// === impl UploadMetrics ===
 
-impl Metrics {
-    pub(crate) fn register(registry: &Registry) -> Self {
+impl UploadMetrics {
+    pub(crate) fn register(registry: &MetricRegistry) -> Self {
         Self {
             uploads: registry.counters("uploads_total", "File uploads, by outcome."),
             received: registry.counter("upload_bytes_total", "Bytes of files uploaded by users."),

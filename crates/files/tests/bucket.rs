@@ -18,12 +18,13 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto::Builder;
 use parking_lot::Mutex;
 use rookery_files::{
-    Bucket, ByteRange, Claims, Config, Files, FilesDependencies, PutError, SlotError, SlotRequest,
+    ByteRange, FileTransferError, S3BucketConfig, SignedUploadParams, SlotRequest,
+    UploadDependencies, UploadManager, UploadSlotError, UploadsConfig,
 };
 use rookery_lifecycle::Clock;
 use rookery_stanza::BareJid;
 use rookery_storage::ExternalAccountData;
-use rookery_telemetry::Registry;
+use rookery_telemetry::MetricRegistry;
 use s3s::access::{S3Access, S3AccessContext};
 use s3s::auth::SimpleAuth;
 use s3s::service::S3ServiceBuilder;
@@ -77,14 +78,14 @@ async fn service(folder: &Path, operations: &S3Operations) -> SocketAddr {
     address
 }
 
-fn files(config: &Config, usual: &Path) -> Files {
-    let parts = FilesDependencies {
-        usual: usual.to_owned(),
+fn files(config: &UploadsConfig, usual: &Path) -> UploadManager {
+    let parts = UploadDependencies {
+        default_directory: usual.to_owned(),
         secret: b"of all nodes",
         clock: Clock::system(),
-        registry: &Registry::new(),
+        registry: &MetricRegistry::new(),
     };
-    Files::open(config, parts).unwrap()
+    UploadManager::open(config, parts).unwrap()
 }
 
 fn romeo() -> BareJid {
@@ -92,14 +93,14 @@ fn romeo() -> BareJid {
 }
 
 /// Extracts the token and the signed claims from a slot's PUT URL.
-fn claims(put: &str) -> (String, Claims) {
+fn claims(put: &str) -> (String, SignedUploadParams) {
     let (path, query) = put.split_once('?').unwrap();
     let token = path.rsplit('/').nth(1).unwrap().to_owned();
     let value = |name: &str| {
         let mut pairs = query.split('&').filter_map(|pair| pair.split_once('='));
         pairs.find(|(it, _)| *it == name).unwrap().1.to_owned()
     };
-    let claims = Claims {
+    let claims = SignedUploadParams {
         size: value("size").parse().unwrap(),
         until: value("until").parse().unwrap(),
         content_type: value("type"),
@@ -114,7 +115,10 @@ fn pieces(size: usize) -> impl Stream<Item = Result<Bytes, Infallible>> + Unpin 
     stream::iter((0..size).step_by(MIB).map(move |at| Ok(piece(at))))
 }
 
-async fn slot(files: &Files, size: usize) -> Result<(String, Claims), SlotError> {
+async fn slot(
+    files: &UploadManager,
+    size: usize,
+) -> Result<(String, SignedUploadParams), UploadSlotError> {
     let request = SlotRequest {
         name: "a.png".to_owned(),
         size: size as u64,
@@ -126,7 +130,7 @@ async fn slot(files: &Files, size: usize) -> Result<(String, Claims), SlotError>
 }
 
 /// Checks the behaviour that every storage backend must have.
-async fn check_backend(files: &Files) {
+async fn check_backend(files: &UploadManager) {
     const SIZE: usize = 12 * MIB + 5;
     let (token, signed) = slot(files, SIZE).await.unwrap();
     assert!(
@@ -137,7 +141,10 @@ async fn check_backend(files: &Files) {
             .is_none()
     );
     let broken = files.receive(&token, &signed, pieces(SIZE - 1)).await;
-    assert!(matches!(broken, Err(PutError::Length)), "{broken:?}");
+    assert!(
+        matches!(broken, Err(FileTransferError::Length)),
+        "{broken:?}"
+    );
     assert!(
         files
             .find(&token, ByteRange::Whole)
@@ -148,7 +155,7 @@ async fn check_backend(files: &Files) {
 
     files.receive(&token, &signed, pieces(SIZE)).await.unwrap();
     let again = files.receive(&token, &signed, pieces(SIZE)).await;
-    assert!(matches!(again, Err(PutError::Exists)), "{again:?}");
+    assert!(matches!(again, Err(FileTransferError::Exists)), "{again:?}");
     let found = files.find(&token, ByteRange::Whole).await.unwrap().unwrap();
     let read: Vec<Bytes> = found.bytes.try_collect().await.unwrap();
     let expected: Vec<Bytes> = pieces(SIZE).try_collect().await.unwrap();
@@ -161,12 +168,15 @@ async fn check_backend(files: &Files) {
     assert_eq!(end.range, (SIZE - 5) as u64..SIZE as u64);
 
     // Another large file would exceed the account's quota.
-    assert_eq!(slot(files, 19 * MIB).await, Err(SlotError::Full));
+    assert_eq!(
+        slot(files, 19 * MIB).await,
+        Err(UploadSlotError::StorageQuotaExceeded)
+    );
     let (late, signed) = slot(files, 5).await.unwrap();
-    files.forget(&romeo()).await.unwrap();
+    files.remove_account_data(&romeo()).await.unwrap();
     let received = files.receive(&late, &signed, pieces(5)).await;
     assert!(
-        matches!(received, Err(PutError::NotAllowed)),
+        matches!(received, Err(FileTransferError::NotAllowed)),
         "{received:?}"
     );
     assert!(
@@ -179,15 +189,15 @@ async fn check_backend(files: &Files) {
     slot(files, 19 * MIB).await.unwrap();
 }
 
-fn small() -> Config {
-    Config {
+fn small() -> UploadsConfig {
+    UploadsConfig {
         bytes_per_account: 30 * MIB as u64,
-        ..Config::default()
+        ..UploadsConfig::default()
     }
 }
 
-fn with_bucket(service: SocketAddr) -> Config {
-    let bucket = Bucket {
+fn with_bucket(service: SocketAddr) -> UploadsConfig {
+    let bucket = S3BucketConfig {
         name: "chat".to_owned(),
         prefix: "files".to_owned(),
         endpoint: Some(format!("http://{service}")),
@@ -195,11 +205,11 @@ fn with_bucket(service: SocketAddr) -> Config {
         key: "key".to_owned(),
         secret: "secret".to_owned(),
     };
-    Config { bucket, ..small() }
+    UploadsConfig { bucket, ..small() }
 }
 
 /// Uploads a file of 100 bytes and returns its token.
-async fn upload(files: &Files) -> String {
+async fn upload(files: &UploadManager) -> String {
     let (token, claims) = slot(files, 100).await.unwrap();
     files.receive(&token, &claims, pieces(100)).await.unwrap();
     token
@@ -226,12 +236,15 @@ async fn a_failing_bucket_does_not_make_a_range_unsatisfiable_rfc9110_s14_1_2() 
         ByteRange::Last(0),
     ] {
         let error = files.find(&token, part).await.err();
-        let is_out_of_range = matches!(error, Some(PutError::OutOfRange { size: 100 }));
+        let is_out_of_range = matches!(error, Some(FileTransferError::OutOfRange { size: 100 }));
         assert!(is_out_of_range, "{part:?}: {error:?}");
     }
     operations.refused.lock().push("GetObject");
     let error = files.find(&token, ByteRange::Between(0, 9)).await.err();
-    assert!(matches!(error, Some(PutError::Store(_))), "{error:?}");
+    assert!(
+        matches!(error, Some(FileTransferError::Store(_))),
+        "{error:?}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -241,7 +254,7 @@ async fn files_of_an_account_deleted_during_an_outage_are_removed_after_a_restar
     let before = files(&config, folder.path());
     let token = upload(&before).await;
     operations.refused.lock().push("PutObject");
-    before.forget(&romeo()).await.unwrap();
+    before.remove_account_data(&romeo()).await.unwrap();
     before.retry_deletions().await.unwrap_err();
     operations.refused.lock().clear();
 
@@ -272,9 +285,9 @@ async fn requests_to_an_unresponsive_bucket_time_out() {
     let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let files = files(&with_bucket(silent.local_addr().unwrap()), folder.path());
     let start = tokio::time::Instant::now();
-    assert_eq!(slot(&files, 5).await, Err(SlotError::Unavailable));
+    assert_eq!(slot(&files, 5).await, Err(UploadSlotError::Unavailable));
     assert!(start.elapsed().as_secs() <= 10);
-    files.forget(&romeo()).await.unwrap();
+    files.remove_account_data(&romeo()).await.unwrap();
     assert!(start.elapsed().as_secs() <= 20);
 }
 
@@ -286,7 +299,7 @@ async fn an_account_cannot_queue_uploads_without_limit() {
     let stalled = || stream::pending::<Result<Bytes, Infallible>>();
     let uploads = (0..33).map(|_| Box::pin(files.receive(&token, &claims, stalled())));
     let (first_result, index, _) = futures_util::future::select_all(uploads).await;
-    assert!(matches!(first_result, Err(PutError::Busy)));
+    assert!(matches!(first_result, Err(FileTransferError::Busy)));
     assert_eq!(index, 32);
 }
 

@@ -10,18 +10,18 @@ use rookery_delivery::NodeId;
 /// keeps the unacknowledged ones. When the owner changes, the outbox is *moving*: it recalls the stanzas that the
 /// former owner has not processed, and holds all new ones.
 #[derive(Debug)]
-pub struct Outbox<T> {
+pub struct HomeOutbox<T> {
     owner: NodeId,
     /// The number of the last peer message to the owner.
     last: u64,
-    moving: Option<Box<MoveState<T>>>,
+    moving: Option<Box<OutboxMoveState<T>>>,
 }
 
 #[derive(Debug)]
-struct MoveState<T> {
+struct OutboxMoveState<T> {
     recall: RecallState,
     /// Items that the former owner returned or never acknowledged, in the order in which they came back.
-    returned: Vec<(Position, T)>,
+    returned: Vec<(SendPosition, T)>,
     /// New items that are held until the move ends, each with its size in bytes.
     held: VecDeque<(usize, T)>,
     held_bytes: usize,
@@ -36,16 +36,16 @@ enum RecallState {
 
 /// The position of an item in the original send order, by which returned items are sorted for resending.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Position {
+struct SendPosition {
     number: u64,
     /// Returned items sort after unacknowledged items of the same peer message, because an owner processes a message's
     /// items in order and returns only the rest.
     was_returned: bool,
 }
 
-// === impl Outbox ===
+// === impl HomeOutbox ===
 
-impl<T> Outbox<T> {
+impl<T> HomeOutbox<T> {
     /// Creates an empty outbox that sends to `owner`.
     pub fn new(owner: NodeId) -> Self {
         Self {
@@ -75,9 +75,9 @@ impl<T> Outbox<T> {
         !self.is_moving() && self.last <= settled
     }
 
-    fn moving(&mut self) -> &mut MoveState<T> {
+    fn moving(&mut self) -> &mut OutboxMoveState<T> {
         self.moving.get_or_insert_with(|| {
-            Box::new(MoveState {
+            Box::new(OutboxMoveState {
                 recall: RecallState::Due,
                 returned: Vec::new(),
                 held: VecDeque::new(),
@@ -98,7 +98,7 @@ impl<T> Outbox<T> {
     }
 
     /// Records that the former owner has examined all peer messages up to this number.
-    pub fn answered(&mut self, upto: u64) {
+    pub fn recall_answered(&mut self, upto: u64) {
         if let Some(moving) = &mut self.moving
             && moving.recall == RecallState::Posted
             && self.last <= upto
@@ -126,7 +126,7 @@ impl<T> Outbox<T> {
             moving.recall = RecallState::Due;
         }
         let was_returned = true;
-        let position = Position {
+        let position = SendPosition {
             number,
             was_returned,
         };
@@ -136,7 +136,7 @@ impl<T> Outbox<T> {
     /// Records an item of peer message `number` that the owner had not acknowledged when it went down.
     pub fn unsettled(&mut self, number: u64, item: T) {
         let was_returned = false;
-        let position = Position {
+        let position = SendPosition {
             number,
             was_returned,
         };
@@ -200,29 +200,29 @@ mod tests {
 
     #[test]
     fn one_recall_is_posted_and_only_its_answer_ends_the_wait() {
-        let mut outbox = Outbox::<u8>::new(NodeId(1));
+        let mut outbox = HomeOutbox::<u8>::new(NodeId(1));
         outbox.posted(5);
         assert!(!outbox.is_idle(4) && outbox.is_idle(5));
         assert!(outbox.recall() && !outbox.recall());
         outbox.posted(6);
-        outbox.answered(5);
+        outbox.recall_answered(5);
         assert!(!outbox.is_recalled() && !outbox.is_idle(6));
-        outbox.answered(6);
+        outbox.recall_answered(6);
         assert!(outbox.is_recalled());
     }
 
     #[test]
     fn a_stanza_returned_after_the_recall_answer_needs_another_recall() {
-        let mut outbox = Outbox::new(NodeId(1));
+        let mut outbox = HomeOutbox::new(NodeId(1));
         assert!(outbox.recall());
-        outbox.answered(0);
+        outbox.recall_answered(0);
         outbox.returned(1, 'a');
         assert!(!outbox.is_recalled() && outbox.recall());
     }
 
     #[test]
     fn the_unsettled_part_of_a_batch_goes_before_its_returned_part() {
-        let mut outbox = Outbox::new(NodeId(1));
+        let mut outbox = HomeOutbox::new(NodeId(1));
         outbox.returned(7, 'c');
         outbox.unsettled(7, 'a');
         outbox.unsettled(7, 'b');
@@ -231,7 +231,7 @@ mod tests {
 
     #[test]
     fn a_timeout_frees_room_and_keeps_the_order_of_the_rest() {
-        let mut outbox = Outbox::new(NodeId(1));
+        let mut outbox = HomeOutbox::new(NodeId(1));
         outbox.returned(1, 0);
         (1..=3).for_each(|item| outbox.hold(10, item));
         assert!(!outbox.has_room(10, 3, 100) && !outbox.has_room(10, 9, 39));
@@ -246,7 +246,7 @@ mod tests {
             back in Just((0..20_u64).collect::<Vec<_>>()).prop_shuffle(),
             is_returned in prop::collection::vec(any::<bool>(), 20),
         ) {
-            let mut outbox = Outbox::new(NodeId(1));
+            let mut outbox = HomeOutbox::new(NodeId(1));
             for ((number, is_returned), new) in back.into_iter().zip(is_returned).zip(20..) {
                 outbox.hold(1, new);
                 if is_returned {

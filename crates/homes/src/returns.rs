@@ -3,31 +3,32 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use rookery_delivery::{
-    Envelope, NodeId, Nodes, PeerMessage, Permit, ReturnedMessages, Source, UnprocessedItems,
+    ClusterNodes, CreditPermit, InputSource, NodeId, PeerEnvelope, PeerMessage, ReturnedMessages,
+    UnprocessedItems,
 };
 use rookery_stanza::BareJid;
 
 /// Collects the unprocessed peer messages that this node returns to their senders.
 #[derive(Debug, Default)]
-pub struct Returns {
+pub struct PendingReturns {
     /// The items to return, by sender and recipient, collected until the next [`post`](Self::post).
-    batches: BTreeMap<(NodeId, BareJid), Batch>,
+    batches: BTreeMap<(NodeId, BareJid), ReturnBatch>,
     /// Senders to which an item was returned, and that have not yet recalled their remaining items.
     unrecalled: BTreeSet<(NodeId, BareJid)>,
 }
 
 #[derive(Debug, Default)]
-struct Batch {
-    unstarted: Vec<UnprocessedItems>,
+struct ReturnBatch {
+    unprocessed: Vec<UnprocessedItems>,
     /// The number of the last peer message that was examined.
-    upto: u64,
+    last_examined: u64,
     /// Delays the acknowledgement of the peer messages until their sender has received them back.
-    permits: Vec<Permit>,
+    permits: Vec<CreditPermit>,
 }
 
-// === impl Returns ===
+// === impl PendingReturns ===
 
-impl Returns {
+impl PendingReturns {
     /// Whether all messages from `sender` for `key` must be returned, even if this node is the owner again. Otherwise
     /// they would overtake an item that was already returned.
     pub fn is_returning(&self, sender: NodeId, key: &BareJid) -> bool {
@@ -35,17 +36,22 @@ impl Returns {
     }
 
     /// Returns an item to the node that sent it.
-    pub fn give_back(&mut self, key: &BareJid, source: Source, permit: Option<Permit>) {
-        let Source::Node { node, number, item } = source else {
+    pub fn return_item(
+        &mut self,
+        key: &BareJid,
+        source: InputSource,
+        permit: Option<CreditPermit>,
+    ) {
+        let InputSource::Node { node, number, item } = source else {
             return;
         };
         self.unrecalled.insert((node, key.clone()));
         let batch = self.batches.entry((node, key.clone())).or_default();
-        batch.upto = batch.upto.max(number);
+        batch.last_examined = batch.last_examined.max(number);
         batch.permits.extend(permit);
-        match batch.unstarted.last_mut() {
+        match batch.unprocessed.last_mut() {
             Some(last) if last.number == number => last.items.push(item),
-            _ => batch.unstarted.push(UnprocessedItems {
+            _ => batch.unprocessed.push(UnprocessedItems {
                 number,
                 items: vec![item],
             }),
@@ -53,11 +59,11 @@ impl Returns {
     }
 
     /// Queues the answer to a recall. The caller must have processed or returned all earlier messages of its sender.
-    pub fn answer_recall(&mut self, key: &BareJid, recall: Source) {
-        if let Source::Node { node, number, .. } = recall {
+    pub fn answer_recall(&mut self, key: &BareJid, recall: InputSource) {
+        if let InputSource::Node { node, number, .. } = recall {
             self.unrecalled.remove(&(node, key.clone()));
             let batch = self.batches.entry((node, key.clone())).or_default();
-            batch.upto = batch.upto.max(number);
+            batch.last_examined = batch.last_examined.max(number);
         }
     }
 
@@ -67,15 +73,15 @@ impl Returns {
     }
 
     /// Sends the collected returns and recall answers to their nodes.
-    pub fn post(&mut self, nodes: &dyn Nodes) {
+    pub fn post(&mut self, nodes: &dyn ClusterNodes) {
         while let Some(((node, key), batch)) = self.batches.pop_first() {
             let message = PeerMessage::Returned(ReturnedMessages {
                 key,
-                unbegun: batch.unstarted,
-                upto: batch.upto,
+                unprocessed: batch.unprocessed,
+                last_examined: batch.last_examined,
             });
-            let envelope = Envelope {
-                permit: Permit::of_all(batch.permits),
+            let envelope = PeerEnvelope {
+                permit: CreditPermit::merge(batch.permits),
                 ..message.into()
             };
             // The error is ignored: a sender that is down does not need its messages back.

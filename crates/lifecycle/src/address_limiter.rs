@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::network::Network;
+use crate::network::ClientNetwork;
 
 /// A rate limiter by network, which stores the time at which each network's events will have expired.
 ///
@@ -14,20 +14,20 @@ use crate::network::Network;
 /// and a network is blocked while another event would put its time beyond the window. At most `networks` are tracked;
 /// beyond that, the half that expires soonest is dropped.
 #[derive(Debug)]
-pub struct AddressLimiter {
-    forgotten: HashMap<Network, Instant>,
+pub struct IpRateLimiter {
+    expires_at: HashMap<ClientNetwork, Instant>,
     cost: Duration,
     window: Duration,
     networks: usize,
 }
 
-// === impl AddressLimiter ===
+// === impl IpRateLimiter ===
 
-impl AddressLimiter {
+impl IpRateLimiter {
     /// Allows `events` per `window` from each network, and tracks at most `networks`.
     pub fn new(events: u32, window: Duration, networks: usize) -> Self {
         Self {
-            forgotten: HashMap::new(),
+            expires_at: HashMap::new(),
             cost: window / events.max(1),
             window,
             networks: networks.max(1),
@@ -35,7 +35,7 @@ impl AddressLimiter {
     }
 
     /// Changes the limit to `events` per `window`. Existing counts are kept.
-    pub fn bear(&mut self, events: u32, window: Duration) -> &mut Self {
+    pub fn set_limit(&mut self, events: u32, window: Duration) -> &mut Self {
         self.cost = window / events.max(1);
         self.window = window;
         self
@@ -52,36 +52,36 @@ impl AddressLimiter {
 
     /// Whether an address has reached its limit.
     pub fn is_blocked(&self, address: IpAddr, now: Instant) -> bool {
-        let forgotten = self.forgotten.get(&Network::of(address));
+        let forgotten = self.expires_at.get(&ClientNetwork::of(address));
         forgotten.is_some_and(|at| at.saturating_duration_since(now) + self.cost > self.window)
     }
 
     /// Counts one event from an address.
     pub fn count(&mut self, address: IpAddr, now: Instant) {
-        let network = Network::of(address);
-        if self.forgotten.len() >= self.networks && !self.forgotten.contains_key(&network) {
+        let network = ClientNetwork::of(address);
+        if self.expires_at.len() >= self.networks && !self.expires_at.contains_key(&network) {
             self.make_room(now);
         }
-        let at = self.forgotten.entry(network).or_insert(now);
+        let at = self.expires_at.entry(network).or_insert(now);
         *at = (*at).max(now) + self.cost;
     }
 
     /// Number of networks that the limiter currently tracks.
     pub fn networks(&self) -> usize {
-        self.forgotten.len()
+        self.expires_at.len()
     }
 
     /// Drops expired entries; if there are none, the half that expires soonest.
     fn make_room(&mut self, now: Instant) {
-        self.forgotten.retain(|_, at| *at > now);
-        if self.forgotten.len() < self.networks {
+        self.expires_at.retain(|_, at| *at > now);
+        if self.expires_at.len() < self.networks {
             return;
         }
-        let mut times: Vec<_> = self.forgotten.values().copied().collect();
+        let mut times: Vec<_> = self.expires_at.values().copied().collect();
         let half = times.len() / 2;
         let (_, median, _) = times.select_nth_unstable(half);
         let median = *median;
-        self.forgotten.retain(|_, at| *at > median);
+        self.expires_at.retain(|_, at| *at > median);
     }
 }
 
@@ -99,7 +99,7 @@ mod tests {
 
     #[test]
     fn address_over_the_limit_is_blocked_and_recovers_gradually() {
-        let mut limiter = AddressLimiter::new(3, WINDOW, 10);
+        let mut limiter = IpRateLimiter::new(3, WINDOW, 10);
         let now = Instant::now();
         let bad = address("192.0.2.1");
         for _ in 0..3 {
@@ -123,7 +123,7 @@ mod tests {
 
     #[test]
     fn rejected_attempts_are_not_counted() {
-        let mut limiter = AddressLimiter::new(2, WINDOW, 10);
+        let mut limiter = IpRateLimiter::new(2, WINDOW, 10);
         let (now, client) = (Instant::now(), address("192.0.2.1"));
         let admitted = (0..10).filter(|_| limiter.admit(client, now)).count();
         assert_eq!(admitted, 2);
@@ -132,17 +132,17 @@ mod tests {
 
     #[test]
     fn changed_limit_applies_immediately() {
-        let mut limiter = AddressLimiter::new(1, WINDOW, 10);
+        let mut limiter = IpRateLimiter::new(1, WINDOW, 10);
         let (now, client) = (Instant::now(), address("192.0.2.1"));
         assert!(limiter.admit(client, now));
         assert!(!limiter.admit(client, now));
-        assert!(limiter.bear(3, 2 * WINDOW).admit(client, now));
-        assert!(!limiter.bear(1, WINDOW).admit(client, now));
+        assert!(limiter.set_limit(3, 2 * WINDOW).admit(client, now));
+        assert!(!limiter.set_limit(1, WINDOW).admit(client, now));
     }
 
     #[test]
     fn full_limiter_evicts_expired_entries_first_and_worst_offenders_last() {
-        let mut limiter = AddressLimiter::new(10, WINDOW, 4);
+        let mut limiter = IpRateLimiter::new(10, WINDOW, 4);
         let now = Instant::now();
         let worst = address("192.0.2.1");
         for _ in 0..10 {
@@ -165,7 +165,7 @@ mod tests {
         fn the_number_of_networks_is_bounded(
             failures in prop::collection::vec((0u32..40, 0u64..100), 0..200),
         ) {
-            let mut limiter = AddressLimiter::new(5, WINDOW, 8);
+            let mut limiter = IpRateLimiter::new(5, WINDOW, 8);
             let start = Instant::now();
             for (host, seconds) in failures {
                 let now = start + Duration::from_secs(seconds);

@@ -22,7 +22,7 @@ pub enum AddressRangeError {
     Malformed,
     /// The address has bits beyond the length of the prefix.
     #[error("the address has more than {bits} bits; the range is {range}")]
-    Excess {
+    HostBitsSet {
         /// The length of the prefix.
         bits: u8,
         /// The range that was probably intended.
@@ -76,7 +76,7 @@ impl FromStr for AddressRange {
         if first == address {
             Ok(range)
         } else {
-            Err(AddressRangeError::Excess { bits, range })
+            Err(AddressRangeError::HostBitsSet { bits, range })
         }
     }
 }

@@ -15,15 +15,15 @@ const JUMP_THRESHOLD_MS: u64 = 100;
 /// The source of monotonic and wall time, shared by all clones. Monotonic time is tokio's, so tests can pause it.
 #[derive(Clone)]
 pub struct Clock {
-    inner: Arc<Inner>,
+    inner: Arc<ClockState>,
 }
 
 /// Returns the wall time of the clock's creation, as derived from the current system time.
-type Source = Box<dyn Fn() -> Duration + Send + Sync>;
+type WallTimeSource = Box<dyn Fn() -> Duration + Send + Sync>;
 
-struct Inner {
+struct ClockState {
     started: Instant,
-    source: Source,
+    source: WallTimeSource,
     /// The wall time at `started`, in milliseconds. A jump of the machine's clock changes it.
     epoch: AtomicU64,
     /// Time of the next check of the system clock, in milliseconds after `started`.
@@ -55,7 +55,7 @@ impl Clock {
     pub fn with_source(source: impl Fn() -> Duration + Send + Sync + 'static) -> Self {
         let epoch = millis(source());
         Self {
-            inner: Arc::new(Inner {
+            inner: Arc::new(ClockState {
                 started: Instant::now(),
                 source: Box::new(source),
                 epoch: AtomicU64::new(epoch),
@@ -81,7 +81,7 @@ impl Clock {
     pub fn unix_millis(&self) -> u64 {
         let elapsed = millis(self.inner.started.elapsed());
         if elapsed >= self.inner.next_check.load(Relaxed) {
-            self.inner.look(elapsed);
+            self.inner.check_for_jump(elapsed);
         }
         self.inner.epoch.load(Relaxed).saturating_add(elapsed)
     }
@@ -105,12 +105,12 @@ impl fmt::Debug for Clock {
     }
 }
 
-// === impl Inner ===
+// === impl ClockState ===
 
-impl Inner {
+impl ClockState {
     /// Compares with the system clock, and adopts its time if it has jumped.
     #[cold]
-    fn look(&self, elapsed: u64) {
+    fn check_for_jump(&self, elapsed: u64) {
         self.next_check
             .store(elapsed.saturating_add(CHECK_INTERVAL_MS), Relaxed);
         let before = self.epoch.load(Relaxed);

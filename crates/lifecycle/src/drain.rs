@@ -4,7 +4,7 @@ use tokio::sync::watch;
 
 /// The sender of the drain signal.
 #[derive(Debug)]
-pub struct Drain {
+pub struct DrainTrigger {
     sender: watch::Sender<bool>,
 }
 
@@ -14,9 +14,9 @@ pub struct DrainSignal {
     receiver: watch::Receiver<bool>,
 }
 
-// === impl Drain ===
+// === impl DrainTrigger ===
 
-impl Drain {
+impl DrainTrigger {
     /// Creates the trigger of a drain that has not started, and the signal that observes it.
     pub fn new() -> (Self, DrainSignal) {
         let (sender, receiver) = watch::channel(false);
@@ -50,7 +50,7 @@ mod tests {
 
     #[tokio::test]
     async fn every_listener_sees_the_drain() {
-        let (drain, mut signal) = Drain::new();
+        let (drain, mut signal) = DrainTrigger::new();
         let mut other = signal.clone();
         assert!(!signal.is_draining());
         drain.start();

@@ -14,11 +14,11 @@ use tokio::sync::Notify;
 #[derive(Clone, Debug, Default)]
 pub struct Lease(
     /// `None` for a standalone node.
-    Option<Arc<LeaseState>>,
+    Option<Arc<LeaseExpiry>>,
 );
 
 #[derive(Debug, Default)]
-struct LeaseState {
+struct LeaseExpiry {
     /// When the lease expires, in milliseconds of [`boot_time`].
     until: AtomicU64,
     lost: Notify,
@@ -41,7 +41,7 @@ impl Lease {
     }
 
     /// The lease of a cluster node, not yet granted.
-    pub fn to_be_granted() -> Self {
+    pub fn ungranted() -> Self {
         Self(Some(Arc::default()))
     }
 
@@ -83,7 +83,7 @@ mod tests {
 
     #[test]
     fn lease_holds_once_granted_and_is_never_shortened() {
-        let (lease, now) = (Lease::to_be_granted(), boot_time());
+        let (lease, now) = (Lease::ungranted(), boot_time());
         assert!(!lease.holds(), "nobody has granted it");
         lease.extend(now + Duration::from_secs(3600));
         lease.extend(now);
@@ -93,7 +93,7 @@ mod tests {
 
     #[tokio::test]
     async fn ending_a_lease_wakes_waiters_and_allows_a_new_grant() {
-        let lease = Lease::to_be_granted();
+        let lease = Lease::ungranted();
         lease.extend(boot_time() + Duration::from_secs(3600));
         let lost = lease.lost().unwrap();
         let ending = async {

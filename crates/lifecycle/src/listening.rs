@@ -7,7 +7,7 @@ use std::time::Duration;
 use socket2::{Domain, Protocol, Socket, TcpKeepalive, Type};
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::scope::ScopeClosed;
+use crate::scope::TaskSpawnError;
 
 /// How long to wait after accepting failed for want of file descriptors or memory.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
@@ -34,7 +34,7 @@ pub enum ListenError {
     },
     /// The tasks that accept connections cannot be started.
     #[error(transparent)]
-    Scope(#[from] ScopeClosed),
+    Scope(#[from] TaskSpawnError),
 }
 
 // === impl ListenerOptions ===
@@ -73,13 +73,13 @@ impl ListenerOptions {
 
 /// Handles the result of `accept`. Errors of a single connection are ignored. A listener error is logged with `name`,
 /// followed by a short pause.
-pub async fn accepted(
+pub async fn handle_accept(
     outcome: io::Result<(TcpStream, SocketAddr)>,
     name: &'static str,
 ) -> Option<(TcpStream, SocketAddr)> {
     let error = match outcome {
         Ok(connection) => return Some(connection),
-        Err(error) if is_of_one_connection(&error) => return None,
+        Err(error) if is_connection_error(&error) => return None,
         Err(error) => error,
     };
     tracing::error!(listener = name, %error, "accepting connections failed");
@@ -88,7 +88,7 @@ pub async fn accepted(
 }
 
 /// Errors that concern the connection that was being accepted, not the listener.
-fn is_of_one_connection(error: &io::Error) -> bool {
+fn is_connection_error(error: &io::Error) -> bool {
     matches!(
         error.kind(),
         io::ErrorKind::ConnectionAborted
@@ -120,7 +120,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn accept_backs_off_only_after_listener_errors() {
         let begin = tokio::time::Instant::now();
-        let failed = |kind: io::ErrorKind| accepted(Err(kind.into()), "test");
+        let failed = |kind: io::ErrorKind| handle_accept(Err(kind.into()), "test");
         assert!(failed(io::ErrorKind::ConnectionAborted).await.is_none());
         assert_eq!(begin.elapsed(), Duration::ZERO);
         assert!(failed(io::ErrorKind::OutOfMemory).await.is_none());

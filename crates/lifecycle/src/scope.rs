@@ -11,7 +11,7 @@ use tokio_util::task::TaskTracker;
 
 /// Why a task was not started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ScopeClosed {
+pub enum TaskSpawnError {
     /// The task scope was closed, usually for shutdown.
     #[error("the task scope is closed")]
     Ended,
@@ -63,9 +63,9 @@ impl TaskScope {
         &self,
         task: &'static str,
         future: impl Future<Output = ()> + Send + 'static,
-    ) -> Result<(), ScopeClosed> {
+    ) -> Result<(), TaskSpawnError> {
         // Box the future, because each wrapper around it moves it, and some wrappers reserve its size twice.
-        let task = self.own(task, Box::pin(future))?;
+        let task = self.track(task, Box::pin(future))?;
         drop(self.tasks.spawn_on(task, &self.runtime));
         Ok(())
     }
@@ -79,22 +79,22 @@ impl TaskScope {
         &self,
         task: &'static str,
         future: impl Future<Output = ()> + 'static,
-    ) -> Result<(), ScopeClosed> {
-        let task = self.own(task, Box::pin(future))?;
+    ) -> Result<(), TaskSpawnError> {
+        let task = self.track(task, Box::pin(future))?;
         drop(self.tasks.spawn_local(task));
         Ok(())
     }
 
     /// Wraps a future so that it counts towards the scope's task limit, and is cancelled when the scope closes.
-    fn own<F: Future<Output = ()> + Unpin>(
+    fn track<F: Future<Output = ()> + Unpin>(
         &self,
         task: &'static str,
         future: F,
-    ) -> Result<impl Future<Output = ()> + use<F>, ScopeClosed> {
+    ) -> Result<impl Future<Output = ()> + use<F>, TaskSpawnError> {
         if self.cancelled.is_cancelled() {
-            return Err(ScopeClosed::Ended);
+            return Err(TaskSpawnError::Ended);
         }
-        let slot = Slot::take(&self.running, self.limit).ok_or(ScopeClosed::Full)?;
+        let slot = TaskSlot::take(&self.running, self.limit).ok_or(TaskSpawnError::Full)?;
         let cancelled = self.cancelled.clone();
         let scope = self.name;
         Ok(async move {
@@ -139,9 +139,9 @@ impl TaskScope {
 }
 
 /// Counts one running task towards its scope's limit, until dropped.
-struct Slot(Arc<AtomicUsize>);
+struct TaskSlot(Arc<AtomicUsize>);
 
-impl Slot {
+impl TaskSlot {
     fn take(running: &Arc<AtomicUsize>, limit: usize) -> Option<Self> {
         if running.fetch_add(1, Ordering::Relaxed) >= limit {
             running.fetch_sub(1, Ordering::Relaxed);
@@ -151,7 +151,7 @@ impl Slot {
     }
 }
 
-impl Drop for Slot {
+impl Drop for TaskSlot {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }
@@ -165,9 +165,9 @@ mod tests {
     async fn full_or_closed_scope_rejects_tasks_with_distinct_errors() {
         let scope = TaskScope::new("test", Handle::current(), 1);
         scope.spawn("first", std::future::pending()).unwrap();
-        assert_eq!(scope.spawn("second", async {}), Err(ScopeClosed::Full));
+        assert_eq!(scope.spawn("second", async {}), Err(TaskSpawnError::Full));
         scope.close(Duration::ZERO).await;
-        assert_eq!(scope.spawn("third", async {}), Err(ScopeClosed::Ended));
+        assert_eq!(scope.spawn("third", async {}), Err(TaskSpawnError::Ended));
         assert_eq!(scope.running(), 0);
     }
 
@@ -177,9 +177,9 @@ mod tests {
         let scope = TaskScope::new("test", Handle::current(), 1);
         let there = scope.on(other.handle().clone());
         there.spawn("first", std::future::pending()).unwrap();
-        assert_eq!(scope.spawn("second", async {}), Err(ScopeClosed::Full));
+        assert_eq!(scope.spawn("second", async {}), Err(TaskSpawnError::Full));
         scope.close(Duration::ZERO).await;
-        assert_eq!(there.spawn("third", async {}), Err(ScopeClosed::Ended));
+        assert_eq!(there.spawn("third", async {}), Err(TaskSpawnError::Ended));
         assert_eq!(there.running(), 0);
         other.shutdown_background();
     }

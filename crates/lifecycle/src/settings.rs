@@ -8,11 +8,11 @@ use arc_swap::ArcSwap;
 /// Reloadable settings. Cheap to clone, and every clone sees each change. Reading is lock-free, so it may be done for
 /// each stanza.
 #[derive(Debug)]
-pub struct Settings<T>(Arc<ArcSwap<T>>);
+pub struct ReloadableSettings<T>(Arc<ArcSwap<T>>);
 
-// === impl Settings ===
+// === impl ReloadableSettings ===
 
-impl<T> Settings<T> {
+impl<T> ReloadableSettings<T> {
     /// Wraps the initial settings.
     pub fn new(settings: T) -> Self {
         Self(Arc::new(ArcSwap::from_pointee(settings)))
@@ -24,7 +24,7 @@ impl<T> Settings<T> {
     }
 
     /// A snapshot of the current settings that later reloads do not change, for a long-lived user such as a connection.
-    pub fn keep(&self) -> Arc<T> {
+    pub fn snapshot(&self) -> Arc<T> {
         self.0.load_full()
     }
 
@@ -34,7 +34,7 @@ impl<T> Settings<T> {
     }
 }
 
-impl<T> Clone for Settings<T> {
+impl<T> Clone for ReloadableSettings<T> {
     fn clone(&self) -> Self {
         Self(Arc::clone(&self.0))
     }
@@ -46,8 +46,8 @@ mod tests {
 
     #[test]
     fn clones_see_an_update_but_snapshots_do_not() {
-        let settings = Settings::new(1);
-        let (other, kept) = (settings.clone(), settings.keep());
+        let settings = ReloadableSettings::new(1);
+        let (other, kept) = (settings.clone(), settings.snapshot());
         settings.set(2);
         assert_eq!((**other.get(), *kept), (2, 1));
     }

@@ -6,7 +6,7 @@ use tokio::time::Instant;
 
 /// A refill rate in tokens per second, and a burst size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Rate {
+pub struct RefillRate {
     per_second: u32,
     burst: u32,
 }
@@ -19,9 +19,9 @@ pub struct TokenBucket {
     filled: Instant,
 }
 
-// === impl Rate ===
+// === impl RefillRate ===
 
-impl Rate {
+impl RefillRate {
     /// Creates a rate; `None` if `per_second` is 0, which means no limit.
     pub fn new(per_second: u32, burst: u32) -> Option<Self> {
         (per_second > 0).then_some(Self { per_second, burst })
@@ -42,7 +42,7 @@ impl Rate {
 
 impl TokenBucket {
     /// Creates a full token bucket.
-    pub fn new(rate: Rate, now: Instant) -> Self {
+    pub fn new(rate: RefillRate, now: Instant) -> Self {
         Self {
             left: rate.burst.into(),
             filled: now,
@@ -52,7 +52,7 @@ impl TokenBucket {
     /// Spends tokens, overdrawing the bucket if necessary, and returns how long the caller must pause.
     ///
     /// A caller that pauses as told spends at most the burst, plus the rate over time, plus one overdraft.
-    pub fn spend(&mut self, rate: Rate, tokens: usize, now: Instant) -> Option<Duration> {
+    pub fn spend(&mut self, rate: RefillRate, tokens: usize, now: Instant) -> Option<Duration> {
         let tokens = i64::try_from(tokens).unwrap_or(i64::MAX);
         // The burst may have been lowered since the last call.
         self.left = self.left.min(rate.burst.into()).saturating_sub(tokens);
@@ -74,7 +74,7 @@ mod tests {
 
     #[test]
     fn burst_passes_without_delay_and_then_the_rate_applies() {
-        let rate = Rate::new(100, 200).unwrap();
+        let rate = RefillRate::new(100, 200).unwrap();
         let start = Instant::now();
         let mut bucket = TokenBucket::new(rate, start);
         assert_eq!(bucket.spend(rate, 200, start), None);
@@ -85,7 +85,7 @@ mod tests {
 
     #[test]
     fn idleness_earns_no_more_than_a_burst() {
-        let rate = Rate::new(100, 200).unwrap();
+        let rate = RefillRate::new(100, 200).unwrap();
         let start = Instant::now();
         let mut bucket = TokenBucket::new(rate, start);
         bucket.spend(rate, 201, start);
@@ -97,14 +97,16 @@ mod tests {
     #[test]
     fn lowered_rate_applies_to_the_next_spend() {
         let start = Instant::now();
-        let mut bucket = TokenBucket::new(Rate::new(100, 200).unwrap(), start);
-        let wait = bucket.spend(Rate::new(10, 20).unwrap(), 30, start).unwrap();
+        let mut bucket = TokenBucket::new(RefillRate::new(100, 200).unwrap(), start);
+        let wait = bucket
+            .spend(RefillRate::new(10, 20).unwrap(), 30, start)
+            .unwrap();
         assert!(wait >= Duration::from_secs(1) && wait < Duration::from_millis(1001));
     }
 
     #[test]
     fn rate_of_zero_disables_the_limit() {
-        assert_eq!(Rate::new(0, 10), None);
+        assert_eq!(RefillRate::new(0, 10), None);
     }
 
     proptest! {
@@ -112,7 +114,7 @@ mod tests {
         fn caller_that_honours_delays_stays_within_burst_and_rate(
             spent in prop::collection::vec((1usize..500, 0u64..50), 1..200),
         ) {
-            let rate = Rate::new(1_000, 300).unwrap();
+            let rate = RefillRate::new(1_000, 300).unwrap();
             let start = Instant::now();
             let (mut bucket, mut now, mut total) = (TokenBucket::new(rate, start), start, 0);
             for (tokens, pause) in spent {

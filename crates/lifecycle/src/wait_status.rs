@@ -10,11 +10,11 @@ use tokio::time::Instant;
 ///
 /// Start-up, drain and shutdown are sequences of steps, so there is one wait at a time.
 #[derive(Clone, Debug, Default)]
-pub struct WaitStatus(watch::Sender<Option<Wait>>);
+pub struct NodeWaitStatus(watch::Sender<Option<AwaitedStep>>);
 
 /// A start-up, drain or shutdown step that the node is waiting for.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Wait {
+pub struct AwaitedStep {
     /// The text that follows "waiting for" in the status, such as "the store".
     pub target: &'static str,
     /// Why the last attempt failed; empty if that is not known.
@@ -23,12 +23,12 @@ pub struct Wait {
     pub since: Instant,
 }
 
-// === impl WaitStatus ===
+// === impl NodeWaitStatus ===
 
-impl WaitStatus {
+impl NodeWaitStatus {
     /// Starts a wait and ends the previous one. `target` is the text that follows "waiting for" in the status.
     pub fn begin(&self, target: &'static str) {
-        self.0.send_replace(Some(Wait {
+        self.0.send_replace(Some(AwaitedStep {
             target,
             reason: String::new(),
             since: Instant::now(),
@@ -36,7 +36,7 @@ impl WaitStatus {
     }
 
     /// Records why the current wait is not over yet.
-    pub fn explain(&self, reason: String) {
+    pub fn set_reason(&self, reason: String) {
         self.0.send_modify(|wait| {
             if let Some(wait) = wait {
                 wait.reason = reason;
@@ -50,21 +50,21 @@ impl WaitStatus {
     }
 
     /// The current wait, if there is one.
-    pub fn current(&self) -> Option<Wait> {
+    pub fn current(&self) -> Option<AwaitedStep> {
         self.0.borrow().clone()
     }
 }
 
-// === impl Wait ===
+// === impl AwaitedStep ===
 
-impl Wait {
+impl AwaitedStep {
     /// How long the node has been waiting for this step.
     pub fn elapsed(&self) -> Duration {
         self.since.elapsed()
     }
 }
 
-impl fmt::Display for Wait {
+impl fmt::Display for AwaitedStep {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
@@ -85,11 +85,11 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_wait_shows_its_target_duration_and_reason_until_the_next_begins() {
-        let status = WaitStatus::default();
+        let status = NodeWaitStatus::default();
         let shown = || status.current().map(|wait| wait.to_string());
         status.begin("the store");
         tokio::time::advance(Duration::from_secs(7)).await;
-        status.explain("connection refused".to_owned());
+        status.set_reason("connection refused".to_owned());
         assert_eq!(
             shown().unwrap(),
             "waiting for the store (7 s): connection refused"
@@ -97,7 +97,7 @@ mod tests {
         status.begin("a lease");
         assert_eq!(shown().unwrap(), "waiting for a lease (0 s)");
         status.end();
-        status.explain("too late".to_owned());
+        status.set_reason("too late".to_owned());
         assert_eq!(shown(), None);
     }
 }

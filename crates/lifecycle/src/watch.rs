@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::time::MissedTickBehavior;
 
 use crate::drain::DrainSignal;
-use crate::scope::{ScopeClosed, TaskScope};
+use crate::scope::{TaskScope, TaskSpawnError};
 
 /// Poll interval. Comparing contents detects every kind of change: writes in place, renames, and the swap of a
 /// Kubernetes volume's `..data` link.
@@ -17,7 +17,7 @@ pub fn watch_files(
     scope: &TaskScope,
     mut drain: DrainSignal,
     look: impl Fn() + Clone + Send + 'static,
-) -> Result<(), ScopeClosed> {
+) -> Result<(), TaskSpawnError> {
     scope.spawn(task, async move {
         let mut ticks = tokio::time::interval(POLL_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);

@@ -72,7 +72,8 @@ impl Affiliation {
 
 impl Role {
     /// All roles except `None`.
-    pub(crate) const OF_OCCUPANTS: [Self; 3] = [Self::Moderator, Self::Participant, Self::Visitor];
+    pub(crate) const OCCUPANT_ROLES: [Self; 3] =
+        [Self::Moderator, Self::Participant, Self::Visitor];
 
     /// The value of the `role` attribute.
     pub fn as_str(self) -> &'static str {
@@ -86,7 +87,7 @@ impl Role {
 
     /// Parses the value of a `role` attribute.
     pub fn from_name(name: &str) -> Option<Self> {
-        let all = [Self::None].into_iter().chain(Self::OF_OCCUPANTS);
+        let all = [Self::None].into_iter().chain(Self::OCCUPANT_ROLES);
         all.into_iter().find(|it| it.as_str() == name)
     }
 }

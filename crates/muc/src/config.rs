@@ -7,13 +7,13 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 #[schemars(extend("x-reload" = true))]
-pub struct Config {
+pub struct MucConfig {
     /// The domains that serve rooms, such as `rooms.example.org`. By default each host gets `conference.` followed
     /// by its name, unless a component uses that domain. An empty list turns rooms off.
     #[schemars(extend("x-reload" = false))]
     pub domains: Option<Vec<String>>,
     /// Who may create a room by joining it. Operators can always create rooms with `rookery room create`.
-    pub create: Create,
+    pub create: RoomCreationPolicy,
     /// Maximum number of occupants per room. Up to 100 of the room's admins may join beyond this limit.
     pub most_occupants: usize,
     /// Maximum number of affiliations per room: members, admins, owners and banned users.
@@ -26,7 +26,7 @@ pub struct Config {
 /// Who may create rooms.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
-pub enum Create {
+pub enum RoomCreationPolicy {
     /// Any user with a local account.
     #[default]
     Accounts,
@@ -37,30 +37,30 @@ pub enum Create {
 /// An invalid `[muc]` setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("muc.{0} must be at least 1")]
-pub struct ConfigError(&'static str);
+pub struct MucConfigError(&'static str);
 
-// === impl Config ===
+// === impl MucConfig ===
 
-impl Config {
+impl MucConfig {
     /// Checks the constraints that the types cannot express.
     ///
     /// # Errors
     /// Returns an error that names the first limit that is zero.
-    pub fn validate(&self) -> Result<(), ConfigError> {
+    pub fn validate(&self) -> Result<(), MucConfigError> {
         let limits = [
             ("most_occupants", self.most_occupants),
             ("most_affiliations", self.most_affiliations),
         ];
         let none = limits.iter().find(|(_, limit)| *limit == 0);
-        none.map_or(Ok(()), |(key, _)| Err(ConfigError(key)))
+        none.map_or(Ok(()), |(key, _)| Err(MucConfigError(key)))
     }
 }
 
-impl Default for Config {
+impl Default for MucConfig {
     fn default() -> Self {
         Self {
             domains: None,
-            create: Create::default(),
+            create: RoomCreationPolicy::default(),
             most_occupants: 10_000,
             most_affiliations: 20_000,
             messages_per_second: 0,
@@ -74,12 +74,12 @@ mod tests {
 
     #[test]
     fn a_zero_limit_is_reported_with_its_key() {
-        let config = Config {
+        let config = MucConfig {
             most_occupants: 0,
-            ..Config::default()
+            ..MucConfig::default()
         };
         let error = config.validate().unwrap_err().to_string();
         assert_eq!(error, "muc.most_occupants must be at least 1");
-        assert_eq!(Config::default().validate(), Ok(()));
+        assert_eq!(MucConfig::default().validate(), Ok(()));
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! * [`room`]: a room as a pure state machine, one file for each concern;
 //! * `home`: a room's writes, and the output that is held back until they are durable;
-//! * [`Rooms`]: the service, whose rooms are actors.
+//! * [`MucService`]: the service, whose rooms are actors.
 //!
 //! This crate knows neither accounts nor the routing table; it uses them through the traits of `rookery_delivery`.
 
@@ -16,8 +16,8 @@ pub mod room;
 mod service;
 
 pub use affiliation::{Affiliation, Role};
-pub use config::{Config, ConfigError, Create};
-pub use service::{RoomAdminError, Rooms, RoomsDependencies};
+pub use config::{MucConfig, MucConfigError, RoomCreationPolicy};
+pub use service::{MucDependencies, MucService, RoomAdminError};
 
 /// Maximum bytes of messages in a room's join history or in one archive page, unless a single message is larger.
 ///

@@ -1,29 +1,29 @@
 //! MUC metrics.
 
-use rookery_telemetry::{CountHistogram, Counter, Gauge, Histogram, Registry};
+use rookery_telemetry::{CountHistogram, Counter, Gauge, Histogram, MetricRegistry};
 
 /// The metrics of the MUC service.
 #[derive(Clone, Debug)]
-pub(crate) struct Metrics {
+pub(crate) struct MucMetrics {
     rooms: Gauge,
     occupants: Gauge,
     pub(crate) recipients: CountHistogram,
-    pub(crate) loading: Histogram,
-    pub(crate) failed: Counter,
+    pub(crate) load_duration: Histogram,
+    pub(crate) failed_writes: Counter,
 }
 
 /// One room's contribution to the gauges; removed on drop.
 #[derive(Debug)]
-pub(crate) struct GaugeShare {
-    metrics: Metrics,
+pub(crate) struct RoomGaugeContribution {
+    metrics: MucMetrics,
     rooms: i64,
     occupants: i64,
 }
 
-// === impl Metrics ===
+// === impl MucMetrics ===
 
-impl Metrics {
-    pub(crate) fn register(registry: &Registry) -> Self {
+impl MucMetrics {
+    pub(crate) fn register(registry: &MetricRegistry) -> Self {
         let recipients = registry.family::<CountHistogram, ()>(
             "muc_fanout_recipients",
             "Clients that each room message is sent to.",
@@ -32,11 +32,11 @@ impl Metrics {
             rooms: registry.gauge("muc_rooms", "Rooms loaded in memory."),
             occupants: registry.gauge("muc_occupants", "Occupants of all loaded rooms."),
             recipients: recipients.get(()).clone(),
-            loading: registry.histogram(
+            load_duration: registry.histogram(
                 "muc_load_duration_seconds",
                 "Time to load a room from the store.",
             ),
-            failed: registry.counter(
+            failed_writes: registry.counter(
                 "muc_failed_writes_total",
                 "Room writes that failed in the store. The senders were told to retry.",
             ),
@@ -44,8 +44,8 @@ impl Metrics {
     }
 
     /// Creates a room's contribution to the gauges, which is zero until the room is loaded.
-    pub(crate) fn share(&self) -> GaugeShare {
-        GaugeShare {
+    pub(crate) fn gauge_contribution(&self) -> RoomGaugeContribution {
+        RoomGaugeContribution {
             metrics: self.clone(),
             rooms: 0,
             occupants: 0,
@@ -53,9 +53,9 @@ impl Metrics {
     }
 }
 
-// === impl GaugeShare ===
+// === impl RoomGaugeContribution ===
 
-impl GaugeShare {
+impl RoomGaugeContribution {
     /// Sets the room's number of occupants; `None` if it is not loaded.
     pub(crate) fn set(&mut self, occupants: Option<usize>) {
         let rooms = i64::from(occupants.is_some());
@@ -66,7 +66,7 @@ impl GaugeShare {
     }
 }
 
-impl Drop for GaugeShare {
+impl Drop for RoomGaugeContribution {
     fn drop(&mut self) {
         self.set(None);
     }
@@ -78,9 +78,9 @@ mod tests {
 
     #[test]
     fn the_gauges_sum_over_the_existing_rooms() {
-        let metrics = Metrics::register(&Registry::new());
+        let metrics = MucMetrics::register(&MetricRegistry::new());
         let now = || (metrics.rooms.get(), metrics.occupants.get());
-        let (mut hall, mut garden) = (metrics.share(), metrics.share());
+        let (mut hall, mut garden) = (metrics.gauge_contribution(), metrics.gauge_contribution());
         hall.set(Some(3));
         garden.set(Some(0));
         assert_eq!(now(), (2, 3));

@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use rookery_delivery::InFlight;
+use rookery_delivery::InFlightCounter;
 
 /// Maximum number of time periods with undelivered stanzas that are tracked separately. At the limit, the current
 /// period is extended instead of starting a new one.
@@ -13,11 +13,11 @@ const MAX_PERIODS: usize = 8;
 #[derive(Debug)]
 pub(crate) struct FanOutProgress {
     /// Tracks the stanzas sent in the current period.
-    current: InFlight,
+    current: InFlightCounter,
     /// Timestamp of the last input whose resulting stanzas were sent.
     sent_until: u64,
     /// Earlier time periods that still have undelivered stanzas, each with its end timestamp.
-    periods: VecDeque<(u64, InFlight)>,
+    periods: VecDeque<(u64, InFlightCounter)>,
     settled_until: u64,
 }
 
@@ -26,7 +26,7 @@ pub(crate) struct FanOutProgress {
 impl FanOutProgress {
     pub(crate) fn new(settled_until: u64) -> Self {
         Self {
-            current: InFlight::default(),
+            current: InFlightCounter::default(),
             sent_until: settled_until,
             periods: VecDeque::new(),
             settled_until,
@@ -35,7 +35,7 @@ impl FanOutProgress {
 
     /// Returns the delivery tracker to attach to the stanzas sent for one input. `time` is the input's timestamp, if
     /// the input was a stanza.
-    pub(crate) fn send(&mut self, time: Option<u64>) -> &InFlight {
+    pub(crate) fn track_send(&mut self, time: Option<u64>) -> &InFlightCounter {
         self.sent_until = time.unwrap_or(self.sent_until);
         &self.current
     }
@@ -51,7 +51,7 @@ impl FanOutProgress {
             self.periods.push_back(period);
         }
         while let Some((until, in_flight)) = self.periods.front()
-            && in_flight.is_over()
+            && in_flight.is_drained()
         {
             self.settled_until = *until;
             self.periods.pop_front();
@@ -61,7 +61,9 @@ impl FanOutProgress {
 
     /// Whether all sent stanzas have been delivered.
     pub(crate) fn is_settled(&mut self) -> bool {
-        self.settled_until() == self.sent_until && self.periods.is_empty() && self.current.is_over()
+        self.settled_until() == self.sent_until
+            && self.periods.is_empty()
+            && self.current.is_drained()
     }
 }
 
@@ -72,9 +74,9 @@ mod tests {
     #[test]
     fn a_slow_recipient_holds_back_all_later_periods() {
         let mut progress = FanOutProgress::new(10);
-        let slow = progress.send(Some(11)).clone();
+        let slow = progress.track_send(Some(11)).clone();
         for time in 12..40 {
-            progress.send(Some(time));
+            progress.track_send(Some(time));
             assert_eq!(progress.settled_until(), 10);
         }
         assert!(!progress.is_settled() && progress.periods.len() == MAX_PERIODS);
@@ -86,7 +88,7 @@ mod tests {
     #[test]
     fn effects_without_a_time_are_waited_for_too() {
         let mut progress = FanOutProgress::new(10);
-        let sent = progress.send(None).clone();
+        let sent = progress.track_send(None).clone();
         assert!(!progress.is_settled());
         drop(sent);
         assert!(progress.is_settled());

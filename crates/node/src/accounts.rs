@@ -2,45 +2,45 @@
 
 use std::sync::Arc;
 
-use rookery_admin::{Operations, Sessions};
-use rookery_auth::{AccountLists, Authenticator, Services};
-use rookery_extension::{ContactKind, Contacts, Host, Hosts};
-use rookery_files::Files;
+use rookery_admin::{AdminOperations, SessionControl};
+use rookery_auth::{AccountReferenceLists, Authenticator, AuthenticatorServices};
+use rookery_extension::{ContactAddressKind, HostContactAddresses, VirtualHost, VirtualHosts};
+use rookery_files::UploadManager;
 use rookery_lifecycle::{Clock, TaskScope};
-use rookery_muc::Rooms;
+use rookery_muc::MucService;
 use rookery_stanza::BareJid;
-use rookery_telemetry::Registry;
+use rookery_telemetry::MetricRegistry;
 use tokio::runtime::Handle;
 
-use crate::stores::Stores;
+use crate::stores::OpenedStores;
 use crate::{files, service_names};
-use rookery_config::{self as config, Config};
+use rookery_config::{self as config, RookeryConfig};
 
 /// The dependencies of authentication and account administration.
 #[derive(Debug)]
-pub struct Accounts<'a> {
+pub struct AccountDependencies<'a> {
     /// The server's configuration.
-    pub config: &'a Config,
+    pub config: &'a RookeryConfig,
     /// The XMPP domains that the server serves.
-    pub hosts: &'a Hosts,
+    pub hosts: &'a VirtualHosts,
     /// The store, with the message log.
-    pub stores: Stores,
+    pub stores: OpenedStores,
     /// The runtime whose blocking threads hash passwords.
     pub runtime: &'a Handle,
     /// The registry in which authentication and administration register their metrics.
-    pub registry: &'a Registry,
+    pub registry: &'a MetricRegistry,
     /// The server's secret.
     pub secret: [u8; 32],
     /// The store of uploaded files, if uploads are enabled.
-    pub files: Option<Files>,
+    pub files: Option<UploadManager>,
 }
 
-// === impl Accounts ===
+// === impl AccountDependencies ===
 
-impl Accounts<'_> {
+impl AccountDependencies<'_> {
     /// Builds the authenticator.
     pub fn authenticator(&self) -> Authenticator {
-        let services = Services {
+        let services = AuthenticatorServices {
             store: self.stores.store(),
             // Password hashing runs on the runtime's blocking threads, and the authenticator limits it itself.
             scope: TaskScope::new("auth", self.runtime.clone(), 1),
@@ -48,8 +48,8 @@ impl Accounts<'_> {
             registry: self.registry.clone(),
             secret: self.secret,
         };
-        let hosts =
-            prepared(self.config).map(|(jid, host)| (jid.domain().to_owned(), host.auth.clone()));
+        let hosts = normalized_hosts(self.config)
+            .map(|(jid, host)| (jid.domain().to_owned(), host.auth.clone()));
         Authenticator::new(&self.config.auth, hosts, services)
     }
 
@@ -57,34 +57,35 @@ impl Accounts<'_> {
     pub fn operations(
         &self,
         authenticator: &Authenticator,
-        sessions: Option<Arc<dyn Sessions>>,
-    ) -> Operations {
+        sessions: Option<Arc<dyn SessionControl>>,
+    ) -> AdminOperations {
         let accounts = self.accounts(authenticator);
-        Operations::new(accounts, self.names(), sessions, self.registry)
+        AdminOperations::new(accounts, self.host_names(), sessions, self.registry)
     }
 
     /// Builds the service that creates, changes and deletes accounts.
-    pub fn accounts(&self, authenticator: &Authenticator) -> rookery_auth::Accounts {
+    pub fn accounts(&self, authenticator: &Authenticator) -> rookery_auth::AccountManager {
         let hashing = authenticator.hashing().clone();
         let store = self.stores.store();
-        let accounts = rookery_auth::Accounts::new(&self.config.auth, self.names(), store, hashing)
-            .with_clients(authenticator.clients().clone())
-            .with_log(self.stores.log())
-            .with_lists(self.lists());
+        let accounts =
+            rookery_auth::AccountManager::new(&self.config.auth, self.host_names(), store, hashing)
+                .with_clients(authenticator.clients().clone())
+                .with_log(self.stores.log())
+                .with_lists(self.account_lists());
         match &self.files {
-            Some(files) => accounts.with_belongings(Arc::new(files.clone())),
+            Some(files) => accounts.with_external_data(Arc::new(files.clone())),
             None => accounts,
         }
     }
 
     /// Names the stored lists that can refer to an account: those of rooms, and of pubsub and PEP nodes.
-    fn lists(&self) -> AccountLists {
-        let hosts = self.names();
+    fn account_lists(&self) -> AccountReferenceLists {
+        let hosts = self.host_names();
         let rooms = service_names::rooms(self.config, &hosts);
         let pubsub = service_names::pubsub(self.config, &hosts);
-        AccountLists {
+        AccountReferenceLists {
             domains: rooms.into_iter().chain(pubsub).chain(hosts).collect(),
-            kinds: Rooms::LISTS
+            kinds: MucService::LISTS
                 .iter()
                 .chain(&[rookery_pubsub::NODES])
                 .copied()
@@ -92,15 +93,15 @@ impl Accounts<'_> {
         }
     }
 
-    fn names(&self) -> Vec<String> {
+    fn host_names(&self) -> Vec<String> {
         let names = self.hosts.iter().map(|host| host.name().to_owned());
         names.collect()
     }
 }
 
 /// Builds the table of served hosts from a validated configuration.
-pub fn hosts(config: &Config) -> Hosts {
-    Hosts::new(prepared(config).map(|(jid, host)| Host {
+pub fn hosts(config: &RookeryConfig) -> VirtualHosts {
+    VirtualHosts::new(normalized_hosts(config).map(|(jid, host)| VirtualHost {
         contacts: contacts(&host.contact),
         anonymous: host.auth.anonymous,
         anonymous_federation: host.auth.anonymous_federation,
@@ -110,13 +111,15 @@ pub fn hosts(config: &Config) -> Hosts {
         archive: host.archive.unwrap_or(config.archive.enabled),
         privacy_lists: host.privacy_lists,
         outages: host.outages.clone(),
-        uploads: files::of_host(config, jid.domain()),
-        ..Host::new(jid)
+        uploads: files::host_uploads(config, jid.domain()),
+        ..VirtualHost::new(jid)
     }))
 }
 
 /// The hosts with their normalised names, in configuration order.
-pub(crate) fn prepared(config: &Config) -> impl Iterator<Item = (BareJid, &config::Host)> {
+pub(crate) fn normalized_hosts(
+    config: &RookeryConfig,
+) -> impl Iterator<Item = (BareJid, &config::HostSection)> {
     config
         .host
         .iter()
@@ -124,36 +127,41 @@ pub(crate) fn prepared(config: &Config) -> impl Iterator<Item = (BareJid, &confi
 }
 
 /// The archive retention settings of each host.
-pub(crate) fn archives(config: &Config) -> Vec<(String, rookery_features::archive::Config)> {
-    let hosts = prepared(config);
+pub(crate) fn archive_configs(
+    config: &RookeryConfig,
+) -> Vec<(String, rookery_features::archive::ArchiveConfig)> {
+    let hosts = normalized_hosts(config);
     hosts
         .map(|(name, host)| (name.to_string(), archive(config, host)))
         .collect()
 }
 
-fn archive(config: &Config, host: &config::Host) -> rookery_features::archive::Config {
+fn archive(
+    config: &RookeryConfig,
+    host: &config::HostSection,
+) -> rookery_features::archive::ArchiveConfig {
     let general = &config.archive;
-    rookery_features::archive::Config {
+    rookery_features::archive::ArchiveConfig {
         max_age_days: host.archive_max_age_days.unwrap_or(general.max_age_days),
         max_messages: host.archive_max_messages.unwrap_or(general.max_messages),
         ..general.clone()
     }
 }
 
-fn contacts(contact: &config::Contact) -> Contacts {
+fn contacts(contact: &config::HostContactConfig) -> HostContactAddresses {
     let addresses = [
-        (ContactKind::Abuse, &contact.abuse),
-        (ContactKind::Admin, &contact.admin),
-        (ContactKind::Feedback, &contact.feedback),
-        (ContactKind::Sales, &contact.sales),
-        (ContactKind::Security, &contact.security),
-        (ContactKind::Status, &contact.status),
-        (ContactKind::Support, &contact.support),
+        (ContactAddressKind::Abuse, &contact.abuse),
+        (ContactAddressKind::Admin, &contact.admin),
+        (ContactAddressKind::Feedback, &contact.feedback),
+        (ContactAddressKind::Sales, &contact.sales),
+        (ContactAddressKind::Security, &contact.security),
+        (ContactAddressKind::Status, &contact.status),
+        (ContactAddressKind::Support, &contact.support),
     ];
     let known = addresses
         .into_iter()
         .filter(|(_, addresses)| !addresses.is_empty());
-    Contacts {
+    HostContactAddresses {
         addresses: known
             .map(|(kind, addresses)| (kind, addresses.clone()))
             .collect(),

@@ -2,21 +2,26 @@
 
 use std::sync::Arc;
 
-use rookery_acme::Renewal;
-use rookery_config::Config;
-use rookery_lifecycle::ScopeClosed;
-use rookery_tls::{CertificateStore, ascii};
+use rookery_acme::CertificateRenewalTask;
+use rookery_config::RookeryConfig;
+use rookery_lifecycle::TaskSpawnError;
+use rookery_tls::{CertificateStore, to_ascii_host};
 
 use crate::accounts;
 use crate::context::NodeContext;
 
 /// The domain names to order the ACME certificate for, in ASCII. Empty if every host has a configured certificate.
-pub(crate) fn names(config: &Config) -> Vec<String> {
-    let hosts = accounts::prepared(config).filter(|(_, host)| host.tls.certificate.is_none());
+pub(crate) fn certificate_names(config: &RookeryConfig) -> Vec<String> {
+    let hosts =
+        accounts::normalized_hosts(config).filter(|(_, host)| host.tls.certificate.is_none());
     let hosts: Vec<String> = hosts.map(|(jid, _)| jid.domain().to_owned()).collect();
     let mut names = Vec::new();
     if config.tls.certificate.is_none() && !hosts.is_empty() {
-        for name in hosts.iter().chain(&config.acme.names).map(|it| ascii(it)) {
+        for name in hosts
+            .iter()
+            .chain(&config.acme.names)
+            .map(|it| to_ascii_host(it))
+        {
             if !names.contains(&name) {
                 names.push(name);
             }
@@ -26,16 +31,19 @@ pub(crate) fn names(config: &Config) -> Vec<String> {
 }
 
 /// The warning for a configuration in which ACME is enabled and has no effect.
-pub fn warning(config: &Config) -> Option<&'static str> {
-    (config.acme.enabled && names(config).is_empty()).then_some(
+pub fn warning(config: &RookeryConfig) -> Option<&'static str> {
+    (config.acme.enabled && certificate_names(config).is_empty()).then_some(
         "acme.enabled has no effect: every host has a configured certificate, so none is ordered, not even for \
          acme.names",
     )
 }
 
 /// Builds the task that orders and renews the ACME certificate.
-pub(crate) fn renewal(context: &NodeContext, certificates: &Arc<CertificateStore>) -> Renewal {
-    Renewal::new(
+pub(crate) fn renewal(
+    context: &NodeContext,
+    certificates: &Arc<CertificateStore>,
+) -> CertificateRenewalTask {
+    CertificateRenewalTask::new(
         context.config.acme.clone(),
         context.directory.tls(),
         Arc::clone(certificates),
@@ -45,7 +53,10 @@ pub(crate) fn renewal(context: &NodeContext, certificates: &Arc<CertificateStore
 }
 
 /// Starts the renewal task, if ACME is enabled.
-pub(crate) fn start(context: &NodeContext, renewal: Renewal) -> Result<(), ScopeClosed> {
+pub(crate) fn start(
+    context: &NodeContext,
+    renewal: CertificateRenewalTask,
+) -> Result<(), TaskSpawnError> {
     if !context.config.acme.enabled {
         return Ok(());
     }
@@ -53,23 +64,27 @@ pub(crate) fn start(context: &NodeContext, renewal: Renewal) -> Result<(), Scope
         tracing::warn!("{warning}");
     }
     let settings = context.settings.clone();
-    let renewing = async move { renewal.run(move || names(&settings.get())).await };
-    context.scopes.own.spawn("acme", renewing)
+    let renewing = async move {
+        renewal
+            .run(move || certificate_names(&settings.get()))
+            .await;
+    };
+    context.scopes.node.spawn("acme", renewing)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rookery_config::Host;
+    use rookery_config::HostSection;
 
-    fn config(hosts: &[&str], extra: &[&str]) -> Config {
-        let host = |name: &&str| Host {
+    fn config(hosts: &[&str], extra: &[&str]) -> RookeryConfig {
+        let host = |name: &&str| HostSection {
             name: (*name).to_owned(),
-            ..Host::default()
+            ..HostSection::default()
         };
-        let mut config = Config {
+        let mut config = RookeryConfig {
             host: hosts.iter().map(host).collect(),
-            ..Config::default()
+            ..RookeryConfig::default()
         };
         config.acme.enabled = true;
         config.acme.names = extra.iter().map(ToString::to_string).collect();
@@ -83,7 +98,7 @@ mod tests {
             &["Räume.example", "A.example"],
         );
         let expected = ["xn--mller-kva.example", "a.example", "xn--rume-loa.example"];
-        assert_eq!(names(&config), expected);
+        assert_eq!(certificate_names(&config), expected);
         assert_eq!(warning(&config), None);
     }
 
@@ -94,7 +109,7 @@ mod tests {
         own.host[0].tls.certificate = Some("a.pem".into());
         shared.tls.certificate = Some("all.pem".into());
         for config in [own, shared] {
-            assert!(names(&config).is_empty() && warning(&config).is_some());
+            assert!(certificate_names(&config).is_empty() && warning(&config).is_some());
         }
     }
 }

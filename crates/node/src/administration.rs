@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use rookery_admin::Nodes;
+use rookery_admin::ClusterControl;
 use rookery_admin::cluster::{Cluster, Node, State};
-use rookery_cluster::{Node as ClusterNode, NodeProgress, PeerSessions, ProposeError};
-use rookery_routing::{Answer, Command, Member, MemberId, MemberState};
-use rookery_web::Health;
+use rookery_cluster::{ClusterNode, ClusterSessionTransfer, NodeProgress, ProposeError};
+use rookery_routing::{ClusterMember, CommandAnswer, MemberId, MemberState, RoutingCommand};
+use rookery_web::NodeHealth;
 use tokio::time::timeout;
 
 /// How long the cluster may take to remove a node from the voters.
@@ -18,26 +18,26 @@ const REMOVAL_TIMEOUT: Duration = Duration::from_secs(45);
 #[derive(Debug)]
 pub(crate) struct ClusterAdmin {
     pub(crate) node: Arc<ClusterNode>,
-    pub(crate) health: Health,
-    pub(crate) peer_sessions: PeerSessions,
+    pub(crate) health: NodeHealth,
+    pub(crate) peer_sessions: ClusterSessionTransfer,
 }
 
 #[async_trait]
-impl Nodes for ClusterAdmin {
-    async fn look(&self) -> Cluster {
+impl ClusterControl for ClusterAdmin {
+    async fn snapshot(&self) -> Cluster {
         let node = &self.node;
         let shut = self.health.closed_gates();
         node.report_closed_gates(shut.clone());
-        let progress = node.survey().await;
+        let progress = node.query_progress().await;
         let table = Arc::clone(node.table());
         let counted = tokio::task::spawn_blocking(move || table.session_counts());
         let sessions = counted.await.unwrap_or_default();
         let voters = node.voters();
-        let seen = |(id, member): (MemberId, &Member)| {
+        let seen = |(id, member): (MemberId, &ClusterMember)| {
             let run = member.run.map(|run| run.run_id);
             let sessions = run.and_then(|run| sessions.get(&run));
             let progress = progress.get(&id);
-            let applied = progress.map(|progress| progress.applied);
+            let applied = progress.map(|progress| progress.applied_index);
             Node {
                 id: id.0,
                 address: member.address.to_string(),
@@ -48,18 +48,18 @@ impl Nodes for ClusterAdmin {
                 votes: voters.contains(&id),
                 applied,
                 sessions: sessions.copied().unwrap_or_default(),
-                leaving: progress.map_or(0, |progress| progress.leaving),
+                leaving: progress.map_or(0, |progress| progress.sessions_to_move),
             }
         };
         let members = node.table().members();
         Cluster {
             id: node.cluster().to_owned(),
             seen_by: node.id().0,
-            leader: node.leader().filter(|_| node.is_led()).map(|id| id.0),
+            leader: node.leader().filter(|_| node.has_leader()).map(|id| id.0),
             term: node.term(),
             last_entry: progress
                 .values()
-                .map(|it| it.last)
+                .map(|it| it.last_index)
                 .max()
                 .unwrap_or_default(),
             shut,
@@ -68,17 +68,25 @@ impl Nodes for ClusterAdmin {
     }
 
     async fn drain(&self, node: u64) -> Result<(), String> {
-        done(self.node.propose(&Command::Drain(MemberId(node))).await)
+        proposal_result(
+            self.node
+                .propose(&RoutingCommand::Drain(MemberId(node)))
+                .await,
+        )
     }
 
     async fn undrain(&self, node: u64) -> Result<(), String> {
-        done(self.node.propose(&Command::Serve(MemberId(node))).await)
+        proposal_result(
+            self.node
+                .propose(&RoutingCommand::Serve(MemberId(node)))
+                .await,
+        )
     }
 
     async fn rebalance(&self, node: u64, rate: u32, min_age: u32) -> Result<(), String> {
         let told = self
             .peer_sessions
-            .have_rebalance(MemberId(node), rate, min_age);
+            .request_rebalance(MemberId(node), rate, min_age);
         told.await
             .map_err(|status| format!("node {node}: {}", status.message()))
     }
@@ -91,14 +99,14 @@ impl Nodes for ClusterAdmin {
         removed.map_err(|error| error.to_string())
     }
 
-    async fn lead(&self, node: u64) -> Result<(), String> {
-        let led = self.node.have_lead(MemberId(node)).await;
+    async fn transfer_leadership(&self, node: u64) -> Result<(), String> {
+        let led = self.node.transfer_leadership(MemberId(node)).await;
         led.map_err(|error| error.to_string())
     }
 }
 
-fn state(member: &Member, progress: Option<&NodeProgress>) -> State {
-    match (member.standing, progress) {
+fn state(member: &ClusterMember, progress: Option<&NodeProgress>) -> State {
+    match (member.state, progress) {
         _ if member.run.is_none() => State::Down,
         (_, None) => State::Silent,
         (MemberState::Joining, _) => State::Joining,
@@ -111,9 +119,9 @@ fn state(member: &Member, progress: Option<&NodeProgress>) -> State {
     }
 }
 
-fn done(answer: Result<Answer, ProposeError>) -> Result<(), String> {
+fn proposal_result(answer: Result<CommandAnswer, ProposeError>) -> Result<(), String> {
     match answer {
-        Ok(Answer::Refused(refusal)) => Err(refusal.to_string()),
+        Ok(CommandAnswer::Refused(refusal)) => Err(refusal.to_string()),
         Ok(_) => Ok(()),
         Err(error) => Err(error.to_string()),
     }

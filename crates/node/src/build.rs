@@ -1,6 +1,6 @@
 //! Build information: version, revision and compiler.
 
-use rookery_telemetry::Registry;
+use rookery_telemetry::MetricRegistry;
 
 /// The version of Rookery.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -10,12 +10,12 @@ pub const REVISION: &str = env!("BUILD_REVISION");
 pub const COMPILER: &str = env!("BUILD_RUSTC_VERSION");
 
 /// The line that `rookery version` prints.
-pub fn line() -> String {
+pub fn version_line() -> String {
     format!("rookery {VERSION} (revision {REVISION}, {COMPILER})")
 }
 
 /// Registers the `build_info` metric.
-pub(crate) fn register(registry: &Registry) {
+pub(crate) fn register(registry: &MetricRegistry) {
     let labels = [
         ("version", VERSION),
         ("revision", REVISION),

@@ -4,29 +4,29 @@ use std::slice;
 use std::sync::Arc;
 
 use rookery_lifecycle::Clock;
-use rookery_telemetry::Registry;
+use rookery_telemetry::MetricRegistry;
 use rookery_tls::{
-    CertificateStore, Finding, HostConfig, NodeTls, ascii, ensure_development_certificate,
-    uncovered_services,
+    CertificateStore, CertificateWarning, HostTlsConfig, NodeTls, ensure_development_certificate,
+    to_ascii_host, uncovered_services,
 };
 
-use crate::accounts::prepared;
+use crate::accounts::normalized_hosts;
 use crate::directory::DataDirectory;
-use crate::error::StartError;
+use crate::error::NodeError;
 use crate::{acme, federation};
-use rookery_config::Config;
+use rookery_config::RookeryConfig;
 
 /// Loads the certificates of all hosts. A host without a configured certificate gets a development certificate.
 pub(crate) fn load(
-    config: &Config,
+    config: &RookeryConfig,
     directory: &DataDirectory,
     clock: &Clock,
-    registry: &Registry,
-) -> Result<Arc<CertificateStore>, StartError> {
+    registry: &MetricRegistry,
+) -> Result<Arc<CertificateStore>, NodeError> {
     let (tls, hosts) = files(config, directory, clock)?;
     if config.tls.certificate != tls.certificate && !config.acme.enabled {
         tracing::warn!(
-            hosts = without(&hosts).join(","),
+            hosts = hosts_without_certificate(&hosts).join(","),
             ca = %directory.tls().join("ca.pem").display(),
             "no certificate is configured: using a development certificate, which clients accept only if they \
              trust its CA; set tls.certificate and tls.key"
@@ -37,9 +37,9 @@ pub(crate) fn load(
 }
 
 /// Switches to the certificate files of a reloaded configuration. The caller has validated them.
-pub(crate) fn change(
+pub(crate) fn reload(
     store: &CertificateStore,
-    config: &Config,
+    config: &RookeryConfig,
     directory: &DataDirectory,
     clock: &Clock,
 ) {
@@ -53,13 +53,13 @@ pub(crate) fn change(
 /// Returns the TLS settings of the server and of each host. Fills in a development or ACME certificate where none is
 /// configured.
 fn files(
-    config: &Config,
+    config: &RookeryConfig,
     directory: &DataDirectory,
     clock: &Clock,
-) -> Result<(rookery_tls::Config, Vec<(String, HostConfig)>), StartError> {
+) -> Result<(rookery_tls::TlsConfig, Vec<(String, HostTlsConfig)>), NodeError> {
     let mut tls = config.tls.clone();
     let hosts = hosts(config);
-    let without = without(&hosts);
+    let without = hosts_without_certificate(&hosts);
     if tls.certificate.is_none() && !without.is_empty() {
         let made = ensure_development_certificate(&directory.tls(), &without, clock)?;
         if config.acme.enabled {
@@ -76,18 +76,18 @@ fn files(
 }
 
 /// The hosts that have no certificate of their own.
-fn without(hosts: &[(String, HostConfig)]) -> Vec<String> {
+fn hosts_without_certificate(hosts: &[(String, HostTlsConfig)]) -> Vec<String> {
     let without = hosts.iter().filter(|(_, host)| host.certificate.is_none());
     without.map(|(name, _)| name.clone()).collect()
 }
 
 /// Whether two configurations differ in their certificate files or hosts.
-pub(crate) fn differ(one: &Config, other: &Config) -> bool {
+pub(crate) fn differ(one: &RookeryConfig, other: &RookeryConfig) -> bool {
     one.tls != other.tls || hosts(one) != hosts(other)
 }
 
 /// Test-loads the configured certificates, and returns the hosts that they cover.
-pub(crate) fn load_all(config: &Config) -> Result<Vec<(String, HostConfig)>, StartError> {
+pub(crate) fn load_all(config: &RookeryConfig) -> Result<Vec<(String, HostTlsConfig)>, NodeError> {
     let mut hosts = hosts(config);
     if config.tls.certificate.is_none() {
         hosts.retain(|(_, host)| host.certificate.is_some());
@@ -102,15 +102,15 @@ pub(crate) fn load_all(config: &Config) -> Result<Vec<(String, HostConfig)>, Sta
 ///
 /// # Errors
 /// The first certificate that cannot be used.
-pub fn check(config: &Config) -> Result<Vec<Finding>, StartError> {
+pub fn check(config: &RookeryConfig) -> Result<Vec<CertificateWarning>, NodeError> {
     let hosts = load_all(config)?;
-    let mut findings = rookery_tls::findings(&config.tls, &hosts, &Clock::system())?;
-    if config.federation.is_on() {
+    let mut findings = rookery_tls::certificate_warnings(&config.tls, &hosts, &Clock::system())?;
+    if config.federation.is_enabled() {
         findings.extend(service_findings(config, &hosts)?);
     }
     if config.cluster.listen.is_some() {
         let nodes = NodeTls::load(&config.cluster.tls)?;
-        findings.extend(nodes.iter().flat_map(NodeTls::findings));
+        findings.extend(nodes.iter().flat_map(NodeTls::warnings));
     }
     Ok(findings)
 }
@@ -118,20 +118,20 @@ pub fn check(config: &Config) -> Result<Vec<Finding>, StartError> {
 /// Warnings about service domains that no certificate names. `configured` are the hosts whose certificate is in the
 /// configuration.
 fn service_findings(
-    config: &Config,
-    configured: &[(String, HostConfig)],
-) -> Result<Vec<Finding>, StartError> {
+    config: &RookeryConfig,
+    configured: &[(String, HostTlsConfig)],
+) -> Result<Vec<CertificateWarning>, NodeError> {
     let mut domains = federation::service_domains(config);
-    let ordered = acme::names(config);
+    let ordered = acme::certificate_names(config);
     if !config.acme.enabled || ordered.is_empty() {
         return Ok(uncovered_services(&config.tls, configured, &domains)?);
     }
-    domains.retain(|domain| !ordered.contains(&ascii(domain)));
+    domains.retain(|domain| !ordered.contains(&to_ascii_host(domain)));
     let mut findings = Vec::new();
     for domain in domains {
         let uncovered = || uncovered_services(&config.tls, configured, slice::from_ref(&domain));
         if configured.is_empty() || !uncovered()?.is_empty() {
-            findings.push(Finding {
+            findings.push(CertificateWarning {
                 is_certain: true,
                 path: rookery_acme::certificate_path(&config.data_dir.join("tls")),
                 text: format!(
@@ -144,8 +144,8 @@ fn service_findings(
     Ok(findings)
 }
 
-fn hosts(config: &Config) -> Vec<(String, HostConfig)> {
-    prepared(config)
+fn hosts(config: &RookeryConfig) -> Vec<(String, HostTlsConfig)> {
+    normalized_hosts(config)
         .map(|(jid, host)| (jid.domain().to_owned(), host.tls.clone()))
         .collect()
 }

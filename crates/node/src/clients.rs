@@ -3,40 +3,44 @@
 use std::sync::Arc;
 
 use rookery_auth::Authenticator;
-use rookery_c2s::{Clients, Limits};
-use rookery_delivery::{Homes, SessionTransfer};
-use rookery_extension::Features;
+use rookery_c2s::{BoundClientListeners, ClientConnectionLimits};
+use rookery_delivery::{AccountHomes, SessionTransfer};
+use rookery_extension::InstalledFeatures;
 use rookery_lifecycle::Lease;
 use rookery_tls::CertificateStore;
 
 use crate::accounts;
 use crate::context::NodeContext;
-use crate::error::StartError;
-use crate::threads::Arbiters;
-use rookery_config::Config;
+use crate::error::NodeError;
+use crate::threads::WorkerThreads;
+use rookery_config::RookeryConfig;
 
 /// File descriptors reserved for the store, message log, components, operators and other nodes.
 const RESERVED_FILES: u64 = 512;
 
 /// The dependencies of sessions: account homes, session transfer between nodes, and this node's lease.
-pub(crate) type SessionDependencies = (Arc<dyn Homes>, Option<Arc<dyn SessionTransfer>>, Lease);
+pub(crate) type SessionDependencies = (
+    Arc<dyn AccountHomes>,
+    Option<Arc<dyn SessionTransfer>>,
+    Lease,
+);
 
 // === impl NodeContext ===
 
 impl NodeContext {
     pub(crate) fn clients(
         &self,
-        arbiters: &Arbiters,
+        arbiters: &WorkerThreads,
         authenticator: Authenticator,
         certificates: &Arc<CertificateStore>,
-        features: Features,
+        features: InstalledFeatures,
         (homes, session_transfer, lease): SessionDependencies,
-    ) -> Result<Clients, StartError> {
+    ) -> Result<BoundClientListeners, NodeError> {
         let for_settings = authenticator.clone();
         self.settings
             .on_change(move |config| for_settings.configure(config.auth.clone()));
-        let first = accounts::prepared(&self.config).next();
-        let services = rookery_c2s::Services {
+        let first = accounts::normalized_hosts(&self.config).next();
+        let services = rookery_c2s::C2sServices {
             arbiters: arbiters.handles(),
             authenticator,
             certificates: certificates.clone(),
@@ -51,16 +55,16 @@ impl NodeContext {
                 .unwrap_or_default(),
             registry: self.registry.clone(),
             scope: self.scopes.listeners.clone(),
-            drain: self.signal.clone(),
+            drain: self.drain_signal.clone(),
         };
         rookery_c2s::listen(settings(&self.config), services)
-            .map_err(|error| self.not_listening(error))
+            .map_err(|error| self.listen_error(error))
     }
 }
 
 /// The settings of the client listeners.
-pub(crate) fn settings(config: &Config) -> rookery_c2s::Config {
-    rookery_c2s::Config {
+pub(crate) fn settings(config: &RookeryConfig) -> rookery_c2s::C2sConfig {
+    rookery_c2s::C2sConfig {
         starttls: config.listener.c2s.clone(),
         direct: config.listener.c2s_tls.clone(),
         limits: limits(config),
@@ -70,21 +74,21 @@ pub(crate) fn settings(config: &Config) -> rookery_c2s::Config {
 }
 
 /// The limit of HTTP client connections: a quarter of all connections, if HTTP is enabled.
-pub(crate) fn http_connections(config: &Config) -> usize {
+pub(crate) fn max_http_connections(config: &RookeryConfig) -> usize {
     let http = &config.listener.http;
     if http.address.is_empty() && http.tls_address.is_empty() {
         0
     } else {
-        files_for_connections() / 4
+        max_connections_by_file_limit() / 4
     }
 }
 
 /// The client limits, capped so that connections cannot use up the file descriptors that the store needs.
-fn limits(config: &Config) -> Limits {
+fn limits(config: &RookeryConfig) -> ClientConnectionLimits {
     let mut limits = config.limits.clone();
     // If the limit is unknown, assume none.
     let files = rlimit::Resource::NOFILE.get_soft().unwrap_or(u64::MAX);
-    let possible = files_for_connections() - http_connections(config);
+    let possible = max_connections_by_file_limit() - max_http_connections(config);
     if possible < limits.connections {
         tracing::warn!(
             files,
@@ -99,7 +103,7 @@ fn limits(config: &Config) -> Limits {
 }
 
 /// How many connections the open-file limit allows. If the limit cannot be read, it is treated as unlimited.
-fn files_for_connections() -> usize {
+fn max_connections_by_file_limit() -> usize {
     let files = rlimit::Resource::NOFILE.get_soft().unwrap_or(u64::MAX);
     let possible = files - RESERVED_FILES.min(files / 2);
     usize::try_from(possible).unwrap_or(usize::MAX)

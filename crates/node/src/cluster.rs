@@ -5,27 +5,27 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rookery_accounts::Conflict;
-use rookery_c2s::Listening;
+use rookery_accounts::BindConflictPolicy;
+use rookery_c2s::RunningClientListeners;
 use rookery_cluster::{
-    AppliedEntry, ClusterError, ClusterHomes, ClusterView, ConflictPolicy, Node, PeerSessions,
-    Secret, Settings,
+    AppliedRaftEntry, ClusterError, ClusterHomes, ClusterNode, ClusterNodeSettings, ClusterSecret,
+    ClusterSessionTransfer, ClusterView, ResourceConflictPolicy,
 };
-use rookery_delivery::{Homes, Nodes, ServiceDirectory};
+use rookery_delivery::{AccountHomes, ClusterNodes, ServiceDirectory};
 use rookery_lifecycle::{Lease, TaskScope};
-use rookery_routing::{Command, Table};
-use rookery_shards::Router;
+use rookery_routing::{ClusterRoutingTable, RoutingCommand};
+use rookery_shards::AccountRouter;
 use rookery_storage::ClaimStore;
 use rookery_tls::{CertificateStore, NodeTls};
-use rookery_web::State;
+use rookery_web::NodeLifecycleState;
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::context::NodeContext;
 use crate::drain_metrics::DrainMetrics;
-use crate::error::StartError;
-use crate::handover::Handover;
-use crate::stores::Stores;
+use crate::error::NodeError;
+use crate::handover::NodeHandover;
+use crate::stores::OpenedStores;
 
 /// Capacity of the queue of applied Raft entries that this node must react to. While it is full, the routing
 /// table stops advancing.
@@ -40,27 +40,29 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// This node's cluster membership.
 #[derive(Clone, Debug)]
-pub(crate) struct Cluster {
+pub(crate) struct ClusterMembership {
     /// This node's Raft member.
-    pub(crate) node: Arc<Node>,
+    pub(crate) node: Arc<ClusterNode>,
     /// The placement of homes and sessions across the nodes.
     view: Arc<ClusterView>,
     scope: TaskScope,
 }
 
 /// Applied Raft entries that concern this node, in log order.
-pub(crate) type Events = mpsc::Receiver<AppliedEntry>;
+pub(crate) type AppliedEntryReceiver = mpsc::Receiver<AppliedRaftEntry>;
 
 /// Starts the cluster node. Events from replaying its Raft log are discarded: they concern earlier processes of this
 /// node, and this process has no sessions yet.
 async fn start(
-    settings: Settings,
+    settings: ClusterNodeSettings,
     listener: TcpListener,
-    (applied, events): (mpsc::Sender<AppliedEntry>, &mut Events),
+    (applied, events): (mpsc::Sender<AppliedRaftEntry>, &mut AppliedEntryReceiver),
     scope: &TaskScope,
-) -> Result<Node, ClusterError> {
-    let table = Arc::new(Table::new());
-    let mut start = pin!(Node::start(settings, table, listener, applied, scope));
+) -> Result<ClusterNode, ClusterError> {
+    let table = Arc::new(ClusterRoutingTable::new());
+    let mut start = pin!(ClusterNode::start(
+        settings, table, listener, applied, scope
+    ));
     loop {
         tokio::select! {
             node = &mut start => return node,
@@ -69,16 +71,16 @@ async fn start(
     }
 }
 
-// === impl Cluster ===
+// === impl ClusterMembership ===
 
-impl Cluster {
+impl ClusterMembership {
     /// Joins the configured cluster, if any. Returns once the cluster has registered this process. Other nodes assign
     /// it no work before [`serve`](Self::serve).
     pub(crate) async fn join(
         context: &NodeContext,
-        stores: &Stores,
+        stores: &OpenedStores,
         certificates: &CertificateStore,
-    ) -> Result<Option<(Self, Events)>, StartError> {
+    ) -> Result<Option<(Self, AppliedEntryReceiver)>, NodeError> {
         // Validation has already rejected a cluster whose store cannot be shared.
         let Some(claims) = stores.claims() else {
             return Ok(None);
@@ -93,10 +95,10 @@ impl Cluster {
             }
             return Ok(None);
         };
-        context.health.enter(State::Joining);
+        context.health.enter(NodeLifecycleState::Joining);
         let tls = NodeTls::load(&context.config.cluster.tls)?;
         if let Some(tls) = &tls {
-            certificates.look_after(tls.clone());
+            certificates.track_node_tls(tls.clone());
         }
         let (applied, mut events) = mpsc::channel(EVENT_QUEUE_CAPACITY);
         let scope = context.scopes.cluster.clone();
@@ -106,7 +108,7 @@ impl Cluster {
         // The cluster node's tasks stay on the runtime that starts it, so start it in the cluster's task scope.
         let join = async move {
             let bound = bind(listen).await;
-            let node = match bound.map_err(|error| StartError::address(&config, listen, &error)) {
+            let node = match bound.map_err(|error| NodeError::address(&config, listen, &error)) {
                 Ok((listener, bound)) => {
                     if settings.address.is_empty() {
                         settings.address = bound.to_string();
@@ -116,7 +118,7 @@ impl Cluster {
                         let view = node.cluster_view(&registry, &scope)?;
                         Ok((view, node))
                     })
-                    .map_err(StartError::from)
+                    .map_err(NodeError::from)
                 }
                 Err(error) => Err(error),
             };
@@ -130,15 +132,15 @@ impl Cluster {
             drop(answer.send(cluster));
         };
         context.scopes.cluster.spawn("join", join)?;
-        let ended = rookery_lifecycle::ScopeClosed::Ended;
+        let ended = rookery_lifecycle::TaskSpawnError::Ended;
         let (cluster, events) = joined.await.unwrap_or(Err(ended.into()))?;
         // With a shared secret, a login token issued by one node is valid on all.
-        context.directory.adopt(&cluster.node.secret().0)?;
+        context.directory.replace_secret(&cluster.node.secret().0)?;
         Ok(Some((cluster, events)))
     }
 
     /// The interface through which this node's homes reach the other nodes.
-    pub(crate) fn nodes(&self) -> Arc<dyn Nodes> {
+    pub(crate) fn nodes(&self) -> Arc<dyn ClusterNodes> {
         self.view.clone()
     }
 
@@ -148,24 +150,24 @@ impl Cluster {
     }
 
     /// The directory that is notified when components connect and disconnect.
-    pub(crate) fn attendance(&self) -> Arc<dyn ServiceDirectory> {
+    pub(crate) fn service_directory(&self) -> Arc<dyn ServiceDirectory> {
         self.view.clone()
     }
 
-    /// Connects the local homes to the cluster, and returns the cluster-wide `Homes` for sessions.
+    /// Connects the local homes to the cluster, and returns the cluster-wide `AccountHomes` for sessions.
     pub(crate) fn open(
         &self,
-        router: &Router,
-        events: Events,
+        router: &AccountRouter,
+        events: AppliedEntryReceiver,
         context: &NodeContext,
-    ) -> Result<Arc<dyn Homes>, StartError> {
+    ) -> Result<Arc<dyn AccountHomes>, NodeError> {
         let handler = Arc::new(router.clone());
         let services = context.services.clone();
         self.view.open(handler, services, events, &self.scope)?;
         let contest = match context.config.router.resource_conflict {
-            Conflict::TerminateOld => ConflictPolicy::Displace,
-            Conflict::DenyNew => ConflictPolicy::Refuse,
-            Conflict::NewResource => ConflictPolicy::Rename,
+            BindConflictPolicy::TerminateOld => ResourceConflictPolicy::Displace,
+            BindConflictPolicy::DenyNew => ResourceConflictPolicy::Refuse,
+            BindConflictPolicy::NewResource => ResourceConflictPolicy::Rename,
         };
         let (view, shards) = (Arc::clone(&self.view), Arc::new(router.clone()));
         let scope = context.scopes.accounts.clone();
@@ -174,30 +176,32 @@ impl Cluster {
     }
 
     /// The interface through which this node moves sessions to and from the other nodes.
-    pub(crate) fn peer_sessions(&self) -> PeerSessions {
-        PeerSessions::new(Arc::clone(&self.view))
+    pub(crate) fn peer_sessions(&self) -> ClusterSessionTransfer {
+        ClusterSessionTransfer::new(Arc::clone(&self.view))
     }
 
     /// Announces to the cluster, if any, that this node serves. From now on sessions can move to and from it.
     pub(crate) async fn serve(
         cluster: Option<&Self>,
         context: &NodeContext,
-        router: &Router,
-        listening: &Listening,
-    ) -> Result<Option<Handover>, StartError> {
+        router: &AccountRouter,
+        listening: &RunningClientListeners,
+    ) -> Result<Option<NodeHandover>, NodeError> {
         // A standalone server exports the drain metrics too.
         let drained = DrainMetrics::of(&context.registry);
         let Some(cluster) = cluster else {
             return Ok(None);
         };
-        cluster.view.admit(listening.local_sessions());
+        cluster
+            .view
+            .register_local_sessions(listening.local_sessions());
         context
             .health
-            .wait()
+            .wait_status()
             .begin("the cluster to record that this node serves");
         let served = cluster.node.serve().await;
         served.map_err(ClusterError::from)?;
-        let handover = Handover {
+        let handover = NodeHandover {
             node: Arc::clone(&cluster.node),
             peer_sessions: cluster.peer_sessions(),
             router: router.clone(),
@@ -205,12 +209,12 @@ impl Cluster {
             listening: listening.clone(),
             health: context.health.clone(),
             settings: context.settings.clone(),
-            drained,
+            drain_metrics: drained,
             registry: context.registry.clone(),
             clock: context.clock.clone(),
-            turn: Arc::default(),
+            lock: Arc::default(),
         };
-        handover.follow(&cluster.scope, &context.signal)?;
+        handover.spawn_tasks(&cluster.scope, &context.drain_signal)?;
         cluster.view.probe_others(&cluster.scope)?;
         Ok(Some(handover))
     }
@@ -218,10 +222,10 @@ impl Cluster {
     /// Announces to the other nodes that this process stops, and leaves the cluster.
     pub(crate) async fn leave(&self) {
         // During the drain another node may have left, or have made this one the leader.
-        if self.node.is_led() {
+        if self.node.has_leader() {
             self.node.step_down().await;
         }
-        let down = Command::Down(self.node.run_id());
+        let down = RoutingCommand::Down(self.node.run_id());
         let told = tokio::time::timeout(LEAVE_TIMEOUT, self.node.propose(&down)).await;
         if !matches!(told, Ok(Ok(_))) {
             tracing::info!("could not announce this node's shutdown to the cluster");
@@ -242,22 +246,22 @@ fn settings(
     context: &NodeContext,
     claims: Arc<dyn ClaimStore>,
     tls: Option<NodeTls>,
-) -> Result<Settings, StartError> {
+) -> Result<ClusterNodeSettings, NodeError> {
     let config = &context.config.cluster;
-    Ok(Settings {
+    Ok(ClusterNodeSettings {
         directory: context.directory.cluster(),
         address: config.advertise.clone().unwrap_or_default(),
         peers: config.peers.clone(),
         bootstrap: config.bootstrap,
         claims,
         replaces: config.replaces.clone().filter(|lost| !lost.is_empty()),
-        secret: Secret(context.directory.secret()?),
+        secret: ClusterSecret(context.directory.secret()?),
         clock: context.clock.clone(),
         registry: context.registry.clone(),
         tls,
         max_voters: config.max_voters.get(),
         heartbeat: config.heartbeat(),
         join_timeout: JOIN_TIMEOUT,
-        wait: context.health.wait().clone(),
+        wait: context.health.wait_status().clone(),
     })
 }

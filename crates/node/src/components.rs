@@ -2,56 +2,58 @@
 
 use std::collections::BTreeMap;
 
-use rookery_component::{Components, Credentials, RosterAccess, Secret};
-use rookery_delivery::Service;
-use rookery_extension::{Hosts, Privileges};
+use rookery_component::{
+    ComponentCredentials, ComponentRegistry, ComponentRosterAccess, ComponentSecret,
+};
+use rookery_delivery::DomainService;
+use rookery_extension::{ComponentPrivileges, VirtualHosts};
 use rookery_stanza::{BareJid, Jid, MessageType, Stanza};
-use rookery_telemetry::Registry;
+use rookery_telemetry::MetricRegistry;
 use zeroize::Zeroizing;
 
-use crate::error::StartError;
+use crate::error::NodeError;
 use rookery_config::text;
-use rookery_config::{Component, Config, MIN_SECRET_LENGTH};
+use rookery_config::{ComponentConfig, MIN_SECRET_LENGTH, RookeryConfig};
 
 /// Loads the configured components, initially disconnected.
 pub(crate) fn load(
-    config: &Config,
-    hosts: &Hosts,
-    registry: &Registry,
-) -> Result<Components, StartError> {
+    config: &RookeryConfig,
+    hosts: &VirtualHosts,
+    registry: &MetricRegistry,
+) -> Result<ComponentRegistry, NodeError> {
     let limits = &config.listener.component;
     let components = credentials(config)?
         .into_iter()
-        .map(|component| Credentials {
-            greeting: greeting(&component.name, hosts),
+        .map(|component| ComponentCredentials {
+            greeting: privilege_messages(&component.name, hosts),
             ..component
         });
-    Ok(Components::new(components, limits, registry))
+    Ok(ComponentRegistry::new(components, limits, registry))
 }
 
 /// All service domains: those of components and of the given services.
-pub(crate) fn domains(config: &Config, services: [&dyn Service; 4]) -> Vec<String> {
+pub(crate) fn domains(config: &RookeryConfig, services: [&dyn DomainService; 4]) -> Vec<String> {
     let components = config.component.iter().filter_map(name);
     let others = services.iter().flat_map(|service| service.domains());
     components.chain(others).collect()
 }
 
 /// The privileges of components (XEP-0356), by domain.
-pub(crate) fn privileges(config: &Config) -> BTreeMap<String, Privileges> {
+pub(crate) fn privileges(config: &RookeryConfig) -> BTreeMap<String, ComponentPrivileges> {
     let privileges = config.component.iter().filter_map(|component| {
-        let privileges = Privileges {
-            reads_rosters: component.rosters != RosterAccess::None,
-            changes_rosters: component.rosters == RosterAccess::Both,
+        let privileges = ComponentPrivileges {
+            reads_rosters: component.rosters != ComponentRosterAccess::None,
+            changes_rosters: component.rosters == ComponentRosterAccess::Both,
             sends_messages: component.messages,
-            requests: component.requests.clone(),
+            iq_namespaces: component.requests.clone(),
         };
-        Some((name(component)?, privileges)).filter(|(_, it)| it.is_some())
+        Some((name(component)?, privileges)).filter(|(_, it)| it.grants_any())
     });
     privileges.collect()
 }
 
 /// The messages in which each host advertises the component's privileges (XEP-0356 §3.2).
-fn greeting(component: &str, hosts: &Hosts) -> Vec<u8> {
+fn privilege_messages(component: &str, hosts: &VirtualHosts) -> Vec<u8> {
     let mut written = Vec::new();
     for host in hosts.iter() {
         let (Some(privileges), Ok(to)) = (host.privileged.get(component), Jid::parse(component))
@@ -68,7 +70,7 @@ fn greeting(component: &str, hosts: &Hosts) -> Vec<u8> {
 }
 
 /// Applies the secrets of a reloaded configuration. The caller has validated them.
-pub(crate) fn change_secrets(components: &Components, config: &Config) {
+pub(crate) fn change_secrets(components: &ComponentRegistry, config: &RookeryConfig) {
     match credentials(config) {
         Ok(credentials) => {
             let changed = components.change_secrets(credentials);
@@ -86,19 +88,19 @@ pub(crate) fn change_secrets(components: &Components, config: &Config) {
 ///
 /// # Errors
 /// The first secret that cannot be used.
-pub fn check(config: &Config) -> Result<(), StartError> {
+pub fn check(config: &RookeryConfig) -> Result<(), NodeError> {
     credentials(config).map(drop)
 }
 
-fn name(component: &Component) -> Option<String> {
+fn name(component: &ComponentConfig) -> Option<String> {
     let jid = BareJid::parse(&component.name).ok()?;
     Some(jid.domain().to_owned())
 }
 
-fn credentials(config: &Config) -> Result<Vec<Credentials>, StartError> {
+fn credentials(config: &RookeryConfig) -> Result<Vec<ComponentCredentials>, NodeError> {
     let named = |(index, component)| {
         let name = name(component)?;
-        Some(secret(index, component).map(|secret| Credentials {
+        Some(secret(index, component).map(|secret| ComponentCredentials {
             name,
             secret,
             greeting: Vec::new(),
@@ -112,11 +114,11 @@ fn credentials(config: &Config) -> Result<Vec<Credentials>, StartError> {
         .collect()
 }
 
-fn secret(index: usize, component: &Component) -> Result<Secret, StartError> {
+fn secret(index: usize, component: &ComponentConfig) -> Result<ComponentSecret, NodeError> {
     let Some(path) = &component.secret_file else {
-        return Ok(Secret::new(&component.secret));
+        return Ok(ComponentSecret::new(&component.secret));
     };
-    let unusable = |what: String| StartError::ComponentSecret {
+    let unusable = |what: String| NodeError::ComponentSecret {
         index,
         path: path.clone(),
         what,
@@ -131,23 +133,23 @@ fn secret(index: usize, component: &Component) -> Result<Secret, StartError> {
             "must hold at least {MIN_SECRET_LENGTH} characters"
         )));
     }
-    Ok(Secret::new(secret))
+    Ok(ComponentSecret::new(secret))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn with_file(text: &str) -> (Config, tempfile::NamedTempFile) {
+    fn with_file(text: &str) -> (RookeryConfig, tempfile::NamedTempFile) {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(file.path(), text).unwrap();
-        let config = Config {
-            component: vec![Component {
+        let config = RookeryConfig {
+            component: vec![ComponentConfig {
                 name: "Irc.Example.org".to_owned(),
                 secret_file: Some(file.path().to_owned()),
-                ..Component::default()
+                ..ComponentConfig::default()
             }],
-            ..Config::default()
+            ..RookeryConfig::default()
         };
         (config, file)
     }
@@ -156,9 +158,9 @@ mod tests {
     fn a_secret_stands_in_a_file_with_whatever_an_editor_puts_around_it() {
         for saved in ["correct horse\n", "\u{feff}correct horse\r\n"] {
             let (config, _file) = with_file(saved);
-            let right = Credentials {
+            let right = ComponentCredentials {
                 name: "irc.example.org".to_owned(),
-                secret: Secret::new("correct horse"),
+                secret: ComponentSecret::new("correct horse"),
                 greeting: Vec::new(),
             };
             assert_eq!(credentials(&config).unwrap(), [right], "{saved:?}");

@@ -2,73 +2,74 @@
 
 use std::sync::Arc;
 
-use rookery_admin::Tokens;
-use rookery_component::Components;
-use rookery_delivery::{Service, Services};
-use rookery_extension::{Features, Hosts};
+use rookery_admin::AdminTokens;
+use rookery_component::ComponentRegistry;
+use rookery_delivery::{DomainService, DomainServices};
+use rookery_extension::{InstalledFeatures, VirtualHosts};
 use rookery_features::archive::retention;
-use rookery_files::Files;
-use rookery_homes::Environment;
-use rookery_lifecycle::{Clock, DrainSignal, ListenError, Settings};
-use rookery_lifecycle::{ScopeClosed, TaskScope};
-use rookery_muc::Rooms;
-use rookery_pubsub_service::Pubsub;
+use rookery_files::UploadManager;
+use rookery_homes::ServiceEnvironment;
+use rookery_lifecycle::{Clock, DrainSignal, ListenError, ReloadableSettings};
+use rookery_lifecycle::{TaskScope, TaskSpawnError};
+use rookery_muc::MucService;
+use rookery_pubsub_service::PubsubService;
 use rookery_relay::RelayService;
-use rookery_s2s::Servers;
-use rookery_shards::Router;
-use rookery_storage::Entities;
+use rookery_s2s::FederationService;
+use rookery_shards::AccountRouter;
+use rookery_storage::EntityStorage;
 use rookery_storage::message_log::MessageLog;
 use rookery_storage_embedded::StoreLock;
-use rookery_telemetry::{Registry, Tracer};
+use rookery_telemetry::{MetricRegistry, Tracer};
 use rookery_tls::CertificateStore;
 use rookery_web::{
-    Administration, Gate, Health, Heartbeats, Ops, OpsError, Socket, Sources, State,
+    AdminApi, AdminSocket, NodeHealth, NodeLifecycleState, OpsListenerDependencies,
+    OpsListenerError, OpsServer, ReadinessGate, ThreadHeartbeats,
 };
 use tokio::runtime::Handle;
 
-use crate::accounts::{self, Accounts};
+use crate::accounts::{self, AccountDependencies};
 use crate::build;
-use crate::cluster::Cluster;
+use crate::cluster::ClusterMembership;
 use crate::directory::DataDirectory;
-use crate::error::StartError;
-use crate::scopes::Scopes;
+use crate::error::NodeError;
+use crate::scopes::NodeTaskScopes;
 use crate::settings::RunningSettings;
-use crate::stores::Stores;
-use crate::threads::{self, Arbiters};
+use crate::stores::OpenedStores;
+use crate::threads::{self, WorkerThreads};
 use crate::{
     certificates, clients, components, development, federation, files, gates, memory, pubsub,
     relay, rooms, slow_waits,
 };
-use rookery_config::{Config, Loaded};
+use rookery_config::{LoadedConfig, RookeryConfig};
 
 /// The dependencies that all subsystems of a node share.
 #[derive(Debug)]
 pub(crate) struct NodeContext {
     /// The configuration at start-up.
-    pub(crate) config: Config,
+    pub(crate) config: RookeryConfig,
     /// The current configuration, including reloads.
     pub(crate) settings: RunningSettings,
     /// Whether this is an unconfigured development server.
     pub(crate) is_development: bool,
     pub(crate) clock: Clock,
-    pub(crate) registry: Registry,
-    pub(crate) control: Handle,
-    pub(crate) signal: DrainSignal,
-    pub(crate) hosts: Hosts,
-    pub(crate) components: Components,
-    pub(crate) rooms: Rooms,
-    pub(crate) pubsub: Pubsub,
+    pub(crate) registry: MetricRegistry,
+    pub(crate) control_runtime: Handle,
+    pub(crate) drain_signal: DrainSignal,
+    pub(crate) hosts: VirtualHosts,
+    pub(crate) components: ComponentRegistry,
+    pub(crate) rooms: MucService,
+    pub(crate) pubsub: PubsubService,
     pub(crate) relay: RelayService,
     upload: rookery_features::UploadService,
     /// Federation with remote servers.
-    pub(crate) servers: Servers,
+    pub(crate) federation: FederationService,
     /// The services that own domains other than the hosts.
-    pub(crate) services: Services,
+    pub(crate) services: DomainServices,
     pub(crate) directory: DataDirectory,
     /// The lock on the data directory, held as long as the server runs.
     _lock: StoreLock,
-    pub(crate) health: Health,
-    pub(crate) scopes: Scopes,
+    pub(crate) health: NodeHealth,
+    pub(crate) scopes: NodeTaskScopes,
 }
 
 /// Installs all features.
@@ -76,10 +77,10 @@ pub(crate) struct NodeContext {
 /// # Errors
 /// When two features conflict.
 pub fn features(
-    settings: &Settings<rookery_features::Config>,
-    parts: &rookery_features::FeatureContext,
-) -> Result<Features, StartError> {
-    let mut registry = rookery_extension::Registry::new();
+    settings: &ReloadableSettings<rookery_features::FeaturesConfig>,
+    parts: &rookery_features::FeatureDependencies,
+) -> Result<InstalledFeatures, NodeError> {
+    let mut registry = rookery_extension::FeatureRegistry::new();
     for feature in rookery_features::catalog(settings, parts) {
         registry.install(feature);
     }
@@ -90,49 +91,49 @@ pub fn features(
 
 impl NodeContext {
     pub(crate) fn new(
-        loaded: Loaded,
+        loaded: LoadedConfig,
         control: Handle,
-        registry: Registry,
+        registry: MetricRegistry,
         signal: DrainSignal,
-    ) -> Result<Self, StartError> {
+    ) -> Result<Self, NodeError> {
         let clock = Clock::system();
         let settings = RunningSettings::new(&loaded, &clock, &registry);
-        let is_development = development::is_meant(&loaded);
+        let is_development = development::is_development_server(&loaded);
         let config = loaded.config;
         build::register(&registry);
-        let heartbeats = Heartbeats::new(threads::names(&config), clock.now());
-        let health = Health::new(&registry, heartbeats);
+        let heartbeats = ThreadHeartbeats::new(threads::names(&config), clock.now());
+        let health = NodeHealth::new(&registry, heartbeats);
         let directory = DataDirectory::prepare(&config.data_dir)?;
         let lock = directory.lock()?;
-        health.set(Gate::Config, true);
-        let scopes = Scopes::new(&control);
-        let reporter = slow_waits::report(health.wait().clone());
-        scopes.own.spawn("slow waits", reporter)?;
-        start_tracing(&config, &registry, &control, &scopes.own)?;
+        health.set(ReadinessGate::Config, true);
+        let scopes = NodeTaskScopes::new(&control);
+        let reporter = slow_waits::report(health.wait_status().clone());
+        scopes.node.spawn("slow waits", reporter)?;
+        start_tracing(&config, &registry, &control, &scopes.node)?;
         let rooms = rooms::prepare(&config, &clock, &registry);
         let pubsub = pubsub::prepare(&config, &clock, &registry);
         let relay = relay::prepare(&config, &control, &registry);
         let upload = files::service(&config);
-        let servers = Servers::prepare(&config.federation, &registry, &clock);
+        let servers = FederationService::prepare(&config.federation, &registry, &clock);
         let hosts = accounts::hosts(&config)
-            .with_other_servers(config.federation.is_on())
+            .with_federation(config.federation.is_enabled())
             .with_components(components::domains(
                 &config,
                 [&rooms, &pubsub, &relay, &upload],
             ))
             .with_privileges(&components::privileges(&config));
         let components = components::load(&config, &hosts, &registry)?;
-        let all: [Arc<dyn Service>; 5] = [
+        let all: [Arc<dyn DomainService>; 5] = [
             Arc::new(components.clone()),
             Arc::new(rooms.clone()),
             Arc::new(pubsub.clone()),
             Arc::new(relay.clone()),
             Arc::new(upload.clone()),
         ];
-        let mut services = Services::new(all);
-        if config.federation.is_on() {
+        let mut services = DomainServices::new(all);
+        if config.federation.is_enabled() {
             let names = hosts.iter().map(|host| host.name().to_owned());
-            services = services.with_others(Arc::new(servers.clone()), names.collect());
+            services = services.with_federation(Arc::new(servers.clone()), names.collect());
         }
         Ok(Self {
             config,
@@ -140,15 +141,15 @@ impl NodeContext {
             is_development,
             clock,
             registry,
-            control,
-            signal,
+            control_runtime: control,
+            drain_signal: signal,
             hosts,
             components,
             rooms,
             pubsub,
             relay,
             upload,
-            servers,
+            federation: servers,
             services,
             directory,
             _lock: lock,
@@ -157,38 +158,44 @@ impl NodeContext {
         })
     }
 
-    pub(crate) fn certificates(&self) -> Result<Arc<CertificateStore>, StartError> {
+    pub(crate) fn certificates(&self) -> Result<Arc<CertificateStore>, NodeError> {
         let store = certificates::load(&self.config, &self.directory, &self.clock, &self.registry)?;
         gates::check_certificate_expiry(&store, &self.health, &self.clock);
-        rookery_tls::watch(store.clone(), &self.scopes.own, self.signal.clone())?;
+        rookery_tls::watch(store.clone(), &self.scopes.node, self.drain_signal.clone())?;
         let (changed, directory) = (store.clone(), self.directory.clone());
         let clock = self.clock.clone();
         self.settings
-            .on_change(move |config| certificates::change(&changed, config, &directory, &clock));
+            .on_change(move |config| certificates::reload(&changed, config, &directory, &clock));
         Ok(store)
     }
 
     /// Opens the store and its message log, and migrates messages of earlier versions.
-    pub(crate) async fn stores(&self) -> Result<Stores, StartError> {
+    pub(crate) async fn stores(&self) -> Result<OpenedStores, NodeError> {
         let config = &self.config.store;
-        self.health.wait().begin("the store to open");
-        let stores = Stores::open(config, &self.directory, &self.control, &self.registry).await?;
-        stores.bring_up_to_date().await?;
-        gates::watch_start(stores.clone(), self.health.clone(), &self.scopes.own)?;
+        self.health.wait_status().begin("the store to open");
+        let stores = OpenedStores::open(
+            config,
+            &self.directory,
+            &self.control_runtime,
+            &self.registry,
+        )
+        .await?;
+        stores.migrate_messages().await?;
+        gates::watch_start(stores.clone(), self.health.clone(), &self.scopes.node)?;
         Ok(stores)
     }
 
     /// Starts the worker threads, and the heartbeats of the worker threads and the control runtime.
-    pub(crate) fn threads(&self) -> Result<Arbiters, StartError> {
+    pub(crate) fn threads(&self) -> Result<WorkerThreads, NodeError> {
         let heartbeats = self.health.heartbeats();
-        threads::beat_control(
+        threads::start_control_heartbeat(
             &self.config,
             heartbeats,
             &self.clock,
             &self.registry,
-            &self.scopes.own,
+            &self.scopes.node,
         )?;
-        Ok(Arbiters::start(
+        Ok(WorkerThreads::start(
             &self.config,
             heartbeats,
             &self.clock,
@@ -199,19 +206,19 @@ impl NodeContext {
     /// Installs all features.
     pub(crate) fn features(
         &self,
-        stores: &Stores,
-        accounts: rookery_auth::Accounts,
-        files: Option<Files>,
-    ) -> Result<Features, StartError> {
-        self.retain(stores.log())?;
-        let settings = Settings::new(self.config.features.clone());
-        let archive = Settings::new(self.config.archive.clone());
+        stores: &OpenedStores,
+        accounts: rookery_auth::AccountManager,
+        files: Option<UploadManager>,
+    ) -> Result<InstalledFeatures, NodeError> {
+        self.start_retention(stores.log())?;
+        let settings = ReloadableSettings::new(self.config.features.clone());
+        let archive = ReloadableSettings::new(self.config.archive.clone());
         let changed = (settings.clone(), archive.clone());
         self.settings.on_change(move |config| {
             changed.0.set(config.features.clone());
             changed.1.set(config.archive.clone());
         });
-        let parts = rookery_features::FeatureContext {
+        let parts = rookery_features::FeatureDependencies {
             clock: self.clock.clone(),
             store: stores.store(),
             log: stores.log(),
@@ -225,32 +232,32 @@ impl NodeContext {
     }
 
     /// Starts the task that removes expired messages from the message log.
-    fn retain(&self, log: Arc<dyn MessageLog>) -> Result<(), StartError> {
-        let hosts = Settings::new(accounts::archives(&self.config));
+    fn start_retention(&self, log: Arc<dyn MessageLog>) -> Result<(), NodeError> {
+        let hosts = ReloadableSettings::new(accounts::archive_configs(&self.config));
         let changed = hosts.clone();
         self.settings
-            .on_change(move |config| changed.set(accounts::archives(config)));
-        let parts = retention::RetentionContext {
+            .on_change(move |config| changed.set(accounts::archive_configs(config)));
+        let parts = retention::RetentionTaskContext {
             log,
             hosts,
             clock: self.clock.clone(),
             metrics: self.registry.clone(),
         };
-        Ok(retention::start(parts, &self.scopes.own)?)
+        Ok(retention::start(parts, &self.scopes.node)?)
     }
 
     pub(crate) fn router(
         &self,
-        features: &Features,
-        stores: &Stores,
-        cluster: Option<&Cluster>,
-        arbiters: &Arbiters,
-    ) -> Router {
-        let parts = rookery_shards::RouterDeps {
+        features: &InstalledFeatures,
+        stores: &OpenedStores,
+        cluster: Option<&ClusterMembership>,
+        arbiters: &WorkerThreads,
+    ) -> AccountRouter {
+        let parts = rookery_shards::AccountRouterDeps {
             config: self.config.router.clone(),
             hosts: self.hosts.clone(),
             services: self.services.clone(),
-            nodes: cluster.map(Cluster::nodes),
+            nodes: cluster.map(ClusterMembership::nodes),
             features: features.clone(),
             store: stores.store(),
             log: stores.log(),
@@ -258,7 +265,7 @@ impl NodeContext {
             clock: self.clock.clone(),
             registry: self.registry.clone(),
         };
-        let router = Router::start(parts, &arbiters.handles());
+        let router = AccountRouter::start(parts, &arbiters.handles());
         let changed = router.clone();
         self.settings
             .on_change(move |config| changed.configure(config.router.clone()));
@@ -266,11 +273,11 @@ impl NodeContext {
     }
 
     /// Opens the upload store, if uploads are enabled, and starts the sweep of expired files.
-    pub(crate) fn files(&self) -> Result<Option<Files>, StartError> {
+    pub(crate) fn files(&self) -> Result<Option<UploadManager>, NodeError> {
         let files = files::open(&self.config, &self.directory, &self.registry)?;
         files::check(&self.config);
         if let Some(files) = &files {
-            rookery_files::sweep(files.clone(), &self.scopes.own)?;
+            rookery_files::sweep(files.clone(), &self.scopes.node)?;
             let changed = files.clone();
             self.settings
                 .on_change(move |config| changed.configure(config.uploads.clone()));
@@ -282,17 +289,17 @@ impl NodeContext {
 
     pub(crate) fn accounts(
         &self,
-        stores: &Stores,
-        files: Option<Files>,
-    ) -> Result<Accounts<'_>, StartError> {
+        stores: &OpenedStores,
+        files: Option<UploadManager>,
+    ) -> Result<AccountDependencies<'_>, NodeError> {
         // Joining has replaced the local secret with the cluster's, so all nodes use the same one here.
         let secret = self.directory.secret()?;
-        Tracer::of(&self.registry).hash_with(secret);
-        Ok(Accounts {
+        Tracer::of(&self.registry).set_hash_secret(secret);
+        Ok(AccountDependencies {
             config: &self.config,
             hosts: &self.hosts,
             stores: stores.clone(),
-            runtime: &self.control,
+            runtime: &self.control_runtime,
             registry: &self.registry,
             secret,
             files,
@@ -301,22 +308,22 @@ impl NodeContext {
 
     pub(crate) fn components(
         &self,
-        arbiters: &Arbiters,
-        router: &Router,
-        cluster: Option<&Cluster>,
-    ) -> Result<rookery_component::ListenerHandle, StartError> {
-        let services = rookery_component::ListenerDependencies {
-            attendance: cluster.map(Cluster::attendance),
+        arbiters: &WorkerThreads,
+        router: &AccountRouter,
+        cluster: Option<&ClusterMembership>,
+    ) -> Result<rookery_component::ComponentListenerHandle, NodeError> {
+        let services = rookery_component::ComponentListenerDependencies {
+            service_directory: cluster.map(ClusterMembership::service_directory),
             arbiters: arbiters.handles(),
             clock: self.clock.clone(),
             components: self.components.clone(),
-            lease: Cluster::lease(cluster),
+            lease: ClusterMembership::lease(cluster),
             inlet: Arc::new(router.clone()),
             scope: self.scopes.listeners.clone(),
             stream: self.config.stream.clone(),
         };
         let listening = rookery_component::listen(&self.config.listener.component, services);
-        let listening = listening.map_err(|error| self.not_listening(error))?;
+        let listening = listening.map_err(|error| self.listen_error(error))?;
         let (components, stream) = (self.components.clone(), listening.stream());
         self.settings.on_change(move |config| {
             components::change_secrets(&components, config);
@@ -326,9 +333,14 @@ impl NodeContext {
     }
 
     /// Opens the upload service, if uploads are enabled.
-    pub(crate) fn open_upload(&self, files: Option<Files>, stores: &Stores, router: &Router) {
+    pub(crate) fn open_upload(
+        &self,
+        files: Option<UploadManager>,
+        stores: &OpenedStores,
+        router: &AccountRouter,
+    ) {
         let Some(files) = files else { return };
-        self.upload.open(rookery_features::UploadContext {
+        self.upload.open(rookery_features::UploadServiceContext {
             files,
             store: stores.store(),
             hosts: self.hosts.clone(),
@@ -340,20 +352,20 @@ impl NodeContext {
     /// Opens federation, rooms, pubsub and the file transfer proxy.
     pub(crate) fn open_services(
         &self,
-        (stores, arbiters): (&Stores, &Arbiters),
+        (stores, arbiters): (&OpenedStores, &WorkerThreads),
         certificates: &Arc<CertificateStore>,
-        router: &Router,
-        cluster: Option<&Cluster>,
-    ) -> Result<(), StartError> {
+        router: &AccountRouter,
+        cluster: Option<&ClusterMembership>,
+    ) -> Result<(), NodeError> {
         federation::open(self, certificates, router, cluster)?;
-        let environment = Environment {
-            entities: Entities {
+        let environment = ServiceEnvironment {
+            entities: EntityStorage {
                 store: stores.store(),
                 log: stores.log(),
             },
             arbiters: arbiters.handles(),
             inlet: Arc::new(router.clone()),
-            nodes: cluster.map(Cluster::nodes),
+            nodes: cluster.map(ClusterMembership::nodes),
             clock: self.clock.clone(),
         };
         let (scope, secret) = (self.scopes.accounts.clone(), self.directory.secret()?);
@@ -370,60 +382,63 @@ impl NodeContext {
         federation::listen(self)
     }
 
-    pub(crate) fn not_listening(&self, error: ListenError) -> StartError {
+    pub(crate) fn listen_error(&self, error: ListenError) -> NodeError {
         match error {
             ListenError::Bind { address, source } => {
-                StartError::address(&self.config, address, &source)
+                NodeError::address(&self.config, address, &source)
             }
             ListenError::Scope(error) => error.into(),
         }
     }
 
     /// Creates the administration endpoint. It accepts operations only after it is opened.
-    pub(crate) fn administration(&self) -> Result<Administration, StartError> {
-        let tokens = Tokens::new(&self.config.admin.token)?;
+    pub(crate) fn administration(&self) -> Result<AdminApi, NodeError> {
+        let tokens = AdminTokens::new(&self.config.admin.token)?;
         let scope = self.scopes.admin.clone();
-        let administration =
-            Administration::new(tokens, scope, &self.registry).showing(self.health.wait().clone());
+        let administration = AdminApi::new(tokens, scope, &self.registry)
+            .with_wait_status(self.health.wait_status().clone());
         let changed = administration.clone();
         self.settings
-            .on_change(move |config| match Tokens::new(&config.admin.token) {
-                Ok(tokens) => changed.admit(tokens),
+            .on_change(move |config| match AdminTokens::new(&config.admin.token) {
+                Ok(tokens) => changed.set_tokens(tokens),
                 Err(error) => tracing::error!(%error, "cannot reload the admin tokens; keeping the current ones"),
             });
         Ok(administration)
     }
 
-    pub(crate) fn operators(&self, administration: Administration) -> Result<Ops, StartError> {
-        let sources = Sources {
+    pub(crate) fn start_ops_listener(
+        &self,
+        administration: AdminApi,
+    ) -> Result<OpsServer, NodeError> {
+        let sources = OpsListenerDependencies {
             registry: self.registry.clone(),
             health: self.health.clone(),
             clock: self.clock.clone(),
             administration,
         };
-        let socket = Socket::bind(&self.config.admin_socket())?;
+        let socket = AdminSocket::bind(&self.config.admin_socket())?;
         let config = &self.config.listener.ops;
-        let listening = rookery_web::listen(config, socket, sources, &self.scopes.own);
+        let listening = rookery_web::listen(config, socket, sources, &self.scopes.node);
         listening.map_err(|error| match error {
-            OpsError::Listen(error) => self.not_listening(error),
-            other @ OpsError::Socket(_) => other.into(),
+            OpsListenerError::Listen(error) => self.listen_error(error),
+            other @ OpsListenerError::Socket(_) => other.into(),
         })
     }
 
     /// Opens the last readiness gates, and starts watching the configuration for changes.
     pub(crate) fn serve(
         &self,
-        stores: &Stores,
-        cluster: Option<&Cluster>,
+        stores: &OpenedStores,
+        cluster: Option<&ClusterMembership>,
         certificates: &Arc<CertificateStore>,
-        listening: &rookery_c2s::Listening,
-    ) -> Result<(), StartError> {
-        let (settings, scope) = (self.settings.clone(), &self.scopes.own);
+        listening: &rookery_c2s::RunningClientListeners,
+    ) -> Result<(), NodeError> {
+        let (settings, scope) = (self.settings.clone(), &self.scopes.node);
         memory::watch(settings, listening.clone(), &self.registry, scope)?;
         let changed = listening.clone();
         self.settings
             .on_change(move |config| changed.configure(clients::settings(config)));
-        self.settings.watch(scope, self.signal.clone())?;
+        self.settings.watch(scope, self.drain_signal.clone())?;
         let (health, clock) = (self.health.clone(), self.clock.clone());
         gates::watch(
             stores.clone(),
@@ -431,24 +446,25 @@ impl NodeContext {
             certificates.clone(),
             health,
             clock,
-            &self.scopes.own,
+            &self.scopes.node,
         )?;
-        self.health.set(Gate::Store, stores.health().is_ok());
-        self.health.set(Gate::Listeners, true);
-        self.health.set(Gate::Cluster, true);
-        self.health.wait().end();
-        self.health.enter(State::Serving);
+        self.health
+            .set(ReadinessGate::Store, stores.health().is_ok());
+        self.health.set(ReadinessGate::Listeners, true);
+        self.health.set(ReadinessGate::Cluster, true);
+        self.health.wait_status().end();
+        self.health.enter(NodeLifecycleState::Serving);
         Ok(())
     }
 }
 
 /// Starts the trace exporter, which names this node by its cluster address.
 fn start_tracing(
-    config: &Config,
-    registry: &Registry,
+    config: &RookeryConfig,
+    registry: &MetricRegistry,
     control: &Handle,
     scope: &TaskScope,
-) -> Result<(), ScopeClosed> {
+) -> Result<(), TaskSpawnError> {
     let listen = config.cluster.listen.map(|listen| listen.to_string());
     let address = config.cluster.advertise.clone().or(listen);
     rookery_traces::start(&config.tracing, address, registry, control, scope)

@@ -5,11 +5,11 @@ use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-use rookery_storage_embedded::{LockError, StoreLock};
+use rookery_storage_embedded::{StoreLock, StoreLockError};
 use rustix::process::{Gid, Uid, geteuid};
 use rustix::thread::{set_thread_groups, set_thread_res_gid, set_thread_res_uid};
 
-use crate::error::StartError;
+use crate::error::NodeError;
 
 /// The server's data directory (`data_dir`), which knows the paths of the files in it.
 #[derive(Clone, Debug)]
@@ -18,10 +18,10 @@ pub struct DataDirectory {
 }
 
 /// The directory of the message log.
-const MESSAGES: &str = "messages";
+const MESSAGE_LOG_DIRECTORY: &str = "messages";
 
 /// Length of the server's secret, in bytes.
-const SECRET: usize = 32;
+const SECRET_BYTES: usize = 32;
 
 // === impl DataDirectory ===
 
@@ -30,8 +30,8 @@ impl DataDirectory {
     ///
     /// # Errors
     /// When the directory cannot be created or read.
-    pub fn prepare(path: &Path) -> Result<Self, StartError> {
-        let failed = |source| StartError::Directory {
+    pub fn prepare(path: &Path) -> Result<Self, NodeError> {
+        let failed = |source| NodeError::Directory {
             path: path.to_owned(),
             source,
         };
@@ -52,7 +52,7 @@ impl DataDirectory {
     ///
     /// # Errors
     /// When the switch fails.
-    pub fn switch_to_owner(path: &Path) -> Result<(), StartError> {
+    pub fn switch_to_owner(path: &Path) -> Result<(), NodeError> {
         // The owner of the secret, if there is one, is the server's user.
         let secret = path.join("secret");
         let known = [secret.as_path()].into_iter().chain(path.ancestors());
@@ -73,7 +73,7 @@ impl DataDirectory {
         let gone_on = set_thread_groups(&[])
             .and_then(|()| set_thread_res_gid(group, group, group))
             .and_then(|()| set_thread_res_uid(user, user, user));
-        gone_on.map_err(|error| StartError::Directory {
+        gone_on.map_err(|error| NodeError::Directory {
             path: path.to_owned(),
             source: io::Error::other(format!(
                 "the directory belongs to user {}, and switching to that user failed: {error}",
@@ -83,7 +83,7 @@ impl DataDirectory {
     }
 
     /// Whether root owns the directory.
-    pub fn is_of_root(&self) -> bool {
+    pub fn is_owned_by_root(&self) -> bool {
         fs::metadata(&self.path).is_ok_and(|owned| owned.uid() == 0)
     }
 
@@ -91,11 +91,11 @@ impl DataDirectory {
     ///
     /// # Errors
     /// When another server holds the lock.
-    pub(crate) fn lock(&self) -> Result<StoreLock, StartError> {
+    pub(crate) fn lock(&self) -> Result<StoreLock, NodeError> {
         let path = self.path.join("node");
         StoreLock::take(&path).map_err(|error| match error {
-            LockError::Held(process) => StartError::Occupied(self.path.clone(), process),
-            LockError::File(source) => StartError::File {
+            StoreLockError::Held(process) => NodeError::DirectoryInUse(self.path.clone(), process),
+            StoreLockError::File(source) => NodeError::File {
                 path: path.with_extension("lock"),
                 source,
             },
@@ -111,12 +111,12 @@ impl DataDirectory {
     ///
     /// # Errors
     /// When the directory cannot be created.
-    pub fn messages(&self) -> Result<PathBuf, StartError> {
-        let path = self.path.join(MESSAGES);
+    pub fn messages(&self) -> Result<PathBuf, NodeError> {
+        let path = self.path.join(MESSAGE_LOG_DIRECTORY);
         let made = DirBuilder::new().recursive(true).mode(0o700).create(&path);
         match made {
             Ok(()) => Ok(path),
-            Err(source) => Err(StartError::Directory { path, source }),
+            Err(source) => Err(NodeError::Directory { path, source }),
         }
     }
 
@@ -124,11 +124,11 @@ impl DataDirectory {
     ///
     /// # Errors
     /// When its existence cannot be checked.
-    pub fn find_messages(path: &Path) -> Result<Option<PathBuf>, StartError> {
-        let path = path.join(MESSAGES);
+    pub fn find_messages(path: &Path) -> Result<Option<PathBuf>, NodeError> {
+        let path = path.join(MESSAGE_LOG_DIRECTORY);
         match path.try_exists() {
             Ok(exists) => Ok(exists.then_some(path)),
-            Err(source) => Err(StartError::Directory { path, source }),
+            Err(source) => Err(NodeError::Directory { path, source }),
         }
     }
 
@@ -161,17 +161,17 @@ impl DataDirectory {
     ///
     /// # Errors
     /// When the secret file cannot be read or written, or has the wrong length.
-    pub fn secret(&self) -> Result<[u8; SECRET], StartError> {
+    pub fn secret(&self) -> Result<[u8; SECRET_BYTES], NodeError> {
         let path = self.path.join("secret");
         match fs::read(&path) {
-            Ok(bytes) => bytes.try_into().map_err(|_| StartError::Secret(path)),
+            Ok(bytes) => bytes.try_into().map_err(|_| NodeError::Secret(path)),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                let mut secret = [0; SECRET];
-                getrandom::fill(&mut secret).map_err(StartError::Randomness)?;
+                let mut secret = [0; SECRET_BYTES];
+                getrandom::fill(&mut secret).map_err(NodeError::Randomness)?;
                 write_private(&path, &secret)?;
                 Ok(secret)
             }
-            Err(source) => Err(StartError::File { path, source }),
+            Err(source) => Err(NodeError::File { path, source }),
         }
     }
 
@@ -179,7 +179,7 @@ impl DataDirectory {
     ///
     /// # Errors
     /// When the secret file cannot be read or written.
-    pub fn adopt(&self, secret: &[u8; SECRET]) -> Result<(), StartError> {
+    pub fn replace_secret(&self, secret: &[u8; SECRET_BYTES]) -> Result<(), NodeError> {
         if self.secret()? == *secret {
             return Ok(());
         }
@@ -188,7 +188,7 @@ impl DataDirectory {
 }
 
 /// Atomically writes a file that only this user can read.
-pub(crate) fn write_private(path: &Path, contents: &[u8]) -> Result<(), StartError> {
+pub(crate) fn write_private(path: &Path, contents: &[u8]) -> Result<(), NodeError> {
     let new = path.with_extension("new");
     let write = || -> io::Result<()> {
         if let Err(error) = fs::remove_file(&new)
@@ -208,7 +208,7 @@ pub(crate) fn write_private(path: &Path, contents: &[u8]) -> Result<(), StartErr
         path.parent()
             .map_or(Ok(()), |parent| File::open(parent)?.sync_all())
     };
-    write().map_err(|source| StartError::File {
+    write().map_err(|source| NodeError::File {
         path: path.to_owned(),
         source,
     })
@@ -233,8 +233,8 @@ mod tests {
         let mode = |path: &Path| fs::metadata(path).unwrap().permissions().mode() & 0o777;
         assert_eq!(mode(&path), 0o700);
         assert_eq!(mode(&path.join("secret")), 0o600);
-        data.adopt(&[7; SECRET]).unwrap();
-        assert_eq!(data.secret().unwrap(), [7; SECRET]);
+        data.replace_secret(&[7; SECRET_BYTES]).unwrap();
+        assert_eq!(data.secret().unwrap(), [7; SECRET_BYTES]);
         assert_eq!(mode(&path.join("secret")), 0o600);
     }
 
@@ -254,7 +254,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         fs::write(directory.path().join("secret"), "short").unwrap();
         let data = DataDirectory::prepare(directory.path()).unwrap();
-        assert!(matches!(data.secret(), Err(StartError::Secret(_))));
+        assert!(matches!(data.secret(), Err(NodeError::Secret(_))));
     }
 
     #[test]

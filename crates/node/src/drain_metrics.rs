@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use rookery_lifecycle::Clock;
-use rookery_telemetry::{CounterFamily, GaugeFamily, Registry, Seconds, label};
+use rookery_telemetry::{CounterFamily, DurationGauge, GaugeFamily, MetricRegistry, label};
 
 label! {
     /// When the sessions of a draining node were counted.
-    pub(crate) enum Phase("phase") {
+    pub(crate) enum DrainPhase("phase") {
         /// At the start of the drain, including sessions that were still binding.
         Initial = "initial",
         /// Sessions that are still on the node now.
@@ -17,28 +17,28 @@ label! {
 
 label! {
     /// The outcome for a session of a draining node.
-    pub(crate) enum SessionOutcome("outcome") {
+    pub(crate) enum DrainedSessionOutcome("outcome") {
         /// Moved to another node, where its client can resume it.
         Moved = "moved",
         /// The session was closed, and its client must log in again.
         Closed = "closed",
         /// Saved until this node restarts, since no other node serves.
-        Kept = "kept",
+        Saved = "kept",
     }
 }
 
 /// The drain metrics.
 #[derive(Clone, Debug)]
 pub(crate) struct DrainMetrics {
-    sessions: GaugeFamily<Phase>,
-    outcomes: CounterFamily<SessionOutcome>,
-    deadline: Seconds,
+    sessions: GaugeFamily<DrainPhase>,
+    outcomes: CounterFamily<DrainedSessionOutcome>,
+    deadline: DurationGauge,
 }
 
 // === impl DrainMetrics ===
 
 impl DrainMetrics {
-    pub(crate) fn of(registry: &Registry) -> Self {
+    pub(crate) fn of(registry: &MetricRegistry) -> Self {
         registry.shared(|registry| Self {
             sessions: registry.gauges("drain_sessions", "Sessions on this node at the start of its drain, and still remaining."),
             outcomes: registry.counters(
@@ -46,7 +46,7 @@ impl DrainMetrics {
                 "Sessions of this node that a drain moved, closed or saved.",
             ),
             deadline: registry
-                .family::<Seconds, ()>(
+                .family::<DurationGauge, ()>(
                     "drain_deadline_timestamp_seconds",
                     "Time at which the drain closes the sessions that have not moved; 0 without a drain.",
                 )
@@ -58,35 +58,35 @@ impl DrainMetrics {
     /// Records the start of a drain, with its session count and deadline.
     pub(crate) fn begin(&self, sessions: usize, within: Duration, clock: &Clock) {
         let sessions = i64::try_from(sessions).unwrap_or(i64::MAX);
-        self.sessions.of(Phase::Initial).add(sessions);
-        self.sessions.of(Phase::Remaining).set(sessions);
+        self.sessions.of(DrainPhase::Initial).add(sessions);
+        self.sessions.of(DrainPhase::Remaining).set(sessions);
         let now = Duration::from_millis(clock.unix_millis());
         self.deadline.set(now + within);
     }
 
     /// Records a session that moved to another node.
-    pub(crate) fn moved(&self) {
-        self.outcomes.of(SessionOutcome::Moved).increment();
-        self.sessions.of(Phase::Remaining).add(-1);
+    pub(crate) fn record_moved(&self) {
+        self.outcomes.of(DrainedSessionOutcome::Moved).increment();
+        self.sessions.of(DrainPhase::Remaining).add(-1);
     }
 
     /// Records the sessions saved for the restart.
-    pub(crate) fn kept(&self, sessions: usize) {
+    pub(crate) fn record_saved(&self, sessions: usize) {
         let sessions = u64::try_from(sessions).unwrap_or(u64::MAX);
-        self.outcomes.of(SessionOutcome::Kept).add(sessions);
-        self.sessions.of(Phase::Remaining).set(0);
+        self.outcomes.of(DrainedSessionOutcome::Saved).add(sessions);
+        self.sessions.of(DrainPhase::Remaining).set(0);
     }
 
     /// Records that the node serves again.
-    pub(crate) fn is_over(&self) {
-        self.sessions.of(Phase::Initial).set(0);
+    pub(crate) fn record_undrained(&self) {
+        self.sessions.of(DrainPhase::Initial).set(0);
     }
 
     /// Records the end of the drain, with the number of sessions closed.
     pub(crate) fn end(&self, closed: usize) {
         let closed = u64::try_from(closed).unwrap_or(u64::MAX);
-        self.outcomes.of(SessionOutcome::Closed).add(closed);
-        self.sessions.of(Phase::Remaining).set(0);
+        self.outcomes.of(DrainedSessionOutcome::Closed).add(closed);
+        self.sessions.of(DrainPhase::Remaining).set(0);
         self.deadline.set(Duration::ZERO);
     }
 }

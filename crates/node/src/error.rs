@@ -4,41 +4,41 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use rookery_admin::TokenError;
+use rookery_admin::AdminTokenError;
 use rookery_auth::AccountError;
 use rookery_cluster::ClusterError;
-use rookery_extension::RegistryError;
-use rookery_lifecycle::{ScopeClosed, Wait};
+use rookery_extension::FeatureConflictError;
+use rookery_lifecycle::{AwaitedStep, TaskSpawnError};
 use rookery_storage::StoreError;
-use rookery_storage_embedded::OpenError;
-use rookery_storage_redis::OpenError as RedisError;
-use rookery_telemetry::LogError;
+use rookery_storage_embedded::EmbeddedOpenError;
+use rookery_storage_redis::RedisOpenError as RedisError;
+use rookery_telemetry::LogSetupError;
 use rookery_tls::CertificateError;
-use rookery_web::{OpsError, SocketError};
+use rookery_web::{AdminSocketError, OpsListenerError};
 
-use rookery_config::Config;
+use rookery_config::RookeryConfig;
 
 /// Why a node failed to start or to stop cleanly.
 #[derive(Debug, thiserror::Error)]
-pub enum StartError {
+pub enum NodeError {
     /// Logging cannot be set up as configured.
     #[error(transparent)]
-    Log(#[from] LogError),
+    Log(#[from] LogSetupError),
     /// Traces cannot be sent as configured.
     #[error("tracing.{0}")]
-    Tracing(#[from] rookery_traces::TracingConfigError),
+    Tracing(#[from] rookery_traces::TraceExporterError),
     /// A certificate cannot be used.
     #[error(transparent)]
     Certificate(#[from] CertificateError),
     /// An administration token entry is invalid.
     #[error(transparent)]
-    Token(#[from] TokenError),
+    Token(#[from] AdminTokenError),
     /// The upload store cannot be opened.
     #[error(transparent)]
-    Files(#[from] rookery_files::OpenError),
+    Files(#[from] rookery_files::FileStoreOpenError),
     /// The store cannot be opened.
     #[error(transparent)]
-    Store(#[from] OpenError),
+    Store(#[from] EmbeddedOpenError),
     /// The store in Redis cannot be opened.
     #[error(transparent)]
     Redis(#[from] RedisError),
@@ -47,10 +47,10 @@ pub enum StartError {
     Cluster(#[from] ClusterError),
     /// Messages stored by an earlier version cannot be migrated into the message log.
     #[error("messages of an earlier version cannot be moved into the message log: {0}")]
-    KeptMessages(#[from] StoreError),
+    MessageMigration(#[from] StoreError),
     /// A federation block list cannot be loaded, or the DNS resolver cannot be set up.
     #[error(transparent)]
-    Federation(#[from] rookery_s2s::OpenError),
+    Federation(#[from] rookery_s2s::FederationStartError),
     /// An address cannot be listened on.
     #[error("{key}: {address} {what}")]
     Address {
@@ -70,8 +70,8 @@ pub enum StartError {
         source: io::Error,
     },
     /// Another server runs with this data directory.
-    #[error("data_dir: {} is in use by {}; stop that server, or give this one a directory of its own", .0.display(), holder(*.1))]
-    Occupied(PathBuf, Option<u32>),
+    #[error("data_dir: {} is in use by {}; stop that server, or give this one a directory of its own", .0.display(), describe_lock_holder(*.1))]
+    DirectoryInUse(PathBuf, Option<u32>),
     /// A file in the data directory cannot be used.
     #[error("{} cannot be read or written: {source}; check its owner and permissions", path.display())]
     File {
@@ -98,19 +98,19 @@ pub enum StartError {
     Randomness(getrandom::Error),
     /// Two features conflict.
     #[error(transparent)]
-    Features(#[from] RegistryError),
+    Features(#[from] FeatureConflictError),
     /// The administration socket cannot be created.
     #[error(transparent)]
-    Admin(#[from] SocketError),
+    Admin(#[from] AdminSocketError),
     /// The operations listener cannot serve the administration socket.
     #[error(transparent)]
-    Operators(#[from] OpsError),
+    OpsListener(#[from] OpsListenerError),
     /// A development account cannot be created.
     #[error("cannot create a development account: {0}")]
     Account(#[from] AccountError),
     /// A task cannot be started.
     #[error(transparent)]
-    Scope(#[from] ScopeClosed),
+    Scope(#[from] TaskSpawnError),
     /// Threads cannot be started.
     #[error("threads cannot be started: {0}; check the resource limits of this user")]
     Threads(io::Error),
@@ -125,37 +125,37 @@ pub enum StartError {
         "the other nodes declared this node dead while it was cut off or frozen; it exits so that its \
          supervisor restarts it"
     )]
-    GivenUp,
+    DeclaredDead,
     /// A new cluster has replaced this node's cluster.
     #[error(
         "the cluster of this node lost its majority and was replaced; the node exits, and joins the new cluster \
          when it restarts"
     )]
-    Over,
+    ClusterReplaced,
     /// Shutdown timed out.
     #[error(
         "shutdown took longer than shutdown.timeout_seconds{}; some clients were not notified, but no \
          acknowledged data is lost",
         .0.as_ref().map(|wait| format!(", {wait}")).unwrap_or_default()
     )]
-    SlowEnd(Option<Wait>),
+    ShutdownTimeout(Option<AwaitedStep>),
     /// A second shutdown signal interrupted the graceful shutdown.
     #[error("stopped at once by a second signal; no acknowledged data is lost")]
-    ForcedEnd,
+    ForcedShutdown,
 }
 
-fn holder(process: Option<u32>) -> String {
+fn describe_lock_holder(process: Option<u32>) -> String {
     process.map_or_else(
         || "another process".to_owned(),
         |id| format!("process {id}"),
     )
 }
 
-// === impl StartError ===
+// === impl NodeError ===
 
-impl StartError {
+impl NodeError {
     /// Whether the operator has to change the configuration to fix this error.
-    pub fn is_configuration(&self) -> bool {
+    pub fn is_configuration_error(&self) -> bool {
         matches!(
             self,
             Self::Log(_)
@@ -169,7 +169,7 @@ impl StartError {
                 | Self::Cluster(
                     ClusterError::DifferentClusters(..)
                         | ClusterError::AddressInUse { .. }
-                        | ClusterError::Distrusted(_)
+                        | ClusterError::TlsMismatch(_)
                         | ClusterError::OtherCluster { .. }
                         | ClusterError::OtherStore { .. }
                         | ClusterError::EmptyStore { .. }
@@ -178,7 +178,7 @@ impl StartError {
     }
 
     /// The error for a configured address that could not be bound.
-    pub(crate) fn address(config: &Config, address: SocketAddr, error: &io::Error) -> Self {
+    pub(crate) fn address(config: &RookeryConfig, address: SocketAddr, error: &io::Error) -> Self {
         let listeners = [
             ("listener.c2s.address", &config.listener.c2s.address),
             ("listener.c2s_tls.address", &config.listener.c2s_tls.address),

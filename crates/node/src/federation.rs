@@ -2,58 +2,58 @@
 
 use std::sync::Arc;
 
-use rookery_admin::Streams;
+use rookery_admin::FederationControl;
 use rookery_admin::streams::{Direction, Stream};
 use rookery_lifecycle::Clock;
-use rookery_s2s::{FederationDependencies, Identity, Servers};
-use rookery_shards::Router;
+use rookery_s2s::{FederationDependencies, FederationIdentity, FederationService};
+use rookery_shards::AccountRouter;
 use rookery_stanza::BareJid;
-use rookery_telemetry::Registry;
-use rookery_tls::{CertificateStore, ServerTls};
+use rookery_telemetry::MetricRegistry;
+use rookery_tls::{CertificateStore, S2sTls};
 
-use crate::cluster::Cluster;
+use crate::cluster::ClusterMembership;
 use crate::context::NodeContext;
 use crate::directory::DataDirectory;
-use crate::error::StartError;
+use crate::error::NodeError;
 use crate::{accounts, certificates as own, service_names};
-use rookery_config::Config;
+use rookery_config::RookeryConfig;
 
 /// Starts outbound federation, if `[federation]` enables it.
 pub(crate) fn open(
     context: &NodeContext,
     certificates: &Arc<CertificateStore>,
-    router: &Router,
-    cluster: Option<&Cluster>,
-) -> Result<(), StartError> {
+    router: &AccountRouter,
+    cluster: Option<&ClusterMembership>,
+) -> Result<(), NodeError> {
     let config = &context.config.federation;
-    if !config.is_on() {
+    if !config.is_enabled() {
         return Ok(());
     }
     let hosts = context.hosts.iter().map(|host| host.name().to_owned());
     let others = context.services.domains().map(str::to_owned);
     let running = FederationDependencies {
-        identity: Identity {
-            tls: ServerTls::new(certificates, config.authorities.as_deref())?,
+        identity: FederationIdentity {
+            tls: S2sTls::new(certificates, config.authorities.as_deref())?,
             domains: hosts.chain(others).collect(),
             secret: context.directory.secret()?.to_vec(),
             stream: context.config.stream.clone(),
         },
         inlet: Arc::new(router.clone()),
-        nodes: cluster.map(Cluster::nodes),
+        nodes: cluster.map(ClusterMembership::nodes),
         clock: context.clock.clone(),
-        scope: context.scopes.servers.clone(),
+        scope: context.scopes.federation.clone(),
     };
-    let servers = context.servers.clone();
+    let servers = context.federation.clone();
     context
         .settings
         .on_change(move |config| servers.configure(&config.federation, &config.stream));
-    Ok(context.servers.open(config, running)?)
+    Ok(context.federation.open(config, running)?)
 }
 
 /// Starts the server-to-server listeners.
-pub(crate) fn listen(context: &NodeContext) -> Result<(), StartError> {
-    let listening = context.servers.listen(&context.config.federation);
-    let addresses = listening.map_err(|error| context.not_listening(error))?;
+pub(crate) fn listen(context: &NodeContext) -> Result<(), NodeError> {
+    let listening = context.federation.listen(&context.config.federation);
+    let addresses = listening.map_err(|error| context.listen_error(error))?;
     if !addresses.is_empty() {
         tracing::info!(?addresses, "listening for server-to-server connections");
     }
@@ -64,18 +64,18 @@ pub(crate) fn listen(context: &NodeContext) -> Result<(), StartError> {
 ///
 /// # Errors
 /// The first file that cannot be loaded.
-pub fn check_files(config: &Config) -> Result<(), StartError> {
+pub fn check_files(config: &RookeryConfig) -> Result<(), NodeError> {
     let federation = &config.federation;
-    if !federation.is_on() {
+    if !federation.is_enabled() {
         return Ok(());
     }
-    ServerTls::check_authorities(federation.authorities.as_deref())?;
-    Ok(Servers::check_files(federation)?)
+    S2sTls::check_authorities(federation.authorities.as_deref())?;
+    Ok(FederationService::check_files(federation)?)
 }
 
 /// The domains besides the hosts that other servers exchange stanzas with: rooms, pubsub and components.
-pub(crate) fn service_domains(config: &Config) -> Vec<String> {
-    let hosts = accounts::prepared(config).map(|(jid, _)| jid.domain().to_owned());
+pub(crate) fn service_domains(config: &RookeryConfig) -> Vec<String> {
+    let hosts = accounts::normalized_hosts(config).map(|(jid, _)| jid.domain().to_owned());
     let hosts: Vec<String> = hosts.collect();
     let components = config.component.iter();
     let components = components.filter_map(|component| BareJid::parse(&component.name).ok());
@@ -91,22 +91,22 @@ pub(crate) fn service_domains(config: &Config) -> Vec<String> {
 /// # Errors
 /// When the local configuration prevents the test.
 pub async fn check(
-    config: &Config,
+    config: &RookeryConfig,
     host: Option<String>,
     domain: &str,
     tell: impl Fn(String) + Sync,
-) -> Result<Result<(), String>, StartError> {
+) -> Result<Result<(), String>, NodeError> {
     let directory = DataDirectory::prepare(&config.data_dir)?;
-    let (clock, registry) = (Clock::system(), Registry::new());
+    let (clock, registry) = (Clock::system(), MetricRegistry::new());
     let store = own::load(config, &directory, &clock, &registry)?;
-    let hosts = accounts::prepared(config).map(|(jid, _)| jid.domain().to_owned());
+    let hosts = accounts::normalized_hosts(config).map(|(jid, _)| jid.domain().to_owned());
     let domains: Vec<String> = hosts.chain(service_domains(config)).collect();
     let host = host
         .or_else(|| domains.first().cloned())
         .unwrap_or_default();
     let federation = &config.federation;
-    let identity = Identity {
-        tls: ServerTls::new(&store, federation.authorities.as_deref())?,
+    let identity = FederationIdentity {
+        tls: S2sTls::new(&store, federation.authorities.as_deref())?,
         domains,
         secret: directory.secret()?.to_vec(),
         stream: config.stream.clone(),
@@ -116,18 +116,18 @@ pub async fn check(
 
 /// Administration of server-to-server streams.
 #[derive(Debug)]
-pub(crate) struct StreamAdmin(pub(crate) Servers);
+pub(crate) struct FederationAdmin(pub(crate) FederationService);
 
-// === impl StreamAdmin ===
+// === impl FederationAdmin ===
 
-impl Streams for StreamAdmin {
+impl FederationControl for FederationAdmin {
     fn list(&self, domain: Option<&str>) -> Vec<Stream> {
         let streams = self.0.streams().into_iter().map(|stream| {
             let (domain, host) = stream.domains.unzip();
             Stream {
                 domain,
                 host,
-                direction: if stream.is_ours {
+                direction: if stream.is_outbound {
                     Direction::Out
                 } else {
                     Direction::In

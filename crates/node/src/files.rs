@@ -2,20 +2,20 @@
 
 use std::net::SocketAddr;
 
-use rookery_extension::Uploads;
+use rookery_extension::HostUploadSettings;
 use rookery_features::UploadService;
-use rookery_files::{Files, FilesDependencies};
+use rookery_files::{UploadDependencies, UploadManager};
 use rookery_lifecycle::Clock;
-use rookery_telemetry::Registry;
+use rookery_telemetry::MetricRegistry;
 use rustix::fs::{Access, access};
 
 use crate::directory::DataDirectory;
-use crate::error::StartError;
+use crate::error::NodeError;
 use crate::{accounts, service_names};
-use rookery_config::Config;
+use rookery_config::RookeryConfig;
 
 /// Whether uploads are accepted. A cluster needs shared storage: other nodes cannot read this one's `data_dir`.
-fn are_taken(config: &Config) -> bool {
+fn uploads_accepted(config: &RookeryConfig) -> bool {
     let uploads = &config.uploads;
     let is_alone = config.cluster.listen.is_none();
     let has_place = uploads.directory.is_some() || !uploads.bucket.name.is_empty();
@@ -27,10 +27,10 @@ fn are_taken(config: &Config) -> bool {
 /// # Errors
 /// When the store cannot be opened.
 pub fn open(
-    config: &Config,
+    config: &RookeryConfig,
     directory: &DataDirectory,
-    registry: &Registry,
-) -> Result<Option<Files>, StartError> {
+    registry: &MetricRegistry,
+) -> Result<Option<UploadManager>, NodeError> {
     open_with_secret(config, directory, &directory.secret()?, registry)
 }
 
@@ -39,27 +39,27 @@ pub fn open(
 /// # Errors
 /// When the upload store cannot be opened.
 pub fn open_with_secret(
-    config: &Config,
+    config: &RookeryConfig,
     directory: &DataDirectory,
     secret: &[u8],
-    registry: &Registry,
-) -> Result<Option<Files>, StartError> {
-    if !are_taken(config) {
+    registry: &MetricRegistry,
+) -> Result<Option<UploadManager>, NodeError> {
+    if !uploads_accepted(config) {
         return Ok(None);
     }
     let uploads = &config.uploads;
-    let parts = FilesDependencies {
-        usual: directory.uploads(),
+    let parts = UploadDependencies {
+        default_directory: directory.uploads(),
         secret,
         clock: Clock::system(),
         registry,
     };
-    Ok(Some(Files::open(uploads, parts)?))
+    Ok(Some(UploadManager::open(uploads, parts)?))
 }
 
 /// Logs why uploads will not work although they are enabled, and returns the number of warnings. The server starts
 /// despite them.
-pub fn check(config: &Config) -> usize {
+pub fn check(config: &RookeryConfig) -> usize {
     let Some(problem) = problem(config) else {
         return 0;
     };
@@ -67,12 +67,12 @@ pub fn check(config: &Config) -> usize {
     1
 }
 
-fn problem(config: &Config) -> Option<String> {
+fn problem(config: &RookeryConfig) -> Option<String> {
     let uploads = &config.uploads;
     if !uploads.enabled {
         return None;
     }
-    if !are_taken(config) {
+    if !uploads_accepted(config) {
         let text = "a cluster needs a place that all nodes share; set uploads.bucket, or uploads.directory with uploads.shared, or \
                     set uploads.enabled = false";
         return Some(text.to_owned());
@@ -95,8 +95,8 @@ fn problem(config: &Config) -> Option<String> {
 }
 
 /// The upload service, with a domain for each host that offers uploads.
-pub(crate) fn service(config: &Config) -> UploadService {
-    let hosts = accounts::prepared(config).map(|(jid, _)| jid.domain().to_owned());
+pub(crate) fn service(config: &RookeryConfig) -> UploadService {
+    let hosts = accounts::normalized_hosts(config).map(|(jid, _)| jid.domain().to_owned());
     let hosts: Vec<String> = hosts.collect();
     let taken = [
         service_names::rooms(config, &hosts),
@@ -106,15 +106,15 @@ pub(crate) fn service(config: &Config) -> UploadService {
     let mut domains = service_names::domains(config, &hosts, None, "upload");
     domains.retain(|domain| {
         let host = domain.trim_start_matches("upload.");
-        !taken.contains(domain) && of_host(config, host).is_some()
+        !taken.contains(domain) && host_uploads(config, host).is_some()
     });
     UploadService::new(domains)
 }
 
 /// The upload settings of a host; `None` if recipients could not download the files.
-pub(crate) fn of_host(config: &Config, host: &str) -> Option<Uploads> {
-    let url = url(config, host).filter(|_| are_taken(config))?;
-    Some(Uploads {
+pub(crate) fn host_uploads(config: &RookeryConfig, host: &str) -> Option<HostUploadSettings> {
+    let url = url(config, host).filter(|_| uploads_accepted(config))?;
+    Some(HostUploadSettings {
         max_file_bytes: config.uploads.max_file_bytes,
         url,
     })
@@ -122,7 +122,7 @@ pub(crate) fn of_host(config: &Config, host: &str) -> Option<Uploads> {
 
 /// The public URL of the HTTP listener: the configured one, else HTTPS on the host, else plain HTTP if the server
 /// is loopback-only.
-fn url(config: &Config, host: &str) -> Option<String> {
+fn url(config: &RookeryConfig, host: &str) -> Option<String> {
     let http = &config.listener.http;
     if let Some(url) = &http.url {
         return Some(url.trim_end_matches('/').to_owned());
@@ -135,12 +135,12 @@ fn url(config: &Config, host: &str) -> Option<String> {
     }
     let plain = http.address.iter().find(|it| it.ip().is_loopback());
     plain
-        .filter(|_| is_local(config))
+        .filter(|_| is_loopback_only(config))
         .map(|address: &SocketAddr| format!("http://{address}"))
 }
 
 /// Whether all client listeners are bound to loopback addresses.
-pub(crate) fn is_local(config: &Config) -> bool {
+pub(crate) fn is_loopback_only(config: &RookeryConfig) -> bool {
     let listener = &config.listener;
     let mut clients = listener.c2s.address.iter().chain(&listener.c2s_tls.address);
     clients.all(|address| address.ip().is_loopback())
@@ -150,16 +150,16 @@ pub(crate) fn is_local(config: &Config) -> bool {
 mod tests {
     use super::*;
 
-    fn of(change: impl FnOnce(&mut Config)) -> Option<String> {
-        let mut config = Config::default();
+    fn of(change: impl FnOnce(&mut RookeryConfig)) -> Option<String> {
+        let mut config = RookeryConfig::default();
         change(&mut config);
-        Some(of_host(&config, "a.example")?.url)
+        Some(host_uploads(&config, "a.example")?.url)
     }
 
     #[test]
     fn files_are_offered_where_others_can_get_them() {
         assert_eq!(of(|_| {}).as_deref(), Some("http://127.0.0.1:5280"));
-        let open = |config: &mut Config| {
+        let open = |config: &mut RookeryConfig| {
             config.listener.c2s.address = vec!["0.0.0.0:5222".parse().unwrap()];
         };
         assert_eq!(of(open), None);
@@ -177,8 +177,9 @@ mod tests {
 
     #[test]
     fn a_node_of_a_cluster_takes_files_where_the_others_see_them() {
-        let cluster =
-            |config: &mut Config| config.cluster.listen = Some("127.0.0.1:7000".parse().unwrap());
+        let cluster = |config: &mut RookeryConfig| {
+            config.cluster.listen = Some("127.0.0.1:7000".parse().unwrap());
+        };
         assert_eq!(of(cluster), None);
         let with_bucket = of(|config| {
             cluster(config);
@@ -189,7 +190,7 @@ mod tests {
 
     #[test]
     fn a_cluster_without_a_place_for_uploads_is_warned_unless_they_are_off() {
-        let mut config = Config::default();
+        let mut config = RookeryConfig::default();
         assert_eq!(problem(&config), None);
         config.cluster.listen = Some("127.0.0.1:7000".parse().unwrap());
         assert!(problem(&config).unwrap().contains("set uploads.bucket"));

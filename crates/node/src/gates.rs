@@ -4,15 +4,15 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rookery_cluster::Node;
+use rookery_cluster::ClusterNode;
 use rookery_lifecycle::{Clock, TaskScope};
 use rookery_routing::MemberState;
 use rookery_tls::{CertificateInfo, CertificateStore};
-use rookery_web::{Gate, Health, State};
+use rookery_web::{NodeHealth, NodeLifecycleState, ReadinessGate};
 use tokio::time::Instant;
 
-use crate::error::StartError;
-use crate::stores::Stores;
+use crate::error::NodeError;
+use crate::stores::OpenedStores;
 
 /// How often the readiness gates are checked.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -25,20 +25,23 @@ const LEADERLESS_GRACE: Duration = Duration::from_secs(10);
 
 /// Tracks how long a dependency has been failing.
 #[derive(Debug, Default)]
-struct Outage {
+struct OutageTracker {
     since: Option<Instant>,
 }
 
 /// Keeps the store gate up to date during start-up, which may take long.
 pub(crate) fn watch_start(
-    stores: Stores,
-    health: Health,
+    stores: OpenedStores,
+    health: NodeHealth,
     scope: &TaskScope,
-) -> Result<(), StartError> {
-    health.set(Gate::Store, stores.health().is_ok());
+) -> Result<(), NodeError> {
+    health.set(ReadinessGate::Store, stores.health().is_ok());
     let watch = async move {
-        while matches!(health.state(), State::Starting | State::Joining) {
-            health.set(Gate::Store, stores.health().is_ok());
+        while matches!(
+            health.state(),
+            NodeLifecycleState::Starting | NodeLifecycleState::Joining
+        ) {
+            health.set(ReadinessGate::Store, stores.health().is_ok());
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     };
@@ -47,17 +50,18 @@ pub(crate) fn watch_start(
 
 /// Starts the task that keeps the store, cluster and certificate readiness gates up to date.
 pub(crate) fn watch(
-    stores: Stores,
-    cluster: Option<Arc<Node>>,
+    stores: OpenedStores,
+    cluster: Option<Arc<ClusterNode>>,
     certificates: Arc<CertificateStore>,
-    health: Health,
+    health: NodeHealth,
     clock: Clock,
     scope: &TaskScope,
-) -> Result<(), StartError> {
+) -> Result<(), NodeError> {
     // Certificates that are already expired were logged when they were loaded.
     let mut expired = check_certificate_expiry(&certificates, &health, &clock);
     let watch = async move {
-        let (mut store_outage, mut leaderless) = (Outage::default(), Outage::default());
+        let (mut store_outage, mut leaderless) =
+            (OutageTracker::default(), OutageTracker::default());
         // A store that has never been healthy gets no grace period.
         let mut begun = stores.health().is_ok();
         loop {
@@ -65,12 +69,12 @@ pub(crate) fn watch(
             let well = stores.health().is_ok();
             begun |= well;
             let open = store_outage.is_within_grace(well, clock.now(), STORE_GRACE);
-            health.set(Gate::Store, begun && open);
+            health.set(ReadinessGate::Store, begun && open);
             if let Some(node) = cluster
                 .as_ref()
-                .filter(|_| health.state() == State::Serving)
+                .filter(|_| health.state() == NodeLifecycleState::Serving)
             {
-                let follows = node.is_led() && !node.has_stopped();
+                let follows = node.has_leader() && !node.has_stopped();
                 let open = leaderless.is_within_grace(follows, clock.now(), LEADERLESS_GRACE)
                     && node.lease().holds();
                 update_cluster_gates(node, open, &health);
@@ -92,19 +96,19 @@ pub(crate) fn watch(
 }
 
 /// Updates the cluster and drain gates, and liveness, from the cluster state.
-fn update_cluster_gates(node: &Node, follows: bool, health: &Health) {
-    health.set(Gate::Cluster, follows);
+fn update_cluster_gates(node: &ClusterNode, follows: bool, health: &NodeHealth) {
+    health.set(ReadinessGate::Cluster, follows);
     if follows {
-        health.wait().end();
-    } else if health.wait().current().is_none() {
+        health.wait_status().end();
+    } else if health.wait_status().current().is_none() {
         health
-            .wait()
+            .wait_status()
             .begin("a leader and a lease from a quorum; see `rookery cluster status`");
     }
     let members = node.table().members();
     let own = members.get(node.id());
-    let drains = own.is_none_or(|own| own.standing == MemberState::Draining);
-    health.set(Gate::NotDraining, !drains);
+    let drains = own.is_none_or(|own| own.state == MemberState::Draining);
+    health.set(ReadinessGate::NotDraining, !drains);
     if own.is_some() && !members.is_alive(node.run_id()) {
         health.fail("the other nodes declared this node dead");
     }
@@ -116,20 +120,23 @@ fn update_cluster_gates(node: &Node, follows: bool, health: &Health) {
 /// Updates the certificate gate, and returns the expired certificates. The gate closes only if all have expired.
 pub(crate) fn check_certificate_expiry(
     certificates: &CertificateStore,
-    health: &Health,
+    health: &NodeHealth,
     clock: &Clock,
 ) -> BTreeSet<String> {
     let now = i64::try_from(clock.unix_millis() / 1000).unwrap_or(i64::MAX);
     let all = certificates.certificates();
     let is_over = |one: &&CertificateInfo| one.not_after <= now;
-    health.set(Gate::Certificate, !all.iter().all(|one| is_over(&one)));
+    health.set(
+        ReadinessGate::Certificate,
+        !all.iter().all(|one| is_over(&one)),
+    );
     let over = all.iter().filter(is_over);
     over.map(|one| one.table.clone()).collect()
 }
 
-// === impl Outage ===
+// === impl OutageTracker ===
 
-impl Outage {
+impl OutageTracker {
     /// Records the current health, and returns whether any failure is still within the grace period.
     fn is_within_grace(&mut self, well: bool, now: Instant, grace: Duration) -> bool {
         if well {
@@ -147,7 +154,7 @@ mod tests {
 
     #[test]
     fn the_store_may_fail_for_30_seconds() {
-        let (mut store_outage, start) = (Outage::default(), Instant::now());
+        let (mut store_outage, start) = (OutageTracker::default(), Instant::now());
         let at = |seconds| start + Duration::from_secs(seconds);
         assert!(store_outage.is_within_grace(false, at(0), STORE_GRACE));
         assert!(store_outage.is_within_grace(false, at(29), STORE_GRACE));

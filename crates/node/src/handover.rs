@@ -5,19 +5,19 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use rookery_c2s::Listening;
-use rookery_cluster::{Node, PeerSessions};
-use rookery_delivery::{Close, Services};
-use rookery_lifecycle::{Clock, DrainSignal, ScopeClosed, TaskScope};
-use rookery_routing::Command;
-use rookery_shards::Router;
-use rookery_telemetry::Registry;
-use rookery_web::{Gate, Health, State};
+use rookery_c2s::RunningClientListeners;
+use rookery_cluster::{ClusterNode, ClusterSessionTransfer};
+use rookery_delivery::{DomainServices, SessionCloseReason};
+use rookery_lifecycle::{Clock, DrainSignal, TaskScope, TaskSpawnError};
+use rookery_routing::RoutingCommand;
+use rookery_shards::AccountRouter;
+use rookery_telemetry::MetricRegistry;
+use rookery_web::{NodeHealth, NodeLifecycleState, ReadinessGate};
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 
 use crate::drain_metrics::DrainMetrics;
-use crate::quiet::until_quiet;
+use crate::quiet::until_idle;
 use crate::settings::RunningSettings;
 
 /// Timeout for recording the drain in the Raft log. Shutdown continues without it, and the other nodes detect the stop
@@ -32,26 +32,30 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Moves this node's work to other nodes. Cheap to clone.
 #[derive(Clone, Debug)]
-pub(crate) struct Handover {
-    pub(crate) node: Arc<Node>,
-    pub(crate) peer_sessions: PeerSessions,
-    pub(crate) router: Router,
-    pub(crate) services: Services,
-    pub(crate) listening: Listening,
-    pub(crate) health: Health,
+pub(crate) struct NodeHandover {
+    pub(crate) node: Arc<ClusterNode>,
+    pub(crate) peer_sessions: ClusterSessionTransfer,
+    pub(crate) router: AccountRouter,
+    pub(crate) services: DomainServices,
+    pub(crate) listening: RunningClientListeners,
+    pub(crate) health: NodeHealth,
     pub(crate) settings: RunningSettings,
-    pub(crate) drained: DrainMetrics,
-    pub(crate) registry: Registry,
+    pub(crate) drain_metrics: DrainMetrics,
+    pub(crate) registry: MetricRegistry,
     pub(crate) clock: Clock,
     /// Allows only one handover at a time.
-    pub(crate) turn: Arc<Mutex<()>>,
+    pub(crate) lock: Arc<Mutex<()>>,
 }
 
-// === impl Handover ===
+// === impl NodeHandover ===
 
-impl Handover {
+impl NodeHandover {
     /// Starts the tasks that carry out drain and rebalance requests. At shutdown, [`leave`](Self::leave) takes over.
-    pub(crate) fn follow(&self, scope: &TaskScope, end: &DrainSignal) -> Result<(), ScopeClosed> {
+    pub(crate) fn spawn_tasks(
+        &self,
+        scope: &TaskScope,
+        end: &DrainSignal,
+    ) -> Result<(), TaskSpawnError> {
         let until_end = |work: BoxFuture<'static, ()>| {
             let mut end = end.clone();
             async move {
@@ -77,22 +81,22 @@ impl Handover {
     async fn run(self) {
         loop {
             self.peer_sessions.until_draining(true).await;
-            self.health.enter(State::Draining);
+            self.health.enter(NodeLifecycleState::Draining);
             self.listening.set_draining(true);
-            self.carry_out().await;
+            self.drain_sessions().await;
             // Services drain last, after they have been notified of the ended sessions.
             self.services.set_draining(true);
             let serves = || self.peer_sessions.until_draining(false);
             while timeout(RECHECK_INTERVAL, serves()).await.is_err() {
                 if self.router.sessions().await > 0 {
-                    self.carry_out().await;
+                    self.drain_sessions().await;
                 }
             }
-            self.drained.is_over();
+            self.drain_metrics.record_undrained();
             self.listening.set_draining(false);
             self.services.set_draining(false);
-            self.health.set(Gate::NotDraining, true);
-            self.health.enter(State::Serving);
+            self.health.set(ReadinessGate::NotDraining, true);
+            self.health.enter(NodeLifecycleState::Serving);
         }
     }
 
@@ -100,66 +104,69 @@ impl Handover {
     /// case the remaining sessions stay on this node.
     pub(crate) async fn leave(&self) -> bool {
         self.health
-            .wait()
+            .wait_status()
             .begin("the cluster to record that this node drains");
-        let drain = Command::Drain(self.node.id());
+        let drain = RoutingCommand::Drain(self.node.id());
         let noted = timeout(ANNOUNCE_TIMEOUT, self.node.propose(&drain)).await;
         let is_noted = matches!(noted, Ok(Ok(_)));
         if !is_noted {
             tracing::info!("could not announce this node's drain to the cluster");
         }
-        let can_give = is_noted || self.node.is_led();
-        if can_give && !self.peer_sessions.are_none() {
-            let _turn = self.turn.lock().await;
-            self.give().await;
+        let can_give = is_noted || self.node.has_leader();
+        if can_give && !self.peer_sessions.is_only_serving_node() {
+            let _turn = self.lock.lock().await;
+            self.move_sessions().await;
         }
-        let are_elsewhere = can_give && !self.peer_sessions.are_none();
+        let are_elsewhere = can_give && !self.peer_sessions.is_only_serving_node();
         if are_elsewhere {
-            self.drained.end(self.router.sessions().await);
+            self.drain_metrics.end(self.router.sessions().await);
         }
         are_elsewhere
     }
 
     /// Moves the resumable sessions to other nodes, and closes the remaining sessions.
-    async fn carry_out(&self) {
-        let _turn = self.turn.lock().await;
-        self.give().await;
+    async fn drain_sessions(&self) {
+        let _turn = self.lock.lock().await;
+        self.move_sessions().await;
         let closed = self.router.sessions().await;
-        self.drained.end(closed);
-        self.router.close_all(Close::SystemShutdown).await;
-        self.health.wait().end();
+        self.drain_metrics.end(closed);
+        self.router
+            .close_all(SessionCloseReason::SystemShutdown)
+            .await;
+        self.health.wait_status().end();
     }
 
     /// Steps down as leader, and moves the resumable sessions.
-    async fn give(&self) {
+    async fn move_sessions(&self) {
         self.health
-            .wait()
+            .wait_status()
             .begin("another node to take over the vote and the leadership");
         self.node.step_down().await;
         self.health
-            .wait()
+            .wait_status()
             .begin("the sessions to move to other nodes");
         let local_sessions = self.listening.local_sessions();
         let sessions = self.router.sessions().await;
         // Moving sessions gets half of the shutdown timeout; the later shutdown steps need the other half.
         let within = Duration::from_secs(self.settings.get().shutdown.timeout_seconds) / 2;
-        self.drained.begin(sessions, within, &self.clock);
-        let moved = || self.drained.moved();
+        self.drain_metrics.begin(sessions, within, &self.clock);
+        let moved = || self.drain_metrics.record_moved();
         let given = self
             .peer_sessions
-            .give_all(&*local_sessions, within, moved)
+            .transfer_all(&*local_sessions, within, moved)
             .await;
-        let (gone, left) = (given.gone, given.left);
+        let (gone, left) = (given.moved, given.remaining);
         tracing::info!(gone, left, "sessions moved to other nodes");
     }
 
     /// Waits until other nodes have acknowledged everything sent to them, including account homes.
-    pub(crate) async fn finish(&self) {
-        let waits = async || self.router.waits_for_nodes().await || !self.peer_sessions.is_quiet();
+    pub(crate) async fn flush(&self) {
+        let waits =
+            async || self.router.waits_for_nodes().await || !self.peer_sessions.are_queues_empty();
         let finished = async {
-            until_quiet(waits).await;
+            until_idle(waits).await;
             self.peer_sessions.flush().await;
-            until_quiet(waits).await;
+            until_idle(waits).await;
         };
         if timeout(FLUSH_TIMEOUT, finished).await.is_err() {
             tracing::warn!("timed out waiting for other nodes to acknowledge forwarded stanzas");
@@ -167,7 +174,7 @@ impl Handover {
     }
 
     /// Stops accepting stanzas from other nodes.
-    pub(crate) fn end(&self) {
+    pub(crate) fn stop_accepting_stanzas(&self) {
         self.peer_sessions.stop_acknowledging();
     }
 }

@@ -53,27 +53,27 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use actix_rt::System;
-use rookery_telemetry::{Description, Registry};
+use rookery_telemetry::{MetricDescription, MetricRegistry};
 use tokio::runtime::Handle;
 use tokio::time::sleep;
 
-pub use accounts::{Accounts, hosts};
+pub use accounts::{AccountDependencies, hosts};
 pub use acme::warning as acme_warning;
 pub use certificates::check as check_certificates;
 pub use components::check as check_components;
 pub use context::features;
 pub use directory::DataDirectory;
-pub use error::StartError;
+pub use error::NodeError;
 pub use federation::{check as check_federation, check_files as check_federation_files};
 pub use files::{
     check as check_files, open as open_files, open_with_secret as open_files_with_secret,
 };
-pub use stores::{Adapter, Stores};
+pub use stores::{OpenedStores, StoreAdapter};
 pub use threads::control_runtime;
 
-use node::Node;
-use rookery_config::{Config, Loaded, Sources, StoreKind};
-use signals::{Signal, Signals};
+use node::ServerNode;
+use rookery_config::{ConfigSources, LoadedConfig, RookeryConfig, StoreKind};
+use signals::{SignalAction, SignalListener};
 
 /// How long background tasks may delay the exit of the process.
 const RUNTIME_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
@@ -82,26 +82,26 @@ const RUNTIME_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 ///
 /// # Errors
 /// When start-up fails, or shutdown times out or is forced.
-pub fn serve(loaded: Loaded) -> Result<(), StartError> {
+pub fn serve(loaded: LoadedConfig) -> Result<(), NodeError> {
     rookery_telemetry::init_log(&loaded.config.log)?;
-    threads::allow_many_files();
+    threads::raise_open_file_limit();
     let control = control_runtime(&loaded.config)?;
-    let result = System::new().block_on(Box::pin(live(loaded, control.handle().clone())));
+    let result = System::new().block_on(Box::pin(run_node(loaded, control.handle().clone())));
     control.shutdown_timeout(RUNTIME_SHUTDOWN_TIMEOUT);
     result
 }
 
-async fn live(loaded: Loaded, control: Handle) -> Result<(), StartError> {
-    let mut signals = Signals::listen().map_err(StartError::Signals)?;
-    let registry = Registry::new();
+async fn run_node(loaded: LoadedConfig, control: Handle) -> Result<(), NodeError> {
+    let mut signals = SignalListener::listen().map_err(NodeError::Signals)?;
+    let registry = MetricRegistry::new();
     panics::install(&registry);
-    let development = development::is_meant(&loaded);
+    let development = development::is_development_server(&loaded);
     let file = loaded.file.as_ref();
     let file = file.map_or_else(|| "none".to_owned(), |file| file.display().to_string());
     tracing::info!(file, "configuration read");
     let started = tokio::select! {
-        started = Box::pin(Node::start(loaded, control, registry)) => started,
-        () = signals.end() => {
+        started = Box::pin(ServerNode::start(loaded, control, registry)) => started,
+        () = signals.wait_for_shutdown() => {
             tracing::info!("stopped by a signal during start-up");
             return Ok(());
         }
@@ -113,32 +113,32 @@ async fn live(loaded: Loaded, control: Handle) -> Result<(), StartError> {
     loop {
         tokio::select! {
             signal = signals.next() => match signal {
-                Signal::Reload => {
+                SignalAction::Reload => {
                     systemd::reloading();
                     node.reload().await;
                     systemd::reloaded();
                 }
-                Signal::End => break,
+                SignalAction::Shutdown => break,
             },
             // Other nodes have taken over this node's sessions and homes. Exit as in a crash, and let the supervisor
             // restart the process.
-            () = node.given_up() => return Err(StartError::GivenUp),
+            () = node.declared_dead() => return Err(NodeError::DeclaredDead),
             // Shut down gracefully, so that the sessions can resume in the new cluster.
-            () = node.cluster_over() => {
-                end(&mut node, &mut signals).await?;
-                return Err(StartError::Over);
+            () = node.cluster_replaced() => {
+                shut_down(&mut node, &mut signals).await?;
+                return Err(NodeError::ClusterReplaced);
             }
         }
     }
-    end(&mut node, &mut signals).await
+    shut_down(&mut node, &mut signals).await
 }
 
 /// Shuts the node down gracefully, unless the timeout expires or a second signal arrives.
-async fn end(node: &mut Node, signals: &mut Signals) -> Result<(), StartError> {
+async fn shut_down(node: &mut ServerNode, signals: &mut SignalListener) -> Result<(), NodeError> {
     let timeout = Duration::from_secs(node.config().shutdown.timeout_seconds);
-    let grace = node.retire();
-    systemd::ending(grace.saturating_add(timeout));
-    let wait = node.wait().clone();
+    let grace = node.mark_not_ready();
+    systemd::stopping(grace.saturating_add(timeout));
+    let wait = node.wait_status().clone();
     let (grace_seconds, seconds) = (grace.as_secs(), timeout.as_secs());
     tracing::info!(
         grace_seconds,
@@ -151,8 +151,8 @@ async fn end(node: &mut Node, signals: &mut Signals) -> Result<(), StartError> {
     };
     tokio::select! {
         () = stop => Ok(()),
-        () = sleep(grace.saturating_add(timeout)) => Err(StartError::SlowEnd(wait.current())),
-        () = signals.end() => Err(StartError::ForcedEnd),
+        () = sleep(grace.saturating_add(timeout)) => Err(NodeError::ShutdownTimeout(wait.current())),
+        () = signals.wait_for_shutdown() => Err(NodeError::ForcedShutdown),
     }
 }
 
@@ -160,11 +160,11 @@ async fn end(node: &mut Node, signals: &mut Signals) -> Result<(), StartError> {
 ///
 /// # Errors
 /// When that node fails to start.
-pub fn metrics() -> Result<Vec<Description>, StartError> {
-    let directory = Scratch::make()?;
-    let mut config = Config {
+pub fn metrics() -> Result<Vec<MetricDescription>, NodeError> {
+    let directory = TemporaryDirectory::create()?;
+    let mut config = RookeryConfig {
         data_dir: directory.0.clone(),
-        ..Config::default()
+        ..RookeryConfig::default()
     };
     config.listener.c2s.address.clear();
     config.listener.c2s_tls.address.clear();
@@ -176,29 +176,29 @@ pub fn metrics() -> Result<Vec<Description>, StartError> {
     config.runtime.control_threads = 1;
     config.store.kind = StoreKind::Embedded;
     let control = control_runtime(&config)?;
-    let registry = Registry::new();
+    let registry = MetricRegistry::new();
     panics::describe(&registry);
     drain_metrics::DrainMetrics::of(&registry);
     rookery_cluster::describe(&registry);
-    let loaded = Loaded {
+    let loaded = LoadedConfig {
         config,
         file: None,
         is_empty: true,
-        sources: Sources::default(),
+        sources: ConfigSources::default(),
     };
-    let described: Result<_, StartError> = System::new().block_on(Box::pin(async {
-        let starting = Node::start(loaded, control.handle().clone(), registry.clone());
+    let described: Result<_, NodeError> = System::new().block_on(Box::pin(async {
+        let starting = ServerNode::start(loaded, control.handle().clone(), registry.clone());
         let mut node = Box::pin(starting).await?;
         node.stop().await;
         Ok(registry.descriptions())
     }));
     control.shutdown_timeout(RUNTIME_SHUTDOWN_TIMEOUT);
-    Ok(with_redis(described?))
+    Ok(with_redis_metrics(described?))
 }
 
 /// Adds the metrics and label values that only the Redis store has.
-fn with_redis(mut known: Vec<Description>) -> Vec<Description> {
-    let registry = Registry::new();
+fn with_redis_metrics(mut known: Vec<MetricDescription>) -> Vec<MetricDescription> {
+    let registry = MetricRegistry::new();
     rookery_storage_redis::describe(&registry);
     for other in registry.descriptions() {
         let Some(one) = known.iter_mut().find(|one| one.name == other.name) else {
@@ -214,22 +214,22 @@ fn with_redis(mut known: Vec<Description>) -> Vec<Description> {
 }
 
 /// A temporary directory that is removed on drop.
-struct Scratch(PathBuf);
+struct TemporaryDirectory(PathBuf);
 
-// === impl Scratch ===
+// === impl TemporaryDirectory ===
 
-impl Scratch {
-    fn make() -> Result<Self, StartError> {
+impl TemporaryDirectory {
+    fn create() -> Result<Self, NodeError> {
         let path = std::env::temp_dir().join(format!("rookery-{}", std::process::id()));
         // Fails if the directory exists, so that one planted by another user is never used.
         match fs::create_dir(&path) {
             Ok(()) => Ok(Self(path)),
-            Err(source) => Err(StartError::Directory { path, source }),
+            Err(source) => Err(NodeError::Directory { path, source }),
         }
     }
 }
 
-impl Drop for Scratch {
+impl Drop for TemporaryDirectory {
     fn drop(&mut self) {
         if let Err(error) = fs::remove_dir_all(&self.0) {
             tracing::debug!(%error, "cannot remove the temporary directory of the metrics listing");

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use rookery_lifecycle::{ScopeClosed, TaskScope};
-use rookery_telemetry::Registry;
+use rookery_lifecycle::{TaskScope, TaskSpawnError};
+use rookery_telemetry::MetricRegistry;
 
 const INTERVAL: Duration = Duration::from_secs(60);
 
-pub(crate) fn start(registry: &Registry, scope: &TaskScope) -> Result<(), ScopeClosed> {
+pub(crate) fn start(registry: &MetricRegistry, scope: &TaskScope) -> Result<(), TaskSpawnError> {
     let suppressed = registry.counter(
         "log_lines_suppressed_total",
         "Log lines dropped because one log statement exceeded its rate limit.",

@@ -4,12 +4,12 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use rookery_c2s::Listening;
+use rookery_c2s::RunningClientListeners;
 use rookery_lifecycle::TaskScope;
-use rookery_telemetry::{Gauge, GaugeFamily, Registry, label};
+use rookery_telemetry::{Gauge, GaugeFamily, MetricRegistry, label};
 use tikv_jemalloc_ctl::{epoch, stats};
 
-use crate::error::StartError;
+use crate::error::NodeError;
 use crate::settings::RunningSettings;
 
 /// How often memory use is checked.
@@ -31,16 +31,16 @@ label! {
 #[derive(Debug)]
 struct MemoryLimit {
     limit: u64,
-    is_short: bool,
+    is_exceeded: bool,
 }
 
 /// Starts the task that compares memory use with the limit every second.
 pub(crate) fn watch(
     settings: RunningSettings,
-    clients: Listening,
-    registry: &Registry,
+    clients: RunningClientListeners,
+    registry: &MetricRegistry,
     scope: &TaskScope,
-) -> Result<(), StartError> {
+) -> Result<(), NodeError> {
     let available = available(Path::new("/"));
     let gauge: Gauge = registry.gauge(
         "memory_limit_bytes",
@@ -53,7 +53,7 @@ pub(crate) fn watch(
     };
     let mut watch = MemoryLimit {
         limit: limit(),
-        is_short: false,
+        is_exceeded: false,
     };
     let allocator: GaugeFamily<AllocatorStat> = registry.gauges(
         "memory_allocated_bytes",
@@ -62,10 +62,10 @@ pub(crate) fn watch(
     let look = async move {
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
-            ask_allocator(&allocator);
+            export_allocator_stats(&allocator);
             let resident = resident().unwrap_or_default();
             watch.limit = limit();
-            if let Some(short) = watch.changed(resident) {
+            if let Some(short) = watch.update(resident) {
                 clients.set_short_of_memory(short);
                 log_change(short, resident, watch.limit);
             }
@@ -75,7 +75,7 @@ pub(crate) fn watch(
 }
 
 /// Exports the jemalloc statistics. Does nothing with another allocator.
-fn ask_allocator(gauges: &GaugeFamily<AllocatorStat>) {
+fn export_allocator_stats(gauges: &GaugeFamily<AllocatorStat>) {
     if epoch::advance().is_err() {
         return;
     }
@@ -110,15 +110,15 @@ fn log_change(short: bool, resident: u64, limit: u64) {
 impl MemoryLimit {
     /// Returns whether the memory limit is exceeded, if that has changed since the last call. Once exceeded, the limit
     /// stays exceeded until use falls to 90 % of it.
-    fn changed(&mut self, resident: u64) -> Option<bool> {
-        let bound = if self.is_short {
+    fn update(&mut self, resident: u64) -> Option<bool> {
+        let bound = if self.is_exceeded {
             self.limit / 10 * 9
         } else {
             self.limit
         };
         let short = resident > bound;
-        let changed = short != self.is_short;
-        self.is_short = short;
+        let changed = short != self.is_exceeded;
+        self.is_exceeded = short;
         changed.then_some(short)
     }
 }
@@ -135,14 +135,14 @@ fn available(root: &Path) -> Option<u64> {
     let (groups, mounts) = (read("proc/self/cgroup"), read("proc/self/mountinfo"));
     let of_groups = groups
         .lines()
-        .filter_map(|line| group(line, &mounts))
+        .filter_map(|line| memory_cgroup(line, &mounts))
         .flat_map(|(mount, group)| limits(&root.join(mount), &group));
     of_groups.chain(machine).min()
 }
 
 /// The mount point of the memory cgroup hierarchy and the process's cgroup in it, both without a leading
 /// slash. `line` is from `/proc/self/cgroup` (cgroups(7)).
-fn group(line: &str, mounts: &str) -> Option<(PathBuf, PathBuf)> {
+fn memory_cgroup(line: &str, mounts: &str) -> Option<(PathBuf, PathBuf)> {
     let mut fields = line.splitn(3, ':').skip(1);
     let (controllers, group) = (fields.next()?, fields.next()?);
     let is_second_version = controllers.is_empty();
@@ -196,13 +196,13 @@ mod tests {
     fn memory_is_short_above_the_limit_until_a_tenth_is_free() {
         let mut watch = MemoryLimit {
             limit: 1_000,
-            is_short: false,
+            is_exceeded: false,
         };
-        assert_eq!(watch.changed(1_000), None);
-        assert_eq!(watch.changed(1_001), Some(true));
-        assert_eq!(watch.changed(950), None);
-        assert_eq!(watch.changed(900), Some(false));
-        assert_eq!(watch.changed(950), None);
+        assert_eq!(watch.update(1_000), None);
+        assert_eq!(watch.update(1_001), Some(true));
+        assert_eq!(watch.update(950), None);
+        assert_eq!(watch.update(900), Some(false));
+        assert_eq!(watch.update(950), None);
     }
 
     #[test]

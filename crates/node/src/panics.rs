@@ -2,15 +2,15 @@
 
 use std::panic::{self, PanicHookInfo};
 
-use rookery_telemetry::{Counter, Registry};
+use rookery_telemetry::{Counter, MetricRegistry};
 
 /// Registers the counter of panics.
-pub(crate) fn describe(registry: &Registry) -> Counter {
+pub(crate) fn describe(registry: &MetricRegistry) -> Counter {
     registry.counter("panics_total", "Panics in the process. Each one is a bug.")
 }
 
 /// Installs a panic hook that logs each panic with its location, and counts it.
-pub(crate) fn install(registry: &Registry) {
+pub(crate) fn install(registry: &MetricRegistry) {
     let panics = describe(registry);
     panic::set_hook(Box::new(move |info: &PanicHookInfo<'_>| {
         let place = info.location().map(ToString::to_string).unwrap_or_default();

@@ -1,17 +1,21 @@
 //! Sets up the pubsub service (XEP-0060) and its domains.
 
 use rookery_lifecycle::Clock;
-use rookery_pubsub_service::{Pubsub, PubsubDependencies};
-use rookery_telemetry::Registry;
+use rookery_pubsub_service::{PubsubDependencies, PubsubService};
+use rookery_telemetry::MetricRegistry;
 
 use crate::{accounts, service_names};
-use rookery_config::Config;
+use rookery_config::RookeryConfig;
 
 /// Creates the pubsub service, which handles stanzas only after it is opened.
-pub(crate) fn prepare(config: &Config, clock: &Clock, registry: &Registry) -> Pubsub {
-    let hosts = accounts::prepared(config).map(|(jid, _)| jid.domain().to_owned());
+pub(crate) fn prepare(
+    config: &RookeryConfig,
+    clock: &Clock,
+    registry: &MetricRegistry,
+) -> PubsubService {
+    let hosts = accounts::normalized_hosts(config).map(|(jid, _)| jid.domain().to_owned());
     let hosts: Vec<String> = hosts.collect();
-    Pubsub::new(PubsubDependencies {
+    PubsubService::new(PubsubDependencies {
         config: config.pubsub.clone(),
         domains: service_names::pubsub(config, &hosts),
         hosts,

@@ -9,7 +9,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 const IDLE_CHECKS: u32 = 3;
 
 /// Waits until `is_busy` is false several times in a row.
-pub(crate) async fn until_quiet(is_busy: impl AsyncFn() -> bool) {
+pub(crate) async fn until_idle(is_busy: impl AsyncFn() -> bool) {
     let mut quiet = 0;
     while quiet < IDLE_CHECKS {
         quiet = if is_busy().await { 0 } else { quiet + 1 };

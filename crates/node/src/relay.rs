@@ -5,24 +5,28 @@ use std::sync::Arc;
 
 use rookery_delivery::ServiceInlet;
 use rookery_lifecycle::ListenError;
-use rookery_relay::{Relay, RelayService};
-use rookery_telemetry::Registry;
+use rookery_relay::{RelayService, Socks5Relay};
+use rookery_telemetry::MetricRegistry;
 use tokio::runtime::Handle;
 
 use crate::context::NodeContext;
-use crate::error::StartError;
+use crate::error::NodeError;
 use crate::{accounts, files, service_names};
-use rookery_config::Config;
+use rookery_config::RookeryConfig;
 
 /// Creates the file transfer proxy service, not yet open, with a domain for each host whose clients can reach it.
-pub(crate) fn prepare(config: &Config, control: &Handle, registry: &Registry) -> RelayService {
-    let relay = Relay::new(config.listener.relay.clone(), control.clone(), registry);
-    let hosts = accounts::prepared(config).map(|(jid, _)| jid.domain().to_owned());
+pub(crate) fn prepare(
+    config: &RookeryConfig,
+    control: &Handle,
+    registry: &MetricRegistry,
+) -> RelayService {
+    let relay = Socks5Relay::new(config.listener.relay.clone(), control.clone(), registry);
+    let hosts = accounts::normalized_hosts(config).map(|(jid, _)| jid.domain().to_owned());
     let hosts: Vec<String> = hosts.collect();
     let places = service_names::domains(config, &hosts, None, "proxy");
     let places = places.into_iter().filter_map(|domain| {
         let host = domain.split_once('.')?.1;
-        let place = place(config, host)?;
+        let place = advertised_address(config, host)?;
         Some((domain, place))
     });
     let places: Vec<_> = places.collect();
@@ -30,7 +34,7 @@ pub(crate) fn prepare(config: &Config, control: &Handle, registry: &Registry) ->
 }
 
 /// The address advertised to a host's clients; `None` if they could not reach the relay.
-fn place(config: &Config, host: &str) -> Option<(String, u16)> {
+fn advertised_address(config: &RookeryConfig, host: &str) -> Option<(String, u16)> {
     let relay = &config.listener.relay;
     let address = relay.address.first()?;
     if let Some(named) = &relay.host {
@@ -39,25 +43,25 @@ fn place(config: &Config, host: &str) -> Option<(String, u16)> {
     if !address.ip().is_loopback() {
         return Some((host.to_owned(), address.port()));
     }
-    files::is_local(config).then(|| (address.ip().to_string(), address.port()))
+    files::is_loopback_only(config).then(|| (address.ip().to_string(), address.port()))
 }
 
 /// Starts `[listener.relay]`. If its address is the default and is already in use, the server runs without a relay.
-pub(crate) fn open(context: &NodeContext, inlet: Arc<dyn ServiceInlet>) -> Result<(), StartError> {
+pub(crate) fn open(context: &NodeContext, inlet: Arc<dyn ServiceInlet>) -> Result<(), NodeError> {
     let config = &context.config.listener.relay;
     let scope = &context.scopes.listeners;
-    match context.relay.relay().listen(scope, &context.signal) {
+    match context.relay.relay().listen(scope, &context.drain_signal) {
         Ok(_) => {
             context.relay.open(inlet, context.scopes.accounts.clone());
             Ok(())
         }
         Err(ListenError::Bind { address, source })
             if source.kind() == io::ErrorKind::AddrInUse
-                && config.address == rookery_relay::Config::default().address =>
+                && config.address == rookery_relay::RelayConfig::default().address =>
         {
             tracing::warn!(%address, "address already in use: the file transfer proxy is disabled; set listener.relay.address");
             Ok(())
         }
-        Err(error) => Err(context.not_listening(error)),
+        Err(error) => Err(context.listen_error(error)),
     }
 }

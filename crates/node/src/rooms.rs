@@ -1,21 +1,25 @@
 //! Sets up the room service and its administration.
 
 use async_trait::async_trait;
-use rookery_admin::rooms::{Affiliation, MAX_ROOMS_PER_PAGE, Occupant, Room, RoomError};
+use rookery_admin::rooms::{Affiliation, MAX_ROOMS_PER_PAGE, Occupant, Room, RoomOperationError};
 use rookery_lifecycle::Clock;
-use rookery_muc::room::Overview;
-use rookery_muc::{RoomAdminError, Rooms, RoomsDependencies};
+use rookery_muc::room::RoomOverview;
+use rookery_muc::{MucDependencies, MucService, RoomAdminError};
 use rookery_stanza::BareJid;
-use rookery_telemetry::Registry;
+use rookery_telemetry::MetricRegistry;
 
 use crate::{accounts, service_names};
-use rookery_config::Config;
+use rookery_config::RookeryConfig;
 
 /// Creates the room service, not yet open.
-pub(crate) fn prepare(config: &Config, clock: &Clock, registry: &Registry) -> Rooms {
-    let hosts = accounts::prepared(config).map(|(jid, _)| jid.domain().to_owned());
+pub(crate) fn prepare(
+    config: &RookeryConfig,
+    clock: &Clock,
+    registry: &MetricRegistry,
+) -> MucService {
+    let hosts = accounts::normalized_hosts(config).map(|(jid, _)| jid.domain().to_owned());
     let hosts: Vec<String> = hosts.collect();
-    Rooms::new(RoomsDependencies {
+    MucService::new(MucDependencies {
         config: config.muc.clone(),
         domains: service_names::rooms(config, &hosts),
         hosts,
@@ -26,36 +30,37 @@ pub(crate) fn prepare(config: &Config, clock: &Clock, registry: &Registry) -> Ro
 
 /// Administration of rooms.
 #[derive(Debug)]
-pub(crate) struct RoomAdmin(pub(crate) Rooms);
+pub(crate) struct RoomAdmin(pub(crate) MucService);
 
-fn address(text: &str) -> Result<BareJid, RoomError> {
-    BareJid::parse(text).map_err(|error| RoomError::Permanent(format!("\"{text}\": {error}")))
+fn address(text: &str) -> Result<BareJid, RoomOperationError> {
+    BareJid::parse(text)
+        .map_err(|error| RoomOperationError::Permanent(format!("\"{text}\": {error}")))
 }
 
-fn refused(error: RoomAdminError) -> RoomError {
+fn to_room_error(error: RoomAdminError) -> RoomOperationError {
     let text = error.to_string();
     match error {
         RoomAdminError::NoRoom(_) | RoomAdminError::Exists(_) | RoomAdminError::NoDomain(_) => {
-            RoomError::Permanent(text)
+            RoomOperationError::Permanent(text)
         }
-        RoomAdminError::Closed | RoomAdminError::Store(_) | RoomAdminError::TooLate => {
-            RoomError::Temporary(text)
+        RoomAdminError::Closed | RoomAdminError::Store(_) | RoomAdminError::TimedOut => {
+            RoomOperationError::Temporary(text)
         }
     }
 }
 
 #[async_trait]
-impl rookery_admin::Rooms for RoomAdmin {
-    async fn list(&self, after: Option<&str>) -> Result<Vec<String>, RoomError> {
+impl rookery_admin::RoomControl for RoomAdmin {
+    async fn list(&self, after: Option<&str>) -> Result<Vec<String>, RoomOperationError> {
         let after = after.map(address).transpose()?;
         let rooms = self.0.list(after.as_ref(), MAX_ROOMS_PER_PAGE).await;
-        let rooms = rooms.map_err(refused)?;
+        let rooms = rooms.map_err(to_room_error)?;
         Ok(rooms.iter().map(BareJid::to_string).collect())
     }
 
-    async fn show(&self, room: &str) -> Result<Room, RoomError> {
-        let read = self.0.read(&address(room)?).await.map_err(refused)?;
-        let Overview {
+    async fn show(&self, room: &str) -> Result<Room, RoomOperationError> {
+        let read = self.0.read(&address(room)?).await.map_err(to_room_error)?;
+        let RoomOverview {
             name,
             description,
             settings,
@@ -81,29 +86,43 @@ impl rookery_admin::Rooms for RoomAdmin {
         })
     }
 
-    async fn create(&self, room: &str, owner: &str, name: Option<String>) -> Result<(), RoomError> {
+    async fn create(
+        &self,
+        room: &str,
+        owner: &str,
+        name: Option<String>,
+    ) -> Result<(), RoomOperationError> {
         let (room, owner) = (address(room)?, address(owner)?);
-        self.0.create(&room, &owner, name).await.map_err(refused)
+        self.0
+            .create(&room, &owner, name)
+            .await
+            .map_err(to_room_error)
     }
 
-    async fn destroy(&self, room: &str, reason: Option<String>) -> Result<(), RoomError> {
+    async fn destroy(&self, room: &str, reason: Option<String>) -> Result<(), RoomOperationError> {
         let room = address(room)?;
-        self.0.destroy(&room, reason).await.map_err(refused)
+        self.0.destroy(&room, reason).await.map_err(to_room_error)
     }
 
-    async fn affiliate(&self, room: &str, user: &str, affiliation: &str) -> Result<(), RoomError> {
+    async fn affiliate(
+        &self,
+        room: &str,
+        user: &str,
+        affiliation: &str,
+    ) -> Result<(), RoomOperationError> {
         let (room, user) = (address(room)?, address(user)?);
         let named = rookery_muc::Affiliation::from_name(affiliation);
-        let unknown = || RoomError::Permanent(format!("{affiliation} is not an affiliation"));
+        let unknown =
+            || RoomOperationError::Permanent(format!("{affiliation} is not an affiliation"));
         let affiliation = named.ok_or_else(unknown)?;
         self.0
             .affiliate(&room, &user, affiliation)
             .await
-            .map_err(refused)
+            .map_err(to_room_error)
     }
 
-    async fn erase(&self, room: &str, user: &str) -> Result<usize, RoomError> {
+    async fn erase(&self, room: &str, user: &str) -> Result<usize, RoomOperationError> {
         let (room, user) = (address(room)?, address(user)?);
-        self.0.erase(&room, &user).await.map_err(refused)
+        self.0.erase(&room, &user).await.map_err(to_room_error)
     }
 }

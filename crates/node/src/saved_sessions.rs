@@ -5,43 +5,43 @@ use std::io;
 use std::path::Path;
 
 use bytes::Bytes;
-use rookery_shards::{Router, SavedSessions};
+use rookery_shards::{AccountRouter, SavedSessions};
 
 use crate::context::NodeContext;
 use crate::directory::{DataDirectory, write_private};
-use crate::error::StartError;
+use crate::error::NodeError;
 
 /// Restores the saved sessions before any client is accepted. The file is removed only afterwards, so a start that
 /// fails earlier loses no session.
 pub(crate) async fn restore(
     sessions: &SavedSessions,
     expected: impl Send + 'static,
-    router: &Router,
+    router: &AccountRouter,
     context: &NodeContext,
-) -> Result<(), StartError> {
-    (context.health.wait()).begin("the saved sessions to be restored");
+) -> Result<(), NodeError> {
+    (context.health.wait_status()).begin("the saved sessions to be restored");
     sessions.restore(read(&context.directory)?, router).await;
-    sessions.await_others(expected, &context.scopes.own)?;
+    sessions.await_others(expected, &context.scopes.node)?;
     remove(&context.directory)
 }
 
 /// Writes the serialised sessions for the next start.
-pub(crate) fn keep(directory: &DataDirectory, contents: &[u8]) -> Result<(), StartError> {
+pub(crate) fn save(directory: &DataDirectory, contents: &[u8]) -> Result<(), NodeError> {
     write_private(&directory.saved_sessions(), contents)
 }
 
 /// Reads the saved sessions; empty if there are none.
-fn read(directory: &DataDirectory) -> Result<Bytes, StartError> {
+fn read(directory: &DataDirectory) -> Result<Bytes, NodeError> {
     let path = directory.saved_sessions();
     match fs::read(&path) {
         Ok(contents) => Ok(contents.into()),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Bytes::new()),
-        Err(source) => Err(StartError::File { path, source }),
+        Err(source) => Err(NodeError::File { path, source }),
     }
 }
 
 /// Removes the file of saved sessions, which is stale as soon as a client connects.
-fn remove(directory: &DataDirectory) -> Result<(), StartError> {
+fn remove(directory: &DataDirectory) -> Result<(), NodeError> {
     let path = directory.saved_sessions();
     let remove = |path: &Path| -> io::Result<()> {
         fs::remove_file(path)?;
@@ -50,7 +50,7 @@ fn remove(directory: &DataDirectory) -> Result<(), StartError> {
             .map_or(Ok(()), |parent| File::open(parent)?.sync_all())
     };
     match remove(&path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(StartError::File {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(NodeError::File {
             path,
             source: error,
         }),
@@ -67,7 +67,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let data = DataDirectory::prepare(directory.path()).unwrap();
         assert!(read(&data).unwrap().is_empty());
-        keep(&data, b"sessions").unwrap();
+        save(&data, b"sessions").unwrap();
         assert_eq!(read(&data).unwrap(), b"sessions"[..]);
         remove(&data).unwrap();
         assert!(read(&data).unwrap().is_empty());

@@ -4,41 +4,41 @@ use rookery_lifecycle::TaskScope;
 use tokio::runtime::Handle;
 
 /// Limit of the node's own tasks: heartbeat, readiness gates, certificates, HTTP.
-const OWN_TASKS: usize = 32;
+const MAX_NODE_TASKS: usize = 32;
 /// Limit of listener tasks; each address that clients connect to needs one.
-const LISTENERS: usize = 256;
+const MAX_LISTENER_TASKS: usize = 256;
 /// Limit of tasks for server-to-server connections and dialback verifications.
-const SERVER_TASKS: usize = 65_536;
+const MAX_FEDERATION_TASKS: usize = 65_536;
 /// Limit of tasks that wait for the store or a feature on behalf of accounts.
-const ACCOUNT_TASKS: usize = 65_536;
+const MAX_ACCOUNT_TASKS: usize = 65_536;
 /// Limit of concurrent administration operations.
-const ADMINISTRATORS: usize = 16;
+const MAX_ADMIN_TASKS: usize = 16;
 /// Limit of cluster tasks: the listener, voter management, proposals, and two for each of possibly hundreds of peers.
-const CLUSTER_TASKS: usize = 4096;
+const MAX_CLUSTER_TASKS: usize = 4096;
 
 /// The node's bounded groups of background tasks, which all run on the control runtime.
 #[derive(Debug)]
-pub(crate) struct Scopes {
-    pub(crate) own: TaskScope,
+pub(crate) struct NodeTaskScopes {
+    pub(crate) node: TaskScope,
     pub(crate) listeners: TaskScope,
-    pub(crate) servers: TaskScope,
+    pub(crate) federation: TaskScope,
     pub(crate) accounts: TaskScope,
     pub(crate) admin: TaskScope,
     pub(crate) cluster: TaskScope,
 }
 
-// === impl Scopes ===
+// === impl NodeTaskScopes ===
 
-impl Scopes {
+impl NodeTaskScopes {
     pub(crate) fn new(control: &Handle) -> Self {
         let scope = |name, limit| TaskScope::new(name, control.clone(), limit);
         Self {
-            own: scope("node", OWN_TASKS),
-            listeners: scope("listeners", LISTENERS),
-            servers: scope("servers", SERVER_TASKS),
-            accounts: scope("accounts", ACCOUNT_TASKS),
-            admin: scope("admin", ADMINISTRATORS),
-            cluster: scope("cluster", CLUSTER_TASKS),
+            node: scope("node", MAX_NODE_TASKS),
+            listeners: scope("listeners", MAX_LISTENER_TASKS),
+            federation: scope("servers", MAX_FEDERATION_TASKS),
+            accounts: scope("accounts", MAX_ACCOUNT_TASKS),
+            admin: scope("admin", MAX_ADMIN_TASKS),
+            cluster: scope("cluster", MAX_CLUSTER_TASKS),
         }
     }
 }

@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 
 use rookery_stanza::BareJid;
 
-use rookery_config::Config;
+use rookery_config::RookeryConfig;
 
 /// The domains of a service: the configured ones, or else `prefix.HOST` for each host, unless a host or
 /// component already has that domain.
 pub(crate) fn domains(
-    config: &Config,
+    config: &RookeryConfig,
     hosts: &[String],
     set: Option<&Vec<String>>,
     prefix: &str,
@@ -26,34 +26,34 @@ pub(crate) fn domains(
 }
 
 /// The domains that have rooms.
-pub(crate) fn rooms(config: &Config, hosts: &[String]) -> Vec<String> {
+pub(crate) fn rooms(config: &RookeryConfig, hosts: &[String]) -> Vec<String> {
     domains(config, hosts, config.muc.domains.as_ref(), "conference")
 }
 
 /// The pubsub service domains.
-pub(crate) fn pubsub(config: &Config, hosts: &[String]) -> Vec<String> {
+pub(crate) fn pubsub(config: &RookeryConfig, hosts: &[String]) -> Vec<String> {
     domains(config, hosts, config.pubsub.domains.as_ref(), "pubsub")
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rookery_config::{Component, Host};
+    use rookery_config::{ComponentConfig, HostSection};
 
     #[test]
     fn each_host_has_rooms_unless_a_component_has_their_domain() {
-        let host = |name: &str| Host {
+        let host = |name: &str| HostSection {
             name: name.to_owned(),
-            ..Host::default()
+            ..HostSection::default()
         };
-        let gateway = Component {
+        let gateway = ComponentConfig {
             name: "conference.b.example".to_owned(),
-            ..Component::default()
+            ..ComponentConfig::default()
         };
-        let mut config = Config {
+        let mut config = RookeryConfig {
             host: vec![host("a.example"), host("b.example")],
             component: vec![gateway],
-            ..Config::default()
+            ..RookeryConfig::default()
         };
         let hosts = ["a.example".to_owned(), "b.example".to_owned()];
         assert_eq!(rooms(&config, &hosts), ["conference.a.example"]);

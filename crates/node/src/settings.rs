@@ -9,167 +9,177 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use parking_lot::Mutex;
-use rookery_admin::{Configuration, Difference};
-use rookery_lifecycle::{Clock, DrainSignal, ScopeClosed, Settings, TaskScope, watch_files};
-use rookery_telemetry::{FileKind, Gauge, Registry, Reloads};
+use rookery_admin::{Difference, SettingsComparer};
+use rookery_lifecycle::{
+    Clock, DrainSignal, ReloadableSettings, TaskScope, TaskSpawnError, watch_files,
+};
+use rookery_telemetry::{Gauge, MetricRegistry, ReloadMetrics, ReloadedFileKind};
 use zeroize::Zeroizing;
 
-use crate::error::StartError;
+use crate::error::NodeError;
 use crate::{certificates, components};
-use rookery_config::{self as config, Change, Comparison, Config, Host, Loaded, Problems, Sources};
+use rookery_config::{
+    self as config, ConfigComparison, ConfigProblems, ConfigSources, HostSection, LoadedConfig,
+    RookeryConfig, SettingChange,
+};
 
 /// A callback that applies a reloaded configuration to a subsystem.
-type ReloadListener = Box<dyn Fn(&Config) + Send>;
+type ReloadListener = Box<dyn Fn(&RookeryConfig) + Send>;
 
 /// The settings of a node. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct RunningSettings {
-    inner: Arc<Inner>,
+    inner: Arc<RunningSettingsInner>,
 }
 
-struct Inner {
-    current: Settings<Config>,
-    sources: Sources,
+struct RunningSettingsInner {
+    current: ReloadableSettings<RookeryConfig>,
+    sources: ConfigSources,
     clock: Clock,
-    files: Reloads,
+    reload_metrics: ReloadMetrics,
     /// Number of changed settings that need a restart.
     pending: Gauge,
     listeners: Mutex<Vec<ReloadListener>>,
-    seen: Mutex<FileState>,
+    file_hashes: Mutex<WatchedFileHashes>,
 }
 
 /// Hashes of the watched files' contents.
 #[derive(Debug)]
-struct FileState {
+struct WatchedFileHashes {
     /// The hash when the files were last applied or rejected.
     handled: u64,
     /// The hash at the last poll.
     last: u64,
     /// The rejection reason that was last logged.
-    refusal: Option<String>,
+    rejection: Option<String>,
 }
 
 /// Why a changed file is rejected.
 #[derive(Debug, thiserror::Error)]
-enum ReloadError {
+enum ConfigReloadError {
     #[error("the configuration is empty")]
     Empty,
     #[error(
         "host: {0} is still served, but no longer named in the file; restart the server to remove it"
     )]
-    HostGone(String),
+    HostRemoved(String),
     #[error(transparent)]
-    Settings(#[from] Problems),
+    Settings(#[from] ConfigProblems),
     #[error(transparent)]
-    Files(#[from] StartError),
+    Files(#[from] NodeError),
 }
 
 // === impl RunningSettings ===
 
 impl RunningSettings {
-    pub(crate) fn new(loaded: &Loaded, clock: &Clock, registry: &Registry) -> Self {
-        let seen = contents(&loaded.sources, &loaded.config);
-        let inner = Inner {
-            current: Settings::new(loaded.config.clone()),
+    pub(crate) fn new(loaded: &LoadedConfig, clock: &Clock, registry: &MetricRegistry) -> Self {
+        let seen = hash_watched_files(&loaded.sources, &loaded.config);
+        let inner = RunningSettingsInner {
+            current: ReloadableSettings::new(loaded.config.clone()),
             sources: loaded.sources.clone(),
             clock: clock.clone(),
-            files: Reloads::of(registry),
+            reload_metrics: ReloadMetrics::of(registry),
             pending: registry.gauge(
                 "config_settings_pending_restart",
                 "Changed settings in the file that take effect only after a restart.",
             ),
-            listeners: Mutex::new(vec![Box::new(change_log)]),
-            seen: Mutex::new(FileState {
+            listeners: Mutex::new(vec![Box::new(apply_log_level)]),
+            file_hashes: Mutex::new(WatchedFileHashes {
                 handled: seen,
                 last: seen,
-                refusal: None,
+                rejection: None,
             }),
         };
-        inner.all_good();
+        inner.record_success();
         Self {
             inner: Arc::new(inner),
         }
     }
 
     /// The current configuration.
-    pub(crate) fn get(&self) -> Arc<Config> {
-        self.inner.current.keep()
+    pub(crate) fn get(&self) -> Arc<RookeryConfig> {
+        self.inner.current.snapshot()
     }
 
     /// Registers a callback for configuration reloads.
-    pub(crate) fn on_change(&self, part: impl Fn(&Config) + Send + 'static) {
+    pub(crate) fn on_change(&self, part: impl Fn(&RookeryConfig) + Send + 'static) {
         self.inner.listeners.lock().push(Box::new(part));
     }
 
     /// Starts watching the files. Without a configuration file, one created later applies only at the next start.
-    pub(crate) fn watch(&self, scope: &TaskScope, drain: DrainSignal) -> Result<(), ScopeClosed> {
+    pub(crate) fn watch(
+        &self,
+        scope: &TaskScope,
+        drain: DrainSignal,
+    ) -> Result<(), TaskSpawnError> {
         if self.inner.sources.file().is_none() {
             return Ok(());
         }
         let inner = Arc::clone(&self.inner);
-        watch_files("settings_watch", scope, drain, move || inner.look())
+        watch_files("settings_watch", scope, drain, move || inner.poll_files())
     }
 
     /// Reloads the configuration now, whether or not the files have changed. Does blocking file I/O.
-    pub(crate) fn read_again(&self) {
+    pub(crate) fn reload(&self) {
         let inner = &self.inner;
-        let mut seen = inner.seen.lock();
-        seen.handled = contents(&inner.sources, &inner.current.get());
+        let mut seen = inner.file_hashes.lock();
+        seen.handled = hash_watched_files(&inner.sources, &inner.current.get());
         // Forget the last rejection, so that an explicit reload logs it again.
-        seen.refusal = None;
-        inner.read_again(&mut seen);
+        seen.rejection = None;
+        inner.reload(&mut seen);
     }
 }
 
-// === impl Inner ===
+// === impl RunningSettingsInner ===
 
-impl Inner {
+impl RunningSettingsInner {
     /// Reloads the files if they have changed and were stable since the last poll. Rejected files are
     /// retried on each poll, since a file that they refer to may have appeared.
-    fn look(&self) {
-        let mut seen = self.seen.lock();
-        let now = contents(&self.sources, &self.current.get());
-        let is_new = now != seen.handled || seen.refusal.is_some();
+    fn poll_files(&self) {
+        let mut seen = self.file_hashes.lock();
+        let now = hash_watched_files(&self.sources, &self.current.get());
+        let is_new = now != seen.handled || seen.rejection.is_some();
         if is_new && now == seen.last {
             seen.handled = now;
-            self.read_again(&mut seen);
+            self.reload(&mut seen);
         }
         seen.last = now;
     }
 
-    fn read_again(&self, seen: &mut FileState) {
-        match self.changed() {
-            Ok(Comparison { config, changes }) => {
+    fn reload(&self, seen: &mut WatchedFileHashes) {
+        match self.load_changes() {
+            Ok(ConfigComparison { config, changes }) => {
                 for listener in self.listeners.lock().iter() {
                     listener(&config);
                 }
                 self.current.set(config);
-                self.all_good();
+                self.record_success();
                 self.report(&changes);
-                seen.refusal = None;
+                seen.rejection = None;
             }
             Err(refusal) => {
-                self.files.something_bad(FileKind::Settings);
+                self.reload_metrics
+                    .record_failure(ReloadedFileKind::Settings);
                 let text = Some(refusal.to_string());
-                if seen.refusal != text {
+                if seen.rejection != text {
                     refusal.report();
-                    seen.refusal = text;
+                    seen.rejection = text;
                 }
             }
         }
     }
 
     /// Loads and validates the file, and compares it with the running configuration.
-    fn changed(&self) -> Result<Comparison, ReloadError> {
+    fn load_changes(&self) -> Result<ConfigComparison, ConfigReloadError> {
         let (current, file) = (self.current.get(), config::load(&self.sources)?);
         let comparison = config::compare(&current, &file.config)?;
         // A file truncated by a full disk or a slow copy can be valid, and would reset the rest to the defaults.
         if file.is_empty && !comparison.changes.is_empty() {
-            return Err(ReloadError::Empty);
+            return Err(ConfigReloadError::Empty);
         }
-        let is_named = |host: &&Host| file.config.host.iter().any(|it| it.name == host.name);
+        let is_named = |host: &&HostSection| file.config.host.iter().any(|it| it.name == host.name);
         if let Some(host) = current.host.iter().find(|host| !is_named(host)) {
-            return Err(ReloadError::HostGone(host.name.clone()));
+            return Err(ConfigReloadError::HostRemoved(host.name.clone()));
         }
         let config = &comparison.config;
         // Settings that need a restart keep their old values, so the combination must be validated too.
@@ -181,19 +191,21 @@ impl Inner {
         Ok(comparison)
     }
 
-    fn compare(&self) -> Result<Comparison, Problems> {
+    fn compare(&self) -> Result<ConfigComparison, ConfigProblems> {
         let file = config::load(&self.sources)?.config;
         config::compare(&self.current.get(), &file)
     }
 
-    fn all_good(&self) {
-        self.files
-            .all_good(FileKind::Settings, self.clock.unix_seconds());
+    fn record_success(&self) {
+        self.reload_metrics
+            .record_success(ReloadedFileKind::Settings, self.clock.unix_seconds());
     }
 
-    fn report(&self, changes: &[Change]) {
+    fn report(&self, changes: &[SettingChange]) {
         let keys = |reload| {
-            let keys = changes.iter().filter(move |change| change.reload == reload);
+            let keys = changes
+                .iter()
+                .filter(move |change| change.is_reloadable == reload);
             let keys: Vec<&str> = keys.map(|change| change.key.as_str()).collect();
             keys
         };
@@ -212,14 +224,14 @@ impl Inner {
 }
 
 /// Applies a reloaded log level. It is always registered, because logging starts before all other subsystems.
-fn change_log(config: &Config) {
+fn apply_log_level(config: &RookeryConfig) {
     if let Err(error) = rookery_telemetry::change_level(&config.log) {
         tracing::error!(%error, "cannot change the log level");
     }
 }
 
 /// A hash of the configuration file and the components' secret files.
-fn contents(sources: &Sources, config: &Config) -> u64 {
+fn hash_watched_files(sources: &ConfigSources, config: &RookeryConfig) -> u64 {
     let secrets = config.component.iter();
     let secrets = secrets.filter_map(|component| component.secret_file.clone());
     let mut hash = DefaultHasher::new();
@@ -231,17 +243,17 @@ fn contents(sources: &Sources, config: &Config) -> u64 {
 }
 
 #[async_trait]
-impl Configuration for RunningSettings {
+impl SettingsComparer for RunningSettings {
     async fn differences(&self) -> Result<Vec<Difference>, String> {
         let inner = Arc::clone(&self.inner);
         let compared = tokio::task::spawn_blocking(move || inner.compare()).await;
         let compared = compared.map_err(|error| error.to_string())?;
-        let Comparison { changes, .. } = compared.map_err(|problems| problems.to_string())?;
-        let difference = |change: Change| Difference {
+        let ConfigComparison { changes, .. } = compared.map_err(|problems| problems.to_string())?;
+        let difference = |change: SettingChange| Difference {
             key: change.key,
             running: change.running,
             file: change.file,
-            needs_restart: !change.reload,
+            needs_restart: !change.is_reloadable,
         };
         Ok(changes.into_iter().map(difference).collect())
     }
@@ -255,9 +267,9 @@ impl fmt::Debug for RunningSettings {
     }
 }
 
-// === impl ReloadError ===
+// === impl ConfigReloadError ===
 
-impl ReloadError {
+impl ConfigReloadError {
     /// Logs the rejection, one line per key.
     fn report(&self) {
         const REJECTED: &str =
@@ -286,12 +298,12 @@ mod tests {
     fn running(file: &Path, text: &str) -> RunningSettings {
         fs::write(file, text).unwrap();
         let file = Some(file.to_owned());
-        let sources = Sources {
+        let sources = ConfigSources {
             file,
-            ..Sources::default()
+            ..ConfigSources::default()
         };
         let loaded = config::load(&sources).unwrap();
-        RunningSettings::new(&loaded, &Clock::system(), &Registry::new())
+        RunningSettings::new(&loaded, &Clock::system(), &MetricRegistry::new())
     }
 
     #[test]
@@ -300,7 +312,7 @@ mod tests {
         let file = directory.path().join("rookery.toml");
         let settings = running(&file, USUAL);
         let read = || {
-            settings.read_again();
+            settings.reload();
             settings.get().archive.max_age_days
         };
         fs::remove_file(&file).unwrap();
@@ -317,8 +329,8 @@ mod tests {
     fn a_file_that_was_empty_at_the_start_may_stay_so() {
         let directory = tempfile::tempdir().unwrap();
         let settings = running(&directory.path().join("rookery.toml"), "");
-        settings.read_again();
-        assert_eq!(settings.inner.seen.lock().refusal, None);
+        settings.reload();
+        assert_eq!(settings.inner.file_hashes.lock().rejection, None);
     }
 
     #[test]
@@ -334,7 +346,7 @@ mod tests {
         )
         .unwrap();
         let look = || {
-            settings.inner.look();
+            settings.inner.poll_files();
             settings.get().component[0].secret_file.clone()
         };
         assert_eq!([look(), look(), look()], [None, None, None]);

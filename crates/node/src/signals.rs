@@ -6,24 +6,24 @@ use tokio::signal::unix::{self, SignalKind, signal};
 
 /// The action that a signal requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Signal {
+pub(crate) enum SignalAction {
     /// Shut down.
-    End,
+    Shutdown,
     /// Reload the configuration and certificates.
     Reload,
 }
 
 /// Receives SIGTERM, SIGINT and SIGHUP.
 #[derive(Debug)]
-pub(crate) struct Signals {
+pub(crate) struct SignalListener {
     terminate: unix::Signal,
     interrupt: unix::Signal,
     hangup: unix::Signal,
 }
 
-// === impl Signals ===
+// === impl SignalListener ===
 
-impl Signals {
+impl SignalListener {
     pub(crate) fn listen() -> io::Result<Self> {
         Ok(Self {
             terminate: signal(SignalKind::terminate())?,
@@ -32,16 +32,16 @@ impl Signals {
         })
     }
 
-    pub(crate) async fn next(&mut self) -> Signal {
+    pub(crate) async fn next(&mut self) -> SignalAction {
         tokio::select! {
-            _ = self.terminate.recv() => Signal::End,
-            _ = self.interrupt.recv() => Signal::End,
-            _ = self.hangup.recv() => Signal::Reload,
+            _ = self.terminate.recv() => SignalAction::Shutdown,
+            _ = self.interrupt.recv() => SignalAction::Shutdown,
+            _ = self.hangup.recv() => SignalAction::Reload,
         }
     }
 
     /// Waits for a shutdown signal.
-    pub(crate) async fn end(&mut self) {
-        while self.next().await != Signal::End {}
+    pub(crate) async fn wait_for_shutdown(&mut self) {
+        while self.next().await != SignalAction::Shutdown {}
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rookery_lifecycle::{Wait, WaitStatus};
+use rookery_lifecycle::{AwaitedStep, NodeWaitStatus};
 use tokio::time::{Instant, sleep};
 
 use crate::systemd;
@@ -10,25 +10,28 @@ use crate::systemd;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A start-up, drain or shutdown step is first reported after it has taken this long.
-const SLOW: Duration = Duration::from_secs(5);
+const SLOW_WAIT_THRESHOLD: Duration = Duration::from_secs(5);
 
 /// The interval between log lines about one slow step doubles up to this limit.
 const MAX_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The slow wait that is being reported.
 #[derive(Debug)]
-struct Reported {
+struct ReportedWait {
     since: Instant,
     next_line: Duration,
 }
 
 /// Reports slow steps to the log and to systemd, for as long as the node runs.
 #[expect(clippy::infinite_loop, reason = "the task is cancelled at shutdown")]
-pub(crate) async fn report(status: WaitStatus) {
+pub(crate) async fn report(status: NodeWaitStatus) {
     let mut reported = None;
     loop {
         sleep(POLL_INTERVAL).await;
-        match status.current().filter(|wait| wait.elapsed() >= SLOW) {
+        match status
+            .current()
+            .filter(|wait| wait.elapsed() >= SLOW_WAIT_THRESHOLD)
+        {
             Some(wait) => {
                 systemd::waiting(&wait);
                 if is_line_due(&mut reported, &wait) {
@@ -43,13 +46,13 @@ pub(crate) async fn report(status: WaitStatus) {
     }
 }
 
-fn is_line_due(reported: &mut Option<Reported>, wait: &Wait) -> bool {
+fn is_line_due(reported: &mut Option<ReportedWait>, wait: &AwaitedStep) -> bool {
     let elapsed = wait.elapsed();
-    let is_early = |it: &Reported| it.since == wait.since && elapsed < it.next_line;
+    let is_early = |it: &ReportedWait| it.since == wait.since && elapsed < it.next_line;
     if reported.as_ref().is_some_and(is_early) {
         return false;
     }
-    *reported = Some(Reported {
+    *reported = Some(ReportedWait {
         since: wait.since,
         next_line: elapsed + elapsed.min(MAX_LOG_INTERVAL),
     });
@@ -62,9 +65,9 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_wait_is_logged_less_and_less_often_but_at_least_once_a_minute() {
-        let (status, mut reported) = (WaitStatus::default(), None);
+        let (status, mut reported) = (NodeWaitStatus::default(), None);
         status.begin("the store");
-        sleep(SLOW).await;
+        sleep(SLOW_WAIT_THRESHOLD).await;
         let mut lines = Vec::new();
         for second in 5..=200 {
             if is_line_due(&mut reported, &status.current().unwrap()) {
@@ -74,7 +77,7 @@ mod tests {
         }
         assert_eq!(lines, [5, 10, 20, 40, 80, 140, 200]);
         status.begin("a lease");
-        sleep(SLOW).await;
+        sleep(SLOW_WAIT_THRESHOLD).await;
         assert!(is_line_due(&mut reported, &status.current().unwrap()));
     }
 }

@@ -1,20 +1,20 @@
 //! Times the phases of start-up.
 
 use rookery_lifecycle::Clock;
-use rookery_web::{Health, Phase};
+use rookery_web::{NodeHealth, StartupPhase};
 use tokio::time::Instant;
 
 /// Measures the start-up phases.
-pub(crate) struct Stopwatch {
+pub(crate) struct StartupStopwatch {
     clock: Clock,
-    health: Health,
+    health: NodeHealth,
     started: Instant,
 }
 
-// === impl Stopwatch ===
+// === impl StartupStopwatch ===
 
-impl Stopwatch {
-    pub(crate) fn new(clock: Clock, health: Health) -> Self {
+impl StartupStopwatch {
+    pub(crate) fn new(clock: Clock, health: NodeHealth) -> Self {
         Self {
             started: clock.now(),
             clock,
@@ -23,9 +23,10 @@ impl Stopwatch {
     }
 
     /// Records the time since the previous lap as the duration of `phase`.
-    pub(crate) fn lap(&mut self, phase: Phase) {
+    pub(crate) fn lap(&mut self, phase: StartupPhase) {
         let now = self.clock.now();
-        self.health.took(phase, now.duration_since(self.started));
+        self.health
+            .record_phase(phase, now.duration_since(self.started));
         self.started = now;
     }
 }

@@ -4,55 +4,55 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rookery_storage::message_log::MessageLog;
-use rookery_storage::{ClaimStore, Measured, Store, StoreError};
-use rookery_storage_embedded::{EmbeddedLog, EmbeddedStore};
+use rookery_storage::{AccountDataStore, ClaimStore, MeteredStore, StoreError};
+use rookery_storage_embedded::{EmbeddedMessageLog, EmbeddedStore};
 use rookery_storage_redis::RedisStore;
-use rookery_telemetry::Registry;
+use rookery_telemetry::MetricRegistry;
 use tokio::runtime::Handle;
 
 use crate::directory::DataDirectory;
-use crate::error::StartError;
+use crate::error::NodeError;
 use rookery_config::{self as config, StoreKind};
 
 /// The opened store: the storage traits, wrapped with metrics, and the concrete backend behind them.
 #[derive(Clone, Debug)]
-pub struct Stores {
-    store: Arc<dyn Store>,
+pub struct OpenedStores {
+    store: Arc<dyn AccountDataStore>,
     log: Arc<dyn MessageLog>,
     claims: Option<Arc<dyn ClaimStore>>,
-    adapter: Adapter,
+    adapter: StoreAdapter,
 }
 
 /// The concrete backend, for operations that the storage traits lack.
 #[derive(Clone, Debug)]
-pub enum Adapter {
+pub enum StoreAdapter {
     /// The embedded store and message log, in files in `data_dir`.
-    Embedded(Arc<EmbeddedStore>, Arc<EmbeddedLog>),
+    Embedded(Arc<EmbeddedStore>, Arc<EmbeddedMessageLog>),
     /// The Redis store, which also holds the message log.
     Redis(Arc<RedisStore>),
 }
 
-// === impl Stores ===
+// === impl OpenedStores ===
 
-impl Stores {
+impl OpenedStores {
     /// Opens the store. Disk I/O runs on the blocking threads of `runtime`.
     ///
     /// # Errors
     /// When the store cannot be opened. An unreachable Redis is not an error here: [`Self::health`] reports it.
     pub async fn open(
-        config: &config::Store,
+        config: &config::StoreConfig,
         directory: &DataDirectory,
         runtime: &Handle,
-        registry: &Registry,
-    ) -> Result<Self, StartError> {
+        registry: &MetricRegistry,
+    ) -> Result<Self, NodeError> {
         match config.kind {
-            StoreKind::Embedded => Self::open_files(config, directory, runtime, registry).await,
+            StoreKind::Embedded => Self::open_embedded(config, directory, runtime, registry).await,
             StoreKind::Redis => {
                 let store = RedisStore::open(&config.redis, runtime.clone(), registry).await?;
-                let timeout = config.redis.patience();
-                let measured = Measured::new(
+                let timeout = config.redis.retry_timeout();
+                let measured = MeteredStore::new(
                     Arc::clone(&store),
-                    rookery_storage_redis::Backend::Redis,
+                    rookery_storage_redis::RedisBackendLabel::Redis,
                     timeout,
                     registry,
                 );
@@ -61,50 +61,50 @@ impl Stores {
                     store: measured.clone(),
                     log: measured.clone(),
                     claims: Some(measured),
-                    adapter: Adapter::Redis(store),
+                    adapter: StoreAdapter::Redis(store),
                 })
             }
         }
     }
 
-    async fn open_files(
-        config: &config::Store,
+    async fn open_embedded(
+        config: &config::StoreConfig,
         directory: &DataDirectory,
         runtime: &Handle,
-        registry: &Registry,
-    ) -> Result<Self, StartError> {
+        registry: &MetricRegistry,
+    ) -> Result<Self, NodeError> {
         let (path, messages) = (directory.store(), directory.messages()?);
         let (config, registry) = (config.clone(), registry.clone());
-        let open = move || -> Result<Self, StartError> {
+        let open = move || -> Result<Self, NodeError> {
             let store = EmbeddedStore::open(&path, &config.embedded, &registry)?;
-            let log = EmbeddedLog::open(&messages, &config.log, &registry)?;
-            let measured = Measured::new(
+            let log = EmbeddedMessageLog::open(&messages, &config.log, &registry)?;
+            let measured = MeteredStore::new(
                 Arc::clone(&store),
-                rookery_storage_embedded::Backend::Embedded,
+                rookery_storage_embedded::EmbeddedBackendLabel::Embedded,
                 Duration::MAX,
                 &registry,
             );
             Ok(Self {
-                log: Arc::new(measured.and(Arc::clone(&log))),
+                log: Arc::new(measured.wrap_with_same_metrics(Arc::clone(&log))),
                 store: Arc::new(measured),
                 claims: None,
-                adapter: Adapter::Embedded(store, log),
+                adapter: StoreAdapter::Embedded(store, log),
             })
         };
         let opened = runtime.spawn_blocking(open).await;
-        opened.map_err(|error| StartError::Threads(error.into()))?
+        opened.map_err(|error| NodeError::Threads(error.into()))?
     }
 
     /// Migrates messages stored by an earlier version into the message log.
-    pub(crate) async fn bring_up_to_date(&self) -> Result<(), StartError> {
+    pub(crate) async fn migrate_messages(&self) -> Result<(), NodeError> {
         match &self.adapter {
-            Adapter::Embedded(store, log) => Ok(store.move_earlier_messages(&**log).await?),
-            Adapter::Redis(_) => Ok(()),
+            StoreAdapter::Embedded(store, log) => Ok(store.migrate_legacy_messages(&**log).await?),
+            StoreAdapter::Redis(_) => Ok(()),
         }
     }
 
     /// The store of accounts, rosters and the records of features.
-    pub fn store(&self) -> Arc<dyn Store> {
+    pub fn store(&self) -> Arc<dyn AccountDataStore> {
         Arc::clone(&self.store)
     }
 
@@ -119,7 +119,7 @@ impl Stores {
     }
 
     /// The concrete backend behind the storage traits.
-    pub fn adapter(&self) -> &Adapter {
+    pub fn adapter(&self) -> &StoreAdapter {
         &self.adapter
     }
 
@@ -129,19 +129,19 @@ impl Stores {
     /// The reason why the store is unusable.
     pub fn health(&self) -> Result<(), StoreError> {
         match &self.adapter {
-            Adapter::Embedded(store, log) => store.health().and_then(|()| log.health()),
-            Adapter::Redis(store) => store.health(),
+            StoreAdapter::Embedded(store, log) => store.health().and_then(|()| log.health()),
+            StoreAdapter::Redis(store) => store.health(),
         }
     }
 
     /// Stops accepting work, and finishes the queued writes.
     pub async fn close(&self) {
         match &self.adapter {
-            Adapter::Embedded(store, log) => {
+            StoreAdapter::Embedded(store, log) => {
                 log.close().await;
                 store.close().await;
             }
-            Adapter::Redis(store) => store.close().await,
+            StoreAdapter::Redis(store) => store.close().await,
         }
     }
 }

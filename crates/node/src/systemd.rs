@@ -2,20 +2,20 @@
 
 use std::time::Duration;
 
-use rookery_lifecycle::Wait;
+use rookery_lifecycle::AwaitedStep;
 use sd_notify::NotifyState;
 use tokio::time::sleep;
 
 use crate::context::NodeContext;
 
 /// How far each report of a slow step extends systemd's timeout. Reports are sent every second.
-const EXTENSION: Duration = Duration::from_secs(30);
+const TIMEOUT_EXTENSION: Duration = Duration::from_secs(30);
 
 /// Shows a slow wait in `systemctl status`, and keeps systemd from killing the server for it.
-pub(crate) fn waiting(wait: &Wait) {
+pub(crate) fn waiting(wait: &AwaitedStep) {
     // Replace control characters: in the notify protocol, a line break would start another variable assignment.
     let status = wait.to_string().replace(char::is_control, " ");
-    send(&[NotifyState::Status(&status), extension(EXTENSION)]);
+    send(&[NotifyState::Status(&status), extension(TIMEOUT_EXTENSION)]);
 }
 
 /// Clears the status line that `systemctl status` shows.
@@ -34,9 +34,9 @@ pub(crate) fn ready(context: &NodeContext) {
         return;
     };
     let (health, clock) = (context.health.clone(), context.clock.clone());
-    let watched = context.scopes.own.spawn("watchdog", async move {
+    let watched = context.scopes.node.spawn("watchdog", async move {
         loop {
-            if health.failure().is_none() && health.late(clock.now()).is_empty() {
+            if health.failure().is_none() && health.blocked_threads(clock.now()).is_empty() {
                 send(&[NotifyState::Watchdog]);
             }
             sleep(timeout / 2).await;
@@ -62,9 +62,9 @@ pub(crate) fn reloaded() {
 }
 
 /// Reports that shutdown has begun, and may take up to `within`.
-pub(crate) fn ending(within: Duration) {
+pub(crate) fn stopping(within: Duration) {
     send(&[NotifyState::Stopping]);
-    send(&[extension(within.saturating_add(EXTENSION))]);
+    send(&[extension(within.saturating_add(TIMEOUT_EXTENSION))]);
 }
 
 /// Sends a notification to systemd. Does nothing if the server does not run under systemd.

@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use actix_rt::{Arbiter, ArbiterHandle};
 use rookery_lifecycle::{Clock, TaskScope, boot_time};
-use rookery_telemetry::{ByName, Histogram, Registry, Seconds};
-use rookery_web::Heartbeats;
+use rookery_telemetry::{DurationGauge, Histogram, MetricRegistry, MetricsByName};
+use rookery_web::ThreadHeartbeats;
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::Instant;
 
-use crate::error::StartError;
-use rookery_config::Config;
+use crate::error::NodeError;
+use rookery_config::RookeryConfig;
 
 /// The interval of each thread's heartbeat.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
@@ -24,14 +24,14 @@ const STALL_THRESHOLD: Duration = Duration::from_secs(2);
 
 /// The worker threads (actix arbiters) that run connections and sessions.
 #[derive(Debug, Default)]
-pub(crate) struct Arbiters {
+pub(crate) struct WorkerThreads {
     arbiters: Vec<Arbiter>,
 }
 
 /// The metrics that a worker thread updates with each heartbeat.
-struct ArbiterMetrics {
+struct WorkerThreadMetrics {
     lag: Histogram,
-    busy: Seconds,
+    busy: DurationGauge,
     /// The thread's CPU time at the last heartbeat, and when that was.
     last: (Duration, Instant),
 }
@@ -41,7 +41,7 @@ struct ArbiterMetrics {
 ///
 /// # Errors
 /// When its threads cannot be started.
-pub fn control_runtime(config: &Config) -> Result<Runtime, StartError> {
+pub fn control_runtime(config: &RookeryConfig) -> Result<Runtime, NodeError> {
     let threads = match config.runtime.control_threads {
         0 => processors().max(2),
         threads => threads,
@@ -51,11 +51,11 @@ pub fn control_runtime(config: &Config) -> Result<Runtime, StartError> {
         .worker_threads(threads)
         .thread_name("control")
         .enable_all();
-    builder.build().map_err(StartError::Threads)
+    builder.build().map_err(NodeError::Threads)
 }
 
 /// Raises the open-file limit to the hard limit, since each connection needs a descriptor.
-pub(crate) fn allow_many_files() {
+pub(crate) fn raise_open_file_limit() {
     match rlimit::increase_nofile_limit(u64::MAX) {
         Ok(limit) => tracing::debug!(limit, "raised the limit of open files"),
         Err(error) => tracing::warn!(%error, "the limit of open files cannot be raised"),
@@ -63,31 +63,31 @@ pub(crate) fn allow_many_files() {
 }
 
 /// The names of the threads with heartbeats: the worker threads, then the control runtime.
-pub(crate) fn names(config: &Config) -> Vec<String> {
+pub(crate) fn names(config: &RookeryConfig) -> Vec<String> {
     let arbiters = (0..count(config)).map(|index| format!("arbiter-{index}"));
     arbiters.chain(["control".to_owned()]).collect()
 }
 
 /// Starts the control runtime's heartbeat, which is last in [`names`], and the blocking-pool lag probe.
-pub(crate) fn beat_control(
-    config: &Config,
-    heartbeats: &Heartbeats,
+pub(crate) fn start_control_heartbeat(
+    config: &RookeryConfig,
+    heartbeats: &ThreadHeartbeats,
     clock: &Clock,
-    registry: &Registry,
+    registry: &MetricRegistry,
     scope: &TaskScope,
-) -> Result<(), StartError> {
+) -> Result<(), NodeError> {
     let lag = registry.histogram(
         "runtime_blocking_lag_seconds",
         "Time that blocking work, such as file I/O, waits for a thread.",
     );
-    let beat = beat(count(config), heartbeats.clone(), clock.clone(), None);
+    let beat = run_heartbeat(count(config), heartbeats.clone(), clock.clone(), None);
     scope.spawn("heartbeat", beat)?;
-    Ok(scope.spawn("blocking work", time_blocking(lag, clock.clone()))?)
+    Ok(scope.spawn("blocking work", measure_blocking_lag(lag, clock.clone()))?)
 }
 
 /// Periodically measures how long an empty task waits for a blocking thread.
 #[expect(clippy::infinite_loop, reason = "the task is cancelled at shutdown")]
-async fn time_blocking(lag: Histogram, clock: Clock) {
+async fn measure_blocking_lag(lag: Histogram, clock: Clock) {
     loop {
         tokio::time::sleep(BLOCKING_PROBE_INTERVAL).await;
         let (asked, there) = (clock.now(), clock.clone());
@@ -97,15 +97,15 @@ async fn time_blocking(lag: Histogram, clock: Clock) {
     }
 }
 
-// === impl Arbiters ===
+// === impl WorkerThreads ===
 
-impl Arbiters {
+impl WorkerThreads {
     /// Starts the worker threads and their heartbeats. Must be called within an actix system.
     pub(crate) fn start(
-        config: &Config,
-        heartbeats: &Heartbeats,
+        config: &RookeryConfig,
+        heartbeats: &ThreadHeartbeats,
         clock: &Clock,
-        registry: &Registry,
+        registry: &MetricRegistry,
     ) -> Self {
         let lag = registry.histogram(
             "runtime_scheduling_lag_seconds",
@@ -118,19 +118,19 @@ impl Arbiters {
             .take(arbiters.len())
             .map(String::as_str)
             .collect();
-        let busy: ByName<Seconds, ()> = registry.by_name(
+        let busy: MetricsByName<DurationGauge, ()> = registry.by_name(
             "runtime_worker_busy_ratio",
             "Fraction of the last second that each worker thread was busy.",
             "worker",
             &names,
         );
         for (index, (arbiter, name)) in arbiters.iter().zip(names).enumerate() {
-            let pulse = ArbiterMetrics {
+            let pulse = WorkerThreadMetrics {
                 lag: lag.clone(),
                 busy: busy.of(name).get(()).clone(),
                 last: (Duration::ZERO, clock.now()),
             };
-            let beat = beat(index, heartbeats.clone(), clock.clone(), Some(pulse));
+            let beat = run_heartbeat(index, heartbeats.clone(), clock.clone(), Some(pulse));
             if !arbiter.spawn(beat) {
                 tracing::error!(
                     index,
@@ -163,11 +163,11 @@ impl Arbiters {
     clippy::infinite_loop,
     reason = "the task ends with its thread, or is cancelled at shutdown"
 )]
-async fn beat(
+async fn run_heartbeat(
     thread: usize,
-    heartbeats: Heartbeats,
+    heartbeats: ThreadHeartbeats,
     clock: Clock,
-    mut pulse: Option<ArbiterMetrics>,
+    mut pulse: Option<WorkerThreadMetrics>,
 ) {
     loop {
         let (due, since) = (clock.now() + HEARTBEAT_INTERVAL, boot_time());
@@ -197,9 +197,9 @@ fn cpu_time() -> Duration {
     Duration::from_nanos(nanoseconds.unwrap_or_default())
 }
 
-// === impl ArbiterMetrics ===
+// === impl WorkerThreadMetrics ===
 
-impl ArbiterMetrics {
+impl WorkerThreadMetrics {
     /// Updates the busy ratio from the thread's total CPU time.
     fn measure(&mut self, cpu_time: Duration, now: Instant) {
         let (before, since) = self.last;
@@ -212,7 +212,7 @@ impl ArbiterMetrics {
     }
 }
 
-fn count(config: &Config) -> usize {
+fn count(config: &RookeryConfig) -> usize {
     match config.runtime.arbiters {
         0 => processors(),
         arbiters => arbiters,

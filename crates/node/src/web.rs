@@ -6,46 +6,47 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use rookery_c2s::{Listener, WebClients, WebPermit};
-use rookery_cluster::PeerSessions;
+use rookery_c2s::{ClientListenerKind, WebClientAcceptor, WebClientPermit};
+use rookery_cluster::ClusterSessionTransfer;
 use rookery_delivery::NodeId;
-use rookery_files::Files;
+use rookery_files::UploadManager;
 use rookery_lifecycle::ListenError;
 use rookery_tls::CertificateStore;
 use rookery_web::{
-    Binding, BoshForwarder, HttpListener, NotAdmitted, StreamPermit, Streams, Upgraded, WebLimits,
-    WebListener, WebMetrics, WebSources,
+    BoshForwarder, ClientNotAdmitted, HttpBinding, HttpListenerConfig, HttpStreamAcceptor,
+    HttpStreamPermit, UpgradedConnection, WebLimits, WebListener, WebListenerDependencies,
+    WebMetrics,
 };
 use tokio::io::DuplexStream;
 
 use crate::context::NodeContext;
-use crate::error::StartError;
+use crate::error::NodeError;
 use crate::{accounts, acme, clients as edge};
-use rookery_config::Config;
+use rookery_config::RookeryConfig;
 
 /// Admits WebSocket and BOSH streams as client connections.
-struct HttpStreams(WebClients);
+struct C2sStreamAcceptor(WebClientAcceptor);
 
 /// The client connection slot that one WebSocket or BOSH stream occupies.
-struct HttpSlot(WebPermit);
+struct HttpConnectionSlot(WebClientPermit);
 
 #[async_trait]
-impl Streams for HttpStreams {
+impl HttpStreamAcceptor for C2sStreamAcceptor {
     async fn admit(
         &self,
-        binding: Binding,
+        binding: HttpBinding,
         client: SocketAddr,
         is_https: bool,
-    ) -> Result<Box<dyn StreamPermit>, NotAdmitted> {
+    ) -> Result<Box<dyn HttpStreamPermit>, ClientNotAdmitted> {
         let listener = match binding {
-            Binding::Websocket => Listener::Websocket,
-            Binding::Bosh => Listener::Bosh,
+            HttpBinding::Websocket => ClientListenerKind::Websocket,
+            HttpBinding::Bosh => ClientListenerKind::Bosh,
         };
         match self.0.admit(listener, client, is_https).await {
-            Ok(place) => Ok(Box::new(HttpSlot(place))),
+            Ok(place) => Ok(Box::new(HttpConnectionSlot(place))),
             Err(reason) => {
                 tracing::debug!(%client, ?reason, "HTTP client refused: no connection slot");
-                Err(NotAdmitted)
+                Err(ClientNotAdmitted)
             }
         }
     }
@@ -55,13 +56,13 @@ impl Streams for HttpStreams {
     }
 }
 
-impl StreamPermit for HttpSlot {
-    fn pipe(self: Box<Self>) -> Result<DuplexStream, NotAdmitted> {
-        self.0.pipe().ok_or(NotAdmitted)
+impl HttpStreamPermit for HttpConnectionSlot {
+    fn pipe(self: Box<Self>) -> Result<DuplexStream, ClientNotAdmitted> {
+        self.0.pipe().ok_or(ClientNotAdmitted)
     }
 
-    fn upgrade(self: Box<Self>, connection: Upgraded) {
-        let Upgraded {
+    fn upgrade(self: Box<Self>, connection: UpgradedConnection) {
+        let UpgradedConnection {
             socket,
             tls,
             subprotocol,
@@ -73,20 +74,20 @@ impl StreamPermit for HttpSlot {
 }
 
 /// Forwards BOSH requests to the node that has the session.
-struct PeerBoshForwarder(PeerSessions);
+struct PeerBoshForwarder(ClusterSessionTransfer);
 
 #[async_trait]
 impl BoshForwarder for PeerBoshForwarder {
-    fn own(&self) -> u64 {
+    fn local_node_id(&self) -> u64 {
         self.0.own().0
     }
 
-    async fn ask(&self, node: u64, request: Bytes) -> Option<Bytes> {
+    async fn forward(&self, node: u64, request: Bytes) -> Option<Bytes> {
         self.0.relay(NodeId(node), request).await
     }
 }
 
-fn limits(config: &Config) -> WebLimits {
+fn limits(config: &RookeryConfig) -> WebLimits {
     WebLimits {
         connections_per_address: config.limits.connections_per_address,
         unauthenticated_per_address: config.limits.unauthenticated_per_address,
@@ -95,9 +96,9 @@ fn limits(config: &Config) -> WebLimits {
     }
 }
 
-fn upload_urls(config: &Config) -> Vec<String> {
-    let url = |host: &str| Some(super::files::of_host(config, host)?.url);
-    let hosts = accounts::prepared(config);
+fn upload_urls(config: &RookeryConfig) -> Vec<String> {
+    let url = |host: &str| Some(super::files::host_uploads(config, host)?.url);
+    let hosts = accounts::normalized_hosts(config);
     hosts.filter_map(|(jid, _)| url(jid.domain())).collect()
 }
 
@@ -106,11 +107,11 @@ fn upload_urls(config: &Config) -> Vec<String> {
 /// If its address is the default and is already in use, the server runs without HTTP.
 pub(crate) fn listen(
     context: &NodeContext,
-    clients: WebClients,
+    clients: WebClientAcceptor,
     certificates: &Arc<CertificateStore>,
-    files: Option<Files>,
-    others: Option<PeerSessions>,
-) -> Result<Option<WebListener>, StartError> {
+    files: Option<UploadManager>,
+    others: Option<ClusterSessionTransfer>,
+) -> Result<Option<WebListener>, NodeError> {
     let mut config = context.config.listener.http.clone();
     config.page.get_or_insert(context.is_development);
     let metrics = WebMetrics::register(&context.registry);
@@ -118,22 +119,22 @@ pub(crate) fn listen(
     if config.address.is_empty() && config.tls_address.is_empty() {
         return Ok(None);
     }
-    let sources = WebSources {
-        streams: Arc::new(HttpStreams(clients.clone())),
+    let sources = WebListenerDependencies {
+        streams: Arc::new(C2sStreamAcceptor(clients.clone())),
         certificates: Arc::clone(certificates),
         limits: limits(&context.config),
         metrics,
         upload_urls: upload_urls(&context.config),
         files,
-        host: accounts::prepared(&context.config)
+        host: accounts::normalized_hosts(&context.config)
             .next()
             .map(|(jid, _)| jid.domain().to_owned())
             .unwrap_or_default(),
-        others: others
+        forwarder: others
             .clone()
             .map(|others| -> Arc<dyn BoshForwarder> { Arc::new(PeerBoshForwarder(others)) }),
         challenges: renewal.challenges(),
-        connections: edge::http_connections(&context.config),
+        connections: edge::max_http_connections(&context.config),
     };
     match rookery_web::serve(&config, sources, &context.scopes.listeners) {
         Ok(listener) => {
@@ -141,8 +142,8 @@ pub(crate) fn listen(
                 others.open_http(listener.http_sessions());
             }
             acme::start(context, renewal)?;
-            clients.bound(Listener::Websocket, config.websocket);
-            clients.bound(Listener::Bosh, config.bosh);
+            clients.set_listener_up(ClientListenerKind::Websocket, config.websocket);
+            clients.set_listener_up(ClientListenerKind::Bosh, config.bosh);
             let changed = listener.clone();
             context.settings.on_change(move |config| {
                 changed.configure(config.listener.http.clone(), limits(config));
@@ -151,11 +152,11 @@ pub(crate) fn listen(
         }
         Err(ListenError::Bind { address, source })
             if source.kind() == io::ErrorKind::AddrInUse
-                && config.address == HttpListener::default().address =>
+                && config.address == HttpListenerConfig::default().address =>
         {
             tracing::warn!(%address, "address already in use: the HTTP listener for clients is disabled; set listener.http.address");
             Ok(None)
         }
-        Err(error) => Err(context.not_listening(error)),
+        Err(error) => Err(context.listen_error(error)),
     }
 }

@@ -5,29 +5,31 @@ use std::sync::Arc;
 
 use futures_util::FutureExt;
 use futures_util::future::ready;
-use rookery_delivery::{Routed, ServiceStanza, Stanzas};
-use rookery_homes::{Entity, OpenedEntity, Output, StoreFuture, Usage};
+use rookery_delivery::{RoutedPayload, RoutedStanzas, ServiceStanza};
+use rookery_homes::{EntityOutput, EntityUsage, OpenedEntity, ServiceEntity, StoreFuture};
 use rookery_pubsub::{
-    Change, ChangeResult, Create, ItemRead, NODES, NoContacts, NodeLimits, Nodes, Notice, OWNER,
-    OwnerRequest, PUBSUB, Profile, Request, Requester, Service, Work,
+    EmptyOwnerRoster, NODES, NodeCreationPolicy, OWNER, PUBSUB, ParsedPubsubOwnerRequest,
+    ParsedPubsubRequest, PubsubAction, PubsubChangeResult, PubsubEngine, PubsubItemQuery,
+    PubsubLimits, PubsubNodeChange, PubsubNodeMap, PubsubNotification, PubsubRequester,
+    PubsubServiceKind,
 };
-use rookery_stanza::payload::data_form::Form;
-use rookery_stanza::{BareJid, Condition, IqType, Jid, Kind, Stanza, StanzaError, ns};
+use rookery_stanza::payload::data_form::DataForm;
+use rookery_stanza::{BareJid, Condition, IqType, Jid, Stanza, StanzaError, StanzaType, ns};
 use rookery_storage::records::{self, AccountRecords};
-use rookery_storage::{DataWrite, Handle, StoreError, removal};
+use rookery_storage::{FencedEntityWriter, RecordWrite, StoreError, removal};
 use rookery_xml::Element;
 
-use crate::{MAX_BYTES, SharedState};
+use crate::{MAX_BYTES, PubsubSharedState};
 
 /// Maximum number of affiliations, and of subscriptions, per pubsub node.
 const MAX_ADDRESSES: usize = 100_000;
 
 /// The loaded state of a pubsub domain that this cluster node is responsible for.
-pub(crate) struct Domain {
-    shared: Arc<SharedState>,
-    handle: Handle,
+pub(crate) struct PubsubDomainHome {
+    shared: Arc<PubsubSharedState>,
+    handle: FencedEntityWriter,
     records: AccountRecords,
-    nodes: Nodes,
+    nodes: PubsubNodeMap,
     /// Whether the domain has been created in the store.
     is_stored: bool,
     /// Number of requests so far, from which ids are derived.
@@ -35,31 +37,31 @@ pub(crate) struct Domain {
 }
 
 /// What a pubsub domain must do in response to one stanza.
-pub(crate) enum Step {
+pub(crate) enum PubsubDomainStep {
     /// The payload of the reply and the notifications, or an error.
-    Answer(Result<(Option<Element>, Vec<Notice>), StanzaError>),
-    Read(Box<ItemRead>),
-    Change(Box<Change>),
+    Answer(Result<(Option<Element>, Vec<PubsubNotification>), StanzaError>),
+    Read(Box<PubsubItemQuery>),
+    Change(Box<PubsubNodeChange>),
     /// Writes that remove deleted accounts from the nodes.
-    Forget(Vec<DataWrite>),
+    RemoveAccounts(Vec<RecordWrite>),
 }
 
 /// The result of a store operation for a pubsub request.
-pub(crate) enum JobResult {
+pub(crate) enum PubsubStoreResult {
     Read(Option<Element>),
-    Changed(ChangeResult),
+    Changed(PubsubChangeResult),
     /// The request was refused without a store failure, and nothing changed.
     Refused(StanzaError),
-    Forgotten,
+    AccountsRemoved,
 }
 
-// === impl Step ===
+// === impl PubsubDomainStep ===
 
-impl Step {
+impl PubsubDomainStep {
     const NOTHING: Self = Self::Answer(Ok((None, Vec::new())));
 }
 
-impl rookery_homes::Step for Step {
+impl rookery_homes::ScheduledStep for PubsubDomainStep {
     fn has_writes(&self) -> bool {
         !matches!(self, Self::Answer(_))
     }
@@ -77,28 +79,32 @@ impl rookery_homes::Step for Step {
     }
 }
 
-// === impl Domain ===
+// === impl PubsubDomainHome ===
 
-impl Domain {
-    fn work(&mut self, stanza: &Stanza, from: &Jid) -> Result<Work, StanzaError> {
+impl PubsubDomainHome {
+    fn evaluate_stanza(
+        &mut self,
+        stanza: &Stanza,
+        from: &Jid,
+    ) -> Result<PubsubAction, StanzaError> {
         match stanza.kind {
-            Kind::Message(_) if !stanza.is_error() => {
+            StanzaType::Message(_) if !stanza.is_error() => {
                 // XEP-0060 §8.6: an owner answers a subscription request.
                 let form = stanza.child("x", ns::DATA_FORMS).ok().flatten();
-                let work = form.as_ref().and_then(Form::parse).and_then(|form| {
-                    self.decide(from, |it, requester| Ok(it.approval(&form, requester)))
+                let work = form.as_ref().and_then(DataForm::parse).and_then(|form| {
+                    self.with_engine(from, |it, requester| Ok(it.approval(&form, requester)))
                         .ok()?
                 });
                 work.ok_or_else(|| Condition::ServiceUnavailable.into())
             }
-            Kind::Iq(kind @ (IqType::Get | IqType::Set)) => {
+            StanzaType::Iq(kind @ (IqType::Get | IqType::Set)) => {
                 let children = stanza.children().map_err(|_| Condition::BadRequest)?;
                 let [payload] = children.as_slice() else {
                     return Err(Condition::BadRequest.into());
                 };
                 self.request(kind == IqType::Get, payload, from)
             }
-            _ => Ok(Work::Answer(None)),
+            _ => Ok(PubsubAction::Answer(None)),
         }
     }
 
@@ -107,99 +113,106 @@ impl Domain {
         is_get: bool,
         payload: &Element,
         from: &Jid,
-    ) -> Result<Work, StanzaError> {
+    ) -> Result<PubsubAction, StanzaError> {
         Ok(match (payload.name(), payload.namespace()) {
             ("pubsub", PUBSUB) => {
-                let request = Request::parse(is_get, payload)?;
-                self.decide(from, |service, requester| {
+                let request = ParsedPubsubRequest::parse(is_get, payload)?;
+                self.with_engine(from, |service, requester| {
                     service.handle(request, requester)
                 })?
             }
             ("pubsub", OWNER) => {
-                let request = OwnerRequest::parse(is_get, payload)?;
-                self.decide(from, |service, requester| {
+                let request = ParsedPubsubOwnerRequest::parse(is_get, payload)?;
+                self.with_engine(from, |service, requester| {
                     service.handle_owner(request, requester)
                 })?
             }
-            ("query", ns::DISCO_INFO) if is_get => self.decide(from, |service, requester| {
-                service.describe(payload.attribute("node"), requester)
-            })?,
+            ("query", ns::DISCO_INFO) if is_get => self
+                .with_engine(from, |service, requester| {
+                    service.describe(payload.attribute("node"), requester)
+                })?,
             ("query", ns::DISCO_ITEMS) if is_get => {
-                self.decide(from, |service, requester| service.list(payload, requester))?
+                self.with_engine(from, |service, requester| service.list(payload, requester))?
             }
-            ("ping", ns::PING) if is_get => Work::Answer(None),
+            ("ping", ns::PING) if is_get => PubsubAction::Answer(None),
             _ => return Err(Condition::ServiceUnavailable.into()),
         })
     }
 
-    fn decide<T>(
+    fn with_engine<T>(
         &mut self,
         from: &Jid,
-        decide: impl FnOnce(Service<'_>, &Requester<'_>) -> Result<T, StanzaError>,
+        decide: impl FnOnce(PubsubEngine<'_>, &PubsubRequester<'_>) -> Result<T, StanzaError>,
     ) -> Result<T, StanzaError> {
         self.count += 1;
         let now = self.shared.clock.unix_millis();
         let fresh = format!("{now:x}-{:x}", self.count);
         let config = self.shared.config.get();
-        let creates = config.create == Create::Accounts;
-        let requester = Requester {
+        let creates = config.create == NodeCreationPolicy::Accounts;
+        let requester = PubsubRequester {
             jid: from,
             is_account: false,
-            creates: creates && self.shared.hosts.contains(from.domain()),
+            may_create: creates && self.shared.hosts.contains(from.domain()),
         };
-        let service = Service {
+        let service = PubsubEngine {
             address: self.handle.entity(),
-            profile: Profile::Shared,
+            profile: PubsubServiceKind::Shared,
             nodes: &self.nodes,
-            contacts: &NoContacts,
-            most: &NodeLimits {
+            contacts: &EmptyOwnerRoster,
+            limits: &PubsubLimits {
                 items: config.max_items,
                 item_bytes: config.max_item_bytes,
                 nodes: config.max_nodes,
-                people: MAX_ADDRESSES,
+                affiliates_or_subscribers: MAX_ADDRESSES,
             },
             now,
-            fresh: &fresh,
+            id_prefix: &fresh,
         };
         decide(service, &requester)
     }
 
     /// Removes a deleted account from all nodes, so that the next owner of its name inherits nothing.
-    fn forget(&mut self, account: &BareJid) -> Vec<DataWrite> {
-        let mut writes = self.nodes.forget(account);
-        let (kind, name) = (removal::REMOVED, account.to_string());
-        writes.push(DataWrite::Remove { kind, name });
+    fn remove_account(&mut self, account: &BareJid) -> Vec<RecordWrite> {
+        let mut writes = self.nodes.remove_account(account);
+        let (kind, name) = (removal::REMOVED_CONTACT_KIND, account.to_string());
+        writes.push(RecordWrite::Remove { kind, name });
         writes
     }
 
-    fn change(&self, change: Change) -> StoreFuture<JobResult> {
+    fn change(&self, change: PubsubNodeChange) -> StoreFuture<PubsubStoreResult> {
         let (handle, records) = (self.handle.clone(), self.records.clone());
         let is_stored = self.is_stored;
         Box::pin(async move {
             let (writes, changed) = match change.prepare(&records).await {
                 Ok(prepared) => prepared,
-                Err(error) => return Ok(JobResult::Refused(error)),
+                Err(error) => return Ok(PubsubStoreResult::Refused(error)),
             };
             if !is_stored {
                 handle.create().await?;
             }
-            let written = records::answer(handle.update(writes, MAX_BYTES).await?);
-            Ok(written.map_or_else(JobResult::Refused, |()| JobResult::Changed(changed)))
+            let written =
+                records::outcome_to_stanza_result(handle.update(writes, MAX_BYTES).await?);
+            Ok(written.map_or_else(PubsubStoreResult::Refused, |()| {
+                PubsubStoreResult::Changed(changed)
+            }))
         })
     }
 }
 
-impl Entity for Domain {
-    type Service = SharedState;
+impl ServiceEntity for PubsubDomainHome {
+    type Service = PubsubSharedState;
     type Event = Infallible;
-    type Step = Step;
-    type Written = JobResult;
+    type Step = PubsubDomainStep;
+    type Written = PubsubStoreResult;
 
-    const KIND: rookery_storage::Entity = rookery_storage::Entity::PubSub;
-    const RECORDS: &'static [&'static str] = &[NODES, removal::REMOVED];
+    const KIND: rookery_storage::StoredEntityKind = rookery_storage::StoredEntityKind::PubSub;
+    const RECORDS: &'static [&'static str] = &[NODES, removal::REMOVED_CONTACT_KIND];
     const MAX_QUEUED: usize = 4096;
 
-    fn open(shared: Arc<SharedState>, opened: OpenedEntity) -> StoreFuture<(Self, Vec<Step>)> {
+    fn open(
+        shared: Arc<PubsubSharedState>,
+        opened: OpenedEntity,
+    ) -> StoreFuture<(Self, Vec<PubsubDomainStep>)> {
         let open = || {
             let stopped = || StoreError::Unavailable("the node is not running".to_owned());
             let records = shared.running.get().ok_or_else(stopped)?.records.clone();
@@ -207,7 +220,7 @@ impl Entity for Domain {
             let data = opened.state.unwrap_or_default().data.into_iter();
             let (nodes, removed): (Vec<_>, Vec<_>) = data.partition(|it| it.kind == NODES);
             let mut domain = Self {
-                nodes: Nodes::read(&nodes)?,
+                nodes: PubsubNodeMap::read(&nodes)?,
                 shared,
                 handle: opened.handle,
                 records,
@@ -218,77 +231,86 @@ impl Entity for Domain {
             let removed = removed
                 .iter()
                 .filter_map(|it| BareJid::parse(&it.name).ok());
-            let writes: Vec<_> = removed.flat_map(|it| domain.forget(&it)).collect();
-            let steps = (!writes.is_empty()).then_some(Step::Forget(writes));
+            let writes: Vec<_> = removed.flat_map(|it| domain.remove_account(&it)).collect();
+            let steps = (!writes.is_empty()).then_some(PubsubDomainStep::RemoveAccounts(writes));
             Ok((domain, steps.into_iter().collect()))
         };
         ready(open()).boxed()
     }
 
-    fn handle(&mut self, arrived: &ServiceStanza) -> Step {
+    fn handle(&mut self, arrived: &ServiceStanza) -> PubsubDomainStep {
         let Some(from) = &arrived.stanza.from else {
-            return Step::Answer(Err(Condition::BadRequest.into()));
+            return PubsubDomainStep::Answer(Err(Condition::BadRequest.into()));
         };
         if let Some(account) = removed_account(&arrived.stanza, from) {
-            return Step::Forget(self.forget(&account));
+            return PubsubDomainStep::RemoveAccounts(self.remove_account(&account));
         }
-        match self.work(&arrived.stanza, from) {
-            Ok(Work::Answer(payload)) => Step::Answer(Ok((payload, Vec::new()))),
-            Ok(Work::Read(reading)) => Step::Read(Box::from(reading)),
-            Ok(Work::Change(change)) => Step::Change(change),
-            Err(error) => Step::Answer(Err(error)),
+        match self.evaluate_stanza(&arrived.stanza, from) {
+            Ok(PubsubAction::Answer(payload)) => {
+                PubsubDomainStep::Answer(Ok((payload, Vec::new())))
+            }
+            Ok(PubsubAction::Read(reading)) => PubsubDomainStep::Read(Box::from(reading)),
+            Ok(PubsubAction::Change(change)) => PubsubDomainStep::Change(change),
+            Err(error) => PubsubDomainStep::Answer(Err(error)),
         }
     }
 
-    fn handle_event(&mut self, event: Infallible) -> Vec<Step> {
+    fn handle_event(&mut self, event: Infallible) -> Vec<PubsubDomainStep> {
         match event {}
     }
 
     /// Reloads the domain after a cluster membership change, because another node may have owned and changed it in the
     /// meantime.
-    fn nodes_changed(&mut self, output: &mut Output<Self>) {
+    fn nodes_changed(&mut self, output: &mut EntityOutput<Self>) {
         output.is_stale = true;
     }
 
     /// Runs the store operation of a batch. A step that needs the store ends its batch, so there is at most one.
-    fn write(&mut self, steps: Vec<&mut Step>) -> StoreFuture<JobResult> {
+    fn write(&mut self, steps: Vec<&mut PubsubDomainStep>) -> StoreFuture<PubsubStoreResult> {
         let (handle, records) = (self.handle.clone(), self.records.clone());
         match steps
             .into_iter()
             .next()
-            .map(|it| std::mem::replace(it, Step::NOTHING))
+            .map(|it| std::mem::replace(it, PubsubDomainStep::NOTHING))
         {
-            Some(Step::Change(change)) => self.change(*change),
-            Some(Step::Read(reading)) => Box::pin(async move {
+            Some(PubsubDomainStep::Change(change)) => self.change(*change),
+            Some(PubsubDomainStep::Read(reading)) => Box::pin(async move {
                 let read = reading.perform(&records).await;
-                Ok(read.map_or_else(JobResult::Refused, JobResult::Read))
+                Ok(read.map_or_else(PubsubStoreResult::Refused, PubsubStoreResult::Read))
             }),
-            Some(Step::Forget(writes)) => Box::pin(async move {
+            Some(PubsubDomainStep::RemoveAccounts(writes)) => Box::pin(async move {
                 let written = handle.update(writes, u64::MAX).await;
-                written.map(|_| JobResult::Forgotten)
+                written.map(|_| PubsubStoreResult::AccountsRemoved)
             }),
-            Some(Step::Answer(_)) | None => ready(Ok(JobResult::Forgotten)).boxed(),
+            Some(PubsubDomainStep::Answer(_)) | None => {
+                ready(Ok(PubsubStoreResult::AccountsRemoved)).boxed()
+            }
         }
     }
 
-    fn written(&mut self, steps: Vec<&mut Step>, written: JobResult) {
+    fn written(&mut self, steps: Vec<&mut PubsubDomainStep>, written: PubsubStoreResult) {
         let answer = match written {
-            JobResult::Read(payload) => Ok((payload, Vec::new())),
-            JobResult::Changed(changed) => {
+            PubsubStoreResult::Read(payload) => Ok((payload, Vec::new())),
+            PubsubStoreResult::Changed(changed) => {
                 self.is_stored = true;
                 self.nodes.put(&changed.name, changed.node);
                 Ok((changed.answer, changed.notices))
             }
-            JobResult::Refused(error) => Err(error),
-            JobResult::Forgotten => return,
+            PubsubStoreResult::Refused(error) => Err(error),
+            PubsubStoreResult::AccountsRemoved => return,
         };
         if let Some(step) = steps.into_iter().next() {
-            *step = Step::Answer(answer);
+            *step = PubsubDomainStep::Answer(answer);
         }
     }
 
-    fn perform(&mut self, step: Step, cause: Option<&ServiceStanza>, output: &mut Output<Self>) {
-        if let (Step::Answer(answer), Some(cause)) = (step, cause) {
+    fn perform(
+        &mut self,
+        step: PubsubDomainStep,
+        cause: Option<&ServiceStanza>,
+        output: &mut EntityOutput<Self>,
+    ) {
+        if let (PubsubDomainStep::Answer(answer), Some(cause)) = (step, cause) {
             reply(&self.shared, cause, answer, output);
         }
     }
@@ -296,27 +318,32 @@ impl Entity for Domain {
     /// Bounces a stanza after a store failure. Dropping an account deletion notice is safe, because the deletion is
     /// also recorded in the store and applied on the next load.
     fn refuse(
-        shared: &SharedState,
+        shared: &PubsubSharedState,
         arrived: ServiceStanza,
         error: &StoreError,
-        output: &mut Output<Self>,
+        output: &mut EntityOutput<Self>,
     ) -> Option<ServiceStanza> {
-        reply(shared, &arrived, Err(records::refusal(error)), output);
+        reply(
+            shared,
+            &arrived,
+            Err(records::to_stanza_error(error)),
+            output,
+        );
         None
     }
 
-    fn usage(&self) -> Usage {
+    fn usage(&self) -> EntityUsage {
         if self.is_stored {
-            Usage::InUse
+            EntityUsage::InUse
         } else {
-            Usage::Missing
+            EntityUsage::Missing
         }
     }
 }
 
 /// The deleted account, if this stanza is a host's notice of an account deletion.
 fn removed_account(stanza: &Stanza, from: &Jid) -> Option<BareJid> {
-    let is_presence = matches!(stanza.kind, Kind::Presence(_));
+    let is_presence = matches!(stanza.kind, StanzaType::Presence(_));
     let item = is_presence.then(|| stanza.child("item", ns::ROSTER))?;
     let account = BareJid::parse(item.ok()??.attribute("jid")?).ok()?;
     (account.domain() == from.as_str() && account.local().is_some()).then_some(account)
@@ -324,10 +351,10 @@ fn removed_account(stanza: &Stanza, from: &Jid) -> Option<BareJid> {
 
 /// Sends the reply to a stanza, and the notifications.
 fn reply(
-    shared: &SharedState,
+    shared: &PubsubSharedState,
     cause: &ServiceStanza,
-    answer: Result<(Option<Element>, Vec<Notice>), StanzaError>,
-    output: &mut Output<Domain>,
+    answer: Result<(Option<Element>, Vec<PubsubNotification>), StanzaError>,
+    output: &mut EntityOutput<PubsubDomainHome>,
 ) {
     let ServiceStanza { stanza, permit, .. } = cause;
     let (reply, notices) = match answer {
@@ -347,12 +374,15 @@ fn reply(
     let traced = permit.as_ref();
     let traced = traced.and_then(|it| it.fan_out("pubsub.fan_out", recipients));
     let permit = traced.or_else(|| permit.clone());
-    let reply = reply.map(|reply| Stanzas::One(reply, None));
+    let reply = reply.map(|reply| RoutedPayload::One(reply, None));
     let notices = notices.into_iter();
-    let notices = notices.map(|it| Stanzas::Many(it.stanza, it.to));
-    let routed = reply.into_iter().chain(notices).map(|content| Routed {
-        content,
-        permit: permit.clone(),
-    });
+    let notices = notices.map(|it| RoutedPayload::Many(it.stanza, it.to));
+    let routed = reply
+        .into_iter()
+        .chain(notices)
+        .map(|content| RoutedStanzas {
+            content,
+            permit: permit.clone(),
+        });
     output.stanzas.extend(routed);
 }

@@ -8,15 +8,17 @@ use std::fmt;
 use std::sync::{Arc, OnceLock};
 
 use futures_util::future::BoxFuture;
-use rookery_delivery::{Placement, RejectedStanza, Service, ServiceStanza, Unreachable};
-use rookery_homes::{Environment, ServiceHomes};
-use rookery_lifecycle::{Clock, Settings};
-use rookery_pubsub::Config;
+use rookery_delivery::{
+    DomainService, RejectedStanza, ServicePlacement, ServiceStanza, UnreachableReason,
+};
+use rookery_homes::{ServiceEnvironment, ServiceHomes};
+use rookery_lifecycle::{Clock, ReloadableSettings};
+use rookery_pubsub::PubsubConfig;
 use rookery_stanza::{BareJid, Jid};
 use rookery_storage::records::AccountRecords;
-use rookery_telemetry::{Counter, Registry};
+use rookery_telemetry::{Counter, MetricRegistry};
 
-use domain::Domain;
+use domain::PubsubDomainHome;
 
 /// Maximum bytes that a domain may store.
 const MAX_BYTES: u64 = 16 << 30;
@@ -25,7 +27,7 @@ const MAX_BYTES: u64 = 16 << 30;
 #[derive(Debug)]
 pub struct PubsubDependencies {
     /// The `[pubsub]` settings.
-    pub config: Config,
+    pub config: PubsubConfig,
     /// The service's domains, normalised.
     pub domains: Vec<String>,
     /// The hosts whose accounts may create nodes.
@@ -33,33 +35,33 @@ pub struct PubsubDependencies {
     /// The clock for item timestamps and generated ids.
     pub clock: Clock,
     /// The metrics registry.
-    pub registry: Registry,
+    pub registry: MetricRegistry,
 }
 
 /// The standalone pubsub service (XEP-0060). Cheap to clone.
 #[derive(Clone)]
-pub struct Pubsub {
-    shared: Arc<SharedState>,
+pub struct PubsubService {
+    shared: Arc<PubsubSharedState>,
 }
 
-struct SharedState {
+struct PubsubSharedState {
     domains: Vec<String>,
     hosts: BTreeSet<String>,
-    config: Settings<Config>,
+    config: ReloadableSettings<PubsubConfig>,
     clock: Clock,
     /// Requests that failed in the store.
     failed: Counter,
-    running: OnceLock<OpenedService>,
+    running: OnceLock<RunningPubsubService>,
 }
 
-struct OpenedService {
+struct RunningPubsubService {
     records: AccountRecords,
-    homes: Arc<ServiceHomes<Domain>>,
+    homes: Arc<ServiceHomes<PubsubDomainHome>>,
 }
 
-// === impl Pubsub ===
+// === impl PubsubService ===
 
-impl Pubsub {
+impl PubsubService {
     /// Creates the service. It accepts no stanzas until it is opened.
     pub fn new(parts: PubsubDependencies) -> Self {
         let PubsubDependencies {
@@ -70,10 +72,10 @@ impl Pubsub {
             registry,
         } = parts;
         Self {
-            shared: Arc::new(SharedState {
+            shared: Arc::new(PubsubSharedState {
                 domains,
                 hosts: hosts.into_iter().collect(),
-                config: Settings::new(config),
+                config: ReloadableSettings::new(config),
                 clock,
                 failed: registry.counter(
                     "pubsub_failed_requests_total",
@@ -85,20 +87,20 @@ impl Pubsub {
     }
 
     /// Applies reloaded settings, except the domains.
-    pub fn configure(&self, config: Config) {
+    pub fn configure(&self, config: PubsubConfig) {
         self.shared.config.set(config);
     }
 
     /// Starts to accept stanzas.
-    pub fn open(&self, environment: Environment) {
-        self.shared.running.get_or_init(|| OpenedService {
+    pub fn open(&self, environment: ServiceEnvironment) {
+        self.shared.running.get_or_init(|| RunningPubsubService {
             records: AccountRecords::new(Arc::clone(&environment.entities.store), MAX_BYTES),
             homes: ServiceHomes::new(environment),
         });
     }
 }
 
-impl Service for Pubsub {
+impl DomainService for PubsubService {
     fn domains(&self) -> Vec<String> {
         self.shared.domains.clone()
     }
@@ -106,14 +108,17 @@ impl Service for Pubsub {
     fn deliver(&self, outward: ServiceStanza) -> Result<(), Box<RejectedStanza>> {
         let domain = outward.stanza.to.as_ref().and_then(domain_of);
         let (Some(running), Some(domain)) = (self.shared.running.get(), domain) else {
-            let why = Unreachable::Absent;
-            return Err(Box::new(RejectedStanza { outward, why }));
+            let why = UnreachableReason::NotConnected;
+            return Err(Box::new(RejectedStanza {
+                service_stanza: outward,
+                why,
+            }));
         };
         running.homes.deliver(&self.shared, domain, outward)
     }
 
-    fn placement(&self, to: &Jid) -> Placement {
-        domain_of(to).map_or(Placement::AnyNode, Placement::Home)
+    fn placement(&self, to: &Jid) -> ServicePlacement {
+        domain_of(to).map_or(ServicePlacement::AnyNode, ServicePlacement::Home)
     }
 
     fn nodes_changed(&self) {
@@ -130,7 +135,7 @@ impl Service for Pubsub {
     }
 }
 
-impl fmt::Debug for Pubsub {
+impl fmt::Debug for PubsubService {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_set().entries(&self.shared.domains).finish()
     }

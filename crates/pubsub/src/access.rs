@@ -2,13 +2,13 @@
 
 use rookery_stanza::{Condition, Jid, StanzaError};
 
-use crate::affiliation::Affiliation;
+use crate::affiliation::PubsubAffiliation;
 use crate::configuration::AccessModel;
 use crate::error::specific;
-use crate::node::Node;
+use crate::node::PubsubNode;
 
 /// The roster of the account that owns the nodes.
-pub trait Contacts: Sync {
+pub trait OwnerRoster: Sync {
     /// Whether the JID is subscribed to the account's presence.
     fn sees_presence(&self, jid: &Jid) -> bool;
 
@@ -22,22 +22,22 @@ pub trait Contacts: Sync {
 
 /// The empty roster of a standalone pubsub service.
 #[derive(Clone, Copy, Debug)]
-pub struct NoContacts;
+pub struct EmptyOwnerRoster;
 
 /// The sender of a request.
 #[derive(Clone, Copy, Debug)]
-pub struct Requester<'a> {
+pub struct PubsubRequester<'a> {
     /// The requester's JID.
     pub jid: &'a Jid,
     /// Whether the requester is the account that owns the nodes (PEP).
     pub is_account: bool,
     /// Whether the requester may create nodes.
-    pub creates: bool,
+    pub may_create: bool,
 }
 
-// === impl NoContacts ===
+// === impl EmptyOwnerRoster ===
 
-impl Contacts for NoContacts {
+impl OwnerRoster for EmptyOwnerRoster {
     fn sees_presence(&self, _: &Jid) -> bool {
         false
     }
@@ -51,31 +51,35 @@ impl Contacts for NoContacts {
     }
 }
 
-// === impl Requester ===
+// === impl PubsubRequester ===
 
-impl Requester<'_> {
+impl PubsubRequester<'_> {
     /// The requester's affiliation with a node.
-    pub(crate) fn affiliation(&self, node: &Node) -> Option<Affiliation> {
+    pub(crate) fn affiliation(&self, node: &PubsubNode) -> Option<PubsubAffiliation> {
         if self.is_account {
-            return Some(Affiliation::Owner);
+            return Some(PubsubAffiliation::Owner);
         }
         node.affiliation(self.jid)
     }
 
     /// Checks that the requester is an owner of the node (XEP-0060 §8).
-    pub(crate) fn must_own(&self, node: &Node) -> Result<(), StanzaError> {
+    pub(crate) fn must_own(&self, node: &PubsubNode) -> Result<(), StanzaError> {
         match self.affiliation(node) {
-            Some(Affiliation::Owner) => Ok(()),
+            Some(PubsubAffiliation::Owner) => Ok(()),
             _ => Err(Condition::Forbidden.into()),
         }
     }
 
     /// Whether the requester may publish (§7.1.3.1).
-    pub(crate) fn may_publish(&self, node: &Node) -> bool {
+    pub(crate) fn may_publish(&self, node: &PubsubNode) -> bool {
         match self.affiliation(node) {
-            Some(Affiliation::Owner | Affiliation::Publisher | Affiliation::PublishOnly) => true,
-            Some(Affiliation::Outcast) => false,
-            Some(Affiliation::Member) | None => match node.configuration.publish_model() {
+            Some(
+                PubsubAffiliation::Owner
+                | PubsubAffiliation::Publisher
+                | PubsubAffiliation::PublishOnly,
+            ) => true,
+            Some(PubsubAffiliation::Outcast) => false,
+            Some(PubsubAffiliation::Member) | None => match node.configuration.publish_model() {
                 "open" => true,
                 "subscribers" => node.is_subscribed(self.jid),
                 _ => false,
@@ -84,23 +88,25 @@ impl Requester<'_> {
     }
 }
 
-// === impl Node ===
+// === impl PubsubNode ===
 
-impl Node {
+impl PubsubNode {
     /// Checks that the requester may read the node's items. With `subscribing`, checks that they may request a
     /// subscription, which the `authorize` model allows before approval.
-    pub(crate) fn admits(
+    pub(crate) fn check_read_access(
         &self,
-        requester: &Requester<'_>,
-        contacts: &dyn Contacts,
+        requester: &PubsubRequester<'_>,
+        contacts: &dyn OwnerRoster,
         subscribing: bool,
     ) -> Result<(), StanzaError> {
         match requester.affiliation(self) {
-            Some(Affiliation::Owner | Affiliation::Publisher | Affiliation::Member) => {
+            Some(
+                PubsubAffiliation::Owner | PubsubAffiliation::Publisher | PubsubAffiliation::Member,
+            ) => {
                 return Ok(());
             }
             // §4.1: publish-only entities may neither subscribe nor read.
-            Some(Affiliation::Outcast | Affiliation::PublishOnly) => {
+            Some(PubsubAffiliation::Outcast | PubsubAffiliation::PublishOnly) => {
                 return Err(Condition::Forbidden.into());
             }
             None => {}
@@ -122,7 +128,7 @@ impl Node {
     }
 
     /// Whether the access model admits a JID that has no affiliation.
-    fn is_open_to(&self, jid: &Jid, contacts: &dyn Contacts) -> bool {
+    fn is_open_to(&self, jid: &Jid, contacts: &dyn OwnerRoster) -> bool {
         match self.configuration.access() {
             AccessModel::Open => true,
             AccessModel::Presence => contacts.sees_presence(jid),
@@ -136,10 +142,12 @@ impl Node {
     }
 
     /// Whether the JID may receive notifications. Access is checked now, not as of the time of subscription.
-    pub(crate) fn may_notify(&self, jid: &Jid, contacts: &dyn Contacts) -> bool {
+    pub(crate) fn may_notify(&self, jid: &Jid, contacts: &dyn OwnerRoster) -> bool {
         match self.affiliation(jid) {
-            Some(Affiliation::Owner | Affiliation::Publisher | Affiliation::Member) => true,
-            Some(Affiliation::Outcast | Affiliation::PublishOnly) => false,
+            Some(
+                PubsubAffiliation::Owner | PubsubAffiliation::Publisher | PubsubAffiliation::Member,
+            ) => true,
+            Some(PubsubAffiliation::Outcast | PubsubAffiliation::PublishOnly) => false,
             None => self.is_open_to(jid, contacts),
         }
     }

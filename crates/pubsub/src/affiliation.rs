@@ -2,7 +2,7 @@
 
 /// A user's affiliation with a pubsub node. The affiliation `none` is not stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Affiliation {
+pub enum PubsubAffiliation {
     /// An owner, who has all privileges on the node.
     Owner,
     /// A publisher, who may publish and read items.
@@ -15,7 +15,7 @@ pub enum Affiliation {
     Outcast,
 }
 
-impl Affiliation {
+impl PubsubAffiliation {
     const ALL: [Self; 5] = [
         Self::Owner,
         Self::Publisher,

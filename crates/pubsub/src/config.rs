@@ -7,13 +7,13 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 #[schemars(extend("x-reload" = true))]
-pub struct Config {
+pub struct PubsubConfig {
     /// The domains of the service, such as `news.example.org`. By default each host gets `pubsub.` followed by its
     /// name, unless a component uses that domain. An empty list turns the service off.
     #[schemars(extend("x-reload" = false))]
     pub domains: Option<Vec<String>>,
     /// Who may create nodes.
-    pub create: Create,
+    pub create: NodeCreationPolicy,
     /// Maximum number of pubsub nodes per domain.
     pub max_nodes: usize,
     /// Maximum number of items per node. A further item replaces the oldest.
@@ -25,7 +25,7 @@ pub struct Config {
 /// Who may create nodes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
-pub enum Create {
+pub enum NodeCreationPolicy {
     /// Any user with a local account.
     #[default]
     Accounts,
@@ -36,11 +36,11 @@ pub enum Create {
 /// An invalid `[pubsub]` setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("pubsub.{0} must be at least 1")]
-pub struct ConfigError(&'static str);
+pub struct PubsubConfigError(&'static str);
 
 /// The server's limits for pubsub nodes.
 #[derive(Clone, Copy, Debug)]
-pub struct NodeLimits {
+pub struct PubsubLimits {
     /// Maximum items per node.
     pub items: u32,
     /// Maximum bytes per item.
@@ -48,32 +48,32 @@ pub struct NodeLimits {
     /// Maximum nodes per account or service.
     pub nodes: usize,
     /// Maximum subscriptions, and maximum affiliations, per node.
-    pub people: usize,
+    pub affiliates_or_subscribers: usize,
 }
 
-// === impl Config ===
+// === impl PubsubConfig ===
 
-impl Config {
+impl PubsubConfig {
     /// Checks the constraints that the types cannot express.
     ///
     /// # Errors
     /// Returns an error that names the first limit that is zero.
-    pub fn validate(&self) -> Result<(), ConfigError> {
+    pub fn validate(&self) -> Result<(), PubsubConfigError> {
         let limits = [
             ("max_nodes", self.max_nodes),
             ("max_items", self.max_items as usize),
             ("max_item_bytes", self.max_item_bytes as usize),
         ];
         let none = limits.iter().find(|(_, limit)| *limit == 0);
-        none.map_or(Ok(()), |(key, _)| Err(ConfigError(key)))
+        none.map_or(Ok(()), |(key, _)| Err(PubsubConfigError(key)))
     }
 }
 
-impl Default for Config {
+impl Default for PubsubConfig {
     fn default() -> Self {
         Self {
             domains: None,
-            create: Create::default(),
+            create: NodeCreationPolicy::default(),
             max_nodes: 10_000,
             max_items: 1000,
             max_item_bytes: 256 * 1024,
@@ -81,9 +81,9 @@ impl Default for Config {
     }
 }
 
-// === impl NodeLimits ===
+// === impl PubsubLimits ===
 
-impl NodeLimits {
+impl PubsubLimits {
     pub(crate) fn of(&self, name: &str) -> u64 {
         match name {
             "max_items" => self.items.into(),

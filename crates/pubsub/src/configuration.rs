@@ -1,9 +1,9 @@
 //! §8.2: the configuration of a node, and its form.
 
-use rookery_stanza::payload::data_form::{Field, Form, FormType};
+use rookery_stanza::payload::data_form::{DataForm, FormField, FormType};
 
-use crate::config::NodeLimits;
-use crate::setting::{SETTINGS, Setting, ValueType};
+use crate::config::PubsubLimits;
+use crate::setting::{NodeConfigOption, NodeOptionType, SETTINGS};
 
 /// The `FORM_TYPE` of node configuration forms.
 const NODE_CONFIG: &str = "http://jabber.org/protocol/pubsub#node_config";
@@ -15,7 +15,7 @@ const LANGUAGES: [&str; 12] = [
 
 /// The kind of pubsub service, which determines the defaults.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Profile {
+pub enum PubsubServiceKind {
     /// The PEP service of an account (XEP-0163).
     Personal,
     /// A standalone service shared by many users.
@@ -39,7 +39,7 @@ pub enum AccessModel {
 
 /// When the last published item is sent again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum SendLast {
+pub enum SendLastItemPolicy {
     /// The last published item is never resent.
     Never,
     /// On a new subscription.
@@ -50,16 +50,16 @@ pub enum SendLast {
 
 /// The configuration of a node, stored as its differences from the defaults.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Configuration {
-    profile: Profile,
-    changed: Vec<(&'static Setting, Vec<Box<str>>)>,
+pub struct PubsubNodeConfig {
+    profile: PubsubServiceKind,
+    changed: Vec<(&'static NodeConfigOption, Vec<Box<str>>)>,
 }
 
-// === impl Configuration ===
+// === impl PubsubNodeConfig ===
 
-impl Configuration {
+impl PubsubNodeConfig {
     /// The kind of service that the node belongs to.
-    pub(crate) fn profile(&self) -> Profile {
+    pub(crate) fn profile(&self) -> PubsubServiceKind {
         self.profile
     }
 
@@ -69,7 +69,7 @@ impl Configuration {
     }
 
     /// Creates the default configuration.
-    pub fn new(profile: Profile) -> Self {
+    pub fn new(profile: PubsubServiceKind) -> Self {
         Self {
             profile,
             changed: Vec::new(),
@@ -89,7 +89,7 @@ impl Configuration {
         }
     }
 
-    fn put(&mut self, setting: &'static Setting, values: Vec<Box<str>>) {
+    fn put(&mut self, setting: &'static NodeConfigOption, values: Vec<Box<str>>) {
         self.changed.retain(|(other, _)| other.name != setting.name);
         let is_default = match values.as_slice() {
             [] => true,
@@ -106,9 +106,9 @@ impl Configuration {
     ///
     /// # Errors
     /// The name of a field with an invalid value.
-    pub(crate) fn set(&mut self, form: &Form, most: &NodeLimits) -> Result<(), String> {
+    pub(crate) fn set(&mut self, form: &DataForm, most: &PubsubLimits) -> Result<(), String> {
         for field in &form.fields {
-            let Some(setting) = field.var.as_deref().and_then(Setting::of) else {
+            let Some(setting) = field.var.as_deref().and_then(NodeConfigOption::of) else {
                 continue;
             };
             let read = setting.read(field, self.profile, most);
@@ -119,13 +119,13 @@ impl Configuration {
     }
 
     /// Whether the configuration meets the preconditions in a publish-options form (§7.1.5).
-    pub(crate) fn meets(&self, form: &Form, most: &NodeLimits) -> bool {
+    pub(crate) fn meets_preconditions(&self, form: &DataForm, most: &PubsubLimits) -> bool {
         let mut fields = form.fields.iter();
         fields.all(|field| {
             let Some(var) = field.var.as_deref().filter(|var| *var != "FORM_TYPE") else {
                 return true;
             };
-            let setting = Setting::of(var);
+            let setting = NodeConfigOption::of(var);
             setting.is_some_and(|setting| {
                 let wanted = setting.read(field, self.profile, most);
                 wanted.is_some_and(|wanted| self.has(setting, &wanted))
@@ -133,7 +133,7 @@ impl Configuration {
         })
     }
 
-    fn has(&self, setting: &'static Setting, wanted: &[Box<str>]) -> bool {
+    fn has(&self, setting: &'static NodeConfigOption, wanted: &[Box<str>]) -> bool {
         match self.values(setting) {
             Some(values) => values == wanted,
             None => match wanted {
@@ -144,7 +144,7 @@ impl Configuration {
         }
     }
 
-    fn values(&self, setting: &'static Setting) -> Option<&[Box<str>]> {
+    fn values(&self, setting: &'static NodeConfigOption) -> Option<&[Box<str>]> {
         let mut changed = self.changed.iter();
         let found = changed.find(|(other, _)| other.name == setting.name);
         found.map(|(_, values)| values.as_slice())
@@ -160,7 +160,7 @@ impl Configuration {
     }
 
     /// Whether a boolean setting is on.
-    pub(crate) fn is(&self, name: &str) -> bool {
+    pub(crate) fn is_enabled(&self, name: &str) -> bool {
         self.get(name) == "1"
     }
 
@@ -182,18 +182,18 @@ impl Configuration {
 
     /// The roster groups allowed under the `roster` access model.
     pub(crate) fn groups(&self) -> &[Box<str>] {
-        let setting = Setting::of("pubsub#roster_groups_allowed");
+        let setting = NodeConfigOption::of("pubsub#roster_groups_allowed");
         setting
             .and_then(|setting| self.values(setting))
             .unwrap_or_default()
     }
 
     /// When the last item is sent again.
-    pub fn send_last(&self) -> SendLast {
+    pub fn send_last(&self) -> SendLastItemPolicy {
         match self.get("send_last_published_item") {
-            "on_sub" => SendLast::OnSubscription,
-            "on_sub_and_presence" => SendLast::OnPresence,
-            _ => SendLast::Never,
+            "on_sub" => SendLastItemPolicy::OnSubscription,
+            "on_sub_and_presence" => SendLastItemPolicy::OnPresence,
+            _ => SendLastItemPolicy::Never,
         }
     }
 
@@ -219,7 +219,7 @@ impl Configuration {
 
     /// Whether items are stored and never expire, so that only a retraction or a newer item removes them.
     pub fn is_permanent(&self) -> bool {
-        self.is("persist_items") && self.number("item_expire").is_none()
+        self.is_enabled("persist_items") && self.number("item_expire").is_none()
     }
 
     /// The node's title; may be empty.
@@ -233,22 +233,22 @@ impl Configuration {
     }
 
     /// The form fields selected by `shown`: all for the owner (§8.2.2), or the public metadata (§5.4).
-    pub(crate) fn fields(&self, mut shown: impl FnMut(&str) -> bool) -> Vec<Field> {
+    pub(crate) fn fields(&self, mut shown: impl FnMut(&str) -> bool) -> Vec<FormField> {
         let settings = SETTINGS.iter().filter(|setting| shown(setting.name));
         let fields = settings.map(|setting| {
             let field = setting.field();
             let field = match (&setting.values, self.values(setting)) {
                 (_, Some(values)) => field.with_values(values.iter().map(ToString::to_string)),
-                (ValueType::Many | ValueType::Language, None) => field,
+                (NodeOptionType::Many | NodeOptionType::Language, None) => field,
                 (_, None) => field.with_value(setting.default(self.profile)),
             };
             let options: Vec<&str> = match setting.values {
-                ValueType::OneOf(names) => names
+                NodeOptionType::OneOf(names) => names
                     .iter()
                     .copied()
                     .filter(|it| self.profile.allows(it))
                     .collect(),
-                ValueType::Language => {
+                NodeOptionType::Language => {
                     let current = Some(self.get(setting.name));
                     let other = current.filter(|it| !it.is_empty() && !LANGUAGES.contains(it));
                     other.into_iter().chain(LANGUAGES).collect()
@@ -256,23 +256,23 @@ impl Configuration {
                 _ => Vec::new(),
             };
             let add =
-                |field: Field, name: &str| field.with_option(name.to_owned(), name.to_owned());
+                |field: FormField, name: &str| field.with_option(name.to_owned(), name.to_owned());
             options.into_iter().fold(field, add)
         });
         fields.collect()
     }
 
     /// The owner's configuration form.
-    pub(crate) fn form(&self, form_type: FormType) -> Form {
-        let mut form = Form::of_kind(form_type, NODE_CONFIG);
+    pub(crate) fn form(&self, form_type: FormType) -> DataForm {
+        let mut form = DataForm::of_kind(form_type, NODE_CONFIG);
         form.fields.extend(self.fields(|_| true));
         form
     }
 }
 
-// === impl Profile ===
+// === impl PubsubServiceKind ===
 
-impl Profile {
+impl PubsubServiceKind {
     /// Whether this kind of service supports an option value. Values that depend on presence or a roster are for PEP
     /// only.
     fn allows(self, value: &str) -> bool {

@@ -1,6 +1,6 @@
 //! The errors of §6 to §8, each with the condition that XEP-0060 names.
 
-use rookery_stanza::{Condition, ErrorType, StanzaError};
+use rookery_stanza::{Condition, StanzaError, StanzaErrorType};
 use rookery_xml::Element;
 
 use crate::ERRORS;
@@ -23,5 +23,5 @@ pub(crate) fn not_found() -> StanzaError {
 
 /// The error for a JID that is not subscribed to the node (§6.2.3.2, §6.3.4.2).
 pub(crate) fn no_such_subscriber() -> StanzaError {
-    specific(Condition::UnexpectedRequest, "not-subscribed").with_type(ErrorType::Cancel)
+    specific(Condition::UnexpectedRequest, "not-subscribed").with_type(StanzaErrorType::Cancel)
 }

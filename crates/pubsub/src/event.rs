@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use rookery_stanza::payload::delay::Delay;
+use rookery_stanza::payload::delay::DelayedDelivery;
 use rookery_stanza::{BareJid, Jid, MessageType, Stanza};
 use rookery_xml::Element;
 
 use crate::EVENT;
-use crate::configuration::Configuration;
-use crate::item::Item;
+use crate::configuration::PubsubNodeConfig;
+use crate::item::PubsubItem;
 
 /// XEP-0033: Extended Stanza Addressing.
 const ADDRESS: &str = "http://jabber.org/protocol/address";
@@ -22,7 +22,7 @@ pub const IMPLICIT: &str = "implicit";
 
 /// A notification and its recipients.
 #[derive(Clone, Debug)]
-pub struct Notice {
+pub struct PubsubNotification {
     /// The message, without `to`.
     pub stanza: Stanza,
     /// The JIDs that receive the notification.
@@ -31,7 +31,7 @@ pub struct Notice {
 
 /// The recipients of a node's notifications.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Audience {
+pub(crate) struct NotificationRecipients {
     /// The account's presence subscribers, who also learn the publisher's full JID (XEP-0163 §4.3.1.1).
     pub(crate) contacts: Vec<Jid>,
     /// The explicit subscribers.
@@ -52,9 +52,13 @@ pub(crate) fn items(node: &str, content: Element) -> Element {
 }
 
 /// The event content for a published item.
-pub(crate) fn published(node: &str, item: &Item, configuration: &Configuration) -> Element {
+pub(crate) fn published(
+    node: &str,
+    item: &PubsubItem,
+    configuration: &PubsubNodeConfig,
+) -> Element {
     let mut shown = item.clone();
-    if !configuration.is("deliver_payloads") {
+    if !configuration.is_enabled("deliver_payloads") {
         shown.payload = None;
     }
     items(
@@ -85,21 +89,21 @@ pub(crate) fn last(
     from: &BareJid,
     id: &str,
     node: &str,
-    item: &Item,
-    configuration: &Configuration,
+    item: &PubsubItem,
+    configuration: &PubsubNodeConfig,
 ) -> Stanza {
     let content = event(published(node, item, configuration));
     let mut message = message(from, id, configuration.are_headlines(), content);
     let stamp = i64::try_from(item.published).unwrap_or(i64::MAX);
-    message.append(Delay::new(from.to_jid(), stamp).to_element());
+    message.append(DelayedDelivery::new(from.to_jid(), stamp).to_element());
     message
 }
 
-// === impl Audience ===
+// === impl NotificationRecipients ===
 
-impl Audience {
+impl NotificationRecipients {
     /// Builds one notification for the contacts and one for the explicit subscribers.
-    pub(crate) fn notices(&self, message: &Stanza) -> Vec<Notice> {
+    pub(crate) fn notices(&self, message: &Stanza) -> Vec<PubsubNotification> {
         let mut notices = Vec::new();
         if !self.contacts.is_empty() {
             let mut stanza = message.clone();
@@ -111,11 +115,11 @@ impl Audience {
             }
             stanza.append(Element::new(IMPLICIT, PERSONAL_EVENTING));
             let to = self.contacts.clone();
-            notices.push(Notice { stanza, to });
+            notices.push(PubsubNotification { stanza, to });
         }
         if !self.subscribers.is_empty() {
             let (stanza, to) = (message.clone(), self.subscribers.clone());
-            notices.push(Notice { stanza, to });
+            notices.push(PubsubNotification { stanza, to });
         }
         notices
     }

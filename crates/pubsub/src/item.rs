@@ -5,7 +5,7 @@ use rookery_xml::Element;
 
 /// An item published to a pubsub node.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Item {
+pub struct PubsubItem {
     /// The item's id, which is unique within its node.
     pub id: Box<str>,
     /// The item's payload, if it has one.
@@ -16,7 +16,7 @@ pub struct Item {
     pub published: u64,
 }
 
-impl Item {
+impl PubsubItem {
     /// The `<item/>` element, in the namespace of an answer or of an event.
     pub(crate) fn to_element(&self, namespace: &'static str, with_publisher: bool) -> Element {
         let item = Element::new("item", namespace).with_attribute("id", self.id.to_string());

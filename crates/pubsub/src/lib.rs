@@ -1,8 +1,8 @@
 //! XEP-0060: Publish-Subscribe.
 //!
-//! One engine for PEP (XEP-0163) and for the standalone pubsub service. [`Service::handle`] evaluates a [`Request`]
-//! against the [`Nodes`] in memory, with their configuration and affiliations. It returns the remaining [`Work`]: a
-//! response, a read of items, or a [`Change`] that must be stored before any notification is sent.
+//! One engine for PEP (XEP-0163) and for the standalone pubsub service. [`PubsubEngine::handle`] evaluates a [`ParsedPubsubRequest`]
+//! against the [`PubsubNodeMap`] in memory, with their configuration and affiliations. It returns the remaining [`PubsubAction`]: a
+//! response, a read of items, or a [`PubsubNodeChange`] that must be stored before any notification is sent.
 //!
 //! Not supported: collections (XEP-0248), subscription options (§6.3), and multiple subscriptions of one JID.
 
@@ -25,18 +25,18 @@ mod subscription;
 #[cfg(test)]
 mod tests;
 
-pub use access::{Contacts, NoContacts, Requester};
-pub use affiliation::Affiliation;
-pub use config::{Config, ConfigError, Create, NodeLimits};
-pub use configuration::{AccessModel, Configuration, Profile, SendLast};
-pub use engine::change::{Change, ChangeResult};
-pub use engine::read::ItemRead;
-pub use engine::{Service, Work};
-pub use event::{IMPLICIT, Notice, PERSONAL_EVENTING, event};
-pub use item::Item;
-pub use node::Node;
-pub use nodes::Nodes;
-pub use request::{OwnerRequest, Request};
+pub use access::{EmptyOwnerRoster, OwnerRoster, PubsubRequester};
+pub use affiliation::PubsubAffiliation;
+pub use config::{NodeCreationPolicy, PubsubConfig, PubsubConfigError, PubsubLimits};
+pub use configuration::{AccessModel, PubsubNodeConfig, PubsubServiceKind, SendLastItemPolicy};
+pub use engine::change::{PubsubChangeResult, PubsubNodeChange};
+pub use engine::read::PubsubItemQuery;
+pub use engine::{PubsubAction, PubsubEngine};
+pub use event::{IMPLICIT, PERSONAL_EVENTING, PubsubNotification, event};
+pub use item::PubsubItem;
+pub use node::PubsubNode;
+pub use nodes::PubsubNodeMap;
+pub use request::{ParsedPubsubOwnerRequest, ParsedPubsubRequest};
 pub use store::{INDEX, ITEMS, NODES, all_items};
 
 /// The namespace of the requests in §5 to §7.

@@ -4,25 +4,25 @@ use std::collections::BTreeSet;
 
 use prost::Message;
 use rookery_stanza::{BareJid, Jid};
-use rookery_storage::record::{Record, RecordError};
+use rookery_storage::record::{RecordError, VersionedRecord};
 
-use crate::affiliation::Affiliation;
-use crate::configuration::{Configuration, Profile};
-use crate::item::Item;
-use crate::store::ItemMessage;
-use crate::subscription::Subscription;
+use crate::affiliation::PubsubAffiliation;
+use crate::configuration::{PubsubNodeConfig, PubsubServiceKind};
+use crate::item::PubsubItem;
+use crate::store::PubsubItemProto;
+use crate::subscription::PubsubSubscription;
 
 /// A pubsub node's configuration, affiliations and subscriptions. Its items are stored separately.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Node {
+pub struct PubsubNode {
     /// The node's configuration.
-    pub configuration: Configuration,
+    pub configuration: PubsubNodeConfig,
     /// The affiliations, by JID.
-    pub(crate) affiliations: Vec<(BareJid, Affiliation)>,
+    pub(crate) affiliations: Vec<(BareJid, PubsubAffiliation)>,
     /// The explicit subscriptions.
-    pub(crate) subscriptions: Vec<Subscription>,
+    pub(crate) subscriptions: Vec<PubsubSubscription>,
     /// The last published item, if the node resends it.
-    pub last: Option<Item>,
+    pub last: Option<PubsubItem>,
     /// The account that created the node; for PEP, the owning account.
     pub(crate) creator: BareJid,
     /// The time of creation, in unix milliseconds.
@@ -30,15 +30,15 @@ pub struct Node {
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct NodeMessage {
+struct PubsubNodeProto {
     #[prost(message, repeated, tag = "1")]
-    settings: Vec<SettingMessage>,
+    settings: Vec<NodeSettingProto>,
     #[prost(message, repeated, tag = "2")]
-    affiliations: Vec<JidStateMessage>,
+    affiliations: Vec<JidStateProto>,
     #[prost(message, repeated, tag = "3")]
-    subscriptions: Vec<JidStateMessage>,
+    subscriptions: Vec<JidStateProto>,
     #[prost(message, optional, tag = "4")]
-    last: Option<ItemMessage>,
+    last: Option<PubsubItemProto>,
     #[prost(string, tag = "5")]
     creator: String,
     #[prost(uint64, tag = "6")]
@@ -48,7 +48,7 @@ struct NodeMessage {
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct SettingMessage {
+struct NodeSettingProto {
     #[prost(string, tag = "1")]
     name: String,
     #[prost(string, repeated, tag = "2")]
@@ -57,25 +57,25 @@ struct SettingMessage {
 
 /// A JID with its affiliation or subscription state.
 #[derive(Clone, PartialEq, Message)]
-struct JidStateMessage {
+struct JidStateProto {
     #[prost(string, tag = "1")]
     jid: String,
     #[prost(string, tag = "2")]
     state: String,
 }
 
-// === impl Node ===
+// === impl PubsubNode ===
 
-impl Node {
+impl PubsubNode {
     /// Creates a node with the default configuration.
-    pub(crate) fn new(profile: Profile, creator: BareJid, now: u64) -> Self {
+    pub(crate) fn new(profile: PubsubServiceKind, creator: BareJid, now: u64) -> Self {
         let affiliations = match profile {
             // A PEP node needs no stored affiliation: its account is implicitly the owner.
-            Profile::Personal => Vec::new(),
-            Profile::Shared => vec![(creator.clone(), Affiliation::Owner)],
+            PubsubServiceKind::Personal => Vec::new(),
+            PubsubServiceKind::Shared => vec![(creator.clone(), PubsubAffiliation::Owner)],
         };
         Self {
-            configuration: Configuration::new(profile),
+            configuration: PubsubNodeConfig::new(profile),
             affiliations,
             subscriptions: Vec::new(),
             last: None,
@@ -85,20 +85,20 @@ impl Node {
     }
 
     /// The last item, unless it has expired.
-    pub(crate) fn current_last(&self, now: u64) -> Option<&Item> {
-        let expired = self.configuration.expired(now);
+    pub(crate) fn current_last(&self, now: u64) -> Option<&PubsubItem> {
+        let expired = self.configuration.expiry_cutoff(now);
         self.last.as_ref().filter(|item| item.published >= expired)
     }
 
     /// The affiliation of a JID.
-    pub(crate) fn affiliation(&self, jid: &Jid) -> Option<Affiliation> {
+    pub(crate) fn affiliation(&self, jid: &Jid) -> Option<PubsubAffiliation> {
         let mut all = self.affiliations.iter();
         let found = all.find(|(other, _)| other.as_str() == jid.bare_str());
         found.map(|(_, affiliation)| *affiliation)
     }
 
     /// The subscription of an address.
-    pub(crate) fn subscription(&self, jid: &Jid) -> Option<&Subscription> {
+    pub(crate) fn subscription(&self, jid: &Jid) -> Option<&PubsubSubscription> {
         self.subscriptions.iter().find(|it| it.jid == *jid)
     }
 
@@ -109,7 +109,7 @@ impl Node {
     }
 
     /// Whether the account has an affiliation with this node or a subscription to it.
-    pub(crate) fn names(&self, account: &BareJid) -> bool {
+    pub(crate) fn references_account(&self, account: &BareJid) -> bool {
         self.affiliations.iter().any(|(jid, _)| jid == account)
             || self
                 .subscriptions
@@ -118,14 +118,14 @@ impl Node {
     }
 
     /// Removes an account's affiliation and subscriptions.
-    pub(crate) fn forget(&mut self, account: &BareJid) {
+    pub(crate) fn remove_account(&mut self, account: &BareJid) {
         self.affiliations.retain(|(jid, _)| jid != account);
         self.subscriptions
             .retain(|it| it.jid.bare_str() != account.as_str());
     }
 
     /// All accounts with an affiliation or a subscription.
-    pub(crate) fn people(&self) -> BTreeSet<BareJid> {
+    pub(crate) fn referenced_accounts(&self) -> BTreeSet<BareJid> {
         let subscribers = self.subscriptions.iter().map(|it| it.jid.bare());
         let others = self.affiliations.iter().map(|(jid, _)| jid.clone());
         subscribers.chain(others).collect()
@@ -134,59 +134,59 @@ impl Node {
     /// The accounts with the `owner` affiliation.
     pub(crate) fn owners(&self) -> impl Iterator<Item = &BareJid> {
         let owners = self.affiliations.iter();
-        owners.filter_map(|(jid, it)| (*it == Affiliation::Owner).then_some(jid))
+        owners.filter_map(|(jid, it)| (*it == PubsubAffiliation::Owner).then_some(jid))
     }
 }
 
-impl Record for Node {
+impl VersionedRecord for PubsubNode {
     const NAME: &'static str = "node of publish-subscribe";
     const VERSION: u32 = 1;
 
     fn encode_body(&self) -> Vec<u8> {
         let settings = self.configuration.changed();
-        let settings = settings.map(|(name, values)| SettingMessage {
+        let settings = settings.map(|(name, values)| NodeSettingProto {
             name: name.to_owned(),
             values: values.iter().map(ToString::to_string).collect(),
         });
-        let affiliations = self.affiliations.iter().map(|(jid, it)| JidStateMessage {
+        let affiliations = self.affiliations.iter().map(|(jid, it)| JidStateProto {
             jid: jid.to_string(),
             state: it.as_str().to_owned(),
         });
-        let subscriptions = self.subscriptions.iter().map(|it| JidStateMessage {
+        let subscriptions = self.subscriptions.iter().map(|it| JidStateProto {
             jid: it.jid.to_string(),
             state: it.state().to_owned(),
         });
-        let message = NodeMessage {
+        let message = PubsubNodeProto {
             settings: settings.collect(),
             affiliations: affiliations.collect(),
             subscriptions: subscriptions.collect(),
-            last: self.last.as_ref().map(ItemMessage::of),
+            last: self.last.as_ref().map(PubsubItemProto::of),
             creator: self.creator.to_string(),
             created: self.created,
-            shared: self.configuration.profile() == Profile::Shared,
+            shared: self.configuration.profile() == PubsubServiceKind::Shared,
         };
         message.encode_to_vec()
     }
 
     fn decode_body(body: &[u8]) -> Result<Self, RecordError> {
-        let message = NodeMessage::decode(body)?;
-        let mut configuration = Configuration::new(if message.shared {
-            Profile::Shared
+        let message = PubsubNodeProto::decode(body)?;
+        let mut configuration = PubsubNodeConfig::new(if message.shared {
+            PubsubServiceKind::Shared
         } else {
-            Profile::Personal
+            PubsubServiceKind::Personal
         });
-        for SettingMessage { name, values } in message.settings {
+        for NodeSettingProto { name, values } in message.settings {
             configuration.set_stored(&name, values.into_iter().map(Into::into).collect());
         }
         let bare =
             |jid: &str| BareJid::parse(jid).map_err(|_| RecordError::Field("a JID is malformed"));
-        let affiliation = |it: JidStateMessage| {
-            let affiliation = Affiliation::from_name(&it.state);
+        let affiliation = |it: JidStateProto| {
+            let affiliation = PubsubAffiliation::from_name(&it.state);
             let unknown = RecordError::Field("an affiliation is unknown");
             Ok((bare(&it.jid)?, affiliation.ok_or(unknown)?))
         };
-        let subscription = |it: JidStateMessage| {
-            Ok(Subscription {
+        let subscription = |it: JidStateProto| {
+            Ok(PubsubSubscription {
                 jid: Jid::parse(&it.jid).map_err(|_| RecordError::Field("a JID is malformed"))?,
                 pending: it.state == "pending",
             })
@@ -197,7 +197,7 @@ impl Record for Node {
             configuration,
             affiliations: affiliations.collect::<Result<_, RecordError>>()?,
             subscriptions: subscriptions.collect::<Result<_, RecordError>>()?,
-            last: message.last.map(ItemMessage::read).transpose()?,
+            last: message.last.map(PubsubItemProto::read).transpose()?,
             creator: bare(&message.creator)?,
             created: message.created,
         })

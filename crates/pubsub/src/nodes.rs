@@ -4,29 +4,29 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use rookery_stanza::BareJid;
-use rookery_storage::record::Record;
-use rookery_storage::{DataWrite, Datum, StoreError};
+use rookery_storage::record::VersionedRecord;
+use rookery_storage::{AccountRecord, RecordWrite, StoreError};
 
 use crate::configuration::AccessModel;
-use crate::node::Node;
+use crate::node::PubsubNode;
 use crate::store;
 
 /// All nodes of an account or of a service, by name. Cheap to clone for an account, which has few.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Nodes {
-    by_name: BTreeMap<Arc<str>, Arc<Node>>,
+pub struct PubsubNodeMap {
+    by_name: BTreeMap<Arc<str>, Arc<PubsubNode>>,
 }
 
-// === impl Nodes ===
+// === impl PubsubNodeMap ===
 
-impl Nodes {
+impl PubsubNodeMap {
     /// Decodes the nodes from their records.
     ///
     /// # Errors
     /// A record cannot be read.
-    pub fn read(records: &[Datum]) -> Result<Self, StoreError> {
-        let node = |datum: &Datum| {
-            let node = Node::from_record(&datum.value)?;
+    pub fn read(records: &[AccountRecord]) -> Result<Self, StoreError> {
+        let node = |datum: &AccountRecord| {
+            let node = PubsubNode::from_record(&datum.value)?;
             Ok((Arc::from(datum.name.as_str()), Arc::new(node)))
         };
         let by_name = records
@@ -37,12 +37,12 @@ impl Nodes {
     }
 
     /// The node of this name.
-    pub fn get(&self, name: &str) -> Option<&Arc<Node>> {
+    pub fn get(&self, name: &str) -> Option<&Arc<PubsubNode>> {
         self.by_name.get(name)
     }
 
     /// Inserts or replaces a node; `None` removes it.
-    pub fn put(&mut self, name: &str, node: Option<Arc<Node>>) {
+    pub fn put(&mut self, name: &str, node: Option<Arc<PubsubNode>>) {
         match node {
             Some(node) => self.by_name.insert(name.into(), node),
             None => self.by_name.remove(name),
@@ -50,7 +50,7 @@ impl Nodes {
     }
 
     /// Sets a node's access model to `whitelist` in memory, regardless of its stored configuration.
-    pub fn keep_private(&mut self, name: &str) {
+    pub fn force_whitelist(&mut self, name: &str) {
         if let Some(node) = self.by_name.get_mut(name)
             && node.configuration.access() != AccessModel::Whitelist
         {
@@ -60,12 +60,12 @@ impl Nodes {
     }
 
     /// Removes an account's affiliations and subscriptions from all nodes, and returns the writes.
-    pub fn forget(&mut self, account: &BareJid) -> Vec<DataWrite> {
+    pub fn remove_account(&mut self, account: &BareJid) -> Vec<RecordWrite> {
         let mut writes = Vec::new();
         for (name, node) in &mut self.by_name {
-            if node.names(account) {
+            if node.references_account(account) {
                 let node = Arc::make_mut(node);
-                node.forget(account);
+                node.remove_account(account);
                 writes.push(store::put_node(name, node));
             }
         }
@@ -73,7 +73,7 @@ impl Nodes {
     }
 
     /// Iterates over the nodes in name order.
-    pub fn iter(&self) -> impl Iterator<Item = (&str, &Arc<Node>)> {
+    pub fn iter(&self) -> impl Iterator<Item = (&str, &Arc<PubsubNode>)> {
         self.by_name.iter().map(|(name, node)| (&**name, node))
     }
 

@@ -1,7 +1,7 @@
 //! Parses pubsub requests (§5 to §8).
 
-use rookery_stanza::payload::data_form::{Form, FormType, MalformedForm};
-use rookery_stanza::payload::result_set::SetRequest;
+use rookery_stanza::payload::data_form::{DataForm, FormType, MalformedForm};
+use rookery_stanza::payload::result_set::ResultSetRequest;
 use rookery_stanza::{Condition, Jid, StanzaError};
 use rookery_xml::Element;
 
@@ -13,7 +13,7 @@ const MAX_NAME_BYTES: usize = 1023;
 
 /// A request in the `pubsub` namespace.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Request {
+pub enum ParsedPubsubRequest {
     /// §6.5: retrieve the items of a node.
     Items {
         /// The node's name.
@@ -23,7 +23,7 @@ pub enum Request {
         /// Only this many of the newest items (`max_items`).
         newest: Option<u32>,
         /// The requested page.
-        page: SetRequest,
+        page: ResultSetRequest,
     },
     /// §5.6: list the requester's subscriptions, to all nodes or to the named one.
     Subscriptions(Option<Box<str>>),
@@ -36,7 +36,7 @@ pub enum Request {
         /// The id of the item, if it has one, and its payloads; without an item only the event is published.
         item: Option<(Option<Box<str>>, Vec<Element>)>,
         /// The publish options: preconditions on the node's configuration (§7.1.5).
-        options: Option<Form>,
+        options: Option<DataForm>,
     },
     /// §7.2: retract an item.
     Retract {
@@ -52,18 +52,18 @@ pub enum Request {
     /// §6.2: unsubscribe a JID from a node.
     Unsubscribe(Box<str>, Jid),
     /// §8.1: create a node, with an optional name and configuration.
-    Create(Option<Box<str>>, Option<Form>),
+    Create(Option<Box<str>>, Option<DataForm>),
 }
 
 /// A request in the `pubsub#owner` namespace (§8).
 #[derive(Clone, Debug, PartialEq)]
-pub enum OwnerRequest {
+pub enum ParsedPubsubOwnerRequest {
     /// §8.2.1: get a node's configuration form.
     Configuration(Box<str>),
     /// §8.3: get the default configuration.
     Defaults,
     /// §8.2.4: submit a node's configuration.
-    Configure(Box<str>, Form),
+    Configure(Box<str>, DataForm),
     /// §8.4: delete a node, with an optional redirect URI.
     Delete(Box<str>, Option<Box<str>>),
     /// §8.5: purge all items.
@@ -78,9 +78,9 @@ pub enum OwnerRequest {
     SetSubscriptions(Box<str>, Vec<(Jid, Box<str>)>),
 }
 
-// === impl Request ===
+// === impl ParsedPubsubRequest ===
 
-impl Request {
+impl ParsedPubsubRequest {
     /// The node that the request names, if any.
     pub fn node(&self) -> Option<&str> {
         match self {
@@ -133,7 +133,7 @@ impl Request {
         let ids = named(items, "item").map(|item| item.attribute("id").map(name));
         let ids = ids.map(|id| id.unwrap_or(Err(Condition::BadRequest.into())));
         let newest = items.attribute("max_items").map(str::parse).transpose();
-        let page = SetRequest::of(pubsub).map_err(|_| Condition::BadRequest)?;
+        let page = ResultSetRequest::of(pubsub).map_err(|_| Condition::BadRequest)?;
         Ok(Self::Items {
             node: node(items)?,
             ids: ids.collect::<Result<_, _>>()?,
@@ -142,7 +142,7 @@ impl Request {
         })
     }
 
-    fn publish(publish: &Element, options: Option<Form>) -> Result<Self, StanzaError> {
+    fn publish(publish: &Element, options: Option<DataForm>) -> Result<Self, StanzaError> {
         let mut items = named(publish, "item");
         let item = items.next().map(|item| {
             // COMPAT: an empty id counts as no id.
@@ -162,9 +162,9 @@ impl Request {
     }
 }
 
-// === impl OwnerRequest ===
+// === impl ParsedPubsubOwnerRequest ===
 
-impl OwnerRequest {
+impl ParsedPubsubOwnerRequest {
     /// The node that the request names, if any.
     pub fn node(&self) -> Option<&str> {
         match self {
@@ -191,7 +191,7 @@ impl OwnerRequest {
             (true, "configure") => Self::Configuration(node(first)?),
             (true, "default") => Self::Defaults,
             (false, "configure") => {
-                let form = Form::child_of(first)?.ok_or(MalformedForm)?;
+                let form = DataForm::child_of(first)?.ok_or(MalformedForm)?;
                 Self::Configure(node(first)?, form)
             }
             (false, "delete") => {
@@ -203,10 +203,10 @@ impl OwnerRequest {
             (true, "affiliations") => Self::Affiliations(node(first)?),
             (true, "subscriptions") => Self::Subscriptions(node(first)?),
             (false, "affiliations") => {
-                Self::SetAffiliations(node(first)?, people(first, "affiliation")?)
+                Self::SetAffiliations(node(first)?, parse_jid_states(first, "affiliation")?)
             }
             (false, "subscriptions") => {
-                Self::SetSubscriptions(node(first)?, people(first, "subscription")?)
+                Self::SetSubscriptions(node(first)?, parse_jid_states(first, "subscription")?)
             }
             _ => return Err(Condition::BadRequest.into()),
         })
@@ -214,7 +214,10 @@ impl OwnerRequest {
 }
 
 /// Parses a list of JIDs with their new affiliation or state. Entries without one are skipped.
-fn people(list: &Element, what: &'static str) -> Result<Vec<(Jid, Box<str>)>, StanzaError> {
+fn parse_jid_states(
+    list: &Element,
+    what: &'static str,
+) -> Result<Vec<(Jid, Box<str>)>, StanzaError> {
     let mut people: Vec<(Jid, Box<str>)> = Vec::new();
     for one in list.children().filter(|it| it.name() == what) {
         let jid = one.attribute("jid").ok_or(Condition::BadRequest)?;
@@ -237,14 +240,14 @@ fn named<'a>(parent: &'a Element, name: &'static str) -> impl Iterator<Item = &'
 /// Reads the form that accompanies `<publish/>` or `<create/>`, in `<publish-options/>` (§7.1.5) or `<configure/>`
 /// (§8.1.3). An empty element or a cancelled form asks for the defaults; any other content is refused, since it may
 /// have been meant to restrict access.
-fn node_options(pubsub: &Element) -> Result<Option<Form>, MalformedForm> {
+fn node_options(pubsub: &Element) -> Result<Option<DataForm>, MalformedForm> {
     let mut wrappers = pubsub.children().filter(|it| {
         matches!(it.name(), "publish-options" | "configure") && it.children().next().is_some()
     });
     let Some(wrapper) = wrappers.next() else {
         return Ok(None);
     };
-    let form = Form::child_of(wrapper)?.filter(|_| wrappers.next().is_none());
+    let form = DataForm::child_of(wrapper)?.filter(|_| wrappers.next().is_none());
     match form {
         Some(form) if form.form_type == FormType::Submit => Ok(Some(form)),
         Some(form) if form.form_type == FormType::Cancel => Ok(None),

@@ -10,12 +10,12 @@
 
 use prost::Message;
 use rookery_stanza::BareJid;
-use rookery_storage::record::{Record, RecordError};
+use rookery_storage::record::{RecordError, VersionedRecord};
 use rookery_storage::records::{AccountRecords, StoredElement};
-use rookery_storage::{DataWrite, StoreError, removal};
+use rookery_storage::{RecordWrite, StoreError, removal};
 
-use crate::item::Item;
-use crate::node::Node;
+use crate::item::PubsubItem;
+use crate::node::PubsubNode;
 
 /// The record kind of nodes.
 pub const NODES: &str = "pubsub_node";
@@ -26,13 +26,13 @@ pub const ITEMS: &str = "pubsub_item";
 
 /// The ids, publishers and publication times of a node's items, oldest first.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Index {
-    pub(crate) entries: Vec<IndexEntry>,
+pub(crate) struct PubsubItemIndex {
+    pub(crate) entries: Vec<ItemIndexEntry>,
 }
 
 /// The index entry of an item.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct IndexEntry {
+pub(crate) struct ItemIndexEntry {
     pub(crate) id: Box<str>,
     /// When the item was published, in unix milliseconds.
     pub(crate) published: u64,
@@ -40,14 +40,14 @@ pub(crate) struct IndexEntry {
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct IndexMessage {
+struct ItemIndexProto {
     #[prost(message, repeated, tag = "1")]
-    entries: Vec<ItemMessage>,
+    entries: Vec<PubsubItemProto>,
 }
 
 /// The protobuf form of an item. Index entries use the same form, without the payload.
 #[derive(Clone, PartialEq, Message)]
-pub(crate) struct ItemMessage {
+pub(crate) struct PubsubItemProto {
     #[prost(string, tag = "1")]
     id: String,
     #[prost(uint64, tag = "2")]
@@ -64,8 +64,8 @@ fn item_name(node: &str, id: &str) -> String {
 }
 
 /// Builds the write that stores a record.
-pub(crate) fn put(kind: &'static str, name: &str, record: &impl Record) -> DataWrite {
-    DataWrite::Put {
+pub(crate) fn put(kind: &'static str, name: &str, record: &impl VersionedRecord) -> RecordWrite {
+    RecordWrite::Put {
         kind,
         name: name.to_owned(),
         value: record.to_record(),
@@ -74,28 +74,32 @@ pub(crate) fn put(kind: &'static str, name: &str, record: &impl Record) -> DataW
 }
 
 /// Stores a node, indexed by its affiliates and subscribers so that deleted accounts can be removed from it.
-pub(crate) fn put_node(name: &str, node: &Node) -> DataWrite {
-    DataWrite::Put {
+pub(crate) fn put_node(name: &str, node: &PubsubNode) -> RecordWrite {
+    RecordWrite::Put {
         kind: NODES,
         name: name.to_owned(),
         value: node.to_record(),
-        terms: node.people().iter().map(removal::about).collect(),
+        terms: node
+            .referenced_accounts()
+            .iter()
+            .map(removal::account_search_term)
+            .collect(),
     }
 }
 
 /// Removes a record.
-pub(crate) fn remove(kind: &'static str, name: &str) -> DataWrite {
+pub(crate) fn remove(kind: &'static str, name: &str) -> RecordWrite {
     let name = name.to_owned();
-    DataWrite::Remove { kind, name }
+    RecordWrite::Remove { kind, name }
 }
 
 /// Stores an item.
-pub(crate) fn put_item(node: &str, item: &Item) -> DataWrite {
+pub(crate) fn put_item(node: &str, item: &PubsubItem) -> RecordWrite {
     put(ITEMS, &item_name(node, &item.id), item)
 }
 
 /// Removes an item.
-pub(crate) fn remove_item(node: &str, id: &str) -> DataWrite {
+pub(crate) fn remove_item(node: &str, id: &str) -> RecordWrite {
     remove(ITEMS, &item_name(node, id))
 }
 
@@ -104,11 +108,13 @@ pub(crate) async fn index(
     records: &AccountRecords,
     account: &BareJid,
     node: &str,
-) -> Result<Index, StoreError> {
+) -> Result<PubsubItemIndex, StoreError> {
     let found = records
-        .read_some(account, INDEX, &[node.to_owned()])
+        .read_by_names(account, INDEX, &[node.to_owned()])
         .await?;
-    let read = found.first().map(|datum| Index::from_record(&datum.value));
+    let read = found
+        .first()
+        .map(|datum| PubsubItemIndex::from_record(&datum.value));
     Ok(read.transpose()?.unwrap_or_default())
 }
 
@@ -120,7 +126,7 @@ pub async fn all_items(
     records: &AccountRecords,
     account: &BareJid,
     node: &str,
-) -> Result<Vec<Item>, StoreError> {
+) -> Result<Vec<PubsubItem>, StoreError> {
     let index = index(records, account, node).await?;
     let ids: Vec<&str> = index.entries.iter().map(|entry| &*entry.id).collect();
     items(records, account, node, &ids).await
@@ -132,20 +138,20 @@ pub(crate) async fn items(
     account: &BareJid,
     node: &str,
     ids: &[&str],
-) -> Result<Vec<Item>, StoreError> {
+) -> Result<Vec<PubsubItem>, StoreError> {
     let names: Vec<String> = ids.iter().map(|id| item_name(node, id)).collect();
-    let found = records.read_some(account, ITEMS, &names).await?;
+    let found = records.read_by_names(account, ITEMS, &names).await?;
     let ordered = names.iter().filter_map(|name| {
         let datum = found.iter().find(|datum| datum.name == *name)?;
-        Some(Item::from_record(&datum.value))
+        Some(PubsubItem::from_record(&datum.value))
     });
     ordered.collect()
 }
 
-// === impl ItemMessage ===
+// === impl PubsubItemProto ===
 
-impl ItemMessage {
-    pub(crate) fn of(item: &Item) -> Self {
+impl PubsubItemProto {
+    pub(crate) fn of(item: &PubsubItem) -> Self {
         let payload = item.payload.clone();
         Self {
             id: item.id.to_string(),
@@ -155,9 +161,9 @@ impl ItemMessage {
         }
     }
 
-    pub(crate) fn read(self) -> Result<Item, RecordError> {
+    pub(crate) fn read(self) -> Result<PubsubItem, RecordError> {
         let payload = self.payload.map(|body| StoredElement::decode_body(&body));
-        Ok(Item {
+        Ok(PubsubItem {
             id: self.id.into(),
             published: self.published,
             publisher: bare(&self.publisher)?,
@@ -170,42 +176,42 @@ fn bare(jid: &str) -> Result<BareJid, RecordError> {
     BareJid::parse(jid).map_err(|_| RecordError::Field("the publisher is not a valid JID"))
 }
 
-// === impl Item ===
+// === impl PubsubItem ===
 
-impl Record for Item {
+impl VersionedRecord for PubsubItem {
     const NAME: &'static str = "item of publish-subscribe";
     const VERSION: u32 = 1;
 
     fn encode_body(&self) -> Vec<u8> {
-        ItemMessage::of(self).encode_to_vec()
+        PubsubItemProto::of(self).encode_to_vec()
     }
 
     fn decode_body(body: &[u8]) -> Result<Self, RecordError> {
-        ItemMessage::decode(body)?.read()
+        PubsubItemProto::decode(body)?.read()
     }
 }
 
-// === impl Index ===
+// === impl PubsubItemIndex ===
 
-impl Record for Index {
+impl VersionedRecord for PubsubItemIndex {
     const NAME: &'static str = "index of a node";
     const VERSION: u32 = 1;
 
     fn encode_body(&self) -> Vec<u8> {
-        let entries = self.entries.iter().map(|entry| ItemMessage {
+        let entries = self.entries.iter().map(|entry| PubsubItemProto {
             id: entry.id.to_string(),
             published: entry.published,
             publisher: entry.publisher.to_string(),
             payload: None,
         });
         let entries = entries.collect();
-        IndexMessage { entries }.encode_to_vec()
+        ItemIndexProto { entries }.encode_to_vec()
     }
 
     fn decode_body(body: &[u8]) -> Result<Self, RecordError> {
-        let entries = IndexMessage::decode(body)?.entries.into_iter();
+        let entries = ItemIndexProto::decode(body)?.entries.into_iter();
         let entries = entries.map(|entry| {
-            Ok(IndexEntry {
+            Ok(ItemIndexEntry {
                 publisher: bare(&entry.publisher)?,
                 id: entry.id.into(),
                 published: entry.published,
@@ -216,15 +222,15 @@ impl Record for Index {
     }
 }
 
-impl Index {
+impl PubsubItemIndex {
     /// Removes an item's entry.
-    pub(crate) fn take(&mut self, id: &str) -> Option<IndexEntry> {
+    pub(crate) fn take(&mut self, id: &str) -> Option<ItemIndexEntry> {
         let at = self.entries.iter().position(|entry| *entry.id == *id)?;
         Some(self.entries.remove(at))
     }
 
     /// Removes and returns the entries published before this time.
-    pub(crate) fn expire(&mut self, before: u64) -> Vec<IndexEntry> {
+    pub(crate) fn expire(&mut self, before: u64) -> Vec<ItemIndexEntry> {
         let fresh = self
             .entries
             .partition_point(|entry| entry.published < before);

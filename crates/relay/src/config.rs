@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 /// It is advertised only if other machines can reach it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-pub struct Config {
+pub struct RelayConfig {
     /// Addresses to listen on. An empty list turns the relay off.
     pub address: Vec<SocketAddr>,
     /// The host name or IP address that clients connect to, if it differs from their XMPP domain. In a cluster, each
@@ -22,9 +22,9 @@ pub struct Config {
     pub bytes_per_second: u32,
 }
 
-// === impl Config ===
+// === impl RelayConfig ===
 
-impl Default for Config {
+impl Default for RelayConfig {
     fn default() -> Self {
         Self {
             address: vec![SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 7777)],

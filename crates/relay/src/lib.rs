@@ -2,7 +2,7 @@
 //! the sender activates it, the relay copies bytes in both directions.
 //!
 //! * `socks5`: the SOCKS5 handshake;
-//! * [`Relay`]: pairs the connections and copies the bytes;
+//! * [`Socks5Relay`]: pairs the connections and copies the bytes;
 //! * [`RelayService`]: discovery and activation over XMPP.
 
 mod config;
@@ -10,6 +10,6 @@ mod relay;
 mod service;
 mod socks5;
 
-pub use config::Config;
-pub use relay::{ActivationError, Relay};
+pub use config::RelayConfig;
+pub use relay::{Socks5Relay, StreamActivationError};
 pub use service::RelayService;

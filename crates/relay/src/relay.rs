@@ -9,17 +9,17 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use rookery_lifecycle::{
-    AddressLimiter, DrainSignal, ListenError, ListenerOptions, Rate, Settings, TaskScope,
-    TokenBucket, accepted,
+    DrainSignal, IpRateLimiter, ListenError, ListenerOptions, RefillRate, ReloadableSettings,
+    TaskScope, TokenBucket, handle_accept,
 };
-use rookery_telemetry::{Counter, Gauge, Registry};
+use rookery_telemetry::{Counter, Gauge, MetricRegistry};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::config::Config;
+use crate::config::RelayConfig;
 use crate::socks5;
 
 const LISTENER_OPTIONS: ListenerOptions = ListenerOptions {
@@ -44,13 +44,13 @@ const BUFFER_BYTES: usize = 32 * 1024;
 /// The SOCKS5 bytestreams proxy (XEP-0065), which pairs client connections and copies bytes between them. Cheap to
 /// clone.
 #[derive(Clone, Debug)]
-pub struct Relay {
+pub struct Socks5Relay {
     shared: Arc<RelayState>,
 }
 
 #[derive(Debug)]
 struct RelayState {
-    config: Settings<Config>,
+    config: ReloadableSettings<RelayConfig>,
     /// One task for each waiting client, and one for each active stream.
     tasks: TaskScope,
     /// Connections that await activation, by stream hash: the target's and the sender's.
@@ -61,19 +61,19 @@ struct RelayState {
 
 /// A stream cannot be activated, because its two clients are not both connected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ActivationError;
+pub struct StreamActivationError;
 
-// === impl Relay ===
+// === impl Socks5Relay ===
 
-impl Relay {
+impl Socks5Relay {
     /// Creates a relay that is not listening yet.
-    pub fn new(config: Config, runtime: Handle, registry: &Registry) -> Self {
+    pub fn new(config: RelayConfig, runtime: Handle, registry: &MetricRegistry) -> Self {
         let most = config
             .max_streams
             .saturating_mul(2)
             .saturating_add(SPARE_TASK_SLOTS);
         let shared = RelayState {
-            config: Settings::new(config),
+            config: ReloadableSettings::new(config),
             tasks: TaskScope::new("relay", runtime, most),
             waiting: Mutex::default(),
             streams: registry.gauge("relay_streams", "File transfers being relayed."),
@@ -85,7 +85,7 @@ impl Relay {
     }
 
     /// Applies reloaded settings. The rate limit applies to new transfers.
-    pub fn configure(&self, config: Config) {
+    pub fn configure(&self, config: RelayConfig) {
         self.shared.config.set(config);
     }
 
@@ -111,7 +111,7 @@ impl Relay {
     }
 
     async fn accept_loop(self, listener: TcpListener, mut drain: DrainSignal) {
-        let mut limiter = AddressLimiter::new(
+        let mut limiter = IpRateLimiter::new(
             CONNECTIONS_PER_MINUTE,
             Duration::from_secs(60),
             MAX_TRACKED_NETWORKS,
@@ -121,7 +121,7 @@ impl Relay {
                 outcome = listener.accept() => outcome,
                 () = drain.draining() => return,
             };
-            if let Some((socket, peer)) = accepted(outcome, "relay").await {
+            if let Some((socket, peer)) = handle_accept(outcome, "relay").await {
                 // Connections are unauthenticated, so one address must not be able to take all slots.
                 if !limiter.admit(peer.ip(), Instant::now()) {
                     tracing::debug!(%peer, "relay connection refused: too many connections from this address");
@@ -137,7 +137,7 @@ impl Relay {
 
     /// Performs the handshake, and drops the connection if its stream is not activated in time.
     async fn serve(self, socket: TcpStream, peer: SocketAddr) {
-        let greeted = timeout(HANDSHAKE_TIMEOUT, self.greet(socket)).await;
+        let greeted = timeout(HANDSHAKE_TIMEOUT, self.handshake(socket)).await;
         match greeted.map_err(io::Error::from).flatten() {
             Ok(stream) => {
                 sleep(ACTIVATION_TIMEOUT).await;
@@ -148,7 +148,7 @@ impl Relay {
         }
     }
 
-    async fn greet(&self, mut socket: TcpStream) -> io::Result<String> {
+    async fn handshake(&self, mut socket: TcpStream) -> io::Result<String> {
         let stream = socks5::read_request(&mut socket).await?;
         if let Some(mut refused) = self.register_waiting(socket, &stream)? {
             socks5::refuse(&mut refused, &stream).await?;
@@ -188,21 +188,21 @@ impl Relay {
     ///
     /// # Errors
     /// The two clients are not both connected, or the node is stopping.
-    pub fn activate(&self, stream: &str) -> Result<(), ActivationError> {
+    pub fn activate(&self, stream: &str) -> Result<(), StreamActivationError> {
         let sockets = {
             let mut waiting = self.shared.waiting.lock();
             let both = waiting.get(stream).filter(|sockets| sockets.len() == 2);
-            both.ok_or(ActivationError)?;
+            both.ok_or(StreamActivationError)?;
             waiting.remove(stream).unwrap_or_default()
         };
-        let both: [TcpStream; 2] = sockets.try_into().map_err(|_| ActivationError)?;
+        let both: [TcpStream; 2] = sockets.try_into().map_err(|_| StreamActivationError)?;
         let [one, other] = both.map(TcpStream::into_split);
         let relay = self.clone();
         let carrying = async move {
             relay.shared.streams.add(1);
             let carried = AtomicU64::new(0);
-            let there = relay.carry(one.0, other.1, &carried);
-            let back = relay.carry(other.0, one.1, &carried);
+            let there = relay.copy_bytes(one.0, other.1, &carried);
+            let back = relay.copy_bytes(other.0, one.1, &carried);
             let ended = tokio::select! {
                 ended = async { tokio::join!(there, back) } => Some(ended),
                 () = wait_until_idle(&carried) => None,
@@ -211,18 +211,18 @@ impl Relay {
             tracing::debug!(?ended, "a file was relayed");
         };
         let carrying = self.shared.tasks.spawn("stream", carrying);
-        carrying.map_err(|_| ActivationError)
+        carrying.map_err(|_| StreamActivationError)
     }
 
     /// Copies one direction of a stream, within the rate limit.
-    async fn carry(
+    async fn copy_bytes(
         &self,
         mut from: OwnedReadHalf,
         mut to: OwnedWriteHalf,
         carried: &AtomicU64,
     ) -> io::Result<()> {
         let rate = self.shared.config.get().bytes_per_second;
-        let rate = Rate::new(rate, rate);
+        let rate = RefillRate::new(rate, rate);
         let mut bucket = rate.map(|rate| TokenBucket::new(rate, Instant::now()));
         let mut piece = vec![0; BUFFER_BYTES];
         loop {

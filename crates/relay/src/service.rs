@@ -6,27 +6,28 @@ use std::sync::{Arc, OnceLock};
 
 use data_encoding::HEXLOWER;
 use rookery_delivery::{
-    RejectedStanza, Routed, Service, ServiceInlet, ServiceStanza, Stanzas, Unreachable,
+    DomainService, RejectedStanza, RoutedPayload, RoutedStanzas, ServiceInlet, ServiceStanza,
+    UnreachableReason,
 };
 use rookery_lifecycle::TaskScope;
-use rookery_stanza::{Condition, IqType, Jid, Kind, Stanza, StanzaError, ns};
+use rookery_stanza::{Condition, IqType, Jid, Stanza, StanzaError, StanzaType, ns};
 use rookery_xml::Element;
 use sha1::{Digest, Sha1};
 
-use crate::relay::{ActivationError, Relay};
+use crate::relay::{Socks5Relay, StreamActivationError};
 
 const NAMESPACE: &str = "http://jabber.org/protocol/bytestreams";
 
 /// The XMPP service through which clients discover the SOCKS5 relay and activate streams. Cheap to clone.
 #[derive(Clone)]
 pub struct RelayService {
-    shared: Arc<ServiceState>,
+    shared: Arc<RelayServiceState>,
 }
 
-struct ServiceState {
-    relay: Relay,
+struct RelayServiceState {
+    relay: Socks5Relay,
     /// The relay's host and port, by service domain.
-    places: BTreeMap<String, (String, u16)>,
+    stream_hosts: BTreeMap<String, (String, u16)>,
     /// The hosts whose users may use the relay.
     hosts: BTreeSet<String>,
     running: OnceLock<(Arc<dyn ServiceInlet>, TaskScope)>,
@@ -37,14 +38,14 @@ struct ServiceState {
 impl RelayService {
     /// Creates the service for the users of `hosts`. `places` maps each service domain to the relay's host and port.
     pub fn new(
-        relay: Relay,
+        relay: Socks5Relay,
         places: impl IntoIterator<Item = (String, (String, u16))>,
         hosts: impl IntoIterator<Item = String>,
     ) -> Self {
         Self {
-            shared: Arc::new(ServiceState {
+            shared: Arc::new(RelayServiceState {
                 relay,
-                places: places.into_iter().collect(),
+                stream_hosts: places.into_iter().collect(),
                 hosts: hosts.into_iter().collect(),
                 running: OnceLock::new(),
             }),
@@ -52,7 +53,7 @@ impl RelayService {
     }
 
     /// The SOCKS5 relay whose streams this service activates.
-    pub fn relay(&self) -> &Relay {
+    pub fn relay(&self) -> &Socks5Relay {
         &self.shared.relay
     }
 
@@ -64,9 +65,9 @@ impl RelayService {
     }
 }
 
-// === impl ServiceState ===
+// === impl RelayServiceState ===
 
-impl ServiceState {
+impl RelayServiceState {
     /// Handles a request, and returns the payload of the response.
     fn answer(
         &self,
@@ -75,7 +76,7 @@ impl ServiceState {
         domain: &str,
     ) -> Result<Option<Element>, StanzaError> {
         let named = |name, namespace| request.child(name, namespace).ok().flatten();
-        let is_get = request.kind == Kind::Iq(IqType::Get);
+        let is_get = request.kind == StanzaType::Iq(IqType::Get);
         if is_get && named("ping", ns::PING).is_some() {
             return Ok(None);
         }
@@ -90,7 +91,7 @@ impl ServiceState {
             return Err(Condition::Forbidden.into());
         }
         if is_get {
-            let (host, port) = self.places.get(domain).ok_or(Condition::NotAllowed)?;
+            let (host, port) = self.stream_hosts.get(domain).ok_or(Condition::NotAllowed)?;
             let streamhost = Element::new("streamhost", NAMESPACE)
                 .with_attribute("host", host.clone())
                 .with_attribute("jid", domain.to_owned())
@@ -107,7 +108,7 @@ impl ServiceState {
         let hash = Sha1::digest(format!("{sid}{from}{target}"));
         match self.relay.activate(&HEXLOWER.encode(&hash)) {
             Ok(()) => Ok(None),
-            Err(ActivationError) => Err(Condition::ItemNotFound.into()),
+            Err(StreamActivationError) => Err(Condition::ItemNotFound.into()),
         }
     }
 }
@@ -125,15 +126,18 @@ fn info() -> Element {
     })
 }
 
-impl Service for RelayService {
+impl DomainService for RelayService {
     fn domains(&self) -> Vec<String> {
-        self.shared.places.keys().cloned().collect()
+        self.shared.stream_hosts.keys().cloned().collect()
     }
 
     fn deliver(&self, outward: ServiceStanza) -> Result<(), Box<RejectedStanza>> {
         let Some((inlet, scope)) = self.shared.running.get() else {
-            let why = Unreachable::Absent;
-            return Err(Box::new(RejectedStanza { outward, why }));
+            let why = UnreachableReason::NotConnected;
+            return Err(Box::new(RejectedStanza {
+                service_stanza: outward,
+                why,
+            }));
         };
         let ServiceStanza { stanza, permit, .. } = outward;
         let reply = match (&stanza.from, &stanza.to) {
@@ -147,11 +151,11 @@ impl Service for RelayService {
             _ => stanza.error_reply(&Condition::ServiceUnavailable.into()),
         };
         inlet.written(stanza.kind);
-        let routed = reply.map(|reply| Routed {
-            content: Stanzas::One(reply, None),
+        let routed = reply.map(|reply| RoutedStanzas {
+            content: RoutedPayload::One(reply, None),
             permit,
         });
-        if let Some(passed) = inlet.pass(routed.into_iter().collect())
+        if let Some(passed) = inlet.submit_with_backpressure(routed.into_iter().collect())
             && scope.spawn("answer of the relay", passed).is_err()
         {
             tracing::debug!("relay response not sent: the node is stopping");
@@ -162,6 +166,8 @@ impl Service for RelayService {
 
 impl fmt::Debug for RelayService {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_set().entries(self.shared.places.keys()).finish()
+        f.debug_set()
+            .entries(self.shared.stream_hosts.keys())
+            .finish()
     }
 }

@@ -11,7 +11,8 @@ use std::time::{Duration, Instant};
 use rookery_delivery::SessionId;
 use rookery_routing::snapshot::SnapshotDecoder;
 use rookery_routing::{
-    Answer, Change, Command, OnConflict, RunId, SessionName, Table, VersionRange,
+    ClusterRoutingTable, CommandAnswer, OnResourceConflict, ProtocolVersionRange, RouteChange,
+    RoutingCommand, RunId, SessionName,
 };
 use rookery_stanza::BareJid;
 
@@ -28,7 +29,7 @@ const CLIENTS: [&str; 4] = [
 /// A table, and how long its log is.
 #[derive(Default)]
 struct Node {
-    table: Table,
+    table: ClusterRoutingTable,
     index: u64,
 }
 
@@ -46,29 +47,29 @@ fn main() -> Result<(), Box<dyn Error>> {
 }
 
 impl Node {
-    fn apply(&mut self, command: Command) -> Answer {
+    fn apply(&mut self, command: RoutingCommand) -> CommandAnswer {
         self.index += 1;
         let mut events = Vec::new();
         self.table.apply(self.index, command, &mut events)
     }
 
     fn join(&mut self) {
-        let versions = VersionRange { min: 1, max: 1 };
+        let versions = ProtocolVersionRange { min: 1, max: 1 };
         for number in 0..NODES {
             let address: Arc<str> = format!("node-{number}:7000").into();
-            let admitted = self.apply(Command::Admit {
+            let admitted = self.apply(RoutingCommand::Admit {
                 admission: number.into(),
                 address: Arc::clone(&address),
                 versions,
             });
-            if let Answer::Admitted(member) = admitted {
-                self.apply(Command::Register {
+            if let CommandAnswer::Admitted(member) = admitted {
+                self.apply(RoutingCommand::Register {
                     member,
                     nonce: 1,
                     address,
                     versions,
                 });
-                self.apply(Command::Serve(member));
+                self.apply(RoutingCommand::Serve(member));
             }
         }
     }
@@ -83,7 +84,7 @@ fn bind_all(node: &mut Node, sessions: u32) -> Result<(), Box<dyn Error>> {
         let by = RunId(first / BATCH % NODES + 1);
         let changes = (first..last).map(bind).collect();
         let began = now();
-        node.apply(Command::Batch { by, changes });
+        node.apply(RoutingCommand::Batch { by, changes });
         time += began.elapsed();
         first = last;
     }
@@ -105,7 +106,7 @@ fn snapshot(node: &mut Node, sessions: u32) -> Result<(), Box<dyn Error>> {
         let changes = vec![bind(sessions + number * 7)];
         let by = RunId(1);
         let began = now();
-        node.apply(Command::Batch { by, changes });
+        node.apply(RoutingCommand::Batch { by, changes });
         slowest = slowest.max(began.elapsed());
     }
     println!("the slowest of a thousand binds while it is there: {slowest:?}");
@@ -120,35 +121,35 @@ fn snapshot(node: &mut Node, sessions: u32) -> Result<(), Box<dyn Error>> {
     for frame in &frames {
         restoring.frame(frame)?;
     }
-    Table::new().install(restoring)?;
+    ClusterRoutingTable::new().install(restoring)?;
     println!("read and installed in {:?}", began.elapsed());
     Ok(())
 }
 
 fn end_a_run(node: &mut Node) {
     let began = now();
-    node.apply(Command::Down(RunId(2)));
+    node.apply(RoutingCommand::Down(RunId(2)));
     println!("a run down in {:?}", began.elapsed());
     let began = now();
-    let swept: usize = (0..Table::PARTS)
+    let swept: usize = (0..ClusterRoutingTable::PARTS)
         .map(|part| node.table.sweep(part).len())
         .sum();
     println!("its {swept} sessions swept in {:?}", began.elapsed());
 }
 
 /// Accounts with one client each; every tenth has two.
-fn bind(number: u32) -> Change {
+fn bind(number: u32) -> RouteChange {
     let person = number - number / 10;
     let pick = |list: [&'static str; 4]| list.into_iter().cycle().nth((number % 4) as usize);
     let name = pick(NAMES).unwrap_or_default();
     let account = format!("{name}.{person:x}@example.com");
-    Change::Bind(
+    RouteChange::Bind(
         SessionName {
             account: BareJid::from_prepared(&account),
             resource: pick(CLIENTS).unwrap_or_default().into(),
             session: SessionId(number.into()),
         },
-        OnConflict::Displace,
+        OnResourceConflict::Displace,
     )
 }
 

@@ -3,19 +3,19 @@
 use prost::{Message, Oneof};
 use rookery_delivery::SessionId;
 
-use crate::command::{Answer, CommandRefusal, Outcome};
-use crate::entry::EntryError;
+use crate::command::{CommandAnswer, CommandRefusal, RouteChangeOutcome};
+use crate::entry::CommandDecodeError;
 use crate::members::{MemberId, RunId};
 use crate::sessions::SessionRef;
 
 #[derive(Clone, PartialEq, Message)]
-struct AnswerMessage {
-    #[prost(oneof = "KindMessage", tags = "1, 2, 3, 4, 5")]
-    kind: Option<KindMessage>,
+struct CommandAnswerMessage {
+    #[prost(oneof = "AnswerKindMessage", tags = "1, 2, 3, 4, 5")]
+    kind: Option<AnswerKindMessage>,
 }
 
 #[derive(Clone, PartialEq, Oneof)]
-enum KindMessage {
+enum AnswerKindMessage {
     #[prost(uint64, tag = "1")]
     Admitted(u64),
     #[prost(uint32, tag = "2")]
@@ -23,31 +23,31 @@ enum KindMessage {
     #[prost(message, tag = "3")]
     Done(()),
     #[prost(message, tag = "4")]
-    Changed(OutcomesMessage),
+    Changed(ChangeOutcomesMessage),
     #[prost(message, tag = "5")]
-    Refused(RefusalMessage),
+    Refused(CommandRefusalMessage),
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct OutcomesMessage {
+struct ChangeOutcomesMessage {
     #[prost(message, repeated, tag = "1")]
-    outcomes: Vec<OutcomeMessage>,
+    outcomes: Vec<ChangeOutcomeMessage>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
-struct OutcomeMessage {
-    #[prost(oneof = "OutcomeKind", tags = "1, 2, 3, 4, 5, 6, 7")]
-    kind: Option<OutcomeKind>,
+struct ChangeOutcomeMessage {
+    #[prost(oneof = "OutcomeKindMessage", tags = "1, 2, 3, 4, 5, 6, 7")]
+    kind: Option<OutcomeKindMessage>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Oneof)]
-enum OutcomeKind {
+enum OutcomeKindMessage {
     #[prost(message, tag = "1")]
     Done(()),
     #[prost(message, tag = "2")]
-    Pending(PlaceMessage),
+    Pending(SessionRefMessage),
     #[prost(message, tag = "3")]
-    Conflict(PlaceMessage),
+    Conflict(SessionRefMessage),
     #[prost(message, tag = "4")]
     Full(()),
     #[prost(message, tag = "5")]
@@ -55,11 +55,11 @@ enum OutcomeKind {
     #[prost(uint64, tag = "6")]
     Claimed(u64),
     #[prost(message, tag = "7")]
-    Elsewhere(ElsewhereMessage),
+    Elsewhere(RoomOwnerMessage),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
-struct PlaceMessage {
+struct SessionRefMessage {
     #[prost(uint32, tag = "1")]
     run: u32,
     #[prost(uint64, tag = "2")]
@@ -67,7 +67,7 @@ struct PlaceMessage {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
-struct ElsewhereMessage {
+struct RoomOwnerMessage {
     #[prost(uint32, tag = "1")]
     owner: u32,
     #[prost(uint64, tag = "2")]
@@ -75,8 +75,8 @@ struct ElsewhereMessage {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
-struct RefusalMessage {
-    #[prost(enumeration = "RefusalKind", tag = "1")]
+struct CommandRefusalMessage {
+    #[prost(enumeration = "CommandRefusalKind", tag = "1")]
     kind: i32,
     #[prost(uint32, tag = "2")]
     active: u32,
@@ -88,7 +88,7 @@ struct RefusalMessage {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
-enum RefusalKind {
+enum CommandRefusalKind {
     Unspecified = 0,
     NoMember = 1,
     NoRun = 2,
@@ -97,81 +97,85 @@ enum RefusalKind {
     Running = 5,
 }
 
-// === impl Answer ===
+// === impl CommandAnswer ===
 
-impl Answer {
+impl CommandAnswer {
     /// Encodes the answer.
     pub fn encode(&self) -> Vec<u8> {
         let kind = match self {
-            Self::Admitted(member) => KindMessage::Admitted(member.0),
-            Self::Registered(run) => KindMessage::Registered(run.0),
-            Self::Done => KindMessage::Done(()),
-            Self::Changed(outcomes) => KindMessage::Changed(OutcomesMessage {
-                outcomes: outcomes.iter().map(OutcomeMessage::from).collect(),
+            Self::Admitted(member) => AnswerKindMessage::Admitted(member.0),
+            Self::Registered(run) => AnswerKindMessage::Registered(run.0),
+            Self::Done => AnswerKindMessage::Done(()),
+            Self::Changed(outcomes) => AnswerKindMessage::Changed(ChangeOutcomesMessage {
+                outcomes: outcomes.iter().map(ChangeOutcomeMessage::from).collect(),
             }),
-            Self::Refused(refusal) => KindMessage::Refused((*refusal).into()),
+            Self::Refused(refusal) => AnswerKindMessage::Refused((*refusal).into()),
         };
-        AnswerMessage { kind: Some(kind) }.encode_to_vec()
+        CommandAnswerMessage { kind: Some(kind) }.encode_to_vec()
     }
 
     /// Decodes the leader's answer to a command.
     ///
     /// # Errors
     /// When the bytes are damaged, or hold a kind of answer that this node does not know.
-    pub fn decode(bytes: &[u8]) -> Result<Self, EntryError> {
-        let unknown = EntryError::Field("unknown kind of answer");
-        Ok(match AnswerMessage::decode(bytes)?.kind.ok_or(unknown)? {
-            KindMessage::Admitted(member) => Self::Admitted(MemberId(member)),
-            KindMessage::Registered(run) => Self::Registered(RunId(run)),
-            KindMessage::Done(()) => Self::Done,
-            KindMessage::Changed(OutcomesMessage { outcomes }) => {
-                let outcomes = outcomes.into_iter().map(Outcome::try_from);
-                Self::Changed(outcomes.collect::<Result<_, _>>()?)
-            }
-            KindMessage::Refused(refusal) => Self::Refused(refusal.try_into()?),
-        })
+    pub fn decode(bytes: &[u8]) -> Result<Self, CommandDecodeError> {
+        let unknown = CommandDecodeError::Field("unknown kind of answer");
+        Ok(
+            match CommandAnswerMessage::decode(bytes)?.kind.ok_or(unknown)? {
+                AnswerKindMessage::Admitted(member) => Self::Admitted(MemberId(member)),
+                AnswerKindMessage::Registered(run) => Self::Registered(RunId(run)),
+                AnswerKindMessage::Done(()) => Self::Done,
+                AnswerKindMessage::Changed(ChangeOutcomesMessage { outcomes }) => {
+                    let outcomes = outcomes.into_iter().map(RouteChangeOutcome::try_from);
+                    Self::Changed(outcomes.collect::<Result<_, _>>()?)
+                }
+                AnswerKindMessage::Refused(refusal) => Self::Refused(refusal.try_into()?),
+            },
+        )
     }
 }
 
-impl From<&Outcome> for OutcomeMessage {
-    fn from(outcome: &Outcome) -> Self {
-        let place = |place: &SessionRef| PlaceMessage {
+impl From<&RouteChangeOutcome> for ChangeOutcomeMessage {
+    fn from(outcome: &RouteChangeOutcome) -> Self {
+        let place = |place: &SessionRef| SessionRefMessage {
             run: place.run.0,
             session: place.session.0,
         };
         let kind = match outcome {
-            Outcome::Done => OutcomeKind::Done(()),
-            Outcome::Pending(owner) => OutcomeKind::Pending(place(owner)),
-            Outcome::Conflict(owner) => OutcomeKind::Conflict(place(owner)),
-            Outcome::Full => OutcomeKind::Full(()),
-            Outcome::Unknown => OutcomeKind::Unknown(()),
-            Outcome::Claimed { epoch } => OutcomeKind::Claimed(*epoch),
-            Outcome::Elsewhere { owner, epoch } => OutcomeKind::Elsewhere(ElsewhereMessage {
-                owner: owner.0,
-                epoch: *epoch,
-            }),
+            RouteChangeOutcome::Done => OutcomeKindMessage::Done(()),
+            RouteChangeOutcome::Pending(owner) => OutcomeKindMessage::Pending(place(owner)),
+            RouteChangeOutcome::Conflict(owner) => OutcomeKindMessage::Conflict(place(owner)),
+            RouteChangeOutcome::Full => OutcomeKindMessage::Full(()),
+            RouteChangeOutcome::Unknown => OutcomeKindMessage::Unknown(()),
+            RouteChangeOutcome::Claimed { epoch } => OutcomeKindMessage::Claimed(*epoch),
+            RouteChangeOutcome::Elsewhere { owner, epoch } => {
+                OutcomeKindMessage::Elsewhere(RoomOwnerMessage {
+                    owner: owner.0,
+                    epoch: *epoch,
+                })
+            }
         };
         Self { kind: Some(kind) }
     }
 }
 
-impl TryFrom<OutcomeMessage> for Outcome {
-    type Error = EntryError;
+impl TryFrom<ChangeOutcomeMessage> for RouteChangeOutcome {
+    type Error = CommandDecodeError;
 
-    fn try_from(message: OutcomeMessage) -> Result<Self, EntryError> {
-        let place = |place: PlaceMessage| SessionRef {
+    fn try_from(message: ChangeOutcomeMessage) -> Result<Self, CommandDecodeError> {
+        let place = |place: SessionRefMessage| SessionRef {
             run: RunId(place.run),
             session: SessionId(place.session),
         };
-        let unknown = EntryError::Field("unknown kind of outcome");
+        let unknown = CommandDecodeError::Field("unknown kind of outcome");
         Ok(match message.kind.ok_or(unknown)? {
-            OutcomeKind::Done(()) => Self::Done,
-            OutcomeKind::Pending(owner) => Self::Pending(place(owner)),
-            OutcomeKind::Conflict(owner) => Self::Conflict(place(owner)),
-            OutcomeKind::Full(()) => Self::Full,
-            OutcomeKind::Unknown(()) => Self::Unknown,
-            OutcomeKind::Claimed(epoch) => Self::Claimed { epoch },
-            OutcomeKind::Elsewhere(ElsewhereMessage { owner, epoch }) => Self::Elsewhere {
+            OutcomeKindMessage::Done(()) => Self::Done,
+            OutcomeKindMessage::Pending(owner) => Self::Pending(place(owner)),
+            OutcomeKindMessage::Conflict(owner) => Self::Conflict(place(owner)),
+            OutcomeKindMessage::Full(()) => Self::Full,
+            OutcomeKindMessage::Unknown(()) => Self::Unknown,
+            OutcomeKindMessage::Claimed(epoch) => Self::Claimed { epoch },
+            OutcomeKindMessage::Elsewhere(RoomOwnerMessage { owner, epoch }) => Self::Elsewhere {
                 owner: RunId(owner),
                 epoch,
             },
@@ -179,16 +183,16 @@ impl TryFrom<OutcomeMessage> for Outcome {
     }
 }
 
-impl From<CommandRefusal> for RefusalMessage {
+impl From<CommandRefusal> for CommandRefusalMessage {
     fn from(refusal: CommandRefusal) -> Self {
         let (kind, (active, min, max)) = match refusal {
-            CommandRefusal::NoMember => (RefusalKind::NoMember, Default::default()),
-            CommandRefusal::NoRun => (RefusalKind::NoRun, Default::default()),
+            CommandRefusal::NoMember => (CommandRefusalKind::NoMember, Default::default()),
+            CommandRefusal::NoRun => (CommandRefusalKind::NoRun, Default::default()),
             CommandRefusal::Version { active, min, max } => {
-                (RefusalKind::Version, (active, min, max))
+                (CommandRefusalKind::Version, (active, min, max))
             }
-            CommandRefusal::Founded => (RefusalKind::Founded, Default::default()),
-            CommandRefusal::Running => (RefusalKind::Running, Default::default()),
+            CommandRefusal::Founded => (CommandRefusalKind::Founded, Default::default()),
+            CommandRefusal::Running => (CommandRefusalKind::Running, Default::default()),
         };
         let kind = kind.into();
         Self {
@@ -200,20 +204,22 @@ impl From<CommandRefusal> for RefusalMessage {
     }
 }
 
-impl TryFrom<RefusalMessage> for CommandRefusal {
-    type Error = EntryError;
+impl TryFrom<CommandRefusalMessage> for CommandRefusal {
+    type Error = CommandDecodeError;
 
-    fn try_from(message: RefusalMessage) -> Result<Self, EntryError> {
-        let RefusalMessage {
+    fn try_from(message: CommandRefusalMessage) -> Result<Self, CommandDecodeError> {
+        let CommandRefusalMessage {
             active, min, max, ..
         } = message;
         match message.kind() {
-            RefusalKind::Unspecified => Err(EntryError::Field("unknown kind of refusal")),
-            RefusalKind::NoMember => Ok(Self::NoMember),
-            RefusalKind::NoRun => Ok(Self::NoRun),
-            RefusalKind::Version => Ok(Self::Version { active, min, max }),
-            RefusalKind::Founded => Ok(Self::Founded),
-            RefusalKind::Running => Ok(Self::Running),
+            CommandRefusalKind::Unspecified => {
+                Err(CommandDecodeError::Field("unknown kind of refusal"))
+            }
+            CommandRefusalKind::NoMember => Ok(Self::NoMember),
+            CommandRefusalKind::NoRun => Ok(Self::NoRun),
+            CommandRefusalKind::Version => Ok(Self::Version { active, min, max }),
+            CommandRefusalKind::Founded => Ok(Self::Founded),
+            CommandRefusalKind::Running => Ok(Self::Running),
         }
     }
 }

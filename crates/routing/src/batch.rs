@@ -5,30 +5,32 @@ use std::sync::Arc;
 use rookery_delivery::SessionId;
 use rookery_stanza::BareJid;
 
-use crate::claims::Room;
-use crate::command::{Change, Event, OnConflict, Outcome, SessionName};
-use crate::members::{Members, RunId};
-use crate::sessions::{MAX_SESSIONS_OF_ACCOUNT, Route, RouteList, SessionRef};
-use crate::table::Table;
+use crate::claims::RoomOwnership;
+use crate::command::{
+    OnResourceConflict, RouteChange, RouteChangeOutcome, RoutingEvent, SessionName,
+};
+use crate::members::{ClusterMembers, RunId};
+use crate::sessions::{MAX_SESSIONS_OF_ACCOUNT, RouteList, SessionRef, SessionRoute};
+use crate::table::ClusterRoutingTable;
 
 /// Applies a batch of changes, proposed by one node process, to the routing table.
-pub(crate) struct BatchApplier<'a> {
-    table: &'a Table,
-    members: &'a Members,
+pub(crate) struct RouteBatchApplier<'a> {
+    table: &'a ClusterRoutingTable,
+    members: &'a ClusterMembers,
     index: u64,
     by: RunId,
-    events: &'a mut Vec<Event>,
+    events: &'a mut Vec<RoutingEvent>,
 }
 
-// === impl BatchApplier ===
+// === impl RouteBatchApplier ===
 
-impl<'a> BatchApplier<'a> {
+impl<'a> RouteBatchApplier<'a> {
     /// Starts applying the batch that the node process `by` proposed in the Raft log entry at `index`.
     pub(crate) fn new(
-        table: &'a Table,
-        members: &'a Members,
+        table: &'a ClusterRoutingTable,
+        members: &'a ClusterMembers,
         (index, by): (u64, RunId),
-        events: &'a mut Vec<Event>,
+        events: &'a mut Vec<RoutingEvent>,
     ) -> Self {
         Self {
             table,
@@ -40,27 +42,29 @@ impl<'a> BatchApplier<'a> {
     }
 
     /// Applies the next change.
-    pub(crate) fn change(&mut self, change: Change) -> Outcome {
+    pub(crate) fn change(&mut self, change: RouteChange) -> RouteChangeOutcome {
         match change {
-            Change::Bind(named, conflict) => self.bind(&named, conflict),
-            Change::Unbind(named) => self.unbind(named),
-            Change::Presence(named, priority) => {
-                self.alter(&named, |route| route.priority = priority)
+            RouteChange::Bind(named, conflict) => self.bind(&named, conflict),
+            RouteChange::Unbind(named) => self.unbind(named),
+            RouteChange::Presence(named, priority) => {
+                self.update_route(&named, |route| route.priority = priority)
             }
-            Change::Entrust(named, custodian) if self.members.takes_sessions(custodian) => {
-                self.entrust(named, custodian)
+            RouteChange::MoveSession(named, custodian)
+                if self.members.accepts_sessions(custodian) =>
+            {
+                self.move_session(named, custodian)
             }
-            Change::Entrust(..) => Outcome::Unknown,
-            Change::ClaimRoom { room } => self.claim(&room),
-            Change::SetStandby { room, standby } => self.stand_by(&room, standby),
-            Change::ReleaseRoom { room, epoch, to } => self.release(room, epoch, to),
-            Change::Attach { domain, stream } => self.attach(domain, stream),
-            Change::Detach { domain, stream } => self.detach(&domain, stream),
+            RouteChange::MoveSession(..) => RouteChangeOutcome::Unknown,
+            RouteChange::ClaimRoom { room } => self.claim(&room),
+            RouteChange::SetStandby { room, standby } => self.set_standby(&room, standby),
+            RouteChange::ReleaseRoom { room, epoch, to } => self.release(room, epoch, to),
+            RouteChange::Attach { domain, stream } => self.attach(domain, stream),
+            RouteChange::Detach { domain, stream } => self.detach(&domain, stream),
         }
     }
 
-    fn bind(&mut self, named: &SessionName, conflict: OnConflict) -> Outcome {
-        let place = self.place(named.session);
+    fn bind(&mut self, named: &SessionName, conflict: OnResourceConflict) -> RouteChangeOutcome {
+        let place = self.session_ref(named.session);
         let (outcome, events) = self.routes(&named.account, |routes| {
             bind(routes, named, place, conflict)
         });
@@ -69,8 +73,8 @@ impl<'a> BatchApplier<'a> {
     }
 
     /// Removes a session, and promotes the one that waits for its resource.
-    fn unbind(&mut self, named: SessionName) -> Outcome {
-        let found = self.found(&named);
+    fn unbind(&mut self, named: SessionName) -> RouteChangeOutcome {
+        let found = self.route_matcher(&named);
         let promoted = self.routes(&named.account, |routes| {
             let at = routes.iter().position(found)?;
             let had = routes
@@ -79,25 +83,26 @@ impl<'a> BatchApplier<'a> {
                 == Some(at);
             routes.remove(at);
             let next = routes.iter().find(|route| route.resource == named.resource);
-            Some(next.filter(|_| had).map(|route| route.place))
+            Some(next.filter(|_| had).map(|route| route.session_ref))
         });
         let Some(promoted) = promoted else {
-            return Outcome::Unknown;
+            return RouteChangeOutcome::Unknown;
         };
         if let Some(session) = promoted {
-            self.events.push(Event::Promoted {
+            self.events.push(RoutingEvent::Promoted {
                 account: named.account,
                 resource: named.resource,
                 session,
             });
         }
-        Outcome::Done
+        RouteChangeOutcome::Done
     }
 
-    fn entrust(&mut self, named: SessionName, custodian: RunId) -> Outcome {
+    fn move_session(&mut self, named: SessionName, custodian: RunId) -> RouteChangeOutcome {
         let (by, mut is_new) = (self.by, false);
-        let outcome = self.alter(&named, |route| {
-            is_new = route.acting() == by && route.custodian.replace(custodian) != Some(custodian);
+        let outcome = self.update_route(&named, |route| {
+            is_new =
+                route.hosting_run() == by && route.moved_to.replace(custodian) != Some(custodian);
         });
         if !is_new {
             // A duplicate proposal after a lost answer: the session has already moved, perhaps more than once.
@@ -111,7 +116,7 @@ impl<'a> BatchApplier<'a> {
             resource,
             session,
         } = named;
-        self.events.push(Event::Entrusted {
+        self.events.push(RoutingEvent::SessionMoved {
             account: account.clone(),
             resource: resource.clone(),
             session,
@@ -119,23 +124,27 @@ impl<'a> BatchApplier<'a> {
         });
         // Repeat the displacement event for the new node: the session may have moved before it was asked to stop.
         if let (Some(owner), Some(by)) = (owner, waiting) {
-            self.events.push(Event::Displaced {
+            self.events.push(RoutingEvent::Displaced {
                 account,
                 resource,
-                session: owner.place,
-                by: by.place,
+                session: owner.session_ref,
+                by: by.session_ref,
             });
         }
         outcome
     }
 
-    fn alter(&mut self, named: &SessionName, alter: impl FnOnce(&mut Route)) -> Outcome {
-        let found = self.found(named);
+    fn update_route(
+        &mut self,
+        named: &SessionName,
+        alter: impl FnOnce(&mut SessionRoute),
+    ) -> RouteChangeOutcome {
+        let found = self.route_matcher(named);
         self.routes(&named.account, |routes| {
             let found = routes.iter_mut().find(|route| found(route));
-            found.map_or(Outcome::Unknown, |route| {
+            found.map_or(RouteChangeOutcome::Unknown, |route| {
                 alter(route);
-                Outcome::Done
+                RouteChangeOutcome::Done
             })
         })
     }
@@ -145,54 +154,60 @@ impl<'a> BatchApplier<'a> {
         let (table, members) = (self.table, self.members);
         let mut concerned = false;
         let answer = table.sessions.read().change(account, members, |routes| {
-            let before = routes.first().map(Route::acting);
+            let before = routes.first().map(SessionRoute::hosting_run);
             let answer = change(routes);
-            concerned = self.table.is_concerned(account, before, routes, members);
+            concerned = self
+                .table
+                .home_move_affects_this_node(account, before, routes, members);
             answer
         });
         if concerned {
-            self.events.push(Event::HomeMoved(account.clone()));
+            self.events.push(RoutingEvent::HomeMoved(account.clone()));
         }
         answer
     }
 
-    fn claim(&self, room: &BareJid) -> Outcome {
+    fn claim(&self, room: &BareJid) -> RouteChangeOutcome {
         let rooms = self.table.rooms.read();
         match rooms.get(room, self.members) {
-            Some(Room { owner, epoch, .. }) if owner == self.by => Outcome::Claimed { epoch },
-            Some(Room { owner, epoch, .. }) => Outcome::Elsewhere { owner, epoch },
+            Some(RoomOwnership { owner, epoch, .. }) if owner == self.by => {
+                RouteChangeOutcome::Claimed { epoch }
+            }
+            Some(RoomOwnership { owner, epoch, .. }) => {
+                RouteChangeOutcome::Elsewhere { owner, epoch }
+            }
             None => {
                 let epoch = self.index;
                 let (owner, standby) = (self.by, None);
                 rooms.put(
                     room,
-                    Room {
+                    RoomOwnership {
                         owner,
                         standby,
                         epoch,
                     },
                 );
-                Outcome::Claimed { epoch }
+                RouteChangeOutcome::Claimed { epoch }
             }
         }
     }
 
-    fn stand_by(&self, room: &BareJid, standby: Option<RunId>) -> Outcome {
+    fn set_standby(&self, room: &BareJid, standby: Option<RunId>) -> RouteChangeOutcome {
         let rooms = self.table.rooms.read();
         match rooms.get(room, self.members) {
             Some(found) if found.owner == self.by => {
-                rooms.put(room, Room { standby, ..found });
-                Outcome::Done
+                rooms.put(room, RoomOwnership { standby, ..found });
+                RouteChangeOutcome::Done
             }
-            _ => Outcome::Unknown,
+            _ => RouteChangeOutcome::Unknown,
         }
     }
 
-    fn release(&mut self, room: BareJid, epoch: u64, to: Option<RunId>) -> Outcome {
+    fn release(&mut self, room: BareJid, epoch: u64, to: Option<RunId>) -> RouteChangeOutcome {
         let rooms = self.table.rooms.read();
         let found = rooms.get(&room, self.members);
         if found.is_none_or(|found| (found.owner, found.epoch) != (self.by, epoch)) {
-            return Outcome::Unknown;
+            return RouteChangeOutcome::Unknown;
         }
         match to.filter(|run| self.members.is_alive(*run)) {
             Some(owner) => {
@@ -200,37 +215,38 @@ impl<'a> BatchApplier<'a> {
                 let standby = None;
                 rooms.put(
                     &room,
-                    Room {
+                    RoomOwnership {
                         owner,
                         standby,
                         epoch,
                     },
                 );
-                self.events.push(Event::Given { room, owner, epoch });
+                self.events
+                    .push(RoutingEvent::RoomTransferred { room, owner, epoch });
             }
             None => rooms.remove(&room),
         }
-        Outcome::Done
+        RouteChangeOutcome::Done
     }
 
-    fn attach(&mut self, domain: Box<str>, stream: SessionId) -> Outcome {
-        let place = self.place(stream);
+    fn attach(&mut self, domain: Box<str>, stream: SessionId) -> RouteChangeOutcome {
+        let place = self.session_ref(stream);
         let mut components = self.table.components.write();
         let streams = Arc::make_mut(&mut components);
         let streams = streams.entry(domain.clone()).or_default();
         streams.retain(|stream| self.members.is_alive(stream.run) && *stream != place);
         streams.push(place);
         let stream = place;
-        self.events.push(Event::Attached { domain, stream });
-        Outcome::Done
+        self.events.push(RoutingEvent::Attached { domain, stream });
+        RouteChangeOutcome::Done
     }
 
-    fn detach(&self, domain: &str, stream: SessionId) -> Outcome {
-        let place = self.place(stream);
+    fn detach(&self, domain: &str, stream: SessionId) -> RouteChangeOutcome {
+        let place = self.session_ref(stream);
         let mut components = self.table.components.write();
         let components = Arc::make_mut(&mut components);
         let Some(streams) = components.get_mut(domain) else {
-            return Outcome::Unknown;
+            return RouteChangeOutcome::Unknown;
         };
         let before = streams.len();
         streams.retain(|stream| *stream != place);
@@ -239,24 +255,24 @@ impl<'a> BatchApplier<'a> {
             components.remove(domain);
         }
         if found {
-            Outcome::Done
+            RouteChangeOutcome::Done
         } else {
-            Outcome::Unknown
+            RouteChangeOutcome::Unknown
         }
     }
 
-    fn place(&self, session: SessionId) -> SessionRef {
+    fn session_ref(&self, session: SessionId) -> SessionRef {
         let run = self.by;
         SessionRef { run, session }
     }
 
     /// Matches the route of the named session, which the proposer has bound or now hosts.
-    fn found(&self, named: &SessionName) -> impl Fn(&Route) -> bool + use<> {
+    fn route_matcher(&self, named: &SessionName) -> impl Fn(&SessionRoute) -> bool + use<> {
         let (by, session, resource) = (self.by, named.session, named.resource.clone());
         move |route| {
-            route.place.session == session
+            route.session_ref.session == session
                 && route.resource == resource
-                && (route.place.run == by || route.custodian == Some(by))
+                && (route.session_ref.run == by || route.moved_to == Some(by))
         }
     }
 }
@@ -266,44 +282,49 @@ fn bind(
     routes: &mut RouteList,
     named: &SessionName,
     place: SessionRef,
-    conflict: OnConflict,
-) -> (Outcome, Vec<Event>) {
-    let of_resource = |route: &&Route| route.resource == named.resource;
-    let mut others = routes.iter().filter(of_resource).map(|route| route.place);
+    conflict: OnResourceConflict,
+) -> (RouteChangeOutcome, Vec<RoutingEvent>) {
+    let of_resource = |route: &&SessionRoute| route.resource == named.resource;
+    let mut others = routes
+        .iter()
+        .filter(of_resource)
+        .map(|route| route.session_ref);
     let (owner, waiting) = (others.next(), others.next());
     let (account, resource) = (named.account.clone(), named.resource.clone());
-    let route = Route {
+    let route = SessionRoute {
         resource: resource.clone(),
-        place,
+        session_ref: place,
         priority: None,
-        custodian: None,
+        moved_to: None,
     };
     match owner {
-        Some(owner) if owner == place => (Outcome::Done, Vec::new()),
-        Some(owner) if waiting == Some(place) => (Outcome::Pending(owner), Vec::new()),
-        Some(owner) if conflict == OnConflict::Yield => (Outcome::Conflict(owner), Vec::new()),
+        Some(owner) if owner == place => (RouteChangeOutcome::Done, Vec::new()),
+        Some(owner) if waiting == Some(place) => (RouteChangeOutcome::Pending(owner), Vec::new()),
+        Some(owner) if conflict == OnResourceConflict::Yield => {
+            (RouteChangeOutcome::Conflict(owner), Vec::new())
+        }
         Some(owner) => {
             // Only the latest bind waits for the resource, so remove the session that was waiting before.
-            routes.retain(|route| Some(route.place) != waiting || route.resource != resource);
+            routes.retain(|route| Some(route.session_ref) != waiting || route.resource != resource);
             routes.push(route);
-            let overtaken = waiting.map(|session| Event::Overtaken {
+            let overtaken = waiting.map(|session| RoutingEvent::BindSuperseded {
                 account: account.clone(),
                 resource: resource.clone(),
                 session,
             });
-            let displaced = Event::Displaced {
+            let displaced = RoutingEvent::Displaced {
                 account,
                 resource,
                 session: owner,
                 by: place,
             };
             let events = overtaken.into_iter().chain([displaced]);
-            (Outcome::Pending(owner), events.collect())
+            (RouteChangeOutcome::Pending(owner), events.collect())
         }
-        None if routes.len() >= MAX_SESSIONS_OF_ACCOUNT => (Outcome::Full, Vec::new()),
+        None if routes.len() >= MAX_SESSIONS_OF_ACCOUNT => (RouteChangeOutcome::Full, Vec::new()),
         None => {
             routes.push(route);
-            (Outcome::Done, Vec::new())
+            (RouteChangeOutcome::Done, Vec::new())
         }
     }
 }

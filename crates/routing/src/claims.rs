@@ -6,7 +6,7 @@ use std::sync::Arc;
 use parking_lot::RwLock;
 use rookery_stanza::BareJid;
 
-use crate::members::{Members, RunId};
+use crate::members::{ClusterMembers, RunId};
 use crate::sessions::SessionRef;
 
 /// Number of partitions of the room table.
@@ -14,7 +14,7 @@ const PARTS: usize = 64;
 
 /// The ownership record of a room.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Room {
+pub struct RoomOwnership {
     /// The node process that hosts the room.
     pub owner: RunId,
     /// The node process that takes over the room if the owner goes down.
@@ -25,19 +25,19 @@ pub struct Room {
 
 /// The owners of all rooms, in copy-on-write partitions that snapshots share.
 #[derive(Debug)]
-pub(crate) struct Rooms {
-    parts: Box<[RwLock<Arc<Part>>]>,
+pub(crate) struct RoomOwnershipTable {
+    parts: Box<[RwLock<Arc<RoomPartition>>]>,
 }
 
 /// One partition of the rooms.
-pub(crate) type Part = HashMap<Box<str>, Room>;
+pub(crate) type RoomPartition = HashMap<Box<str>, RoomOwnership>;
 
 /// For each component domain, the component's streams in the order in which they connected.
-pub type Components = BTreeMap<Box<str>, Vec<SessionRef>>;
+pub type ComponentRoutes = BTreeMap<Box<str>, Vec<SessionRef>>;
 
-// === impl Rooms ===
+// === impl RoomOwnershipTable ===
 
-impl Rooms {
+impl RoomOwnershipTable {
     pub(crate) fn new() -> Self {
         Self {
             parts: (0..PARTS).map(|_| RwLock::default()).collect(),
@@ -45,15 +45,15 @@ impl Rooms {
     }
 
     /// The room's record, if its owner is alive.
-    pub(crate) fn get(&self, room: &BareJid, members: &Members) -> Option<Room> {
+    pub(crate) fn get(&self, room: &BareJid, members: &ClusterMembers) -> Option<RoomOwnership> {
         let found = self.part(room).read().get(room.as_str()).copied()?;
-        members.is_alive(found.owner).then(|| Room {
+        members.is_alive(found.owner).then(|| RoomOwnership {
             standby: found.standby.filter(|run| members.is_alive(*run)),
             ..found
         })
     }
 
-    pub(crate) fn put(&self, room: &BareJid, owner: Room) {
+    pub(crate) fn put(&self, room: &BareJid, owner: RoomOwnership) {
         let mut part = self.part(room).write();
         Arc::make_mut(&mut part).insert(room.as_str().into(), owner);
     }
@@ -64,10 +64,10 @@ impl Rooms {
     }
 
     /// Removes and returns the rooms whose owning node process has ended.
-    pub(crate) fn sweep(&self, members: &Members) -> Vec<(BareJid, Room)> {
+    pub(crate) fn sweep(&self, members: &ClusterMembers) -> Vec<(BareJid, RoomOwnership)> {
         let mut swept = Vec::new();
         for part in &self.parts {
-            let is_dead = |room: &Room| !members.is_alive(room.owner);
+            let is_dead = |room: &RoomOwnership| !members.is_alive(room.owner);
             if part.read().values().any(is_dead) {
                 let mut part = part.write();
                 let dead = Arc::make_mut(&mut part).extract_if(|_, room| is_dead(room));
@@ -77,8 +77,8 @@ impl Rooms {
         swept
     }
 
-    pub(crate) fn freeze(&self) -> Vec<Arc<Part>> {
-        let freeze = |part: &RwLock<Arc<Part>>| Arc::clone(&part.read());
+    pub(crate) fn freeze(&self) -> Vec<Arc<RoomPartition>> {
+        let freeze = |part: &RwLock<Arc<RoomPartition>>| Arc::clone(&part.read());
         self.parts.iter().map(freeze).collect()
     }
 
@@ -86,7 +86,7 @@ impl Rooms {
         clippy::indexing_slicing,
         reason = "there are PARTS of them, and the remainder is below that"
     )]
-    fn part(&self, room: &BareJid) -> &RwLock<Arc<Part>> {
+    fn part(&self, room: &BareJid) -> &RwLock<Arc<RoomPartition>> {
         let step = |sum: usize, byte: u8| sum.wrapping_mul(31).wrapping_add(usize::from(byte));
         &self.parts[room.as_str().bytes().fold(0, step) % PARTS]
     }

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use rookery_delivery::SessionId;
 use rookery_stanza::BareJid;
 
-use crate::members::{MemberId, RunId, VersionRange};
+use crate::members::{MemberId, ProtocolVersionRange, RunId};
 use crate::sessions::SessionRef;
 
 /// A command that changes the routing table. Each is one entry of the Raft log.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Command {
+pub enum RoutingCommand {
     /// Founds a cluster, with this node as member 1. A second founder is refused.
     Found {
         /// A random number that the node has persisted. It makes the command idempotent.
@@ -18,7 +18,7 @@ pub enum Command {
         /// The founding node's advertised address.
         address: Arc<str>,
         /// The protocol versions that the founding node supports.
-        versions: VersionRange,
+        versions: ProtocolVersionRange,
     },
     /// Assigns a member id to a new node. A retry with the same `admission` gets the same id.
     Admit {
@@ -27,7 +27,7 @@ pub enum Command {
         /// The new node's advertised address.
         address: Arc<str>,
         /// The protocol versions that the new node supports.
-        versions: VersionRange,
+        versions: ProtocolVersionRange,
     },
     /// Registers a new process of a node, which ends its previous one. A retry with the same `nonce` gets the same id.
     Register {
@@ -38,7 +38,7 @@ pub enum Command {
         /// The node's current advertised address.
         address: Arc<str>,
         /// The protocol versions that the node supports.
-        versions: VersionRange,
+        versions: ProtocolVersionRange,
     },
     /// The node starts accepting new sessions and homes.
     Serve(MemberId),
@@ -55,21 +55,21 @@ pub enum Command {
         /// The node process that proposes the changes.
         by: RunId,
         /// The changes to sessions, rooms and components, in order.
-        changes: Vec<Change>,
+        changes: Vec<RouteChange>,
     },
 }
 
 /// One change to the sessions, rooms or components in the routing table.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Change {
+pub enum RouteChange {
     /// Claims a resource for a session.
-    Bind(SessionName, OnConflict),
+    Bind(SessionName, OnResourceConflict),
     /// A session has stopped, or gives up its claim.
     Unbind(SessionName),
     /// A session became available with a priority, or unavailable (RFC 6121 §4).
     Presence(SessionName, Option<i8>),
     /// Moves a session without a connection to another node process, which must not be draining.
-    Entrust(SessionName, RunId),
+    MoveSession(SessionName, RunId),
     /// Claims a room for the proposing node. If that node already owns the room, the epoch is kept.
     ClaimRoom {
         /// JID of the room to claim.
@@ -120,7 +120,7 @@ pub struct SessionName {
 
 /// How a bind treats another session that holds the resource (RFC 6120 §7.7.2.2).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum OnConflict {
+pub enum OnResourceConflict {
     /// End the other session, and take the resource once it has stopped.
     Displace,
     /// Keep the other session, and fail.
@@ -129,7 +129,7 @@ pub enum OnConflict {
 
 /// The result of a command, returned to its proposer.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Answer {
+pub enum CommandAnswer {
     /// The node's member id.
     Admitted(MemberId),
     /// The id of the newly registered node process.
@@ -137,7 +137,7 @@ pub enum Answer {
     /// The command was applied, now or earlier.
     Done,
     /// The answers to the changes of a batch, in their order.
-    Changed(Vec<Outcome>),
+    Changed(Vec<RouteChangeOutcome>),
     /// The command was refused, and changed nothing.
     Refused(CommandRefusal),
 }
@@ -171,7 +171,7 @@ pub enum CommandRefusal {
 
 /// The result of one change.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Outcome {
+pub enum RouteChangeOutcome {
     /// The change was applied, now or earlier.
     Done,
     /// The session gets the resource once this current holder has stopped.
@@ -198,7 +198,7 @@ pub enum Outcome {
 
 /// An effect of a command that nodes other than the proposer must handle.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Event {
+pub enum RoutingEvent {
     /// A session must stop and then `Unbind`, because another session wants its resource. The waiting session's node
     /// asks it to stop, and asks again if it moves to another node.
     Displaced {
@@ -221,7 +221,7 @@ pub enum Event {
         session: SessionRef,
     },
     /// A session waited for a resource and will not get it, because a newer session has asked for it.
-    Overtaken {
+    BindSuperseded {
         /// The session's account.
         account: BareJid,
         /// The resource that the session waited for.
@@ -232,7 +232,7 @@ pub enum Event {
     /// The account's home has moved. Emitted on its old node, and on nodes where the account has sessions.
     HomeMoved(BareJid),
     /// A session has moved to another node.
-    Entrusted {
+    SessionMoved {
         /// The session's account.
         account: BareJid,
         /// The moved session's resource.
@@ -247,7 +247,7 @@ pub enum Event {
     /// A node process has ended. Binds that waited for its sessions are granted.
     Down(RunId),
     /// The members or their states have changed, so homes placed by hashing may have moved.
-    Members,
+    MembersChanged,
     /// A component has connected, so its streams on other nodes must be closed.
     Attached {
         /// The component's domain.
@@ -256,7 +256,7 @@ pub enum Event {
         stream: SessionRef,
     },
     /// A room was transferred to another node.
-    Given {
+    RoomTransferred {
         /// JID of the transferred room.
         room: BareJid,
         /// The node process that now owns the room.

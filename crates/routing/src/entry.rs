@@ -9,15 +9,15 @@ use prost::{DecodeError, Message, Oneof};
 use rookery_delivery::SessionId;
 use rookery_stanza::BareJid;
 
-use crate::command::{Change, Command, OnConflict, SessionName};
-use crate::members::{MemberId, RunId, VersionRange};
+use crate::command::{OnResourceConflict, RouteChange, RoutingCommand, SessionName};
+use crate::members::{MemberId, ProtocolVersionRange, RunId};
 
 /// The version of entries that this node writes, and the newest that it reads.
 pub const VERSION: u32 = 1;
 
 /// Why an entry or answer cannot be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum EntryError {
+pub enum CommandDecodeError {
     /// The bytes are not the expected protobuf message.
     #[error("the routing command or answer is damaged: {0}")]
     Damaged(#[from] DecodeError),
@@ -30,7 +30,7 @@ pub enum EntryError {
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct EntryMessage {
+struct LogEntryMessage {
     #[prost(uint32, tag = "1")]
     version: u32,
     #[prost(oneof = "CommandMessage", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10")]
@@ -40,9 +40,9 @@ struct EntryMessage {
 #[derive(Clone, PartialEq, Oneof)]
 enum CommandMessage {
     #[prost(message, tag = "2")]
-    Admit(NodeMessage),
+    Admit(NodeCommandMessage),
     #[prost(message, tag = "3")]
-    Register(NodeMessage),
+    Register(NodeCommandMessage),
     #[prost(uint64, tag = "4")]
     Serve(u64),
     #[prost(uint64, tag = "5")]
@@ -54,13 +54,13 @@ enum CommandMessage {
     #[prost(uint32, tag = "8")]
     Finalize(u32),
     #[prost(message, tag = "9")]
-    Batch(BatchMessage),
+    Batch(ChangeBatchMessage),
     #[prost(message, tag = "10")]
-    Found(NodeMessage),
+    Found(NodeCommandMessage),
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct NodeMessage {
+struct NodeCommandMessage {
     #[prost(uint64, tag = "1")]
     member: u64,
     #[prost(fixed64, tag = "2")]
@@ -74,47 +74,47 @@ struct NodeMessage {
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct BatchMessage {
+struct ChangeBatchMessage {
     #[prost(uint32, tag = "1")]
     by: u32,
     #[prost(message, repeated, tag = "2")]
-    changes: Vec<ChangeMessage>,
+    changes: Vec<RouteChangeMessage>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct ChangeMessage {
-    #[prost(oneof = "KindMessage", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10")]
-    kind: Option<KindMessage>,
+struct RouteChangeMessage {
+    #[prost(oneof = "ChangeKindMessage", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10")]
+    kind: Option<ChangeKindMessage>,
 }
 
 #[derive(Clone, PartialEq, Oneof)]
-enum KindMessage {
+enum ChangeKindMessage {
     /// A bind that displaces another session holding the resource.
     #[prost(message, tag = "1")]
-    Bind(SessionMessage),
+    Bind(SessionChangeMessage),
     /// A bind that fails if another session holds the resource.
     #[prost(message, tag = "2")]
-    BindOrYield(SessionMessage),
+    BindOrYield(SessionChangeMessage),
     #[prost(message, tag = "3")]
-    Unbind(SessionMessage),
+    Unbind(SessionChangeMessage),
     #[prost(message, tag = "4")]
-    Presence(SessionMessage),
+    Presence(SessionChangeMessage),
     #[prost(message, tag = "5")]
-    Entrust(SessionMessage),
+    Entrust(SessionChangeMessage),
     #[prost(string, tag = "6")]
     ClaimRoom(String),
     #[prost(message, tag = "7")]
-    SetStandby(RoomMessage),
+    SetStandby(RoomChangeMessage),
     #[prost(message, tag = "8")]
-    ReleaseRoom(RoomMessage),
+    ReleaseRoom(RoomChangeMessage),
     #[prost(message, tag = "9")]
-    Attach(StreamMessage),
+    Attach(ComponentChangeMessage),
     #[prost(message, tag = "10")]
-    Detach(StreamMessage),
+    Detach(ComponentChangeMessage),
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct SessionMessage {
+struct SessionChangeMessage {
     #[prost(string, tag = "1")]
     account: String,
     #[prost(string, tag = "2")]
@@ -128,7 +128,7 @@ struct SessionMessage {
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct RoomMessage {
+struct RoomChangeMessage {
     #[prost(string, tag = "1")]
     room: String,
     #[prost(uint64, tag = "2")]
@@ -138,74 +138,74 @@ struct RoomMessage {
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct StreamMessage {
+struct ComponentChangeMessage {
     #[prost(string, tag = "1")]
     domain: String,
     #[prost(uint64, tag = "2")]
     stream: u64,
 }
 
-// === impl Command ===
+// === impl RoutingCommand ===
 
-impl Command {
+impl RoutingCommand {
     /// Encodes the command as a log entry.
     pub fn encode(&self) -> Vec<u8> {
         let command = Some(self.into());
         let version = VERSION;
-        EntryMessage { version, command }.encode_to_vec()
+        LogEntryMessage { version, command }.encode_to_vec()
     }
 
     /// Decodes the command in a Raft log entry.
     ///
     /// # Errors
     /// When the entry is damaged, or has parts that this version does not know.
-    pub fn decode(bytes: &[u8]) -> Result<Self, EntryError> {
-        let EntryMessage { version, command } = EntryMessage::decode(bytes)?;
+    pub fn decode(bytes: &[u8]) -> Result<Self, CommandDecodeError> {
+        let LogEntryMessage { version, command } = LogEntryMessage::decode(bytes)?;
         if version > VERSION {
-            return Err(EntryError::Newer(version));
+            return Err(CommandDecodeError::Newer(version));
         }
         command
-            .ok_or(EntryError::Field("unknown kind of command"))?
+            .ok_or(CommandDecodeError::Field("unknown kind of command"))?
             .try_into()
     }
 }
 
-impl From<&Command> for CommandMessage {
-    fn from(command: &Command) -> Self {
+impl From<&RoutingCommand> for CommandMessage {
+    fn from(command: &RoutingCommand) -> Self {
         match command {
-            Command::Found {
+            RoutingCommand::Found {
                 admission,
                 address,
                 versions,
-            } => Self::Found(NodeMessage::of(0, *admission, address, *versions)),
-            Command::Admit {
+            } => Self::Found(NodeCommandMessage::of(0, *admission, address, *versions)),
+            RoutingCommand::Admit {
                 admission,
                 address,
                 versions,
-            } => Self::Admit(NodeMessage::of(0, *admission, address, *versions)),
-            Command::Register {
+            } => Self::Admit(NodeCommandMessage::of(0, *admission, address, *versions)),
+            RoutingCommand::Register {
                 member,
                 nonce,
                 address,
                 versions,
-            } => Self::Register(NodeMessage::of(member.0, *nonce, address, *versions)),
-            Command::Serve(member) => Self::Serve(member.0),
-            Command::Drain(member) => Self::Drain(member.0),
-            Command::Down(run) => Self::Down(run.0),
-            Command::Remove(member) => Self::Remove(member.0),
-            Command::Finalize(version) => Self::Finalize(*version),
-            Command::Batch { by, changes } => Self::Batch(BatchMessage {
+            } => Self::Register(NodeCommandMessage::of(member.0, *nonce, address, *versions)),
+            RoutingCommand::Serve(member) => Self::Serve(member.0),
+            RoutingCommand::Drain(member) => Self::Drain(member.0),
+            RoutingCommand::Down(run) => Self::Down(run.0),
+            RoutingCommand::Remove(member) => Self::Remove(member.0),
+            RoutingCommand::Finalize(version) => Self::Finalize(*version),
+            RoutingCommand::Batch { by, changes } => Self::Batch(ChangeBatchMessage {
                 by: by.0,
-                changes: changes.iter().map(ChangeMessage::from).collect(),
+                changes: changes.iter().map(RouteChangeMessage::from).collect(),
             }),
         }
     }
 }
 
-impl TryFrom<CommandMessage> for Command {
-    type Error = EntryError;
+impl TryFrom<CommandMessage> for RoutingCommand {
+    type Error = CommandDecodeError;
 
-    fn try_from(message: CommandMessage) -> Result<Self, EntryError> {
+    fn try_from(message: CommandMessage) -> Result<Self, CommandDecodeError> {
         Ok(match message {
             CommandMessage::Found(node) => Self::Found {
                 admission: node.nonce,
@@ -228,19 +228,19 @@ impl TryFrom<CommandMessage> for Command {
             CommandMessage::Down(run) => Self::Down(RunId(run)),
             CommandMessage::Remove(member) => Self::Remove(MemberId(member)),
             CommandMessage::Finalize(version) => Self::Finalize(version),
-            CommandMessage::Batch(BatchMessage { by, changes }) => Self::Batch {
+            CommandMessage::Batch(ChangeBatchMessage { by, changes }) => Self::Batch {
                 by: RunId(by),
                 changes: changes
                     .into_iter()
-                    .map(Change::try_from)
+                    .map(RouteChange::try_from)
                     .collect::<Result<_, _>>()?,
             },
         })
     }
 }
 
-impl NodeMessage {
-    fn of(member: u64, nonce: u64, address: &Arc<str>, versions: VersionRange) -> Self {
+impl NodeCommandMessage {
+    fn of(member: u64, nonce: u64, address: &Arc<str>, versions: ProtocolVersionRange) -> Self {
         Self {
             member,
             nonce,
@@ -250,83 +250,101 @@ impl NodeMessage {
         }
     }
 
-    fn versions(&self) -> VersionRange {
+    fn versions(&self) -> ProtocolVersionRange {
         let Self { min, max, .. } = *self;
-        VersionRange { min, max }
+        ProtocolVersionRange { min, max }
     }
 }
 
 // === impl From ===
 
-impl From<&Change> for ChangeMessage {
-    fn from(change: &Change) -> Self {
+impl From<&RouteChange> for RouteChangeMessage {
+    fn from(change: &RouteChange) -> Self {
         let kind = match change {
-            Change::Bind(named, OnConflict::Displace) => KindMessage::Bind(named.into()),
-            Change::Bind(named, OnConflict::Yield) => KindMessage::BindOrYield(named.into()),
-            Change::Unbind(named) => KindMessage::Unbind(named.into()),
-            Change::Presence(named, priority) => KindMessage::Presence(SessionMessage {
-                priority: priority.map(i32::from),
-                ..named.into()
-            }),
-            Change::Entrust(named, custodian) => KindMessage::Entrust(SessionMessage {
-                custodian: custodian.0,
-                ..named.into()
-            }),
-            Change::ClaimRoom { room } => KindMessage::ClaimRoom(room.as_str().to_owned()),
-            Change::SetStandby { room, standby } => {
-                KindMessage::SetStandby(RoomMessage::of(room, 0, *standby))
+            RouteChange::Bind(named, OnResourceConflict::Displace) => {
+                ChangeKindMessage::Bind(named.into())
             }
-            Change::ReleaseRoom { room, epoch, to } => {
-                KindMessage::ReleaseRoom(RoomMessage::of(room, *epoch, *to))
+            RouteChange::Bind(named, OnResourceConflict::Yield) => {
+                ChangeKindMessage::BindOrYield(named.into())
             }
-            Change::Attach { domain, stream } => {
-                KindMessage::Attach(StreamMessage::of(domain, *stream))
+            RouteChange::Unbind(named) => ChangeKindMessage::Unbind(named.into()),
+            RouteChange::Presence(named, priority) => {
+                ChangeKindMessage::Presence(SessionChangeMessage {
+                    priority: priority.map(i32::from),
+                    ..named.into()
+                })
             }
-            Change::Detach { domain, stream } => {
-                KindMessage::Detach(StreamMessage::of(domain, *stream))
+            RouteChange::MoveSession(named, custodian) => {
+                ChangeKindMessage::Entrust(SessionChangeMessage {
+                    custodian: custodian.0,
+                    ..named.into()
+                })
+            }
+            RouteChange::ClaimRoom { room } => {
+                ChangeKindMessage::ClaimRoom(room.as_str().to_owned())
+            }
+            RouteChange::SetStandby { room, standby } => {
+                ChangeKindMessage::SetStandby(RoomChangeMessage::of(room, 0, *standby))
+            }
+            RouteChange::ReleaseRoom { room, epoch, to } => {
+                ChangeKindMessage::ReleaseRoom(RoomChangeMessage::of(room, *epoch, *to))
+            }
+            RouteChange::Attach { domain, stream } => {
+                ChangeKindMessage::Attach(ComponentChangeMessage::of(domain, *stream))
+            }
+            RouteChange::Detach { domain, stream } => {
+                ChangeKindMessage::Detach(ComponentChangeMessage::of(domain, *stream))
             }
         };
         Self { kind: Some(kind) }
     }
 }
 
-impl TryFrom<ChangeMessage> for Change {
-    type Error = EntryError;
+impl TryFrom<RouteChangeMessage> for RouteChange {
+    type Error = CommandDecodeError;
 
-    fn try_from(message: ChangeMessage) -> Result<Self, EntryError> {
+    fn try_from(message: RouteChangeMessage) -> Result<Self, CommandDecodeError> {
         let kind = message
             .kind
-            .ok_or(EntryError::Field("unknown kind of change"))?;
+            .ok_or(CommandDecodeError::Field("unknown kind of change"))?;
         Ok(match kind {
-            KindMessage::Bind(named) => Self::Bind(named.try_into()?, OnConflict::Displace),
-            KindMessage::BindOrYield(named) => Self::Bind(named.try_into()?, OnConflict::Yield),
-            KindMessage::Unbind(named) => Self::Unbind(named.try_into()?),
-            KindMessage::Presence(message) => {
+            ChangeKindMessage::Bind(named) => {
+                Self::Bind(named.try_into()?, OnResourceConflict::Displace)
+            }
+            ChangeKindMessage::BindOrYield(named) => {
+                Self::Bind(named.try_into()?, OnResourceConflict::Yield)
+            }
+            ChangeKindMessage::Unbind(named) => Self::Unbind(named.try_into()?),
+            ChangeKindMessage::Presence(message) => {
                 let priority = message.priority.map(i8::try_from).transpose();
-                let priority = priority.map_err(|_| EntryError::Field("priority"))?;
+                let priority = priority.map_err(|_| CommandDecodeError::Field("priority"))?;
                 Self::Presence(message.try_into()?, priority)
             }
-            KindMessage::Entrust(message) => {
+            ChangeKindMessage::Entrust(message) => {
                 let custodian = RunId(message.custodian);
-                Self::Entrust(message.try_into()?, custodian)
+                Self::MoveSession(message.try_into()?, custodian)
             }
-            KindMessage::ClaimRoom(room) => Self::ClaimRoom {
+            ChangeKindMessage::ClaimRoom(room) => Self::ClaimRoom {
                 room: address(&room)?,
             },
-            KindMessage::SetStandby(RoomMessage { room, run, .. }) => Self::SetStandby {
-                room: address(&room)?,
-                standby: run.map(RunId),
-            },
-            KindMessage::ReleaseRoom(RoomMessage { room, epoch, run }) => Self::ReleaseRoom {
-                room: address(&room)?,
-                epoch,
-                to: run.map(RunId),
-            },
-            KindMessage::Attach(StreamMessage { domain, stream }) => Self::Attach {
+            ChangeKindMessage::SetStandby(RoomChangeMessage { room, run, .. }) => {
+                Self::SetStandby {
+                    room: address(&room)?,
+                    standby: run.map(RunId),
+                }
+            }
+            ChangeKindMessage::ReleaseRoom(RoomChangeMessage { room, epoch, run }) => {
+                Self::ReleaseRoom {
+                    room: address(&room)?,
+                    epoch,
+                    to: run.map(RunId),
+                }
+            }
+            ChangeKindMessage::Attach(ComponentChangeMessage { domain, stream }) => Self::Attach {
                 domain: domain.into(),
                 stream: SessionId(stream),
             },
-            KindMessage::Detach(StreamMessage { domain, stream }) => Self::Detach {
+            ChangeKindMessage::Detach(ComponentChangeMessage { domain, stream }) => Self::Detach {
                 domain: domain.into(),
                 stream: SessionId(stream),
             },
@@ -334,7 +352,7 @@ impl TryFrom<ChangeMessage> for Change {
     }
 }
 
-impl From<&SessionName> for SessionMessage {
+impl From<&SessionName> for SessionChangeMessage {
     fn from(named: &SessionName) -> Self {
         Self {
             account: named.account.as_str().to_owned(),
@@ -346,10 +364,10 @@ impl From<&SessionName> for SessionMessage {
     }
 }
 
-impl TryFrom<SessionMessage> for SessionName {
-    type Error = EntryError;
+impl TryFrom<SessionChangeMessage> for SessionName {
+    type Error = CommandDecodeError;
 
-    fn try_from(message: SessionMessage) -> Result<Self, EntryError> {
+    fn try_from(message: SessionChangeMessage) -> Result<Self, CommandDecodeError> {
         Ok(Self {
             account: address(&message.account)?,
             resource: message.resource.into(),
@@ -358,7 +376,7 @@ impl TryFrom<SessionMessage> for SessionName {
     }
 }
 
-impl RoomMessage {
+impl RoomChangeMessage {
     fn of(room: &BareJid, epoch: u64, run: Option<RunId>) -> Self {
         Self {
             room: room.as_str().to_owned(),
@@ -368,7 +386,7 @@ impl RoomMessage {
     }
 }
 
-impl StreamMessage {
+impl ComponentChangeMessage {
     fn of(domain: &str, stream: SessionId) -> Self {
         Self {
             domain: domain.to_owned(),
@@ -379,9 +397,9 @@ impl StreamMessage {
 
 /// Decodes a bare JID without normalising it again. The proposer has done that, and nodes with different Unicode
 /// tables must all get the same JID.
-fn address(text: &str) -> Result<BareJid, EntryError> {
+fn address(text: &str) -> Result<BareJid, CommandDecodeError> {
     if text.is_empty() || text.len() > 2047 {
-        return Err(EntryError::Field("address"));
+        return Err(CommandDecodeError::Field("address"));
     }
     Ok(BareJid::from_prepared(text))
 }

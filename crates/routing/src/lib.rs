@@ -1,6 +1,6 @@
 //! The routing table: a pure state machine that locates the sessions, rooms and components of a cluster.
 //!
-//! Every node holds the whole table and reads it locally. A replicated log of [`Command`]s changes all copies alike.
+//! Every node holds the whole table and reads it locally. A replicated log of [`RoutingCommand`]s changes all copies alike.
 //! The table holds only state that can be rebuilt from the nodes and the store:
 //!
 //! * [`members`]: the nodes, with their live processes (*runs*), supported versions and states;
@@ -9,8 +9,8 @@
 //! * [`claims`]: room → owner, standby and fencing epoch; and the streams of components;
 //! * [`rendezvous`]: placement of homes that no session pins to a node.
 //!
-//! Only [`Table::apply`] changes it, and deterministically. Each route names its run, so ending a run invalidates all
-//! its routes in one step; [`Table::sweep`] frees the memory later, independently on each node. A late `Unbind` names
+//! Only [`ClusterRoutingTable::apply`] changes it, and deterministically. Each route names its run, so ending a run invalidates all
+//! its routes in one step; [`ClusterRoutingTable::sweep`] frees the memory later, independently on each node. A late `Unbind` names
 //! its session and run, and so matches nothing.
 //!
 //! [`entry`] and [`snapshot`] define the versioned protobuf formats of commands and tables, on the wire and on disk.
@@ -29,13 +29,16 @@ pub mod sessions;
 pub mod snapshot;
 mod table;
 
-pub use claims::{Components, Room};
+pub use claims::{ComponentRoutes, RoomOwnership};
 pub use command::{
-    Answer, Change, Command, CommandRefusal, Event, OnConflict, Outcome, SessionName,
+    CommandAnswer, CommandRefusal, OnResourceConflict, RouteChange, RouteChangeOutcome,
+    RoutingCommand, RoutingEvent, SessionName,
 };
-pub use members::{Member, MemberId, MemberState, Members, RunId, VersionRange};
-pub use sessions::{Route, SessionRef, SweptSession};
-pub use table::Table;
+pub use members::{
+    ClusterMember, ClusterMembers, MemberId, MemberState, ProtocolVersionRange, RunId,
+};
+pub use sessions::{SessionRef, SessionRoute, SweptSession};
+pub use table::ClusterRoutingTable;
 
 #[cfg(test)]
 mod tests;

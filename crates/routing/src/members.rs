@@ -15,7 +15,7 @@ pub struct RunId(pub u32);
 
 /// The wire, log and snapshot versions that a node supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct VersionRange {
+pub struct ProtocolVersionRange {
     /// The oldest supported version.
     pub min: u32,
     /// The newest supported version.
@@ -35,22 +35,22 @@ pub enum MemberState {
 
 /// A node's entry in the routing table.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Member {
+pub struct ClusterMember {
     /// The random number of the node's admission request, which identifies retries.
     pub admission: u64,
     /// The node's advertised address, as `host:port`.
     pub address: Arc<str>,
     /// The protocol versions that the node supports.
-    pub versions: VersionRange,
+    pub versions: ProtocolVersionRange,
     /// Whether the node is joining, serving or draining.
-    pub standing: MemberState,
+    pub state: MemberState,
     /// The node's registered process; `None` while the node is down.
-    pub run: Option<Run>,
+    pub run: Option<LiveNodeRun>,
 }
 
 /// The registration of a node's running process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Run {
+pub struct LiveNodeRun {
     /// The cluster-wide id of the process.
     pub run_id: RunId,
     /// The random number of the process's registration request, which identifies retries.
@@ -59,26 +59,26 @@ pub struct Run {
 
 /// All nodes of the cluster, and the protocol version that they use.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Members {
-    pub(crate) all: BTreeMap<MemberId, Member>,
+pub struct ClusterMembers {
+    pub(crate) all: BTreeMap<MemberId, ClusterMember>,
     /// The member that each live node process belongs to.
     pub(crate) runs: BTreeMap<RunId, MemberId>,
     /// The id of the most recently registered node process.
-    pub(crate) last: u32,
+    pub(crate) last_run_id: u32,
     /// The cluster's active version; 0 before the first node registered.
     pub(crate) version: u32,
 }
 
-// === impl Members ===
+// === impl ClusterMembers ===
 
-impl Members {
+impl ClusterMembers {
     /// Looks up a node by member id; `None` if it does not belong to the cluster.
-    pub fn get(&self, id: MemberId) -> Option<&Member> {
+    pub fn get(&self, id: MemberId) -> Option<&ClusterMember> {
         self.all.get(&id)
     }
 
     /// All nodes, the oldest first.
-    pub fn iter(&self) -> impl Iterator<Item = (MemberId, &Member)> {
+    pub fn iter(&self) -> impl Iterator<Item = (MemberId, &ClusterMember)> {
         self.all.iter().map(|(id, member)| (*id, member))
     }
 
@@ -103,14 +103,14 @@ impl Members {
     }
 
     /// Whether a node process has ended. False for an unknown id, which may be newer than this copy of the table.
-    pub fn is_over(&self, run: RunId) -> bool {
-        run.0 <= self.last && !self.is_alive(run)
+    pub fn has_ended(&self, run: RunId) -> bool {
+        run.0 <= self.last_run_id && !self.is_alive(run)
     }
 
     /// Whether a node process is alive and is not draining.
-    pub fn takes_sessions(&self, run: RunId) -> bool {
+    pub fn accepts_sessions(&self, run: RunId) -> bool {
         let member = self.owner(run).and_then(|id| self.get(id));
-        member.is_some_and(|member| member.standing != MemberState::Draining)
+        member.is_some_and(|member| member.state != MemberState::Draining)
     }
 
     /// The id of a node's live process, if it has one.
@@ -121,7 +121,7 @@ impl Members {
     /// The nodes that are alive and serving.
     pub fn serving(&self) -> impl Iterator<Item = MemberId> {
         let serves =
-            |member: &Member| member.run.is_some() && member.standing == MemberState::Serving;
+            |member: &ClusterMember| member.run.is_some() && member.state == MemberState::Serving;
         self.iter()
             .filter(move |(_, member)| serves(member))
             .map(|(id, _)| id)
@@ -154,9 +154,9 @@ impl Members {
     }
 }
 
-// === impl VersionRange ===
+// === impl ProtocolVersionRange ===
 
-impl VersionRange {
+impl ProtocolVersionRange {
     /// Whether `version` is in the supported range.
     pub fn contains(self, version: u32) -> bool {
         (self.min..=self.max).contains(&version)

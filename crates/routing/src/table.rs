@@ -7,21 +7,21 @@ use std::sync::{Arc, OnceLock};
 use parking_lot::{Mutex, RwLock};
 use rookery_stanza::BareJid;
 
-use crate::batch::BatchApplier;
-use crate::claims::{Components, Room, Rooms};
-use crate::command::{Answer, Change, Command, CommandRefusal, Event};
-use crate::members::{MemberId, Members, RunId};
+use crate::batch::RouteBatchApplier;
+use crate::claims::{ComponentRoutes, RoomOwnership, RoomOwnershipTable};
+use crate::command::{CommandAnswer, CommandRefusal, RouteChange, RoutingCommand, RoutingEvent};
+use crate::members::{ClusterMembers, MemberId, RunId};
 use crate::membership;
 use crate::rendezvous;
-use crate::sessions::{Route, SHARDS, SessionRef, SessionTable, SweptSession};
+use crate::sessions::{SHARDS, SessionRef, SessionRoute, SessionTable, SweptSession};
 
 /// The routing table. One thread changes it; any thread may read it concurrently, and sees each change atomically.
 #[derive(Debug)]
-pub struct Table {
+pub struct ClusterRoutingTable {
     pub(crate) sessions: RwLock<Arc<SessionTable>>,
-    pub(crate) rooms: RwLock<Arc<Rooms>>,
-    pub(crate) members: RwLock<Arc<Members>>,
-    pub(crate) components: RwLock<Arc<Components>>,
+    pub(crate) rooms: RwLock<Arc<RoomOwnershipTable>>,
+    pub(crate) members: RwLock<Arc<ClusterMembers>>,
+    pub(crate) components: RwLock<Arc<ComponentRoutes>>,
     /// Index of the last applied Raft log entry.
     pub(crate) applied: AtomicU64,
     /// Held while the table is changed.
@@ -30,20 +30,20 @@ pub struct Table {
     own: OnceLock<MemberId>,
 }
 
-impl Default for Table {
+impl Default for ClusterRoutingTable {
     fn default() -> Self {
         Self::new()
     }
 }
 
-// === impl Table: reading ===
+// === impl ClusterRoutingTable: reading ===
 
-impl Table {
+impl ClusterRoutingTable {
     /// Creates an empty routing table.
     pub fn new() -> Self {
         Self {
             sessions: RwLock::new(Arc::new(SessionTable::new())),
-            rooms: RwLock::new(Arc::new(Rooms::new())),
+            rooms: RwLock::new(Arc::new(RoomOwnershipTable::new())),
             members: RwLock::default(),
             components: RwLock::default(),
             applied: AtomicU64::new(0),
@@ -58,14 +58,14 @@ impl Table {
     }
 
     /// The cluster's current members.
-    pub fn members(&self) -> Arc<Members> {
+    pub fn members(&self) -> Arc<ClusterMembers> {
         Arc::clone(&self.members.read())
     }
 
     /// An account's sessions in bind order. A session that waits for a resource comes after the one that holds it.
-    pub fn routes(&self, account: &BareJid) -> Vec<Route> {
+    pub fn routes(&self, account: &BareJid) -> Vec<SessionRoute> {
         let members = self.members();
-        let is_alive = |route: &Route| members.is_alive(route.acting());
+        let is_alive = |route: &SessionRoute| members.is_alive(route.hosting_run());
         let read = self.sessions.read();
         read.read(account, |routes| routes.filter(is_alive).collect())
             .unwrap_or_default()
@@ -81,12 +81,12 @@ impl Table {
     pub fn home(&self, account: &BareJid) -> Option<MemberId> {
         match self.first(account, |_| true) {
             Some((_, acting)) => self.members.read().owner(acting),
-            None => self.seat(account),
+            None => self.hashed_home(account),
         }
     }
 
     /// The serving node that an account's JID hashes to. This is its home while it has no session.
-    pub fn seat(&self, account: &BareJid) -> Option<MemberId> {
+    pub fn hashed_home(&self, account: &BareJid) -> Option<MemberId> {
         rendezvous::place(account.as_str(), self.members.read().hosting())
     }
 
@@ -99,13 +99,13 @@ impl Table {
     }
 
     /// Sets the member that holds this copy, so that events are filtered for it.
-    pub fn belong_to(&self, member: MemberId) {
+    pub fn set_own_member(&self, member: MemberId) {
         // A node never changes its id, so a second call passes the same one.
         self.own.get_or_init(|| member);
     }
 
     /// The ownership record of a room.
-    pub fn room(&self, room: &BareJid) -> Option<Room> {
+    pub fn room(&self, room: &BareJid) -> Option<RoomOwnership> {
         let members = self.members();
         self.rooms.read().get(room, &members)
     }
@@ -150,25 +150,25 @@ impl Table {
         read.read(account, |mut routes| {
             std::iter::from_fn(|| routes.next_route())
                 .filter(|(resource, _)| wanted(resource))
-                .map(|(_, route)| (route.place, route.acting()))
+                .map(|(_, route)| (route.session_ref, route.hosting_run()))
                 .find(|(_, acting)| members.is_alive(*acting))
         })?
     }
 }
 
-// === impl Table: changing ===
+// === impl ClusterRoutingTable: changing ===
 
-impl Table {
+impl ClusterRoutingTable {
     /// Whether an account's home has moved in a way that affects this node. `before` is the node process that hosted
     /// the account's oldest session before the change.
-    pub(crate) fn is_concerned(
+    pub(crate) fn home_move_affects_this_node(
         &self,
         account: &BareJid,
         before: Option<RunId>,
-        routes: &[Route],
-        members: &Members,
+        routes: &[SessionRoute],
+        members: &ClusterMembers,
     ) -> bool {
-        let after = routes.first().map(Route::acting);
+        let after = routes.first().map(SessionRoute::hosting_run);
         let Some(own) = self.own.get().filter(|_| before != after) else {
             return false;
         };
@@ -177,21 +177,26 @@ impl Table {
             None => rendezvous::place(account.as_str(), members.hosting()),
         };
         let (from, to) = (home(before), home(after));
-        let is_here = |route: &Route| members.owner(route.acting()) == Some(*own);
+        let is_here = |route: &SessionRoute| members.owner(route.hosting_run()) == Some(*own);
         // An account that had no sessions has none to notify.
         let has_sessions = || before.is_some() && routes.iter().any(is_here);
         from != to && (from == Some(*own) || has_sessions())
     }
 
     /// Applies the log entry at `index`, and appends the resulting events to `events`.
-    pub fn apply(&self, index: u64, command: Command, events: &mut Vec<Event>) -> Answer {
+    pub fn apply(
+        &self,
+        index: u64,
+        command: RoutingCommand,
+        events: &mut Vec<RoutingEvent>,
+    ) -> CommandAnswer {
         let _writing = self.writing.lock();
         let mut members = self.members();
         let answer = match command {
-            Command::Batch { by, changes } => self.batch(index, by, changes, events),
+            RoutingCommand::Batch { by, changes } => self.batch(index, by, changes, events),
             other => {
                 let known = Arc::make_mut(&mut members);
-                let answer = membership::carry_out(known, index, other, events);
+                let answer = membership::apply(known, index, other, events);
                 *self.members.write() = members;
                 answer
             }
@@ -209,7 +214,7 @@ impl Table {
     }
 
     /// Removes and returns the rooms whose owning node process has ended.
-    pub fn sweep_rooms(&self) -> Vec<(BareJid, Room)> {
+    pub fn sweep_rooms(&self) -> Vec<(BareJid, RoomOwnership)> {
         let _writing = self.writing.lock();
         let members = self.members();
         self.rooms.read().sweep(&members)
@@ -219,15 +224,15 @@ impl Table {
         &self,
         index: u64,
         by: RunId,
-        changes: Vec<Change>,
-        events: &mut Vec<Event>,
-    ) -> Answer {
+        changes: Vec<RouteChange>,
+        events: &mut Vec<RoutingEvent>,
+    ) -> CommandAnswer {
         let members = self.members();
         if !members.is_alive(by) {
-            return Answer::Refused(CommandRefusal::NoRun);
+            return CommandAnswer::Refused(CommandRefusal::NoRun);
         }
-        let mut applying = BatchApplier::new(self, &members, (index, by), events);
+        let mut applying = RouteBatchApplier::new(self, &members, (index, by), events);
         let changed = changes.into_iter().map(|change| applying.change(change));
-        Answer::Changed(changed.collect())
+        CommandAnswer::Changed(changed.collect())
     }
 }

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use rookery_lifecycle::{AddressLimiter, Clock, Network, Settings};
+use rookery_lifecycle::{ClientNetwork, Clock, IpRateLimiter, ReloadableSettings};
 use tokio::sync::Notify;
 
-use crate::config::Federation;
-use crate::metrics::{Attempt, Direction, Metrics};
-use crate::pair::Pair;
+use crate::config::FederationConfig;
+use crate::metrics::{S2sAttemptOutcome, S2sDirection, S2sMetrics};
+use crate::pair::DomainPair;
 
 /// Maximum number of networks that the connection rate limiter tracks.
 const MAX_TRACKED_NETWORKS: usize = 4096;
@@ -23,25 +23,25 @@ const MAX_VERIFICATIONS_PER_NETWORK: usize = 16;
 
 /// Counts inbound connections against the configured limits.
 #[derive(Debug)]
-pub(crate) struct Admission {
-    settings: Settings<Federation>,
+pub(crate) struct InboundConnectionLimiter {
+    settings: ReloadableSettings<FederationConfig>,
     clock: Clock,
-    metrics: Metrics,
-    opened: Mutex<AddressLimiter>,
+    metrics: S2sMetrics,
+    rate_limiter: Mutex<IpRateLimiter>,
     inbound_connections: Mutex<InboundConnections>,
 }
 
 #[derive(Debug, Default)]
 struct InboundConnections {
-    last: u64,
+    last_id: u64,
     all: BTreeMap<u64, InboundConnection>,
-    networks: HashMap<Network, NetworkUsage>,
-    verifying: usize,
+    networks: HashMap<ClientNetwork, NetworkConnectionCounts>,
+    verification_count: usize,
 }
 
 /// Open connections and running verifications of one network.
 #[derive(Clone, Copy, Debug, Default)]
-struct NetworkUsage {
+struct NetworkConnectionCounts {
     connections: usize,
     verifications: usize,
 }
@@ -51,57 +51,67 @@ struct NetworkUsage {
 pub(crate) struct InboundConnection {
     pub(crate) peer: SocketAddr,
     /// Domain pairs authenticated on this connection.
-    pub(crate) pairs: Vec<Pair>,
+    pub(crate) pairs: Vec<DomainPair>,
     /// Asks the connection to close gracefully.
-    pub(crate) leave: Arc<Notify>,
+    pub(crate) close_signal: Arc<Notify>,
 }
 
 /// Counts one inbound connection against the connection limits until it is dropped.
 #[derive(Debug)]
 pub(crate) struct ConnectionSlot {
-    admission: Arc<Admission>,
+    admission: Arc<InboundConnectionLimiter>,
     id: u64,
     peer: SocketAddr,
 }
 
 /// Counts one running dialback verification against the limits until it is dropped.
 #[derive(Debug)]
-pub(crate) struct VerificationSlot(Arc<Admission>, Network);
+pub(crate) struct VerificationSlot(Arc<InboundConnectionLimiter>, ClientNetwork);
 
-// === impl Admission ===
+// === impl InboundConnectionLimiter ===
 
-impl Admission {
-    pub(crate) fn new(settings: Settings<Federation>, clock: Clock, metrics: Metrics) -> Self {
+impl InboundConnectionLimiter {
+    pub(crate) fn new(
+        settings: ReloadableSettings<FederationConfig>,
+        clock: Clock,
+        metrics: S2sMetrics,
+    ) -> Self {
         Self {
             settings,
             clock,
             metrics,
-            opened: Mutex::new(AddressLimiter::new(1, MINUTE, MAX_TRACKED_NETWORKS)),
+            rate_limiter: Mutex::new(IpRateLimiter::new(1, MINUTE, MAX_TRACKED_NETWORKS)),
             inbound_connections: Mutex::default(),
         }
     }
 
     pub(crate) fn admit(self: &Arc<Self>, peer: SocketAddr) -> Option<ConnectionSlot> {
-        let place = self.place(peer);
+        let place = self.reserve_slot(peer);
         let metrics = &self.metrics;
         if place.is_some() {
-            metrics.connections.of(Direction::In).add(1);
+            metrics.connections.of(S2sDirection::In).add(1);
         } else {
             metrics
                 .attempts
-                .of(Direction::In, Attempt::Limit)
+                .of(S2sDirection::In, S2sAttemptOutcome::Limit)
                 .increment();
         }
         place
     }
 
-    fn place(self: &Arc<Self>, peer: SocketAddr) -> Option<ConnectionSlot> {
+    fn reserve_slot(self: &Arc<Self>, peer: SocketAddr) -> Option<ConnectionSlot> {
         let (limits, now) = (self.settings.get(), self.clock.now());
         let rate = limits.connections_per_address_and_minute;
-        if rate > 0 && !self.opened.lock().bear(rate, MINUTE).admit(peer.ip(), now) {
+        if rate > 0
+            && !self
+                .rate_limiter
+                .lock()
+                .set_limit(rate, MINUTE)
+                .admit(peer.ip(), now)
+        {
             return None;
         }
-        let network = Network::of(peer.ip());
+        let network = ClientNetwork::of(peer.ip());
         let mut inbound_connections = self.inbound_connections.lock();
         let of_one = inbound_connections
             .networks
@@ -113,15 +123,15 @@ impl Admission {
         {
             return None;
         }
-        inbound_connections.last += 1;
-        let id = inbound_connections.last;
+        inbound_connections.last_id += 1;
+        let id = inbound_connections.last_id;
         let visitor = InboundConnection {
             peer,
             pairs: Vec::new(),
-            leave: Arc::default(),
+            close_signal: Arc::default(),
         };
         inbound_connections.all.insert(id, visitor);
-        inbound_connections.change(network, |count| count.connections += 1);
+        inbound_connections.update_usage(network, |count| count.connections += 1);
         Some(ConnectionSlot {
             admission: Arc::clone(self),
             id,
@@ -130,16 +140,19 @@ impl Admission {
     }
 
     /// Reserves a slot to verify a dialback key from this address. `None` if a limit is reached.
-    pub(crate) fn verification(self: &Arc<Self>, address: IpAddr) -> Option<VerificationSlot> {
-        let network = Network::of(address);
+    pub(crate) fn reserve_verification(
+        self: &Arc<Self>,
+        address: IpAddr,
+    ) -> Option<VerificationSlot> {
+        let network = ClientNetwork::of(address);
         let mut inbound_connections = self.inbound_connections.lock();
         let of_one = inbound_connections.networks.get(&network);
         let is_full = of_one.is_some_and(|it| it.verifications >= MAX_VERIFICATIONS_PER_NETWORK);
-        if is_full || inbound_connections.verifying >= MAX_VERIFICATIONS {
+        if is_full || inbound_connections.verification_count >= MAX_VERIFICATIONS {
             return None;
         }
-        inbound_connections.verifying += 1;
-        inbound_connections.change(network, |count| count.verifications += 1);
+        inbound_connections.verification_count += 1;
+        inbound_connections.update_usage(network, |count| count.verifications += 1);
         Some(VerificationSlot(Arc::clone(self), network))
     }
 
@@ -157,7 +170,11 @@ impl Admission {
 // === impl InboundConnections ===
 
 impl InboundConnections {
-    fn change(&mut self, network: Network, change: impl FnOnce(&mut NetworkUsage)) {
+    fn update_usage(
+        &mut self,
+        network: ClientNetwork,
+        change: impl FnOnce(&mut NetworkConnectionCounts),
+    ) {
         let count = self.networks.entry(network).or_default();
         change(count);
         if count.connections == 0 && count.verifications == 0 {
@@ -175,7 +192,7 @@ impl ConnectionSlot {
     }
 
     /// Records that the peer has authenticated `pair`.
-    pub(crate) fn proved(&self, pair: Pair) {
+    pub(crate) fn record_authenticated(&self, pair: DomainPair) {
         if let Some(visitor) = self
             .admission
             .inbound_connections
@@ -188,10 +205,12 @@ impl ConnectionSlot {
     }
 
     /// The signal that asks this connection to close.
-    pub(crate) fn leave(&self) -> Arc<Notify> {
+    pub(crate) fn close_signal(&self) -> Arc<Notify> {
         let inbound_connections = self.admission.inbound_connections.lock();
         let visitor = inbound_connections.all.get(&self.id);
-        visitor.map(|it| Arc::clone(&it.leave)).unwrap_or_default()
+        visitor
+            .map(|it| Arc::clone(&it.close_signal))
+            .unwrap_or_default()
     }
 }
 
@@ -199,35 +218,41 @@ impl Drop for ConnectionSlot {
     fn drop(&mut self) {
         let mut inbound_connections = self.admission.inbound_connections.lock();
         inbound_connections.all.remove(&self.id);
-        inbound_connections.change(Network::of(self.peer.ip()), |count| count.connections -= 1);
+        inbound_connections.update_usage(ClientNetwork::of(self.peer.ip()), |count| {
+            count.connections -= 1;
+        });
         let connections = &self.admission.metrics.connections;
-        connections.of(Direction::In).add(-1);
+        connections.of(S2sDirection::In).add(-1);
     }
 }
 
 impl Drop for VerificationSlot {
     fn drop(&mut self) {
         let mut inbound_connections = self.0.inbound_connections.lock();
-        inbound_connections.verifying -= 1;
-        inbound_connections.change(self.1, |count| count.verifications -= 1);
+        inbound_connections.verification_count -= 1;
+        inbound_connections.update_usage(self.1, |count| count.verifications -= 1);
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use rookery_telemetry::Registry;
+    use rookery_telemetry::MetricRegistry;
 
     use super::*;
 
-    fn admission(change: impl FnOnce(&mut Federation)) -> Arc<Admission> {
-        let mut config = Federation::default();
+    fn admission(change: impl FnOnce(&mut FederationConfig)) -> Arc<InboundConnectionLimiter> {
+        let mut config = FederationConfig::default();
         change(&mut config);
-        let metrics = Metrics::register(&Registry::new());
-        let admission = Admission::new(Settings::new(config), Clock::system(), metrics);
+        let metrics = S2sMetrics::register(&MetricRegistry::new());
+        let admission = InboundConnectionLimiter::new(
+            ReloadableSettings::new(config),
+            Clock::system(),
+            metrics,
+        );
         Arc::new(admission)
     }
 
-    fn admit(admission: &Arc<Admission>, address: &str) -> Option<ConnectionSlot> {
+    fn admit(admission: &Arc<InboundConnectionLimiter>, address: &str) -> Option<ConnectionSlot> {
         admission.admit(SocketAddr::new(address.parse().unwrap(), 1))
     }
 
@@ -254,7 +279,7 @@ mod tests {
     #[test]
     fn dialback_verifications_are_limited_per_network() {
         let admission = admission(|_| {});
-        let verify = |address: &str| admission.verification(address.parse().unwrap());
+        let verify = |address: &str| admission.reserve_verification(address.parse().unwrap());
         let taken: Vec<_> = (0..100).map_while(|_| verify("192.0.2.1")).collect();
         assert_eq!(taken.len(), MAX_VERIFICATIONS_PER_NETWORK);
         assert!(verify("192.0.2.2").is_some());

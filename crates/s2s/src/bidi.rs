@@ -5,8 +5,8 @@ use std::collections::HashMap;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc};
 
-use crate::outbound::SendOrder;
-use crate::pair::Pair;
+use crate::outbound::SendQueueRequest;
+use crate::pair::DomainPair;
 
 pub(crate) const FEATURE: &str = "urn:xmpp:features:bidi";
 pub(crate) const NAMESPACE: &str = "urn:xmpp:bidi";
@@ -26,9 +26,9 @@ pub(crate) struct BidiStream {
     /// The stream's id for resumption.
     pub(crate) id: Option<String>,
     /// The local domains that the stream may send for.
-    pub(crate) locals: Vec<String>,
+    pub(crate) local_domains: Vec<String>,
     /// Channel that asks the connection's task to send the stanzas of an outbound queue.
-    pub(crate) orders: mpsc::Sender<SendOrder>,
+    pub(crate) send_requests: mpsc::Sender<SendQueueRequest>,
 }
 
 // === impl BidiStreams ===
@@ -36,7 +36,7 @@ pub(crate) struct BidiStream {
 impl BidiStreams {
     /// Registers a free stream from `remote`.
     pub(crate) fn add(&self, remote: &str, carrier: BidiStream) {
-        self.remove(remote, &carrier.orders);
+        self.remove(remote, &carrier.send_requests);
         let mut free = self.free.lock();
         free.entry(remote.to_owned()).or_default().push(carrier);
         drop(free);
@@ -44,10 +44,12 @@ impl BidiStreams {
     }
 
     /// Unregisters a stream that is now in use or has ended.
-    pub(crate) fn remove(&self, remote: &str, orders: &mpsc::Sender<SendOrder>) {
+    pub(crate) fn remove(&self, remote: &str, orders: &mpsc::Sender<SendQueueRequest>) {
         let mut free = self.free.lock();
         if let Some(carriers) = free.get_mut(remote) {
-            let is_it = |it: &BidiStream| it.orders.same_channel(orders) || it.orders.is_closed();
+            let is_it = |it: &BidiStream| {
+                it.send_requests.same_channel(orders) || it.send_requests.is_closed()
+            };
             carriers.retain(|carrier| !is_it(carrier));
             if carriers.is_empty() {
                 free.remove(remote);
@@ -57,13 +59,15 @@ impl BidiStreams {
 
     /// Passes a send request to a free stream that is authenticated for `pair`, or returns the request if there is
     /// none. With `id`, only the stream with that resumption id qualifies.
-    pub(crate) fn carry(
+    pub(crate) fn assign(
         &self,
-        pair: &Pair,
+        pair: &DomainPair,
         id: Option<&str>,
-        mut order: SendOrder,
-    ) -> Result<(), SendOrder> {
-        let fits = |carrier: &BidiStream| carrier.locals.contains(&pair.local) && carrier.is(id);
+        mut order: SendQueueRequest,
+    ) -> Result<(), SendQueueRequest> {
+        let fits = |carrier: &BidiStream| {
+            carrier.local_domains.contains(&pair.local) && carrier.matches_id(id)
+        };
         loop {
             let mut free = self.free.lock();
             let carriers = free.get_mut(&pair.remote);
@@ -74,7 +78,7 @@ impl BidiStreams {
                 return Err(order);
             };
             drop(free);
-            match carrier.orders.try_send(order) {
+            match carrier.send_requests.try_send(order) {
                 Ok(()) => return Ok(()),
                 Err(refused) => order = refused.into_inner(),
             }
@@ -86,7 +90,7 @@ impl BidiStreams {
         let mut counts = id.is_some();
         loop {
             let added = self.added.notified();
-            let is_free = |all: &Vec<BidiStream>| all.iter().any(|carrier| carrier.is(id));
+            let is_free = |all: &Vec<BidiStream>| all.iter().any(|carrier| carrier.matches_id(id));
             if counts && self.free.lock().get(remote).is_some_and(is_free) {
                 return;
             }
@@ -99,7 +103,7 @@ impl BidiStreams {
 // === impl BidiStream ===
 
 impl BidiStream {
-    fn is(&self, id: Option<&str>) -> bool {
+    fn matches_id(&self, id: Option<&str>) -> bool {
         id.is_none() || self.id.as_deref() == id
     }
 }

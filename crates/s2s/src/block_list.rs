@@ -6,16 +6,16 @@ use std::path::{Path, PathBuf};
 
 use data_encoding::HEXLOWER;
 use parking_lot::Mutex;
-use rookery_lifecycle::{Clock, Settings};
+use rookery_lifecycle::{Clock, ReloadableSettings};
 use rookery_stanza::{BareJid, Jid};
-use rookery_telemetry::{FileKind, Reloads};
+use rookery_telemetry::{ReloadMetrics, ReloadedFileKind};
 use sha2::{Digest, Sha256};
 
 /// Blocked JIDs and domains (including their subdomains), each in plain text or as its SHA-256.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct BlockList {
-    named: HashSet<String>,
-    hashed: HashSet<[u8; 32]>,
+    plain_entries: HashSet<String>,
+    hashed_entries: HashSet<[u8; 32]>,
 }
 
 /// An unusable block list file.
@@ -33,29 +33,29 @@ pub enum BlockListError {
 #[derive(Debug)]
 pub(crate) struct BlockListFiles {
     paths: Vec<PathBuf>,
-    holds: Settings<BlockList>,
+    current_list: ReloadableSettings<BlockList>,
     /// Hash of the files' contents at the last check.
-    seen: Mutex<u64>,
-    files: Reloads,
+    contents_hash: Mutex<u64>,
+    files: ReloadMetrics,
     clock: Clock,
 }
 
 // === impl BlockListFiles ===
 
 impl BlockListFiles {
-    pub(crate) fn new(paths: &[PathBuf], files: Reloads, clock: Clock) -> Self {
+    pub(crate) fn new(paths: &[PathBuf], files: ReloadMetrics, clock: Clock) -> Self {
         Self {
             paths: paths.to_owned(),
-            holds: Settings::new(BlockList::default()),
-            seen: Mutex::default(),
+            current_list: ReloadableSettings::new(BlockList::default()),
+            contents_hash: Mutex::default(),
             files,
             clock,
         }
     }
 
     /// A handle to the block list that follows reloads.
-    pub(crate) fn holds(&self) -> Settings<BlockList> {
-        self.holds.clone()
+    pub(crate) fn current_list(&self) -> ReloadableSettings<BlockList> {
+        self.current_list.clone()
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -68,19 +68,19 @@ impl BlockListFiles {
             |path: &PathBuf| std::fs::read_to_string(path).map_err(|error| error.to_string());
         let contents: Vec<_> = self.paths.iter().map(read).collect();
         let now = BuildHasherDefault::<DefaultHasher>::default().hash_one(&contents);
-        if std::mem::replace(&mut *self.seen.lock(), now) == now {
+        if std::mem::replace(&mut *self.contents_hash.lock(), now) == now {
             return Ok(());
         }
         let mut list = BlockList::default();
         let added = self.paths.iter().zip(contents);
         let added = added.map(|(path, contents)| list.add_all(path, contents));
         if let Err(error) = added.collect::<Result<(), _>>() {
-            self.files.something_bad(FileKind::BlockLists);
+            self.files.record_failure(ReloadedFileKind::BlockLists);
             return Err(error);
         }
-        self.holds.set(list);
+        self.current_list.set(list);
         self.files
-            .all_good(FileKind::BlockLists, self.clock.unix_seconds());
+            .record_success(ReloadedFileKind::BlockLists, self.clock.unix_seconds());
         Ok(())
     }
 }
@@ -106,31 +106,32 @@ impl BlockList {
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.named.len() + self.hashed.len()
+        self.plain_entries.len() + self.hashed_entries.len()
     }
 
     /// Removes an entry from the block list; false if it was not listed.
     pub(crate) fn remove(&mut self, entry: &str) -> bool {
         match hash(entry) {
-            Some(hash) => self.hashed.remove(&hash),
-            None => BareJid::parse(entry).is_ok_and(|jid| self.named.remove(jid.as_str())),
+            Some(hash) => self.hashed_entries.remove(&hash),
+            None => BareJid::parse(entry).is_ok_and(|jid| self.plain_entries.remove(jid.as_str())),
         }
     }
 
     /// Adds an entry to the block list; false if the entry is malformed.
     pub(crate) fn add(&mut self, entry: &str) -> bool {
         if let Some(hash) = hash(entry) {
-            self.hashed.insert(hash);
+            self.hashed_entries.insert(hash);
             return true;
         }
         let jid = BareJid::parse(entry);
-        self.named.extend(jid.iter().map(ToString::to_string));
+        self.plain_entries
+            .extend(jid.iter().map(ToString::to_string));
         jid.is_ok()
     }
 
     /// Whether the JID, its domain or a parent domain is listed.
-    pub(crate) fn names(&self, somebody: &Jid) -> bool {
-        if self.named.is_empty() && self.hashed.is_empty() {
+    pub(crate) fn contains_jid(&self, somebody: &Jid) -> bool {
+        if self.plain_entries.is_empty() && self.hashed_entries.is_empty() {
             return false;
         }
         let domain = somebody.domain();
@@ -140,9 +141,11 @@ impl BlockList {
         let account = somebody.bare().to_string();
         let mut names = [&*account, domain].into_iter().chain(above);
         names.any(|name| {
-            self.named.contains(name)
-                || !self.hashed.is_empty()
-                    && self.hashed.contains(&*Sha256::digest(name.as_bytes()))
+            self.plain_entries.contains(name)
+                || !self.hashed_entries.is_empty()
+                    && self
+                        .hashed_entries
+                        .contains(&*Sha256::digest(name.as_bytes()))
         })
     }
 }
@@ -154,7 +157,7 @@ fn hash(entry: &str) -> Option<[u8; 32]> {
 
 #[cfg(test)]
 mod tests {
-    use rookery_telemetry::Registry;
+    use rookery_telemetry::MetricRegistry;
 
     use super::*;
 
@@ -171,7 +174,7 @@ mod tests {
              9F86D081884C7D659A2FEAA0C55AD015A3BF4F1B2B0B822CD15D6C15B0F00A08\n",
         );
         let list = list.unwrap();
-        let names = |jid| list.names(&Jid::parse(jid).unwrap());
+        let names = |jid| list.contains_jid(&Jid::parse(jid).unwrap());
         for blocked in [
             "a@bad.example/x",
             "b.bad.example",
@@ -198,9 +201,12 @@ mod tests {
     #[test]
     fn reload_applies_a_valid_list_and_ignores_an_invalid_one() {
         let file = tempfile::NamedTempFile::new().unwrap();
-        let files = Reloads::of(&Registry::new());
+        let files = ReloadMetrics::of(&MetricRegistry::new());
         let lists = BlockListFiles::new(&[file.path().to_owned()], files, Clock::system());
-        let (holds, tybalt) = (lists.holds(), Jid::parse("tybalt@capulet.example").unwrap());
+        let (holds, tybalt) = (
+            lists.current_list(),
+            Jid::parse("tybalt@capulet.example").unwrap(),
+        );
         for (contents, is_good, names) in [
             ("capulet.example", true, true),
             ("@@", false, true),
@@ -209,7 +215,7 @@ mod tests {
             std::fs::write(&file, contents).unwrap();
             assert_eq!(lists.reload().is_ok(), is_good, "{contents}");
             assert!(lists.reload().is_ok(), "an error is reported only once");
-            assert_eq!(holds.get().names(&tybalt), names, "{contents}");
+            assert_eq!(holds.get().contains_jid(&tybalt), names, "{contents}");
         }
     }
 }

@@ -1,17 +1,17 @@
 //! `rookery s2s check`: tests the stream to another server, and the return path to this one.
 
-use rookery_lifecycle::Settings;
+use rookery_lifecycle::ReloadableSettings;
 
-use crate::Identity;
+use crate::FederationIdentity;
 use crate::block_list::BlockList;
-use crate::config::Federation;
-use crate::connect::{self, ConnectError, NegotiationStep, ProgressCallback};
-use crate::context::Connector;
-use crate::dialback::Verdict;
+use crate::config::FederationConfig;
+use crate::connect::{self, OutboundNegotiationStep, ProgressCallback, S2sConnectError};
+use crate::context::S2sConnector;
+use crate::dialback::DialbackVerdict;
 use crate::header;
-use crate::opening::Purpose;
-use crate::pair::Pair;
-use crate::resolver::NotFound;
+use crate::opening::OutboundStreamPurpose;
+use crate::pair::DomainPair;
+use crate::resolver::ServerLookupError;
 
 /// The made-up stream id in the dialback key with which the check recognises this server. No real stream has it.
 const STREAM_ID: &str = "s2s-check";
@@ -23,14 +23,18 @@ const STREAM_ID: &str = "s2s-check";
 /// # Errors
 /// A description of why the outbound stream or the return path does not work.
 pub async fn check(
-    config: &Federation,
-    identity: Identity,
+    config: &FederationConfig,
+    identity: FederationIdentity,
     [local, remote]: [&str; 2],
     tell: impl Fn(String) + Sync,
 ) -> Result<(), String> {
-    let connector = Connector::new(config, identity, Settings::new(BlockList::default()))
-        .map_err(|error| error.to_string())?;
-    let prepared = |domain| header::prepared(domain).map_err(|error| error.to_string());
+    let connector = S2sConnector::new(
+        config,
+        identity,
+        ReloadableSettings::new(BlockList::default()),
+    )
+    .map_err(|error| error.to_string())?;
+    let prepared = |domain| header::normalise_domain(domain).map_err(|error| error.to_string());
     let (local, remote) = (prepared(local)?, prepared(remote)?);
     if !connector.policy.is_local(&local) {
         return Err(format!("{local} is not served here"));
@@ -51,7 +55,7 @@ pub async fn check(
              fall back to dialback or refuse our streams"
         ));
     }
-    let pair = Pair { local, remote };
+    let pair = DomainPair { local, remote };
     let outbound = outbound(&connector, &pair, &tell).await;
     // A broken return path is the usual reason why dialback fails, so it is tested in any case.
     let return_path = return_path(&connector, &pair, &|step| {
@@ -67,60 +71,71 @@ pub async fn check(
 }
 
 async fn outbound(
-    connector: &Connector,
-    pair: &Pair,
+    connector: &S2sConnector,
+    pair: &DomainPair,
     tell: ProgressCallback<'_>,
-) -> Result<(), ConnectError> {
-    let purpose = Purpose::Stanzas { wants_bidi: false };
-    let talked = connect::begin(connector, pair, purpose, tell).await?;
-    let method = if talked.opening.has_authenticated() {
+) -> Result<(), S2sConnectError> {
+    let purpose = OutboundStreamPurpose::Stanzas { wants_bidi: false };
+    let talked = connect::connect_and_negotiate(connector, pair, purpose, tell).await?;
+    let method = if talked.negotiation.has_authenticated() {
         "our certificate"
     } else {
         "dialback"
     };
-    let Pair { local, remote } = pair;
+    let DomainPair { local, remote } = pair;
     tell(format!(
         "{remote} accepts stanzas from {local}, authenticated by {method}"
     ));
-    connect::dismiss(talked.socket).await;
+    connect::close_stream(talked.socket).await;
     Ok(())
 }
 
 /// Looks up our own domain, connects, and has the server there verify a dialback key that only our nodes know.
 async fn return_path(
-    connector: &Connector,
-    pair: &Pair,
+    connector: &S2sConnector,
+    pair: &DomainPair,
     tell: ProgressCallback<'_>,
 ) -> Result<(), String> {
-    let Pair { local, remote } = pair;
-    let purpose = Purpose::Verify {
+    let DomainPair { local, remote } = pair;
+    let purpose = OutboundStreamPurpose::Verify {
         id: STREAM_ID.to_owned(),
         key: connector.policy.keys.key(remote, local, STREAM_ID),
     };
-    let talked = match connect::begin(connector, &Pair::new(remote, local), purpose, tell).await {
+    let talked = match connect::connect_and_negotiate(
+        connector,
+        &DomainPair::new(remote, local),
+        purpose,
+        tell,
+    )
+    .await
+    {
         Ok(talked) => talked,
         // With split DNS, other servers may get a public address for our domain, so this is not a failure.
-        Err(ConnectError::NotFound(NotFound::Private(address))) => {
+        Err(S2sConnectError::NotFound(ServerLookupError::Private(address))) => {
             tell(format!(
                 "warning: not tested, because {local} resolves to the private address {address} from here"
             ));
             return Ok(());
         }
-        Err(failure @ ConnectError::NotFound(NotFound::NoServer | NotFound::NoAddress(_))) => {
-            let name = rookery_tls::ascii(local);
+        Err(
+            failure @ S2sConnectError::NotFound(
+                ServerLookupError::NoServer | ServerLookupError::NoAddress(_),
+            ),
+        ) => {
+            let name = rookery_tls::to_ascii_host(local);
             return Err(format!(
                 "{failure}; check the SRV record _xmpp-server._tcp.{name} and its target"
             ));
         }
         Err(failure) => return Err(failure.to_string()),
     };
-    connect::dismiss(talked.socket).await;
-    if talked.step != NegotiationStep::Verdict(Verdict::Valid) {
+    connect::close_stream(talked.socket).await;
+    if talked.step != OutboundNegotiationStep::Verdict(DialbackVerdict::Valid) {
         return Err(format!(
             "the DNS records of {local} lead to a different server"
         ));
     }
-    if !talked.opening.is_peer_proven() {
+    if !talked.negotiation.has_valid_peer_certificate() {
         tell(format!(
             "warning: servers that require a valid certificate cannot reach {local}"
         ));

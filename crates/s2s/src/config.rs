@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use rookery_lifecycle::AddressRange;
-use rookery_lifecycle::proxy::ProxyProtocol;
+use rookery_lifecycle::proxy::ProxyProtocolConfig;
 use rookery_stanza::Jid;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -18,7 +18,7 @@ const MAX_IDLE_SECONDS: u64 = 365 * 24 * 60 * 60;
 /// Federation is off unless a listen address is set.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-pub struct Federation {
+pub struct FederationConfig {
     /// Listen addresses for s2s connections, such as `0.0.0.0:5269` and `[::]:5269` (IPv6 only). Other servers
     /// use port 5269 unless an SRV record names another.
     pub address: Vec<SocketAddr>,
@@ -26,7 +26,7 @@ pub struct Federation {
     /// Other servers find them through `_xmpps-server._tcp` SRV records.
     pub tls_address: Vec<SocketAddr>,
     /// The proxies in front of `address` and `tls_address`.
-    pub proxy_protocol: ProxyProtocol,
+    pub proxy_protocol: ProxyProtocolConfig,
     /// Whether a server without a valid certificate for its domain may authenticate by dialback (XEP-0220), which
     /// is only as secure as DNS. TLS is required either way.
     #[schemars(extend("x-reload" = true))]
@@ -108,28 +108,28 @@ pub struct Federation {
 
 /// An invalid `[federation]` setting.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ConfigError {
+pub enum FederationConfigError {
     /// The named limit is set to zero.
     #[error("federation.{0} must be at least 1")]
-    Nothing(&'static str),
+    ZeroLimit(&'static str),
     /// `idle_seconds` is too large.
     #[error("federation.idle_seconds must be at most {MAX_IDLE_SECONDS}, which is a year")]
-    Idle,
+    IdleTooLong,
     /// A domain pattern is malformed.
     #[error("federation.{0}: {1:?} is not a domain, such as example.org or *.example.org")]
-    NoDomain(&'static str, String),
+    InvalidDomain(&'static str, String),
     /// An entry of `block_list_nodes` lacks the service or the node.
     #[error(
         "federation.block_list_nodes: {0} is not a service and its node, such as example.org/node"
     )]
-    NoNode(String),
+    InvalidNode(String),
 }
 
-// === impl Federation ===
+// === impl FederationConfig ===
 
-impl Federation {
+impl FederationConfig {
     /// Whether federation is enabled.
-    pub fn is_on(&self) -> bool {
+    pub fn is_enabled(&self) -> bool {
         !self.address.is_empty() || !self.tls_address.is_empty()
     }
 
@@ -137,7 +137,7 @@ impl Federation {
     ///
     /// # Errors
     /// The first invalid value.
-    pub fn validate(&self) -> Result<(), ConfigError> {
+    pub fn validate(&self) -> Result<(), FederationConfigError> {
         let limits = [
             ("connections", self.connections),
             ("connections_per_address", self.connections_per_address),
@@ -150,18 +150,21 @@ impl Federation {
         ];
         let none = limits.iter().find(|(_, limit)| *limit == 0);
         if let Some((key, _)) = none {
-            return Err(ConfigError::Nothing(key));
+            return Err(FederationConfigError::ZeroLimit(key));
         }
         if self.idle_seconds > MAX_IDLE_SECONDS {
-            return Err(ConfigError::Idle);
+            return Err(FederationConfigError::IdleTooLong);
         }
         for (key, patterns) in [
             ("allow", &self.allow),
             ("deny", &self.deny),
             ("require_certificate", &self.require_certificate),
         ] {
-            if let Some(wrong) = patterns.iter().find(|it| policy::prepared(it).is_none()) {
-                return Err(ConfigError::NoDomain(key, wrong.clone()));
+            if let Some(wrong) = patterns
+                .iter()
+                .find(|it| policy::normalise_pattern(it).is_none())
+            {
+                return Err(FederationConfigError::InvalidDomain(key, wrong.clone()));
             }
         }
         let is_node = |name: &&String| match name.split_once('/') {
@@ -169,16 +172,18 @@ impl Federation {
             None => false,
         };
         let wrong = self.block_list_nodes.iter().find(|name| !is_node(name));
-        wrong.map_or(Ok(()), |name| Err(ConfigError::NoNode(name.clone())))
+        wrong.map_or(Ok(()), |name| {
+            Err(FederationConfigError::InvalidNode(name.clone()))
+        })
     }
 }
 
-impl Default for Federation {
+impl Default for FederationConfig {
     fn default() -> Self {
         Self {
             address: Vec::new(),
             tls_address: Vec::new(),
-            proxy_protocol: ProxyProtocol::default(),
+            proxy_protocol: ProxyProtocolConfig::default(),
             dialback: true,
             require_certificate: Vec::new(),
             authorities: None,
@@ -213,9 +218,9 @@ mod tests {
 
     #[test]
     fn invalid_domain_patterns_are_rejected() {
-        let denying = |pattern: &str| Federation {
+        let denying = |pattern: &str| FederationConfig {
             deny: vec![pattern.to_owned()],
-            ..Federation::default()
+            ..FederationConfig::default()
         };
         for pattern in [
             "",
@@ -226,7 +231,7 @@ mod tests {
             "https://spam.example/",
             "spammer@evil.example",
         ] {
-            let wrong = ConfigError::NoDomain("deny", pattern.to_owned());
+            let wrong = FederationConfigError::InvalidDomain("deny", pattern.to_owned());
             assert_eq!(denying(pattern).validate(), Err(wrong));
         }
         for pattern in [
@@ -241,26 +246,29 @@ mod tests {
 
     #[test]
     fn overflowing_idle_timeout_is_rejected() {
-        let federation = Federation {
+        let federation = FederationConfig {
             idle_seconds: u64::MAX / 2,
-            ..Federation::default()
+            ..FederationConfig::default()
         };
-        assert_eq!(federation.validate(), Err(ConfigError::Idle));
+        assert_eq!(
+            federation.validate(),
+            Err(FederationConfigError::IdleTooLong)
+        );
     }
 
     #[test]
     fn zero_limit_and_invalid_block_list_node_are_rejected() {
-        let federation = Federation {
+        let federation = FederationConfig {
             servers: 0,
-            ..Federation::default()
+            ..FederationConfig::default()
         };
         let error = federation.validate().unwrap_err().to_string();
         assert_eq!(error, "federation.servers must be at least 1");
-        assert_eq!(Federation::default().validate(), Ok(()));
+        assert_eq!(FederationConfig::default().validate(), Ok(()));
         let block_list_nodes = vec!["example.org/a".to_owned(), "example.org".to_owned()];
-        let federation = Federation {
+        let federation = FederationConfig {
             block_list_nodes,
-            ..Federation::default()
+            ..FederationConfig::default()
         };
         let error = federation.validate().unwrap_err().to_string();
         assert!(error.contains("example.org is not a service"), "{error}");

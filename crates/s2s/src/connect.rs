@@ -6,24 +6,26 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use hickory_resolver::net::NetError;
-use rookery_delivery::Unreachable;
+use rookery_delivery::UnreachableReason;
 use rookery_stanza::{Condition, StreamCondition};
-use rookery_tls::{IdentityError, ServerIdentity};
+use rookery_tls::{PeerCertificateChain, PeerCertificateError};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_rustls::client::TlsStream;
 
-use crate::context::Connector;
-use crate::dialback::Verdict;
-use crate::metrics::Attempt;
-use crate::opening::{Effect, NegotiationError, OutboundNegotiation, Purpose};
-use crate::pair::Pair;
-use crate::read_buffer::ReadBuffer;
-use crate::resolver::{NotFound, Target};
-use crate::socket::BufferedSocket;
-use crate::stream::{Claim, Stream};
-use crate::targets::Targets;
+use crate::context::S2sConnector;
+use crate::dialback::DialbackVerdict;
+use crate::metrics::S2sAttemptOutcome;
+use crate::opening::{
+    NegotiationEffect, OutboundNegotiation, OutboundNegotiationError, OutboundStreamPurpose,
+};
+use crate::pair::DomainPair;
+use crate::read_buffer::AdaptiveReadBuffer;
+use crate::resolver::{ConnectTarget, ServerLookupError};
+use crate::socket::BufferedTlsSocket;
+use crate::stream::{DialbackClaim, S2sStream};
+use crate::targets::ConnectTargetQueue;
 
 /// Happy Eyeballs (RFC 8305 §5): delay between attempts, number of parallel attempts, and timeout of each.
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
@@ -34,20 +36,20 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const NEGOTIATION_TIMEOUT_PER_SERVER: Duration = Duration::from_secs(10);
 
 /// An outbound TLS connection whose stream negotiation has succeeded.
-pub(crate) struct Negotiated {
+pub(crate) struct NegotiatedConnection {
     pub(crate) socket: TlsStream<TcpStream>,
-    identity: ServerIdentity,
-    pub(crate) opening: OutboundNegotiation,
-    pub(crate) step: NegotiationStep,
+    identity: PeerCertificateChain,
+    pub(crate) negotiation: OutboundNegotiation,
+    pub(crate) step: OutboundNegotiationStep,
 }
 
 /// The domains and the purpose of an outbound stream that is to be opened.
-struct ConnectRequest<'a> {
-    pair: &'a Pair,
+struct OutboundStreamRequest<'a> {
+    pair: &'a DomainPair,
     /// The domains of `pair` as they are written on the stream, which may be in punycode.
-    spelled: Pair,
-    purpose: Purpose,
-    tell: ProgressCallback<'a>,
+    wire_domains: DomainPair,
+    purpose: OutboundStreamPurpose,
+    on_progress: ProgressCallback<'a>,
 }
 
 /// Callback that receives progress messages.
@@ -55,80 +57,88 @@ pub(crate) type ProgressCallback<'a> = &'a (dyn Fn(String) + Sync);
 
 /// The point that the negotiation of an outbound stream has reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum NegotiationStep {
+pub(crate) enum OutboundNegotiationStep {
     Tls,
     Ready,
-    Verdict(Verdict),
+    Verdict(DialbackVerdict),
 }
 
 /// Why an outbound stream could not be established.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum ConnectError {
+pub(crate) enum S2sConnectError {
     #[error(transparent)]
-    NotFound(#[from] NotFound),
+    NotFound(#[from] ServerLookupError),
     #[error("cannot connect to any address of the remote server: {0}")]
     Unreachable(io::Error),
     #[error("TLS handshake failed: {0}")]
     Tls(io::Error),
     #[error("the remote server's certificate fails the DANE check: {0}")]
-    Unpublished(IdentityError),
+    DaneMismatch(PeerCertificateError),
     #[error(transparent)]
-    Refused(#[from] NegotiationError),
+    Refused(#[from] OutboundNegotiationError),
     #[error("the connection broke during stream negotiation: {0}")]
     Broken(#[from] io::Error),
     #[error("connecting to the remote server timed out")]
-    Late,
+    TimedOut,
 }
 
 /// Opens a stream for sending stanzas. With `wants_bidi` it is bidirectional, if the peer supports that (XEP-0288).
 pub(crate) async fn open(
-    connector: &Connector,
-    pair: &Pair,
+    connector: &S2sConnector,
+    pair: &DomainPair,
     wants_bidi: bool,
-) -> Result<(BufferedSocket, Stream), ConnectError> {
-    let talked = begin(connector, pair, Purpose::Stanzas { wants_bidi }, &quietly).await?;
-    let Negotiated {
+) -> Result<(BufferedTlsSocket, S2sStream), S2sConnectError> {
+    let talked = connect_and_negotiate(
+        connector,
+        pair,
+        OutboundStreamPurpose::Stanzas { wants_bidi },
+        &log_progress,
+    )
+    .await?;
+    let NegotiatedConnection {
         socket,
         identity,
-        opening,
+        negotiation: opening,
         ..
     } = talked;
-    let stream = opening.finish(Box::new(move |domain| identity.proves(domain).is_ok()));
+    let stream = opening.finish(Box::new(move |domain| {
+        identity.verify_domain(domain).is_ok()
+    }));
     // `finish` returns `None` if the negotiation stopped before the stream was ready.
     let stream = stream.ok_or_else(|| io::Error::from(io::ErrorKind::ConnectionReset))?;
-    Ok((BufferedSocket::new(socket), stream))
+    Ok((BufferedTlsSocket::new(socket), stream))
 }
 
-fn quietly(step: String) {
+fn log_progress(step: String) {
     tracing::debug!("{step}");
 }
 
 /// Asks the authoritative server of the claimed domain whether it issued the dialback key that arrived on the stream
 /// `id` (XEP-0220 §2.1.2).
 pub(crate) async fn verify(
-    connector: &Connector,
-    claim: &Claim,
+    connector: &S2sConnector,
+    claim: &DialbackClaim,
     id: String,
-) -> Result<Verdict, ConnectError> {
+) -> Result<DialbackVerdict, S2sConnectError> {
     let key = claim.key.clone();
-    let request = ConnectRequest {
-        pair: &Pair::new(&claim.local, &claim.remote),
-        spelled: claim.spelled.clone(),
-        purpose: Purpose::Verify { id, key },
-        tell: &quietly,
+    let request = OutboundStreamRequest {
+        pair: &DomainPair::new(&claim.local, &claim.remote),
+        wire_domains: claim.wire_domains.clone(),
+        purpose: OutboundStreamPurpose::Verify { id, key },
+        on_progress: &log_progress,
     };
     let talked = resolve_and_negotiate(connector, &request).await?;
-    dismiss(talked.socket).await;
+    close_stream(talked.socket).await;
     Ok(match talked.step {
-        NegotiationStep::Verdict(verdict) => verdict,
-        NegotiationStep::Tls | NegotiationStep::Ready => {
-            Verdict::Error(Condition::UndefinedCondition)
+        OutboundNegotiationStep::Verdict(verdict) => verdict,
+        OutboundNegotiationStep::Tls | OutboundNegotiationStep::Ready => {
+            DialbackVerdict::Error(Condition::UndefinedCondition)
         }
     })
 }
 
 /// Closes a stream that is no longer needed.
-pub(crate) async fn dismiss(mut socket: TlsStream<TcpStream>) {
+pub(crate) async fn close_stream(mut socket: TlsStream<TcpStream>) {
     // Write errors are ignored, because the peer sees the connection close in any case.
     drop(socket.write_all(b"</stream:stream>").await);
     drop(socket.shutdown().await);
@@ -137,23 +147,23 @@ pub(crate) async fn dismiss(mut socket: TlsStream<TcpStream>) {
 /// Connects to the server of `pair.remote` and negotiates until stanzas may be sent or a dialback key is verified.
 ///
 /// If the peer answers `host-unknown` to an internationalised domain in Unicode, this retries in punycode: see
-/// [`spelled`](crate::header::spelled). Retrying needs no stored state about the peer, so it works on every node.
-pub(crate) async fn begin(
-    connector: &Connector,
-    pair: &Pair,
-    purpose: Purpose,
+/// [`wire_domains`](crate::header::spelled). Retrying needs no stored state about the peer, so it works on every node.
+pub(crate) async fn connect_and_negotiate(
+    connector: &S2sConnector,
+    pair: &DomainPair,
+    purpose: OutboundStreamPurpose,
     tell: ProgressCallback<'_>,
-) -> Result<Negotiated, ConnectError> {
-    let mut request = ConnectRequest {
+) -> Result<NegotiatedConnection, S2sConnectError> {
+    let mut request = OutboundStreamRequest {
         pair,
-        spelled: pair.clone(),
+        wire_domains: pair.clone(),
         purpose,
-        tell,
+        on_progress: tell,
     };
     match resolve_and_negotiate(connector, &request).await {
         Err(failure) if failure.is_host_unknown() && !pair.remote.is_ascii() => {
-            request.spelled.remote = rookery_tls::ascii(&pair.remote);
-            tell(format!("{failure}; trying {}", request.spelled.remote));
+            request.wire_domains.remote = rookery_tls::to_ascii_host(&pair.remote);
+            tell(format!("{failure}; trying {}", request.wire_domains.remote));
             resolve_and_negotiate(connector, &request).await
         }
         result => result,
@@ -161,28 +171,28 @@ pub(crate) async fn begin(
 }
 
 async fn resolve_and_negotiate(
-    connector: &Connector,
-    request: &ConnectRequest<'_>,
-) -> Result<Negotiated, ConnectError> {
+    connector: &S2sConnector,
+    request: &OutboundStreamRequest<'_>,
+) -> Result<NegotiatedConnection, S2sConnectError> {
     let mut time_limit = Duration::from_secs(connector.stream.get().negotiation_timeout_seconds);
-    if let Purpose::Verify { .. } = request.purpose {
+    if let OutboundStreamPurpose::Verify { .. } = request.purpose {
         // Leave time to send the dialback result before the peer that asked for it times out.
         time_limit = time_limit * 2 / 3;
     }
     let deadline = Instant::now() + time_limit;
     let found = timeout_at(deadline, connector.resolver.find(&request.pair.remote)).await;
-    let targets = found.unwrap_or(Err(NotFound::Dns(NetError::Timeout)))?;
+    let targets = found.unwrap_or(Err(ServerLookupError::Dns(NetError::Timeout)))?;
     // Boxed, because the future is large.
     let negotiated = timeout_at(deadline, Box::pin(negotiate(connector, request, targets))).await;
-    negotiated.map_err(|_| ConnectError::Late)?
+    negotiated.map_err(|_| S2sConnectError::TimedOut)?
 }
 
 async fn negotiate(
-    connector: &Connector,
-    request: &ConnectRequest<'_>,
-    mut targets: Targets<'_>,
-) -> Result<Negotiated, ConnectError> {
-    let tell = request.tell;
+    connector: &S2sConnector,
+    request: &OutboundStreamRequest<'_>,
+    mut targets: ConnectTargetQueue<'_>,
+) -> Result<NegotiatedConnection, S2sConnectError> {
+    let tell = request.on_progress;
     let named: Vec<String> = targets.ready.iter().map(ToString::to_string).collect();
     tell(format!(
         "{} is at {}",
@@ -192,11 +202,11 @@ async fn negotiate(
     loop {
         let failure = match try_next(connector, request, &mut targets).await {
             Err(
-                failure @ (ConnectError::Unreachable(_)
-                | ConnectError::Tls(_)
-                | ConnectError::Unpublished(_)
-                | ConnectError::Broken(_)
-                | ConnectError::Late),
+                failure @ (S2sConnectError::Unreachable(_)
+                | S2sConnectError::Tls(_)
+                | S2sConnectError::DaneMismatch(_)
+                | S2sConnectError::Broken(_)
+                | S2sConnectError::TimedOut),
             ) => failure,
             done => return done,
         };
@@ -209,58 +219,62 @@ async fn negotiate(
 
 /// Negotiates with the first of the known addresses that accepts a connection.
 async fn try_next(
-    connector: &Connector,
-    request: &ConnectRequest<'_>,
-    targets: &mut Targets<'_>,
-) -> Result<Negotiated, ConnectError> {
-    let connected = race(&mut targets.ready).await;
-    let (socket, target) = connected.map_err(ConnectError::Unreachable)?;
-    (request.tell)(format!("{} answers", target.address));
-    let talking = talk(connector, request, socket, target);
+    connector: &S2sConnector,
+    request: &OutboundStreamRequest<'_>,
+    targets: &mut ConnectTargetQueue<'_>,
+) -> Result<NegotiatedConnection, S2sConnectError> {
+    let connected = connect_to_first(&mut targets.ready).await;
+    let (socket, target) = connected.map_err(S2sConnectError::Unreachable)?;
+    (request.on_progress)(format!("{} answers", target.address));
+    let talking = negotiate_on_socket(connector, request, socket, target);
     if targets.is_exhausted() {
         return talking.await;
     }
     // Limit the time per address: a load balancer accepts connections even if no server behind it will answer.
     let talked = timeout(NEGOTIATION_TIMEOUT_PER_SERVER, talking).await;
-    talked.unwrap_or(Err(ConnectError::Late))
+    talked.unwrap_or(Err(S2sConnectError::TimedOut))
 }
 
 /// Negotiates TLS and authentication on a TCP connection to one address of the remote server.
-async fn talk(
-    connector: &Connector,
-    request: &ConnectRequest<'_>,
+async fn negotiate_on_socket(
+    connector: &S2sConnector,
+    request: &OutboundStreamRequest<'_>,
     mut socket: TcpStream,
-    target: Target,
-) -> Result<Negotiated, ConnectError> {
-    let ConnectRequest { pair, tell, .. } = *request;
+    target: ConnectTarget,
+) -> Result<NegotiatedConnection, S2sConnectError> {
+    let OutboundStreamRequest {
+        pair,
+        on_progress: tell,
+        ..
+    } = *request;
     socket.set_nodelay(true)?;
-    let (config, policy) = (connector.stream.keep(), connector.policy.clone());
+    let (config, policy) = (connector.stream.snapshot(), connector.policy.clone());
     let mut opening =
         OutboundNegotiation::new(config, policy, pair.clone(), request.purpose.clone())
-            .with_spelling(request.spelled.clone());
+            .with_spelling(request.wire_domains.clone());
     let mut effects = Vec::new();
     if !target.is_direct {
         opening.begin(&mut effects);
         drive(&mut socket, &mut opening, effects).await?;
         effects = Vec::new();
     }
-    let Pair { local, remote } = pair;
+    let DomainPair { local, remote } = pair;
     let connected = connector
         .tls
         .connect(socket, local, remote, target.is_direct);
-    let (mut stream, identity) = connected.await.map_err(ConnectError::Tls)?;
+    let (mut stream, identity) = connected.await.map_err(S2sConnectError::Tls)?;
     let host = target.host.as_deref();
     let names: Vec<&str> = std::iter::once(&**remote).chain(host).collect();
-    let mut proven = identity.proves(remote);
-    if !target.published.is_empty() {
+    let mut proven = identity.verify_domain(remote);
+    if !target.tlsa_records.is_empty() {
         // RFC 7673 §4.2: if the domain has TLSA records, they alone decide whether the certificate is accepted.
-        let published = identity.is_published(&target.published, &names);
-        published.map_err(ConnectError::Unpublished)?;
+        let published = identity.check_tlsa(&target.tlsa_records, &names);
+        published.map_err(S2sConnectError::DaneMismatch)?;
         proven = Ok(());
     } else if proven.is_err()
         && let Some(host) = host
     {
-        proven = identity.proves(host).or(proven);
+        proven = identity.verify_domain(host).or(proven);
     }
     tell(match &proven {
         Ok(()) => format!("the peer's certificate proves {remote}"),
@@ -268,18 +282,20 @@ async fn talk(
     });
     opening.secured(proven.is_ok(), &mut effects);
     let step = drive(&mut stream, &mut opening, effects).await?;
-    Ok(Negotiated {
+    Ok(NegotiatedConnection {
         socket: stream,
         identity,
-        opening,
+        negotiation: opening,
         step,
     })
 }
 
 /// Connects to the first address that answers (RFC 8305). Addresses that have not failed stay in `targets`.
-async fn race(targets: &mut Vec<Target>) -> io::Result<(TcpStream, Target)> {
+async fn connect_to_first(
+    targets: &mut Vec<ConnectTarget>,
+) -> io::Result<(TcpStream, ConnectTarget)> {
     let mut untried = std::mem::take(targets).into_iter();
-    let mut trying: Vec<Target> = Vec::new();
+    let mut trying: Vec<ConnectTarget> = Vec::new();
     let mut attempts = FuturesUnordered::new();
     let mut failed = io::Error::from(io::ErrorKind::AddrNotAvailable);
     loop {
@@ -313,28 +329,32 @@ async fn race(targets: &mut Vec<Target>) -> io::Result<(TcpStream, Target)> {
     }
 }
 
-/// Runs the negotiation on `socket` until it reaches the next [`NegotiationStep`].
+/// Runs the negotiation on `socket` until it reaches the next [`OutboundNegotiationStep`].
 async fn drive<S: AsyncRead + AsyncWrite + Unpin>(
     socket: &mut S,
     opening: &mut OutboundNegotiation,
-    mut effects: Vec<Effect>,
-) -> Result<NegotiationStep, ConnectError> {
-    let mut reading = ReadBuffer::default();
+    mut effects: Vec<NegotiationEffect>,
+) -> Result<OutboundNegotiationStep, S2sConnectError> {
+    let mut reading = AdaptiveReadBuffer::default();
     loop {
         for effect in effects.drain(..) {
             match effect {
-                Effect::Send(bytes) => socket.write_all(&bytes).await?,
-                Effect::StartTls => return Ok(NegotiationStep::Tls),
-                Effect::Ready => {
+                NegotiationEffect::Send(bytes) => socket.write_all(&bytes).await?,
+                NegotiationEffect::StartTls => return Ok(OutboundNegotiationStep::Tls),
+                NegotiationEffect::Ready => {
                     socket.flush().await?;
-                    return Ok(NegotiationStep::Ready);
+                    return Ok(OutboundNegotiationStep::Ready);
                 }
-                Effect::Verdict(verdict) => return Ok(NegotiationStep::Verdict(verdict)),
-                Effect::Failed(refusal) => {
+                NegotiationEffect::Verdict(verdict) => {
+                    return Ok(OutboundNegotiationStep::Verdict(verdict));
+                }
+                NegotiationEffect::Failed(refusal) => {
                     drop(socket.flush().await);
                     return Err(refusal.into());
                 }
-                Effect::End => return Err(io::Error::from(io::ErrorKind::ConnectionReset).into()),
+                NegotiationEffect::End => {
+                    return Err(io::Error::from(io::ErrorKind::ConnectionReset).into());
+                }
             }
         }
         socket.flush().await?;
@@ -346,42 +366,48 @@ async fn drive<S: AsyncRead + AsyncWrite + Unpin>(
     }
 }
 
-// === impl ConnectError ===
+// === impl S2sConnectError ===
 
-impl ConnectError {
-    pub(crate) fn attempt(&self) -> Attempt {
+impl S2sConnectError {
+    pub(crate) fn metric_outcome(&self) -> S2sAttemptOutcome {
         match self {
-            Self::NotFound(NotFound::Dns(_)) => Attempt::Dns,
-            Self::NotFound(_) => Attempt::NotFound,
-            Self::Unreachable(_) | Self::Broken(_) => Attempt::Unreachable,
+            Self::NotFound(ServerLookupError::Dns(_)) => S2sAttemptOutcome::Dns,
+            Self::NotFound(_) => S2sAttemptOutcome::NotFound,
+            Self::Unreachable(_) | Self::Broken(_) => S2sAttemptOutcome::Unreachable,
             Self::Tls(_)
-            | Self::Unpublished(_)
-            | Self::Refused(NegotiationError::NoTls | NegotiationError::Untrusted) => Attempt::Tls,
-            Self::Refused(_) => Attempt::Refused,
-            Self::Late => Attempt::Timeout,
+            | Self::DaneMismatch(_)
+            | Self::Refused(
+                OutboundNegotiationError::NoTls | OutboundNegotiationError::Untrusted,
+            ) => S2sAttemptOutcome::Tls,
+            Self::Refused(_) => S2sAttemptOutcome::Refused,
+            Self::TimedOut => S2sAttemptOutcome::Timeout,
         }
     }
 
     /// The reason with which queued stanzas bounce (RFC 6120 §8.3.3.16, §8.3.3.17).
-    pub(crate) fn unreachable(&self) -> Unreachable {
+    pub(crate) fn bounce_reason(&self) -> UnreachableReason {
         match self {
-            Self::NotFound(NotFound::NoServer | NotFound::NoAddress(_) | NotFound::Private(_)) => {
-                Unreachable::NoServer
+            Self::NotFound(
+                ServerLookupError::NoServer
+                | ServerLookupError::NoAddress(_)
+                | ServerLookupError::Private(_),
+            ) => UnreachableReason::NoServer,
+            _ if self.is_host_unknown() => UnreachableReason::NoServer,
+            Self::Refused(OutboundNegotiationError::AuthRefused(DialbackVerdict::Invalid)) => {
+                UnreachableReason::NotAuthenticated
             }
-            _ if self.is_host_unknown() => Unreachable::NoServer,
-            Self::Refused(NegotiationError::AuthRefused(Verdict::Invalid)) => {
-                Unreachable::Disbelieved
-            }
-            Self::Refused(_) | Self::Tls(_) | Self::Unpublished(_) => Unreachable::Refused,
-            _ => Unreachable::NoAnswer,
+            Self::Refused(_) | Self::Tls(_) | Self::DaneMismatch(_) => UnreachableReason::Refused,
+            _ => UnreachableReason::NoAnswer,
         }
     }
 
     /// Whether the peer is reachable but rejects this particular local domain.
     pub(crate) fn is_about_sender(&self) -> bool {
         match self {
-            Self::Refused(NegotiationError::NoProof | NegotiationError::AuthRefused(_)) => true,
-            Self::Refused(NegotiationError::Stream(error)) => matches!(
+            Self::Refused(
+                OutboundNegotiationError::NoAuthMethod | OutboundNegotiationError::AuthRefused(_),
+            ) => true,
+            Self::Refused(OutboundNegotiationError::Stream(error)) => matches!(
                 error.condition,
                 StreamCondition::PolicyViolation | StreamCondition::NotAuthorized
             ),
@@ -390,10 +416,10 @@ impl ConnectError {
     }
 
     fn is_host_unknown(&self) -> bool {
-        matches!(self, Self::Refused(NegotiationError::Stream(error)) if error.condition == StreamCondition::HostUnknown)
+        matches!(self, Self::Refused(OutboundNegotiationError::Stream(error)) if error.condition == StreamCondition::HostUnknown)
     }
 
     pub(crate) fn condition(&self) -> Condition {
-        self.unreachable().error().condition
+        self.bounce_reason().error().condition
     }
 }

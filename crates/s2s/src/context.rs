@@ -3,43 +3,43 @@
 use std::fmt;
 use std::sync::Arc;
 
-use rookery_delivery::{Nodes, Notice, PeerMessage, ServiceInlet};
-use rookery_lifecycle::{Clock, DrainSignal, Settings, TaskScope};
-use rookery_tls::ServerTls;
+use rookery_delivery::{ClusterNodes, FederationNotice, PeerMessage, ServiceInlet};
+use rookery_lifecycle::{Clock, DrainSignal, ReloadableSettings, TaskScope};
+use rookery_tls::S2sTls;
 
-use crate::admission::Admission;
+use crate::admission::InboundConnectionLimiter;
 use crate::bidi::BidiStreams;
-use crate::config::Federation;
-use crate::duplicates::DuplicateFilter;
-use crate::metrics::Metrics;
-use crate::policy::Policy;
+use crate::config::FederationConfig;
+use crate::duplicates::DuplicateMessageFilter;
+use crate::metrics::S2sMetrics;
+use crate::policy::FederationPolicy;
 use crate::received::ResumableStreams;
-use crate::resolver::Resolver;
+use crate::resolver::S2sResolver;
 
 /// Everything needed to connect to a remote server.
-pub(crate) struct Connector {
-    pub(crate) stream: Settings<rookery_stream::Config>,
-    pub(crate) policy: Arc<Policy>,
-    pub(crate) resolver: Resolver,
-    pub(crate) tls: ServerTls,
+pub(crate) struct S2sConnector {
+    pub(crate) stream: ReloadableSettings<rookery_stream::ClientStreamConfig>,
+    pub(crate) policy: Arc<FederationPolicy>,
+    pub(crate) resolver: S2sResolver,
+    pub(crate) tls: S2sTls,
 }
 
 /// The dependencies and state shared by all s2s streams.
 pub(crate) struct S2sContext {
-    pub(crate) connector: Connector,
+    pub(crate) connector: S2sConnector,
     /// Receives inbound stanzas for routing.
     pub(crate) inlet: Arc<dyn ServiceInlet>,
     /// The other nodes of the cluster; `None` on a single node.
-    pub(crate) nodes: Option<Arc<dyn Nodes>>,
+    pub(crate) nodes: Option<Arc<dyn ClusterNodes>>,
     pub(crate) clock: Clock,
     pub(crate) scope: TaskScope,
     pub(crate) drain: DrainSignal,
-    pub(crate) metrics: Metrics,
-    pub(crate) settings: Settings<Federation>,
-    pub(crate) admission: Arc<Admission>,
+    pub(crate) metrics: S2sMetrics,
+    pub(crate) settings: ReloadableSettings<FederationConfig>,
+    pub(crate) admission: Arc<InboundConnectionLimiter>,
     /// The inbound streams that can be resumed.
     pub(crate) streams: ResumableStreams,
-    pub(crate) repeats: DuplicateFilter,
+    pub(crate) duplicates: DuplicateMessageFilter,
     /// The inbound streams that can carry our stanzas.
     pub(crate) bidi_streams: BidiStreams,
 }
@@ -48,7 +48,7 @@ pub(crate) struct S2sContext {
 
 impl S2sContext {
     /// Sends a federation notice (a suspension or a block list update) to the other cluster nodes.
-    pub(crate) fn notify_peers(&self, notice: &Notice) {
+    pub(crate) fn notify_peers(&self, notice: &FederationNotice) {
         let Some(nodes) = &self.nodes else { return };
         for node in nodes.others() {
             let message = PeerMessage::Notice(notice.clone());

@@ -20,14 +20,14 @@ pub(crate) struct DialbackKeys(String);
 
 /// The result of verifying a dialback key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Verdict {
+pub(crate) enum DialbackVerdict {
     Valid,
     Invalid,
     /// Verification failed for a reason unrelated to the key (§2.5).
     Error(Condition),
 }
 
-impl fmt::Display for Verdict {
+impl fmt::Display for DialbackVerdict {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Valid => "the key is valid",
@@ -39,7 +39,7 @@ impl fmt::Display for Verdict {
 
 /// The attributes of a dialback element.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Addresses<'a> {
+pub(crate) struct DialbackAddresses<'a> {
     pub(crate) from: &'a str,
     pub(crate) to: &'a str,
     /// The stream id; only on `<db:verify/>`.
@@ -63,12 +63,18 @@ impl DialbackKeys {
         HEXLOWER.encode(&mac.finalize().into_bytes())
     }
 
-    pub(crate) fn judge(&self, key: &str, receiving: &str, originating: &str, id: &str) -> Verdict {
+    pub(crate) fn verify(
+        &self,
+        key: &str,
+        receiving: &str,
+        originating: &str,
+        id: &str,
+    ) -> DialbackVerdict {
         let right = self.key(receiving, originating, id);
         if right.as_bytes().ct_eq(key.trim().as_bytes()).into() {
-            Verdict::Valid
+            DialbackVerdict::Valid
         } else {
-            Verdict::Invalid
+            DialbackVerdict::Invalid
         }
     }
 }
@@ -80,19 +86,23 @@ impl fmt::Debug for DialbackKeys {
 }
 
 /// Writes `<db:result/>` or `<db:verify/>` with a key.
-pub(crate) fn ask(name: &str, addresses: Addresses<'_>, key: &str) -> Vec<u8> {
-    let mut out = start(name, addresses);
+pub(crate) fn write_request(name: &str, addresses: DialbackAddresses<'_>, key: &str) -> Vec<u8> {
+    let mut out = write_start_tag(name, addresses);
     out.extend_from_slice(format!(">{key}</db:{name}>").as_bytes());
     out
 }
 
 /// Writes the response to `<db:result/>` or `<db:verify/>`.
-pub(crate) fn answer(name: &str, addresses: Addresses<'_>, verdict: Verdict) -> Vec<u8> {
-    let mut out = start(name, addresses);
+pub(crate) fn write_response(
+    name: &str,
+    addresses: DialbackAddresses<'_>,
+    verdict: DialbackVerdict,
+) -> Vec<u8> {
+    let mut out = write_start_tag(name, addresses);
     let rest = match verdict {
-        Verdict::Valid => " type='valid'/>".to_owned(),
-        Verdict::Invalid => " type='invalid'/>".to_owned(),
-        Verdict::Error(condition) => {
+        DialbackVerdict::Valid => " type='valid'/>".to_owned(),
+        DialbackVerdict::Invalid => " type='invalid'/>".to_owned(),
+        DialbackVerdict::Error(condition) => {
             let error = StanzaError::new(condition).to_element();
             let error = error.to_bytes(rookery_stanza::ns::CLIENT);
             let error = String::from_utf8_lossy(&error);
@@ -103,9 +113,9 @@ pub(crate) fn answer(name: &str, addresses: Addresses<'_>, verdict: Verdict) -> 
     out
 }
 
-fn start(name: &str, addresses: Addresses<'_>) -> Vec<u8> {
+fn write_start_tag(name: &str, addresses: DialbackAddresses<'_>) -> Vec<u8> {
     let mut out = format!("<db:{name}").into_bytes();
-    let Addresses { from, to, id } = addresses;
+    let DialbackAddresses { from, to, id } = addresses;
     for (name, value) in [("from", Some(from)), ("to", Some(to)), ("id", id)] {
         if let Some(value) = value {
             out.extend_from_slice(format!(" {name}='").as_bytes());
@@ -130,19 +140,23 @@ mod tests {
         );
         let keys = DialbackKeys::new(b"d14lb4ck43v3r");
         let right = "225cc5aa6a071133249d25fef42ae516fc7a86c523aa1c6980a7f73e784c972d";
-        let judge = |id| keys.judge(right, "capulet.example", "montague.example", id);
-        assert_eq!(judge("417GAF25"), Verdict::Valid);
-        assert_eq!(judge("417GAF26"), Verdict::Invalid);
+        let judge = |id| keys.verify(right, "capulet.example", "montague.example", id);
+        assert_eq!(judge("417GAF25"), DialbackVerdict::Valid);
+        assert_eq!(judge("417GAF26"), DialbackVerdict::Invalid);
     }
 
     #[test]
     fn dialback_error_includes_its_condition_s2_5() {
-        let addresses = Addresses {
+        let addresses = DialbackAddresses {
             from: "a.example",
             to: "b'.example",
             id: Some("7"),
         };
-        let written = answer("verify", addresses, Verdict::Error(Condition::ItemNotFound));
+        let written = write_response(
+            "verify",
+            addresses,
+            DialbackVerdict::Error(Condition::ItemNotFound),
+        );
         let written = String::from_utf8(written).unwrap();
         let start = "<db:verify from='a.example' to='b&apos;.example' id='7' type='error'><error type='cancel'><item-not-found ";
         assert!(written.starts_with(start), "{written}");

@@ -9,12 +9,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use rookery_delivery::{InFlight, WeakInFlight};
-use rookery_stanza::{IngressId, Kind, Stanza};
+use rookery_delivery::{InFlightCounter, WeakInFlightCounter};
+use rookery_stanza::{IngressId, Stanza, StanzaType};
 use sha2::{Digest, Sha256};
 use tokio::time::Instant;
 
-use crate::pair::{Pair, Pairs};
+use crate::pair::{DomainPair, DomainPairSet};
 
 /// Messages remembered per domain pair, and for how long: longer than it takes to detect a crashed node.
 const MAX_MESSAGES_PER_PAIR: usize = 2048;
@@ -24,47 +24,47 @@ const MAX_PAIRS: usize = 4096;
 
 /// Recently received messages, by domain pair.
 #[derive(Debug, Default)]
-pub(crate) struct DuplicateFilter {
-    pairs: Mutex<HashMap<Pair, RecentMessages>>,
-    last: AtomicU64,
+pub(crate) struct DuplicateMessageFilter {
+    pairs: Mutex<HashMap<DomainPair, RecentMessages>>,
+    next_stream_number: AtomicU64,
 }
 
 #[derive(Debug)]
 struct RecentMessages {
     messages: HashMap<u64, SeenMessage>,
     order: VecDeque<u64>,
-    used: Instant,
+    last_used: Instant,
 }
 
 /// When and on which stream a message last arrived, how often it was sent before, and whether it is still in flight.
 #[derive(Clone, Debug)]
 struct SeenMessage {
     at: Instant,
-    by: Option<u64>,
-    before: u64,
-    settling: WeakInFlight,
+    stream_number: Option<u64>,
+    times_sent_before: u64,
+    in_flight: WeakInFlightCounter,
 }
 
 /// The stanzas to dispatch, and the in-flight originals of dropped duplicates. The batch is acknowledged only after
 /// those originals are delivered, stored or bounced.
-pub(crate) type FilteredBatch = (Vec<(Stanza, Option<IngressId>)>, Vec<WeakInFlight>);
+pub(crate) type DeduplicatedStanzas = (Vec<(Stanza, Option<IngressId>)>, Vec<WeakInFlightCounter>);
 
-// === impl DuplicateFilter ===
+// === impl DuplicateMessageFilter ===
 
-impl DuplicateFilter {
+impl DuplicateMessageFilter {
     /// Allocates the number by which the duplicate filter tells a new stream from earlier ones.
-    pub(crate) fn stream(&self) -> u64 {
-        self.last.fetch_add(1, Ordering::Relaxed)
+    pub(crate) fn new_stream_number(&self) -> u64 {
+        self.next_stream_number.fetch_add(1, Ordering::Relaxed)
     }
 
     /// Records a graceful close: the peer will not resend this stream's messages.
-    pub(crate) fn end(&self, stream: u64, of: &Pairs) {
+    pub(crate) fn end(&self, stream: u64, of: &DomainPairSet) {
         let mut pairs = self.pairs.lock();
         for (local, remote) in of.iter() {
-            if let Some(recent) = pairs.get_mut(&Pair::new(local, remote)) {
+            if let Some(recent) = pairs.get_mut(&DomainPair::new(local, remote)) {
                 let brought = recent.messages.values_mut();
-                let its = brought.filter(|it| it.by == Some(stream));
-                its.for_each(|it| it.by = None);
+                let its = brought.filter(|it| it.stream_number == Some(stream));
+                its.for_each(|it| it.stream_number = None);
             }
         }
     }
@@ -73,12 +73,12 @@ impl DuplicateFilter {
     pub(crate) fn filter_batch(
         &self,
         stanzas: Vec<Stanza>,
-        tracker: &InFlight,
+        tracker: &InFlightCounter,
         (by, now): (u64, Instant),
-    ) -> FilteredBatch {
+    ) -> DeduplicatedStanzas {
         let known = stanzas
             .into_iter()
-            .map(|stanza| (known_by(&stanza), stanza));
+            .map(|stanza| (message_key(&stanza), stanza));
         let known: Vec<_> = known.collect();
         let (mut pairs, mut earlier) = (self.pairs.lock(), Vec::new());
         let brought = known.into_iter().filter_map(|(known, stanza)| {
@@ -87,7 +87,7 @@ impl DuplicateFilter {
             };
             if pairs.len() >= MAX_PAIRS && !pairs.contains_key(&pair) {
                 pairs.retain(|_, recent| {
-                    now.saturating_duration_since(recent.used) < DUPLICATE_WINDOW
+                    now.saturating_duration_since(recent.last_used) < DUPLICATE_WINDOW
                 });
                 if pairs.len() >= MAX_PAIRS {
                     return Some((stanza, None));
@@ -96,7 +96,7 @@ impl DuplicateFilter {
             let recent = pairs
                 .entry(pair)
                 .or_insert_with(|| RecentMessages::new(now));
-            match recent.bring(message, tracker, (by, now)) {
+            match recent.record(message, tracker, (by, now)) {
                 Ok(count) => Some((stanza, Some(IngressId::of_content(message, count)))),
                 Err(settling) => {
                     earlier.push(settling);
@@ -109,8 +109,8 @@ impl DuplicateFilter {
 }
 
 /// The domain pair and content hash of a message that has an `id`.
-fn known_by(stanza: &Stanza) -> Option<(Pair, u64)> {
-    let (Some(from), Some(to), Some(id), Kind::Message(_)) =
+fn message_key(stanza: &Stanza) -> Option<(DomainPair, u64)> {
+    let (Some(from), Some(to), Some(id), StanzaType::Message(_)) =
         (&stanza.from, &stanza.to, &stanza.id, stanza.kind)
     else {
         return None;
@@ -126,7 +126,7 @@ fn known_by(stanza: &Stanza) -> Option<(Pair, u64)> {
         .first_chunk()
         .copied()
         .map(u64::from_be_bytes)?;
-    Some((Pair::new(to.domain(), from.domain()), message))
+    Some((DomainPair::new(to.domain(), from.domain()), message))
 }
 
 // === impl RecentMessages ===
@@ -136,36 +136,36 @@ impl RecentMessages {
         Self {
             messages: HashMap::new(),
             order: VecDeque::new(),
-            used: now,
+            last_used: now,
         }
     }
 
     /// Records a message and returns how often it was sent before. For a duplicate, returns `Err` with a handle that
     /// shows whether the original is still in flight.
-    fn bring(
+    fn record(
         &mut self,
         message: u64,
-        tracker: &InFlight,
+        tracker: &InFlightCounter,
         (by, now): (u64, Instant),
-    ) -> Result<u64, WeakInFlight> {
-        self.used = now;
+    ) -> Result<u64, WeakInFlightCounter> {
+        self.last_used = now;
         let earlier = self.messages.get_mut(&message);
         if let Some(earlier) = earlier {
             let is_recent = now.saturating_duration_since(earlier.at) < DUPLICATE_WINDOW;
-            let is_repeat = is_recent && earlier.by.is_some_and(|before| before != by);
-            (earlier.at, earlier.by) = (now, Some(by));
+            let is_repeat = is_recent && earlier.stream_number.is_some_and(|before| before != by);
+            (earlier.at, earlier.stream_number) = (now, Some(by));
             if is_repeat {
-                return Err(earlier.settling.clone());
+                return Err(earlier.in_flight.clone());
             }
-            earlier.before += 1;
-            earlier.settling = tracker.settling();
-            return Ok(earlier.before);
+            earlier.times_sent_before += 1;
+            earlier.in_flight = tracker.downgrade();
+            return Ok(earlier.times_sent_before);
         }
         let brought = SeenMessage {
             at: now,
-            by: Some(by),
-            before: 0,
-            settling: tracker.settling(),
+            stream_number: Some(by),
+            times_sent_before: 0,
+            in_flight: tracker.downgrade(),
         };
         self.messages.insert(message, brought);
         self.order.push_back(message);
@@ -194,15 +194,15 @@ mod tests {
 
     #[test]
     fn message_resent_on_another_stream_is_filtered() {
-        let (repeats, now) = (DuplicateFilter::default(), Instant::now());
-        let (mut pairs, tracker) = (Pairs::default(), InFlight::default());
-        pairs.insert(Pair::new("capulet.example", "montague.example"));
+        let (repeats, now) = (DuplicateMessageFilter::default(), Instant::now());
+        let (mut pairs, tracker) = (DomainPairSet::default(), InFlightCounter::default());
+        pairs.insert(DomainPair::new("capulet.example", "montague.example"));
         let left = |ids: &[&str], stream, now| {
             let stanzas = ids.iter().map(|id| message(id)).collect();
             let (passed, _) = repeats.filter_batch(stanzas, &tracker, (stream, now));
             passed.len()
         };
-        let [first, second, third] = [(); 3].map(|()| repeats.stream());
+        let [first, second, third] = [(); 3].map(|()| repeats.new_stream_number());
         let accepted = left(&["1", "1", "2"], first, now);
         assert_eq!(
             accepted, 3,
@@ -234,27 +234,30 @@ mod tests {
 
     #[test]
     fn duplicate_settles_together_with_the_original() {
-        let (repeats, tracker) = (DuplicateFilter::default(), InFlight::default());
-        let bring = |tracker: &InFlight| {
-            let by = (repeats.stream(), Instant::now());
+        let (repeats, tracker) = (
+            DuplicateMessageFilter::default(),
+            InFlightCounter::default(),
+        );
+        let bring = |tracker: &InFlightCounter| {
+            let by = (repeats.new_stream_number(), Instant::now());
             repeats.filter_batch(vec![message("1")], tracker, by)
         };
         bring(&tracker);
-        let (passed, settling) = bring(&InFlight::default());
-        assert!(passed.is_empty() && !settling[0].is_over());
+        let (passed, settling) = bring(&InFlightCounter::default());
+        assert!(passed.is_empty() && !settling[0].is_drained());
         drop(tracker);
-        assert!(settling[0].is_over());
+        assert!(settling[0].is_drained());
     }
 
     #[test]
     fn every_node_gives_a_message_the_same_id() {
         let ids = || {
             let (repeats, stanzas) = (
-                DuplicateFilter::default(),
+                DuplicateMessageFilter::default(),
                 ["1", "1", "2"].map(message).to_vec(),
             );
-            let by = (repeats.stream(), Instant::now());
-            let (passed, _) = repeats.filter_batch(stanzas, &InFlight::default(), by);
+            let by = (repeats.new_stream_number(), Instant::now());
+            let (passed, _) = repeats.filter_batch(stanzas, &InFlightCounter::default(), by);
             passed
                 .into_iter()
                 .map(|(_, id)| id.unwrap())

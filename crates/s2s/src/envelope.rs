@@ -1,8 +1,8 @@
 //! Reads the routing attributes of a stanza that cannot be parsed as a whole, so that it can be answered with an
 //! error.
 
-use rookery_stanza::{Condition, IqType, Jid, JidFault, Kind, ParseError, Stanza, ns};
-use rookery_xml::{Element, Limits, StreamNamespaces};
+use rookery_stanza::{Condition, IqType, Jid, JidFault, Stanza, StanzaParseError, StanzaType, ns};
+use rookery_xml::{Element, StreamNamespaces, XmlLimits};
 
 use crate::header;
 
@@ -13,24 +13,24 @@ const MAX_ATTRIBUTE_BYTES: usize = 20 * 1024;
 
 /// The addresses, id and type of a rejected stanza, without its payload.
 #[derive(Debug)]
-pub(crate) struct Envelope {
+pub(crate) struct StanzaEnvelope {
     /// The stanza without payload. An address with an invalid localpart or resourcepart is reduced to its domain.
     pub(crate) stanza: Stanza,
     pub(crate) is_from_malformed: bool,
     pub(crate) is_to_malformed: bool,
 }
 
-impl Envelope {
+impl StanzaEnvelope {
     /// Reads the start tag at the beginning of `bytes`. `None` if that is not the tag of a stanza.
     pub(crate) fn read(bytes: &[u8]) -> Option<Self> {
         let namespaces = StreamNamespaces::with_default(ns::CLIENT);
         let tag = routing_tag(bytes)?;
-        let mut element = Element::parse(&tag, &namespaces, &Limits::default()).ok()?;
+        let mut element = Element::parse(&tag, &namespaces, &XmlLimits::default()).ok()?;
         let mut address = |name| element.remove_attribute(name).and_then(|it| address(&it));
         let (from, to) = (address("from"), address("to"));
-        let mut stanza = match Stanza::parse_again(element.to_bytes(ns::CLIENT)) {
+        let mut stanza = match Stanza::parse_trusted(element.to_bytes(ns::CLIENT)) {
             Ok(stanza) => stanza,
-            Err(ParseError::Stanza(fault)) => fault.stanza,
+            Err(StanzaParseError::Stanza(fault)) => fault.stanza,
             Err(_) => return None,
         };
         let is_from_malformed = matches!(from, Some(Err(_)));
@@ -47,13 +47,16 @@ impl Envelope {
     /// Whether the sender of the rejected stanza gets a stanza error.
     ///
     /// Presence gets none, because a room removes an occupant who answers another occupant's presence with an error.
-    pub(crate) fn is_answered(&self) -> bool {
-        !self.is_from_malformed && !matches!(self.stanza.kind, Kind::Presence(_))
+    pub(crate) fn gets_error_reply(&self) -> bool {
+        !self.is_from_malformed && !matches!(self.stanza.kind, StanzaType::Presence(_))
     }
 
     /// Whether the rejected stanza is an IQ response for which a local requester is waiting.
-    pub(crate) fn is_awaited(&self) -> bool {
-        let is_response = matches!(self.stanza.kind, Kind::Iq(IqType::Result | IqType::Error));
+    pub(crate) fn is_awaited_response(&self) -> bool {
+        let is_response = matches!(
+            self.stanza.kind,
+            StanzaType::Iq(IqType::Result | IqType::Error)
+        );
         is_response && !self.is_from_malformed && !self.is_to_malformed
     }
 }
@@ -79,7 +82,7 @@ fn address(text: &str) -> Option<Result<Jid, Jid>> {
     };
     let bare = text.split_once('/').map_or(text, |(bare, _)| bare);
     let domain = bare.split_once('@').map_or(bare, |(_, domain)| domain);
-    let domain = Jid::parse(&header::prepared(domain).ok()?).ok()?;
+    let domain = Jid::parse(&header::normalise_domain(domain).ok()?).ok()?;
     (fault != JidFault::Empty).then_some(Err(domain))
 }
 

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use rookery_stanza::{BareJid, ParseError, Stanza, StreamCondition, StreamError, ns};
+use rookery_stanza::{BareJid, Stanza, StanzaParseError, StreamCondition, StreamError, ns};
 use rookery_stream::stream_error;
-use rookery_xml::{Element, Limits, StreamNamespaces, escape_attribute, read_header};
+use rookery_xml::{Element, StreamNamespaces, XmlLimits, escape_attribute, read_header};
 
 use crate::dialback;
 
@@ -14,14 +14,14 @@ const MAX_LANGUAGE_TAG_BYTES: usize = 35;
 
 /// The peer's stream header.
 #[derive(Debug)]
-pub(crate) struct PeerHeader {
+pub(crate) struct PeerStreamHeader {
     /// The peer's domain, normalised.
     pub(crate) from: Option<String>,
     /// The local domain, normalised.
     pub(crate) to: Option<String>,
-    /// `from` and `to` in the peer's spelling (Unicode or punycode), for our reply: see [`spelled`].
-    pub(crate) spelled_from: Option<String>,
-    pub(crate) spelled_to: Option<String>,
+    /// `from` and `to` in the peer's spelling (Unicode or punycode), for our reply: see [`wire_spelling`].
+    pub(crate) wire_from: Option<String>,
+    pub(crate) wire_to: Option<String>,
     pub(crate) id: Option<String>,
     /// Whether the peer's stream version is at least 1.0, so that it supports stream features (RFC 6120 §4.7.5).
     pub(crate) has_features: bool,
@@ -29,14 +29,14 @@ pub(crate) struct PeerHeader {
     declared: StreamNamespaces,
     /// The peer's namespace declarations with `jabber:client` in place of `jabber:server`. Parsing under them turns
     /// stanzas into client stanzas without rewriting them.
-    as_of_client: StreamNamespaces,
+    client_namespaces: StreamNamespaces,
 }
 
-// === impl PeerHeader ===
+// === impl PeerStreamHeader ===
 
-impl PeerHeader {
+impl PeerStreamHeader {
     /// Parses a stream header.
-    pub(crate) fn read(header: &[u8], limits: &Limits) -> Result<Self, StreamError> {
+    pub(crate) fn read(header: &[u8], limits: &XmlLimits) -> Result<Self, StreamError> {
         let header = read_header(header, limits).map_err(stream_error)?;
         let is_stream = header.namespace == ns::STREAM && header.name == "stream";
         if !is_stream || header.namespaces.default_namespace() != ns::SERVER {
@@ -45,7 +45,7 @@ impl PeerHeader {
         if header.prefix != "stream" {
             return Err(StreamCondition::BadNamespacePrefix.into());
         }
-        let domain = |name: &str| header.attribute(name).map(prepared).transpose();
+        let domain = |name: &str| header.attribute(name).map(normalise_domain).transpose();
         let malformed = |_| StreamError::new(StreamCondition::ImproperAddressing);
         let client = StreamNamespaces::with_default(ns::CLIENT);
         let prefixes = header.namespaces.prefixes();
@@ -55,40 +55,46 @@ impl PeerHeader {
         Ok(Self {
             from: domain("from").map_err(malformed)?,
             to: domain("to").map_err(malformed)?,
-            spelled_from: header.attribute("from").and_then(spelled),
-            spelled_to: header.attribute("to").and_then(spelled),
+            wire_from: header.attribute("from").and_then(wire_spelling),
+            wire_to: header.attribute("to").and_then(wire_spelling),
             id: header.attribute("id").map(str::to_owned),
-            has_features: header.attribute("version").is_some_and(is_one),
+            has_features: header
+                .attribute("version")
+                .is_some_and(is_version_1_or_later),
             lang: header
                 .attribute_ns("lang", ns::XML)
                 .filter(|tag| (1..=MAX_LANGUAGE_TAG_BYTES).contains(&tag.len()))
                 .map(Into::into),
-            as_of_client,
+            client_namespaces: as_of_client,
             declared: header.namespaces,
         })
     }
 
     /// Whether the header declares the dialback namespace (XEP-0220 §2.4).
-    pub(crate) fn knows_dialback(&self) -> bool {
+    pub(crate) fn supports_dialback(&self) -> bool {
         self.declared.namespace_of("db") == Some(dialback::NAMESPACE)
     }
 
-    pub(crate) fn element(&self, bytes: &[u8], limits: &Limits) -> Result<Element, StreamError> {
+    pub(crate) fn element(&self, bytes: &[u8], limits: &XmlLimits) -> Result<Element, StreamError> {
         Element::parse(bytes, &self.declared, limits).map_err(stream_error)
     }
 
     /// Parses a stanza into the `jabber:client` namespace.
-    pub(crate) fn stanza(&self, bytes: Bytes, limits: &Limits) -> Result<Stanza, ParseError> {
+    pub(crate) fn stanza(
+        &self,
+        bytes: Bytes,
+        limits: &XmlLimits,
+    ) -> Result<Stanza, StanzaParseError> {
         let names_content = |stanza: &Stanza| {
             let mut names = stanza.names().iter();
             names.any(|name| name.namespace() == ns::SERVER)
         };
-        let mut stanza = match Stanza::parse(bytes.clone(), &self.as_of_client, limits) {
+        let mut stanza = match Stanza::parse(bytes.clone(), &self.client_namespaces, limits) {
             Ok(stanza) if !names_content(&stanza) => stanza,
-            Ok(_) | Err(ParseError::InvalidNamespace) => {
+            Ok(_) | Err(StanzaParseError::InvalidNamespace) => {
                 let element = Element::parse(&bytes, &self.declared, limits)?;
                 let element = element.with_namespace_replaced(ns::SERVER, ns::CLIENT);
-                Stanza::parse_again(element.to_bytes(ns::CLIENT))?
+                Stanza::parse_trusted(element.to_bytes(ns::CLIENT))?
             }
             Err(error) => return Err(error),
         };
@@ -107,7 +113,7 @@ fn as_client(namespace: &str) -> &str {
     }
 }
 
-fn is_one(version: &str) -> bool {
+fn is_version_1_or_later(version: &str) -> bool {
     let major = version.split('.').next().unwrap_or_default();
     major.parse::<u32>().is_ok_and(|major| major >= 1)
 }
@@ -120,7 +126,7 @@ pub(crate) fn max_stanza_size(said: &Element) -> Option<usize> {
 }
 
 /// Normalises a domain for comparison.
-pub(crate) fn prepared(domain: &str) -> Result<String, rookery_stanza::JidError> {
+pub(crate) fn normalise_domain(domain: &str) -> Result<String, rookery_stanza::JidError> {
     BareJid::parse(domain).map(|jid| jid.domain().to_owned())
 }
 
@@ -128,17 +134,17 @@ pub(crate) fn prepared(domain: &str) -> Result<String, rookery_stanza::JidError>
 ///
 /// RFC 7622 §3.2.1 requires U-labels. Prosody and ejabberd do not convert, so a host configured as `xn--…` knows only
 /// that name.
-pub(crate) fn spelled(domain: &str) -> Option<String> {
-    let prepared = prepared(domain).ok()?;
+pub(crate) fn wire_spelling(domain: &str) -> Option<String> {
+    let prepared = normalise_domain(domain).ok()?;
     let has_a_labels = domain.is_ascii() && !prepared.is_ascii();
     Some(if has_a_labels {
-        rookery_tls::ascii(&prepared)
+        rookery_tls::to_ascii_host(&prepared)
     } else {
         prepared
     })
 }
 
-/// Serialises a stanza. `to_domain` replaces the domain of its recipient: see [`spelled`].
+/// Serialises a stanza. `to_domain` replaces the domain of its recipient: see [`wire_spelling`].
 pub(crate) fn write_stanza(stanza: &Stanza, to_domain: Option<&str>, out: &mut Vec<u8>) {
     let (Some(domain), Some(to)) = (to_domain, &stanza.to) else {
         return stanza.write(out);

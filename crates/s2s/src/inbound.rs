@@ -8,18 +8,18 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use rookery_delivery::{Credit, InFlight, Load, Routed, Stanzas};
-use rookery_lifecycle::{Rate, TokenBucket};
-use rookery_stanza::{Stanza, StanzaFault, ns};
+use rookery_delivery::{InFlightCounter, RoutedPayload, RoutedStanzas, SenderCredit, TrafficLoad};
+use rookery_lifecycle::{RefillRate, TokenBucket};
+use rookery_stanza::{InvalidStanza, Stanza, ns};
 use rookery_xml::escape_attribute;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 
 use crate::context::S2sContext;
-use crate::metrics::Direction;
+use crate::metrics::S2sDirection;
 use crate::pubsub_block_lists;
-use crate::received::{RESUME_TIMEOUT, ReceivedStanzas, settled};
-use crate::stream::Stream;
+use crate::received::{RESUME_TIMEOUT, ReceivedStanzaCounts, settled};
+use crate::stream::S2sStream;
 
 /// How far a bidirectional stream keeps reading beyond its in-flight limit. The peer's acks may be queued behind its
 /// stanzas, so reading must not stop at once.
@@ -32,51 +32,51 @@ const DISPATCH_BATCH_SIZE: usize = 64;
 const ACTIVE_PEER_WINDOW: Duration = Duration::from_secs(60);
 
 /// The receiving half of a stream.
-pub(crate) struct InboundHalf {
+pub(crate) struct StreamReceiveHalf {
     context: Arc<S2sContext>,
-    credit: Arc<Credit>,
+    credit: Arc<SenderCredit>,
     /// Whether stream management is enabled. `resumable` is the id for resumption.
-    pub(crate) is_managed: bool,
+    pub(crate) has_stream_management: bool,
     resumable: Option<String>,
-    pub(crate) received: Arc<Mutex<ReceivedStanzas>>,
+    pub(crate) received: Arc<Mutex<ReceivedStanzaCounts>>,
     /// The stream's number, for duplicate detection.
-    number: u64,
+    stream_number: u64,
     /// Stanzas that were read but not yet dispatched.
-    held: VecDeque<InboundStanza>,
-    held_bytes: usize,
+    buffered: VecDeque<InboundStanza>,
+    buffered_bytes: usize,
     /// The rate limiters, and until when reading is paused.
     stanzas: Option<TokenBucket>,
     bytes: Option<TokenBucket>,
-    paused: Option<Instant>,
+    paused_until: Option<Instant>,
     /// When the peer last sent a stanza.
-    pub(crate) heard: Instant,
+    pub(crate) last_stanza_at: Instant,
 }
 
 /// A received stanza, or the fault for which it was rejected.
-pub(crate) type InboundStanza = Result<Stanza, Box<StanzaFault>>;
+pub(crate) type InboundStanza = Result<Stanza, Box<InvalidStanza>>;
 
-// === impl InboundHalf ===
+// === impl StreamReceiveHalf ===
 
-impl InboundHalf {
+impl StreamReceiveHalf {
     pub(crate) fn new(context: &Arc<S2sContext>) -> Self {
         let limits = context.settings.get();
-        let in_flight = Load {
+        let in_flight = TrafficLoad {
             stanzas: limits.in_flight_stanzas,
             bytes: limits.in_flight_bytes,
         };
         Self {
             context: Arc::clone(context),
-            credit: Credit::new(in_flight),
-            is_managed: false,
+            credit: SenderCredit::new(in_flight),
+            has_stream_management: false,
             resumable: None,
             received: Arc::default(),
-            number: context.repeats.stream(),
-            held: VecDeque::new(),
-            held_bytes: 0,
+            stream_number: context.duplicates.new_stream_number(),
+            buffered: VecDeque::new(),
+            buffered_bytes: 0,
             stanzas: None,
             bytes: None,
-            paused: None,
-            heard: context.clock.now(),
+            paused_until: None,
+            last_stanza_at: context.clock.now(),
         }
     }
 
@@ -86,9 +86,9 @@ impl InboundHalf {
 
     /// Completes when reading may continue. Never completes while too many received stanzas await dispatch.
     pub(crate) fn may_read(&self, is_bidirectional: bool) -> impl Future<Output = ()> + use<> {
-        let paused = self.paused;
-        let has_room =
-            self.held.is_empty() || (is_bidirectional && self.held_bytes < MAX_READ_AHEAD_BYTES);
+        let paused = self.paused_until;
+        let has_room = self.buffered.is_empty()
+            || (is_bidirectional && self.buffered_bytes < MAX_READ_AHEAD_BYTES);
         async move {
             if !has_room {
                 return std::future::pending().await;
@@ -101,41 +101,41 @@ impl InboundHalf {
 
     /// Completes when the in-flight limit allows buffered stanzas to be dispatched; never if there are none.
     pub(crate) fn may_dispatch(&self) -> impl Future<Output = ()> + use<> {
-        let held = (!self.held.is_empty()).then(|| Arc::clone(&self.credit));
+        let held = (!self.buffered.is_empty()).then(|| Arc::clone(&self.credit));
         async move {
             match held {
-                Some(credit) => available(&credit).await,
+                Some(credit) => wait_for_credit(&credit).await,
                 None => std::future::pending().await,
             }
         }
     }
 
     /// Charges the rate limiters, and pauses reading if the peer exceeds them.
-    pub(crate) fn spend(&mut self, bytes: usize, stanzas: usize) {
+    pub(crate) fn charge_rate_limits(&mut self, bytes: usize, stanzas: usize) {
         let (limits, now) = (self.context.settings.get(), self.context.clock.now());
         let spend = |bucket: &mut Option<TokenBucket>, most: u32, tokens| {
-            let rate = Rate::new(most, most.saturating_mul(2))?;
+            let rate = RefillRate::new(most, most.saturating_mul(2))?;
             let bucket = bucket.get_or_insert_with(|| TokenBucket::new(rate, now));
             bucket.spend(rate, tokens, now)
         };
         let for_stanzas = spend(&mut self.stanzas, limits.stanzas_per_second, stanzas);
         let pause = for_stanzas.max(spend(&mut self.bytes, limits.bytes_per_second, bytes));
-        self.paused = pause.map(|pause| now + pause);
+        self.paused_until = pause.map(|pause| now + pause);
         if pause.is_some() {
             self.context.metrics.paused.increment();
         }
     }
 
     /// Queues a received stanza for dispatch.
-    pub(crate) fn take(&mut self, said: InboundStanza) {
-        self.heard = self.context.clock.now();
-        self.held_bytes += size(&said);
-        self.held.push_back(said);
+    pub(crate) fn enqueue(&mut self, said: InboundStanza) {
+        self.last_stanza_at = self.context.clock.now();
+        self.buffered_bytes += size(&said);
+        self.buffered.push_back(said);
     }
 
     /// Dispatches buffered stanzas up to the in-flight limit. False if another connection has resumed the stream.
     pub(crate) fn dispatch(&mut self) -> bool {
-        while !self.held.is_empty() && self.credit.is_within_limit() {
+        while !self.buffered.is_empty() && self.credit.is_within_limit() {
             if !self.dispatch_first(DISPATCH_BATCH_SIZE) {
                 return false;
             }
@@ -146,26 +146,26 @@ impl InboundHalf {
     fn dispatch_first(&mut self, most: usize) -> bool {
         let mut stanzas = Vec::new();
         for _ in 0..most {
-            let Some(said) = self.held.pop_front() else {
+            let Some(said) = self.buffered.pop_front() else {
                 break;
             };
-            self.held_bytes -= size(&said);
+            self.buffered_bytes -= size(&said);
             match said {
                 Ok(stanza) => stanzas.push(stanza),
                 Err(fault) => {
                     // Dispatch the stanzas before the rejected one first, so that acks count them in order.
                     if !self.submit(std::mem::take(&mut stanzas))
-                        || !self.received.lock().take(1, Vec::new())
+                        || !self.received.lock().record_batch(1, Vec::new())
                     {
                         return false;
                     }
-                    self.answer(fault.reply());
+                    self.send_error_reply(fault.reply());
                 }
             }
         }
-        if self.held.is_empty() {
+        if self.buffered.is_empty() {
             // Free the buffer's memory, because the stream may stay idle for long.
-            self.held = VecDeque::new();
+            self.buffered = VecDeque::new();
         }
         self.submit(stanzas)
     }
@@ -176,49 +176,49 @@ impl InboundHalf {
         }
         for stanza in &stanzas {
             let metrics = &self.context.metrics.stanzas;
-            metrics.of(Direction::In, stanza.kind.into()).increment();
+            metrics.of(S2sDirection::In, stanza.kind.into()).increment();
         }
         let all = stanzas.len();
         pubsub_block_lists::extract_block_list_stanzas(&self.context, &mut stanzas);
-        let (tracker, new) = (InFlight::default(), stanzas.len());
+        let (tracker, new) = (InFlightCounter::default(), stanzas.len());
         let mut received = self.received.lock();
-        if received.is_taken() {
+        if received.is_resumed_elsewhere() {
             // The peer has resumed the stream on another connection and resends these stanzas there.
             return false;
         }
-        let by = (self.number, self.heard);
+        let by = (self.stream_number, self.last_stanza_at);
         let (mut brought, mut settling) =
-            (self.context.repeats).filter_batch(stanzas, &tracker, by);
-        settling.push(tracker.settling());
-        received.take(all, settling);
+            (self.context.duplicates).filter_batch(stanzas, &tracker, by);
+        settling.push(tracker.downgrade());
+        received.record_batch(all, settling);
         drop(received);
-        (brought.len()..new).for_each(|_| self.context.metrics.repeated.increment());
+        (brought.len()..new).for_each(|_| self.context.metrics.duplicates.increment());
         if self.context.nodes.is_none() {
             // Without a cluster, no other node can have received a duplicate.
             for (_, id) in &mut brought {
                 *id = None;
             }
         }
-        let load = Load {
+        let load = TrafficLoad {
             stanzas: brought.len(),
             bytes: brought.iter().map(|(stanza, _)| stanza.size()).sum(),
         };
         // Start the processing deadline now: homes refuse overdue stanzas, and these may have waited long.
         let permit = self.credit.take(load, self.context.clock.now().into_std());
-        let permit = permit.by(&tracker);
+        let permit = permit.counted_on(&tracker);
         drop(tracker);
         self.context.inlet.submit(brought, permit);
         true
     }
 
     /// Sends an error reply through the normal outbound route.
-    fn answer(&self, reply: Option<Stanza>) {
+    fn send_error_reply(&self, reply: Option<Stanza>) {
         let Some(reply) = reply else { return };
-        let routed = Routed {
-            content: Stanzas::One(reply, None),
+        let routed = RoutedStanzas {
+            content: RoutedPayload::One(reply, None),
             permit: None,
         };
-        if let Some(passing) = self.context.inlet.pass(vec![routed])
+        if let Some(passing) = self.context.inlet.submit_with_backpressure(vec![routed])
             && self.context.scope.spawn("s2s-answer", passing).is_err()
         {
             tracing::debug!("error reply to an s2s stanza not sent: the node is stopping");
@@ -226,22 +226,25 @@ impl InboundHalf {
     }
 
     /// Records an ack request from the peer (XEP-0198 §4).
-    pub(crate) fn ask(&self) {
-        self.received.lock().ask(self.held.len());
+    pub(crate) fn record_ack_request(&self) {
+        self.received.lock().record_ack_request(self.buffered.len());
     }
 
     /// Whether every stanza read so far could be acknowledged now. Always true without stream management.
     pub(crate) fn is_settled(&self) -> bool {
-        !self.is_managed || self.held.is_empty() && self.received.lock().is_settled()
+        !self.has_stream_management || self.buffered.is_empty() && self.received.lock().is_settled()
     }
 
-    pub(crate) fn is_asked(&self) -> bool {
-        self.received.lock().is_asked()
+    pub(crate) fn has_ack_request(&self) -> bool {
+        self.received.lock().has_ack_request()
     }
 
     /// The ack to send, once all stanzas before the peer's ack request are delivered, stored or bounced.
     pub(crate) fn acknowledgement(&self) -> Option<String> {
-        self.received.lock().answer().map(acknowledgement)
+        self.received
+            .lock()
+            .count_to_acknowledge()
+            .map(acknowledgement)
     }
 
     /// Stops receiving and returns the final ack for the peer.
@@ -250,25 +253,28 @@ impl InboundHalf {
     /// Then waits briefly until they are processed and can be acknowledged, so that the peer does not resend them.
     pub(crate) async fn finish(&mut self) -> Option<String> {
         // A stopping node may have no time to process the buffered stanzas. It leaves them for the peer to resend.
-        let is_left = self.is_managed && self.context.drain.is_draining();
-        if !(is_left || self.dispatch_first(usize::MAX)) || !self.is_managed {
+        let is_left = self.has_stream_management && self.context.drain.is_draining();
+        if !(is_left || self.dispatch_first(usize::MAX)) || !self.has_stream_management {
             return None;
         }
         settled(&self.received).await;
         let mut received = self.received.lock();
-        (!received.is_taken()).then(|| acknowledgement(received.settled()))
+        (!received.is_resumed_elsewhere()).then(|| acknowledgement(received.settled()))
     }
 
     /// Handles the peer's `<enable/>` (XEP-0198 §3) and returns the response.
-    pub(crate) fn enable(&mut self, stream: &Stream, can_resume: bool) -> Vec<u8> {
+    pub(crate) fn enable(&mut self, stream: &S2sStream, can_resume: bool) -> Vec<u8> {
         let (namespace, id) = (ns::STREAM_MANAGEMENT, stream.id());
         if let Some(earlier) = self.resumable.take() {
-            self.context.streams.left(&earlier, &self.received, true);
+            self.context
+                .streams
+                .record_stream_end(&earlier, &self.received, true);
         }
-        self.count_anew();
+        self.restart_counting();
         let received = Arc::clone(&self.received);
-        let peer = stream.proven_peer().filter(|_| can_resume);
-        let keep = |peer: &str| (self.context.streams).keep(id.clone(), peer.to_owned(), received);
+        let peer = stream.authenticated_peer().filter(|_| can_resume);
+        let keep =
+            |peer: &str| (self.context.streams).register(id.clone(), peer.to_owned(), received);
         if !peer.is_some_and(keep) {
             return format!("<enabled xmlns='{namespace}'/>").into();
         }
@@ -279,41 +285,42 @@ impl InboundHalf {
     }
 
     /// Starts counting stanzas for stream management.
-    pub(crate) fn count_anew(&mut self) -> Arc<Mutex<ReceivedStanzas>> {
+    pub(crate) fn restart_counting(&mut self) -> Arc<Mutex<ReceivedStanzaCounts>> {
         // Dispatch the buffered stanzas first: they arrived before stream management began and must not be counted.
         self.dispatch_first(usize::MAX);
-        self.received = Arc::new(Mutex::new(ReceivedStanzas::of(self.number)));
-        self.is_managed = true;
+        self.received = Arc::new(Mutex::new(ReceivedStanzaCounts::of(self.stream_number)));
+        self.has_stream_management = true;
         Arc::clone(&self.received)
     }
 
     /// Takes over the counts of the stream being resumed (XEP-0198 §5). Returns the number of stanzas received on it.
-    pub(crate) fn take_over(&mut self, earlier: &Mutex<ReceivedStanzas>) -> u32 {
+    pub(crate) fn take_over(&mut self, earlier: &Mutex<ReceivedStanzaCounts>) -> u32 {
         let mut received = earlier.lock().take_over();
         let count = received.settled();
-        self.number = received.number;
+        self.stream_number = received.stream_number;
         self.received = Arc::new(Mutex::new(received));
-        self.is_managed = true;
+        self.has_stream_management = true;
         count
     }
 
     /// Takes a new stream number after resumption failed, so that stanzas which the peer resends count as duplicates.
-    pub(crate) fn begin(&mut self) {
-        (self.is_managed, self.number) = (false, self.context.repeats.stream());
+    pub(crate) fn reset_after_failed_resume(&mut self) {
+        (self.has_stream_management, self.stream_number) =
+            (false, self.context.duplicates.new_stream_number());
     }
 
     /// Answers the peer's `<resume/>`, after waiting for the earlier stream's stanzas to be processed. `None` if the
     /// stream id is unknown.
-    pub(crate) async fn resume(&mut self, stream: &Stream, id: &str) -> Option<Vec<u8>> {
+    pub(crate) async fn resume(&mut self, stream: &S2sStream, id: &str) -> Option<Vec<u8>> {
         let (namespace, context) = (ns::STREAM_MANAGEMENT, Arc::clone(&self.context));
         let streams = &context.streams;
-        let peer = stream.proven_peer().unwrap_or_default().to_owned();
+        let peer = stream.authenticated_peer().unwrap_or_default().to_owned();
         let earlier = streams.resume(id, &peer)?;
         // Stop the previous connection.
         earlier.lock().release();
         settled(&earlier).await;
         let count = self.take_over(&earlier);
-        if streams.keep(id.to_owned(), peer, Arc::clone(&self.received)) {
+        if streams.register(id.to_owned(), peer, Arc::clone(&self.received)) {
             self.resumable = Some(id.to_owned());
         }
         let mut out = format!("<resumed xmlns='{namespace}' h='{count}' previd='").into_bytes();
@@ -323,36 +330,40 @@ impl InboundHalf {
     }
 
     /// The signal that another connection has resumed the stream.
-    pub(crate) fn taken(&self) -> Arc<Notify> {
-        self.received.lock().taken()
+    pub(crate) fn resumed_elsewhere_signal(&self) -> Arc<Notify> {
+        self.received.lock().resumed_elsewhere_signal()
     }
 
     /// Whether the other server has begun to use the stream.
     pub(crate) fn has_begun(&self) -> bool {
-        self.is_managed || self.received.lock().has_any()
+        self.has_stream_management || self.received.lock().has_any()
     }
 
     /// Whether the peer may have more stanzas to send.
-    pub(crate) fn expects(&self) -> bool {
+    pub(crate) fn expects_more_stanzas(&self) -> bool {
         let silence = self
             .context
             .clock
             .now()
-            .saturating_duration_since(self.heard);
-        self.is_managed && self.received.lock().has_any() && silence < ACTIVE_PEER_WINDOW
+            .saturating_duration_since(self.last_stanza_at);
+        self.has_stream_management && self.received.lock().has_any() && silence < ACTIVE_PEER_WINDOW
     }
 
     /// Records that the stream was closed gracefully (`is_over`) or its connection broke.
-    pub(crate) fn left(&self, stream: &Stream, is_over: bool) {
+    pub(crate) fn record_stream_end(&self, stream: &S2sStream, is_over: bool) {
         let is_known = || {
             let mut received = self.received.lock();
-            !received.is_taken() && received.is_settled()
+            !received.is_resumed_elsewhere() && received.is_settled()
         };
         if is_over && !stream.was_refused() && is_known() {
-            self.context.repeats.end(self.number, stream.pairs());
+            self.context
+                .duplicates
+                .end(self.stream_number, stream.pairs());
         }
         if let Some(id) = &self.resumable {
-            self.context.streams.left(id, &self.received, is_over);
+            self.context
+                .streams
+                .record_stream_end(id, &self.received, is_over);
         }
     }
 }
@@ -367,7 +378,7 @@ fn size(said: &InboundStanza) -> usize {
 }
 
 /// Waits until the stream is below its limit of in-flight stanzas and bytes.
-async fn available(credit: &Credit) {
+async fn wait_for_credit(credit: &SenderCredit) {
     let has_credit = |cx: &mut Context<'_>| {
         if credit.available(cx.waker()) {
             Poll::Ready(())

@@ -9,21 +9,21 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use rookery_lifecycle::proxy::{self, Proxied};
-use rookery_lifecycle::{ScopeClosed, accepted};
+use rookery_lifecycle::proxy::{self, ProxiedConnection};
+use rookery_lifecycle::{TaskSpawnError, handle_accept};
 use rookery_stanza::StreamCondition;
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{Instant, timeout_at};
 
 use crate::admission::ConnectionSlot;
-use crate::connection::Connection;
+use crate::connection::S2sConnection;
 use crate::context::S2sContext;
 use crate::failure_log;
-use crate::metrics::{Attempt, Direction};
-use crate::read_buffer::{ReadBuffer, wait_for_end};
-use crate::socket::BufferedSocket;
-use crate::stream::{Effect, Stream};
+use crate::metrics::{S2sAttemptOutcome, S2sDirection};
+use crate::read_buffer::{AdaptiveReadBuffer, wait_for_end};
+use crate::socket::BufferedTlsSocket;
+use crate::stream::{S2sStream, S2sStreamEffect};
 
 /// Accepts connections until the node drains.
 pub(crate) async fn accept_loop(listener: TcpListener, is_direct: bool, context: Arc<S2sContext>) {
@@ -33,25 +33,25 @@ pub(crate) async fn accept_loop(listener: TcpListener, is_direct: bool, context:
         context
             .metrics
             .attempts
-            .of(Direction::In, reason)
+            .of(S2sDirection::In, reason)
             .increment();
     };
     loop {
         let outcome = tokio::select! {
             outcome = listener.accept() => outcome,
-            Some(Proxied { proxy, outcome }) = pending.next() => {
+            Some(ProxiedConnection { proxy, outcome }) = pending.next() => {
                 match outcome {
                     Ok((socket, peer)) => admit(&context, socket, peer, is_direct),
                     Err(error) => {
                         tracing::warn!(%proxy, %error, "s2s connection from a trusted proxy refused");
-                        refuse(Attempt::ProxyHeader);
+                        refuse(S2sAttemptOutcome::ProxyHeader);
                     }
                 }
                 continue;
             }
             () = drain.draining() => return,
         };
-        let Some((socket, peer)) = accepted(outcome, "s2s").await else {
+        let Some((socket, peer)) = handle_accept(outcome, "s2s").await else {
             continue;
         };
         let proxies = &context.settings.get().proxy_protocol;
@@ -60,7 +60,7 @@ pub(crate) async fn accept_loop(listener: TcpListener, is_direct: bool, context:
         } else if pending.len() < proxy::MAX_PENDING {
             pending.push(proxy::accept(socket, peer, proxies.header));
         } else {
-            refuse(Attempt::Limit);
+            refuse(S2sAttemptOutcome::Limit);
         }
     }
 }
@@ -75,11 +75,13 @@ fn admit(context: &Arc<S2sContext>, socket: TcpStream, peer: SocketAddr, is_dire
     let serving = async move {
         let outcome = serve(&for_connection, socket, is_direct, place).await;
         let attempts = &for_connection.metrics.attempts;
-        attempts.of(Direction::In, outcome).increment();
+        attempts.of(S2sDirection::In, outcome).increment();
     };
-    if let Err(ScopeClosed::Full) = context.scope.spawn("s2s-in", serving) {
+    if let Err(TaskSpawnError::Full) = context.scope.spawn("s2s-in", serving) {
         let attempts = &context.metrics.attempts;
-        attempts.of(Direction::In, Attempt::Limit).increment();
+        attempts
+            .of(S2sDirection::In, S2sAttemptOutcome::Limit)
+            .increment();
     }
 }
 
@@ -89,31 +91,31 @@ async fn serve(
     mut socket: TcpStream,
     is_direct: bool,
     place: ConnectionSlot,
-) -> Attempt {
+) -> S2sAttemptOutcome {
     let mut random = [0; 16];
     if getrandom::fill(&mut random).is_err() || socket.set_nodelay(true).is_err() {
-        return Attempt::Refused;
+        return S2sAttemptOutcome::Refused;
     }
     let secret = URL_SAFE_NO_PAD.encode(random);
-    let config = context.connector.stream.keep();
+    let config = context.connector.stream.snapshot();
     let deadline = Instant::now() + Duration::from_secs(config.negotiation_timeout_seconds);
-    let mut stream = Stream::new(config, context.connector.policy.clone(), secret);
+    let mut stream = S2sStream::new(config, context.connector.policy.clone(), secret);
     let peer = place.peer();
-    let log = |stream: &Stream, cause: &str| failure_log::log(Some(peer), stream.peer(), cause);
+    let log = |stream: &S2sStream, cause: &str| failure_log::log(Some(peer), stream.peer(), cause);
     if !is_direct {
-        match timeout_at(deadline, begins_tls(&mut socket, &mut stream, &log)).await {
+        match timeout_at(deadline, run_until_starttls(&mut socket, &mut stream, &log)).await {
             Ok(true) => {}
             Ok(false) => {
                 if stream.is_abandoned() {
                     log(&stream, "the peer disconnected without starting TLS");
                 }
-                return Attempt::Tls;
+                return S2sAttemptOutcome::Tls;
             }
             Err(_) => {
                 let mut last = Vec::new();
                 stream.fail(&StreamCondition::ConnectionTimeout.into(), &mut last);
-                carry_out(&mut socket, &stream, last, &log).await;
-                return Attempt::Timeout;
+                apply_effects(&mut socket, &stream, last, &log).await;
+                return S2sAttemptOutcome::Timeout;
             }
         }
     }
@@ -125,22 +127,22 @@ async fn serve(
         Ok(Ok(secured)) => secured,
         // Health checks of load balancers connect and close.
         Ok(Err(error)) if is_direct && error.kind() == ErrorKind::UnexpectedEof => {
-            return Attempt::Tls;
+            return S2sAttemptOutcome::Tls;
         }
         Ok(Err(error)) => {
             log(&stream, &format!("TLS handshake failed: {error}"));
-            return Attempt::Tls;
+            return S2sAttemptOutcome::Tls;
         }
         Err(_) => {
             log(&stream, "TLS handshake timed out");
-            return Attempt::Timeout;
+            return S2sAttemptOutcome::Timeout;
         }
     };
     let proof = identity.clone();
-    stream.secured(Box::new(move |domain| proof.proves(domain).is_ok()));
-    let connection = Connection::accepted(
+    stream.secured(Box::new(move |domain| proof.verify_domain(domain).is_ok()));
+    let connection = S2sConnection::accepted(
         context,
-        BufferedSocket::new(socket),
+        BufferedTlsSocket::new(socket),
         stream,
         place,
         identity,
@@ -149,11 +151,15 @@ async fn serve(
 }
 
 /// Callback that logs why an inbound stream failed.
-type Log<'a> = &'a (dyn Fn(&Stream, &str) + Sync);
+type FailureLogger<'a> = &'a (dyn Fn(&S2sStream, &str) + Sync);
 
 /// Runs the plaintext stream until the peer starts TLS; false if it never does.
-async fn begins_tls(socket: &mut TcpStream, stream: &mut Stream, log: Log<'_>) -> bool {
-    let mut reading = ReadBuffer::default();
+async fn run_until_starttls(
+    socket: &mut TcpStream,
+    stream: &mut S2sStream,
+    log: FailureLogger<'_>,
+) -> bool {
+    let mut reading = AdaptiveReadBuffer::default();
     loop {
         let received = match reading.next(socket).await {
             Ok(received) if !received.is_empty() => received,
@@ -161,29 +167,29 @@ async fn begins_tls(socket: &mut TcpStream, stream: &mut Stream, log: Log<'_>) -
         };
         let mut effects = Vec::new();
         stream.receive(&received, &mut effects);
-        if let Some(begins) = carry_out(socket, stream, effects, log).await {
+        if let Some(begins) = apply_effects(socket, stream, effects, log).await {
             return begins;
         }
     }
 }
 
 /// Performs the I/O that the plaintext stream asks for. Returns whether TLS starts now, or `None` while undecided.
-async fn carry_out(
+async fn apply_effects(
     socket: &mut TcpStream,
-    stream: &Stream,
-    effects: Vec<Effect>,
-    log: Log<'_>,
+    stream: &S2sStream,
+    effects: Vec<S2sStreamEffect>,
+    log: FailureLogger<'_>,
 ) -> Option<bool> {
     for effect in effects {
         match effect {
-            Effect::Send(bytes) => {
+            S2sStreamEffect::Send(bytes) => {
                 if socket.write_all(&bytes).await.is_err() {
                     return Some(false);
                 }
             }
-            Effect::Failed(cause) => log(stream, &cause),
-            Effect::StartTls => return Some(true),
-            Effect::End(last) => {
+            S2sStreamEffect::Failed(cause) => log(stream, &cause),
+            S2sStreamEffect::StartTls => return Some(true),
+            S2sStreamEffect::End(last) => {
                 // The peer may already have disconnected.
                 drop(socket.write_all(&last).await);
                 drop(socket.shutdown().await);

@@ -27,7 +27,7 @@ const REFUSAL_TTL: Duration = Duration::from_secs(600);
 
 /// The peer's stanza size limit, as far as it is known.
 #[derive(Debug, Default)]
-pub(crate) struct LargeStanzas {
+pub(crate) struct LargeStanzaTracker {
     /// Size of the largest stanza that was written without the peer refusing it.
     accepted: usize,
     /// Size of the largest written stanza that the peer may still refuse; 0 if there is none.
@@ -37,13 +37,13 @@ pub(crate) struct LargeStanzas {
     refused: Option<(usize, Instant)>,
 }
 
-impl LargeStanzas {
+impl LargeStanzaTracker {
     /// Whether the peer has recently refused a stanza no larger than this.
     pub(crate) fn is_refused(&self, size: usize, now: Instant) -> bool {
         (self.refused).is_some_and(|(refused, until)| size >= refused && now < until)
     }
 
-    pub(crate) fn refuse(&mut self, size: usize, now: Instant) {
+    pub(crate) fn record_refusal(&mut self, size: usize, now: Instant) {
         self.refused = Some((size, now + REFUSAL_TTL));
         self.accepted = 0;
     }
@@ -55,7 +55,7 @@ impl LargeStanzas {
     }
 
     /// Records the size of a stanza that is written on a stream without stream management.
-    pub(crate) fn written(&mut self, size: usize) {
+    pub(crate) fn record_written(&mut self, size: usize) {
         if size > ALWAYS_ACCEPTED_BYTES.max(self.accepted).max(self.held) {
             (self.held, self.held_until) = (size, None);
         }
@@ -63,7 +63,7 @@ impl LargeStanzas {
 
     /// Whether written stanzas must still be kept in case the peer refuses a large one. The first call after a large
     /// stanza starts the timer.
-    pub(crate) fn holds(&mut self, now: Instant) -> bool {
+    pub(crate) fn is_holding(&mut self, now: Instant) -> bool {
         let hold = BASE_HOLD + HOLD_PER_BYTE * u32::try_from(self.held).unwrap_or(u32::MAX);
         let holds = self.held > 0 && now < *self.held_until.get_or_insert(now + hold);
         if !holds {

@@ -54,28 +54,28 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rookery_delivery::{Nodes, ServiceInlet};
+use rookery_delivery::{ClusterNodes, ServiceInlet};
 use rookery_lifecycle::{
-    Clock, ListenError, ListenerOptions, ScopeClosed, Settings, TaskScope, watch_files,
+    Clock, ListenError, ListenerOptions, ReloadableSettings, TaskScope, TaskSpawnError, watch_files,
 };
-use rookery_telemetry::{FileKind, Registry, Reloads};
-use rookery_tls::ServerTls;
+use rookery_telemetry::{MetricRegistry, ReloadMetrics, ReloadedFileKind};
+use rookery_tls::S2sTls;
 
 pub use block_list::BlockListError;
 pub use check::check;
-pub use config::{ConfigError, Federation};
-pub use overview::StreamOverview;
-pub use servers::Servers;
+pub use config::{FederationConfig, FederationConfigError};
+pub use overview::S2sStreamSummary;
+pub use servers::FederationService;
 
-use admission::Admission;
+use admission::InboundConnectionLimiter;
 use bidi::BidiStreams;
 use block_list::{BlockList, BlockListFiles};
-use context::{Connector, S2sContext};
-use duplicates::DuplicateFilter;
-use metrics::Metrics;
-use policy::Policy;
+use context::{S2sConnector, S2sContext};
+use duplicates::DuplicateMessageFilter;
+use metrics::S2sMetrics;
+use policy::FederationPolicy;
 use received::ResumableStreams;
-use resolver::Resolver;
+use resolver::S2sResolver;
 
 const LISTENER_OPTIONS: ListenerOptions = ListenerOptions {
     backlog: 1024,
@@ -83,25 +83,25 @@ const LISTENER_OPTIONS: ListenerOptions = ListenerOptions {
 };
 
 /// This server's domains and credentials for federation.
-pub struct Identity {
+pub struct FederationIdentity {
     /// TLS configuration for s2s connections.
-    pub tls: ServerTls,
+    pub tls: S2sTls,
     /// The local domains, normalised.
     pub domains: Vec<String>,
     /// The dialback secret, shared by all nodes.
     pub secret: Vec<u8>,
     /// `[stream]`: limits and timeouts, the same as for clients.
-    pub stream: rookery_stream::Config,
+    pub stream: rookery_stream::ClientStreamConfig,
 }
 
 /// What federation needs from the rest of the server.
 pub struct FederationDependencies {
     /// This server's domains and credentials.
-    pub identity: Identity,
+    pub identity: FederationIdentity,
     /// Receives inbound stanzas for routing.
     pub inlet: Arc<dyn ServiceInlet>,
     /// The other nodes of the cluster; `None` on a single node.
-    pub nodes: Option<Arc<dyn Nodes>>,
+    pub nodes: Option<Arc<dyn ClusterNodes>>,
     /// The time source for timeouts and rate limits.
     pub clock: Clock,
     /// The task scope in which the connection tasks run.
@@ -110,10 +110,10 @@ pub struct FederationDependencies {
 
 /// Why federation cannot start.
 #[derive(Debug, thiserror::Error)]
-pub enum OpenError {
+pub enum FederationStartError {
     /// The node is stopping.
     #[error(transparent)]
-    Ended(#[from] ScopeClosed),
+    Ended(#[from] TaskSpawnError),
     /// A block list file is unusable.
     #[error(transparent)]
     BlockList(#[from] BlockListError),
@@ -126,23 +126,27 @@ pub enum OpenError {
 ///
 /// A server relays the largest stanzas of its clients with more attributes and more escaping, so it gets twice the
 /// size. Prosody and ejabberd have the same ratio.
-fn server_limits(mut stream: rookery_stream::Config) -> rookery_stream::Config {
+fn server_limits(
+    mut stream: rookery_stream::ClientStreamConfig,
+) -> rookery_stream::ClientStreamConfig {
     stream.max_stanza_bytes = stream.max_stanza_bytes.saturating_mul(2);
     stream
 }
 
-// === impl Connector ===
+// === impl S2sConnector ===
 
-impl Connector {
+impl S2sConnector {
     fn new(
-        config: &Federation,
-        identity: Identity,
-        blocked: Settings<BlockList>,
-    ) -> Result<Self, OpenError> {
-        let resolver = Resolver::new(config).map_err(|error| OpenError::Dns(error.to_string()))?;
-        let policy = Policy::new(config, identity.domains, &identity.secret).blocking(blocked);
+        config: &FederationConfig,
+        identity: FederationIdentity,
+        blocked: ReloadableSettings<BlockList>,
+    ) -> Result<Self, FederationStartError> {
+        let resolver = S2sResolver::new(config)
+            .map_err(|error| FederationStartError::Dns(error.to_string()))?;
+        let policy = FederationPolicy::new(config, identity.domains, &identity.secret)
+            .with_block_list(blocked);
         Ok(Self {
-            stream: Settings::new(server_limits(identity.stream)),
+            stream: ReloadableSettings::new(server_limits(identity.stream)),
             policy: Arc::new(policy),
             resolver,
             tls: identity.tls,
@@ -150,33 +154,37 @@ impl Connector {
     }
 }
 
-// === impl Servers ===
+// === impl FederationService ===
 
-impl Servers {
+impl FederationService {
     /// Creates the federation service. It delivers nothing until it is [opened](Self::open).
-    pub fn prepare(config: &Federation, registry: &Registry, clock: &Clock) -> Self {
-        let files = Reloads::of(registry);
-        files.all_good(FileKind::BlockLists, clock.unix_seconds());
+    pub fn prepare(config: &FederationConfig, registry: &MetricRegistry, clock: &Clock) -> Self {
+        let files = ReloadMetrics::of(registry);
+        files.record_success(ReloadedFileKind::BlockLists, clock.unix_seconds());
         let lists = BlockListFiles::new(&config.block_lists, files, clock.clone());
-        Self::new(config, Metrics::register(registry), lists)
+        Self::new(config, S2sMetrics::register(registry), lists)
     }
 
     /// Reads the block list and DNSSEC files named in `[federation]`, as [`open`](Self::open) does.
     ///
     /// # Errors
     /// The first unusable file.
-    pub fn check_files(config: &Federation) -> Result<(), OpenError> {
-        let servers = Self::prepare(config, &Registry::new(), &Clock::system());
+    pub fn check_files(config: &FederationConfig) -> Result<(), FederationStartError> {
+        let servers = Self::prepare(config, &MetricRegistry::new(), &Clock::system());
         servers.shared().block_lists.reload()?;
         let keys = resolver::trusted_keys(config);
         keys.map(drop)
-            .map_err(|error| OpenError::Dns(error.to_string()))
+            .map_err(|error| FederationStartError::Dns(error.to_string()))
     }
 
     /// Applies reloaded settings.
-    pub fn configure(&self, config: &Federation, stream: &rookery_stream::Config) {
+    pub fn configure(
+        &self,
+        config: &FederationConfig,
+        stream: &rookery_stream::ClientStreamConfig,
+    ) {
         self.shared().settings.set(config.clone());
-        if let Some(context) = self.shared().running.get() {
+        if let Some(context) = self.shared().context.get() {
             context.connector.policy.configure(config);
             context.connector.stream.set(server_limits(stream.clone()));
         }
@@ -189,13 +197,18 @@ impl Servers {
     /// If a block list cannot be read or the DNS resolver cannot be created.
     pub fn open(
         &self,
-        config: &Federation,
+        config: &FederationConfig,
         running: FederationDependencies,
-    ) -> Result<(), OpenError> {
+    ) -> Result<(), FederationStartError> {
         let (metrics, settings) = (&self.shared().metrics, &self.shared().settings);
-        let admission = Admission::new(settings.clone(), running.clock.clone(), metrics.clone());
+        let admission =
+            InboundConnectionLimiter::new(settings.clone(), running.clock.clone(), metrics.clone());
         let context = Arc::new(S2sContext {
-            connector: Connector::new(config, running.identity, self.shared().block_lists.holds())?,
+            connector: S2sConnector::new(
+                config,
+                running.identity,
+                self.shared().block_lists.current_list(),
+            )?,
             inlet: running.inlet,
             nodes: running.nodes,
             clock: running.clock,
@@ -205,12 +218,12 @@ impl Servers {
             settings: settings.clone(),
             admission: Arc::new(admission),
             streams: ResumableStreams::default(),
-            repeats: DuplicateFilter::default(),
+            duplicates: DuplicateMessageFilter::default(),
             bidi_streams: BidiStreams::default(),
         });
         self.follow_block_lists(&context)?;
         // `open` is called only once, so the context is not set yet and this cannot fail.
-        drop(self.shared().running.set(context));
+        drop(self.shared().context.set(context));
         Ok(())
     }
 
@@ -219,11 +232,11 @@ impl Servers {
     ///
     /// # Errors
     /// When an address cannot be listened on.
-    pub fn listen(&self, config: &Federation) -> Result<Vec<SocketAddr>, ListenError> {
-        let Some(context) = self.shared().running.get() else {
+    pub fn listen(&self, config: &FederationConfig) -> Result<Vec<SocketAddr>, ListenError> {
+        let Some(context) = self.shared().context.get() else {
             return Ok(Vec::new());
         };
-        let following = pubsub_block_lists::follow(Arc::clone(context));
+        let following = pubsub_block_lists::refresh_loop(Arc::clone(context));
         context.scope.spawn("s2s-block-lists", following)?;
         let _runtime = context.scope.runtime().enter();
         let mut local = Vec::new();
@@ -238,7 +251,7 @@ impl Servers {
     }
 
     /// Loads the block list files, and reloads them when they change.
-    fn follow_block_lists(&self, context: &S2sContext) -> Result<(), OpenError> {
+    fn follow_block_lists(&self, context: &S2sContext) -> Result<(), FederationStartError> {
         let lists = Arc::clone(&self.shared().block_lists);
         lists.reload()?;
         if lists.is_empty() {

@@ -1,11 +1,11 @@
 //! Federation metrics. No label holds a remote domain, because their number is unbounded.
 
 use rookery_delivery::StanzaKind;
-use rookery_telemetry::{Counter, CounterFamily2, Gauge, GaugeFamily, Registry, label};
+use rookery_telemetry::{Counter, CounterFamily2, Gauge, GaugeFamily, MetricRegistry, label};
 
 label! {
     /// Direction of a connection or stanza.
-    pub(crate) enum Direction("direction") {
+    pub(crate) enum S2sDirection("direction") {
         /// From another server.
         In = "in",
         /// To another server.
@@ -15,7 +15,7 @@ label! {
 
 label! {
     /// Outcome of an attempt to establish a stream.
-    pub(crate) enum Attempt("outcome") {
+    pub(crate) enum S2sAttemptOutcome("outcome") {
         /// The stream was established and may carry stanzas.
         Open = "open",
         /// The domain has no server, or one in a private network.
@@ -39,23 +39,23 @@ label! {
 
 /// The federation metrics.
 #[derive(Clone, Debug)]
-pub(crate) struct Metrics {
-    pub(crate) connections: GaugeFamily<Direction>,
-    pub(crate) attempts: CounterFamily2<Direction, Attempt>,
-    pub(crate) stanzas: CounterFamily2<Direction, StanzaKind>,
-    pub(crate) returned: Counter,
+pub(crate) struct S2sMetrics {
+    pub(crate) connections: GaugeFamily<S2sDirection>,
+    pub(crate) attempts: CounterFamily2<S2sDirection, S2sAttemptOutcome>,
+    pub(crate) stanzas: CounterFamily2<S2sDirection, StanzaKind>,
+    pub(crate) bounced: Counter,
     pub(crate) queued: Gauge,
     pub(crate) paused: Counter,
-    pub(crate) repeated: Counter,
-    pub(crate) listed: Gauge,
+    pub(crate) duplicates: Counter,
+    pub(crate) block_list_entries: Gauge,
     pub(crate) suspended: Counter,
     pub(crate) rejected: Counter,
 }
 
-// === impl Metrics ===
+// === impl S2sMetrics ===
 
-impl Metrics {
-    pub(crate) fn register(registry: &Registry) -> Self {
+impl S2sMetrics {
+    pub(crate) fn register(registry: &MetricRegistry) -> Self {
         Self {
             connections: registry.gauges(
                 "s2s_connections",
@@ -69,7 +69,7 @@ impl Metrics {
                 "s2s_stanzas_total",
                 "Stanzas received from and sent to remote servers.",
             ),
-            returned: registry.counter(
+            bounced: registry.counter(
                 "s2s_returned_total",
                 "Stanzas that did not reach the remote server and bounced to their senders.",
             ),
@@ -77,7 +77,7 @@ impl Metrics {
                 "s2s_queue_stanzas",
                 "Stanzas queued for remote servers.",
             ),
-            repeated: registry.counter(
+            duplicates: registry.counter(
                 "s2s_repeated_total",
                 "Duplicate messages dropped because an earlier s2s stream had delivered them.",
             ),
@@ -89,7 +89,7 @@ impl Metrics {
                 "s2s_rejected_stanzas_total",
                 "Incoming stanzas rejected for an XML limit, a bad name or a malformed address. The stream continues.",
             ),
-            listed: registry.gauge(
+            block_list_entries: registry.gauge(
                 "s2s_block_list_entries",
                 "JIDs and domains on the block lists received by pubsub.",
             ),

@@ -5,19 +5,19 @@ use std::sync::Arc;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use rookery_stanza::{StreamCondition, StreamError, ns};
-use rookery_stream::{Config, Frame, Framing, limits, stream_error};
+use rookery_stream::{ClientStreamConfig, StreamFrame, StreamFramer, limits, stream_error};
 use rookery_xml::Element;
 
 use crate::bidi;
-use crate::dialback::{self, Addresses, Verdict};
-use crate::header::{self, PeerHeader};
-use crate::pair::Pair;
-use crate::policy::Policy;
-use crate::stream::{CertificateCheck, NegotiatedStream, Stream, addresses, verdict};
+use crate::dialback::{self, DialbackAddresses, DialbackVerdict};
+use crate::header::{self, PeerStreamHeader};
+use crate::pair::DomainPair;
+use crate::policy::FederationPolicy;
+use crate::stream::{CertificateCheck, NegotiatedStream, S2sStream, addresses, verdict};
 
 /// The purpose of an outbound stream.
 #[derive(Clone, Debug)]
-pub(crate) enum Purpose {
+pub(crate) enum OutboundStreamPurpose {
     /// To send stanzas; with `wants_bidi`, also to receive them if the peer supports that (XEP-0288).
     Stanzas { wants_bidi: bool },
     /// To ask the peer whether it issued the dialback key sent on stream `id` (XEP-0220 §2.1.2).
@@ -26,21 +26,21 @@ pub(crate) enum Purpose {
 
 /// An action that the outbound negotiation asks the I/O layer to perform.
 #[derive(Debug)]
-pub(crate) enum Effect {
+pub(crate) enum NegotiationEffect {
     Send(Vec<u8>),
     StartTls,
     /// The negotiation has finished, so stanzas may be sent.
     Ready,
     /// The peer's answer to a dialback verification.
-    Verdict(Verdict),
-    Failed(NegotiationError),
+    Verdict(DialbackVerdict),
+    Failed(OutboundNegotiationError),
     /// The peer closed the stream.
     End,
 }
 
 /// Why the negotiation of an outbound stream failed.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum NegotiationError {
+pub(crate) enum OutboundNegotiationError {
     #[error("the other server offers no TLS")]
     NoTls,
     #[error(
@@ -48,16 +48,16 @@ pub(crate) enum NegotiationError {
     )]
     Untrusted,
     #[error("the remote server offers no authentication method that we can use")]
-    NoProof,
+    NoAuthMethod,
     #[error("the remote server refused to authenticate our domain: {0}")]
-    AuthRefused(Verdict),
+    AuthRefused(DialbackVerdict),
     #[error("stream error: {0}")]
     Stream(StreamError),
 }
 
 /// What the negotiation is waiting for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum State {
+enum OutboundNegotiationState {
     Header,
     Features,
     /// An answer to `<starttls/>`.
@@ -73,23 +73,23 @@ enum State {
 /// State machine that negotiates an outbound stream.
 #[derive(Debug)]
 pub(crate) struct OutboundNegotiation {
-    config: Arc<Config>,
-    policy: Arc<Policy>,
-    pair: Pair,
-    /// The domains of `pair` as they are written on this stream, which may be in punycode: see [`header::spelled`].
-    spelled: Pair,
-    purpose: Purpose,
-    framing: Framing,
-    greeting: Option<PeerHeader>,
-    state: State,
+    config: Arc<ClientStreamConfig>,
+    policy: Arc<FederationPolicy>,
+    pair: DomainPair,
+    /// The domains of `pair` as they are written on this stream, which may be in punycode: see [`header::wire_domains`].
+    wire_domains: DomainPair,
+    purpose: OutboundStreamPurpose,
+    framing: StreamFramer,
+    peer_header: Option<PeerStreamHeader>,
+    state: OutboundNegotiationState,
     /// Whether the peer's certificate is valid for its domain; `None` before TLS.
-    is_proven: Option<bool>,
+    is_certificate_valid: Option<bool>,
     has_authenticated: bool,
     /// Whether the peer supports dialback, and whether it also does on an established stream (XEP-0220 §2.4).
-    takes_keys: bool,
-    takes_more_keys: bool,
+    supports_dialback: bool,
+    supports_piggybacking: bool,
     /// The peer supports stream management (XEP-0198 §3).
-    acknowledges: bool,
+    supports_stream_management: bool,
     is_bidirectional: bool,
     /// The peer's stanza size limit (XEP-0478).
     max_stanza_size: Option<usize>,
@@ -99,38 +99,41 @@ pub(crate) struct OutboundNegotiation {
 
 impl OutboundNegotiation {
     pub(crate) fn new(
-        config: Arc<Config>,
-        policy: Arc<Policy>,
-        pair: Pair,
-        purpose: Purpose,
+        config: Arc<ClientStreamConfig>,
+        policy: Arc<FederationPolicy>,
+        pair: DomainPair,
+        purpose: OutboundStreamPurpose,
     ) -> Self {
         Self {
-            framing: Framing::new(&config.limits(true)),
+            framing: StreamFramer::new(&config.limits(true)),
             config,
             policy,
-            spelled: pair.clone(),
+            wire_domains: pair.clone(),
             pair,
             purpose,
-            greeting: None,
-            state: State::Header,
-            is_proven: None,
+            peer_header: None,
+            state: OutboundNegotiationState::Header,
+            is_certificate_valid: None,
             has_authenticated: false,
-            takes_keys: false,
-            takes_more_keys: false,
-            acknowledges: false,
+            supports_dialback: false,
+            supports_piggybacking: false,
+            supports_stream_management: false,
             is_bidirectional: false,
             max_stanza_size: None,
         }
     }
 
     /// Sets the spelling of the domains on the wire.
-    pub(crate) fn with_spelling(self, spelled: Pair) -> Self {
-        Self { spelled, ..self }
+    pub(crate) fn with_spelling(self, spelled: DomainPair) -> Self {
+        Self {
+            wire_domains: spelled,
+            ..self
+        }
     }
 
     /// Whether the peer's certificate is valid for its domain.
-    pub(crate) fn is_peer_proven(&self) -> bool {
-        self.is_proven == Some(true)
+    pub(crate) fn has_valid_peer_certificate(&self) -> bool {
+        self.is_certificate_valid == Some(true)
     }
 
     /// Whether the peer has accepted our certificate.
@@ -139,29 +142,31 @@ impl OutboundNegotiation {
     }
 
     /// The established stream, if negotiation has finished. `proof` checks the peer's certificate against a domain.
-    pub(crate) fn finish(self, proof: CertificateCheck) -> Option<Stream> {
+    pub(crate) fn finish(self, proof: CertificateCheck) -> Option<S2sStream> {
         let opened = NegotiatedStream {
-            greeting: self.greeting.filter(|_| self.state == State::Ready)?,
+            peer_header: self
+                .peer_header
+                .filter(|_| self.state == OutboundNegotiationState::Ready)?,
             config: self.config,
             policy: self.policy,
             framing: self.framing,
             pair: self.pair,
-            spelled_remote: self.spelled.remote,
+            wire_remote: self.wire_domains.remote,
             is_bidirectional: self.is_bidirectional,
-            takes_keys: self.takes_more_keys,
-            acknowledges: self.acknowledges,
+            supports_piggybacking: self.supports_piggybacking,
+            supports_stream_management: self.supports_stream_management,
             max_stanza_size: self.max_stanza_size,
         };
-        Some(Stream::opened(opened, proof))
+        Some(S2sStream::opened(opened, proof))
     }
 
     /// Sends the stream header, after connecting and at each stream restart.
-    pub(crate) fn begin(&mut self, effects: &mut Vec<Effect>) {
-        self.framing = Framing::new(&self.config.limits(true));
-        self.greeting = None;
-        self.state = State::Header;
-        let Pair { local, remote } = &self.spelled;
-        effects.push(Effect::Send(header::write(
+    pub(crate) fn begin(&mut self, effects: &mut Vec<NegotiationEffect>) {
+        self.framing = StreamFramer::new(&self.config.limits(true));
+        self.peer_header = None;
+        self.state = OutboundNegotiationState::Header;
+        let DomainPair { local, remote } = &self.wire_domains;
+        effects.push(NegotiationEffect::Send(header::write(
             Some(local),
             Some(remote),
             None,
@@ -170,19 +175,22 @@ impl OutboundNegotiation {
     }
 
     /// Continues after the TLS handshake. `is_proven`: the peer's certificate is valid for its domain.
-    pub(crate) fn secured(&mut self, is_proven: bool, effects: &mut Vec<Effect>) {
-        self.is_proven = Some(is_proven);
-        if is_proven || self.policy.trusts_dns_for(&self.pair.remote) {
+    pub(crate) fn secured(&mut self, is_proven: bool, effects: &mut Vec<NegotiationEffect>) {
+        self.is_certificate_valid = Some(is_proven);
+        if is_proven || self.policy.allows_dialback_for(&self.pair.remote) {
             self.begin(effects);
         } else {
-            self.fail(NegotiationError::Untrusted, effects);
+            self.fail(OutboundNegotiationError::Untrusted, effects);
         }
     }
 
-    pub(crate) fn receive(&mut self, bytes: &[u8], effects: &mut Vec<Effect>) {
+    pub(crate) fn receive(&mut self, bytes: &[u8], effects: &mut Vec<NegotiationEffect>) {
         self.framing.push(bytes);
         // Stop once the negotiation ends: any further bytes belong to the established stream.
-        while !matches!(self.state, State::Ready | State::Ended) {
+        while !matches!(
+            self.state,
+            OutboundNegotiationState::Ready | OutboundNegotiationState::Ended
+        ) {
             let done = match self.framing.next_frame() {
                 Ok(Some(frame)) => self.frame(frame, effects),
                 Ok(None) => return,
@@ -191,41 +199,45 @@ impl OutboundNegotiation {
             if let Err(error) = done {
                 let mut out = error.to_bytes().to_vec();
                 out.extend_from_slice(b"</stream:stream>");
-                effects.push(Effect::Send(out));
-                self.fail(NegotiationError::Stream(error), effects);
+                effects.push(NegotiationEffect::Send(out));
+                self.fail(OutboundNegotiationError::Stream(error), effects);
             }
-            if let Some(Effect::StartTls) = effects.last() {
+            if let Some(NegotiationEffect::StartTls) = effects.last() {
                 return;
             }
         }
     }
 
-    fn fail(&mut self, refusal: NegotiationError, effects: &mut Vec<Effect>) {
-        self.state = State::Ended;
-        effects.push(Effect::Failed(refusal));
+    fn fail(&mut self, refusal: OutboundNegotiationError, effects: &mut Vec<NegotiationEffect>) {
+        self.state = OutboundNegotiationState::Ended;
+        effects.push(NegotiationEffect::Failed(refusal));
     }
 
-    fn frame(&mut self, frame: Frame, effects: &mut Vec<Effect>) -> Result<(), StreamError> {
+    fn frame(
+        &mut self,
+        frame: StreamFrame,
+        effects: &mut Vec<NegotiationEffect>,
+    ) -> Result<(), StreamError> {
         match frame {
-            Frame::Whitespace => Ok(()),
-            Frame::End => {
-                self.state = State::Ended;
-                effects.push(Effect::End);
+            StreamFrame::Whitespace => Ok(()),
+            StreamFrame::End => {
+                self.state = OutboundNegotiationState::Ended;
+                effects.push(NegotiationEffect::End);
                 Ok(())
             }
-            Frame::Header(bytes) => {
-                let greeting = PeerHeader::read(&bytes, self.framing.limits())?;
+            StreamFrame::Header(bytes) => {
+                let greeting = PeerStreamHeader::read(&bytes, self.framing.limits())?;
                 let has_features = greeting.has_features;
-                self.takes_keys |= greeting.knows_dialback();
-                self.greeting = Some(greeting);
-                self.state = State::Features;
+                self.supports_dialback |= greeting.supports_dialback();
+                self.peer_header = Some(greeting);
+                self.state = OutboundNegotiationState::Features;
                 if !has_features {
                     self.continue_negotiation(None, effects);
                 }
                 Ok(())
             }
-            Frame::Element(bytes) => {
-                let Some(greeting) = &self.greeting else {
+            StreamFrame::Element(bytes) => {
+                let Some(greeting) = &self.peer_header else {
                     return Err(StreamCondition::BadFormat.into());
                 };
                 let element = greeting.element(&bytes, self.framing.limits())?;
@@ -234,25 +246,33 @@ impl OutboundNegotiation {
         }
     }
 
-    fn element(&mut self, element: &Element, effects: &mut Vec<Effect>) -> Result<(), StreamError> {
+    fn element(
+        &mut self,
+        element: &Element,
+        effects: &mut Vec<NegotiationEffect>,
+    ) -> Result<(), StreamError> {
         match (self.state, element.name(), element.namespace()) {
             (_, "error", ns::STREAM) => {
                 let error = StreamError::parse(element);
-                self.fail(NegotiationError::Stream(error), effects);
+                self.fail(OutboundNegotiationError::Stream(error), effects);
             }
-            (State::Features, "features", ns::STREAM) => {
+            (OutboundNegotiationState::Features, "features", ns::STREAM) => {
                 self.continue_negotiation(Some(element), effects);
             }
-            (State::Tls, "proceed", ns::TLS) => effects.push(Effect::StartTls),
-            (State::Tls, _, ns::TLS) => self.fail(NegotiationError::NoTls, effects),
-            (State::Sasl, "success", ns::SASL) => {
+            (OutboundNegotiationState::Tls, "proceed", ns::TLS) => {
+                effects.push(NegotiationEffect::StartTls);
+            }
+            (OutboundNegotiationState::Tls, _, ns::TLS) => {
+                self.fail(OutboundNegotiationError::NoTls, effects);
+            }
+            (OutboundNegotiationState::Sasl, "success", ns::SASL) => {
                 self.has_authenticated = true;
                 self.begin(effects);
             }
             // XEP-0178 §3: the peer may still allow dialback.
-            (State::Sasl, "failure", ns::SASL) => self.send_key(effects),
-            (State::Dialback, "result" | "verify", dialback::NAMESPACE) => {
-                self.answered(element, effects)?;
+            (OutboundNegotiationState::Sasl, "failure", ns::SASL) => self.send_key(effects),
+            (OutboundNegotiationState::Dialback, "result" | "verify", dialback::NAMESPACE) => {
+                self.handle_dialback_response(element, effects)?;
             }
             _ => {}
         }
@@ -260,79 +280,90 @@ impl OutboundNegotiation {
     }
 
     /// Takes the next negotiation step that the peer's stream features allow: TLS, SASL EXTERNAL or dialback.
-    fn continue_negotiation(&mut self, features: Option<&Element>, effects: &mut Vec<Effect>) {
+    fn continue_negotiation(
+        &mut self,
+        features: Option<&Element>,
+        effects: &mut Vec<NegotiationEffect>,
+    ) {
         let has = |name: &str, namespace: &str| {
             features.is_some_and(|features| features.child(name, namespace).is_some())
         };
-        if self.is_proven.is_none() {
+        if self.is_certificate_valid.is_none() {
             if !has("starttls", ns::TLS) {
-                return self.fail(NegotiationError::NoTls, effects);
+                return self.fail(OutboundNegotiationError::NoTls, effects);
             }
-            effects.push(Effect::Send(
+            effects.push(NegotiationEffect::Send(
                 format!("<starttls xmlns='{}'/>", ns::TLS).into(),
             ));
-            self.state = State::Tls;
+            self.state = OutboundNegotiationState::Tls;
             return;
         }
-        self.takes_more_keys |= has("dialback", dialback::FEATURE);
-        self.takes_keys |= self.takes_more_keys;
-        self.acknowledges |= has("sm", ns::STREAM_MANAGEMENT);
+        self.supports_piggybacking |= has("dialback", dialback::FEATURE);
+        self.supports_dialback |= self.supports_piggybacking;
+        self.supports_stream_management |= has("sm", ns::STREAM_MANAGEMENT);
         // The limit advertised before authentication may be lower than the real one.
         let features_of_known = features.filter(|_| self.has_authenticated);
         self.max_stanza_size = features_of_known.and_then(header::max_stanza_size);
-        let wants_bidi = matches!(self.purpose, Purpose::Stanzas { wants_bidi: true });
+        let wants_bidi = matches!(
+            self.purpose,
+            OutboundStreamPurpose::Stanzas { wants_bidi: true }
+        );
         if wants_bidi && !self.is_bidirectional && has("bidi", bidi::FEATURE) {
             // XEP-0288 §2.2: a bidirectional stream must be requested before authentication.
             let limits = limits(&self.config, true);
             let wish = Element::new("bidi", bidi::NAMESPACE).with_child(limits);
-            effects.push(Effect::Send(wish.to_bytes(ns::SERVER).to_vec()));
+            effects.push(NegotiationEffect::Send(wish.to_bytes(ns::SERVER).to_vec()));
             self.is_bidirectional = true;
         }
-        if let Purpose::Verify { id, key } = &self.purpose {
-            let question = dialback::ask("verify", self.addresses(Some(id)), key);
-            effects.push(Effect::Send(question));
-            self.state = State::Dialback;
+        if let OutboundStreamPurpose::Verify { id, key } = &self.purpose {
+            let question = dialback::write_request("verify", self.addresses(Some(id)), key);
+            effects.push(NegotiationEffect::Send(question));
+            self.state = OutboundNegotiationState::Dialback;
         } else if self.has_authenticated {
-            self.state = State::Ready;
-            effects.push(Effect::Ready);
-        } else if features.is_some_and(takes_certificates) {
+            self.state = OutboundNegotiationState::Ready;
+            effects.push(NegotiationEffect::Ready);
+        } else if features.is_some_and(offers_sasl_external) {
             let named = STANDARD.encode(&self.pair.local);
             let namespace = ns::SASL;
             let auth = format!("<auth xmlns='{namespace}' mechanism='EXTERNAL'>{named}</auth>");
-            effects.push(Effect::Send(auth.into()));
-            self.state = State::Sasl;
+            effects.push(NegotiationEffect::Send(auth.into()));
+            self.state = OutboundNegotiationState::Sasl;
         } else {
             self.send_key(effects);
         }
     }
 
-    fn addresses<'a>(&'a self, id: Option<&'a str>) -> Addresses<'a> {
-        Addresses {
-            from: &self.spelled.local,
-            to: &self.spelled.remote,
+    fn addresses<'a>(&'a self, id: Option<&'a str>) -> DialbackAddresses<'a> {
+        DialbackAddresses {
+            from: &self.wire_domains.local,
+            to: &self.wire_domains.remote,
             id,
         }
     }
 
     /// Authenticates by sending a dialback key (XEP-0220 §2.1.1).
-    fn send_key(&mut self, effects: &mut Vec<Effect>) {
-        let id = self.greeting.as_ref().and_then(|it| it.id.clone());
-        let Some(id) = id.filter(|_| self.takes_keys) else {
-            return self.fail(NegotiationError::NoProof, effects);
+    fn send_key(&mut self, effects: &mut Vec<NegotiationEffect>) {
+        let id = self.peer_header.as_ref().and_then(|it| it.id.clone());
+        let Some(id) = id.filter(|_| self.supports_dialback) else {
+            return self.fail(OutboundNegotiationError::NoAuthMethod, effects);
         };
-        let Pair { local, remote } = &self.pair;
+        let DomainPair { local, remote } = &self.pair;
         let key = self.policy.keys.key(remote, local, &id);
-        let result = dialback::ask("result", self.addresses(None), &key);
-        effects.push(Effect::Send(result));
-        self.state = State::Dialback;
+        let result = dialback::write_request("result", self.addresses(None), &key);
+        effects.push(NegotiationEffect::Send(result));
+        self.state = OutboundNegotiationState::Dialback;
     }
 
     /// Handles a dialback response. Ignores it unless it matches our request (XEP-0220 §3.1).
-    fn answered(&mut self, answer: &Element, effects: &mut Vec<Effect>) -> Result<(), StreamError> {
+    fn handle_dialback_response(
+        &mut self,
+        answer: &Element,
+        effects: &mut Vec<NegotiationEffect>,
+    ) -> Result<(), StreamError> {
         let (from, to) = addresses(answer)?;
         let (name, id) = match &self.purpose {
-            Purpose::Stanzas { .. } => ("result", None),
-            Purpose::Verify { id, .. } => ("verify", Some(id.as_str())),
+            OutboundStreamPurpose::Stanzas { .. } => ("result", None),
+            OutboundStreamPurpose::Verify { id, .. } => ("verify", Some(id.as_str())),
         };
         let is_ours = from == self.pair.remote && to == self.pair.local;
         if !is_ours
@@ -342,23 +373,23 @@ impl OutboundNegotiation {
             return Ok(());
         }
         match (&self.purpose, verdict(answer)) {
-            (Purpose::Verify { .. }, verdict) => {
-                self.state = State::Ended;
-                effects.push(Effect::Verdict(verdict));
+            (OutboundStreamPurpose::Verify { .. }, verdict) => {
+                self.state = OutboundNegotiationState::Ended;
+                effects.push(NegotiationEffect::Verdict(verdict));
             }
-            (Purpose::Stanzas { .. }, Verdict::Valid) => {
-                self.state = State::Ready;
-                effects.push(Effect::Ready);
+            (OutboundStreamPurpose::Stanzas { .. }, DialbackVerdict::Valid) => {
+                self.state = OutboundNegotiationState::Ready;
+                effects.push(NegotiationEffect::Ready);
             }
-            (Purpose::Stanzas { .. }, verdict) => {
-                self.fail(NegotiationError::AuthRefused(verdict), effects);
+            (OutboundStreamPurpose::Stanzas { .. }, verdict) => {
+                self.fail(OutboundNegotiationError::AuthRefused(verdict), effects);
             }
         }
         Ok(())
     }
 }
 
-fn takes_certificates(features: &Element) -> bool {
+fn offers_sasl_external(features: &Element) -> bool {
     let mechanisms = features.child("mechanisms", ns::SASL);
     mechanisms.is_some_and(|it| it.children().any(|one| one.text().trim() == "EXTERNAL"))
 }

@@ -3,108 +3,108 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rookery_delivery::{Routed, ServiceStanza, Stanzas, Unreachable};
-use rookery_stanza::{Condition, IqType, Kind, StreamCondition, StreamError, ns};
+use rookery_delivery::{RoutedPayload, RoutedStanzas, ServiceStanza, UnreachableReason};
+use rookery_stanza::{Condition, IqType, StanzaType, StreamCondition, StreamError, ns};
 use rookery_xml::escape_attribute;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
 use crate::context::S2sContext;
 use crate::envelope::error_in_place_of;
-use crate::inbound::InboundHalf;
+use crate::inbound::StreamReceiveHalf;
 use crate::large_stanzas::is_about_size;
-use crate::link::{ACK_REQUEST, Link, Resumable, WriteBatch};
-use crate::metrics::Direction;
-use crate::pair::{Pair, Route};
-use crate::servers::{Servers, count};
-use crate::socket::BufferedSocket;
-use crate::stream::{Effect, Stream};
+use crate::link::{ACK_REQUEST, OutboundLink, ResumptionState, StanzaWriteBatch};
+use crate::metrics::S2sDirection;
+use crate::pair::{DomainPair, OutboundRoute};
+use crate::servers::{FederationService, count};
+use crate::socket::BufferedTlsSocket;
+use crate::stream::{S2sStream, S2sStreamEffect};
 
 /// How long the peer may stop reading, or take to respond.
 pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Asks a stream to send the queued stanzas of a route.
 #[derive(Debug)]
-pub(crate) struct SendOrder {
-    pub(crate) servers: Servers,
-    pub(crate) route: Route,
+pub(crate) struct SendQueueRequest {
+    pub(crate) servers: FederationService,
+    pub(crate) route: OutboundRoute,
     /// The local domain that has stanzas queued.
     pub(crate) local: String,
     /// Receives the outcome when the stream stops carrying the route.
-    pub(crate) ended: oneshot::Sender<End>,
+    pub(crate) ended: oneshot::Sender<OutboundStreamEnd>,
 }
 
 /// How a stream ended, as reported to the task whose queued stanzas it was sending.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum End {
+pub(crate) enum OutboundStreamEnd {
     /// The queue was empty and this server closed the stream.
-    Over,
+    Closed,
     /// The peer received some stanzas.
     Progress,
     /// The peer received no stanzas.
-    Nothing,
+    NoProgress,
 }
 
 /// The sending half of a stream. It sends the queued stanzas of one route (a remote domain).
-pub(crate) struct OutboundHalf {
+pub(crate) struct StreamSendHalf {
     context: Arc<S2sContext>,
-    order: SendOrder,
+    request: SendQueueRequest,
     wake: Arc<Notify>,
     /// Waiting for the response to `<resume/>` or `<enable/>`.
     is_resuming: bool,
     is_enabling: bool,
     /// Stream management is enabled.
-    is_managed: bool,
+    has_stream_management: bool,
     /// Since when this server has waited for a stream management response, and for a dialback result.
-    asked: Option<Instant>,
-    claimed: Option<Instant>,
+    response_pending_since: Option<Instant>,
+    dialback_pending_since: Option<Instant>,
     /// When stanzas were last written to the stream.
-    pub(crate) wrote: Instant,
-    end: End,
+    pub(crate) last_write_at: Instant,
+    end: OutboundStreamEnd,
 }
 
-// === impl OutboundHalf ===
+// === impl StreamSendHalf ===
 
-impl OutboundHalf {
+impl StreamSendHalf {
     pub(crate) fn new(
         context: &Arc<S2sContext>,
-        order: SendOrder,
-        socket: &BufferedSocket,
-        stream: &Stream,
+        order: SendQueueRequest,
+        socket: &BufferedTlsSocket,
+        stream: &S2sStream,
     ) -> Self {
         let wake = order.servers.shared().with(&order.route, |link| {
-            (link.peer, link.is_there) = (socket.peer, true);
+            (link.peer, link.was_reachable) = (socket.peer, true);
             link.ascii_domain = stream.ascii_peer().map(str::to_owned);
             Arc::clone(&link.wake)
         });
         Self {
             context: Arc::clone(context),
             wake: wake.unwrap_or_default(),
-            order,
+            request: order,
             is_resuming: false,
             is_enabling: false,
-            is_managed: false,
-            asked: None,
-            claimed: None,
-            wrote: context.clock.now(),
-            end: End::Nothing,
+            has_stream_management: false,
+            response_pending_since: None,
+            dialback_pending_since: None,
+            last_write_at: context.clock.now(),
+            end: OutboundStreamEnd::NoProgress,
         }
     }
 
     /// On an outbound stream: resumes the previous stream, or enables stream management.
     pub(crate) fn begin(
         &mut self,
-        stream: &Stream,
-        inbound: &mut InboundHalf,
-        socket: &mut BufferedSocket,
+        stream: &S2sStream,
+        inbound: &mut StreamReceiveHalf,
+        socket: &mut BufferedTlsSocket,
     ) {
         let previous = self.link(|link| {
-            (link.is_missed, link.is_bidirectional) = (false, stream.is_bidirectional());
+            (link.needs_resume, link.is_bidirectional) = (false, stream.is_bidirectional());
             link.resumable.take()
         });
-        if !stream.acknowledges() {
-            self.link(|link| link.begin(None, 0));
-        } else if let Some(Some(Resumable::ByUs {
+        if !stream.supports_stream_management() {
+            self.link(|link| link.attach_stream(None, 0));
+        } else if let Some(Some(ResumptionState::ByUs {
             id,
             local,
             received,
@@ -119,84 +119,90 @@ impl OutboundHalf {
             socket.queue_write(&resume);
             let received = Arc::clone(&inbound.received);
             self.link(|link| {
-                link.resumable = Some(Resumable::ByUs {
+                link.resumable = Some(ResumptionState::ByUs {
                     id,
                     local,
                     received,
                 });
             });
             self.is_resuming = true;
-            self.asked = Some(self.context.clock.now());
+            self.response_pending_since = Some(self.context.clock.now());
         } else {
             self.enable(socket);
         }
     }
 
-    fn enable(&mut self, socket: &mut BufferedSocket) {
+    fn enable(&mut self, socket: &mut BufferedTlsSocket) {
         let namespace = ns::STREAM_MANAGEMENT;
         socket.queue_write(format!("<enable xmlns='{namespace}' resume='true'/>").as_bytes());
         (self.is_resuming, self.is_enabling) = (false, true);
-        self.asked = Some(self.context.clock.now());
+        self.response_pending_since = Some(self.context.clock.now());
     }
 
     /// Handles `<enabled/>`.
-    pub(crate) fn enabled(&mut self, id: Option<String>, inbound: &mut InboundHalf) {
+    pub(crate) fn handle_enabled(&mut self, id: Option<String>, inbound: &mut StreamReceiveHalf) {
         if std::mem::take(&mut self.is_enabling) {
-            let received = inbound.count_anew();
-            (self.is_managed, self.asked) = (true, None);
-            let local = self.order.local.clone();
-            let resumable = id.map(|id| Resumable::ByUs {
+            let received = inbound.restart_counting();
+            (self.has_stream_management, self.response_pending_since) = (true, None);
+            let local = self.request.local.clone();
+            let resumable = id.map(|id| ResumptionState::ByUs {
                 id,
                 local,
                 received,
             });
-            self.link(|link| link.begin(resumable, 0));
+            self.link(|link| link.attach_stream(resumable, 0));
         }
     }
 
     /// Starts counting acks after the peer has enabled stream management on its own stream. Stanzas written earlier
     /// count as delivered.
-    pub(crate) fn managed(&mut self, id: Option<&str>) {
-        let through = self.link(Link::all_written).unwrap_or_default();
-        self.through(&through);
-        self.is_managed = true;
-        let resumable = id.map(|id| Resumable::ByThem(id.to_owned()));
-        self.link(|link| link.begin(resumable, 0));
+    pub(crate) fn handle_peer_enable(&mut self, id: Option<&str>) {
+        let through = self
+            .link(OutboundLink::mark_all_delivered)
+            .unwrap_or_default();
+        self.mark_delivered(&through);
+        self.has_stream_management = true;
+        let resumable = id.map(|id| ResumptionState::ByThem(id.to_owned()));
+        self.link(|link| link.attach_stream(resumable, 0));
     }
 
     /// Continues on a resumed stream: drops the `count` stanzas that the peer has handled, and resends the rest.
-    pub(crate) fn resumed(&mut self, count: u32) {
-        (self.is_resuming, self.is_managed, self.asked) = (false, true, None);
-        self.acknowledged(count);
-        self.link(Link::send_again);
+    pub(crate) fn handle_resumed(&mut self, count: u32) {
+        (
+            self.is_resuming,
+            self.has_stream_management,
+            self.response_pending_since,
+        ) = (false, true, None);
+        self.handle_ack(count);
+        self.link(OutboundLink::send_again);
     }
 
     /// Handles `<failed/>` in response to `<resume/>` or `<enable/>`.
-    pub(crate) fn failed(&mut self, count: Option<u32>, socket: &mut BufferedSocket) {
+    pub(crate) fn handle_failed(&mut self, count: Option<u32>, socket: &mut BufferedTlsSocket) {
         if let Some(count) = count.filter(|_| self.is_resuming) {
-            self.acknowledged(count);
+            self.handle_ack(count);
         }
         if self.is_resuming {
             self.enable(socket);
         } else if std::mem::take(&mut self.is_enabling) {
-            self.asked = None;
-            self.link(|link| link.begin(None, 0));
+            self.response_pending_since = None;
+            self.link(|link| link.attach_stream(None, 0));
         }
     }
 
     /// Starts to send on an inbound stream, possibly a resumed one, on which the peer has handled `read` stanzas.
-    pub(crate) fn join(&mut self, inbound: &InboundHalf, read: u32) {
+    pub(crate) fn start_on_inbound_stream(&mut self, inbound: &StreamReceiveHalf, read: u32) {
         let id = inbound.resumable();
-        let same = |link: &mut Link| match &link.resumable {
-            Some(Resumable::ByThem(before)) => id == Some(before),
+        let same = |link: &mut OutboundLink| match &link.resumable {
+            Some(ResumptionState::ByThem(before)) => id == Some(before),
             _ => false,
         };
         if self.link(same) == Some(true) {
-            return self.resumed(read);
+            return self.handle_resumed(read);
         }
-        let resumable = id.map(|id| Resumable::ByThem(id.to_owned()));
-        self.is_managed = inbound.is_managed;
-        self.link(|link| link.begin(resumable, read));
+        let resumable = id.map(|id| ResumptionState::ByThem(id.to_owned()));
+        self.has_stream_management = inbound.has_stream_management;
+        self.link(|link| link.attach_stream(resumable, read));
     }
 
     /// The signal that there are stanzas to send.
@@ -205,66 +211,79 @@ impl OutboundHalf {
     }
 
     /// Writes the next batch once the previous one is written. A closing stream leaves the queue to the next stream.
-    pub(crate) fn write(&mut self, stream: &mut Stream, socket: &mut BufferedSocket, leaves: bool) {
+    pub(crate) fn write(
+        &mut self,
+        stream: &mut S2sStream,
+        socket: &mut BufferedTlsSocket,
+        leaves: bool,
+    ) {
         if self.is_resuming || self.is_enabling || socket.unwritten() > 0 {
             return;
         }
-        if !self.is_managed && socket.is_quiet() {
+        if !self.has_stream_management && socket.is_fully_flushed() {
             let now = self.context.clock.now();
             let through = if leaves {
-                self.link(Link::all_written)
+                self.link(OutboundLink::mark_all_delivered)
             } else {
                 self.link(|link| link.flush(now))
             };
-            self.through(&through.unwrap_or_default());
+            self.mark_delivered(&through.unwrap_or_default());
         }
         if leaves {
             return;
         }
-        let remote = self.order.route.remote.clone();
+        let remote = self.request.route.remote.clone();
         let piece = self.link(|link| {
-            link.is_managed = self.is_managed;
-            let has_to_go = link.is_separate && !stream.is_ours();
+            link.has_stream_management = self.has_stream_management;
+            let has_to_go = link.needs_own_stream && !stream.is_outbound();
             let is_authenticated = |local: &str| stream.may_send_as(local, &remote);
-            let write = |link: &mut Link| link.write(is_authenticated, |bytes| stream.takes(bytes));
+            let write = |link: &mut OutboundLink| {
+                link.write(is_authenticated, |bytes| stream.accepts_size(bytes))
+            };
             (!has_to_go).then(|| write(link))
         });
         let piece = piece.flatten();
-        let WriteBatch {
+        let StanzaWriteBatch {
             mut bytes,
             unauthenticated,
-            refused,
+            too_large: refused,
         } = piece.unwrap_or_default();
         if !bytes.is_empty() {
-            self.wrote = self.context.clock.now();
-            if self.is_managed {
+            self.last_write_at = self.context.clock.now();
+            if self.has_stream_management {
                 bytes.extend_from_slice(ACK_REQUEST);
-                self.asked.get_or_insert(self.wrote);
+                self.response_pending_since
+                    .get_or_insert(self.last_write_at);
             }
         }
         if !refused.is_empty() {
-            self.bounce(refused, Unreachable::TooLarge);
+            self.bounce(refused, UnreachableReason::TooLarge);
         }
-        self.claimed = self.claimed.filter(|_| stream.is_asked());
+        self.dialback_pending_since = self
+            .dialback_pending_since
+            .filter(|_| stream.is_dialback_pending());
         for local in unauthenticated {
-            self.claim(&Pair::new(&local, &remote), stream, &mut bytes);
+            self.authenticate_domain(&DomainPair::new(&local, &remote), stream, &mut bytes);
         }
         socket.queue_write(&bytes);
     }
 
     /// Bounces stanzas that the peer does not accept.
-    fn bounce(&self, refused: Vec<ServiceStanza>, why: Unreachable) {
-        let (servers, context) = (self.order.servers.clone(), Arc::clone(&self.context));
+    fn bounce(&self, refused: Vec<ServiceStanza>, why: UnreachableReason) {
+        let (servers, context) = (self.request.servers.clone(), Arc::clone(&self.context));
         let stanzas = refused.iter().map(|outward| &outward.stanza);
-        let results = stanzas.filter(|stanza| stanza.kind == Kind::Iq(IqType::Result));
-        let errors = results.map(|result| Routed {
-            content: Stanzas::One(error_in_place_of(result, Condition::PolicyViolation), None),
+        let results = stanzas.filter(|stanza| stanza.kind == StanzaType::Iq(IqType::Result));
+        let errors = results.map(|result| RoutedStanzas {
+            content: RoutedPayload::One(
+                error_in_place_of(result, Condition::PolicyViolation),
+                None,
+            ),
             permit: None,
         });
         let errors: Vec<_> = errors.collect();
         let giving = async move {
             servers.bounce(&context, refused, why).await;
-            if let Some(passing) = context.inlet.pass(errors) {
+            if let Some(passing) = context.inlet.submit_with_backpressure(errors) {
                 passing.await;
             }
         };
@@ -274,23 +293,27 @@ impl OutboundHalf {
     }
 
     /// Handles a stream error from the peer: bounces the stanza that caused the error, if it can be identified.
-    pub(crate) fn rejected(&mut self, error: &StreamError) {
+    pub(crate) fn handle_stream_error(&mut self, error: &StreamError) {
         let now = self.context.clock.now();
-        let too_large = |link: &mut Link| is_about_size(error).then(|| link.take_too_large(now))?;
-        let objected = |link: &mut Link| link.has_unread().then(|| link.objected())?;
+        let too_large =
+            |link: &mut OutboundLink| is_about_size(error).then(|| link.take_too_large(now))?;
+        let objected = |link: &mut OutboundLink| {
+            link.has_unacknowledged()
+                .then(|| link.record_stream_error())?
+        };
         if let Some((refused, through)) = self.link(too_large).flatten() {
-            self.through(&through);
-            self.bounce(vec![refused], Unreachable::TooLarge);
-        } else if self.is_managed
+            self.mark_delivered(&through);
+            self.bounce(vec![refused], UnreachableReason::TooLarge);
+        } else if self.has_stream_management
             && may_be_about_a_stanza(error.condition)
             && let Some(refused) = self.link(objected).flatten()
         {
-            self.bounce(vec![refused], Unreachable::Refused);
+            self.bounce(vec![refused], UnreachableReason::Refused);
         } else {
             return;
         }
         // Bouncing the stanza counts as progress, so that this failed stream does not use up a reconnect attempt.
-        self.end = End::Progress;
+        self.end = OutboundStreamEnd::Progress;
     }
 
     /// When a large written stanza counts as accepted, unless the peer refuses it before then.
@@ -299,61 +322,70 @@ impl OutboundHalf {
     }
 
     /// Authenticates one more local domain on this stream, or moves it to another stream.
-    fn claim(&mut self, pair: &Pair, stream: &mut Stream, out: &mut Vec<u8>) {
+    fn authenticate_domain(
+        &mut self,
+        pair: &DomainPair,
+        stream: &mut S2sStream,
+        out: &mut Vec<u8>,
+    ) {
         let mut effects = Vec::new();
-        if !stream.is_ours() {
-            self.link(|link| link.is_separate = true);
-        } else if stream.claim(pair, &mut effects) {
-            self.claimed.get_or_insert(self.context.clock.now());
+        if !stream.is_outbound() {
+            self.link(|link| link.needs_own_stream = true);
+        } else if stream.request_piggyback(pair, &mut effects) {
+            self.dialback_pending_since
+                .get_or_insert(self.context.clock.now());
         } else {
             self.move_to_own_route(pair);
         }
         for effect in effects {
-            if let Effect::Send(key) = effect {
+            if let S2sStreamEffect::Send(key) = effect {
                 out.extend(key);
             }
         }
     }
 
     /// Moves a local domain that the peer rejects here to its own stream, where it may be accepted.
-    pub(crate) fn move_to_own_route(&self, pair: &Pair) {
-        let SendOrder { servers, route, .. } = &self.order;
+    pub(crate) fn move_to_own_route(&self, pair: &DomainPair) {
+        let SendQueueRequest { servers, route, .. } = &self.request;
         servers.move_to_own_route(&self.context, route, &pair.local);
     }
 
     /// Whether the peer has acknowledged everything written.
-    pub(crate) fn is_read(&self) -> bool {
-        self.link(|link| !link.has_unread()).unwrap_or(true)
+    pub(crate) fn is_all_acknowledged(&self) -> bool {
+        self.link(|link| !link.has_unacknowledged()).unwrap_or(true)
     }
 
     /// Whether the stream should stop sending for its route now, which it does only with no stanza unacknowledged.
-    pub(crate) fn is_dismissed(&self, stream: &Stream) -> bool {
+    pub(crate) fn should_release_route(&self, stream: &S2sStream) -> bool {
         let is_over = self.link(|link| {
-            let has_to_go = link.is_separate && !stream.is_ours();
-            link.stanzas() == 0 && link.is_dismissed || has_to_go && !link.has_unread()
+            let has_to_go = link.needs_own_stream && !stream.is_outbound();
+            link.stanzas() == 0 && link.close_when_empty || has_to_go && !link.has_unacknowledged()
         });
         is_over.unwrap_or(true)
     }
 
     /// When the oldest outstanding response times out.
-    pub(crate) fn due(&self) -> Option<Instant> {
-        let due = [self.asked, self.claimed].into_iter().flatten().min()?;
+    pub(crate) fn response_deadline(&self) -> Option<Instant> {
+        let due = [self.response_pending_since, self.dialback_pending_since]
+            .into_iter()
+            .flatten()
+            .min()?;
         Some(due + RESPONSE_TIMEOUT)
     }
 
     /// Whether a dialback result is overdue.
-    pub(crate) fn is_doubted(&self, now: Instant) -> bool {
-        self.claimed
+    pub(crate) fn is_dialback_overdue(&self, now: Instant) -> bool {
+        self.dialback_pending_since
             .is_some_and(|claimed| claimed + RESPONSE_TIMEOUT <= now)
     }
 
-    pub(crate) fn is_late(&self, now: Instant) -> bool {
-        self.asked
+    pub(crate) fn is_response_overdue(&self, now: Instant) -> bool {
+        self.response_pending_since
             .is_some_and(|asked| asked + RESPONSE_TIMEOUT <= now)
     }
 
     /// Number of stanzas that the peer has acknowledged.
-    pub(crate) fn read(&self) -> u32 {
+    pub(crate) fn acknowledged_count(&self) -> u32 {
         self.link(|link| link.acknowledged()).unwrap_or_default()
     }
 
@@ -363,63 +395,63 @@ impl OutboundHalf {
     }
 
     /// Stops waiting for dialback results, and moves those domains to their own streams.
-    pub(crate) fn give_up(&mut self, stream: &mut Stream) {
-        self.claimed = None;
-        for pair in stream.give_up() {
+    pub(crate) fn abandon_dialback(&mut self, stream: &mut S2sStream) {
+        self.dialback_pending_since = None;
+        for pair in stream.disable_piggybacking() {
             self.move_to_own_route(&pair);
         }
     }
 
     /// Applies an ack; false if `count` exceeds the number written.
-    pub(crate) fn acknowledged(&mut self, count: u32) -> bool {
-        let acknowledged = self.link(|link| (link.acknowledge(count), link.has_unread()));
+    pub(crate) fn handle_ack(&mut self, count: u32) -> bool {
+        let acknowledged = self.link(|link| (link.acknowledge(count), link.has_unacknowledged()));
         let (through, has_unread) = acknowledged.unwrap_or_default();
         let Some(through) = through else {
             return false;
         };
         if !has_unread {
-            self.asked = None;
+            self.response_pending_since = None;
         } else if !through.is_empty() {
             // The remaining stanzas belong to a later ack request, so restart the timeout.
-            self.asked = Some(self.context.clock.now());
+            self.response_pending_since = Some(self.context.clock.now());
         }
-        self.through(&through);
+        self.mark_delivered(&through);
         true
     }
 
     /// Counts these stanzas as delivered.
-    fn through(&mut self, stanzas: &[ServiceStanza]) {
+    fn mark_delivered(&mut self, stanzas: &[ServiceStanza]) {
         if !stanzas.is_empty() {
-            self.end = End::Progress;
+            self.end = OutboundStreamEnd::Progress;
         }
         let metrics = &self.context.metrics;
         metrics.queued.add(-count(stanzas.len()));
         for ServiceStanza { stanza, .. } in stanzas {
-            let sent = metrics.stanzas.of(Direction::Out, stanza.kind.into());
+            let sent = metrics.stanzas.of(S2sDirection::Out, stanza.kind.into());
             sent.increment();
             self.context.inlet.written(stanza.kind);
         }
     }
 
-    /// Stops sending and reports the outcome to the route's task. `how` is `Over` if this server closed the stream.
-    pub(crate) fn finish(mut self, how: End) {
+    /// Stops sending and reports the outcome to the route's task. `how` is `Closed` if this server closed the stream.
+    pub(crate) fn finish(mut self, how: OutboundStreamEnd) {
         self.link(|link| (link.peer, link.is_bidirectional) = (None, false));
-        let through = self.link(Link::release_flushed).unwrap_or_default();
-        self.through(&through);
-        if how == End::Over {
+        let through = self.link(OutboundLink::release_flushed).unwrap_or_default();
+        self.mark_delivered(&through);
+        if how == OutboundStreamEnd::Closed {
             self.end = how;
             self.link(|link| link.resumable = None);
         }
-        if self.order.ended.send(self.end).is_err() {
+        if self.request.ended.send(self.end).is_err() {
             tracing::debug!("s2s stream outcome dropped: the node is stopping");
         }
     }
 
     /// Records the end of the stream. `is_missed`: the peer may have more stanzas, so this server must reconnect.
-    pub(crate) fn broken(&self, is_over: bool, is_missed: bool) {
+    pub(crate) fn record_stream_end(&self, is_over: bool, is_missed: bool) {
         self.link(|link| {
-            link.is_missed = is_missed;
-            if let Some(Resumable::ByThem(_)) = link.resumable
+            link.needs_resume = is_missed;
+            if let Some(ResumptionState::ByThem(_)) = link.resumable
                 && is_over
             {
                 link.resumable = None;
@@ -427,8 +459,8 @@ impl OutboundHalf {
         });
     }
 
-    fn link<T>(&self, act: impl FnOnce(&mut Link) -> T) -> Option<T> {
-        self.order.servers.shared().with(&self.order.route, act)
+    fn link<T>(&self, act: impl FnOnce(&mut OutboundLink) -> T) -> Option<T> {
+        self.request.servers.shared().with(&self.request.route, act)
     }
 }
 

@@ -4,15 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// A local and a remote domain.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub(crate) struct Pair {
+pub(crate) struct DomainPair {
     /// One of our domains.
     pub(crate) local: String,
     pub(crate) remote: String,
 }
 
-// === impl Pair ===
+// === impl DomainPair ===
 
-impl Pair {
+impl DomainPair {
     pub(crate) fn new(local: &str, remote: &str) -> Self {
         let (local, remote) = (local.to_owned(), remote.to_owned());
         Self { local, remote }
@@ -21,21 +21,21 @@ impl Pair {
 
 /// The key of an outbound queue: a remote domain, and optionally a single local domain.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Route {
+pub(crate) struct OutboundRoute {
     pub(crate) remote: String,
     /// Set if this local domain needs its own stream, because the peer rejects it on the shared one.
-    pub(crate) only: Option<String>,
+    pub(crate) dedicated_local: Option<String>,
 }
 
 /// A set of domain pairs, indexed by local domain.
 #[derive(Debug, Default)]
-pub(crate) struct Pairs(BTreeMap<String, BTreeSet<String>>);
+pub(crate) struct DomainPairSet(BTreeMap<String, BTreeSet<String>>);
 
-// === impl Pairs ===
+// === impl DomainPairSet ===
 
-impl Pairs {
+impl DomainPairSet {
     /// Adds a domain pair; false if it was already present.
-    pub(crate) fn insert(&mut self, Pair { local, remote }: Pair) -> bool {
+    pub(crate) fn insert(&mut self, DomainPair { local, remote }: DomainPair) -> bool {
         self.0.entry(local).or_default().insert(remote)
     }
 

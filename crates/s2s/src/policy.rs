@@ -2,66 +2,66 @@
 
 use std::collections::{BTreeSet, HashSet};
 
-use rookery_lifecycle::Settings;
+use rookery_lifecycle::ReloadableSettings;
 use rookery_stanza::Jid;
 
 use crate::block_list::BlockList;
-use crate::config::Federation;
+use crate::config::FederationConfig;
 use crate::dialback::DialbackKeys;
 use crate::header;
 use crate::pubsub_block_lists::PubsubBlockLists;
-use crate::suspension::Suspensions;
+use crate::suspension::SenderSuspensions;
 
 /// The policy shared by all s2s streams.
 #[derive(Debug)]
-pub(crate) struct Policy {
+pub(crate) struct FederationPolicy {
     /// The default local domain.
     name: String,
     /// The local domains, normalised.
     local: BTreeSet<String>,
     pub(crate) keys: DialbackKeys,
-    rules: Settings<ReloadableRules>,
-    blocked: Settings<BlockList>,
-    pub(crate) published: PubsubBlockLists,
-    pub(crate) suspended: Suspensions,
+    rules: ReloadableSettings<ReloadableFederationRules>,
+    blocked: ReloadableSettings<BlockList>,
+    pub(crate) pubsub_lists: PubsubBlockLists,
+    pub(crate) suspended: SenderSuspensions,
 }
 
 /// The reloadable part of the policy.
 #[derive(Debug)]
-struct ReloadableRules {
+struct ReloadableFederationRules {
     has_dialback: bool,
-    require_certificate: Domains,
-    allow: Domains,
-    deny: Domains,
+    require_certificate: DomainPatterns,
+    allow: DomainPatterns,
+    deny: DomainPatterns,
 }
 
 /// A set of domains, in which `*.example.org` matches every subdomain of `example.org`.
 #[derive(Debug)]
-struct Domains(HashSet<String>);
+struct DomainPatterns(HashSet<String>);
 
-// === impl Policy ===
+// === impl FederationPolicy ===
 
-impl Policy {
-    pub(crate) fn new(config: &Federation, local: Vec<String>, secret: &[u8]) -> Self {
+impl FederationPolicy {
+    pub(crate) fn new(config: &FederationConfig, local: Vec<String>, secret: &[u8]) -> Self {
         Self {
             name: local.first().cloned().unwrap_or_default(),
             local: local.into_iter().collect(),
             keys: DialbackKeys::new(secret),
-            rules: Settings::new(ReloadableRules::of(config)),
-            blocked: Settings::new(BlockList::default()),
-            published: PubsubBlockLists::default(),
-            suspended: Suspensions::default(),
+            rules: ReloadableSettings::new(ReloadableFederationRules::of(config)),
+            blocked: ReloadableSettings::new(BlockList::default()),
+            pubsub_lists: PubsubBlockLists::default(),
+            suspended: SenderSuspensions::default(),
         }
     }
 
     /// Blocks the senders on this list.
-    pub(crate) fn blocking(self, blocked: Settings<BlockList>) -> Self {
+    pub(crate) fn with_block_list(self, blocked: ReloadableSettings<BlockList>) -> Self {
         Self { blocked, ..self }
     }
 
     /// Applies reloaded settings, also to existing streams.
-    pub(crate) fn configure(&self, config: &Federation) {
-        self.rules.set(ReloadableRules::of(config));
+    pub(crate) fn configure(&self, config: &FederationConfig) {
+        self.rules.set(ReloadableFederationRules::of(config));
     }
 
     /// Whether dialback is enabled in the configuration.
@@ -70,9 +70,9 @@ impl Policy {
     }
 
     /// Whether `domain` may authenticate by dialback, without a valid certificate.
-    pub(crate) fn trusts_dns_for(&self, domain: &str) -> bool {
+    pub(crate) fn allows_dialback_for(&self, domain: &str) -> bool {
         let rules = self.rules.get();
-        rules.has_dialback && !rules.require_certificate.cover(domain)
+        rules.has_dialback && !rules.require_certificate.matches(domain)
     }
 
     pub(crate) fn name(&self) -> &str {
@@ -87,27 +87,28 @@ impl Policy {
     pub(crate) fn federates_with(&self, domain: &str) -> bool {
         let rules = self.rules.get();
         !self.is_local(domain)
-            && !rules.deny.cover(domain)
-            && (rules.allow.0.is_empty() || rules.allow.cover(domain))
+            && !rules.deny.matches(domain)
+            && (rules.allow.0.is_empty() || rules.allow.matches(domain))
     }
 
     /// Whether the sender is on a block list or suspended.
     pub(crate) fn blocks(&self, sender: &Jid) -> bool {
-        self.lists(sender) || self.suspended.names(sender)
+        self.is_on_block_list(sender) || self.suspended.is_user_suspended(sender)
     }
 
     /// Whether a block list names the sender.
-    pub(crate) fn lists(&self, sender: &Jid) -> bool {
-        self.blocked.get().names(sender) || self.published.names(sender)
+    pub(crate) fn is_on_block_list(&self, sender: &Jid) -> bool {
+        self.blocked.get().contains_jid(sender) || self.pubsub_lists.contains_jid(sender)
     }
 }
 
-// === impl ReloadableRules ===
+// === impl ReloadableFederationRules ===
 
-impl ReloadableRules {
-    fn of(config: &Federation) -> Self {
-        let domains =
-            |list: &[String]| Domains(list.iter().filter_map(|it| prepared(it)).collect());
+impl ReloadableFederationRules {
+    fn of(config: &FederationConfig) -> Self {
+        let domains = |list: &[String]| {
+            DomainPatterns(list.iter().filter_map(|it| normalise_pattern(it)).collect())
+        };
         Self {
             has_dialback: config.dialback,
             require_certificate: domains(&config.require_certificate),
@@ -118,20 +119,20 @@ impl ReloadableRules {
 }
 
 /// Normalises a domain pattern; `None` if it is malformed.
-pub(crate) fn prepared(pattern: &str) -> Option<String> {
+pub(crate) fn normalise_pattern(pattern: &str) -> Option<String> {
     let (all, domain) = match pattern.strip_prefix("*.") {
         Some(domain) => ("*.", domain),
         None => ("", pattern),
     };
-    let prepared = header::prepared(domain).ok();
+    let prepared = header::normalise_domain(domain).ok();
     let prepared = prepared.filter(|_| !domain.contains(['*', '@', '/']))?;
     Some(format!("{all}{prepared}"))
 }
 
-// === impl Domains ===
+// === impl DomainPatterns ===
 
-impl Domains {
-    fn cover(&self, domain: &str) -> bool {
+impl DomainPatterns {
+    fn matches(&self, domain: &str) -> bool {
         let is_below = |(at, _)| {
             let above = domain.get(at..).unwrap_or_default();
             self.0.contains(&format!("*{above}"))
@@ -146,25 +147,28 @@ mod tests {
 
     #[test]
     fn dialback_can_be_disabled_globally_or_per_domain() {
-        let mut config = Federation {
+        let mut config = FederationConfig {
             require_certificate: vec!["*.example.org".to_owned()],
-            ..Federation::default()
+            ..FederationConfig::default()
         };
-        let policy = Policy::new(&config, Vec::new(), b"");
-        assert!(policy.trusts_dns_for("example.net") && !policy.trusts_dns_for("a.example.org"));
+        let policy = FederationPolicy::new(&config, Vec::new(), b"");
+        assert!(
+            policy.allows_dialback_for("example.net")
+                && !policy.allows_dialback_for("a.example.org")
+        );
         config.dialback = false;
         policy.configure(&config);
-        assert!(!policy.trusts_dns_for("example.net"));
+        assert!(!policy.allows_dialback_for("example.net"));
     }
 
     #[test]
     fn deny_list_overrides_allow_list() {
-        let config = Federation {
+        let config = FederationConfig {
             allow: vec!["*.Example.org".to_owned(), "example.net".to_owned()],
             deny: vec!["bad.example.org".to_owned()],
-            ..Federation::default()
+            ..FederationConfig::default()
         };
-        let policy = Policy::new(&config, vec!["own.example.org".to_owned()], b"");
+        let policy = FederationPolicy::new(&config, vec!["own.example.org".to_owned()], b"");
         let talks = |domain| policy.federates_with(domain);
         assert!(talks("a.example.org") && talks("b.a.example.org") && talks("example.net"));
         let others = [
@@ -174,7 +178,7 @@ mod tests {
             "a.example.net",
         ];
         assert!(!others.into_iter().any(talks));
-        policy.configure(&Federation::default());
+        policy.configure(&FederationConfig::default());
         assert!(policy.federates_with("bad.example.org"));
     }
 }

@@ -8,9 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::RwLock;
-use rookery_delivery::{Notice, Routed, Stanzas};
-use rookery_stanza::payload::result_set::{PagePosition, SetRequest, SetResult};
-use rookery_stanza::{BareJid, IqType, Jid, Kind, Stanza, ns};
+use rookery_delivery::{FederationNotice, RoutedPayload, RoutedStanzas};
+use rookery_stanza::payload::result_set::{PagePosition, ResultSetReply, ResultSetRequest};
+use rookery_stanza::{BareJid, IqType, Jid, Stanza, StanzaType, ns};
 use rookery_xml::Element;
 use tokio::time::Instant;
 
@@ -36,19 +36,19 @@ const MAX_ENTRIES: usize = 1_000_000;
 
 /// The subscribed block lists, keyed by `service/node` as in the configuration.
 #[derive(Debug, Default)]
-pub(crate) struct PubsubBlockLists(RwLock<HashMap<String, SubscribedList>>);
+pub(crate) struct PubsubBlockLists(RwLock<HashMap<String, SubscribedBlockList>>);
 
 #[derive(Debug, Default)]
-struct SubscribedList {
-    holds: BlockList,
+struct SubscribedBlockList {
+    entries: BlockList,
     /// The entries received so far while the whole list is being fetched again, page by page.
-    copy: Option<BlockList>,
-    asked: Option<Instant>,
-    is_there: bool,
+    partial_download: Option<BlockList>,
+    requested_at: Option<Instant>,
+    is_loaded: bool,
 }
 
 /// Items from a pubsub event or result page.
-struct PubsubItems {
+struct BlockListItems {
     list: String,
     items: Vec<Element>,
     /// The request for the next page, if there may be one. `count` is the total number of items.
@@ -60,39 +60,47 @@ struct PubsubItems {
 
 impl PubsubBlockLists {
     /// Whether the JID is on one of the lists.
-    pub(crate) fn names(&self, somebody: &Jid) -> bool {
+    pub(crate) fn contains_jid(&self, somebody: &Jid) -> bool {
         let lists = self.0.read();
-        lists.values().any(|list| list.holds.names(somebody))
+        lists
+            .values()
+            .any(|list| list.entries.contains_jid(somebody))
     }
 
     /// Total number of entries.
     fn len(&self) -> usize {
-        self.0.read().values().map(|list| list.holds.len()).sum()
+        self.0.read().values().map(|list| list.entries.len()).sum()
     }
 
     /// Schedules all lists to be fetched again, after the cluster membership has changed.
-    pub(crate) fn ask_anew(&self) {
+    pub(crate) fn schedule_refetch(&self) {
         for list in self.0.write().values_mut() {
-            list.asked = None;
+            list.requested_at = None;
         }
     }
 
     /// The lists to request now, each with whether an earlier request went unanswered.
     fn due(&self, named: &[String], now: Instant) -> Vec<(String, bool)> {
-        let named: Vec<String> = named.iter().filter_map(|name| prepared(name)).collect();
+        let named: Vec<String> = named
+            .iter()
+            .filter_map(|name| normalise_list_name(name))
+            .collect();
         let mut lists = self.0.write();
         lists.retain(|name, _| named.contains(name));
         let mut due = Vec::new();
         for name in &named {
             let list = lists.entry(name.clone()).or_default();
-            let time_limit = if list.is_there {
+            let time_limit = if list.is_loaded {
                 REFRESH_INTERVAL
             } else {
                 RETRY_INTERVAL
             };
-            if list.asked.is_none_or(|asked| asked + time_limit <= now) {
-                let is_missing = !list.is_there && list.asked.is_some();
-                list.asked = Some(now);
+            if list
+                .requested_at
+                .is_none_or(|asked| asked + time_limit <= now)
+            {
+                let is_missing = !list.is_loaded && list.requested_at.is_some();
+                list.requested_at = Some(now);
                 due.push((name.clone(), is_missing));
             }
         }
@@ -100,7 +108,7 @@ impl PubsubBlockLists {
     }
 
     /// Whether the stanza is from a block list service and addressed to this server rather than a user.
-    fn is_for(&self, own: &str, said: &Stanza) -> bool {
+    fn is_block_list_stanza(&self, own: &str, said: &Stanza) -> bool {
         let lists = self.0.read();
         let is_service = |from: &Jid| {
             let mut services = lists.keys().filter_map(|name| name.split('/').next());
@@ -120,12 +128,12 @@ impl PubsubBlockLists {
             return None;
         }
         let news = match said.kind {
-            Kind::Message(_) => event(from, said)?,
-            Kind::Iq(IqType::Result) if said.id.as_deref() == Some(SUBSCRIBE) => {
+            StanzaType::Message(_) => event(from, said)?,
+            StanzaType::Iq(IqType::Result) if said.id.as_deref() == Some(SUBSCRIBE) => {
                 return Some(Vec::new());
             }
-            Kind::Iq(IqType::Result) => items(from, said)?,
-            Kind::Iq(IqType::Error) => {
+            StanzaType::Iq(IqType::Result) => items(from, said)?,
+            StanzaType::Iq(IqType::Error) => {
                 let id = said.id.as_deref()?;
                 let is_ours = [SUBSCRIBE, FIRST_PAGE_ID, NEXT_PAGE_ID].contains(&id);
                 if is_ours {
@@ -136,34 +144,34 @@ impl PubsubBlockLists {
             _ => return None,
         };
         let list = lists.get_mut(&news.list)?;
-        if let Kind::Message(_) = said.kind {
-            change(&mut list.holds, &news.items);
-            list.copy
+        if let StanzaType::Message(_) = said.kind {
+            apply_items(&mut list.entries, &news.items);
+            list.partial_download
                 .iter_mut()
-                .for_each(|copy| change(copy, &news.items));
+                .for_each(|copy| apply_items(copy, &news.items));
             return Some(Vec::new());
         }
-        list.asked = Some(Instant::now());
+        list.requested_at = Some(Instant::now());
         if said.id.as_deref() == Some(FIRST_PAGE_ID) {
-            list.copy = Some(BlockList::default());
+            list.partial_download = Some(BlockList::default());
         }
-        if let Some(copy) = &mut list.copy {
-            change(copy, &news.items);
+        if let Some(copy) = &mut list.partial_download {
+            apply_items(copy, &news.items);
             let is_whole = news.count.is_some_and(|count| copy.len() as u64 >= count);
             if let Some(next) = news.next.filter(|_| !is_whole) {
                 return Some(vec![next]);
             }
         }
-        if let Some(copy) = list.copy.take() {
+        if let Some(copy) = list.partial_download.take() {
             tracing::info!(list = news.list, entries = copy.len(), "block list loaded");
-            (list.holds, list.is_there) = (copy, true);
+            (list.entries, list.is_loaded) = (copy, true);
         }
         Some(Vec::new())
     }
 }
 
 /// Applies published and retracted items to a list.
-fn change(list: &mut BlockList, items: &[Element]) {
+fn apply_items(list: &mut BlockList, items: &[Element]) {
     for item in items {
         let id = item.attribute("id").unwrap_or_default();
         let is_known = match item.name() {
@@ -182,7 +190,7 @@ fn change(list: &mut BlockList, items: &[Element]) {
 }
 
 /// Normalises the service JID in `service/node`.
-fn prepared(name: &str) -> Option<String> {
+fn normalise_list_name(name: &str) -> Option<String> {
     let (service, node) = name.split_once('/')?;
     Some(format!("{}/{node}", Jid::parse(service).ok()?))
 }
@@ -192,10 +200,10 @@ fn name(service: &Jid, items: &Element) -> Option<String> {
 }
 
 /// Parses a publish or retract notification (§7.1.2.1).
-fn event(from: &Jid, message: &Stanza) -> Option<PubsubItems> {
+fn event(from: &Jid, message: &Stanza) -> Option<BlockListItems> {
     let event = message.child("event", ns::PUBSUB_EVENT).ok()??;
     let items = event.child("items", ns::PUBSUB_EVENT)?;
-    Some(PubsubItems {
+    Some(BlockListItems {
         list: name(from, items)?,
         items: items.children().cloned().collect(),
         next: None,
@@ -204,19 +212,22 @@ fn event(from: &Jid, message: &Stanza) -> Option<PubsubItems> {
 }
 
 /// Parses a page of a node's items (§6.5).
-fn items(from: &Jid, result: &Stanza) -> Option<PubsubItems> {
+fn items(from: &Jid, result: &Stanza) -> Option<BlockListItems> {
     let pubsub = result.child("pubsub", PUBSUB).ok()??;
     let items = pubsub.child("items", PUBSUB)?;
     let node = items.attribute("node")?;
     let set = pubsub.child("set", ns::RESULT_SET);
-    let set = set.and_then(|set| SetResult::parse(set).ok());
-    let SetResult { ends, count } = set.unwrap_or_default();
+    let set = set.and_then(|set| ResultSetReply::parse(set).ok());
+    let ResultSetReply {
+        bounds: ends,
+        count,
+    } = set.unwrap_or_default();
     let ends = ends.filter(|_| items.children().next().is_some());
     let next = ends.map(|ends| {
         let page = PagePosition::After(ends.last);
         request(NEXT_PAGE_ID, from.clone(), result.to.clone(), node, page)
     });
-    Some(PubsubItems {
+    Some(BlockListItems {
         list: name(from, items)?,
         items: items.children().cloned().collect(),
         next,
@@ -234,7 +245,13 @@ fn request(
     let max = Some(PAGE_SIZE);
     let items = Element::new("items", PUBSUB).with_attribute("node", node.to_owned());
     let pubsub = Element::new("pubsub", PUBSUB).with_child(items);
-    let pubsub = pubsub.with_child(SetRequest { max, place }.to_element());
+    let pubsub = pubsub.with_child(
+        ResultSetRequest {
+            max,
+            position: place,
+        }
+        .to_element(),
+    );
     let request = Stanza::iq(IqType::Get, id).with_payload(pubsub);
     let mut request = request.with_to(service);
     request.from = own;
@@ -242,15 +259,15 @@ fn request(
 }
 
 /// Requests the block lists whenever they are due, until the node drains.
-pub(crate) async fn follow(context: Arc<S2sContext>) {
+pub(crate) async fn refresh_loop(context: Arc<S2sContext>) {
     let mut drain = context.drain.clone();
     loop {
         let now = context.clock.now();
-        let due =
-            (context.connector.policy.published).due(&context.settings.get().block_list_nodes, now);
+        let due = (context.connector.policy.pubsub_lists)
+            .due(&context.settings.get().block_list_nodes, now);
         let requests = due
             .iter()
-            .filter_map(|(list, is_missing)| ask(&context, list, *is_missing));
+            .filter_map(|(list, is_missing)| build_requests(&context, list, *is_missing));
         send_requests(&context, requests.flatten().collect());
         tokio::select! {
             () = tokio::time::sleep(POLL_INTERVAL) => {}
@@ -261,7 +278,7 @@ pub(crate) async fn follow(context: Arc<S2sContext>) {
 
 /// Builds the requests that subscribe to a block list and fetch its items. Only the node that owns the stream to the
 /// service sends them, unless this node has not received the list.
-fn ask(context: &S2sContext, list: &str, is_missing: bool) -> Option<[Stanza; 2]> {
+fn build_requests(context: &S2sContext, list: &str, is_missing: bool) -> Option<[Stanza; 2]> {
     let (service, node) = list.split_once('/')?;
     let service = Jid::parse(service).ok()?;
     let home = BareJid::parse(service.domain()).ok()?;
@@ -283,11 +300,11 @@ fn ask(context: &S2sContext, list: &str, is_missing: bool) -> Option<[Stanza; 2]
 }
 
 fn send_requests(context: &S2sContext, stanzas: Vec<Stanza>) {
-    let routed = stanzas.into_iter().map(|stanza| Routed {
-        content: Stanzas::One(stanza, None),
+    let routed = stanzas.into_iter().map(|stanza| RoutedStanzas {
+        content: RoutedPayload::One(stanza, None),
         permit: None,
     });
-    if let Some(passing) = context.inlet.pass(routed.collect())
+    if let Some(passing) = context.inlet.submit_with_backpressure(routed.collect())
         && context.scope.spawn("s2s-block-lists", passing).is_err()
     {
         tracing::debug!("block list not requested: the node is stopping");
@@ -296,9 +313,12 @@ fn send_requests(context: &S2sContext, stanzas: Vec<Stanza>) {
 
 /// Applies a stanza from a block list service, received by this node or forwarded by another.
 pub(crate) fn apply_stanza(context: &S2sContext, said: &Stanza) -> Option<Vec<Stanza>> {
-    let published = &context.connector.policy.published;
+    let published = &context.connector.policy.pubsub_lists;
     let next = published.apply_stanza(said)?;
-    context.metrics.listed.set(count(published.len()));
+    context
+        .metrics
+        .block_list_entries
+        .set(count(published.len()));
     Some(next)
 }
 
@@ -306,7 +326,10 @@ pub(crate) fn apply_stanza(context: &S2sContext, said: &Stanza) -> Option<Vec<St
 pub(crate) fn extract_block_list_stanzas(context: &S2sContext, stanzas: &mut Vec<Stanza>) {
     let policy = &context.connector.policy;
     let heard = stanzas.extract_if(.., |stanza| {
-        if !policy.published.is_for(policy.name(), stanza) {
+        if !policy
+            .pubsub_lists
+            .is_block_list_stanza(policy.name(), stanza)
+        {
             return false;
         }
         let Some(next) = apply_stanza(context, stanza) else {
@@ -316,7 +339,7 @@ pub(crate) fn extract_block_list_stanzas(context: &S2sContext, stanzas: &mut Vec
         true
     });
     for said in heard {
-        context.notify_peers(&Notice::BlockList(said));
+        context.notify_peers(&FederationNotice::BlockList(said));
     }
 }
 
@@ -328,7 +351,7 @@ mod tests {
 
     fn parse_stanza(text: &str) -> Stanza {
         let namespaces = rookery_xml::StreamNamespaces::with_default(ns::CLIENT);
-        let limits = rookery_xml::Limits::default();
+        let limits = rookery_xml::XmlLimits::default();
         Stanza::parse(text.to_owned().into(), &namespaces, &limits).unwrap()
     }
 
@@ -358,7 +381,7 @@ mod tests {
             [(LIST.to_owned(), false)]
         );
         assert!(published.due(&[LIST.to_owned()], now).is_empty());
-        let names = |jid: &str| published.names(&Jid::parse(jid).unwrap());
+        let names = |jid: &str| published.contains_jid(&Jid::parse(jid).unwrap());
         let first = (0..PAGE_SIZE).map(|number| format!("spammer{number}@example.net"));
         let next = published.apply_stanza(&page(FIRST_PAGE_ID, first, "here"));
         let mut written = Vec::new();
@@ -377,7 +400,7 @@ mod tests {
             "<item id='new@example.net'/><retract id='bad.example'/>",
         ));
         assert!(names("new@example.net") && !names("anybody@bad.example"));
-        let for_us = |stanza: &Stanza| published.is_for("a.example", stanza);
+        let for_us = |stanza: &Stanza| published.is_block_list_stanza("a.example", stanza);
         assert!(for_us(&event("")));
         for (from, to) in [
             ("lists.example", "juliet@a.example"),

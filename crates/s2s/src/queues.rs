@@ -2,34 +2,37 @@
 
 use std::collections::HashMap;
 
-use rookery_delivery::{RejectedStanza, RemoteOccupants, ServiceStanza, Unreachable};
+use rookery_delivery::{RejectedStanza, RemoteOccupantPositions, ServiceStanza, UnreachableReason};
 use tokio::time::Instant;
 
-use crate::config::Federation;
-use crate::link::Link;
-use crate::pair::{Pair, Route};
+use crate::config::FederationConfig;
+use crate::link::OutboundLink;
+use crate::pair::{DomainPair, OutboundRoute};
 
 /// The outbound queues of all remote domains that are in use or were used recently.
 #[derive(Default)]
-pub(crate) struct Queues {
-    links: HashMap<Route, Link>,
+pub(crate) struct OutboundQueues {
+    links: HashMap<OutboundRoute, OutboundLink>,
     /// Total bytes in all outbound queues.
     bytes: usize,
     /// Set at shutdown, after which no more stanzas are accepted.
     is_closed: bool,
-    pub(crate) occupants: RemoteOccupants,
+    pub(crate) occupants: RemoteOccupantPositions,
 }
 
-// === impl Queues ===
+// === impl OutboundQueues ===
 
-impl Queues {
+impl OutboundQueues {
     /// The key of the queue for a domain pair. All local domains share one queue per remote domain, except those that
     /// the peer refuses on the shared stream.
-    pub(crate) fn route(&self, Pair { local, remote }: Pair) -> Route {
+    pub(crate) fn route(&self, DomainPair { local, remote }: DomainPair) -> OutboundRoute {
         let only = Some(local);
-        let mut route = Route { remote, only };
+        let mut route = OutboundRoute {
+            remote,
+            dedicated_local: only,
+        };
         if !self.links.contains_key(&route) {
-            route.only = None;
+            route.dedicated_local = None;
         }
         route
     }
@@ -38,21 +41,21 @@ impl Queues {
     /// stanzas.
     pub(crate) fn move_to_own_route(
         &mut self,
-        route: &Route,
+        route: &OutboundRoute,
         local: &str,
         now: Instant,
-    ) -> Option<(Route, bool)> {
-        let taken = self.links.get_mut(route)?.take_of(local);
+    ) -> Option<(OutboundRoute, bool)> {
+        let taken = self.links.get_mut(route)?.take_from_domain(local);
         if taken.is_empty() {
             return None;
         }
-        let own = Route {
+        let own = OutboundRoute {
             remote: route.remote.clone(),
-            only: Some(local.to_owned()),
+            dedicated_local: Some(local.to_owned()),
         };
         let is_new = !self.links.contains_key(&own);
         let link = self.links.entry(own.clone());
-        let link = link.or_insert_with(|| Link::new(now));
+        let link = link.or_insert_with(|| OutboundLink::new(now));
         for outward in taken {
             link.push(outward, now);
         }
@@ -62,23 +65,28 @@ impl Queues {
     /// Queues a stanza. Returns whether the route is new.
     pub(crate) fn push(
         &mut self,
-        route: &Route,
+        route: &OutboundRoute,
         outward: ServiceStanza,
-        limits: &Federation,
+        limits: &FederationConfig,
         now: Instant,
     ) -> Result<bool, Box<RejectedStanza>> {
-        let refused = |outward, why| Err(Box::new(RejectedStanza { outward, why }));
+        let refused = |outward, why| {
+            Err(Box::new(RejectedStanza {
+                service_stanza: outward,
+                why,
+            }))
+        };
         let is_new = !self.links.contains_key(route);
         if self.is_closed {
-            return refused(outward, Unreachable::NoAnswer);
+            return refused(outward, UnreachableReason::NoAnswer);
         }
         if is_new && self.links.len() >= limits.servers && !self.make_room() {
-            return refused(outward, Unreachable::Full);
+            return refused(outward, UnreachableReason::QueueFull);
         }
         let size = outward.stanza.size();
         let all = self.bytes.saturating_add(size);
         let link = self.links.get(route);
-        if let Some(why) = link.and_then(|link| link.refused) {
+        if let Some(why) = link.and_then(|link| link.backoff_reason) {
             return refused(outward, why);
         }
         let (stanzas, bytes) = link.map_or((0, 0), |link| (link.stanzas(), link.bytes()));
@@ -86,10 +94,11 @@ impl Queues {
             stanzas >= limits.queue_stanzas || bytes.saturating_add(size) > limits.queue_bytes;
         // A stanza larger than the limit is accepted into an empty queue.
         if is_full && stanzas > 0 || all > limits.all_queues_bytes && self.bytes > 0 {
-            return refused(outward, Unreachable::Full);
+            return refused(outward, UnreachableReason::QueueFull);
         }
         let link = self.links.entry(route.clone());
-        link.or_insert_with(|| Link::new(now)).push(outward, now);
+        link.or_insert_with(|| OutboundLink::new(now))
+            .push(outward, now);
         self.bytes = all;
         Ok(is_new)
     }
@@ -101,16 +110,20 @@ impl Queues {
         let Some((_, route, link)) = idle.min_by_key(|(since, ..)| *since) else {
             return false;
         };
-        if link.refused.is_some() {
+        if link.backoff_reason.is_some() {
             self.links.remove(&route);
         } else {
-            link.dismiss();
+            link.request_close();
         }
         true
     }
 
     /// Runs `act` on the outbound queue of a route, and updates the total byte count.
-    pub(crate) fn with<T>(&mut self, route: &Route, act: impl FnOnce(&mut Link) -> T) -> Option<T> {
+    pub(crate) fn with<T>(
+        &mut self,
+        route: &OutboundRoute,
+        act: impl FnOnce(&mut OutboundLink) -> T,
+    ) -> Option<T> {
         let link = self.links.get_mut(route)?;
         let before = link.bytes();
         let outcome = act(link);
@@ -119,9 +132,9 @@ impl Queues {
     }
 
     /// Removes the route's queue if it has no stanzas and no stream to resume; true if the queue is gone.
-    pub(crate) fn remove_if_done(&mut self, route: &Route) -> bool {
+    pub(crate) fn remove_if_done(&mut self, route: &OutboundRoute) -> bool {
         let link = self.links.get(route);
-        let is_over = link.is_none_or(|link| link.stanzas() == 0 && !link.is_missed);
+        let is_over = link.is_none_or(|link| link.stanzas() == 0 && !link.needs_resume);
         if is_over {
             self.links.remove(route);
         }
@@ -131,10 +144,12 @@ impl Queues {
     /// Stops accepting stanzas, and closes each stream once its queue is empty.
     pub(crate) fn close(&mut self) {
         self.is_closed = true;
-        self.links.values_mut().for_each(Link::dismiss);
+        self.links
+            .values_mut()
+            .for_each(OutboundLink::request_close);
     }
 
-    pub(crate) fn all(&self) -> impl Iterator<Item = (&Route, &Link)> {
+    pub(crate) fn all(&self) -> impl Iterator<Item = (&OutboundRoute, &OutboundLink)> {
         self.links.iter()
     }
 
@@ -153,10 +168,13 @@ impl Queues {
     }
 
     /// Runs `act` on every outbound queue, and updates the total byte count.
-    pub(crate) fn each<T>(&mut self, mut act: impl FnMut(&Route, &mut Link) -> T) -> Vec<T> {
+    pub(crate) fn each<T>(
+        &mut self,
+        mut act: impl FnMut(&OutboundRoute, &mut OutboundLink) -> T,
+    ) -> Vec<T> {
         let links = self.links.iter_mut();
         let outcomes = links.map(|(route, link)| act(route, link)).collect();
-        self.bytes = self.links.values().map(Link::bytes).sum();
+        self.bytes = self.links.values().map(OutboundLink::bytes).sum();
         outcomes
     }
 }
@@ -167,14 +185,14 @@ mod tests {
 
     use super::*;
 
-    fn route(remote: &str) -> Route {
-        Route {
+    fn route(remote: &str) -> OutboundRoute {
+        OutboundRoute {
             remote: remote.to_owned(),
-            only: None,
+            dedicated_local: None,
         }
     }
 
-    fn push(queues: &mut Queues, remote: &str, limits: &Federation) -> bool {
+    fn push(queues: &mut OutboundQueues, remote: &str, limits: &FederationConfig) -> bool {
         let route = route(remote);
         let outward = ServiceStanza::new(Stanza::message(MessageType::Chat), None, None);
         queues.push(&route, outward, limits, Instant::now()).is_ok()
@@ -183,30 +201,36 @@ mod tests {
     #[test]
     fn queues_are_limited_per_server_and_in_total() {
         let size = Stanza::message(MessageType::Chat).size();
-        let limits = Federation {
+        let limits = FederationConfig {
             queue_stanzas: 2,
             all_queues_bytes: 3 * size,
-            ..Federation::default()
+            ..FederationConfig::default()
         };
-        let mut queues = Queues::default();
+        let mut queues = OutboundQueues::default();
         let taken = ["b", "b", "b", "c", "c", "d"].map(|it| push(&mut queues, it, &limits));
         assert_eq!(taken, [true, true, false, true, false, false]);
-        assert_eq!(queues.with(&route("b"), Link::abandon).unwrap().len(), 2);
+        assert_eq!(
+            queues
+                .with(&route("b"), OutboundLink::take_all)
+                .unwrap()
+                .len(),
+            2
+        );
         assert_eq!(queues.bytes, size);
     }
 
     #[test]
     fn idle_link_is_evicted_at_the_server_limit() {
-        let limits = Federation {
+        let limits = FederationConfig {
             servers: 2,
-            ..Federation::default()
+            ..FederationConfig::default()
         };
-        let mut queues = Queues::default();
+        let mut queues = OutboundQueues::default();
         assert!(push(&mut queues, "b", &limits) && push(&mut queues, "c", &limits));
         assert!(!push(&mut queues, "d", &limits));
         queues.each(|_, link| {
             link.write(|_| true, |_| true);
-            link.all_written();
+            link.mark_all_delivered();
         });
         assert!(push(&mut queues, "d", &limits) && push(&mut queues, "e", &limits));
         assert!(!push(&mut queues, "f", &limits));

@@ -15,11 +15,11 @@ const MAX_BUFFER_BYTES: usize = 64 * 1024;
 
 /// Reads from a connection, and remembers the size for the next buffer.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct ReadBuffer(usize);
+pub(crate) struct AdaptiveReadBuffer(usize);
 
-// === impl ReadBuffer ===
+// === impl AdaptiveReadBuffer ===
 
-impl ReadBuffer {
+impl AdaptiveReadBuffer {
     /// Reads the next bytes; empty at end of file. Cancel safe.
     pub(crate) async fn next<S: AsyncRead + Unpin>(
         &mut self,
@@ -39,7 +39,7 @@ impl ReadBuffer {
 /// Discards input until the peer closes its side or a timeout expires. Closing earlier could reset the connection
 /// and lose our final bytes.
 pub(crate) async fn wait_for_end<S: AsyncRead + Unpin>(stream: &mut S) {
-    let mut reading = ReadBuffer::default();
+    let mut reading = AdaptiveReadBuffer::default();
     let ended = async {
         while reading
             .next(stream)
@@ -52,7 +52,7 @@ pub(crate) async fn wait_for_end<S: AsyncRead + Unpin>(stream: &mut S) {
     }
 }
 
-impl Default for ReadBuffer {
+impl Default for AdaptiveReadBuffer {
     fn default() -> Self {
         Self(MIN_BUFFER_BYTES)
     }
@@ -65,7 +65,8 @@ mod tests {
     #[tokio::test]
     async fn read_buffer_grows_with_the_available_input() {
         let much = vec![b'x'; 200_000];
-        let (mut reading, mut stream, mut sizes) = (ReadBuffer::default(), &*much, Vec::new());
+        let (mut reading, mut stream, mut sizes) =
+            (AdaptiveReadBuffer::default(), &*much, Vec::new());
         loop {
             let read = reading.next(&mut stream).await.unwrap().len();
             if read == 0 {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use rookery_delivery::WeakInFlight;
+use rookery_delivery::WeakInFlightCounter;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
 
@@ -23,22 +23,22 @@ const MAX_RESUMABLE_STREAMS: usize = 100_000;
 
 /// Counts of the stanzas received on one stream.
 #[derive(Debug, Default)]
-pub(crate) struct ReceivedStanzas {
+pub(crate) struct ReceivedStanzaCounts {
     /// The stream's number, for duplicate detection.
-    pub(crate) number: u64,
+    pub(crate) stream_number: u64,
     /// Number of stanzas dispatched.
     count: u32,
     /// How many of the dispatched stanzas, from the first on, are delivered, stored or bounced.
     settled: u32,
     /// Batches still being processed: the stanza count after each batch, and the in-flight stanzas that it waits for.
-    pending: VecDeque<(u32, Vec<WeakInFlight>)>,
+    pending: VecDeque<(u32, Vec<WeakInFlightCounter>)>,
     /// The stanza count at each unanswered ack request.
-    asked: VecDeque<u32>,
-    /// Another connection has resumed the stream; `taken` notifies the previous one.
-    is_taken: bool,
-    taken: Arc<Notify>,
+    ack_requests: VecDeque<u32>,
+    /// Another connection has resumed the stream; `resumed_elsewhere_signal` notifies the previous one.
+    is_resumed_elsewhere: bool,
+    resumed_elsewhere_signal: Arc<Notify>,
     /// When the stream's connection ended; the resumption timeout starts then.
-    left: Option<Instant>,
+    disconnected_at: Option<Instant>,
 }
 
 /// The resumable streams, by id.
@@ -49,28 +49,32 @@ pub(crate) struct ResumableStreams(Mutex<HashMap<String, ResumableStream>>);
 #[derive(Debug)]
 struct ResumableStream {
     remote: String,
-    received: Arc<Mutex<ReceivedStanzas>>,
+    received: Arc<Mutex<ReceivedStanzaCounts>>,
 }
 
-// === impl ReceivedStanzas ===
+// === impl ReceivedStanzaCounts ===
 
-impl ReceivedStanzas {
+impl ReceivedStanzaCounts {
     pub(crate) fn of(number: u64) -> Self {
         Self {
-            number,
+            stream_number: number,
             ..Self::default()
         }
     }
 
     /// Whether another connection has resumed the stream.
-    pub(crate) fn is_taken(&self) -> bool {
-        self.is_taken
+    pub(crate) fn is_resumed_elsewhere(&self) -> bool {
+        self.is_resumed_elsewhere
     }
 
     /// Counts a dispatched batch, which may be acknowledged once nothing in `settling` is in flight. False if the
     /// stream was resumed on another connection.
-    pub(crate) fn take(&mut self, stanzas: usize, settling: Vec<WeakInFlight>) -> bool {
-        if self.is_taken {
+    pub(crate) fn record_batch(
+        &mut self,
+        stanzas: usize,
+        settling: Vec<WeakInFlightCounter>,
+    ) -> bool {
+        if self.is_resumed_elsewhere {
             return false;
         }
         let stanzas = u32::try_from(stanzas).unwrap_or(u32::MAX);
@@ -82,30 +86,30 @@ impl ReceivedStanzas {
     }
 
     /// Records an ack request (XEP-0198 §4). It also covers the `held` stanzas that were read but not yet dispatched.
-    pub(crate) fn ask(&mut self, held: usize) {
+    pub(crate) fn record_ack_request(&mut self, held: usize) {
         let held = u32::try_from(held).unwrap_or(u32::MAX);
         let count = self.count.wrapping_add(held);
-        if self.asked.back() != Some(&count) {
-            self.asked.push_back(count);
+        if self.ack_requests.back() != Some(&count) {
+            self.ack_requests.push_back(count);
         }
     }
 
     /// The signal that another connection has resumed the stream.
-    pub(crate) fn taken(&self) -> Arc<Notify> {
-        Arc::clone(&self.taken)
+    pub(crate) fn resumed_elsewhere_signal(&self) -> Arc<Notify> {
+        Arc::clone(&self.resumed_elsewhere_signal)
     }
 
     /// Stops the current connection, because another one is about to resume the stream.
     pub(crate) fn release(&mut self) {
-        self.is_taken = true;
-        self.taken.notify_one();
+        self.is_resumed_elsewhere = true;
+        self.resumed_elsewhere_signal.notify_one();
     }
 
     /// Moves the counts to the connection that resumes the stream.
     pub(crate) fn take_over(&mut self) -> Self {
         self.release();
         Self {
-            number: self.number,
+            stream_number: self.stream_number,
             count: self.count,
             // Count all dispatched stanzas as handled: this node is still running, so it will finish processing them.
             settled: self.count,
@@ -113,24 +117,28 @@ impl ReceivedStanzas {
         }
     }
 
-    pub(crate) fn is_asked(&self) -> bool {
-        !self.asked.is_empty()
+    pub(crate) fn has_ack_request(&self) -> bool {
+        !self.ack_requests.is_empty()
     }
 
     /// The count to acknowledge, once all stanzas before an ack request are delivered, stored or bounced.
-    pub(crate) fn answer(&mut self) -> Option<u32> {
+    pub(crate) fn count_to_acknowledge(&mut self) -> Option<u32> {
         let settled = self.settled();
         // Stanza counts wrap around at 2^32, so compare them by their difference.
         let is_settled = |asked: &u32| settled.wrapping_sub(*asked) <= u32::MAX / 2;
-        let answered = self.asked.iter().take_while(|it| is_settled(it)).count();
-        self.asked.drain(..answered);
+        let answered = self
+            .ack_requests
+            .iter()
+            .take_while(|it| is_settled(it))
+            .count();
+        self.ack_requests.drain(..answered);
         (answered > 0).then_some(settled)
     }
 
     /// Number of stanzas that are delivered, stored or bounced, and so can be acknowledged without risk of loss.
     pub(crate) fn settled(&mut self) -> u32 {
         while let Some((count, settling)) = self.pending.front()
-            && settling.iter().all(WeakInFlight::is_over)
+            && settling.iter().all(WeakInFlightCounter::is_drained)
         {
             self.settled = *count;
             self.pending.pop_front();
@@ -150,7 +158,7 @@ impl ReceivedStanzas {
 }
 
 /// Waits briefly until all received stanzas are delivered, stored or bounced. Any others stay unacknowledged.
-pub(crate) async fn settled(received: &Mutex<ReceivedStanzas>) {
+pub(crate) async fn settled(received: &Mutex<ReceivedStanzaCounts>) {
     let settled = async {
         while !received.lock().is_settled() {
             tokio::time::sleep(SETTLE_POLL_INTERVAL).await;
@@ -165,18 +173,18 @@ pub(crate) async fn settled(received: &Mutex<ReceivedStanzas>) {
 
 impl ResumableStreams {
     /// Registers a resumable stream of `remote`; false if there are too many.
-    pub(crate) fn keep(
+    pub(crate) fn register(
         &self,
         id: String,
         remote: String,
-        received: Arc<Mutex<ReceivedStanzas>>,
+        received: Arc<Mutex<ReceivedStanzaCounts>>,
     ) -> bool {
         let mut streams = self.0.lock();
         if streams.len() >= MAX_RESUMABLE_STREAMS {
             streams.retain(|_, kept| {
                 kept.received
                     .lock()
-                    .left
+                    .disconnected_at
                     .is_none_or(|left| left.elapsed() < RESUME_TIMEOUT)
             });
         }
@@ -188,7 +196,12 @@ impl ResumableStreams {
     }
 
     /// Records that the stream was closed or its connection broke, unless another connection has resumed it.
-    pub(crate) fn left(&self, id: &str, received: &Arc<Mutex<ReceivedStanzas>>, is_over: bool) {
+    pub(crate) fn record_stream_end(
+        &self,
+        id: &str,
+        received: &Arc<Mutex<ReceivedStanzaCounts>>,
+        is_over: bool,
+    ) {
         let mut streams = self.0.lock();
         let kept = streams.get(id);
         if !kept.is_some_and(|kept| Arc::ptr_eq(&kept.received, received)) {
@@ -197,18 +210,22 @@ impl ResumableStreams {
         if is_over {
             streams.remove(id);
         } else {
-            received.lock().left = Some(Instant::now());
+            received.lock().disconnected_at = Some(Instant::now());
         }
     }
 
     /// Removes and returns the stream with this id, if `remote` can still resume it.
-    pub(crate) fn resume(&self, id: &str, remote: &str) -> Option<Arc<Mutex<ReceivedStanzas>>> {
+    pub(crate) fn resume(
+        &self,
+        id: &str,
+        remote: &str,
+    ) -> Option<Arc<Mutex<ReceivedStanzaCounts>>> {
         let mut streams = self.0.lock();
         if streams.get(id)?.remote != remote {
             return None;
         }
         let ResumableStream { received, .. } = streams.remove(id)?;
-        let left = received.lock().left;
+        let left = received.lock().disconnected_at;
         let is_late = left.is_some_and(|left| left.elapsed() > RESUME_TIMEOUT);
         (!is_late).then_some(received)
     }
@@ -216,29 +233,29 @@ impl ResumableStreams {
 
 #[cfg(test)]
 mod tests {
-    use rookery_delivery::InFlight;
+    use rookery_delivery::InFlightCounter;
 
     use super::*;
 
     #[test]
     fn stream_can_be_resumed_once_and_only_by_the_same_server_xep0198_s5() {
         let streams = ResumableStreams::default();
-        let received = Arc::new(Mutex::new(ReceivedStanzas::default()));
-        streams.keep(
+        let received = Arc::new(Mutex::new(ReceivedStanzaCounts::default()));
+        streams.register(
             "x".to_owned(),
             "a.example".to_owned(),
             Arc::clone(&received),
         );
-        assert!(received.lock().take(3, Vec::new()));
+        assert!(received.lock().record_batch(3, Vec::new()));
         assert!(streams.resume("x", "b.example").is_none());
         let resumed = streams.resume("x", "a.example").unwrap();
         let mut resumed = resumed.lock().take_over();
         assert_eq!(resumed.settled(), 3);
-        assert!(!received.lock().take(1, Vec::new()));
+        assert!(!received.lock().record_batch(1, Vec::new()));
         assert!(streams.resume("x", "a.example").is_none());
         let resumed = Arc::new(Mutex::new(resumed));
-        streams.keep("x".to_owned(), "a.example".to_owned(), resumed);
-        streams.left("x", &received, true);
+        streams.register("x".to_owned(), "a.example".to_owned(), resumed);
+        streams.record_stream_end("x", &received, true);
         assert!(
             streams.resume("x", "a.example").is_some(),
             "only the newer connection has it"
@@ -247,24 +264,30 @@ mod tests {
 
     #[test]
     fn ack_waits_only_for_stanzas_received_before_the_request_xep0198_s4() {
-        let (mut received, later) = (ReceivedStanzas::default(), InFlight::default());
-        received.take(2, Vec::new());
-        received.ask(0);
-        received.take(1, vec![later.settling()]);
-        assert_eq!((received.answer(), received.answer()), (Some(2), None));
-        received.ask(0);
-        received.take(1, Vec::new());
-        received.ask(0);
-        assert!(received.answer().is_none() && received.is_asked());
+        let (mut received, later) = (ReceivedStanzaCounts::default(), InFlightCounter::default());
+        received.record_batch(2, Vec::new());
+        received.record_ack_request(0);
+        received.record_batch(1, vec![later.downgrade()]);
+        assert_eq!(
+            (
+                received.count_to_acknowledge(),
+                received.count_to_acknowledge()
+            ),
+            (Some(2), None)
+        );
+        received.record_ack_request(0);
+        received.record_batch(1, Vec::new());
+        received.record_ack_request(0);
+        assert!(received.count_to_acknowledge().is_none() && received.has_ack_request());
         drop(later);
-        assert_eq!(received.answer(), Some(4));
+        assert_eq!(received.count_to_acknowledge(), Some(4));
     }
 
     #[test]
     fn nothing_is_acknowledged_before_it_is_settled() {
-        let (mut received, tracker) = (ReceivedStanzas::default(), InFlight::default());
-        received.take(2, vec![tracker.settling()]);
-        received.take(1, Vec::new());
+        let (mut received, tracker) = (ReceivedStanzaCounts::default(), InFlightCounter::default());
+        received.record_batch(2, vec![tracker.downgrade()]);
+        received.record_batch(1, Vec::new());
         assert_eq!((received.settled(), received.is_settled()), (0, false));
         drop(tracker);
         assert_eq!((received.settled(), received.is_settled()), (3, true));

@@ -20,8 +20,8 @@ use rookery_lifecycle::AddressRange;
 use rookery_tls::TlsaRecord;
 use tokio::time::timeout;
 
-use crate::config::Federation;
-use crate::targets::{PREFERRED_LOOKUP_WAIT, Rank, Targets};
+use crate::config::FederationConfig;
+use crate::targets::{AddressLookupRank, ConnectTargetQueue, PREFERRED_LOOKUP_WAIT};
 
 /// The default s2s port (RFC 6120 §14.7).
 const PORT: u16 = 5269;
@@ -67,7 +67,7 @@ const NOT_PUBLIC: [&str; 24] = [
 
 /// The DNS resolver for s2s.
 #[derive(Debug)]
-pub(crate) struct Resolver {
+pub(crate) struct S2sResolver {
     dns: TokioResolver,
     not_public: Vec<AddressRange>,
     private: Vec<AddressRange>,
@@ -77,14 +77,14 @@ pub(crate) struct Resolver {
 
 /// One address of a remote server, and how to secure a connection to it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Target {
+pub(crate) struct ConnectTarget {
     pub(crate) address: SocketAddr,
     /// Whether the connection starts with TLS instead of STARTTLS (XEP-0368).
     pub(crate) is_direct: bool,
     /// The SRV target's host name, if DNSSEC authenticated the record.
     pub(crate) host: Option<Arc<str>>,
     /// TLSA records; if there are any, the certificate must match one (RFC 7673 §4).
-    pub(crate) published: Arc<[TlsaRecord]>,
+    pub(crate) tlsa_records: Arc<[TlsaRecord]>,
 }
 
 /// A record of type SRV (RFC 2782).
@@ -101,7 +101,7 @@ struct SrvRecord {
 
 /// Why a domain yields no address to connect to.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum NotFound {
+pub(crate) enum ServerLookupError {
     #[error("the domain has no server")]
     NoServer,
     #[error("the domain has no server: {0} has no address")]
@@ -116,7 +116,7 @@ pub(crate) enum NotFound {
 
 /// Why the resolver cannot be created.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum ResolverError {
+pub(crate) enum ResolverSetupError {
     #[error("federation.name_servers: cannot create the DNS resolver: {0}")]
     Dns(#[from] NetError),
     #[error("federation.dnssec_keys: {0}")]
@@ -124,15 +124,17 @@ pub(crate) enum ResolverError {
 }
 
 /// The configured DNSSEC trust anchors, if any.
-pub(crate) fn trusted_keys(config: &Federation) -> Result<Option<TrustAnchors>, ResolverError> {
+pub(crate) fn trusted_keys(
+    config: &FederationConfig,
+) -> Result<Option<TrustAnchors>, ResolverSetupError> {
     let path = config.dnssec_keys.as_ref().filter(|_| config.dnssec);
     let keys = path.map(|path| TrustAnchors::from_file(path)).transpose();
-    keys.map_err(|error| ResolverError::Keys(error.to_string()))
+    keys.map_err(|error| ResolverSetupError::Keys(error.to_string()))
 }
 
-// === impl Target ===
+// === impl ConnectTarget ===
 
-impl fmt::Display for Target {
+impl fmt::Display for ConnectTarget {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let how = if self.is_direct {
             " with direct TLS"
@@ -152,10 +154,10 @@ impl SrvRecord {
     }
 }
 
-// === impl Resolver ===
+// === impl S2sResolver ===
 
-impl Resolver {
-    pub(crate) fn new(config: &Federation) -> Result<Self, ResolverError> {
+impl S2sResolver {
+    pub(crate) fn new(config: &FederationConfig) -> Result<Self, ResolverSetupError> {
         let mut builder = if config.name_servers.is_empty() {
             TokioResolver::builder_tokio()?
         } else {
@@ -200,19 +202,22 @@ impl Resolver {
     }
 
     /// Looks up the servers of a domain. Returns as soon as there is an address to try.
-    pub(crate) async fn find(&self, domain: &str) -> Result<Targets<'_>, NotFound> {
-        let mut targets = Targets::default();
+    pub(crate) async fn find(
+        &self,
+        domain: &str,
+    ) -> Result<ConnectTargetQueue<'_>, ServerLookupError> {
+        let mut targets = ConnectTargetQueue::default();
         let literal = domain.trim_matches(['[', ']']).parse::<IpAddr>();
         if let Ok(address) = literal {
-            targets.ready = self.reachable(vec![Target {
+            targets.ready = self.retain_allowed(vec![ConnectTarget {
                 address: SocketAddr::new(address, PORT),
                 is_direct: false,
                 host: None,
-                published: Arc::default(),
+                tlsa_records: Arc::default(),
             }])?;
             return Ok(targets);
         }
-        let name = rookery_tls::ascii(domain);
+        let name = rookery_tls::to_ascii_host(domain);
         let (mut services, srv_failure) = self.all_services(&name).await?;
         // RFC 6120 §3.2.1, rule 9: the fallback also applies when the SRV lookup gets no answer.
         if services.is_empty() {
@@ -230,13 +235,13 @@ impl Resolver {
         for (record, service) in services.enumerate() {
             for is_ipv4 in [false, true] {
                 let lookup = self.addresses(service.clone(), is_ipv4);
-                targets.add(Rank { record, is_ipv4 }, lookup);
+                targets.add(AddressLookupRank { record, is_ipv4 }, lookup);
             }
         }
         match (targets.refill().await, srv_failure) {
             (Ok(()), _) => Ok(targets),
             // Report the failed SRV lookup instead of "no server": the unread records may name a server.
-            (Err(_), Some(error)) => Err(NotFound::Dns(error)),
+            (Err(_), Some(error)) => Err(ServerLookupError::Dns(error)),
             (Err(failure), None) => Err(failure),
         }
     }
@@ -245,7 +250,7 @@ impl Resolver {
     async fn all_services(
         &self,
         name: &str,
-    ) -> Result<(Vec<SrvRecord>, Option<NetError>), NotFound> {
+    ) -> Result<(Vec<SrvRecord>, Option<NetError>), ServerLookupError> {
         let mut lookups = FuturesUnordered::new();
         lookups.push(self.services(format!("_xmpps-server._tcp.{name}."), true));
         lookups.push(self.services(format!("_xmpp-server._tcp.{name}."), false));
@@ -260,7 +265,9 @@ impl Resolver {
             match next {
                 Some(Ok(found)) => services.extend(found),
                 // RFC 7673 §3.1: with DNSSEC, a failed lookup is fatal, since an attacker may be suppressing records.
-                Some(Err(error)) if self.is_validating => return Err(NotFound::Dns(error)),
+                Some(Err(error)) if self.is_validating => {
+                    return Err(ServerLookupError::Dns(error));
+                }
                 Some(Err(error)) => {
                     tracing::debug!(domain = name, %error, "SRV lookup failed");
                     failure = Some(error);
@@ -277,16 +284,20 @@ impl Resolver {
     }
 
     /// The IPv4 or IPv6 addresses of a service that may be connected to.
-    async fn addresses(&self, service: SrvRecord, is_ipv4: bool) -> Result<Vec<Target>, NotFound> {
+    async fn addresses(
+        &self,
+        service: SrvRecord,
+        is_ipv4: bool,
+    ) -> Result<Vec<ConnectTarget>, ServerLookupError> {
         let record_type = if is_ipv4 {
             RecordType::A
         } else {
             RecordType::AAAA
         };
         match self.targets(&service, record_type).await {
-            Ok(targets) if !targets.is_empty() => self.reachable(targets),
-            Err(error) if !is_nothing(&error) => Err(NotFound::Dns(error)),
-            _ => Err(NotFound::NoAddress(service.host)),
+            Ok(targets) if !targets.is_empty() => self.retain_allowed(targets),
+            Err(error) if !is_negative_answer(&error) => Err(ServerLookupError::Dns(error)),
+            _ => Err(ServerLookupError::NoAddress(service.host)),
         }
     }
 
@@ -295,33 +306,33 @@ impl Resolver {
         &self,
         service: &SrvRecord,
         record_type: RecordType,
-    ) -> Result<Vec<Target>, NetError> {
+    ) -> Result<Vec<ConnectTarget>, NetError> {
         let found = self.dns.lookup(service.host.as_str(), record_type).await?;
-        let is_secure = service.is_secure && about(&found).1;
+        let is_secure = service.is_secure && relevant_records(&found).1;
         let published = if is_secure {
-            self.published(service).await?
+            self.lookup_tlsa(service).await?
         } else {
             Arc::default()
         };
         let host = (service.is_secure).then(|| service.host.trim_end_matches('.').into());
-        let target = |address| Target {
+        let target = |address| ConnectTarget {
             address: SocketAddr::new(address, service.port),
             is_direct: service.is_direct,
             host: host.clone(),
-            published: Arc::clone(&published),
+            tlsa_records: Arc::clone(&published),
         };
         Ok(LookupIp::from(found).iter().map(target).collect())
     }
 
     /// Looks up TLSA records (RFC 7673 §3.3). If that fails, the target is not used.
-    async fn published(&self, service: &SrvRecord) -> Result<Arc<[TlsaRecord]>, NetError> {
+    async fn lookup_tlsa(&self, service: &SrvRecord) -> Result<Arc<[TlsaRecord]>, NetError> {
         let name = format!("_{}._tcp.{}", service.port, service.host);
         let found = match self.dns.tlsa_lookup(name).await {
             Ok(found) => found,
-            Err(error) if is_nothing(&error) => return Ok(Arc::default()),
+            Err(error) if is_negative_answer(&error) => return Ok(Arc::default()),
             Err(error) => return Err(error),
         };
-        let (records, is_secure) = about(&found);
+        let (records, is_secure) = relevant_records(&found);
         if !is_secure {
             return Ok(Arc::default());
         }
@@ -342,10 +353,10 @@ impl Resolver {
     async fn services(&self, name: String, is_direct: bool) -> Result<Vec<SrvRecord>, NetError> {
         let found = match self.dns.srv_lookup(name).await {
             Ok(found) => found,
-            Err(error) if is_nothing(&error) => return Ok(Vec::new()),
+            Err(error) if is_negative_answer(&error) => return Ok(Vec::new()),
             Err(error) => return Err(error),
         };
-        let (mut records, is_secure) = about(&found);
+        let (mut records, is_secure) = relevant_records(&found);
         if !self.is_validating {
             records = found.answers().iter().collect();
         }
@@ -366,7 +377,10 @@ impl Resolver {
     }
 
     /// Removes non-public addresses, unless `private_networks` allows them.
-    fn reachable(&self, mut targets: Vec<Target>) -> Result<Vec<Target>, NotFound> {
+    fn retain_allowed(
+        &self,
+        mut targets: Vec<ConnectTarget>,
+    ) -> Result<Vec<ConnectTarget>, ServerLookupError> {
         let is_in = |ranges: &[AddressRange], address| ranges.iter().any(|it| it.contains(address));
         let first = targets.first().map(|target| target.address.ip());
         targets.retain(|target| {
@@ -375,7 +389,7 @@ impl Resolver {
             is_public || is_in(&self.private, address)
         });
         match first {
-            Some(address) if targets.is_empty() => Err(NotFound::Private(address)),
+            Some(address) if targets.is_empty() => Err(ServerLookupError::Private(address)),
             _ => Ok(targets),
         }
     }
@@ -383,7 +397,7 @@ impl Resolver {
 
 /// The records for the queried name and its aliases, and whether DNSSEC authenticated all of them. An answer may
 /// also hold unrelated records.
-fn about(found: &Lookup) -> (Vec<&Record>, bool) {
+fn relevant_records(found: &Lookup) -> (Vec<&Record>, bool) {
     let mut names = vec![found.query().name().clone()];
     let mut records: Vec<&Record> = Vec::new();
     let mut at = 0;
@@ -405,7 +419,7 @@ fn about(found: &Lookup) -> (Vec<&Record>, bool) {
 }
 
 /// Whether the error is a negative answer, including one from an unsigned zone.
-fn is_nothing(error: &NetError) -> bool {
+fn is_negative_answer(error: &NetError) -> bool {
     let is_insecure = |error: &DnsError| match error {
         DnsError::Nsec { proof, .. } => proof.is_insecure(),
         _ => false,
@@ -474,11 +488,11 @@ mod tests {
 
     #[tokio::test]
     async fn private_addresses_are_rejected_unless_configured() {
-        let mut config = Federation {
+        let mut config = FederationConfig {
             name_servers: vec!["127.0.0.1:9".parse().unwrap()],
-            ..Federation::default()
+            ..FederationConfig::default()
         };
-        let resolver = Resolver::new(&config).unwrap();
+        let resolver = S2sResolver::new(&config).unwrap();
         for address in [
             "127.0.0.1",
             "[::1]",
@@ -489,11 +503,14 @@ mod tests {
             "[2002:7f00:1::]",
         ] {
             let found = resolver.find(address).await;
-            assert!(matches!(found, Err(NotFound::Private(_))), "{address}");
+            assert!(
+                matches!(found, Err(ServerLookupError::Private(_))),
+                "{address}"
+            );
         }
         assert_eq!(resolver.find("8.8.8.8").await.unwrap().ready.len(), 1);
         config.private_networks = vec!["10.0.0.0/8".parse().unwrap()];
-        let resolver = Resolver::new(&config).unwrap();
+        let resolver = S2sResolver::new(&config).unwrap();
         assert!(resolver.find("10.1.2.3").await.is_ok());
         assert!(resolver.find("127.0.0.1").await.is_err());
     }

@@ -3,20 +3,20 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rookery_delivery::{ServiceStanza, Unreachable};
+use rookery_delivery::{ServiceStanza, UnreachableReason};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::bidi::BidiStreams;
 use crate::connect;
-use crate::connection::Connection;
+use crate::connection::S2sConnection;
 use crate::context::S2sContext;
-use crate::link::{Link, Resumable};
-use crate::metrics::{Attempt, Direction};
-use crate::outbound::{End, SendOrder};
-use crate::pair::{Pair, Route};
+use crate::link::{OutboundLink, ResumptionState};
+use crate::metrics::{S2sAttemptOutcome, S2sDirection};
+use crate::outbound::{OutboundStreamEnd, SendQueueRequest};
+use crate::pair::{DomainPair, OutboundRoute};
 use crate::received::settled;
-use crate::servers::{Servers, SharedState, count};
+use crate::servers::{FederationService, FederationState, count};
 
 /// Retries for a server that was reachable recently, and the delay before each but the first.
 const RETRIES: u32 = 8;
@@ -28,29 +28,33 @@ const RESUME_WAIT: Duration = Duration::from_secs(3);
 /// How long a server counts as recently reachable.
 const RECENTLY_REACHABLE_TTL: Duration = Duration::from_secs(60);
 
-// === impl Servers ===
+// === impl FederationService ===
 
-impl Servers {
+impl FederationService {
     /// Sends the queued stanzas of a route until it has been idle for a while.
-    pub(crate) async fn run(self, context: Arc<S2sContext>, route: Route) {
+    pub(crate) async fn run(self, context: Arc<S2sContext>, route: OutboundRoute) {
         let Some(wake) = self.shared().with(&route, |link| Arc::clone(&link.wake)) else {
             return;
         };
         // The retries left; `None` until the remote server has been reached once.
         let mut retries = None;
         loop {
-            let why = match self.carry(&context, &route).await {
-                Ok(End::Over) if self.shared().queues.lock().remove_if_done(&route) => return,
+            let why = match self.send_queued(&context, &route).await {
+                Ok(OutboundStreamEnd::Closed)
+                    if self.shared().queues.lock().remove_if_done(&route) =>
+                {
+                    return;
+                }
                 Ok(end) => {
-                    if !self.shared().has_more(&route, &wake).await {
+                    if !self.shared().wait_for_more_stanzas(&route, &wake).await {
                         return;
                     }
-                    if matches!(end, End::Progress | End::Over) {
+                    if matches!(end, OutboundStreamEnd::Progress | OutboundStreamEnd::Closed) {
                         retries = Some(RETRIES);
                         continue;
                     }
                     retries.get_or_insert(RETRIES);
-                    Unreachable::NoAnswer
+                    UnreachableReason::NoAnswer
                 }
                 Err(why) => why,
             };
@@ -62,8 +66,8 @@ impl Servers {
                 continue;
             }
             let left = self.shared().with(&route, |link| {
-                link.refused = Some(why);
-                link.abandon()
+                link.backoff_reason = Some(why);
+                link.take_all()
             });
             self.bounce(&context, left.unwrap_or_default(), why).await;
             if !self
@@ -78,64 +82,71 @@ impl Servers {
     }
 
     /// Sends the queued stanzas on the peer's bidirectional stream (XEP-0288), or on a new one.
-    async fn carry(&self, context: &Arc<S2sContext>, route: &Route) -> Result<End, Unreachable> {
-        let earlier = self.shared().with(route, Link::earlier).flatten();
+    async fn send_queued(
+        &self,
+        context: &Arc<S2sContext>,
+        route: &OutboundRoute,
+    ) -> Result<OutboundStreamEnd, UnreachableReason> {
+        let earlier = self
+            .shared()
+            .with(route, OutboundLink::stream_to_resume)
+            .flatten();
         let local = match &earlier {
             // Only the domain that opened the stream may resume it.
-            Some(Resumable::ByUs { local, .. }) => Some(local.clone()),
+            Some(ResumptionState::ByUs { local, .. }) => Some(local.clone()),
             _ => self
                 .shared()
                 .with(route, |link| link.first_sender())
                 .flatten(),
         };
         let Some(local) = local else {
-            self.shared().with(route, |link| link.is_missed = false);
-            return Ok(End::Over);
+            self.shared().with(route, |link| link.needs_resume = false);
+            return Ok(OutboundStreamEnd::Closed);
         };
-        let pair = Pair::new(&local, &route.remote);
+        let pair = DomainPair::new(&local, &route.remote);
         let (told, ended) = oneshot::channel();
-        let order = SendOrder {
+        let order = SendQueueRequest {
             servers: self.clone(),
             route: route.clone(),
             local,
             ended: told,
         };
-        let is_separate = self.shared().with(route, |link| link.is_separate) == Some(true);
+        let is_separate = self.shared().with(route, |link| link.needs_own_stream) == Some(true);
         let carried = match earlier {
             // Open a new connection to resume our stream. The peer's `<resumed/>` reports how many stanzas it handled.
-            Some(Resumable::ByUs { received, .. }) => {
+            Some(ResumptionState::ByUs { received, .. }) => {
                 settled(&received).await;
                 Err(order)
             }
-            Some(Resumable::ByThem(id)) => {
+            Some(ResumptionState::ByThem(id)) => {
                 let returned = context.bidi_streams.free(&route.remote, Some(&id));
                 let has_returned = timeout(RESUME_WAIT, returned).await.is_ok();
                 if is_separate && !has_returned {
                     Err(order)
                 } else {
                     let id = Some(&*id).filter(|_| has_returned);
-                    context.bidi_streams.carry(&pair, id, order)
+                    context.bidi_streams.assign(&pair, id, order)
                 }
             }
             None if is_separate => Err(order),
-            None => context.bidi_streams.carry(&pair, None, order),
+            None => context.bidi_streams.assign(&pair, None, order),
         };
         if let Err(order) = carried
             && !self.connect(context, &pair, order).await?
         {
-            return Ok(End::Over);
+            return Ok(OutboundStreamEnd::Closed);
         }
         // The outcome channel closes without a value if the node is stopping.
-        Ok(ended.await.unwrap_or(End::Nothing))
+        Ok(ended.await.unwrap_or(OutboundStreamEnd::NoProgress))
     }
 
     /// Opens a stream for `pair`. False if the peer rejects only this local domain, which then gets its own route.
     async fn connect(
         &self,
         context: &Arc<S2sContext>,
-        pair: &Pair,
-        order: SendOrder,
-    ) -> Result<bool, Unreachable> {
+        pair: &DomainPair,
+        order: SendQueueRequest,
+    ) -> Result<bool, UnreachableReason> {
         let attempts = &context.metrics.attempts;
         let wants_bidi = !context.drain.is_draining();
         // Boxed, because the future is large and not needed once the stream is open.
@@ -143,9 +154,11 @@ impl Servers {
         let (socket, stream) = match opening.await {
             Ok(opened) => opened,
             Err(failure) => {
-                attempts.of(Direction::Out, failure.attempt()).increment();
+                attempts
+                    .of(S2sDirection::Out, failure.metric_outcome())
+                    .increment();
                 tracing::info!(domain = pair.remote, %failure, "cannot open an s2s stream");
-                return if order.route.only.is_none() && failure.is_about_sender() {
+                return if order.route.dedicated_local.is_none() && failure.is_about_sender() {
                     self.shared().with(&order.route, |link| {
                         link.resumable = None;
                         link.send_again();
@@ -153,15 +166,17 @@ impl Servers {
                     self.move_to_own_route(context, &order.route, &pair.local);
                     Ok(false)
                 } else {
-                    Err(failure.unreachable())
+                    Err(failure.bounce_reason())
                 };
             }
         };
-        attempts.of(Direction::Out, Attempt::Open).increment();
-        let connection = Connection::opened(context, socket, stream, order);
+        attempts
+            .of(S2sDirection::Out, S2sAttemptOutcome::Open)
+            .increment();
+        let connection = S2sConnection::opened(context, socket, stream, order);
         let metrics = context.metrics.clone();
         let running = async move {
-            let connections = metrics.connections.of(Direction::Out);
+            let connections = metrics.connections.of(S2sDirection::Out);
             connections.add(1);
             connection.run().await;
             connections.add(-1);
@@ -173,8 +188,13 @@ impl Servers {
     }
 
     /// Gives a local domain its own stream, because the peer rejects it on the shared one.
-    pub(crate) fn move_to_own_route(&self, context: &Arc<S2sContext>, route: &Route, local: &str) {
-        if route.only.is_some() {
+    pub(crate) fn move_to_own_route(
+        &self,
+        context: &Arc<S2sContext>,
+        route: &OutboundRoute,
+        local: &str,
+    ) {
+        if route.dedicated_local.is_some() {
             return;
         }
         let mut queues = self.shared().queues.lock();
@@ -192,27 +212,27 @@ impl Servers {
         &self,
         context: &S2sContext,
         left: Vec<ServiceStanza>,
-        why: Unreachable,
+        why: UnreachableReason,
     ) {
         if left.is_empty() {
             return;
         }
         context.metrics.queued.add(-count(left.len()));
         for _ in &left {
-            context.metrics.returned.increment();
+            context.metrics.bounced.increment();
         }
         context.inlet.returned(left, why).await;
     }
 }
 
-// === impl SharedState ===
+// === impl FederationState ===
 
-impl SharedState {
+impl FederationState {
     /// Waits a while for new stanzas after the peer's stream ended, so that a restarting server keeps its retries.
     /// False if none came; the route is then removed.
-    async fn has_more(&self, route: &Route, wake: &Arc<Notify>) -> bool {
+    async fn wait_for_more_stanzas(&self, route: &OutboundRoute, wake: &Arc<Notify>) -> bool {
         let over = Instant::now() + RECENTLY_REACHABLE_TTL;
-        while self.with(route, |link| link.is_quiet()) == Some(true) {
+        while self.with(route, |link| link.is_idle()) == Some(true) {
             if timeout_at(over, wake.notified()).await.is_err() {
                 break;
             }
@@ -223,14 +243,14 @@ impl SharedState {
     /// Waits out the back-off, unless an operator ends it. False if the route has no stanzas by then.
     async fn back_off(
         &self,
-        route: &Route,
+        route: &OutboundRoute,
         wake: &Arc<Notify>,
         bidi_streams: &BidiStreams,
     ) -> bool {
         let over = Instant::now() + BACK_OFF;
         // While this task waits, its queue may be evicted and replaced by one that another task serves.
-        let is_own = |link: &mut Link| Arc::ptr_eq(&link.wake, wake);
-        while self.with(route, |link| is_own(link) && link.refused.is_some()) == Some(true) {
+        let is_own = |link: &mut OutboundLink| Arc::ptr_eq(&link.wake, wake);
+        while self.with(route, |link| is_own(link) && link.backoff_reason.is_some()) == Some(true) {
             let woken = async {
                 tokio::select! {
                     () = wake.notified() => false,
@@ -246,7 +266,7 @@ impl SharedState {
         let is_own = queues.with(route, |link| {
             let is_own = is_own(link);
             if is_own {
-                link.refused = None;
+                link.backoff_reason = None;
             }
             is_own
         });

@@ -10,7 +10,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsStream;
 
-use crate::read_buffer::{ReadBuffer, wait_for_end};
+use crate::read_buffer::{AdaptiveReadBuffer, wait_for_end};
 
 /// Reading pauses while this many bytes are unwritten.
 const MAX_UNWRITTEN_BYTES: usize = 256 * 1024;
@@ -20,10 +20,10 @@ const FINAL_WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A TLS socket with a write buffer.
 #[derive(Debug)]
-pub(crate) struct BufferedSocket {
+pub(crate) struct BufferedTlsSocket {
     pub(crate) peer: Option<SocketAddr>,
     reader: ReadHalf<TlsStream<TcpStream>>,
-    reading: ReadBuffer,
+    reading: AdaptiveReadBuffer,
     writer: WriteHalf<TlsStream<TcpStream>>,
     /// The write buffer.
     out: BytesMut,
@@ -35,16 +35,16 @@ pub(crate) struct BufferedSocket {
 
 /// The result of one read or write on an s2s socket.
 #[derive(Debug)]
-pub(crate) enum SocketEvent {
+pub(crate) enum S2sSocketEvent {
     /// Received bytes; empty at end of file.
     Read(BytesMut),
     /// A write or flush has finished.
     Written,
 }
 
-// === impl BufferedSocket ===
+// === impl BufferedTlsSocket ===
 
-impl BufferedSocket {
+impl BufferedTlsSocket {
     pub(crate) fn new(stream: impl Into<TlsStream<TcpStream>>) -> Self {
         let stream = stream.into();
         let peer = stream.get_ref().0.peer_addr().ok();
@@ -52,7 +52,7 @@ impl BufferedSocket {
         Self {
             peer,
             reader,
-            reading: ReadBuffer::default(),
+            reading: AdaptiveReadBuffer::default(),
             writer,
             out: BytesMut::new(),
             is_flushed: true,
@@ -71,7 +71,7 @@ impl BufferedSocket {
     }
 
     /// Whether everything is written and flushed.
-    pub(crate) fn is_quiet(&self) -> bool {
+    pub(crate) fn is_fully_flushed(&self) -> bool {
         self.out.is_empty() && self.is_flushed
     }
 
@@ -79,7 +79,7 @@ impl BufferedSocket {
     pub(crate) async fn next(
         &mut self,
         may_read: impl Future<Output = ()>,
-    ) -> io::Result<SocketEvent> {
+    ) -> io::Result<S2sSocketEvent> {
         let (reader, reading) = (&mut self.reader, &mut self.reading);
         let read = async {
             may_read.await;
@@ -104,10 +104,10 @@ impl BufferedSocket {
             io::Result::Ok(())
         };
         tokio::select! {
-            read = read, if has_room || self.is_write_closed => Ok(SocketEvent::Read(read?)),
+            read = read, if has_room || self.is_write_closed => Ok(S2sSocketEvent::Read(read?)),
             written = write, if has_more && !self.is_write_closed => {
                 self.is_write_closed = written.is_err();
-                Ok(SocketEvent::Written)
+                Ok(S2sSocketEvent::Written)
             }
         }
     }

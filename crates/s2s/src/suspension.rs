@@ -5,7 +5,7 @@ use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use rookery_delivery::Notice;
+use rookery_delivery::FederationNotice;
 use rookery_stanza::{Jid, Stanza};
 use tokio::time::Instant;
 
@@ -22,27 +22,27 @@ const MAX_TRACKED_SENDERS: usize = 10_000;
 
 /// Messages to nonexistent accounts and the resulting suspensions, by bare JID for users and by domain for servers.
 #[derive(Debug, Default)]
-pub(crate) struct Suspensions {
-    tries: Mutex<HashMap<String, UnknownRecipients>>,
+pub(crate) struct SenderSuspensions {
+    attempts: Mutex<HashMap<String, UnknownRecipientWindow>>,
     until: Mutex<HashMap<String, Instant>>,
 }
 
 /// The nonexistent accounts that a sender has written to in the current minute.
 #[derive(Debug)]
-struct UnknownRecipients {
+struct UnknownRecipientWindow {
     since: Instant,
     accounts: HashSet<String>,
 }
 
-// === impl Suspensions ===
+// === impl SenderSuspensions ===
 
-impl Suspensions {
+impl SenderSuspensions {
     /// Whether the user is suspended.
-    pub(crate) fn names(&self, somebody: &Jid) -> bool {
-        somebody.local().is_some() && self.has(somebody.bare_str())
+    pub(crate) fn is_user_suspended(&self, somebody: &Jid) -> bool {
+        somebody.local().is_some() && self.is_suspended(somebody.bare_str())
     }
 
-    fn has(&self, name: &str) -> bool {
+    fn is_suspended(&self, name: &str) -> bool {
         let until = self.until.lock();
         until.get(name).is_some_and(|end| *end > Instant::now())
     }
@@ -58,9 +58,9 @@ impl Suspensions {
     }
 
     /// Records a message to a nonexistent account. Returns the user or server that this takes over the limit.
-    fn tried(&self, account: &Jid, by: &Jid, most: usize, now: Instant) -> Vec<Jid> {
+    fn record_attempt(&self, account: &Jid, by: &Jid, most: usize, now: Instant) -> Vec<Jid> {
         let server = (by.domain(), most.saturating_mul(SERVER_LIMIT_FACTOR));
-        let mut tries = self.tries.lock();
+        let mut tries = self.attempts.lock();
         if tries.len() >= MAX_TRACKED_SENDERS {
             tries.retain(|_, tries| tries.since + MINUTE > now);
         }
@@ -70,7 +70,7 @@ impl Suspensions {
             if tries.len() >= MAX_TRACKED_SENDERS && !tries.contains_key(name) {
                 continue;
             }
-            let begun = || UnknownRecipients {
+            let begun = || UnknownRecipientWindow {
                 since: now,
                 accounts: HashSet::new(),
             };
@@ -90,7 +90,7 @@ impl Suspensions {
 }
 
 /// Records a message to a nonexistent account, and returns whether its sender gets an error.
-pub(crate) fn is_told(context: &S2sContext, message: &Stanza) -> bool {
+pub(crate) fn should_report_unknown_recipient(context: &S2sContext, message: &Stanza) -> bool {
     let most = context.settings.get().unknown_recipients_per_minute;
     let (Some(by), Some(account)) = (&message.from, &message.to) else {
         return true;
@@ -99,12 +99,12 @@ pub(crate) fn is_told(context: &S2sContext, message: &Stanza) -> bool {
         return true;
     }
     let suspended = &context.connector.policy.suspended;
-    for name in suspended.tried(account, by, most, context.clock.now()) {
+    for name in suspended.record_attempt(account, by, most, context.clock.now()) {
         tracing::info!(%name, "remote sender suspended for writing to too many nonexistent accounts");
         context.metrics.suspended.increment();
-        context.notify_peers(&Notice::Suspended(name));
+        context.notify_peers(&FederationNotice::Suspended(name));
     }
-    !suspended.has(by.domain())
+    !suspended.is_suspended(by.domain())
 }
 
 #[cfg(test)]
@@ -113,12 +113,12 @@ mod tests {
 
     #[test]
     fn only_senders_that_probe_many_unknown_accounts_are_suspended() {
-        let (suspended, now) = (Suspensions::default(), Instant::now());
+        let (suspended, now) = (SenderSuspensions::default(), Instant::now());
         let jid = |text: &str| Jid::parse(text).unwrap();
         let tries = |by: &str, accounts: std::ops::Range<usize>, now| {
             let tried = accounts.flat_map(|number| {
                 let account = jid(&format!("a{number}@capulet.example"));
-                suspended.tried(&account, &jid(by), 3, now)
+                suspended.record_attempt(&account, &jid(by), 3, now)
             });
             tried.map(|name| name.to_string()).collect::<Vec<_>>()
         };
@@ -128,10 +128,10 @@ mod tests {
             "the same again"
         );
         assert!(tries("romeo@b.example/x", 3..6, now + MINUTE).is_empty());
-        assert!(!suspended.names(&jid("romeo@b.example/x")));
+        assert!(!suspended.is_user_suspended(&jid("romeo@b.example/x")));
         assert_eq!(tries("tybalt@b.example", 0..4, now), ["tybalt@b.example"]);
-        assert!(suspended.names(&jid("tybalt@b.example/y")));
-        assert!(!suspended.names(&jid("romeo@b.example")));
+        assert!(suspended.is_user_suspended(&jid("tybalt@b.example/y")));
+        assert!(!suspended.is_user_suspended(&jid("romeo@b.example")));
         for number in 0..9 {
             tries(
                 &format!("made-up{number}@b.example"),
@@ -141,6 +141,9 @@ mod tests {
         }
         let last = tries("one-more@b.example", 100..103, now);
         assert_eq!(last, ["b.example"]);
-        assert!(suspended.has("b.example") && !suspended.names(&jid("romeo@b.example")));
+        assert!(
+            suspended.is_suspended("b.example")
+                && !suspended.is_user_suspended(&jid("romeo@b.example"))
+        );
     }
 }

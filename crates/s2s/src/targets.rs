@@ -10,7 +10,7 @@ use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use tokio::time::{Instant, timeout_at};
 
-use crate::resolver::{NotFound, Target};
+use crate::resolver::{ConnectTarget, ServerLookupError};
 
 /// How long to delay connecting to a known address while the lookup of a preferred SRV target, or any other lookup,
 /// is still running.
@@ -22,25 +22,29 @@ const MAX_TARGETS: usize = 16;
 
 /// Orders lookups: by the position of the SRV record, then IPv6 before IPv4.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Rank {
+pub(crate) struct AddressLookupRank {
     pub(crate) record: usize,
     pub(crate) is_ipv4: bool,
 }
 
-type Found = Result<Vec<Target>, NotFound>;
+type AddressLookupResult = Result<Vec<ConnectTarget>, ServerLookupError>;
 
 /// Addresses to try, and the lookups that may yield more.
 #[derive(Default)]
-pub(crate) struct Targets<'a> {
-    pub(crate) ready: Vec<Target>,
-    lookups: FuturesUnordered<BoxFuture<'a, (Rank, Found)>>,
-    pending: BTreeSet<Rank>,
+pub(crate) struct ConnectTargetQueue<'a> {
+    pub(crate) ready: Vec<ConnectTarget>,
+    lookups: FuturesUnordered<BoxFuture<'a, (AddressLookupRank, AddressLookupResult)>>,
+    pending: BTreeSet<AddressLookupRank>,
     yielded: usize,
 }
 
-impl<'a> Targets<'a> {
+impl<'a> ConnectTargetQueue<'a> {
     /// Adds a lookup. It must yield at least one address, or fail.
-    pub(crate) fn add(&mut self, rank: Rank, lookup: impl Future<Output = Found> + Send + 'a) {
+    pub(crate) fn add(
+        &mut self,
+        rank: AddressLookupRank,
+        lookup: impl Future<Output = AddressLookupResult> + Send + 'a,
+    ) {
         self.pending.insert(rank);
         (self.lookups).push(lookup.map(move |found| (rank, found)).boxed());
     }
@@ -55,9 +59,9 @@ impl<'a> Targets<'a> {
     /// # Errors
     /// No remaining lookup yields one. A DNS failure is reported before a negative answer, because it may be
     /// temporary.
-    pub(crate) async fn refill(&mut self) -> Result<(), NotFound> {
-        let mut found: BTreeMap<Rank, Vec<Target>> = BTreeMap::new();
-        let (mut failure, mut first_found_at) = (NotFound::NoServer, None);
+    pub(crate) async fn refill(&mut self) -> Result<(), ServerLookupError> {
+        let mut found: BTreeMap<AddressLookupRank, Vec<ConnectTarget>> = BTreeMap::new();
+        let (mut failure, mut first_found_at) = (ServerLookupError::NoServer, None);
         loop {
             let next = match found.keys().next() {
                 None => self.lookups.next().await,
@@ -86,7 +90,7 @@ impl<'a> Targets<'a> {
         Ok(())
     }
 
-    fn wait_after(&self, best: Rank) -> Duration {
+    fn wait_after(&self, best: AddressLookupRank) -> Duration {
         match self.pending.first() {
             Some(pending) if pending.record < best.record => PREFERRED_LOOKUP_WAIT,
             _ => SPARE_LOOKUP_WAIT,
@@ -95,12 +99,12 @@ impl<'a> Targets<'a> {
 }
 
 /// Ranks lookup failures. If all lookups fail, the failure with the greatest weight is reported.
-fn weight(failure: &NotFound) -> u8 {
+fn weight(failure: &ServerLookupError) -> u8 {
     match failure {
-        NotFound::NoServer => 0,
-        NotFound::NoAddress(_) => 1,
-        NotFound::Private(_) => 2,
-        NotFound::Dns(_) => 3,
+        ServerLookupError::NoServer => 0,
+        ServerLookupError::NoAddress(_) => 1,
+        ServerLookupError::Private(_) => 2,
+        ServerLookupError::Dns(_) => 3,
     }
 }
 
@@ -114,27 +118,27 @@ mod tests {
     use super::*;
 
     /// Creates one lookup per SRV record, with these delays in milliseconds. Each target's port is its record's index.
-    fn targets(delays: &[u64]) -> Targets<'static> {
-        let mut targets = Targets::default();
+    fn targets(delays: &[u64]) -> ConnectTargetQueue<'static> {
+        let mut targets = ConnectTargetQueue::default();
         for (port, &delay) in (0_u16..).zip(delays) {
-            let rank = Rank {
+            let rank = AddressLookupRank {
                 record: port.into(),
                 is_ipv4: true,
             };
             targets.add(rank, async move {
                 sleep(Duration::from_millis(delay)).await;
-                Ok(vec![Target {
+                Ok(vec![ConnectTarget {
                     address: ([127, 0, 0, 1], port).into(),
                     is_direct: false,
                     host: None,
-                    published: Arc::default(),
+                    tlsa_records: Arc::default(),
                 }])
             });
         }
         targets
     }
 
-    async fn next_ports(targets: &mut Targets<'_>) -> Vec<u16> {
+    async fn next_ports(targets: &mut ConnectTargetQueue<'_>) -> Vec<u16> {
         targets.refill().await.unwrap();
         let ready = targets.ready.drain(..);
         ready.map(|target| target.address.port()).collect()
@@ -157,12 +161,17 @@ mod tests {
 
     #[tokio::test]
     async fn a_dns_failure_outweighs_a_negative_answer() {
-        let mut targets = Targets::default();
-        let rank = |is_ipv4| Rank { record: 0, is_ipv4 };
-        targets.add(rank(true), async { Err(NotFound::Dns(NetError::Timeout)) });
-        targets.add(rank(false), async {
-            Err(NotFound::NoAddress(String::new()))
+        let mut targets = ConnectTargetQueue::default();
+        let rank = |is_ipv4| AddressLookupRank { record: 0, is_ipv4 };
+        targets.add(rank(true), async {
+            Err(ServerLookupError::Dns(NetError::Timeout))
         });
-        assert!(matches!(targets.refill().await, Err(NotFound::Dns(_))));
+        targets.add(rank(false), async {
+            Err(ServerLookupError::NoAddress(String::new()))
+        });
+        assert!(matches!(
+            targets.refill().await,
+            Err(ServerLookupError::Dns(_))
+        ));
     }
 }

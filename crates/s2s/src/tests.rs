@@ -4,38 +4,38 @@ use std::sync::Arc;
 
 use rookery_stanza::{Condition, StreamCondition};
 
-use crate::config::Federation;
-use crate::dialback::Verdict;
-use crate::opening::{self, NegotiationError, OutboundNegotiation, Purpose};
-use crate::pair::Pair;
-use crate::policy::Policy;
-use crate::stream::{self, Claim, Stream};
+use crate::config::FederationConfig;
+use crate::dialback::DialbackVerdict;
+use crate::opening::{self, OutboundNegotiation, OutboundNegotiationError, OutboundStreamPurpose};
+use crate::pair::DomainPair;
+use crate::policy::FederationPolicy;
+use crate::stream::{self, DialbackClaim, S2sStream};
 
 const CAPULET: &str = "capulet.example";
 const MONTAGUE: &str = "montague.example";
 
-const STANZAS: Purpose = Purpose::Stanzas { wants_bidi: true };
+const STANZAS: OutboundStreamPurpose = OutboundStreamPurpose::Stanzas { wants_bidi: true };
 
 /// One stream from capulet.example to montague.example.
 struct StreamPair {
     opening: OutboundNegotiation,
-    stream: Stream,
+    stream: S2sStream,
     /// The dialback claims that montague.example has to verify.
-    claims: Vec<Claim>,
+    claims: Vec<DialbackClaim>,
     /// The outcome of the negotiation, as capulet.example sees it.
-    outcome: Vec<opening::Effect>,
+    outcome: Vec<opening::NegotiationEffect>,
     stanzas: usize,
     /// The last output of the receiving server.
     last_output: String,
 }
 
-fn policy(local: &str, has_dialback: bool) -> Arc<Policy> {
-    let config = Federation {
+fn policy(local: &str, has_dialback: bool) -> Arc<FederationPolicy> {
+    let config = FederationConfig {
         dialback: has_dialback,
         deny: vec!["tybalt.example".to_owned()],
-        ..Federation::default()
+        ..FederationConfig::default()
     };
-    Arc::new(Policy::new(
+    Arc::new(FederationPolicy::new(
         &config,
         vec![local.to_owned()],
         local.as_bytes(),
@@ -45,16 +45,16 @@ fn policy(local: &str, has_dialback: bool) -> Arc<Policy> {
 impl StreamPair {
     /// Starts the negotiation. `proven` tells whether the initiating and the receiving server have valid certificates.
     /// Without `has_dialback`, the receiving server requires a certificate.
-    fn begin(proven: [bool; 2], has_dialback: bool, purpose: Purpose) -> Self {
-        let config = Arc::new(rookery_stream::Config::default());
-        let pair = Pair {
+    fn begin(proven: [bool; 2], has_dialback: bool, purpose: OutboundStreamPurpose) -> Self {
+        let config = Arc::new(rookery_stream::ClientStreamConfig::default());
+        let pair = DomainPair {
             local: CAPULET.to_owned(),
             remote: MONTAGUE.to_owned(),
         };
         let own = policy(CAPULET, true);
         let mut streams = Self {
             opening: OutboundNegotiation::new(config.clone(), own, pair, purpose),
-            stream: Stream::new(config, policy(MONTAGUE, has_dialback), "secret".to_owned()),
+            stream: S2sStream::new(config, policy(MONTAGUE, has_dialback), "secret".to_owned()),
             claims: Vec::new(),
             outcome: Vec::new(),
             stanzas: 0,
@@ -67,15 +67,15 @@ impl StreamPair {
     }
 
     /// Passes bytes between the two sides until both are silent.
-    fn send(&mut self, effects: Vec<opening::Effect>, proven: [bool; 2]) {
+    fn send(&mut self, effects: Vec<opening::NegotiationEffect>, proven: [bool; 2]) {
         for effect in effects {
             match effect {
-                opening::Effect::Send(bytes) => {
+                opening::NegotiationEffect::Send(bytes) => {
                     let mut answers = Vec::new();
                     self.stream.receive(&bytes, &mut answers);
                     self.answer(answers, proven);
                 }
-                opening::Effect::StartTls => {
+                opening::NegotiationEffect::StartTls => {
                     let mut next = Vec::new();
                     self.opening.secured(proven[1], &mut next);
                     self.send(next, proven);
@@ -85,23 +85,25 @@ impl StreamPair {
         }
     }
 
-    fn answer(&mut self, effects: Vec<stream::Effect>, proven: [bool; 2]) {
+    fn answer(&mut self, effects: Vec<stream::S2sStreamEffect>, proven: [bool; 2]) {
         let mut output = Vec::new();
         for effect in effects {
             match effect {
-                stream::Effect::Send(bytes) | stream::Effect::End(bytes) => output.extend(bytes),
-                stream::Effect::StartTls => {
+                stream::S2sStreamEffect::Send(bytes) | stream::S2sStreamEffect::End(bytes) => {
+                    output.extend(bytes);
+                }
+                stream::S2sStreamEffect::StartTls => {
                     let proof = move |domain: &str| proven[0] && domain == CAPULET;
                     self.stream.secured(Box::new(proof));
                 }
-                stream::Effect::Verify(claim) => self.claims.push(claim),
-                stream::Effect::Stanza(_) => self.stanzas += 1,
-                stream::Effect::Fault(_)
-                | stream::Effect::Rejected(_)
-                | stream::Effect::Failed(_)
-                | stream::Effect::StreamManagement(_)
-                | stream::Effect::AuthRefused(..)
-                | stream::Effect::Proved(_) => {}
+                stream::S2sStreamEffect::Verify(claim) => self.claims.push(claim),
+                stream::S2sStreamEffect::Stanza(_) => self.stanzas += 1,
+                stream::S2sStreamEffect::Fault(_)
+                | stream::S2sStreamEffect::Rejected(_)
+                | stream::S2sStreamEffect::Failed(_)
+                | stream::S2sStreamEffect::StreamManagement(_)
+                | stream::S2sStreamEffect::AuthRefused(..)
+                | stream::S2sStreamEffect::Authenticated(_) => {}
             }
         }
         self.last_output = String::from_utf8(output.clone()).unwrap();
@@ -111,19 +113,22 @@ impl StreamPair {
     }
 
     /// Applies the verdict of capulet.example's server on the dialback key.
-    fn verify(&mut self, verdict: Verdict) {
+    fn verify(&mut self, verdict: DialbackVerdict) {
         let claim = self.claims.remove(0);
         let mut answers = Vec::new();
-        self.stream.verified(&claim, verdict, &mut answers);
+        self.stream.apply_verdict(&claim, verdict, &mut answers);
         self.answer(answers, [false; 2]);
     }
 
     fn send_text(&mut self, stanza: &str) {
-        self.send(vec![opening::Effect::Send(stanza.into())], [false; 2]);
+        self.send(
+            vec![opening::NegotiationEffect::Send(stanza.into())],
+            [false; 2],
+        );
     }
 
     fn is_ready(&self) -> bool {
-        matches!(self.outcome[..], [opening::Effect::Ready])
+        matches!(self.outcome[..], [opening::NegotiationEffect::Ready])
     }
 }
 
@@ -143,16 +148,16 @@ fn certificate_authenticates_a_domain_xep0178_s3() {
 fn server_without_a_certificate_authenticates_by_dialback_xep0220_s2() {
     let mut streams = StreamPair::begin([false, false], true, STANZAS);
     assert!(streams.outcome.is_empty());
-    let Claim {
+    let DialbackClaim {
         local, remote, key, ..
     } = streams.claims[0].clone();
     assert_eq!([&*remote, &*local], [CAPULET, MONTAGUE]);
     let keys = &policy(CAPULET, true).keys;
     assert_eq!(
-        keys.judge(&key, MONTAGUE, CAPULET, "secret-1"),
-        Verdict::Valid
+        keys.verify(&key, MONTAGUE, CAPULET, "secret-1"),
+        DialbackVerdict::Valid
     );
-    streams.verify(Verdict::Valid);
+    streams.verify(DialbackVerdict::Valid);
     assert!(streams.is_ready(), "{:?}", streams.outcome);
     streams.send_text(&message(CAPULET, MONTAGUE));
     assert_eq!(streams.stanzas, 1);
@@ -161,10 +166,12 @@ fn server_without_a_certificate_authenticates_by_dialback_xep0220_s2() {
 #[test]
 fn invalid_dialback_key_closes_the_stream_xep0220_s2_2_1() {
     let mut streams = StreamPair::begin([false, false], true, STANZAS);
-    streams.verify(Verdict::Invalid);
+    streams.verify(DialbackVerdict::Invalid);
     let refused = &streams.outcome[0];
-    let expected = NegotiationError::AuthRefused(Verdict::Invalid).to_string();
-    assert!(matches!(refused, opening::Effect::Failed(why) if why.to_string() == expected));
+    let expected = OutboundNegotiationError::AuthRefused(DialbackVerdict::Invalid).to_string();
+    assert!(
+        matches!(refused, opening::NegotiationEffect::Failed(why) if why.to_string() == expected)
+    );
     assert!(streams.last_output.ends_with("</stream:stream>"));
 }
 
@@ -172,7 +179,10 @@ fn invalid_dialback_key_closes_the_stream_xep0220_s2_2_1() {
 fn certificate_is_required_when_dialback_is_disabled() {
     let streams = StreamPair::begin([false, true], false, STANZAS);
     assert!(
-        matches!(&streams.outcome[..], [opening::Effect::Failed(_)]),
+        matches!(
+            &streams.outcome[..],
+            [opening::NegotiationEffect::Failed(_)]
+        ),
         "{:?}",
         streams.outcome
     );
@@ -199,15 +209,18 @@ fn stanza_for_an_unauthenticated_domain_pair_is_a_stream_error_rfc6120_s8_1_2_2(
 fn authoritative_server_verifies_its_own_dialback_keys_xep0220_s2_2_2() {
     let keys = &policy(MONTAGUE, true).keys;
     let right = keys.key(CAPULET, MONTAGUE, "7");
-    for (key, verdict) in [(right, Verdict::Valid), ("x".to_owned(), Verdict::Invalid)] {
-        let purpose = Purpose::Verify {
+    for (key, verdict) in [
+        (right, DialbackVerdict::Valid),
+        ("x".to_owned(), DialbackVerdict::Invalid),
+    ] {
+        let purpose = OutboundStreamPurpose::Verify {
             id: "7".to_owned(),
             key,
         };
         let streams = StreamPair::begin([false, false], true, purpose);
         let outcome = &streams.outcome[..];
         assert!(
-            matches!(outcome, [opening::Effect::Verdict(it)] if *it == verdict),
+            matches!(outcome, [opening::NegotiationEffect::Verdict(it)] if *it == verdict),
             "{outcome:?}"
         );
     }
@@ -232,13 +245,14 @@ fn dialback_error_for_one_domain_pair_does_not_affect_others_xep0220_s2_5() {
 }
 
 /// Feeds bytes to an established stream, and returns its output and the stanzas that it accepts.
-fn feed(stream: &mut Stream, input: &[u8]) -> (Vec<u8>, usize) {
+fn feed(stream: &mut S2sStream, input: &[u8]) -> (Vec<u8>, usize) {
     let mut effects = Vec::new();
     stream.receive(input, &mut effects);
-    let is_stanza = |effect: &&stream::Effect| matches!(effect, stream::Effect::Stanza(_));
+    let is_stanza =
+        |effect: &&stream::S2sStreamEffect| matches!(effect, stream::S2sStreamEffect::Stanza(_));
     let stanzas = effects.iter().filter(is_stanza).count();
     let output = effects.into_iter().flat_map(|effect| match effect {
-        stream::Effect::Send(bytes) | stream::Effect::End(bytes) => bytes,
+        stream::S2sStreamEffect::Send(bytes) | stream::S2sStreamEffect::End(bytes) => bytes,
         _ => Vec::new(),
     });
     (output.collect(), stanzas)
@@ -247,7 +261,11 @@ fn feed(stream: &mut Stream, input: &[u8]) -> (Vec<u8>, usize) {
 #[test]
 fn stream_is_bidirectional_if_both_servers_agree_xep0288_s2() {
     for wants_bidi in [true, false] {
-        let streams = StreamPair::begin([true, true], true, Purpose::Stanzas { wants_bidi });
+        let streams = StreamPair::begin(
+            [true, true],
+            true,
+            OutboundStreamPurpose::Stanzas { wants_bidi },
+        );
         let theirs = streams.stream;
         assert_eq!(theirs.may_send_as(MONTAGUE, CAPULET), wants_bidi);
         assert!(!theirs.may_send_as("verona.example", CAPULET));
@@ -267,20 +285,20 @@ fn several_domains_share_a_stream_xep0220_s2_6() {
     let mut ours = ours.finish(Box::new(|_| true)).unwrap();
     assert!(nothing.is_empty() && feed(&mut ours, b"").1 == 1);
     let (rooms, mut effects) = ("rooms.capulet.example", Vec::new());
-    assert!(ours.claim(&Pair::new(rooms, MONTAGUE), &mut effects));
-    let [stream::Effect::Send(key)] = &effects[..] else {
+    assert!(ours.request_piggyback(&DomainPair::new(rooms, MONTAGUE), &mut effects));
+    let [stream::S2sStreamEffect::Send(key)] = &effects[..] else {
         panic!("{effects:?}")
     };
     let mut asked = Vec::new();
     theirs.receive(key, &mut asked);
-    let [stream::Effect::Verify(claim)] = &asked[..] else {
+    let [stream::S2sStreamEffect::Verify(claim)] = &asked[..] else {
         panic!("{asked:?}")
     };
     let (claim, mut answers) = (claim.clone(), Vec::new());
-    theirs.verified(&claim, Verdict::Valid, &mut answers);
+    theirs.apply_verdict(&claim, DialbackVerdict::Valid, &mut answers);
     assert!(!ours.may_send_as(rooms, MONTAGUE));
     for answer in answers {
-        if let stream::Effect::Send(answer) = answer {
+        if let stream::S2sStreamEffect::Send(answer) = answer {
             assert!(feed(&mut ours, &answer).0.is_empty());
         }
     }
@@ -289,24 +307,26 @@ fn several_domains_share_a_stream_xep0220_s2_6() {
 }
 
 /// An authenticated stream from capulet.example to montague.example, at the receiving server.
-fn authenticated() -> Stream {
+fn authenticated() -> S2sStream {
     StreamPair::begin([true, true], true, STANZAS).stream
 }
 
 /// Feeds `input` in pieces. Describes each stanza as the peer or a local user would see the outcome.
-fn outcomes(stream: &mut Stream, input: &str) -> Vec<String> {
+fn outcomes(stream: &mut S2sStream, input: &str) -> Vec<String> {
     let mut effects = Vec::new();
     for piece in input.as_bytes().chunks(1000) {
         stream.receive(piece, &mut effects);
     }
     let describe = |effect| match effect {
-        stream::Effect::Stanza(stanza) if stanza.is_error() => Some("local error".to_owned()),
-        stream::Effect::Stanza(_) => Some("delivered".to_owned()),
-        stream::Effect::Fault(fault) => Some(match fault.reply() {
+        stream::S2sStreamEffect::Stanza(stanza) if stanza.is_error() => {
+            Some("local error".to_owned())
+        }
+        stream::S2sStreamEffect::Stanza(_) => Some("delivered".to_owned()),
+        stream::S2sStreamEffect::Fault(fault) => Some(match fault.reply() {
             Some(_) => fault.error.condition.as_str().to_owned(),
             None => "dropped".to_owned(),
         }),
-        stream::Effect::End(_) => Some("closed".to_owned()),
+        stream::S2sStreamEffect::End(_) => Some("closed".to_owned()),
         _ => None,
     };
     effects.into_iter().filter_map(describe).collect()
@@ -399,10 +419,10 @@ fn spoofed_or_ill_formed_stanza_still_closes_the_stream() {
 }
 
 /// A stream after TLS at a server for `local`, whose peer has a certificate for every domain or for none.
-fn secured(local: &[&str], is_proven: bool) -> Stream {
+fn secured(local: &[&str], is_proven: bool) -> S2sStream {
     let local = local.iter().map(|&domain| domain.to_owned()).collect();
-    let policy = Policy::new(&Federation::default(), local, b"");
-    let mut stream = Stream::new(Arc::default(), Arc::new(policy), "secret".to_owned());
+    let policy = FederationPolicy::new(&FederationConfig::default(), local, b"");
+    let mut stream = S2sStream::new(Arc::default(), Arc::new(policy), "secret".to_owned());
     stream.secured(Box::new(move |_| is_proven));
     stream
 }
@@ -426,9 +446,13 @@ fn an_authenticated_peer_may_address_every_local_domain() {
 
 #[test]
 fn only_a_bidirectional_stream_is_shared_by_our_domains() {
-    let streams = StreamPair::begin([true, true], true, Purpose::Stanzas { wants_bidi: false });
+    let streams = StreamPair::begin(
+        [true, true],
+        true,
+        OutboundStreamPurpose::Stanzas { wants_bidi: false },
+    );
     let mut ours = streams.opening.finish(Box::new(|_| true)).unwrap();
-    assert!(!ours.claim(&Pair::new("rooms.example", MONTAGUE), &mut Vec::new()));
+    assert!(!ours.request_piggyback(&DomainPair::new("rooms.example", MONTAGUE), &mut Vec::new()));
 }
 
 #[test]
@@ -446,7 +470,7 @@ fn domains_are_sent_back_as_the_peer_spells_them() {
         let addresses = format!("from='{local}' to='{remote}'");
         assert_eq!(answer.matches(&addresses).count(), 2, "{answer}");
         let stanza = "<message to='a@müller.example/it&apos;s'/>";
-        let stanza = rookery_stanza::Stanza::parse_again(stanza.into()).unwrap();
+        let stanza = rookery_stanza::Stanza::parse_trusted(stanza.into()).unwrap();
         let mut written = b" ".to_vec();
         crate::header::write_stanza(&stanza, stream.ascii_peer(), &mut written);
         let expected = format!(" <message to='a@{remote}/it&apos;s'/>");

@@ -9,10 +9,10 @@ use std::process::{Child, Command, Stdio};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use hmac::{Hmac, KeyInit, Mac};
-use rookery_backup::{Backup, RestoreScope, Target, restore};
-use rookery_storage::backup::{AccountCopy, ExportAccounts, ExportLogs, RowCopy};
+use rookery_backup::{BackupReader, RestoreScope, RestoreTarget, restore};
+use rookery_storage::backup::{AccountBackup, ExportAccounts, ExportMessageLogs, MessageRowBackup};
 use rookery_storage::memory::MemoryStore;
-use rookery_storage::message_log::MemoryLog;
+use rookery_storage::message_log::MemoryMessageLog;
 use rookery_testkit::{Client, Options, Redis, Server};
 use sha2::Sha256;
 
@@ -186,26 +186,26 @@ async fn an_online_backup_restores_all_data_acknowledged_before_it() {
 }
 
 /// The contents of a backup, by account.
-async fn contents(file: &Path) -> BTreeMap<String, (AccountCopy, Vec<RowCopy>)> {
-    let (store, log) = (MemoryStore::new(), MemoryLog::new());
-    let target = Target {
+async fn contents(file: &Path) -> BTreeMap<String, (AccountBackup, Vec<MessageRowBackup>)> {
+    let (store, log) = (MemoryStore::new(), MemoryMessageLog::new());
+    let target = RestoreTarget {
         accounts: &store,
         logs: &log,
         put_accounts: &store,
         put_logs: &log,
         files: None,
     };
-    let backup = Backup::open(File::open(file).unwrap()).unwrap();
+    let backup = BackupReader::open(File::open(file).unwrap()).unwrap();
     restore(backup, target, &RestoreScope::All, |_| ())
         .await
         .unwrap();
     let mut contents = BTreeMap::new();
     for account in store.accounts("localhost", None, 100).await.unwrap() {
         let copy = store.account(&account).await.unwrap().unwrap();
-        let mut rows: Vec<RowCopy> = Vec::new();
+        let mut rows: Vec<MessageRowBackup> = Vec::new();
         loop {
             let after = rows.last().map(|copy| copy.row.id);
-            let part = log.log_part(&account, after).await.unwrap();
+            let part = log.export_page(&account, after).await.unwrap();
             if part.rows.is_empty() {
                 break;
             }

@@ -9,7 +9,7 @@ use std::process::{Command, Output, Stdio};
 
 use rookery_stanza::BareJid;
 use rookery_storage::message_log::MessageLog;
-use rookery_storage_embedded::{EmbeddedLog, LogConfig};
+use rookery_storage_embedded::{EmbeddedMessageLog, MessageLogConfig};
 use tempfile::TempDir;
 
 /// A temporary working directory with a configuration file.
@@ -374,8 +374,9 @@ fn erase(folder: &Path, account: &str) {
         .build()
         .unwrap();
     runtime.block_on(async {
-        let registry = rookery_telemetry::Registry::new();
-        let log = EmbeddedLog::open(folder, &LogConfig::default(), &registry).unwrap();
+        let registry = rookery_telemetry::MetricRegistry::new();
+        let log =
+            EmbeddedMessageLog::open(folder, &MessageLogConfig::default(), &registry).unwrap();
         log.erase(&BareJid::parse(account).unwrap()).await.unwrap();
         log.close().await;
     });

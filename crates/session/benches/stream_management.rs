@@ -2,24 +2,26 @@
 
 use bytes::Bytes;
 use criterion::{Criterion, criterion_group, criterion_main};
-use rookery_delivery::{Custody, Delivery};
-use rookery_session::stream_management::{Enable, Limits, StreamManagement};
+use rookery_delivery::{SessionDelivery, StanzaCustody};
+use rookery_session::stream_management::{
+    SmEnableRequest, StreamManagement, StreamManagementLimits,
+};
 use rookery_stanza::{RowId, Stanza};
 use std::hint::black_box;
 
 const MESSAGE: &[u8] = b"<message from='juliet@example.com/balcony' to='romeo@example.net/orchard' \
     id='c3f1a6f0-2f5b-4d36-9b57-4d1a1f4f3f5e' type='chat'><body>Art thou not Romeo, and a Montague?</body></message>";
 
-fn message() -> Delivery {
-    let stanza = Stanza::parse_again(Bytes::from_static(MESSAGE));
-    let mut delivery = Delivery::from(stanza.unwrap_or_else(|_| std::process::abort()));
-    delivery.custody = Custody::Log(RowId::from_halves(1, 0));
+fn message() -> SessionDelivery {
+    let stanza = Stanza::parse_trusted(Bytes::from_static(MESSAGE));
+    let mut delivery = SessionDelivery::from(stanza.unwrap_or_else(|_| std::process::abort()));
+    delivery.custody = StanzaCustody::Log(RowId::from_halves(1, 0));
     delivery
 }
 
 fn enabled() -> StreamManagement {
-    let mut management = StreamManagement::new(Limits::default());
-    management.enable(Enable::default(), true, None);
+    let mut management = StreamManagement::new(StreamManagementLimits::default());
+    management.enable(SmEnableRequest::default(), true, None);
     management
 }
 
@@ -29,7 +31,7 @@ fn messages(criterion: &mut Criterion) {
         bencher.iter(|| {
             let number = management.received().unwrap_or_default();
             let told = management.settled(black_box(number));
-            (told, management.requested())
+            (told, management.on_ack_request())
         });
     });
     criterion.bench_function("keep 16 messages until they are acknowledged", |bencher| {
@@ -42,7 +44,7 @@ fn messages(criterion: &mut Criterion) {
             }
             sent += 16;
             let request = management.flushed(now);
-            (request, management.answered(sent, now))
+            (request, management.on_ack(sent, now))
         });
     });
 }

@@ -7,29 +7,30 @@ use actix::dev::SendError;
 use actix::fut::wrap_future;
 use actix::{Actor, ActorFutureExt, Addr, AsyncContext, Context, Handler, Message, Recipient};
 use rookery_delivery::{
-    BindRefused, BindRequest, BoundResource, Budget, Close, Delivery, Permit, SessionId,
+    BindRefused, BindRequest, BoundResource, CreditPermit, QueueBudget, SessionCloseReason,
+    SessionDelivery, SessionId,
 };
 use rookery_stanza::payload::client_state::ClientState;
-use rookery_stanza::{Condition, Kind, RowId, Stanza, StanzaError};
+use rookery_stanza::{Condition, RowId, Stanza, StanzaError, StanzaType};
 use rookery_telemetry::span;
 use rookery_xml::Element;
 
-use crate::client_state::Gate;
+use crate::client_state::InactiveClientGate;
 use crate::config::DEFAULT_RESUME_TIMEOUT;
 use crate::context::SessionContext;
-use crate::ending::UnsettledStanzas;
+use crate::ending::InFlightStanzas;
 use crate::link::{
-    BindParameters, Bound, ClientInput, ConnectionClosed, ConnectionId, FromClient,
-    PositionedInput, RowsWritten, ToConnection,
+    ClientInput, ClientInputBatch, ConnectionClosed, ConnectionId, MessagesWrittenToSocket,
+    PositionedClientInput, SessionBindRequest, SessionBindSuccess, SessionToConnection,
 };
-use crate::managed::Managed;
-use crate::metrics::Limiter;
-use crate::port::Port;
-use crate::positions::LogPositions;
-use crate::requests::RecentRequests;
+use crate::managed::StreamManagementDriver;
+use crate::metrics::SessionLimitLabel;
+use crate::port::SessionActorPort;
+use crate::positions::DeliveredLogPositions;
+use crate::requests::RecentIqRequests;
 use crate::room_duplicates::RecentRoomMessages;
 use crate::state::Session;
-use crate::stream_management::DetachedEnd;
+use crate::stream_management::DetachedSessionEndReason;
 
 /// Capacity of a session's mailbox.
 pub(crate) const MAILBOX_CAPACITY: usize = 4096;
@@ -47,57 +48,57 @@ pub(crate) const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 pub struct SessionActor {
     pub(crate) session: Session,
     pub(crate) shared: Arc<SessionContext>,
-    pub(crate) budget: Arc<Budget>,
+    pub(crate) budget: Arc<QueueBudget>,
     /// Id of the current or last connection.
-    pub(crate) link: ConnectionId,
-    pub(crate) attachment: Attachment,
+    pub(crate) connection_id: ConnectionId,
+    pub(crate) attachment: SessionConnectionState,
     /// Whether the current or last connection has reported that it closed.
     pub(crate) is_connection_closed: bool,
     /// Stream management, once the client has enabled it.
-    pub(crate) managed: Option<Box<Managed>>,
+    pub(crate) managed: Option<Box<StreamManagementDriver>>,
     /// Stanzas held back while the client is inactive (XEP-0352).
-    pub(crate) gate: Gate,
+    pub(crate) gate: InactiveClientGate,
     /// Stanzas that could not be sent because the connection or session had ended, or the session was moving.
-    pub(crate) late: Vec<Delivery>,
+    pub(crate) undelivered: Vec<SessionDelivery>,
     /// Number of delivery confirmations that wait for a retry because the home was busy.
     pub(crate) retried_confirmations: u32,
     /// The client's stanzas that were in flight when its connection closed.
-    pub(crate) unsettled: Option<Box<UnsettledStanzas>>,
-    pub(crate) positions: LogPositions,
-    pub(crate) requests: RecentRequests,
+    pub(crate) in_flight: Option<Box<InFlightStanzas>>,
+    pub(crate) positions: DeliveredLogPositions,
+    pub(crate) requests: RecentIqRequests,
     /// Duplicate filter for room messages, created on first use.
-    pub(crate) repeats: Option<Box<RecentRoomMessages>>,
+    pub(crate) recent_room_messages: Option<Box<RecentRoomMessages>>,
 }
 
 /// The state of a session's connection.
 #[derive(Debug)]
-pub(crate) enum Attachment {
+pub(crate) enum SessionConnectionState {
     /// The client is connected.
-    Connected(Recipient<ToConnection>),
+    Connected(Recipient<SessionToConnection>),
     /// The connection was lost, and the client may resume.
     Detached,
     /// The connection is closing its stream, after which the session ends.
     Ending,
     /// The session has ended.
-    Over,
+    Ended,
     /// The session has moved to another node.
-    Gone,
+    Moved,
 }
 
 /// Stanzas that the account's home delivers to the session.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-pub(crate) struct Deliver(pub(crate) Vec<Delivery>);
+pub(crate) struct DeliverStanzas(pub(crate) Vec<SessionDelivery>);
 
 /// The home's request to close the session.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-pub(crate) struct End(pub(crate) Close);
+pub(crate) struct CloseSession(pub(crate) SessionCloseReason);
 
 /// Notifies the session that the home has dropped its handle to it, so no more deliveries follow.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-pub(crate) struct Released;
+pub(crate) struct SessionPortDropped;
 
 // === impl SessionActor ===
 
@@ -105,9 +106,9 @@ impl SessionActor {
     /// Starts a session for `connection` on this worker thread. The session asks the home for its resource at once.
     pub fn launch(
         session: SessionId,
-        wanted: BindParameters,
-        connection: Recipient<ToConnection>,
-        budget: Arc<Budget>,
+        wanted: SessionBindRequest,
+        connection: Recipient<SessionToConnection>,
+        budget: Arc<QueueBudget>,
         shared: Arc<SessionContext>,
     ) -> Addr<Self> {
         Self::create(|ctx| {
@@ -116,17 +117,17 @@ impl SessionActor {
                 session: Session::new(session),
                 shared,
                 budget,
-                link: ConnectionId::default(),
-                attachment: Attachment::Connected(connection),
+                connection_id: ConnectionId::default(),
+                attachment: SessionConnectionState::Connected(connection),
                 is_connection_closed: false,
                 managed: None,
-                gate: Gate::default(),
-                late: Vec::new(),
+                gate: InactiveClientGate::default(),
+                undelivered: Vec::new(),
                 retried_confirmations: 0,
-                unsettled: None,
-                positions: LogPositions::default(),
-                requests: RecentRequests::default(),
-                repeats: None,
+                in_flight: None,
+                positions: DeliveredLogPositions::default(),
+                requests: RecentIqRequests::default(),
+                recent_room_messages: None,
             };
             actor.bind(wanted, ctx);
             actor
@@ -135,12 +136,12 @@ impl SessionActor {
 
     /// Requests the resource from the home. Stream management that is enabled inline counts every delivery from the
     /// start.
-    fn bind(&mut self, wanted: BindParameters, ctx: &mut Context<Self>) {
-        let BindParameters {
+    fn bind(&mut self, wanted: SessionBindRequest, ctx: &mut Context<Self>) {
+        let SessionBindRequest {
             account,
             resource,
             enable,
-            terms,
+            options: terms,
         } = wanted;
         let enabled = enable.map(|enable| self.enable_inline(&enable, &account, ctx));
         let (budget, metrics) = (Arc::clone(&self.budget), Arc::clone(&self.shared.metrics));
@@ -148,19 +149,19 @@ impl SessionActor {
             account,
             resource,
             session: self.session.id(),
-            port: Arc::new(Port::new(ctx.address(), budget, metrics)),
-            terms,
+            port: Arc::new(SessionActorPort::new(ctx.address(), budget, metrics)),
+            params: terms,
         };
         let span = span::child("xmpp.bind");
-        let binding = span::under(span.as_ref(), || self.shared.homes.bind(request));
+        let binding = span::in_span(span.as_ref(), || self.shared.homes.bind(request));
         let answered = |answer, act: &mut Self, ctx: &mut _| {
             drop(span);
-            act.bound(answer, enabled, ctx);
+            act.on_bind_result(answer, enabled, ctx);
         };
         ctx.spawn(wrap_future(binding).map(answered));
     }
 
-    fn bound(
+    fn on_bind_result(
         &mut self,
         answer: Result<BoundResource, BindRefused>,
         enabled: Option<Element>,
@@ -169,14 +170,14 @@ impl SessionActor {
         let answer = answer.map(|BoundResource { jid, archive }| {
             self.session.bind(jid.clone());
             let archive = archive.map(|archive| archive.to_element());
-            Box::new(Bound {
+            Box::new(SessionBindSuccess {
                 jid,
                 outcomes: archive.into_iter().chain(enabled).collect(),
             })
         });
         let is_bound = answer.is_ok();
-        self.tell(ToConnection::Bound(answer));
-        if !is_bound || matches!(self.attachment, Attachment::Over) {
+        self.send_to_connection(SessionToConnection::Bound(answer));
+        if !is_bound || matches!(self.attachment, SessionConnectionState::Ended) {
             // The bind failed, or the connection closed while the bind was pending.
             self.finish(Vec::new(), ctx);
         }
@@ -186,14 +187,18 @@ impl SessionActor {
     ///
     /// The connection's mailbox cannot grow without bound: the session's output limit bounds it, and so does the pause
     /// in reading from a client that leaves its replies unread.
-    pub(crate) fn tell(&mut self, message: ToConnection) {
-        let Attachment::Connected(connection) = &self.attachment else {
+    pub(crate) fn send_to_connection(&mut self, message: SessionToConnection) {
+        let SessionConnectionState::Connected(connection) = &self.attachment else {
             return;
         };
         let refused = match connection.try_send(message) {
             Ok(()) => return,
             Err(SendError::Full(message)) => {
-                let full = self.shared.metrics.limited.of(Limiter::ConnectionQueue);
+                let full = self
+                    .shared
+                    .metrics
+                    .limited
+                    .of(SessionLimitLabel::ConnectionQueue);
                 full.increment();
                 // actix reserves a mailbox slot for each sender, so a fresh clone of the address can always send.
                 match connection.clone().try_send(message) {
@@ -204,23 +209,23 @@ impl SessionActor {
             Err(SendError::Closed(message)) => message,
         };
         // The connection has stopped. Keep its stanzas until its `ConnectionClosed` message arrives.
-        if let ToConnection::Deliver(batch) = refused {
-            self.late.extend(batch);
+        if let SessionToConnection::Deliver(batch) = refused {
+            self.undelivered.extend(batch);
         }
     }
 
     /// Sets the `from` of the client's stanzas and submits them to the account's home.
-    fn submit(&mut self, stanzas: Vec<Stanza>, permit: Permit, ctx: &mut Context<Self>) {
+    fn submit(&mut self, stanzas: Vec<Stanza>, permit: CreditPermit, ctx: &mut Context<Self>) {
         if self.session.key().is_none() {
             return;
         }
-        let permit = self.number(stanzas.len(), permit);
+        let permit = self.number_stanzas(stanzas.len(), permit);
         let mut stamped = Vec::with_capacity(stanzas.len());
         for stanza in stanzas {
-            self.requests.sent(&stanza);
+            self.requests.record_request(&stanza);
             if let Some(managed) = &mut self.managed {
-                if is_answer(&stanza) {
-                    managed.core.answers(&stanza);
+                if is_iq_response(&stanza) {
+                    managed.core.on_iq_response(&stanza);
                 } else if managed.room_push.observe(&stanza)
                     && managed.core.max() >= Some(DEFAULT_RESUME_TIMEOUT)
                 {
@@ -235,46 +240,56 @@ impl SessionActor {
                 stamped.push(outbound.stanza);
             }
         }
-        self.offer(stamped, permit, ctx);
+        self.submit_to_home(stamped, permit, ctx);
     }
 
     /// Submits stanzas to the home, and bounces them if it is busy. IQ responses are retried instead, because the
     /// requester would otherwise never get a response (RFC 6120 §8.2.3).
-    fn offer(&mut self, stanzas: Vec<Stanza>, permit: Permit, ctx: &mut Context<Self>) {
+    fn submit_to_home(
+        &mut self,
+        stanzas: Vec<Stanza>,
+        permit: CreditPermit,
+        ctx: &mut Context<Self>,
+    ) {
         let Some(key) = self.session.key() else {
             return;
         };
-        let spare = stanzas.iter().any(is_answer).then(|| permit.clone());
+        let spare = stanzas.iter().any(is_iq_response).then(|| permit.clone());
         let Err(refused) = self.shared.homes.submit(&key, stanzas, permit) else {
             return;
         };
         let metrics = &self.shared.metrics;
-        let limited = metrics.limited.of(Limiter::HomeQueue);
+        let limited = metrics.limited.of(SessionLimitLabel::HomeQueue);
         limited.add(refused.0.len() as u64);
-        let (answers, refused): (Vec<_>, Vec<_>) = refused.0.into_iter().partition(is_answer);
+        let (answers, refused): (Vec<_>, Vec<_>) = refused.0.into_iter().partition(is_iq_response);
         if let (Some(permit), false) = (spare, answers.is_empty()) {
             ctx.run_later(RETRY_INTERVAL, move |act, ctx| {
-                act.offer(answers, permit, ctx);
+                act.submit_to_home(answers, permit, ctx);
             });
         }
         let busy = StanzaError::new(Condition::ResourceConstraint);
         let answered = |stanza: &Stanza| {
             let reply = stanza.error_reply(&busy)?;
-            metrics.shared.answered(stanza.kind, busy.condition);
-            Some(Delivery::from(reply))
+            metrics
+                .shared
+                .count_error_reply(stanza.kind, busy.condition);
+            Some(SessionDelivery::from(reply))
         };
         let replies = refused.iter().filter_map(answered).collect();
-        self.answer(replies, ctx);
+        self.send_own_replies(replies, ctx);
     }
 
     /// Sends replies that the session generated itself. Ends the session if they exceed its output limit.
-    fn answer(&mut self, replies: Vec<Delivery>, ctx: &mut Context<Self>) {
-        if self.budget.take(sizes(&replies)) {
+    fn send_own_replies(&mut self, replies: Vec<SessionDelivery>, ctx: &mut Context<Self>) {
+        if self.budget.try_reserve(total_bytes(&replies)) {
             self.deliver(replies, ctx);
         } else {
             let limited = &self.shared.metrics.limited;
-            limited.of(Limiter::OutgoingBytes).increment();
-            self.end(ToConnection::Close(Close::SlowConsumer), ctx);
+            limited.of(SessionLimitLabel::OutgoingBytes).increment();
+            self.end(
+                SessionToConnection::Close(SessionCloseReason::SlowConsumer),
+                ctx,
+            );
         }
     }
 
@@ -297,35 +312,35 @@ impl SessionActor {
             ClientInput::Fault(reply) => {
                 self.count_fault();
                 if let Some(reply) = reply {
-                    self.answer(vec![Delivery::from(*reply)], ctx);
+                    self.send_own_replies(vec![SessionDelivery::from(*reply)], ctx);
                 }
             }
         }
     }
 
     /// Accepts deliveries from the home. For a detached session they are queued if the limits allow.
-    fn take_in(&mut self, mut batch: Vec<Delivery>, ctx: &mut Context<Self>) {
+    fn accept_deliveries(&mut self, mut batch: Vec<SessionDelivery>, ctx: &mut Context<Self>) {
         self.drop_duplicates(&mut batch);
         if self.is_in_transit() {
-            return self.late.extend(batch);
+            return self.undelivered.extend(batch);
         }
-        if self.has_place(&batch) {
+        if self.reserve_detached_bytes(&batch) {
             self.deliver(batch, ctx);
         } else {
-            self.late.extend(batch);
-            self.detached_ends(DetachedEnd::Full, ctx);
+            self.undelivered.extend(batch);
+            self.end_detached(DetachedSessionEndReason::Full, ctx);
         }
     }
 
     /// Sends stanzas to the client, holding back unimportant ones while it is inactive (XEP-0352).
-    fn deliver(&mut self, batch: Vec<Delivery>, ctx: &mut Context<Self>) {
+    fn deliver(&mut self, batch: Vec<SessionDelivery>, ctx: &mut Context<Self>) {
         if self.gate.is_open() {
             return self.send(batch, ctx);
         }
         let shared = &self.shared;
         let passed = self.gate.deliver(batch, &shared.config.get().client_state);
-        shared.client_state.passed(&passed);
-        self.budget.give_back(passed.replaced_bytes);
+        shared.client_state.record_output(&passed);
+        self.budget.release(passed.replaced_bytes);
         self.release_detached_bytes(passed.replaced_bytes);
         self.send(passed.send, ctx);
     }
@@ -337,13 +352,15 @@ impl SessionActor {
         self.send(waited, ctx);
     }
 
-    pub(crate) fn send(&mut self, batch: Vec<Delivery>, ctx: &mut Context<Self>) {
+    pub(crate) fn send(&mut self, batch: Vec<SessionDelivery>, ctx: &mut Context<Self>) {
         if batch.is_empty() {
             return;
         }
         match (&self.attachment, &self.managed) {
-            (Attachment::Ending | Attachment::Over, _) => self.late.extend(batch),
-            (Attachment::Gone, _) => {
+            (SessionConnectionState::Ending | SessionConnectionState::Ended, _) => {
+                self.undelivered.extend(batch);
+            }
+            (SessionConnectionState::Moved, _) => {
                 let session = self.session.id().0;
                 tracing::error!(
                     session,
@@ -351,8 +368,8 @@ impl SessionActor {
                     "dropped stanzas that arrived after the session moved to another node"
                 );
             }
-            (_, Some(_)) => self.keep(batch, ctx),
-            (_, None) => self.tell(ToConnection::Deliver(batch)),
+            (_, Some(_)) => self.send_and_retain(batch, ctx),
+            (_, None) => self.send_to_connection(SessionToConnection::Deliver(batch)),
         }
     }
 
@@ -362,7 +379,7 @@ impl SessionActor {
             return;
         };
         if let Err(busy) = self.shared.homes.confirmed(&key, rows) {
-            let limited = self.shared.metrics.limited.of(Limiter::HomeQueue);
+            let limited = self.shared.metrics.limited.of(SessionLimitLabel::HomeQueue);
             limited.increment();
             self.retried_confirmations += 1;
             ctx.run_later(RETRY_INTERVAL, move |act, ctx| {
@@ -374,37 +391,37 @@ impl SessionActor {
 }
 
 /// Total size of the stanzas, as counted against the session's output limit.
-pub(crate) fn sizes(batch: &[Delivery]) -> usize {
+pub(crate) fn total_bytes(batch: &[SessionDelivery]) -> usize {
     batch.iter().map(|delivery| delivery.stanza.size()).sum()
 }
 
 /// Whether the stanza is an IQ response.
-fn is_answer(stanza: &Stanza) -> bool {
-    matches!(stanza.kind, Kind::Iq(kind) if !kind.is_request())
+fn is_iq_response(stanza: &Stanza) -> bool {
+    matches!(stanza.kind, StanzaType::Iq(kind) if !kind.is_request())
 }
 
 impl Actor for SessionActor {
     type Context = Context<Self>;
 }
 
-impl Handler<FromClient> for SessionActor {
+impl Handler<ClientInputBatch> for SessionActor {
     type Result = ();
 
-    fn handle(&mut self, batch: FromClient, ctx: &mut Self::Context) {
+    fn handle(&mut self, batch: ClientInputBatch, ctx: &mut Self::Context) {
         let is_over = match self.attachment {
-            Attachment::Detached => true,
-            Attachment::Ending => self.managed.is_some(),
+            SessionConnectionState::Detached => true,
+            SessionConnectionState::Ending => self.managed.is_some(),
             _ => false,
         };
-        if batch.link != self.link || is_over {
+        if batch.connection_id != self.connection_id || is_over {
             // Drop stanzas that come from a lost or replaced connection, or after the final `<a/>`. They stay
             // unacknowledged, so the client resends them (XEP-0198 §4, §5).
             return;
         }
         self.shared.metrics.received(&batch.stanzas);
-        let FromClient {
+        let ClientInputBatch {
             stanzas,
-            asides,
+            other_inputs: asides,
             permit,
             ..
         } = batch;
@@ -412,7 +429,11 @@ impl Handler<FromClient> for SessionActor {
             return self.submit(stanzas, permit, ctx);
         }
         let (mut rest, mut taken) = (stanzas.into_iter(), 0);
-        for PositionedInput { behind, what } in asides {
+        for PositionedClientInput {
+            stanzas_before: behind,
+            input: what,
+        } in asides
+        {
             let piece: Vec<_> = rest.by_ref().take(behind - taken).collect();
             taken = behind;
             if !piece.is_empty() {
@@ -426,10 +447,14 @@ impl Handler<FromClient> for SessionActor {
     }
 }
 
-impl Handler<RowsWritten> for SessionActor {
+impl Handler<MessagesWrittenToSocket> for SessionActor {
     type Result = ();
 
-    fn handle(&mut self, RowsWritten(rows): RowsWritten, ctx: &mut Self::Context) {
+    fn handle(
+        &mut self,
+        MessagesWrittenToSocket(rows): MessagesWrittenToSocket,
+        ctx: &mut Self::Context,
+    ) {
         self.confirm(rows, ctx);
     }
 }
@@ -438,51 +463,51 @@ impl Handler<ConnectionClosed> for SessionActor {
     type Result = ();
 
     fn handle(&mut self, closed: ConnectionClosed, ctx: &mut Self::Context) {
-        let is_present = closed.link == self.link;
+        let is_present = closed.connection_id == self.connection_id;
         self.is_connection_closed |= is_present;
         if is_present {
-            self.note_unsettled(closed.credit.as_ref());
+            self.track_in_flight(closed.credit.as_ref());
         }
         match self.attachment {
-            Attachment::Connected(_) if is_present => {
+            SessionConnectionState::Connected(_) if is_present => {
                 if !closed.finished && self.detach(ctx) {
-                    self.send_late(closed, ctx);
+                    self.requeue_undelivered(closed, ctx);
                     self.report_detached(ctx);
                 } else {
                     self.finish(closed.undelivered, ctx);
                 }
             }
-            Attachment::Ending | Attachment::Over if is_present => {
+            SessionConnectionState::Ending | SessionConnectionState::Ended if is_present => {
                 self.finish(closed.undelivered, ctx);
             }
-            _ => self.send_late(closed, ctx),
+            _ => self.requeue_undelivered(closed, ctx),
         }
         self.continue_transfer(ctx);
     }
 }
 
-impl Handler<Deliver> for SessionActor {
+impl Handler<DeliverStanzas> for SessionActor {
     type Result = ();
 
-    fn handle(&mut self, Deliver(batch): Deliver, ctx: &mut Self::Context) {
-        self.take_in(batch, ctx);
+    fn handle(&mut self, DeliverStanzas(batch): DeliverStanzas, ctx: &mut Self::Context) {
+        self.accept_deliveries(batch, ctx);
     }
 }
 
-impl Handler<End> for SessionActor {
+impl Handler<CloseSession> for SessionActor {
     type Result = ();
 
-    fn handle(&mut self, End(reason): End, ctx: &mut Self::Context) {
-        self.end(ToConnection::Close(reason), ctx);
+    fn handle(&mut self, CloseSession(reason): CloseSession, ctx: &mut Self::Context) {
+        self.end(SessionToConnection::Close(reason), ctx);
     }
 }
 
-impl Handler<Released> for SessionActor {
+impl Handler<SessionPortDropped> for SessionActor {
     type Result = ();
 
-    fn handle(&mut self, _: Released, ctx: &mut Self::Context) {
+    fn handle(&mut self, _: SessionPortDropped, ctx: &mut Self::Context) {
         // The home learns that a session has moved before this node does, so do not end a session that is in transit.
-        if !self.late.is_empty() && !self.is_in_transit() {
+        if !self.undelivered.is_empty() && !self.is_in_transit() {
             self.finish(Vec::new(), ctx);
         }
     }

@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::client_state;
-use crate::stream_management::Limits;
+use crate::stream_management::StreamManagementLimits;
 
 /// Upper limit of every timeout: one day, in seconds.
 const MAX_TIMEOUT_SECONDS: u32 = 86_400;
@@ -18,7 +18,7 @@ pub(crate) const DEFAULT_RESUME_TIMEOUT: u32 = 600;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 #[schemars(extend("x-reload" = true))]
-pub struct Config {
+pub struct SessionConfig {
     /// Maximum bytes queued for a client that reads slowly or does not acknowledge (XEP-0198).
     ///
     /// Beyond it the client is disconnected with `policy-violation`, and its undelivered messages go to its other
@@ -54,22 +54,22 @@ pub struct Config {
     /// Maximum number of detached sessions of one account. Beyond it, the one that has been detached longest ends.
     pub max_detached_per_account: usize,
     /// Which stanzas are held back from inactive clients (XEP-0352).
-    pub client_state: client_state::Config,
+    pub client_state: client_state::ClientStateConfig,
 }
 
 /// A `[session]` setting whose value is out of range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{key} must be {allowed}")]
-pub struct ConfigError {
+pub struct SessionConfigError {
     /// The name of the invalid setting.
     pub key: &'static str,
     /// The allowed range.
     pub allowed: &'static str,
 }
 
-// === impl Config ===
+// === impl SessionConfig ===
 
-impl Default for Config {
+impl Default for SessionConfig {
     fn default() -> Self {
         Self {
             max_outgoing_bytes: 4 * 1024 * 1024,
@@ -82,22 +82,22 @@ impl Default for Config {
             max_detached: 100_000,
             max_detached_bytes: 512 * 1024 * 1024,
             max_detached_per_account: 10,
-            client_state: client_state::Config::default(),
+            client_state: client_state::ClientStateConfig::default(),
         }
     }
 }
 
-impl Config {
+impl SessionConfig {
     /// Checks that the `[session]` settings are within their allowed ranges.
     ///
     /// # Errors
     /// The first value that is out of bounds.
-    pub fn validate(&self) -> Result<(), ConfigError> {
+    pub fn validate(&self) -> Result<(), SessionConfigError> {
         let check = |holds: bool, key, allowed| {
             if holds {
                 Ok(())
             } else {
-                Err(ConfigError { key, allowed })
+                Err(SessionConfigError { key, allowed })
             }
         };
         check(
@@ -133,7 +133,7 @@ impl Config {
     }
 
     /// Caps the bytes held for an inactive client at half of `max_outgoing_bytes`, which they count towards.
-    pub(crate) fn in_proportion(mut self) -> Self {
+    pub(crate) fn with_capped_held_bytes(mut self) -> Self {
         let most = self.max_outgoing_bytes / 2;
         self.client_state.max_bytes = self.client_state.max_bytes.min(most);
         self
@@ -145,7 +145,7 @@ impl Config {
     }
 
     /// The acknowledgement timeout for an active or an inactive client.
-    pub(crate) fn answer_within(&self, is_active: bool) -> Duration {
+    pub(crate) fn ack_timeout(&self, is_active: bool) -> Duration {
         let (all, inactive) = (
             self.acknowledge_timeout_seconds,
             self.client_state.acknowledge_timeout_seconds,
@@ -155,12 +155,12 @@ impl Config {
     }
 
     /// The limits for stream management.
-    pub(crate) fn limits(&self) -> Limits {
-        Limits {
+    pub(crate) fn limits(&self) -> StreamManagementLimits {
+        StreamManagementLimits {
             stanzas: self.max_unacknowledged_stanzas,
             bytes: self.max_outgoing_bytes,
-            answer_within: self.answer_within(true),
-            ..Limits::default()
+            ack_timeout: self.ack_timeout(true),
+            ..StreamManagementLimits::default()
         }
     }
 }
@@ -171,10 +171,10 @@ mod tests {
 
     #[test]
     fn an_out_of_range_value_is_reported_with_its_key() {
-        assert_eq!(Config::default().validate(), Ok(()));
-        let config = Config {
+        assert_eq!(SessionConfig::default().validate(), Ok(()));
+        let config = SessionConfig {
             resume_timeout_seconds: MAX_TIMEOUT_SECONDS + 1,
-            ..Config::default()
+            ..SessionConfig::default()
         };
         let error = config.validate().unwrap_err().to_string();
         assert_eq!(error, "resume_timeout_seconds must be 0 to 86400");
@@ -183,14 +183,14 @@ mod tests {
     #[test]
     fn the_csi_buffer_is_at_most_half_of_the_outgoing_limit() {
         let with = |max_outgoing_bytes| {
-            let config = Config {
+            let config = SessionConfig {
                 max_outgoing_bytes,
-                ..Config::default()
+                ..SessionConfig::default()
             };
             assert_eq!(config.validate(), Ok(()));
-            config.in_proportion().client_state.max_bytes
+            config.with_capped_held_bytes().client_state.max_bytes
         };
-        let usual = client_state::Config::default().max_bytes;
+        let usual = client_state::ClientStateConfig::default().max_bytes;
         assert_eq!([with(4 * 1024 * 1024), with(100_000)], [usual, 50_000]);
     }
 }

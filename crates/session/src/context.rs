@@ -3,32 +3,32 @@
 use std::fmt;
 use std::sync::Arc;
 
-use rookery_delivery::{Homes, SessionTransfer};
-use rookery_lifecycle::{Clock, Settings};
-use rookery_telemetry::Registry;
+use rookery_delivery::{AccountHomes, SessionTransfer};
+use rookery_lifecycle::{Clock, ReloadableSettings};
+use rookery_telemetry::MetricRegistry;
 
 use crate::client_state;
-use crate::config::Config;
-use crate::metrics::Metrics;
+use crate::config::SessionConfig;
+use crate::metrics::SessionMetrics;
 use crate::resumable_streams::ResumableStreams;
 use crate::stream_management;
 
 /// Settings, metrics and services that all sessions of a node share.
 pub struct SessionContext {
     /// The account homes, which bind sessions and route their stanzas.
-    pub homes: Arc<dyn Homes>,
+    pub homes: Arc<dyn AccountHomes>,
     /// Moves or saves sessions that leave this node, if that is possible.
     pub session_transfer: Option<Arc<dyn SessionTransfer>>,
     /// The current `[session]` settings.
-    pub config: Settings<Config>,
+    pub config: ReloadableSettings<SessionConfig>,
     /// Time source for timeouts and delay stamps.
     pub clock: Clock,
     /// Stanza metrics.
-    pub metrics: Arc<Metrics>,
+    pub metrics: Arc<SessionMetrics>,
     /// Stream management metrics.
-    pub stream_management: stream_management::Metrics,
+    pub stream_management: stream_management::StreamManagementMetrics,
     /// Metrics of inactive clients.
-    pub client_state: client_state::Metrics,
+    pub client_state: client_state::ClientStateMetrics,
     /// The streams that can be resumed.
     pub resumable: Arc<ResumableStreams>,
 }
@@ -38,29 +38,29 @@ pub struct SessionContext {
 impl SessionContext {
     /// Creates the context and registers its metrics.
     pub fn new(
-        homes: Arc<dyn Homes>,
+        homes: Arc<dyn AccountHomes>,
         session_transfer: Option<Arc<dyn SessionTransfer>>,
-        config: Config,
+        config: SessionConfig,
         clock: Clock,
-        registry: &Registry,
+        registry: &MetricRegistry,
     ) -> Arc<Self> {
-        let stream_management = stream_management::Metrics::register(registry);
-        let config = Settings::new(config.in_proportion());
+        let stream_management = stream_management::StreamManagementMetrics::register(registry);
+        let config = ReloadableSettings::new(config.with_capped_held_bytes());
         Arc::new(Self {
             homes,
             session_transfer,
-            metrics: Metrics::register(registry, clock.clone()),
+            metrics: SessionMetrics::register(registry, clock.clone()),
             resumable: ResumableStreams::new(config.clone(), stream_management.clone()),
             stream_management,
-            client_state: client_state::Metrics::register(registry),
+            client_state: client_state::ClientStateMetrics::register(registry),
             config,
             clock,
         })
     }
 
     /// Applies reloaded settings. The stream features keep offering resumption, or not, as they did at startup.
-    pub fn configure(&self, config: Config) {
-        self.config.set(config.in_proportion());
+    pub fn configure(&self, config: SessionConfig) {
+        self.config.set(config.with_capped_held_bytes());
     }
 }
 

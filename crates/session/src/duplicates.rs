@@ -1,23 +1,27 @@
 //! Drops the duplicates that a home resends after a crash.
 
-use rookery_delivery::Delivery;
-use rookery_stanza::{Kind, MessageType};
+use rookery_delivery::SessionDelivery;
+use rookery_stanza::{MessageType, StanzaType};
 
 use crate::actor::SessionActor;
 
 impl SessionActor {
     /// Drops the room messages, carbons and IQ responses that the client has been sent before.
-    pub(crate) fn drop_duplicates(&mut self, batch: &mut Vec<Delivery>) {
+    pub(crate) fn drop_duplicates(&mut self, batch: &mut Vec<SessionDelivery>) {
         let shared = &self.shared;
         batch.retain(|it| {
             let has_rooms = |domain: &str| shared.homes.has_rooms(domain);
-            let is_of_room = it.stanza.kind == Kind::Message(MessageType::Groupchat);
+            let is_of_room = it.stanza.kind == StanzaType::Message(MessageType::Groupchat);
             let is_duplicate = self.positions.is_duplicate(it, has_rooms)
                 || self.requests.is_duplicate(&it.stanza)
-                || is_of_room && self.repeats.get_or_insert_default().include(&it.stanza);
+                || is_of_room
+                    && self
+                        .recent_room_messages
+                        .get_or_insert_default()
+                        .check_duplicate(&it.stanza);
             if is_duplicate {
-                self.budget.give_back(it.stanza.size());
-                shared.metrics.repeated.increment();
+                self.budget.release(it.stanza.size());
+                shared.metrics.duplicates.increment();
             }
             !is_duplicate
         });

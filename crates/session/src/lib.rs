@@ -33,16 +33,17 @@ pub mod stream_management;
 mod transfer;
 
 pub use actor::SessionActor;
-pub use config::{Config, ConfigError};
+pub use config::{SessionConfig, SessionConfigError};
 pub use context::SessionContext;
 pub use link::{
-    BindParameters, Bound, ClientInput, ConnectionClosed, ConnectionId, FromClient, NotResumed,
-    PositionedInput, Resumed, RowsWritten, SessionClaim, Takeover, ToConnection,
+    ClientInput, ClientInputBatch, ConnectionClosed, ConnectionId, MessagesWrittenToSocket,
+    PositionedClientInput, ResumeRefusal, ResumedSession, ResumedSessionClaim, SessionBindRequest,
+    SessionBindSuccess, SessionTakeoverRequest, SessionToConnection,
 };
 pub use local_sessions::NodeSessions;
 pub use lookup::SessionLocation;
-pub use metrics::{Direction, Limiter, Metrics};
-pub use port::Port;
+pub use metrics::{SessionLimitLabel, SessionMetrics, StanzaDirection};
+pub use port::SessionActorPort;
 pub use resumable_streams::ResumableStreams;
 pub use saved::SavedSession;
-pub use state::{Outbound, Session};
+pub use state::{Session, StampedStanza};

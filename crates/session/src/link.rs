@@ -2,14 +2,17 @@
 
 use actix::{Addr, Message, Recipient};
 use bytes::Bytes;
-use rookery_delivery::{BindParams, BindRefused, Budget, Close, Credit, Delivery, Permit};
+use rookery_delivery::{
+    BindParams, BindRefused, CreditPermit, QueueBudget, SenderCredit, SessionCloseReason,
+    SessionDelivery,
+};
 use rookery_stanza::{BareJid, Jid, RowId, Stanza, StreamError};
 use rookery_xml::Element;
 use std::sync::Arc;
 use tokio::time::Instant;
 
 use crate::actor::SessionActor;
-use crate::stream_management::{Failed, Origin, Resume};
+use crate::stream_management::{ResumedSessionOrigin, SmFailure, SmResumeRequest};
 
 /// Identifies one of a session's successive connections, so that messages from a replaced one are recognised.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -17,7 +20,7 @@ pub struct ConnectionId(u32);
 
 /// The resource that a client asks for (RFC 6120 §7).
 #[derive(Clone, Debug)]
-pub struct BindParameters {
+pub struct SessionBindRequest {
     /// The authenticated account.
     pub account: BareJid,
     /// The requested resource, not yet normalised; `None` lets the server choose.
@@ -26,12 +29,12 @@ pub struct BindParameters {
     /// the resource is bound.
     pub enable: Option<Element>,
     /// Further bind options: connection time, client id, carbons and archive metadata.
-    pub terms: BindParams,
+    pub options: BindParams,
 }
 
 /// The result of a successful bind.
 #[derive(Debug)]
-pub struct Bound {
+pub struct SessionBindSuccess {
     /// The full JID that was bound.
     pub jid: Jid,
     /// Inline results for the client (XEP-0386): archive metadata, and the reply to its `<enable/>`.
@@ -41,20 +44,20 @@ pub struct Bound {
 /// A message from the session to its connection.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-pub enum ToConnection {
+pub enum SessionToConnection {
     /// The result of resource binding. Sent once per connection.
-    Bound(Result<Box<Bound>, BindRefused>),
+    Bound(Result<Box<SessionBindSuccess>, BindRefused>),
     /// The result of the resume request. Sent once.
-    Resumed(Result<Box<Resumed>, NotResumed>),
+    Resumed(Result<Box<ResumedSession>, ResumeRefusal>),
     /// Stanzas for the client, in order.
-    Deliver(Vec<Delivery>),
+    Deliver(Vec<SessionDelivery>),
     /// Stanzas for the client, in order, that the session retains until they are acknowledged (XEP-0198 §4). The
     /// connection neither confirms nor returns them.
-    Kept(Vec<Delivery>),
+    DeliverRetained(Vec<SessionDelivery>),
     /// A serialised element that the session generated, such as `<a/>`.
     Reply(Bytes),
     /// Close the client's stream for this reason.
-    Close(Close),
+    Close(SessionCloseReason),
     /// Close the stream with this error.
     Fail(Box<StreamError>),
     /// The client is unresponsive: close the connection but not the stream (XEP-0198 §7).
@@ -63,11 +66,11 @@ pub enum ToConnection {
 
 /// A session that was resumed on a new connection (XEP-0198 §5).
 #[derive(Debug)]
-pub struct Resumed {
+pub struct ResumedSession {
     /// The claim through which the new connection attaches the session.
-    pub claim: SessionClaim,
+    pub claim: ResumedSessionClaim,
     /// The session's output limit, which its unacknowledged stanzas count against.
-    pub budget: Arc<Budget>,
+    pub budget: Arc<QueueBudget>,
     /// The full JID of the resumed session.
     pub jid: Jid,
     /// The `<resumed/>` element to send to the client.
@@ -77,44 +80,44 @@ pub struct Resumed {
 /// A resumed session that its new connection has yet to attach. If the claim is dropped instead, the session is
 /// notified that the connection was lost.
 #[derive(Debug)]
-pub struct SessionClaim {
+pub struct ResumedSessionClaim {
     /// The session's address; `None` once the connection has attached it.
     session: Option<Addr<SessionActor>>,
-    link: ConnectionId,
+    connection_id: ConnectionId,
 }
 
 /// Why a session was not resumed.
 #[derive(Debug)]
-pub enum NotResumed {
+pub enum ResumeRefusal {
     /// Resumption failed with this `<failed/>`. The client may bind a resource instead.
-    Failed(Failed),
+    Failed(SmFailure),
     /// End the stream with this error: the client acknowledged too many stanzas (XEP-0198 §6), or must retry later.
     Error(Box<StreamError>),
     /// The session has moved to another node; repeat this request to fetch it.
-    Gone(Box<Resume>),
+    Moved(Box<SmResumeRequest>),
 }
 
 /// A batch of input from the client, in order.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-pub struct FromClient {
+pub struct ClientInputBatch {
     /// The connection that sent this batch.
-    pub link: ConnectionId,
+    pub connection_id: ConnectionId,
     /// The client's valid stanzas, in order.
     pub stanzas: Vec<Stanza>,
     /// Nonzas and rejected stanzas.
-    pub asides: Vec<PositionedInput>,
+    pub other_inputs: Vec<PositionedClientInput>,
     /// Counts the batch against the client's limit on in-flight stanzas until it is dropped.
-    pub permit: Permit,
+    pub permit: CreditPermit,
 }
 
 /// A nonza or rejected stanza, with its position in the batch.
 #[derive(Debug)]
-pub struct PositionedInput {
+pub struct PositionedClientInput {
     /// Number of stanzas in the batch that precede this input.
-    pub behind: usize,
+    pub stanzas_before: usize,
     /// The nonza or rejected stanza.
-    pub what: ClientInput,
+    pub input: ClientInput,
 }
 
 /// Client input other than a valid stanza.
@@ -130,7 +133,7 @@ pub enum ClientInput {
 /// Notifies the session that its connection has written these stored messages to the socket.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-pub struct RowsWritten(pub Vec<RowId>);
+pub struct MessagesWrittenToSocket(pub Vec<RowId>);
 
 /// Notifies the session that its connection has closed, and returns the unwritten stanzas. Stanzas that reach the
 /// connection later are returned in a further message.
@@ -138,26 +141,26 @@ pub struct RowsWritten(pub Vec<RowId>);
 #[rtype(result = "()")]
 pub struct ConnectionClosed {
     /// The connection that has closed.
-    pub link: ConnectionId,
+    pub connection_id: ConnectionId,
     /// The undelivered stanzas, in order.
-    pub undelivered: Vec<Delivery>,
+    pub undelivered: Vec<SessionDelivery>,
     /// Whether either side closed the stream, as opposed to losing the connection. Then the session cannot be resumed
     /// (XEP-0198 §7).
     pub finished: bool,
     /// The connection's count of in-flight stanzas, which shows whether any from the client are still being processed.
-    pub credit: Option<Arc<Credit>>,
+    pub credit: Option<Arc<SenderCredit>>,
 }
 
 /// A new connection's request to resume the session. Its client is already authorised to do so.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-pub struct Takeover {
+pub struct SessionTakeoverRequest {
     /// The new connection, which receives the result.
-    pub connection: Recipient<ToConnection>,
+    pub connection: Recipient<SessionToConnection>,
     /// The client's `<resume/>`.
-    pub request: Resume,
+    pub request: SmResumeRequest,
     /// Where the session was at the time of the request.
-    pub origin: Origin,
+    pub origin: ResumedSessionOrigin,
     /// The time of the request.
     pub since: Instant,
 }
@@ -171,29 +174,29 @@ impl ConnectionId {
     }
 }
 
-// === impl SessionClaim ===
+// === impl ResumedSessionClaim ===
 
-impl SessionClaim {
+impl ResumedSessionClaim {
     pub(crate) fn new(session: Addr<SessionActor>, link: ConnectionId) -> Self {
         Self {
             session: Some(session),
-            link,
+            connection_id: link,
         }
     }
 
     /// Returns the session and this connection's id. The caller must notify the session when the connection closes.
     pub fn take(mut self) -> Option<(Addr<SessionActor>, ConnectionId)> {
-        Some((self.session.take()?, self.link))
+        Some((self.session.take()?, self.connection_id))
     }
 }
 
-impl Drop for SessionClaim {
+impl Drop for ResumedSessionClaim {
     fn drop(&mut self) {
         let Some(session) = self.session.take() else {
             return;
         };
         let closed = ConnectionClosed {
-            link: self.link,
+            connection_id: self.connection_id,
             undelivered: Vec::new(),
             finished: false,
             credit: None,
@@ -205,24 +208,24 @@ impl Drop for SessionClaim {
     }
 }
 
-// === impl Takeover ===
+// === impl SessionTakeoverRequest ===
 
-impl Takeover {
+impl SessionTakeoverRequest {
     /// Refuses the resume request.
-    pub(crate) fn refuse(self, why: NotResumed) {
-        self.answer(why);
+    pub(crate) fn refuse(self, why: ResumeRefusal) {
+        self.send_refusal(why);
     }
 
     /// Notifies the connection that the session has moved to another node.
-    pub(crate) fn send_on(self) {
+    pub(crate) fn reply_moved(self) {
         let request = Box::new(self.request.clone());
-        self.answer(NotResumed::Gone(request));
+        self.send_refusal(ResumeRefusal::Moved(request));
     }
 
-    fn answer(self, why: NotResumed) {
+    fn send_refusal(self, why: ResumeRefusal) {
         if self
             .connection
-            .try_send(ToConnection::Resumed(Err(why)))
+            .try_send(SessionToConnection::Resumed(Err(why)))
             .is_err()
         {
             tracing::debug!("the connection that asked to resume has closed");

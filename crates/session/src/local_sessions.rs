@@ -7,22 +7,23 @@ use actix::{Actor, Addr, AsyncContext, Context};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use rookery_delivery::{
-    Budget, LocalSessions, MoveError, MoveReason, NodeId, ReceivedSession, SessionKey, SessionPort,
+    LocalSessions, NodeId, QueueBudget, ReceivedSession, SessionKey, SessionMoveError,
+    SessionMoveReason, SessionPort,
 };
 use rookery_stanza::BareJid;
-use rookery_storage::record::Record;
+use rookery_storage::record::VersionedRecord;
 use tokio::sync::oneshot;
 
-use crate::actor::{Attachment, MAILBOX_CAPACITY, SessionActor};
-use crate::client_state::Gate;
+use crate::actor::{MAILBOX_CAPACITY, SessionActor, SessionConnectionState};
+use crate::client_state::InactiveClientGate;
 use crate::context::SessionContext;
-use crate::detached::Detached;
+use crate::detached::DetachedSessionState;
 use crate::link::ConnectionId;
-use crate::port::Port;
+use crate::port::SessionActorPort;
 use crate::saved::SavedSession;
 use crate::state::Session;
-use crate::stream_management::{DetachedEnd, Requester, SmId};
-use crate::transfer::Leave;
+use crate::stream_management::{DetachedSessionEndReason, ResumeRequester, ResumptionId};
+use crate::transfer::MoveSessionRequest;
 
 /// Time for a client to resume a session that has just moved to this node. Only after that is the home notified that
 /// the session is detached.
@@ -46,40 +47,42 @@ impl LocalSessions for NodeSessions {
         self.0.resumable.all(age)
     }
 
-    fn give(
+    fn hand_over(
         &self,
         account: &BareJid,
         stream: &str,
         to: NodeId,
-        why: MoveReason,
-    ) -> BoxFuture<'static, Result<(), MoveError>> {
-        let asker = Requester {
+        why: SessionMoveReason,
+    ) -> BoxFuture<'static, Result<(), SessionMoveError>> {
+        let asker = ResumeRequester {
             account: Some(account),
             bound: false,
         };
-        let found = self.0.resumable.find(asker, &SmId::new(stream));
+        let found = self.0.resumable.find(asker, &ResumptionId::new(stream));
         let (answer, answered) = oneshot::channel();
         let sent = match found {
             // A fresh clone of an address always has a place in the mailbox (actix grants each sender one).
             Ok(Some(session)) => session
-                .try_send(Leave { to, why, answer })
-                .map_err(|_| MoveError::Unknown),
-            Ok(None) => Err(MoveError::Unknown),
-            Err(failed) => Err(failed.handled.map_or(MoveError::Unknown, MoveError::Over)),
+                .try_send(MoveSessionRequest { to, why, answer })
+                .map_err(|_| SessionMoveError::Unknown),
+            Ok(None) => Err(SessionMoveError::Unknown),
+            Err(failed) => Err(failed
+                .handled
+                .map_or(SessionMoveError::Unknown, SessionMoveError::Expired)),
         };
         async move {
             sent?;
-            answered.await.unwrap_or(Err(MoveError::Unknown))
+            answered.await.unwrap_or(Err(SessionMoveError::Unknown))
         }
         .boxed()
     }
 
-    fn take(&self, session: &SessionKey, written: &[u8]) -> Option<ReceivedSession> {
+    fn restore(&self, session: &SessionKey, written: &[u8]) -> Option<ReceivedSession> {
         match SavedSession::from_record(written) {
             Ok(saved) if saved.key == *session => Some(ReceivedSession {
                 state: saved.state.clone(),
-                unconfirmed: saved.rows(),
-                port: SessionActor::revive(saved, &self.0),
+                unconfirmed: saved.unconfirmed_rows(),
+                port: SessionActor::restore(saved, &self.0),
             }),
             Ok(_) => {
                 tracing::error!(
@@ -100,9 +103,12 @@ impl LocalSessions for NodeSessions {
 
 impl SessionActor {
     /// Restores a session from another node on this worker thread, as a detached session.
-    fn revive(mut saved: SavedSession, shared: &Arc<SessionContext>) -> Arc<dyn SessionPort> {
+    fn restore(mut saved: SavedSession, shared: &Arc<SessionContext>) -> Arc<dyn SessionPort> {
         let queued = shared.metrics.shared.queued.clone();
-        let budget = Arc::new(Budget::new(shared.config.get().max_outgoing_bytes, queued));
+        let budget = Arc::new(QueueBudget::new(
+            shared.config.get().max_outgoing_bytes,
+            queued,
+        ));
         let for_port = Arc::clone(&budget);
         let session: Addr<Self> = Self::create(|ctx| {
             ctx.set_mailbox_capacity(MAILBOX_CAPACITY);
@@ -112,22 +118,26 @@ impl SessionActor {
                 session,
                 shared: Arc::clone(shared),
                 budget,
-                link: ConnectionId::default(),
-                attachment: Attachment::Detached,
+                connection_id: ConnectionId::default(),
+                attachment: SessionConnectionState::Detached,
                 is_connection_closed: true,
                 managed: None,
-                gate: Gate::default(),
-                late: Vec::new(),
+                gate: InactiveClientGate::default(),
+                undelivered: Vec::new(),
                 retried_confirmations: 0,
-                unsettled: None,
+                in_flight: None,
                 positions: std::mem::take(&mut saved.positions),
                 requests: std::mem::take(&mut saved.requests),
-                repeats: saved.repeats.take(),
+                recent_room_messages: saved.recent_room_messages.take(),
             };
             actor.restore_state(saved, ctx);
             actor
         });
-        Arc::new(Port::new(session, for_port, Arc::clone(&shared.metrics)))
+        Arc::new(SessionActorPort::new(
+            session,
+            for_port,
+            Arc::clone(&shared.metrics),
+        ))
     }
 
     fn restore_state(&mut self, saved: SavedSession, ctx: &mut Context<Self>) {
@@ -137,37 +147,38 @@ impl SessionActor {
             management,
             inactive,
             is_away,
-            is_over,
+            ends_on_arrival: is_over,
             state: _,
             positions: _,
             requests: _,
-            repeats: _,
+            recent_room_messages: _,
         } = saved;
         let core = management.with_limits(shared.config.get().limits());
         if let Some(waiting) = inactive {
-            self.gate = Gate::shut(waiting, &shared.config.get().client_state);
+            self.gate =
+                InactiveClientGate::restore_closed(waiting, &shared.config.get().client_state);
         }
-        let (count, bytes) = core.waiting();
+        let (count, bytes) = core.unacknowledged_size();
         let bytes = bytes + self.gate.bytes();
-        self.budget.take(bytes);
-        self.budget.set_away(true);
-        shared.stream_management.waiting_changed(0, count);
+        self.budget.try_reserve(bytes);
+        self.budget.set_detached(true);
+        shared.stream_management.unacknowledged_changed(0, count);
         let (Some(id), Some(expires)) = (core.id().cloned(), core.expires()) else {
             return; // Unreachable: decoding rejects a session that cannot be resumed.
         };
-        self.manage(core, key.jid.bare(), ctx);
+        self.install_stream_management(core, key.jid.bare(), ctx);
         let place = shared.resumable.detach(key.jid.bare(), id.clone(), bytes);
         let (Ok((place, displaced)), Some(managed)) = (place, &mut self.managed) else {
-            shared.stream_management.no_place.increment();
-            return self.detached_ends(DetachedEnd::Full, ctx);
+            shared.stream_management.detach_refused.increment();
+            return self.end_detached(DetachedSessionEndReason::Full, ctx);
         };
         let left = expires.saturating_sub(shared.clock.unix_millis());
-        let expiry = ctx.run_later(Duration::from_millis(left), Self::expired);
-        managed.detached = Some(Detached::new(place, expiry, is_away));
-        Self::displace(displaced);
+        let expiry = ctx.run_later(Duration::from_millis(left), Self::on_resume_timeout);
+        managed.detached = Some(DetachedSessionState::new(place, expiry, is_away));
+        Self::evict(displaced);
         tracing::debug!(session = key.id.0, jid = %key.jid, "session arrived from another node");
         if is_over {
-            return self.detached_ends(DetachedEnd::Closed, ctx);
+            return self.end_detached(DetachedSessionEndReason::Closed, ctx);
         }
         if !is_away {
             ctx.run_later(RESUME_GRACE_PERIOD, Self::report_detached);

@@ -6,14 +6,16 @@ use std::time::Duration;
 use actix::Addr;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use rookery_delivery::MoveError;
+use rookery_delivery::SessionMoveError;
 use rookery_stanza::{Condition, StreamCondition, StreamError};
 use tokio::time::timeout;
 
 use crate::actor::SessionActor;
 use crate::context::SessionContext;
-use crate::link::NotResumed;
-use crate::stream_management::{Failed, Origin, Requester, ResumeResult, SmId};
+use crate::link::ResumeRefusal;
+use crate::stream_management::{
+    ResumeRequester, ResumeResult, ResumedSessionOrigin, ResumptionId, SmFailure,
+};
 
 /// How long to wait for a session after another node has sent it.
 const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -23,7 +25,7 @@ pub enum SessionLocation {
     /// The session is on this node.
     Here(Addr<SessionActor>),
     /// The session may be on another node. The future fetches it, or yields the error for the client.
-    Elsewhere(BoxFuture<'static, Result<Addr<SessionActor>, NotResumed>>),
+    Elsewhere(BoxFuture<'static, Result<Addr<SessionActor>, ResumeRefusal>>),
 }
 
 // === impl SessionContext ===
@@ -33,15 +35,19 @@ impl SessionContext {
     ///
     /// # Errors
     /// Returns the `<failed/>` to send to the client.
-    pub fn find(&self, asker: Requester<'_>, id: &SmId) -> Result<SessionLocation, Failed> {
+    pub fn find(
+        &self,
+        asker: ResumeRequester<'_>,
+        id: &ResumptionId,
+    ) -> Result<SessionLocation, SmFailure> {
         if let Some(session) = self.resumable.find(asker, id)? {
             return Ok(SessionLocation::Here(session));
         }
         let metrics = self.stream_management.clone();
         let (Some(session_transfer), Some(account)) = (&self.session_transfer, asker.account)
         else {
-            metrics.resumed(Origin::SameNode, ResumeResult::NotFound);
-            return Err(Failed::new(Condition::ItemNotFound));
+            metrics.resumed(ResumedSessionOrigin::SameNode, ResumeResult::NotFound);
+            return Err(SmFailure::new(Condition::ItemNotFound));
         };
         // Register before fetching, so that the session's arrival is not missed.
         let mut expected = self.resumable.expect(id);
@@ -58,7 +64,7 @@ impl SessionContext {
                 fetched = session_transfer.fetch(&account, id.as_str()) => match fetched {
                     Ok(()) => {
                         let session = timeout(ARRIVAL_TIMEOUT, expected.session()).await;
-                        session.ok().flatten().ok_or(MoveError::Stays)
+                        session.ok().flatten().ok_or(SessionMoveError::NotMoved)
                     }
                     Err(error) => Err(error),
                 }
@@ -67,23 +73,31 @@ impl SessionContext {
                 tracing::debug!(%account, %error, "cannot fetch the session from another node");
                 let (origin, how, handled) = match error {
                     // No node has the session.
-                    MoveError::Unknown => (Origin::SameNode, ResumeResult::NotFound, None),
-                    MoveError::Over(handled) => {
-                        (Origin::OtherNode, ResumeResult::Expired, Some(handled))
+                    SessionMoveError::Unknown => {
+                        (ResumedSessionOrigin::SameNode, ResumeResult::NotFound, None)
                     }
-                    MoveError::Stays => (Origin::OtherNode, ResumeResult::HandoverFailed, None),
+                    SessionMoveError::Expired(handled) => (
+                        ResumedSessionOrigin::OtherNode,
+                        ResumeResult::Expired,
+                        Some(handled),
+                    ),
+                    SessionMoveError::NotMoved => (
+                        ResumedSessionOrigin::OtherNode,
+                        ResumeResult::HandoverFailed,
+                        None,
+                    ),
                 };
                 metrics.resumed(origin, how);
-                if error == MoveError::Stays {
+                if error == SessionMoveError::NotMoved {
                     // The session still exists, so the client must not start a new one or resend stanzas that are in
                     // flight.
                     let error = StreamError::new(StreamCondition::ResourceConstraint);
                     let error = error.with_text("your session is busy; resume it in a moment");
-                    return NotResumed::Error(Box::new(error));
+                    return ResumeRefusal::Error(Box::new(error));
                 }
-                NotResumed::Failed(Failed {
+                ResumeRefusal::Failed(SmFailure {
                     handled,
-                    ..Failed::new(Condition::ItemNotFound)
+                    ..SmFailure::new(Condition::ItemNotFound)
                 })
             })
         };

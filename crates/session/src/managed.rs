@@ -6,46 +6,47 @@ use std::time::Duration;
 
 use actix::{AsyncContext, Context, SpawnHandle, StreamHandler};
 use futures_util::stream;
-use rookery_delivery::{Delivery, Permit, Settlements};
-use rookery_stanza::payload::delay::Delay;
-use rookery_stanza::{BareJid, Condition, Jid, Kind, StreamCondition, StreamError, ns};
+use rookery_delivery::{CreditPermit, SessionDelivery, SettledStanzaNumbers};
+use rookery_stanza::payload::delay::DelayedDelivery;
+use rookery_stanza::{BareJid, Condition, Jid, StanzaType, StreamCondition, StreamError, ns};
 use rookery_telemetry::Gauge;
 use rookery_xml::Element;
 use tokio::time::Instant;
 
-use crate::actor::{Attachment, SessionActor};
-use crate::detached::Detached;
-use crate::link::{NotResumed, Takeover, ToConnection};
-use crate::room_push::RoomPush;
+use crate::actor::{SessionActor, SessionConnectionState};
+use crate::detached::DetachedSessionState;
+use crate::link::{ResumeRefusal, SessionTakeoverRequest, SessionToConnection};
+use crate::room_push::RoomPushDetector;
 use crate::stream_management::{
-    Command, DetachedEnd, Effect, Enable, Failed, Mode, Origin, Reply, Resumable, ResumeResult,
-    SmId, StreamManagement, TimerAction, Unacknowledged,
+    AckTimerAction, DetachedSessionEndReason, ResumeResult, ResumedSessionOrigin, ResumptionId,
+    SmClientElement, SmEnableRequest, SmFailure, SmResumptionOffer, SmServerElement,
+    StreamManagement, StreamManagementEffect, StreamManagementMode, UnacknowledgedStanza,
 };
-use crate::transfer::Transfer;
+use crate::transfer::OutgoingSessionMove;
 
-type Ctx = Context<SessionActor>;
+type SessionActixContext = Context<SessionActor>;
 
 /// How long the reply to `<r/>` waits for the client's latest stanzas to be delivered, stored or bounced. Longer than a
 /// typical disk write.
 const ACK_DELAY: Duration = Duration::from_millis(100);
 
 /// A session's stream management state machine, with its timers and any resumption or move in progress.
-pub(crate) struct Managed {
+pub(crate) struct StreamManagementDriver {
     pub(crate) core: StreamManagement,
     /// Reports which of the client's stanzas have been delivered, stored or bounced.
-    settlements: Arc<Settlements>,
+    settlements: Arc<SettledStanzaNumbers>,
     settling: SpawnHandle,
     /// The timer for stream management's next deadline, if there is one.
     timer: Option<(Instant, SpawnHandle)>,
     /// Whether the timer for a delayed reply to `<r/>` is running.
-    is_asked: bool,
+    is_ack_timer_running: bool,
     /// Set while the session has no connection and waits for the client to resume.
-    pub(crate) detached: Option<Detached>,
+    pub(crate) detached: Option<DetachedSessionState>,
     /// Set while the session moves to another node.
-    pub(crate) leaving: Option<Transfer>,
+    pub(crate) transfer: Option<OutgoingSessionMove>,
     /// A resume request that waits until the old connection's stanzas are delivered, stored or bounced.
-    pub(crate) takeover: Option<Takeover>,
-    pub(crate) room_push: RoomPush,
+    pub(crate) takeover: Option<SessionTakeoverRequest>,
+    pub(crate) room_push: RoomPushDetector,
     mode: Gauge,
 }
 
@@ -53,60 +54,69 @@ pub(crate) struct Managed {
 
 impl SessionActor {
     /// Handles a nonza from the client.
-    pub(crate) fn nonza(&mut self, element: &Element, ctx: &mut Ctx) {
-        match Command::parse(element) {
+    pub(crate) fn nonza(&mut self, element: &Element, ctx: &mut SessionActixContext) {
+        match SmClientElement::parse(element) {
             Ok(Some(command)) => self.command(command, ctx),
             Ok(None) => {}
-            Err(error) => self.carry_out(vec![StreamManagement::malformed(error)], ctx),
+            Err(error) => self.execute_effects(vec![StreamManagement::malformed(error)], ctx),
         }
     }
 
-    fn command(&mut self, command: Command, ctx: &mut Ctx) {
+    fn command(&mut self, command: SmClientElement, ctx: &mut SessionActixContext) {
         let now = self.shared.clock.now();
         let effects = match (command, &mut self.managed) {
-            (Command::Enable(enable), None) => {
+            (SmClientElement::Enable(enable), None) => {
                 let Some(account) = self.session.key().map(|key| key.jid.bare()) else {
                     return;
                 };
                 self.enable(enable, account, ctx)
             }
-            (Command::Enable(enable), Some(managed)) => managed.core.enable(enable, true, None),
+            (SmClientElement::Enable(enable), Some(managed)) => {
+                managed.core.enable(enable, true, None)
+            }
             // Resumption is not allowed after binding (§5).
-            (Command::Resume(_), _) => {
+            (SmClientElement::Resume(_), _) => {
                 let metrics = &self.shared.stream_management;
-                metrics.resumed(Origin::SameNode, ResumeResult::OutOfOrder);
-                vec![Effect::Reply(Reply::Failed(Failed::OUT_OF_ORDER))]
+                metrics.resumed(ResumedSessionOrigin::SameNode, ResumeResult::OutOfOrder);
+                vec![StreamManagementEffect::Reply(SmServerElement::Failed(
+                    SmFailure::OUT_OF_ORDER,
+                ))]
             }
-            (Command::Request, Some(managed)) => {
-                let reply = managed.core.requested();
-                if reply.is_none() && !managed.is_asked {
-                    managed.is_asked = true;
-                    ctx.run_later(ACK_DELAY, Self::answer_late);
+            (SmClientElement::AckRequest, Some(managed)) => {
+                let reply = managed.core.on_ack_request();
+                if reply.is_none() && !managed.is_ack_timer_running {
+                    managed.is_ack_timer_running = true;
+                    ctx.run_later(ACK_DELAY, Self::send_overdue_ack);
                 }
-                reply.into_iter().map(Effect::Reply).collect()
+                reply
+                    .into_iter()
+                    .map(StreamManagementEffect::Reply)
+                    .collect()
             }
-            (Command::Answer(handled), Some(managed)) => {
-                if let Some(asked) = managed.core.asked() {
+            (SmClientElement::Ack(handled), Some(managed)) => {
+                if let Some(asked) = managed.core.ack_requested_at() {
                     let metrics = &self.shared.stream_management;
                     let took = now.saturating_duration_since(asked);
-                    metrics.answer_seconds.observe(took);
+                    metrics.ack_seconds.observe(took);
                 }
-                managed.core.answered(handled, now)
+                managed.core.on_ack(handled, now)
             }
-            (Command::Request | Command::Answer(_), None) => {
-                vec![Effect::Reply(Reply::Failed(Failed::OUT_OF_ORDER))]
+            (SmClientElement::AckRequest | SmClientElement::Ack(_), None) => {
+                vec![StreamManagementEffect::Reply(SmServerElement::Failed(
+                    SmFailure::OUT_OF_ORDER,
+                ))]
             }
         };
-        self.carry_out(effects, ctx);
+        self.execute_effects(effects, ctx);
         self.set_timer(ctx);
     }
 
-    fn answer_late(&mut self, _: &mut Ctx) {
+    fn send_overdue_ack(&mut self, _: &mut SessionActixContext) {
         let Some(managed) = &mut self.managed else {
             return;
         };
-        managed.is_asked = false;
-        if matches!(self.attachment, Attachment::Connected(_))
+        managed.is_ack_timer_running = false;
+        if matches!(self.attachment, SessionConnectionState::Connected(_))
             && let Some(reply) = managed.core.overdue()
         {
             self.reply(&reply);
@@ -118,92 +128,112 @@ impl SessionActor {
         &mut self,
         element: &Element,
         account: &BareJid,
-        ctx: &mut Ctx,
+        ctx: &mut SessionActixContext,
     ) -> Element {
-        let effects = match Command::parse(element) {
-            Ok(Some(Command::Enable(enable))) if self.managed.is_none() => {
+        let effects = match SmClientElement::parse(element) {
+            Ok(Some(SmClientElement::Enable(enable))) if self.managed.is_none() => {
                 self.enable(enable, account.clone(), ctx)
             }
             _ => Vec::new(),
         };
         let reply = effects.into_iter().find_map(|effect| match effect {
-            Effect::Reply(reply) => Some(reply),
+            StreamManagementEffect::Reply(reply) => Some(reply),
             _ => None,
         });
-        let refused = || Reply::Failed(Failed::new(Condition::BadRequest));
+        let refused = || SmServerElement::Failed(SmFailure::new(Condition::BadRequest));
         reply.unwrap_or_else(refused).to_element()
     }
 
     /// Handles the client's `<enable/>` (XEP-0198 §3).
-    fn enable(&mut self, enable: Enable, account: BareJid, ctx: &mut Ctx) -> Vec<Effect> {
+    fn enable(
+        &mut self,
+        enable: SmEnableRequest,
+        account: BareJid,
+        ctx: &mut SessionActixContext,
+    ) -> Vec<StreamManagementEffect> {
         let shared = &self.shared;
         let config = shared.config.get();
         let mut core = StreamManagement::new(config.limits());
         let offer = config.resumption().zip(new_id());
-        let offer = offer.map(|(max, id)| Resumable {
+        let offer = offer.map(|(max, id)| SmResumptionOffer {
             id,
             max,
             location: None,
         });
         let effects = core.enable(enable, true, offer);
-        self.manage(core, account, ctx);
+        self.install_stream_management(core, account, ctx);
         effects
     }
 
     /// Installs stream management that the client enabled on this or another node.
-    pub(crate) fn manage(&mut self, core: StreamManagement, account: BareJid, ctx: &mut Ctx) {
+    pub(crate) fn install_stream_management(
+        &mut self,
+        core: StreamManagement,
+        account: BareJid,
+        ctx: &mut SessionActixContext,
+    ) {
         let shared = &self.shared;
         let mode = match core.id() {
             Some(id) => {
                 shared.resumable.open(id.clone(), account, ctx.address());
-                Mode::Resumable
+                StreamManagementMode::Resumable
             }
-            None => Mode::Acknowledging,
+            None => StreamManagementMode::Acknowledging,
         };
         let mode = shared.stream_management.streams.of(mode).clone();
         mode.add(1);
-        let settlements = Settlements::new();
+        let settlements = SettledStanzaNumbers::new();
         let settled = stream::unfold(Arc::clone(&settlements), |settlements| async {
             let numbers = settlements.next().await;
-            Some((Settled(numbers), settlements))
+            Some((HandledStanzaNumbers(numbers), settlements))
         });
-        self.managed = Some(Box::new(Managed {
+        self.managed = Some(Box::new(StreamManagementDriver {
             core,
             settlements,
             settling: ctx.add_stream(settled),
             timer: None,
-            is_asked: false,
+            is_ack_timer_running: false,
             detached: None,
-            leaving: None,
+            transfer: None,
             takeover: None,
-            room_push: RoomPush::default(),
+            room_push: RoomPushDetector::default(),
             mode,
         }));
     }
 
-    fn carry_out(&mut self, effects: Vec<Effect>, ctx: &mut Ctx) {
+    fn execute_effects(
+        &mut self,
+        effects: Vec<StreamManagementEffect>,
+        ctx: &mut SessionActixContext,
+    ) {
         for effect in effects {
             match effect {
-                Effect::Reply(reply) => self.reply(&reply),
-                Effect::Confirmed(stanzas) => self.acknowledged(&stanzas, ctx),
-                Effect::Fail(error) => self.end(ToConnection::Fail(error), ctx),
+                StreamManagementEffect::Reply(reply) => self.reply(&reply),
+                StreamManagementEffect::Confirmed(stanzas) => self.acknowledged(&stanzas, ctx),
+                StreamManagementEffect::Fail(error) => {
+                    self.end(SessionToConnection::Fail(error), ctx);
+                }
             }
         }
     }
 
-    pub(crate) fn reply(&mut self, reply: &Reply) {
+    pub(crate) fn reply(&mut self, reply: &SmServerElement) {
         let bytes = reply.to_element().to_bytes(ns::CLIENT);
-        self.tell(ToConnection::Reply(bytes));
+        self.send_to_connection(SessionToConnection::Reply(bytes));
     }
 
     /// Frees the stanzas that the client acknowledged, and confirms the stored messages among them to the home.
-    pub(crate) fn acknowledged(&mut self, stanzas: &[Unacknowledged], ctx: &mut Ctx) {
+    pub(crate) fn acknowledged(
+        &mut self,
+        stanzas: &[UnacknowledgedStanza],
+        ctx: &mut SessionActixContext,
+    ) {
         let sizes = stanzas.iter().map(|one| one.delivery.stanza.size());
-        self.budget.give_back(sizes.sum());
+        self.budget.release(sizes.sum());
         let managed = self.managed.as_ref();
-        let left = managed.map_or(0, |managed| managed.core.waiting().0);
+        let left = managed.map_or(0, |managed| managed.core.unacknowledged_size().0);
         let metrics = &self.shared.stream_management;
-        metrics.waiting_changed(left + stanzas.len(), left);
+        metrics.unacknowledged_changed(left + stanzas.len(), left);
         let rows = stanzas.iter().filter_map(|one| one.delivery.custody.row());
         let rows: Vec<_> = rows.collect();
         if !rows.is_empty() {
@@ -212,7 +242,7 @@ impl SessionActor {
     }
 
     /// Assigns stream management numbers to the client's stanzas. They count as handled once `permit` is dropped.
-    pub(crate) fn number(&mut self, count: usize, permit: Permit) -> Permit {
+    pub(crate) fn number_stanzas(&mut self, count: usize, permit: CreditPermit) -> CreditPermit {
         let Some(managed) = &mut self.managed else {
             return permit;
         };
@@ -221,7 +251,7 @@ impl SessionActor {
             (first.or(Some(number)), number)
         });
         match first {
-            Some(first) => permit.settling(&managed.settlements, first..last + 1),
+            Some(first) => permit.report_when_settled(&managed.settlements, first..last + 1),
             None => permit,
         }
     }
@@ -238,51 +268,57 @@ impl SessionActor {
     }
 
     /// Sends stanzas, and retains them until the client acknowledges them. A detached session only queues them.
-    pub(crate) fn keep(&mut self, batch: Vec<Delivery>, ctx: &mut Ctx) {
+    pub(crate) fn send_and_retain(
+        &mut self,
+        batch: Vec<SessionDelivery>,
+        ctx: &mut SessionActixContext,
+    ) {
         let Some(managed) = &mut self.managed else {
             return;
         };
         let now = self.shared.clock.unix_millis();
         let has_room = managed.core.has_room(&batch);
-        let (before, _) = managed.core.waiting();
+        let (before, _) = managed.core.unacknowledged_size();
         for delivery in &batch {
             managed.core.sent(delivery, now);
         }
         let metrics = &self.shared.stream_management;
-        metrics.waiting_changed(before, before + batch.len());
+        metrics.unacknowledged_changed(before, before + batch.len());
         match self.attachment {
-            Attachment::Detached if has_room => self.report(batch, ctx),
-            Attachment::Detached => self.detached_ends(DetachedEnd::Full, ctx),
-            _ if has_room => self.pass_on(batch, ctx),
+            SessionConnectionState::Detached if has_room => self.report_queued_messages(batch, ctx),
+            SessionConnectionState::Detached => {
+                self.end_detached(DetachedSessionEndReason::Full, ctx);
+            }
+            _ if has_room => self.send_retained(batch, ctx),
             _ => self.end_for_queue_limit(ctx),
         }
     }
 
     /// Ends a session whose queue is over its limit, which reroutes all its stanzas. Dropping only some would break
     /// resumption.
-    fn end_for_queue_limit(&mut self, ctx: &mut Ctx) {
+    fn end_for_queue_limit(&mut self, ctx: &mut SessionActixContext) {
         self.shared.stream_management.queue_limit.increment();
         let error = StreamError::new(StreamCondition::PolicyViolation)
             .with_text("too many stanzas sent to this client are unacknowledged");
-        self.end(ToConnection::Fail(Box::new(error)), ctx);
+        self.end(SessionToConnection::Fail(Box::new(error)), ctx);
     }
 
     /// Sets the acknowledgement timeout for the client's active or inactive state (XEP-0352).
-    pub(crate) fn update_ack_timeout(&mut self, ctx: &mut Ctx) {
-        let time = self.shared.config.get().answer_within(self.gate.is_open());
+    pub(crate) fn update_ack_timeout(&mut self, ctx: &mut SessionActixContext) {
+        let time = self.shared.config.get().ack_timeout(self.gate.is_open());
         if let Some(managed) = &mut self.managed {
-            managed.core.expect_answers_within(time);
+            managed.core.set_ack_timeout(time);
             self.set_timer(ctx);
         }
     }
 
     /// Arms the single timer for stream management's next deadline, or cancels it if there is none.
-    pub(crate) fn set_timer(&mut self, ctx: &mut Ctx) {
+    pub(crate) fn set_timer(&mut self, ctx: &mut SessionActixContext) {
         let Some(managed) = &mut self.managed else {
             return;
         };
         let deadline = match self.attachment {
-            Attachment::Connected(_) => managed.core.deadline(),
+            SessionConnectionState::Connected(_) => managed.core.deadline(),
             _ => None,
         };
         match (&managed.timer, deadline) {
@@ -290,7 +326,7 @@ impl SessionActor {
             (Some((at, _)), Some(deadline)) if *at <= deadline => {}
             (_, Some(deadline)) => {
                 let left = deadline.saturating_duration_since(self.shared.clock.now());
-                let handle = ctx.run_later(left, Self::due);
+                let handle = ctx.run_later(left, Self::on_timer);
                 if let Some((_, earlier)) = managed.timer.replace((deadline, handle)) {
                     ctx.cancel_future(earlier);
                 }
@@ -303,22 +339,22 @@ impl SessionActor {
         }
     }
 
-    fn due(&mut self, ctx: &mut Ctx) {
+    fn on_timer(&mut self, ctx: &mut SessionActixContext) {
         let now = self.shared.clock.now();
         let Some(managed) = &mut self.managed else {
             return;
         };
         managed.timer = None;
         match managed.core.due(now) {
-            TimerAction::Nothing => {}
-            TimerAction::Ask => self.reply(&Reply::Request),
-            TimerAction::Silent => {
+            AckTimerAction::Nothing => {}
+            AckTimerAction::RequestAck => self.reply(&SmServerElement::AckRequest),
+            AckTimerAction::TimedOut => {
                 tracing::debug!(
                     session = self.session.id().0,
                     "acknowledgement request timed out; closing the connection"
                 );
-                self.shared.stream_management.silent.increment();
-                self.tell(ToConnection::Abandon);
+                self.shared.stream_management.ack_timeouts.increment();
+                self.send_to_connection(SessionToConnection::Abandon);
                 return;
             }
         }
@@ -326,12 +362,16 @@ impl SessionActor {
     }
 
     /// Sends stanzas that are already in the unacknowledged queue, followed by `<r/>` if one is due.
-    pub(crate) fn pass_on(&mut self, batch: Vec<Delivery>, ctx: &mut Ctx) {
+    pub(crate) fn send_retained(
+        &mut self,
+        batch: Vec<SessionDelivery>,
+        ctx: &mut SessionActixContext,
+    ) {
         let now = self.shared.clock.now();
         let managed = self.managed.as_mut();
         let request = managed.and_then(|managed| managed.core.flushed(now));
         if !batch.is_empty() {
-            self.tell(ToConnection::Kept(batch));
+            self.send_to_connection(SessionToConnection::DeliverRetained(batch));
         }
         if let Some(request) = request {
             self.reply(&request);
@@ -340,8 +380,11 @@ impl SessionActor {
     }
 
     /// Cancels the timers and tasks of stream management, and returns its state machine.
-    pub(crate) fn release(managed: Managed, ctx: &mut Ctx) -> StreamManagement {
-        let Managed {
+    pub(crate) fn stop_driver(
+        managed: StreamManagementDriver,
+        ctx: &mut SessionActixContext,
+    ) -> StreamManagement {
+        let StreamManagementDriver {
             core,
             settling,
             timer,
@@ -359,13 +402,16 @@ impl SessionActor {
     }
 
     /// Shuts down stream management, and returns the unacknowledged stanzas in order (§4).
-    pub(crate) fn end_stream_management(&mut self, ctx: &mut Ctx) -> Vec<Delivery> {
+    pub(crate) fn end_stream_management(
+        &mut self,
+        ctx: &mut SessionActixContext,
+    ) -> Vec<SessionDelivery> {
         let Some(managed) = self.managed.take() else {
             return Vec::new();
         };
         let mut managed = *managed;
         let takeover = managed.takeover.take();
-        let core = Self::release(managed, ctx);
+        let core = Self::stop_driver(managed, ctx);
         let handled = core.handled().unwrap_or_default();
         if let Some(id) = core.id() {
             let now = self.shared.clock.now();
@@ -375,42 +421,45 @@ impl SessionActor {
             let metrics = &self.shared.stream_management;
             metrics.waiting.add(-1);
             metrics.resumed(takeover.origin, ResumeResult::Expired);
-            takeover.refuse(NotResumed::Failed(Failed {
+            takeover.refuse(ResumeRefusal::Failed(SmFailure {
                 handled: Some(handled),
-                ..Failed::new(Condition::ItemNotFound)
+                ..SmFailure::new(Condition::ItemNotFound)
             }));
         }
         let unacknowledged = core.into_unacknowledged();
         let metrics = &self.shared.stream_management;
-        metrics.waiting_changed(unacknowledged.len(), 0);
+        metrics.unacknowledged_changed(unacknowledged.len(), 0);
         let host = self.session.key().map(|key| key.jid);
-        let returned = |one| returned(one, host.as_ref());
+        let returned = |one| prepare_for_rerouting(one, host.as_ref());
         unacknowledged.into_iter().map(returned).collect()
     }
 }
 
 /// Prepares a stanza for rerouting: a message gets a delay stamp with its first send time (XEP-0198 §4). Stored
 /// messages are skipped, because they get their stamp from the message log.
-fn returned(
-    Unacknowledged { mut delivery, sent }: Unacknowledged,
+fn prepare_for_rerouting(
+    UnacknowledgedStanza { mut delivery, sent }: UnacknowledgedStanza,
     bound: Option<&Jid>,
-) -> Delivery {
+) -> SessionDelivery {
     delivery.since = None;
-    let is_message = matches!(delivery.stanza.kind, Kind::Message(_));
-    let is_noted = delivery.custody.row().is_some() || delivery.stanza.has(Delay::NAME, ns::DELAY);
+    let is_message = matches!(delivery.stanza.kind, StanzaType::Message(_));
+    let is_noted =
+        delivery.custody.row().is_some() || delivery.stanza.has(DelayedDelivery::NAME, ns::DELAY);
     let host = bound.and_then(|bound| Jid::from_parts(None, bound.domain(), None).ok());
     if let (true, false, Some(host)) = (is_message, is_noted, host) {
         let sent = i64::try_from(sent).unwrap_or(i64::MAX);
-        delivery.stanza.append(Delay::new(host, sent).to_element());
+        delivery
+            .stanza
+            .append(DelayedDelivery::new(host, sent).to_element());
     }
     delivery
 }
 
 /// Generates an unguessable stream id.
-fn new_id() -> Option<SmId> {
+fn new_id() -> Option<ResumptionId> {
     let mut bytes = [0; 16];
     match getrandom::fill(&mut bytes) {
-        Ok(()) => Some(SmId::from_random(bytes)),
+        Ok(()) => Some(ResumptionId::from_random(bytes)),
         Err(error) => {
             tracing::error!(%error, "stream resumption not offered: no random bytes available");
             None
@@ -420,10 +469,14 @@ fn new_id() -> Option<SmId> {
 
 /// Stream management numbers of the client's stanzas that have been delivered, stored or bounced.
 #[derive(Debug)]
-struct Settled(Vec<Range<u64>>);
+struct HandledStanzaNumbers(Vec<Range<u64>>);
 
-impl StreamHandler<Settled> for SessionActor {
-    fn handle(&mut self, Settled(numbers): Settled, ctx: &mut Ctx) {
+impl StreamHandler<HandledStanzaNumbers> for SessionActor {
+    fn handle(
+        &mut self,
+        HandledStanzaNumbers(numbers): HandledStanzaNumbers,
+        ctx: &mut SessionActixContext,
+    ) {
         let Some(managed) = &mut self.managed else {
             return;
         };
@@ -442,5 +495,5 @@ impl StreamHandler<Settled> for SessionActor {
         self.continue_transfer(ctx);
     }
 
-    fn finished(&mut self, _: &mut Ctx) {}
+    fn finished(&mut self, _: &mut SessionActixContext) {}
 }

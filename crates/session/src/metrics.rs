@@ -2,16 +2,17 @@
 
 use std::sync::Arc;
 
-use rookery_delivery::Delivery;
+use rookery_delivery::SessionDelivery;
 use rookery_lifecycle::Clock;
-use rookery_stanza::{IqType, Kind, MessageType, PresenceType, Stanza};
+use rookery_stanza::{IqType, MessageType, PresenceType, Stanza, StanzaType};
 use rookery_telemetry::{
-    Counter, CounterFamily, Family, Label, Labels, Registry, SizeHistogram, label,
+    Counter, CounterFamily, LabeledMetric, MetricLabel, MetricLabelSet, MetricRegistry,
+    SizeHistogram, label,
 };
 
 label! {
     /// Direction of a stanza, as seen from the server.
-    pub enum Direction("direction") {
+    pub enum StanzaDirection("direction") {
         /// The stanza was received from the client.
         In = "in",
         /// The stanza was sent to the client.
@@ -21,7 +22,7 @@ label! {
 
 label! {
     /// The kind of peer that a stanza is exchanged with.
-    pub(crate) enum Origin("origin") {
+    pub(crate) enum StanzaPeerKind("origin") {
         /// The peer is a client.
         Client = "c2s",
     }
@@ -29,7 +30,7 @@ label! {
 
 label! {
     /// The rate or queue limit that a session reached, as a metric label.
-    pub enum Limiter("limiter") {
+    pub enum SessionLimitLabel("limiter") {
         /// A client does not read what is sent to it.
         OutgoingBytes = "outgoing_bytes",
         /// The home's mailbox is full.
@@ -49,54 +50,54 @@ label! {
 
 /// The labels of a stanza: direction, origin, kind and type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Traffic {
-    direction: Direction,
-    origin: Origin,
-    kind: Kind,
+pub(crate) struct StanzaTrafficLabels {
+    direction: StanzaDirection,
+    origin: StanzaPeerKind,
+    kind: StanzaType,
 }
 
 /// Every combination of stanza kind and type, in the order of [`index`].
-const KINDS: [Kind; 17] = [
-    Kind::Message(MessageType::Normal),
-    Kind::Message(MessageType::Chat),
-    Kind::Message(MessageType::Groupchat),
-    Kind::Message(MessageType::Headline),
-    Kind::Message(MessageType::Error),
-    Kind::Presence(PresenceType::Available),
-    Kind::Presence(PresenceType::Unavailable),
-    Kind::Presence(PresenceType::Subscribe),
-    Kind::Presence(PresenceType::Subscribed),
-    Kind::Presence(PresenceType::Unsubscribe),
-    Kind::Presence(PresenceType::Unsubscribed),
-    Kind::Presence(PresenceType::Probe),
-    Kind::Presence(PresenceType::Error),
-    Kind::Iq(IqType::Get),
-    Kind::Iq(IqType::Set),
-    Kind::Iq(IqType::Result),
-    Kind::Iq(IqType::Error),
+const KINDS: [StanzaType; 17] = [
+    StanzaType::Message(MessageType::Normal),
+    StanzaType::Message(MessageType::Chat),
+    StanzaType::Message(MessageType::Groupchat),
+    StanzaType::Message(MessageType::Headline),
+    StanzaType::Message(MessageType::Error),
+    StanzaType::Presence(PresenceType::Available),
+    StanzaType::Presence(PresenceType::Unavailable),
+    StanzaType::Presence(PresenceType::Subscribe),
+    StanzaType::Presence(PresenceType::Subscribed),
+    StanzaType::Presence(PresenceType::Unsubscribe),
+    StanzaType::Presence(PresenceType::Unsubscribed),
+    StanzaType::Presence(PresenceType::Probe),
+    StanzaType::Presence(PresenceType::Error),
+    StanzaType::Iq(IqType::Get),
+    StanzaType::Iq(IqType::Set),
+    StanzaType::Iq(IqType::Result),
+    StanzaType::Iq(IqType::Error),
 ];
 
 /// Stanza and rate-limit metrics, which all sessions share.
 #[derive(Debug)]
-pub struct Metrics {
-    stanzas: Family<Counter, Traffic>,
-    bytes: Family<SizeHistogram, (Direction, Origin)>,
+pub struct SessionMetrics {
+    stanzas: LabeledMetric<Counter, StanzaTrafficLabels>,
+    bytes: LabeledMetric<SizeHistogram, (StanzaDirection, StanzaPeerKind)>,
     /// Times that each limit was reached.
-    pub limited: CounterFamily<Limiter>,
+    pub limited: CounterFamily<SessionLimitLabel>,
     /// Stanzas with a forged `from`.
     pub spoofed: Counter,
     /// Duplicate stanzas that were dropped instead of being sent to a client.
-    pub repeated: Counter,
+    pub duplicates: Counter,
     /// Metrics shared with other crates.
-    pub shared: rookery_delivery::Metrics,
+    pub shared: rookery_delivery::DeliveryMetrics,
     clock: Clock,
 }
 
-// === impl Metrics ===
+// === impl SessionMetrics ===
 
-impl Metrics {
+impl SessionMetrics {
     /// Registers the metrics. `clock` measures delivery latency.
-    pub fn register(registry: &Registry, clock: Clock) -> Arc<Self> {
+    pub fn register(registry: &MetricRegistry, clock: Clock) -> Arc<Self> {
         Arc::new(Self {
             stanzas: registry.family(
                 "stanzas_total",
@@ -107,7 +108,7 @@ impl Metrics {
                 "rate_limited_total",
                 "Times that a rate or queue limit was reached, by limit.",
             ),
-            repeated: registry.counter(
+            duplicates: registry.counter(
                 "session_repeated_messages_total",
                 "Duplicate room messages, carbons and IQ responses dropped after a node crash.",
             ),
@@ -115,29 +116,29 @@ impl Metrics {
                 "stanzas_spoofed_total",
                 "Stanzas whose forged sender address was corrected.",
             ),
-            shared: rookery_delivery::Metrics::of(registry),
+            shared: rookery_delivery::DeliveryMetrics::of(registry),
             clock,
         })
     }
 
     /// Counts stanzas received from a client.
     pub(crate) fn received(&self, batch: &[Stanza]) {
-        self.count(Direction::In, batch, |stanza| stanza);
+        self.count(StanzaDirection::In, batch, |stanza| stanza);
     }
 
     /// Counts stanzas passed to a client's connection, and records their delivery latency.
-    pub fn delivered(&self, batch: &[Delivery]) {
-        self.count(Direction::Out, batch, |delivery| &delivery.stanza);
+    pub fn delivered(&self, batch: &[SessionDelivery]) {
+        self.count(StanzaDirection::Out, batch, |delivery| &delivery.stanza);
         let now = || self.clock.now().into_std();
-        self.shared.delivered(batch, now);
+        self.shared.record_delivered(batch, now);
     }
 
-    fn count<T>(&self, direction: Direction, batch: &[T], stanza: impl Fn(&T) -> &Stanza) {
-        let origin = Origin::Client;
+    fn count<T>(&self, direction: StanzaDirection, batch: &[T], stanza: impl Fn(&T) -> &Stanza) {
+        let origin = StanzaPeerKind::Client;
         let sizes = batch.iter().map(|item| stanza(item).size());
         self.bytes.of(direction, origin).observe(sizes);
         for item in batch {
-            let traffic = Traffic {
+            let traffic = StanzaTrafficLabels {
                 direction,
                 origin,
                 kind: stanza(item).kind,
@@ -147,9 +148,9 @@ impl Metrics {
     }
 }
 
-// === impl Traffic ===
+// === impl StanzaTrafficLabels ===
 
-impl Labels for Traffic {
+impl MetricLabelSet for StanzaTrafficLabels {
     const NAMES: &'static [&'static str] = &["direction", "origin", "kind", "type"];
 
     fn all() -> Vec<Self> {
@@ -160,7 +161,7 @@ impl Labels for Traffic {
                 kind,
             })
         };
-        <(Direction, Origin)>::all()
+        <(StanzaDirection, StanzaPeerKind)>::all()
             .into_iter()
             .flat_map(with_kinds)
             .collect()
@@ -168,9 +169,9 @@ impl Labels for Traffic {
 
     fn values(self) -> Vec<&'static str> {
         let (kind, name) = match self.kind {
-            Kind::Message(name) => ("message", name.as_str()),
-            Kind::Presence(name) => ("presence", name.as_str().unwrap_or("available")),
-            Kind::Iq(name) => ("iq", name.as_str()),
+            StanzaType::Message(name) => ("message", name.as_str()),
+            StanzaType::Presence(name) => ("presence", name.as_str().unwrap_or("available")),
+            StanzaType::Iq(name) => ("iq", name.as_str()),
         };
         vec![self.direction.value(), self.origin.value(), kind, name]
     }
@@ -181,11 +182,11 @@ impl Labels for Traffic {
 }
 
 /// The index of a kind and type in [`KINDS`].
-fn index(kind: Kind) -> usize {
+fn index(kind: StanzaType) -> usize {
     match kind {
-        Kind::Message(name) => name as usize,
-        Kind::Presence(name) => 5 + name as usize,
-        Kind::Iq(name) => 13 + name as usize,
+        StanzaType::Message(name) => name as usize,
+        StanzaType::Presence(name) => 5 + name as usize,
+        StanzaType::Iq(name) => 13 + name as usize,
     }
 }
 
@@ -195,15 +196,15 @@ mod tests {
 
     #[test]
     fn each_stanza_kind_and_type_has_its_own_index() {
-        for (place, traffic) in Traffic::all().into_iter().enumerate() {
+        for (place, traffic) in StanzaTrafficLabels::all().into_iter().enumerate() {
             assert_eq!(traffic.index(), place, "{traffic:?}");
         }
     }
 
     #[test]
     fn stanzas_are_counted_by_type_and_size() {
-        let registry = Registry::new();
-        let metrics = Metrics::register(&registry, Clock::system());
+        let registry = MetricRegistry::new();
+        let metrics = SessionMetrics::register(&registry, Clock::system());
         let chat = Stanza::message(MessageType::Chat);
         metrics.received(&[chat.clone(), Stanza::presence(PresenceType::Available)]);
         metrics.delivered(&[chat.into()]);

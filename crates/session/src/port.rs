@@ -7,30 +7,32 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use actix::Addr;
 use actix::dev::SendError;
 use bytes::Bytes;
-use rookery_delivery::{Budget, Close, Delivery, RejectReason, RejectedBatch, SessionPort};
+use rookery_delivery::{
+    BatchRejectReason, QueueBudget, RejectedBatch, SessionCloseReason, SessionDelivery, SessionPort,
+};
 
-use crate::actor::{Deliver, End, Released, SessionActor};
-use crate::metrics::{Limiter, Metrics};
-use crate::transfer::Suspended;
+use crate::actor::{CloseSession, DeliverStanzas, SessionActor, SessionPortDropped};
+use crate::metrics::{SessionLimitLabel, SessionMetrics};
+use crate::transfer::DeliveriesSuspended;
 
 /// The home's handle to one session. It accepts stanzas as long as they fit the session's output limit.
-pub struct Port {
+pub struct SessionActorPort {
     // Reuse one address: actix gives every clone an extra mailbox slot, so cloning would bypass the capacity.
     session: Addr<SessionActor>,
-    budget: Arc<Budget>,
-    metrics: Arc<Metrics>,
+    budget: Arc<QueueBudget>,
+    metrics: Arc<SessionMetrics>,
     closing: AtomicBool,
     /// Whether a batch was refused. All later batches are then refused too, so that none is delivered out of order.
     is_overrun: AtomicBool,
 }
 
-// === impl Port ===
+// === impl SessionActorPort ===
 
-impl Port {
+impl SessionActorPort {
     pub(crate) fn new(
         session: Addr<SessionActor>,
-        budget: Arc<Budget>,
-        metrics: Arc<Metrics>,
+        budget: Arc<QueueBudget>,
+        metrics: Arc<SessionMetrics>,
     ) -> Self {
         Self {
             session,
@@ -45,57 +47,65 @@ impl Port {
     fn overrun(&self) {
         if !self.is_overrun.swap(true, Ordering::Relaxed) {
             self.closing.store(false, Ordering::Relaxed);
-            self.close(Close::SlowConsumer);
+            self.close(SessionCloseReason::SlowConsumer);
         }
     }
 }
 
-impl SessionPort for Port {
-    fn deliver(&self, batch: Vec<Delivery>) -> Result<(), RejectedBatch> {
+impl SessionPort for SessionActorPort {
+    fn deliver(&self, batch: Vec<SessionDelivery>) -> Result<(), RejectedBatch> {
         if self.budget.is_closed() {
-            let why = RejectReason::Gone;
+            let why = BatchRejectReason::Gone;
             return Err(RejectedBatch { why, batch });
         }
         let bytes = batch.iter().map(|delivery| delivery.stanza.size()).sum();
-        if self.is_overrun.load(Ordering::Relaxed) || !self.budget.take(bytes) {
-            self.metrics.limited.of(Limiter::OutgoingBytes).increment();
+        if self.is_overrun.load(Ordering::Relaxed) || !self.budget.try_reserve(bytes) {
+            self.metrics
+                .limited
+                .of(SessionLimitLabel::OutgoingBytes)
+                .increment();
             self.overrun();
             return Err(RejectedBatch {
-                why: RejectReason::Busy,
+                why: BatchRejectReason::Busy,
                 batch,
             });
         }
-        let refused = match self.session.try_send(Deliver(batch)) {
+        let refused = match self.session.try_send(DeliverStanzas(batch)) {
             Ok(()) => return Ok(()),
-            Err(SendError::Full(Deliver(batch))) => RejectedBatch {
-                why: RejectReason::Busy,
+            Err(SendError::Full(DeliverStanzas(batch))) => RejectedBatch {
+                why: BatchRejectReason::Busy,
                 batch,
             },
-            Err(SendError::Closed(Deliver(batch))) => RejectedBatch {
-                why: RejectReason::Gone,
+            Err(SendError::Closed(DeliverStanzas(batch))) => RejectedBatch {
+                why: BatchRejectReason::Gone,
                 batch,
             },
         };
-        if refused.why == RejectReason::Busy {
+        if refused.why == BatchRejectReason::Busy {
             self.overrun();
         }
-        self.budget.give_back(bytes);
+        self.budget.release(bytes);
         Err(refused)
     }
 
-    fn close(&self, reason: Close) {
+    fn close(&self, reason: SessionCloseReason) {
         if self.closing.swap(true, Ordering::Relaxed) {
             return;
         }
         // actix reserves a mailbox slot for each sender, so a fresh clone of the address can always send.
-        if self.session.clone().try_send(End(reason)).is_err() {
+        if self.session.clone().try_send(CloseSession(reason)).is_err() {
             tracing::debug!(?reason, "the session to close has already ended");
         }
     }
 
     fn suspended(&self, state: Bytes) {
         // The mailbox is FIFO, so the session gets this message after all earlier deliveries.
-        if self.session.clone().try_send(Suspended(state)).is_err() {
+        if self
+            .session
+            .clone()
+            .try_send(DeliveriesSuspended(state))
+            .is_err()
+        {
             tracing::debug!("the session to move has already ended");
         }
     }
@@ -104,24 +114,24 @@ impl SessionPort for Port {
         self.budget.queued()
     }
 
-    fn is_away(&self) -> bool {
-        self.budget.is_away()
+    fn is_detached(&self) -> bool {
+        self.budget.is_detached()
     }
 }
 
-impl Drop for Port {
+impl Drop for SessionActorPort {
     fn drop(&mut self) {
         // actix reserves a mailbox slot for each sender, so this fails only if the session has ended. It then has no
         // stanzas left to return to the home.
-        if self.session.clone().try_send(Released).is_err() {
+        if self.session.clone().try_send(SessionPortDropped).is_err() {
             tracing::trace!("the session had already ended when its home released it");
         }
     }
 }
 
-impl fmt::Debug for Port {
+impl fmt::Debug for SessionActorPort {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Port")
+        f.debug_struct("SessionActorPort")
             .field("queued", &self.budget.queued())
             .finish_non_exhaustive()
     }

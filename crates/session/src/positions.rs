@@ -3,30 +3,32 @@
 //! After a crash, the next home resends messages that may not have arrived. Stored messages come in order, so one that
 //! is not newer than the tracked position is a duplicate.
 
-use rookery_delivery::{Custody, Delivery, RoomPositions};
+use rookery_delivery::{RoomPositions, SessionDelivery, StanzaCustody};
 use rookery_stanza::RowId;
 
 /// The newest stored messages that one session has received, for detecting duplicates.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct LogPositions {
+pub struct DeliveredLogPositions {
     /// Id of the newest message or carbon that was delivered from the account's message log.
     pub(crate) account: Option<RowId>,
     pub(crate) rooms: RoomPositions,
 }
 
-impl LogPositions {
+impl DeliveredLogPositions {
     /// Records a delivery, and returns whether it is a duplicate. `has_rooms` says whether a domain has rooms of this
     /// server.
     pub(crate) fn is_duplicate(
         &mut self,
-        delivery: &Delivery,
+        delivery: &SessionDelivery,
         has_rooms: impl Fn(&str) -> bool,
     ) -> bool {
         match delivery.custody {
-            Custody::RepeatedCopy(row) if self.account >= Some(row) => true,
+            StanzaCustody::RepeatedCopy(row) if self.account >= Some(row) => true,
             // An older message is otherwise no duplicate: another session may have returned it undelivered, or offline
             // messages may have overtaken it.
-            Custody::Log(row) | Custody::Copy(Some(row)) | Custody::RepeatedCopy(row) => {
+            StanzaCustody::Log(row)
+            | StanzaCustody::Copy(Some(row))
+            | StanzaCustody::RepeatedCopy(row) => {
                 self.account = self.account.max(Some(row));
                 false
             }
@@ -47,17 +49,17 @@ mod tests {
 
     #[test]
     fn a_repeated_carbon_is_dropped_after_its_message_and_an_older_message_is_not() {
-        let mut positions = LogPositions::default();
+        let mut positions = DeliveredLogPositions::default();
         let custodies = [
-            Custody::Log(row(2)),
-            Custody::RepeatedCopy(row(2)),
-            Custody::Log(row(1)),
-            Custody::RepeatedCopy(row(3)),
-            Custody::RepeatedCopy(row(3)),
-            Custody::Copy(Some(row(1))),
+            StanzaCustody::Log(row(2)),
+            StanzaCustody::RepeatedCopy(row(2)),
+            StanzaCustody::Log(row(1)),
+            StanzaCustody::RepeatedCopy(row(3)),
+            StanzaCustody::RepeatedCopy(row(3)),
+            StanzaCustody::Copy(Some(row(1))),
         ];
         let dropped = custodies.map(|custody| {
-            let delivery = Delivery {
+            let delivery = SessionDelivery {
                 custody,
                 ..Stanza::message(MessageType::Chat).into()
             };

@@ -5,22 +5,22 @@
 use std::collections::VecDeque;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use rookery_stanza::{Jid, Kind, Stanza};
+use rookery_stanza::{Jid, Stanza, StanzaType};
 
 /// Number of IQ requests that are remembered. A response to an older request is always delivered.
 const MAX_REQUESTS: usize = 64;
 
 /// The latest IQ requests of one session's client, oldest first.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct RecentRequests {
-    latest: VecDeque<Request>,
+pub struct RecentIqRequests {
+    latest: VecDeque<RecentIqRequest>,
     /// Number of requests that were evicted while unanswered. That many unmatched responses are let through, because
     /// the client may reuse ids and they could look like duplicates.
     forgotten: u32,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Request {
+struct RecentIqRequest {
     /// Hash of the IQ request's id.
     id: u32,
     /// Hash of the responder's JID, or 0 while unanswered. Recorded so that a stranger who guesses the id cannot
@@ -35,11 +35,11 @@ fn hash(text: Option<&str>) -> u32 {
     u32::try_from(hasher.finish() >> 32).map_or(1, |it| it.max(1))
 }
 
-// === impl RecentRequests ===
+// === impl RecentIqRequests ===
 
-impl RecentRequests {
+impl RecentIqRequests {
     /// Records a stanza from the client if it is an IQ request.
-    pub(crate) fn sent(&mut self, stanza: &Stanza) {
+    pub(crate) fn record_request(&mut self, stanza: &Stanza) {
         if stanza.is_request() {
             if self.latest.len() >= MAX_REQUESTS {
                 let is_open = self
@@ -49,20 +49,20 @@ impl RecentRequests {
                 self.forgotten = self.forgotten.saturating_add(is_open.into());
             }
             let (id, answered_by) = (hash(stanza.id.as_deref()), 0);
-            self.latest.push_back(Request { id, answered_by });
+            self.latest.push_back(RecentIqRequest { id, answered_by });
         }
     }
 
     /// Records a stanza for the client, and returns whether it is a second response to the same IQ request.
     pub(crate) fn is_duplicate(&mut self, stanza: &Stanza) -> bool {
-        if !matches!(stanza.kind, Kind::Iq(kind) if !kind.is_request()) {
+        if !matches!(stanza.kind, StanzaType::Iq(kind) if !kind.is_request()) {
             return false;
         }
         // A response without `from` comes from the client's own account (RFC 6120 §8.1.2.1).
         let account = stanza.to.as_ref().map(Jid::bare_str);
         let answered_by = hash(stanza.from.as_ref().map(Jid::as_str).or(account));
         let id = hash(stanza.id.as_deref());
-        let is_open = |it: &&mut Request| it.id == id && it.answered_by == 0;
+        let is_open = |it: &&mut RecentIqRequest| it.id == id && it.answered_by == 0;
         if let Some(request) = self.latest.iter_mut().find(is_open) {
             request.answered_by = answered_by;
             return false;
@@ -71,7 +71,7 @@ impl RecentRequests {
             self.forgotten = left;
             return false;
         }
-        self.latest.contains(&Request { id, answered_by })
+        self.latest.contains(&RecentIqRequest { id, answered_by })
     }
 
     /// Serialises the requests for a saved session: two hashes each, then the count of evicted requests unless it is 0.
@@ -83,7 +83,7 @@ impl RecentRequests {
 
     pub(crate) fn from_numbers(numbers: &[u32]) -> Self {
         let (pairs, rest) = numbers.as_chunks();
-        let request = |&[id, answered_by]: &[u32; 2]| Request { id, answered_by };
+        let request = |&[id, answered_by]: &[u32; 2]| RecentIqRequest { id, answered_by };
         Self {
             latest: pairs.iter().map(request).collect(),
             forgotten: rest.first().copied().unwrap_or(0),
@@ -103,10 +103,10 @@ mod tests {
         iq
     }
 
-    fn asked(ids: &[&str]) -> RecentRequests {
-        let mut requests = RecentRequests::default();
+    fn asked(ids: &[&str]) -> RecentIqRequests {
+        let mut requests = RecentIqRequests::default();
         for id in ids {
-            requests.sent(&iq(IqType::Get, id, None));
+            requests.record_request(&iq(IqType::Get, id, None));
         }
         requests
     }
@@ -115,7 +115,7 @@ mod tests {
     fn duplicate_iq_replies_are_dropped_even_after_a_session_move() {
         let mut requests = asked(&["a"]);
         assert!(!requests.is_duplicate(&iq(IqType::Error, "a", Some("romeo@example.com"))));
-        let mut moved = RecentRequests::from_numbers(&requests.to_numbers());
+        let mut moved = RecentIqRequests::from_numbers(&requests.to_numbers());
         assert!(moved.is_duplicate(&iq(IqType::Result, "a", None)));
     }
 
@@ -124,7 +124,7 @@ mod tests {
         let (mut requests, answer) = (asked(&["a", "a"]), iq(IqType::Result, "a", None));
         let dropped = [(); 3].map(|()| requests.is_duplicate(&answer));
         assert_eq!(dropped, [false, false, true]);
-        requests.sent(&iq(IqType::Set, "a", None));
+        requests.record_request(&iq(IqType::Set, "a", None));
         assert!(!requests.is_duplicate(&answer));
     }
 

@@ -8,15 +8,16 @@ use std::time::Duration;
 
 use actix::Addr;
 use parking_lot::Mutex;
-use rookery_lifecycle::Settings;
+use rookery_lifecycle::ReloadableSettings;
 use rookery_stanza::{BareJid, Condition};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::actor::SessionActor;
-use crate::config::Config;
+use crate::config::SessionConfig;
 use crate::stream_management::{
-    Failed, Metrics, Origin, PreviousStream, Requester, ResumeResult, SmId, may_resume,
+    PreviousStream, ResumeRequester, ResumeResult, ResumedSessionOrigin, ResumptionId, SmFailure,
+    StreamManagementMetrics, may_resume,
 };
 
 /// Number of ended streams that are remembered, to tell their clients the handled count.
@@ -26,70 +27,73 @@ const ENDED_STREAM_LIFETIME: Duration = Duration::from_secs(3600);
 
 /// Registry of a node's resumable streams (XEP-0198). Each session has at most one.
 pub struct ResumableStreams {
-    known: Mutex<StreamIndex>,
+    index: Mutex<ResumableStreamIndex>,
     /// Bytes queued for all detached sessions.
     detached_bytes: AtomicUsize,
-    config: Settings<Config>,
-    metrics: Metrics,
+    config: ReloadableSettings<SessionConfig>,
+    metrics: StreamManagementMetrics,
 }
 
 #[derive(Default)]
-struct StreamIndex {
-    streams: HashMap<SmId, Stream>,
+struct ResumableStreamIndex {
+    streams: HashMap<ResumptionId, RegisteredStream>,
     /// Number of streams registered so far.
     opened: u64,
     /// Ended streams with their expiry times, oldest first.
-    over: VecDeque<(Instant, SmId)>,
+    ended: VecDeque<(Instant, ResumptionId)>,
     /// Detached streams by account, oldest first.
-    detached: HashMap<BareJid, VecDeque<SmId>>,
+    detached: HashMap<BareJid, VecDeque<ResumptionId>>,
     detached_count: usize,
     /// Connections that wait for a stream to arrive from another node, by stream id.
-    expected: HashMap<SmId, Vec<oneshot::Sender<Addr<SessionActor>>>>,
+    expected: HashMap<ResumptionId, Vec<oneshot::Sender<Addr<SessionActor>>>>,
 }
 
 /// Waits for a resumable stream to arrive from another node.
 #[derive(Debug)]
-pub(crate) struct ExpectedStream {
-    all: Arc<ResumableStreams>,
-    id: SmId,
+pub(crate) struct StreamArrivalWaiter {
+    registry: Arc<ResumableStreams>,
+    id: ResumptionId,
     session: oneshot::Receiver<Addr<SessionActor>>,
 }
 
-struct Stream {
+struct RegisteredStream {
     account: BareJid,
     /// When the stream was registered on this node.
     since: Instant,
     /// Sequence number of the stream's registration, for listing streams oldest first.
     number: u64,
-    state: State,
+    state: RegisteredStreamState,
 }
 
-enum State {
+enum RegisteredStreamState {
     Open(Addr<SessionActor>),
     /// The stream has ended, after the server handled this many of the client's stanzas.
-    Over(u32),
+    Ended(u32),
 }
 
 /// A session's share of the limits on detached sessions, released on drop.
 #[derive(Debug)]
-pub(crate) struct DetachedPermit {
-    all: Arc<ResumableStreams>,
+pub(crate) struct DetachedSessionPermit {
+    registry: Arc<ResumableStreams>,
     account: BareJid,
-    id: SmId,
+    id: ResumptionId,
     bytes: usize,
 }
 
 /// The limit on detached sessions or on their queued bytes is reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct LimitReached;
+pub(crate) struct DetachedLimitReached;
 
 // === impl ResumableStreams ===
 
 impl ResumableStreams {
     /// Creates an empty registry.
-    pub fn new(config: Settings<Config>, metrics: Metrics) -> Arc<Self> {
+    pub fn new(
+        config: ReloadableSettings<SessionConfig>,
+        metrics: StreamManagementMetrics,
+    ) -> Arc<Self> {
         Arc::new(Self {
-            known: Mutex::default(),
+            index: Mutex::default(),
             detached_bytes: AtomicUsize::new(0),
             config,
             metrics,
@@ -102,38 +106,41 @@ impl ResumableStreams {
     /// Returns the `<failed/>` to send to the client.
     pub(crate) fn find(
         &self,
-        asker: Requester<'_>,
-        id: &SmId,
-    ) -> Result<Option<Addr<SessionActor>>, Failed> {
+        asker: ResumeRequester<'_>,
+        id: &ResumptionId,
+    ) -> Result<Option<Addr<SessionActor>>, SmFailure> {
         if self.config.get().resumption().is_none() {
             self.metrics
-                .resumed(Origin::SameNode, ResumeResult::NotFound);
-            return Err(Failed::new(Condition::FeatureNotImplemented));
+                .resumed(ResumedSessionOrigin::SameNode, ResumeResult::NotFound);
+            return Err(SmFailure::new(Condition::FeatureNotImplemented));
         }
-        let known = self.known.lock();
+        let known = self.index.lock();
         let stream = known.streams.get(id);
-        let former = stream.map_or(PreviousStream::Unknown, Stream::former);
+        let former = stream.map_or(
+            PreviousStream::Unknown,
+            RegisteredStream::as_previous_stream,
+        );
         let allowed = may_resume(asker, former);
         match (allowed, stream.map(|stream| &stream.state)) {
-            (Ok(()), Some(State::Open(session))) => Ok(Some(session.clone())),
-            (Ok(()), _) => Err(Failed::new(Condition::ItemNotFound)),
+            (Ok(()), Some(RegisteredStreamState::Open(session))) => Ok(Some(session.clone())),
+            (Ok(()), _) => Err(SmFailure::new(Condition::ItemNotFound)),
             (Err(_), None) if asker.account.is_some() && !asker.bound => Ok(None),
             (Err(failed), _) => {
                 let how = ResumeResult::refused(asker, former);
-                self.metrics.resumed(Origin::SameNode, how);
+                self.metrics.resumed(ResumedSessionOrigin::SameNode, how);
                 Err(failed)
             }
         }
     }
 
     /// Registers a resumable stream.
-    pub(crate) fn open(&self, id: SmId, account: BareJid, session: Addr<SessionActor>) {
-        let mut known = self.known.lock();
-        let stream = Stream {
+    pub(crate) fn open(&self, id: ResumptionId, account: BareJid, session: Addr<SessionActor>) {
+        let mut known = self.index.lock();
+        let stream = RegisteredStream {
             account,
             since: Instant::now(),
             number: known.opened,
-            state: State::Open(session),
+            state: RegisteredStreamState::Open(session),
         };
         known.opened += 1;
         known.streams.insert(id, stream);
@@ -141,32 +148,34 @@ impl ResumableStreams {
 
     /// Account and id of each resumable stream that has been on this node for at least `age`, oldest first.
     pub(crate) fn all(&self, age: Duration) -> Vec<(BareJid, Box<str>)> {
-        let known = self.known.lock();
+        let known = self.index.lock();
         let streams = known.streams.iter();
         let open = streams.filter(|(_, stream)| {
-            matches!(stream.state, State::Open(_)) && stream.since.elapsed() >= age
+            matches!(stream.state, RegisteredStreamState::Open(_)) && stream.since.elapsed() >= age
         });
         let mut open: Vec<_> = open.collect();
         open.sort_unstable_by_key(|(_, stream)| stream.number);
-        let name = |(id, stream): (&SmId, &Stream)| (stream.account.clone(), id.as_str().into());
+        let name = |(id, stream): (&ResumptionId, &RegisteredStream)| {
+            (stream.account.clone(), id.as_str().into())
+        };
         open.into_iter().map(name).collect()
     }
 
     /// Starts waiting for a stream from another node.
-    pub(crate) fn expect(self: &Arc<Self>, id: &SmId) -> ExpectedStream {
+    pub(crate) fn expect(self: &Arc<Self>, id: &ResumptionId) -> StreamArrivalWaiter {
         let (sender, session) = oneshot::channel();
-        let mut known = self.known.lock();
+        let mut known = self.index.lock();
         known.expected.entry(id.clone()).or_default().push(sender);
-        ExpectedStream {
-            all: Arc::clone(self),
+        StreamArrivalWaiter {
+            registry: Arc::clone(self),
             id: id.clone(),
             session,
         }
     }
 
     /// Wakes the waiters for a stream that has arrived from another node.
-    pub(crate) fn arrived(&self, id: &SmId, session: &Addr<SessionActor>) {
-        let waiting = self.known.lock().expected.remove(id);
+    pub(crate) fn arrived(&self, id: &ResumptionId, session: &Addr<SessionActor>) {
+        let waiting = self.index.lock().expected.remove(id);
         for waiting in waiting.into_iter().flatten() {
             if waiting.send(session.clone()).is_err() {
                 tracing::debug!("the client stopped waiting for its session to arrive");
@@ -175,20 +184,20 @@ impl ResumableStreams {
     }
 
     /// Removes a stream that has moved to another node.
-    pub(crate) fn forget(&self, id: &SmId) {
-        self.known.lock().streams.remove(id);
+    pub(crate) fn forget(&self, id: &ResumptionId) {
+        self.index.lock().streams.remove(id);
     }
 
     /// Marks a stream as ended, with the number of client stanzas that it handled.
-    pub(crate) fn close(&self, id: &SmId, handled: u32, now: Instant) {
-        let mut known = self.known.lock();
+    pub(crate) fn close(&self, id: &ResumptionId, handled: u32, now: Instant) {
+        let mut known = self.index.lock();
         if let Some(stream) = known.streams.get_mut(id) {
-            stream.state = State::Over(handled);
+            stream.state = RegisteredStreamState::Ended(handled);
             known
-                .over
+                .ended
                 .push_back((now + ENDED_STREAM_LIFETIME, id.clone()));
         }
-        known.forget(now);
+        known.remove_expired(now);
     }
 
     /// Reserves room for a detached session with `bytes` queued. Returns the reservation, and the account's oldest
@@ -196,15 +205,15 @@ impl ResumableStreams {
     pub(crate) fn detach(
         self: &Arc<Self>,
         account: BareJid,
-        id: SmId,
+        id: ResumptionId,
         bytes: usize,
-    ) -> Result<(DetachedPermit, Option<Addr<SessionActor>>), LimitReached> {
+    ) -> Result<(DetachedSessionPermit, Option<Addr<SessionActor>>), DetachedLimitReached> {
         self.take_bytes(bytes)?;
         let config = self.config.get();
-        let mut known = self.known.lock();
+        let mut known = self.index.lock();
         if known.detached_count >= config.max_detached {
             self.give_back_bytes(bytes);
-            return Err(LimitReached);
+            return Err(DetachedLimitReached);
         }
         known.detached_count += 1;
         let of_account = known.detached.entry(account.clone()).or_default();
@@ -213,13 +222,13 @@ impl ResumableStreams {
             .then(|| of_account.front().cloned())
             .flatten();
         let displaced = oldest.and_then(|oldest| match &known.streams.get(&oldest)?.state {
-            State::Open(session) => Some(session.clone()),
-            State::Over(_) => None,
+            RegisteredStreamState::Open(session) => Some(session.clone()),
+            RegisteredStreamState::Ended(_) => None,
         });
         drop(known);
         self.metrics.detached.add(1);
-        let place = DetachedPermit {
-            all: Arc::clone(self),
+        let place = DetachedSessionPermit {
+            registry: Arc::clone(self),
             account,
             id,
             bytes,
@@ -227,7 +236,7 @@ impl ResumableStreams {
         Ok((place, displaced))
     }
 
-    fn take_bytes(&self, bytes: usize) -> Result<(), LimitReached> {
+    fn take_bytes(&self, bytes: usize) -> Result<(), DetachedLimitReached> {
         let most = self.config.get().max_detached_bytes;
         let taken = |now: usize| {
             let then = now.saturating_add(bytes);
@@ -236,7 +245,7 @@ impl ResumableStreams {
         self.detached_bytes
             .fetch_update(Ordering::Relaxed, Ordering::Relaxed, taken)
             .map(|_| ())
-            .map_err(|_| LimitReached)
+            .map_err(|_| DetachedLimitReached)
     }
 
     fn give_back_bytes(&self, bytes: usize) {
@@ -250,21 +259,21 @@ impl fmt::Debug for ResumableStreams {
     }
 }
 
-// === impl StreamIndex ===
+// === impl ResumableStreamIndex ===
 
-impl StreamIndex {
+impl ResumableStreamIndex {
     /// Removes ended streams that have expired or exceed the limit.
-    fn forget(&mut self, now: Instant) {
-        while let Some((until, _)) = self.over.front()
-            && (*until <= now || self.over.len() > MAX_ENDED_STREAMS)
+    fn remove_expired(&mut self, now: Instant) {
+        while let Some((until, _)) = self.ended.front()
+            && (*until <= now || self.ended.len() > MAX_ENDED_STREAMS)
         {
-            if let Some((_, id)) = self.over.pop_front() {
+            if let Some((_, id)) = self.ended.pop_front() {
                 self.streams.remove(&id);
             }
         }
     }
 
-    fn attach(&mut self, account: &BareJid, id: &SmId) {
+    fn attach(&mut self, account: &BareJid, id: &ResumptionId) {
         let Some(of_account) = self.detached.get_mut(account) else {
             return;
         };
@@ -278,19 +287,19 @@ impl StreamIndex {
     }
 }
 
-// === impl ExpectedStream ===
+// === impl StreamArrivalWaiter ===
 
-impl ExpectedStream {
+impl StreamArrivalWaiter {
     /// Waits for the session; `None` if it will not arrive.
     pub(crate) async fn session(&mut self) -> Option<Addr<SessionActor>> {
         (&mut self.session).await.ok()
     }
 }
 
-impl Drop for ExpectedStream {
+impl Drop for StreamArrivalWaiter {
     fn drop(&mut self) {
         self.session.close();
-        let mut known = self.all.known.lock();
+        let mut known = self.registry.index.lock();
         if let Some(waiting) = known.expected.get_mut(&self.id) {
             waiting.retain(|one| !one.is_closed());
             if waiting.is_empty() {
@@ -300,24 +309,24 @@ impl Drop for ExpectedStream {
     }
 }
 
-// === impl Stream ===
+// === impl RegisteredStream ===
 
-impl Stream {
-    fn former(&self) -> PreviousStream<'_> {
+impl RegisteredStream {
+    fn as_previous_stream(&self) -> PreviousStream<'_> {
         let account = &self.account;
         match self.state {
-            State::Open(_) => PreviousStream::Resumable { account },
-            State::Over(handled) => PreviousStream::Expired { account, handled },
+            RegisteredStreamState::Open(_) => PreviousStream::Resumable { account },
+            RegisteredStreamState::Ended(handled) => PreviousStream::Expired { account, handled },
         }
     }
 }
 
-// === impl DetachedPermit ===
+// === impl DetachedSessionPermit ===
 
-impl DetachedPermit {
+impl DetachedSessionPermit {
     /// Reserves `bytes` more in the node's limit on bytes queued for detached sessions.
-    pub(crate) fn take(&mut self, bytes: usize) -> Result<(), LimitReached> {
-        self.all.take_bytes(bytes)?;
+    pub(crate) fn take(&mut self, bytes: usize) -> Result<(), DetachedLimitReached> {
+        self.registry.take_bytes(bytes)?;
         self.bytes += bytes;
         Ok(())
     }
@@ -326,14 +335,14 @@ impl DetachedPermit {
     pub(crate) fn give_back(&mut self, bytes: usize) {
         let bytes = bytes.min(self.bytes);
         self.bytes -= bytes;
-        self.all.give_back_bytes(bytes);
+        self.registry.give_back_bytes(bytes);
     }
 }
 
-impl Drop for DetachedPermit {
+impl Drop for DetachedSessionPermit {
     fn drop(&mut self) {
-        self.all.give_back_bytes(self.bytes);
-        self.all.metrics.detached.add(-1);
-        self.all.known.lock().attach(&self.account, &self.id);
+        self.registry.give_back_bytes(self.bytes);
+        self.registry.metrics.detached.add(-1);
+        self.registry.index.lock().attach(&self.account, &self.id);
     }
 }

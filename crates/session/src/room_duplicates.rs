@@ -1,6 +1,6 @@
 //! Recognises room messages that come twice, by hashes of their ids (XEP-0359).
 //!
-//! [`LogPositions`](crate::positions::LogPositions) does this for the rooms of this server. The hashes remain for
+//! [`DeliveredLogPositions`](crate::positions::LogPositions) does this for the rooms of this server. The hashes remain for
 //! rooms of other servers, and for sessions that move to or from a node whose version has no positions.
 
 use std::collections::VecDeque;
@@ -22,7 +22,7 @@ pub struct RecentRoomMessages {
 
 impl RecentRoomMessages {
     /// Restores the hashes of a saved session.
-    pub(crate) fn read(hashes: Vec<u64>) -> Option<Box<Self>> {
+    pub(crate) fn from_hashes(hashes: Vec<u64>) -> Option<Box<Self>> {
         let is_some = !hashes.is_empty();
         is_some.then(|| {
             Box::new(Self {
@@ -37,7 +37,7 @@ impl RecentRoomMessages {
 
     /// Records a room message, and returns whether it is a duplicate. Room history never counts as one: it has a delay
     /// element after its id.
-    pub(crate) fn include(&mut self, stanza: &Stanza) -> bool {
+    pub(crate) fn check_duplicate(&mut self, stanza: &Stanza) -> bool {
         let Some(id) = StanzaId::of_room(stanza) else {
             return false;
         };
@@ -58,7 +58,7 @@ impl RecentRoomMessages {
 
 #[cfg(test)]
 mod tests {
-    use rookery_stanza::payload::delay::Delay;
+    use rookery_stanza::payload::delay::DelayedDelivery;
     use rookery_stanza::{BareJid, MessageType, RowId};
 
     use super::*;
@@ -72,12 +72,12 @@ mod tests {
             message
         };
         let mut repeats = RecentRoomMessages::default();
-        assert!(!repeats.include(&message(1)) && !repeats.include(&message(2)));
-        assert!(repeats.include(&message(1)));
-        let past = message(1).with_payload(Delay::new(room.to_jid(), 0).to_element());
-        assert!(!repeats.include(&past));
+        assert!(!repeats.check_duplicate(&message(1)) && !repeats.check_duplicate(&message(2)));
+        assert!(repeats.check_duplicate(&message(1)));
+        let past = message(1).with_payload(DelayedDelivery::new(room.to_jid(), 0).to_element());
+        assert!(!repeats.check_duplicate(&past));
         let (from, to) = (3, 3 + MAX_MESSAGES as u64);
-        assert!((from..to).all(|row| !repeats.include(&message(row))));
+        assert!((from..to).all(|row| !repeats.check_duplicate(&message(row))));
         assert_eq!(repeats.last.len(), MAX_MESSAGES);
     }
 }

@@ -1,26 +1,28 @@
 //! Recognises sessions that rely on push notifications for room messages. They stay resumable for longer, because a
 //! room sends nothing to a session that has ended.
 
-use rookery_stanza::{IqType, Kind, PresenceType, Stanza};
+use rookery_stanza::{IqType, PresenceType, Stanza, StanzaType};
 
 const PUSH: &str = "urn:xmpp:push:0";
 const MUC: &str = "http://jabber.org/protocol/muc";
 
 /// Tracks whether a client has both enabled push notifications and joined a room.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct RoomPush {
+pub(crate) struct RoomPushDetector {
     has_enabled_push: bool,
     has_joined_room: bool,
 }
 
-// === impl RoomPush ===
+// === impl RoomPushDetector ===
 
-impl RoomPush {
+impl RoomPushDetector {
     /// Inspects a stanza from the client. Returns true if the session now relies on push notifications for a room.
     pub(crate) fn observe(&mut self, stanza: &Stanza) -> bool {
         match stanza.kind {
-            Kind::Iq(IqType::Set) if stanza.has("enable", PUSH) => self.has_enabled_push = true,
-            Kind::Presence(PresenceType::Available) if stanza.has("x", MUC) => {
+            StanzaType::Iq(IqType::Set) if stanza.has("enable", PUSH) => {
+                self.has_enabled_push = true;
+            }
+            StanzaType::Presence(PresenceType::Available) if stanza.has("x", MUC) => {
                 self.has_joined_room = true;
             }
             _ => return false,
@@ -41,7 +43,7 @@ mod tests {
         let presence = Stanza::presence(PresenceType::Available);
         let join = presence.clone().with_payload(Element::new("x", MUC));
         for (first, second) in [(&enable, &join), (&join, &enable)] {
-            let mut requests = RoomPush::default();
+            let mut requests = RoomPushDetector::default();
             let observed = [first, &presence, first, second].map(|it| requests.observe(it));
             assert_eq!(observed, [false, false, false, true]);
         }

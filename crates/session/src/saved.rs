@@ -4,14 +4,14 @@
 
 use bytes::Bytes;
 use prost::Message;
-use rookery_delivery::{Delivery, SessionId, SessionKey};
+use rookery_delivery::{SessionDelivery, SessionId, SessionKey};
 use rookery_stanza::{Jid, RowId};
-use rookery_storage::record::{Record, RecordError};
+use rookery_storage::record::{RecordError, VersionedRecord};
 
-use crate::positions::LogPositions;
-use crate::requests::RecentRequests;
+use crate::positions::DeliveredLogPositions;
+use crate::requests::RecentIqRequests;
 use crate::room_duplicates::RecentRoomMessages;
-use crate::stream_management::{StreamManagement, Unacknowledged, UnacknowledgedMessage};
+use crate::stream_management::{StreamManagement, UnacknowledgedMessage, UnacknowledgedStanza};
 
 /// The saved state of a detached session that has no stanzas in flight.
 #[derive(Debug)]
@@ -21,20 +21,20 @@ pub struct SavedSession {
     /// Stream management state: counters, unacknowledged stanzas and expiry.
     pub management: StreamManagement,
     /// The stanzas held for an inactive client (XEP-0352), in order; `None` if the client is active.
-    pub inactive: Option<Vec<Delivery>>,
+    pub inactive: Option<Vec<SessionDelivery>>,
     /// Whether the home has been notified that the session is detached.
     pub is_away: bool,
     /// Whether the session must end on arrival, because it was closed during the move.
-    pub is_over: bool,
+    pub ends_on_arrival: bool,
     /// The home's state for this session ([`SessionPort::suspended`](rookery_delivery::SessionPort::suspended)); empty
     /// if saved by an older version.
     pub state: Bytes,
     /// The newest stored messages that were delivered to the session, for dropping duplicates.
-    pub positions: LogPositions,
+    pub positions: DeliveredLogPositions,
     /// The client's latest IQ requests, for dropping duplicate responses.
-    pub requests: RecentRequests,
+    pub requests: RecentIqRequests,
     /// The latest room messages, for dropping duplicates.
-    pub repeats: Option<Box<RecentRoomMessages>>,
+    pub recent_room_messages: Option<Box<RecentRoomMessages>>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -47,7 +47,7 @@ struct SavedSessionMessage {
     #[prost(bytes = "vec", tag = "3")]
     management: Vec<u8>,
     #[prost(message, optional, tag = "4")]
-    inactive: Option<InactiveMessage>,
+    inactive: Option<HeldStanzasMessage>,
     #[prost(bool, tag = "5")]
     is_away: bool,
     #[prost(bool, tag = "6")]
@@ -57,13 +57,13 @@ struct SavedSessionMessage {
     #[prost(fixed64, repeated, tag = "8")]
     repeats: Vec<u64>,
     #[prost(message, repeated, tag = "9")]
-    positions: Vec<PositionMessage>,
+    positions: Vec<LogPositionMessage>,
     #[prost(fixed32, repeated, tag = "10")]
     requests: Vec<u32>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct PositionMessage {
+struct LogPositionMessage {
     /// The JID of the room, or empty for the position in the account's own message log.
     #[prost(string, tag = "1")]
     room: String,
@@ -73,10 +73,10 @@ struct PositionMessage {
     salt: u64,
 }
 
-fn write_positions(positions: &LogPositions) -> Vec<PositionMessage> {
+fn write_positions(positions: &DeliveredLogPositions) -> Vec<LogPositionMessage> {
     let account = positions.account.map(|row| ("", row));
     let rooms = positions.rooms.iter();
-    let write = |(room, row): (&str, RowId)| PositionMessage {
+    let write = |(room, row): (&str, RowId)| LogPositionMessage {
         room: room.to_owned(),
         order: row.order(),
         salt: row.salt(),
@@ -84,9 +84,9 @@ fn write_positions(positions: &LogPositions) -> Vec<PositionMessage> {
     account.into_iter().chain(rooms).map(write).collect()
 }
 
-fn read_positions(messages: Vec<PositionMessage>) -> LogPositions {
+fn read_positions(messages: Vec<LogPositionMessage>) -> DeliveredLogPositions {
     let (mut account, mut rooms) = (None, Vec::new());
-    for PositionMessage { room, order, salt } in messages {
+    for LogPositionMessage { room, order, salt } in messages {
         let row = RowId::from_halves(order, salt);
         if room.is_empty() {
             account = Some(row);
@@ -95,22 +95,22 @@ fn read_positions(messages: Vec<PositionMessage>) -> LogPositions {
         }
     }
     let rooms = rooms.into_iter().collect();
-    LogPositions { account, rooms }
+    DeliveredLogPositions { account, rooms }
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct InactiveMessage {
+struct HeldStanzasMessage {
     /// Stanzas held back from an inactive client. They were never sent, so their send time is 0.
     #[prost(message, repeated, tag = "1")]
     waiting: Vec<UnacknowledgedMessage>,
 }
 
-impl Record for SavedSession {
+impl VersionedRecord for SavedSession {
     const NAME: &'static str = "session";
     const VERSION: u32 = 1;
 
     fn encode_body(&self) -> Vec<u8> {
-        let inactive = self.inactive.as_ref().map(|waiting| InactiveMessage {
+        let inactive = self.inactive.as_ref().map(|waiting| HeldStanzasMessage {
             waiting: waiting
                 .iter()
                 .map(|delivery| UnacknowledgedMessage::of(delivery, 0))
@@ -122,11 +122,15 @@ impl Record for SavedSession {
             management: self.management.to_record(),
             inactive,
             is_away: self.is_away,
-            is_over: self.is_over,
+            is_over: self.ends_on_arrival,
             state: self.state.clone(),
             positions: write_positions(&self.positions),
             requests: self.requests.to_numbers(),
-            repeats: self.repeats.iter().flat_map(|it| it.hashes()).collect(),
+            repeats: self
+                .recent_room_messages
+                .iter()
+                .flat_map(|it| it.hashes())
+                .collect(),
         }
         .encode_to_vec()
     }
@@ -143,9 +147,9 @@ impl Record for SavedSession {
         if management.expires().is_none() || management.unsettled() > 0 {
             return Err(RecordError::Field("the stream is not resumable"));
         }
-        let read = |inactive: InactiveMessage| {
+        let read = |inactive: HeldStanzasMessage| {
             let waiting = inactive.waiting.into_iter();
-            let read = waiting.map(|message| Ok(Unacknowledged::try_from(message)?.delivery));
+            let read = waiting.map(|message| Ok(UnacknowledgedStanza::try_from(message)?.delivery));
             read.collect::<Result<Vec<_>, RecordError>>()
         };
         Ok(Self {
@@ -156,18 +160,18 @@ impl Record for SavedSession {
             management,
             inactive: message.inactive.map(read).transpose()?,
             is_away: message.is_away,
-            is_over: message.is_over,
+            ends_on_arrival: message.is_over,
             state: message.state,
             positions: read_positions(message.positions),
-            requests: RecentRequests::from_numbers(&message.requests),
-            repeats: RecentRoomMessages::read(message.repeats),
+            requests: RecentIqRequests::from_numbers(&message.requests),
+            recent_room_messages: RecentRoomMessages::from_hashes(message.repeats),
         })
     }
 }
 
 impl SavedSession {
     /// Ids of the session's stored messages that its client has not confirmed.
-    pub(crate) fn rows(&self) -> Vec<RowId> {
+    pub(crate) fn unconfirmed_rows(&self) -> Vec<RowId> {
         let sent = self.management.unacknowledged().map(|one| &one.delivery);
         let waiting = self.inactive.iter().flatten();
         let rows = sent.chain(waiting).filter_map(|it| it.custody.row());
@@ -178,11 +182,11 @@ impl SavedSession {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
-    use rookery_delivery::Custody;
+    use rookery_delivery::StanzaCustody;
     use rookery_stanza::{MessageType, PresenceType, Stanza};
 
     use super::*;
-    use crate::stream_management::{Enable, Resumable, SmId};
+    use crate::stream_management::{ResumptionId, SmEnableRequest, SmResumptionOffer};
 
     /// Must stay decodable for ever: never change these bytes, only add new samples.
     const GOLDEN: &[u8] = b"\x08\x01\x12\xa5\x01\
@@ -196,20 +200,20 @@ mod tests {
 
     fn management(messages: u64) -> StreamManagement {
         let mut management = StreamManagement::default();
-        let enable = Enable {
+        let enable = SmEnableRequest {
             resume: true,
             max: None,
         };
-        let offer = Resumable {
-            id: SmId::new("some-long-sm-id"),
+        let offer = SmResumptionOffer {
+            id: ResumptionId::new("some-long-sm-id"),
             max: 300,
             location: None,
         };
         management.enable(enable, true, Some(offer));
         for number in 1..=messages {
             let message = Stanza::message(MessageType::Chat).with_id(number.to_string());
-            let mut delivery = Delivery::from(message);
-            delivery.custody = Custody::Log(RowId::from_halves(number, 9));
+            let mut delivery = SessionDelivery::from(message);
+            delivery.custody = StanzaCustody::Log(RowId::from_halves(number, 9));
             management.sent(&delivery, 1000 + number);
         }
         management.detach(1_000_000);
@@ -220,7 +224,7 @@ mod tests {
         let presence = |number: usize| {
             let from: Jid = format!("romeo@montague.lit/{number}").parse().unwrap();
             let presence = Stanza::presence(PresenceType::Available).with_from(from);
-            Delivery::from(presence)
+            SessionDelivery::from(presence)
         };
         SavedSession {
             key: SessionKey {
@@ -230,11 +234,11 @@ mod tests {
             management: management(messages),
             inactive: waiting.map(|count| (0..count).map(presence).collect()),
             is_away: messages > 0,
-            is_over: false,
+            ends_on_arrival: false,
             state: Bytes::new(),
-            positions: LogPositions::default(),
-            requests: RecentRequests::default(),
-            repeats: None,
+            positions: DeliveredLogPositions::default(),
+            requests: RecentIqRequests::default(),
+            recent_room_messages: None,
         }
     }
 
@@ -253,19 +257,22 @@ mod tests {
     fn home_state_and_unconfirmed_rows_are_saved_with_the_session() {
         let session = SavedSession {
             state: Bytes::from_static(b"known"),
-            positions: LogPositions {
+            positions: DeliveredLogPositions {
                 account: Some(RowId::from_halves(1, 2)),
                 rooms: [("a@rooms.example".into(), RowId::from_halves(3, 4))]
                     .into_iter()
                     .collect(),
             },
-            repeats: RecentRoomMessages::read(vec![7]),
+            recent_room_messages: RecentRoomMessages::from_hashes(vec![7]),
             ..saved(2, None)
         };
         let read = SavedSession::from_record(&session.to_record()).unwrap();
-        assert_eq!((&*read.state, read.rows().len()), (&b"known"[..], 2));
+        assert_eq!(
+            (&*read.state, read.unconfirmed_rows().len()),
+            (&b"known"[..], 2)
+        );
         assert_eq!(read.positions, session.positions);
-        assert!(read.repeats.unwrap().hashes().eq([7]));
+        assert!(read.recent_room_messages.unwrap().hashes().eq([7]));
     }
 
     #[test]

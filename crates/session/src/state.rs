@@ -1,7 +1,7 @@
 //! The pure core of a session, which stamps the client's stanzas with their sender.
 
 use rookery_delivery::{SessionId, SessionKey};
-use rookery_stanza::{Jid, Kind, PresenceType, Stanza};
+use rookery_stanza::{Jid, PresenceType, Stanza, StanzaType};
 
 /// A session's id and bound JID, independent of its clock, connection and home.
 #[derive(Debug)]
@@ -13,7 +13,7 @@ pub struct Session {
 
 /// A client's stanza whose `from` the server has set, ready for the account's home.
 #[derive(Debug)]
-pub struct Outbound {
+pub struct StampedStanza {
     /// The stanza, with the session's JID as `from`.
     pub stanza: Stanza,
     /// Whether the client had put another account's JID in `from`.
@@ -48,28 +48,28 @@ impl Session {
 
     /// Sets the `from` of a client's stanza to the session's JID (RFC 6120 §8.1.2.1). Returns `None` before the session
     /// is bound.
-    pub fn stamp(&self, mut stanza: Stanza) -> Option<Outbound> {
+    pub fn stamp(&self, mut stanza: Stanza) -> Option<StampedStanza> {
         let bound = self.bound.as_ref()?;
         let spoofed = stanza
             .from
             .as_ref()
             .is_some_and(|from| from.bare_str() != bound.bare_str());
         stanza.from = Some(sender(bound, stanza.kind));
-        Some(Outbound { stanza, spoofed })
+        Some(StampedStanza { stanza, spoofed })
     }
 }
 
 /// The `from` for a client's stanza: the bare JID for subscription stanzas, otherwise the full JID (RFC 6120 §8.1.2.1,
 /// RFC 6121 §3).
-fn sender(bound: &Jid, kind: Kind) -> Jid {
+fn sender(bound: &Jid, kind: StanzaType) -> Jid {
     match kind {
-        Kind::Presence(
+        StanzaType::Presence(
             PresenceType::Subscribe
             | PresenceType::Subscribed
             | PresenceType::Unsubscribe
             | PresenceType::Unsubscribed,
         ) => bound.bare().into(),
-        Kind::Message(_) | Kind::Presence(_) | Kind::Iq(_) => bound.clone(),
+        StanzaType::Message(_) | StanzaType::Presence(_) | StanzaType::Iq(_) => bound.clone(),
     }
 }
 

@@ -6,33 +6,33 @@ use std::time::Duration;
 use actix::fut::wrap_future;
 use actix::{ActorFutureExt, AsyncContext, Context, Handler, Message};
 use bytes::Bytes;
-use rookery_delivery::{Close, MoveError, MoveReason, NodeId};
-use rookery_storage::record::Record;
+use rookery_delivery::{NodeId, SessionCloseReason, SessionMoveError, SessionMoveReason};
+use rookery_storage::record::VersionedRecord;
 use tokio::sync::oneshot;
 
-use crate::actor::{Attachment, RETRY_INTERVAL, SessionActor};
-use crate::link::ToConnection;
+use crate::actor::{RETRY_INTERVAL, SessionActor, SessionConnectionState};
+use crate::link::SessionToConnection;
 use crate::saved::SavedSession;
-use crate::stream_management::DetachedEnd;
+use crate::stream_management::DetachedSessionEndReason;
 
-type Ctx = Context<SessionActor>;
+type SessionActixContext = Context<SessionActor>;
 
 /// Timeout for the home to suspend deliveries. Longer than the store's timeout for the home's pending work.
 const SUSPEND_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The state of a session's move to another node.
 #[derive(Debug)]
-pub(crate) struct Transfer {
+pub(crate) struct OutgoingSessionMove {
     to: NodeId,
-    stage: TransferStage,
+    stage: SessionMoveStage,
     /// Why the session would have ended during the move. If the reason is only this node's shutdown, it continues on
     /// the new node.
-    end: Option<DetachedEnd>,
-    answers: Vec<oneshot::Sender<Result<(), MoveError>>>,
+    end: Option<DetachedSessionEndReason>,
+    answers: Vec<oneshot::Sender<Result<(), SessionMoveError>>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum TransferStage {
+enum SessionMoveStage {
     /// Waiting for the connection to close, and for the client's stanzas to be delivered, stored or bounced.
     Settling,
     /// Waiting for the cluster's transfer service to report that the session can be sent.
@@ -40,27 +40,27 @@ enum TransferStage {
     /// Waiting for the home to suspend deliveries.
     Suspending,
     /// The session is serialised and in transit.
-    Going,
+    InTransit,
 }
 
 /// Asks the session to move to another node.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-pub(crate) struct Leave {
+pub(crate) struct MoveSessionRequest {
     pub(crate) to: NodeId,
-    pub(crate) why: MoveReason,
-    pub(crate) answer: oneshot::Sender<Result<(), MoveError>>,
+    pub(crate) why: SessionMoveReason,
+    pub(crate) answer: oneshot::Sender<Result<(), SessionMoveError>>,
 }
 
 /// The home has suspended deliveries. Carries the home's state for this session.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-pub(crate) struct Suspended(pub(crate) Bytes);
+pub(crate) struct DeliveriesSuspended(pub(crate) Bytes);
 
-// === impl Transfer ===
+// === impl OutgoingSessionMove ===
 
-impl Transfer {
-    fn answer(self, answer: Result<(), MoveError>) {
+impl OutgoingSessionMove {
+    fn answer(self, answer: Result<(), SessionMoveError>) {
         for waiting in self.answers {
             if waiting.send(answer).is_err() {
                 tracing::debug!("the requester of a session move stopped waiting");
@@ -72,57 +72,61 @@ impl Transfer {
 // === impl SessionActor ===
 
 impl SessionActor {
-    fn leaving(&mut self) -> Option<&mut Transfer> {
-        self.managed.as_mut()?.leaving.as_mut()
+    fn transfer_mut(&mut self) -> Option<&mut OutgoingSessionMove> {
+        self.managed.as_mut()?.transfer.as_mut()
     }
 
-    fn leave(&mut self, Leave { to, why, answer }: Leave, ctx: &mut Ctx) {
-        if let Some(leaving) = self.leaving()
+    fn begin_transfer(
+        &mut self,
+        MoveSessionRequest { to, why, answer }: MoveSessionRequest,
+        ctx: &mut SessionActixContext,
+    ) {
+        if let Some(leaving) = self.transfer_mut()
             && leaving.to == to
         {
             return leaving.answers.push(answer);
         }
         let is_here = matches!(
             self.attachment,
-            Attachment::Connected(_) | Attachment::Detached
+            SessionConnectionState::Connected(_) | SessionConnectionState::Detached
         );
         let is_bound = self.session.key().is_some();
         let refusal = match &self.managed {
             Some(managed) if is_here && is_bound && managed.core.id().is_some() => {
-                let is_wanted = managed.leaving.is_some() || managed.takeover.is_some();
-                is_wanted.then_some(MoveError::Stays)
+                let is_wanted = managed.transfer.is_some() || managed.takeover.is_some();
+                is_wanted.then_some(SessionMoveError::NotMoved)
             }
-            _ => Some(MoveError::Unknown),
+            _ => Some(SessionMoveError::Unknown),
         };
         if refusal.is_none() {
             // Close any open connection: it was replaced, or its client should reconnect elsewhere.
-            self.cut_off(
+            self.close_and_detach(
                 match why {
-                    MoveReason::Resumed => Close::Conflict,
-                    MoveReason::GivenAway => Close::Moved,
+                    SessionMoveReason::Resumed => SessionCloseReason::Conflict,
+                    SessionMoveReason::HandedOver => SessionCloseReason::Moved,
                 },
                 ctx,
             );
         }
-        let leaving = Transfer {
+        let leaving = OutgoingSessionMove {
             to,
-            stage: TransferStage::Settling,
+            stage: SessionMoveStage::Settling,
             end: None,
             answers: vec![answer],
         };
         match (refusal, &mut self.managed) {
             (None, Some(managed)) => {
-                managed.leaving = Some(leaving);
+                managed.transfer = Some(leaving);
                 self.continue_transfer(ctx);
             }
             // The move was refused, or the session has just ended because the limits on detached sessions were reached.
-            (refusal, _) => leaving.answer(Err(refusal.unwrap_or(MoveError::Unknown))),
+            (refusal, _) => leaving.answer(Err(refusal.unwrap_or(SessionMoveError::Unknown))),
         }
     }
 
     /// Continues the session's move once its connection is closed and the client's stanzas are delivered, stored or
     /// bounced.
-    pub(crate) fn continue_transfer(&mut self, ctx: &mut Ctx) {
+    pub(crate) fn continue_transfer(&mut self, ctx: &mut SessionActixContext) {
         let key = self.session.key();
         let (is_connection_closed, session_transfer) = (
             self.is_connection_closed,
@@ -132,48 +136,50 @@ impl SessionActor {
             return;
         };
         let is_settled = is_connection_closed && managed.core.unsettled() == 0;
-        let settling = |leaving: &&mut Transfer| leaving.stage == TransferStage::Settling;
-        let leaving = managed.leaving.as_mut().filter(settling);
+        let settling =
+            |leaving: &&mut OutgoingSessionMove| leaving.stage == SessionMoveStage::Settling;
+        let leaving = managed.transfer.as_mut().filter(settling);
         let Some(leaving) = leaving.filter(|_| is_settled) else {
             return;
         };
         let (Some(session_transfer), Some(key)) = (session_transfer, key) else {
-            return self.stay(ctx);
+            return self.cancel_transfer(ctx);
         };
-        leaving.stage = TransferStage::Waiting;
+        leaving.stage = SessionMoveStage::Waiting;
         let to = leaving.to;
         let ready = session_transfer.ready(&key.jid.bare(), to);
         ctx.spawn(
             wrap_future(ready).map(move |ready, act: &mut Self, ctx| match ready {
                 Ok(()) => act.begin_suspend(ctx),
-                Err(_) => act.not_saved(to, ctx),
+                Err(_) => act.end_unsaved(to, ctx),
             }),
         );
     }
 
     /// Asks the home to suspend deliveries.
-    fn begin_suspend(&mut self, ctx: &mut Ctx) {
-        let waiting = |leaving: &&mut Transfer| leaving.stage == TransferStage::Waiting;
-        let Some(leaving) = self.leaving().filter(waiting) else {
+    fn begin_suspend(&mut self, ctx: &mut SessionActixContext) {
+        let waiting =
+            |leaving: &&mut OutgoingSessionMove| leaving.stage == SessionMoveStage::Waiting;
+        let Some(leaving) = self.transfer_mut().filter(waiting) else {
             return;
         };
-        leaving.stage = TransferStage::Suspending;
+        leaving.stage = SessionMoveStage::Suspending;
         self.suspend(ctx);
         ctx.run_later(SUSPEND_TIMEOUT, |act, ctx| {
-            let stage = act.leaving().map(|leaving| leaving.stage);
-            if stage == Some(TransferStage::Suspending) {
+            let stage = act.transfer_mut().map(|leaving| leaving.stage);
+            if stage == Some(SessionMoveStage::Suspending) {
                 tracing::warn!(
                     session = act.session.id().0,
                     "session move cancelled: its home did not suspend deliveries in time"
                 );
-                act.stay(ctx);
+                act.cancel_transfer(ctx);
             }
         });
     }
 
-    fn suspend(&mut self, ctx: &mut Ctx) {
-        let stage = self.leaving().map(|leaving| leaving.stage);
-        let (Some(TransferStage::Suspending), Some(key)) = (stage, self.session.key()) else {
+    fn suspend(&mut self, ctx: &mut SessionActixContext) {
+        let stage = self.transfer_mut().map(|leaving| leaving.stage);
+        let (Some(SessionMoveStage::Suspending), Some(key)) = (stage, self.session.key()) else {
             return;
         };
         // Wait for pending delivery confirmations, or the next home would deliver those stored messages again.
@@ -183,53 +189,55 @@ impl SessionActor {
     }
 
     /// Serialises the session and sends it to the target node. The move can still fail.
-    fn go(&mut self, state: Bytes, ctx: &mut Ctx) {
+    fn send_saved_session(&mut self, state: Bytes, ctx: &mut SessionActixContext) {
         let (key, session_transfer) = (self.session.key(), self.shared.session_transfer.clone());
         let Some(managed) = &mut self.managed else {
             return;
         };
-        let suspending = |leaving: &&mut Transfer| leaving.stage == TransferStage::Suspending;
-        let Some(leaving) = managed.leaving.as_mut().filter(suspending) else {
+        let suspending =
+            |leaving: &&mut OutgoingSessionMove| leaving.stage == SessionMoveStage::Suspending;
+        let Some(leaving) = managed.transfer.as_mut().filter(suspending) else {
             return;
         };
         let (Some(session_transfer), Some(key)) = (session_transfer, key) else {
-            return self.stay(ctx);
+            return self.cancel_transfer(ctx);
         };
-        leaving.stage = TransferStage::Going;
+        leaving.stage = SessionMoveStage::InTransit;
         let gate = &self.gate;
         let saved = SavedSession {
             key,
             management: managed.core.clone(),
             inactive: (!gate.is_open()).then(|| gate.waiting().cloned().collect()),
-            is_away: (managed.detached.as_ref()).is_some_and(|detached| detached.is_told),
-            is_over: !matches!(leaving.end, None | Some(DetachedEnd::Stopped)),
+            is_away: (managed.detached.as_ref())
+                .is_some_and(|detached| detached.is_reported_to_home),
+            ends_on_arrival: !matches!(leaving.end, None | Some(DetachedSessionEndReason::Stopped)),
             state,
             positions: self.positions.clone(),
             requests: self.requests.clone(),
-            repeats: self.repeats.clone(),
+            recent_room_messages: self.recent_room_messages.clone(),
         };
-        let gone = session_transfer.go(&saved.key, leaving.to, saved.to_record().into());
+        let gone = session_transfer.transfer(&saved.key, leaving.to, saved.to_record().into());
         ctx.spawn(wrap_future(gone).map(|gone, act: &mut Self, ctx| {
             if gone.is_ok() {
-                act.depart(ctx);
+                act.finish_transfer(ctx);
             } else {
-                act.stay(ctx);
+                act.cancel_transfer(ctx);
             }
         }));
     }
 
     /// Whether the session is already serialised, so that new deliveries would not reach the new node.
     pub(crate) fn is_in_transit(&self) -> bool {
-        let leaving = (self.managed.as_ref()).and_then(|managed| managed.leaving.as_ref());
-        leaving.is_some_and(|leaving| leaving.stage == TransferStage::Going)
+        let leaving = (self.managed.as_ref()).and_then(|managed| managed.transfer.as_ref());
+        leaving.is_some_and(|leaving| leaving.stage == SessionMoveStage::InTransit)
     }
 
     /// Defers the end of a moving session until it has arrived or the move is cancelled. Returns whether it was
     /// deferred.
-    pub(crate) fn defer_end(&mut self, end: DetachedEnd) -> bool {
-        let leaving = self.leaving();
+    pub(crate) fn defer_end(&mut self, end: DetachedSessionEndReason) -> bool {
+        let leaving = self.transfer_mut();
         leaving.is_some_and(|leaving| {
-            if matches!(leaving.end, None | Some(DetachedEnd::Stopped)) {
+            if matches!(leaving.end, None | Some(DetachedSessionEndReason::Stopped)) {
                 leaving.end = Some(end);
             }
             true
@@ -237,45 +245,45 @@ impl SessionActor {
     }
 
     /// Whether the session is moving to another node.
-    pub(crate) fn is_leaving(&self) -> bool {
+    pub(crate) fn is_moving(&self) -> bool {
         let managed = self.managed.as_ref();
-        managed.is_some_and(|managed| managed.leaving.is_some())
+        managed.is_some_and(|managed| managed.transfer.is_some())
     }
 
     /// Cancels the move because the client resumes here, unless the session is already in transit.
-    pub(crate) fn try_cancel_transfer(&mut self, ctx: &mut Ctx) {
-        let leaving = self.leaving();
-        if leaving.is_some_and(|leaving| leaving.stage != TransferStage::Going) {
-            self.stay(ctx);
+    pub(crate) fn try_cancel_transfer(&mut self, ctx: &mut SessionActixContext) {
+        let leaving = self.transfer_mut();
+        if leaving.is_some_and(|leaving| leaving.stage != SessionMoveStage::InTransit) {
+            self.cancel_transfer(ctx);
         }
     }
 
     /// Ends a session that was waiting to be saved or moved, after that turned out to be impossible.
-    fn not_saved(&mut self, to: NodeId, ctx: &mut Ctx) {
+    fn end_unsaved(&mut self, to: NodeId, ctx: &mut SessionActixContext) {
         if self
-            .leaving()
-            .is_some_and(|it| it.to == to && it.stage == TransferStage::Waiting)
+            .transfer_mut()
+            .is_some_and(|it| it.to == to && it.stage == SessionMoveStage::Waiting)
         {
-            self.defer_end(DetachedEnd::Stopped);
-            self.stay(ctx);
+            self.defer_end(DetachedSessionEndReason::Stopped);
+            self.cancel_transfer(ctx);
         }
     }
 
     /// Cancels the move. The session stays detached on this node.
-    fn stay(&mut self, ctx: &mut Ctx) {
+    fn cancel_transfer(&mut self, ctx: &mut SessionActixContext) {
         let leaving = self
             .managed
             .as_mut()
-            .and_then(|managed| managed.leaving.take());
+            .and_then(|managed| managed.transfer.take());
         let Some(mut leaving) = leaving else {
             return;
         };
         let end = leaving.end.take();
-        leaving.answer(Err(MoveError::Stays));
-        let late = mem::take(&mut self.late);
-        self.keep(late, ctx);
+        leaving.answer(Err(SessionMoveError::NotMoved));
+        let late = mem::take(&mut self.undelivered);
+        self.send_and_retain(late, ctx);
         if let Some(end) = end {
-            return self.detached_ends(end, ctx);
+            return self.end_detached(end, ctx);
         }
         self.report_detached(ctx);
         let takeover = self
@@ -290,8 +298,9 @@ impl SessionActor {
     }
 
     /// Makes the home resume deliveries, even if the client's resume request failed.
-    fn resume_deliveries(&mut self, ctx: &mut Ctx) {
-        let is_detached = matches!(self.attachment, Attachment::Detached) && !self.is_leaving();
+    fn resume_deliveries(&mut self, ctx: &mut SessionActixContext) {
+        let is_detached =
+            matches!(self.attachment, SessionConnectionState::Detached) && !self.is_moving();
         if let Some(key) = self.session.key().filter(|_| is_detached)
             && self.shared.homes.detached(&key, Vec::new()).is_err()
         {
@@ -300,14 +309,14 @@ impl SessionActor {
     }
 
     /// Cleans up after the session has moved.
-    fn depart(&mut self, ctx: &mut Ctx) {
+    fn finish_transfer(&mut self, ctx: &mut SessionActixContext) {
         let Some(mut managed) = self.managed.take() else {
             return;
         };
-        let Some(leaving) = managed.leaving.take() else {
+        let Some(leaving) = managed.transfer.take() else {
             return;
         };
-        let (session, late) = (self.session.id().0, mem::take(&mut self.late).len());
+        let (session, late) = (self.session.id().0, mem::take(&mut self.undelivered).len());
         if late > 0 {
             tracing::error!(
                 session,
@@ -316,29 +325,33 @@ impl SessionActor {
             );
         }
         let takeover = managed.takeover.take();
-        let management = Self::release(*managed, ctx);
+        let management = Self::stop_driver(*managed, ctx);
         if let Some(id) = management.id() {
             self.shared.resumable.forget(id);
         }
-        let (waiting, _) = management.waiting();
+        let (waiting, _) = management.unacknowledged_size();
         let metrics = &self.shared.stream_management;
-        metrics.waiting_changed(waiting, 0);
-        self.budget.give_back(self.budget.queued());
+        metrics.unacknowledged_changed(waiting, 0);
+        self.budget.release(self.budget.queued());
         self.budget.close();
         tracing::debug!(session, to = ?leaving.to, "session moved to another node");
-        self.attachment = Attachment::Gone;
+        self.attachment = SessionConnectionState::Moved;
         leaving.answer(Ok(()));
         if let Some(takeover) = takeover {
             metrics.waiting.add(-1);
-            takeover.send_on();
+            takeover.reply_moved();
         }
     }
 
     /// Closes the connection, if there is one, and detaches the session.
-    pub(crate) fn cut_off(&mut self, close: Close, ctx: &mut Ctx) {
-        if matches!(self.attachment, Attachment::Connected(_)) {
+    pub(crate) fn close_and_detach(
+        &mut self,
+        close: SessionCloseReason,
+        ctx: &mut SessionActixContext,
+    ) {
+        if matches!(self.attachment, SessionConnectionState::Connected(_)) {
             self.send_final_ack();
-            self.tell(ToConnection::Close(close));
+            self.send_to_connection(SessionToConnection::Close(close));
             if !self.detach(ctx) {
                 self.finish(Vec::new(), ctx);
             }
@@ -346,18 +359,22 @@ impl SessionActor {
     }
 }
 
-impl Handler<Leave> for SessionActor {
+impl Handler<MoveSessionRequest> for SessionActor {
     type Result = ();
 
-    fn handle(&mut self, leave: Leave, ctx: &mut Ctx) {
-        self.leave(leave, ctx);
+    fn handle(&mut self, leave: MoveSessionRequest, ctx: &mut SessionActixContext) {
+        self.begin_transfer(leave, ctx);
     }
 }
 
-impl Handler<Suspended> for SessionActor {
+impl Handler<DeliveriesSuspended> for SessionActor {
     type Result = ();
 
-    fn handle(&mut self, Suspended(state): Suspended, ctx: &mut Ctx) {
-        self.go(state, ctx);
+    fn handle(
+        &mut self,
+        DeliveriesSuspended(state): DeliveriesSuspended,
+        ctx: &mut SessionActixContext,
+    ) {
+        self.send_saved_session(state, ctx);
     }
 }

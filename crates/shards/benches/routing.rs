@@ -10,20 +10,20 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use actix_rt::{Arbiter, System, SystemRunner};
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
-use rookery_accounts::Config;
+use rookery_accounts::RouterConfig;
 use rookery_delivery::{
-    BindParams, BindRequest, Close, Credit, Delivery, Homes, Load, RejectedBatch, SessionId,
-    SessionKey, SessionPort,
+    AccountHomes, BindParams, BindRequest, RejectedBatch, SenderCredit, SessionCloseReason,
+    SessionDelivery, SessionId, SessionKey, SessionPort, TrafficLoad,
 };
-use rookery_extension::{Features, Host, Hosts};
+use rookery_extension::{InstalledFeatures, VirtualHost, VirtualHosts};
 use rookery_lifecycle::{Clock, TaskScope};
-use rookery_shards::{Router, RouterDeps};
+use rookery_shards::{AccountRouter, AccountRouterDeps};
 use rookery_stanza::{BareJid, Stanza, ns};
 use rookery_storage::memory::MemoryStore;
-use rookery_storage::message_log::MemoryLog;
-use rookery_storage::{AccountStore, Credentials, ScramKeys};
-use rookery_telemetry::Registry;
-use rookery_xml::{Limits, StreamNamespaces};
+use rookery_storage::message_log::MemoryMessageLog;
+use rookery_storage::{AccountStore, ScramCredentials, ScramKeys};
+use rookery_telemetry::MetricRegistry;
+use rookery_xml::{StreamNamespaces, XmlLimits};
 use tokio::sync::Notify;
 
 /// The number of stanzas per simulated socket read.
@@ -37,14 +37,14 @@ struct CountingPort {
 }
 
 impl SessionPort for CountingPort {
-    fn deliver(&self, batch: Vec<Delivery>) -> Result<(), RejectedBatch> {
+    fn deliver(&self, batch: Vec<SessionDelivery>) -> Result<(), RejectedBatch> {
         self.stanzas
             .fetch_add(black_box(batch).len(), Ordering::Relaxed);
         self.changed.notify_one();
         Ok(())
     }
 
-    fn close(&self, _: Close) {}
+    fn close(&self, _: SessionCloseReason) {}
 
     fn suspended(&self, _: bytes::Bytes) {}
 
@@ -55,7 +55,7 @@ impl SessionPort for CountingPort {
 
 struct BenchRouter {
     system: SystemRunner,
-    router: Router,
+    router: AccountRouter,
     sessions: u64,
 }
 
@@ -68,28 +68,28 @@ impl BenchRouter {
         let accounts = (0..16).map(|n| (account(n), credentials())).collect();
         system.block_on(store.create_accounts(accounts)).unwrap();
         let jid = BareJid::parse("example.com").unwrap();
-        let host = Host {
+        let host = VirtualHost {
             archive: true,
-            ..Host::new(jid)
+            ..VirtualHost::new(jid)
         };
-        let parts = RouterDeps {
-            config: Config::default(),
-            hosts: Hosts::new([host]),
-            services: rookery_delivery::Services::default(),
+        let parts = AccountRouterDeps {
+            config: RouterConfig::default(),
+            hosts: VirtualHosts::new([host]),
+            services: rookery_delivery::DomainServices::default(),
             nodes: None,
-            features: Features::default(),
+            features: InstalledFeatures::default(),
             store,
-            log: Arc::new(MemoryLog::new()),
+            log: Arc::new(MemoryMessageLog::new()),
             scope: TaskScope::new(
                 "bench",
                 system.runtime().tokio_runtime().handle().clone(),
                 100,
             ),
             clock: Clock::system(),
-            registry: Registry::new(),
+            registry: MetricRegistry::new(),
         };
         let handles: Vec<_> = arbiters.iter().map(Arbiter::handle).collect();
-        let router = Router::start(parts, &handles);
+        let router = AccountRouter::start(parts, &handles);
         Self {
             system,
             router,
@@ -110,7 +110,7 @@ impl BenchRouter {
             resource: None,
             session: id,
             port: port.clone(),
-            terms: BindParams::default(),
+            params: BindParams::default(),
         };
         let bound = self.system.block_on(self.router.bind(request)).unwrap();
         (SessionKey { jid: bound.jid, id }, port)
@@ -122,11 +122,11 @@ impl BenchRouter {
         from: &SessionKey,
         batch: Vec<Stanza>,
         port: &CountingPort,
-        credit: &Arc<Credit>,
+        credit: &Arc<SenderCredit>,
     ) {
         let goal = port.stanzas.load(Ordering::Relaxed) + batch.len();
         let permit = credit.take(
-            Load {
+            TrafficLoad {
                 stanzas: batch.len(),
                 bytes: batch.iter().map(Stanza::size).sum(),
             },
@@ -145,14 +145,14 @@ fn account(number: usize) -> BareJid {
     BareJid::parse(&format!("user{number}@example.com")).unwrap()
 }
 
-fn credentials() -> Credentials {
+fn credentials() -> ScramCredentials {
     let keys = || ScramKeys {
         salt: vec![],
         iterations: 1,
         stored_key: vec![],
         server_key: vec![],
     };
-    Credentials {
+    ScramCredentials {
         sha1: keys(),
         sha256: keys(),
         sha512: keys(),
@@ -166,7 +166,7 @@ fn message(to: &SessionKey) -> Stanza {
         to.jid
     );
     let namespaces = StreamNamespaces::with_default(ns::CLIENT);
-    Stanza::parse(xml.into(), &namespaces, &Limits::default()).unwrap()
+    Stanza::parse(xml.into(), &namespaces, &XmlLimits::default()).unwrap()
 }
 
 fn routing(criterion: &mut Criterion) {
@@ -176,7 +176,7 @@ fn routing(criterion: &mut Criterion) {
         let mut bench = BenchRouter::new(2);
         let (romeo, _) = bench.connect(0, 0);
         let (juliet, port) = bench.connect(arbiter, from);
-        let credit = Credit::new(Load {
+        let credit = SenderCredit::new(TrafficLoad {
             stanzas: BATCH,
             bytes: 1 << 20,
         });

@@ -1,4 +1,4 @@
-//! The [`Router`]: the entry point to account homes for sessions and administration.
+//! The [`AccountRouter`]: the entry point to account homes for sessions and administration.
 
 use std::fmt;
 use std::hash::BuildHasher;
@@ -9,129 +9,131 @@ use actix::{Actor, Addr, Context, Handler, MailboxError, Message};
 use actix_rt::ArbiterHandle;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all};
-use rookery_accounts::{AccountEnv, Config};
+use rookery_accounts::{AccountEnv, RouterConfig};
 use rookery_delivery::{
-    BindRefused, BindRequest, BoundResource, Close, Delivery, Homes, InFlight, LocalSessions,
-    Nodes, Overloaded, Permit, Services, SessionKey,
+    AccountHomes, BindRefused, BindRequest, BoundResource, ClusterNodes, CreditPermit,
+    DomainServices, HomeOverloaded, InFlightCounter, LocalSessions, SessionCloseReason,
+    SessionDelivery, SessionKey,
 };
-use rookery_extension::{Features, Hosts};
+use rookery_extension::{InstalledFeatures, VirtualHosts};
 use rookery_homes::ServiceRouter;
-use rookery_lifecycle::{Clock, Settings, TaskScope};
+use rookery_lifecycle::{Clock, ReloadableSettings, TaskScope};
 use rookery_stanza::payload::client_state::ClientState;
 use rookery_stanza::{BareJid, Condition, Jid, RowId, Stanza};
 use rookery_storage::message_log::MessageLog;
-use rookery_storage::{Entities, Store};
-use rookery_telemetry::{Gauge, Registry};
+use rookery_storage::{AccountDataStore, EntityStorage};
+use rookery_telemetry::{Gauge, MetricRegistry};
 use tokio::sync::{OwnedRwLockWriteGuard, RwLock, oneshot};
 
-use crate::metrics::{Mailbox, Metrics, Queue};
+use crate::metrics::{FullQueueLabel, MeasuredQueue, RouterMetrics};
 use crate::removal::RemovalNotifier;
 use crate::shard::{
-    Bind, CloseAccount, CloseAll, Confirmed, Connected, CountSessions, Detached, HomeShard,
-    ShardDeps, Submit, Suspend, Unbind, WaitsForNodes,
+    BindSession, CheckPendingPeerWork, CloseAccount, CloseAllSessions, CountSessions, HomeShard,
+    MessagesConfirmed, SessionConnected, SessionDetached, ShardDeps, SubmitStanzas, SuspendSession,
+    UnbindSession,
 };
 
 /// The capacity of a shard's mailbox, in actor messages. One message carries a batch.
 const MAILBOX_CAPACITY: usize = 16_384;
 
-/// The dependencies of a [`Router`].
+/// The dependencies of a [`AccountRouter`].
 #[derive(Debug)]
-pub struct RouterDeps {
+pub struct AccountRouterDeps {
     /// The `[router]` limits and policies for accounts.
-    pub config: Config,
+    pub config: RouterConfig,
     /// The hosts that are served.
-    pub hosts: Hosts,
+    pub hosts: VirtualHosts,
     /// The services for domains other than the hosts.
-    pub services: Services,
+    pub services: DomainServices,
     /// The installed features.
-    pub features: Features,
+    pub features: InstalledFeatures,
     /// The store of rosters and feature data.
-    pub store: Arc<dyn Store>,
+    pub store: Arc<dyn AccountDataStore>,
     /// The message log, which stores offline and archived messages.
     pub log: Arc<dyn MessageLog>,
     /// The other nodes of the cluster; `None` on a single node.
-    pub nodes: Option<Arc<dyn Nodes>>,
+    pub nodes: Option<Arc<dyn ClusterNodes>>,
     /// Owns the tasks that wait for the store and for features.
     pub scope: TaskScope,
     /// The source of the current time.
     pub clock: Clock,
     /// The registry for the router's metrics.
-    pub registry: Registry,
+    pub registry: MetricRegistry,
 }
 
 /// The homes of all accounts of this node. Cheap to clone.
 #[derive(Clone)]
-pub struct Router {
-    pub(crate) shards: Arc<Shards>,
-    pub(crate) metrics: Metrics,
-    pub(crate) hosts: Hosts,
-    config: Settings<Config>,
-    store: Arc<dyn Store>,
+pub struct AccountRouter {
+    pub(crate) shards: Arc<ShardDirectory>,
+    pub(crate) metrics: RouterMetrics,
+    pub(crate) hosts: VirtualHosts,
+    config: ReloadableSettings<RouterConfig>,
+    store: Arc<dyn AccountDataStore>,
     clock: Clock,
 }
 
 /// The addresses of the shards, one for each worker thread. All senders share these addresses, because each clone of
 /// an actix address would raise the bound of its mailbox.
-pub(crate) struct Shards {
+pub(crate) struct ShardDirectory {
     addresses: OnceLock<Box<[Addr<HomeShard>]>>,
     /// Gauge of the actor messages that are queued in the shards' mailboxes.
     pub(crate) waiting: Gauge,
     /// The services of this node.
-    pub(crate) services: Services,
+    pub(crate) services: DomainServices,
     /// The other nodes of the cluster; `None` on a single node.
-    pub(crate) nodes: Option<Arc<dyn Nodes>>,
+    pub(crate) nodes: Option<Arc<dyn ClusterNodes>>,
     /// Routes stanzas for services to the node that owns their recipient; `None` on a single node.
     pub(crate) service_router: Option<Arc<ServiceRouter>>,
     /// Write-locked while saved sessions may still be restored.
     pub(crate) restoring: Arc<RwLock<()>>,
     /// Counts the registrations of sessions that moved to this node, until their homes on other nodes have them.
-    pub(crate) registering: InFlight,
+    pub(crate) registering: InFlightCounter,
     /// Restores the sessions that move to this node.
     pub(crate) local_sessions: OnceLock<Arc<dyn LocalSessions>>,
 }
 
-// === impl Router ===
+// === impl AccountRouter ===
 
-impl Router {
+impl AccountRouter {
     /// Starts a shard on each of the worker threads in `arbiters`.
-    pub fn start(parts: RouterDeps, arbiters: &[ArbiterHandle]) -> Self {
+    pub fn start(parts: AccountRouterDeps, arbiters: &[ArbiterHandle]) -> Self {
         Self::with_mailboxes(MAILBOX_CAPACITY, parts, arbiters)
     }
 
     /// Starts shards with mailboxes of this capacity.
     pub(crate) fn with_mailboxes(
         capacity: usize,
-        parts: RouterDeps,
+        parts: AccountRouterDeps,
         arbiters: &[ArbiterHandle],
     ) -> Self {
-        let metrics = Metrics::new(&parts.registry, &parts.hosts);
+        let metrics = RouterMetrics::new(&parts.registry, &parts.hosts);
         let service_router = service_router(&parts, &metrics);
-        let shards = Arc::new(Shards {
+        let shards = Arc::new(ShardDirectory {
             addresses: OnceLock::new(),
-            waiting: metrics.waiting.of(Mailbox::Shard).clone(),
+            waiting: metrics.waiting.of(MeasuredQueue::Shard).clone(),
             services: parts.services,
             nodes: parts.nodes.clone(),
             service_router,
             restoring: Arc::default(),
-            registering: InFlight::default(),
+            registering: InFlightCounter::default(),
             local_sessions: OnceLock::new(),
         });
-        let RouterDeps { hosts, clock, .. } = parts;
-        let config = Settings::new(parts.config);
+        let AccountRouterDeps { hosts, clock, .. } = parts;
+        let config = ReloadableSettings::new(parts.config);
         let rules = Arc::new(AccountEnv {
             config: config.clone(),
             hosts: hosts.clone(),
             features: parts.features,
             services: shards.services.clone(),
         });
-        let entities = Entities {
+        let entities = EntityStorage {
             store: parts.store,
             log: parts.log,
         };
         let address = |(index, arbiter): (usize, &ArbiterHandle)| {
             let parts = ShardDeps {
                 index,
-                rules: Arc::clone(&rules),
+                env: Arc::clone(&rules),
                 entities: entities.clone(),
                 shards: Arc::clone(&shards),
                 scope: parts.scope.clone(),
@@ -168,21 +170,26 @@ impl Router {
     }
 
     /// Applies new settings.
-    pub fn configure(&self, config: Config) {
+    pub fn configure(&self, config: RouterConfig) {
         self.config.set(config);
     }
 
     /// Connects the router to this node's sessions, so that sessions can move here from other nodes.
-    pub fn admit(&self, local_sessions: Arc<dyn LocalSessions>) {
+    pub fn set_local_sessions(&self, local_sessions: Arc<dyn LocalSessions>) {
         if self.shards.local_sessions.set(local_sessions).is_err() {
             tracing::error!("internal error: the router was connected to the local sessions twice");
         }
     }
 
     /// Asks every session to close.
-    pub async fn close_all(&self, reason: Close) {
+    pub async fn close_all(&self, reason: SessionCloseReason) {
         let shards = self.shards.all();
-        join_all(shards.iter().map(|shard| shard.send(CloseAll(reason)))).await;
+        join_all(
+            shards
+                .iter()
+                .map(|shard| shard.send(CloseAllSessions(reason))),
+        )
+        .await;
     }
 
     /// Closes the sessions of an account and reloads its data, for a removal or password change. Returns after a
@@ -190,7 +197,10 @@ impl Router {
     pub async fn close_account(&self, account: &BareJid) {
         let home = self.shards.index_of(account.as_jid());
         self.shards
-            .tell(home, CloseAccount(account.clone(), Close::NotAuthorized))
+            .send_to_shard(
+                home,
+                CloseAccount(account.clone(), SessionCloseReason::NotAuthorized),
+            )
             .await;
         let removal = RemovalNotifier {
             shards: Arc::clone(&self.shards),
@@ -199,7 +209,7 @@ impl Router {
             clock: self.clock.clone(),
             metrics: self.metrics.clone(),
         };
-        removal.tell_all(account).await;
+        removal.reload_and_notify(account).await;
     }
 
     /// How many sessions are bound.
@@ -212,7 +222,7 @@ impl Router {
     /// Whether a home is about to move to another node, or stanzas are queued for one.
     pub async fn waits_for_nodes(&self) -> bool {
         let shards = self.shards.all();
-        let waits = join_all(shards.iter().map(|shard| shard.send(WaitsForNodes))).await;
+        let waits = join_all(shards.iter().map(|shard| shard.send(CheckPendingPeerWork))).await;
         let services = self.shards.service_router.as_ref();
         waits.into_iter().any(|waits| waits.unwrap_or(false))
             || services.is_some_and(|it| it.is_moving())
@@ -225,7 +235,7 @@ impl Router {
     }
 
     /// Puts an actor message into the mailbox of the shard of `account`. Returns the message if the mailbox is full.
-    fn offer<M>(&self, account: &Jid, message: M) -> Result<(), M>
+    fn try_send<M>(&self, account: &Jid, message: M) -> Result<(), M>
     where
         M: Message + Send + 'static,
         M::Result: Send,
@@ -238,24 +248,27 @@ impl Router {
         self.shards.waiting.add(1);
         shard.try_send(message).map_err(|error| {
             self.shards.waiting.add(-1);
-            self.metrics.rejected.of(Queue::Shard).increment();
+            self.metrics.rejected.of(FullQueueLabel::Shard).increment();
             error.into_inner()
         })
     }
 }
 
-fn service_router(parts: &RouterDeps, metrics: &Metrics) -> Option<Arc<ServiceRouter>> {
+fn service_router(
+    parts: &AccountRouterDeps,
+    metrics: &RouterMetrics,
+) -> Option<Arc<ServiceRouter>> {
     Some(ServiceRouter::new(rookery_homes::ServiceRouterDeps {
         services: parts.services.clone(),
         nodes: parts.nodes.clone()?,
         scope: parts.scope.clone(),
         clock: parts.clock.clone(),
-        held: metrics.waiting.of(Mailbox::Service).clone(),
-        rejected: metrics.rejected.of(Queue::Service).clone(),
+        held: metrics.waiting.of(MeasuredQueue::Service).clone(),
+        rejected: metrics.rejected.of(FullQueueLabel::Service).clone(),
     }))
 }
 
-impl Homes for Router {
+impl AccountHomes for AccountRouter {
     fn has_rooms(&self, domain: &str) -> bool {
         self.shards.services.has_rooms(domain)
     }
@@ -273,7 +286,7 @@ impl Homes for Router {
                 .ok_or_else(unavailable)?;
             let (answer, answered) = oneshot::channel();
             shards
-                .send(shard, Bind { request, answer })
+                .send(shard, BindSession { request, answer })
                 .await
                 .map_err(|_| unavailable())?;
             answered.await.map_err(|_| unavailable())?
@@ -284,85 +297,89 @@ impl Homes for Router {
     fn unbind(
         &self,
         session: &SessionKey,
-        undelivered: Vec<Delivery>,
-    ) -> Result<(), Overloaded<Vec<Delivery>>> {
-        let message = Unbind {
+        undelivered: Vec<SessionDelivery>,
+    ) -> Result<(), HomeOverloaded<Vec<SessionDelivery>>> {
+        let message = UnbindSession {
             session: session.clone(),
             undelivered,
         };
-        self.offer(&session.jid, message)
-            .map_err(|message| Overloaded(message.undelivered))
+        self.try_send(&session.jid, message)
+            .map_err(|message| HomeOverloaded(message.undelivered))
     }
 
     fn submit(
         &self,
         session: &SessionKey,
         batch: Vec<Stanza>,
-        permit: Permit,
-    ) -> Result<(), Overloaded<Vec<Stanza>>> {
-        let message = Submit {
+        permit: CreditPermit,
+    ) -> Result<(), HomeOverloaded<Vec<Stanza>>> {
+        let message = SubmitStanzas {
             session: session.clone(),
             batch,
             permit,
         };
-        self.offer(&session.jid, message)
-            .map_err(|message| Overloaded(message.batch))
+        self.try_send(&session.jid, message)
+            .map_err(|message| HomeOverloaded(message.batch))
     }
 
     fn confirmed(
         &self,
         session: &SessionKey,
         rows: Vec<RowId>,
-    ) -> Result<(), Overloaded<Vec<RowId>>> {
-        let message = Confirmed {
+    ) -> Result<(), HomeOverloaded<Vec<RowId>>> {
+        let message = MessagesConfirmed {
             session: session.clone(),
             rows,
         };
-        self.offer(&session.jid, message)
-            .map_err(|message| Overloaded(message.rows))
+        self.try_send(&session.jid, message)
+            .map_err(|message| HomeOverloaded(message.rows))
     }
 
     fn detached(
         &self,
         session: &SessionKey,
-        waiting: Vec<Delivery>,
-    ) -> Result<(), Overloaded<Vec<Delivery>>> {
-        let message = Detached {
+        waiting: Vec<SessionDelivery>,
+    ) -> Result<(), HomeOverloaded<Vec<SessionDelivery>>> {
+        let message = SessionDetached {
             session: session.clone(),
             waiting,
         };
-        self.offer(&session.jid, message)
-            .map_err(|message| Overloaded(message.waiting))
+        self.try_send(&session.jid, message)
+            .map_err(|message| HomeOverloaded(message.waiting))
     }
 
-    fn suspend(&self, session: &SessionKey) -> Result<(), Overloaded<()>> {
-        self.offer(&session.jid, Suspend(session.clone()))
-            .map_err(|_| Overloaded(()))
+    fn suspend(&self, session: &SessionKey) -> Result<(), HomeOverloaded<()>> {
+        self.try_send(&session.jid, SuspendSession(session.clone()))
+            .map_err(|_| HomeOverloaded(()))
     }
 
-    fn connected(&self, session: &SessionKey, state: ClientState) -> Result<(), Overloaded<()>> {
-        self.offer(&session.jid, Connected(session.clone(), state))
-            .map_err(|_| Overloaded(()))
+    fn connected(
+        &self,
+        session: &SessionKey,
+        state: ClientState,
+    ) -> Result<(), HomeOverloaded<()>> {
+        self.try_send(&session.jid, SessionConnected(session.clone(), state))
+            .map_err(|_| HomeOverloaded(()))
     }
 }
 
-impl fmt::Debug for Router {
+impl fmt::Debug for AccountRouter {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Router")
+        f.debug_struct("AccountRouter")
             .field("shards", &self.shards.all().len())
             .finish_non_exhaustive()
     }
 }
 
-// === impl Shards ===
+// === impl ShardDirectory ===
 
-impl Shards {
+impl ShardDirectory {
     pub(crate) fn all(&self) -> &[Addr<HomeShard>] {
         self.addresses.get().map(AsRef::as_ref).unwrap_or_default()
     }
 
     /// Sends an actor message to a shard, waiting for room in its mailbox, and then waits until it is handled.
-    pub(crate) async fn tell<M>(&self, shard: usize, message: M)
+    pub(crate) async fn send_to_shard<M>(&self, shard: usize, message: M)
     where
         M: Message<Result = ()> + Send + 'static,
         HomeShard: Handler<M>,
@@ -406,9 +423,9 @@ impl Shards {
     }
 }
 
-impl fmt::Debug for Shards {
+impl fmt::Debug for ShardDirectory {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Shards")
+        f.debug_struct("ShardDirectory")
             .field("count", &self.all().len())
             .finish()
     }

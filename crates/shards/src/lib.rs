@@ -8,7 +8,7 @@
 //! * `saving`, `saved`: saves sessions across a restart of the node;
 //! * `removal`: notifies the contacts of a removed account;
 //! * `service_inlet`: the entry point for stanzas from services; `peers`: for messages from other nodes;
-//! * [`Router`]: the entry point for sessions ([`Homes`](rookery_delivery::Homes)) and administration.
+//! * [`AccountRouter`]: the entry point for sessions ([`Homes`](rookery_delivery::Homes)) and administration.
 //!
 //! This crate knows neither connections nor sessions, only their ports.
 
@@ -21,6 +21,6 @@ mod saving;
 mod service_inlet;
 mod shard;
 
-pub use homes::{Router, RouterDeps};
+pub use homes::{AccountRouter, AccountRouterDeps};
 pub use saved::SavedAccount;
 pub use saving::{SavedSessions, SessionsToSave};

@@ -1,18 +1,18 @@
 //! The router's metrics and their labels.
 
-pub(crate) use rookery_accounts::{Outcome, SessionState};
-pub(crate) use rookery_delivery::Lost;
+pub(crate) use rookery_accounts::{RoutingOutcome, SessionStateLabel};
+pub(crate) use rookery_delivery::MessageLossReason;
 use rookery_delivery::StanzaKind;
-use rookery_extension::Hosts;
-use rookery_stanza::Kind;
+use rookery_extension::VirtualHosts;
+use rookery_stanza::StanzaType;
 use rookery_telemetry::{
-    ByName, Counter, CounterFamily, CounterFamily2, Gauge, GaugeFamily, Histogram, MaxGauge,
-    Registry, label,
+    Counter, CounterFamily, CounterFamily2, Gauge, GaugeFamily, Histogram, MaxGauge,
+    MetricRegistry, MetricsByName, label,
 };
 
 label! {
     /// What finally happened to an accepted message.
-    pub(crate) enum SettleOutcome("outcome") {
+    pub(crate) enum MessageOutcomeLabel("outcome") {
         /// Delivered to a session, or written to a component.
         Delivered = "delivered",
         /// Stored for an offline account.
@@ -28,7 +28,7 @@ label! {
 
 label! {
     /// The kind of state machine that is counted.
-    pub(crate) enum Actor("actor") {
+    pub(crate) enum StateMachineLabel("actor") {
         /// The state machine of an account.
         Account = "account",
     }
@@ -36,7 +36,7 @@ label! {
 
 label! {
     /// Why an account's state machine was restarted.
-    pub(crate) enum Fault("cause") {
+    pub(crate) enum RestartCause("cause") {
         /// The state machine panicked.
         Panic = "panic",
     }
@@ -44,7 +44,7 @@ label! {
 
 label! {
     /// The queue whose length is measured.
-    pub(crate) enum Mailbox("actor") {
+    pub(crate) enum MeasuredQueue("actor") {
         /// Batches in the mailboxes of account shards.
         Shard = "account_shard",
         /// Inputs of accounts that wait for the store; counted once a second.
@@ -56,7 +56,7 @@ label! {
 
 label! {
     /// The actor whose handling time is measured.
-    pub(crate) enum HandlingActor("actor") {
+    pub(crate) enum TimedActorLabel("actor") {
         /// The actor that runs the accounts of one worker thread.
         Shard = "account_shard",
     }
@@ -64,7 +64,7 @@ label! {
 
 label! {
     /// The queue that rejected an item because it was full.
-    pub(crate) enum Queue("actor") {
+    pub(crate) enum FullQueueLabel("actor") {
         /// The mailbox of an account shard.
         Shard = "account_shard",
         /// The input queue of one account.
@@ -80,23 +80,23 @@ label! {
 
 label! {
     /// The outcome of moving an account's home between nodes.
-    pub(crate) enum HomeMove("outcome") {
+    pub(crate) enum HomeMoveOutcome("outcome") {
         /// A home left this node.
         Left = "left",
         /// A home arrived with the complete state of its predecessor.
         Arrived = "arrived",
         /// A home started without its predecessor's state, which did not arrive in time.
-        GivenUp = "given_up",
+        TimedOut = "given_up",
     }
 }
 
 label! {
     /// The action taken for a stanza that was sent to a node which does not have its recipient.
-    pub(crate) enum StaleAction("action") {
+    pub(crate) enum StaleRouteAction("action") {
         /// The account's home had moved, so the stanza was forwarded to the home's new node.
-        PassedOn = "passed_on",
+        Forwarded = "passed_on",
         /// The session had ended, so the stanza was returned to the home of its account.
-        GivenBack = "given_back",
+        Returned = "given_back",
         /// The node went down, so the stanza was resent to the recipient's new node.
         Rerouted = "rerouted",
         /// The node went down and may have executed the request, so the request was bounced.
@@ -114,32 +114,32 @@ label! {
 /// messages returned by ended sessions. Messages in flight are counted on entering and leaving a mailbox, and once a
 /// second inside a shard.
 #[derive(Clone, Debug)]
-pub(crate) struct Metrics {
-    pub(crate) sessions: ByName<Gauge, (SessionState,)>,
-    pub(crate) users_online: ByName<Gauge, ()>,
-    pub(crate) actors: GaugeFamily<Actor>,
-    pub(crate) waiting: GaugeFamily<Mailbox>,
+pub(crate) struct RouterMetrics {
+    pub(crate) sessions: MetricsByName<Gauge, (SessionStateLabel,)>,
+    pub(crate) users_online: MetricsByName<Gauge, ()>,
+    pub(crate) actors: GaugeFamily<StateMachineLabel>,
+    pub(crate) waiting: GaugeFamily<MeasuredQueue>,
     /// The longest input queue of any account; sampled once a second.
-    pub(crate) most_waiting: MaxGauge,
+    pub(crate) longest_queue: MaxGauge,
     /// The time to handle one actor message, including its follow-up work.
     pub(crate) handling: Histogram,
-    pub(crate) routed: CounterFamily2<StanzaKind, Outcome>,
-    pub(crate) shared: rookery_delivery::Metrics,
-    pub(crate) rejected: CounterFamily<Queue>,
-    pub(crate) moves: CounterFamily<HomeMove>,
-    pub(crate) stale: CounterFamily<StaleAction>,
-    pub(crate) restarts: CounterFamily2<Actor, Fault>,
+    pub(crate) routed: CounterFamily2<StanzaKind, RoutingOutcome>,
+    pub(crate) shared: rookery_delivery::DeliveryMetrics,
+    pub(crate) rejected: CounterFamily<FullQueueLabel>,
+    pub(crate) moves: CounterFamily<HomeMoveOutcome>,
+    pub(crate) stale: CounterFamily<StaleRouteAction>,
+    pub(crate) restarts: CounterFamily2<StateMachineLabel, RestartCause>,
     /// Messages that were forwarded without a copy in their sender's archive.
-    pub(crate) uncopied: Counter,
-    settled: CounterFamily<SettleOutcome>,
+    pub(crate) archive_copies_lost: Counter,
+    settled: CounterFamily<MessageOutcomeLabel>,
     /// Messages in transit between shards or to components, plus those in shards at the last sample.
     pub(crate) in_flight: Gauge,
 }
 
-// === impl Metrics ===
+// === impl RouterMetrics ===
 
-impl Metrics {
-    pub(crate) fn new(registry: &Registry, hosts: &Hosts) -> Self {
+impl RouterMetrics {
+    pub(crate) fn new(registry: &MetricRegistry, hosts: &VirtualHosts) -> Self {
         let hosts: Vec<&str> = hosts.iter().map(|host| host.name()).collect();
         Self {
             sessions: registry.by_name("sessions", "Bound sessions.", "host", &hosts),
@@ -151,22 +151,22 @@ impl Metrics {
             ),
             actors: registry.gauges("actors", "Accounts loaded in memory."),
             waiting: registry.gauges("mailbox_messages", "Items in the server's internal queues."),
-            most_waiting: registry
-                .family::<MaxGauge, (Actor,)>(
+            longest_queue: registry
+                .family::<MaxGauge, (StateMachineLabel,)>(
                     "mailbox_messages_max",
                     "Length of the longest account queue, rounded up to a power of two.",
                 )
-                .of(Actor::Account)
+                .of(StateMachineLabel::Account)
                 .clone(),
             handling: registry
                 .histograms(
                     "actor_handle_duration_seconds",
                     "Time that an actor spends on one actor message.",
                 )
-                .of(HandlingActor::Shard)
+                .of(TimedActorLabel::Shard)
                 .clone(),
             routed: registry.counters2("route_total", "Routed stanzas, by kind and outcome."),
-            shared: rookery_delivery::Metrics::of(registry),
+            shared: rookery_delivery::DeliveryMetrics::of(registry),
             rejected: registry.counters(
                 "mailbox_rejected_total",
                 "Rejections because an internal queue was full, by queue.",
@@ -183,7 +183,7 @@ impl Metrics {
                 "actor_restarts_total",
                 "Account state machines restarted after a panic.",
             ),
-            uncopied: registry.counter(
+            archive_copies_lost: registry.counter(
                 "archive_copies_lost_total",
                 "Messages missing from their sender's archive because the store failed.",
             ),
@@ -199,7 +199,7 @@ impl Metrics {
     }
 
     /// Adjusts the number of a host's sessions in this state.
-    pub(crate) fn session(&self, host: &str, state: SessionState, change: i64) {
+    pub(crate) fn session(&self, host: &str, state: SessionStateLabel, change: i64) {
         self.sessions.of(host).of(state).add(change);
     }
 
@@ -209,35 +209,35 @@ impl Metrics {
     }
 
     /// Counts an accepted message.
-    pub(crate) fn accept(&self) {
-        self.shared.accept(1);
+    pub(crate) fn count_accepted(&self) {
+        self.shared.count_accepted(1);
     }
 
     /// Counts a lost message.
-    pub(crate) fn lose(&self, reason: Lost) {
-        self.shared.lose(reason, 1);
+    pub(crate) fn count_lost(&self, reason: MessageLossReason) {
+        self.shared.count_lost(reason, 1);
     }
 
     /// Counts the routing outcome of a stanza, such as delivered, stored or bounced.
-    pub(crate) fn settle(&self, kind: Kind, outcome: Outcome) {
+    pub(crate) fn settle(&self, kind: StanzaType, outcome: RoutingOutcome) {
         self.routed.of(kind.into(), outcome).increment();
-        if let Kind::Message(_) = kind {
+        if let StanzaType::Message(_) = kind {
             self.settled.of(outcome.into()).increment();
         }
     }
 
     /// Counts stanzas that were forwarded to another node.
-    pub(crate) fn passed_on(&self, stanzas: Option<(Kind, i64)>) {
+    pub(crate) fn count_forwarded(&self, stanzas: Option<(StanzaType, i64)>) {
         if let Some((kind, count)) = stanzas {
-            (0..count).for_each(|_| self.settle(kind, Outcome::Node));
+            (0..count).for_each(|_| self.settle(kind, RoutingOutcome::Node));
         }
     }
 
     /// The numbers of messages that were accepted, fully processed, are in flight, and were lost.
     #[cfg(test)]
     pub(crate) fn ledger(&self) -> (u64, u64, i64, u64) {
-        use rookery_telemetry::Label;
-        let settled = SettleOutcome::VALUES
+        use rookery_telemetry::MetricLabel;
+        let settled = MessageOutcomeLabel::VALUES
             .iter()
             .map(|&outcome| self.settled.of(outcome).get())
             .sum();
@@ -246,14 +246,14 @@ impl Metrics {
     }
 }
 
-impl From<Outcome> for SettleOutcome {
-    fn from(outcome: Outcome) -> Self {
+impl From<RoutingOutcome> for MessageOutcomeLabel {
+    fn from(outcome: RoutingOutcome) -> Self {
         match outcome {
-            Outcome::Local | Outcome::Component => Self::Delivered,
-            Outcome::Offline => Self::Stored,
-            Outcome::Node => Self::Node,
-            Outcome::Bounced => Self::Bounced,
-            Outcome::Dropped => Self::Dropped,
+            RoutingOutcome::Local | RoutingOutcome::Component => Self::Delivered,
+            RoutingOutcome::Offline => Self::Stored,
+            RoutingOutcome::Node => Self::Node,
+            RoutingOutcome::Bounced => Self::Bounced,
+            RoutingOutcome::Dropped => Self::Dropped,
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Notifies the contacts of a removed account, on whichever node their homes are.
 //!
-//! Removing an account stores a record for each of its contacts ([`removal::REMOVED`]). A home reads these records
+//! Removing an account stores a record for each of its contacts ([`removal::REMOVED_CONTACT_KIND`]). A home reads these records
 //! when it loads its account. This module notifies the homes that are loaded already.
 
 use std::collections::BTreeMap;
@@ -9,17 +9,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use rookery_accounts::notice;
-use rookery_delivery::{Credit, Load, Permit, Routed, ServiceStanza, Settlements, Stanzas};
-use rookery_extension::Hosts;
+use rookery_accounts::removal_notice;
+use rookery_delivery::{
+    CreditPermit, RoutedPayload, RoutedStanzas, SenderCredit, ServiceStanza, SettledStanzaNumbers,
+    TrafficLoad,
+};
+use rookery_extension::VirtualHosts;
 use rookery_lifecycle::Clock;
 use rookery_stanza::{BareJid, Stanza};
-use rookery_storage::{Store, StoreError, removal};
+use rookery_storage::{AccountDataStore, StoreError, removal};
 use tokio::time::timeout;
 
-use crate::homes::Shards;
-use crate::metrics::Metrics;
-use crate::shard::Hop;
+use crate::homes::ShardDirectory;
+use crate::metrics::RouterMetrics;
+use crate::shard::ShardBatch;
 
 /// How many contacts are notified at once.
 const CONTACT_BATCH_SIZE: usize = 256;
@@ -32,11 +35,11 @@ const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Sends removal notices to the contacts of an account.
 pub(crate) struct RemovalNotifier {
-    pub(crate) shards: Arc<Shards>,
-    pub(crate) store: Arc<dyn Store>,
-    pub(crate) hosts: Hosts,
+    pub(crate) shards: Arc<ShardDirectory>,
+    pub(crate) store: Arc<dyn AccountDataStore>,
+    pub(crate) hosts: VirtualHosts,
     pub(crate) clock: Clock,
-    pub(crate) metrics: Metrics,
+    pub(crate) metrics: RouterMetrics,
 }
 
 // === impl RemovalNotifier ===
@@ -44,11 +47,11 @@ pub(crate) struct RemovalNotifier {
 impl RemovalNotifier {
     /// Makes the account's home reload the account. If the account was removed, also notifies its contacts and waits
     /// until the local ones have ended their subscriptions.
-    pub(crate) async fn tell_all(&self, account: &BareJid) {
-        let own = notice(account, account);
+    pub(crate) async fn reload_and_notify(&self, account: &BareJid) {
+        let own = removal_notice(account, account);
         if self.is_removed(account).await {
             self.send(own, None).await;
-            self.tell_contacts(account).await;
+            self.notify_contacts(account).await;
         } else {
             self.send_and_wait(own).await;
         }
@@ -60,13 +63,15 @@ impl RemovalNotifier {
     }
 
     /// Notifies the contacts of a removed account, and waits until they have ended their subscriptions.
-    pub(crate) async fn tell_contacts(&self, account: &BareJid) {
+    pub(crate) async fn notify_contacts(&self, account: &BareJid) {
         for _ in 0..MAX_ATTEMPTS {
             match self.contacts(account).await {
                 Ok(contacts) if contacts.is_empty() => return,
                 Ok(contacts) => {
                     for some in contacts.chunks(CONTACT_BATCH_SIZE) {
-                        let notices = some.iter().filter_map(|contact| notice(account, contact));
+                        let notices = some
+                            .iter()
+                            .filter_map(|contact| removal_notice(account, contact));
                         self.send_and_wait(notices).await;
                     }
                 }
@@ -84,10 +89,10 @@ impl RemovalNotifier {
         let mut contacts = Vec::new();
         let hosts = self.hosts.iter().map(|host| host.name());
         for domain in hosts.chain(self.shards.services.domains()) {
-            let terms = vec![removal::about(account)];
-            let found = self
-                .store
-                .find_data(domain, removal::REMOVED, terms, usize::MAX);
+            let terms = vec![removal::account_search_term(account)];
+            let found =
+                self.store
+                    .find_data(domain, removal::REMOVED_CONTACT_KIND, terms, usize::MAX);
             let found = found.await?;
             // The search matches terms by prefix.
             let noted = found
@@ -100,13 +105,13 @@ impl RemovalNotifier {
 
     /// Sends stanzas to the homes of their recipients, and waits until the homes have processed them.
     async fn send_and_wait(&self, stanzas: impl IntoIterator<Item = Stanza>) {
-        let settlements = Settlements::new();
-        let load = Load {
+        let settlements = SettledStanzaNumbers::new();
+        let load = TrafficLoad {
             stanzas: 1,
             bytes: 0,
         };
-        let permit = Credit::new(load).take(load, self.clock.now().into_std());
-        let permit = permit.settling(&settlements, 0..1);
+        let permit = SenderCredit::new(load).take(load, self.clock.now().into_std());
+        let permit = permit.report_when_settled(&settlements, 0..1);
         self.send(stanzas, Some(permit)).await;
         if timeout(SETTLE_TIMEOUT, settlements.next()).await.is_err() {
             tracing::debug!("timed out waiting for homes to process an account removal");
@@ -114,7 +119,7 @@ impl RemovalNotifier {
     }
 
     /// Sends a removal notice to a room. A room that misses the notice finds the removal record when it loads.
-    fn send_to_service(&self, stanza: Stanza, permit: Option<Permit>) {
+    fn send_to_service(&self, stanza: Stanza, permit: Option<CreditPermit>) {
         let outward = ServiceStanza::new(stanza, None, permit);
         let handed = self.shards.send_to_service(outward, &self.metrics);
         if let Err(untaken) = handed {
@@ -123,8 +128,8 @@ impl RemovalNotifier {
     }
 
     /// Sends stanzas to the homes of their recipients.
-    async fn send(&self, stanzas: impl IntoIterator<Item = Stanza>, permit: Option<Permit>) {
-        let mut hops: BTreeMap<usize, Vec<Routed>> = BTreeMap::new();
+    async fn send(&self, stanzas: impl IntoIterator<Item = Stanza>, permit: Option<CreditPermit>) {
+        let mut hops: BTreeMap<usize, Vec<RoutedStanzas>> = BTreeMap::new();
         for stanza in stanzas {
             if let Some(to) = &stanza.to
                 && self.shards.services.serves(to.domain())
@@ -134,14 +139,14 @@ impl RemovalNotifier {
             }
             let home = stanza.to.as_ref().map(|to| self.shards.index_of(to));
             let hop = hops.entry(home.unwrap_or_default()).or_default();
-            hop.push(Routed {
-                content: Stanzas::One(stanza, None),
+            hop.push(RoutedStanzas {
+                content: RoutedPayload::One(stanza, None),
                 permit: permit.clone(),
             });
         }
         drop(permit);
         let hops = hops.into_iter();
-        join_all(hops.map(|(home, hop)| self.shards.tell(home, Hop(hop)))).await;
+        join_all(hops.map(|(home, hop)| self.shards.send_to_shard(home, ShardBatch(hop)))).await;
     }
 }
 

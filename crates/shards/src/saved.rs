@@ -5,12 +5,12 @@
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use rookery_accounts::written_by_earlier_versions;
+use rookery_accounts::decode_legacy_sessions;
 use rookery_delivery::{SessionId, SessionKey};
 use rookery_stanza::{BareJid, Jid};
-use rookery_storage::record::{Record, RecordError};
+use rookery_storage::record::{RecordError, VersionedRecord};
 
-use crate::homes::Router;
+use crate::homes::AccountRouter;
 use crate::shard::RestoreSession;
 
 /// The serialised sessions of one account.
@@ -19,25 +19,25 @@ pub struct SavedAccount {
     /// The account that the sessions belong to.
     pub account: BareJid,
     /// The state of all the account's sessions, in the legacy format of earlier versions.
-    pub known: Bytes,
-    /// The serialised sessions, as [`LocalSessions::take`](rookery_delivery::LocalSessions::take) reads them. A
+    pub legacy_state: Bytes,
+    /// The serialised sessions, as [`LocalSessions::handle_dequeued`](rookery_delivery::LocalSessions::take) reads them. A
     /// session that is not listed has ended.
     pub sessions: Vec<(SessionKey, Bytes)>,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
-struct SavedAccountMessage {
+struct SavedAccountRecord {
     #[prost(string, tag = "1")]
     account: String,
     /// The sessions' state in the legacy format: a nested record with its own version.
     #[prost(bytes = "bytes", tag = "2")]
     known: Bytes,
     #[prost(message, repeated, tag = "3")]
-    sessions: Vec<SessionMessage>,
+    sessions: Vec<SavedSessionRecord>,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
-struct SessionMessage {
+struct SavedSessionRecord {
     #[prost(string, tag = "1")]
     jid: String,
     #[prost(fixed64, tag = "2")]
@@ -47,21 +47,21 @@ struct SessionMessage {
     written: Bytes,
 }
 
-// === impl Router ===
+// === impl AccountRouter ===
 
-impl Router {
+impl AccountRouter {
     /// Restores an account's sessions. Must be called before any client can bind a resource.
-    pub async fn wake(&self, saved_account: SavedAccount) {
+    pub async fn restore_account(&self, saved_account: SavedAccount) {
         let SavedAccount {
             account,
-            known,
+            legacy_state: known,
             sessions,
         } = saved_account;
         let home = self.shards.index_of(account.as_jid());
         let mut known = if known.is_empty() {
             Vec::new()
         } else {
-            written_by_earlier_versions(&known).unwrap_or_else(|error| {
+            decode_legacy_sessions(&known).unwrap_or_else(|error| {
                 tracing::error!(%account, %error, "cannot decode the session state that an earlier version saved");
                 Vec::new()
             })
@@ -71,36 +71,39 @@ impl Router {
             let known = at.map(|at| known.swap_remove(at));
             let wake = RestoreSession {
                 session,
-                written,
-                known,
+                serialized: written,
+                legacy_state: known,
             };
-            self.shards.tell(home, wake)
+            self.shards.send_to_shard(home, wake)
         });
         join_all(wake).await;
     }
 }
 
-impl Record for SavedAccount {
+impl VersionedRecord for SavedAccount {
     const NAME: &'static str = "hibernating account";
     /// Version 1 kept the home's state for all sessions in the legacy field, and not with each session.
     const VERSION: u32 = 2;
 
     fn encode_body(&self) -> Vec<u8> {
-        let sessions = self.sessions.iter().map(|(key, written)| SessionMessage {
-            jid: key.jid.as_str().to_owned(),
-            id: key.id.0,
-            written: written.clone(),
-        });
-        let message = SavedAccountMessage {
+        let sessions = self
+            .sessions
+            .iter()
+            .map(|(key, written)| SavedSessionRecord {
+                jid: key.jid.as_str().to_owned(),
+                id: key.id.0,
+                written: written.clone(),
+            });
+        let message = SavedAccountRecord {
             account: self.account.to_string(),
-            known: self.known.clone(),
+            known: self.legacy_state.clone(),
             sessions: sessions.collect(),
         };
         prost::Message::encode_to_vec(&message)
     }
 
     fn decode_body(body: &[u8]) -> Result<Self, RecordError> {
-        let message: SavedAccountMessage = prost::Message::decode(body)?;
+        let message: SavedAccountRecord = prost::Message::decode(body)?;
         let account = BareJid::parse(&message.account);
         let account = account.map_err(|_| RecordError::Field("invalid account JID"))?;
         let sessions = message.sessions.into_iter().map(|session| {
@@ -117,7 +120,7 @@ impl Record for SavedAccount {
         Ok(Self {
             sessions: sessions.collect::<Result<_, RecordError>>()?,
             account,
-            known: message.known,
+            legacy_state: message.known,
         })
     }
 }
@@ -140,7 +143,7 @@ mod tests {
         };
         SavedAccount {
             account,
-            known: Bytes::from_static(b"known"),
+            legacy_state: Bytes::from_static(b"known"),
             sessions: vec![(key, Bytes::from_static(b"session"))],
         }
     }

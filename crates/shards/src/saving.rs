@@ -16,15 +16,16 @@ use futures_util::future::{BoxFuture, join_all, ready};
 use futures_util::{FutureExt, StreamExt, stream};
 use parking_lot::Mutex;
 use rookery_delivery::{
-    Close, LocalSessions, MoveError, MoveReason, NodeId, Peers, SessionKey, SessionTransfer,
+    LocalSessions, NodeId, SessionCloseReason, SessionKey, SessionMoveError, SessionMoveReason,
+    SessionRestorePeers, SessionTransfer,
 };
-use rookery_lifecycle::{ScopeClosed, TaskScope};
+use rookery_lifecycle::{TaskScope, TaskSpawnError};
 use rookery_stanza::BareJid;
-use rookery_storage::record::Record;
+use rookery_storage::record::VersionedRecord;
 use tokio::sync::SetOnce;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::{Router, SavedAccount};
+use crate::{AccountRouter, SavedAccount};
 
 /// The destination that means "save to disk". No node has this id.
 const SAVE_TO_DISK: NodeId = NodeId(0);
@@ -54,13 +55,13 @@ const RESTORE_POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Transfers departing sessions to other nodes, or saves them if none is serving. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct SavedSessions {
-    state: Arc<State>,
-    others: Option<Arc<dyn Peers>>,
+    state: Arc<SessionSavingState>,
+    peers: Option<Arc<dyn SessionRestorePeers>>,
     started: Instant,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct SessionSavingState {
     /// Set when this node is stopping and no other node is serving, so that sessions must be saved.
     has_begun: AtomicBool,
     /// Counts the sessions that are ready to be saved: each holds a clone once it has dropped its connection and has
@@ -70,7 +71,7 @@ struct State {
     are_homes_final: SetOnce<()>,
     /// Set when no stanza is in flight any more, so that the sessions can be serialised.
     is_quiet: SetOnce<()>,
-    written: Mutex<Vec<(SessionKey, Bytes)>>,
+    serialized: Mutex<Vec<(SessionKey, Bytes)>>,
 }
 
 /// Sessions that are about to be saved.
@@ -78,21 +79,21 @@ pub struct SessionsToSave {
     saved: SavedSessions,
     local_sessions: Arc<dyn LocalSessions>,
     /// The pending save requests, by stream id.
-    asked: BTreeMap<Box<str>, BoxFuture<'static, Result<(), MoveError>>>,
+    save_requests: BTreeMap<Box<str>, BoxFuture<'static, Result<(), SessionMoveError>>>,
 }
 
 /// Iterates over the length-prefixed account records in the saved data.
-struct Records(Bytes);
+struct SavedAccountReader(Bytes);
 
 // === impl SavedSessions ===
 
 impl SavedSessions {
     /// Creates the session saver. `others` is the rest of the cluster, or `None` on a single node.
-    pub fn new(others: Option<Arc<dyn Peers>>) -> Self {
+    pub fn new(others: Option<Arc<dyn SessionRestorePeers>>) -> Self {
         let state = Arc::default();
         Self {
             state,
-            others,
+            peers: others,
             started: Instant::now(),
         }
     }
@@ -103,16 +104,16 @@ impl SavedSessions {
         let mut to_save = SessionsToSave {
             saved: self.clone(),
             local_sessions,
-            asked: BTreeMap::new(),
+            save_requests: BTreeMap::new(),
         };
-        to_save.ask();
+        to_save.request_saves();
         to_save
     }
 
     /// Restores the sessions that [`SessionsToSave::finish`] has saved. Must finish before any client is accepted.
-    pub async fn restore(&self, contents: Bytes, router: &Router) {
-        let accounts = stream::iter(Records(contents));
-        let woken = accounts.map(|account| self.bring_back(account, router));
+    pub async fn restore(&self, contents: Bytes, router: &AccountRouter) {
+        let accounts = stream::iter(SavedAccountReader(contents));
+        let woken = accounts.map(|account| self.restore_account(account, router));
         let count: usize = woken
             .buffer_unordered(RESTORE_CONCURRENCY)
             .fold(0, async |sum, count| sum + count)
@@ -123,7 +124,7 @@ impl SavedSessions {
         // Rooms resume sending when this node starts to serve. Wait for the registrations first, because a remote home
         // that does not know a session would bounce its room messages.
         let registered = async {
-            while !router.shards.registering.is_over() {
+            while !router.shards.registering.is_drained() {
                 sleep(POLL_INTERVAL).await;
             }
         };
@@ -141,8 +142,8 @@ impl SavedSessions {
         &self,
         expected: impl Send + 'static,
         scope: &TaskScope,
-    ) -> Result<(), ScopeClosed> {
-        let Some(others) = self.others.clone() else {
+    ) -> Result<(), TaskSpawnError> {
+        let Some(others) = self.peers.clone() else {
             return Ok(());
         };
         scope.spawn("saved sessions of other nodes", async move {
@@ -152,27 +153,31 @@ impl SavedSessions {
     }
 
     /// Restores the sessions of an account whose resources are still free, and returns their number.
-    async fn bring_back(&self, mut account: SavedAccount, router: &Router) -> usize {
-        if let Some(others) = &self.others {
+    async fn restore_account(&self, mut account: SavedAccount, router: &AccountRouter) -> usize {
+        if let Some(others) = &self.peers {
             let asked = account
                 .sessions
                 .iter()
-                .map(|(key, _)| others.bring_back(key));
+                .map(|(key, _)| others.claim_restored(key));
             let mut here = join_all(asked).await.into_iter();
             account.sessions.retain(|_| here.next().unwrap_or(false));
         }
         let count = account.sessions.len();
         if count > 0 {
-            router.wake(account).await;
+            router.restore_account(account).await;
         }
         count
     }
 }
 
 impl SessionTransfer for SavedSessions {
-    fn fetch(&self, account: &BareJid, stream: &str) -> BoxFuture<'static, Result<(), MoveError>> {
-        let Some(others) = self.others.clone() else {
-            return ready(Err(MoveError::Unknown)).boxed();
+    fn fetch(
+        &self,
+        account: &BareJid,
+        stream: &str,
+    ) -> BoxFuture<'static, Result<(), SessionMoveError>> {
+        let Some(others) = self.peers.clone() else {
+            return ready(Err(SessionMoveError::Unknown)).boxed();
         };
         let (account, stream) = (account.clone(), stream.to_owned());
         let until = self.started + RESTORE_WINDOW;
@@ -180,7 +185,9 @@ impl SessionTransfer for SavedSessions {
             loop {
                 let may_come = Instant::now() < until && others.is_any_returning();
                 match others.fetch(&account, &stream).await {
-                    Err(MoveError::Unknown) if may_come => sleep(RESTORE_POLL_INTERVAL).await,
+                    Err(SessionMoveError::Unknown) if may_come => {
+                        sleep(RESTORE_POLL_INTERVAL).await;
+                    }
                     fetched => return fetched,
                 }
             }
@@ -189,11 +196,15 @@ impl SessionTransfer for SavedSessions {
 
     /// A session whose home is on another node is not saved, because its state is there.
     fn saves(&self, account: &BareJid) -> bool {
-        let is_home = |others: &Arc<dyn Peers>| others.is_home_here(account);
-        self.state.has_begun.load(Ordering::Acquire) && self.others.as_ref().is_none_or(is_home)
+        let is_home = |others: &Arc<dyn SessionRestorePeers>| others.is_home_here(account);
+        self.state.has_begun.load(Ordering::Acquire) && self.peers.as_ref().is_none_or(is_home)
     }
 
-    fn ready(&self, account: &BareJid, to: NodeId) -> BoxFuture<'static, Result<(), MoveError>> {
+    fn ready(
+        &self,
+        account: &BareJid,
+        to: NodeId,
+    ) -> BoxFuture<'static, Result<(), SessionMoveError>> {
         if to != SAVE_TO_DISK {
             return ready(Ok(())).boxed();
         }
@@ -203,7 +214,7 @@ impl SessionTransfer for SavedSessions {
             saved.state.are_homes_final.wait().await;
             // The home moves away when the oldest session of its account ends.
             if !saved.saves(&account) {
-                return Err(MoveError::Stays);
+                return Err(SessionMoveError::NotMoved);
             }
             saved.state.is_quiet.wait().await;
             drop(settled);
@@ -212,16 +223,19 @@ impl SessionTransfer for SavedSessions {
         .boxed()
     }
 
-    fn go(
+    fn transfer(
         &self,
         session: &SessionKey,
         to: NodeId,
         written: Bytes,
-    ) -> BoxFuture<'static, Result<(), MoveError>> {
-        match &self.others {
-            Some(others) if to != SAVE_TO_DISK => others.go(session, to, written),
+    ) -> BoxFuture<'static, Result<(), SessionMoveError>> {
+        match &self.peers {
+            Some(others) if to != SAVE_TO_DISK => others.transfer(session, to, written),
             _ => {
-                self.state.written.lock().push((session.clone(), written));
+                self.state
+                    .serialized
+                    .lock()
+                    .push((session.clone(), written));
                 ready(Ok(())).boxed()
             }
         }
@@ -233,10 +247,10 @@ impl SessionTransfer for SavedSessions {
 impl SessionsToSave {
     /// Waits until every session has ended or is ready to be saved. Clients whose sessions are not ready in time must
     /// log in again.
-    pub async fn gather(&mut self, router: &Router, within: Duration) {
+    pub async fn wait_until_ready(&mut self, router: &AccountRouter, within: Duration) {
         let gathered = async {
             self.until_settled(router).await;
-            let others = self.saved.others.as_ref();
+            let others = self.saved.peers.as_ref();
             if others.is_some_and(|it| it.is_any_alive()) {
                 sleep(LINGER).await;
                 self.saved.state.are_homes_final.set(()).unwrap_or_default();
@@ -251,32 +265,36 @@ impl SessionsToSave {
         }
     }
 
-    async fn until_settled(&mut self, router: &Router) {
+    async fn until_settled(&mut self, router: &AccountRouter) {
         loop {
-            let are_coming = self.saved.others.as_ref().is_some_and(|it| it.are_coming());
+            let are_coming = self
+                .saved
+                .peers
+                .as_ref()
+                .is_some_and(|it| it.has_incoming_sessions());
             let sessions = router.sessions().await;
             if !are_coming && sessions < Arc::strong_count(&self.saved.state.settled) {
                 return;
             }
             sleep(POLL_INTERVAL).await;
             // Ask again, because more sessions may have finished binding or arrived from other stopping nodes.
-            self.ask();
-            router.close_all(Close::SystemShutdown).await;
+            self.request_saves();
+            router.close_all(SessionCloseReason::SystemShutdown).await;
         }
     }
 
     /// Requests a save from each resumable session that has not been asked yet, or has refused.
-    fn ask(&mut self) {
+    fn request_saves(&mut self) {
         // An answer before `finish` is a refusal: the session was about to move to another node.
-        self.asked
+        self.save_requests
             .retain(|_, answer| answer.now_or_never().is_none());
         for (account, stream) in self.local_sessions.streams(Duration::ZERO) {
-            if !self.asked.contains_key(&stream) && self.saved.saves(&account) {
-                let why = MoveReason::GivenAway;
+            if !self.save_requests.contains_key(&stream) && self.saved.saves(&account) {
+                let why = SessionMoveReason::HandedOver;
                 let asked = self
                     .local_sessions
-                    .give(&account, &stream, SAVE_TO_DISK, why);
-                self.asked.insert(stream, asked);
+                    .hand_over(&account, &stream, SAVE_TO_DISK, why);
+                self.save_requests.insert(stream, asked);
             }
         }
     }
@@ -287,13 +305,13 @@ impl SessionsToSave {
         if self.saved.state.is_quiet.set(()).is_err() {
             tracing::error!("internal error: the sessions of this node were saved twice");
         }
-        if timeout(within, join_all(self.asked.into_values()))
+        if timeout(within, join_all(self.save_requests.into_values()))
             .await
             .is_err()
         {
             tracing::info!("timed out saving some sessions; their clients must log in again");
         }
-        let written = mem::take(&mut *self.saved.state.written.lock());
+        let written = mem::take(&mut *self.saved.state.serialized.lock());
         let count = written.len();
         let mut sessions: BTreeMap<BareJid, Vec<_>> = BTreeMap::new();
         for session in written {
@@ -304,7 +322,7 @@ impl SessionsToSave {
         for (account, sessions) in sessions {
             let saved_account = SavedAccount {
                 account,
-                known: Bytes::new(),
+                legacy_state: Bytes::new(),
                 sessions,
             };
             let record = saved_account.to_record();
@@ -315,9 +333,9 @@ impl SessionsToSave {
     }
 }
 
-// === impl Records ===
+// === impl SavedAccountReader ===
 
-impl Records {
+impl SavedAccountReader {
     /// Takes the next account record, without its length prefix. `None` if the data is truncated.
     fn record(&mut self) -> Option<Bytes> {
         let length = usize::try_from(self.0.try_get_u64().ok()?).ok()?;
@@ -331,7 +349,7 @@ impl fmt::Debug for SessionsToSave {
     }
 }
 
-impl Iterator for Records {
+impl Iterator for SavedAccountReader {
     type Item = SavedAccount;
 
     fn next(&mut self) -> Option<SavedAccount> {
@@ -360,9 +378,12 @@ mod tests {
     #[test]
     fn records_are_length_prefixed_and_a_truncated_one_is_not_returned() {
         let contents = b"\0\0\0\0\0\0\0\x03one\0\0\0\0\0\0\0\x03tw";
-        let mut records = Records(Bytes::from_static(contents));
+        let mut records = SavedAccountReader(Bytes::from_static(contents));
         assert_eq!(records.record().unwrap(), b"one"[..]);
         assert_eq!(records.record(), None);
-        assert_eq!(Records(Bytes::from_static(b"\0\0")).record(), None);
+        assert_eq!(
+            SavedAccountReader(Bytes::from_static(b"\0\0")).record(),
+            None
+        );
     }
 }

@@ -4,27 +4,28 @@ use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all};
 use rookery_accounts::messages;
 use rookery_delivery::{
-    BindStatus, Permit, RejectedStanza, Routed, ServiceInlet, ServiceStanza, Stanzas, Unreachable,
+    BindStatus, CreditPermit, RejectedStanza, RoutedPayload, RoutedStanzas, ServiceInlet,
+    ServiceStanza, UnreachableReason,
 };
-use rookery_homes::Accounting;
-use rookery_stanza::{Condition, IngressId, Jid, Kind, Stanza, StanzaError};
+use rookery_homes::RouterAccounting;
+use rookery_stanza::{Condition, IngressId, Jid, Stanza, StanzaError, StanzaType};
 
-use crate::homes::{Router, Shards};
-use crate::metrics::{Mailbox, Metrics, Outcome, Queue};
-use crate::shard::{Hop, SessionAt};
-use rookery_accounts::{Destination, decide};
+use crate::homes::{AccountRouter, ShardDirectory};
+use crate::metrics::{FullQueueLabel, MeasuredQueue, RouterMetrics, RoutingOutcome};
+use crate::shard::{FindSessionByJid, ShardBatch};
+use rookery_accounts::{StanzaDestination, destination_of};
 
 /// One batch of routed stanzas for each shard, by shard index.
-type Hops = Vec<Vec<Routed>>;
+type ShardBatches = Vec<Vec<RoutedStanzas>>;
 
-// === impl Shards ===
+// === impl ShardDirectory ===
 
-impl Shards {
+impl ShardDirectory {
     /// Passes a stanza to the service of its domain, on the node that owns its recipient.
     pub(crate) fn send_to_service(
         &self,
         outward: ServiceStanza,
-        metrics: &Metrics,
+        metrics: &RouterMetrics,
     ) -> Result<(), Box<RejectedStanza>> {
         let messages = messages(outward.stanza.kind);
         metrics.in_flight.add(messages);
@@ -36,23 +37,26 @@ impl Shards {
     }
 }
 
-// === impl Router ===
+// === impl AccountRouter ===
 
-impl Router {
+impl AccountRouter {
     /// Routes stanzas that come from no session, such as the final stanzas of an account that is being removed.
     pub async fn send_all(&self, stanzas: Vec<Stanza>) {
-        let routed = stanzas.into_iter().map(|stanza| Routed {
-            content: Stanzas::One(stanza, None),
+        let routed = stanzas.into_iter().map(|stanza| RoutedStanzas {
+            content: RoutedPayload::One(stanza, None),
             permit: None,
         });
-        if let Some(passing) = self.pass(routed.collect()) {
+        if let Some(passing) = self.submit_with_backpressure(routed.collect()) {
             passing.await;
         }
     }
 
     /// Looks up the session that is bound to a full JID.
     async fn session_at(&self, client: Jid) -> BindStatus {
-        if !matches!(decide(&client, &self.hosts), Destination::Account) {
+        if !matches!(
+            destination_of(&client, &self.hosts),
+            StanzaDestination::Account
+        ) {
             return BindStatus::Unknown;
         }
         if let Some(nodes) = &self.shards.nodes {
@@ -60,15 +64,15 @@ impl Router {
             let session = sessions.find(|(session, _)| session.jid == client);
             return match session {
                 Some((session, _)) => BindStatus::Session(session.id),
-                None if nodes.is_any_serving() => BindStatus::Nobody,
+                None if nodes.is_any_serving() => BindStatus::Unbound,
                 None => BindStatus::Unknown,
             };
         }
         let Some(shard) = self.shards.of(&client) else {
             return BindStatus::Unknown;
         };
-        match shard.send(SessionAt(client)).await {
-            Ok(session) => session.map_or(BindStatus::Nobody, BindStatus::Session),
+        match shard.send(FindSessionByJid(client)).await {
+            Ok(session) => session.map_or(BindStatus::Unbound, BindStatus::Session),
             Err(_) => BindStatus::Unknown,
         }
     }
@@ -78,35 +82,35 @@ impl Router {
         &self,
         stanza: Stanza,
         ingress: Option<IngressId>,
-        permit: Option<&Permit>,
-        hops: &mut Hops,
+        permit: Option<&CreditPermit>,
+        hops: &mut ShardBatches,
     ) {
         let Some(to) = &stanza.to else {
-            return self.metrics.settle(stanza.kind, Outcome::Dropped);
+            return self.metrics.settle(stanza.kind, RoutingOutcome::Dropped);
         };
-        match decide(to, &self.hosts) {
-            Destination::Account | Destination::Host(_) => {
+        match destination_of(to, &self.hosts) {
+            StanzaDestination::Account | StanzaDestination::Host(_) => {
                 let home = self.shards.index_of(to);
                 if let Some(hop) = hops.get_mut(home) {
-                    hop.push(Routed {
-                        content: Stanzas::One(stanza, ingress),
+                    hop.push(RoutedStanzas {
+                        content: RoutedPayload::One(stanza, ingress),
                         permit: permit.cloned(),
                     });
                 }
             }
-            Destination::Component => {
+            StanzaDestination::Component => {
                 self.send_to_service(ServiceStanza::new(stanza, ingress, permit.cloned()), hops);
             }
-            Destination::Remote => {
+            StanzaDestination::Remote => {
                 let error = Condition::RemoteServerNotFound.into();
                 self.bounce(&stanza, &error, permit, hops);
             }
         }
     }
 
-    fn send_to_service(&self, outward: ServiceStanza, hops: &mut Hops) {
+    fn send_to_service(&self, outward: ServiceStanza, hops: &mut ShardBatches) {
         if let Err(untaken) = self.shards.send_to_service(outward, &self.metrics) {
-            let ServiceStanza { stanza, permit, .. } = untaken.outward;
+            let ServiceStanza { stanza, permit, .. } = untaken.service_stanza;
             self.bounce(&stanza, &untaken.why.error(), permit.as_ref(), hops);
         }
     }
@@ -116,29 +120,31 @@ impl Router {
         &self,
         stanza: &Stanza,
         error: &StanzaError,
-        permit: Option<&Permit>,
-        hops: &mut Hops,
+        permit: Option<&CreditPermit>,
+        hops: &mut ShardBatches,
     ) {
         let Some(reply) = stanza.error_reply(error) else {
-            return self.metrics.settle(stanza.kind, Outcome::Dropped);
+            return self.metrics.settle(stanza.kind, RoutingOutcome::Dropped);
         };
-        self.metrics.settle(stanza.kind, Outcome::Bounced);
-        self.metrics.shared.answered(stanza.kind, error.condition);
-        if let Kind::Message(_) = reply.kind {
-            self.metrics.accept();
+        self.metrics.settle(stanza.kind, RoutingOutcome::Bounced);
+        self.metrics
+            .shared
+            .count_error_reply(stanza.kind, error.condition);
+        if let StanzaType::Message(_) = reply.kind {
+            self.metrics.count_accepted();
         }
         self.route_inbound(reply, None, permit, hops);
     }
 
     /// Sends each shard its batch. Stanzas that a full mailbox refuses bounce to the component that sent them.
-    fn send(&self, hops: Hops) {
+    fn send(&self, hops: ShardBatches) {
         for (shard, hop) in self.shards.all().iter().zip(hops) {
             if hop.is_empty() {
                 continue;
             }
-            let waiting = self.metrics.waiting.of(Mailbox::Shard);
+            let waiting = self.metrics.waiting.of(MeasuredQueue::Shard);
             waiting.add(1);
-            let hop = Hop(hop);
+            let hop = ShardBatch(hop);
             let messages = hop.messages();
             self.metrics.in_flight.add(messages);
             let Err(error) = shard.try_send(hop) else {
@@ -146,15 +152,15 @@ impl Router {
             };
             waiting.add(-1);
             self.metrics.in_flight.add(-messages);
-            self.metrics.rejected.of(Queue::Shard).increment();
+            self.metrics.rejected.of(FullQueueLabel::Shard).increment();
             let error_to_sender = Condition::ResourceConstraint.into();
-            for Routed {
+            for RoutedStanzas {
                 content, permit, ..
             } in error.into_inner().0
             {
-                if let Stanzas::One(stanza, _) = content {
+                if let RoutedPayload::One(stanza, _) = content {
                     // The sender is a component, so the error goes to no shard.
-                    let mut none = Hops::new();
+                    let mut none = ShardBatches::new();
                     self.bounce(&stanza, &error_to_sender, permit.as_ref(), &mut none);
                 }
             }
@@ -162,25 +168,25 @@ impl Router {
     }
 
     /// Sends each shard its batch, and waits until all shards have handled theirs.
-    async fn tell(self, hops: Hops) {
+    async fn send_and_wait(self, hops: ShardBatches) {
         let sent = hops.into_iter().enumerate();
         let sent = sent.filter(|(_, hop)| !hop.is_empty());
         let tell = |(index, hop)| {
-            let hop = Hop(hop);
+            let hop = ShardBatch(hop);
             self.metrics.in_flight.add(hop.messages());
-            self.shards.tell(index, hop)
+            self.shards.send_to_shard(index, hop)
         };
         join_all(sent.map(tell)).await;
     }
 
     /// Offers each shard its batch, and returns the batches that full mailboxes rejected.
-    fn offer_all(&self, hops: Hops) -> Hops {
-        let mut refused = self.hops();
+    fn offer_all(&self, hops: ShardBatches) -> ShardBatches {
+        let mut refused = self.empty_batches();
         let offered = self.shards.all().iter().zip(hops).zip(&mut refused);
         for ((shard, hop), refused) in offered.filter(|((_, hop), _)| !hop.is_empty()) {
-            let waiting = self.metrics.waiting.of(Mailbox::Shard);
+            let waiting = self.metrics.waiting.of(MeasuredQueue::Shard);
             waiting.add(1);
-            let hop = Hop(hop);
+            let hop = ShardBatch(hop);
             let messages = hop.messages();
             self.metrics.in_flight.add(messages);
             if let Err(error) = shard.try_send(hop) {
@@ -197,12 +203,12 @@ impl Router {
         &self,
         stanza: &Stanza,
         to: Vec<Jid>,
-        permit: Option<&Permit>,
-        hops: &mut Hops,
+        permit: Option<&CreditPermit>,
+        hops: &mut ShardBatches,
     ) {
         let mut homes: Vec<Vec<Jid>> = vec![Vec::new(); hops.len()];
         for to in to {
-            if let Destination::Account = decide(&to, &self.hosts)
+            if let StanzaDestination::Account = destination_of(&to, &self.hosts)
                 && let Some(home) = homes.get_mut(self.shards.index_of(&to))
             {
                 home.push(to);
@@ -212,59 +218,62 @@ impl Router {
         }
         for (hop, to) in hops.iter_mut().zip(homes) {
             if !to.is_empty() {
-                hop.push(Routed {
-                    content: Stanzas::Many(stanza.clone(), to),
+                hop.push(RoutedStanzas {
+                    content: RoutedPayload::Many(stanza.clone(), to),
                     permit: permit.cloned(),
                 });
             }
         }
     }
 
-    fn hops(&self) -> Hops {
+    fn empty_batches(&self) -> ShardBatches {
         let shards = self.shards.all();
         shards.iter().map(|_| Vec::new()).collect()
     }
 }
 
-impl ServiceInlet for Router {
-    fn submit(&self, batch: Vec<(Stanza, Option<IngressId>)>, permit: Permit) {
-        let mut hops = self.hops();
+impl ServiceInlet for AccountRouter {
+    fn submit(&self, batch: Vec<(Stanza, Option<IngressId>)>, permit: CreditPermit) {
+        let mut hops = self.empty_batches();
         for (stanza, ingress) in batch {
-            if let Kind::Message(_) = stanza.kind {
-                self.metrics.accept();
+            if let StanzaType::Message(_) = stanza.kind {
+                self.metrics.count_accepted();
             }
             self.route_inbound(stanza, ingress, Some(&permit), &mut hops);
         }
         self.send(hops);
     }
 
-    fn pass(&self, batch: Vec<Routed>) -> Option<BoxFuture<'static, ()>> {
-        let mut hops = self.hops();
+    fn submit_with_backpressure(
+        &self,
+        batch: Vec<RoutedStanzas>,
+    ) -> Option<BoxFuture<'static, ()>> {
+        let mut hops = self.empty_batches();
         for routed in batch {
-            (0..routed.messages()).for_each(|_| self.metrics.accept());
+            (0..routed.messages()).for_each(|_| self.metrics.count_accepted());
             let permit = routed.permit;
             match routed.content {
-                Stanzas::One(stanza, ingress) => {
+                RoutedPayload::One(stanza, ingress) => {
                     self.route_inbound(stanza, ingress, permit.as_ref(), &mut hops);
                 }
-                Stanzas::Many(stanza, to) => {
+                RoutedPayload::Many(stanza, to) => {
                     self.route_inbound_many(&stanza, to, permit.as_ref(), &mut hops);
                 }
-                Stanzas::Probe(..) => {}
+                RoutedPayload::Probe(..) => {}
             }
         }
         let refused = self.offer_all(hops);
         let is_over = refused.iter().all(Vec::is_empty);
-        (!is_over).then(|| self.clone().tell(refused).boxed())
+        (!is_over).then(|| self.clone().send_and_wait(refused).boxed())
     }
 
-    fn bound(&self, clients: Vec<Jid>) -> BoxFuture<'static, Vec<BindStatus>> {
+    fn bind_statuses(&self, clients: Vec<Jid>) -> BoxFuture<'static, Vec<BindStatus>> {
         let router = self.clone();
         async move {
             let mut bound = Vec::with_capacity(clients.len());
             for client in clients {
                 let mut session = router.session_at(client.clone()).await;
-                if session == BindStatus::Nobody {
+                if session == BindStatus::Unbound {
                     drop(router.shards.restoring.read().await);
                     session = router.session_at(client).await;
                 }
@@ -275,9 +284,9 @@ impl ServiceInlet for Router {
         .boxed()
     }
 
-    fn written(&self, kind: Kind) {
+    fn written(&self, kind: StanzaType) {
         self.metrics.in_flight.add(-messages(kind));
-        self.metrics.settle(kind, Outcome::Component);
+        self.metrics.settle(kind, RoutingOutcome::Component);
     }
 
     fn has_rooms(&self, domain: &str) -> bool {
@@ -290,31 +299,35 @@ impl ServiceInlet for Router {
         }
     }
 
-    fn returned(&self, batch: Vec<ServiceStanza>, why: Unreachable) -> BoxFuture<'static, ()> {
-        let mut hops = self.hops();
+    fn returned(
+        &self,
+        batch: Vec<ServiceStanza>,
+        why: UnreachableReason,
+    ) -> BoxFuture<'static, ()> {
+        let mut hops = self.empty_batches();
         let error = why.error();
         for ServiceStanza { stanza, permit, .. } in batch {
             self.metrics.in_flight.add(-messages(stanza.kind));
             self.bounce(&stanza, &error, permit.as_ref(), &mut hops);
         }
-        self.clone().tell(hops).boxed()
+        self.clone().send_and_wait(hops).boxed()
     }
 }
 
-impl Accounting for Router {
-    fn received(&self, kind: Kind) {
-        if let Kind::Message(_) = kind {
-            self.metrics.accept();
+impl RouterAccounting for AccountRouter {
+    fn received(&self, kind: StanzaType) {
+        if let StanzaType::Message(_) = kind {
+            self.metrics.count_accepted();
             self.metrics.in_flight.add(1);
         }
     }
 
-    fn forwarded(&self, kind: Kind) {
+    fn forwarded(&self, kind: StanzaType) {
         self.metrics.in_flight.add(-messages(kind));
-        self.metrics.settle(kind, Outcome::Node);
+        self.metrics.settle(kind, RoutingOutcome::Node);
     }
 
     fn bounce(&self, refused: RejectedStanza) -> BoxFuture<'static, ()> {
-        self.returned(vec![refused.outward], refused.why)
+        self.returned(vec![refused.service_stanza], refused.why)
     }
 }

@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 use criterion::{BatchSize, Criterion, criterion_group, criterion_main};
-use rookery_stanza::payload::delay::Delay;
+use rookery_stanza::payload::delay::DelayedDelivery;
 use rookery_stanza::{Condition, Jid, Stanza, StanzaError, ns};
-use rookery_xml::{Limits, StreamNamespaces};
+use rookery_xml::{StreamNamespaces, XmlLimits};
 use std::hint::black_box;
 
 const MESSAGE: &[u8] = b"<message from='juliet@example.com/balcony' to='romeo@example.net/orchard' \
@@ -17,7 +17,7 @@ fn namespaces() -> StreamNamespaces {
 }
 
 fn read(frame: &Bytes, namespaces: &StreamNamespaces) -> Stanza {
-    Stanza::parse(frame.clone(), namespaces, &Limits::default())
+    Stanza::parse(frame.clone(), namespaces, &XmlLimits::default())
         .unwrap_or_else(|_| std::process::abort())
 }
 
@@ -47,7 +47,7 @@ fn stanzas(criterion: &mut Criterion) {
         bencher.iter(|| black_box(&message).error_reply(&error));
     });
     criterion.bench_function("append a delay stamp", |bencher| {
-        let delay = Delay::new(sender(), 1_031_699_305_000).to_element();
+        let delay = DelayedDelivery::new(sender(), 1_031_699_305_000).to_element();
         bencher.iter_batched(
             || (message.clone(), delay.clone()),
             |(mut message, delay)| {

@@ -14,7 +14,7 @@ pub struct ClientId([u8; 16]);
 /// Error for a string that is not a valid client id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("invalid client id")]
-pub struct NotAClientId;
+pub struct InvalidClientId;
 
 // === impl ClientId ===
 
@@ -43,16 +43,16 @@ impl fmt::Debug for ClientId {
 }
 
 impl FromStr for ClientId {
-    type Err = NotAClientId;
+    type Err = InvalidClientId;
 
-    fn from_str(text: &str) -> Result<Self, NotAClientId> {
+    fn from_str(text: &str) -> Result<Self, InvalidClientId> {
         let canonical = |byte: u8| byte.is_ascii_digit() || (b'a'..=b'f').contains(&byte);
         if text.len() != HEX_LEN || !text.bytes().all(canonical) {
-            return Err(NotAClientId);
+            return Err(InvalidClientId);
         }
         u128::from_str_radix(text, 16)
             .map(|number| Self(number.to_be_bytes()))
-            .map_err(|_| NotAClientId)
+            .map_err(|_| InvalidClientId)
     }
 }
 
@@ -73,7 +73,7 @@ mod tests {
             &"F".repeat(32),
             &"f".repeat(33),
         ] {
-            assert_eq!(text.parse::<ClientId>(), Err(NotAClientId), "{text:?}");
+            assert_eq!(text.parse::<ClientId>(), Err(InvalidClientId), "{text:?}");
         }
     }
 }

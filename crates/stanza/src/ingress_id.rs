@@ -35,7 +35,7 @@ impl IngressId {
 
     /// Whether a stanza with this id duplicates one received `milliseconds` earlier. If another server sends the
     /// same content much later, it is a new message.
-    pub fn is_repeat_after(self, milliseconds: u64) -> bool {
+    pub fn is_duplicate_after(self, milliseconds: u64) -> bool {
         !self.is_of_content() || milliseconds <= DUPLICATE_WINDOW_MS
     }
 }
@@ -53,7 +53,7 @@ mod tests {
                 count: 0,
             },
         );
-        assert!(by_content.is_repeat_after(5_000) && !by_content.is_repeat_after(600_000));
-        assert!(by_count.is_repeat_after(600_000));
+        assert!(by_content.is_duplicate_after(5_000) && !by_content.is_duplicate_after(600_000));
+        assert!(by_count.is_duplicate_after(600_000));
     }
 }

@@ -17,11 +17,12 @@ pub mod payload;
 mod row_id;
 pub mod stanza;
 
-pub use client_id::{ClientId, NotAClientId};
-pub use error::{Condition, ErrorType, StanzaError, StreamCondition, StreamError};
+pub use client_id::{ClientId, InvalidClientId};
+pub use error::{Condition, StanzaError, StanzaErrorType, StreamCondition, StreamError};
 pub use ingress_id::IngressId;
 pub use jid::{BareJid, Jid, JidError, JidFault};
-pub use row_id::{NotARowId, RowId};
+pub use row_id::{InvalidRowId, RowId};
 pub use stanza::{
-    IqType, Kind, MessageType, ParseError, PayloadName, PresenceType, Stanza, StanzaFault,
+    InvalidStanza, IqType, MessageType, PayloadName, PresenceType, Stanza, StanzaParseError,
+    StanzaType,
 };

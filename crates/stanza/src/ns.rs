@@ -95,7 +95,7 @@ pub const RETRACTION: &str = "urn:xmpp:message-retract:1";
 
 /// Common payload namespaces, most frequent first. They are interned, so that parsing a stanza does not allocate
 /// for them.
-pub(crate) const OF_PAYLOADS: &[&str] = &[
+pub(crate) const PAYLOAD_NAMESPACES: &[&str] = &[
     CLIENT,
     CHAT_STATES,
     RECEIPTS,

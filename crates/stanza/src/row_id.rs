@@ -25,7 +25,7 @@ pub struct RowId {
 /// Error for a string that is not a valid id of a message log entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("invalid id of a stored message")]
-pub struct NotARowId;
+pub struct InvalidRowId;
 
 // === impl RowId ===
 
@@ -77,14 +77,14 @@ impl fmt::Debug for RowId {
 }
 
 impl FromStr for RowId {
-    type Err = NotARowId;
+    type Err = InvalidRowId;
 
-    fn from_str(text: &str) -> Result<Self, NotARowId> {
+    fn from_str(text: &str) -> Result<Self, InvalidRowId> {
         let digit = |byte: u8| byte.is_ascii_digit() || (b'a'..=b'f').contains(&byte);
         if text.len() != HEX_LEN || !text.bytes().all(digit) {
-            return Err(NotARowId);
+            return Err(InvalidRowId);
         }
-        let both = u128::from_str_radix(text, 16).map_err(|_| NotARowId)?;
+        let both = u128::from_str_radix(text, 16).map_err(|_| InvalidRowId)?;
         let half = |bits: u128| u64::try_from(bits & u128::from(u64::MAX)).unwrap_or(u64::MAX);
         Ok(Self {
             order: half(both >> 64),
@@ -111,7 +111,7 @@ mod tests {
         let id = RowId::next(None, 1_700_000_000_000, u64::MAX).to_string();
         let rest: String = id.chars().skip(1).collect();
         for text in ["", "0", &id.to_uppercase(), &rest, &format!("+{rest}")] {
-            assert_eq!(text.parse::<RowId>(), Err(NotARowId), "{text:?}");
+            assert_eq!(text.parse::<RowId>(), Err(InvalidRowId), "{text:?}");
         }
     }
 

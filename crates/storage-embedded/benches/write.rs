@@ -7,10 +7,11 @@ use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use futures_util::future::try_join_all;
 use rookery_stanza::BareJid;
 use rookery_storage::{
-    AccountStore, Credentials, DataStore, DataUpdate, DataWrite, Fence, ScramKeys, StoreError,
+    AccountStore, RecordStore, RecordUpdate, RecordWrite, ScramCredentials, ScramKeys, StoreError,
+    WriteFence,
 };
-use rookery_storage_embedded::{Config, EmbeddedStore};
-use rookery_telemetry::Registry;
+use rookery_storage_embedded::{EmbeddedStore, EmbeddedStoreConfig};
+use rookery_telemetry::MetricRegistry;
 use tokio::runtime::Runtime;
 
 /// Number of accounts that records are written to.
@@ -20,28 +21,28 @@ fn account(number: usize) -> BareJid {
     BareJid::parse(&format!("user{number}@montague.example")).expect("a valid address")
 }
 
-fn credentials() -> Credentials {
+fn credentials() -> ScramCredentials {
     let keys = |length| ScramKeys {
         salt: vec![1; 16],
         iterations: 10_000,
         stored_key: vec![2; length],
         server_key: vec![3; length],
     };
-    Credentials {
+    ScramCredentials {
         sha1: keys(20),
         sha256: keys(32),
         sha512: keys(64),
     }
 }
 
-fn update(number: usize) -> DataUpdate {
-    let write = DataWrite::Put {
+fn update(number: usize) -> RecordUpdate {
+    let write = RecordWrite::Put {
         kind: "note",
         name: String::new(),
         value: vec![b'x'; 300],
         terms: Vec::new(),
     };
-    DataUpdate {
+    RecordUpdate {
         account: account(number % ACCOUNTS),
         writes: vec![write],
         limit: u64::MAX,
@@ -51,7 +52,7 @@ fn update(number: usize) -> DataUpdate {
 async fn write_at_once(store: &EmbeddedStore, first: usize, at_once: usize) {
     let one = async |number| -> Result<(), StoreError> {
         store
-            .update_data(update(number), Fence::NONE)
+            .update_data(update(number), WriteFence::NONE)
             .await
             .map(drop)
     };
@@ -64,8 +65,8 @@ fn bench(criterion: &mut Criterion) {
     // The temporary directory may be in memory, where a sync costs nothing.
     let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
     let path = directory.path().join("store.db");
-    let config = Config::default();
-    let store = EmbeddedStore::open(&path, &config, &Registry::new()).expect("a store");
+    let config = EmbeddedStoreConfig::default();
+    let store = EmbeddedStore::open(&path, &config, &MetricRegistry::new()).expect("a store");
     let accounts = (0..ACCOUNTS)
         .map(|number| (account(number), credentials()))
         .collect();

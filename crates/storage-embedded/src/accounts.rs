@@ -2,11 +2,13 @@
 
 use async_trait::async_trait;
 use rookery_stanza::BareJid;
-use rookery_storage::record::Record;
-use rookery_storage::{AccountStore, Created, Credentials, Entity, StoreError};
+use rookery_storage::record::VersionedRecord;
+use rookery_storage::{
+    AccountStore, CreateOutcome, ScramCredentials, StoreError, StoredEntityKind,
+};
 use rusqlite::{Connection, OptionalExtension, params};
 
-use crate::failure::Failure;
+use crate::failure::EmbeddedStoreError;
 use crate::store::EmbeddedStore;
 
 /// The localpart of a JID for the `local` column; empty if the JID has none.
@@ -23,8 +25,8 @@ pub(crate) fn count(limit: usize) -> i64 {
 impl AccountStore for EmbeddedStore {
     async fn create_entities(
         &self,
-        entities: Vec<(BareJid, Entity)>,
-    ) -> Result<Vec<Created>, StoreError> {
+        entities: Vec<(BareJid, StoredEntityKind)>,
+    ) -> Result<Vec<CreateOutcome>, StoreError> {
         let accounts: Vec<(BareJid, Vec<u8>)> = entities
             .into_iter()
             .map(|(address, entity)| (address, entity.to_record()))
@@ -38,7 +40,7 @@ impl AccountStore for EmbeddedStore {
         .await
     }
 
-    async fn entity(&self, account: &BareJid) -> Result<Option<Entity>, StoreError> {
+    async fn entity(&self, account: &BareJid) -> Result<Option<StoredEntityKind>, StoreError> {
         let account = account.clone();
         self.read(move |connection| entity(connection, &account))
             .await
@@ -47,7 +49,7 @@ impl AccountStore for EmbeddedStore {
     async fn set_credentials(
         &self,
         account: &BareJid,
-        credentials: Credentials,
+        credentials: ScramCredentials,
     ) -> Result<bool, StoreError> {
         let (account, record) = (account.clone(), credentials.to_record());
         self.write(move |connection| {
@@ -62,8 +64,8 @@ impl AccountStore for EmbeddedStore {
     async fn replace_credentials(
         &self,
         account: &BareJid,
-        before: Credentials,
-        after: Credentials,
+        before: ScramCredentials,
+        after: ScramCredentials,
     ) -> Result<bool, StoreError> {
         let account = account.clone();
         let (before, after) = (before.to_record(), after.to_record());
@@ -115,21 +117,24 @@ pub(crate) fn create(
     connection: &Connection,
     account: &BareJid,
     record: &[u8],
-) -> rusqlite::Result<Created> {
+) -> rusqlite::Result<CreateOutcome> {
     let sql = "INSERT INTO accounts (host, local) VALUES (?1, ?2) ON CONFLICT DO NOTHING";
     let mut statement = connection.prepare_cached(sql)?;
     if statement.execute([account.domain(), local(account)])? == 0 {
-        return Ok(Created::Exists);
+        return Ok(CreateOutcome::Exists);
     }
     let id = connection.last_insert_rowid();
     let sql = "INSERT INTO credentials (account, record) VALUES (?1, ?2)";
     connection
         .prepare_cached(sql)?
         .execute(params![id, record])?;
-    Ok(Created::New)
+    Ok(CreateOutcome::New)
 }
 
-fn entity(connection: &Connection, account: &BareJid) -> Result<Option<Entity>, Failure> {
+fn entity(
+    connection: &Connection,
+    account: &BareJid,
+) -> Result<Option<StoredEntityKind>, EmbeddedStoreError> {
     let sql = "SELECT record FROM credentials
                WHERE account = (SELECT id FROM accounts WHERE host = ?1 AND local = ?2)";
     let mut statement = connection.prepare_cached(sql)?;
@@ -137,7 +142,7 @@ fn entity(connection: &Connection, account: &BareJid) -> Result<Option<Entity>, 
         .query_row([account.domain(), local(account)], |row| row.get(0))
         .optional()?;
     Ok(record
-        .map(|record| Entity::from_record(account, &record))
+        .map(|record| StoredEntityKind::from_record(account, &record))
         .transpose()?)
 }
 
@@ -146,7 +151,7 @@ pub(crate) fn list(
     host: &str,
     after: Option<&str>,
     limit: usize,
-) -> Result<Vec<BareJid>, Failure> {
+) -> Result<Vec<BareJid>, EmbeddedStoreError> {
     let sql = "SELECT local FROM accounts WHERE host = ?1 AND local >= coalesce(?2, '') AND local IS NOT ?2
                ORDER BY local LIMIT ?3";
     let mut statement = connection.prepare_cached(sql)?;

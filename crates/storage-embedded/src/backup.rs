@@ -9,35 +9,36 @@ use async_trait::async_trait;
 use parking_lot::Mutex;
 use rookery_stanza::BareJid;
 use rookery_storage::backup::{
-    AccountCopy, DatumCopy, ExportAccounts, ExportLogs, ImportAccounts, LogPart,
+    AccountBackup, ExportAccounts, ExportMessageLogs, ImportAccounts, MessageLogExportPage,
+    RecordBackup,
 };
 use rookery_storage::message_log::RowId;
-use rookery_storage::record::Record;
-use rookery_storage::{Created, Datum, Entity, StoreError};
+use rookery_storage::record::VersionedRecord;
+use rookery_storage::{AccountRecord, CreateOutcome, StoreError, StoredEntityKind};
 use rusqlite::config::DbConfig;
 use rusqlite::{Connection, OptionalExtension, Row, params};
 
 use crate::accounts::{count, local};
-use crate::failure::Failure;
-use crate::log::LogFiles;
-use crate::open::{self, OpenError};
+use crate::failure::EmbeddedStoreError;
+use crate::log::MessageLogExporter;
+use crate::open::{self, EmbeddedOpenError};
 use crate::roster;
-use crate::schema::{self, FoundSchema};
+use crate::schema::{self, DetectedSchema};
 use crate::store::EmbeddedStore;
 
 /// Read-only access to the store and its message log from another process. Blocking; meant for CLI commands.
 #[derive(Debug)]
-pub struct EmbeddedFiles {
+pub struct EmbeddedBackupSource {
     store: Mutex<Connection>,
-    log: Mutex<LogFiles>,
+    log: Mutex<MessageLogExporter>,
 }
 
 /// Why the store's files cannot be read for a backup.
 #[derive(Debug, thiserror::Error)]
-pub enum FilesError {
+pub enum BackupSourceError {
     /// The store's files cannot be opened.
     #[error(transparent)]
-    Open(#[from] OpenError),
+    Open(#[from] EmbeddedOpenError),
     /// No store exists at this path.
     #[error("there is no store at {}", .0.display())]
     Missing(PathBuf),
@@ -46,56 +47,58 @@ pub enum FilesError {
         "the store {} was last used by an earlier version: start the server once to migrate it; until then, back it up by copying its directory while the server is stopped",
         .0.display()
     )]
-    Earlier(PathBuf),
+    NotMigrated(PathBuf),
     /// The message log cannot be read up to its end.
     #[error("cannot read the message log: {0}")]
     Log(#[from] StoreError),
 }
 
-// === impl EmbeddedFiles ===
+// === impl EmbeddedBackupSource ===
 
-impl EmbeddedFiles {
+impl EmbeddedBackupSource {
     /// Opens the store at `store` and the message log in the directory `messages`. Reads see every write that was
     /// acknowledged before this call.
     ///
     /// # Errors
     /// If the files are missing, have another version, or cannot be read.
-    pub fn open(store: &Path, messages: &Path) -> Result<Self, FilesError> {
+    pub fn open(store: &Path, messages: &Path) -> Result<Self, BackupSourceError> {
         if !store.exists() {
-            return Err(FilesError::Missing(store.to_owned()));
+            return Err(BackupSourceError::Missing(store.to_owned()));
         }
-        let connection = open_beside(store)?;
-        let failed = |error| OpenError::from_sqlite(store, "reading its header", error);
-        match schema::find(&connection).map_err(failed)? {
-            FoundSchema::Version(schema::VERSION) => {}
-            FoundSchema::Version(found) if found > schema::VERSION => {
-                return Err(FilesError::Open(OpenError::Newer {
+        let connection = open_concurrent_reader(store)?;
+        let failed = |error| EmbeddedOpenError::from_sqlite(store, "reading its header", error);
+        match schema::detect(&connection).map_err(failed)? {
+            DetectedSchema::Version(schema::VERSION) => {}
+            DetectedSchema::Version(found) if found > schema::VERSION => {
+                return Err(BackupSourceError::Open(EmbeddedOpenError::Newer {
                     path: store.to_owned(),
                     found,
                     known: schema::VERSION,
                 }));
             }
-            FoundSchema::Version(_) => return Err(FilesError::Earlier(store.to_owned())),
-            FoundSchema::Empty => return Err(FilesError::Missing(store.to_owned())),
-            FoundSchema::Foreign => {
-                return Err(FilesError::Open(OpenError::NotAStore {
+            DetectedSchema::Version(_) => {
+                return Err(BackupSourceError::NotMigrated(store.to_owned()));
+            }
+            DetectedSchema::Empty => return Err(BackupSourceError::Missing(store.to_owned())),
+            DetectedSchema::Foreign => {
+                return Err(BackupSourceError::Open(EmbeddedOpenError::NotAStore {
                     path: store.to_owned(),
                 }));
             }
         }
-        if has_earlier_messages(&connection).map_err(failed)? {
-            return Err(FilesError::Earlier(store.to_owned()));
+        if has_legacy_messages(&connection).map_err(failed)? {
+            return Err(BackupSourceError::NotMigrated(store.to_owned()));
         }
         Ok(Self {
             store: Mutex::new(connection),
-            log: Mutex::new(LogFiles::open(messages)?),
+            log: Mutex::new(MessageLogExporter::open(messages)?),
         })
     }
 
     /// Runs `work` on a consistent snapshot of the store.
     fn read<T>(
         &self,
-        work: impl FnOnce(&Connection) -> Result<T, Failure>,
+        work: impl FnOnce(&Connection) -> Result<T, EmbeddedStoreError>,
     ) -> Result<T, StoreError> {
         let connection = self.store.lock();
         let read = || {
@@ -103,28 +106,28 @@ impl EmbeddedFiles {
             let snapshot = connection.unchecked_transaction()?;
             work(&snapshot)
         };
-        read().map_err(|failure: Failure| failure.to_store_error())
+        read().map_err(|failure: EmbeddedStoreError| failure.to_store_error())
     }
 }
 
 /// Whether the legacy offline message table still has rows (`legacy_messages.rs`).
-fn has_earlier_messages(connection: &Connection) -> rusqlite::Result<bool> {
+fn has_legacy_messages(connection: &Connection) -> rusqlite::Result<bool> {
     let table = "SELECT 1 FROM sqlite_schema WHERE name = 'offline_messages'";
     let message = "SELECT 1 FROM offline_messages";
     Ok(connection.prepare(table)?.exists([])? && connection.prepare(message)?.exists([])?)
 }
 
 /// Opens a SQLite file read-only while another process writes it. Leaves checkpoints to that process.
-pub(crate) fn open_beside(path: &Path) -> Result<Connection, OpenError> {
+pub(crate) fn open_concurrent_reader(path: &Path) -> Result<Connection, EmbeddedOpenError> {
     let connection = open::open_reader(path)?;
     let keep = DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE;
     let kept = connection.set_db_config(keep, true);
-    kept.map_err(|error| OpenError::from_sqlite(path, "setting it up", error))?;
+    kept.map_err(|error| EmbeddedOpenError::from_sqlite(path, "setting it up", error))?;
     Ok(connection)
 }
 
 #[async_trait]
-impl ExportAccounts for EmbeddedFiles {
+impl ExportAccounts for EmbeddedBackupSource {
     async fn hosts(&self) -> Result<Vec<String>, StoreError> {
         self.read(|connection| {
             let sql = "SELECT DISTINCT host FROM accounts ORDER BY host";
@@ -157,22 +160,22 @@ impl ExportAccounts for EmbeddedFiles {
         })
     }
 
-    async fn account(&self, account: &BareJid) -> Result<Option<AccountCopy>, StoreError> {
+    async fn account(&self, account: &BareJid) -> Result<Option<AccountBackup>, StoreError> {
         self.read(|connection| read_account(connection, account))
     }
 }
 
 #[async_trait]
-impl ExportLogs for EmbeddedFiles {
-    async fn log_end(&self, account: &BareJid) -> Result<Option<RowId>, StoreError> {
-        self.log.lock().end(account)
+impl ExportMessageLogs for EmbeddedBackupSource {
+    async fn last_row_id(&self, account: &BareJid) -> Result<Option<RowId>, StoreError> {
+        self.log.lock().last_row_id(account)
     }
 
-    async fn log_part(
+    async fn export_page(
         &self,
         account: &BareJid,
         after: Option<RowId>,
-    ) -> Result<LogPart, StoreError> {
+    ) -> Result<MessageLogExportPage, StoreError> {
         self.log.lock().rows(account, after)
     }
 }
@@ -184,7 +187,7 @@ fn corrupt(error: &dyn std::error::Error) -> StoreError {
 fn read_account(
     connection: &Connection,
     account: &BareJid,
-) -> Result<Option<AccountCopy>, Failure> {
+) -> Result<Option<AccountBackup>, EmbeddedStoreError> {
     let sql = "SELECT id, roster_version, roster_floor, record FROM accounts
                JOIN credentials ON credentials.account = id WHERE host = ?1 AND local = ?2";
     let found: Option<(i64, (i64, i64), Vec<u8>)> = connection
@@ -202,17 +205,20 @@ fn read_account(
     let mut rows = statement.query([id])?;
     let mut data = Vec::new();
     while let Some(row) = rows.next()? {
-        let datum = Datum {
+        let datum = AccountRecord {
             kind: row.get(0)?,
             name: row.get(1)?,
             value: row.get(2)?,
         };
         let terms = read_terms(connection, id, &datum)?;
-        data.push(DatumCopy { datum, terms });
+        data.push(RecordBackup {
+            record: datum,
+            terms,
+        });
     }
-    Ok(Some(AccountCopy {
+    Ok(Some(AccountBackup {
         account: account.clone(),
-        entity: Entity::from_record(account, &credentials)?,
+        entity: StoredEntityKind::from_record(account, &credentials)?,
         roster: roster::load(connection, id, versions)?,
         data,
     }))
@@ -221,8 +227,8 @@ fn read_account(
 fn read_terms(
     connection: &Connection,
     account: i64,
-    datum: &Datum,
-) -> Result<Vec<(String, String)>, Failure> {
+    datum: &AccountRecord,
+) -> Result<Vec<(String, String)>, EmbeddedStoreError> {
     let sql = "SELECT field, text FROM data_terms INDEXED BY data_terms_of_record
                WHERE account = ?1 AND kind = ?2 AND name = ?3 ORDER BY field, text";
     let mut statement = connection.prepare_cached(sql)?;
@@ -233,27 +239,27 @@ fn read_terms(
 
 #[async_trait]
 impl ImportAccounts for EmbeddedStore {
-    async fn put_account(&self, copy: AccountCopy) -> Result<Created, StoreError> {
+    async fn import_account(&self, copy: AccountBackup) -> Result<CreateOutcome, StoreError> {
         self.write(move |connection| put_account(connection, &copy))
             .await
     }
 }
 
-fn put_account(connection: &Connection, copy: &AccountCopy) -> rusqlite::Result<Created> {
-    let AccountCopy {
+fn put_account(connection: &Connection, copy: &AccountBackup) -> rusqlite::Result<CreateOutcome> {
+    let AccountBackup {
         account,
         entity,
         roster,
         data,
     } = copy;
     let (version, floor) = (roster.version.cast_signed(), roster.floor.cast_signed());
-    let bytes = |it: &DatumCopy| it.datum.name.len() + it.datum.value.len();
+    let bytes = |it: &RecordBackup| it.record.name.len() + it.record.value.len();
     let bytes = count(data.iter().map(bytes).sum());
     let sql = "INSERT INTO accounts (host, local, roster_version, roster_floor, data_bytes)
                VALUES (?1, ?2, ?3, ?4, ?5) ON CONFLICT DO NOTHING";
     let values = params![account.domain(), local(account), version, floor, bytes];
     if connection.prepare_cached(sql)?.execute(values)? == 0 {
-        return Ok(Created::Exists);
+        return Ok(CreateOutcome::Exists);
     }
     let id = connection.last_insert_rowid();
     let sql = "INSERT INTO credentials (account, record) VALUES (?1, ?2)";
@@ -270,7 +276,11 @@ fn put_account(connection: &Connection, copy: &AccountCopy) -> rusqlite::Result<
     for gone in &roster.tombstones {
         statement.execute(params![id, gone.jid.as_str(), gone.removed.cast_signed()])?;
     }
-    for DatumCopy { datum, terms } in data {
+    for RecordBackup {
+        record: datum,
+        terms,
+    } in data
+    {
         let sql = "INSERT INTO data (account, kind, name, value) VALUES (?1, ?2, ?3, ?4)";
         let values = params![id, datum.kind, datum.name, datum.value];
         connection.prepare_cached(sql)?.execute(values)?;
@@ -282,5 +292,5 @@ fn put_account(connection: &Connection, copy: &AccountCopy) -> rusqlite::Result<
             statement.execute(values)?;
         }
     }
-    Ok(Created::New)
+    Ok(CreateOutcome::New)
 }

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 /// `[store.embedded]`: one SQLite file in `data_dir`, synced on every commit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-pub struct Config {
+pub struct EmbeddedStoreConfig {
     /// Number of reader threads, each with its own connection.
     pub readers: NonZeroUsize,
     /// Maximum queued operations for the writer, and separately for the readers. Further operations are rejected, and
@@ -18,12 +18,12 @@ pub struct Config {
     pub batch: NonZeroUsize,
     /// Durability of acknowledged writes. For tests only: a server always syncs.
     #[serde(skip)]
-    pub durability: Durability,
+    pub durability: EmbeddedDurability,
 }
 
 /// Which failures an acknowledged write survives.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Durability {
+pub enum EmbeddedDurability {
     /// Survives a power loss: each transaction is synced before its operations are acknowledged.
     #[default]
     Synced,
@@ -31,20 +31,20 @@ pub enum Durability {
     Unsynced,
 }
 
-// === impl Config ===
+// === impl EmbeddedStoreConfig ===
 
-impl Default for Config {
+impl Default for EmbeddedStoreConfig {
     fn default() -> Self {
         Self {
             readers: NonZeroUsize::MIN.saturating_add(3),
             queue: NonZeroUsize::MIN.saturating_add(1023),
             batch: NonZeroUsize::MIN.saturating_add(255),
-            durability: Durability::Synced,
+            durability: EmbeddedDurability::Synced,
         }
     }
 }
 
-impl Durability {
+impl EmbeddedDurability {
     /// The value of SQLite's `synchronous` pragma for this durability.
     pub(crate) fn pragma(self) -> &'static str {
         match self {

@@ -1,26 +1,26 @@
-//! `DataStore` in SQL: the records of features, and the state that an account's home loads.
+//! `RecordStore` in SQL: the records of features, and the state that an account's home loads.
 
 use async_trait::async_trait;
 use rookery_stanza::BareJid;
 use rookery_storage::{
-    AccountState, DataStore, DataUpdate, DataWrite, DataWritten, Datum, Fence, StoreError, Term,
-    kinds,
+    AccountRecord, RecordStore, RecordUpdate, RecordUpdateOutcome, RecordWrite, SearchTerm,
+    StoreError, StoredAccountState, WriteFence, kinds,
 };
 use rusqlite::types::Value;
 use rusqlite::{Connection, OptionalExtension, Params, Row, params, params_from_iter};
 
 use crate::accounts::{count, local};
-use crate::failure::Failure;
+use crate::failure::EmbeddedStoreError;
 use crate::roster;
 use crate::store::EmbeddedStore;
 
 #[async_trait]
-impl DataStore for EmbeddedStore {
+impl RecordStore for EmbeddedStore {
     async fn load_account(
         &self,
         account: &BareJid,
         kinds: &[&'static str],
-    ) -> Result<Option<AccountState>, StoreError> {
+    ) -> Result<Option<StoredAccountState>, StoreError> {
         let (account, kinds) = (account.clone(), kinds.to_vec());
         self.read(move |connection| load(connection, &account, &kinds))
             .await
@@ -31,13 +31,17 @@ impl DataStore for EmbeddedStore {
         account: &BareJid,
         kind: &'static str,
         name: Option<&str>,
-    ) -> Result<Vec<Datum>, StoreError> {
+    ) -> Result<Vec<AccountRecord>, StoreError> {
         let (account, name) = (account.clone(), name.map(str::to_owned));
         self.read(move |connection| Ok(read(connection, &account, kind, name.as_deref())?))
             .await
     }
 
-    async fn update_data(&self, update: DataUpdate, _: Fence) -> Result<DataWritten, StoreError> {
+    async fn update_data(
+        &self,
+        update: RecordUpdate,
+        _: WriteFence,
+    ) -> Result<RecordUpdateOutcome, StoreError> {
         self.write(move |connection| write(connection, &update))
             .await
     }
@@ -46,9 +50,9 @@ impl DataStore for EmbeddedStore {
         &self,
         host: &str,
         kind: &'static str,
-        terms: Vec<Term>,
+        terms: Vec<SearchTerm>,
         limit: usize,
-    ) -> Result<Vec<(BareJid, Datum)>, StoreError> {
+    ) -> Result<Vec<(BareJid, AccountRecord)>, StoreError> {
         let host = host.to_owned();
         self.read(move |connection| find(connection, &host, kind, &terms, limit))
             .await
@@ -56,8 +60,8 @@ impl DataStore for EmbeddedStore {
 }
 
 /// Builds an account record from a SQL row with the columns kind, name and value.
-fn datum(row: &Row<'_>) -> rusqlite::Result<Datum> {
-    Ok(Datum {
+fn datum(row: &Row<'_>) -> rusqlite::Result<AccountRecord> {
+    Ok(AccountRecord {
         kind: row.get(0)?,
         name: row.get(1)?,
         value: row.get(2)?,
@@ -71,7 +75,7 @@ fn read(
     account: &BareJid,
     kind: &str,
     name: Option<&str>,
-) -> rusqlite::Result<Vec<Datum>> {
+) -> rusqlite::Result<Vec<AccountRecord>> {
     let sql = match name {
         Some(_) => {
             "SELECT kind, name, value FROM data
@@ -96,7 +100,7 @@ fn load(
     connection: &Connection,
     account: &BareJid,
     kinds: &[&'static str],
-) -> Result<Option<AccountState>, Failure> {
+) -> Result<Option<StoredAccountState>, EmbeddedStoreError> {
     // The transaction only reads; it ends when it is dropped.
     let snapshot = connection.unchecked_transaction()?;
     let sql = "SELECT id, roster_version, roster_floor, data_bytes FROM accounts
@@ -125,11 +129,11 @@ fn load(
         }
     }
     let roster = roster::load(&snapshot, id, versions)?;
-    Ok(Some(AccountState { roster, data }))
+    Ok(Some(StoredAccountState { roster, data }))
 }
 
 /// Applies all writes, or none if they would exceed the account's quota.
-fn write(connection: &Connection, update: &DataUpdate) -> rusqlite::Result<DataWritten> {
+fn write(connection: &Connection, update: &RecordUpdate) -> rusqlite::Result<RecordUpdateOutcome> {
     let account = &update.account;
     let sql = "SELECT id, data_bytes FROM accounts WHERE host = ?1 AND local = ?2";
     let found: Option<(i64, i64)> = connection
@@ -139,11 +143,11 @@ fn write(connection: &Connection, update: &DataUpdate) -> rusqlite::Result<DataW
         })
         .optional()?;
     let Some((id, before)) = found else {
-        return Ok(DataWritten::NoSuchAccount);
+        return Ok(RecordUpdateOutcome::NoSuchAccount);
     };
     connection.execute_batch("SAVEPOINT data_update")?;
-    let after =
-        make(connection, id, account.domain(), &update.writes).map(|growth| before + growth);
+    let after = apply_writes(connection, id, account.domain(), &update.writes)
+        .map(|growth| before + growth);
     let limit = i64::try_from(update.limit).unwrap_or(i64::MAX);
     let fits = matches!(after, Ok(after) if after <= limit || after < before);
     if !fits {
@@ -152,24 +156,24 @@ fn write(connection: &Connection, update: &DataUpdate) -> rusqlite::Result<DataW
     connection.execute_batch("RELEASE data_update")?;
     let after = after?;
     if !fits {
-        return Ok(DataWritten::Full);
+        return Ok(RecordUpdateOutcome::QuotaExceeded);
     }
     let sql = "UPDATE accounts SET data_bytes = ?2 WHERE id = ?1";
     connection.prepare_cached(sql)?.execute([id, after])?;
-    Ok(DataWritten::Done)
+    Ok(RecordUpdateOutcome::Done)
 }
 
 /// Applies the writes, and returns by how many bytes the account's records have grown.
-fn make(
+fn apply_writes(
     connection: &Connection,
     id: i64,
     host: &str,
-    writes: &[DataWrite],
+    writes: &[RecordWrite],
 ) -> rusqlite::Result<i64> {
     let mut growth = 0;
     for write in writes {
         match write {
-            DataWrite::Put {
+            RecordWrite::Put {
                 kind,
                 name,
                 value,
@@ -188,12 +192,12 @@ fn make(
                     "INSERT OR IGNORE INTO data_terms (host, kind, field, text, account, name)
                            VALUES (?1, ?2, ?3, ?4, ?5, ?6)";
                 let mut statement = connection.prepare_cached(sql)?;
-                for Term { field, text } in terms {
+                for SearchTerm { field, text } in terms {
                     statement.execute(params![host, kind, field, text, id, name])?;
                 }
             }
-            DataWrite::Remove { kind, name } => growth -= remove(connection, id, kind, name)?,
-            DataWrite::Clear { kind } => {
+            RecordWrite::Remove { kind, name } => growth -= remove(connection, id, kind, name)?,
+            RecordWrite::Clear { kind } => {
                 let sql = "DELETE FROM data WHERE account = ?1 AND kind = ?2
                            RETURNING length(CAST(name AS BLOB)) + length(value)";
                 growth -= deleted_bytes(connection, sql, params![id, kind])?;
@@ -222,14 +226,14 @@ fn find(
     connection: &Connection,
     host: &str,
     kind: &str,
-    terms: &[Term],
+    terms: &[SearchTerm],
     limit: usize,
-) -> Result<Vec<(BareJid, Datum)>, Failure> {
+) -> Result<Vec<(BareJid, AccountRecord)>, EmbeddedStoreError> {
     const RECORDS: &str =
         "SELECT DISTINCT account, name FROM data_terms WHERE host = ?1 AND kind = ?2";
     let mut values = vec![Value::from(host.to_owned()), Value::from(kind.to_owned())];
     let mut matches = Vec::with_capacity(terms.len());
-    for Term { field, text } in terms {
+    for SearchTerm { field, text } in terms {
         let at = values.len();
         matches.push(format!(
             "{RECORDS} AND field = ?{} AND text >= ?{} AND text < ?{}",
@@ -282,18 +286,18 @@ mod tests {
         BareJid::parse(&format!("user{number:05}@example.org")).unwrap()
     }
 
-    fn put(owner: usize, kind: &'static str, name: &str) -> DataUpdate {
+    fn put(owner: usize, kind: &'static str, name: &str) -> RecordUpdate {
         let text = format!("{owner}-{name}.");
-        let write = DataWrite::Put {
+        let write = RecordWrite::Put {
             kind,
             name: name.to_owned(),
             value: vec![0; 100],
-            terms: vec![Term {
+            terms: vec![SearchTerm {
                 field: "text",
                 text,
             }],
         };
-        DataUpdate {
+        RecordUpdate {
             account: account(owner),
             writes: vec![write],
             limit: u64::MAX,
@@ -326,7 +330,7 @@ mod tests {
                 read(db, first, "note", Some("7")).unwrap().len()
             }),
             ("replace one", &|| {
-                usize::from(write(db, &put(0, "note", "7")) == Ok(DataWritten::Done))
+                usize::from(write(db, &put(0, "note", "7")) == Ok(RecordUpdateOutcome::Done))
             }),
             ("load", &|| {
                 load(db, first, &["card"]).unwrap().into_iter().count()
@@ -351,9 +355,9 @@ mod tests {
         operations.map(measure).to_vec()
     }
 
-    fn terms(text: &str) -> [Term; 1] {
+    fn terms(text: &str) -> [SearchTerm; 1] {
         let text = text.to_owned();
-        [Term {
+        [SearchTerm {
             field: "text",
             text,
         }]

@@ -5,7 +5,7 @@ use rusqlite::ErrorCode;
 
 /// Internal error of a store operation.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Failure {
+pub(crate) enum EmbeddedStoreError {
     /// A SQLite call failed.
     #[error(transparent)]
     Sqlite(#[from] rusqlite::Error),
@@ -14,9 +14,9 @@ pub(crate) enum Failure {
     Record(#[from] StoreError),
 }
 
-// === impl Failure ===
+// === impl EmbeddedStoreError ===
 
-impl Failure {
+impl EmbeddedStoreError {
     /// Converts to the error type of the storage traits.
     pub(crate) fn to_store_error(&self) -> StoreError {
         let error = match self {

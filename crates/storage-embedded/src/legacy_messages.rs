@@ -5,14 +5,15 @@ use std::collections::BTreeMap;
 use prost::Message;
 use rookery_stanza::{BareJid, Stanza};
 use rookery_storage::message_log::{
-    IngressId, LogReads as _, LogWriter, MessageLog, NewMessage, NewRow, Origin, Purpose,
+    IngressId, MessageIdDigest, MessageLog, MessageLogPaging as _, MessageToStore, NewMessageRow,
+    RetentionReason, RowIdAssigner,
 };
-use rookery_storage::record::{Record, RecordError};
-use rookery_storage::{Fence, StoreError};
+use rookery_storage::record::{RecordError, VersionedRecord};
+use rookery_storage::{StoreError, WriteFence};
 use rusqlite::{Connection, params};
 
 use crate::accounts::count;
-use crate::failure::Failure;
+use crate::failure::EmbeddedStoreError;
 use crate::store::EmbeddedStore;
 
 /// Messages migrated per batch.
@@ -24,16 +25,16 @@ const MIGRATION_SESSION: u64 = u64::from_be_bytes(*b"offline:");
 
 /// A row of the legacy `offline_messages` table.
 #[derive(Debug)]
-struct LegacyRow {
+struct LegacyOfflineRow {
     /// The account's SQL id, and the position of the message in the account's offline queue.
-    place: (i64, i64),
+    position: (i64, i64),
     account: BareJid,
-    kept: LegacyMessage,
+    message: LegacyOfflineMessage,
 }
 
 /// Stored form of a legacy offline message.
 #[derive(Clone, PartialEq, Message)]
-struct LegacyMessage {
+struct LegacyOfflineMessage {
     /// When the server received the message, in milliseconds since 1970-01-01T00:00:00Z.
     #[prost(uint64, tag = "1")]
     received: u64,
@@ -50,12 +51,12 @@ impl EmbeddedStore {
     ///
     /// # Errors
     /// The store or the message log failed, or a message cannot be read. A retry resumes where this attempt stopped.
-    pub async fn move_earlier_messages(&self, log: &dyn MessageLog) -> Result<(), StoreError> {
+    pub async fn migrate_legacy_messages(&self, log: &dyn MessageLog) -> Result<(), StoreError> {
         let mut is_first = true;
         while let Some(mut page) = self.read(read).await? {
-            let last = page.last().map(|earlier| earlier.place);
+            let last = page.last().map(|earlier| earlier.position);
             if std::mem::take(&mut is_first) {
-                leave_out_moved(&mut page, log).await?;
+                skip_migrated(&mut page, log).await?;
             }
             if !page.is_empty() {
                 let messages = page.len();
@@ -73,7 +74,7 @@ impl EmbeddedStore {
 }
 
 /// Reads the next batch of legacy messages, grouped by account and in order; `None` if the legacy table is gone.
-fn read(connection: &Connection) -> Result<Option<Vec<LegacyRow>>, Failure> {
+fn read(connection: &Connection) -> Result<Option<Vec<LegacyOfflineRow>>, EmbeddedStoreError> {
     let sql = "SELECT 1 FROM sqlite_schema WHERE name = 'offline_messages'";
     if !connection.prepare(sql)?.exists([])? {
         return Ok(None);
@@ -88,10 +89,10 @@ fn read(connection: &Connection) -> Result<Option<Vec<LegacyRow>>, Failure> {
         let account = BareJid::from_parts(Some(&local), &host)
             .map_err(|error| StoreError::Corrupt(format!("invalid account JID: {error}")))?;
         let record = row.get_ref(4)?.as_blob().map_err(rusqlite::Error::from)?;
-        page.push(LegacyRow {
-            place: (row.get(0)?, row.get(1)?),
+        page.push(LegacyOfflineRow {
+            position: (row.get(0)?, row.get(1)?),
             account,
-            kept: LegacyMessage::from_record(record)?,
+            message: LegacyOfflineMessage::from_record(record)?,
         });
     }
     Ok(Some(page))
@@ -99,13 +100,13 @@ fn read(connection: &Connection) -> Result<Option<Vec<LegacyRow>>, Failure> {
 
 /// Skips messages that an interrupted migration has already appended. The message log's own deduplication misses them:
 /// it covers only the last hour, and they keep their original receive time.
-async fn leave_out_moved(
-    page: &mut Vec<LegacyRow>,
+async fn skip_migrated(
+    page: &mut Vec<LegacyOfflineRow>,
     log: &dyn MessageLog,
 ) -> Result<(), StoreError> {
     let mut moved: BTreeMap<BareJid, u64> = BTreeMap::new();
     for account in page.chunk_by(|one, next| one.account == next.account) {
-        let Some(LegacyRow { account, .. }) = account.first() else {
+        let Some(LegacyOfflineRow { account, .. }) = account.first() else {
             continue;
         };
         let mut after = None;
@@ -122,20 +123,20 @@ async fn leave_out_moved(
             }
         }
     }
-    page.retain(|earlier| moved.get(&earlier.account) < Some(&earlier.count()));
+    page.retain(|earlier| moved.get(&earlier.account) < Some(&earlier.sequence_number()));
     Ok(())
 }
 
 /// Appends legacy messages to the message logs of their accounts.
-async fn append(page: Vec<LegacyRow>, log: &dyn MessageLog) -> Result<(), StoreError> {
-    let mut rows: Vec<NewRow> = Vec::with_capacity(page.len());
-    let mut writer = LogWriter::default();
+async fn append(page: Vec<LegacyOfflineRow>, log: &dyn MessageLog) -> Result<(), StoreError> {
+    let mut rows: Vec<NewMessageRow> = Vec::with_capacity(page.len());
+    let mut writer = RowIdAssigner::default();
     for earlier in page {
         let account = earlier.account.clone();
         if rows.last().is_none_or(|row| row.account != account) {
-            writer = LogWriter::new(Fence::NONE, log.tail(&account).await?.last);
+            writer = RowIdAssigner::new(WriteFence::NONE, log.tail(&account).await?.last);
         }
-        rows.push(writer.row(account, earlier.into_message()));
+        rows.push(writer.next_row(account, earlier.into_message()));
     }
     log.append(rows).await.map(drop)
 }
@@ -150,22 +151,26 @@ fn remove(connection: &Connection, last: Option<(i64, i64)>) -> rusqlite::Result
     Ok(())
 }
 
-// === impl LegacyRow ===
+// === impl LegacyOfflineRow ===
 
-impl LegacyRow {
+impl LegacyOfflineRow {
     /// The message's sequence number within its account, for deduplication.
-    fn count(&self) -> u64 {
-        self.place.1.unsigned_abs()
+    fn sequence_number(&self) -> u64 {
+        self.position.1.unsigned_abs()
     }
 
     /// Converts to a message that awaits delivery and is not archived: the earlier version had no archive.
-    fn into_message(self) -> NewMessage {
-        let count = self.count();
-        let Self { account, kept, .. } = self;
-        let stanza = Stanza::parse_again(kept.xml.clone().into()).ok();
+    fn into_message(self) -> MessageToStore {
+        let count = self.sequence_number();
+        let Self {
+            account,
+            message: kept,
+            ..
+        } = self;
+        let stanza = Stanza::parse_trusted(kept.xml.clone().into()).ok();
         let id = stanza.as_ref().and_then(|stanza| stanza.id.as_deref());
-        let origin = id.map(Origin::of);
-        NewMessage {
+        let origin = id.map(MessageIdDigest::of);
+        MessageToStore {
             ingress: IngressId {
                 session: MIGRATION_SESSION,
                 count,
@@ -176,14 +181,14 @@ impl LegacyRow {
             with: stanza
                 .and_then(|stanza| stanza.from)
                 .unwrap_or_else(|| account.to_jid()),
-            purpose: Purpose::Delivery(Vec::new()),
+            purpose: RetentionReason::Delivery(Vec::new()),
         }
     }
 }
 
-// === impl LegacyMessage ===
+// === impl LegacyOfflineMessage ===
 
-impl Record for LegacyMessage {
+impl VersionedRecord for LegacyOfflineMessage {
     const NAME: &'static str = "offline message";
     const VERSION: u32 = 1;
 
@@ -201,11 +206,11 @@ mod tests {
     use std::path::Path;
     use std::sync::Arc;
 
-    use rookery_storage::message_log::MemoryLog;
-    use rookery_telemetry::Registry;
+    use rookery_storage::message_log::MemoryMessageLog;
+    use rookery_telemetry::MetricRegistry;
 
     use super::*;
-    use crate::Config;
+    use crate::EmbeddedStoreConfig;
 
     /// An offline message record in the legacy format.
     const RECORD: &[u8] = b"\x08\x01\x12\x10\x08\xc0\x84\x3d\x12\x0a<message/>";
@@ -213,8 +218,8 @@ mod tests {
     const HOUR: u64 = 60 * 60 * 1000;
 
     /// A message received `number` hours after the Unix epoch.
-    fn message(number: u64) -> LegacyMessage {
-        LegacyMessage {
+    fn message(number: u64) -> LegacyOfflineMessage {
+        LegacyOfflineMessage {
             received: number * HOUR,
             xml: format!("<message from='romeo@example.com/o' id='{number}'/>").into_bytes(),
         }
@@ -222,12 +227,12 @@ mod tests {
 
     #[test]
     fn a_record_of_an_earlier_version_is_read() {
-        let kept = LegacyMessage {
+        let kept = LegacyOfflineMessage {
             received: 1_000_000,
             xml: b"<message/>".to_vec(),
         };
         assert_eq!(kept.to_record(), RECORD);
-        assert_eq!(LegacyMessage::from_record(RECORD), Ok(kept));
+        assert_eq!(LegacyOfflineMessage::from_record(RECORD), Ok(kept));
     }
 
     /// A legacy store with 500 offline messages for `juliet` and 100 for `nurse`.
@@ -252,10 +257,15 @@ mod tests {
         }
         earlier.execute_batch("COMMIT").unwrap();
         drop(earlier);
-        EmbeddedStore::open(path, &Config::default(), &Registry::new()).unwrap()
+        EmbeddedStore::open(
+            path,
+            &EmbeddedStoreConfig::default(),
+            &MetricRegistry::new(),
+        )
+        .unwrap()
     }
 
-    async fn check_moved(log: &MemoryLog) {
+    async fn check_moved(log: &MemoryMessageLog) {
         for (name, numbers) in [("juliet", 0..500), ("nurse", 500..600)] {
             let account = BareJid::from_parts(Some(name), "example.com").unwrap();
             let owed = log.read_owed(&account, None, 1000).await.unwrap();
@@ -270,9 +280,9 @@ mod tests {
     async fn legacy_offline_messages_are_migrated_once_and_in_order() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("store");
-        let (store, log) = (earlier_store(&path), MemoryLog::new());
-        store.move_earlier_messages(&log).await.unwrap();
-        store.move_earlier_messages(&log).await.unwrap();
+        let (store, log) = (earlier_store(&path), MemoryMessageLog::new());
+        store.migrate_legacy_messages(&log).await.unwrap();
+        store.migrate_legacy_messages(&log).await.unwrap();
         check_moved(&log).await;
         store.close().await;
         let left = "SELECT count(*) FROM sqlite_schema WHERE name = 'offline_messages'";
@@ -288,13 +298,13 @@ mod tests {
     async fn a_crash_during_migration_duplicates_no_message() {
         let directory = tempfile::tempdir().unwrap();
         let store = earlier_store(&directory.path().join("store"));
-        let log = MemoryLog::new();
+        let log = MemoryMessageLog::new();
         let page = store.read(read).await;
         let page = page.unwrap().unwrap().into_iter();
         // A crash may leave only part of a group on disk.
         let appended = page.take(200).collect();
         append(appended, &log).await.unwrap();
-        store.move_earlier_messages(&log).await.unwrap();
+        store.migrate_legacy_messages(&log).await.unwrap();
         check_moved(&log).await;
     }
 }

@@ -26,11 +26,12 @@ mod schema;
 mod store;
 mod writer;
 
-pub use backup::{EmbeddedFiles, FilesError};
-pub use config::{Config, Durability};
-pub use lock::{LockError, StoreLock};
+pub use backup::{BackupSourceError, EmbeddedBackupSource};
+pub use config::{EmbeddedDurability, EmbeddedStoreConfig};
+pub use lock::{StoreLock, StoreLockError};
 pub use log::{
-    EmbeddedLog, LogConfig, LogConfigError, LogReport, Loss, LostRow, check_log, repair_log,
+    EmbeddedMessageLog, LostMessage, MessageLogConfig, MessageLogConfigError, MessageLogReport,
+    UnreadableLogRange, check_log, repair_log,
 };
-pub use open::OpenError;
-pub use store::{Backend, EmbeddedStore};
+pub use open::EmbeddedOpenError;
+pub use store::{EmbeddedBackendLabel, EmbeddedStore};

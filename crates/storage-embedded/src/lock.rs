@@ -14,7 +14,7 @@ pub struct StoreLock {
 
 /// Why the lock on a store could not be taken.
 #[derive(Debug)]
-pub enum LockError {
+pub enum StoreLockError {
     /// Another process holds the lock. Contains that process's id, if it could be read.
     Held(Option<u32>),
     /// The lock file cannot be created or written.
@@ -28,17 +28,19 @@ impl StoreLock {
     ///
     /// # Errors
     /// Another process holds the lock, or the lock file cannot be used.
-    pub fn take(store: &Path) -> Result<Self, LockError> {
+    pub fn take(store: &Path) -> Result<Self, StoreLockError> {
         let path = lock_path(store);
         let mut options = File::options();
         options.read(true).write(true).create(true).truncate(false);
-        let mut file = options.open(&path).map_err(LockError::File)?;
+        let mut file = options.open(&path).map_err(StoreLockError::File)?;
         match file.try_lock() {
             Ok(()) => {}
-            Err(TryLockError::WouldBlock) => return Err(LockError::Held(holder(&path))),
-            Err(TryLockError::Error(error)) => return Err(LockError::File(error)),
+            Err(TryLockError::WouldBlock) => {
+                return Err(StoreLockError::Held(read_process_id(&path)));
+            }
+            Err(TryLockError::Error(error)) => return Err(StoreLockError::File(error)),
         }
-        sign(&mut file).map_err(LockError::File)?;
+        write_process_id(&mut file).map_err(StoreLockError::File)?;
         Ok(Self { _file: file })
     }
 }
@@ -50,7 +52,7 @@ fn lock_path(store: &Path) -> PathBuf {
 }
 
 /// Writes this process's id into the lock file. A full disk does not prevent taking the lock.
-fn sign(file: &mut File) -> io::Result<()> {
+fn write_process_id(file: &mut File) -> io::Result<()> {
     let signed = file
         .set_len(0)
         .and_then(|()| file.rewind())
@@ -62,6 +64,6 @@ fn sign(file: &mut File) -> io::Result<()> {
 }
 
 /// Reads the process id that the lock's holder wrote into the lock file.
-fn holder(path: &Path) -> Option<u32> {
+fn read_process_id(path: &Path) -> Option<u32> {
     std::fs::read_to_string(path).ok()?.trim().parse().ok()
 }

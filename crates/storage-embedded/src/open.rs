@@ -9,10 +9,10 @@ use std::time::Duration;
 use rusqlite::config::DbConfig;
 use rusqlite::{Connection, ErrorCode, OpenFlags};
 
-use crate::config::{Config, Durability};
-use crate::lock::{LockError, StoreLock};
-use crate::schema::{self, FoundSchema};
-use crate::store::log_path;
+use crate::config::{EmbeddedDurability, EmbeddedStoreConfig};
+use crate::lock::{StoreLock, StoreLockError};
+use crate::schema::{self, DetectedSchema};
+use crate::store::wal_path;
 
 /// Largest file that is checked page by page on open, which takes about a second. Damage in a larger file shows when
 /// it is read.
@@ -20,17 +20,17 @@ const MAX_CHECKED_BYTES: u64 = 256 << 20;
 /// SQLite busy timeout. Short lock waits occur when the write-ahead log restarts.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(5);
 /// The writer's page cache, in KiB.
-const WRITER_CACHE: i64 = 16 << 10;
+const WRITER_CACHE_KIB: i64 = 16 << 10;
 /// Page cache per reader, in KiB: enough for interior pages. The OS caches the file for all readers.
-const READER_CACHE: i64 = 64;
+const READER_CACHE_KIB: i64 = 64;
 /// The write-ahead log is truncated to this size when it restarts.
-const LOG_BYTES: i64 = 32 << 20;
+const WAL_SIZE_LIMIT: i64 = 32 << 20;
 /// Prepared statements that a connection keeps.
-const STATEMENTS: usize = 64;
+const STATEMENT_CACHE_SIZE: usize = 64;
 
 /// Why a store was not opened. Each message says what to do.
 #[derive(Debug, thiserror::Error)]
-pub enum OpenError {
+pub enum EmbeddedOpenError {
     /// Another process has the store open.
     #[error(
         "the store {} is in use by {}: stop that process, or run the command through its admin socket",
@@ -104,7 +104,7 @@ pub enum OpenError {
 
 /// Creates the file if it does not exist, readable only by this user, because it holds keys that verify passwords.
 /// SQLite gives its `-wal` and `-shm` files the same permissions.
-fn private(path: &Path) -> io::Result<()> {
+fn create_private_file(path: &Path) -> io::Result<()> {
     let mut options = File::options();
     options.write(true).create(true).truncate(false).mode(0o600);
     options.open(path).map(drop)
@@ -113,39 +113,39 @@ fn private(path: &Path) -> io::Result<()> {
 /// Locks the store, opens the write connection and migrates the file to the newest schema.
 pub(crate) fn open_writer(
     path: &Path,
-    config: &Config,
-) -> Result<(StoreLock, Connection), OpenError> {
-    let lock = StoreLock::take(path).map_err(|error| OpenError::from_lock(path, error))?;
-    let failed = |doing: &str, error| OpenError::from_sqlite(path, doing, error);
-    let private = private(path);
-    private.map_err(|error| OpenError::from_lock(path, LockError::File(error)))?;
+    config: &EmbeddedStoreConfig,
+) -> Result<(StoreLock, Connection), EmbeddedOpenError> {
+    let lock = StoreLock::take(path).map_err(|error| EmbeddedOpenError::from_lock(path, error))?;
+    let failed = |doing: &str, error| EmbeddedOpenError::from_sqlite(path, doing, error);
+    let private = create_private_file(path);
+    private.map_err(|error| EmbeddedOpenError::from_lock(path, StoreLockError::File(error)))?;
     let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX;
     let mut connection =
         Connection::open_with_flags(path, flags).map_err(|error| failed("opening it", error))?;
     set_up(&connection).map_err(|error| failed("setting it up", error))?;
-    let found = schema::find(&connection).map_err(|error| failed("reading its header", error))?;
+    let found = schema::detect(&connection).map_err(|error| failed("reading its header", error))?;
     let version = match found {
-        FoundSchema::Empty => 0,
-        FoundSchema::Version(version) if version <= schema::VERSION => version,
-        FoundSchema::Version(version) => {
-            return Err(OpenError::Newer {
+        DetectedSchema::Empty => 0,
+        DetectedSchema::Version(version) if version <= schema::VERSION => version,
+        DetectedSchema::Version(version) => {
+            return Err(EmbeddedOpenError::Newer {
                 path: path.to_owned(),
                 found: version,
                 known: schema::VERSION,
             });
         }
-        FoundSchema::Foreign => {
-            return Err(OpenError::NotAStore {
+        DetectedSchema::Foreign => {
+            return Err(EmbeddedOpenError::NotAStore {
                 path: path.to_owned(),
             });
         }
     };
     // A non-empty write-ahead log means that the process was killed, or that the files were copied while in use.
-    let log = std::fs::metadata(log_path(path));
+    let log = std::fs::metadata(wal_path(path));
     let how = if log.is_ok_and(|log| log.len() > 0) {
-        CheckDepth::Contents
+        IntegrityCheckDepth::Contents
     } else {
-        CheckDepth::Pages
+        IntegrityCheckDepth::Pages
     };
     check(path, &connection, how)?;
     make_durable(&connection, config.durability)
@@ -169,20 +169,20 @@ pub(crate) fn open_writer(
 }
 
 /// Opens a connection that reads what the writer has committed.
-pub(crate) fn open_reader(path: &Path) -> Result<Connection, OpenError> {
+pub(crate) fn open_reader(path: &Path) -> Result<Connection, EmbeddedOpenError> {
     let flags = OpenFlags::SQLITE_OPEN_READ_ONLY | OpenFlags::SQLITE_OPEN_NO_MUTEX;
     Connection::open_with_flags(path, flags)
         .and_then(|connection| {
             set_up(&connection)?;
-            connection.pragma_update(None, "cache_size", -READER_CACHE)?;
+            connection.pragma_update(None, "cache_size", -READER_CACHE_KIB)?;
             Ok(connection)
         })
-        .map_err(|error| OpenError::from_sqlite(path, "opening it for reading", error))
+        .map_err(|error| EmbeddedOpenError::from_sqlite(path, "opening it for reading", error))
 }
 
 /// Applies the settings common to all connections.
 fn set_up(connection: &Connection) -> rusqlite::Result<()> {
-    connection.set_prepared_statement_cache_capacity(STATEMENTS);
+    connection.set_prepared_statement_cache_capacity(STATEMENT_CACHE_SIZE);
     // Make query plans independent of bound values, so that statements are never re-prepared.
     connection.set_db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_QPSG, true)?;
     connection.busy_timeout(BUSY_TIMEOUT)?;
@@ -190,7 +190,7 @@ fn set_up(connection: &Connection) -> rusqlite::Result<()> {
 }
 
 /// Turns on the write-ahead log and full syncs, which makes a commit durable.
-fn make_durable(connection: &Connection, durability: Durability) -> rusqlite::Result<()> {
+fn make_durable(connection: &Connection, durability: EmbeddedDurability) -> rusqlite::Result<()> {
     let mode: String =
         connection.pragma_update_and_check(None, "journal_mode", "WAL", |row| row.get(0))?;
     if !mode.eq_ignore_ascii_case("wal") {
@@ -203,13 +203,13 @@ fn make_durable(connection: &Connection, durability: Durability) -> rusqlite::Re
     connection.pragma_update(None, "foreign_keys", true)?;
     // Leave no trace of deleted accounts in the file.
     connection.pragma_update(None, "secure_delete", true)?;
-    connection.pragma_update(None, "cache_size", -WRITER_CACHE)?;
-    connection.pragma_update(None, "journal_size_limit", LOG_BYTES)
+    connection.pragma_update(None, "cache_size", -WRITER_CACHE_KIB)?;
+    connection.pragma_update(None, "journal_size_limit", WAL_SIZE_LIMIT)
 }
 
 /// Depth of an integrity check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum CheckDepth {
+pub(crate) enum IntegrityCheckDepth {
     /// Checks that each page is well formed.
     Pages,
     /// Also checks that tables and indexes agree. Takes four times as long.
@@ -220,8 +220,8 @@ pub(crate) enum CheckDepth {
 pub(crate) fn check(
     path: &Path,
     connection: &Connection,
-    how: CheckDepth,
-) -> Result<bool, OpenError> {
+    how: IntegrityCheckDepth,
+) -> Result<bool, EmbeddedOpenError> {
     let bytes = std::fs::metadata(path).map_or(0, |metadata| metadata.len());
     if bytes > MAX_CHECKED_BYTES {
         tracing::info!(
@@ -232,31 +232,31 @@ pub(crate) fn check(
         return Ok(false);
     }
     let sql = match how {
-        CheckDepth::Pages => "PRAGMA quick_check(1)",
-        CheckDepth::Contents => "PRAGMA integrity_check(1)",
+        IntegrityCheckDepth::Pages => "PRAGMA quick_check(1)",
+        IntegrityCheckDepth::Contents => "PRAGMA integrity_check(1)",
     };
     // Each page is read once, so a large cache is useless.
     let finding: String = connection
-        .pragma_update(None, "cache_size", -READER_CACHE)
+        .pragma_update(None, "cache_size", -READER_CACHE_KIB)
         .and_then(|()| connection.query_row(sql, [], |row| row.get(0)))
-        .map_err(|error| OpenError::from_sqlite(path, "checking it", error))?;
+        .map_err(|error| EmbeddedOpenError::from_sqlite(path, "checking it", error))?;
     if finding == "ok" {
         return Ok(true);
     }
-    Err(OpenError::Corrupt {
+    Err(EmbeddedOpenError::Corrupt {
         path: path.to_owned(),
         finding: finding.replace('\n', " "),
     })
 }
 
-// === impl OpenError ===
+// === impl EmbeddedOpenError ===
 
-impl OpenError {
-    pub(crate) fn from_lock(path: &Path, error: LockError) -> Self {
+impl EmbeddedOpenError {
+    pub(crate) fn from_lock(path: &Path, error: StoreLockError) -> Self {
         let path = path.to_owned();
         match error {
-            LockError::Held(process) => Self::InUse { path, process },
-            LockError::File(error) => Self::NotWritable {
+            StoreLockError::Held(process) => Self::InUse { path, process },
+            StoreLockError::File(error) => Self::NotWritable {
                 path,
                 reason: error.to_string(),
             },

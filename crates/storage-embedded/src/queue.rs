@@ -10,36 +10,36 @@ use rookery_telemetry::Gauge;
 
 /// The sending end of a job queue. Dropping it closes the queue.
 #[derive(Debug)]
-pub(crate) struct Queue<Job> {
+pub(crate) struct BlockingJobQueue<Job> {
     name: &'static str,
     limit: usize,
-    shared: Arc<SharedQueue<Job>>,
+    shared: Arc<SharedJobQueue<Job>>,
     /// Gauge of the queue length. Consumers decrement it.
-    waiting: Gauge,
+    length_gauge: Gauge,
 }
 
 /// The receiving end of a job queue. Clone it to share the queue between threads.
 #[derive(Debug)]
-pub(crate) struct JobReceiver<Job>(Arc<SharedQueue<Job>>);
+pub(crate) struct JobReceiver<Job>(Arc<SharedJobQueue<Job>>);
 
 #[derive(Debug)]
-struct SharedQueue<Job> {
-    state: Mutex<State<Job>>,
+struct SharedJobQueue<Job> {
+    state: Mutex<JobQueueState<Job>>,
     /// Notified when a job is added or the queue is closed.
     changed: Condvar,
 }
 
 #[derive(Debug)]
-struct State<Job> {
+struct JobQueueState<Job> {
     jobs: VecDeque<Job>,
     is_open: bool,
     /// Number of receivers. The queue closes when the last one is dropped.
-    takers: usize,
+    receivers: usize,
 }
 
 /// Result of waiting for a job with a timeout.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum NextJob<Job> {
+pub(crate) enum JobWaitOutcome<Job> {
     /// The next job from the queue.
     Job(Job),
     /// The timeout passed.
@@ -50,7 +50,7 @@ pub(crate) enum NextJob<Job> {
 
 /// Why the queue rejected a job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum SubmitError {
+pub(crate) enum JobSubmitError {
     /// The queue is full.
     Full {
         /// Name of the queue.
@@ -62,21 +62,21 @@ pub(crate) enum SubmitError {
     Closed,
 }
 
-// === impl Queue ===
+// === impl BlockingJobQueue ===
 
-impl<Job> Queue<Job> {
+impl<Job> BlockingJobQueue<Job> {
     /// Creates a queue for at most `limit` jobs, and its receiver.
     pub(crate) fn new(
         name: &'static str,
         limit: usize,
         waiting: Gauge,
     ) -> (Self, JobReceiver<Job>) {
-        let state = Mutex::new(State {
+        let state = Mutex::new(JobQueueState {
             jobs: VecDeque::new(),
             is_open: true,
-            takers: 1,
+            receivers: 1,
         });
-        let shared = Arc::new(SharedQueue {
+        let shared = Arc::new(SharedJobQueue {
             state,
             changed: Condvar::new(),
         });
@@ -84,24 +84,24 @@ impl<Job> Queue<Job> {
             name,
             limit,
             shared: Arc::clone(&shared),
-            waiting,
+            length_gauge: waiting,
         };
         (queue, JobReceiver(shared))
     }
 
     /// Queues a job, unless the queue is full or closed.
-    pub(crate) fn submit(&self, job: Job) -> Result<(), SubmitError> {
+    pub(crate) fn submit(&self, job: Job) -> Result<(), JobSubmitError> {
         let mut state = self.shared.state.lock();
         if !state.is_open {
-            return Err(SubmitError::Closed);
+            return Err(JobSubmitError::Closed);
         }
         if state.jobs.len() >= self.limit {
-            return Err(SubmitError::Full {
+            return Err(JobSubmitError::Full {
                 queue: self.name,
                 limit: self.limit,
             });
         }
-        self.waiting.add(1);
+        self.length_gauge.add(1);
         state.jobs.push_back(job);
         // Unlock first: the woken thread needs the lock.
         drop(state);
@@ -116,7 +116,7 @@ impl<Job> Queue<Job> {
     }
 }
 
-impl<Job> Drop for Queue<Job> {
+impl<Job> Drop for BlockingJobQueue<Job> {
     fn drop(&mut self) {
         self.close();
     }
@@ -130,19 +130,19 @@ impl<Job> JobReceiver<Job> {
         let mut state = self.0.state.lock();
         self.0
             .changed
-            .wait_while(&mut state, |state| state.is_quiet());
+            .wait_while(&mut state, |state| state.is_open_and_empty());
         state.jobs.pop_front()
     }
 
     /// Sleeps until there is a job, at most this long.
-    pub(crate) fn next_within(&self, timeout: Duration) -> NextJob<Job> {
+    pub(crate) fn next_within(&self, timeout: Duration) -> JobWaitOutcome<Job> {
         let mut state = self.0.state.lock();
-        let is_quiet = |state: &mut State<Job>| state.is_quiet();
+        let is_quiet = |state: &mut JobQueueState<Job>| state.is_open_and_empty();
         self.0.changed.wait_while_for(&mut state, is_quiet, timeout);
         match state.jobs.pop_front() {
-            Some(job) => NextJob::Job(job),
-            None if state.is_open => NextJob::TimedOut,
-            None => NextJob::Closed,
+            Some(job) => JobWaitOutcome::Job(job),
+            None if state.is_open => JobWaitOutcome::TimedOut,
+            None => JobWaitOutcome::Closed,
         }
     }
 
@@ -154,7 +154,7 @@ impl<Job> JobReceiver<Job> {
 
 impl<Job> Clone for JobReceiver<Job> {
     fn clone(&self) -> Self {
-        self.0.state.lock().takers += 1;
+        self.0.state.lock().receivers += 1;
         Self(Arc::clone(&self.0))
     }
 }
@@ -162,8 +162,8 @@ impl<Job> Clone for JobReceiver<Job> {
 impl<Job> Drop for JobReceiver<Job> {
     fn drop(&mut self) {
         let mut state = self.0.state.lock();
-        state.takers -= 1;
-        if state.takers > 0 {
+        state.receivers -= 1;
+        if state.receivers > 0 {
             return;
         }
         state.is_open = false;
@@ -174,24 +174,24 @@ impl<Job> Drop for JobReceiver<Job> {
     }
 }
 
-// === impl State ===
+// === impl JobQueueState ===
 
-impl<Job> State<Job> {
+impl<Job> JobQueueState<Job> {
     /// Whether the queue is open and empty.
-    fn is_quiet(&self) -> bool {
+    fn is_open_and_empty(&self) -> bool {
         self.is_open && self.jobs.is_empty()
     }
 }
 
 // === impl StoreError ===
 
-impl From<SubmitError> for StoreError {
-    fn from(refused: SubmitError) -> Self {
+impl From<JobSubmitError> for StoreError {
+    fn from(refused: JobSubmitError) -> Self {
         Self::Rejected(match refused {
-            SubmitError::Full { queue, limit } => {
+            JobSubmitError::Full { queue, limit } => {
                 format!("busy, {limit} operations are already queued for the {queue}")
             }
-            SubmitError::Closed => "closed, the server is shutting down".to_owned(),
+            JobSubmitError::Closed => "closed, the server is shutting down".to_owned(),
         })
     }
 }
@@ -200,13 +200,13 @@ impl From<SubmitError> for StoreError {
 mod tests {
     use std::thread;
 
-    use rookery_telemetry::Registry;
+    use rookery_telemetry::MetricRegistry;
 
     use super::*;
 
-    fn queue(limit: usize) -> (Queue<u32>, JobReceiver<u32>, Gauge) {
-        let waiting = Registry::new().gauge("store_queue_operations", "Queued jobs.");
-        let (queue, jobs) = Queue::new("writer", limit, waiting.clone());
+    fn queue(limit: usize) -> (BlockingJobQueue<u32>, JobReceiver<u32>, Gauge) {
+        let waiting = MetricRegistry::new().gauge("store_queue_operations", "Queued jobs.");
+        let (queue, jobs) = BlockingJobQueue::new("writer", limit, waiting.clone());
         (queue, jobs, waiting)
     }
 
@@ -221,16 +221,19 @@ mod tests {
         assert_eq!(queue.submit(2), Ok(()));
         assert_eq!(
             queue.submit(3),
-            Err(SubmitError::Full {
+            Err(JobSubmitError::Full {
                 queue: "writer",
                 limit: 2
             })
         );
         assert_eq!(waiting.get(), 2);
         queue.close();
-        assert_eq!(queue.submit(4), Err(SubmitError::Closed));
+        assert_eq!(queue.submit(4), Err(JobSubmitError::Closed));
         assert_eq!(all(&jobs), [1, 2]);
-        assert_eq!(jobs.next_within(Duration::from_secs(60)), NextJob::Closed);
+        assert_eq!(
+            jobs.next_within(Duration::from_secs(60)),
+            JobWaitOutcome::Closed
+        );
     }
 
     #[test]
@@ -257,23 +260,26 @@ mod tests {
         let (queue, jobs, _) = queue(1);
         assert_eq!(
             jobs.next_within(Duration::from_millis(1)),
-            NextJob::TimedOut
+            JobWaitOutcome::TimedOut
         );
         assert_eq!(jobs.next_now(), None);
         queue.submit(1).unwrap();
-        assert_eq!(jobs.next_within(Duration::from_secs(60)), NextJob::Job(1));
+        assert_eq!(
+            jobs.next_within(Duration::from_secs(60)),
+            JobWaitOutcome::Job(1)
+        );
     }
 
     #[test]
     fn dropping_the_last_receiver_drops_jobs_and_closes_the_queue() {
-        let waiting = Registry::new().gauge("store_queue_operations", "Queued jobs.");
-        let (queue, jobs) = Queue::new("writer", 2, waiting);
+        let waiting = MetricRegistry::new().gauge("store_queue_operations", "Queued jobs.");
+        let (queue, jobs) = BlockingJobQueue::new("writer", 2, waiting);
         let job = Arc::new(());
         queue.submit(Arc::clone(&job)).unwrap();
         drop(jobs.clone());
         assert_eq!(Arc::strong_count(&job), 2, "one receiver remains");
         drop(jobs);
         assert_eq!(Arc::strong_count(&job), 1);
-        assert_eq!(queue.submit(job), Err(SubmitError::Closed));
+        assert_eq!(queue.submit(job), Err(JobSubmitError::Closed));
     }
 }

@@ -5,25 +5,25 @@ use rookery_telemetry::Gauge;
 use rusqlite::Connection;
 use tokio::sync::oneshot;
 
-use crate::failure::Failure;
+use crate::failure::EmbeddedStoreError;
 use crate::queue::JobReceiver;
 
 /// A queued read, which sends its own reply.
-pub(crate) type Read = Box<dyn FnOnce(&Connection) + Send>;
+pub(crate) type SqliteReadJob = Box<dyn FnOnce(&Connection) + Send>;
 
 /// State of a reader thread.
-pub(crate) struct Reader {
+pub(crate) struct SqliteReader {
     pub(crate) connection: Connection,
     /// The queue shared by all readers.
-    pub(crate) jobs: JobReceiver<Read>,
+    pub(crate) jobs: JobReceiver<SqliteReadJob>,
     /// Gauge of the read queue's length.
-    pub(crate) waiting: Gauge,
+    pub(crate) queue_length: Gauge,
 }
 
 /// Wraps `work` as a job, and returns it with the receiver of its result.
 pub(crate) fn read<T: Send + 'static>(
-    work: impl FnOnce(&Connection) -> Result<T, Failure> + Send + 'static,
-) -> (Read, oneshot::Receiver<Result<T, StoreError>>) {
+    work: impl FnOnce(&Connection) -> Result<T, EmbeddedStoreError> + Send + 'static,
+) -> (SqliteReadJob, oneshot::Receiver<Result<T, StoreError>>) {
     let (caller, answer) = oneshot::channel();
     let read = move |connection: &Connection| {
         if caller.is_closed() {
@@ -42,13 +42,13 @@ pub(crate) fn read<T: Send + 'static>(
     (Box::new(read), answer)
 }
 
-// === impl Reader ===
+// === impl SqliteReader ===
 
-impl Reader {
+impl SqliteReader {
     /// Runs read jobs until the queue is closed and empty.
     pub(crate) fn run(self) {
         while let Some(read) = self.jobs.next() {
-            self.waiting.add(-1);
+            self.queue_length.add(-1);
             read(&self.connection);
         }
     }

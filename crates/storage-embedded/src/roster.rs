@@ -2,14 +2,15 @@
 
 use async_trait::async_trait;
 use rookery_stanza::BareJid;
-use rookery_storage::record::Record;
+use rookery_storage::record::VersionedRecord;
 use rookery_storage::{
-    Fence, Roster, RosterItem, RosterStore, RosterUpdate, RosterWrite, StoreError, Tombstone,
+    Roster, RosterItem, RosterStore, RosterTombstone, RosterUpdate, RosterWrite, StoreError,
+    WriteFence,
 };
 use rusqlite::{Connection, OptionalExtension, params};
 
 use crate::accounts::local;
-use crate::failure::Failure;
+use crate::failure::EmbeddedStoreError;
 use crate::store::EmbeddedStore;
 
 /// Converts a roster version to SQLite's signed integer. The cast keeps the bits, and versions never get large enough
@@ -19,28 +20,29 @@ fn column(version: u64) -> i64 {
 }
 
 /// A roster write with its record already encoded, because it may be retried.
-enum EncodedWrite {
+enum EncodedRosterWrite {
     Put { jid: BareJid, record: Vec<u8> },
-    Forget(BareJid),
-    Remove(Tombstone),
+    RemoveUnlisted(BareJid),
+    Remove(RosterTombstone),
 }
 
 #[async_trait]
 impl RosterStore for EmbeddedStore {
-    async fn update_roster(&self, update: RosterUpdate, _: Fence) -> Result<bool, StoreError> {
+    async fn update_roster(&self, update: RosterUpdate, _: WriteFence) -> Result<bool, StoreError> {
         let RosterUpdate {
             account,
             version,
             floor,
             writes,
         } = update;
-        let steps: Vec<EncodedWrite> = writes.into_iter().map(EncodedWrite::of).collect();
+        let steps: Vec<EncodedRosterWrite> =
+            writes.into_iter().map(EncodedRosterWrite::of).collect();
         self.write(move |connection| {
             let Some(id) = set_version(connection, &account, version, floor)? else {
                 return Ok(false);
             };
             for step in &steps {
-                step.make(connection, id)?;
+                step.apply(connection, id)?;
             }
             let sql = "DELETE FROM roster_tombstones WHERE account = ?1 AND removed < ?2";
             connection
@@ -78,7 +80,7 @@ pub(crate) fn load(
     connection: &Connection,
     id: i64,
     (version, floor): (i64, i64),
-) -> Result<Roster, Failure> {
+) -> Result<Roster, EmbeddedStoreError> {
     Ok(Roster {
         version: version.cast_unsigned(),
         floor: floor.cast_unsigned(),
@@ -87,7 +89,7 @@ pub(crate) fn load(
     })
 }
 
-fn items(connection: &Connection, id: i64) -> Result<Vec<RosterItem>, Failure> {
+fn items(connection: &Connection, id: i64) -> Result<Vec<RosterItem>, EmbeddedStoreError> {
     let sql = "SELECT record FROM roster_items WHERE account = ?1 ORDER BY jid";
     let mut statement = connection.prepare_cached(sql)?;
     let mut rows = statement.query([id])?;
@@ -99,7 +101,10 @@ fn items(connection: &Connection, id: i64) -> Result<Vec<RosterItem>, Failure> {
     Ok(items)
 }
 
-fn tombstones(connection: &Connection, id: i64) -> Result<Vec<Tombstone>, Failure> {
+fn tombstones(
+    connection: &Connection,
+    id: i64,
+) -> Result<Vec<RosterTombstone>, EmbeddedStoreError> {
     let sql = "SELECT jid, removed FROM roster_tombstones WHERE account = ?1 ORDER BY removed, jid";
     let mut statement = connection.prepare_cached(sql)?;
     let mut rows = statement.query([id])?;
@@ -108,7 +113,7 @@ fn tombstones(connection: &Connection, id: i64) -> Result<Vec<Tombstone>, Failur
         let (jid, removed): (String, i64) = (row.get(0)?, row.get(1)?);
         let jid = BareJid::parse(&jid)
             .map_err(|error| StoreError::Corrupt(format!("invalid roster tombstone: {error}")))?;
-        tombstones.push(Tombstone {
+        tombstones.push(RosterTombstone {
             jid,
             removed: removed.cast_unsigned(),
         });
@@ -116,21 +121,21 @@ fn tombstones(connection: &Connection, id: i64) -> Result<Vec<Tombstone>, Failur
     Ok(tombstones)
 }
 
-// === impl EncodedWrite ===
+// === impl EncodedRosterWrite ===
 
-impl EncodedWrite {
+impl EncodedRosterWrite {
     fn of(write: RosterWrite) -> Self {
         match write {
             RosterWrite::Put(item) => Self::Put {
                 record: item.to_record(),
                 jid: item.jid,
             },
-            RosterWrite::Forget(jid) => Self::Forget(jid),
+            RosterWrite::RemoveUnlisted(jid) => Self::RemoveUnlisted(jid),
             RosterWrite::Remove(tombstone) => Self::Remove(tombstone),
         }
     }
 
-    fn make(&self, connection: &Connection, id: i64) -> rusqlite::Result<()> {
+    fn apply(&self, connection: &Connection, id: i64) -> rusqlite::Result<()> {
         match self {
             Self::Put { jid, record } => {
                 let sql = "INSERT OR REPLACE INTO roster_items (account, jid, record)
@@ -143,7 +148,7 @@ impl EncodedWrite {
                     .prepare_cached(sql)?
                     .execute(params![id, jid.as_str()])?;
             }
-            Self::Forget(jid) => delete(connection, id, jid)?,
+            Self::RemoveUnlisted(jid) => delete(connection, id, jid)?,
             Self::Remove(tombstone) => {
                 delete(connection, id, &tombstone.jid)?;
                 let sql = "INSERT OR REPLACE INTO roster_tombstones (account, jid, removed)

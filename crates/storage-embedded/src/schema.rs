@@ -18,7 +18,7 @@ pub(crate) const VERSION: usize = MIGRATIONS.len();
 
 /// The kind of database that a file contains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum FoundSchema {
+pub(crate) enum DetectedSchema {
     /// The file has no tables yet.
     Empty,
     /// A Rookery store with this schema version.
@@ -28,15 +28,15 @@ pub(crate) enum FoundSchema {
 }
 
 /// Reads the application id and schema version.
-pub(crate) fn find(connection: &Connection) -> rusqlite::Result<FoundSchema> {
+pub(crate) fn detect(connection: &Connection) -> rusqlite::Result<DetectedSchema> {
     let number = |pragma| connection.pragma_query_value(None, pragma, |row| row.get::<_, i32>(0));
     let (application, version) = (number("application_id")?, number("user_version")?);
     let tables: i64 =
         connection.query_row("SELECT count(*) FROM sqlite_schema", [], |row| row.get(0))?;
     Ok(match (application, usize::try_from(version)) {
-        (0, Ok(0)) if tables == 0 => FoundSchema::Empty,
-        (APPLICATION_ID, Ok(version)) => FoundSchema::Version(version),
-        _ => FoundSchema::Foreign,
+        (0, Ok(0)) if tables == 0 => DetectedSchema::Empty,
+        (APPLICATION_ID, Ok(version)) => DetectedSchema::Version(version),
+        _ => DetectedSchema::Foreign,
     })
 }
 

@@ -7,21 +7,21 @@ use std::thread::JoinHandle;
 
 use parking_lot::Mutex;
 use rookery_storage::StoreError;
-use rookery_storage::metrics::{Gauges, QueueKind};
-use rookery_telemetry::{Registry, label};
+use rookery_storage::metrics::{StoreGauges, StoreQueueKind};
+use rookery_telemetry::{MetricRegistry, label};
 use rusqlite::Connection;
 use tokio::sync::oneshot;
 
-use crate::config::Config;
-use crate::failure::Failure;
-use crate::open::{self, OpenError};
-use crate::queue::{Queue, SubmitError};
-use crate::readers::{self, Read, Reader};
-use crate::writer::{self, Health, Write, Writer};
+use crate::config::EmbeddedStoreConfig;
+use crate::failure::EmbeddedStoreError;
+use crate::open::{self, EmbeddedOpenError};
+use crate::queue::{BlockingJobQueue, JobSubmitError};
+use crate::readers::{self, SqliteReadJob, SqliteReader};
+use crate::writer::{self, EmbeddedStoreHealth, SqliteWriteJob, SqliteWriter};
 
 label! {
     /// The `backend` label of the embedded store's metrics.
-    pub enum Backend("backend") {
+    pub enum EmbeddedBackendLabel("backend") {
         /// The embedded SQLite store.
         Embedded = "embedded",
     }
@@ -32,15 +32,15 @@ label! {
 /// A write returns `Ok` after its transaction is synced. Dropping the future does not cancel the write.
 pub struct EmbeddedStore {
     path: PathBuf,
-    writes: Queue<Box<dyn Write>>,
-    reads: Queue<Read>,
-    health: Arc<Health>,
-    readers: Mutex<Vec<Thread>>,
-    writer: Mutex<Option<Thread>>,
+    writes: BlockingJobQueue<Box<dyn SqliteWriteJob>>,
+    reads: BlockingJobQueue<SqliteReadJob>,
+    health: Arc<EmbeddedStoreHealth>,
+    readers: Mutex<Vec<StoreThread>>,
+    writer: Mutex<Option<StoreThread>>,
 }
 
 /// A thread whose exit can be awaited.
-pub(crate) struct Thread {
+pub(crate) struct StoreThread {
     handle: JoinHandle<()>,
     ended: oneshot::Receiver<()>,
 }
@@ -50,37 +50,47 @@ pub(crate) struct Thread {
 impl EmbeddedStore {
     /// Opens or creates the store at `path`, whose directory must exist. Locks, checks and migrates it. Blocks, for
     /// about a second if the file is large.
-    pub fn open(path: &Path, config: &Config, registry: &Registry) -> Result<Arc<Self>, OpenError> {
+    pub fn open(
+        path: &Path,
+        config: &EmbeddedStoreConfig,
+        registry: &MetricRegistry,
+    ) -> Result<Arc<Self>, EmbeddedOpenError> {
         let (lock, connection) = open::open_writer(path, config)?;
         let mut connections = Vec::with_capacity(config.readers.get());
         for _ in 0..config.readers.get() {
             connections.push(open::open_reader(path)?);
         }
-        let metrics = Gauges::register(registry);
-        let health = Health::new(metrics.clone());
-        let waiting = |threads| metrics.waiting.of(Backend::Embedded, threads).clone();
-        let waiting_writes = waiting(QueueKind::Writer);
-        let (writes, jobs) = Queue::new("writer", config.queue.get(), waiting_writes);
-        let writer = Writer {
+        let metrics = StoreGauges::register(registry);
+        let health = EmbeddedStoreHealth::new(metrics.clone());
+        let waiting = |threads| {
+            metrics
+                .queue_length
+                .of(EmbeddedBackendLabel::Embedded, threads)
+                .clone()
+        };
+        let waiting_writes = waiting(StoreQueueKind::Writer);
+        let (writes, jobs) = BlockingJobQueue::new("writer", config.queue.get(), waiting_writes);
+        let writer = SqliteWriter {
             connection,
             jobs,
             batch: config.batch.get(),
             health: Arc::clone(&health),
-            files: [path.to_owned(), log_path(path)],
+            files: [path.to_owned(), wal_path(path)],
             lock,
         };
-        let waiting_reads = waiting(QueueKind::Readers);
-        let (reads, jobs) = Queue::new("readers", config.queue.get(), waiting_reads.clone());
+        let waiting_reads = waiting(StoreQueueKind::Readers);
+        let (reads, jobs) =
+            BlockingJobQueue::new("readers", config.queue.get(), waiting_reads.clone());
         let mut readers = Vec::with_capacity(connections.len());
         for connection in connections {
-            let reader = Reader {
+            let reader = SqliteReader {
                 connection,
                 jobs: jobs.clone(),
-                waiting: waiting_reads.clone(),
+                queue_length: waiting_reads.clone(),
             };
-            readers.push(Thread::start("store-reader", move || reader.run())?);
+            readers.push(StoreThread::start("store-reader", move || reader.run())?);
         }
-        let writer = Thread::start("store-writer", move || writer.run())?;
+        let writer = StoreThread::start("store-writer", move || writer.run())?;
         Ok(Arc::new(Self {
             path: path.to_owned(),
             writes,
@@ -101,13 +111,13 @@ impl EmbeddedStore {
         self.reads.close();
         let readers = std::mem::take(&mut *self.readers.lock());
         for reader in readers {
-            reader.end().await;
+            reader.join().await;
         }
         // The last connection to close checkpoints the write-ahead log, and only the writer can. So it stops last.
         self.writes.close();
         let writer = self.writer.lock().take();
         if let Some(writer) = writer {
-            writer.end().await;
+            writer.join().await;
         }
     }
 
@@ -120,19 +130,19 @@ impl EmbeddedStore {
         self.writes.submit(write)?;
         answer
             .await
-            .unwrap_or_else(|_| Err(SubmitError::Closed.into()))
+            .unwrap_or_else(|_| Err(JobSubmitError::Closed.into()))
     }
 
     /// Runs `work` on a reader thread.
     pub(crate) async fn read<T: Send + 'static>(
         &self,
-        work: impl FnOnce(&Connection) -> Result<T, Failure> + Send + 'static,
+        work: impl FnOnce(&Connection) -> Result<T, EmbeddedStoreError> + Send + 'static,
     ) -> Result<T, StoreError> {
         let (read, answer) = readers::read(work);
         self.reads.submit(read)?;
         answer
             .await
-            .unwrap_or_else(|_| Err(SubmitError::Closed.into()))
+            .unwrap_or_else(|_| Err(JobSubmitError::Closed.into()))
     }
 }
 
@@ -145,19 +155,19 @@ impl fmt::Debug for EmbeddedStore {
 }
 
 /// Path of SQLite's write-ahead log.
-pub(crate) fn log_path(path: &Path) -> PathBuf {
+pub(crate) fn wal_path(path: &Path) -> PathBuf {
     let mut log = path.as_os_str().to_owned();
     log.push("-wal");
     log.into()
 }
 
-// === impl Thread ===
+// === impl StoreThread ===
 
-impl Thread {
+impl StoreThread {
     pub(crate) fn start(
         name: &str,
         work: impl FnOnce() + Send + 'static,
-    ) -> Result<Self, OpenError> {
+    ) -> Result<Self, EmbeddedOpenError> {
         let (ending, ended) = oneshot::channel();
         let work = move || {
             let _ending: oneshot::Sender<()> = ending;
@@ -170,7 +180,7 @@ impl Thread {
     }
 
     /// Waits asynchronously until the thread has exited.
-    pub(crate) async fn end(self) {
+    pub(crate) async fn join(self) {
         // The expected result is an error: the thread drops the sender when it exits.
         drop(self.ended.await);
         if self.handle.join().is_err() {

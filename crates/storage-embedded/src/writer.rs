@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use rookery_storage::StoreError;
-use rookery_storage::metrics::{Gauges, QueueKind};
+use rookery_storage::metrics::{StoreGauges, StoreQueueKind};
 use rusqlite::{Connection, TransactionBehavior};
 use tokio::sync::oneshot;
 
-use crate::failure::Failure;
+use crate::failure::EmbeddedStoreError;
 use crate::lock::StoreLock;
-use crate::queue::{JobReceiver, NextJob};
-use crate::store::Backend;
+use crate::queue::{JobReceiver, JobWaitOutcome};
+use crate::store::EmbeddedBackendLabel;
 
 /// How often an idle writer retries after a failure.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
@@ -22,34 +22,34 @@ const PROBE_BYTES: i64 = 16 << 10;
 
 /// Result of the store's last write.
 #[derive(Debug)]
-pub(crate) struct Health {
+pub(crate) struct EmbeddedStoreHealth {
     failure: Mutex<Option<StoreError>>,
-    metrics: Gauges<Backend>,
+    metrics: StoreGauges<EmbeddedBackendLabel>,
 }
 
 /// A queued write. It may run several times, until a transaction that contains it commits.
-pub(crate) trait Write: Send {
+pub(crate) trait SqliteWriteJob: Send {
     /// Runs the write inside a transaction.
-    fn attempt(&mut self, connection: &Connection) -> Result<(), Failure>;
+    fn attempt(&mut self, connection: &Connection) -> Result<(), EmbeddedStoreError>;
 
     /// Sends the result to the caller.
-    fn answer(self: Box<Self>, committed: Result<(), StoreError>);
+    fn reply(self: Box<Self>, committed: Result<(), StoreError>);
 }
 
 /// A write with its result and the caller that waits for it.
-struct PendingWrite<T, Work> {
+struct PendingSqliteWrite<T, Work> {
     work: Work,
     result: Option<T>,
     caller: oneshot::Sender<Result<T, StoreError>>,
 }
 
 /// State of the writer thread. Fields drop in declaration order, so the lock is released last.
-pub(crate) struct Writer {
+pub(crate) struct SqliteWriter {
     pub(crate) connection: Connection,
-    pub(crate) jobs: JobReceiver<Box<dyn Write>>,
+    pub(crate) jobs: JobReceiver<Box<dyn SqliteWriteJob>>,
     /// How many writes go into one transaction at most.
     pub(crate) batch: usize,
-    pub(crate) health: Arc<Health>,
+    pub(crate) health: Arc<EmbeddedStoreHealth>,
     pub(crate) files: [PathBuf; 2],
     pub(crate) lock: StoreLock,
 }
@@ -57,10 +57,13 @@ pub(crate) struct Writer {
 /// Wraps `work` as a job, and returns it with the receiver of its result.
 pub(crate) fn write<T: Send + 'static>(
     work: impl FnMut(&Connection) -> rusqlite::Result<T> + Send + 'static,
-) -> (Box<dyn Write>, oneshot::Receiver<Result<T, StoreError>>) {
+) -> (
+    Box<dyn SqliteWriteJob>,
+    oneshot::Receiver<Result<T, StoreError>>,
+) {
     let (caller, answer) = oneshot::channel();
     (
-        Box::new(PendingWrite {
+        Box::new(PendingSqliteWrite {
             work,
             result: None,
             caller,
@@ -70,22 +73,22 @@ pub(crate) fn write<T: Send + 'static>(
 }
 
 /// Marks the store as down on drop, including after a panic.
-struct WriterExitGuard(Arc<Health>);
+struct SqliteWriterExitGuard(Arc<EmbeddedStoreHealth>);
 
-// === impl Writer ===
+// === impl SqliteWriter ===
 
-impl Writer {
+impl SqliteWriter {
     /// Commits write jobs until the queue is closed and empty.
     pub(crate) fn run(mut self) {
-        let _end = WriterExitGuard(Arc::clone(&self.health));
+        let _end = SqliteWriterExitGuard(Arc::clone(&self.health));
         let mut batch = Vec::with_capacity(self.batch);
         while let Some(first) = self.next() {
             batch.push(first);
             let more = std::iter::from_fn(|| self.jobs.next_now());
             batch.extend(more.take(self.batch.saturating_sub(1)));
-            self.taken(batch.len());
+            self.count_dequeued(batch.len());
             self.commit(&mut batch);
-            self.measure();
+            self.update_size_gauge();
         }
         let Self {
             connection, lock, ..
@@ -97,51 +100,56 @@ impl Writer {
     }
 
     /// Waits for a job, and probes a failed store while idle.
-    fn next(&mut self) -> Option<Box<dyn Write>> {
+    fn next(&mut self) -> Option<Box<dyn SqliteWriteJob>> {
         loop {
             if self.health.check().is_ok() {
                 return self.jobs.next();
             }
             match self.jobs.next_within(PROBE_INTERVAL) {
-                NextJob::Job(job) => return Some(job),
-                NextJob::Closed => return None,
-                NextJob::TimedOut => self.probe(),
+                JobWaitOutcome::Job(job) => return Some(job),
+                JobWaitOutcome::Closed => return None,
+                JobWaitOutcome::TimedOut => self.probe(),
             }
         }
     }
 
     /// Commits a batch. If that fails, retries each write alone, so that only the failing writes get an error.
-    fn commit(&mut self, batch: &mut Vec<Box<dyn Write>>) {
+    fn commit(&mut self, batch: &mut Vec<Box<dyn SqliteWriteJob>>) {
         let result = self.transaction(batch);
         match result {
-            Ok(()) => batch.drain(..).for_each(|write| write.answer(Ok(()))),
+            Ok(()) => batch.drain(..).for_each(|write| write.reply(Ok(()))),
             Err(failure) if batch.len() == 1 => {
                 let error = failure.to_store_error();
                 batch
                     .drain(..)
-                    .for_each(|write| write.answer(Err(error.clone())));
+                    .for_each(|write| write.reply(Err(error.clone())));
             }
             Err(_) => {
                 for mut write in batch.drain(..) {
                     let result = self.transaction(std::slice::from_mut(&mut write));
-                    write.answer(result.map_err(|failure| failure.to_store_error()));
+                    write.reply(result.map_err(|failure| failure.to_store_error()));
                 }
             }
         }
     }
 
     /// Runs the writes in one transaction, so that all or none take effect.
-    fn transaction(&mut self, writes: &mut [Box<dyn Write>]) -> Result<(), Failure> {
+    fn transaction(
+        &mut self,
+        writes: &mut [Box<dyn SqliteWriteJob>],
+    ) -> Result<(), EmbeddedStoreError> {
         let result = attempt(&mut self.connection, writes);
         self.health.set(result.as_ref().err());
         result
     }
 
     /// Decrements the queue length gauge.
-    fn taken(&self, count: usize) {
-        let waiting = &self.health.metrics.waiting;
+    fn count_dequeued(&self, count: usize) {
+        let waiting = &self.health.metrics.queue_length;
         let count = i64::try_from(count).unwrap_or(i64::MAX);
-        waiting.of(Backend::Embedded, QueueKind::Writer).add(-count);
+        waiting
+            .of(EmbeddedBackendLabel::Embedded, StoreQueueKind::Writer)
+            .add(-count);
     }
 
     fn probe(&mut self) {
@@ -154,19 +162,22 @@ impl Writer {
         }
     }
 
-    fn measure(&self) {
+    fn update_size_gauge(&self) {
         let size = |path: &Path| std::fs::metadata(path).map_or(0, |metadata| metadata.len());
         let bytes: u64 = self.files.iter().map(|path| size(path)).sum();
         self.health
             .metrics
             .bytes
-            .of(Backend::Embedded)
+            .of(EmbeddedBackendLabel::Embedded)
             .set(i64::try_from(bytes).unwrap_or(i64::MAX));
     }
 }
 
 /// Runs the writes in one transaction and commits it. After an error the transaction is dropped, which rolls it back.
-fn attempt(connection: &mut Connection, writes: &mut [Box<dyn Write>]) -> Result<(), Failure> {
+fn attempt(
+    connection: &mut Connection,
+    writes: &mut [Box<dyn SqliteWriteJob>],
+) -> Result<(), EmbeddedStoreError> {
     let transaction = connection.transaction_with_behavior(TransactionBehavior::Immediate)?;
     for write in writes {
         write.attempt(&transaction)?;
@@ -174,18 +185,18 @@ fn attempt(connection: &mut Connection, writes: &mut [Box<dyn Write>]) -> Result
     Ok(transaction.commit()?)
 }
 
-// === impl PendingWrite ===
+// === impl PendingSqliteWrite ===
 
-impl<T: Send, Work> Write for PendingWrite<T, Work>
+impl<T: Send, Work> SqliteWriteJob for PendingSqliteWrite<T, Work>
 where
     Work: FnMut(&Connection) -> rusqlite::Result<T> + Send,
 {
-    fn attempt(&mut self, connection: &Connection) -> Result<(), Failure> {
+    fn attempt(&mut self, connection: &Connection) -> Result<(), EmbeddedStoreError> {
         self.result = Some((self.work)(connection)?);
         Ok(())
     }
 
-    fn answer(self: Box<Self>, committed: Result<(), StoreError>) {
+    fn reply(self: Box<Self>, committed: Result<(), StoreError>) {
         let never_done =
             || StoreError::Unavailable("the write was not executed; this is a bug".to_owned());
         let Self { result, caller, .. } = *self;
@@ -195,22 +206,22 @@ where
     }
 }
 
-// === impl WriterExitGuard ===
+// === impl SqliteWriterExitGuard ===
 
-impl Drop for WriterExitGuard {
+impl Drop for SqliteWriterExitGuard {
     fn drop(&mut self) {
         let ended = StoreError::Unavailable("the writer thread has stopped".to_owned());
         *self.0.failure.lock() = Some(ended);
-        self.0.metrics.up.of(Backend::Embedded).set(0);
+        self.0.metrics.up.of(EmbeddedBackendLabel::Embedded).set(0);
     }
 }
 
-// === impl Health ===
+// === impl EmbeddedStoreHealth ===
 
-impl Health {
+impl EmbeddedStoreHealth {
     /// Creates the health state of a newly opened store, which counts as healthy.
-    pub(crate) fn new(metrics: Gauges<Backend>) -> Arc<Self> {
-        metrics.up.of(Backend::Embedded).set(1);
+    pub(crate) fn new(metrics: StoreGauges<EmbeddedBackendLabel>) -> Arc<Self> {
+        metrics.up.of(EmbeddedBackendLabel::Embedded).set(1);
         Arc::new(Self {
             failure: Mutex::new(None),
             metrics,
@@ -222,7 +233,7 @@ impl Health {
         self.failure.lock().clone().map_or(Ok(()), Err)
     }
 
-    fn set(&self, failure: Option<&Failure>) {
+    fn set(&self, failure: Option<&EmbeddedStoreError>) {
         let mut last = self.failure.lock();
         if let (None, Some(error)) = (&*last, failure) {
             tracing::error!(
@@ -230,10 +241,10 @@ impl Health {
                 "the store cannot write: changes to accounts fail until a write succeeds; check the disk"
             );
         }
-        *last = failure.map(Failure::to_store_error);
+        *last = failure.map(EmbeddedStoreError::to_store_error);
         self.metrics
             .up
-            .of(Backend::Embedded)
+            .of(EmbeddedBackendLabel::Embedded)
             .set(i64::from(last.is_none()));
     }
 }
@@ -241,16 +252,21 @@ impl Health {
 #[cfg(test)]
 mod tests {
     use futures_util::future::{join, join_all};
-    use rookery_telemetry::Registry;
+    use rookery_telemetry::MetricRegistry;
 
     use super::*;
-    use crate::{Config, EmbeddedStore};
+    use crate::{EmbeddedStore, EmbeddedStoreConfig};
 
     #[tokio::test]
     async fn a_failed_write_does_not_fail_the_rest_of_its_batch() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("store.db");
-        let store = EmbeddedStore::open(&path, &Config::default(), &Registry::new()).unwrap();
+        let store = EmbeddedStore::open(
+            &path,
+            &EmbeddedStoreConfig::default(),
+            &MetricRegistry::new(),
+        )
+        .unwrap();
         // One job fails after it has written. Its write must be rolled back.
         let outcome = |number| match number {
             5 => Err(rusqlite::Error::InvalidQuery),

@@ -10,14 +10,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rookery_stanza::{BareJid, Jid};
-use rookery_storage::backup::{ExportLogs, RowCopy};
-use rookery_storage::message_log::{Appended, IngressId, MessageLog, Purpose, Retention, RowId};
+use rookery_storage::backup::{ExportMessageLogs, MessageRowBackup};
+use rookery_storage::message_log::{
+    AppendOutcome, IngressId, MessageLog, MessageRetention, RetentionReason, RowId,
+};
 use rookery_storage_embedded::{
-    Config, EmbeddedFiles, EmbeddedLog, EmbeddedStore, FilesError, LogConfig,
+    BackupSourceError, EmbeddedBackupSource, EmbeddedMessageLog, EmbeddedStore,
+    EmbeddedStoreConfig, MessageLogConfig,
 };
 use rookery_storage_suite::backup::BackupPorts;
 use rookery_storage_suite::{AppendDrafts as _, Draft};
-use rookery_telemetry::Registry;
+use rookery_telemetry::MetricRegistry;
 use tempfile::TempDir;
 
 /// Receive time of the first message.
@@ -26,15 +29,15 @@ const START: u64 = 1_700_000_000_000;
 /// A store and its log, with a backup reader on their files.
 struct StoreWithReader {
     store: Arc<EmbeddedStore>,
-    log: Arc<EmbeddedLog>,
-    files: EmbeddedFiles,
+    log: Arc<EmbeddedMessageLog>,
+    files: EmbeddedBackupSource,
     folder: TempDir,
 }
 
 // === impl StoreWithReader ===
 
 impl StoreWithReader {
-    fn open(config: &LogConfig) -> Self {
+    fn open(config: &MessageLogConfig) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let (store, log) = open(folder.path(), config);
         let files = read(folder.path()).unwrap();
@@ -61,29 +64,33 @@ impl StoreWithReader {
     }
 }
 
-fn open(folder: &Path, config: &LogConfig) -> (Arc<EmbeddedStore>, Arc<EmbeddedLog>) {
-    let registry = Registry::new();
-    let store = EmbeddedStore::open(&folder.join("store"), &Config::default(), &registry);
-    let log = EmbeddedLog::open(folder, config, &registry);
+fn open(folder: &Path, config: &MessageLogConfig) -> (Arc<EmbeddedStore>, Arc<EmbeddedMessageLog>) {
+    let registry = MetricRegistry::new();
+    let store = EmbeddedStore::open(
+        &folder.join("store"),
+        &EmbeddedStoreConfig::default(),
+        &registry,
+    );
+    let log = EmbeddedMessageLog::open(folder, config, &registry);
     (store.unwrap(), log.unwrap())
 }
 
-fn read(folder: &Path) -> Result<EmbeddedFiles, FilesError> {
-    EmbeddedFiles::open(&folder.join("store"), folder)
+fn read(folder: &Path) -> Result<EmbeddedBackupSource, BackupSourceError> {
+    EmbeddedBackupSource::open(&folder.join("store"), folder)
 }
 
-rookery_storage_suite::backup_suite!(async || StoreWithReader::open(&LogConfig::default()));
+rookery_storage_suite::backup_suite!(async || StoreWithReader::open(&MessageLogConfig::default()));
 
 fn romeo() -> BareJid {
     BareJid::parse("romeo@montague.example").unwrap()
 }
 
 /// Adds one message per mark to Romeo's archive.
-async fn fill(log: &EmbeddedLog, marks: Range<u64>) -> Vec<RowId> {
+async fn fill(log: &EmbeddedMessageLog, marks: Range<u64>) -> Vec<RowId> {
     let messages = marks.map(message).collect();
     let appended = log.append_drafts(messages).await.unwrap().into_iter();
     let id = |appended| match appended {
-        Appended::At(id) => id,
+        AppendOutcome::Stored(id) => id,
         other => panic!("not appended: {other:?}"),
     };
     appended.map(id).collect()
@@ -101,34 +108,37 @@ fn message(mark: u64) -> Draft {
         account: romeo(),
         epoch: 0,
         with: Jid::parse("juliet@capulet.example/balcony").unwrap(),
-        purpose: Purpose::Archive,
+        purpose: RetentionReason::Archive,
     }
 }
 
 /// Exports the row ids of Romeo's log, up to where the log ended when the call began.
-async fn rows(files: &EmbeddedFiles) -> Vec<RowId> {
-    let end = files.log_end(&romeo()).await.unwrap();
+async fn rows(files: &EmbeddedBackupSource) -> Vec<RowId> {
+    let end = files.last_row_id(&romeo()).await.unwrap();
     let mut ids: Vec<RowId> = Vec::new();
     loop {
-        let part = files.log_part(&romeo(), ids.last().copied()).await.unwrap();
+        let part = files
+            .export_page(&romeo(), ids.last().copied())
+            .await
+            .unwrap();
         assert_eq!(part.damaged, []);
         if part.rows.is_empty() {
             break;
         }
-        ids.extend(part.rows.iter().map(|copy: &RowCopy| copy.row.id));
+        ids.extend(part.rows.iter().map(|copy: &MessageRowBackup| copy.row.id));
     }
     ids.retain(|id| Some(*id) <= end);
     ids
 }
 
 /// A configuration with constant segment rotation and compaction.
-fn constant_compaction() -> LogConfig {
-    LogConfig {
+fn constant_compaction() -> MessageLogConfig {
+    MessageLogConfig {
         segment_bytes: NonZeroU32::new(64 << 10).unwrap(),
         index_delay_seconds: 0,
         clearing: Duration::from_millis(5),
         checkpoint_pages: 50,
-        ..LogConfig::default()
+        ..MessageLogConfig::default()
     }
 }
 
@@ -141,16 +151,16 @@ async fn export_reads_all_rows_during_appends_retention_and_compaction() {
             let first = round * 60 + some * 20;
             ids.extend(fill(&fixture.log, first..first + 20).await);
         }
-        let retention = Retention {
-            rows: 200,
-            ..Retention::forever(START)
+        let retention = MessageRetention {
+            max_archived_rows: 200,
+            ..MessageRetention::forever(START)
         };
         while fixture
             .log
             .trim(&romeo(), retention, 50)
             .await
             .unwrap()
-            .more
+            .has_more
         {}
         let kept = ids.len().saturating_sub(200);
         assert_eq!(rows(&fixture.files).await, ids[kept..], "round {round}");
@@ -167,7 +177,7 @@ async fn export_reads_all_rows_during_appends_retention_and_compaction() {
 #[tokio::test]
 async fn export_reads_all_rows_acknowledged_before_a_crash() {
     // By default the index lags by several seconds.
-    let fixture = StoreWithReader::open(&LogConfig::default());
+    let fixture = StoreWithReader::open(&MessageLogConfig::default());
     let mut ids = fill(&fixture.log, 0..50).await;
     let crashed = tempfile::tempdir().unwrap();
     for entry in fs::read_dir(fixture.folder.path()).unwrap() {
@@ -180,7 +190,7 @@ async fn export_reads_all_rows_acknowledged_before_a_crash() {
     let files = read(crashed.path()).unwrap();
     assert_eq!(rows(&files).await, ids);
     // A server can open the store while the backup reads it.
-    let (store, log) = open(crashed.path(), &LogConfig::default());
+    let (store, log) = open(crashed.path(), &MessageLogConfig::default());
     ids.extend(fill(&log, 50..51).await);
     assert_eq!(rows(&files).await, ids);
     log.close().await;
@@ -190,7 +200,7 @@ async fn export_reads_all_rows_acknowledged_before_a_crash() {
 
 #[tokio::test]
 async fn export_reports_damage_before_acknowledged_messages() {
-    let fixture = StoreWithReader::open(&LogConfig::default());
+    let fixture = StoreWithReader::open(&MessageLogConfig::default());
     for mark in 0..5 {
         fill(&fixture.log, mark..mark + 1).await;
     }
@@ -214,6 +224,6 @@ async fn export_reports_damage_before_acknowledged_messages() {
 async fn export_does_not_create_a_missing_store() {
     let folder = tempfile::tempdir().unwrap();
     let error = read(folder.path()).unwrap_err();
-    assert!(matches!(error, FilesError::Missing(_)), "{error}");
+    assert!(matches!(error, BackupSourceError::Missing(_)), "{error}");
     assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 0);
 }

@@ -4,31 +4,34 @@
 
 use rookery_stanza::BareJid;
 use rookery_storage::message_log::{
-    Filter, LogReads as _, MessageLog, Page, PageQuery, PageResult, Row,
+    ArchiveFilter, ArchivePageQuery, ArchivePageResult, ArchiveRowPage, MessageLog,
+    MessageLogPaging as _, MessageRow,
 };
-use rookery_storage::{AccountStore, DataStore};
-use rookery_storage_embedded::{Config, EmbeddedLog, EmbeddedStore, LogConfig, check_log};
-use rookery_telemetry::Registry;
+use rookery_storage::{AccountStore, RecordStore};
+use rookery_storage_embedded::{
+    EmbeddedMessageLog, EmbeddedStore, EmbeddedStoreConfig, MessageLogConfig, check_log,
+};
+use rookery_telemetry::MetricRegistry;
 use rookery_testkit::hex_files;
 
 fn account(name: &str) -> BareJid {
     BareJid::parse(&format!("{name}@localhost")).unwrap()
 }
 
-async fn archive(log: &EmbeddedLog, name: &str, filter: Filter) -> Vec<Row> {
-    let query = PageQuery {
+async fn archive(log: &EmbeddedMessageLog, name: &str, filter: ArchiveFilter) -> Vec<MessageRow> {
+    let query = ArchivePageQuery {
         filter,
         limit: 100,
-        ..PageQuery::default()
+        ..ArchivePageQuery::default()
     };
     match log.page(&account(name), query).await.unwrap() {
-        PageResult::Page(Page { rows, .. }) => rows,
-        PageResult::NoSuchRow(id) => panic!("no row {id}"),
+        ArchivePageResult::Page(ArchiveRowPage { rows, .. }) => rows,
+        ArchivePageResult::NoSuchRow(id) => panic!("no row {id}"),
     }
 }
 
 /// Asserts that there is one row per text, and that each row contains its text.
-fn assert_payloads(rows: &[Row], texts: &[&str]) {
+fn assert_payloads(rows: &[MessageRow], texts: &[&str]) {
     let payloads = rows.iter().map(|row| String::from_utf8_lossy(&row.payload));
     let payloads: Vec<_> = payloads.collect();
     let all_match = payloads
@@ -49,7 +52,12 @@ async fn assert_complete(text: &str, last: &[&str]) {
         folder.path().join("messages"),
     );
     for _ in 0..2 {
-        let store = EmbeddedStore::open(&store, &Config::default(), &Registry::new()).unwrap();
+        let store = EmbeddedStore::open(
+            &store,
+            &EmbeddedStoreConfig::default(),
+            &MetricRegistry::new(),
+        )
+        .unwrap();
         for (name, friend) in [("alice", "bob"), ("bob", "alice")] {
             let state = store
                 .load_account(&account(name), &[])
@@ -62,14 +70,19 @@ async fn assert_complete(text: &str, last: &[&str]) {
         assert_eq!(store.account_exists(&account("carol")).await, Ok(false));
         store.close().await;
 
-        let log = EmbeddedLog::open(&messages, &LogConfig::default(), &Registry::new()).unwrap();
+        let log = EmbeddedMessageLog::open(
+            &messages,
+            &MessageLogConfig::default(),
+            &MetricRegistry::new(),
+        )
+        .unwrap();
         let both = ["one", "two", "<retracted", "<retract ", "for later"];
-        let alices = archive(&log, "alice", Filter::default()).await;
+        let alices = archive(&log, "alice", ArchiveFilter::default()).await;
         assert_payloads(
             &alices,
             &[&both[..], &["for somebody who goes"], last].concat(),
         );
-        let bobs = archive(&log, "bob", Filter::default()).await;
+        let bobs = archive(&log, "bob", ArchiveFilter::default()).await;
         assert_payloads(&bobs, &[&both[..], last].concat());
         let owed = log.read_owed(&account("bob"), None, 100).await.unwrap();
         assert_payloads(&owed, &[&["for later"], last].concat());
@@ -78,19 +91,19 @@ async fn assert_complete(text: &str, last: &[&str]) {
             Ok(Vec::new())
         );
         assert_eq!(
-            log.logs("localhost", None, 10).await,
+            log.list_logs("localhost", None, 10).await,
             Ok(vec![account("alice"), account("bob")])
         );
         assert_eq!(log.span(&account("carol")).await, Ok(None));
-        let since = Filter {
+        let since = ArchiveFilter {
             start: Some(bobs[2].received),
-            ..Filter::default()
+            ..ArchiveFilter::default()
         };
         assert_eq!(archive(&log, "bob", since).await, bobs[2..]);
         log.close().await;
     }
     let found = check_log(&messages).unwrap();
-    assert!(found.is_whole(), "{found}");
+    assert!(found.is_intact(), "{found}");
 }
 
 #[tokio::test]

@@ -8,12 +8,13 @@ use std::sync::Arc;
 use proptest::prelude::*;
 use rookery_stanza::{BareJid, Jid};
 use rookery_storage::message_log::{
-    Appended, End, Filter, Header, IngressId, LogReads as _, MemoryLog, MessageLog, Origin, Page,
-    PageQuery, PageResult, Purpose, Retention, Row, RowId,
+    AppendOutcome, ArchiveFilter, ArchivePageQuery, ArchivePageResult, ArchiveRowPage, IngressId,
+    MemoryMessageLog, MessageIdDigest, MessageLog, MessageLogPaging as _, MessageRetention,
+    MessageRow, MessageRowHeader, PageStart, RetentionReason, RowId,
 };
-use rookery_storage_embedded::{EmbeddedLog, LogConfig};
+use rookery_storage_embedded::{EmbeddedMessageLog, MessageLogConfig};
 use rookery_storage_suite::{AppendDrafts as _, Draft};
-use rookery_telemetry::Registry;
+use rookery_telemetry::MetricRegistry;
 
 /// Receive time of the first message.
 const START: u64 = 1_700_000_000_000;
@@ -31,14 +32,14 @@ enum LogOperation {
     Append {
         accounts: Vec<usize>,
         with: usize,
-        purpose: Purpose,
+        purpose: RetentionReason,
         count: u64,
         /// Milliseconds to advance the clock by; may be negative.
         clock_step: i64,
     },
     Confirm(usize, Vec<usize>),
     Replace(usize, usize),
-    Trim(usize, Retention),
+    Trim(usize, MessageRetention),
     Erase(usize),
     Open(usize, u64),
     /// Brings the index up to date.
@@ -48,8 +49,8 @@ enum LogOperation {
 
 /// The embedded log and its in-memory model. Their ids differ in the random half, so `rows` pairs them by number.
 struct LogAndModel {
-    log: Arc<EmbeddedLog>,
-    model: MemoryLog,
+    log: Arc<EmbeddedMessageLog>,
+    model: MemoryMessageLog,
     rows: Vec<(RowId, RowId)>,
     epochs: [u64; 4],
     now: u64,
@@ -58,9 +59,9 @@ struct LogAndModel {
 fn step() -> impl Strategy<Value = LogOperation> {
     let account = 0..3_usize;
     let purpose = prop_oneof![
-        3 => Just(Purpose::Archive),
-        1 => Just(Purpose::Delivery(vec!["orchard".to_owned()])),
-        2 => Just(Purpose::Both(Vec::new())),
+        3 => Just(RetentionReason::Archive),
+        1 => Just(RetentionReason::Delivery(vec!["orchard".to_owned()])),
+        2 => Just(RetentionReason::Both(Vec::new())),
     ];
     let append = (
         prop::collection::vec(account.clone(), 1..4),
@@ -80,12 +81,13 @@ fn step() -> impl Strategy<Value = LogOperation> {
             },
         );
     let rows = prop::collection::vec(any::<usize>(), 0..4);
-    let retention = (0..40_u64, 1..20_usize, 0..40_u64).prop_map(|(age, rows, owed)| Retention {
-        now: 0,
-        age,
-        rows,
-        owed,
-    });
+    let retention =
+        (0..40_u64, 1..20_usize, 0..40_u64).prop_map(|(age, rows, owed)| MessageRetention {
+            now: 0,
+            max_archived_age: age,
+            max_archived_rows: rows,
+            max_owed_age: owed,
+        });
     prop_oneof![
         12 => append,
         4 => (account.clone(), rows).prop_map(|(account, rows)| LogOperation::Confirm(account, rows)),
@@ -107,8 +109,8 @@ fn address(number: usize) -> Jid {
 }
 
 /// The fields of a row that must be equal in the log and the model.
-fn comparable(row: &Row) -> (u64, IngressId, u64, Jid, Purpose, Vec<u8>) {
-    let Row {
+fn comparable(row: &MessageRow) -> (u64, IngressId, u64, Jid, RetentionReason, Vec<u8>) {
+    let MessageRow {
         id,
         ingress,
         received,
@@ -126,7 +128,9 @@ fn comparable(row: &Row) -> (u64, IngressId, u64, Jid, Purpose, Vec<u8>) {
     )
 }
 
-fn all_comparable(rows: &[Row]) -> Vec<(u64, IngressId, u64, Jid, Purpose, Vec<u8>)> {
+fn all_comparable(
+    rows: &[MessageRow],
+) -> Vec<(u64, IngressId, u64, Jid, RetentionReason, Vec<u8>)> {
     rows.iter().map(comparable).collect()
 }
 
@@ -134,15 +138,15 @@ impl LogAndModel {
     /// Indexes either only on `LogOperation::Index`, or at once: account by account, concurrently with the operations.
     fn new(is_indexed_at_once: bool) -> (Self, tempfile::TempDir) {
         let folder = tempfile::tempdir().unwrap();
-        let config = LogConfig {
+        let config = MessageLogConfig {
             index_delay_seconds: if is_indexed_at_once { 0 } else { 60 },
             checkpoint_pages: 1,
-            ..LogConfig::default()
+            ..MessageLogConfig::default()
         };
-        let log = EmbeddedLog::open(folder.path(), &config, &Registry::new()).unwrap();
+        let log = EmbeddedMessageLog::open(folder.path(), &config, &MetricRegistry::new()).unwrap();
         let both = Self {
             log,
-            model: MemoryLog::new(),
+            model: MemoryMessageLog::new(),
             rows: Vec::new(),
             epochs: [0; 4],
             now: START,
@@ -183,7 +187,7 @@ impl LogAndModel {
                 }
             }
             LogOperation::Trim(number, retention) => {
-                let retention = Retention {
+                let retention = MessageRetention {
                     now: self.now,
                     ..retention
                 };
@@ -206,8 +210,11 @@ impl LogAndModel {
                 self.epochs[number] = self.epochs[number].max(epoch);
             }
             LogOperation::Index => {
-                let ours = self.log.logs("capulet.example", None, 10).await;
-                assert_eq!(ours, self.model.logs("capulet.example", None, 10).await);
+                let ours = self.log.list_logs("capulet.example", None, 10).await;
+                assert_eq!(
+                    ours,
+                    self.model.list_logs("capulet.example", None, 10).await
+                );
             }
             LogOperation::Compare(number) => self.compare(&account(number)).await,
         }
@@ -217,7 +224,7 @@ impl LogAndModel {
         &self,
         accounts: &[usize],
         with: usize,
-        purpose: &Purpose,
+        purpose: &RetentionReason,
         count: u64,
     ) -> Vec<Draft> {
         let row = |number: &usize| Draft {
@@ -226,7 +233,7 @@ impl LogAndModel {
                 count,
             },
             received: self.now,
-            origin: Some(Origin::of(&format!("{}", count % 5))),
+            origin: Some(MessageIdDigest::of(&format!("{}", count % 5))),
             payload: format!("{count} at {}", self.now).into(),
             account: account(*number),
             epoch: self.epochs[*number],
@@ -241,14 +248,14 @@ impl LogAndModel {
         let theirs = self.model.append_drafts(drafts).await.unwrap();
         // A draft that was sent again may be the duplicate of a later one.
         let mut results: Vec<_> = ours.iter().zip(&theirs).collect();
-        results.sort_by_key(|(ours, _)| matches!(ours, Appended::Repeat(_)));
+        results.sort_by_key(|(ours, _)| matches!(ours, AppendOutcome::Duplicate(_)));
         for (ours, theirs) in results {
             match (ours, theirs) {
-                (Appended::At(one), Appended::At(other)) => {
+                (AppendOutcome::Stored(one), AppendOutcome::Stored(other)) => {
                     assert_eq!(one.order(), other.order());
                     self.rows.push((*one, *other));
                 }
-                (Appended::Repeat(one), Appended::Repeat(other)) => {
+                (AppendOutcome::Duplicate(one), AppendOutcome::Duplicate(other)) => {
                     assert!(self.rows.contains(&(*one, *other)));
                 }
                 (one, other) => assert_eq!(one, other),
@@ -266,17 +273,18 @@ impl LogAndModel {
             (theirs.owed, order(theirs.last))
         );
         let (ours, theirs) = (self.log.span(account), self.model.span(account));
-        let orders =
-            |span: rookery_storage::message_log::Span| (span.first.order(), span.last.order());
+        let orders = |span: rookery_storage::message_log::ArchiveIdRange| {
+            (span.first.order(), span.last.order())
+        };
         assert_eq!(
             ours.await.unwrap().map(orders),
             theirs.await.unwrap().map(orders)
         );
         self.compare_owed(account).await;
         let (ours, theirs) = self.rows.iter().copied().unzip();
-        let ours: Vec<Option<Row>> = self.log.rows(account, ours).await.unwrap();
+        let ours: Vec<Option<MessageRow>> = self.log.rows(account, ours).await.unwrap();
         let theirs = self.model.rows(account, theirs).await.unwrap();
-        let rows = |rows: Vec<Option<Row>>| {
+        let rows = |rows: Vec<Option<MessageRow>>| {
             rows.iter()
                 .map(|row| row.as_ref().map(comparable))
                 .collect::<Vec<_>>()
@@ -286,12 +294,12 @@ impl LogAndModel {
         for with in [None, Some(address(1)), Some(address(2).bare().to_jid())] {
             for (start, end) in [from, until] {
                 let with = with.clone();
-                self.compare_pages(account, Filter { with, start, end })
+                self.compare_pages(account, ArchiveFilter { with, start, end })
                     .await;
             }
         }
         for limit in [1, 100] {
-            let (with, origin) = (address(1).bare(), Origin::of("3"));
+            let (with, origin) = (address(1).bare(), MessageIdDigest::of("3"));
             let ours = self
                 .log
                 .by_origin(account, &with, origin, limit)
@@ -325,21 +333,22 @@ impl LogAndModel {
                 .list_owed(account, after.map(|ids| ids.0), limit)
                 .await
                 .unwrap();
-            let headers: Vec<Header> = ours.into_iter().map(Row::into_header).collect();
+            let headers: Vec<MessageRowHeader> =
+                ours.into_iter().map(MessageRow::into_header).collect();
             assert_eq!(listed, headers);
         }
     }
 
-    async fn compare_pages(&self, account: &BareJid, filter: Filter) {
+    async fn compare_pages(&self, account: &BareJid, filter: ArchiveFilter) {
         let ours = self.log.count(account, filter.clone(), 20).await;
         assert_eq!(ours, self.model.count(account, filter.clone(), 20).await);
         let middle = self.pick(usize::MAX / 2);
         for (beside, end) in [
-            (None, End::Oldest),
-            (None, End::Newest),
-            (middle, End::Newest),
+            (None, PageStart::Oldest),
+            (None, PageStart::Newest),
+            (middle, PageStart::Newest),
         ] {
-            let query = |beside| PageQuery {
+            let query = |beside| ArchivePageQuery {
                 filter: filter.clone(),
                 after: None,
                 before: beside,
@@ -357,11 +366,12 @@ impl LogAndModel {
                 .await
                 .unwrap();
             match (ours, theirs) {
-                (PageResult::Page(ours), PageResult::Page(theirs)) => {
-                    let comparable = |page: &Page| (page.complete, all_comparable(&page.rows));
+                (ArchivePageResult::Page(ours), ArchivePageResult::Page(theirs)) => {
+                    let comparable =
+                        |page: &ArchiveRowPage| (page.complete, all_comparable(&page.rows));
                     assert_eq!(comparable(&ours), comparable(&theirs));
                 }
-                (PageResult::NoSuchRow(_), PageResult::NoSuchRow(_)) => {}
+                (ArchivePageResult::NoSuchRow(_), ArchivePageResult::NoSuchRow(_)) => {}
                 (ours, theirs) => panic!("{ours:?} and {theirs:?}"),
             }
         }

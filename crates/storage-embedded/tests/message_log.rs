@@ -13,12 +13,15 @@ use futures_util::future::join_all;
 use rookery_stanza::{BareJid, Jid};
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
-    Appended, Filter, IngressId, LogReads as _, MessageLog, Opened, Page, PageQuery, PageResult,
-    Purpose, Retention, Row, RowId, Tail,
+    AppendOutcome, ArchiveFilter, ArchivePageQuery, ArchivePageResult, ArchiveRowPage, IngressId,
+    MessageLog, MessageLogOpenOutcome, MessageLogPaging as _, MessageLogTail, MessageRetention,
+    MessageRow, RetentionReason, RowId,
 };
-use rookery_storage_embedded::{EmbeddedLog, LogConfig, OpenError, check_log, repair_log};
+use rookery_storage_embedded::{
+    EmbeddedMessageLog, EmbeddedOpenError, MessageLogConfig, check_log, repair_log,
+};
 use rookery_storage_suite::{AppendDrafts as _, Draft};
-use rookery_telemetry::Registry;
+use rookery_telemetry::MetricRegistry;
 use tempfile::TempDir;
 
 /// Receive time of the first message.
@@ -28,12 +31,12 @@ const HOUR: u64 = 60 * 60 * 1000;
 
 /// A log in a temporary directory.
 struct TempLog {
-    log: Arc<EmbeddedLog>,
+    log: Arc<EmbeddedMessageLog>,
     folder: TempDir,
 }
 
 impl TempLog {
-    fn open(config: &LogConfig) -> Self {
+    fn open(config: &MessageLogConfig) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let log = open(folder.path(), config).unwrap();
         Self { log, folder }
@@ -60,25 +63,28 @@ impl TempLog {
 }
 
 impl Deref for TempLog {
-    type Target = EmbeddedLog;
+    type Target = EmbeddedMessageLog;
 
-    fn deref(&self) -> &EmbeddedLog {
+    fn deref(&self) -> &EmbeddedMessageLog {
         &self.log
     }
 }
 
-rookery_storage_suite::message_log_suite!(async || TempLog::open(&LogConfig::default()));
+rookery_storage_suite::message_log_suite!(async || TempLog::open(&MessageLogConfig::default()));
 
-fn open(folder: &Path, config: &LogConfig) -> Result<Arc<EmbeddedLog>, OpenError> {
-    EmbeddedLog::open(folder, config, &Registry::new())
+fn open(
+    folder: &Path,
+    config: &MessageLogConfig,
+) -> Result<Arc<EmbeddedMessageLog>, EmbeddedOpenError> {
+    EmbeddedMessageLog::open(folder, config, &MetricRegistry::new())
 }
 
-fn small_segments() -> LogConfig {
-    LogConfig {
+fn small_segments() -> MessageLogConfig {
+    MessageLogConfig {
         segment_bytes: NonZeroU32::new(64 << 10).unwrap(),
         index_delay_seconds: 0,
         clearing: Duration::from_millis(20),
-        ..LogConfig::default()
+        ..MessageLogConfig::default()
     }
 }
 
@@ -86,7 +92,7 @@ fn romeo() -> BareJid {
     BareJid::parse("romeo@montague.example").unwrap()
 }
 
-fn message(mark: u64, purpose: Purpose) -> Draft {
+fn message(mark: u64, purpose: RetentionReason) -> Draft {
     Draft {
         ingress: IngressId {
             session: 1,
@@ -102,26 +108,26 @@ fn message(mark: u64, purpose: Purpose) -> Draft {
     }
 }
 
-async fn add(log: &EmbeddedLog, mark: u64, purpose: Purpose) -> RowId {
+async fn add(log: &EmbeddedMessageLog, mark: u64, purpose: RetentionReason) -> RowId {
     let appended = log
         .append_drafts(vec![message(mark, purpose)])
         .await
         .unwrap();
-    let [Appended::At(id)] = appended.as_slice() else {
+    let [AppendOutcome::Stored(id)] = appended.as_slice() else {
         panic!("not appended: {appended:?}");
     };
     *id
 }
 
-async fn fill(log: &EmbeddedLog, marks: std::ops::Range<u64>) -> Vec<RowId> {
+async fn fill(log: &EmbeddedMessageLog, marks: std::ops::Range<u64>) -> Vec<RowId> {
     let mut ids = Vec::new();
-    let messages = marks.map(|mark| message(mark, Purpose::Archive));
+    let messages = marks.map(|mark| message(mark, RetentionReason::Archive));
     let messages: Vec<Draft> = messages.collect();
     // One batch always goes into one segment.
     for some in messages.chunks(20) {
         for appended in log.append_drafts(some.to_vec()).await.unwrap() {
             match appended {
-                Appended::At(id) => ids.push(id),
+                AppendOutcome::Stored(id) => ids.push(id),
                 other => panic!("not appended: {other:?}"),
             }
         }
@@ -129,25 +135,25 @@ async fn fill(log: &EmbeddedLog, marks: std::ops::Range<u64>) -> Vec<RowId> {
     ids
 }
 
-async fn archive(log: &EmbeddedLog) -> Vec<Row> {
-    let query = PageQuery {
+async fn archive(log: &EmbeddedMessageLog) -> Vec<MessageRow> {
+    let query = ArchivePageQuery {
         limit: 1_000_000,
-        ..PageQuery::default()
+        ..ArchivePageQuery::default()
     };
     match log.page(&romeo(), query).await.unwrap() {
-        PageResult::Page(Page { rows, .. }) => rows,
-        PageResult::NoSuchRow(id) => panic!("no row {id}"),
+        ArchivePageResult::Page(ArchiveRowPage { rows, .. }) => rows,
+        ArchivePageResult::NoSuchRow(id) => panic!("no row {id}"),
     }
 }
 
-fn ids(rows: &[Row]) -> Vec<RowId> {
+fn ids(rows: &[MessageRow]) -> Vec<RowId> {
     rows.iter().map(|row| row.id).collect()
 }
 
 #[tokio::test]
 async fn a_reopened_log_keeps_its_state() {
-    let mut log = TempLog::open(&LogConfig::default());
-    let both = Purpose::Both(vec!["balcony".to_owned()]);
+    let mut log = TempLog::open(&MessageLogConfig::default());
+    let both = RetentionReason::Both(vec!["balcony".to_owned()]);
     let archived = fill(&log, 0..100).await;
     let waiting = add(&log, 100, both.clone()).await;
     let delivered = add(&log, 101, both).await;
@@ -164,26 +170,29 @@ async fn a_reopened_log_keeps_its_state() {
     let owed = log.read_owed(&romeo(), None, 10).await.unwrap();
     assert_eq!(ids(&owed), [waiting]);
     let again = log
-        .append_drafts(vec![message(3, Purpose::Archive)])
+        .append_drafts(vec![message(3, RetentionReason::Archive)])
         .await
         .unwrap();
-    assert_eq!(again, [Appended::Fenced { epoch: 7 }]);
-    let tail = Tail {
+    assert_eq!(again, [AppendOutcome::Fenced { epoch: 7 }]);
+    let tail = MessageLogTail {
         last: Some(delivered),
         owed: 1,
     };
-    assert_eq!(log.open(&romeo(), 7).await, Ok(Opened::Home(tail)));
-    let mut again = message(3, Purpose::Archive);
+    assert_eq!(
+        log.open(&romeo(), 7).await,
+        Ok(MessageLogOpenOutcome::Home(tail))
+    );
+    let mut again = message(3, RetentionReason::Archive);
     again.epoch = 7;
     let again = log.append_drafts(vec![again]).await.unwrap();
-    assert_eq!(again, [Appended::Repeat(archived[3])]);
+    assert_eq!(again, [AppendOutcome::Duplicate(archived[3])]);
 }
 
 #[tokio::test]
 async fn a_missing_index_is_rebuilt_from_the_log() {
     let mut log = TempLog::open(&small_segments());
     fill(&log, 0..500).await;
-    let delivered = add(&log, 500, Purpose::Both(Vec::new())).await;
+    let delivered = add(&log, 500, RetentionReason::Both(Vec::new())).await;
     log.confirm(&romeo(), vec![delivered]).await.unwrap();
     let before = archive(&log).await;
     assert!(log.segments().len() > 5);
@@ -193,9 +202,9 @@ async fn a_missing_index_is_rebuilt_from_the_log() {
 }
 
 /// Appends messages for another account, to fill segments.
-async fn fill_for(log: &EmbeddedLog, account: &BareJid, marks: std::ops::Range<u64>) {
+async fn fill_for(log: &EmbeddedMessageLog, account: &BareJid, marks: std::ops::Range<u64>) {
     for mark in marks {
-        let mut message = message(mark, Purpose::Archive);
+        let mut message = message(mark, RetentionReason::Archive);
         message.account = account.clone();
         log.append_drafts(vec![message]).await.unwrap();
     }
@@ -213,7 +222,7 @@ async fn a_rebuilt_index_keeps_epochs_and_erasures_of_deleted_segments() {
     let juliet = BareJid::parse("juliet@capulet.example").unwrap();
     let nurse = BareJid::parse("nurse@capulet.example").unwrap();
     // The first segment gets one row that stays and one row of an account that is erased later.
-    let waiting = add(&log, 0, Purpose::Both(Vec::new())).await;
+    let waiting = add(&log, 0, RetentionReason::Both(Vec::new())).await;
     fill_for(&log, &nurse, 0..1).await;
     // The segment that records the erasure is deleted, because all its other rows are removed.
     fill_for(&log, &juliet, 0..100).await;
@@ -222,11 +231,11 @@ async fn a_rebuilt_index_keeps_epochs_and_erasures_of_deleted_segments() {
     fill_for(&log, &juliet, 100..400).await;
     let segments = log.segments();
     assert!(segments.len() > 4);
-    let retention = Retention {
-        rows: 1,
-        ..Retention::forever(START + 2 * HOUR)
+    let retention = MessageRetention {
+        max_archived_rows: 1,
+        ..MessageRetention::forever(START + 2 * HOUR)
     };
-    while log.trim(&juliet, retention, 100).await.unwrap().more {}
+    while log.trim(&juliet, retention, 100).await.unwrap().has_more {}
     until(|| !log.segments().contains(&segments[2])).await;
     until(|| !log.segments().contains(&segments[0])).await;
     log.reopen(remove_index).await;
@@ -234,8 +243,10 @@ async fn a_rebuilt_index_keeps_epochs_and_erasures_of_deleted_segments() {
     let owed = log.read_owed(&romeo(), None, 10).await.unwrap();
     assert_eq!(ids(&owed), [waiting]);
     assert_eq!(log.span(&nurse).await, Ok(None));
-    let fenced = log.append_drafts(vec![message(1, Purpose::Archive)]).await;
-    assert_eq!(fenced, Ok(vec![Appended::Fenced { epoch: 7 }]));
+    let fenced = log
+        .append_drafts(vec![message(1, RetentionReason::Archive)])
+        .await;
+    assert_eq!(fenced, Ok(vec![AppendOutcome::Fenced { epoch: 7 }]));
 }
 
 #[tokio::test]
@@ -253,9 +264,9 @@ async fn a_rebuilt_index_has_only_rows_appended_after_an_erasure() {
     fill_for(&log, &juliet, 100..200).await;
     log.trim(
         &juliet,
-        Retention {
-            rows: 1,
-            ..Retention::forever(START + 2 * HOUR)
+        MessageRetention {
+            max_archived_rows: 1,
+            ..MessageRetention::forever(START + 2 * HOUR)
         },
         1000,
     )
@@ -265,17 +276,20 @@ async fn a_rebuilt_index_has_only_rows_appended_after_an_erasure() {
     until(|| !log.segments().contains(&erasure_segment)).await;
     assert!(log.segments().contains(&before[0]));
     log.reopen(remove_index).await;
-    assert_eq!(log.count(&nurse, Filter::default(), 10).await, Ok(1));
-    assert_eq!(log.count(&romeo(), Filter::default(), 100).await, Ok(30));
+    assert_eq!(log.count(&nurse, ArchiveFilter::default(), 10).await, Ok(1));
+    assert_eq!(
+        log.count(&romeo(), ArchiveFilter::default(), 100).await,
+        Ok(30)
+    );
 }
 
 #[tokio::test]
 async fn a_missing_segment_is_reported_at_startup() {
-    let log = TempLog::open(&LogConfig::default());
+    let log = TempLog::open(&MessageLogConfig::default());
     fill(&log, 0..10).await;
     log.close().await;
     fs::remove_file(log.folder.path().join("messages-0000000001.log")).unwrap();
-    let error = open(log.folder.path(), &LogConfig::default()).unwrap_err();
+    let error = open(log.folder.path(), &MessageLogConfig::default()).unwrap_err();
     assert!(
         error
             .to_string()
@@ -286,52 +300,54 @@ async fn a_missing_segment_is_reported_at_startup() {
 
 #[tokio::test]
 async fn an_open_log_cannot_be_opened_again() {
-    let log = TempLog::open(&LogConfig::default());
-    let error = open(log.folder.path(), &LogConfig::default()).unwrap_err();
-    assert!(matches!(error, OpenError::InUse { .. }), "{error}");
+    let log = TempLog::open(&MessageLogConfig::default());
+    let error = open(log.folder.path(), &MessageLogConfig::default()).unwrap_err();
+    assert!(matches!(error, EmbeddedOpenError::InUse { .. }), "{error}");
     log.close().await;
-    open(log.folder.path(), &LogConfig::default()).unwrap();
+    open(log.folder.path(), &MessageLogConfig::default()).unwrap();
 }
 
 #[tokio::test]
 async fn a_closed_log_rejects_operations() {
-    let log = TempLog::open(&LogConfig::default());
+    let log = TempLog::open(&MessageLogConfig::default());
     log.close().await;
     log.close().await;
     let closed = |error| matches!(error, StoreError::Rejected(_));
-    let append = log.append_drafts(vec![message(0, Purpose::Archive)]).await;
+    let append = log
+        .append_drafts(vec![message(0, RetentionReason::Archive)])
+        .await;
     assert!(append.is_err_and(closed));
     assert!(log.span(&romeo()).await.is_err_and(closed));
 }
 
 #[tokio::test]
 async fn appends_wait_in_order_when_the_queue_is_full() {
-    let config = LogConfig {
+    let config = MessageLogConfig {
         queue: NonZeroUsize::new(3).unwrap(),
         queue_bytes: NonZeroU32::new(2000).unwrap(),
         batch: NonZeroUsize::new(2).unwrap(),
-        ..LogConfig::default()
+        ..MessageLogConfig::default()
     };
     let log = TempLog::open(&config);
     // Most messages need over half of the queue's bytes, and some need more than all of them.
     let message = |mark: u64| {
-        let mut message = message(mark, Purpose::Archive);
+        let mut message = message(mark, RetentionReason::Archive);
         message.payload = vec![b'x'; usize::try_from(mark % 7).unwrap() * 500].into();
         message
     };
     let all = join_all((0..200).map(|mark| log.append_drafts(vec![message(mark)]))).await;
-    let all: Vec<Vec<Appended>> = all.into_iter().map(Result::unwrap).collect();
+    let all: Vec<Vec<AppendOutcome>> = all.into_iter().map(Result::unwrap).collect();
     let appended = archive(&log).await;
     assert_eq!(appended.len(), 200);
     for (mark, (row, answer)) in (0..).zip(appended.iter().zip(&all)) {
         assert_eq!(row.ingress.count, mark);
-        assert_eq!(answer[..], [Appended::At(row.id)]);
+        assert_eq!(answer[..], [AppendOutcome::Stored(row.id)]);
     }
 }
 
 #[tokio::test]
 async fn a_damaged_record_does_not_affect_other_rows() {
-    let mut log = TempLog::open(&LogConfig::default());
+    let mut log = TempLog::open(&MessageLogConfig::default());
     let rows = fill(&log, 0..3).await;
     log.reopen(|folder| {
         let path = folder.join("messages-0000000001.log");
@@ -356,10 +372,10 @@ async fn a_damaged_record_does_not_affect_other_rows() {
 
 #[tokio::test]
 async fn a_damaged_owed_row_does_not_block_delivery() {
-    let mut log = TempLog::open(&LogConfig::default());
+    let mut log = TempLog::open(&MessageLogConfig::default());
     let mut rows = Vec::new();
     for mark in 0..3 {
-        rows.push(add(&log, mark, Purpose::Delivery(Vec::new())).await);
+        rows.push(add(&log, mark, RetentionReason::Delivery(Vec::new())).await);
     }
     log.reopen(|folder| damage(folder, &[b"001"])).await;
     assert_eq!(log.tail(&romeo()).await.unwrap().owed, 3);
@@ -372,8 +388,8 @@ async fn a_damaged_owed_row_does_not_block_delivery() {
 }
 
 /// Runs `work` while another connection holds the write lock of the index.
-async fn with_a_locked_index(work: impl AsyncFnOnce(&EmbeddedLog)) {
-    let log = TempLog::open(&LogConfig::default());
+async fn with_a_locked_index(work: impl AsyncFnOnce(&EmbeddedMessageLog)) {
+    let log = TempLog::open(&MessageLogConfig::default());
     let other = rusqlite::Connection::open(log.folder.path().join("messages.db")).unwrap();
     other.execute_batch("BEGIN IMMEDIATE").unwrap();
     work(&log).await;
@@ -385,13 +401,13 @@ async fn with_a_locked_index(work: impl AsyncFnOnce(&EmbeddedLog)) {
 async fn no_read_waits_for_the_index() {
     with_a_locked_index(async |log| {
         let archived = fill(log, 0..10).await;
-        let waiting = add(log, 10, Purpose::Both(Vec::new())).await;
-        let delivered = add(log, 11, Purpose::Both(Vec::new())).await;
+        let waiting = add(log, 10, RetentionReason::Both(Vec::new())).await;
+        let delivered = add(log, 11, RetentionReason::Both(Vec::new())).await;
         log.confirm(&romeo(), vec![delivered]).await.unwrap();
         let payload = "a tombstone".into();
         let replaced = log.replace(&romeo(), archived[3], payload).await;
         assert_eq!(replaced, Ok(true));
-        let tail = Tail {
+        let tail = MessageLogTail {
             last: Some(delivered),
             owed: 1,
         };
@@ -405,9 +421,14 @@ async fn no_read_waits_for_the_index() {
                 .flatten()
                 .any(|row| row.payload == "a tombstone")
         );
-        let repeat = log.append_drafts(vec![message(0, Purpose::Archive)]).await;
-        assert_eq!(repeat, Ok(vec![Appended::Repeat(archived[0])]));
-        assert_eq!(log.open(&romeo(), 7).await, Ok(Opened::Home(tail)));
+        let repeat = log
+            .append_drafts(vec![message(0, RetentionReason::Archive)])
+            .await;
+        assert_eq!(repeat, Ok(vec![AppendOutcome::Duplicate(archived[0])]));
+        assert_eq!(
+            log.open(&romeo(), 7).await,
+            Ok(MessageLogOpenOutcome::Home(tail))
+        );
         log.erase(&romeo()).await.unwrap();
         assert_eq!(log.span(&romeo()).await, Ok(None));
     })
@@ -416,9 +437,9 @@ async fn no_read_waits_for_the_index() {
 
 #[tokio::test]
 async fn damage_before_acknowledged_messages_is_not_taken_for_the_end() {
-    let log = TempLog::open(&LogConfig::default());
+    let log = TempLog::open(&MessageLogConfig::default());
     for mark in 0..3 {
-        add(&log, mark, Purpose::Archive).await;
+        add(&log, mark, RetentionReason::Archive).await;
     }
     // Simulate a crash before anything was indexed.
     let folder = tempfile::tempdir().unwrap();
@@ -426,7 +447,7 @@ async fn damage_before_acknowledged_messages_is_not_taken_for_the_end() {
     let mut bytes = fs::read(log.folder.path().join(name)).unwrap();
     let copy = |bytes: &[u8]| fs::write(folder.path().join(name), bytes).unwrap();
     copy(&bytes);
-    let whole = open(folder.path(), &LogConfig::default()).unwrap();
+    let whole = open(folder.path(), &MessageLogConfig::default()).unwrap();
     assert_eq!(archive(&whole).await.len(), 3);
     whole.close().await;
 
@@ -437,9 +458,9 @@ async fn damage_before_acknowledged_messages_is_not_taken_for_the_end() {
     bytes[at] = b'7';
     copy(&bytes);
     fs::remove_file(folder.path().join("messages.db")).unwrap();
-    let error = open(folder.path(), &LogConfig::default()).unwrap_err();
+    let error = open(folder.path(), &MessageLogConfig::default()).unwrap_err();
     let text = error.to_string();
-    assert!(matches!(error, OpenError::Corrupt { .. }), "{text}");
+    assert!(matches!(error, EmbeddedOpenError::Corrupt { .. }), "{text}");
     assert!(
         text.contains(name) && text.contains("acknowledged"),
         "{text}"
@@ -457,20 +478,23 @@ async fn until(condition: impl Fn() -> bool) {
 #[tokio::test]
 async fn retention_frees_disk_space() {
     let mut log = TempLog::open(&small_segments());
-    let waiting = add(&log, 0, Purpose::Both(Vec::new())).await;
+    let waiting = add(&log, 0, RetentionReason::Both(Vec::new())).await;
     fill(&log, 1..1000).await;
     let first = log.segments()[0];
     assert!(log.segments().len() > 10);
-    let retention = Retention {
-        rows: 10,
-        ..Retention::forever(START + 2 * HOUR)
+    let retention = MessageRetention {
+        max_archived_rows: 10,
+        ..MessageRetention::forever(START + 2 * HOUR)
     };
-    while log.trim(&romeo(), retention, 100).await.unwrap().more {}
+    while log.trim(&romeo(), retention, 100).await.unwrap().has_more {}
     // The oldest row is still owed, so compaction must move it out of its segment first.
     until(|| !log.segments().contains(&first) && log.segments().len() < 5).await;
     let owed = log.read_owed(&romeo(), None, 10).await.unwrap();
     assert_eq!(ids(&owed), [waiting]);
-    assert_eq!(owed[0].payload, message(0, Purpose::Archive).payload);
+    assert_eq!(
+        owed[0].payload,
+        message(0, RetentionReason::Archive).payload
+    );
     let left = archive(&log).await;
     assert_eq!(left.len(), 10);
     log.reopen(|_| ()).await;
@@ -486,7 +510,10 @@ async fn erasing_a_log_frees_disk_space() {
     until(|| log.segments().len() < 4).await;
     let rest = fill(&log, 0..10).await;
     assert_eq!(ids(&archive(&log).await), rest);
-    assert_eq!(log.count(&romeo(), Filter::default(), 100).await, Ok(10));
+    assert_eq!(
+        log.count(&romeo(), ArchiveFilter::default(), 100).await,
+        Ok(10)
+    );
 }
 
 /// Whether any segment file contains `text`.
@@ -503,9 +530,9 @@ async fn erasing_a_log_wipes_payloads_that_no_other_account_shares() {
     let mut log = TempLog::open(&small_segments());
     let nurse = BareJid::parse("nurse@capulet.example").unwrap();
     fill_for(&log, &nurse, 0..100).await;
-    let mut own = message(1000, Purpose::Archive);
+    let mut own = message(1000, RetentionReason::Archive);
     own.payload = "wherefore".into();
-    let mut shared = message(1001, Purpose::Archive);
+    let mut shared = message(1001, RetentionReason::Archive);
     shared.payload = "parting".into();
     let mut copy = shared.clone();
     copy.account = nurse.clone();
@@ -519,12 +546,18 @@ async fn erasing_a_log_wipes_payloads_that_no_other_account_shares() {
     assert_eq!(log.segments(), segments);
     assert!(is_on_disk(log.folder.path(), "parting"));
     log.reopen(|folder| {
-        assert!(check_log(folder).unwrap().is_whole());
+        assert!(check_log(folder).unwrap().is_intact());
         remove_index(folder);
     })
     .await;
-    assert_eq!(log.count(&romeo(), Filter::default(), 10).await, Ok(0));
-    assert_eq!(log.count(&nurse, Filter::default(), 999).await, Ok(201));
+    assert_eq!(
+        log.count(&romeo(), ArchiveFilter::default(), 10).await,
+        Ok(0)
+    );
+    assert_eq!(
+        log.count(&nurse, ArchiveFilter::default(), 999).await,
+        Ok(201)
+    );
 
     log.erase(&nurse).await.unwrap();
     until(|| !is_on_disk(log.folder.path(), "parting")).await;
@@ -553,10 +586,10 @@ fn damage(folder: &Path, marks: &[&[u8]]) {
 /// Repairs a closed, damaged log and returns the ids of the lost rows, which must all be Romeo's.
 fn repaired(folder: &Path) -> Vec<RowId> {
     let found = check_log(folder).unwrap();
-    assert!(!found.is_whole(), "{found}");
+    assert!(!found.is_intact(), "{found}");
     assert_eq!(repair_log(folder).unwrap(), found);
     let again = check_log(folder).unwrap();
-    assert!(again.is_whole(), "{again}");
+    assert!(again.is_intact(), "{again}");
     let lost = found.losses.iter().flat_map(|loss| &loss.rows);
     lost.map(|row| {
         assert_eq!(row.account, romeo().as_str());
@@ -571,12 +604,15 @@ async fn check_needs_exclusive_access_and_passes_an_intact_log() {
     fill(&log, 0..300).await;
     let folder = log.folder.path();
     let in_use = check_log(folder).map(|found| found.to_string());
-    assert!(matches!(in_use, Err(OpenError::InUse { .. })), "{in_use:?}");
+    assert!(
+        matches!(in_use, Err(EmbeddedOpenError::InUse { .. })),
+        "{in_use:?}"
+    );
     log.close().await;
     let found = check_log(folder).unwrap();
-    assert!(found.is_whole() && found.records == 300, "{found}");
+    assert!(found.is_intact() && found.records == 300, "{found}");
     let before = segment_files(folder);
-    assert!(repair_log(folder).unwrap().is_whole());
+    assert!(repair_log(folder).unwrap().is_intact());
     assert_eq!(segment_files(folder), before, "nothing was written");
 }
 
@@ -612,7 +648,7 @@ async fn repair_drops_only_damaged_rows() {
     assert_eq!(lost, [ids[120], ids[201], ids[202], ids[203]]);
     let left: Vec<RowId> = ids.into_iter().filter(|id| !lost.contains(id)).collect();
     assert_eq!(self::ids(&archive(&log).await), left);
-    let next = add(&log, 300, Purpose::Archive).await;
+    let next = add(&log, 300, RetentionReason::Archive).await;
     assert!(left.iter().all(|id| *id < next));
 }
 
@@ -654,9 +690,9 @@ async fn an_interrupted_repair_is_safe_and_can_be_rerun() {
 
 #[tokio::test]
 async fn a_damaged_log_opens_after_repair() {
-    let log = TempLog::open(&LogConfig::default());
+    let log = TempLog::open(&MessageLogConfig::default());
     for mark in 0..6 {
-        add(&log, mark, Purpose::Archive).await;
+        add(&log, mark, RetentionReason::Archive).await;
     }
     // Simulate a crash before anything was indexed.
     let folder = tempfile::tempdir().unwrap();
@@ -664,10 +700,10 @@ async fn a_damaged_log_opens_after_repair() {
     fs::copy(log.folder.path().join(name), folder.path().join(name)).unwrap();
     log.close().await;
     damage(folder.path(), &[b"0000002"]);
-    assert!(open(folder.path(), &LogConfig::default()).is_err());
+    assert!(open(folder.path(), &MessageLogConfig::default()).is_err());
     let lost = repaired(folder.path());
     assert!(lost.is_empty(), "the row was never indexed");
-    let log = open(folder.path(), &LogConfig::default()).unwrap();
+    let log = open(folder.path(), &MessageLogConfig::default()).unwrap();
     let marks = archive(&log).await.into_iter();
     let marks: Vec<u64> = marks.map(|row| row.ingress.count).collect();
     assert_eq!(marks, [0, 1, 3, 4, 5]);
@@ -709,7 +745,7 @@ async fn a_log_without_its_last_segments_opens_after_repair() {
             let name = format!("messages-{number:010}.log");
             fs::remove_file(folder.join(name)).unwrap();
         }
-        assert!(open(folder, &LogConfig::default()).is_err());
+        assert!(open(folder, &MessageLogConfig::default()).is_err());
         lost = repaired(folder);
     })
     .await;

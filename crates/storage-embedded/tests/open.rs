@@ -10,13 +10,18 @@ use std::sync::Arc;
 
 use rookery_stanza::BareJid;
 use rookery_storage::{
-    AccountStore, Credentials, DataStore, DataUpdate, DataWrite, DataWritten, Fence, ScramKeys,
+    AccountStore, RecordStore, RecordUpdate, RecordUpdateOutcome, RecordWrite, ScramCredentials,
+    ScramKeys, WriteFence,
 };
-use rookery_storage_embedded::{Config, EmbeddedStore, OpenError};
-use rookery_telemetry::Registry;
+use rookery_storage_embedded::{EmbeddedOpenError, EmbeddedStore, EmbeddedStoreConfig};
+use rookery_telemetry::MetricRegistry;
 
-fn open(path: &Path) -> Result<Arc<EmbeddedStore>, OpenError> {
-    EmbeddedStore::open(path, &Config::default(), &Registry::new())
+fn open(path: &Path) -> Result<Arc<EmbeddedStore>, EmbeddedOpenError> {
+    EmbeddedStore::open(
+        path,
+        &EmbeddedStoreConfig::default(),
+        &MetricRegistry::new(),
+    )
 }
 
 /// The error message from opening the store at `path`.
@@ -33,7 +38,7 @@ async fn make(path: &Path) {
         stored_key: vec![2; 64],
         server_key: vec![3; 64],
     };
-    let credentials = Credentials {
+    let credentials = ScramCredentials {
         sha1: keys.clone(),
         sha256: keys.clone(),
         sha512: keys,
@@ -96,9 +101,9 @@ async fn a_store_with_the_first_schema_is_migrated() {
     let store = open(&path).unwrap();
     let romeo = BareJid::parse("romeo@montague.example").unwrap();
     assert_eq!(store.account_exists(&romeo).await, Ok(true));
-    let update = DataUpdate {
+    let update = RecordUpdate {
         account: romeo.clone(),
-        writes: vec![DataWrite::Put {
+        writes: vec![RecordWrite::Put {
             kind: "note",
             name: String::new(),
             value: b"1".to_vec(),
@@ -107,8 +112,8 @@ async fn a_store_with_the_first_schema_is_migrated() {
         limit: 1,
     };
     assert_eq!(
-        store.update_data(update, Fence::NONE).await,
-        Ok(DataWritten::Done)
+        store.update_data(update, WriteFence::NONE).await,
+        Ok(RecordUpdateOutcome::Done)
     );
     let state = store.load_account(&romeo, &["note"]).await.unwrap();
     assert_eq!(state.map(|state| state.data.len()), Some(1));

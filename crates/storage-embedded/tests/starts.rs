@@ -10,12 +10,14 @@ use std::sync::Arc;
 
 use rookery_stanza::{BareJid, Jid};
 use rookery_storage::message_log::{
-    Appended, IngressId, LogReads as _, MessageLog, Page, PageQuery, PageResult, Purpose,
-    Retention, RowId,
+    AppendOutcome, ArchivePageQuery, ArchivePageResult, ArchiveRowPage, IngressId, MessageLog,
+    MessageLogPaging as _, MessageRetention, RetentionReason, RowId,
 };
-use rookery_storage_embedded::{EmbeddedLog, LogConfig, OpenError, check_log, repair_log};
+use rookery_storage_embedded::{
+    EmbeddedMessageLog, EmbeddedOpenError, MessageLogConfig, check_log, repair_log,
+};
 use rookery_storage_suite::{AppendDrafts as _, Draft};
-use rookery_telemetry::Registry;
+use rookery_telemetry::MetricRegistry;
 use tempfile::TempDir;
 
 /// Receive time of the first message.
@@ -25,20 +27,20 @@ const FIRST_SEGMENT: &str = "messages-0000000001.log";
 /// The index files, except the one that SQLite recreates at each start.
 const INDEX_FILES: [&str; 2] = ["messages.db", "messages.db-wal"];
 
-fn open(folder: &Path) -> Result<Arc<EmbeddedLog>, OpenError> {
-    let config = LogConfig {
+fn open(folder: &Path) -> Result<Arc<EmbeddedMessageLog>, EmbeddedOpenError> {
+    let config = MessageLogConfig {
         segment_bytes: NonZeroU32::new(64 << 10).unwrap(),
         index_delay_seconds: 0,
-        ..LogConfig::default()
+        ..MessageLogConfig::default()
     };
-    EmbeddedLog::open(folder, &config, &Registry::new())
+    EmbeddedMessageLog::open(folder, &config, &MetricRegistry::new())
 }
 
 fn account(number: u64) -> BareJid {
     BareJid::parse(&format!("user{}@montague.example", number % 20)).unwrap()
 }
 
-async fn append(log: &EmbeddedLog, number: u64, received: u64) -> RowId {
+async fn append(log: &EmbeddedMessageLog, number: u64, received: u64) -> RowId {
     let message = Draft {
         ingress: IngressId {
             session: 1,
@@ -50,31 +52,32 @@ async fn append(log: &EmbeddedLog, number: u64, received: u64) -> RowId {
         account: account(number),
         epoch: 0,
         with: Jid::parse("juliet@capulet.example/balcony").unwrap(),
-        purpose: Purpose::Archive,
+        purpose: RetentionReason::Archive,
     };
     match log.append_drafts(vec![message]).await.unwrap()[..] {
-        [Appended::At(id)] => id,
+        [AppendOutcome::Stored(id)] => id,
         ref other => panic!("not appended: {other:?}"),
     }
 }
 
 /// Appends messages to the logs of 20 accounts, and waits until they are indexed.
-async fn fill(log: &EmbeddedLog, numbers: std::ops::Range<u64>) {
+async fn fill(log: &EmbeddedMessageLog, numbers: std::ops::Range<u64>) {
     for number in numbers {
         append(log, number, START + number).await;
     }
-    log.logs("montague.example", None, 1).await.unwrap();
+    log.list_logs("montague.example", None, 1).await.unwrap();
 }
 
 /// The sorted numbers of all archived messages.
-async fn all(log: &EmbeddedLog) -> Vec<u64> {
+async fn all(log: &EmbeddedMessageLog) -> Vec<u64> {
     let mut numbers = Vec::new();
     for number in 0..20 {
-        let query = PageQuery {
+        let query = ArchivePageQuery {
             limit: 10_000,
-            ..PageQuery::default()
+            ..ArchivePageQuery::default()
         };
-        let PageResult::Page(Page { rows, .. }) = log.page(&account(number), query).await.unwrap()
+        let ArchivePageResult::Page(ArchiveRowPage { rows, .. }) =
+            log.page(&account(number), query).await.unwrap()
         else {
             panic!("unknown page cursor");
         };
@@ -113,7 +116,7 @@ async fn assert_recovers(folder: &Path, expected: std::ops::Range<u64>) {
     expected.extend(5000..5010);
     assert_eq!(all(&log).await, expected);
     log.close().await;
-    assert!(check_log(folder).unwrap().is_whole());
+    assert!(check_log(folder).unwrap().is_intact());
 }
 
 #[tokio::test]
@@ -154,7 +157,7 @@ async fn a_copy_with_a_gap_between_segments_needs_repair() {
         "{words}"
     );
     let found = repair_log(copied.path()).unwrap();
-    assert!(!found.is_whole());
+    assert!(!found.is_intact());
     let log = open(copied.path()).unwrap();
     let left = all(&log).await;
     log.close().await;
@@ -237,7 +240,7 @@ async fn a_file_of_a_newer_version_is_refused_and_left_as_it_is() {
             assert!(
                 matches!(
                     error,
-                    OpenError::Newer {
+                    EmbeddedOpenError::Newer {
                         found: 2,
                         known: 1,
                         ..
@@ -255,7 +258,7 @@ async fn a_file_of_a_newer_version_is_refused_and_left_as_it_is() {
     index.close().unwrap();
     let error = open(folder.path()).unwrap_err();
     assert!(
-        matches!(error, OpenError::Newer { found: 99, .. }),
+        matches!(error, EmbeddedOpenError::Newer { found: 99, .. }),
         "{error}"
     );
 }
@@ -273,9 +276,9 @@ async fn row_ids_increase_across_restarts_when_the_clock_goes_back() {
         assert!(last < Some(id), "round {round}");
         last = Some(id);
         if round % 2 == 0 {
-            let retention = Retention {
-                rows: 0,
-                ..Retention::forever(START)
+            let retention = MessageRetention {
+                max_archived_rows: 0,
+                ..MessageRetention::forever(START)
             };
             log.trim(&account(0), retention, 100).await.unwrap();
         }

@@ -9,27 +9,27 @@ use std::time::Duration;
 use futures_util::future::{join, join_all};
 use rookery_stanza::BareJid;
 use rookery_storage::{
-    AccountStore, Created, Credentials, DataStore, DataUpdate, DataWrite, DataWritten, Fence,
-    Measured, ScramKeys, StoreError,
+    AccountStore, CreateOutcome, MeteredStore, RecordStore, RecordUpdate, RecordUpdateOutcome,
+    RecordWrite, ScramCredentials, ScramKeys, StoreError, WriteFence,
 };
-use rookery_storage_embedded::{Backend, Config, EmbeddedStore};
-use rookery_telemetry::Registry;
+use rookery_storage_embedded::{EmbeddedBackendLabel, EmbeddedStore, EmbeddedStoreConfig};
+use rookery_telemetry::MetricRegistry;
 use tempfile::TempDir;
 
 /// A store in a temporary directory.
 struct TempStore {
     store: Arc<EmbeddedStore>,
-    registry: Registry,
+    registry: MetricRegistry,
     directory: TempDir,
 }
 
 impl TempStore {
-    fn open(config: &Config) -> Self {
+    fn open(config: &EmbeddedStoreConfig) -> Self {
         Self::reopen(tempfile::tempdir().unwrap(), config)
     }
 
-    fn reopen(directory: TempDir, config: &Config) -> Self {
-        let registry = Registry::new();
+    fn reopen(directory: TempDir, config: &EmbeddedStoreConfig) -> Self {
+        let registry = MetricRegistry::new();
         let path = directory.path().join("store.db");
         let store = EmbeddedStore::open(&path, config, &registry).unwrap();
         Self {
@@ -52,14 +52,14 @@ fn romeo() -> BareJid {
     BareJid::parse("romeo@montague.example").unwrap()
 }
 
-fn credentials() -> Credentials {
+fn credentials() -> ScramCredentials {
     let keys = ScramKeys {
         salt: vec![1],
         iterations: 10_000,
         stored_key: vec![2],
         server_key: vec![3],
     };
-    Credentials {
+    ScramCredentials {
         sha1: keys.clone(),
         sha256: keys.clone(),
         sha512: keys,
@@ -67,19 +67,19 @@ fn credentials() -> Credentials {
 }
 
 /// Writes a record that is named by its mark.
-async fn put(store: &EmbeddedStore, mark: u64) -> Result<DataWritten, StoreError> {
-    let write = DataWrite::Put {
+async fn put(store: &EmbeddedStore, mark: u64) -> Result<RecordUpdateOutcome, StoreError> {
+    let write = RecordWrite::Put {
         kind: "note",
         name: format!("{mark:03}"),
         value: vec![1],
         terms: Vec::new(),
     };
-    let update = DataUpdate {
+    let update = RecordUpdate {
         account: romeo(),
         writes: vec![write],
         limit: u64::MAX,
     };
-    store.update_data(update, Fence::NONE).await
+    store.update_data(update, WriteFence::NONE).await
 }
 
 /// The names of all records.
@@ -88,11 +88,11 @@ async fn names(store: &EmbeddedStore) -> Vec<String> {
     data.into_iter().map(|datum| datum.name).collect()
 }
 
-rookery_storage_suite::store_suite!(async || TempStore::open(&Config::default()));
+rookery_storage_suite::store_suite!(async || TempStore::open(&EmbeddedStoreConfig::default()));
 
 #[tokio::test]
 async fn a_reopened_store_keeps_its_data() {
-    let fixture = TempStore::open(&Config::default());
+    let fixture = TempStore::open(&EmbeddedStoreConfig::default());
     fixture
         .create_accounts(vec![(romeo(), credentials())])
         .await
@@ -104,14 +104,14 @@ async fn a_reopened_store_keeps_its_data() {
         "the WAL was checkpointed"
     );
 
-    let fixture = TempStore::reopen(fixture.directory, &Config::default());
+    let fixture = TempStore::reopen(fixture.directory, &EmbeddedStoreConfig::default());
     assert_eq!(fixture.credentials(&romeo()).await, Ok(Some(credentials())));
     assert_eq!(names(&fixture).await, ["001"]);
 }
 
 #[tokio::test]
 async fn closing_the_store_finishes_queued_writes_and_rejects_new_ones() {
-    let fixture = TempStore::open(&Config::default());
+    let fixture = TempStore::open(&EmbeddedStoreConfig::default());
     fixture
         .create_accounts(vec![(romeo(), credentials())])
         .await
@@ -133,28 +133,29 @@ async fn closing_the_store_finishes_queued_writes_and_rejects_new_ones() {
 
 #[tokio::test]
 async fn concurrent_writes_are_applied_in_order() {
-    let fixture = TempStore::open(&Config::default());
+    let fixture = TempStore::open(&EmbeddedStoreConfig::default());
     fixture
         .create_accounts(vec![(romeo(), credentials())])
         .await
         .unwrap();
-    let note = |number: u64| DataWrite::Put {
+    let note = |number: u64| RecordWrite::Put {
         kind: "note",
         name: String::new(),
         value: number.to_be_bytes().to_vec(),
         terms: Vec::new(),
     };
-    let update = |number| DataUpdate {
+    let update = |number| RecordUpdate {
         account: romeo(),
         writes: vec![note(number)],
         limit: u64::MAX,
     };
     let written =
-        join_all((0..500).map(|number| fixture.update_data(update(number), Fence::NONE))).await;
+        join_all((0..500).map(|number| fixture.update_data(update(number), WriteFence::NONE)))
+            .await;
     assert!(
         written
             .iter()
-            .all(|written| *written == Ok(DataWritten::Done))
+            .all(|written| *written == Ok(RecordUpdateOutcome::Done))
     );
     let left = fixture.read_data(&romeo(), "note", None).await.unwrap();
     let left: Vec<_> = left.into_iter().map(|datum| datum.value).collect();
@@ -164,10 +165,10 @@ async fn concurrent_writes_are_applied_in_order() {
 #[tokio::test]
 async fn a_full_write_queue_rejects_at_once_with_a_reason() {
     let one = std::num::NonZeroUsize::MIN;
-    let fixture = TempStore::open(&Config {
+    let fixture = TempStore::open(&EmbeddedStoreConfig {
         queue: one,
         batch: one,
-        ..Config::default()
+        ..EmbeddedStoreConfig::default()
     });
     fixture
         .create_accounts(vec![(romeo(), credentials())])
@@ -204,11 +205,11 @@ async fn a_full_write_queue_rejects_at_once_with_a_reason() {
 
 #[tokio::test]
 async fn metrics_report_operations_and_store_size() {
-    let fixture = TempStore::open(&Config::default());
+    let fixture = TempStore::open(&EmbeddedStoreConfig::default());
     let created = measured(&fixture)
         .create_accounts(vec![(romeo(), credentials())])
         .await;
-    assert_eq!(created, Ok(vec![Created::New]));
+    assert_eq!(created, Ok(vec![CreateOutcome::New]));
     assert_eq!(fixture.health(), Ok(()));
     // The writer updates its metrics after it replies. A second write ensures that the update is done.
     fixture.delete_account(&romeo()).await.unwrap();
@@ -229,7 +230,12 @@ async fn metrics_report_operations_and_store_size() {
     assert!(bytes >= 4096, "{bytes}");
 }
 
-fn measured(fixture: &TempStore) -> Measured<EmbeddedStore, Backend> {
+fn measured(fixture: &TempStore) -> MeteredStore<EmbeddedStore, EmbeddedBackendLabel> {
     let store = Arc::clone(&fixture.store);
-    Measured::new(store, Backend::Embedded, Duration::MAX, &fixture.registry)
+    MeteredStore::new(
+        store,
+        EmbeddedBackendLabel::Embedded,
+        Duration::MAX,
+        &fixture.registry,
+    )
 }

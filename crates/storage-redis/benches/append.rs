@@ -17,10 +17,10 @@ use std::time::Duration;
 use hdrhistogram::Histogram;
 use parking_lot::Mutex;
 use rookery_stanza::BareJid;
-use rookery_storage::message_log::{IngressId, LogWriter, MessageLog, Purpose};
-use rookery_storage_redis::{Config, Durability, RedisStore};
+use rookery_storage::message_log::{IngressId, MessageLog, RetentionReason, RowIdAssigner};
+use rookery_storage_redis::{RedisConfig, RedisDurability, RedisStore};
 use rookery_storage_suite::Draft;
-use rookery_telemetry::Registry;
+use rookery_telemetry::MetricRegistry;
 use rookery_testkit::Redis;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
@@ -90,7 +90,7 @@ impl Drop for BenchRedis {
 }
 
 /// One writer serves all logs, so ids increase within each log.
-static WRITER: LazyLock<Mutex<LogWriter>> = LazyLock::new(Mutex::default);
+static WRITER: LazyLock<Mutex<RowIdAssigner>> = LazyLock::new(Mutex::default);
 
 fn message(account: &BareJid, number: u64) -> Draft {
     Draft {
@@ -104,7 +104,7 @@ fn message(account: &BareJid, number: u64) -> Draft {
         account: account.clone(),
         epoch: 0,
         with: account.clone().into(),
-        purpose: Purpose::Archive,
+        purpose: RetentionReason::Archive,
     }
 }
 
@@ -131,20 +131,20 @@ async fn main() {
         in_flight: nth(2, 256),
         rate: nth(3, 0),
     };
-    for durability in [Durability::Wait, Durability::Reply] {
+    for durability in [RedisDurability::Wait, RedisDurability::Reply] {
         run(durability, load).await;
     }
 }
 
-async fn run(durability: Durability, load: LoadParameters) {
+async fn run(durability: RedisDurability, load: LoadParameters) {
     let primary = BenchRedis::start(None);
     let replica = BenchRedis::start(Some(primary.port));
-    let config = Config {
+    let config = RedisConfig {
         urls: vec![format!("redis://127.0.0.1:{}", primary.port)],
         durability,
-        ..Config::default()
+        ..RedisConfig::default()
     };
-    let store = RedisStore::open(&config, Handle::current(), &Registry::new())
+    let store = RedisStore::open(&config, Handle::current(), &MetricRegistry::new())
         .await
         .unwrap();
     while store.health().is_err() {

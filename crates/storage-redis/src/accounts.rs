@@ -4,11 +4,13 @@ use async_trait::async_trait;
 use futures_util::future::try_join_all;
 use redis::{Value, cmd};
 use rookery_stanza::BareJid;
-use rookery_storage::record::Record;
-use rookery_storage::{AccountStore, Created, Credentials, Entity, StoreError};
+use rookery_storage::record::VersionedRecord;
+use rookery_storage::{
+    AccountStore, CreateOutcome, ScramCredentials, StoreError, StoredEntityKind,
+};
 
-use crate::directory::{self, HostList};
-use crate::queue::WhenFull;
+use crate::directory::{self, HostListKind};
+use crate::queue::FullQueuePolicy;
 use crate::store::RedisStore;
 use crate::{reply, terms};
 
@@ -21,26 +23,26 @@ const MAX_ATTEMPTS: usize = 8;
 impl AccountStore for RedisStore {
     async fn create_entities(
         &self,
-        entities: Vec<(BareJid, Entity)>,
-    ) -> Result<Vec<Created>, StoreError> {
+        entities: Vec<(BareJid, StoredEntityKind)>,
+    ) -> Result<Vec<CreateOutcome>, StoreError> {
         self.create(entities).await
     }
 
-    async fn entity(&self, account: &BareJid) -> Result<Option<Entity>, StoreError> {
-        let keys = self.wire.keys(account);
+    async fn entity(&self, account: &BareJid) -> Result<Option<StoredEntityKind>, StoreError> {
+        let keys = self.dispatcher.keys(account);
         let mut command = cmd("HGET");
         command.arg(keys.key("account")).arg("credentials");
-        let answer = reply::one(self.wire.read(&keys, vec![command]).await?)?;
+        let answer = reply::one(self.dispatcher.read(&keys, vec![command]).await?)?;
         let record = reply::maybe_bytes(answer)?;
         record
-            .map(|record| Entity::from_record(account, &record))
+            .map(|record| StoredEntityKind::from_record(account, &record))
             .transpose()
     }
 
     async fn set_credentials(
         &self,
         account: &BareJid,
-        credentials: Credentials,
+        credentials: ScramCredentials,
     ) -> Result<bool, StoreError> {
         self.set(account, &credentials, None).await
     }
@@ -48,8 +50,8 @@ impl AccountStore for RedisStore {
     async fn replace_credentials(
         &self,
         account: &BareJid,
-        before: Credentials,
-        after: Credentials,
+        before: ScramCredentials,
+        after: ScramCredentials,
     ) -> Result<bool, StoreError> {
         self.set(account, &after, Some(&before)).await
     }
@@ -73,14 +75,17 @@ impl AccountStore for RedisStore {
 }
 
 impl RedisStore {
-    async fn create(&self, entities: Vec<(BareJid, Entity)>) -> Result<Vec<Created>, StoreError> {
+    async fn create(
+        &self,
+        entities: Vec<(BareJid, StoredEntityKind)>,
+    ) -> Result<Vec<CreateOutcome>, StoreError> {
         let mut created = Vec::with_capacity(entities.len());
         for some in entities.chunks(CONCURRENT_CREATES) {
             // Add the account to its host's list before creating it. This is safe, because readers skip listed
             // accounts that do not exist.
-            let listed = some
-                .iter()
-                .map(|(account, _)| directory::enter(&self.wire, HostList::Accounts, account));
+            let listed = some.iter().map(|(account, _)| {
+                directory::add(&self.dispatcher, HostListKind::Accounts, account)
+            });
             try_join_all(listed).await?;
             let made = some
                 .iter()
@@ -90,10 +95,14 @@ impl RedisStore {
         Ok(created)
     }
 
-    async fn create_one(&self, account: &BareJid, entity: &Entity) -> Result<Created, StoreError> {
-        let keys = self.wire.keys(account);
+    async fn create_one(
+        &self,
+        account: &BareJid,
+        entity: &StoredEntityKind,
+    ) -> Result<CreateOutcome, StoreError> {
+        let keys = self.dispatcher.keys(account);
         let mut command = self
-            .wire
+            .dispatcher
             .scripts
             .create_account
             .call(&[keys.key("account")]);
@@ -101,26 +110,26 @@ impl RedisStore {
             .arg(entity.to_record())
             .arg(format!("{:016x}", rand::random::<u64>()));
         let answer = reply::one(
-            self.wire
-                .write(&keys, vec![command], WhenFull::Wait)
+            self.dispatcher
+                .write(&keys, vec![command], FullQueuePolicy::Overfill)
                 .await?,
         )?;
         Ok(if reply::int(&answer)? == 1 {
-            Created::New
+            CreateOutcome::New
         } else {
-            Created::Exists
+            CreateOutcome::Exists
         })
     }
 
     async fn set(
         &self,
         account: &BareJid,
-        credentials: &Credentials,
-        before: Option<&Credentials>,
+        credentials: &ScramCredentials,
+        before: Option<&ScramCredentials>,
     ) -> Result<bool, StoreError> {
-        let keys = self.wire.keys(account);
+        let keys = self.dispatcher.keys(account);
         let mut command = self
-            .wire
+            .dispatcher
             .scripts
             .set_credentials
             .call(&[keys.key("account")]);
@@ -129,18 +138,18 @@ impl RedisStore {
             command.arg(before.to_record());
         }
         let answer = reply::one(
-            self.wire
-                .write(&keys, vec![command], WhenFull::Refuse)
+            self.dispatcher
+                .write(&keys, vec![command], FullQueuePolicy::Reject)
                 .await?,
         )?;
         Ok(reply::int(&answer)? == 1)
     }
 
     async fn exists(&self, account: &BareJid) -> Result<bool, StoreError> {
-        let keys = self.wire.keys(account);
+        let keys = self.dispatcher.keys(account);
         let mut command = cmd("EXISTS");
         command.arg(keys.key("account"));
-        let answer = reply::one(self.wire.read(&keys, vec![command]).await?)?;
+        let answer = reply::one(self.dispatcher.read(&keys, vec![command]).await?)?;
         Ok(reply::int(&answer)? == 1)
     }
 
@@ -151,11 +160,11 @@ impl RedisStore {
         }
         // Clean up the search index and the host's list even if the account does not exist: an earlier deletion may
         // have been interrupted at this point.
-        terms::settle(&self.wire, account, &[]).await?;
-        directory::leave(&self.wire, HostList::Accounts, account).await?;
+        terms::reconcile(&self.dispatcher, account, &[]).await?;
+        directory::remove(&self.dispatcher, HostListKind::Accounts, account).await?;
         // The account may have been created again in the meantime.
         if self.exists(account).await? {
-            directory::enter(&self.wire, HostList::Accounts, account).await?;
+            directory::add(&self.dispatcher, HostListKind::Accounts, account).await?;
         }
         Ok(existed)
     }
@@ -175,15 +184,15 @@ impl RedisStore {
 
     /// The kinds of records that an account has.
     async fn kinds(&self, account: &BareJid) -> Result<Vec<String>, StoreError> {
-        let keys = self.wire.keys(account);
+        let keys = self.dispatcher.keys(account);
         let mut command = cmd("SMEMBERS");
         command.arg(keys.key("kinds"));
-        let answer = reply::one(self.wire.read(&keys, vec![command]).await?)?;
+        let answer = reply::one(self.dispatcher.read(&keys, vec![command]).await?)?;
         reply::list(answer)?.into_iter().map(reply::text).collect()
     }
 
     async fn delete_with(&self, account: &BareJid, kinds: &[String]) -> Result<bool, StoreError> {
-        let keys = self.wire.keys(account);
+        let keys = self.dispatcher.keys(account);
         let mut all: Vec<String> = ["account", "kinds", "roster", "tombstones"]
             .map(|name| keys.key(name))
             .into();
@@ -191,11 +200,11 @@ impl RedisStore {
             all.push(keys.of_kind("data", kind));
             all.push(keys.of_kind("terms", kind));
         }
-        let mut command = self.wire.scripts.delete_account.call(&all);
+        let mut command = self.dispatcher.scripts.delete_account.call(&all);
         command.arg(kinds.len());
         let answer: Value = reply::one(
-            self.wire
-                .write(&keys, vec![command], WhenFull::Refuse)
+            self.dispatcher
+                .write(&keys, vec![command], FullQueuePolicy::Reject)
                 .await?,
         )?;
         Ok(reply::int(&answer)? == 1)
@@ -210,8 +219,8 @@ impl RedisStore {
         let (mut found, mut after) = (Vec::new(), after.map(str::to_owned));
         while found.len() < limit {
             let page = directory::page(
-                &self.wire,
-                HostList::Accounts,
+                &self.dispatcher,
+                HostListKind::Accounts,
                 host,
                 after.as_deref(),
                 limit,

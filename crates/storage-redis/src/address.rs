@@ -7,7 +7,7 @@ const DEFAULT_PORT: u16 = 6379;
 
 /// The address of a Redis server.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Address {
+pub struct RedisAddress {
     /// A host name, or an IP address without brackets.
     pub host: String,
     /// The TCP port.
@@ -18,7 +18,7 @@ pub struct Address {
 
 /// Why a server URL is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum AddressError {
+pub enum RedisAddressError {
     /// The scheme is neither `redis` nor `rediss`.
     #[error("must begin with redis:// or rediss://")]
     Scheme,
@@ -36,41 +36,41 @@ pub enum AddressError {
     Port,
 }
 
-// === impl Address ===
+// === impl RedisAddress ===
 
-impl Address {
+impl RedisAddress {
     /// Parses a server URL.
     ///
     /// # Errors
     /// If the URL is invalid.
-    pub fn parse(url: &str) -> Result<Self, AddressError> {
+    pub fn parse(url: &str) -> Result<Self, RedisAddressError> {
         let (tls, rest) = match (url.strip_prefix("redis://"), url.strip_prefix("rediss://")) {
             (Some(rest), _) => (false, rest),
             (_, Some(rest)) => (true, rest),
-            _ => return Err(AddressError::Scheme),
+            _ => return Err(RedisAddressError::Scheme),
         };
         if rest.contains('@') {
-            return Err(AddressError::User);
+            return Err(RedisAddressError::User);
         }
         let rest = rest.strip_suffix('/').unwrap_or(rest);
         if rest.contains(['/', '?', '#']) {
-            return Err(AddressError::Path);
+            return Err(RedisAddressError::Path);
         }
         let address = Self::of(rest, tls)?;
         // Any other host with a colon may contain a password.
         if address.host.contains(':') && address.host.parse::<Ipv6Addr>().is_err() {
-            return Err(AddressError::Host);
+            return Err(RedisAddressError::Host);
         }
         Ok(address)
     }
 
     /// Parses `host:port`, where the port is optional.
-    pub(crate) fn of(text: &str, tls: bool) -> Result<Self, AddressError> {
+    pub(crate) fn of(text: &str, tls: bool) -> Result<Self, RedisAddressError> {
         let (host, port) = match text.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
             Some((host, "")) => (host, None),
             Some((host, port)) => (
                 host,
-                Some(port.strip_prefix(':').ok_or(AddressError::Port)?),
+                Some(port.strip_prefix(':').ok_or(RedisAddressError::Port)?),
             ),
             // An IPv6 address without brackets occurs only in Redis replies, which always include a port.
             None => match text.rsplit_once(':') {
@@ -79,11 +79,11 @@ impl Address {
             },
         };
         if host.is_empty() {
-            return Err(AddressError::Host);
+            return Err(RedisAddressError::Host);
         }
         let port = match port.map(str::parse) {
             None => DEFAULT_PORT,
-            Some(Ok(0) | Err(_)) => return Err(AddressError::Port),
+            Some(Ok(0) | Err(_)) => return Err(RedisAddressError::Port),
             Some(Ok(port)) => port,
         };
         Ok(Self {
@@ -94,7 +94,7 @@ impl Address {
     }
 }
 
-impl fmt::Display for Address {
+impl fmt::Display for RedisAddress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { host, port, .. } = self;
         if host.contains(':') {
@@ -122,14 +122,16 @@ mod tests {
             ("redis://[::1]:7000", "::1", 7000, false),
             ("redis://[::1]", "::1", 6379, false),
         ] {
-            let address = Address::parse(url).unwrap();
+            let address = RedisAddress::parse(url).unwrap();
             assert_eq!(
                 (address.host.as_str(), address.port, address.tls),
                 (host, port, tls)
             );
         }
         assert_eq!(
-            Address::parse("redis://[::1]:7000").unwrap().to_string(),
+            RedisAddress::parse("redis://[::1]:7000")
+                .unwrap()
+                .to_string(),
             "[::1]:7000"
         );
     }
@@ -137,16 +139,16 @@ mod tests {
     #[test]
     fn invalid_redis_urls_give_specific_errors() {
         for (url, error) in [
-            ("localhost:6379", AddressError::Scheme),
-            ("redis://user:secret@localhost", AddressError::User),
-            ("redis://localhost/3", AddressError::Path),
-            ("redis://localhost:0", AddressError::Port),
-            ("redis://localhost:70000", AddressError::Port),
-            ("redis://:6379", AddressError::Host),
-            ("redis://user:secret:6379", AddressError::Host),
-            ("redis://", AddressError::Host),
+            ("localhost:6379", RedisAddressError::Scheme),
+            ("redis://user:secret@localhost", RedisAddressError::User),
+            ("redis://localhost/3", RedisAddressError::Path),
+            ("redis://localhost:0", RedisAddressError::Port),
+            ("redis://localhost:70000", RedisAddressError::Port),
+            ("redis://:6379", RedisAddressError::Host),
+            ("redis://user:secret:6379", RedisAddressError::Host),
+            ("redis://", RedisAddressError::Host),
         ] {
-            assert_eq!(Address::parse(url), Err(error), "{url}");
+            assert_eq!(RedisAddress::parse(url), Err(error), "{url}");
         }
     }
 }

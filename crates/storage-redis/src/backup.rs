@@ -6,17 +6,17 @@ use async_trait::async_trait;
 use prost::Message;
 use redis::{Cmd, Pipeline, Value, cmd};
 use rookery_stanza::BareJid;
-use rookery_storage::backup::{AccountCopy, DatumCopy, ExportAccounts, ImportAccounts};
-use rookery_storage::record::Record;
-use rookery_storage::{AccountStore, Created, Datum, Entity, StoreError};
+use rookery_storage::backup::{AccountBackup, ExportAccounts, ImportAccounts, RecordBackup};
+use rookery_storage::record::VersionedRecord;
+use rookery_storage::{AccountRecord, AccountStore, CreateOutcome, StoreError, StoredEntityKind};
 
 use crate::dial;
-use crate::directory::{self, HostList};
-use crate::failure::Failure;
-use crate::keys::Keys;
-use crate::queue::WhenFull;
+use crate::directory::{self, HostListKind};
+use crate::failure::RedisFailure;
+use crate::keys::HashTagKeys;
+use crate::queue::FullQueuePolicy;
 use crate::store::RedisStore;
-use crate::terms::{self, TermEntry, Terms};
+use crate::terms::{self, SearchIndexEntry, SearchTermsProto};
 use crate::{reply, rosters};
 
 /// `COUNT` argument of each `SCAN` call.
@@ -24,15 +24,15 @@ const SCAN_COUNT: usize = 1000;
 /// Maximum attempts to read an account. A read is repeated if the account concurrently gains a new kind of record.
 const MAX_ATTEMPTS: usize = 8;
 
-/// Stored form of a record's search terms ([`Terms`]).
+/// Stored form of a record's search terms ([`SearchTermsProto`]).
 #[derive(Clone, PartialEq, Message)]
-struct TermsMessage {
+struct ExportedSearchTermsProto {
     #[prost(message, repeated, tag = "1")]
-    terms: Vec<TermMessage>,
+    terms: Vec<ExportedSearchTermProto>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct TermMessage {
+struct ExportedSearchTermProto {
     #[prost(string, tag = "1")]
     field: String,
     #[prost(string, tag = "2")]
@@ -61,7 +61,7 @@ impl ExportAccounts for RedisStore {
         self.list_accounts(host, after, limit).await
     }
 
-    async fn account(&self, account: &BareJid) -> Result<Option<AccountCopy>, StoreError> {
+    async fn account(&self, account: &BareJid) -> Result<Option<AccountBackup>, StoreError> {
         let mut kinds = Vec::new();
         for _ in 0..MAX_ATTEMPTS {
             let (now, copy) = self.read_account(account, &kinds).await?;
@@ -78,7 +78,7 @@ impl ExportAccounts for RedisStore {
 
 #[async_trait]
 impl ImportAccounts for RedisStore {
-    async fn put_account(&self, copy: AccountCopy) -> Result<Created, StoreError> {
+    async fn import_account(&self, copy: AccountBackup) -> Result<CreateOutcome, StoreError> {
         Box::pin(self.put(copy)).await
     }
 }
@@ -86,21 +86,21 @@ impl ImportAccounts for RedisStore {
 impl RedisStore {
     /// Scans for the hosts that have an account list. No single key lists them.
     async fn listed_hosts(&self) -> Result<BTreeSet<String>, StoreError> {
-        let prefix = &self.wire.dialer.config().prefix;
+        let prefix = &self.dispatcher.dialer.config().prefix;
         let (before, after) = (format!("{prefix}:{{"), "}:accounts");
         let pattern = format!("{before}*/*{after}");
         let mut hosts = BTreeSet::new();
-        let servers = self.wire.routes.all().await;
-        for server in servers.map_err(Failure::into_error)? {
-            let connection = server.reading(&self.wire.dialer).await;
-            let mut connection = connection.map_err(Failure::into_error)?;
+        let servers = self.dispatcher.routes.all().await;
+        for server in servers.map_err(RedisFailure::into_error)? {
+            let connection = server.read_connection(&self.dispatcher.dialer).await;
+            let mut connection = connection.map_err(RedisFailure::into_error)?;
             let mut cursor = "0".to_owned();
             loop {
                 let mut scan = Pipeline::new();
                 scan.cmd("SCAN").arg(&cursor).arg("MATCH").arg(&pattern);
                 scan.arg("COUNT").arg(SCAN_COUNT);
-                let answer = dial::ask(&mut connection, &scan).await;
-                let answer = reply::one(answer.map_err(Failure::into_error)?)?;
+                let answer = dial::send_checked(&mut connection, &scan).await;
+                let answer = reply::one(answer.map_err(RedisFailure::into_error)?)?;
                 let [next, keys] = reply::exactly(reply::list(answer)?)?;
                 for key in reply::list(keys)? {
                     let key = reply::text(key)?;
@@ -124,9 +124,12 @@ impl RedisStore {
         &self,
         account: &BareJid,
         kinds: &[String],
-    ) -> Result<(Vec<String>, Option<AccountCopy>), StoreError> {
-        let keys = self.wire.keys(account);
-        let answers = self.wire.read(&keys, reading(&keys, kinds)).await?;
+    ) -> Result<(Vec<String>, Option<AccountBackup>), StoreError> {
+        let keys = self.dispatcher.keys(account);
+        let answers = self
+            .dispatcher
+            .read(&keys, read_commands(&keys, kinds))
+            .await?;
         let answer = answers.into_iter().next_back().unwrap_or_default();
         let mut answers = reply::list(answer)?.into_iter();
         let mut next = || answers.next().unwrap_or_default();
@@ -142,44 +145,48 @@ impl RedisStore {
         for kind in kinds {
             data.extend(records(kind, next(), next())?);
         }
-        let copy = AccountCopy {
+        let copy = AccountBackup {
             account: account.clone(),
-            entity: Entity::from_record(account, &credentials)?,
+            entity: StoredEntityKind::from_record(account, &credentials)?,
             roster,
             data,
         };
         Ok((now, Some(copy)))
     }
 
-    async fn put(&self, copy: AccountCopy) -> Result<Created, StoreError> {
+    async fn put(&self, copy: AccountBackup) -> Result<CreateOutcome, StoreError> {
         let account = &copy.account;
-        let keys = self.wire.keys(account);
-        let mut kinds: Vec<&str> = copy.data.iter().map(|it| it.datum.kind.as_str()).collect();
+        let keys = self.dispatcher.keys(account);
+        let mut kinds: Vec<&str> = copy.data.iter().map(|it| it.record.kind.as_str()).collect();
         kinds.dedup();
-        let mut entries: BTreeSet<TermEntry> = BTreeSet::new();
-        for DatumCopy { datum, terms } in &copy.data {
-            let terms = Terms::read(&written(terms))?;
+        let mut entries: BTreeSet<SearchIndexEntry> = BTreeSet::new();
+        for RecordBackup {
+            record: datum,
+            terms,
+        } in &copy.data
+        {
+            let terms = SearchTermsProto::read(&encode_terms(terms))?;
             entries.extend(terms.entries(&datum.kind, &datum.name));
         }
-        directory::enter(&self.wire, HostList::Accounts, account).await?;
-        terms::enter(&self.wire, account, &entries).await?;
+        directory::add(&self.dispatcher, HostListKind::Accounts, account).await?;
+        terms::add_entries(&self.dispatcher, account, &entries).await?;
         let request = format!("{:016x}", rand::random::<u64>());
-        let command = putting(&copy, &keys, &kinds, &request);
+        let command = import_command(&copy, &keys, &kinds, &request);
         let answer = self
-            .wire
-            .write(&keys, vec![command], WhenFull::Wait)
+            .dispatcher
+            .write(&keys, vec![command], FullQueuePolicy::Overfill)
             .await?;
         if reply::int(&reply::one(answer)?)? == 1 {
-            return Ok(Created::New);
+            return Ok(CreateOutcome::New);
         }
         // Remove the index entries of the records that were not written.
-        terms::settle(&self.wire, account, &kinds).await?;
-        Ok(Created::Exists)
+        terms::reconcile(&self.dispatcher, account, &kinds).await?;
+        Ok(CreateOutcome::Exists)
     }
 }
 
 /// Builds the transaction that reads an account and its records of these kinds.
-fn reading(keys: &Keys, kinds: &[String]) -> Vec<Cmd> {
+fn read_commands(keys: &HashTagKeys, kinds: &[String]) -> Vec<Cmd> {
     let ask = |name: &str, key: String| {
         let mut command = cmd(name);
         command.arg(key);
@@ -202,27 +209,30 @@ fn reading(keys: &Keys, kinds: &[String]) -> Vec<Cmd> {
 }
 
 /// Parses the `HGETALL` replies for the records of one kind and their search terms, sorted by name.
-fn records(kind: &str, data: Value, terms: Value) -> Result<Vec<DatumCopy>, StoreError> {
+fn records(kind: &str, data: Value, terms: Value) -> Result<Vec<RecordBackup>, StoreError> {
     let mut records = Vec::new();
     for (name, value) in reply::pairs(data)? {
-        let datum = Datum {
+        let datum = AccountRecord {
             kind: kind.to_owned(),
             name: reply::text(name)?,
             value: reply::bytes(value)?,
         };
         let terms = Vec::new();
-        records.push(DatumCopy { datum, terms });
+        records.push(RecordBackup {
+            record: datum,
+            terms,
+        });
     }
-    records.sort_by(|one, other| one.datum.name.cmp(&other.datum.name));
+    records.sort_by(|one, other| one.record.name.cmp(&other.record.name));
     for (name, terms) in reply::pairs(terms)? {
         let name = reply::text(name)?;
-        let read = TermsMessage::decode(&*reply::bytes(terms)?);
+        let read = ExportedSearchTermsProto::decode(&*reply::bytes(terms)?);
         let read = read.map_err(|error| StoreError::Corrupt(format!("terms: {error}")))?;
         let read = read.terms.into_iter().map(|term| (term.field, term.text));
         let mut terms: Vec<(String, String)> = read.collect();
         terms.sort_unstable();
         terms.dedup();
-        let is_it = |copy: &&mut DatumCopy| copy.datum.name == name;
+        let is_it = |copy: &&mut RecordBackup| copy.record.name == name;
         if let Some(copy) = records.iter_mut().find(is_it) {
             copy.terms = terms;
         }
@@ -231,25 +241,25 @@ fn records(kind: &str, data: Value, terms: Value) -> Result<Vec<DatumCopy>, Stor
 }
 
 /// Encodes search terms for storage.
-fn written(terms: &[(String, String)]) -> Vec<u8> {
-    let message = |(field, text): &(String, String)| TermMessage {
+fn encode_terms(terms: &[(String, String)]) -> Vec<u8> {
+    let message = |(field, text): &(String, String)| ExportedSearchTermProto {
         field: field.clone(),
         text: text.clone(),
     };
     let terms = terms.iter().map(message).collect();
-    TermsMessage { terms }.encode_to_vec()
+    ExportedSearchTermsProto { terms }.encode_to_vec()
 }
 
 /// Builds the script call that creates an account with its roster and records.
-fn putting(copy: &AccountCopy, keys: &Keys, kinds: &[&str], request: &str) -> Cmd {
-    let AccountCopy { roster, data, .. } = copy;
+fn import_command(copy: &AccountBackup, keys: &HashTagKeys, kinds: &[&str], request: &str) -> Cmd {
+    let AccountBackup { roster, data, .. } = copy;
     let mut names: Vec<String> = ["account", "kinds", "roster", "tombstones"]
         .map(|name| keys.key(name))
         .into();
     for kind in kinds {
         names.extend([keys.of_kind("data", kind), keys.of_kind("terms", kind)]);
     }
-    let bytes = |it: &DatumCopy| it.datum.name.len() + it.datum.value.len();
+    let bytes = |it: &RecordBackup| it.record.name.len() + it.record.value.len();
     let mut command = cmd("EVAL");
     command.arg(include_str!("scripts/backup_account.lua"));
     command.arg(names.len()).arg(names);
@@ -268,13 +278,17 @@ fn putting(copy: &AccountCopy, keys: &Keys, kinds: &[&str], request: &str) -> Cm
     for kind in kinds {
         command.arg("k").arg(*kind);
     }
-    for DatumCopy { datum, terms } in data {
+    for RecordBackup {
+        record: datum,
+        terms,
+    } in data
+    {
         let nth = kinds.iter().position(|kind| *kind == datum.kind);
         command.arg("r").arg(nth.unwrap_or_default() + 1);
         command
             .arg(&datum.name)
             .arg(&datum.value)
-            .arg(written(terms));
+            .arg(encode_terms(terms));
     }
     command
 }

@@ -7,8 +7,8 @@ use async_trait::async_trait;
 use redis::{Value, cmd};
 use rookery_storage::{ClaimStore, StoreError};
 
-use crate::keys::Keys;
-use crate::queue::WhenFull;
+use crate::keys::HashTagKeys;
+use crate::queue::FullQueuePolicy;
 use crate::reply;
 use crate::store::RedisStore;
 
@@ -26,8 +26,8 @@ impl ClaimStore for RedisStore {
         get.arg(&key);
         // Idempotent: a retry finds the value already set.
         let answers = self
-            .wire
-            .write(&keys, vec![put, get], WhenFull::Refuse)
+            .dispatcher
+            .write(&keys, vec![put, get], FullQueuePolicy::Reject)
             .await?;
         let [_, now] = reply::exactly(answers)?;
         reply::text(now)
@@ -37,7 +37,7 @@ impl ClaimStore for RedisStore {
         let keys = self.claims();
         let mut get = cmd("GET");
         get.arg(keys.key(name));
-        match reply::one(self.wire.read(&keys, vec![get]).await?)? {
+        match reply::one(self.dispatcher.read(&keys, vec![get]).await?)? {
             Value::Nil => Ok(None),
             value => reply::text(value).map(Some),
         }
@@ -45,9 +45,16 @@ impl ClaimStore for RedisStore {
 
     async fn release_claim(&self, name: &str, value: &str) -> Result<(), StoreError> {
         let keys = self.claims();
-        let mut remove = self.wire.scripts.release_claim.call(&[keys.key(name)]);
+        let mut remove = self
+            .dispatcher
+            .scripts
+            .release_claim
+            .call(&[keys.key(name)]);
         remove.arg(value);
-        let removed = self.wire.write(&keys, vec![remove], WhenFull::Refuse).await;
+        let removed = self
+            .dispatcher
+            .write(&keys, vec![remove], FullQueuePolicy::Reject)
+            .await;
         removed.map(drop)
     }
 
@@ -67,8 +74,8 @@ impl ClaimStore for RedisStore {
         let mut list = cmd("SADD");
         list.arg(keys.key(ANNOUNCED)).arg(name);
         let written = self
-            .wire
-            .write(&keys, vec![put, list], WhenFull::Refuse)
+            .dispatcher
+            .write(&keys, vec![put, list], FullQueuePolicy::Reject)
             .await;
         written.map(drop)
     }
@@ -77,7 +84,7 @@ impl ClaimStore for RedisStore {
         let keys = self.claims();
         let mut list = cmd("SMEMBERS");
         list.arg(keys.key(ANNOUNCED));
-        let names = reply::list(reply::one(self.wire.read(&keys, vec![list]).await?)?)?;
+        let names = reply::list(reply::one(self.dispatcher.read(&keys, vec![list]).await?)?)?;
         let names: Vec<String> = names
             .into_iter()
             .map(reply::text)
@@ -87,28 +94,32 @@ impl ClaimStore for RedisStore {
         }
         let get = |name: &String| cmd("GET").arg(keys.of_kind(ANNOUNCED, name)).clone();
         let values = self
-            .wire
+            .dispatcher
             .read(&keys, names.iter().map(get).collect())
             .await?;
         let (mut all, mut removals) = (BTreeMap::new(), Vec::new());
         for (name, value) in names.into_iter().zip(values) {
             if value == Value::Nil {
                 let both = [keys.key(ANNOUNCED), keys.of_kind(ANNOUNCED, &name)];
-                removals.push(self.wire.scripts.unlist.call(&both).arg(name).clone());
+                removals.push(self.dispatcher.scripts.unlist.call(&both).arg(name).clone());
             } else {
                 all.insert(name, reply::text(value)?);
             }
         }
         if !removals.is_empty() {
             // Remove expired announcements from the set. If this fails, the next reader tries again.
-            drop(self.wire.write(&keys, removals, WhenFull::Refuse).await);
+            drop(
+                self.dispatcher
+                    .write(&keys, removals, FullQueuePolicy::Reject)
+                    .await,
+            );
         }
         Ok(all)
     }
 }
 
 impl RedisStore {
-    fn claims(&self) -> Keys {
-        Keys::of_claims(&self.wire.dialer.config().prefix)
+    fn claims(&self) -> HashTagKeys {
+        HashTagKeys::of_claims(&self.dispatcher.dialer.config().prefix)
     }
 }

@@ -7,15 +7,15 @@ use std::time::Duration;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::address::Address;
+use crate::address::RedisAddress;
 
 /// `[store.redis]`: Redis 6.2 or later, or a compatible server.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-pub struct Config {
+pub struct RedisConfig {
     /// Redis topology. `standalone`: `urls` names the single server. `sentinel`: `urls` names Sentinels, which report
     /// the current primary. `cluster`: `urls` names some Redis Cluster nodes, from which the others are discovered.
-    pub mode: Mode,
+    pub mode: RedisTopology,
     /// Server addresses, as `redis://host:port`, or `rediss://host:port` for TLS. Set the user and passwords with the
     /// settings below.
     pub urls: Vec<String>,
@@ -32,13 +32,13 @@ pub struct Config {
     /// File that contains the Sentinel password, if the Sentinels require one.
     pub sentinel_password_file: Option<PathBuf>,
     /// When a write is acknowledged.
-    /// `wait`: at least `replicas` replicas have it, so it survives the loss of the primary. `waitaof`: the primary
+    /// `replication_timeout`: at least `replicas` replicas have it, so it survives the loss of the primary. `waitaof`: the primary
     /// and the replicas also have it on disk (Redis 7.2 or later, with `appendfsync always`). `waitmemory`: like
-    /// `wait`, for services without an append-only file; a primary that restarts before a replica takes over comes
+    /// `replication_timeout`, for services without an append-only file; a primary that restarts before a replica takes over comes
     /// back empty, and its replicas copy that state. `reply`: the primary has it in memory; for development, because
     /// acknowledged writes that Redis has not saved or replicated are lost with the primary. The last two log a
     /// data-loss warning at every start.
-    pub durability: Durability,
+    pub durability: RedisDurability,
     /// Number of replicas that must have a write before it is acknowledged. Ignored with `reply`.
     pub replicas: u32,
     /// Timeout for replication, and again for the disk sync, in milliseconds. After a timeout the write is not
@@ -59,13 +59,13 @@ pub struct Config {
     /// Maximum writes sent to a server in one pipeline, which waits once for replication.
     pub batch: NonZeroUsize,
     /// TLS settings.
-    pub tls: Tls,
+    pub tls: RedisTlsConfig,
 }
 
 /// `[store.redis.tls]`: for addresses that begin with `rediss://`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-pub struct Tls {
+pub struct RedisTlsConfig {
     /// File with the CA certificates that verify the servers. If unset, the system's trust store is used.
     pub ca: Option<PathBuf>,
     /// File with the client certificate, if the servers require one.
@@ -77,7 +77,7 @@ pub struct Tls {
 /// Redis topology.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
-pub enum Mode {
+pub enum RedisTopology {
     /// A single server.
     #[default]
     Standalone,
@@ -90,7 +90,7 @@ pub enum Mode {
 /// Which failures an acknowledged write survives.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
-pub enum Durability {
+pub enum RedisDurability {
     /// Survives the loss of the primary: replicas have the write.
     #[default]
     Wait,
@@ -105,25 +105,28 @@ pub enum Durability {
 /// An invalid setting in `[store.redis]`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{key} {what}")]
-pub struct ConfigError {
+pub struct RedisConfigError {
     /// Name of the setting.
     pub key: &'static str,
     /// What is wrong, and what to do.
     pub what: String,
 }
 
-// === impl Config ===
+// === impl RedisConfig ===
 
-impl Config {
+impl RedisConfig {
     /// Checks the constraints that the types cannot express.
     ///
     /// # Errors
     /// The first invalid setting.
-    pub fn validate(&self) -> Result<(), ConfigError> {
+    pub fn validate(&self) -> Result<(), RedisConfigError> {
         self.validate_servers()?;
         let letter = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
         let plain = !self.prefix.is_empty() && self.prefix.bytes().all(letter);
-        let needs_replicas = matches!(self.durability, Durability::Wait | Durability::WaitMemory);
+        let needs_replicas = matches!(
+            self.durability,
+            RedisDurability::Wait | RedisDurability::WaitMemory
+        );
         let together = self.tls.certificate.is_some() == self.tls.key.is_some();
         check(
             plain,
@@ -147,7 +150,7 @@ impl Config {
         )
     }
 
-    fn validate_servers(&self) -> Result<(), ConfigError> {
+    fn validate_servers(&self) -> Result<(), RedisConfigError> {
         check(
             !self.urls.is_empty(),
             "urls",
@@ -155,7 +158,7 @@ impl Config {
         )?;
         for (nth, url) in (1..).zip(&self.urls) {
             // Do not show the URL: any part of it may contain a password.
-            Address::parse(url).map_err(|error| ConfigError {
+            RedisAddress::parse(url).map_err(|error| RedisConfigError {
                 key: "urls",
                 what: match self.urls.len() {
                     1 => error.to_string(),
@@ -164,54 +167,55 @@ impl Config {
             })?;
         }
         check(
-            self.mode != Mode::Standalone || self.urls.len() == 1,
+            self.mode != RedisTopology::Standalone || self.urls.len() == 1,
             "urls",
             "must name one server; set mode to \"sentinel\" or \"cluster\" for more",
         )?;
         check(
-            self.mode != Mode::Sentinel || !self.sentinel_master.is_empty(),
+            self.mode != RedisTopology::Sentinel || !self.sentinel_master.is_empty(),
             "sentinel_master",
             "is missing; it is the name in the Sentinels' configuration",
         )?;
         check(
-            self.mode != Mode::Cluster || self.database == 0,
+            self.mode != RedisTopology::Cluster || self.database == 0,
             "database",
             "must be 0 in a cluster",
         )
     }
 
     /// Longest wait for replication plus disk sync.
-    pub(crate) fn wait(&self) -> Duration {
+    pub(crate) fn replication_timeout(&self) -> Duration {
         let once = Duration::from_millis(u64::from(self.wait_ms.get()));
         match self.durability {
-            Durability::Reply => Duration::ZERO,
-            Durability::Wait | Durability::WaitMemory => once,
-            Durability::WaitAof => 2 * once,
+            RedisDurability::Reply => Duration::ZERO,
+            RedisDurability::Wait | RedisDurability::WaitMemory => once,
+            RedisDurability::WaitAof => 2 * once,
         }
     }
 
     /// Response timeout, including the wait for replicas.
-    pub(crate) fn response(&self) -> Duration {
-        self.wait() + Duration::from_millis(u64::from(self.response_timeout_ms.get()))
+    pub(crate) fn response_timeout(&self) -> Duration {
+        self.replication_timeout()
+            + Duration::from_millis(u64::from(self.response_timeout_ms.get()))
     }
 
     /// Total time to retry an operation.
-    pub fn patience(&self) -> Duration {
+    pub fn retry_timeout(&self) -> Duration {
         Duration::from_millis(u64::from(self.patience_ms.get()))
     }
 
     /// The parsed `urls`, which `validate` has checked.
-    pub(crate) fn addresses(&self) -> Vec<Address> {
-        let addresses = self.urls.iter().map(|url| Address::parse(url));
+    pub(crate) fn addresses(&self) -> Vec<RedisAddress> {
+        let addresses = self.urls.iter().map(|url| RedisAddress::parse(url));
         addresses.filter_map(Result::ok).collect()
     }
 }
 
-impl Default for Config {
+impl Default for RedisConfig {
     fn default() -> Self {
         let from = |millis: u32| NonZeroU32::MIN.saturating_add(millis - 1);
         Self {
-            mode: Mode::Standalone,
+            mode: RedisTopology::Standalone,
             urls: vec!["redis://127.0.0.1:6379".to_owned()],
             sentinel_master: String::new(),
             database: 0,
@@ -219,7 +223,7 @@ impl Default for Config {
             user: None,
             password_file: None,
             sentinel_password_file: None,
-            durability: Durability::Wait,
+            durability: RedisDurability::Wait,
             replicas: 1,
             wait_ms: from(1000),
             connect_timeout_ms: from(2000),
@@ -227,17 +231,17 @@ impl Default for Config {
             patience_ms: from(15_000),
             queue: NonZeroUsize::MIN.saturating_add(4095),
             batch: NonZeroUsize::MIN.saturating_add(255),
-            tls: Tls::default(),
+            tls: RedisTlsConfig::default(),
         }
     }
 }
 
-fn check(holds: bool, key: &'static str, what: &str) -> Result<(), ConfigError> {
+fn check(holds: bool, key: &'static str, what: &str) -> Result<(), RedisConfigError> {
     let what = what.to_owned();
     if holds {
         Ok(())
     } else {
-        Err(ConfigError { key, what })
+        Err(RedisConfigError { key, what })
     }
 }
 
@@ -245,8 +249,8 @@ fn check(holds: bool, key: &'static str, what: &str) -> Result<(), ConfigError> 
 mod tests {
     use super::*;
 
-    fn error_for(change: impl FnOnce(&mut Config)) -> String {
-        let mut config = Config::default();
+    fn error_for(change: impl FnOnce(&mut RedisConfig)) -> String {
+        let mut config = RedisConfig::default();
         change(&mut config);
         config
             .validate()
@@ -262,7 +266,7 @@ mod tests {
         let message = error_for(|config| config.urls.push("redis://b".to_owned()));
         assert!(message.contains("set mode to"), "{message}");
         assert!(
-            error_for(|config| config.mode = Mode::Sentinel)
+            error_for(|config| config.mode = RedisTopology::Sentinel)
                 .starts_with("sentinel_master is missing")
         );
         assert!(error_for(|config| config.replicas = 0).starts_with("replicas must be"));
@@ -273,7 +277,7 @@ mod tests {
             error_for(|config| config.tls.key = Some("k".into())).contains("must be set together")
         );
         let message = error_for(|config| {
-            config.mode = Mode::Cluster;
+            config.mode = RedisTopology::Cluster;
             config.database = 3;
         });
         assert_eq!(message, "database must be 0 in a cluster");
@@ -297,7 +301,7 @@ mod tests {
         ] {
             let one = error_for(|config| config.urls = vec![url.to_owned()]);
             let second = error_for(|config| {
-                config.mode = Mode::Cluster;
+                config.mode = RedisTopology::Cluster;
                 config.urls.push(url.to_owned());
             });
             assert!(one.starts_with("urls must "), "{one}");

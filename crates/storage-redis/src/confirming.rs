@@ -7,20 +7,20 @@
 
 use redis::{Pipeline, Value};
 
-use crate::config::{Config, Durability};
+use crate::config::{RedisConfig, RedisDurability};
 
 /// The conditions for acknowledging a write.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct AckRequirement {
-    durability: Durability,
+pub(crate) struct WriteAckRequirement {
+    durability: RedisDurability,
     replicas: u32,
     wait_ms: u32,
 }
 
-// === impl AckRequirement ===
+// === impl WriteAckRequirement ===
 
-impl AckRequirement {
-    pub(crate) fn of(config: &Config) -> Self {
+impl WriteAckRequirement {
+    pub(crate) fn of(config: &RedisConfig) -> Self {
         Self {
             durability: config.durability,
             replicas: config.replicas,
@@ -32,34 +32,34 @@ impl AckRequirement {
     ///
     /// `WAIT` is sent before `WAITAOF`, so that the replica has synced by the time `WAITAOF` asks. Otherwise a replica
     /// answers with the offset that it had synced before the request, and then stays silent for a second.
-    pub(crate) fn wait(self, pipe: &mut Pipeline) {
+    pub(crate) fn add_wait_commands(self, pipe: &mut Pipeline) {
         let Self {
             durability,
             replicas,
             wait_ms,
         } = self;
-        if durability != Durability::Reply && replicas > 0 {
+        if durability != RedisDurability::Reply && replicas > 0 {
             pipe.cmd("WAIT").arg(replicas).arg(wait_ms);
         }
-        if durability == Durability::WaitAof {
+        if durability == RedisDurability::WaitAof {
             pipe.cmd("WAITAOF").arg(1).arg(replicas).arg(wait_ms);
         }
     }
 
     /// Describes the unmet condition, if any, given the reply to the last wait command.
-    pub(crate) fn missing(self, waited: &Value) -> Option<String> {
+    pub(crate) fn unmet_condition(self, waited: &Value) -> Option<String> {
         let enough = i64::from(self.replicas);
         let short = |had: i64| {
             let text = format!("{had} of {enough} replicas acknowledged the write");
             (had < enough).then_some(text)
         };
         match (self.durability, waited) {
-            (Durability::Wait | Durability::WaitMemory, Value::Int(had)) => short(*had),
-            (Durability::WaitAof, Value::Array(synced)) => match synced.as_slice() {
+            (RedisDurability::Wait | RedisDurability::WaitMemory, Value::Int(had)) => short(*had),
+            (RedisDurability::WaitAof, Value::Array(synced)) => match synced.as_slice() {
                 [Value::Int(1..), Value::Int(had)] => short(*had),
                 _ => Some("the primary has not synced the write to disk".to_owned()),
             },
-            (Durability::Reply, _) => None,
+            (RedisDurability::Reply, _) => None,
             _ => Some("unexpected reply to WAIT or WAITAOF".to_owned()),
         }
     }
@@ -69,37 +69,43 @@ impl AckRequirement {
 mod tests {
     use super::*;
 
-    fn demand(durability: Durability, replicas: u32) -> AckRequirement {
-        AckRequirement::of(&Config {
+    fn demand(durability: RedisDurability, replicas: u32) -> WriteAckRequirement {
+        WriteAckRequirement::of(&RedisConfig {
             durability,
             replicas,
-            ..Config::default()
+            ..RedisConfig::default()
         })
     }
 
     #[test]
     fn each_durability_sends_its_wait_commands_in_order() {
-        let wait = |demand: AckRequirement| {
+        let wait = |demand: WriteAckRequirement| {
             let mut pipe = Pipeline::new();
-            demand.wait(&mut pipe);
+            demand.add_wait_commands(&mut pipe);
             let packed = String::from_utf8(pipe.get_packed_pipeline()).unwrap();
             let words = packed.lines().filter(|line| !line.starts_with(['*', '$']));
             words.collect::<Vec<_>>().join(" ")
         };
-        assert_eq!(wait(demand(Durability::Reply, 1)), "");
-        assert_eq!(wait(demand(Durability::Wait, 2)), "WAIT 2 1000");
-        assert_eq!(wait(demand(Durability::WaitMemory, 1)), "WAIT 1 1000");
+        assert_eq!(wait(demand(RedisDurability::Reply, 1)), "");
+        assert_eq!(wait(demand(RedisDurability::Wait, 2)), "WAIT 2 1000");
+        assert_eq!(wait(demand(RedisDurability::WaitMemory, 1)), "WAIT 1 1000");
         assert_eq!(
-            wait(demand(Durability::WaitAof, 2)),
+            wait(demand(RedisDurability::WaitAof, 2)),
             "WAIT 2 1000 WAITAOF 1 2 1000"
         );
-        assert_eq!(wait(demand(Durability::WaitAof, 0)), "WAITAOF 1 0 1000");
+        assert_eq!(
+            wait(demand(RedisDurability::WaitAof, 0)),
+            "WAITAOF 1 0 1000"
+        );
     }
 
     #[test]
     fn insufficient_or_malformed_wait_replies_confirm_nothing() {
         let disks = |own, others| Value::Array(vec![Value::Int(own), Value::Int(others)]);
-        let (wait, disk) = (demand(Durability::Wait, 2), demand(Durability::WaitAof, 1));
+        let (wait, disk) = (
+            demand(RedisDurability::Wait, 2),
+            demand(RedisDurability::WaitAof, 1),
+        );
         for (demand, answer, enough) in [
             (wait, Value::Int(2), true),
             (wait, Value::Int(1), false),
@@ -109,7 +115,11 @@ mod tests {
             (disk, disks(1, 0), false),
             (disk, Value::Int(1), false),
         ] {
-            assert_eq!(demand.missing(&answer).is_none(), enough, "{answer:?}");
+            assert_eq!(
+                demand.unmet_condition(&answer).is_none(),
+                enough,
+                "{answer:?}"
+            );
         }
     }
 }

@@ -12,10 +12,10 @@ use redis::{
     Pipeline, RedisConnectionInfo, Value,
 };
 
-use crate::address::Address;
-use crate::config::{Config, ConfigError, Mode};
-use crate::failure::{self, Failure};
-use crate::scripts::Scripts;
+use crate::address::RedisAddress;
+use crate::config::{RedisConfig, RedisConfigError, RedisTopology};
+use crate::failure::{self, RedisFailure};
+use crate::scripts::LuaScripts;
 use crate::{preflight, reply, tls};
 
 /// Name of the setting for the Sentinel password.
@@ -23,10 +23,10 @@ const SENTINEL_PASSWORD: &str = "sentinel_password_file";
 
 /// Why the Redis store cannot be opened. Unreachable servers are reported by the health check instead.
 #[derive(Debug, thiserror::Error)]
-pub enum OpenError {
+pub enum RedisOpenError {
     /// A setting in `[store.redis]` is invalid.
     #[error("store.redis.{0}")]
-    Config(#[from] ConfigError),
+    Config(#[from] RedisConfigError),
     /// A password or TLS file cannot be used.
     #[error("store.redis.{key}: {} {what}", path.display())]
     File {
@@ -42,41 +42,41 @@ pub enum OpenError {
     Address(String),
     /// The store's background tasks cannot be started, because their task scope is closed.
     #[error(transparent)]
-    Scope(#[from] rookery_lifecycle::ScopeClosed),
+    Scope(#[from] rookery_lifecycle::TaskSpawnError),
 }
 
 /// Which Redis server to connect to.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Target {
+pub(crate) enum RedisTarget {
     /// The server at this address.
-    At(Address),
+    At(RedisAddress),
     /// The primary that the Sentinels report.
     Primary,
 }
 
 /// Opens connections to Redis servers.
 #[derive(Debug)]
-pub(crate) struct Dialer {
-    config: Arc<Config>,
-    scripts: Arc<Scripts>,
+pub(crate) struct RedisConnector {
+    config: Arc<RedisConfig>,
+    scripts: Arc<LuaScripts>,
 }
 
-// === impl Dialer ===
+// === impl RedisConnector ===
 
-impl Dialer {
+impl RedisConnector {
     /// Validates the settings and the password and TLS files.
     pub(crate) async fn prepare(
-        config: Arc<Config>,
-        scripts: Arc<Scripts>,
-    ) -> Result<Self, OpenError> {
+        config: Arc<RedisConfig>,
+        scripts: Arc<LuaScripts>,
+    ) -> Result<Self, RedisOpenError> {
         config.validate()?;
         let dialer = Self { config, scripts };
         for key in ["password_file", SENTINEL_PASSWORD] {
-            dialer.secret(key).await?;
+            dialer.read_password(key).await?;
         }
         if dialer.config.addresses().iter().any(|address| address.tls) {
             // Only validates the certificates; does not connect.
-            let nowhere = Address {
+            let nowhere = RedisAddress {
                 host: "localhost".to_owned(),
                 port: 1,
                 tls: true,
@@ -86,19 +86,22 @@ impl Dialer {
         Ok(dialer)
     }
 
-    pub(crate) fn config(&self) -> &Config {
+    pub(crate) fn config(&self) -> &RedisConfig {
         &self.config
     }
 
-    pub(crate) fn scripts(&self) -> &Scripts {
+    pub(crate) fn scripts(&self) -> &LuaScripts {
         &self.scripts
     }
 
     /// Opens an authenticated connection to a primary and loads the scripts.
-    pub(crate) async fn dial(&self, target: &Target) -> Result<MultiplexedConnection, Failure> {
+    pub(crate) async fn dial(
+        &self,
+        target: &RedisTarget,
+    ) -> Result<MultiplexedConnection, RedisFailure> {
         let address = match target {
-            Target::At(address) => address.clone(),
-            Target::Primary => self.primary().await?,
+            RedisTarget::At(address) => address.clone(),
+            RedisTarget::Primary => self.primary().await?,
         };
         let mut connection = self.connect(&address, "password_file").await?;
         let mut pipe = Pipeline::new();
@@ -107,12 +110,17 @@ impl Dialer {
         for script in self.scripts.all() {
             pipe.add_command(script.load());
         }
-        let info = ask(&mut connection, &pipe).await?.into_iter().next();
-        let info = reply::text(info.unwrap_or_default()).map_err(Failure::Refused)?;
+        let info = send_checked(&mut connection, &pipe)
+            .await?
+            .into_iter()
+            .next();
+        let info = reply::text(info.unwrap_or_default()).map_err(RedisFailure::Permanent)?;
         match preflight::role(&info) {
             Some("master") => Ok(connection),
-            Some(_) => Err(Failure::Lost(format!("{address} is not a primary"))),
-            None => Err(Failure::Lost(format!(
+            Some(_) => Err(RedisFailure::ConnectionLost(format!(
+                "{address} is not a primary"
+            ))),
+            None => Err(RedisFailure::ConnectionLost(format!(
                 "{address} does not report its replication role"
             ))),
         }
@@ -121,26 +129,26 @@ impl Dialer {
     /// Opens an authenticated connection to any server.
     pub(crate) async fn connect(
         &self,
-        address: &Address,
+        address: &RedisAddress,
         key: &'static str,
-    ) -> Result<MultiplexedConnection, Failure> {
-        let refused = |error: OpenError| Failure::Lost(error.to_string());
-        let password = self.secret(key).await.map_err(refused)?;
+    ) -> Result<MultiplexedConnection, RedisFailure> {
+        let refused = |error: RedisOpenError| RedisFailure::ConnectionLost(error.to_string());
+        let password = self.read_password(key).await.map_err(refused)?;
         let client = self.client(address).await.map_err(refused)?;
         let config = AsyncConnectionConfig::new()
             .set_connection_timeout(Some(millis(self.config.connect_timeout_ms.get())))
-            .set_response_timeout(Some(self.config.response()));
+            .set_response_timeout(Some(self.config.response_timeout()));
         let connected = async {
             let mut connection = client
                 .get_multiplexed_async_connection_with_config(&config)
                 .await?;
             let login = self.login(key, password.as_deref());
             if !login.is_empty() {
-                ask(&mut connection, &login).await?;
+                send_checked(&mut connection, &login).await?;
             }
             Ok(connection)
         };
-        connected.await.map_err(|failure: Failure| {
+        connected.await.map_err(|failure: RedisFailure| {
             failure.map_text(|text| match &password {
                 // The server may echo the password in its error.
                 Some(password) => format!("{address}: {}", text.replace(password, "...")),
@@ -168,11 +176,12 @@ impl Dialer {
     }
 
     /// Creates the `redis` crate's client for a server.
-    async fn client(&self, address: &Address) -> Result<Client, OpenError> {
+    async fn client(&self, address: &RedisAddress) -> Result<Client, RedisOpenError> {
         let (host, port) = (address.host.clone(), address.port);
         if !address.tls {
             let to = ConnectionAddr::Tcp(host, port);
-            return Client::open(info(to)?).map_err(|error| OpenError::Address(error.to_string()));
+            return Client::open(info(to)?)
+                .map_err(|error| RedisOpenError::Address(error.to_string()));
         }
         let to = ConnectionAddr::TcpTls {
             host,
@@ -185,8 +194,8 @@ impl Dialer {
     }
 
     /// Asks each Sentinel in turn for the primary's address.
-    async fn primary(&self) -> Result<Address, Failure> {
-        let mut last = Failure::Lost("no Sentinel is configured".to_owned());
+    async fn primary(&self) -> Result<RedisAddress, RedisFailure> {
+        let mut last = RedisFailure::ConnectionLost("no Sentinel is configured".to_owned());
         for sentinel in self.config.addresses() {
             match self.ask_sentinel(&sentinel).await {
                 Ok(address) => return Ok(address),
@@ -196,32 +205,32 @@ impl Dialer {
         Err(last)
     }
 
-    async fn ask_sentinel(&self, sentinel: &Address) -> Result<Address, Failure> {
+    async fn ask_sentinel(&self, sentinel: &RedisAddress) -> Result<RedisAddress, RedisFailure> {
         let mut connection = self.connect(sentinel, SENTINEL_PASSWORD).await?;
         let name = &self.config.sentinel_master;
         let mut pipe = Pipeline::new();
         pipe.cmd("SENTINEL")
             .arg("get-master-addr-by-name")
             .arg(name);
-        let answer = ask(&mut connection, &pipe).await?;
+        let answer = send_checked(&mut connection, &pipe).await?;
         let answer = reply::one(answer)
             .and_then(reply::list)
-            .map_err(Failure::Refused)?;
+            .map_err(RedisFailure::Permanent)?;
         let texts: Result<Vec<String>, _> = answer.into_iter().map(reply::text).collect();
-        match texts.map_err(Failure::Refused)?.as_slice() {
+        match texts.map_err(RedisFailure::Permanent)?.as_slice() {
             [host, port] => {
                 let port = port.parse().map_err(|_| {
-                    Failure::Lost(
+                    RedisFailure::ConnectionLost(
                         "the Sentinel reported an invalid port for the primary".to_owned(),
                     )
                 })?;
-                Ok(Address {
+                Ok(RedisAddress {
                     host: host.clone(),
                     port,
                     tls: sentinel.tls,
                 })
             }
-            _ => Err(Failure::Lost(format!(
+            _ => Err(RedisFailure::ConnectionLost(format!(
                 "the Sentinel at {sentinel} has no primary named {name:?}"
             ))),
         }
@@ -230,9 +239,10 @@ impl Dialer {
     /// Fetches the cluster's slot map as (first slot, last slot, primary).
     pub(crate) async fn slots(
         &self,
-        known: &[Address],
-    ) -> Result<Vec<(u16, u16, Address)>, Failure> {
-        let mut last = Failure::Lost("no Redis Cluster node is configured".to_owned());
+        known: &[RedisAddress],
+    ) -> Result<Vec<(u16, u16, RedisAddress)>, RedisFailure> {
+        let mut last =
+            RedisFailure::ConnectionLost("no Redis Cluster node is configured".to_owned());
         for address in known {
             let asked = async {
                 let mut connection = self.connect(address, "password_file").await?;
@@ -244,21 +254,22 @@ impl Dialer {
                 // INFO`.
                 let state = answers.pop().map(reply::text).and_then(Result::ok);
                 if state.is_some_and(|state| state.contains("cluster_state:fail")) {
-                    return Err(Failure::Later(format!(
+                    return Err(RedisFailure::Temporary(format!(
                         "{address} reports that its cluster is down"
                     )));
                 }
-                if let Some(failure) = failure::among(&answers) {
+                if let Some(failure) = failure::first_error(&answers) {
                     return Err(failure);
                 }
                 let answer = reply::one(answers);
                 answer
                     .and_then(|answer| ranges(answer, address))
-                    .map_err(Failure::Refused)
+                    .map_err(RedisFailure::Permanent)
             };
             match asked.await {
                 Ok(ranges) if ranges.is_empty() => {
-                    last = Failure::Later(format!("{address} reports no slot assignments"));
+                    last =
+                        RedisFailure::Temporary(format!("{address} reports no slot assignments"));
                 }
                 Ok(ranges) => return Ok(ranges),
                 Err(failure) => last = failure,
@@ -268,7 +279,7 @@ impl Dialer {
     }
 
     /// Reads the first line of the password file that the setting `key` names.
-    async fn secret(&self, key: &'static str) -> Result<Option<String>, OpenError> {
+    async fn read_password(&self, key: &'static str) -> Result<Option<String>, RedisOpenError> {
         let path = match key {
             "password_file" => &self.config.password_file,
             _ => &self.config.sentinel_password_file,
@@ -279,7 +290,7 @@ impl Dialer {
         let line = text.and_then(|text| Some(text.lines().next()?.trim_end().to_owned()));
         match line.filter(|line| !line.is_empty()) {
             Some(line) => Ok(Some(line)),
-            None => Err(OpenError::File {
+            None => Err(RedisOpenError::File {
                 key,
                 path: path.clone(),
                 what: "must have the password in its first line".to_owned(),
@@ -289,17 +300,17 @@ impl Dialer {
 
     /// Whether the mode is Redis Cluster.
     pub(crate) fn is_cluster(&self) -> bool {
-        self.config.mode == Mode::Cluster
+        self.config.mode == RedisTopology::Cluster
     }
 }
 
 /// Sends commands and waits for all replies. Fails with the first error reply.
-pub(crate) async fn ask(
+pub(crate) async fn send_checked(
     connection: &mut MultiplexedConnection,
     pipe: &Pipeline,
-) -> Result<Vec<Value>, Failure> {
+) -> Result<Vec<Value>, RedisFailure> {
     let values = send(connection, pipe).await?;
-    match failure::among(&values) {
+    match failure::first_error(&values) {
         Some(failure) => Err(failure),
         None => Ok(values),
     }
@@ -309,13 +320,13 @@ pub(crate) async fn ask(
 pub(crate) async fn send(
     connection: &mut MultiplexedConnection,
     pipe: &Pipeline,
-) -> Result<Vec<Value>, Failure> {
+) -> Result<Vec<Value>, RedisFailure> {
     let count = pipe.cmd_iter().count();
     let values = connection.send_packed_commands(pipe, 0, count).await?;
     if values.len() == count {
         Ok(values)
     } else {
-        Err(Failure::Lost(format!(
+        Err(RedisFailure::ConnectionLost(format!(
             "received {} replies to {count} commands",
             values.len()
         )))
@@ -323,7 +334,7 @@ pub(crate) async fn send(
 }
 
 /// Builds the connection parameters for a server.
-fn info(to: ConnectionAddr) -> Result<ConnectionInfo, OpenError> {
+fn info(to: ConnectionAddr) -> Result<ConnectionInfo, RedisOpenError> {
     // Discard unsent data when a connection is dropped. It is resent on a new connection, followed by newer writes,
     // and must not arrive after them.
     let tcp = TcpSettings::default()
@@ -331,7 +342,7 @@ fn info(to: ConnectionAddr) -> Result<ConnectionInfo, OpenError> {
         .set_linger_time(Duration::ZERO);
     let settings = RedisConnectionInfo::default().set_skip_set_lib_name();
     let info = to.into_connection_info();
-    let info = info.map_err(|error| OpenError::Address(error.to_string()))?;
+    let info = info.map_err(|error| RedisOpenError::Address(error.to_string()))?;
     Ok(info.set_redis_settings(settings).set_tcp_settings(tcp))
 }
 
@@ -344,8 +355,8 @@ fn cluster(what: &str) -> Cmd {
 /// Reads the answer to `CLUSTER SLOTS`.
 fn ranges(
     answer: Value,
-    asked: &Address,
-) -> Result<Vec<(u16, u16, Address)>, rookery_storage::StoreError> {
+    asked: &RedisAddress,
+) -> Result<Vec<(u16, u16, RedisAddress)>, rookery_storage::StoreError> {
     let mut ranges = Vec::new();
     for range in reply::list(answer)? {
         let mut range = reply::list(range)?.into_iter();
@@ -364,7 +375,7 @@ fn ranges(
             .unwrap_or_default();
         let port = primary.next().map(|port| reply::int(&port)).transpose()?;
         let short = |number| u16::try_from(number).unwrap_or_default();
-        let address = Address {
+        let address = RedisAddress {
             // A server that reports no host name for a slot refers to itself, so use the host that we connected to.
             host: if host.is_empty() || host == "?" {
                 asked.host.clone()
@@ -379,9 +390,9 @@ fn ranges(
     Ok(ranges)
 }
 
-pub(crate) async fn file(key: &'static str, path: &Path) -> Result<Vec<u8>, OpenError> {
+pub(crate) async fn file(key: &'static str, path: &Path) -> Result<Vec<u8>, RedisOpenError> {
     let read: io::Result<Vec<u8>> = tokio::fs::read(path).await;
-    read.map_err(|error| OpenError::File {
+    read.map_err(|error| RedisOpenError::File {
         key,
         path: path.to_owned(),
         what: format!("cannot be read: {error}"),

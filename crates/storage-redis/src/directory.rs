@@ -7,22 +7,22 @@ use rookery_stanza::BareJid;
 use rookery_storage::StoreError;
 
 use crate::keys::{self, PARTITIONS};
-use crate::queue::WhenFull;
+use crate::queue::FullQueuePolicy;
 use crate::reply;
-use crate::wire::Dispatcher;
+use crate::wire::RedisDispatcher;
 
 /// Selects one of the per-host lists.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum HostList {
+pub(crate) enum HostListKind {
     /// The accounts of a host. May include accounts that do not exist.
     Accounts,
     /// The accounts that have a message log.
     Logs,
 }
 
-// === impl HostList ===
+// === impl HostListKind ===
 
-impl HostList {
+impl HostListKind {
     fn name(self) -> &'static str {
         match self {
             Self::Accounts => "accounts",
@@ -32,46 +32,46 @@ impl HostList {
 }
 
 /// Adds an account to one of its host's lists.
-pub(crate) async fn enter(
-    wire: &Dispatcher,
-    list: HostList,
+pub(crate) async fn add(
+    wire: &RedisDispatcher,
+    list: HostListKind,
     account: &BareJid,
 ) -> Result<(), StoreError> {
     let local = account.local().unwrap_or_default();
-    let part = wire.part(account.domain(), keys::part(local));
+    let part = wire.partition_keys(account.domain(), keys::partition_of(local));
     let mut command = cmd("ZADD");
     command.arg(part.key(list.name())).arg(0).arg(local);
-    wire.write(&part, vec![command], WhenFull::Wait)
+    wire.write(&part, vec![command], FullQueuePolicy::Overfill)
         .await
         .map(drop)
 }
 
 /// Removes an account from one of its host's lists.
-pub(crate) async fn leave(
-    wire: &Dispatcher,
-    list: HostList,
+pub(crate) async fn remove(
+    wire: &RedisDispatcher,
+    list: HostListKind,
     account: &BareJid,
 ) -> Result<(), StoreError> {
     let local = account.local().unwrap_or_default();
-    let part = wire.part(account.domain(), keys::part(local));
+    let part = wire.partition_keys(account.domain(), keys::partition_of(local));
     let mut command = cmd("ZREM");
     command.arg(part.key(list.name())).arg(local);
-    wire.write(&part, vec![command], WhenFull::Wait)
+    wire.write(&part, vec![command], FullQueuePolicy::Overfill)
         .await
         .map(drop)
 }
 
 /// Reads up to `limit` accounts from one of a host's lists, sorted by localpart and starting after `after`.
 pub(crate) async fn page(
-    wire: &Dispatcher,
-    list: HostList,
+    wire: &RedisDispatcher,
+    list: HostListKind,
     host: &str,
     after: Option<&str>,
     limit: usize,
 ) -> Result<Vec<BareJid>, StoreError> {
     let from = after.map_or_else(|| "-".to_owned(), |after| format!("({after}"));
     let parts = (0..PARTITIONS).map(|part| {
-        let keys = wire.part(host, part);
+        let keys = wire.partition_keys(host, part);
         let mut command = cmd("ZRANGEBYLEX");
         command.arg(keys.key(list.name())).arg(&from).arg("+");
         command.arg("LIMIT").arg(0).arg(limit);

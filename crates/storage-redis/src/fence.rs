@@ -3,6 +3,6 @@
 use data_encoding::HEXLOWER;
 
 /// Formats an epoch as 16 hex digits.
-pub(crate) fn digits(epoch: u64) -> String {
+pub(crate) fn hex_digits(epoch: u64) -> String {
     HEXLOWER.encode(&epoch.to_be_bytes())
 }

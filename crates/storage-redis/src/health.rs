@@ -8,13 +8,13 @@ use redis::Pipeline;
 use rookery_storage::StoreError;
 use tokio::sync::Notify;
 
-use crate::config::Durability;
-use crate::dial::{self, Dialer};
-use crate::failure::{self, Failure};
-use crate::metrics::{Backend, Metrics};
-use crate::preflight::{self, HealthReport};
+use crate::config::RedisDurability;
+use crate::dial::{self, RedisConnector};
+use crate::failure::{self, RedisFailure};
+use crate::metrics::{RedisBackendLabel, RedisMetrics};
+use crate::preflight::{self, RedisHealthReport};
 use crate::reply;
-use crate::route::{Routes, Server};
+use crate::route::{RedisServerConnections, SlotRouter};
 
 /// Check interval while the servers are healthy.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -23,17 +23,17 @@ const UNHEALTHY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Result of the latest health check of the Redis servers.
 #[derive(Debug)]
-pub(crate) struct Health {
+pub(crate) struct RedisHealth {
     fault: Mutex<Option<String>>,
     warned: Mutex<Vec<String>>,
-    metrics: Metrics,
+    metrics: RedisMetrics,
     ended: Notify,
 }
 
-// === impl Health ===
+// === impl RedisHealth ===
 
-impl Health {
-    pub(crate) fn new(metrics: Metrics) -> Arc<Self> {
+impl RedisHealth {
+    pub(crate) fn new(metrics: RedisMetrics) -> Arc<Self> {
         Arc::new(Self {
             fault: Mutex::new(Some(
                 "the Redis servers have not been checked yet".to_owned(),
@@ -52,12 +52,12 @@ impl Health {
     }
 
     /// Stops the periodic check.
-    pub(crate) fn end(&self) {
+    pub(crate) fn stop(&self) {
         self.ended.notify_one();
     }
 
-    fn note(&self, findings: HealthReport) {
-        let HealthReport {
+    fn record_report(&self, findings: RedisHealthReport) {
+        let RedisHealthReport {
             mut faults,
             warnings,
             bytes,
@@ -69,13 +69,13 @@ impl Health {
         self.metrics
             .gauges
             .up
-            .of(Backend::Redis)
+            .of(RedisBackendLabel::Redis)
             .set(i64::from(fault.is_none()));
         if fault.is_none() {
             self.metrics
                 .gauges
                 .bytes
-                .of(Backend::Redis)
+                .of(RedisBackendLabel::Redis)
                 .set(i64::try_from(bytes).unwrap_or(i64::MAX));
         }
         for warning in warnings {
@@ -98,7 +98,11 @@ impl Health {
 }
 
 /// Checks all servers periodically.
-pub(crate) async fn watch(dialer: Arc<Dialer>, routes: Arc<Routes>, health: Arc<Health>) {
+pub(crate) async fn watch(
+    dialer: Arc<RedisConnector>,
+    routes: Arc<SlotRouter>,
+    health: Arc<RedisHealth>,
+) {
     loop {
         let pause = if health.check().is_ok() {
             CHECK_INTERVAL
@@ -113,8 +117,12 @@ pub(crate) async fn watch(dialer: Arc<Dialer>, routes: Arc<Routes>, health: Arc<
 }
 
 /// Checks all servers once.
-pub(crate) async fn check_all(dialer: &Dialer, routes: &Arc<Routes>, health: &Health) {
-    let mut findings = HealthReport::default();
+pub(crate) async fn check_all(
+    dialer: &RedisConnector,
+    routes: &Arc<SlotRouter>,
+    health: &RedisHealth,
+) {
+    let mut findings = RedisHealthReport::default();
     match routes.all().await {
         Ok(servers) => {
             for server in servers {
@@ -130,36 +138,42 @@ pub(crate) async fn check_all(dialer: &Dialer, routes: &Arc<Routes>, health: &He
         }
         Err(failure) => findings.faults.push(unreachable(failure)),
     }
-    health.note(findings);
+    health.record_report(findings);
 }
 
 /// Checks one server.
-async fn check_server(dialer: &Dialer, server: &Server) -> HealthReport {
-    let findings = ask(dialer, server).await;
-    let findings = findings.unwrap_or_else(|failure| HealthReport {
+async fn check_server(
+    dialer: &RedisConnector,
+    server: &RedisServerConnections,
+) -> RedisHealthReport {
+    let findings = query_health(dialer, server).await;
+    let findings = findings.unwrap_or_else(|failure| RedisHealthReport {
         faults: vec![unreachable(failure)],
-        ..HealthReport::default()
+        ..RedisHealthReport::default()
     });
     if !findings.faults.is_empty() {
         // A failover may have happened: reconnect.
-        server.reads.renew();
+        server.reads.request_reconnect();
     }
     findings
 }
 
-async fn ask(dialer: &Dialer, server: &Server) -> Result<HealthReport, Failure> {
+async fn query_health(
+    dialer: &RedisConnector,
+    server: &RedisServerConnections,
+) -> Result<RedisHealthReport, RedisFailure> {
     let config = dialer.config();
-    let mut connection = server.reading(dialer).await?;
+    let mut connection = server.read_connection(dialer).await?;
     let mut pipe = Pipeline::new();
     pipe.cmd("INFO");
     // Check that the user may run the wait command.
     let wait = match config.durability {
-        Durability::Reply => None,
-        Durability::Wait | Durability::WaitMemory => {
+        RedisDurability::Reply => None,
+        RedisDurability::Wait | RedisDurability::WaitMemory => {
             pipe.cmd("WAIT").arg(0).arg(1);
             Some("WAIT")
         }
-        Durability::WaitAof => {
+        RedisDurability::WaitAof => {
             pipe.cmd("WAITAOF").arg(0).arg(0).arg(1);
             pipe.cmd("CONFIG").arg("GET").arg("appendfsync");
             Some("WAITAOF")
@@ -167,35 +181,35 @@ async fn ask(dialer: &Dialer, server: &Server) -> Result<HealthReport, Failure> 
     };
     let mut answers = dial::send(&mut connection, &pipe).await?.into_iter();
     let info = answers.next().unwrap_or_default();
-    if let Some(failure) = failure::among(std::slice::from_ref(&info)) {
+    if let Some(failure) = failure::first_error(std::slice::from_ref(&info)) {
         return Err(failure);
     }
-    let info = reply::text(info).map_err(Failure::Refused)?;
+    let info = reply::text(info).map_err(RedisFailure::Permanent)?;
     if preflight::role(&info) != Some("master") {
         // A primary that is demoted to a replica may keep its clients connected.
-        return Err(Failure::Lost(
+        return Err(RedisFailure::ConnectionLost(
             "the server is no longer a primary".to_owned(),
         ));
     }
     let mut findings = preflight::check_info(&info, config);
-    match (wait, failure::among(answers.next().as_slice())) {
+    match (wait, failure::first_error(answers.next().as_slice())) {
         // An old server lacks the wait command, but then its version is already reported as a fault.
-        (Some(wait), Some(Failure::Refused(why))) if findings.faults.is_empty() => {
-            findings.refuses(wait, &why);
+        (Some(wait), Some(RedisFailure::Permanent(why))) if findings.faults.is_empty() => {
+            findings.add_refused_command(wait, &why);
         }
         (_, Some(failure)) if findings.faults.is_empty() => return Err(failure),
         _ => {}
     }
-    if config.durability == Durability::WaitAof {
+    if config.durability == RedisDurability::WaitAof {
         // The `appendfsync` policy stays unknown if the Redis user may not run `CONFIG GET`.
         let policy = answers.next().and_then(|answer| reply::pairs(answer).ok());
         let policy = policy.and_then(|policy| reply::text(policy.into_iter().next()?.1).ok());
-        findings.sync(policy.as_deref());
+        findings.check_fsync_policy(policy.as_deref());
     }
     Ok(findings)
 }
 
-fn unreachable(failure: Failure) -> String {
+fn unreachable(failure: RedisFailure) -> String {
     let why = failure.into_error();
     format!("no usable Redis server: {why}; check store.redis.urls, user, password_file and tls")
 }

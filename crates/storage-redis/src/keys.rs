@@ -14,23 +14,23 @@ pub(crate) const PARTITIONS: u8 = 16;
 
 /// Builds the Redis keys that share one hash tag: those of an account, or of one partition of a host's lists.
 #[derive(Clone, Debug)]
-pub(crate) struct Keys {
+pub(crate) struct HashTagKeys {
     /// Common key prefix: `rookery:{romeo@example.net}:`.
-    pub(crate) stem: Arc<str>,
+    pub(crate) prefix: Arc<str>,
     /// The cluster slot of all these keys.
     pub(crate) slot: u16,
 }
 
-// === impl Keys ===
+// === impl HashTagKeys ===
 
-impl Keys {
+impl HashTagKeys {
     /// The keys of an account.
     pub(crate) fn of(prefix: &str, account: &BareJid) -> Self {
         Self::tagged(prefix, &slot::tag(account.as_str()))
     }
 
     /// The keys of one partition of a host's lists.
-    pub(crate) fn of_part(prefix: &str, host: &str, part: u8) -> Self {
+    pub(crate) fn of_partition(prefix: &str, host: &str, part: u8) -> Self {
         // A bare JID has no slash, so these cannot collide with an account's keys.
         Self::tagged(prefix, &format!("{}/{part}", slot::tag(host)))
     }
@@ -48,24 +48,24 @@ impl Keys {
 
     fn tagged(prefix: &str, tag: &str) -> Self {
         Self {
-            stem: format!("{prefix}:{{{tag}}}:").into(),
+            prefix: format!("{prefix}:{{{tag}}}:").into(),
             slot: slot::of_tag(tag),
         }
     }
 
     /// The full Redis key for `name` under this hash tag.
     pub(crate) fn key(&self, name: &str) -> String {
-        [&*self.stem, name].concat()
+        [&*self.prefix, name].concat()
     }
 
     /// The full Redis key for `name` and one record kind, such as `data:vcard`.
     pub(crate) fn of_kind(&self, name: &str, kind: &str) -> String {
-        format!("{}{name}:{kind}", self.stem)
+        format!("{}{name}:{kind}", self.prefix)
     }
 }
 
 /// The partition of a host's lists that holds the account with this localpart.
-pub(crate) fn part(local: &str) -> u8 {
+pub(crate) fn partition_of(local: &str) -> u8 {
     let part = slot::of_tag(local) % u16::from(PARTITIONS);
     u8::try_from(part).unwrap_or_default()
 }
@@ -77,7 +77,7 @@ mod tests {
     #[test]
     fn all_keys_of_an_account_share_its_hash_tag() {
         let account = BareJid::parse("}ro{meo@montague.example").unwrap();
-        let keys = Keys::of("rookery", &account);
+        let keys = HashTagKeys::of("rookery", &account);
         assert_eq!(
             keys.key("rows"),
             "rookery:{%7Dro%7Bmeo@montague.example}:rows"

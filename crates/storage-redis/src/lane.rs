@@ -16,13 +16,13 @@ use redis::{Cmd, Pipeline, Value};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use crate::confirming::AckRequirement;
-use crate::dial::{self, Dialer, Target};
-use crate::failure::{self, Failure};
-use crate::metrics::{Backend, Metrics};
-use crate::queue::{self, Queue};
+use crate::confirming::WriteAckRequirement;
+use crate::dial::{self, RedisConnector, RedisTarget};
+use crate::failure::{self, RedisFailure};
+use crate::metrics::{RedisBackendLabel, RedisMetrics};
+use crate::queue::{self, FairWriteQueue};
 use crate::reads::ReadConnection;
-use crate::route::Routes;
+use crate::route::SlotRouter;
 
 /// Initial retry delay; doubles after each failure.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(20);
@@ -33,41 +33,41 @@ const MAX_BACKOFF: Duration = Duration::from_secs(1);
 const MAX_EXTRA_WAITS: usize = 2;
 
 /// Number of write connections per Redis server.
-pub(crate) const LANES: queue::LaneNumber = 2;
+pub(crate) const WRITE_CONNECTIONS: queue::WriteConnectionIndex = 2;
 
 /// Result of a request: one reply per command.
-pub(crate) type Replies = Result<Vec<Value>, Failure>;
+pub(crate) type CommandReplies = Result<Vec<Value>, RedisFailure>;
 
 /// A queued write request.
 #[derive(Debug)]
-pub(crate) struct WriteJob {
+pub(crate) struct RedisWriteJob {
     pub(crate) commands: Vec<Cmd>,
     /// Prefix of the written keys. Jobs with the same prefix are executed in order.
-    pub(crate) stem: Arc<str>,
+    pub(crate) key_prefix: Arc<str>,
     /// The time after which the write is no longer retried.
     pub(crate) deadline: Instant,
-    pub(crate) caller: oneshot::Sender<Replies>,
+    pub(crate) caller: oneshot::Sender<CommandReplies>,
 }
 
 /// One write connection to a server, with its retry loop.
-pub(crate) struct WriteLane {
-    pub(crate) number: queue::LaneNumber,
-    pub(crate) target: Target,
-    pub(crate) dialer: Arc<Dialer>,
-    pub(crate) routes: Arc<Routes>,
-    pub(crate) queue: Arc<Queue>,
+pub(crate) struct WriteConnection {
+    pub(crate) number: queue::WriteConnectionIndex,
+    pub(crate) target: RedisTarget,
+    pub(crate) dialer: Arc<RedisConnector>,
+    pub(crate) routes: Arc<SlotRouter>,
+    pub(crate) queue: Arc<FairWriteQueue>,
     pub(crate) reads: Arc<ReadConnection>,
-    pub(crate) metrics: Metrics,
+    pub(crate) metrics: RedisMetrics,
     pub(crate) connection: Option<MultiplexedConnection>,
     /// Whether this writer has connected before, so that the next connection counts as a reconnect.
     pub(crate) connected: bool,
-    pub(crate) mark: BatchMark,
+    pub(crate) mark: BatchMarkKey,
 }
 
 /// The key that is written after each batch, so that `WAIT` has a write to wait for. The key is in a slot that this
 /// server owns, whatever the batch contains.
 #[derive(Debug, Default)]
-pub(crate) struct BatchMark {
+pub(crate) struct BatchMarkKey {
     /// The mark's Redis key; `None` while the server owns no slot.
     key: Option<String>,
     /// Number of mark keys rejected because their slots moved.
@@ -76,23 +76,23 @@ pub(crate) struct BatchMark {
 
 /// Write requests that are sent to Redis in one pipeline.
 #[derive(Default)]
-struct Batch {
+struct WritePipelineBatch {
     pipe: Pipeline,
-    asked: Vec<SentRequest>,
+    requests: Vec<SentWriteRequest>,
 }
 
 /// A write request that is part of a pipeline and awaits its replies.
-struct SentRequest {
+struct SentWriteRequest {
     /// Positions of the request's commands in the pipeline.
     commands: Range<usize>,
-    stem: Arc<str>,
+    key_prefix: Arc<str>,
     deadline: Instant,
-    caller: oneshot::Sender<Replies>,
+    caller: oneshot::Sender<CommandReplies>,
 }
 
-// === impl WriteLane ===
+// === impl WriteConnection ===
 
-impl WriteLane {
+impl WriteConnection {
     /// Sends batches until the queue is closed and empty.
     pub(crate) async fn run(mut self) {
         let most = self.dialer.config().batch.get();
@@ -102,183 +102,197 @@ impl WriteLane {
             if jobs.is_empty() {
                 return;
             }
-            let accounts: Vec<_> = jobs.iter().map(|job| Arc::clone(&job.stem)).collect();
+            let accounts: Vec<_> = jobs.iter().map(|job| Arc::clone(&job.key_prefix)).collect();
             let now = Instant::now();
             let (jobs, late): (Vec<_>, Vec<_>) = jobs
                 .into_iter()
-                .partition(|job: &WriteJob| now < job.deadline);
-            late.into_iter().for_each(WriteJob::give_up);
-            let batch = self.finish(Batch::of(jobs));
-            self.carry(batch).await;
-            self.queue.done(&accounts);
+                .partition(|job: &RedisWriteJob| now < job.deadline);
+            late.into_iter().for_each(RedisWriteJob::fail_expired);
+            let batch = self.append_mark_and_wait(WritePipelineBatch::of(jobs));
+            self.send_with_retries(batch).await;
+            self.queue.release_accounts(&accounts);
         }
     }
 
     /// Sends a batch, with retries, until every request has a result.
-    async fn carry(&mut self, mut batch: Batch) {
+    async fn send_with_retries(&mut self, mut batch: WritePipelineBatch) {
         let mut pause = INITIAL_BACKOFF;
-        while !batch.asked.is_empty() {
+        while !batch.requests.is_empty() {
             let started = Instant::now();
             let left = match self.attempt(&batch.pipe).await {
                 Ok(values) => {
                     self.metrics.committed(started.elapsed());
-                    self.answer(batch, values)
+                    self.complete_requests(batch, values)
                 }
                 Err(failure) => batch.fail(&failure),
             };
-            if left.asked.is_empty() {
+            if left.requests.is_empty() {
                 return;
             }
-            if self.dialer.is_cluster() && self.routes.has_lost(&self.target).await {
-                left.give_back();
+            if self.dialer.is_cluster() && self.routes.has_lost_all_slots(&self.target).await {
+                left.fail_as_moved();
                 return;
             }
-            batch = self.finish(left);
+            batch = self.append_mark_and_wait(left);
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(MAX_BACKOFF);
         }
     }
 
     /// Sends the pipeline once, and waits for the replicas to acknowledge it.
-    async fn attempt(&mut self, pipe: &Pipeline) -> Replies {
+    async fn attempt(&mut self, pipe: &Pipeline) -> CommandReplies {
         let mut connection = match self.connection.take() {
             Some(connection) => connection,
             None => self.dial().await?,
         };
         let mut values = dial::send(&mut connection, pipe).await?;
-        let mut is_short = self.is_short(&values);
+        let mut is_short = self.lacks_replicas(&values);
         for _ in 0..MAX_EXTRA_WAITS {
             if !is_short {
                 break;
             }
             let mut wait = Pipeline::new();
-            self.demand().wait(&mut wait);
+            self.ack_requirement().add_wait_commands(&mut wait);
             values.truncate(values.len().saturating_sub(wait.len()));
             values.extend(dial::send(&mut connection, &wait).await?);
-            is_short = self.is_short(&values);
+            is_short = self.lacks_replicas(&values);
         }
         // Keep the connection only if it is still usable.
-        let is_lost = is_short || failure::is_lost(&values);
+        let is_lost = is_short || failure::is_connection_lost(&values);
         self.connection = (!is_lost).then_some(connection);
         Ok(values)
     }
 
-    fn demand(&self) -> AckRequirement {
-        AckRequirement::of(self.dialer.config())
+    fn ack_requirement(&self) -> WriteAckRequirement {
+        WriteAckRequirement::of(self.dialer.config())
     }
 
     /// Whether the last reply shows that too few replicas have the batch.
-    fn is_short(&self, values: &[Value]) -> bool {
+    fn lacks_replicas(&self, values: &[Value]) -> bool {
         let last = values.last();
-        let is_short = last.is_some_and(|last| self.demand().missing(last).is_some());
+        let is_short =
+            last.is_some_and(|last| self.ack_requirement().unmet_condition(last).is_some());
         if is_short {
-            self.metrics.degraded.of(Backend::Redis).increment();
+            self.metrics
+                .degraded
+                .of(RedisBackendLabel::Redis)
+                .increment();
         }
         is_short
     }
 
-    async fn dial(&mut self) -> Result<MultiplexedConnection, Failure> {
+    async fn dial(&mut self) -> Result<MultiplexedConnection, RedisFailure> {
         if self.connected {
-            self.metrics.reconnects.of(Backend::Redis).increment();
+            self.metrics
+                .reconnects
+                .of(RedisBackendLabel::Redis)
+                .increment();
         }
         let connection = self.dialer.dial(&self.target).await.inspect_err(
             |failure| tracing::debug!(?failure, target = ?self.target, "cannot open the Redis write connection"),
         )?;
         self.connected = true;
         // After a failover this connection goes to a new primary. Reconnect reads too, so that they see the writes.
-        self.reads.renew();
+        self.reads.request_reconnect();
         Ok(connection)
     }
 
     fn choose_mark(&mut self) {
-        self.mark.key = self.routes.mark_at(&self.target, self.mark.refused);
+        self.mark.key = self.routes.mark_key(&self.target, self.mark.refused);
     }
 
     /// Appends the mark (a write that always changes data) and the wait for replication to a batch.
-    fn finish(&self, mut batch: Batch) -> Batch {
-        let Some(first) = batch.asked.first() else {
+    fn append_mark_and_wait(&self, mut batch: WritePipelineBatch) -> WritePipelineBatch {
+        let Some(first) = batch.requests.first() else {
             return batch;
         };
         let mark = self.mark.key.clone().unwrap_or_else(|| {
             // A server that owns no slot yet accepts the mark only after `ASKING`.
             batch.pipe.cmd("ASKING");
-            format!("{}mark", first.stem)
+            format!("{}mark", first.key_prefix)
         });
         // Write the mark even without a wait: a primary that has become a replica rejects it.
         batch
             .pipe
             .add_command(self.dialer.scripts().mark.call(&[mark]));
-        self.demand().wait(&mut batch.pipe);
+        self.ack_requirement().add_wait_commands(&mut batch.pipe);
         batch
     }
 
     /// Completes the requests that have a final result, and returns those to resend.
-    fn answer(&mut self, batch: Batch, mut values: Vec<Value>) -> Batch {
+    fn complete_requests(
+        &mut self,
+        batch: WritePipelineBatch,
+        mut values: Vec<Value>,
+    ) -> WritePipelineBatch {
         let now = Instant::now();
-        let commands = batch.asked.last().map_or(0, |last| last.commands.end);
+        let commands = batch.requests.last().map_or(0, |last| last.commands.end);
         let end = values.split_off(values.len().min(commands));
-        let confirmed = self.look(&end);
-        let mut left = Batch::default();
+        let confirmed = self.check_replication(&end);
+        let mut left = WritePipelineBatch::default();
         let mut values = values.into_iter();
-        for asked in batch.asked {
+        for asked in batch.requests {
             let answers: Vec<Value> = values.by_ref().take(asked.commands.len()).collect();
-            let own = failure::among(&answers);
+            let own = failure::first_error(&answers);
             // In Redis Cluster a temporary error lasts as long as the slot migrates. Return it to the caller, so that
             // it does not hold up the other requests.
-            let is_stuck = self.dialer.is_cluster() && matches!(own, Some(Failure::Later(_)));
+            let is_stuck =
+                self.dialer.is_cluster() && matches!(own, Some(RedisFailure::Temporary(_)));
             match own.or_else(|| confirmed.clone().err()) {
-                None => asked.say(Ok(answers)),
+                None => asked.reply(Ok(answers)),
                 Some(failure) if failure.is_transient() && !is_stuck && now < asked.deadline => {
-                    left.keep(asked, &batch.pipe);
+                    left.add_for_resend(asked, &batch.pipe);
                 }
-                Some(failure) => asked.say(Err(failure)),
+                Some(failure) => asked.reply(Err(failure)),
             }
         }
         left
     }
 
     /// Checks from the replies to the mark write and the wait command that enough replicas have the batch.
-    fn look(&mut self, end: &[Value]) -> Result<(), Failure> {
-        match failure::among(end) {
+    fn check_replication(&mut self, end: &[Value]) -> Result<(), RedisFailure> {
+        match failure::first_error(end) {
             None => {}
-            Some(Failure::Moved | Failure::Ask(_)) => {
+            Some(RedisFailure::Moved | RedisFailure::Ask(_)) => {
                 self.mark.refused += 1;
                 self.choose_mark();
-                return Err(Failure::Later(
+                return Err(RedisFailure::Temporary(
                     "Redis Cluster is migrating slots".to_owned(),
                 ));
             }
             Some(failure) => return Err(failure),
         }
-        let missing = end.last().and_then(|last| self.demand().missing(last));
-        missing.map_or(Ok(()), |missing| Err(Failure::Later(missing)))
+        let missing = end
+            .last()
+            .and_then(|last| self.ack_requirement().unmet_condition(last));
+        missing.map_or(Ok(()), |missing| Err(RedisFailure::Temporary(missing)))
     }
 }
 
-// === impl WriteJob ===
+// === impl RedisWriteJob ===
 
-impl WriteJob {
+impl RedisWriteJob {
     /// Fails a job whose deadline passed in the queue.
-    fn give_up(self) {
-        let late = Failure::Later("the write timed out in the Redis queue".to_owned());
+    fn fail_expired(self) {
+        let late = RedisFailure::Temporary("the write timed out in the Redis queue".to_owned());
         // The caller may have dropped the receiver.
         drop(self.caller.send(Err(late)));
     }
 }
 
-// === impl Batch ===
+// === impl WritePipelineBatch ===
 
-impl Batch {
-    fn of(jobs: Vec<WriteJob>) -> Self {
+impl WritePipelineBatch {
+    fn of(jobs: Vec<RedisWriteJob>) -> Self {
         let mut batch = Self::default();
         for job in jobs {
             let begin = batch.pipe.len();
             for command in job.commands {
                 batch.pipe.add_command(command);
             }
-            batch.asked.push(SentRequest {
+            batch.requests.push(SentWriteRequest {
                 commands: begin..batch.pipe.len(),
-                stem: job.stem,
+                key_prefix: job.key_prefix,
                 deadline: job.deadline,
                 caller: job.caller,
             });
@@ -287,42 +301,42 @@ impl Batch {
     }
 
     /// Adds a request from the pipeline `sent` to this batch, so that it is resent.
-    fn keep(&mut self, mut asked: SentRequest, sent: &Pipeline) {
+    fn add_for_resend(&mut self, mut asked: SentWriteRequest, sent: &Pipeline) {
         let begin = self.pipe.len();
         let own = sent.cmd_iter().skip(asked.commands.start);
         for command in own.take(asked.commands.len()) {
             self.pipe.add_command(command.clone());
         }
         asked.commands = begin..self.pipe.len();
-        self.asked.push(asked);
+        self.requests.push(asked);
     }
 
     /// Handles a failure of the whole batch, and returns the requests to resend.
-    fn fail(self, failure: &Failure) -> Self {
+    fn fail(self, failure: &RedisFailure) -> Self {
         let now = Instant::now();
         let mut left = Self::default();
-        for asked in self.asked {
+        for asked in self.requests {
             if failure.is_transient() && now < asked.deadline {
-                left.keep(asked, &self.pipe);
+                left.add_for_resend(asked, &self.pipe);
             } else {
-                asked.say(Err(failure.clone()));
+                asked.reply(Err(failure.clone()));
             }
         }
         left
     }
 
     /// Fails all requests with `Moved`: another server now owns the slots.
-    fn give_back(self) {
-        for asked in self.asked {
-            asked.say(Err(Failure::Moved));
+    fn fail_as_moved(self) {
+        for asked in self.requests {
+            asked.reply(Err(RedisFailure::Moved));
         }
     }
 }
 
-// === impl SentRequest ===
+// === impl SentWriteRequest ===
 
-impl SentRequest {
-    fn say(self, answer: Replies) {
+impl SentWriteRequest {
+    fn reply(self, answer: CommandReplies) {
         // The caller may have dropped the receiver; the write stands anyway.
         drop(self.caller.send(answer));
     }

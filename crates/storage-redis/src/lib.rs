@@ -42,15 +42,20 @@ mod terms;
 mod tls;
 mod wire;
 
-pub use address::{Address, AddressError};
-pub use config::{Config, ConfigError, Durability, Mode, Tls};
-pub use dial::OpenError;
-pub use metrics::Backend;
+pub use address::{RedisAddress, RedisAddressError};
+pub use config::{RedisConfig, RedisConfigError, RedisDurability, RedisTlsConfig, RedisTopology};
+pub use dial::RedisOpenError;
+pub use metrics::RedisBackendLabel;
 pub use store::RedisStore;
 
 /// Registers all metrics of this store, for the generated metrics reference.
-pub fn describe(registry: &rookery_telemetry::Registry) {
-    metrics::Metrics::register(registry);
+pub fn describe(registry: &rookery_telemetry::MetricRegistry) {
+    metrics::RedisMetrics::register(registry);
     let no_store = std::sync::Arc::new(());
-    rookery_storage::Measured::new(no_store, Backend::Redis, std::time::Duration::MAX, registry);
+    rookery_storage::MeteredStore::new(
+        no_store,
+        RedisBackendLabel::Redis,
+        std::time::Duration::MAX,
+        registry,
+    );
 }

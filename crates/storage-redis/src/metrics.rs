@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use rookery_storage::metrics::Gauges;
-use rookery_telemetry::{Counter, Family, Histogram, Registry, label};
+use rookery_storage::metrics::StoreGauges;
+use rookery_telemetry::{Counter, Histogram, LabeledMetric, MetricRegistry, label};
 
 label! {
     /// The `backend` label of the Redis store's metrics.
-    pub enum Backend("backend") {
+    pub enum RedisBackendLabel("backend") {
         /// The Redis store.
         Redis = "redis",
     }
@@ -15,20 +15,20 @@ label! {
 
 /// Handles to the Redis store's metrics.
 #[derive(Clone, Debug)]
-pub(crate) struct Metrics {
-    pub(crate) gauges: Gauges<Backend>,
-    pub(crate) reconnects: Family<Counter, (Backend,)>,
-    pub(crate) degraded: Family<Counter, (Backend,)>,
+pub(crate) struct RedisMetrics {
+    pub(crate) gauges: StoreGauges<RedisBackendLabel>,
+    pub(crate) reconnects: LabeledMetric<Counter, (RedisBackendLabel,)>,
+    pub(crate) degraded: LabeledMetric<Counter, (RedisBackendLabel,)>,
     rows: Counter,
     commits: Histogram,
 }
 
-// === impl Metrics ===
+// === impl RedisMetrics ===
 
-impl Metrics {
-    pub(crate) fn register(registry: &Registry) -> Self {
+impl RedisMetrics {
+    pub(crate) fn register(registry: &MetricRegistry) -> Self {
         Self {
-            gauges: Gauges::register(registry),
+            gauges: StoreGauges::register(registry),
             reconnects: registry.counters("store_reconnects_total", "Reconnections to the store."),
             degraded: registry.counters(
                 "store_degraded_writes_total",

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use rookery_storage::StoreError;
 
-use crate::config::{Config, Durability, Mode};
+use crate::config::{RedisConfig, RedisDurability, RedisTopology};
 
 /// The oldest Redis version that has all commands that the store needs.
 const MIN_VERSION: (u32, u32) = (6, 2);
@@ -13,7 +13,7 @@ const MIN_WAITAOF_VERSION: (u32, u32) = (7, 2);
 
 /// Result of checking a Redis server.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct HealthReport {
+pub(crate) struct RedisHealthReport {
     /// The reasons why the server cannot be used.
     pub(crate) faults: Vec<String>,
     /// Warnings for the operator.
@@ -36,30 +36,31 @@ fn fields(info: &str) -> impl Iterator<Item = (&str, &str)> {
 }
 
 /// Checks a server's `INFO` reply against the settings.
-pub(crate) fn check_info(info: &str, config: &Config) -> HealthReport {
+pub(crate) fn check_info(info: &str, config: &RedisConfig) -> RedisHealthReport {
     let fields: HashMap<&str, &str> = fields(info).collect();
     let field = |name: &str| fields.get(name).copied().unwrap_or_default();
     let number = |name| field(name).parse().unwrap_or_default();
-    let mut findings = HealthReport {
+    let mut findings = RedisHealthReport {
         bytes: number("used_memory"),
-        ..HealthReport::default()
+        ..RedisHealthReport::default()
     };
-    findings.version(field("redis_version"), config.durability);
+    findings.check_version(field("redis_version"), config.durability);
     let is_clustered = field("cluster_enabled") == "1";
-    if is_clustered != (config.mode == Mode::Cluster) {
-        findings.fault(if is_clustered {
+    if is_clustered != (config.mode == RedisTopology::Cluster) {
+        findings.add_fault(if is_clustered {
             "the server is part of a Redis Cluster; set store.redis.mode = \"cluster\"".to_owned()
         } else {
             "the server is not part of a Redis Cluster, but store.redis.mode is \"cluster\""
                 .to_owned()
         });
     }
-    findings.eviction(fields.get("maxmemory_policy").copied());
-    findings.persistence(field("aof_enabled") == "1", config.durability);
+    findings.check_eviction(fields.get("maxmemory_policy").copied());
+    findings.check_persistence(field("aof_enabled") == "1", config.durability);
     let appends = field("aof_enabled") == "1";
     if field("aof_last_write_status") == "err" {
-        findings
-            .fault("Redis cannot write to its disk; check the disk and the Redis log".to_owned());
+        findings.add_fault(
+            "Redis cannot write to its disk; check the disk and the Redis log".to_owned(),
+        );
     }
     if field("rdb_last_bgsave_status") == "err" {
         let text = "Redis could not save its last snapshot; check its disk, memory and log";
@@ -67,14 +68,14 @@ pub(crate) fn check_info(info: &str, config: &Config) -> HealthReport {
         if appends {
             findings.warnings.push(text.to_owned());
         } else {
-            findings.fault(text.to_owned());
+            findings.add_fault(text.to_owned());
         }
     }
-    findings.memory(number("maxmemory"), number("mem_not_counted_for_evict"));
+    findings.check_memory(number("maxmemory"), number("mem_not_counted_for_evict"));
     let replicas: u32 = field("connected_slaves").parse().unwrap_or_default();
-    if config.durability != Durability::Reply && replicas < config.replicas {
+    if config.durability != RedisDurability::Reply && replicas < config.replicas {
         let wanted = config.replicas;
-        findings.fault(format!(
+        findings.add_fault(format!(
             "Redis has {replicas} replicas and writes wait for {wanted}; add replicas, lower store.redis.replicas, \
              or choose another store.redis.durability"
         ));
@@ -82,14 +83,14 @@ pub(crate) fn check_info(info: &str, config: &Config) -> HealthReport {
     findings
 }
 
-// === impl HealthReport ===
+// === impl RedisHealthReport ===
 
-impl HealthReport {
-    fn fault(&mut self, text: String) {
+impl RedisHealthReport {
+    fn add_fault(&mut self, text: String) {
         self.faults.push(text);
     }
 
-    fn version(&mut self, version: &str, durability: Durability) {
+    fn check_version(&mut self, version: &str, durability: RedisDurability) {
         let mut numbers = version
             .split('.')
             .map(|number| number.parse().unwrap_or_default());
@@ -98,11 +99,11 @@ impl HealthReport {
             numbers.next().unwrap_or_default(),
         );
         if has < MIN_VERSION {
-            self.fault(format!(
+            self.add_fault(format!(
                 "the server runs Redis {version}; 6.2 or later is needed"
             ));
-        } else if durability == Durability::WaitAof && has < MIN_WAITAOF_VERSION {
-            self.fault(format!(
+        } else if durability == RedisDurability::WaitAof && has < MIN_WAITAOF_VERSION {
+            self.add_fault(format!(
                 "the server runs Redis {version}, and store.redis.durability = \"waitaof\" needs 7.2 or later; upgrade it, or \
                  choose \"wait\""
             ));
@@ -111,11 +112,11 @@ impl HealthReport {
 
     /// Checks `appendfsync` for `waitaof`. With `everysec`, each write waits for the next sync, and some Redis
     /// versions do not wait at all.
-    pub(crate) fn sync(&mut self, policy: Option<&str>) {
+    pub(crate) fn check_fsync_policy(&mut self, policy: Option<&str>) {
         let needs = "store.redis.durability = \"waitaof\" needs appendfsync always";
         match policy {
             Some("always") => {}
-            Some(policy) => self.fault(format!(
+            Some(policy) => self.add_fault(format!(
                 "Redis appendfsync is \"{policy}\", and {needs}; set it on the primary and its replicas, or choose \"wait\""
             )),
             None => self.warnings.push(format!(
@@ -125,10 +126,10 @@ impl HealthReport {
     }
 
     /// Checks the eviction policy. Some managed services do not report it.
-    fn eviction(&mut self, policy: Option<&str>) {
+    fn check_eviction(&mut self, policy: Option<&str>) {
         match policy {
             Some("noeviction") => {}
-            Some(policy) => self.fault(format!(
+            Some(policy) => self.add_fault(format!(
                 "Redis evicts keys when its memory is full (maxmemory-policy is \"{policy}\"); set maxmemory-policy noeviction"
             )),
             None => self.warnings.push(
@@ -139,17 +140,17 @@ impl HealthReport {
     }
 
     /// Records that the server rejects the wait command that every write needs.
-    pub(crate) fn refuses(&mut self, command: &str, why: &StoreError) {
-        self.fault(format!(
+    pub(crate) fn add_refused_command(&mut self, command: &str, why: &StoreError) {
+        self.add_fault(format!(
             "Redis refuses {command} ({why}); allow the command in the user's ACL, or choose another store.redis.durability"
         ));
     }
 
     /// Checks usage against `maxmemory` (`most`; 0 is unlimited). Replication and AOF buffers do not count.
-    fn memory(&mut self, most: u64, not_counted: u64) {
+    fn check_memory(&mut self, most: u64, not_counted: u64) {
         let taken = self.bytes.saturating_sub(not_counted);
         if most > 0 && taken > most {
-            self.fault(
+            self.add_fault(
                 "Redis memory is full and writes are rejected; raise maxmemory, or add servers"
                     .to_owned(),
             );
@@ -161,20 +162,20 @@ impl HealthReport {
         }
     }
 
-    fn persistence(&mut self, appends: bool, durability: Durability) {
+    fn check_persistence(&mut self, appends: bool, durability: RedisDurability) {
         match (appends, durability) {
-            (true, Durability::Wait | Durability::WaitAof | Durability::WaitMemory) => {}
-            (false, Durability::Wait | Durability::WaitAof) => self.fault(
+            (true, RedisDurability::Wait | RedisDurability::WaitAof | RedisDurability::WaitMemory) => {}
+            (false, RedisDurability::Wait | RedisDurability::WaitAof) => self.add_fault(
                 "Redis has no append-only file: a primary that restarts is empty, and its replicas follow it; set \
                  appendonly yes, or choose store.redis.durability = \"waitmemory\" for a service that has no such file"
                     .to_owned(),
             ),
-            (false, Durability::WaitMemory) => self.warnings.push(
+            (false, RedisDurability::WaitMemory) => self.warnings.push(
                 "store.redis.durability is \"waitmemory\", and Redis has no append-only file: when a primary restarts before \
                  a replica takes over, everything is lost, although clients were told that it is kept"
                     .to_owned(),
             ),
-            (_, Durability::Reply) => self.warnings.push(
+            (_, RedisDurability::Reply) => self.warnings.push(
                 "store.redis.durability is \"reply\": acknowledged writes are only in the primary's memory; if it fails, unsaved and unreplicated data is lost, although clients were told that it is kept"
                     .to_owned(),
             ),
@@ -189,8 +190,8 @@ mod tests {
     const HEALTHY_INFO: &str = "# Server\r\nredis_version:7.2.4\r\nused_memory:1024\r\nmaxmemory_policy:noeviction\r\n\
                        aof_enabled:1\r\naof_last_write_status:ok\r\nconnected_slaves:1\r\n";
 
-    fn faults(info: &str, change: impl FnOnce(&mut Config)) -> Vec<String> {
-        let mut config = Config::default();
+    fn faults(info: &str, change: impl FnOnce(&mut RedisConfig)) -> Vec<String> {
+        let mut config = RedisConfig::default();
         change(&mut config);
         check_info(info, &config).faults
     }
@@ -198,15 +199,15 @@ mod tests {
     #[test]
     fn a_healthy_server_has_no_faults() {
         assert_eq!(
-            check_info(HEALTHY_INFO, &Config::default()),
-            HealthReport {
+            check_info(HEALTHY_INFO, &RedisConfig::default()),
+            RedisHealthReport {
                 bytes: 1024,
-                ..HealthReport::default()
+                ..RedisHealthReport::default()
             }
         );
         assert!(
             faults(HEALTHY_INFO, |config| config.durability =
-                Durability::WaitAof)
+                RedisDurability::WaitAof)
             .is_empty()
         );
     }
@@ -237,18 +238,18 @@ mod tests {
     #[test]
     fn waitaof_needs_redis_7_2() {
         let old = HEALTHY_INFO.replace("7.2.4", "7.0.15");
-        let faults = faults(&old, |config| config.durability = Durability::WaitAof);
+        let faults = faults(&old, |config| config.durability = RedisDurability::WaitAof);
         assert!(faults[0].contains("needs 7.2 or later"), "{faults:?}");
     }
 
     #[test]
     fn waitaof_needs_appendfsync_always() {
         let report = |policy| {
-            let mut findings = HealthReport::default();
-            findings.sync(policy);
+            let mut findings = RedisHealthReport::default();
+            findings.check_fsync_policy(policy);
             findings
         };
-        assert_eq!(report(Some("always")), HealthReport::default());
+        assert_eq!(report(Some("always")), RedisHealthReport::default());
         assert!(report(Some("everysec")).faults[0].contains("needs appendfsync always"));
         assert!(report(None).warnings[0].contains("allow its user +config|get"));
     }
@@ -258,9 +259,9 @@ mod tests {
         let alone = HEALTHY_INFO
             .replace("slaves:1", "slaves:0")
             .replace("aof_enabled:1", "aof_enabled:0");
-        let config = Config {
-            durability: Durability::Reply,
-            ..Config::default()
+        let config = RedisConfig {
+            durability: RedisDurability::Reply,
+            ..RedisConfig::default()
         };
         let findings = check_info(&alone, &config);
         assert!(findings.faults.is_empty());
@@ -272,9 +273,9 @@ mod tests {
 
     #[test]
     fn waitmemory_without_aof_is_allowed_with_a_warning() {
-        let config = Config {
-            durability: Durability::WaitMemory,
-            ..Config::default()
+        let config = RedisConfig {
+            durability: RedisDurability::WaitMemory,
+            ..RedisConfig::default()
         };
         let findings = check_info(
             &HEALTHY_INFO.replace("aof_enabled:1", "aof_enabled:0"),
@@ -295,9 +296,9 @@ mod tests {
                 "{HEALTHY_INFO}maxmemory:1000\r\nmem_not_counted_for_evict:{not_counted}\r\n"
             );
             let info = info.replace("used_memory:1024", &format!("used_memory:{used}"));
-            let HealthReport {
+            let RedisHealthReport {
                 faults, warnings, ..
-            } = check_info(&info, &Config::default());
+            } = check_info(&info, &RedisConfig::default());
             (faults.len(), warnings.len())
         };
         assert_eq!(report(1001, 0), (1, 0));
@@ -314,11 +315,11 @@ mod tests {
 
     #[test]
     fn an_unknown_eviction_policy_is_only_a_warning() {
-        let config = Config {
-            durability: Durability::Reply,
-            ..Config::default()
+        let config = RedisConfig {
+            durability: RedisDurability::Reply,
+            ..RedisConfig::default()
         };
-        let HealthReport {
+        let RedisHealthReport {
             faults, warnings, ..
         } = check_info(CLOUD_INFO, &config);
         assert_eq!((role(CLOUD_INFO), faults), (Some("master"), Vec::new()));

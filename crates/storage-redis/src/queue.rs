@@ -10,23 +10,23 @@ use parking_lot::Mutex;
 use rookery_telemetry::Gauge;
 use tokio::sync::Notify;
 
-use crate::lane::WriteJob;
+use crate::lane::RedisWriteJob;
 
 /// Multiplier of the queue limit for writes whose senders are under backpressure.
 const BACKPRESSURE_FACTOR: usize = 16;
 
 /// What to do with a write when the queue is at its limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum WhenFull {
+pub(crate) enum FullQueuePolicy {
     /// Queue the write anyway, up to a higher limit.
-    Wait,
+    Overfill,
     /// Reject the write.
-    Refuse,
+    Reject,
 }
 
 /// Why the queue rejected a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum PushError {
+pub(crate) enum WriteQueuePushError {
     /// The queue is full.
     Full,
     /// The queue is closed.
@@ -34,20 +34,20 @@ pub(crate) enum PushError {
 }
 
 /// Index of one of a Redis server's write connections.
-pub(crate) type LaneNumber = usize;
+pub(crate) type WriteConnectionIndex = usize;
 
 /// The write queue of one Redis server, from which its write connections take requests.
 #[derive(Debug)]
-pub(crate) struct Queue {
-    most: usize,
-    waiting: Mutex<QueueState>,
+pub(crate) struct FairWriteQueue {
+    limit: usize,
+    state: Mutex<FairWriteQueueState>,
     ready: Notify,
     gauge: Gauge,
 }
 
 #[derive(Debug, Default)]
-struct QueueState {
-    accounts: HashMap<Arc<str>, AccountQueue>,
+struct FairWriteQueueState {
+    accounts: HashMap<Arc<str>, AccountWriteQueue>,
     /// Accounts with queued jobs, in round-robin order.
     turns: VecDeque<Arc<str>>,
     count: usize,
@@ -56,38 +56,42 @@ struct QueueState {
 
 /// The queued write requests of one account.
 #[derive(Debug, Default)]
-struct AccountQueue {
-    jobs: VecDeque<WriteJob>,
+struct AccountWriteQueue {
+    jobs: VecDeque<RedisWriteJob>,
     /// Whether the account is scheduled in the round-robin list `turns`.
-    queues: bool,
+    is_scheduled: bool,
     /// The write connection that is sending requests of this account.
-    lane: Option<LaneNumber>,
+    connection: Option<WriteConnectionIndex>,
 }
 
-// === impl Queue ===
+// === impl FairWriteQueue ===
 
-impl Queue {
+impl FairWriteQueue {
     pub(crate) fn new(most: usize, gauge: Gauge) -> Self {
         Self {
-            most,
-            waiting: Mutex::default(),
+            limit: most,
+            state: Mutex::default(),
             ready: Notify::new(),
             gauge,
         }
     }
 
     /// Queues a write request behind the other requests of its account.
-    pub(crate) fn push(&self, job: WriteJob, crowded: WhenFull) -> Result<(), PushError> {
+    pub(crate) fn push(
+        &self,
+        job: RedisWriteJob,
+        crowded: FullQueuePolicy,
+    ) -> Result<(), WriteQueuePushError> {
         let most = match crowded {
-            WhenFull::Wait => self.most.saturating_mul(BACKPRESSURE_FACTOR),
-            WhenFull::Refuse => self.most,
+            FullQueuePolicy::Overfill => self.limit.saturating_mul(BACKPRESSURE_FACTOR),
+            FullQueuePolicy::Reject => self.limit,
         };
-        let mut waiting = self.waiting.lock();
+        let mut waiting = self.state.lock();
         if waiting.closed {
-            return Err(PushError::Closed);
+            return Err(WriteQueuePushError::Closed);
         }
         if waiting.count >= most {
-            return Err(PushError::Full);
+            return Err(WriteQueuePushError::Full);
         }
         waiting.push(job);
         drop(waiting);
@@ -98,12 +102,12 @@ impl Queue {
 
     /// Waits for requests that this write connection may send, and takes up to `most`. Returns none once the queue is
     /// closed and drained.
-    pub(crate) async fn take(&self, lane: LaneNumber, most: usize) -> Vec<WriteJob> {
+    pub(crate) async fn take(&self, lane: WriteConnectionIndex, most: usize) -> Vec<RedisWriteJob> {
         loop {
             let (jobs, is_closed, more) = {
-                let mut waiting = self.waiting.lock();
+                let mut waiting = self.state.lock();
                 let next = || waiting.pop(lane);
-                let jobs: Vec<WriteJob> = std::iter::from_fn(next).take(most).collect();
+                let jobs: Vec<RedisWriteJob> = std::iter::from_fn(next).take(most).collect();
                 (jobs, waiting.closed, !waiting.turns.is_empty())
             };
             if more || is_closed {
@@ -120,8 +124,8 @@ impl Queue {
     }
 
     /// Releases these accounts after a write connection has finished their requests.
-    pub(crate) fn done(&self, accounts: &[Arc<str>]) {
-        let mut waiting = self.waiting.lock();
+    pub(crate) fn release_accounts(&self, accounts: &[Arc<str>]) {
+        let mut waiting = self.state.lock();
         for account in accounts {
             waiting.release(account);
         }
@@ -132,43 +136,43 @@ impl Queue {
 
     /// Rejects all further writes.
     pub(crate) fn close(&self) {
-        self.waiting.lock().closed = true;
+        self.state.lock().closed = true;
         self.ready.notify_one();
     }
 }
 
-// === impl QueueState ===
+// === impl FairWriteQueueState ===
 
-impl QueueState {
-    fn push(&mut self, job: WriteJob) {
+impl FairWriteQueueState {
+    fn push(&mut self, job: RedisWriteJob) {
         self.count += 1;
-        let stem = Arc::clone(&job.stem);
+        let stem = Arc::clone(&job.key_prefix);
         let row = self.accounts.entry(Arc::clone(&stem)).or_default();
         row.jobs.push_back(job);
-        if row.lane.is_none() && !row.queues {
-            row.queues = true;
+        if row.connection.is_none() && !row.is_scheduled {
+            row.is_scheduled = true;
             self.turns.push_back(stem);
         }
     }
 
     /// Takes the next request that this write connection may send.
-    fn pop(&mut self, lane: LaneNumber) -> Option<WriteJob> {
+    fn pop(&mut self, lane: WriteConnectionIndex) -> Option<RedisWriteJob> {
         loop {
             let account = self.turns.pop_front()?;
             let Some(row) = self.accounts.get_mut(&account) else {
                 continue;
             };
-            row.queues = false;
+            row.is_scheduled = false;
             // The account rejoins `turns` when the other write connection releases it.
-            if row.lane.is_some_and(|other| other != lane) {
+            if row.connection.is_some_and(|other| other != lane) {
                 continue;
             }
             let Some(job) = row.jobs.pop_front() else {
                 continue;
             };
-            row.lane = Some(lane);
+            row.connection = Some(lane);
             if !row.jobs.is_empty() {
-                row.queues = true;
+                row.is_scheduled = true;
                 self.turns.push_back(account);
             }
             self.count -= 1;
@@ -180,11 +184,11 @@ impl QueueState {
         let Some(row) = self.accounts.get_mut(account) else {
             return;
         };
-        row.lane = None;
+        row.connection = None;
         if row.jobs.is_empty() {
             self.accounts.remove(account);
-        } else if !row.queues {
-            row.queues = true;
+        } else if !row.is_scheduled {
+            row.is_scheduled = true;
             self.turns.push_back(Arc::clone(account));
         }
     }
@@ -192,28 +196,28 @@ impl QueueState {
 
 #[cfg(test)]
 mod tests {
-    use rookery_telemetry::Registry;
+    use rookery_telemetry::MetricRegistry;
     use tokio::sync::oneshot;
     use tokio::time::Instant;
 
     use super::*;
 
-    fn job(stem: &str, number: usize) -> WriteJob {
-        WriteJob {
+    fn job(stem: &str, number: usize) -> RedisWriteJob {
+        RedisWriteJob {
             commands: vec![redis::cmd("PING"); number],
-            stem: stem.into(),
+            key_prefix: stem.into(),
             deadline: Instant::now(),
             caller: oneshot::channel().0,
         }
     }
 
-    fn queue(most: usize) -> (Queue, Gauge) {
-        let gauge = Registry::new().gauge("waiting", "Queued jobs.");
-        (Queue::new(most, gauge.clone()), gauge)
+    fn queue(most: usize) -> (FairWriteQueue, Gauge) {
+        let gauge = MetricRegistry::new().gauge("waiting", "Queued jobs.");
+        (FairWriteQueue::new(most, gauge.clone()), gauge)
     }
 
-    fn names(jobs: &[WriteJob]) -> Vec<String> {
-        let name = |job: &WriteJob| format!("{}{}", job.stem, job.commands.len());
+    fn names(jobs: &[RedisWriteJob]) -> Vec<String> {
+        let name = |job: &RedisWriteJob| format!("{}{}", job.key_prefix, job.commands.len());
         jobs.iter().map(name).collect()
     }
 
@@ -221,7 +225,9 @@ mod tests {
     async fn accounts_take_turns_and_each_keeps_its_order() {
         let (queue, gauge) = queue(100);
         for (stem, number) in [("a", 1), ("a", 2), ("a", 3), ("b", 1), ("c", 1), ("c", 2)] {
-            queue.push(job(stem, number), WhenFull::Refuse).unwrap();
+            queue
+                .push(job(stem, number), FullQueuePolicy::Reject)
+                .unwrap();
         }
         assert_eq!(names(&queue.take(1, 4).await), ["a1", "b1", "c1", "a2"]);
         assert_eq!(gauge.get(), 2);
@@ -232,43 +238,45 @@ mod tests {
     async fn a_lane_skips_accounts_held_by_another_lane() {
         let (queue, _) = queue(100);
         for (stem, number) in [("a", 1), ("a", 2), ("b", 1)] {
-            queue.push(job(stem, number), WhenFull::Refuse).unwrap();
+            queue
+                .push(job(stem, number), FullQueuePolicy::Reject)
+                .unwrap();
         }
         assert_eq!(names(&queue.take(1, 1).await), ["a1"]);
-        queue.push(job("a", 3), WhenFull::Refuse).unwrap();
+        queue.push(job("a", 3), FullQueuePolicy::Reject).unwrap();
         assert_eq!(names(&queue.take(2, 100).await), ["b1"]);
-        queue.done(&["a".into()]);
+        queue.release_accounts(&["a".into()]);
         assert_eq!(names(&queue.take(2, 100).await), ["a2", "a3"]);
-        queue.push(job("a", 4), WhenFull::Refuse).unwrap();
+        queue.push(job("a", 4), FullQueuePolicy::Reject).unwrap();
         queue.close();
         // The lane that holds the account picks up its remaining jobs.
         assert!(queue.take(1, 100).await.is_empty());
-        queue.done(&["a".into(), "b".into()]);
+        queue.release_accounts(&["a".into(), "b".into()]);
         assert_eq!(names(&queue.take(2, 100).await), ["a4"]);
-        queue.done(&["a".into()]);
+        queue.release_accounts(&["a".into()]);
         assert!(queue.take(2, 100).await.is_empty());
-        assert!(queue.waiting.lock().accounts.is_empty());
+        assert!(queue.state.lock().accounts.is_empty());
     }
 
     #[tokio::test]
     async fn a_full_queue_rejects_jobs_and_drains_after_close() {
         let (queue, _) = queue(1);
-        queue.push(job("a", 1), WhenFull::Refuse).unwrap();
+        queue.push(job("a", 1), FullQueuePolicy::Reject).unwrap();
         assert_eq!(
-            queue.push(job("b", 1), WhenFull::Refuse),
-            Err(PushError::Full)
+            queue.push(job("b", 1), FullQueuePolicy::Reject),
+            Err(WriteQueuePushError::Full)
         );
         for _ in 1..BACKPRESSURE_FACTOR {
-            queue.push(job("b", 1), WhenFull::Wait).unwrap();
+            queue.push(job("b", 1), FullQueuePolicy::Overfill).unwrap();
         }
         assert_eq!(
-            queue.push(job("b", 1), WhenFull::Wait),
-            Err(PushError::Full)
+            queue.push(job("b", 1), FullQueuePolicy::Overfill),
+            Err(WriteQueuePushError::Full)
         );
         queue.close();
         assert_eq!(
-            queue.push(job("c", 1), WhenFull::Wait),
-            Err(PushError::Closed)
+            queue.push(job("c", 1), FullQueuePolicy::Overfill),
+            Err(WriteQueuePushError::Closed)
         );
         assert_eq!(queue.take(1, 100).await.len(), BACKPRESSURE_FACTOR);
         assert!(queue.take(1, 100).await.is_empty());

@@ -7,8 +7,8 @@ use redis::aio::MultiplexedConnection;
 use tokio::sync::Mutex as AsyncMutex;
 use tokio::time::Instant;
 
-use crate::dial::{Dialer, Target};
-use crate::failure::Failure;
+use crate::dial::{RedisConnector, RedisTarget};
+use crate::failure::RedisFailure;
 
 /// After a failed connect, reads get the same error for this long before a new attempt is made.
 const RECONNECT_DELAY: Duration = Duration::from_millis(200);
@@ -17,15 +17,15 @@ const RECONNECT_DELAY: Duration = Duration::from_millis(200);
 #[derive(Debug, Default)]
 pub(crate) struct ReadConnection {
     /// Number of reconnects requested.
-    renewed: AtomicU64,
-    made: AsyncMutex<ConnectionState>,
+    reconnect_requests: AtomicU64,
+    state: AsyncMutex<ReadConnectionState>,
 }
 
 #[derive(Debug, Default)]
-struct ConnectionState {
+struct ReadConnectionState {
     /// The connection, with the value of `renewed` when it was opened.
     connection: Option<(u64, MultiplexedConnection)>,
-    failed: Option<(Instant, Failure)>,
+    failed: Option<(Instant, RedisFailure)>,
 }
 
 // === impl ReadConnection ===
@@ -34,11 +34,11 @@ impl ReadConnection {
     /// Returns the connection, reconnecting first if that was requested.
     pub(crate) async fn connection(
         &self,
-        dialer: &Dialer,
-        target: &Target,
-    ) -> Result<MultiplexedConnection, Failure> {
-        let mut made = self.made.lock().await;
-        let renewed = self.renewed.load(Ordering::Acquire);
+        dialer: &RedisConnector,
+        target: &RedisTarget,
+    ) -> Result<MultiplexedConnection, RedisFailure> {
+        let mut made = self.state.lock().await;
+        let renewed = self.reconnect_requests.load(Ordering::Acquire);
         if let Some((before, connection)) = &made.connection
             && *before == renewed
         {
@@ -57,7 +57,7 @@ impl ReadConnection {
     }
 
     /// Makes later reads use a new connection.
-    pub(crate) fn renew(&self) {
-        self.renewed.fetch_add(1, Ordering::AcqRel);
+    pub(crate) fn request_reconnect(&self) {
+        self.reconnect_requests.fetch_add(1, Ordering::AcqRel);
     }
 }

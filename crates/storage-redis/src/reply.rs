@@ -4,7 +4,7 @@ use redis::Value;
 use rookery_storage::StoreError;
 
 /// The error for a reply of an unexpected type.
-pub(crate) fn odd(value: &Value) -> StoreError {
+pub(crate) fn unexpected_type(value: &Value) -> StoreError {
     let kind = match value {
         Value::Nil => "nothing",
         Value::Int(_) => "a number",
@@ -17,8 +17,8 @@ pub(crate) fn odd(value: &Value) -> StoreError {
 
 pub(crate) fn int(value: &Value) -> Result<u64, StoreError> {
     match value {
-        Value::Int(number) => u64::try_from(*number).map_err(|_| odd(value)),
-        _ => Err(odd(value)),
+        Value::Int(number) => u64::try_from(*number).map_err(|_| unexpected_type(value)),
+        _ => Err(unexpected_type(value)),
     }
 }
 
@@ -28,12 +28,12 @@ pub(crate) fn maybe_bytes(value: Value) -> Result<Option<Vec<u8>>, StoreError> {
         Value::BulkString(bytes) => Ok(Some(bytes)),
         Value::SimpleString(text) => Ok(Some(text.into_bytes())),
         Value::Nil => Ok(None),
-        other => Err(odd(&other)),
+        other => Err(unexpected_type(&other)),
     }
 }
 
 pub(crate) fn bytes(value: Value) -> Result<Vec<u8>, StoreError> {
-    maybe_bytes(value)?.ok_or_else(|| odd(&Value::Nil))
+    maybe_bytes(value)?.ok_or_else(|| unexpected_type(&Value::Nil))
 }
 
 pub(crate) fn text(value: Value) -> Result<String, StoreError> {
@@ -43,7 +43,7 @@ pub(crate) fn text(value: Value) -> Result<String, StoreError> {
 }
 
 /// Parses a number that was stored as text; 0 if the reply is nil.
-pub(crate) fn stored(value: Value) -> Result<u64, StoreError> {
+pub(crate) fn stored_number(value: Value) -> Result<u64, StoreError> {
     match maybe_bytes(value)? {
         None => Ok(0),
         Some(bytes) => {
@@ -59,7 +59,7 @@ pub(crate) fn list(value: Value) -> Result<Vec<Value>, StoreError> {
     match value {
         Value::Array(values) => Ok(values),
         Value::Nil => Ok(Vec::new()),
-        other => Err(odd(&other)),
+        other => Err(unexpected_type(&other)),
     }
 }
 

@@ -3,23 +3,28 @@
 use async_trait::async_trait;
 use redis::Value;
 use rookery_stanza::BareJid;
-use rookery_storage::record::Record;
+use rookery_storage::record::VersionedRecord;
 use rookery_storage::{
-    Fence, Roster, RosterItem, RosterStore, RosterUpdate, RosterWrite, StoreError, Tombstone,
+    Roster, RosterItem, RosterStore, RosterTombstone, RosterUpdate, RosterWrite, StoreError,
+    WriteFence,
 };
 
-use crate::fence::digits;
-use crate::queue::WhenFull;
+use crate::fence::hex_digits;
+use crate::queue::FullQueuePolicy;
 use crate::reply;
 use crate::store::RedisStore;
 
 #[async_trait]
 impl RosterStore for RedisStore {
-    async fn update_roster(&self, update: RosterUpdate, fence: Fence) -> Result<bool, StoreError> {
-        let keys = self.wire.keys(&update.account);
+    async fn update_roster(
+        &self,
+        update: RosterUpdate,
+        fence: WriteFence,
+    ) -> Result<bool, StoreError> {
+        let keys = self.dispatcher.keys(&update.account);
         let names = ["account", "roster", "tombstones", "home"].map(|name| keys.key(name));
-        let mut command = self.wire.scripts.update_roster.call(&names);
-        command.arg(digits(fence.epoch().unwrap_or(u64::MAX)));
+        let mut command = self.dispatcher.scripts.update_roster.call(&names);
+        command.arg(hex_digits(fence.epoch().unwrap_or(u64::MAX)));
         command.arg(update.version).arg(update.floor);
         for write in &update.writes {
             match write {
@@ -27,15 +32,15 @@ impl RosterStore for RedisStore {
                     .arg("p")
                     .arg(item.jid.as_str())
                     .arg(item.to_record()),
-                RosterWrite::Forget(jid) => command.arg("f").arg(jid.as_str()),
+                RosterWrite::RemoveUnlisted(jid) => command.arg("f").arg(jid.as_str()),
                 RosterWrite::Remove(gone) => {
                     command.arg("r").arg(gone.jid.as_str()).arg(gone.removed)
                 }
             };
         }
         let answer = reply::one(
-            self.wire
-                .write(&keys, vec![command], WhenFull::Refuse)
+            self.dispatcher
+                .write(&keys, vec![command], FullQueuePolicy::Reject)
                 .await?,
         )?;
         match reply::int(&answer)? {
@@ -59,16 +64,16 @@ pub(crate) fn read(
     items.sort_by(|one, other| one.jid.cmp(&other.jid));
     let tombstones = reply::pairs(tombstones)?.into_iter().map(|(jid, removed)| {
         let jid = BareJid::parse(&reply::text(jid)?);
-        Ok(Tombstone {
+        Ok(RosterTombstone {
             jid: jid.map_err(|error| {
                 StoreError::Corrupt(format!("invalid roster tombstone: {error}"))
             })?,
-            removed: reply::stored(removed)?,
+            removed: reply::stored_number(removed)?,
         })
     });
     Ok(Roster {
-        version: reply::stored(version)?,
-        floor: reply::stored(floor)?,
+        version: reply::stored_number(version)?,
+        floor: reply::stored_number(floor)?,
         items,
         tombstones: tombstones.collect::<Result<_, StoreError>>()?,
     })

@@ -7,18 +7,18 @@ use std::time::Duration;
 use parking_lot::{Mutex, RwLock};
 use redis::aio::MultiplexedConnection;
 use rookery_lifecycle::TaskScope;
-use rookery_storage::metrics::QueueKind;
+use rookery_storage::metrics::StoreQueueKind;
 use tokio::sync::Mutex as AsyncMutex;
 use tokio::time::Instant;
 
-use crate::address::Address;
-use crate::config::Mode;
-use crate::dial::{Dialer, Target};
-use crate::failure::Failure;
-use crate::keys::Keys;
-use crate::lane::{BatchMark, LANES, WriteLane};
-use crate::metrics::{Backend, Metrics};
-use crate::queue::Queue;
+use crate::address::RedisAddress;
+use crate::config::RedisTopology;
+use crate::dial::{RedisConnector, RedisTarget};
+use crate::failure::RedisFailure;
+use crate::keys::HashTagKeys;
+use crate::lane::{BatchMarkKey, WRITE_CONNECTIONS, WriteConnection};
+use crate::metrics::{RedisBackendLabel, RedisMetrics};
+use crate::queue::FairWriteQueue;
 use crate::reads::ReadConnection;
 use crate::slot::SLOTS;
 
@@ -31,79 +31,91 @@ const MAX_MARK_TAGS: usize = 200_000;
 
 /// Routes each hash slot to its Redis server: holds the known servers and the slot map.
 #[derive(Debug)]
-pub(crate) struct Routes {
-    dialer: Arc<Dialer>,
+pub(crate) struct SlotRouter {
+    dialer: Arc<RedisConnector>,
     scope: TaskScope,
-    metrics: Metrics,
-    table: RwLock<RoutingTable>,
+    metrics: RedisMetrics,
+    table: RwLock<SlotTable>,
     /// Time and result of the last slot map refresh. Locked during a refresh.
-    mapped: AsyncMutex<Option<(Instant, Result<(), Failure>)>>,
+    last_refresh: AsyncMutex<Option<(Instant, Result<(), RedisFailure>)>>,
     closed: Mutex<bool>,
 }
 
 #[derive(Debug, Default)]
-struct RoutingTable {
-    servers: HashMap<Option<Address>, Arc<Server>>,
-    ranges: Vec<(u16, u16, Address)>,
+struct SlotTable {
+    servers: HashMap<Option<RedisAddress>, Arc<RedisServerConnections>>,
+    ranges: Vec<(u16, u16, RedisAddress)>,
 }
 
 /// A server's write queue and read connection.
 #[derive(Debug)]
-pub(crate) struct Server {
-    pub(crate) target: Target,
+pub(crate) struct RedisServerConnections {
+    pub(crate) target: RedisTarget,
     /// The queue from which the server's write connections take requests.
-    pub(crate) queue: Arc<Queue>,
+    pub(crate) queue: Arc<FairWriteQueue>,
     /// The shared read connection.
     pub(crate) reads: Arc<ReadConnection>,
 }
 
-// === impl Routes ===
+// === impl SlotRouter ===
 
-impl Routes {
-    pub(crate) fn new(dialer: Arc<Dialer>, scope: TaskScope, metrics: Metrics) -> Arc<Self> {
+impl SlotRouter {
+    pub(crate) fn new(
+        dialer: Arc<RedisConnector>,
+        scope: TaskScope,
+        metrics: RedisMetrics,
+    ) -> Arc<Self> {
         Arc::new(Self {
             dialer,
             scope,
             metrics,
             table: RwLock::default(),
-            mapped: AsyncMutex::default(),
+            last_refresh: AsyncMutex::default(),
             closed: Mutex::default(),
         })
     }
 
     /// Returns the connections to the server that owns a hash slot.
-    pub(crate) async fn of(self: &Arc<Self>, slot: u16) -> Result<Arc<Server>, Failure> {
+    pub(crate) async fn server_for_slot(
+        self: &Arc<Self>,
+        slot: u16,
+    ) -> Result<Arc<RedisServerConnections>, RedisFailure> {
         match self.dialer.config().mode {
-            Mode::Standalone => self.server(None, || {
+            RedisTopology::Standalone => self.server(None, || {
                 let address = self.dialer.config().addresses().into_iter().next();
-                address.map_or(Target::Primary, Target::At)
+                address.map_or(RedisTarget::Primary, RedisTarget::At)
             }),
-            Mode::Sentinel => self.server(None, || Target::Primary),
-            Mode::Cluster => {
-                if let Some(address) = self.found(slot) {
-                    return self.at(address);
+            RedisTopology::Sentinel => self.server(None, || RedisTarget::Primary),
+            RedisTopology::Cluster => {
+                if let Some(address) = self.slot_owner(slot) {
+                    return self.server_at(address);
                 }
-                self.map().await?;
-                let address = self.found(slot);
-                self.at(address.ok_or_else(|| {
-                    Failure::Later(format!("no server of the cluster has slot {slot}"))
+                self.refresh_slot_map().await?;
+                let address = self.slot_owner(slot);
+                self.server_at(address.ok_or_else(|| {
+                    RedisFailure::Temporary(format!("no server of the cluster has slot {slot}"))
                 })?)
             }
         }
     }
 
     /// Returns the connections to the server at an address, and sets them up on first use.
-    pub(crate) fn at(self: &Arc<Self>, address: Address) -> Result<Arc<Server>, Failure> {
-        self.server(Some(address.clone()), || Target::At(address))
+    pub(crate) fn server_at(
+        self: &Arc<Self>,
+        address: RedisAddress,
+    ) -> Result<Arc<RedisServerConnections>, RedisFailure> {
+        self.server(Some(address.clone()), || RedisTarget::At(address))
     }
 
     /// All servers that are known to have data.
-    pub(crate) async fn all(self: &Arc<Self>) -> Result<Vec<Arc<Server>>, Failure> {
+    pub(crate) async fn all(
+        self: &Arc<Self>,
+    ) -> Result<Vec<Arc<RedisServerConnections>>, RedisFailure> {
         if !self.dialer.is_cluster() {
-            return Ok(vec![self.of(0).await?]);
+            return Ok(vec![self.server_for_slot(0).await?]);
         }
-        self.map().await?;
-        let mut addresses: Vec<Address> = Vec::new();
+        self.refresh_slot_map().await?;
+        let mut addresses: Vec<RedisAddress> = Vec::new();
         for (_, _, address) in &self.table.read().ranges {
             if !addresses.contains(address) {
                 addresses.push(address.clone());
@@ -111,11 +123,11 @@ impl Routes {
         }
         addresses
             .into_iter()
-            .map(|address| self.at(address))
+            .map(|address| self.server_at(address))
             .collect()
     }
 
-    fn found(&self, slot: u16) -> Option<Address> {
+    fn slot_owner(&self, slot: u16) -> Option<RedisAddress> {
         let table = self.table.read();
         let range = table
             .ranges
@@ -126,14 +138,14 @@ impl Routes {
 
     fn server(
         self: &Arc<Self>,
-        name: Option<Address>,
-        target: impl FnOnce() -> Target,
-    ) -> Result<Arc<Server>, Failure> {
+        name: Option<RedisAddress>,
+        target: impl FnOnce() -> RedisTarget,
+    ) -> Result<Arc<RedisServerConnections>, RedisFailure> {
         if let Some(server) = self.table.read().servers.get(&name) {
             return Ok(Arc::clone(server));
         }
         let closed = || {
-            Failure::Refused(rookery_storage::StoreError::Unavailable(
+            RedisFailure::Permanent(rookery_storage::StoreError::Unavailable(
                 "the store is closed".to_owned(),
             ))
         };
@@ -147,17 +159,17 @@ impl Routes {
         let waiting = self
             .metrics
             .gauges
-            .waiting
-            .of(Backend::Redis, QueueKind::Writer)
+            .queue_length
+            .of(RedisBackendLabel::Redis, StoreQueueKind::Writer)
             .clone();
         let most = self.dialer.config().queue.get();
-        let server = Arc::new(Server {
+        let server = Arc::new(RedisServerConnections {
             target: target(),
-            queue: Arc::new(Queue::new(most, waiting)),
+            queue: Arc::new(FairWriteQueue::new(most, waiting)),
             reads: Arc::default(),
         });
-        for number in 0..LANES {
-            let lane = WriteLane {
+        for number in 0..WRITE_CONNECTIONS {
+            let lane = WriteConnection {
                 number,
                 target: server.target.clone(),
                 dialer: Arc::clone(&self.dialer),
@@ -167,7 +179,7 @@ impl Routes {
                 metrics: self.metrics.clone(),
                 connection: None,
                 connected: false,
-                mark: BatchMark::default(),
+                mark: BatchMarkKey::default(),
             };
             self.scope
                 .spawn("redis-writes", lane.run())
@@ -178,20 +190,20 @@ impl Routes {
     }
 
     /// Refreshes the slot map, unless it was just refreshed.
-    pub(crate) async fn map(&self) -> Result<(), Failure> {
-        let mut mapped = self.mapped.lock().await;
+    pub(crate) async fn refresh_slot_map(&self) -> Result<(), RedisFailure> {
+        let mut mapped = self.last_refresh.lock().await;
         if let Some((at, result)) = &*mapped
             && at.elapsed() < SLOT_MAP_TTL
         {
             return result.clone();
         }
-        let result = self.map_anew().await;
+        let result = self.fetch_slot_map().await;
         *mapped = Some((Instant::now(), result.clone()));
         result
     }
 
-    async fn map_anew(&self) -> Result<(), Failure> {
-        let mut known: Vec<Address> = Vec::new();
+    async fn fetch_slot_map(&self) -> Result<(), RedisFailure> {
+        let mut known: Vec<RedisAddress> = Vec::new();
         let ranges = self.table.read().ranges.clone();
         let ranges = ranges.into_iter().map(|(_, _, address)| address);
         for address in ranges.chain(self.dialer.config().addresses()) {
@@ -215,11 +227,11 @@ impl Routes {
     }
 
     /// Whether a Redis Cluster server no longer owns any slot, for example after a failover.
-    pub(crate) async fn has_lost(&self, target: &Target) -> bool {
-        let Target::At(address) = target else {
+    pub(crate) async fn has_lost_all_slots(&self, target: &RedisTarget) -> bool {
+        let RedisTarget::At(address) = target else {
             return false;
         };
-        if self.map().await.is_err() {
+        if self.refresh_slot_map().await.is_err() {
             return false;
         }
         let table = self.table.read();
@@ -228,9 +240,9 @@ impl Routes {
 
     /// The `nth` candidate key for the batch mark that lies in a slot of this server; `None` if the server owns no
     /// slot.
-    pub(crate) fn mark_at(&self, target: &Target, nth: usize) -> Option<String> {
+    pub(crate) fn mark_key(&self, target: &RedisTarget, nth: usize) -> Option<String> {
         let own: Vec<(u16, u16)> = match target {
-            Target::At(address) if self.dialer.is_cluster() => {
+            RedisTarget::At(address) if self.dialer.is_cluster() => {
                 let table = self.table.read();
                 let own = table.ranges.iter().filter(|(_, _, at)| at == address);
                 own.map(|(from, to, _)| (*from, *to)).collect()
@@ -240,7 +252,8 @@ impl Routes {
         if own.is_empty() {
             return None;
         }
-        let all = (0..MAX_MARK_TAGS).map(|tag| Keys::of_mark(&self.dialer.config().prefix, tag));
+        let all =
+            (0..MAX_MARK_TAGS).map(|tag| HashTagKeys::of_mark(&self.dialer.config().prefix, tag));
         let has = |slot| own.iter().any(|(from, to)| (*from..=*to).contains(&slot));
         let mark = all.filter(|keys| has(keys.slot)).nth(nth);
         mark.map(|keys| keys.key("mark"))
@@ -255,11 +268,14 @@ impl Routes {
     }
 }
 
-// === impl Server ===
+// === impl RedisServerConnections ===
 
-impl Server {
+impl RedisServerConnections {
     /// The shared read connection.
-    pub(crate) async fn reading(&self, dialer: &Dialer) -> Result<MultiplexedConnection, Failure> {
+    pub(crate) async fn read_connection(
+        &self,
+        dialer: &RedisConnector,
+    ) -> Result<MultiplexedConnection, RedisFailure> {
         self.reads.connection(dialer, &self.target).await
     }
 }

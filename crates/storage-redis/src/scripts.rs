@@ -9,37 +9,37 @@ use sha1::{Digest, Sha1};
 
 /// A Lua script and its SHA-1 digest.
 #[derive(Debug)]
-pub(crate) struct Script {
+pub(crate) struct LuaScript {
     source: &'static str,
     digest: String,
 }
 
 /// All Lua scripts of the Redis store.
 #[derive(Debug)]
-pub(crate) struct Scripts {
-    pub(crate) mark: Script,
-    pub(crate) append: Script,
-    pub(crate) index: Script,
-    pub(crate) open: Script,
-    pub(crate) confirm: Script,
-    pub(crate) owed: Script,
-    pub(crate) range: Script,
-    pub(crate) rows: Script,
-    pub(crate) count: Script,
-    pub(crate) replace: Script,
-    pub(crate) trim: Script,
-    pub(crate) create_account: Script,
-    pub(crate) set_credentials: Script,
-    pub(crate) delete_account: Script,
-    pub(crate) update_roster: Script,
-    pub(crate) update_data: Script,
-    pub(crate) release_claim: Script,
-    pub(crate) unlist: Script,
+pub(crate) struct LuaScripts {
+    pub(crate) mark: LuaScript,
+    pub(crate) append: LuaScript,
+    pub(crate) index: LuaScript,
+    pub(crate) open: LuaScript,
+    pub(crate) confirm: LuaScript,
+    pub(crate) owed: LuaScript,
+    pub(crate) range: LuaScript,
+    pub(crate) rows: LuaScript,
+    pub(crate) count: LuaScript,
+    pub(crate) replace: LuaScript,
+    pub(crate) trim: LuaScript,
+    pub(crate) create_account: LuaScript,
+    pub(crate) set_credentials: LuaScript,
+    pub(crate) delete_account: LuaScript,
+    pub(crate) update_roster: LuaScript,
+    pub(crate) update_data: LuaScript,
+    pub(crate) release_claim: LuaScript,
+    pub(crate) unlist: LuaScript,
 }
 
-// === impl Script ===
+// === impl LuaScript ===
 
-impl Script {
+impl LuaScript {
     fn new(source: &'static str) -> Self {
         let digest = HEXLOWER.encode(&Sha1::digest(source.as_bytes()));
         Self { source, digest }
@@ -64,33 +64,33 @@ impl Script {
     }
 }
 
-// === impl Scripts ===
+// === impl LuaScripts ===
 
-impl Scripts {
+impl LuaScripts {
     pub(crate) fn new() -> Self {
         Self {
-            mark: Script::new(include_str!("scripts/mark.lua")),
-            append: Script::new(include_str!("scripts/append.lua")),
-            index: Script::new(include_str!("scripts/index.lua")),
-            open: Script::new(include_str!("scripts/open.lua")),
-            confirm: Script::new(include_str!("scripts/confirm.lua")),
-            owed: Script::new(include_str!("scripts/owed.lua")),
-            range: Script::new(include_str!("scripts/range.lua")),
-            rows: Script::new(include_str!("scripts/rows.lua")),
-            count: Script::new(include_str!("scripts/count.lua")),
-            replace: Script::new(include_str!("scripts/replace.lua")),
-            trim: Script::new(include_str!("scripts/trim.lua")),
-            create_account: Script::new(include_str!("scripts/create_account.lua")),
-            set_credentials: Script::new(include_str!("scripts/set_credentials.lua")),
-            delete_account: Script::new(include_str!("scripts/delete_account.lua")),
-            update_roster: Script::new(include_str!("scripts/update_roster.lua")),
-            update_data: Script::new(include_str!("scripts/update_data.lua")),
-            release_claim: Script::new(include_str!("scripts/release_claim.lua")),
-            unlist: Script::new(include_str!("scripts/unlist.lua")),
+            mark: LuaScript::new(include_str!("scripts/mark.lua")),
+            append: LuaScript::new(include_str!("scripts/append.lua")),
+            index: LuaScript::new(include_str!("scripts/index.lua")),
+            open: LuaScript::new(include_str!("scripts/open.lua")),
+            confirm: LuaScript::new(include_str!("scripts/confirm.lua")),
+            owed: LuaScript::new(include_str!("scripts/owed.lua")),
+            range: LuaScript::new(include_str!("scripts/range.lua")),
+            rows: LuaScript::new(include_str!("scripts/rows.lua")),
+            count: LuaScript::new(include_str!("scripts/count.lua")),
+            replace: LuaScript::new(include_str!("scripts/replace.lua")),
+            trim: LuaScript::new(include_str!("scripts/trim.lua")),
+            create_account: LuaScript::new(include_str!("scripts/create_account.lua")),
+            set_credentials: LuaScript::new(include_str!("scripts/set_credentials.lua")),
+            delete_account: LuaScript::new(include_str!("scripts/delete_account.lua")),
+            update_roster: LuaScript::new(include_str!("scripts/update_roster.lua")),
+            update_data: LuaScript::new(include_str!("scripts/update_data.lua")),
+            release_claim: LuaScript::new(include_str!("scripts/release_claim.lua")),
+            unlist: LuaScript::new(include_str!("scripts/unlist.lua")),
         }
     }
 
-    pub(crate) fn all(&self) -> [&Script; 18] {
+    pub(crate) fn all(&self) -> [&LuaScript; 18] {
         [
             &self.mark,
             &self.append,

@@ -6,16 +6,16 @@ use std::time::Duration;
 
 use rookery_lifecycle::TaskScope;
 use rookery_storage::StoreError;
-use rookery_telemetry::Registry;
+use rookery_telemetry::MetricRegistry;
 use tokio::runtime::Handle;
 
-use crate::config::Config;
-use crate::dial::{Dialer, OpenError};
-use crate::health::{self, Health};
-use crate::metrics::Metrics;
-use crate::route::Routes;
-use crate::scripts::Scripts;
-use crate::wire::Dispatcher;
+use crate::config::RedisConfig;
+use crate::dial::{RedisConnector, RedisOpenError};
+use crate::health::{self, RedisHealth};
+use crate::metrics::RedisMetrics;
+use crate::route::SlotRouter;
+use crate::scripts::LuaScripts;
+use crate::wire::RedisDispatcher;
 
 /// Maximum background tasks: the write connections of every server, plus the health check.
 const MAX_TASKS: usize = 1024;
@@ -25,8 +25,8 @@ const MAX_TASKS: usize = 1024;
 /// A write returns `Ok` when the configured number of replicas have it. Dropping the future does not cancel the
 /// write.
 pub struct RedisStore {
-    pub(crate) wire: Dispatcher,
-    health: Arc<Health>,
+    pub(crate) dispatcher: RedisDispatcher,
+    health: Arc<RedisHealth>,
     scope: TaskScope,
 }
 
@@ -38,16 +38,17 @@ impl RedisStore {
     /// # Errors
     /// When a setting is wrong or a file that it names cannot be used.
     pub async fn open(
-        config: &Config,
+        config: &RedisConfig,
         runtime: Handle,
-        registry: &Registry,
-    ) -> Result<Arc<Self>, OpenError> {
-        let (config, scripts) = (Arc::new(config.clone()), Arc::new(Scripts::new()));
-        let dialer = Arc::new(Dialer::prepare(Arc::clone(&config), Arc::clone(&scripts)).await?);
-        let metrics = Metrics::register(registry);
+        registry: &MetricRegistry,
+    ) -> Result<Arc<Self>, RedisOpenError> {
+        let (config, scripts) = (Arc::new(config.clone()), Arc::new(LuaScripts::new()));
+        let dialer =
+            Arc::new(RedisConnector::prepare(Arc::clone(&config), Arc::clone(&scripts)).await?);
+        let metrics = RedisMetrics::register(registry);
         let scope = TaskScope::new("redis", runtime, MAX_TASKS);
-        let routes = Routes::new(Arc::clone(&dialer), scope.clone(), metrics.clone());
-        let health = Health::new(metrics.clone());
+        let routes = SlotRouter::new(Arc::clone(&dialer), scope.clone(), metrics.clone());
+        let health = RedisHealth::new(metrics.clone());
         // Run the first health check before serving requests.
         health::check_all(&dialer, &routes, &health).await;
         let watch = health::watch(
@@ -57,7 +58,7 @@ impl RedisStore {
         );
         scope.spawn("redis-health", watch)?;
         Ok(Arc::new(Self {
-            wire: Dispatcher::new(dialer, routes, scripts, metrics),
+            dispatcher: RedisDispatcher::new(dialer, routes, scripts, metrics),
             health,
             scope,
         }))
@@ -73,10 +74,10 @@ impl RedisStore {
 
     /// Rejects further work and drains the queues, for at most the retry timeout. Idempotent.
     pub async fn close(&self) {
-        self.wire.routes.close();
-        self.health.end();
+        self.dispatcher.routes.close();
+        self.health.stop();
         self.scope
-            .close(self.wire.dialer.config().patience() + Duration::from_secs(1))
+            .close(self.dispatcher.dialer.config().retry_timeout() + Duration::from_secs(1))
             .await;
     }
 }
@@ -84,7 +85,7 @@ impl RedisStore {
 impl fmt::Debug for RedisStore {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("RedisStore")
-            .field("urls", &self.wire.dialer.config().urls)
+            .field("urls", &self.dispatcher.dialer.config().urls)
             .finish_non_exhaustive()
     }
 }

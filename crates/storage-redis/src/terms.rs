@@ -11,12 +11,12 @@ use futures_util::future::try_join_all;
 use prost::Message;
 use redis::cmd;
 use rookery_stanza::BareJid;
-use rookery_storage::{StoreError, Term};
+use rookery_storage::{SearchTerm, StoreError};
 
 use crate::keys::{self, PARTITIONS};
-use crate::queue::WhenFull;
+use crate::queue::FullQueuePolicy;
 use crate::reply;
-use crate::wire::Dispatcher;
+use crate::wire::RedisDispatcher;
 
 /// Maximum index entries scanned per partition for one search term.
 const MAX_SCANNED_ENTRIES: usize = 10_000;
@@ -27,13 +27,13 @@ const UPPER_BOUND: &[u8] = b"\xff";
 
 /// Stored form of a record's search terms.
 #[derive(Clone, PartialEq, Message)]
-pub(crate) struct Terms {
+pub(crate) struct SearchTermsProto {
     #[prost(message, repeated, tag = "1")]
-    terms: Vec<TermMessage>,
+    terms: Vec<SearchTermProto>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct TermMessage {
+struct SearchTermProto {
     #[prost(string, tag = "1")]
     field: String,
     #[prost(string, tag = "2")]
@@ -42,18 +42,18 @@ struct TermMessage {
 
 /// An entry of the search index, which points from one search term to a record.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct TermEntry {
+pub(crate) struct SearchIndexEntry {
     kind: String,
     field: String,
     text: String,
     name: String,
 }
 
-// === impl Terms ===
+// === impl SearchTermsProto ===
 
-impl Terms {
-    pub(crate) fn of(terms: &[Term]) -> Self {
-        let message = |term: &Term| TermMessage {
+impl SearchTermsProto {
+    pub(crate) fn of(terms: &[SearchTerm]) -> Self {
+        let message = |term: &SearchTerm| SearchTermProto {
             field: term.field.to_owned(),
             text: term.text.clone(),
         };
@@ -73,8 +73,8 @@ impl Terms {
     }
 
     /// Whether the record matches all of `wanted`: each must be a prefix of one of its search terms in the same field.
-    pub(crate) fn have(&self, wanted: &[Term]) -> bool {
-        let has = |wanted: &Term| {
+    pub(crate) fn matches_all(&self, wanted: &[SearchTerm]) -> bool {
+        let has = |wanted: &SearchTerm| {
             let mut terms = self.terms.iter();
             terms.any(|term| term.field == wanted.field && term.text.starts_with(&wanted.text))
         };
@@ -82,8 +82,8 @@ impl Terms {
     }
 
     /// The search index entries for the record of this kind and name, one per search term.
-    pub(crate) fn entries(&self, kind: &str, name: &str) -> impl Iterator<Item = TermEntry> {
-        self.terms.iter().map(move |term| TermEntry {
+    pub(crate) fn entries(&self, kind: &str, name: &str) -> impl Iterator<Item = SearchIndexEntry> {
+        self.terms.iter().map(move |term| SearchIndexEntry {
             kind: kind.to_owned(),
             field: term.field.clone(),
             text: term.text.clone(),
@@ -92,9 +92,9 @@ impl Terms {
     }
 }
 
-// === impl TermEntry ===
+// === impl SearchIndexEntry ===
 
-impl TermEntry {
+impl SearchIndexEntry {
     /// Encodes the entry for the per-kind search list, which is sorted by field and text.
     fn by_text(&self, local: &str) -> String {
         let Self {
@@ -126,60 +126,60 @@ impl TermEntry {
 }
 
 /// Adds entries to the search index of the account's host.
-pub(crate) async fn enter(
-    wire: &Dispatcher,
+pub(crate) async fn add_entries(
+    wire: &RedisDispatcher,
     account: &BareJid,
-    entries: &BTreeSet<TermEntry>,
+    entries: &BTreeSet<SearchIndexEntry>,
 ) -> Result<(), StoreError> {
     change(wire, account, entries, "ZADD").await
 }
 
 /// Reconciles the index with an account's records: removes stale entries and adds missing ones for these kinds.
-pub(crate) async fn settle(
-    wire: &Dispatcher,
+pub(crate) async fn reconcile(
+    wire: &RedisDispatcher,
     account: &BareJid,
     kinds: &[&str],
 ) -> Result<(), StoreError> {
-    let entered = entered(wire, account).await?;
+    let entered = indexed_entries(wire, account).await?;
     let mut kinds: BTreeSet<String> = kinds.iter().map(|kind| (*kind).to_owned()).collect();
     kinds.extend(entered.iter().map(|entry| entry.kind.clone()));
-    let true_ones = of_records(wire, account, &kinds).await?;
-    enter(wire, account, &(&true_ones - &entered)).await?;
+    let true_ones = expected_entries(wire, account, &kinds).await?;
+    add_entries(wire, account, &(&true_ones - &entered)).await?;
     let stale = &entered - &true_ones;
     if stale.is_empty() {
         return Ok(());
     }
     change(wire, account, &stale, "ZREM").await?;
     // A concurrent update may have given a record these search terms again, so restore their entries.
-    let true_ones = of_records(wire, account, &kinds).await?;
-    enter(wire, account, &(&true_ones & &stale)).await
+    let true_ones = expected_entries(wire, account, &kinds).await?;
+    add_entries(wire, account, &(&true_ones & &stale)).await
 }
 
-/// Like [`settle`], but reconciles only these entries, so that the cost does not depend on the account's other
+/// Like [`reconcile`], but reconciles only these entries, so that the cost does not depend on the account's other
 /// records.
-pub(crate) async fn settle_entries(
-    wire: &Dispatcher,
+pub(crate) async fn reconcile_entries(
+    wire: &RedisDispatcher,
     account: &BareJid,
-    entries: &BTreeSet<TermEntry>,
+    entries: &BTreeSet<SearchIndexEntry>,
 ) -> Result<(), StoreError> {
     let current = current_among(wire, account, entries).await?;
     // Add the valid entries again: a concurrent update may have removed them before this update wrote its records.
-    enter(wire, account, &current).await?;
+    add_entries(wire, account, &current).await?;
     let stale = entries - &current;
     if stale.is_empty() {
         return Ok(());
     }
     change(wire, account, &stale, "ZREM").await?;
     // A concurrent update may have given a record these search terms again, so restore their entries.
-    enter(wire, account, &current_among(wire, account, &stale).await?).await
+    add_entries(wire, account, &current_among(wire, account, &stale).await?).await
 }
 
 /// Returns those of `entries` that are valid: their record exists and has that search term.
 async fn current_among(
-    wire: &Dispatcher,
+    wire: &RedisDispatcher,
     account: &BareJid,
-    entries: &BTreeSet<TermEntry>,
-) -> Result<BTreeSet<TermEntry>, StoreError> {
+    entries: &BTreeSet<SearchIndexEntry>,
+) -> Result<BTreeSet<SearchIndexEntry>, StoreError> {
     let keys = wire.keys(account);
     let records: BTreeSet<_> = entries.iter().map(|it| (&it.kind, &it.name)).collect();
     let mut commands = Vec::with_capacity(records.len());
@@ -191,20 +191,20 @@ async fn current_among(
     let mut current = BTreeSet::new();
     for ((kind, name), answer) in records.iter().zip(wire.read(&keys, commands).await?) {
         if let Some(terms) = reply::maybe_bytes(answer)? {
-            current.extend(Terms::read(&terms)?.entries(kind, name));
+            current.extend(SearchTermsProto::read(&terms)?.entries(kind, name));
         }
     }
     Ok(&current & entries)
 }
 
 async fn change(
-    wire: &Dispatcher,
+    wire: &RedisDispatcher,
     account: &BareJid,
-    entries: &BTreeSet<TermEntry>,
+    entries: &BTreeSet<SearchIndexEntry>,
     how: &str,
 ) -> Result<(), StoreError> {
     let local = account.local().unwrap_or_default();
-    let part = wire.part(account.domain(), keys::part(local));
+    let part = wire.partition_keys(account.domain(), keys::partition_of(local));
     let command = |key: String, member: String| {
         let mut command = cmd(how);
         command.arg(key);
@@ -226,15 +226,18 @@ async fn change(
         }
     }
     if !commands.is_empty() {
-        wire.write(&part, commands, WhenFull::Refuse).await?;
+        wire.write(&part, commands, FullQueuePolicy::Reject).await?;
     }
     Ok(())
 }
 
 /// The index entries of an account, including stale ones.
-async fn entered(wire: &Dispatcher, account: &BareJid) -> Result<BTreeSet<TermEntry>, StoreError> {
+async fn indexed_entries(
+    wire: &RedisDispatcher,
+    account: &BareJid,
+) -> Result<BTreeSet<SearchIndexEntry>, StoreError> {
     let local = account.local().unwrap_or_default();
-    let part = wire.part(account.domain(), keys::part(local));
+    let part = wire.partition_keys(account.domain(), keys::partition_of(local));
     let mut command = cmd("ZRANGEBYLEX");
     command.arg(part.key("entries"));
     command.arg(format!("[{local}{SEPARATOR}"));
@@ -242,17 +245,17 @@ async fn entered(wire: &Dispatcher, account: &BareJid) -> Result<BTreeSet<TermEn
     let members = reply::list(reply::one(wire.read(&part, vec![command]).await?)?)?;
     let read = |member| {
         let odd = || StoreError::Corrupt("invalid entry in the search index".to_owned());
-        TermEntry::read(&reply::text(member)?).ok_or_else(odd)
+        SearchIndexEntry::read(&reply::text(member)?).ok_or_else(odd)
     };
     members.into_iter().map(read).collect()
 }
 
 /// The index entries that an account's records should have.
-async fn of_records(
-    wire: &Dispatcher,
+async fn expected_entries(
+    wire: &RedisDispatcher,
     account: &BareJid,
     kinds: &BTreeSet<String>,
-) -> Result<BTreeSet<TermEntry>, StoreError> {
+) -> Result<BTreeSet<SearchIndexEntry>, StoreError> {
     let keys = wire.keys(account);
     let terms = |kind| {
         let mut command = cmd("HGETALL");
@@ -266,7 +269,7 @@ async fn of_records(
     }
     for (kind, answer) in kinds.iter().zip(wire.read(&keys, commands).await?) {
         for (name, terms) in reply::pairs(answer)? {
-            let terms = Terms::read(&reply::bytes(terms)?)?;
+            let terms = SearchTermsProto::read(&reply::bytes(terms)?)?;
             entries.extend(terms.entries(kind, &reply::text(name)?));
         }
     }
@@ -275,10 +278,10 @@ async fn of_records(
 
 /// Finds the candidates for a search: the sorted (localpart, record name) pairs that may match all search terms.
 pub(crate) async fn find(
-    wire: &Dispatcher,
+    wire: &RedisDispatcher,
     host: &str,
     kind: &str,
-    terms: &[Term],
+    terms: &[SearchTerm],
 ) -> Result<Vec<(String, String)>, StoreError> {
     let parts = (0..PARTITIONS).map(|part| find_in(wire, host, kind, terms, part));
     let mut found: Vec<_> = try_join_all(parts).await?.into_iter().flatten().collect();
@@ -288,13 +291,13 @@ pub(crate) async fn find(
 }
 
 async fn find_in(
-    wire: &Dispatcher,
+    wire: &RedisDispatcher,
     host: &str,
     kind: &str,
-    terms: &[Term],
+    terms: &[SearchTerm],
     part: u8,
 ) -> Result<Vec<(String, String)>, StoreError> {
-    let keys = wire.part(host, part);
+    let keys = wire.partition_keys(host, part);
     // Look up only the longest search term, which has the fewest candidates. The others are checked against the
     // record.
     let longest = terms.iter().max_by_key(|term| term.text.len());

@@ -5,19 +5,19 @@ use std::time::Duration;
 
 use redis::{Cmd, Pipeline, Value};
 use rookery_storage::StoreError;
-use rookery_storage::metrics::QueueKind;
+use rookery_storage::metrics::StoreQueueKind;
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::Instant;
 
-use crate::address::Address;
-use crate::dial::{self, Dialer};
-use crate::failure::{self, Failure};
-use crate::keys::Keys;
-use crate::lane::WriteJob;
-use crate::metrics::{Backend, Metrics};
-use crate::queue::{PushError, WhenFull};
-use crate::route::Routes;
-use crate::scripts::Scripts;
+use crate::address::RedisAddress;
+use crate::dial::{self, RedisConnector};
+use crate::failure::{self, RedisFailure};
+use crate::keys::HashTagKeys;
+use crate::lane::RedisWriteJob;
+use crate::metrics::{RedisBackendLabel, RedisMetrics};
+use crate::queue::{FullQueuePolicy, WriteQueuePushError};
+use crate::route::SlotRouter;
+use crate::scripts::LuaScripts;
 
 /// The pause before a read is tried again.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
@@ -27,23 +27,23 @@ const CLOSED: &str = "the store is closed";
 
 /// Sends reads and writes to the server that owns their keys.
 #[derive(Debug)]
-pub(crate) struct Dispatcher {
-    pub(crate) dialer: Arc<Dialer>,
-    pub(crate) routes: Arc<Routes>,
-    pub(crate) scripts: Arc<Scripts>,
-    pub(crate) metrics: Metrics,
+pub(crate) struct RedisDispatcher {
+    pub(crate) dialer: Arc<RedisConnector>,
+    pub(crate) routes: Arc<SlotRouter>,
+    pub(crate) scripts: Arc<LuaScripts>,
+    pub(crate) metrics: RedisMetrics,
     /// Limits concurrent reads.
     reads: Semaphore,
 }
 
-// === impl Dispatcher ===
+// === impl RedisDispatcher ===
 
-impl Dispatcher {
+impl RedisDispatcher {
     pub(crate) fn new(
-        dialer: Arc<Dialer>,
-        routes: Arc<Routes>,
-        scripts: Arc<Scripts>,
-        metrics: Metrics,
+        dialer: Arc<RedisConnector>,
+        routes: Arc<SlotRouter>,
+        scripts: Arc<LuaScripts>,
+        metrics: RedisMetrics,
     ) -> Self {
         let reads = Semaphore::new(dialer.config().queue.get());
         Self {
@@ -56,26 +56,26 @@ impl Dispatcher {
     }
 
     /// The Redis keys of an account.
-    pub(crate) fn keys(&self, account: &rookery_stanza::BareJid) -> Keys {
-        Keys::of(&self.dialer.config().prefix, account)
+    pub(crate) fn keys(&self, account: &rookery_stanza::BareJid) -> HashTagKeys {
+        HashTagKeys::of(&self.dialer.config().prefix, account)
     }
 
     /// The Redis keys of one partition of a host's lists.
-    pub(crate) fn part(&self, host: &str, part: u8) -> Keys {
-        Keys::of_part(&self.dialer.config().prefix, host, part)
+    pub(crate) fn partition_keys(&self, host: &str, part: u8) -> HashTagKeys {
+        HashTagKeys::of_partition(&self.dialer.config().prefix, host, part)
     }
 
     /// Runs write commands. They must be idempotent, because they may be retried.
     pub(crate) async fn write(
         &self,
-        keys: &Keys,
+        keys: &HashTagKeys,
         commands: Vec<Cmd>,
-        crowded: WhenFull,
+        crowded: FullQueuePolicy,
     ) -> Result<Vec<Value>, StoreError> {
-        let deadline = Instant::now() + self.dialer.config().patience();
+        let deadline = Instant::now() + self.dialer.config().retry_timeout();
         let again = self.dialer.is_cluster().then(|| commands.clone());
         let mut commands = Some(commands);
-        let mut asked: Option<Address> = None;
+        let mut asked: Option<RedisAddress> = None;
         loop {
             let submitted = self.submit(keys, &mut commands, asked.take(), crowded, deadline);
             let failure = match submitted.await {
@@ -89,9 +89,13 @@ impl Dispatcher {
                 return Err(failure.into_error());
             }
             match failure {
-                Failure::Moved | Failure::Later(_) => drop(self.routes.map().await),
-                Failure::Ask(to) => asked = Address::of(&to, self.speaks_tls()).ok(),
-                Failure::Lost(_) | Failure::Refused(_) => return Err(failure.into_error()),
+                RedisFailure::Moved | RedisFailure::Temporary(_) => {
+                    drop(self.routes.refresh_slot_map().await);
+                }
+                RedisFailure::Ask(to) => asked = RedisAddress::of(&to, self.uses_tls()).ok(),
+                RedisFailure::ConnectionLost(_) | RedisFailure::Permanent(_) => {
+                    return Err(failure.into_error());
+                }
             }
             if commands.is_none() {
                 commands = Some(again.clone());
@@ -104,16 +108,16 @@ impl Dispatcher {
 
     async fn submit(
         &self,
-        keys: &Keys,
+        keys: &HashTagKeys,
         commands: &mut Option<Vec<Cmd>>,
-        asked: Option<Address>,
-        crowded: WhenFull,
+        asked: Option<RedisAddress>,
+        crowded: FullQueuePolicy,
         deadline: Instant,
-    ) -> Result<Vec<Value>, Failure> {
+    ) -> Result<Vec<Value>, RedisFailure> {
         let asking = asked.is_some();
         let server = match asked {
-            Some(address) => self.routes.at(address)?,
-            None => self.routes.of(keys.slot).await?,
+            Some(address) => self.routes.server_at(address)?,
+            None => self.routes.server_for_slot(keys.slot).await?,
         };
         let commands = commands.take().unwrap_or_default();
         let commands = if asking {
@@ -122,20 +126,20 @@ impl Dispatcher {
             commands
         };
         let (caller, answer) = oneshot::channel();
-        let job = WriteJob {
+        let job = RedisWriteJob {
             commands,
-            stem: Arc::clone(&keys.stem),
+            key_prefix: Arc::clone(&keys.prefix),
             deadline,
             caller,
         };
         server.queue.push(job, crowded).map_err(|refused| {
             let why = match refused {
-                PushError::Full => QUEUE_FULL,
-                PushError::Closed => CLOSED,
+                WriteQueuePushError::Full => QUEUE_FULL,
+                WriteQueuePushError::Closed => CLOSED,
             };
-            Failure::Refused(StoreError::Rejected(why.to_owned()))
+            RedisFailure::Permanent(StoreError::Rejected(why.to_owned()))
         })?;
-        let closed = |_| Failure::Refused(StoreError::Rejected(CLOSED.to_owned()));
+        let closed = |_| RedisFailure::Permanent(StoreError::Rejected(CLOSED.to_owned()));
         let mut values = answer.await.map_err(closed)??;
         if asking {
             let mut nth = 0;
@@ -147,7 +151,7 @@ impl Dispatcher {
         Ok(values)
     }
 
-    fn speaks_tls(&self) -> bool {
+    fn uses_tls(&self) -> bool {
         self.dialer
             .config()
             .addresses()
@@ -158,7 +162,7 @@ impl Dispatcher {
     /// Runs read-only commands.
     pub(crate) async fn read(
         &self,
-        keys: &Keys,
+        keys: &HashTagKeys,
         commands: Vec<Cmd>,
     ) -> Result<Vec<Value>, StoreError> {
         let permit = self.reads.try_acquire();
@@ -166,64 +170,72 @@ impl Dispatcher {
         let under_way = self
             .metrics
             .gauges
-            .waiting
-            .of(Backend::Redis, QueueKind::Readers);
+            .queue_length
+            .of(RedisBackendLabel::Redis, StoreQueueKind::Readers);
         under_way.add(1);
-        let result = self.ask(keys, commands).await;
+        let result = self.read_with_retries(keys, commands).await;
         under_way.add(-1);
         result
     }
 
-    async fn ask(&self, keys: &Keys, commands: Vec<Cmd>) -> Result<Vec<Value>, StoreError> {
-        let deadline = Instant::now() + self.dialer.config().patience();
+    async fn read_with_retries(
+        &self,
+        keys: &HashTagKeys,
+        commands: Vec<Cmd>,
+    ) -> Result<Vec<Value>, StoreError> {
+        let deadline = Instant::now() + self.dialer.config().retry_timeout();
         let mut pipe = Pipeline::with_capacity(commands.len());
         for command in commands {
             pipe.add_command(command);
         }
         loop {
-            let failure = match self.ask_once(keys, &pipe).await {
+            let failure = match self.read_once(keys, &pipe).await {
                 Ok(values) => return Ok(values),
                 Err(failure) => failure,
             };
-            if matches!(failure, Failure::Refused(_)) || Instant::now() >= deadline {
+            if matches!(failure, RedisFailure::Permanent(_)) || Instant::now() >= deadline {
                 return Err(failure.into_error());
             }
             if self.dialer.is_cluster() {
-                drop(self.routes.map().await);
+                drop(self.routes.refresh_slot_map().await);
             }
             tokio::time::sleep(RETRY_DELAY).await;
         }
     }
 
-    async fn ask_once(&self, keys: &Keys, pipe: &Pipeline) -> Result<Vec<Value>, Failure> {
-        let server = self.routes.of(keys.slot).await?;
-        let mut connection = server.reading(&self.dialer).await?;
+    async fn read_once(
+        &self,
+        keys: &HashTagKeys,
+        pipe: &Pipeline,
+    ) -> Result<Vec<Value>, RedisFailure> {
+        let server = self.routes.server_for_slot(keys.slot).await?;
+        let mut connection = server.read_connection(&self.dialer).await?;
         let answered = match dial::send(&mut connection, pipe).await {
-            Ok(values) => self.ask_elsewhere(pipe, values).await,
+            Ok(values) => self.follow_ask_redirects(pipe, values).await,
             Err(failure) => Err(failure),
         };
-        if matches!(answered, Err(Failure::Lost(_))) {
-            server.reads.renew();
+        if matches!(answered, Err(RedisFailure::ConnectionLost(_))) {
+            server.reads.request_reconnect();
         }
         answered
     }
 
     /// Follows `ASK` redirects for keys that have already moved during a slot migration.
-    async fn ask_elsewhere(
+    async fn follow_ask_redirects(
         &self,
         pipe: &Pipeline,
         mut values: Vec<Value>,
-    ) -> Result<Vec<Value>, Failure> {
+    ) -> Result<Vec<Value>, RedisFailure> {
         let to = values.iter().find_map(|value| match value {
-            Value::ServerError(error) => match Failure::from(error) {
-                Failure::Ask(to) => Some(to),
+            Value::ServerError(error) => match RedisFailure::from(error) {
+                RedisFailure::Ask(to) => Some(to),
                 _ => None,
             },
             _ => None,
         });
-        if let Some(address) = to.and_then(|to| Address::of(&to, self.speaks_tls()).ok()) {
-            let there = self.routes.at(address)?;
-            let mut connection = there.reading(&self.dialer).await?;
+        if let Some(address) = to.and_then(|to| RedisAddress::of(&to, self.uses_tls()).ok()) {
+            let there = self.routes.server_at(address)?;
+            let mut connection = there.read_connection(&self.dialer).await?;
             let is_transaction = pipe.cmd_iter().next().is_some_and(is_multi);
             let mut asking = Pipeline::new();
             for (nth, command) in pipe.cmd_iter().enumerate() {
@@ -236,10 +248,10 @@ impl Dispatcher {
                     asking.add_command(command.clone());
                 }
             }
-            let answers = match dial::ask(&mut connection, &asking).await {
-                Err(Failure::Lost(text)) => {
-                    there.reads.renew();
-                    return Err(Failure::Later(text));
+            let answers = match dial::send_checked(&mut connection, &asking).await {
+                Err(RedisFailure::ConnectionLost(text)) => {
+                    there.reads.request_reconnect();
+                    return Err(RedisFailure::Temporary(text));
                 }
                 answers => answers?,
             };
@@ -253,7 +265,7 @@ impl Dispatcher {
                 *value = answer;
             }
         }
-        match failure::among(&values) {
+        match failure::first_error(&values) {
             Some(failure) => Err(failure),
             None => Ok(values),
         }

@@ -1,14 +1,16 @@
 //! Conformance tests for accounts.
 
 use super::{account, credentials, jid, roster};
-use rookery_storage::Created;
+use rookery_storage::CreateOutcome;
 use rookery_storage::StoreError;
-use rookery_storage::{DataUpdate, DataWrite, DataWritten};
-use rookery_storage::{Fence, Store};
-use rookery_storage::{Roster, RosterUpdate, RosterWrite, Tombstone};
+use rookery_storage::{AccountDataStore, WriteFence};
+use rookery_storage::{RecordUpdate, RecordUpdateOutcome, RecordWrite};
+use rookery_storage::{Roster, RosterTombstone, RosterUpdate, RosterWrite};
 
 /// An account exists and has credentials only after it has been created.
-pub async fn a_new_account_has_its_credentials(store: &impl Store) -> Result<(), StoreError> {
+pub async fn a_new_account_has_its_credentials(
+    store: &impl AccountDataStore,
+) -> Result<(), StoreError> {
     let romeo = jid("romeo@montague.example");
     assert!(!store.account_exists(&romeo).await?);
     assert_eq!(store.credentials(&romeo).await?, None);
@@ -23,20 +25,20 @@ pub async fn a_new_account_has_its_credentials(store: &impl Store) -> Result<(),
 
 /// Creating an account again changes nothing.
 pub async fn creating_an_existing_account_changes_nothing(
-    store: &impl Store,
+    store: &impl AccountDataStore,
 ) -> Result<(), StoreError> {
     let romeo = account(store, "romeo@montague.example").await?;
     let created = store
         .create_accounts(vec![(romeo.clone(), credentials(2))])
         .await?;
-    assert_eq!(created, [Created::Exists]);
+    assert_eq!(created, [CreateOutcome::Exists]);
     assert_eq!(store.credentials(&romeo).await?, Some(credentials(1)));
     Ok(())
 }
 
 /// Results are in request order, and the first of two accounts with the same name wins.
 pub async fn account_creation_results_are_in_request_order(
-    store: &impl Store,
+    store: &impl AccountDataStore,
 ) -> Result<(), StoreError> {
     let romeo = account(store, "romeo@montague.example").await?;
     let juliet = jid("juliet@capulet.example");
@@ -46,7 +48,14 @@ pub async fn account_creation_results_are_in_request_order(
         (juliet.clone(), credentials(4)),
     ];
     let created = store.create_accounts(accounts).await?;
-    assert_eq!(created, [Created::New, Created::Exists, Created::Exists]);
+    assert_eq!(
+        created,
+        [
+            CreateOutcome::New,
+            CreateOutcome::Exists,
+            CreateOutcome::Exists
+        ]
+    );
     assert_eq!(store.credentials(&juliet).await?, Some(credentials(2)));
     assert_eq!(store.create_accounts(Vec::new()).await?, []);
     Ok(())
@@ -54,7 +63,7 @@ pub async fn account_creation_results_are_in_request_order(
 
 /// Credentials are replaced as a whole, and setting them never creates an account.
 pub async fn setting_credentials_never_creates_an_account(
-    store: &impl Store,
+    store: &impl AccountDataStore,
 ) -> Result<(), StoreError> {
     let romeo = account(store, "romeo@montague.example").await?;
     let juliet = jid("juliet@capulet.example");
@@ -67,7 +76,7 @@ pub async fn setting_credentials_never_creates_an_account(
 
 /// Compare-and-swap fails if another writer has changed the credentials.
 pub async fn replacing_credentials_fails_if_they_have_changed(
-    store: &impl Store,
+    store: &impl AccountDataStore,
 ) -> Result<(), StoreError> {
     let romeo = account(store, "romeo@montague.example").await?;
     let replace =
@@ -83,7 +92,7 @@ pub async fn replacing_credentials_fails_if_they_have_changed(
 }
 
 /// A deleted account no longer exists and cannot be deleted twice.
-pub async fn a_deleted_account_is_gone(store: &impl Store) -> Result<(), StoreError> {
+pub async fn a_deleted_account_is_gone(store: &impl AccountDataStore) -> Result<(), StoreError> {
     let romeo = account(store, "romeo@montague.example").await?;
     assert!(store.delete_account(&romeo).await?);
     assert!(!store.delete_account(&romeo).await?);
@@ -93,27 +102,29 @@ pub async fn a_deleted_account_is_gone(store: &impl Store) -> Result<(), StoreEr
 }
 
 /// A new account inherits no data from a deleted account of the same name.
-pub async fn a_deleted_account_leaves_no_data(store: &impl Store) -> Result<(), StoreError> {
+pub async fn a_deleted_account_leaves_no_data(
+    store: &impl AccountDataStore,
+) -> Result<(), StoreError> {
     let romeo = account(store, "romeo@montague.example").await?;
     let juliet = account(store, "juliet@capulet.example").await?;
     for account in [&romeo, &juliet] {
-        let note = DataWrite::Put {
+        let note = RecordWrite::Put {
             kind: "note",
             name: String::new(),
             value: b"1".to_vec(),
             terms: Vec::new(),
         };
-        let update = DataUpdate {
+        let update = RecordUpdate {
             account: account.clone(),
             writes: vec![note],
             limit: u64::MAX,
         };
         assert_eq!(
-            store.update_data(update, Fence::NONE).await?,
-            DataWritten::Done
+            store.update_data(update, WriteFence::NONE).await?,
+            RecordUpdateOutcome::Done
         );
     }
-    let gone = Tombstone {
+    let gone = RosterTombstone {
         jid: juliet.clone(),
         removed: 4,
     };
@@ -124,7 +135,7 @@ pub async fn a_deleted_account_leaves_no_data(store: &impl Store) -> Result<(), 
         floor: 2,
         writes,
     };
-    assert!(store.update_roster(update, Fence::NONE).await?);
+    assert!(store.update_roster(update, WriteFence::NONE).await?);
 
     assert!(store.delete_account(&romeo).await?);
     account(store, "romeo@montague.example").await?;
@@ -135,7 +146,9 @@ pub async fn a_deleted_account_leaves_no_data(store: &impl Store) -> Result<(), 
 }
 
 /// Accounts are listed for one host, in the order of their localparts, page by page.
-pub async fn accounts_are_listed_by_host_in_pages(store: &impl Store) -> Result<(), StoreError> {
+pub async fn accounts_are_listed_by_host_in_pages(
+    store: &impl AccountDataStore,
+) -> Result<(), StoreError> {
     for name in ["romeo", "benvolio", "mercutio", "élodie"] {
         account(store, &format!("{name}@montague.example")).await?;
     }
@@ -174,7 +187,9 @@ pub async fn accounts_are_listed_by_host_in_pages(store: &impl Store) -> Result<
 }
 
 /// Wildcard characters of query languages are literal in account names.
-pub async fn wildcards_in_account_names_are_literal(store: &impl Store) -> Result<(), StoreError> {
+pub async fn wildcards_in_account_names_are_literal(
+    store: &impl AccountDataStore,
+) -> Result<(), StoreError> {
     let names = ["%", "a%", "a*", "a_", "a{b}", "a[b]?", "a;--"];
     for name in names {
         account(store, &format!("{name}@montague.example")).await?;

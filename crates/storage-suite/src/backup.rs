@@ -4,19 +4,21 @@ use rookery_stanza::{BareJid, Jid};
 
 use super::{credentials, jid};
 use crate::{AppendDrafts as _, Draft};
-use rookery_storage::Created;
-use rookery_storage::Credentials;
+use rookery_storage::CreateOutcome;
+use rookery_storage::ScramCredentials;
 use rookery_storage::StoreError;
 use rookery_storage::backup::{
-    AccountCopy, ExportAccounts, ExportLogs, ImportAccounts, ImportLogs, LogPart, RowCopy,
+    AccountBackup, ExportAccounts, ExportMessageLogs, ImportAccounts, ImportMessageLogs,
+    MessageLogExportPage, MessageRowBackup,
 };
 use rookery_storage::message_log::{
-    Appended, Filter, IngressId, LogReads as _, MessageLog, Opened, Origin, PAGE_BYTES, PageQuery,
-    Purpose, RowId, Tail,
+    AppendOutcome, ArchiveFilter, ArchivePageQuery, IngressId, MessageIdDigest, MessageLog,
+    MessageLogOpenOutcome, MessageLogPaging as _, MessageLogTail, PAGE_BYTES, RetentionReason,
+    RowId,
 };
-use rookery_storage::{DataUpdate, DataWrite, DataWritten, Term};
-use rookery_storage::{Fence, Store};
-use rookery_storage::{RosterItem, RosterUpdate, RosterWrite, Subscription, Tombstone};
+use rookery_storage::{AccountDataStore, WriteFence};
+use rookery_storage::{RecordUpdate, RecordUpdateOutcome, RecordWrite, SearchTerm};
+use rookery_storage::{RosterItem, RosterTombstone, RosterUpdate, RosterWrite, Subscription};
 
 /// Receive time of the first message in each test case.
 const START: u64 = 1_700_000_000_000;
@@ -27,13 +29,13 @@ const HOUR: u64 = 60 * 60 * 1000;
 #[derive(Clone, Copy)]
 pub struct BackupPorts<'a> {
     /// The account store that the server uses.
-    pub store: &'a dyn Store,
+    pub store: &'a dyn AccountDataStore,
     /// The message log that the server uses.
     pub log: &'a dyn MessageLog,
     /// The export traits.
-    pub export: (&'a dyn ExportAccounts, &'a dyn ExportLogs),
+    pub export: (&'a dyn ExportAccounts, &'a dyn ExportMessageLogs),
     /// The import traits.
-    pub import: (&'a dyn ImportAccounts, &'a dyn ImportLogs),
+    pub import: (&'a dyn ImportAccounts, &'a dyn ImportMessageLogs),
 }
 
 /// Generates one `#[tokio::test]` for each backup test case.
@@ -67,7 +69,7 @@ fn romeo() -> BareJid {
 }
 
 /// A message for Romeo from Juliet, received `mark` milliseconds after the start.
-fn message(mark: u64, purpose: Purpose) -> Draft {
+fn message(mark: u64, purpose: RetentionReason) -> Draft {
     let from = "juliet@capulet.example/balcony";
     Draft {
         ingress: IngressId {
@@ -75,7 +77,7 @@ fn message(mark: u64, purpose: Purpose) -> Draft {
             count: mark,
         },
         received: START + mark,
-        origin: Some(Origin::of(&format!("message {mark}"))),
+        origin: Some(MessageIdDigest::of(&format!("message {mark}"))),
         payload: format!("<message><body>{mark}</body></message>").into(),
         account: romeo(),
         epoch: 0,
@@ -86,18 +88,18 @@ fn message(mark: u64, purpose: Purpose) -> Draft {
 
 async fn add(log: &dyn MessageLog, message: Draft) -> Result<RowId, StoreError> {
     match log.append_drafts(vec![message]).await?.as_slice() {
-        [Appended::At(id)] => Ok(*id),
+        [AppendOutcome::Stored(id)] => Ok(*id),
         other => Err(StoreError::Corrupt(format!("not appended: {other:?}"))),
     }
 }
 
 /// Exports all of Romeo's log.
-async fn read_log(ports: BackupPorts<'_>) -> Result<Vec<RowCopy>, StoreError> {
-    ports.export.1.log_end(&romeo()).await?;
-    let mut rows: Vec<RowCopy> = Vec::new();
+async fn read_log(ports: BackupPorts<'_>) -> Result<Vec<MessageRowBackup>, StoreError> {
+    ports.export.1.last_row_id(&romeo()).await?;
+    let mut rows: Vec<MessageRowBackup> = Vec::new();
     loop {
         let after = rows.last().map(|copy| copy.row.id);
-        let part = ports.export.1.log_part(&romeo(), after).await?;
+        let part = ports.export.1.export_page(&romeo(), after).await?;
         assert_eq!(part.damaged, [], "nothing is damaged");
         if part.rows.is_empty() {
             return Ok(rows);
@@ -108,19 +110,19 @@ async fn read_log(ports: BackupPorts<'_>) -> Result<Vec<RowCopy>, StoreError> {
 
 /// Copies Romeo's log into another store, part by part.
 async fn copy_log(from: BackupPorts<'_>, into: BackupPorts<'_>) -> Result<(), StoreError> {
-    let end = from.export.1.log_end(&romeo()).await?;
+    let end = from.export.1.last_row_id(&romeo()).await?;
     let mut after = None;
     loop {
-        let part: LogPart = from.export.1.log_part(&romeo(), after).await?;
+        let part: MessageLogExportPage = from.export.1.export_page(&romeo(), after).await?;
         let Some(last) = part.last() else { break };
         after = Some(last);
-        into.import.1.put_rows(&romeo(), part.rows, None).await?;
+        into.import.1.import_rows(&romeo(), part.rows, None).await?;
     }
-    into.import.1.put_rows(&romeo(), Vec::new(), end).await
+    into.import.1.import_rows(&romeo(), Vec::new(), end).await
 }
 
 /// Creates an account with every kind of data.
-async fn populate_account(store: &dyn Store) -> Result<(), StoreError> {
+async fn populate_account(store: &dyn AccountDataStore) -> Result<(), StoreError> {
     store
         .create_accounts(vec![(romeo(), credentials(3))])
         .await?;
@@ -135,7 +137,7 @@ async fn populate_account(store: &dyn Store) -> Result<(), StoreError> {
         listed: pending_in.is_none(),
         changed: 5,
     };
-    let gone = Tombstone {
+    let gone = RosterTombstone {
         jid: jid("rosaline@capulet.example"),
         removed: 6,
     };
@@ -149,18 +151,18 @@ async fn populate_account(store: &dyn Store) -> Result<(), StoreError> {
             RosterWrite::Remove(gone),
         ],
     };
-    assert!(store.update_roster(update, Fence::NONE).await?);
-    let term = |field, text: &str| Term {
+    assert!(store.update_roster(update, WriteFence::NONE).await?);
+    let term = |field, text: &str| SearchTerm {
         field,
         text: text.to_owned(),
     };
-    let put = |kind, name: &str, terms| DataWrite::Put {
+    let put = |kind, name: &str, terms| RecordWrite::Put {
         kind,
         name: name.to_owned(),
         value: vec![0, 159, 146, 150],
         terms,
     };
-    let update = DataUpdate {
+    let update = RecordUpdate {
         account: romeo(),
         writes: vec![
             put("vcard", "", vec![term("nick", "romeo"), term("fn", "m")]),
@@ -170,13 +172,13 @@ async fn populate_account(store: &dyn Store) -> Result<(), StoreError> {
         limit: u64::MAX,
     };
     assert_eq!(
-        store.update_data(update, Fence::NONE).await?,
-        DataWritten::Done
+        store.update_data(update, WriteFence::NONE).await?,
+        RecordUpdateOutcome::Done
     );
     Ok(())
 }
 
-async fn read_account(ports: BackupPorts<'_>) -> Result<AccountCopy, StoreError> {
+async fn read_account(ports: BackupPorts<'_>) -> Result<AccountBackup, StoreError> {
     let copy = ports.export.0.account(&romeo()).await?;
     copy.ok_or_else(|| StoreError::Corrupt("no account".to_owned()))
 }
@@ -189,8 +191,8 @@ pub async fn an_account_is_restored_unchanged(
     populate_account(from.store).await?;
     let copy = read_account(from).await?;
     assert_eq!((copy.roster.items.len(), copy.data.len()), (2, 3));
-    let put = into.import.0.put_account(copy.clone()).await?;
-    assert_eq!(put, Created::New);
+    let put = into.import.0.import_account(copy.clone()).await?;
+    assert_eq!(put, CreateOutcome::New);
     assert_eq!(read_account(into).await?, copy);
 
     let kinds = ["client", "vcard"];
@@ -198,7 +200,7 @@ pub async fn an_account_is_restored_unchanged(
     assert_eq!(state, from.store.load_account(&romeo(), &kinds).await?);
     let stored = into.store.credentials(&romeo()).await?;
     assert_eq!(stored, Some(credentials(3)));
-    let nick = Term {
+    let nick = SearchTerm {
         field: "nick",
         text: "rom".to_owned(),
     };
@@ -208,9 +210,9 @@ pub async fn an_account_is_restored_unchanged(
         .await?;
     assert_eq!(found.len(), 1);
     // Restored records count towards the quota.
-    let full = DataUpdate {
+    let full = RecordUpdate {
         account: romeo(),
-        writes: vec![DataWrite::Put {
+        writes: vec![RecordWrite::Put {
             kind: "client",
             name: "c".to_owned(),
             value: Vec::new(),
@@ -219,8 +221,8 @@ pub async fn an_account_is_restored_unchanged(
         limit: 14,
     };
     assert_eq!(
-        into.store.update_data(full, Fence::NONE).await?,
-        DataWritten::Full
+        into.store.update_data(full, WriteFence::NONE).await?,
+        RecordUpdateOutcome::QuotaExceeded
     );
     Ok(())
 }
@@ -237,7 +239,10 @@ pub async fn a_restore_skips_an_existing_account(
         .create_accounts(vec![(romeo(), credentials(9))])
         .await?;
     let before = read_account(into).await?;
-    assert_eq!(into.import.0.put_account(copy).await?, Created::Exists);
+    assert_eq!(
+        into.import.0.import_account(copy).await?,
+        CreateOutcome::Exists
+    );
     assert_eq!(read_account(into).await?, before);
     Ok(())
 }
@@ -251,13 +256,13 @@ pub async fn a_log_is_restored_unchanged(
     let mut ids = Vec::new();
     for mark in 0..40 {
         let purpose = match mark % 4 {
-            0 | 1 => Purpose::Archive,
-            2 => Purpose::Both(routed()),
-            _ => Purpose::Delivery(routed()),
+            0 | 1 => RetentionReason::Archive,
+            2 => RetentionReason::Both(routed()),
+            _ => RetentionReason::Delivery(routed()),
         };
         ids.push(add(from.log, message(mark, purpose)).await?);
     }
-    let mut early = message(40, Purpose::Archive);
+    let mut early = message(40, RetentionReason::Archive);
     early.received = START - HOUR;
     add(from.log, early).await?;
     let some = |from: usize| ids.iter().copied().skip(from).step_by(4);
@@ -272,14 +277,14 @@ pub async fn a_log_is_restored_unchanged(
     copy_log(from, into).await?;
     assert_eq!(read_log(into).await?, rows);
 
-    let everything = PageQuery {
+    let everything = ArchivePageQuery {
         limit: 100,
-        ..PageQuery::default()
+        ..ArchivePageQuery::default()
     };
-    let with = PageQuery {
-        filter: Filter {
+    let with = ArchivePageQuery {
+        filter: ArchiveFilter {
             with: Some(jid("juliet@capulet.example").into()),
-            ..Filter::default()
+            ..ArchiveFilter::default()
         },
         ..everything.clone()
     };
@@ -293,11 +298,11 @@ pub async fn a_log_is_restored_unchanged(
     let owed = into.log.read_owed(&romeo(), None, 100).await?;
     assert_eq!(owed, from.log.read_owed(&romeo(), None, 100).await?);
     assert_eq!(owed.len(), 15);
-    let origin = Origin::of("message 4");
+    let origin = MessageIdDigest::of("message 4");
     let juliet = jid("juliet@capulet.example");
     let found = into.log.by_origin(&romeo(), &juliet, origin, 10).await?;
     assert_eq!(found.first().map(|row| row.id), ids.get(4).copied());
-    let listed = into.log.logs("montague.example", None, 10).await?;
+    let listed = into.log.list_logs("montague.example", None, 10).await?;
     assert_eq!(listed, [romeo()]);
     Ok(())
 }
@@ -307,17 +312,17 @@ pub async fn a_restored_log_continues_above_its_last_id(
     from: BackupPorts<'_>,
     into: BackupPorts<'_>,
 ) -> Result<(), StoreError> {
-    let kept = add(from.log, message(0, Purpose::Archive)).await?;
-    let last = add(from.log, message(1, Purpose::Delivery(Vec::new()))).await?;
+    let kept = add(from.log, message(0, RetentionReason::Archive)).await?;
+    let last = add(from.log, message(1, RetentionReason::Delivery(Vec::new()))).await?;
     from.log.confirm(&romeo(), vec![last]).await?;
     from.log.open(&romeo(), 12).await?;
     copy_log(from, into).await?;
-    let tail = Tail {
+    let tail = MessageLogTail {
         last: Some(last),
         owed: 0,
     };
     assert_eq!(into.log.tail(&romeo()).await?, tail);
-    let mut early = message(2, Purpose::Archive);
+    let mut early = message(2, RetentionReason::Archive);
     early.received = 0;
     let next = add(into.log, early).await?;
     assert!(next > last, "{next} comes after {last}");
@@ -325,7 +330,7 @@ pub async fn a_restored_log_continues_above_its_last_id(
     assert_eq!(ids, [kept, next]);
     assert!(matches!(
         into.log.open(&romeo(), 1).await?,
-        Opened::Home(Tail { owed: 0, .. })
+        MessageLogOpenOutcome::Home(MessageLogTail { owed: 0, .. })
     ));
     Ok(())
 }
@@ -337,14 +342,14 @@ pub async fn logs_are_read_in_parts_of_bounded_size(
 ) -> Result<(), StoreError> {
     let size = PAGE_BYTES / 3;
     for mark in 0..8 {
-        let mut large = message(mark, Purpose::Both(Vec::new()));
+        let mut large = message(mark, RetentionReason::Both(Vec::new()));
         large.payload = vec![b'x'; size].into();
         add(from.log, large).await?;
     }
-    from.export.1.log_end(&romeo()).await?;
+    from.export.1.last_row_id(&romeo()).await?;
     let (mut after, mut rows) = (None, 0);
     loop {
-        let part = from.export.1.log_part(&romeo(), after).await?;
+        let part = from.export.1.export_page(&romeo(), after).await?;
         let Some(last) = part.last() else { break };
         assert!(part.rows.len() <= 4, "{} rows at once", part.rows.len());
         rows += part.rows.len();
@@ -382,7 +387,7 @@ pub async fn entities_without_keys_or_localpart_are_exported_and_restored(
     let entities = [jid(host), jid("team@services.example")];
     let new = entities
         .iter()
-        .map(|it| (it.clone(), Credentials::default()));
+        .map(|it| (it.clone(), ScramCredentials::default()));
     from.store.create_accounts(new.collect()).await?;
     assert_eq!(from.export.0.hosts().await?, [host]);
     assert_eq!(from.export.0.accounts(host, None, 10).await?, entities);
@@ -393,7 +398,10 @@ pub async fn entities_without_keys_or_localpart_are_exported_and_restored(
     for entity in &entities {
         let copy = from.export.0.account(entity).await?;
         let copy = copy.ok_or_else(|| StoreError::Corrupt(format!("{entity} is missing")))?;
-        assert_eq!(into.import.0.put_account(copy.clone()).await?, Created::New);
+        assert_eq!(
+            into.import.0.import_account(copy.clone()).await?,
+            CreateOutcome::New
+        );
         assert_eq!(into.export.0.account(entity).await?, Some(copy));
     }
     Ok(())

@@ -4,14 +4,14 @@ use rookery_stanza::BareJid;
 
 use super::{account, credentials, jid};
 use rookery_storage::StoreError;
-use rookery_storage::{DataStore, Fence, Store};
-use rookery_storage::{DataUpdate, DataWrite, DataWritten, Datum, Term};
+use rookery_storage::{AccountDataStore, RecordStore, WriteFence};
+use rookery_storage::{AccountRecord, RecordUpdate, RecordUpdateOutcome, RecordWrite, SearchTerm};
 
 const CARD: &str = "card";
 const NOTE: &str = "note";
 
-fn put(kind: &'static str, name: &str, value: &[u8]) -> DataWrite {
-    DataWrite::Put {
+fn put(kind: &'static str, name: &str, value: &[u8]) -> RecordWrite {
+    RecordWrite::Put {
         kind,
         name: name.to_owned(),
         value: value.to_vec(),
@@ -20,12 +20,12 @@ fn put(kind: &'static str, name: &str, value: &[u8]) -> DataWrite {
 }
 
 /// A write of a record with these search terms.
-fn put_with_terms(name: &str, terms: &[(&'static str, &str)]) -> DataWrite {
-    let term = |(field, text): &(&'static str, &str)| Term {
+fn put_with_terms(name: &str, terms: &[(&'static str, &str)]) -> RecordWrite {
+    let term = |(field, text): &(&'static str, &str)| SearchTerm {
         field,
         text: (*text).to_owned(),
     };
-    DataWrite::Put {
+    RecordWrite::Put {
         kind: CARD,
         name: name.to_owned(),
         value: name.as_bytes().to_vec(),
@@ -33,15 +33,15 @@ fn put_with_terms(name: &str, terms: &[(&'static str, &str)]) -> DataWrite {
     }
 }
 
-fn remove(kind: &'static str, name: &str) -> DataWrite {
-    DataWrite::Remove {
+fn remove(kind: &'static str, name: &str) -> RecordWrite {
+    RecordWrite::Remove {
         kind,
         name: name.to_owned(),
     }
 }
 
-fn datum(kind: &str, name: &str, value: &[u8]) -> Datum {
-    Datum {
+fn datum(kind: &str, name: &str, value: &[u8]) -> AccountRecord {
+    AccountRecord {
         kind: kind.to_owned(),
         name: name.to_owned(),
         value: value.to_vec(),
@@ -49,32 +49,34 @@ fn datum(kind: &str, name: &str, value: &[u8]) -> Datum {
 }
 
 async fn update(
-    store: &impl DataStore,
+    store: &impl RecordStore,
     account: &BareJid,
     limit: u64,
-    writes: Vec<DataWrite>,
-) -> Result<DataWritten, StoreError> {
-    let update = DataUpdate {
+    writes: Vec<RecordWrite>,
+) -> Result<RecordUpdateOutcome, StoreError> {
+    let update = RecordUpdate {
         account: account.clone(),
         writes,
         limit,
     };
-    store.update_data(update, Fence::NONE).await
+    store.update_data(update, WriteFence::NONE).await
 }
 
 /// Applies writes that are within the quota.
 async fn change(
-    store: &impl DataStore,
+    store: &impl RecordStore,
     account: &BareJid,
-    writes: Vec<DataWrite>,
+    writes: Vec<RecordWrite>,
 ) -> Result<(), StoreError> {
     let written = update(store, account, u64::MAX, writes).await?;
-    assert_eq!(written, DataWritten::Done);
+    assert_eq!(written, RecordUpdateOutcome::Done);
     Ok(())
 }
 
 /// Loading an account returns its records of the requested kinds, sorted and unchanged.
-pub async fn records_are_loaded_with_the_account(store: &impl Store) -> Result<(), StoreError> {
+pub async fn records_are_loaded_with_the_account(
+    store: &impl AccountDataStore,
+) -> Result<(), StoreError> {
     let romeo = account(store, "romeo@montague.example").await?;
     let all: Vec<u8> = (0..=u8::MAX).collect();
     let writes = vec![
@@ -101,7 +103,7 @@ pub async fn records_are_loaded_with_the_account(store: &impl Store) -> Result<(
 
 /// Writing a record replaces the one with the same kind and name.
 pub async fn writing_a_record_replaces_the_previous_one(
-    store: &impl Store,
+    store: &impl AccountDataStore,
 ) -> Result<(), StoreError> {
     let romeo = account(store, "romeo@montague.example").await?;
     change(store, &romeo, vec![put(NOTE, "a", b"1")]).await?;
@@ -112,7 +114,9 @@ pub async fn writing_a_record_replaces_the_previous_one(
 }
 
 /// Records can be read by kind, or by kind and name.
-pub async fn records_are_read_by_kind_and_name(store: &impl Store) -> Result<(), StoreError> {
+pub async fn records_are_read_by_kind_and_name(
+    store: &impl AccountDataStore,
+) -> Result<(), StoreError> {
     let romeo = account(store, "romeo@montague.example").await?;
     let writes = vec![
         put(NOTE, "b", b"2"),
@@ -129,10 +133,12 @@ pub async fn records_are_read_by_kind_and_name(store: &impl Store) -> Result<(),
 }
 
 /// Records cannot be read or written for a missing account.
-pub async fn there_are_no_records_without_an_account(store: &impl Store) -> Result<(), StoreError> {
+pub async fn there_are_no_records_without_an_account(
+    store: &impl AccountDataStore,
+) -> Result<(), StoreError> {
     let nobody = jid("nobody@montague.example");
     let written = update(store, &nobody, u64::MAX, vec![put(NOTE, "a", b"1")]).await?;
-    assert_eq!(written, DataWritten::NoSuchAccount);
+    assert_eq!(written, RecordUpdateOutcome::NoSuchAccount);
     assert_eq!(store.load_account(&nobody, &[NOTE]).await?, None);
     account(store, "nobody@montague.example").await?;
     assert_eq!(store.read_data(&nobody, NOTE, None).await?, []);
@@ -141,15 +147,21 @@ pub async fn there_are_no_records_without_an_account(store: &impl Store) -> Resu
 
 /// The quota applies to the resulting size, including names. An update that exceeds it changes nothing.
 pub async fn an_update_over_the_quota_changes_nothing(
-    store: &impl Store,
+    store: &impl AccountDataStore,
 ) -> Result<(), StoreError> {
     let romeo = account(store, "romeo@montague.example").await?;
     let fits = update(store, &romeo, 6, vec![put(NOTE, "a", b"12345")]).await?;
-    assert_eq!(fits, DataWritten::Done);
+    assert_eq!(fits, RecordUpdateOutcome::Done);
     let writes = vec![put(CARD, "b", b""), remove(NOTE, "b")];
-    assert_eq!(update(store, &romeo, 6, writes).await?, DataWritten::Full);
+    assert_eq!(
+        update(store, &romeo, 6, writes).await?,
+        RecordUpdateOutcome::QuotaExceeded
+    );
     let writes = vec![remove(NOTE, "a"), put(NOTE, "c", b"123456")];
-    assert_eq!(update(store, &romeo, 6, writes).await?, DataWritten::Full);
+    assert_eq!(
+        update(store, &romeo, 6, writes).await?,
+        RecordUpdateOutcome::QuotaExceeded
+    );
     let read = store.read_data(&romeo, NOTE, None).await?;
     assert_eq!(read, [datum(NOTE, "a", b"12345")]);
     assert_eq!(store.read_data(&romeo, CARD, None).await?, []);
@@ -158,23 +170,25 @@ pub async fn an_update_over_the_quota_changes_nothing(
 
 /// An account above a lowered quota can still shrink its records.
 pub async fn a_shrinking_update_is_allowed_over_the_quota(
-    store: &impl Store,
+    store: &impl AccountDataStore,
 ) -> Result<(), StoreError> {
     let romeo = account(store, "romeo@montague.example").await?;
     change(store, &romeo, vec![put(NOTE, "a", &[0; 100])]).await?;
     let less = update(store, &romeo, 10, vec![put(NOTE, "a", &[0; 50])]).await?;
-    assert_eq!(less, DataWritten::Done);
+    assert_eq!(less, RecordUpdateOutcome::Done);
     let same = update(store, &romeo, 10, vec![put(NOTE, "a", &[1; 50])]).await?;
-    assert_eq!(same, DataWritten::Full);
+    assert_eq!(same, RecordUpdateOutcome::QuotaExceeded);
     Ok(())
 }
 
 /// Later writes of one update win.
-pub async fn writes_to_records_are_made_in_order(store: &impl Store) -> Result<(), StoreError> {
+pub async fn writes_to_records_are_made_in_order(
+    store: &impl AccountDataStore,
+) -> Result<(), StoreError> {
     let romeo = account(store, "romeo@montague.example").await?;
     let writes = vec![
         put(NOTE, "a", b"1"),
-        DataWrite::Clear { kind: NOTE },
+        RecordWrite::Clear { kind: NOTE },
         put(NOTE, "b", b"2"),
         put(NOTE, "c", b"3"),
         remove(NOTE, "c"),
@@ -188,13 +202,13 @@ pub async fn writes_to_records_are_made_in_order(store: &impl Store) -> Result<(
 
 /// Accounts cannot see or change each other's records.
 pub async fn records_of_different_accounts_are_isolated(
-    store: &impl Store,
+    store: &impl AccountDataStore,
 ) -> Result<(), StoreError> {
     let romeo = account(store, "romeo@montague.example").await?;
     let juliet = account(store, "juliet@capulet.example").await?;
     change(store, &romeo, vec![put(NOTE, "a", b"1")]).await?;
     change(store, &juliet, vec![put(NOTE, "a", b"2")]).await?;
-    change(store, &romeo, vec![DataWrite::Clear { kind: NOTE }]).await?;
+    change(store, &romeo, vec![RecordWrite::Clear { kind: NOTE }]).await?;
     assert_eq!(store.read_data(&romeo, NOTE, None).await?, []);
     let read = store.read_data(&juliet, NOTE, None).await?;
     assert_eq!(read, [datum(NOTE, "a", b"2")]);
@@ -202,7 +216,9 @@ pub async fn records_of_different_accounts_are_isolated(
 }
 
 /// A search returns a host's records that match all terms, sorted by localpart, up to a limit.
-pub async fn records_are_found_by_search_term_prefix(store: &impl Store) -> Result<(), StoreError> {
+pub async fn records_are_found_by_search_term_prefix(
+    store: &impl AccountDataStore,
+) -> Result<(), StoreError> {
     let people = [
         ("romeo@montague.example", "romeo", "montague"),
         ("benvolio@montague.example", "ben", "montague"),
@@ -217,7 +233,7 @@ pub async fn records_are_found_by_search_term_prefix(store: &impl Store) -> Resu
     let hidden = account(store, "hidden@montague.example").await?;
     change(store, &hidden, vec![put(CARD, "hidden", b"")]).await?;
     let found = |terms: &[(&'static str, &str)], limit| {
-        let term = |(field, text): &(&'static str, &str)| Term {
+        let term = |(field, text): &(&'static str, &str)| SearchTerm {
             field,
             text: (*text).to_owned(),
         };
@@ -241,7 +257,7 @@ pub async fn records_are_found_by_search_term_prefix(store: &impl Store) -> Resu
 
 /// Search terms are removed with their record and with their account.
 pub async fn search_terms_are_removed_with_their_record(
-    store: &impl Store,
+    store: &impl AccountDataStore,
 ) -> Result<(), StoreError> {
     let count = || async {
         let found = store.find_data("montague.example", CARD, Vec::new(), 9);

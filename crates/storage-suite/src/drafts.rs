@@ -8,27 +8,28 @@ use rookery_stanza::{BareJid, Jid};
 
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
-    Appended, IngressId, LogWriter, MessageLog, NewMessage, NewRow, Origin, Purpose,
+    AppendOutcome, IngressId, MessageIdDigest, MessageLog, MessageToStore, NewMessageRow,
+    RetentionReason, RowIdAssigner,
 };
 
-/// A [`NewRow`] without its id.
+/// A [`NewMessageRow`] without its id.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the fields are those of NewRow and NewMessage")]
 pub struct Draft {
     pub ingress: IngressId,
     pub received: u64,
-    pub origin: Option<Origin>,
+    pub origin: Option<MessageIdDigest>,
     pub payload: Bytes,
     pub account: BareJid,
     pub epoch: u64,
     pub with: Jid,
-    pub purpose: Purpose,
+    pub purpose: RetentionReason,
 }
 
 impl Draft {
     /// Converts the draft into a row with an id from `writer`.
-    pub fn into_row(self, writer: &mut LogWriter) -> NewRow {
-        let message = NewMessage {
+    pub fn into_row(self, writer: &mut RowIdAssigner) -> NewMessageRow {
+        let message = MessageToStore {
             ingress: self.ingress,
             received: self.received,
             origin: self.origin,
@@ -37,7 +38,7 @@ impl Draft {
             payload: self.payload,
         };
         writer.set_epoch(self.epoch);
-        writer.row(self.account, message)
+        writer.next_row(self.account, message)
     }
 }
 
@@ -45,16 +46,16 @@ impl Draft {
 #[async_trait]
 pub trait AppendDrafts: MessageLog {
     /// Appends drafts without reading the log first. Retries with a higher id if a draft's id is too low.
-    async fn append_drafts(&self, drafts: Vec<Draft>) -> Result<Vec<Appended>, StoreError> {
-        let mut writers: BTreeMap<BareJid, LogWriter> = BTreeMap::new();
+    async fn append_drafts(&self, drafts: Vec<Draft>) -> Result<Vec<AppendOutcome>, StoreError> {
+        let mut writers: BTreeMap<BareJid, RowIdAssigner> = BTreeMap::new();
         let row = |draft: &Draft| {
             let writer = writers.entry(draft.account.clone()).or_default();
             draft.clone().into_row(writer)
         };
         let mut results = self.append(drafts.iter().map(row).collect()).await?;
         for (result, draft) in results.iter_mut().zip(drafts) {
-            while let Appended::OutOfOrder { last } = *result {
-                let mut writer = LogWriter::default();
+            while let AppendOutcome::OutOfOrder { last } = *result {
+                let mut writer = RowIdAssigner::default();
                 writer.continue_after(Some(last));
                 let again = self.append(vec![draft.clone().into_row(&mut writer)]);
                 let missing = || StoreError::Corrupt("no result for a row".to_owned());

@@ -12,16 +12,16 @@ pub use drafts::{AppendDrafts, Draft};
 
 use rookery_stanza::BareJid;
 
+use rookery_storage::AccountDataStore;
 use rookery_storage::Roster;
-use rookery_storage::Store;
 use rookery_storage::StoreError;
-use rookery_storage::{AccountStore, Created};
-use rookery_storage::{Credentials, ScramKeys};
+use rookery_storage::{AccountStore, CreateOutcome};
+use rookery_storage::{ScramCredentials, ScramKeys};
 
 /// Generates one `#[tokio::test]` for each account, roster and record test case.
 ///
 /// The argument is an async closure that creates an empty store. Its result must dereference to a
-/// [`Store`](rookery_storage::Store), so it can also own resources such as a temporary directory.
+/// [`AccountDataStore`](rookery_storage::Store), so it can also own resources such as a temporary directory.
 #[macro_export]
 macro_rules! store_suite {
     ($make:expr) => {
@@ -78,20 +78,23 @@ fn jid(text: &str) -> BareJid {
 }
 
 /// The roster of an account, or `None` when there is no such account.
-async fn roster(store: &impl Store, account: &BareJid) -> Result<Option<Roster>, StoreError> {
+async fn roster(
+    store: &impl AccountDataStore,
+    account: &BareJid,
+) -> Result<Option<Roster>, StoreError> {
     let state = store.load_account(account, &[]).await?;
     Ok(state.map(|state| state.roster))
 }
 
 /// Credentials that differ for each `mark`.
-fn credentials(mark: u8) -> Credentials {
+fn credentials(mark: u8) -> ScramCredentials {
     let keys = |length| ScramKeys {
         salt: vec![mark; 16],
         iterations: 10_000 + u32::from(mark),
         stored_key: vec![mark; length],
         server_key: vec![!mark; length],
     };
-    Credentials {
+    ScramCredentials {
         sha1: keys(20),
         sha256: keys(32),
         sha512: keys(64),
@@ -104,6 +107,6 @@ async fn account(store: &impl AccountStore, text: &str) -> Result<BareJid, Store
     let created = store
         .create_accounts(vec![(account.clone(), credentials(1))])
         .await?;
-    assert_eq!(created, [Created::New], "{text} is new");
+    assert_eq!(created, [CreateOutcome::New], "{text} is new");
     Ok(account)
 }

@@ -4,8 +4,10 @@ use rookery_stanza::BareJid;
 
 use super::{account, jid, roster};
 use rookery_storage::StoreError;
-use rookery_storage::{Fence, Store};
-use rookery_storage::{Roster, RosterItem, RosterUpdate, RosterWrite, Subscription, Tombstone};
+use rookery_storage::{AccountDataStore, WriteFence};
+use rookery_storage::{
+    Roster, RosterItem, RosterTombstone, RosterUpdate, RosterWrite, Subscription,
+};
 
 fn item(contact: &str, changed: u64) -> RosterItem {
     RosterItem {
@@ -25,8 +27,8 @@ fn put(contact: &str, changed: u64) -> RosterWrite {
     RosterWrite::Put(item(contact, changed))
 }
 
-fn tombstone(contact: &str, removed: u64) -> Tombstone {
-    Tombstone {
+fn tombstone(contact: &str, removed: u64) -> RosterTombstone {
+    RosterTombstone {
         jid: jid(contact),
         removed,
     }
@@ -34,7 +36,7 @@ fn tombstone(contact: &str, removed: u64) -> Tombstone {
 
 /// Applies an update with a floor of zero and returns the resulting roster.
 async fn update(
-    store: &impl Store,
+    store: &impl AccountDataStore,
     account: &BareJid,
     version: u64,
     writes: Vec<RosterWrite>,
@@ -46,14 +48,16 @@ async fn update(
         writes,
     };
     assert!(
-        store.update_roster(update, Fence::NONE).await?,
+        store.update_roster(update, WriteFence::NONE).await?,
         "{account} exists"
     );
     Ok(roster(store, account).await?.unwrap_or_default())
 }
 
 /// A roster cannot be read or written for a missing account.
-pub async fn there_is_no_roster_without_an_account(store: &impl Store) -> Result<(), StoreError> {
+pub async fn there_is_no_roster_without_an_account(
+    store: &impl AccountDataStore,
+) -> Result<(), StoreError> {
     let nobody = jid("nobody@montague.example");
     let writes = vec![put("juliet@capulet.example", 1)];
     let update = RosterUpdate {
@@ -62,7 +66,7 @@ pub async fn there_is_no_roster_without_an_account(store: &impl Store) -> Result
         floor: 0,
         writes,
     };
-    assert!(!store.update_roster(update, Fence::NONE).await?);
+    assert!(!store.update_roster(update, WriteFence::NONE).await?);
     assert_eq!(roster(store, &nobody).await?, None);
     account(store, "nobody@montague.example").await?;
     assert_eq!(roster(store, &nobody).await?, Some(Roster::default()));
@@ -70,7 +74,9 @@ pub async fn there_is_no_roster_without_an_account(store: &impl Store) -> Result
 }
 
 /// A new account has an empty roster.
-pub async fn a_new_account_has_an_empty_roster(store: &impl Store) -> Result<(), StoreError> {
+pub async fn a_new_account_has_an_empty_roster(
+    store: &impl AccountDataStore,
+) -> Result<(), StoreError> {
     let romeo = account(store, "romeo@montague.example").await?;
     assert_eq!(roster(store, &romeo).await?, Some(Roster::default()));
     assert_eq!(
@@ -81,7 +87,9 @@ pub async fn a_new_account_has_an_empty_roster(store: &impl Store) -> Result<(),
 }
 
 /// An item is read back unchanged in every subscription state.
-pub async fn every_roster_item_field_is_stored(store: &impl Store) -> Result<(), StoreError> {
+pub async fn every_roster_item_field_is_stored(
+    store: &impl AccountDataStore,
+) -> Result<(), StoreError> {
     let romeo = account(store, "romeo@montague.example").await?;
     let states = [
         Subscription::None,
@@ -121,7 +129,7 @@ pub async fn every_roster_item_field_is_stored(store: &impl Store) -> Result<(),
 
 /// Writing an item replaces the existing item for that JID.
 pub async fn writing_a_roster_item_replaces_the_previous_one(
-    store: &impl Store,
+    store: &impl AccountDataStore,
 ) -> Result<(), StoreError> {
     let romeo = account(store, "romeo@montague.example").await?;
     update(store, &romeo, 1, vec![put("juliet@capulet.example", 1)]).await?;
@@ -132,7 +140,9 @@ pub async fn writing_a_roster_item_replaces_the_previous_one(
 }
 
 /// Removed contacts leave tombstones, in the order of removal.
-pub async fn a_removed_item_leaves_a_tombstone(store: &impl Store) -> Result<(), StoreError> {
+pub async fn a_removed_item_leaves_a_tombstone(
+    store: &impl AccountDataStore,
+) -> Result<(), StoreError> {
     let romeo = account(store, "romeo@montague.example").await?;
     let writes = vec![
         put("juliet@capulet.example", 1),
@@ -156,10 +166,12 @@ pub async fn a_removed_item_leaves_a_tombstone(store: &impl Store) -> Result<(),
 }
 
 /// Forgetting an item leaves no tombstone, and succeeds if the item is missing.
-pub async fn a_forgotten_item_leaves_no_tombstone(store: &impl Store) -> Result<(), StoreError> {
+pub async fn a_forgotten_item_leaves_no_tombstone(
+    store: &impl AccountDataStore,
+) -> Result<(), StoreError> {
     let romeo = account(store, "romeo@montague.example").await?;
     update(store, &romeo, 0, vec![put("juliet@capulet.example", 0)]).await?;
-    let forget = vec![RosterWrite::Forget(jid("juliet@capulet.example"))];
+    let forget = vec![RosterWrite::RemoveUnlisted(jid("juliet@capulet.example"))];
     assert_eq!(
         update(store, &romeo, 0, forget.clone()).await?,
         Roster::default()
@@ -170,7 +182,7 @@ pub async fn a_forgotten_item_leaves_no_tombstone(store: &impl Store) -> Result<
 
 /// Writing an item removes the tombstone of its JID.
 pub async fn adding_a_contact_again_removes_its_tombstone(
-    store: &impl Store,
+    store: &impl AccountDataStore,
 ) -> Result<(), StoreError> {
     let romeo = account(store, "romeo@montague.example").await?;
     let gone = tombstone("juliet@capulet.example", 1);
@@ -182,7 +194,9 @@ pub async fn adding_a_contact_again_removes_its_tombstone(
 }
 
 /// Tombstones below the floor are dropped, even new ones. Those at the floor stay.
-pub async fn tombstones_below_the_floor_are_dropped(store: &impl Store) -> Result<(), StoreError> {
+pub async fn tombstones_below_the_floor_are_dropped(
+    store: &impl AccountDataStore,
+) -> Result<(), StoreError> {
     let romeo = account(store, "romeo@montague.example").await?;
     let removals = (1..=4)
         .map(|version| RosterWrite::Remove(tombstone(&format!("{version}@a.example"), version)));
@@ -197,7 +211,7 @@ pub async fn tombstones_below_the_floor_are_dropped(store: &impl Store) -> Resul
         floor: 3,
         writes,
     };
-    assert!(store.update_roster(update, Fence::NONE).await?);
+    assert!(store.update_roster(update, WriteFence::NONE).await?);
     let left = vec![
         tombstone("3@a.example", 3),
         tombstone("4@a.example", 4),
@@ -214,7 +228,9 @@ pub async fn tombstones_below_the_floor_are_dropped(store: &impl Store) -> Resul
 }
 
 /// The last write for a JID wins.
-pub async fn writes_of_one_update_are_made_in_order(store: &impl Store) -> Result<(), StoreError> {
+pub async fn writes_of_one_update_are_made_in_order(
+    store: &impl AccountDataStore,
+) -> Result<(), StoreError> {
     let romeo = account(store, "romeo@montague.example").await?;
     let writes = vec![
         put("a@a.example", 1),
@@ -222,7 +238,7 @@ pub async fn writes_of_one_update_are_made_in_order(store: &impl Store) -> Resul
         RosterWrite::Remove(tombstone("b@a.example", 1)),
         put("b@a.example", 1),
         put("c@a.example", 1),
-        RosterWrite::Forget(jid("c@a.example")),
+        RosterWrite::RemoveUnlisted(jid("c@a.example")),
     ];
     let roster = update(store, &romeo, 1, writes).await?;
     assert_eq!(roster.items, [item("b@a.example", 1)]);
@@ -231,7 +247,9 @@ pub async fn writes_of_one_update_are_made_in_order(store: &impl Store) -> Resul
 }
 
 /// A large roster is read back complete and sorted.
-pub async fn items_are_in_the_order_of_their_jids(store: &impl Store) -> Result<(), StoreError> {
+pub async fn items_are_in_the_order_of_their_jids(
+    store: &impl AccountDataStore,
+) -> Result<(), StoreError> {
     let romeo = account(store, "romeo@montague.example").await?;
     let writes: Vec<RosterWrite> = (0..500)
         .map(|number| put(&format!("{number}@a.example"), 1))
@@ -254,7 +272,7 @@ pub async fn items_are_in_the_order_of_their_jids(store: &impl Store) -> Result<
 
 /// The rosters of different accounts are independent.
 pub async fn rosters_of_different_accounts_are_isolated(
-    store: &impl Store,
+    store: &impl AccountDataStore,
 ) -> Result<(), StoreError> {
     let romeo = account(store, "romeo@montague.example").await?;
     let juliet = account(store, "juliet@capulet.example").await?;

@@ -1,7 +1,7 @@
 //! Runs the suite on the in-memory adapter, alone and behind the metrics wrapper.
 
 use rookery_storage::memory::MemoryStore;
-use rookery_storage::message_log::MemoryLog;
+use rookery_storage::message_log::MemoryMessageLog;
 use rookery_storage_suite::backup::BackupPorts;
 
 rookery_storage_suite::store_suite!(async || Box::new(MemoryStore::new()));
@@ -13,7 +13,7 @@ rookery_storage_suite::store_suite! { @ async || Box::new(MemoryStore::new()), c
 
 /// An in-memory store and its message log.
 #[derive(Default)]
-struct StoreWithLog(MemoryStore, MemoryLog);
+struct StoreWithLog(MemoryStore, MemoryMessageLog);
 
 impl StoreWithLog {
     fn ports(&self) -> BackupPorts<'_> {
@@ -28,15 +28,15 @@ impl StoreWithLog {
 
 rookery_storage_suite::backup_suite!(async || StoreWithLog::default());
 
-rookery_storage_suite::message_log_suite!(async || Box::new(MemoryLog::new()));
+rookery_storage_suite::message_log_suite!(async || Box::new(MemoryMessageLog::new()));
 
 mod measured {
     use std::sync::Arc;
     use std::time::Duration;
 
-    use rookery_storage::Measured;
-    use rookery_storage::message_log::MemoryLog;
-    use rookery_telemetry::{Registry, label};
+    use rookery_storage::MeteredStore;
+    use rookery_storage::message_log::MemoryMessageLog;
+    use rookery_telemetry::{MetricRegistry, label};
 
     label! {
         /// The adapter's name in metrics.
@@ -47,12 +47,12 @@ mod measured {
     }
 
     rookery_storage_suite::message_log_suite!(async || {
-        let log = Arc::new(MemoryLog::new());
-        Box::new(Measured::new(
+        let log = Arc::new(MemoryMessageLog::new());
+        Box::new(MeteredStore::new(
             log,
             Backend::Memory,
             Duration::MAX,
-            &Registry::new(),
+            &MetricRegistry::new(),
         ))
     });
 }

@@ -3,13 +3,13 @@
 use async_trait::async_trait;
 use rookery_stanza::BareJid;
 
-use crate::credentials::Credentials;
-use crate::entity::Entity;
+use crate::credentials::ScramCredentials;
+use crate::entity::StoredEntityKind;
 use crate::error::StoreError;
 
 /// Result of creating an account, room or pubsub service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Created {
+pub enum CreateOutcome {
     /// The account, room or pubsub service was created.
     New,
     /// The address is already in use; nothing was changed.
@@ -22,27 +22,27 @@ pub trait AccountStore: Send + Sync {
     /// Creates accounts, rooms or pubsub services in one step. Returns one result for each, in the same order.
     async fn create_entities(
         &self,
-        entities: Vec<(BareJid, Entity)>,
-    ) -> Result<Vec<Created>, StoreError>;
+        entities: Vec<(BareJid, StoredEntityKind)>,
+    ) -> Result<Vec<CreateOutcome>, StoreError>;
 
     /// Looks up whether an account, a room or a pubsub service has this address; `None` if the address is unused.
-    async fn entity(&self, address: &BareJid) -> Result<Option<Entity>, StoreError>;
+    async fn entity(&self, address: &BareJid) -> Result<Option<StoredEntityKind>, StoreError>;
 
     /// Creates accounts by calling [`Self::create_entities`]. Storage backends do not override this method.
     async fn create_accounts(
         &self,
-        accounts: Vec<(BareJid, Credentials)>,
-    ) -> Result<Vec<Created>, StoreError> {
-        let entity = |(address, credentials)| (address, Entity::Account(credentials));
+        accounts: Vec<(BareJid, ScramCredentials)>,
+    ) -> Result<Vec<CreateOutcome>, StoreError> {
+        let entity = |(address, credentials)| (address, StoredEntityKind::Account(credentials));
         let entities = accounts.into_iter().map(entity).collect();
         self.create_entities(entities).await
     }
 
     /// Reads the credentials of an account; `None` if there is no account at this address. Storage backends do not
     /// override this method.
-    async fn credentials(&self, account: &BareJid) -> Result<Option<Credentials>, StoreError> {
+    async fn credentials(&self, account: &BareJid) -> Result<Option<ScramCredentials>, StoreError> {
         Ok(match self.entity(account).await? {
-            Some(Entity::Account(credentials)) => Some(credentials),
+            Some(StoredEntityKind::Account(credentials)) => Some(credentials),
             _ => None,
         })
     }
@@ -51,7 +51,7 @@ pub trait AccountStore: Send + Sync {
     async fn set_credentials(
         &self,
         account: &BareJid,
-        credentials: Credentials,
+        credentials: ScramCredentials,
     ) -> Result<bool, StoreError>;
 
     /// Compare-and-swap of an account's credentials; `false` if they differ from `before` or the account does not
@@ -59,8 +59,8 @@ pub trait AccountStore: Send + Sync {
     async fn replace_credentials(
         &self,
         account: &BareJid,
-        before: Credentials,
-        after: Credentials,
+        before: ScramCredentials,
+        after: ScramCredentials,
     ) -> Result<bool, StoreError>;
 
     /// Removes an account and everything that is stored for it; `false` when there is no such account.

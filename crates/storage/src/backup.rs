@@ -8,49 +8,49 @@ use bytes::Bytes;
 use futures_util::stream::BoxStream;
 use rookery_stanza::BareJid;
 
-use crate::account::Created;
-use crate::data::Datum;
-use crate::entity::Entity;
+use crate::account::CreateOutcome;
+use crate::data::AccountRecord;
+use crate::entity::StoredEntityKind;
 use crate::error::StoreError;
-use crate::message_log::{Origin, Row, RowId};
+use crate::message_log::{MessageIdDigest, MessageRow, RowId};
 use crate::roster::Roster;
 
 /// All stored data of an account, except its message log.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct AccountCopy {
+pub struct AccountBackup {
     /// The bare JID of the account.
     pub account: BareJid,
     /// Whether the JID belongs to an account (with its credentials), a room or a pubsub service.
-    pub entity: Entity,
+    pub entity: StoredEntityKind,
     /// The account's roster.
     pub roster: Roster,
     /// The account's records of all kinds, sorted by kind and name.
-    pub data: Vec<DatumCopy>,
+    pub data: Vec<RecordBackup>,
 }
 
 /// Backup of one account record, with the search terms under which it is indexed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct DatumCopy {
+pub struct RecordBackup {
     /// The record's kind, name and content.
-    pub datum: Datum,
+    pub record: AccountRecord,
     /// Search terms as sorted (field, text) pairs.
     pub terms: Vec<(String, String)>,
 }
 
 /// Backup of one stored message, with all fields that the message log keeps for it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RowCopy {
+pub struct MessageRowBackup {
     /// The stored message with its id and metadata.
-    pub row: Row,
+    pub row: MessageRow,
     /// Digest of the `id` that the sender gave the message; `None` if the message is not archived.
-    pub origin: Option<Origin>,
+    pub origin: Option<MessageIdDigest>,
 }
 
 /// One page of messages exported from an account's message log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct LogPart {
+pub struct MessageLogExportPage {
     /// The exported messages, oldest first.
-    pub rows: Vec<RowCopy>,
+    pub rows: Vec<MessageRowBackup>,
     /// Ids of the messages that cannot be read, oldest first.
     pub damaged: Vec<RowId>,
 }
@@ -70,50 +70,50 @@ pub trait ExportAccounts: Send + Sync {
     ) -> Result<Vec<BareJid>, StoreError>;
 
     /// A consistent snapshot of an account; `None` if it does not exist.
-    async fn account(&self, account: &BareJid) -> Result<Option<AccountCopy>, StoreError>;
+    async fn account(&self, account: &BareJid) -> Result<Option<AccountBackup>, StoreError>;
 }
 
 /// Reads message logs for a backup.
 #[async_trait]
-pub trait ExportLogs: Send + Sync {
+pub trait ExportMessageLogs: Send + Sync {
     /// The id of the last message ever appended to the account's message log, even if that message has been removed.
     /// Call this before exporting pages.
-    async fn log_end(&self, account: &BareJid) -> Result<Option<RowId>, StoreError>;
+    async fn last_row_id(&self, account: &BareJid) -> Result<Option<RowId>, StoreError>;
 
     /// Exports the next page ([`PAGE_BYTES`](crate::message_log::PAGE_BYTES)) of archived or undelivered messages
     /// after the id `after`. The page is empty at the end of the message log.
     ///
-    /// The pages include every retained message whose append was acknowledged before the call to [`Self::log_end`].
-    async fn log_part(
+    /// The pages include every retained message whose append was acknowledged before the call to [`Self::last_row_id`].
+    async fn export_page(
         &self,
         account: &BareJid,
         after: Option<RowId>,
-    ) -> Result<LogPart, StoreError>;
+    ) -> Result<MessageLogExportPage, StoreError>;
 }
 
 /// Restores accounts from a backup.
 #[async_trait]
 pub trait ImportAccounts: Send + Sync {
     /// Imports an account: atomically creates it with all its data.
-    async fn put_account(&self, account: AccountCopy) -> Result<Created, StoreError>;
+    async fn import_account(&self, account: AccountBackup) -> Result<CreateOutcome, StoreError>;
 }
 
 /// Restores message logs from a backup.
 #[async_trait]
-pub trait ImportLogs: Send + Sync {
+pub trait ImportMessageLogs: Send + Sync {
     /// Imports messages with their original ids, in order. Later ids will be above these and above `end`. No home may
     /// have the account's message log open.
-    async fn put_rows(
+    async fn import_rows(
         &self,
         account: &BareJid,
-        rows: Vec<RowCopy>,
+        rows: Vec<MessageRowBackup>,
         end: Option<RowId>,
     ) -> Result<(), StoreError>;
 }
 
-// === impl LogPart ===
+// === impl MessageLogExportPage ===
 
-impl LogPart {
+impl MessageLogExportPage {
     /// The highest message id in this page, which is the cursor for the next page.
     pub fn last(&self) -> Option<RowId> {
         let read = self.rows.last().map(|copy| copy.row.id);
@@ -122,7 +122,7 @@ impl LogPart {
 }
 
 /// An uploaded file that is being copied to or from a backup.
-pub struct FileCopy<'a> {
+pub struct UploadedFileBackup<'a> {
     /// Size of the file in bytes.
     pub size: u64,
     /// Content of the file, as a stream of chunks.
@@ -131,7 +131,7 @@ pub struct FileCopy<'a> {
 
 /// Reads and restores the files that accounts have uploaded.
 #[async_trait]
-pub trait CopyFiles: Send + Sync {
+pub trait UploadBackupStore: Send + Sync {
     /// The names of an account's files.
     async fn list(&self, account: &BareJid) -> Result<Vec<String>, StoreError>;
 
@@ -140,25 +140,25 @@ pub trait CopyFiles: Send + Sync {
         &self,
         account: &BareJid,
         name: &str,
-    ) -> Result<Option<FileCopy<'static>>, StoreError>;
+    ) -> Result<Option<UploadedFileBackup<'static>>, StoreError>;
 
     /// Stores a file, whole or not at all. Returns false if it exists or has expired.
     async fn write(
         &self,
         account: &BareJid,
         name: &str,
-        file: FileCopy<'_>,
+        file: UploadedFileBackup<'_>,
     ) -> Result<bool, StoreError>;
 
     /// Removes a file.
     async fn remove(&self, account: &BareJid, name: &str) -> Result<(), StoreError>;
 }
 
-// === impl FileCopy ===
+// === impl UploadedFileBackup ===
 
-impl std::fmt::Debug for FileCopy<'_> {
+impl std::fmt::Debug for UploadedFileBackup<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("FileCopy")
+        f.debug_struct("UploadedFileBackup")
             .field("size", &self.size)
             .finish_non_exhaustive()
     }

@@ -7,7 +7,7 @@ use std::fmt;
 ///
 /// Times are seconds since 1970-01-01T00:00:00Z.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Client {
+pub struct StoredClient {
     /// Salt of the account's password when the client last authenticated with it or got a token. A password change
     /// alters the salt, which invalidates that authentication and those tokens.
     pub salt: Vec<u8>,
@@ -22,14 +22,14 @@ pub struct Client {
     /// Whether the client has authenticated with the password that `salt` identifies.
     pub knows_password: bool,
     /// The current login token: the one with which the client has already logged in.
-    pub current: Option<Token>,
+    pub current_token: Option<StoredFastToken>,
     /// The newest login token, which was issued to the client but is still unused.
-    pub fresh: Option<Token>,
+    pub unused_token: Option<StoredFastToken>,
 }
 
 /// Stored form of a login token. It cannot be used to log in without the server's secret.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Token {
+pub struct StoredFastToken {
     /// Seed from which the token is derived with the server's secret.
     pub seed: Vec<u8>,
     /// The only SASL mechanism with which the token can be used.
@@ -39,12 +39,12 @@ pub struct Token {
     /// When the token expires, in seconds since the Unix epoch.
     pub expires: u64,
     /// The highest replay counter that the client has sent with this token, if any.
-    pub count: u64,
+    pub replay_counter: u64,
 }
 
-impl fmt::Debug for Token {
+impl fmt::Debug for StoredFastToken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Token")
+        f.debug_struct("StoredFastToken")
             .field("mechanism", &self.mechanism)
             .field("expires", &self.expires)
             .finish_non_exhaustive()

@@ -27,7 +27,7 @@ pub struct ScramKeys {
 /// An account's SCRAM keys for all hashes. An imported account may lack some until its client upgrades them
 /// (XEP-0480).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Credentials {
+pub struct ScramCredentials {
     /// Keys for SCRAM-SHA-1.
     pub sha1: ScramKeys,
     /// Keys for SCRAM-SHA-256.
@@ -36,9 +36,9 @@ pub struct Credentials {
     pub sha512: ScramKeys,
 }
 
-// === impl Credentials ===
+// === impl ScramCredentials ===
 
-impl Credentials {
+impl ScramCredentials {
     /// The salt of the first hash that has keys. The salt changes with the password, and so identifies the password.
     pub fn salt(&self) -> &[u8] {
         let mut all = [&self.sha1, &self.sha256, &self.sha512].into_iter();

@@ -6,24 +6,24 @@
 use async_trait::async_trait;
 use rookery_stanza::BareJid;
 
-use crate::Fence;
+use crate::WriteFence;
 use crate::error::StoreError;
 use crate::roster::Roster;
 
 /// A small value that a feature stores for an account, such as a vCard or a block list.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Datum {
+pub struct AccountRecord {
     /// The kind of record, such as `vcard`. Each kind belongs to one feature.
     pub kind: String,
     /// The record's name, unique within its kind; empty for kinds with one record per account.
     pub name: String,
-    /// The record's content, which the feature has encoded as a [`Record`](crate::record::Record).
+    /// The record's content, which the feature has encoded as a [`VersionedRecord`](crate::record::Record).
     pub value: Vec<u8>,
 }
 
 /// A search term of a record. Searches cover all accounts of a host.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Term {
+pub struct SearchTerm {
     /// The searchable field, such as `nick`.
     pub field: &'static str,
     /// The field's text, normalised by the feature so that matching is a plain comparison.
@@ -32,7 +32,7 @@ pub struct Term {
 
 /// One change to the records of an account.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum DataWrite {
+pub enum RecordWrite {
     /// Inserts a record, or replaces the one with the same kind and name.
     Put {
         /// The kind of the record to write.
@@ -42,7 +42,7 @@ pub enum DataWrite {
         /// The record's new content.
         value: Vec<u8>,
         /// The record's search terms, which replace the previous ones.
-        terms: Vec<Term>,
+        terms: Vec<SearchTerm>,
     },
     /// Removes a record and its search terms, if it exists.
     Remove {
@@ -60,11 +60,11 @@ pub enum DataWrite {
 
 /// Atomic changes to the records of one account.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct DataUpdate {
+pub struct RecordUpdate {
     /// The owner of the records.
     pub account: BareJid,
     /// The record changes, which are applied in this order.
-    pub writes: Vec<DataWrite>,
+    pub writes: Vec<RecordWrite>,
     /// Quota for all of the account's records, in bytes, including their names. An update that shrinks them is always
     /// allowed.
     pub limit: u64,
@@ -72,34 +72,34 @@ pub struct DataUpdate {
 
 /// Result of a record update.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum DataWritten {
+pub enum RecordUpdateOutcome {
     /// The update is durable.
     Done,
     /// There is no such account (any more); nothing was changed.
     NoSuchAccount,
     /// The account's records would exceed its quota; nothing was changed.
-    Full,
+    QuotaExceeded,
 }
 
 /// The stored state that an account's home keeps in memory.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct AccountState {
+pub struct StoredAccountState {
     /// The account's roster; empty if none was stored.
     pub roster: Roster,
     /// The account's records of the requested kinds, sorted by kind and name.
-    pub data: Vec<Datum>,
+    pub data: Vec<AccountRecord>,
 }
 
 /// Reads, updates and searches the records that features store for accounts.
 #[async_trait]
-pub trait DataStore: Send + Sync {
+pub trait RecordStore: Send + Sync {
     /// Loads a consistent snapshot of the roster and the records of these kinds. `None` if the account does not
     /// exist.
     async fn load_account(
         &self,
         account: &BareJid,
         kinds: &[&'static str],
-    ) -> Result<Option<AccountState>, StoreError>;
+    ) -> Result<Option<StoredAccountState>, StoreError>;
 
     /// Reads the records of a kind, sorted by name, or only the one with `name`. Empty if the account does not exist.
     async fn read_data(
@@ -107,15 +107,15 @@ pub trait DataStore: Send + Sync {
         account: &BareJid,
         kind: &'static str,
         name: Option<&str>,
-    ) -> Result<Vec<Datum>, StoreError>;
+    ) -> Result<Vec<AccountRecord>, StoreError>;
 
     /// Applies an update to an account's records, unless `fence` shows that the writer is an outdated home. A
     /// single-node store ignores `fence`.
     async fn update_data(
         &self,
-        update: DataUpdate,
-        fence: Fence,
-    ) -> Result<DataWritten, StoreError>;
+        update: RecordUpdate,
+        fence: WriteFence,
+    ) -> Result<RecordUpdateOutcome, StoreError>;
 
     /// Searches the records of a kind across the accounts of `host`. Returns up to `limit`, sorted by localpart.
     ///
@@ -125,7 +125,7 @@ pub trait DataStore: Send + Sync {
         &self,
         host: &str,
         kind: &'static str,
-        terms: Vec<Term>,
+        terms: Vec<SearchTerm>,
         limit: usize,
-    ) -> Result<Vec<(BareJid, Datum)>, StoreError>;
+    ) -> Result<Vec<(BareJid, AccountRecord)>, StoreError>;
 }

@@ -2,22 +2,22 @@
 
 use std::fmt;
 
-use crate::credentials::Credentials;
+use crate::credentials::ScramCredentials;
 
 /// The kind of a stored entity: an account, a room or a pubsub service. Each has a JID, records and a message log.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Entity {
+pub enum StoredEntityKind {
     /// A user's account.
-    Account(Credentials),
+    Account(ScramCredentials),
     /// A room (XEP-0045).
     Room,
     /// A pubsub service (XEP-0060).
     PubSub,
 }
 
-impl Entity {
+impl StoredEntityKind {
     /// The account's credentials; `None` for a room or a pubsub service.
-    pub fn credentials(&self) -> Option<&Credentials> {
+    pub fn credentials(&self) -> Option<&ScramCredentials> {
         match self {
             Self::Account(credentials) => Some(credentials),
             Self::Room | Self::PubSub => None,
@@ -25,7 +25,7 @@ impl Entity {
     }
 }
 
-impl fmt::Display for Entity {
+impl fmt::Display for StoredEntityKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Account(_) => "an account",

@@ -1,6 +1,6 @@
 //! Opens an account, room or pubsub service (an *entity*) for its home, and locks out the entity's earlier homes.
 //!
-//! Every write carries a [`Fence`]. A home gets its fence by opening the entity. The store rejects the write once a
+//! Every write carries a [`WriteFence`]. A home gets its fence by opening the entity. The store rejects the write once a
 //! home with a later epoch has opened the entity, because that home has already read it.
 
 use std::sync::Arc;
@@ -8,28 +8,34 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use rookery_stanza::BareJid;
 
-use crate::message_log::{Appended, LogWriter, MessageLog, NewMessage, Opened, RowId, Tail};
-use crate::{AccountState, Created, DataUpdate, DataWrite, DataWritten, Entity, Store, StoreError};
+use crate::message_log::{
+    AppendOutcome, MessageLog, MessageLogOpenOutcome, MessageLogTail, MessageToStore, RowId,
+    RowIdAssigner,
+};
+use crate::{
+    AccountDataStore, CreateOutcome, RecordUpdate, RecordUpdateOutcome, RecordWrite, StoreError,
+    StoredAccountState, StoredEntityKind,
+};
 
 /// Fencing token of a write: the epoch of the writing home. The store rejects the write if a newer home has taken
 /// over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Fence(u64);
+pub struct WriteFence(u64);
 
 /// The store and the message log that together hold all accounts, rooms and pubsub services. Cheap to clone.
 #[derive(Clone, Debug)]
-pub struct Entities {
+pub struct EntityStorage {
     /// Credentials, rosters and records.
-    pub store: Arc<dyn Store>,
+    pub store: Arc<dyn AccountDataStore>,
     /// The message logs, each of which also stores the epoch (fencing token) of its current home.
     pub log: Arc<dyn MessageLog>,
 }
 
 /// Result of opening an account, room or pubsub service for its home.
 #[derive(Debug)]
-pub enum Opening {
+pub enum EntityOpenOutcome {
     /// The stored roster and records, and the end of the message log. No earlier home can change them any more.
-    Found(AccountState, Tail),
+    Found(StoredAccountState, MessageLogTail),
     /// No account, room or pubsub service has this address. Nothing was written.
     Missing,
     /// A newer home has already taken over the account, room or pubsub service.
@@ -42,22 +48,22 @@ pub enum Opening {
 /// Writes the records and messages of one account, room or pubsub service with its home's fencing token. Cheap to
 /// clone.
 #[derive(Clone, Debug)]
-pub struct Handle(Arc<HandleInner>);
+pub struct FencedEntityWriter(Arc<FencedEntityWriterState>);
 
 #[derive(Debug)]
-struct HandleInner {
-    entities: Entities,
+struct FencedEntityWriterState {
+    entities: EntityStorage,
     entity: BareJid,
-    kind: Entity,
-    fence: Fence,
+    kind: StoredEntityKind,
+    fence: WriteFence,
     /// Assigns ids and the epoch to appended messages. A node without a cluster adopts the epoch that a former cluster
     /// left in the message log.
-    writer: Mutex<LogWriter>,
+    writer: Mutex<RowIdAssigner>,
 }
 
-// === impl Fence ===
+// === impl WriteFence ===
 
-impl Fence {
+impl WriteFence {
     /// Disables fencing: for a node without a cluster, and for writers that are not the home of the data they write.
     pub const NONE: Self = Self(0);
 
@@ -72,9 +78,9 @@ impl Fence {
     }
 }
 
-// === impl Entities ===
+// === impl EntityStorage ===
 
-impl Entities {
+impl EntityStorage {
     /// Locks out earlier homes of `entity`, then reads its roster and its records of the given kinds.
     ///
     /// # Errors
@@ -82,13 +88,13 @@ impl Entities {
     pub async fn open(
         &self,
         entity: &BareJid,
-        fence: Fence,
+        fence: WriteFence,
         kinds: &[&'static str],
-    ) -> Result<Opening, StoreError> {
+    ) -> Result<EntityOpenOutcome, StoreError> {
         // Opening a message log creates it, so check first that the address exists. Otherwise a stanza to any made-up
         // address would leave a message log behind.
-        if fence != Fence::NONE && !self.store.account_exists(entity).await? {
-            return Ok(Opening::Missing);
+        if fence != WriteFence::NONE && !self.store.account_exists(entity).await? {
+            return Ok(EntityOpenOutcome::Missing);
         }
         self.read(entity, fence, kinds).await
     }
@@ -96,53 +102,57 @@ impl Entities {
     async fn read(
         &self,
         entity: &BareJid,
-        fence: Fence,
+        fence: WriteFence,
         kinds: &[&'static str],
-    ) -> Result<Opening, StoreError> {
+    ) -> Result<EntityOpenOutcome, StoreError> {
         // Read the message log first, so that a missing account costs the same store calls as an existing one.
         let tail = match fence.epoch() {
             None => self.log.tail(entity).await?,
             Some(epoch) => match self.log.open(entity, epoch).await? {
-                Opened::Home(tail) => tail,
-                Opened::Fenced { epoch } => return Ok(Opening::Fenced { epoch }),
+                MessageLogOpenOutcome::Home(tail) => tail,
+                MessageLogOpenOutcome::Fenced { epoch } => {
+                    return Ok(EntityOpenOutcome::Fenced { epoch });
+                }
             },
         };
         let state = self.store.load_account(entity, kinds).await?;
-        Ok(state.map_or(Opening::Missing, |state| Opening::Found(state, tail)))
+        Ok(state.map_or(EntityOpenOutcome::Missing, |state| {
+            EntityOpenOutcome::Found(state, tail)
+        }))
     }
 }
 
-// === impl Handle ===
+// === impl FencedEntityWriter ===
 
-impl Handle {
+impl FencedEntityWriter {
     /// Opens the account, room or pubsub service at `entity` for writing. Also returns its stored state, or `None` if
     /// it does not exist yet.
     ///
     /// # Errors
     /// The store fails, a newer home has taken over, or the address belongs to an entity of another kind.
     pub async fn open(
-        entities: Entities,
+        entities: EntityStorage,
         entity: BareJid,
-        kind: Entity,
-        fence: Fence,
+        kind: StoredEntityKind,
+        fence: WriteFence,
         records: &[&'static str],
-    ) -> Result<(Self, Option<AccountState>), StoreError> {
+    ) -> Result<(Self, Option<StoredAccountState>), StoreError> {
         let opening = match entities.store.entity(&entity).await? {
-            None => Opening::Missing,
+            None => EntityOpenOutcome::Missing,
             Some(found) if found == kind => entities.read(&entity, fence, records).await?,
             Some(found) => return Err(StoreError::Corrupt(format!("it is {found}, not {kind}"))),
         };
         let (state, last) = match opening {
-            Opening::Found(state, tail) => (Some(state), tail.last),
-            Opening::Missing => (None, None),
-            Opening::Fenced { .. } => return Err(StoreError::Fenced),
+            EntityOpenOutcome::Found(state, tail) => (Some(state), tail.last),
+            EntityOpenOutcome::Missing => (None, None),
+            EntityOpenOutcome::Fenced { .. } => return Err(StoreError::Fenced),
         };
-        let inner = HandleInner {
+        let inner = FencedEntityWriterState {
             entities,
             entity,
             kind,
             fence,
-            writer: Mutex::new(LogWriter::new(fence, last)),
+            writer: Mutex::new(RowIdAssigner::new(fence, last)),
         };
         Ok((Self(Arc::new(inner)), state))
     }
@@ -161,7 +171,7 @@ impl Handle {
         self.0.writer.lock().continue_after(tail.last);
         let entity = vec![(self.0.entity.clone(), self.0.kind.clone())];
         match self.0.entities.store.create_entities(entity).await?[..] {
-            [Created::New] => Ok(()),
+            [CreateOutcome::New] => Ok(()),
             _ => Err(unavailable("another writer has already created this JID")),
         }
     }
@@ -172,7 +182,7 @@ impl Handle {
     /// The store fails, or a newer home has taken over.
     pub async fn destroy(&self) -> Result<(), StoreError> {
         self.renew_fence().await?;
-        let Entities { store, log } = &self.0.entities;
+        let EntityStorage { store, log } = &self.0.entities;
         log.erase(&self.0.entity).await?;
         self.0.writer.lock().set_epoch(self.0.fence.0);
         store.delete_account(&self.0.entity).await.map(drop)
@@ -184,10 +194,10 @@ impl Handle {
     /// The store fails, or a newer home has taken over.
     pub async fn update(
         &self,
-        writes: Vec<DataWrite>,
+        writes: Vec<RecordWrite>,
         limit: u64,
-    ) -> Result<DataWritten, StoreError> {
-        let update = DataUpdate {
+    ) -> Result<RecordUpdateOutcome, StoreError> {
+        let update = RecordUpdate {
             account: self.0.entity.clone(),
             writes,
             limit,
@@ -202,12 +212,12 @@ impl Handle {
     /// The store fails, or a newer home has taken over. Any of the messages may have been appended.
     pub async fn append(
         &self,
-        messages: Vec<NewMessage>,
+        messages: Vec<MessageToStore>,
     ) -> Result<Vec<(RowId, bool)>, StoreError> {
         loop {
             let (own, rows) = {
                 let mut writer = self.0.writer.lock();
-                let row = |message| writer.row(self.0.entity.clone(), message);
+                let row = |message| writer.next_row(self.0.entity.clone(), message);
                 let rows = messages.iter().cloned().map(row).collect();
                 (writer.epoch(), rows)
             };
@@ -215,10 +225,10 @@ impl Handle {
             let mut fenced = None;
             for result in self.0.entities.log.append(rows).await? {
                 match result {
-                    Appended::At(id) => appended.push((id, false)),
-                    Appended::Repeat(id) => appended.push((id, true)),
-                    Appended::Fenced { epoch } => fenced = Some(epoch),
-                    Appended::OutOfOrder { .. } => {
+                    AppendOutcome::Stored(id) => appended.push((id, false)),
+                    AppendOutcome::Duplicate(id) => appended.push((id, true)),
+                    AppendOutcome::Fenced { epoch } => fenced = Some(epoch),
+                    AppendOutcome::OutOfOrder { .. } => {
                         return Err(unavailable("the message log changed after it was opened"));
                     }
                 }
@@ -230,20 +240,20 @@ impl Handle {
                 Some(epoch) if epoch <= own => {
                     return Err(unavailable("the message log has lost this home's epoch"));
                 }
-                Some(_) if self.0.fence != Fence::NONE => return Err(StoreError::Fenced),
+                Some(_) if self.0.fence != WriteFence::NONE => return Err(StoreError::Fenced),
                 Some(epoch) => self.0.writer.lock().set_epoch(epoch),
             }
         }
     }
 
-    async fn renew_fence(&self) -> Result<Tail, StoreError> {
+    async fn renew_fence(&self) -> Result<MessageLogTail, StoreError> {
         let log = &self.0.entities.log;
         let Some(epoch) = self.0.fence.epoch() else {
             return log.tail(&self.0.entity).await;
         };
         match log.open(&self.0.entity, epoch).await? {
-            Opened::Home(tail) => Ok(tail),
-            Opened::Fenced { .. } => Err(StoreError::Fenced),
+            MessageLogOpenOutcome::Home(tail) => Ok(tail),
+            MessageLogOpenOutcome::Fenced { .. } => Err(StoreError::Fenced),
         }
     }
 }
@@ -256,35 +266,38 @@ fn unavailable(why: &str) -> StoreError {
 mod tests {
     use super::*;
     use crate::memory::MemoryStore;
-    use crate::message_log::{IngressId, MemoryLog, Purpose};
+    use crate::message_log::{IngressId, MemoryMessageLog, RetentionReason};
 
     fn room() -> BareJid {
         BareJid::parse("hall@rooms.example").unwrap()
     }
 
-    fn entities() -> Entities {
-        Entities {
+    fn entities() -> EntityStorage {
+        EntityStorage {
             store: Arc::new(MemoryStore::new()),
-            log: Arc::new(MemoryLog::new()),
+            log: Arc::new(MemoryMessageLog::new()),
         }
     }
 
-    async fn open(entities: &Entities, fence: Fence) -> Result<Handle, StoreError> {
+    async fn open(
+        entities: &EntityStorage,
+        fence: WriteFence,
+    ) -> Result<FencedEntityWriter, StoreError> {
         Ok(
-            Handle::open(entities.clone(), room(), Entity::Room, fence, &[])
+            FencedEntityWriter::open(entities.clone(), room(), StoredEntityKind::Room, fence, &[])
                 .await?
                 .0,
         )
     }
 
-    async fn append(handle: &Handle, count: u64) -> Result<usize, StoreError> {
-        let message = NewMessage {
+    async fn append(handle: &FencedEntityWriter, count: u64) -> Result<usize, StoreError> {
+        let message = MessageToStore {
             ingress: IngressId { session: 1, count },
             received: 1000,
             origin: None,
             payload: "<message/>".into(),
             with: room().to_jid(),
-            purpose: Purpose::Archive,
+            purpose: RetentionReason::Archive,
         };
         Ok(handle.append(vec![message]).await?.len())
     }
@@ -292,21 +305,21 @@ mod tests {
     #[tokio::test]
     async fn opening_a_missing_entity_stores_nothing() {
         let entities = entities();
-        open(&entities, Fence::at(5)).await.unwrap();
-        let logs = entities.log.logs("rooms.example", None, 10).await;
+        open(&entities, WriteFence::at(5)).await.unwrap();
+        let logs = entities.log.list_logs("rooms.example", None, 10).await;
         assert_eq!(logs, Ok(Vec::new()));
     }
 
     #[tokio::test]
     async fn an_earlier_home_can_neither_open_nor_append_nor_destroy() {
         let entities = entities();
-        let earlier = open(&entities, Fence::at(5)).await.unwrap();
+        let earlier = open(&entities, WriteFence::at(5)).await.unwrap();
         earlier.create().await.unwrap();
         assert_eq!(append(&earlier, 1).await, Ok(1));
-        let later = open(&entities, Fence::at(6)).await.unwrap();
+        let later = open(&entities, WriteFence::at(6)).await.unwrap();
         assert_eq!(append(&earlier, 2).await, Err(StoreError::Fenced));
         assert_eq!(earlier.destroy().await, Err(StoreError::Fenced));
-        let again = open(&entities, Fence::at(5)).await;
+        let again = open(&entities, WriteFence::at(5)).await;
         assert_eq!(again.err(), Some(StoreError::Fenced));
         assert_eq!(append(&later, 2).await, Ok(1));
     }
@@ -314,9 +327,9 @@ mod tests {
     #[tokio::test]
     async fn an_account_is_not_opened_as_a_room() {
         let entities = entities();
-        let account = vec![(room(), crate::Credentials::default())];
+        let account = vec![(room(), crate::ScramCredentials::default())];
         entities.store.create_accounts(account).await.unwrap();
-        let refused = open(&entities, Fence::at(5)).await.unwrap_err();
+        let refused = open(&entities, WriteFence::at(5)).await.unwrap_err();
         let why = "it is an account, not a room".to_owned();
         assert_eq!(refused, StoreError::Corrupt(why));
     }
@@ -324,21 +337,21 @@ mod tests {
     #[tokio::test]
     async fn a_home_that_missed_a_write_fails_until_it_opens_again() {
         let entities = entities();
-        let stale = open(&entities, Fence::NONE).await.unwrap();
+        let stale = open(&entities, WriteFence::NONE).await.unwrap();
         stale.create().await.unwrap();
-        let other = open(&entities, Fence::NONE).await.unwrap();
+        let other = open(&entities, WriteFence::NONE).await.unwrap();
         assert_eq!(append(&other, 1).await, Ok(1));
         let refused = append(&stale, 2).await;
         assert!(matches!(refused, Err(StoreError::Unavailable(_))));
-        let again = open(&entities, Fence::NONE).await.unwrap();
+        let again = open(&entities, WriteFence::NONE).await.unwrap();
         assert_eq!(append(&again, 2).await, Ok(1));
     }
 
     #[tokio::test]
     async fn only_one_of_two_homes_creates_an_entity() {
         let entities = entities();
-        let earlier = open(&entities, Fence::at(5)).await.unwrap();
-        let later = open(&entities, Fence::at(6)).await.unwrap();
+        let earlier = open(&entities, WriteFence::at(5)).await.unwrap();
+        let later = open(&entities, WriteFence::at(6)).await.unwrap();
         earlier.create().await.unwrap();
         assert!(
             later.create().await.is_err(),
@@ -349,7 +362,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_destroyed_entity_can_be_created_again_by_the_same_home() {
-        for fence in [Fence::NONE, Fence::at(5)] {
+        for fence in [WriteFence::NONE, WriteFence::at(5)] {
             let handle = open(&entities(), fence).await.unwrap();
             handle.create().await.unwrap();
             handle.destroy().await.unwrap();
@@ -361,21 +374,21 @@ mod tests {
     #[tokio::test]
     async fn a_node_without_a_cluster_appends_to_the_log_of_a_former_cluster() {
         let entities = entities();
-        let clustered = open(&entities, Fence::at(5)).await.unwrap();
+        let clustered = open(&entities, WriteFence::at(5)).await.unwrap();
         clustered.create().await.unwrap();
-        let alone = open(&entities, Fence::NONE).await.unwrap();
+        let alone = open(&entities, WriteFence::NONE).await.unwrap();
         assert_eq!(append(&alone, 1).await, Ok(1));
     }
 
     #[tokio::test]
     async fn a_lost_epoch_is_a_failure_of_the_store_and_opening_restores_it() {
         let entities = entities();
-        let handle = open(&entities, Fence::at(5)).await.unwrap();
+        let handle = open(&entities, WriteFence::at(5)).await.unwrap();
         handle.create().await.unwrap();
         entities.log.erase(&room()).await.unwrap();
         let refused = append(&handle, 1).await;
         assert!(matches!(refused, Err(StoreError::Unavailable(_))));
-        let again = open(&entities, Fence::at(5)).await.unwrap();
+        let again = open(&entities, WriteFence::at(5)).await.unwrap();
         assert_eq!(append(&again, 1).await, Ok(1));
     }
 }

@@ -24,21 +24,24 @@ mod roster;
 
 use std::fmt;
 
-pub use account::{AccountStore, Created};
+pub use account::{AccountStore, CreateOutcome};
 pub use claims::ClaimStore;
-pub use client::{Client, Token};
-pub use credentials::{Credentials, ScramHash, ScramKeys};
-pub use data::{AccountState, DataStore, DataUpdate, DataWrite, DataWritten, Datum, Term};
-pub use entity::Entity;
+pub use client::{StoredClient, StoredFastToken};
+pub use credentials::{ScramCredentials, ScramHash, ScramKeys};
+pub use data::{
+    AccountRecord, RecordStore, RecordUpdate, RecordUpdateOutcome, RecordWrite, SearchTerm,
+    StoredAccountState,
+};
+pub use entity::StoredEntityKind;
 pub use error::StoreError;
-pub use handle::{Entities, Fence, Handle, Opening};
-pub use measured::Measured;
+pub use handle::{EntityOpenOutcome, EntityStorage, FencedEntityWriter, WriteFence};
+pub use measured::MeteredStore;
 pub use removal::ExternalAccountData;
 pub use roster::{
-    Roster, RosterItem, RosterStore, RosterUpdate, RosterWrite, Subscription, Tombstone,
+    Roster, RosterItem, RosterStore, RosterTombstone, RosterUpdate, RosterWrite, Subscription,
 };
 
 /// All storage traits for accounts, rosters and records, as one trait object.
-pub trait Store: AccountStore + RosterStore + DataStore + fmt::Debug {}
+pub trait AccountDataStore: AccountStore + RosterStore + RecordStore + fmt::Debug {}
 
-impl<T: AccountStore + RosterStore + DataStore + fmt::Debug> Store for T {}
+impl<T: AccountStore + RosterStore + RecordStore + fmt::Debug> AccountDataStore for T {}

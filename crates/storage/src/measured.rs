@@ -7,35 +7,42 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use rookery_stanza::BareJid;
-use rookery_telemetry::{CounterFamily3, HistogramFamily2, Label, Registry};
+use rookery_telemetry::{CounterFamily3, HistogramFamily2, MetricLabel, MetricRegistry};
 use tokio::time::Instant;
 
 use crate::message_log::{
-    Appended, Batch, Filter, MessageLog, NewRow, Opened, Retention, Row, RowId, RowSet, Scan, Span,
-    Tail, Trimmed,
+    AppendOutcome, ArchiveFilter, ArchiveIdRange, MessageLog, MessageLogOpenOutcome,
+    MessageLogScan, MessageLogTail, MessageRetention, MessageRow, MessageRowSet, NewMessageRow,
+    RetentionOutcome, RowId, ScannedRows,
 };
-use crate::metrics::{Operation, Outcome};
+use crate::metrics::{StoreOperationLabel, StoreOperationOutcome};
 use crate::{
-    AccountState, AccountStore, ClaimStore, Created, Credentials, DataStore, DataUpdate,
-    DataWritten, Datum, Entity, Fence, RosterStore, RosterUpdate, StoreError, Term,
+    AccountRecord, AccountStore, ClaimStore, CreateOutcome, RecordStore, RecordUpdate,
+    RecordUpdateOutcome, RosterStore, RosterUpdate, ScramCredentials, SearchTerm, StoreError,
+    StoredAccountState, StoredEntityKind, WriteFence,
 };
 
 type Result<T> = std::result::Result<T, StoreError>;
 
 /// Wraps a storage backend with metrics, and implements the same storage traits.
 #[derive(Debug)]
-pub struct Measured<S: ?Sized, Backend: Label> {
+pub struct MeteredStore<S: ?Sized, Backend: MetricLabel> {
     inner: Arc<S>,
     backend: Backend,
     /// An operation that fails after at least this duration is counted as a timeout.
     timeout: Duration,
-    operations: CounterFamily3<Backend, Operation, Outcome>,
-    duration: HistogramFamily2<Backend, Operation>,
+    operations: CounterFamily3<Backend, StoreOperationLabel, StoreOperationOutcome>,
+    duration: HistogramFamily2<Backend, StoreOperationLabel>,
 }
 
-impl<S: ?Sized, Backend: Label> Measured<S, Backend> {
+impl<S: ?Sized, Backend: MetricLabel> MeteredStore<S, Backend> {
     /// Wraps a storage backend whose operations time out after `timeout`.
-    pub fn new(inner: Arc<S>, backend: Backend, timeout: Duration, registry: &Registry) -> Self {
+    pub fn new(
+        inner: Arc<S>,
+        backend: Backend,
+        timeout: Duration,
+        registry: &MetricRegistry,
+    ) -> Self {
         Self {
             inner,
             backend,
@@ -52,8 +59,8 @@ impl<S: ?Sized, Backend: Label> Measured<S, Backend> {
     }
 
     /// Wraps another part of the same store, such as its message log, with the same metrics.
-    pub fn and<T: ?Sized>(&self, inner: Arc<T>) -> Measured<T, Backend> {
-        Measured {
+    pub fn wrap_with_same_metrics<T: ?Sized>(&self, inner: Arc<T>) -> MeteredStore<T, Backend> {
+        MeteredStore {
             inner,
             backend: self.backend,
             timeout: self.timeout,
@@ -64,17 +71,17 @@ impl<S: ?Sized, Backend: Label> Measured<S, Backend> {
 
     async fn measure<T>(
         &self,
-        operation: Operation,
+        operation: StoreOperationLabel,
         work: impl Future<Output = Result<T>>,
     ) -> Result<T> {
         let started = Instant::now();
         let result = work.await;
         let elapsed = started.elapsed();
         let outcome = match &result {
-            Ok(_) => Outcome::Ok,
-            Err(StoreError::Rejected(_)) => Outcome::CircuitOpen,
-            Err(_) if elapsed >= self.timeout => Outcome::Timeout,
-            Err(_) => Outcome::Error,
+            Ok(_) => StoreOperationOutcome::Ok,
+            Err(StoreError::Rejected(_)) => StoreOperationOutcome::CircuitOpen,
+            Err(_) if elapsed >= self.timeout => StoreOperationOutcome::Timeout,
+            Err(_) => StoreOperationOutcome::Error,
         };
         self.operations
             .of(self.backend, operation, outcome)
@@ -85,23 +92,30 @@ impl<S: ?Sized, Backend: Label> Measured<S, Backend> {
 }
 
 #[async_trait]
-impl<S: AccountStore + ?Sized, B: Label> AccountStore for Measured<S, B> {
-    async fn create_entities(&self, entities: Vec<(BareJid, Entity)>) -> Result<Vec<Created>> {
+impl<S: AccountStore + ?Sized, B: MetricLabel> AccountStore for MeteredStore<S, B> {
+    async fn create_entities(
+        &self,
+        entities: Vec<(BareJid, StoredEntityKind)>,
+    ) -> Result<Vec<CreateOutcome>> {
         self.measure(
-            Operation::CreateAccounts,
+            StoreOperationLabel::CreateAccounts,
             self.inner.create_entities(entities),
         )
         .await
     }
 
-    async fn entity(&self, address: &BareJid) -> Result<Option<Entity>> {
-        self.measure(Operation::Credentials, self.inner.entity(address))
+    async fn entity(&self, address: &BareJid) -> Result<Option<StoredEntityKind>> {
+        self.measure(StoreOperationLabel::Credentials, self.inner.entity(address))
             .await
     }
 
-    async fn set_credentials(&self, account: &BareJid, credentials: Credentials) -> Result<bool> {
+    async fn set_credentials(
+        &self,
+        account: &BareJid,
+        credentials: ScramCredentials,
+    ) -> Result<bool> {
         self.measure(
-            Operation::SetCredentials,
+            StoreOperationLabel::SetCredentials,
             self.inner.set_credentials(account, credentials),
         )
         .await
@@ -110,24 +124,30 @@ impl<S: AccountStore + ?Sized, B: Label> AccountStore for Measured<S, B> {
     async fn replace_credentials(
         &self,
         account: &BareJid,
-        before: Credentials,
-        after: Credentials,
+        before: ScramCredentials,
+        after: ScramCredentials,
     ) -> Result<bool> {
         self.measure(
-            Operation::SetCredentials,
+            StoreOperationLabel::SetCredentials,
             self.inner.replace_credentials(account, before, after),
         )
         .await
     }
 
     async fn delete_account(&self, account: &BareJid) -> Result<bool> {
-        self.measure(Operation::DeleteAccount, self.inner.delete_account(account))
-            .await
+        self.measure(
+            StoreOperationLabel::DeleteAccount,
+            self.inner.delete_account(account),
+        )
+        .await
     }
 
     async fn account_exists(&self, account: &BareJid) -> Result<bool> {
-        self.measure(Operation::AccountExists, self.inner.account_exists(account))
-            .await
+        self.measure(
+            StoreOperationLabel::AccountExists,
+            self.inner.account_exists(account),
+        )
+        .await
     }
 
     async fn list_accounts(
@@ -137,7 +157,7 @@ impl<S: AccountStore + ?Sized, B: Label> AccountStore for Measured<S, B> {
         limit: usize,
     ) -> Result<Vec<BareJid>> {
         self.measure(
-            Operation::ListAccounts,
+            StoreOperationLabel::ListAccounts,
             self.inner.list_accounts(host, after, limit),
         )
         .await
@@ -145,10 +165,10 @@ impl<S: AccountStore + ?Sized, B: Label> AccountStore for Measured<S, B> {
 }
 
 #[async_trait]
-impl<S: RosterStore + ?Sized, B: Label> RosterStore for Measured<S, B> {
-    async fn update_roster(&self, update: RosterUpdate, fence: Fence) -> Result<bool> {
+impl<S: RosterStore + ?Sized, B: MetricLabel> RosterStore for MeteredStore<S, B> {
+    async fn update_roster(&self, update: RosterUpdate, fence: WriteFence) -> Result<bool> {
         self.measure(
-            Operation::UpdateRoster,
+            StoreOperationLabel::UpdateRoster,
             self.inner.update_roster(update, fence),
         )
         .await
@@ -156,14 +176,14 @@ impl<S: RosterStore + ?Sized, B: Label> RosterStore for Measured<S, B> {
 }
 
 #[async_trait]
-impl<S: DataStore + ?Sized, B: Label> DataStore for Measured<S, B> {
+impl<S: RecordStore + ?Sized, B: MetricLabel> RecordStore for MeteredStore<S, B> {
     async fn load_account(
         &self,
         account: &BareJid,
         kinds: &[&'static str],
-    ) -> Result<Option<AccountState>> {
+    ) -> Result<Option<StoredAccountState>> {
         self.measure(
-            Operation::LoadAccount,
+            StoreOperationLabel::LoadAccount,
             self.inner.load_account(account, kinds),
         )
         .await
@@ -174,28 +194,35 @@ impl<S: DataStore + ?Sized, B: Label> DataStore for Measured<S, B> {
         account: &BareJid,
         kind: &'static str,
         name: Option<&str>,
-    ) -> Result<Vec<Datum>> {
+    ) -> Result<Vec<AccountRecord>> {
         self.measure(
-            Operation::ReadData,
+            StoreOperationLabel::ReadData,
             self.inner.read_data(account, kind, name),
         )
         .await
     }
 
-    async fn update_data(&self, update: DataUpdate, fence: Fence) -> Result<DataWritten> {
-        self.measure(Operation::UpdateData, self.inner.update_data(update, fence))
-            .await
+    async fn update_data(
+        &self,
+        update: RecordUpdate,
+        fence: WriteFence,
+    ) -> Result<RecordUpdateOutcome> {
+        self.measure(
+            StoreOperationLabel::UpdateData,
+            self.inner.update_data(update, fence),
+        )
+        .await
     }
 
     async fn find_data(
         &self,
         host: &str,
         kind: &'static str,
-        terms: Vec<Term>,
+        terms: Vec<SearchTerm>,
         limit: usize,
-    ) -> Result<Vec<(BareJid, Datum)>> {
+    ) -> Result<Vec<(BareJid, AccountRecord)>> {
         self.measure(
-            Operation::FindData,
+            StoreOperationLabel::FindData,
             self.inner.find_data(host, kind, terms, limit),
         )
         .await
@@ -203,36 +230,42 @@ impl<S: DataStore + ?Sized, B: Label> DataStore for Measured<S, B> {
 }
 
 #[async_trait]
-impl<S: MessageLog + ?Sized, B: Label> MessageLog for Measured<S, B> {
-    async fn open(&self, account: &BareJid, epoch: u64) -> Result<Opened> {
-        self.measure(Operation::OpenLog, self.inner.open(account, epoch))
+impl<S: MessageLog + ?Sized, B: MetricLabel> MessageLog for MeteredStore<S, B> {
+    async fn open(&self, account: &BareJid, epoch: u64) -> Result<MessageLogOpenOutcome> {
+        self.measure(
+            StoreOperationLabel::OpenLog,
+            self.inner.open(account, epoch),
+        )
+        .await
+    }
+
+    async fn tail(&self, account: &BareJid) -> Result<MessageLogTail> {
+        self.measure(StoreOperationLabel::ReadLog, self.inner.tail(account))
             .await
     }
 
-    async fn tail(&self, account: &BareJid) -> Result<Tail> {
-        self.measure(Operation::ReadLog, self.inner.tail(account))
-            .await
-    }
-
-    async fn append(&self, rows: Vec<NewRow>) -> Result<Vec<Appended>> {
-        self.measure(Operation::AppendLog, self.inner.append(rows))
+    async fn append(&self, rows: Vec<NewMessageRow>) -> Result<Vec<AppendOutcome>> {
+        self.measure(StoreOperationLabel::AppendLog, self.inner.append(rows))
             .await
     }
 
     async fn confirm(&self, account: &BareJid, rows: Vec<RowId>) -> Result<()> {
-        self.measure(Operation::ConfirmLog, self.inner.confirm(account, rows))
-            .await
+        self.measure(
+            StoreOperationLabel::ConfirmLog,
+            self.inner.confirm(account, rows),
+        )
+        .await
     }
 
     async fn scan(
         &self,
         account: &BareJid,
-        scan: Scan,
+        scan: MessageLogScan,
         limit: usize,
         bytes: usize,
-    ) -> Result<Batch> {
+    ) -> Result<ScannedRows> {
         self.measure(
-            Operation::ReadLog,
+            StoreOperationLabel::ReadLog,
             self.inner.scan(account, scan, limit, bytes),
         )
         .await
@@ -241,84 +274,109 @@ impl<S: MessageLog + ?Sized, B: Label> MessageLog for Measured<S, B> {
     async fn get(
         &self,
         account: &BareJid,
-        set: RowSet,
+        set: MessageRowSet,
         ids: &[RowId],
         bytes: usize,
-    ) -> Result<Vec<Option<Row>>> {
-        self.measure(Operation::ReadLog, self.inner.get(account, set, ids, bytes))
-            .await
+    ) -> Result<Vec<Option<MessageRow>>> {
+        self.measure(
+            StoreOperationLabel::ReadLog,
+            self.inner.get(account, set, ids, bytes),
+        )
+        .await
     }
 
     async fn owed_bytes(&self, account: &BareJid) -> Result<u64> {
-        self.measure(Operation::ReadLog, self.inner.owed_bytes(account))
+        self.measure(StoreOperationLabel::ReadLog, self.inner.owed_bytes(account))
             .await
     }
 
-    async fn count(&self, account: &BareJid, filter: Filter, limit: usize) -> Result<usize> {
-        self.measure(Operation::ReadLog, self.inner.count(account, filter, limit))
-            .await
+    async fn count(&self, account: &BareJid, filter: ArchiveFilter, limit: usize) -> Result<usize> {
+        self.measure(
+            StoreOperationLabel::ReadLog,
+            self.inner.count(account, filter, limit),
+        )
+        .await
     }
 
-    async fn span(&self, account: &BareJid) -> Result<Option<Span>> {
-        self.measure(Operation::ReadLog, self.inner.span(account))
+    async fn span(&self, account: &BareJid) -> Result<Option<ArchiveIdRange>> {
+        self.measure(StoreOperationLabel::ReadLog, self.inner.span(account))
             .await
     }
 
     async fn replace(&self, account: &BareJid, row: RowId, payload: Bytes) -> Result<bool> {
         self.measure(
-            Operation::ChangeLog,
+            StoreOperationLabel::ChangeLog,
             self.inner.replace(account, row, payload),
         )
         .await
     }
 
-    async fn trim(&self, account: &BareJid, retention: Retention, limit: usize) -> Result<Trimmed> {
+    async fn trim(
+        &self,
+        account: &BareJid,
+        retention: MessageRetention,
+        limit: usize,
+    ) -> Result<RetentionOutcome> {
         self.measure(
-            Operation::ChangeLog,
+            StoreOperationLabel::ChangeLog,
             self.inner.trim(account, retention, limit),
         )
         .await
     }
 
-    async fn logs(&self, host: &str, after: Option<&str>, limit: usize) -> Result<Vec<BareJid>> {
-        self.measure(Operation::ReadLog, self.inner.logs(host, after, limit))
-            .await
+    async fn list_logs(
+        &self,
+        host: &str,
+        after: Option<&str>,
+        limit: usize,
+    ) -> Result<Vec<BareJid>> {
+        self.measure(
+            StoreOperationLabel::ReadLog,
+            self.inner.list_logs(host, after, limit),
+        )
+        .await
     }
 
     async fn erase(&self, account: &BareJid) -> Result<()> {
-        self.measure(Operation::ChangeLog, self.inner.erase(account))
+        self.measure(StoreOperationLabel::ChangeLog, self.inner.erase(account))
             .await
     }
 
-    fn syncs_together(&self) -> bool {
-        self.inner.syncs_together()
+    fn commits_across_entities(&self) -> bool {
+        self.inner.commits_across_entities()
     }
 }
 
 #[async_trait]
-impl<S: ClaimStore + ?Sized, B: Label> ClaimStore for Measured<S, B> {
+impl<S: ClaimStore + ?Sized, B: MetricLabel> ClaimStore for MeteredStore<S, B> {
     async fn claim(&self, name: &str, value: &str) -> Result<String> {
-        self.measure(Operation::Claim, self.inner.claim(name, value))
+        self.measure(StoreOperationLabel::Claim, self.inner.claim(name, value))
             .await
     }
 
     async fn claimed(&self, name: &str) -> Result<Option<String>> {
-        self.measure(Operation::Claim, self.inner.claimed(name))
+        self.measure(StoreOperationLabel::Claim, self.inner.claimed(name))
             .await
     }
 
     async fn release_claim(&self, name: &str, value: &str) -> Result<()> {
-        self.measure(Operation::Claim, self.inner.release_claim(name, value))
-            .await
+        self.measure(
+            StoreOperationLabel::Claim,
+            self.inner.release_claim(name, value),
+        )
+        .await
     }
 
     async fn announce(&self, name: &str, value: &str, lifetime: Duration) -> Result<()> {
-        self.measure(Operation::Claim, self.inner.announce(name, value, lifetime))
-            .await
+        self.measure(
+            StoreOperationLabel::Claim,
+            self.inner.announce(name, value, lifetime),
+        )
+        .await
     }
 
     async fn announcements(&self) -> Result<BTreeMap<String, String>> {
-        self.measure(Operation::Claim, self.inner.announcements())
+        self.measure(StoreOperationLabel::Claim, self.inner.announcements())
             .await
     }
 }
@@ -326,7 +384,7 @@ impl<S: ClaimStore + ?Sized, B: Label> ClaimStore for Measured<S, B> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::message_log::MemoryLog;
+    use crate::message_log::MemoryMessageLog;
 
     rookery_telemetry::label! {
         /// The store backend.
@@ -337,11 +395,11 @@ mod tests {
     }
 
     fn measured(
-        log: Arc<MemoryLog>,
+        log: Arc<MemoryMessageLog>,
         timeout: Duration,
-        registry: &Registry,
-    ) -> Measured<MemoryLog, Backend> {
-        Measured::new(log, Backend::Memory, timeout, registry)
+        registry: &MetricRegistry,
+    ) -> MeteredStore<MemoryMessageLog, Backend> {
+        MeteredStore::new(log, Backend::Memory, timeout, registry)
     }
 
     #[tokio::test]
@@ -354,8 +412,8 @@ mod tests {
             (unavailable, Duration::ZERO, "timeout"),
             (rejected, Duration::ZERO, "circuit_open"),
         ] {
-            let (log, registry) = (Arc::new(MemoryLog::new()), Registry::new());
-            log.fail(failure);
+            let (log, registry) = (Arc::new(MemoryMessageLog::new()), MetricRegistry::new());
+            log.inject_failure(failure);
             let account = BareJid::parse("romeo@montague.example").unwrap();
             drop(measured(log, timeout, &registry).tail(&account).await);
             let line = format!("backend=\"memory\",operation=\"read_log\",result=\"{result}\"}} 1");

@@ -1,10 +1,10 @@
 //! The metrics that all storage backends have in common.
 
-use rookery_telemetry::{Family, Gauge, GaugeFamily, Label, Registry, label};
+use rookery_telemetry::{Gauge, GaugeFamily, LabeledMetric, MetricLabel, MetricRegistry, label};
 
 label! {
     /// A store operation.
-    pub(crate) enum Operation("operation") {
+    pub(crate) enum StoreOperationLabel("operation") {
         /// Create accounts.
         CreateAccounts = "create_accounts",
         /// Read an account's credentials.
@@ -44,7 +44,7 @@ label! {
 
 label! {
     /// The job queues of a storage backend.
-    pub enum QueueKind("queue") {
+    pub enum StoreQueueKind("queue") {
         /// The queue of write operations.
         Writer = "writer",
         /// The queue of read operations.
@@ -54,7 +54,7 @@ label! {
 
 label! {
     /// The result of a store operation, as a metric label.
-    pub(crate) enum Outcome("result") {
+    pub(crate) enum StoreOperationOutcome("result") {
         /// The operation succeeded.
         Ok = "ok",
         /// The operation failed.
@@ -66,29 +66,30 @@ label! {
     }
 }
 
-/// The gauges that a storage backend sets itself. [`Measured`](crate::Measured) counts the backend's operations.
+/// The gauges that a storage backend sets itself. [`MeteredStore`](crate::Measured) counts the backend's operations.
 ///
 /// The type parameter is a metric label whose only value is the name of the backend.
 #[derive(Clone, Debug)]
-pub struct Gauges<Backend: Label> {
+pub struct StoreGauges<Backend: MetricLabel> {
     /// Whether the store is reachable and writable.
     pub up: GaugeFamily<Backend>,
     /// Size of the store in bytes.
     pub bytes: GaugeFamily<Backend>,
     /// Length of the store's read queue and write queue.
-    pub waiting: Family<Gauge, (Backend, QueueKind)>,
+    pub queue_length: LabeledMetric<Gauge, (Backend, StoreQueueKind)>,
 }
 
-impl<Backend: Label> Gauges<Backend> {
+impl<Backend: MetricLabel> StoreGauges<Backend> {
     /// Registers the gauges.
-    pub fn register(registry: &Registry) -> Self {
+    pub fn register(registry: &MetricRegistry) -> Self {
         Self {
             up: registry.gauges(
                 "store_up",
                 "1 if the store is reachable and writable, otherwise 0.",
             ),
             bytes: registry.gauges("store_bytes", "Size of the store in bytes."),
-            waiting: registry.family("store_queue_operations", "Operations queued for the store."),
+            queue_length: registry
+                .family("store_queue_operations", "Operations queued for the store."),
         }
     }
 }

@@ -5,15 +5,18 @@ use std::sync::Arc;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use prost::Message;
 use rookery_stanza::{BareJid, Condition, StanzaError};
-use rookery_xml::{Element, Limits, StreamNamespaces};
+use rookery_xml::{Element, StreamNamespaces, XmlLimits};
 
-use crate::record::{Record, RecordError};
-use crate::{DataUpdate, DataWrite, DataWritten, Datum, Fence, Store, StoreError};
+use crate::record::{RecordError, VersionedRecord};
+use crate::{
+    AccountDataStore, AccountRecord, RecordUpdate, RecordUpdateOutcome, RecordWrite, StoreError,
+    WriteFence,
+};
 
 /// Reads and writes the records of accounts, and enforces the per-account quota.
 #[derive(Clone, Debug)]
 pub struct AccountRecords {
-    store: Arc<dyn Store>,
+    store: Arc<dyn AccountDataStore>,
     bytes_per_account: u64,
 }
 
@@ -22,7 +25,7 @@ pub struct AccountRecords {
 pub struct StoredElement(pub Element);
 
 #[derive(Clone, PartialEq, Message)]
-struct StoredElementMessage {
+struct StoredElementProto {
     #[prost(bytes = "vec", tag = "1")]
     xml: Vec<u8>,
 }
@@ -31,7 +34,7 @@ struct StoredElementMessage {
 const CONCURRENT_READS: usize = 16;
 
 /// Parser limits for stored XML. It has already passed the stream limits, so only depth is bounded.
-const STORED_XML_LIMITS: Limits = Limits {
+const STORED_XML_LIMITS: XmlLimits = XmlLimits {
     max_stanza_bytes: usize::MAX,
     max_depth: 1024,
     max_attributes: usize::MAX,
@@ -43,7 +46,7 @@ const STORED_XML_LIMITS: Limits = Limits {
 
 impl AccountRecords {
     /// Wraps a store with a quota in bytes per account.
-    pub fn new(store: Arc<dyn Store>, bytes_per_account: u64) -> Self {
+    pub fn new(store: Arc<dyn AccountDataStore>, bytes_per_account: u64) -> Self {
         Self {
             store,
             bytes_per_account,
@@ -68,26 +71,26 @@ impl AccountRecords {
         account: &BareJid,
         kind: &'static str,
         name: Option<&str>,
-    ) -> Result<Vec<Datum>, StanzaError> {
+    ) -> Result<Vec<AccountRecord>, StanzaError> {
         let read = self.store.read_data(account, kind, name).await;
-        read.map_err(|error| refusal(&error))
+        read.map_err(|error| to_stanza_error(&error))
     }
 
     /// Reads an account's records of one kind by their names, in the order of `names`.
     ///
     /// # Errors
     /// The store fails.
-    pub async fn read_some(
+    pub async fn read_by_names(
         &self,
         account: &BareJid,
         kind: &'static str,
         names: &[String],
-    ) -> Result<Vec<Datum>, StoreError> {
+    ) -> Result<Vec<AccountRecord>, StoreError> {
         let mut reads = Vec::with_capacity(names.len());
         for name in names {
             reads.push(self.store.read_data(account, kind, Some(name)));
         }
-        let found: Vec<Vec<Datum>> = stream::iter(reads)
+        let found: Vec<Vec<AccountRecord>> = stream::iter(reads)
             .buffered(CONCURRENT_READS)
             .try_collect()
             .await?;
@@ -95,8 +98,8 @@ impl AccountRecords {
     }
 
     /// Builds an update with the account's quota, without applying it.
-    pub fn update(&self, account: &BareJid, writes: Vec<DataWrite>) -> DataUpdate {
-        DataUpdate {
+    pub fn update(&self, account: &BareJid, writes: Vec<RecordWrite>) -> RecordUpdate {
+        RecordUpdate {
             account: account.clone(),
             writes,
             limit: self.bytes_per_account,
@@ -110,11 +113,11 @@ impl AccountRecords {
     pub async fn write(
         &self,
         account: BareJid,
-        fence: Fence,
-        writes: Vec<DataWrite>,
+        fence: WriteFence,
+        writes: Vec<RecordWrite>,
     ) -> Result<(), StanzaError> {
         let written = self.store.update_data(self.update(&account, writes), fence);
-        answer(written.await.map_err(|error| refusal(&error))?)
+        outcome_to_stanza_result(written.await.map_err(|error| to_stanza_error(&error))?)
     }
 }
 
@@ -122,19 +125,19 @@ impl AccountRecords {
 ///
 /// # Errors
 /// The account does not exist, or its quota is exceeded.
-pub fn answer(written: DataWritten) -> Result<(), StanzaError> {
+pub fn outcome_to_stanza_result(written: RecordUpdateOutcome) -> Result<(), StanzaError> {
     match written {
-        DataWritten::Done => Ok(()),
+        RecordUpdateOutcome::Done => Ok(()),
         // The requester is an anonymous user without a stored account, or the account was just removed.
-        DataWritten::NoSuchAccount => Err(Condition::ServiceUnavailable.into()),
-        DataWritten::Full => {
+        RecordUpdateOutcome::NoSuchAccount => Err(Condition::ServiceUnavailable.into()),
+        RecordUpdateOutcome::QuotaExceeded => {
             Err(StanzaError::new(Condition::ResourceConstraint).with_text("the account is full"))
         }
     }
 }
 
 /// Converts a store error to the stanza error for the requester.
-pub fn refusal(error: &StoreError) -> StanzaError {
+pub fn to_stanza_error(error: &StoreError) -> StanzaError {
     match error {
         StoreError::Unavailable(_) | StoreError::Rejected(_) | StoreError::Fenced => {
             Condition::ResourceConstraint.into()
@@ -145,17 +148,17 @@ pub fn refusal(error: &StoreError) -> StanzaError {
 
 // === impl StoredElement ===
 
-impl Record for StoredElement {
+impl VersionedRecord for StoredElement {
     const NAME: &'static str = "stored element";
     const VERSION: u32 = 1;
 
     fn encode_body(&self) -> Vec<u8> {
         let xml = self.0.to_bytes("").to_vec();
-        StoredElementMessage { xml }.encode_to_vec()
+        StoredElementProto { xml }.encode_to_vec()
     }
 
     fn decode_body(body: &[u8]) -> Result<Self, RecordError> {
-        let StoredElementMessage { xml } = StoredElementMessage::decode(body)?;
+        let StoredElementProto { xml } = StoredElementProto::decode(body)?;
         Element::parse(&xml, &StreamNamespaces::default(), &STORED_XML_LIMITS)
             .map(Self)
             .map_err(|_| RecordError::Field("it is not a valid XML element"))

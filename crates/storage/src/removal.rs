@@ -3,7 +3,7 @@
 use async_trait::async_trait;
 use rookery_stanza::{BareJid, PresenceType, Stanza};
 
-use crate::data::Term;
+use crate::data::SearchTerm;
 use crate::error::StoreError;
 use crate::{RosterItem, Subscription};
 
@@ -11,16 +11,16 @@ use crate::{RosterItem, Subscription};
 #[async_trait]
 pub trait ExternalAccountData: Send + Sync {
     /// Removes all of an account's data.
-    async fn forget(&self, account: &BareJid) -> Result<(), StoreError>;
+    async fn remove_account_data(&self, account: &BareJid) -> Result<(), StoreError>;
 }
 
 /// Record kind that notifies an account or room that the account in the record's name was deleted. The home drops its
 /// references to that account and removes the record.
-pub const REMOVED: &str = "removed_contact";
+pub const REMOVED_CONTACT_KIND: &str = "removed_contact";
 
 /// The search term that finds the records that other accounts and rooms keep about `account`.
-pub fn about(account: &BareJid) -> Term {
-    Term {
+pub fn account_search_term(account: &BareJid) -> SearchTerm {
+    SearchTerm {
         field: "jid",
         text: account.to_string(),
     }
@@ -28,7 +28,10 @@ pub fn about(account: &BareJid) -> Term {
 
 /// The presence stanzas that cancel subscriptions and requests between a deleted account and a contact (RFC 6121
 /// §2.5.2).
-pub fn farewells(account: &BareJid, item: &RosterItem) -> impl Iterator<Item = Stanza> + use<> {
+pub fn subscription_cancellations(
+    account: &BareJid,
+    item: &RosterItem,
+) -> impl Iterator<Item = Stanza> + use<> {
     use Subscription::{Both, From, To};
     let (account, contact) = (account.to_jid(), item.jid.to_jid());
     let gives = item.pending_in.is_some() || matches!(item.subscription, From | Both);

@@ -3,7 +3,7 @@
 use async_trait::async_trait;
 use rookery_stanza::BareJid;
 
-use crate::Fence;
+use crate::WriteFence;
 use crate::error::StoreError;
 
 /// Who receives whose presence (RFC 6121 §2.1.2.5).
@@ -46,7 +46,7 @@ pub struct RosterItem {
 
 /// A contact that was removed, so that a client with an older version learns of it (RFC 6121 §2.6).
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Tombstone {
+pub struct RosterTombstone {
     /// The bare JID of the removed contact.
     pub jid: BareJid,
     /// The roster's version when the contact was removed.
@@ -63,7 +63,7 @@ pub struct Roster {
     /// Contacts and requests, in the order of their JIDs.
     pub items: Vec<RosterItem>,
     /// Removed contacts, in the order of their versions.
-    pub tombstones: Vec<Tombstone>,
+    pub tombstones: Vec<RosterTombstone>,
 }
 
 /// One change to a roster.
@@ -72,9 +72,9 @@ pub enum RosterWrite {
     /// Inserts an item, replacing any item or tombstone with its JID.
     Put(RosterItem),
     /// Removes an unlisted item, which no client has seen. Leaves no tombstone.
-    Forget(BareJid),
+    RemoveUnlisted(BareJid),
     /// Removes an item and leaves a tombstone.
-    Remove(Tombstone),
+    Remove(RosterTombstone),
 }
 
 /// Atomic changes to one roster.
@@ -94,5 +94,9 @@ pub struct RosterUpdate {
 #[async_trait]
 pub trait RosterStore: Send + Sync {
     /// Applies a roster update. Returns `false`, and changes nothing, if the account does not exist.
-    async fn update_roster(&self, update: RosterUpdate, fence: Fence) -> Result<bool, StoreError>;
+    async fn update_roster(
+        &self,
+        update: RosterUpdate,
+        fence: WriteFence,
+    ) -> Result<bool, StoreError>;
 }

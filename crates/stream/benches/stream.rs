@@ -8,8 +8,9 @@ use criterion::{BenchmarkId, Criterion, Throughput, criterion_group, criterion_m
 use rookery_lifecycle::Clock;
 use rookery_stanza::{BareJid, Jid, Stanza};
 use rookery_stream::{
-    Config, Effect, Frame, Framing, Inline, Input, LoginGrants, Mechanisms, Negotiation, Offer,
-    SaslReply, Security, Service, Stage, StartTls, TlsFacts,
+    ClientStreamConfig, LoginGrants, OfferedSaslMechanisms, Sasl2InlineFeatures, SaslReply,
+    SerializedSaslOffer, StartTlsPolicy, StreamEffect, StreamFrame, StreamFramer, StreamInput,
+    StreamNegotiation, StreamNegotiationStage, StreamService, StreamTlsDetails, StreamTlsMode,
 };
 use rookery_xml::StreamNamespaces;
 
@@ -25,7 +26,7 @@ const MESSAGE: &str = "<message type='chat' to='romeo@im.example.com/orchard' \
 #[derive(Debug)]
 struct Server;
 
-impl Service for Server {
+impl StreamService for Server {
     fn default_host(&self) -> &'static str {
         "im.example.com"
     }
@@ -34,19 +35,28 @@ impl Service for Server {
         true
     }
 
-    fn offer(&self, _host: &str, _tls: Option<&TlsFacts>) -> Arc<Offer> {
-        let mechanisms = Mechanisms {
+    fn offer(&self, _host: &str, _tls: Option<&StreamTlsDetails>) -> Arc<SerializedSaslOffer> {
+        let mechanisms = OfferedSaslMechanisms {
             names: vec!["EXTERNAL".into()],
-            ..Mechanisms::default()
+            ..OfferedSaslMechanisms::default()
         };
-        Arc::new(Offer::new(mechanisms, &Inline::default(), false))
+        Arc::new(SerializedSaslOffer::new(
+            mechanisms,
+            &Sasl2InlineFeatures::default(),
+            false,
+        ))
     }
 
-    fn answers_before_login(&self, _: &str, _: &str, _: Option<&TlsFacts>) -> bool {
+    fn answers_before_login(&self, _: &str, _: &str, _: Option<&StreamTlsDetails>) -> bool {
         false
     }
 
-    fn features(&self, _host: &str, _stage: Stage, _tls: Option<&TlsFacts>) -> Bytes {
+    fn features(
+        &self,
+        _host: &str,
+        _stage: StreamNegotiationStage,
+        _tls: Option<&StreamTlsDetails>,
+    ) -> Bytes {
         Bytes::new()
     }
 
@@ -57,16 +67,21 @@ impl Service for Server {
 
 /// A stream whose client has authenticated and bound a resource.
 #[expect(clippy::unwrap_used, reason = "addresses that are known to be good")]
-fn bound(clock: &Clock) -> Negotiation {
+fn bound(clock: &Clock) -> StreamNegotiation {
     let now = clock.now().into_std();
-    let security = Security::StartTls(StartTls::Off);
-    let mut stream = Negotiation::new(Arc::new(Config::default()), Arc::new(Server), security, now);
+    let security = StreamTlsMode::StartTls(StartTlsPolicy::Off);
+    let mut stream = StreamNegotiation::new(
+        Arc::new(ClientStreamConfig::default()),
+        Arc::new(Server),
+        security,
+        now,
+    );
     let mut effects = Vec::new();
     let auth = "<auth xmlns='urn:ietf:params:xml:ns:xmpp-sasl' mechanism='EXTERNAL'/>";
     stream.receive([CLIENT_HEADER, auth].concat().as_bytes(), now, &mut effects);
     let jid = BareJid::parse("juliet@im.example.com").unwrap();
     stream.handle(
-        Input::Sasl(SaslReply::Success {
+        StreamInput::Sasl(SaslReply::Success {
             data: None,
             jid,
             grants: LoginGrants::default(),
@@ -78,7 +93,7 @@ fn bound(clock: &Clock) -> Negotiation {
     stream.receive([CLIENT_HEADER, bind].concat().as_bytes(), now, &mut effects);
     let jid = Jid::parse("juliet@im.example.com/balcony").unwrap();
     stream.handle(
-        Input::Bound {
+        StreamInput::Bound {
             jid,
             outcomes: Vec::new(),
         },
@@ -96,7 +111,7 @@ fn messages(criterion: &mut Criterion) {
         let read = MESSAGE.repeat(count.into());
         let mut stream = bound(&clock);
         let now = clock.now().into_std();
-        let mut effects: Vec<Effect> = Vec::new();
+        let mut effects: Vec<StreamEffect> = Vec::new();
         group.throughput(Throughput::Elements(count.into()));
         group.bench_function(BenchmarkId::from_parameter(count), |bencher| {
             bencher.iter(|| {
@@ -111,9 +126,12 @@ fn messages(criterion: &mut Criterion) {
 
 /// Measures only finding and copying frames.
 fn frames(criterion: &mut Criterion) {
-    let mut framing = Framing::new(&Config::default().limits(true));
+    let mut framing = StreamFramer::new(&ClientStreamConfig::default().limits(true));
     framing.push(CLIENT_HEADER.as_bytes());
-    assert!(matches!(framing.next_frame(), Ok(Some(Frame::Header(_)))));
+    assert!(matches!(
+        framing.next_frame(),
+        Ok(Some(StreamFrame::Header(_)))
+    ));
     criterion.bench_function("frame", |bencher| {
         bencher.iter(|| {
             framing.push(black_box(MESSAGE.as_bytes()));
@@ -124,7 +142,7 @@ fn frames(criterion: &mut Criterion) {
 
 /// Measures only parsing a stanza.
 fn stanzas(criterion: &mut Criterion) {
-    let limits = Config::default().limits(true);
+    let limits = ClientStreamConfig::default().limits(true);
     let namespaces = StreamNamespaces::with_default("jabber:client");
     criterion.bench_function("parse", |bencher| {
         bencher.iter(|| {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rookery_xml::Limits;
+use rookery_xml::XmlLimits;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -16,7 +16,7 @@ const MAX_TIMEOUT_SECONDS: u64 = 86_400;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 #[schemars(extend("x-reload" = true))]
-pub struct Config {
+pub struct ClientStreamConfig {
     /// The largest stanza that is accepted from an authenticated client, in bytes; at least 10000.
     /// Announced to clients (XEP-0478).
     pub max_stanza_bytes: usize,
@@ -49,7 +49,7 @@ pub struct Config {
 /// STARTTLS policy of a plain-text listener.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
-pub enum StartTls {
+pub enum StartTlsPolicy {
     /// Clients must start TLS before they can authenticate.
     #[default]
     Required,
@@ -62,18 +62,18 @@ pub enum StartTls {
 /// A setting whose value is out of range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{key} must be {allowed}")]
-pub struct ConfigError {
+pub struct ClientStreamConfigError {
     /// The name of the setting.
     pub key: &'static str,
     /// The allowed range.
     pub allowed: &'static str,
 }
 
-// === impl Config ===
+// === impl ClientStreamConfig ===
 
-impl Default for Config {
+impl Default for ClientStreamConfig {
     fn default() -> Self {
-        let limits = Limits::default();
+        let limits = XmlLimits::default();
         Self {
             max_stanza_bytes: limits.max_stanza_bytes,
             max_stanza_bytes_before_auth: MIN_STANZA_LIMIT,
@@ -91,17 +91,17 @@ impl Default for Config {
     }
 }
 
-impl Config {
+impl ClientStreamConfig {
     /// Checks the ranges of the settings, including those that RFC 6120 prescribes.
     ///
     /// # Errors
     /// The first value that is out of bounds.
-    pub fn validate(&self) -> Result<(), ConfigError> {
+    pub fn validate(&self) -> Result<(), ClientStreamConfigError> {
         let check = |holds: bool, key, allowed| {
             if holds {
                 Ok(())
             } else {
-                Err(ConfigError { key, allowed })
+                Err(ClientStreamConfigError { key, allowed })
             }
         };
         let smallest = MIN_STANZA_LIMIT;
@@ -155,8 +155,8 @@ impl Config {
     }
 
     /// Returns the XML limits for an authenticated or unauthenticated client.
-    pub fn limits(&self, authenticated: bool) -> Limits {
-        Limits {
+    pub fn limits(&self, authenticated: bool) -> XmlLimits {
+        XmlLimits {
             max_stanza_bytes: if authenticated {
                 self.max_stanza_bytes
             } else {
@@ -188,28 +188,28 @@ mod tests {
 
     #[test]
     fn stanzas_of_10000_bytes_are_always_accepted_s13_12() {
-        let config = Config {
+        let config = ClientStreamConfig {
             max_stanza_bytes: 9_999,
-            ..Config::default()
+            ..ClientStreamConfig::default()
         };
         assert_eq!(config.validate().unwrap_err().key, "max_stanza_bytes");
-        let config = Config {
+        let config = ClientStreamConfig {
             max_stanza_bytes_before_auth: 9_999,
-            ..Config::default()
+            ..ClientStreamConfig::default()
         };
         assert_eq!(
             config.validate().unwrap_err().key,
             "max_stanza_bytes_before_auth"
         );
-        assert_eq!(Config::default().validate(), Ok(()));
+        assert_eq!(ClientStreamConfig::default().validate(), Ok(()));
     }
 
     #[test]
     fn retries_stay_within_s6_4_5_and_s7_7_3() {
         for sasl_retries in [1, 6] {
-            let config = Config {
+            let config = ClientStreamConfig {
                 sasl_retries,
-                ..Config::default()
+                ..ClientStreamConfig::default()
             };
             assert_eq!(
                 config.validate().unwrap_err().to_string(),
@@ -217,9 +217,9 @@ mod tests {
             );
         }
         for bind_retries in [4, 11] {
-            let config = Config {
+            let config = ClientStreamConfig {
                 bind_retries,
-                ..Config::default()
+                ..ClientStreamConfig::default()
             };
             assert_eq!(config.validate().unwrap_err().key, "bind_retries");
         }

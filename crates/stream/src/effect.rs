@@ -3,38 +3,38 @@
 use std::fmt;
 
 use bytes::Bytes;
-use rookery_stanza::{BareJid, ClientId, Stanza, StanzaFault, StreamError};
+use rookery_stanza::{BareJid, ClientId, InvalidStanza, Stanza, StreamError};
 use rookery_xml::Element;
 
-use crate::limit::Limit;
+use crate::limit::StreamLimitKind;
 
 /// An action that the stream negotiation asks the connection to perform. Actions must be executed in order.
 #[derive(Debug)]
-pub enum Effect {
+pub enum StreamEffect {
     /// Write these bytes to the client. Consecutive writes should share a packet where possible.
     Send(Bytes),
     /// Write all earlier output, then start a TLS handshake as the server. All further input is TLS.
     ///
-    /// If the client sends no SNI, use [`Negotiation::host`](crate::Negotiation::host) (§5.4.3.1, rule 4). Report with
-    /// [`Input::TlsEstablished`](crate::Input::TlsEstablished). If the handshake fails, just close the connection
+    /// If the client sends no SNI, use [`StreamNegotiation::host`](crate::Negotiation::host) (§5.4.3.1, rule 4). Report with
+    /// [`StreamInput::TlsEstablished`](crate::Input::TlsEstablished). If the handshake fails, just close the connection
     /// (RFC 6120 §5.4.3.2).
     StartTls,
-    /// Pass this SASL request to the authenticator, and report its reply with [`Input::Sasl`](crate::Input::Sasl).
+    /// Pass this SASL request to the authenticator, and report its reply with [`StreamInput::Sasl`](crate::Input::Sasl).
     /// Reading pauses until then.
     Sasl(SaslRequest),
     /// Handle this IQ request from an unauthenticated client, and report the reply with
-    /// [`Input::Answered`](crate::Input::Answered). Reading pauses until then.
+    /// [`StreamInput::PreAuthReply`](crate::Input::Answered). Reading pauses until then.
     ///
-    /// [`Service::answers_before_login`](crate::Service::answers_before_login) has accepted its namespace.
+    /// [`StreamService::answers_before_login`](crate::Service::answers_before_login) has accepted its namespace.
     BeforeLogin(PreAuthRequest),
     /// The peer has authenticated as this account. The connection may now move to another thread. The owner must call
     /// [`receive`](crate::Negotiation::receive), with no bytes if necessary, to continue.
     Authenticated(BareJid),
-    /// Bind a resource (RFC 6120 §7, XEP-0386), and report with [`Input::Bound`](crate::Input::Bound) or
-    /// [`Input::BindRefused`](crate::Input::BindRefused). Nothing is read in the meantime.
+    /// Bind a resource (RFC 6120 §7, XEP-0386), and report with [`StreamInput::Bound`](crate::Input::Bound) or
+    /// [`StreamInput::BindRefused`](crate::Input::BindRefused). Nothing is read in the meantime.
     Bind(BindOptions),
     /// Resume another stream of the account, as this `<resume/>` asks (XEP-0198 §5), and report with
-    /// [`Input::Resumed`](crate::Input::Resumed) or [`Input::ResumeRefused`](crate::Input::ResumeRefused).
+    /// [`StreamInput::Resumed`](crate::Input::Resumed) or [`StreamInput::ResumeRefused`](crate::Input::ResumeRefused).
     /// Nothing is read in the meantime.
     Resume(Element),
     /// A stanza from the bound client. Its `from` is unchecked. If it has no `xml:lang`, it gets the stream's
@@ -43,10 +43,10 @@ pub enum Effect {
     /// A non-stanza element for the bound client's session: stream management (XEP-0198) or client state (XEP-0352).
     Nonza(Element),
     /// An invalid stanza that needs an error reply. The stream stays open.
-    StanzaFault(Box<StanzaFault>),
+    StanzaFault(Box<InvalidStanza>),
     /// The stream is ending. The connection may flush pending output before executing the next action, but must add no
     /// output of its own after that.
-    Closing(Ending),
+    Closing(StreamEndReason),
     /// Both sides have finished: send the TLS `close_notify` (RFC 6120 §4.4) and close the connection.
     Disconnect,
 }
@@ -70,7 +70,7 @@ pub enum SaslRequest {
         /// The initial response. An empty response differs from `None` (RFC 6120 §6.4.2).
         initial: Option<Vec<u8>>,
         /// The SASL2 options (XEP-0388), or `None` for RFC 6120 authentication.
-        wishes: Option<Box<Sasl2Options>>,
+        sasl2_options: Option<Box<Sasl2Options>>,
     },
     /// Continue with the client's response (RFC 6120 §6.4.3).
     Response(Vec<u8>),
@@ -90,12 +90,12 @@ pub struct BindOptions {
     /// The client's id within the account, if known. Earlier sessions of the same client are ended.
     pub client: Option<ClientId>,
     /// The Bind 2 options, or `None` for RFC 6120 binding.
-    pub bind2: Option<Bind2>,
+    pub bind2: Option<Bind2Options>,
 }
 
 /// Session features that a client enables inline with Bind 2 (XEP-0386 §"Performing the bind").
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Bind2 {
+pub struct Bind2Options {
     /// Whether to enable message carbons (XEP-0280).
     pub carbons: bool,
     /// The `<enable/>` of stream management (XEP-0198), to be carried out once the resource is bound.
@@ -116,14 +116,14 @@ pub struct Sasl2Options {
     /// The mechanism for which the client requests a token (XEP-0484 §"Client performs initial authentication").
     pub token: Option<String>,
     /// Present if the client authenticates with a token.
-    pub fast: Option<TokenUse>,
+    pub fast: Option<FastTokenUse>,
     /// The upgrade tasks that the client supports, in its order (XEP-0480 §"Client requesting SASL upgrades").
     pub upgrades: Vec<String>,
 }
 
 /// How a client uses a token (XEP-0484 §"Client authenticates using FAST").
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct TokenUse {
+pub struct FastTokenUse {
     /// The replay counter, if the client sends one.
     pub count: Option<u64>,
     /// Whether to invalidate the token after this login.
@@ -132,7 +132,7 @@ pub struct TokenUse {
 
 /// Why a stream ends.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Ending {
+pub enum StreamEndReason {
     /// The peer closed the stream.
     ByPeer,
     /// The peer sent a stream error (RFC 6120 §4.9.1.1).
@@ -140,8 +140,8 @@ pub enum Ending {
     /// A stream error is sent to the peer.
     Error(StreamError),
     /// A stream error is sent to the peer, since it has exceeded this limit.
-    Exceeded(Limit, StreamError),
-    /// The server closed the stream without an error, through [`Input::Close`](crate::Input::Close).
+    Exceeded(StreamLimitKind, StreamError),
+    /// The server closed the stream without an error, through [`StreamInput::Close`](crate::Input::Close).
     Requested,
     /// STARTTLS was refused (RFC 6120 §5.4.2.2).
     StartTlsRefused,
@@ -178,7 +178,7 @@ mod tests {
         let start = SaslRequest::Start {
             mechanism: "PLAIN".to_owned(),
             initial: Some(b"\0juliet\0secret".to_vec()),
-            wishes: None,
+            sasl2_options: None,
         };
         let shown = format!("{start:?} {:?}", SaslRequest::Response(b"secret".to_vec()));
         assert_eq!(shown, "Start(\"PLAIN\") Response");

@@ -1,10 +1,10 @@
 //! Maps invalid input from a peer to stream errors (RFC 6120 §4.9.3, §11).
 
-use rookery_stanza::{ParseError, StreamCondition, StreamError};
+use rookery_stanza::{StanzaParseError, StreamCondition, StreamError};
 use rookery_xml::{Element, XmlError};
 
-use crate::effect::Ending;
-use crate::limit::Limit;
+use crate::effect::StreamEndReason;
+use crate::limit::StreamLimitKind;
 
 /// The namespace of application-specific conditions that belong to no protocol (XEP-0182).
 const ERRORS: &str = "urn:xmpp:errors";
@@ -13,14 +13,14 @@ const ERRORS: &str = "urn:xmpp:errors";
 #[derive(Debug)]
 pub(crate) struct StreamFailure {
     pub(crate) error: StreamError,
-    limit: Option<Limit>,
+    limit: Option<StreamLimitKind>,
 }
 
 // === impl StreamFailure ===
 
 impl StreamFailure {
     /// Builds the `policy-violation` error for an exceeded limit (RFC 6120 §4.9.3.14).
-    pub(crate) fn exceeded(limit: Limit, text: &'static str) -> Self {
+    pub(crate) fn exceeded(limit: StreamLimitKind, text: &'static str) -> Self {
         Self {
             error: StreamError::new(StreamCondition::PolicyViolation).with_text(text),
             limit: Some(limit),
@@ -28,10 +28,10 @@ impl StreamFailure {
     }
 
     /// Converts the failure into the reason why the stream ends.
-    pub(crate) fn ending(self) -> Ending {
+    pub(crate) fn ending(self) -> StreamEndReason {
         match self.limit {
-            Some(limit) => Ending::Exceeded(limit, self.error),
-            None => Ending::Error(self.error),
+            Some(limit) => StreamEndReason::Exceeded(limit, self.error),
+            None => StreamEndReason::Error(self.error),
         }
     }
 }
@@ -51,21 +51,23 @@ impl From<StreamCondition> for StreamFailure {
 impl From<XmlError> for StreamFailure {
     fn from(refused: XmlError) -> Self {
         Self {
-            limit: Limit::of(&refused),
+            limit: StreamLimitKind::of(&refused),
             error: stream_error(refused),
         }
     }
 }
 
 /// Maps a stanza parse error to the stream error that it causes.
-impl From<ParseError> for StreamFailure {
-    fn from(refused: ParseError) -> Self {
+impl From<StanzaParseError> for StreamFailure {
+    fn from(refused: StanzaParseError) -> Self {
         match refused {
-            ParseError::Xml(refused) => refused.into(),
-            ParseError::InvalidNamespace => StreamCondition::InvalidNamespace.into(),
-            ParseError::UnsupportedStanzaType => StreamCondition::UnsupportedStanzaType.into(),
-            ParseError::InvalidFrom => StreamCondition::InvalidFrom.into(),
-            ParseError::Stanza(fault) => StreamError::new(StreamCondition::BadFormat)
+            StanzaParseError::Xml(refused) => refused.into(),
+            StanzaParseError::InvalidNamespace => StreamCondition::InvalidNamespace.into(),
+            StanzaParseError::UnsupportedStanzaType => {
+                StreamCondition::UnsupportedStanzaType.into()
+            }
+            StanzaParseError::InvalidFrom => StreamCondition::InvalidFrom.into(),
+            StanzaParseError::Stanza(fault) => StreamError::new(StreamCondition::BadFormat)
                 .with_text(fault.error.to_string())
                 .into(),
         }
@@ -132,16 +134,22 @@ mod tests {
     #[test]
     fn stream_failure_reports_the_exceeded_limit() {
         for (refused, limit) in [
-            (XmlError::TooLarge, Some(Limit::StanzaBytes)),
-            (XmlError::TooDeep, Some(Limit::Depth)),
-            (XmlError::TooManyAttributes, Some(Limit::Attributes)),
-            (XmlError::TooManyNamespaces, Some(Limit::Namespaces)),
-            (XmlError::NameTooLong, Some(Limit::NameBytes)),
+            (XmlError::TooLarge, Some(StreamLimitKind::StanzaBytes)),
+            (XmlError::TooDeep, Some(StreamLimitKind::Depth)),
+            (
+                XmlError::TooManyAttributes,
+                Some(StreamLimitKind::Attributes),
+            ),
+            (
+                XmlError::TooManyNamespaces,
+                Some(StreamLimitKind::Namespaces),
+            ),
+            (XmlError::NameTooLong, Some(StreamLimitKind::NameBytes)),
             (XmlError::NotUtf8, None),
         ] {
             let ending = StreamFailure::from(refused).ending();
             let named = match ending {
-                Ending::Exceeded(limit, _) => Some(limit),
+                StreamEndReason::Exceeded(limit, _) => Some(limit),
                 _ => None,
             };
             assert_eq!(named, limit, "{refused}");

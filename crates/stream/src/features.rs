@@ -6,8 +6,8 @@ use bytes::Bytes;
 use rookery_stanza::ns;
 use rookery_xml::Element;
 
-use crate::config::Config;
-use crate::service::{Inline, Mechanisms};
+use crate::config::ClientStreamConfig;
+use crate::service::{OfferedSaslMechanisms, Sasl2InlineFeatures};
 
 /// Start tag of the features, for a stream whose header bound the prefix `stream`.
 pub(crate) const START: &[u8] = b"<stream:features>";
@@ -35,7 +35,7 @@ pub(crate) fn starttls(required: bool) -> Element {
 
 /// Builds the stream features that list SASL mechanisms (RFC 6120 §6.4.1) and channel binding types (XEP-0440).
 /// Returns none if no mechanism is offered.
-pub(crate) fn mechanisms(offer: &Mechanisms) -> Vec<Element> {
+pub(crate) fn mechanisms(offer: &OfferedSaslMechanisms) -> Vec<Element> {
     if offer.names.is_empty() {
         return Vec::new();
     }
@@ -57,7 +57,10 @@ pub(crate) fn mechanisms(offer: &Mechanisms) -> Vec<Element> {
 
 /// SASL2 (XEP-0388) with its inline features: Bind 2 (XEP-0386), resumption (XEP-0198) and FAST (XEP-0484).
 /// Returns `None` if no mechanism is offered.
-pub(crate) fn authentication(offer: &Mechanisms, inline: &Inline) -> Option<Element> {
+pub(crate) fn authentication(
+    offer: &OfferedSaslMechanisms,
+    inline: &Sasl2InlineFeatures,
+) -> Option<Element> {
     if offer.names.is_empty() {
         return None;
     }
@@ -105,7 +108,7 @@ pub(crate) fn stream_management() -> Element {
 }
 
 /// Builds the stream feature that advertises the stanza size limit and idle time (XEP-0478).
-pub fn limits(config: &Config, authenticated: bool) -> Element {
+pub fn limits(config: &ClientStreamConfig, authenticated: bool) -> Element {
     let number =
         |name: &'static str, value: String| Element::new(name, ns::STREAM_LIMITS).with_text(value);
     let max_bytes = config.limits(authenticated).max_stanza_bytes.to_string();

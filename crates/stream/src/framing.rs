@@ -1,14 +1,14 @@
 //! Splits the bytes of a connection into the frames of a stream (RFC 6120 §4.1).
 
 use bytes::{Buf, Bytes, BytesMut};
-use rookery_xml::{Limits, Scanner, Skipper, XmlError};
+use rookery_xml::{ElementSkipper, FrameScanner, XmlError, XmlLimits};
 
 /// Maximum size of an oversized element that is skipped, in bytes. A larger one ends the stream.
 const MAX_SKIPPED_BYTES: usize = 16 * 1024 * 1024;
 
 /// A top-level part of an XML stream: its header, an element, white space or its end tag.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Frame {
+pub enum StreamFrame {
     /// The start tag of the stream, with the XML declaration if there was one.
     Header(Bytes),
     /// A first-level element, complete.
@@ -19,11 +19,11 @@ pub enum Frame {
     End,
 }
 
-/// The result of [`Framing::next_or_skip`].
+/// The result of [`StreamFramer::next_or_skip`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Scanned {
+pub enum FrameOrSkipped {
     /// A frame within the limits.
-    Frame(Frame),
+    Frame(StreamFrame),
     /// A first-level element that exceeded a limit and was discarded.
     Skipped {
         /// The start of the discarded element, up to the stanza size limit.
@@ -35,8 +35,8 @@ pub enum Scanned {
 
 /// An element that exceeded a limit and is being discarded.
 #[derive(Debug)]
-struct Skipping {
-    skipper: Skipper,
+struct SkippedElement {
+    skipper: ElementSkipper,
     head: Bytes,
     cause: XmlError,
     skipped_bytes: usize,
@@ -47,23 +47,23 @@ struct Skipping {
 /// Each frame is copied, so that a retained stanza does not keep a read buffer alive. Only an incomplete frame is
 /// buffered; otherwise no memory is held.
 #[derive(Debug)]
-pub struct Framing {
-    scanner: Scanner,
+pub struct StreamFramer {
+    scanner: FrameScanner,
     buffer: BytesMut,
     /// Bytes returned as frames since the last reset. A saturating `u32`, to keep each connection small.
     taken: u32,
     /// Whether an XML error has occurred. All later input is dropped.
     broken: bool,
-    skipping: Option<Box<Skipping>>,
+    skipping: Option<Box<SkippedElement>>,
 }
 
-// === impl Framing ===
+// === impl StreamFramer ===
 
-impl Framing {
+impl StreamFramer {
     /// Creates a framer that expects a stream header first.
-    pub fn new(limits: &Limits) -> Self {
+    pub fn new(limits: &XmlLimits) -> Self {
         Self {
-            scanner: Scanner::new(limits),
+            scanner: FrameScanner::new(limits),
             buffer: BytesMut::new(),
             taken: 0,
             broken: false,
@@ -82,7 +82,7 @@ impl Framing {
     ///
     /// # Errors
     /// Fails if the XML is invalid or exceeds a limit. No further frame or error follows.
-    pub fn next_frame(&mut self) -> Result<Option<Frame>, XmlError> {
+    pub fn next_frame(&mut self) -> Result<Option<StreamFrame>, XmlError> {
         if self.buffer.is_empty() {
             self.buffer = BytesMut::new();
             return Ok(None);
@@ -98,7 +98,7 @@ impl Framing {
     ///
     /// # Errors
     /// Fails if the XML is invalid, or the element is too long even to skip.
-    pub fn next_or_skip(&mut self) -> Result<Option<Scanned>, XmlError> {
+    pub fn next_or_skip(&mut self) -> Result<Option<FrameOrSkipped>, XmlError> {
         if let Some(skipping) = self.skipping.take() {
             return self.skip(skipping);
         }
@@ -107,12 +107,12 @@ impl Framing {
             return Ok(None);
         }
         match self.scanner.scan(&self.buffer) {
-            Ok(frame) => Ok(frame.map(|frame| Scanned::Frame(self.take(frame)))),
+            Ok(frame) => Ok(frame.map(|frame| FrameOrSkipped::Frame(self.take(frame)))),
             Err(cause) if cause.is_over_limit() => {
                 self.scanner.abandon_frame();
                 let head = self.buffer.get(..self.limits().max_stanza_bytes);
-                self.skip(Box::new(Skipping {
-                    skipper: Skipper::default(),
+                self.skip(Box::new(SkippedElement {
+                    skipper: ElementSkipper::default(),
                     head: Bytes::copy_from_slice(head.unwrap_or(&self.buffer)),
                     cause,
                     skipped_bytes: 0,
@@ -122,7 +122,10 @@ impl Framing {
         }
     }
 
-    fn skip(&mut self, mut skipping: Box<Skipping>) -> Result<Option<Scanned>, XmlError> {
+    fn skip(
+        &mut self,
+        mut skipping: Box<SkippedElement>,
+    ) -> Result<Option<FrameOrSkipped>, XmlError> {
         let end = skipping.skipper.skip(&self.buffer);
         let end = end.map_err(|error| self.fail(error))?;
         let consumed = end.unwrap_or(self.buffer.len());
@@ -135,8 +138,8 @@ impl Framing {
             self.skipping = Some(skipping);
             return Ok(None);
         }
-        let Skipping { head, cause, .. } = *skipping;
-        Ok(Some(Scanned::Skipped { head, cause }))
+        let SkippedElement { head, cause, .. } = *skipping;
+        Ok(Some(FrameOrSkipped::Skipped { head, cause }))
     }
 
     fn fail(&mut self, error: XmlError) -> XmlError {
@@ -146,17 +149,17 @@ impl Framing {
     }
 
     /// Expects a new stream header from here on (RFC 6120 §4.3.3), and applies these limits.
-    pub fn restart(&mut self, limits: &Limits) {
-        self.scanner = Scanner::new(limits);
+    pub fn restart(&mut self, limits: &XmlLimits) {
+        self.scanner = FrameScanner::new(limits);
     }
 
     /// Changes the limits without a stream restart, for use after the peer has authenticated.
-    pub fn set_limits(&mut self, limits: &Limits) {
+    pub fn set_limits(&mut self, limits: &XmlLimits) {
         self.scanner.set_limits(limits);
     }
 
     /// The XML limits that currently apply.
-    pub fn limits(&self) -> &Limits {
+    pub fn limits(&self) -> &XmlLimits {
         self.scanner.limits()
     }
 
@@ -172,25 +175,25 @@ impl Framing {
             .advance(self.buffer.iter().take_while(is_space).count());
     }
 
-    /// Total size of the frames returned since the start, or since [`count_anew`](Self::count_anew).
+    /// Total size of the frames returned since the start, or since [`reset_byte_count`](Self::count_anew).
     pub fn taken(&self) -> usize {
         self.taken as usize
     }
 
     /// Resets the count of [`taken`](Self::taken).
-    pub fn count_anew(&mut self) {
+    pub fn reset_byte_count(&mut self) {
         self.taken = 0;
     }
 
     /// Copies a frame out of the buffer.
-    fn take(&mut self, frame: rookery_xml::Frame) -> Frame {
-        use rookery_xml::Frame as Found;
+    fn take(&mut self, frame: rookery_xml::ScannedFrame) -> StreamFrame {
+        use rookery_xml::ScannedFrame as Found;
         let copy = |len: usize| Bytes::copy_from_slice(self.buffer.get(..len).unwrap_or_default());
         let (frame, len) = match frame {
-            Found::Header { len } => (Frame::Header(copy(len)), len),
-            Found::Stanza { len } => (Frame::Element(copy(len)), len),
-            Found::Whitespace { len } => (Frame::Whitespace, len),
-            Found::End { len } => (Frame::End, len),
+            Found::Header { len } => (StreamFrame::Header(copy(len)), len),
+            Found::Stanza { len } => (StreamFrame::Element(copy(len)), len),
+            Found::Whitespace { len } => (StreamFrame::Whitespace, len),
+            Found::End { len } => (StreamFrame::End, len),
         };
         self.buffer.advance(len.min(self.buffer.len()));
         self.taken = self
@@ -206,32 +209,32 @@ mod tests {
 
     const HEADER: &str = "<s:s xmlns:s='http://etherx.jabber.org/streams' xmlns='jabber:client'>";
 
-    fn frames(framing: &mut Framing) -> Vec<Frame> {
+    fn frames(framing: &mut StreamFramer) -> Vec<StreamFrame> {
         std::iter::from_fn(|| framing.next_frame().unwrap()).collect()
     }
 
     #[test]
     fn one_read_yields_many_frames_and_frees_the_buffer() {
-        let mut framing = Framing::new(&Limits::default());
+        let mut framing = StreamFramer::new(&XmlLimits::default());
         framing.push(format!("{HEADER}<a/> <b>x</b></s:s>").as_bytes());
         let [header, a, space, b, end] = &frames(&mut framing)[..] else {
             panic!("five frames")
         };
         assert_eq!(
             *header,
-            Frame::Header(Bytes::from_static(HEADER.as_bytes()))
+            StreamFrame::Header(Bytes::from_static(HEADER.as_bytes()))
         );
-        assert_eq!(*a, Frame::Element(Bytes::from_static(b"<a/>")));
-        assert_eq!(*space, Frame::Whitespace);
-        assert_eq!(*b, Frame::Element(Bytes::from_static(b"<b>x</b>")));
-        assert_eq!(*end, Frame::End);
+        assert_eq!(*a, StreamFrame::Element(Bytes::from_static(b"<a/>")));
+        assert_eq!(*space, StreamFrame::Whitespace);
+        assert_eq!(*b, StreamFrame::Element(Bytes::from_static(b"<b>x</b>")));
+        assert_eq!(*end, StreamFrame::End);
         assert_eq!(framing.buffer.capacity(), 0);
         assert_eq!(framing.taken(), HEADER.len() + 4 + 1 + 8 + 6);
     }
 
     #[test]
     fn only_the_incomplete_frame_stays_buffered() {
-        let mut framing = Framing::new(&Limits::default());
+        let mut framing = StreamFramer::new(&XmlLimits::default());
         framing.push(HEADER.as_bytes());
         framing.push(b"<a/><b>x</");
         assert_eq!(frames(&mut framing).len(), 2);
@@ -239,13 +242,13 @@ mod tests {
         framing.push(b"b>");
         assert_eq!(
             frames(&mut framing),
-            [Frame::Element(Bytes::from_static(b"<b>x</b>"))]
+            [StreamFrame::Element(Bytes::from_static(b"<b>x</b>"))]
         );
     }
 
     #[test]
     fn skipping_buffers_nothing_and_has_a_bound() {
-        let mut framing = Framing::new(&Limits::default());
+        let mut framing = StreamFramer::new(&XmlLimits::default());
         framing.push(HEADER.as_bytes());
         frames(&mut framing);
         framing.push(b"<a>");
@@ -260,10 +263,13 @@ mod tests {
 
     #[test]
     fn framing_discards_all_input_after_an_error() {
-        let mut framing = Framing::new(&Limits::default());
+        let mut framing = StreamFramer::new(&XmlLimits::default());
         framing.push(HEADER.as_bytes());
         framing.push(b"<!-- no --><a/>");
-        assert!(matches!(framing.next_frame(), Ok(Some(Frame::Header(_)))));
+        assert!(matches!(
+            framing.next_frame(),
+            Ok(Some(StreamFrame::Header(_)))
+        ));
         assert!(matches!(framing.next_frame(), Err(XmlError::Restricted(_))));
         framing.push(b"<a/>");
         assert_eq!(framing.next_frame(), Ok(None));

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use rookery_stanza::{BareJid, Jid, StreamCondition, StreamError, ns};
-use rookery_xml::{Header, StreamNamespaces, escape_attribute};
+use rookery_xml::{StreamNamespaces, XmlStreamHeader, escape_attribute};
 
 /// The language of all texts that the server writes (RFC 6120 §4.7.4).
 const LANGUAGE: &str = "en";
@@ -12,22 +12,22 @@ const MAX_LANGUAGE_BYTES: usize = 35;
 
 /// The parsed stream header of a client.
 #[derive(Debug)]
-pub(crate) struct ClientHeader {
+pub(crate) struct ClientStreamHeader {
     /// The normalised host that the client asks for in `to`.
-    pub(crate) to: HeaderTo,
+    pub(crate) to: StreamHeaderTo,
     /// The `from` attribute. `None` if it is absent or not a valid JID.
     pub(crate) from: Option<Jid>,
     /// The default language of the client's stanzas, from `xml:lang`.
     pub(crate) lang: Option<Arc<str>>,
     /// The client's XMPP version.
-    pub(crate) version: Version,
+    pub(crate) version: XmppVersion,
     /// The namespaces that the header declares.
     pub(crate) namespaces: StreamNamespaces,
 }
 
 /// The `to` of a header (RFC 6120 §4.7.2).
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum HeaderTo {
+pub(crate) enum StreamHeaderTo {
     /// The header has no `to`. RFC 3920 allowed that, and RFC 6120 §4.7.2 asks servers to tolerate it.
     Absent,
     /// The header's `to` is this normalised domain.
@@ -38,7 +38,7 @@ pub(crate) enum HeaderTo {
 
 /// An XMPP version, compared numerically (RFC 6120 §4.7.5). An absent version means 0.9 (rule 4).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Version {
+pub(crate) enum XmppVersion {
     /// The header has no `version` attribute.
     Absent,
     /// Major and minor version.
@@ -47,17 +47,17 @@ pub(crate) enum Version {
     Malformed,
 }
 
-// === impl ClientHeader ===
+// === impl ClientStreamHeader ===
 
-impl ClientHeader {
+impl ClientStreamHeader {
     /// Parses a header, and also returns the first error in it.
-    pub(crate) fn read(header: Header) -> (Self, Option<StreamError>) {
+    pub(crate) fn read(header: XmlStreamHeader) -> (Self, Option<StreamError>) {
         let from = header.attribute("from");
         let greeting = Self {
-            to: HeaderTo::read(header.attribute("to")),
+            to: StreamHeaderTo::read(header.attribute("to")),
             from: from.and_then(|from| Jid::parse(from).ok()),
             lang: header.attribute_ns("lang", ns::XML).and_then(language),
-            version: Version::read(header.attribute("version")),
+            version: XmppVersion::read(header.attribute("version")),
             namespaces: StreamNamespaces::default(),
         };
         let fault = check_names(&header).err().or_else(|| {
@@ -85,7 +85,7 @@ impl ClientHeader {
 ///
 /// The root must be `stream` in the stream namespace. Its prefix is `stream`, or absent if the stream namespace is the
 /// default. Otherwise the default namespace is `jabber:client`, or absent if each stanza declares its own.
-fn check_names(header: &Header) -> Result<(), StreamCondition> {
+fn check_names(header: &XmlStreamHeader) -> Result<(), StreamCondition> {
     if header.namespace != ns::STREAM {
         return Err(StreamCondition::InvalidNamespace);
     }
@@ -111,9 +111,9 @@ fn language(tag: &str) -> Option<Arc<str>> {
     sensible.then(|| tag.into())
 }
 
-// === impl HeaderTo ===
+// === impl StreamHeaderTo ===
 
-impl HeaderTo {
+impl StreamHeaderTo {
     fn read(to: Option<&str>) -> Self {
         let Some(to) = to else { return Self::Absent };
         match BareJid::parse(to) {
@@ -123,9 +123,9 @@ impl HeaderTo {
     }
 }
 
-// === impl Version ===
+// === impl XmppVersion ===
 
-impl Version {
+impl XmppVersion {
     fn read(version: Option<&str>) -> Self {
         let Some(version) = version else {
             return Self::Absent;
@@ -147,7 +147,7 @@ impl Version {
     }
 
     /// The version for the server's response header: the lower of the client's and 1.0 (§4.7.5, rules 2 and 4).
-    fn answer(self) -> Option<String> {
+    fn response_version(self) -> Option<String> {
         match self {
             Self::Absent => None,
             Self::Numbers(0, minor) => Some(format!("0.{minor}")),
@@ -157,7 +157,13 @@ impl Version {
 }
 
 /// Appends the server's header (§4.7). `to` is the `from` of the client's header (§4.7.2).
-pub(crate) fn write(from: &str, to: Option<&Jid>, id: &str, version: Version, out: &mut Vec<u8>) {
+pub(crate) fn write(
+    from: &str,
+    to: Option<&Jid>,
+    id: &str,
+    version: XmppVersion,
+    out: &mut Vec<u8>,
+) {
     let mut attribute = |name: &str, value: &str| {
         out.extend_from_slice(name.as_bytes());
         escape_attribute(value, out);
@@ -168,7 +174,7 @@ pub(crate) fn write(from: &str, to: Option<&Jid>, id: &str, version: Version, ou
     if let Some(to) = to {
         attribute(" to='", to.bare().as_str());
     }
-    if let Some(version) = version.answer() {
+    if let Some(version) = version.response_version() {
         attribute(" version='", &version);
     }
     attribute(" xml:lang='", LANGUAGE);
@@ -196,9 +202,9 @@ mod tests {
             (Some("+1.0"), false, Some("1.0")),
             (Some(""), false, Some("1.0")),
         ] {
-            let read = Version::read(version);
+            let read = XmppVersion::read(version);
             assert_eq!(read.is_supported(), supported, "{version:?}");
-            assert_eq!(read.answer().as_deref(), answer, "{version:?}");
+            assert_eq!(read.response_version().as_deref(), answer, "{version:?}");
         }
     }
 
@@ -212,13 +218,17 @@ mod tests {
 
     #[test]
     fn header_to_must_be_a_domainpart_s4_7_2() {
-        assert_eq!(HeaderTo::read(None), HeaderTo::Absent);
+        assert_eq!(StreamHeaderTo::read(None), StreamHeaderTo::Absent);
         assert_eq!(
-            HeaderTo::read(Some("Im.Example.COM")),
-            HeaderTo::Host("im.example.com".into())
+            StreamHeaderTo::read(Some("Im.Example.COM")),
+            StreamHeaderTo::Host("im.example.com".into())
         );
         for bad in ["", "a@b", "a/b", "a b"] {
-            assert_eq!(HeaderTo::read(Some(bad)), HeaderTo::Malformed, "{bad:?}");
+            assert_eq!(
+                StreamHeaderTo::read(Some(bad)),
+                StreamHeaderTo::Malformed,
+                "{bad:?}"
+            );
         }
     }
 }

@@ -6,17 +6,17 @@ use rookery_stanza::{BareJid, ClientId, Jid, StanzaError, StreamError};
 use rookery_xml::Element;
 
 use crate::sasl::SaslCondition;
-use crate::service::TlsFacts;
+use crate::service::StreamTlsDetails;
 
 /// An event from outside the stream. An unexpected input, such as a reply after the stream has ended, is ignored.
 #[derive(Clone, Debug)]
-pub enum Input {
+pub enum StreamInput {
     /// The TLS handshake is done.
-    TlsEstablished(TlsFacts),
+    TlsEstablished(StreamTlsDetails),
     /// The authenticator's reply to the pending SASL request.
     Sasl(SaslReply),
     /// The reply to a pre-authentication IQ request: the optional result payload, or an error.
-    Answered(Result<Option<Element>, StanzaError>),
+    PreAuthReply(Result<Option<Element>, StanzaError>),
     /// The resource is bound.
     Bound {
         /// The full JID that was bound.
@@ -87,21 +87,21 @@ pub struct LoginGrants {
     /// A stable resource for the client (XEP-0386 §"Resource identifier generation").
     pub resource: Option<String>,
     /// A FAST token for the client's next logins (XEP-0484).
-    pub token: Option<GrantedToken>,
+    pub token: Option<GrantedFastToken>,
 }
 
 /// A FAST token (XEP-0484 §"Server provides token to client"). `Debug` hides it, because it replaces a password.
 #[derive(Clone, PartialEq, Eq)]
-pub struct GrantedToken {
+pub struct GrantedFastToken {
     /// The secret token value.
     pub token: String,
     /// Expiry time, in milliseconds since the Unix epoch.
     pub expiry: i64,
 }
 
-impl fmt::Debug for GrantedToken {
+impl fmt::Debug for GrantedFastToken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("GrantedToken")
+        f.debug_struct("GrantedFastToken")
             .field("expiry", &self.expiry)
             .finish_non_exhaustive()
     }

@@ -1,7 +1,7 @@
 //! The server side of RFC 6120 client streams, without I/O.
 //!
-//! A [`Negotiation`] is the state machine of one connection's stream. Its owner feeds it the peer's bytes
-//! ([`Negotiation::receive`]) and the server's replies ([`Negotiation::handle`]), and executes the [`Effect`]s in
+//! A [`StreamNegotiation`] is the state machine of one connection's stream. Its owner feeds it the peer's bytes
+//! ([`StreamNegotiation::receive`]) and the server's replies ([`StreamNegotiation::handle`]), and executes the [`StreamEffect`]s in
 //! order:
 //!
 //! ```text
@@ -10,7 +10,7 @@
 //!
 //! With XEP-0388 and XEP-0386, authentication and resource binding are one step, without a stream restart.
 //!
-//! A [`Service`] supplies the hosts, their features and random stream ids. [`Framing`] splits bytes into frames, and
+//! A [`StreamService`] supplies the hosts, their features and random stream ids. [`StreamFramer`] splits bytes into frames, and
 //! [`stream_error`] maps XML errors to stream errors.
 //!
 //! This crate does not know sockets, TLS, passwords, sessions or what stanzas mean.
@@ -30,17 +30,21 @@ mod sasl2;
 mod service;
 mod subprotocol;
 
-pub use config::{Config, ConfigError, StartTls};
+pub use config::{ClientStreamConfig, ClientStreamConfigError, StartTlsPolicy};
 pub use effect::{
-    Bind2, BindOptions, Effect, Ending, PreAuthRequest, Sasl2Options, SaslRequest, TokenUse,
+    Bind2Options, BindOptions, FastTokenUse, PreAuthRequest, Sasl2Options, SaslRequest,
+    StreamEffect, StreamEndReason,
 };
 pub use failure::stream_error;
 pub use features::{limits, write_features};
-pub use framing::{Frame, Framing, Scanned};
-pub use input::{GrantedToken, Input, LoginGrants, SaslReply};
-pub use limit::Limit;
-pub use negotiation::{Negotiation, Security};
-pub use offer::Offer;
+pub use framing::{FrameOrSkipped, StreamFrame, StreamFramer};
+pub use input::{GrantedFastToken, LoginGrants, SaslReply, StreamInput};
+pub use limit::StreamLimitKind;
+pub use negotiation::{StreamNegotiation, StreamTlsMode};
+pub use offer::SerializedSaslOffer;
 pub use sasl::SaslCondition;
-pub use service::{Inline, Mechanisms, Service, Stage, TlsFacts};
-pub use subprotocol::Subprotocol;
+pub use service::{
+    OfferedSaslMechanisms, Sasl2InlineFeatures, StreamNegotiationStage, StreamService,
+    StreamTlsDetails,
+};
+pub use subprotocol::TransportFraming;

@@ -4,7 +4,7 @@ use rookery_xml::XmlError;
 
 /// The stream limit that a client exceeded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Limit {
+pub enum StreamLimitKind {
     /// The maximum size of a stanza or other first-level element.
     StanzaBytes,
     /// The maximum nesting depth of elements.
@@ -23,9 +23,9 @@ pub enum Limit {
     BindRetries,
 }
 
-// === impl Limit ===
+// === impl StreamLimitKind ===
 
-impl Limit {
+impl StreamLimitKind {
     /// The limit that caused an XML error, if any.
     pub(crate) fn of(refused: &XmlError) -> Option<Self> {
         match refused {

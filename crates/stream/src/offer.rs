@@ -5,23 +5,27 @@ use std::borrow::Cow;
 use bytes::Bytes;
 
 use crate::features;
-use crate::service::{Inline, Mechanisms};
+use crate::service::{OfferedSaslMechanisms, Sasl2InlineFeatures};
 
 /// The SASL mechanisms offered on a stream, with the serialised stream features that announce them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Offer {
+pub struct SerializedSaslOffer {
     /// The mechanisms that a client may choose.
     names: Vec<Cow<'static, str>>,
     /// The serialised stream features that announce the SASL mechanisms.
     features: Bytes,
 }
 
-// === impl Offer ===
+// === impl SerializedSaslOffer ===
 
-impl Offer {
+impl SerializedSaslOffer {
     /// Builds an offer. Unencrypted streams get neither PLAIN (RFC 4616 §4) nor SASL2 (XEP-0388 §"Security
     /// Considerations").
-    pub fn new(mechanisms: Mechanisms, inline: &Inline, is_protected: bool) -> Self {
+    pub fn new(
+        mechanisms: OfferedSaslMechanisms,
+        inline: &Sasl2InlineFeatures,
+        is_protected: bool,
+    ) -> Self {
         let mut mechanisms = mechanisms;
         if !is_protected {
             mechanisms.names.retain(|name| name != "PLAIN");
@@ -53,13 +57,13 @@ impl Offer {
 mod tests {
     use super::*;
 
-    fn offer(is_protected: bool) -> Offer {
-        let mechanisms = Mechanisms {
+    fn offer(is_protected: bool) -> SerializedSaslOffer {
+        let mechanisms = OfferedSaslMechanisms {
             names: vec!["SCRAM-SHA-1".into(), "PLAIN".into()],
             tokens: vec!["HT-SHA-256-EXPR"],
-            ..Mechanisms::default()
+            ..OfferedSaslMechanisms::default()
         };
-        Offer::new(mechanisms, &Inline::default(), is_protected)
+        SerializedSaslOffer::new(mechanisms, &Sasl2InlineFeatures::default(), is_protected)
     }
 
     #[test]
@@ -73,7 +77,9 @@ mod tests {
     fn token_mechanisms_are_accepted_only_when_advertised() {
         let (clear, secure) = (offer(false), offer(true));
         assert!(!clear.has("HT-SHA-256-EXPR") && secure.has("HT-SHA-256-EXPR"));
-        let says = |offer: &Offer| String::from_utf8_lossy(offer.features()).contains("HT-SHA-256");
+        let says = |offer: &SerializedSaslOffer| {
+            String::from_utf8_lossy(offer.features()).contains("HT-SHA-256")
+        };
         assert!(!says(&clear) && says(&secure));
     }
 }

@@ -56,13 +56,13 @@ conditions! {
 
 /// A SASL element from the client. It may contain a password and must not be logged.
 #[derive(Clone, PartialEq, Eq)]
-pub(crate) enum Request {
+pub(crate) enum SaslClientElement {
     /// `<auth/>`, with its mechanism, which may be empty, and its initial response.
     Auth {
         /// The name of the chosen SASL mechanism; empty if the client named none.
         mechanism: String,
         /// The initial response. A decoding error is reported only if the mechanism is offered.
-        initial: InitialResponse,
+        initial: SaslInitialResponse,
     },
     /// `<response/>`, with the client's decoded response to a challenge.
     Response(Vec<u8>),
@@ -71,11 +71,11 @@ pub(crate) enum Request {
 }
 
 /// An initial response (RFC 6120 §6.4.2), or its decoding error.
-pub(crate) type InitialResponse = Result<Option<Vec<u8>>, SaslCondition>;
+pub(crate) type SaslInitialResponse = Result<Option<Vec<u8>>, SaslCondition>;
 
-// === impl Request ===
+// === impl SaslClientElement ===
 
-impl Request {
+impl SaslClientElement {
     /// Reads an element of the SASL namespace; `None` if clients send no such element.
     pub(crate) fn read(element: &Element) -> Option<Result<Self, SaslCondition>> {
         match element.name() {
@@ -98,7 +98,7 @@ impl Request {
 }
 
 /// Decodes the initial response in `<auth/>`. No text means none, and `=` means an empty one (RFC 6120 §6.4.2).
-fn initial_response(auth: &Element) -> InitialResponse {
+fn initial_response(auth: &Element) -> SaslInitialResponse {
     data(auth)
 }
 
@@ -160,11 +160,11 @@ mod tests {
             "<auth xmlns='{}' mechanism='PLAIN'>{inside}</auth>",
             ns::SASL
         );
-        match Request::read(&Element::parse_str(&xml).unwrap())
+        match SaslClientElement::read(&Element::parse_str(&xml).unwrap())
             .unwrap()
             .unwrap()
         {
-            Request::Auth { mechanism, initial } => {
+            SaslClientElement::Auth { mechanism, initial } => {
                 assert_eq!(mechanism, "PLAIN");
                 initial
             }

@@ -6,9 +6,9 @@ use bytes::Bytes;
 use rookery_stanza::{BareJid, Jid, date, ns};
 use rookery_xml::{Element, XML_NAMESPACE};
 
-use crate::effect::{Bind2, Sasl2Options, TokenUse};
-use crate::input::GrantedToken;
-use crate::sasl::{InitialResponse, SaslCondition};
+use crate::effect::{Bind2Options, FastTokenUse, Sasl2Options};
+use crate::input::GrantedFastToken;
+use crate::sasl::{SaslCondition, SaslInitialResponse};
 
 /// Software and device names are truncated to this many characters.
 const MAX_NAME_CHARS: usize = 64;
@@ -16,9 +16,9 @@ const MAX_NAME_CHARS: usize = 64;
 const MAX_UPGRADE_TASKS: usize = 4;
 
 /// A SASL2 element from the client. It may contain a password and must not be logged.
-pub(crate) enum Request {
+pub(crate) enum Sasl2ClientElement {
     /// `<authenticate/>`, which starts a SASL2 exchange.
-    Authenticate(Box<Authenticate>),
+    Authenticate(Box<Sasl2Authenticate>),
     /// `<response/>`, with the client's decoded response to a challenge.
     Response(Vec<u8>),
     /// `<abort/>`: the client cancels the exchange.
@@ -30,33 +30,33 @@ pub(crate) enum Request {
 }
 
 /// The parsed content of a SASL2 `<authenticate/>`.
-pub(crate) struct Authenticate {
+pub(crate) struct Sasl2Authenticate {
     /// The name of the chosen SASL mechanism; empty if the client named none.
     pub(crate) mechanism: String,
     /// The initial response. A decoding error is reported only if the mechanism is offered.
-    pub(crate) initial: InitialResponse,
+    pub(crate) initial: SaslInitialResponse,
     /// Options for the authenticator.
-    pub(crate) wishes: Sasl2Options,
+    pub(crate) sasl2_options: Sasl2Options,
     /// The inline `<resume/>` request.
     pub(crate) resume: Option<Element>,
     /// The inline bind request.
-    pub(crate) bind: Option<BindRequest>,
+    pub(crate) bind: Option<Bind2Request>,
 }
 
 /// The parsed content of an inline Bind 2 `<bind/>` (XEP-0386 §"Performing the bind").
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct BindRequest {
+pub(crate) struct Bind2Request {
     /// The client's tag, which prefixes the resource.
     pub(crate) tag: Option<String>,
     /// Session features to enable.
-    pub(crate) bind2: Bind2,
+    pub(crate) bind2: Bind2Options,
     /// Whether the session starts as inactive (XEP-0352).
     pub(crate) inactive: bool,
 }
 
-// === impl Request ===
+// === impl Sasl2ClientElement ===
 
-impl Request {
+impl Sasl2ClientElement {
     /// Reads an element of the namespace of XEP-0388; `None` if clients send no such element.
     pub(crate) fn read(
         element: &Element,
@@ -64,7 +64,7 @@ impl Request {
     ) -> Option<Result<Self, SaslCondition>> {
         Some(Ok(match element.name() {
             "authenticate" => {
-                Self::Authenticate(Box::new(Authenticate::read(element, from.cloned())))
+                Self::Authenticate(Box::new(Sasl2Authenticate::read(element, from.cloned())))
             }
             "response" => return Some(data(element).map(Self::Response)),
             "abort" => Self::Abort,
@@ -75,9 +75,9 @@ impl Request {
     }
 }
 
-// === impl Authenticate ===
+// === impl Sasl2Authenticate ===
 
-impl Authenticate {
+impl Sasl2Authenticate {
     fn read(element: &Element, from: Option<BareJid>) -> Self {
         let child = |name, namespace| element.child(name, namespace);
         let agent = child("user-agent", ns::SASL2);
@@ -108,23 +108,23 @@ impl Authenticate {
                 .unwrap_or_default()
                 .to_owned(),
             initial: child("initial-response", ns::SASL2).map(data).transpose(),
-            wishes,
+            sasl2_options: wishes,
             resume: child("resume", ns::STREAM_MANAGEMENT).cloned(),
-            bind: child("bind", ns::BIND2).map(BindRequest::read),
+            bind: child("bind", ns::BIND2).map(Bind2Request::read),
         }
     }
 }
 
-// === impl BindRequest ===
+// === impl Bind2Request ===
 
-impl BindRequest {
+impl Bind2Request {
     fn read(element: &Element) -> Self {
         let tag = element.child("tag", ns::BIND2).map(Element::text);
         Self {
             tag: tag
                 .filter(|tag| !tag.is_empty())
                 .map(std::borrow::Cow::into_owned),
-            bind2: Bind2 {
+            bind2: Bind2Options {
                 carbons: element.child("enable", ns::CARBONS).is_some(),
                 enable: element.child("enable", ns::STREAM_MANAGEMENT).cloned(),
             },
@@ -143,8 +143,8 @@ impl BindRequest {
 }
 
 /// Parses the `<fast/>` element of a token login (XEP-0484 §"Client authenticates using FAST").
-fn token_use(fast: &Element) -> TokenUse {
-    TokenUse {
+fn token_use(fast: &Element) -> FastTokenUse {
+    FastTokenUse {
         count: fast
             .attribute("count")
             .and_then(|count| count.trim().parse().ok()),
@@ -205,7 +205,7 @@ pub(crate) fn bound(outcomes: Vec<Element>) -> Element {
 pub(crate) fn success(
     data: Option<&[u8]>,
     identity: &Jid,
-    token: Option<GrantedToken>,
+    token: Option<GrantedFastToken>,
     outcomes: Vec<Element>,
 ) -> Bytes {
     let identity = element("authorization-identifier").with_text(identity.as_str());
@@ -213,7 +213,7 @@ pub(crate) fn success(
     for outcome in outcomes {
         success.push(outcome);
     }
-    if let Some(GrantedToken { token, expiry }) = token {
+    if let Some(GrantedFastToken { token, expiry }) = token {
         let granted = Element::new("token", ns::FAST)
             .with_attribute("expiry", date::format(expiry))
             .with_attribute("token", token);
@@ -252,14 +252,14 @@ fn element(name: &'static str) -> Element {
 mod tests {
     use super::*;
 
-    fn read(inside: &str) -> Authenticate {
+    fn read(inside: &str) -> Sasl2Authenticate {
         let xml = format!(
             "<authenticate xmlns='{}' mechanism='PLAIN'>{inside}</authenticate>",
             ns::SASL2
         );
         let element = Element::parse_str(&xml).unwrap();
-        match Request::read(&element, None).unwrap().unwrap() {
-            Request::Authenticate(authenticate) => *authenticate,
+        match Sasl2ClientElement::read(&element, None).unwrap().unwrap() {
+            Sasl2ClientElement::Authenticate(authenticate) => *authenticate,
             _ => panic!("not <authenticate/>"),
         }
     }
@@ -293,7 +293,7 @@ mod tests {
                 "<user-agent id='{id}'><software> AwesomeXMPP</software><device>{}</device></user-agent>",
                 "\u{e4}".repeat(100)
             );
-            read(&inside).wishes
+            read(&inside).sasl2_options
         };
         let known = agent("D4565fa7-4d72-4749-b3d3-740edbf87770");
         assert_eq!(
@@ -305,7 +305,7 @@ mod tests {
         for id in ["", "d4565fa7", "d4565fa7-4d72-4749-b3d3-740edbf8777g"] {
             assert_eq!(agent(id).agent, None, "{id:?}");
         }
-        assert_eq!(read("").wishes, Sasl2Options::default());
+        assert_eq!(read("").sasl2_options, Sasl2Options::default());
     }
 
     #[test]
@@ -320,22 +320,25 @@ mod tests {
         let bind = asked.bind.unwrap();
         assert_eq!(bind.tag.as_deref(), Some("AwesomeXMPP"));
         assert!(bind.bind2.carbons && bind.inactive);
-        assert_eq!(asked.wishes.token.as_deref(), Some("HT-SHA-256-ENDP"));
-        let fast = TokenUse {
+        assert_eq!(
+            asked.sasl2_options.token.as_deref(),
+            Some("HT-SHA-256-ENDP")
+        );
+        let fast = FastTokenUse {
             count: Some(123),
             invalidate: true,
         };
-        assert_eq!(asked.wishes.fast, Some(fast));
-        assert_eq!(asked.wishes.upgrades, ["UPGR-SCRAM-SHA-256"]);
+        assert_eq!(asked.sasl2_options.fast, Some(fast));
+        assert_eq!(asked.sasl2_options.upgrades, ["UPGR-SCRAM-SHA-256"]);
     }
 
     #[test]
     fn resource_starts_with_the_tag_unless_the_tag_is_invalid_xep0386() {
         let account = BareJid::parse("juliet@example.com").unwrap();
         let resource = |tag: &str| {
-            let bind = BindRequest {
+            let bind = Bind2Request {
                 tag: Some(tag.to_owned()),
-                ..BindRequest::default()
+                ..Bind2Request::default()
             };
             bind.resource(&account, "rQ7L".to_owned())
         };
@@ -347,7 +350,7 @@ mod tests {
     #[test]
     fn success_carries_the_jid_bind_result_and_token_xep0388_xep0484() {
         let jid = Jid::parse("juliet@example.com/a").unwrap();
-        let token = GrantedToken {
+        let token = GrantedFastToken {
             token: "secret".to_owned(),
             expiry: 1_584_023_775_000,
         };

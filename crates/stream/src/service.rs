@@ -6,12 +6,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::offer::Offer;
+use crate::offer::SerializedSaslOffer;
 
 /// Provides a stream with the served hosts, their features and random stream ids.
 ///
 /// Names of hosts are prepared domainparts (RFC 7622 §3.2).
-pub trait Service: Send + Sync + fmt::Debug {
+pub trait StreamService: Send + Sync + fmt::Debug {
     /// The host to use when the client names none, or one that is not served (RFC 6120 §4.9.1.3).
     fn default_host(&self) -> &str;
 
@@ -19,14 +19,24 @@ pub trait Service: Send + Sync + fmt::Debug {
     fn serves(&self, host: &str) -> bool;
 
     /// The SASL mechanisms that `host` offers. `tls` is `None` on an unencrypted stream.
-    fn offer(&self, host: &str, tls: Option<&TlsFacts>) -> Arc<Offer>;
+    fn offer(&self, host: &str, tls: Option<&StreamTlsDetails>) -> Arc<SerializedSaslOffer>;
 
     /// Additional stream features (RFC 6120 §4.3.2), serialised by [`write_features`](crate::write_features). `tls` is
     /// `None` on an unencrypted stream.
-    fn features(&self, host: &str, stage: Stage, tls: Option<&TlsFacts>) -> Bytes;
+    fn features(
+        &self,
+        host: &str,
+        stage: StreamNegotiationStage,
+        tls: Option<&StreamTlsDetails>,
+    ) -> Bytes;
 
     /// Whether `host` answers IQ requests of this namespace before authentication (XEP-0077).
-    fn answers_before_login(&self, host: &str, namespace: &str, tls: Option<&TlsFacts>) -> bool;
+    fn answers_before_login(
+        &self,
+        host: &str,
+        namespace: &str,
+        tls: Option<&StreamTlsDetails>,
+    ) -> bool;
 
     /// A stream id that cannot be guessed and was never given out before (RFC 6120 §4.7.3).
     fn stream_id(&self) -> String;
@@ -34,7 +44,7 @@ pub trait Service: Send + Sync + fmt::Debug {
 
 /// The negotiation stage at which features are sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Stage {
+pub enum StreamNegotiationStage {
     /// Any required TLS is established, and the client has yet to authenticate.
     Authentication,
     /// The client is authenticated and has yet to bind a resource.
@@ -45,7 +55,7 @@ pub enum Stage {
 
 /// Details of the TLS session that carries a stream.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct TlsFacts {
+pub struct StreamTlsDetails {
     /// The host name that the client sent with SNI (RFC 6066 §3).
     pub server_name: Option<String>,
     /// The types of channel binding that this session has data for, strongest first, by their names in
@@ -57,7 +67,7 @@ pub struct TlsFacts {
 
 /// The offered SASL mechanisms, channel bindings and upgrade tasks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Mechanisms {
+pub struct OfferedSaslMechanisms {
     /// The names of the SASL mechanisms, the most preferred one first (RFC 6120 §6.3.3, §6.3.4).
     pub names: Vec<Cow<'static, str>>,
     /// The channel binding types that the `-PLUS` mechanisms can use (XEP-0440).
@@ -70,7 +80,7 @@ pub struct Mechanisms {
 
 /// Features that a client can request inline with SASL2, besides a resource (XEP-0388 §"SASL mechanism negotiation").
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Inline {
+pub struct Sasl2InlineFeatures {
     /// Namespaces of the session features that a client can enable with Bind 2 (XEP-0386 §"Discovering support").
     pub bind: Vec<&'static str>,
     /// Whether another stream can be resumed (XEP-0198 §"Inline Stream Resumption").

@@ -5,7 +5,7 @@ use std::fmt;
 use bytes::BytesMut;
 
 /// Converts between an XMPP stream and a transport's framing, without I/O.
-pub trait Subprotocol: fmt::Debug + Send {
+pub trait TransportFraming: fmt::Debug + Send {
     /// Decodes input from the client. Appends stream bytes to `stream` and immediate replies to `answer`. Returns
     /// `false` if the client has closed the connection or must be disconnected.
     fn receive(&mut self, received: &[u8], stream: &mut BytesMut, answer: &mut BytesMut) -> bool;

@@ -8,59 +8,59 @@ use std::sync::Arc;
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::{LabelPair, Metric, MetricFamily};
 
-use crate::labels::{Label, Labels};
-use crate::measure::{Counter, Gauge, Histogram, Measure, Seconds};
+use crate::labels::{MetricLabel, MetricLabelSet};
+use crate::measure::{Counter, DurationGauge, Gauge, Histogram, MetricHandle};
 
 /// Maximum number of values of a label that is not an enum.
-pub(crate) const NAMES: usize = 32;
+pub(crate) const MAX_LABEL_VALUES: usize = 32;
 /// The label value that stands for all values beyond the limit.
-pub(crate) const OTHER: &str = "other";
+pub(crate) const OVERFLOW_LABEL_VALUE: &str = "other";
 
 /// A metric with one handle, and so one series, for each combination of label values.
 #[derive(Clone, Debug)]
-pub struct Family<M, L> {
+pub struct LabeledMetric<M, L> {
     members: Arc<[M]>,
     labels: PhantomData<fn(L)>,
 }
 
 /// Metric families keyed by a configured name, such as the host. At most 32 names; the rest share the label `other`.
 #[derive(Clone, Debug)]
-pub struct ByName<M, L> {
-    families: Arc<HashMap<Box<str>, Family<M, L>>>,
-    other: Family<M, L>,
+pub struct MetricsByName<M, L> {
+    families: Arc<HashMap<Box<str>, LabeledMetric<M, L>>>,
+    other: LabeledMetric<M, L>,
 }
 
 /// Counters by one label.
-pub type CounterFamily<A> = Family<Counter, (A,)>;
+pub type CounterFamily<A> = LabeledMetric<Counter, (A,)>;
 /// Counters by two labels.
-pub type CounterFamily2<A, B> = Family<Counter, (A, B)>;
+pub type CounterFamily2<A, B> = LabeledMetric<Counter, (A, B)>;
 /// Counters by three labels.
-pub type CounterFamily3<A, B, C> = Family<Counter, (A, B, C)>;
+pub type CounterFamily3<A, B, C> = LabeledMetric<Counter, (A, B, C)>;
 /// Counters by four labels.
-pub type CounterFamily4<A, B, C, D> = Family<Counter, (A, B, C, D)>;
+pub type CounterFamily4<A, B, C, D> = LabeledMetric<Counter, (A, B, C, D)>;
 /// Gauges by one label.
-pub type GaugeFamily<A> = Family<Gauge, (A,)>;
+pub type GaugeFamily<A> = LabeledMetric<Gauge, (A,)>;
 /// Gauges by three labels.
-pub type GaugeFamily3<A, B, C> = Family<Gauge, (A, B, C)>;
+pub type GaugeFamily3<A, B, C> = LabeledMetric<Gauge, (A, B, C)>;
 /// Histograms by one label.
-pub type HistogramFamily<A> = Family<Histogram, (A,)>;
+pub type HistogramFamily<A> = LabeledMetric<Histogram, (A,)>;
 /// Histograms by two labels.
-pub type HistogramFamily2<A, B> = Family<Histogram, (A, B)>;
+pub type HistogramFamily2<A, B> = LabeledMetric<Histogram, (A, B)>;
 /// Duration gauges by one label.
-pub type SecondsFamily<A> = Family<Seconds, (A,)>;
+pub type SecondsFamily<A> = LabeledMetric<DurationGauge, (A,)>;
 
 /// The Prometheus collector of a family.
-pub(crate) struct FamilyCollector<M> {
+pub(crate) struct MetricFamilyCollector<M> {
     desc: Desc,
     series: Vec<(Vec<LabelPair>, M)>,
 }
 
 /// The labels of a series, with a handle to it.
-pub(crate) type Series<M> = (Vec<(String, String)>, M);
+pub(crate) type LabeledSeries<M> = (Vec<(String, String)>, M);
 
-// === impl Family ===
+// === impl LabeledMetric ===
 
-impl<M: Measure, L: Labels> Family<M, L> {
+impl<M: MetricHandle, L: MetricLabelSet> LabeledMetric<M, L> {
     pub(crate) fn new() -> Self {
         Self {
             members: L::all().into_iter().map(|_| M::zero()).collect(),
@@ -83,7 +83,7 @@ impl<M: Measure, L: Labels> Family<M, L> {
     }
 
     /// The family's series, with the `further` labels before the family's own labels.
-    pub(crate) fn series(&self, further: &[(&str, &str)]) -> Vec<Series<M>> {
+    pub(crate) fn series(&self, further: &[(&str, &str)]) -> Vec<LabeledSeries<M>> {
         let owned = |(name, value): (&str, &str)| (name.to_owned(), value.to_owned());
         let labelled = |(labels, member): (L, &M)| {
             let own = L::NAMES.iter().copied().zip(labels.values());
@@ -98,35 +98,37 @@ impl<M: Measure, L: Labels> Family<M, L> {
     }
 }
 
-impl<M: Measure, A: Label> Family<M, (A,)> {
+impl<M: MetricHandle, A: MetricLabel> LabeledMetric<M, (A,)> {
     /// The handle of one label value.
     pub fn of(&self, a: A) -> &M {
         self.get((a,))
     }
 }
 
-impl<M: Measure, A: Label, B: Label> Family<M, (A, B)> {
+impl<M: MetricHandle, A: MetricLabel, B: MetricLabel> LabeledMetric<M, (A, B)> {
     /// The handle of one pair of label values.
     pub fn of(&self, a: A, b: B) -> &M {
         self.get((a, b))
     }
 }
 
-impl<M: Measure, A: Label, B: Label, C: Label> Family<M, (A, B, C)> {
+impl<M: MetricHandle, A: MetricLabel, B: MetricLabel, C: MetricLabel> LabeledMetric<M, (A, B, C)> {
     /// The handle of one triple of label values.
     pub fn of(&self, a: A, b: B, c: C) -> &M {
         self.get((a, b, c))
     }
 }
 
-impl<M: Measure, A: Label, B: Label, C: Label, D: Label> Family<M, (A, B, C, D)> {
+impl<M: MetricHandle, A: MetricLabel, B: MetricLabel, C: MetricLabel, D: MetricLabel>
+    LabeledMetric<M, (A, B, C, D)>
+{
     /// The handle of these four label values.
     pub fn of(&self, a: A, b: B, c: C, d: D) -> &M {
         self.get((a, b, c, d))
     }
 }
 
-impl<A: Label> GaugeFamily<A> {
+impl<A: MetricLabel> GaugeFamily<A> {
     /// Sets one label value to 1 and the others to 0: a state set.
     pub fn set_only(&self, label: A) {
         for (index, member) in self.members().enumerate() {
@@ -135,42 +137,42 @@ impl<A: Label> GaugeFamily<A> {
     }
 }
 
-// === impl ByName ===
+// === impl MetricsByName ===
 
-impl<M: Measure, L: Labels> ByName<M, L> {
+impl<M: MetricHandle, L: MetricLabelSet> MetricsByName<M, L> {
     pub(crate) fn new(names: &[&str]) -> Self {
-        let named = |name: &&str| (Box::from(*name), Family::new());
+        let named = |name: &&str| (Box::from(*name), LabeledMetric::new());
         Self {
-            families: Arc::new(names.iter().take(NAMES).map(named).collect()),
-            other: Family::new(),
+            families: Arc::new(names.iter().take(MAX_LABEL_VALUES).map(named).collect()),
+            other: LabeledMetric::new(),
         }
     }
 
     /// The metric family for `name`, or the shared `other` family if the name has none of its own.
-    pub fn of(&self, name: &str) -> &Family<M, L> {
+    pub fn of(&self, name: &str) -> &LabeledMetric<M, L> {
         self.families.get(name).unwrap_or(&self.other)
     }
 
-    pub(crate) fn series(&self, label: &str) -> Vec<Series<M>> {
+    pub(crate) fn series(&self, label: &str) -> Vec<LabeledSeries<M>> {
         let named = self.families.iter().map(|(name, family)| (&**name, family));
         named
-            .chain([(OTHER, &self.other)])
+            .chain([(OVERFLOW_LABEL_VALUE, &self.other)])
             .flat_map(|(name, family)| family.series(&[(label, name)]))
             .collect()
     }
 }
 
-// === impl FamilyCollector ===
+// === impl MetricFamilyCollector ===
 
-impl<M: Measure> FamilyCollector<M> {
-    pub(crate) fn of(desc: Desc, series: Vec<Series<M>>) -> Self {
+impl<M: MetricHandle> MetricFamilyCollector<M> {
+    pub(crate) fn of(desc: Desc, series: Vec<LabeledSeries<M>>) -> Self {
         let pair = |(name, value)| {
             let mut pair = LabelPair::default();
             pair.set_name(name);
             pair.set_value(value);
             pair
         };
-        let sorted = |(mut labels, member): Series<M>| {
+        let sorted = |(mut labels, member): LabeledSeries<M>| {
             labels.sort();
             (labels.into_iter().map(pair).collect(), member)
         };
@@ -181,7 +183,7 @@ impl<M: Measure> FamilyCollector<M> {
     }
 }
 
-impl<M: Measure> Collector for FamilyCollector<M> {
+impl<M: MetricHandle> Collector for MetricFamilyCollector<M> {
     fn desc(&self) -> Vec<&Desc> {
         vec![&self.desc]
     }

@@ -7,29 +7,29 @@ use parking_lot::Mutex;
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;
 
-use crate::family::{Family, FamilyCollector, NAMES, OTHER};
-use crate::labels::Labels;
-use crate::measure::{Gauge, Measure};
+use crate::family::{LabeledMetric, MAX_LABEL_VALUES, MetricFamilyCollector, OVERFLOW_LABEL_VALUE};
+use crate::labels::MetricLabelSet;
+use crate::measure::{Gauge, MetricHandle};
 
 /// Families by a label whose values appear at run time: at most 32, and `other` for later ones. Only
 /// [`set_all`](Self::set_all) removes values.
 #[derive(Clone, Debug)]
-pub struct DynamicFamily<M, L> {
-    families: Arc<Mutex<ByValue<M, L>>>,
+pub struct DynamicLabelMetric<M, L> {
+    families: Arc<Mutex<FamiliesByLabelValue<M, L>>>,
 }
 
-type ByValue<M, L> = BTreeMap<Box<str>, Family<M, L>>;
+type FamiliesByLabelValue<M, L> = BTreeMap<Box<str>, LabeledMetric<M, L>>;
 
 /// The Prometheus collector of a metric whose label values appear at run time.
-pub(crate) struct DynamicCollector<M, L> {
-    growing: DynamicFamily<M, L>,
+pub(crate) struct DynamicLabelCollector<M, L> {
+    growing: DynamicLabelMetric<M, L>,
     label: &'static str,
     desc: Desc,
 }
 
-// === impl DynamicFamily ===
+// === impl DynamicLabelMetric ===
 
-impl<M: Measure, L: Labels> DynamicFamily<M, L> {
+impl<M: MetricHandle, L: MetricLabelSet> DynamicLabelMetric<M, L> {
     pub(crate) fn new() -> Self {
         Self {
             families: Arc::default(),
@@ -37,26 +37,26 @@ impl<M: Measure, L: Labels> DynamicFamily<M, L> {
     }
 
     /// The family of one value, created at zero on first use. This takes a lock, so keep the handle.
-    pub fn of(&self, value: &str) -> Family<M, L> {
+    pub fn of(&self, value: &str) -> LabeledMetric<M, L> {
         let mut families = self.families.lock();
         let is_new = !families.contains_key(value);
-        let value = if is_new && families.len() >= NAMES {
-            OTHER
+        let value = if is_new && families.len() >= MAX_LABEL_VALUES {
+            OVERFLOW_LABEL_VALUE
         } else {
             value
         };
         families
             .entry(value.into())
-            .or_insert_with(Family::new)
+            .or_insert_with(LabeledMetric::new)
             .clone()
     }
 
-    pub(crate) fn exposed(
+    pub(crate) fn collector(
         &self,
         label: &'static str,
         desc: prometheus::Result<Desc>,
-    ) -> prometheus::Result<DynamicCollector<M, L>> {
-        Ok(DynamicCollector {
+    ) -> prometheus::Result<DynamicLabelCollector<M, L>> {
+        Ok(DynamicLabelCollector {
             growing: self.clone(),
             label,
             desc: desc?,
@@ -64,17 +64,21 @@ impl<M: Measure, L: Labels> DynamicFamily<M, L> {
     }
 }
 
-impl DynamicFamily<Gauge, ()> {
+impl DynamicLabelMetric<Gauge, ()> {
     /// Replaces all series with these label values and readings. Beyond 32, `other` gets the minimum of the rest.
     pub fn set_all(&self, values: &[(&str, i64)]) {
         let mut least = BTreeMap::new();
         for &(value, measured) in values {
-            let name = if least.len() < NAMES { value } else { OTHER };
+            let name = if least.len() < MAX_LABEL_VALUES {
+                value
+            } else {
+                OVERFLOW_LABEL_VALUE
+            };
             let known = least.entry(name).or_insert(measured);
             *known = measured.min(*known);
         }
         let family = |(name, measured): (&str, i64)| {
-            let family: Family<Gauge, ()> = Family::new();
+            let family: LabeledMetric<Gauge, ()> = LabeledMetric::new();
             family.get(()).set(measured);
             (name.into(), family)
         };
@@ -82,9 +86,9 @@ impl DynamicFamily<Gauge, ()> {
     }
 }
 
-// === impl DynamicCollector ===
+// === impl DynamicLabelCollector ===
 
-impl<M: Measure, L: Labels> Collector for DynamicCollector<M, L> {
+impl<M: MetricHandle, L: MetricLabelSet> Collector for DynamicLabelCollector<M, L> {
     fn desc(&self) -> Vec<&Desc> {
         vec![&self.desc]
     }
@@ -94,6 +98,6 @@ impl<M: Measure, L: Labels> Collector for DynamicCollector<M, L> {
         let series = families
             .iter()
             .flat_map(|(value, family)| family.series(&[(self.label, value)]));
-        FamilyCollector::of(self.desc.clone(), series.collect()).collect()
+        MetricFamilyCollector::of(self.desc.clone(), series.collect()).collect()
     }
 }

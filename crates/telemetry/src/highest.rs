@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 
 use prometheus::proto;
 
-use crate::measure::Measure;
+use crate::measure::MetricHandle;
 
 /// Number of power-of-two buckets, for values up to 2^30.
 const CLASSES: usize = 32;
@@ -48,7 +48,7 @@ fn class(value: usize) -> usize {
     class.min(CLASSES - 1)
 }
 
-impl Measure for MaxGauge {
+impl MetricHandle for MaxGauge {
     const TYPE: proto::MetricType = proto::MetricType::GAUGE;
 
     fn zero() -> Self {

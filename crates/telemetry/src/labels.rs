@@ -1,37 +1,37 @@
 //! Labels as enums: closed sets of values that are known at compile time.
 
 /// A label with a closed set of values; implemented by [`label!`](crate::label).
-pub trait Label: Copy + std::fmt::Debug + Send + Sync + 'static {
+pub trait MetricLabel: Copy + std::fmt::Debug + Send + Sync + 'static {
     /// The label's name, such as `reason`.
     const NAME: &'static str;
-    /// All values, in the order of [`Label::index`].
+    /// All values, in the order of [`MetricLabel::index`].
     const VALUES: &'static [Self];
 
     /// The label value as it appears in the Prometheus output.
     fn value(self) -> &'static str;
 
-    /// The position of this value in [`Label::VALUES`].
+    /// The position of this value in [`MetricLabel::VALUES`].
     fn index(self) -> usize;
 }
 
 /// The label set of a family. A tuple of labels has every combination of their values; a custom type lists only the
 /// valid combinations.
-pub trait Labels: Copy + 'static {
+pub trait MetricLabelSet: Copy + 'static {
     /// The names of the labels.
     const NAMES: &'static [&'static str];
 
-    /// All combinations, in the order of [`Labels::index`].
+    /// All combinations, in the order of [`MetricLabelSet::index`].
     fn all() -> Vec<Self>;
 
     /// The values of this combination, in the order of the names.
     fn values(self) -> Vec<&'static str>;
 
-    /// The position of this combination in [`Labels::all`].
+    /// The position of this combination in [`MetricLabelSet::all`].
     fn index(self) -> usize;
 }
 
 /// No label: a single series.
-impl Labels for () {
+impl MetricLabelSet for () {
     const NAMES: &'static [&'static str] = &[];
 
     fn all() -> Vec<Self> {
@@ -49,7 +49,7 @@ impl Labels for () {
 
 macro_rules! tuple_of_labels {
     ($($label:ident $value:ident),+) => {
-        impl<$($label: Label),+> Labels for ($($label,)+) {
+        impl<$($label: MetricLabel),+> MetricLabelSet for ($($label,)+) {
             const NAMES: &'static [&'static str] = &[$($label::NAME),+];
 
             fn all() -> Vec<Self> {
@@ -96,7 +96,7 @@ macro_rules! label {
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
         $vis enum $name { $($(#[$variant_meta])* $variant),+ }
 
-        impl $crate::Label for $name {
+        impl $crate::MetricLabel for $name {
             const NAME: &'static str = $label;
             const VALUES: &'static [Self] = &[$(Self::$variant),+];
 

@@ -13,30 +13,30 @@ use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::{SubscriberInitExt, TryInitError};
 use tracing_subscriber::{EnvFilter, Layer, Registry, fmt, reload};
 
-use crate::log_writer::{LogWriter, RateLimit};
+use crate::log_writer::{LogRateLimit, RateLimitedLogWriter};
 
 /// The level filter of the process-wide log.
 static FILTER: OnceLock<reload::Handle<EnvFilter, Registry>> = OnceLock::new();
 
 /// The rate limit of the process-wide log.
-static RATE_LIMIT: OnceLock<RateLimit> = OnceLock::new();
+static RATE_LIMIT: OnceLock<LogRateLimit> = OnceLock::new();
 
 /// `[log]`: level and format of the log on standard error.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-pub struct Config {
+pub struct LogConfig {
     /// The minimum level to log: `error`, `warn`, `info`, `debug` or `trace`. Also accepts a comma-separated list of
     /// `target=level`, such as `info,rookery_c2s=debug`.
     #[schemars(extend("x-reload" = true))]
     pub level: String,
     /// `text` for human-readable lines, or `json` for one JSON object per line.
-    pub format: Format,
+    pub format: LogFormat,
 }
 
 /// The format of log lines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
-pub enum Format {
+pub enum LogFormat {
     /// Human-readable text.
     Text,
     /// One JSON object a line.
@@ -45,7 +45,7 @@ pub enum Format {
 
 /// Why logging could not be set up.
 #[derive(Debug, thiserror::Error)]
-pub enum LogError {
+pub enum LogSetupError {
     /// The level is unknown.
     #[error("log.level: \"{level}\" is not a level: use error, warn, info, debug or trace")]
     Level {
@@ -54,31 +54,31 @@ pub enum LogError {
     },
     /// The log subscriber no longer exists.
     #[error("log.level: cannot be changed: {0}")]
-    Ended(#[from] reload::Error),
+    SubscriberGone(#[from] reload::Error),
     /// Logging was set up before.
     #[error("bug: logging is already set up")]
-    Twice(#[from] TryInitError),
+    AlreadyInitialized(#[from] TryInitError),
 }
 
-// === impl Config ===
+// === impl LogConfig ===
 
-impl Default for Config {
+impl Default for LogConfig {
     fn default() -> Self {
         Self {
             level: "info".to_owned(),
-            format: Format::Text,
+            format: LogFormat::Text,
         }
     }
 }
 
-impl Config {
+impl LogConfig {
     /// Checks the level without setting anything up.
-    pub fn validate(&self) -> Result<(), LogError> {
+    pub fn validate(&self) -> Result<(), LogSetupError> {
         self.filter().map(drop)
     }
 
-    fn filter(&self) -> Result<EnvFilter, LogError> {
-        let unknown = || LogError::Level {
+    fn filter(&self) -> Result<EnvFilter, LogSetupError> {
+        let unknown = || LogSetupError::Level {
             level: self.level.clone(),
         };
         let is_level = |level: &str| level.parse::<tracing::level_filters::LevelFilter>().is_ok();
@@ -102,13 +102,13 @@ impl Config {
 }
 
 /// Sets up logging for the process; called once, by the binary.
-pub fn init(config: &Config) -> Result<(), LogError> {
+pub fn init(config: &LogConfig) -> Result<(), LogSetupError> {
     let (filter, handle) = reload::Layer::new(config.filter()?);
     let is_terminal = std::io::IsTerminal::is_terminal(&std::io::stderr());
-    let writer = LogWriter {
+    let writer = RateLimitedLogWriter {
         destination: std::io::stderr,
-        limit: RATE_LIMIT.get_or_init(RateLimit::default).clone(),
-        colour: is_terminal && config.format == Format::Text,
+        limit: RATE_LIMIT.get_or_init(LogRateLimit::default).clone(),
+        colour: is_terminal && config.format == LogFormat::Text,
     };
     let lines = layer(config.format, writer);
     let log = tracing_subscriber::registry().with(filter).with(lines);
@@ -119,7 +119,10 @@ pub fn init(config: &Config) -> Result<(), LogError> {
 }
 
 /// The layer that formats events for `writer`.
-pub(crate) fn layer<S, M>(format: Format, writer: LogWriter<M>) -> Box<dyn Layer<S> + Send + Sync>
+pub(crate) fn layer<S, M>(
+    format: LogFormat,
+    writer: RateLimitedLogWriter<M>,
+) -> Box<dyn Layer<S> + Send + Sync>
 where
     S: Subscriber + for<'a> LookupSpan<'a>,
     M: for<'a> MakeWriter<'a> + Send + Sync + 'static,
@@ -130,8 +133,8 @@ where
         .log_internal_errors(false)
         .with_ansi(false);
     match format {
-        Format::Text => lines.boxed(),
-        Format::Json => lines.json().flatten_event(true).boxed(),
+        LogFormat::Text => lines.boxed(),
+        LogFormat::Json => lines.json().flatten_event(true).boxed(),
     }
 }
 
@@ -139,14 +142,14 @@ where
 ///
 /// The binary calls this periodically. A statement that has used up its limit stays silent until the next call.
 pub fn reset_rate_limit() -> u64 {
-    RATE_LIMIT.get().map_or(0, RateLimit::reset)
+    RATE_LIMIT.get().map_or(0, LogRateLimit::reset)
 }
 
 /// Changes the log level, if logging is set up. The format stays.
 ///
 /// # Errors
 /// When the level is unknown.
-pub fn change_level(config: &Config) -> Result<(), LogError> {
+pub fn change_level(config: &LogConfig) -> Result<(), LogSetupError> {
     let filter = config.filter()?;
     match FILTER.get() {
         Some(handle) => Ok(handle.reload(filter)?),
@@ -160,9 +163,9 @@ mod tests {
 
     #[test]
     fn error_names_an_unknown_log_level() {
-        let config = Config {
+        let config = LogConfig {
             level: "loud".to_owned(),
-            ..Config::default()
+            ..LogConfig::default()
         };
         assert!(
             config
@@ -171,9 +174,9 @@ mod tests {
                 .to_string()
                 .contains("\"loud\"")
         );
-        let config = Config {
+        let config = LogConfig {
             level: "info,rookery_c2s=debug".to_owned(),
-            ..Config::default()
+            ..LogConfig::default()
         };
         config.validate().unwrap();
     }

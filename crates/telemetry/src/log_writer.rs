@@ -10,7 +10,7 @@ use tracing_subscriber::fmt::MakeWriter;
 
 use crate::escape;
 
-/// Maximum number of lines that one log statement may write between two calls of [`RateLimit::reset`].
+/// Maximum number of lines that one log statement may write between two calls of [`LogRateLimit::reset`].
 const MAX_LINES: u64 = 100;
 const MAX_BYTES: usize = 64 * 1024;
 
@@ -19,34 +19,34 @@ const AUDIT_TARGET: &str = "rookery_admin";
 
 /// Counts the lines and bytes that each log statement has written. The statements in the binary bound the map's size.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct RateLimit(Arc<Mutex<HashMap<&'static str, Usage>>>);
+pub(crate) struct LogRateLimit(Arc<Mutex<HashMap<&'static str, LogStatementUsage>>>);
 
 #[derive(Debug, Default)]
-struct Usage {
+struct LogStatementUsage {
     lines: u64,
     bytes: usize,
     suppressed: u64,
 }
 
 /// Wraps the log's destination, to escape and rate-limit each line.
-pub(crate) struct LogWriter<M> {
+pub(crate) struct RateLimitedLogWriter<M> {
     pub(crate) destination: M,
-    pub(crate) limit: RateLimit,
+    pub(crate) limit: LogRateLimit,
     /// Whether to colour warnings and errors. The formatter must not, because its colours would be escaped.
     pub(crate) colour: bool,
 }
 
 /// Writes one log event. The formatter passes the whole line in one call.
-pub(crate) struct EventWriter<'a, M> {
-    log: &'a LogWriter<M>,
+pub(crate) struct LogLineWriter<'a, M> {
+    log: &'a RateLimitedLogWriter<M>,
     level: Level,
     /// The log statement whose rate limit this line counts towards; `None` if the line is exempt.
     statement: Option<&'static str>,
 }
 
-// === impl RateLimit ===
+// === impl LogRateLimit ===
 
-impl RateLimit {
+impl LogRateLimit {
     fn admit(&self, statement: &'static str, bytes: usize) -> bool {
         let mut statements = self.0.lock();
         let usage = statements.entry(statement).or_default();
@@ -74,13 +74,13 @@ impl RateLimit {
     }
 }
 
-// === impl LogWriter ===
+// === impl RateLimitedLogWriter ===
 
-impl<'a, M: MakeWriter<'a> + 'a> MakeWriter<'a> for LogWriter<M> {
-    type Writer = EventWriter<'a, M>;
+impl<'a, M: MakeWriter<'a> + 'a> MakeWriter<'a> for RateLimitedLogWriter<M> {
+    type Writer = LogLineWriter<'a, M>;
 
     fn make_writer(&'a self) -> Self::Writer {
-        EventWriter {
+        LogLineWriter {
             log: self,
             level: Level::INFO,
             statement: None,
@@ -91,7 +91,7 @@ impl<'a, M: MakeWriter<'a> + 'a> MakeWriter<'a> for LogWriter<M> {
         let level = *event.level();
         // An operator who turns on `debug` or `trace` wants every such line.
         let is_exempt = level > Level::INFO || event.target().starts_with(AUDIT_TARGET);
-        EventWriter {
+        LogLineWriter {
             log: self,
             level,
             statement: (!is_exempt).then(|| event.name()),
@@ -99,9 +99,9 @@ impl<'a, M: MakeWriter<'a> + 'a> MakeWriter<'a> for LogWriter<M> {
     }
 }
 
-// === impl EventWriter ===
+// === impl LogLineWriter ===
 
-impl<'a, M: MakeWriter<'a>> Write for EventWriter<'a, M> {
+impl<'a, M: MakeWriter<'a>> Write for LogLineWriter<'a, M> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let is_suppressed = |statement| !self.log.limit.admit(statement, bytes.len());
         if self.statement.is_some_and(is_suppressed) {
@@ -129,7 +129,7 @@ mod tests {
     use tracing_subscriber::layer::SubscriberExt;
 
     use super::*;
-    use crate::log::{Format, layer};
+    use crate::log::{LogFormat, layer};
 
     const FORGED: &str = "bye\n2026-01-01T00:00:00Z  INFO forged\u{9b}2J\u{202e}\u{2028}";
 
@@ -146,10 +146,10 @@ mod tests {
         }
     }
 
-    fn capture(format: Format, log: impl FnOnce(&RateLimit)) -> String {
-        let (buffer, limit) = (Buffer::default(), RateLimit::default());
+    fn capture(format: LogFormat, log: impl FnOnce(&LogRateLimit)) -> String {
+        let (buffer, limit) = (Buffer::default(), LogRateLimit::default());
         let destination = buffer.clone();
-        let writer = LogWriter {
+        let writer = RateLimitedLogWriter {
             destination: move || destination.clone(),
             limit: limit.clone(),
             colour: false,
@@ -159,7 +159,7 @@ mod tests {
         String::from_utf8(buffer.0.lock().clone()).unwrap()
     }
 
-    fn log_forged_text(_: &RateLimit) {
+    fn log_forged_text(_: &LogRateLimit) {
         let _span = tracing::info_span!("stream", peer = %FORGED).entered();
         let error = io::Error::other(FORGED);
         let error: &(dyn std::error::Error + 'static) = &error;
@@ -168,7 +168,7 @@ mod tests {
 
     #[test]
     fn no_field_message_or_span_can_forge_a_line() {
-        for format in [Format::Text, Format::Json] {
+        for format in [LogFormat::Text, LogFormat::Json] {
             let log = capture(format, log_forged_text);
             let line = log.strip_suffix('\n').unwrap();
             assert!(line.bytes().all(|it| matches!(it, b' '..=b'~')), "{line}");
@@ -177,7 +177,7 @@ mod tests {
 
     #[test]
     fn escaping_keeps_the_values_of_a_json_line() {
-        let log = capture(Format::Json, log_forged_text);
+        let log = capture(LogFormat::Json, log_forged_text);
         let line: serde_json::Value = serde_json::from_str(&log).unwrap();
         assert_eq!(line["display"], FORGED);
         assert_eq!(line["message"], FORGED);
@@ -185,7 +185,7 @@ mod tests {
 
     #[test]
     fn a_flood_from_one_statement_is_summarised_and_silences_no_other() {
-        let log = capture(Format::Text, |limit| {
+        let log = capture(LogFormat::Text, |limit| {
             let flood = || tracing::warn!("flood");
             (0..500).for_each(|_| flood());
             tracing::warn!("unrelated");
@@ -200,13 +200,15 @@ mod tests {
     #[test]
     fn long_lines_use_up_the_limit_sooner() {
         let text = "x".repeat(MAX_BYTES);
-        let log = capture(Format::Text, |_| (0..5).for_each(|_| tracing::info!(text)));
+        let log = capture(LogFormat::Text, |_| {
+            (0..5).for_each(|_| tracing::info!(text));
+        });
         assert_eq!(log.lines().count(), 1);
     }
 
     #[test]
     fn audit_and_debug_lines_are_not_rate_limited() {
-        let log = capture(Format::Text, |_| {
+        let log = capture(LogFormat::Text, |_| {
             for _ in 0..200 {
                 tracing::info!(target: "rookery_admin::operations", "administration");
                 tracing::debug!("detail");

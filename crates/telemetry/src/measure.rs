@@ -7,7 +7,7 @@ use std::time::Duration;
 use prometheus::proto;
 
 /// A handle to one metric series: a counter, gauge or histogram.
-pub trait Measure: Clone + Send + Sync + 'static {
+pub trait MetricHandle: Clone + Send + Sync + 'static {
     /// The Prometheus type of its series.
     #[doc(hidden)]
     const TYPE: proto::MetricType;
@@ -31,19 +31,19 @@ pub struct Gauge(Arc<AtomicI64>);
 
 /// A gauge that holds a duration, such as that of a start-up step.
 #[derive(Clone, Debug)]
-pub struct Seconds(Arc<AtomicU64>);
+pub struct DurationGauge(Arc<AtomicU64>);
 
 /// A histogram of durations.
 #[derive(Clone, Debug)]
-pub struct Histogram(Arc<Buckets>);
+pub struct Histogram(Arc<HistogramBuckets>);
 
 /// A histogram of sizes in bytes.
 #[derive(Clone, Debug)]
-pub struct SizeHistogram(Arc<Buckets>);
+pub struct SizeHistogram(Arc<HistogramBuckets>);
 
 /// A histogram of counts.
 #[derive(Clone, Debug)]
-pub struct CountHistogram(Arc<Buckets>);
+pub struct CountHistogram(Arc<HistogramBuckets>);
 
 /// Bucket bounds of every duration histogram, in nanoseconds. 0.25 and 2 seconds are service-level objectives.
 const NANOSECONDS: [u64; 12] = [
@@ -71,7 +71,7 @@ const NUMBERS: [u64; 12] = [1, 2, 5, 10, 20, 50, 100, 200, 500, 1000, 5000, 20_0
 
 /// Non-cumulative counts per bucket, with a last one for values above all bounds.
 #[derive(Debug)]
-struct Buckets {
+struct HistogramBuckets {
     bounds: &'static [u64],
     counts: [AtomicU64; 13],
     sum: AtomicU64,
@@ -96,7 +96,7 @@ impl Counter {
     }
 }
 
-impl Measure for Counter {
+impl MetricHandle for Counter {
     const TYPE: proto::MetricType = proto::MetricType::COUNTER;
 
     fn zero() -> Self {
@@ -129,7 +129,7 @@ impl Gauge {
     }
 }
 
-impl Measure for Gauge {
+impl MetricHandle for Gauge {
     const TYPE: proto::MetricType = proto::MetricType::GAUGE;
 
     fn zero() -> Self {
@@ -145,16 +145,16 @@ impl Measure for Gauge {
     }
 }
 
-// === impl Seconds ===
+// === impl DurationGauge ===
 
-impl Seconds {
+impl DurationGauge {
     /// Sets the duration.
     pub fn set(&self, duration: Duration) {
         self.0.store(nanoseconds(duration), Ordering::Relaxed);
     }
 }
 
-impl Measure for Seconds {
+impl MetricHandle for DurationGauge {
     const TYPE: proto::MetricType = proto::MetricType::GAUGE;
 
     fn zero() -> Self {
@@ -191,11 +191,11 @@ impl Histogram {
     }
 }
 
-impl Measure for Histogram {
+impl MetricHandle for Histogram {
     const TYPE: proto::MetricType = proto::MetricType::HISTOGRAM;
 
     fn zero() -> Self {
-        Self(Buckets::new(&NANOSECONDS))
+        Self(HistogramBuckets::new(&NANOSECONDS))
     }
 
     fn read(&self, into: &mut proto::Metric) {
@@ -223,11 +223,11 @@ impl SizeHistogram {
     }
 }
 
-impl Measure for SizeHistogram {
+impl MetricHandle for SizeHistogram {
     const TYPE: proto::MetricType = proto::MetricType::HISTOGRAM;
 
     fn zero() -> Self {
-        Self(Buckets::new(&BYTES))
+        Self(HistogramBuckets::new(&BYTES))
     }
 
     fn read(&self, into: &mut proto::Metric) {
@@ -246,11 +246,11 @@ impl CountHistogram {
     }
 }
 
-impl Measure for CountHistogram {
+impl MetricHandle for CountHistogram {
     const TYPE: proto::MetricType = proto::MetricType::HISTOGRAM;
 
     fn zero() -> Self {
-        Self(Buckets::new(&NUMBERS))
+        Self(HistogramBuckets::new(&NUMBERS))
     }
 
     fn read(&self, into: &mut proto::Metric) {
@@ -258,9 +258,9 @@ impl Measure for CountHistogram {
     }
 }
 
-// === impl Buckets ===
+// === impl HistogramBuckets ===
 
-impl Buckets {
+impl HistogramBuckets {
     fn new(bounds: &'static [u64; 12]) -> Arc<Self> {
         Arc::new(Self {
             bounds,
@@ -326,7 +326,7 @@ fn float(value: u64) -> f64 {
 mod tests {
     use super::*;
 
-    fn buckets(measure: &impl Measure) -> Vec<u64> {
+    fn buckets(measure: &impl MetricHandle) -> Vec<u64> {
         let mut metric = proto::Metric::default();
         measure.read(&mut metric);
         let buckets = metric.get_histogram().get_bucket();

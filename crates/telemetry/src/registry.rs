@@ -10,16 +10,17 @@ use prometheus::proto::MetricType;
 use prometheus::{Encoder, TextEncoder};
 
 use crate::family::{
-    ByName, CounterFamily, CounterFamily2, CounterFamily3, CounterFamily4, Family, FamilyCollector,
-    GaugeFamily, GaugeFamily3, HistogramFamily, HistogramFamily2, SecondsFamily, Series,
+    CounterFamily, CounterFamily2, CounterFamily3, CounterFamily4, GaugeFamily, GaugeFamily3,
+    HistogramFamily, HistogramFamily2, LabeledMetric, LabeledSeries, MetricFamilyCollector,
+    MetricsByName, SecondsFamily,
 };
-use crate::growing::DynamicFamily;
-use crate::labels::{Label, Labels};
-use crate::measure::{Counter, Gauge, Histogram, Measure};
+use crate::growing::DynamicLabelMetric;
+use crate::labels::{MetricLabel, MetricLabelSet};
+use crate::measure::{Counter, Gauge, Histogram, MetricHandle};
 
 /// What kind of metric a family is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub enum MetricKind {
     /// A value that only rises.
     Counter,
     /// A value that rises and falls.
@@ -30,11 +31,11 @@ pub enum Kind {
 
 /// One metric family, as the metrics reference lists it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Description {
+pub struct MetricDescription {
     /// The full name, with the prefix `rookery_`.
     pub name: String,
     /// Counter, gauge or histogram.
-    pub kind: Kind,
+    pub kind: MetricKind,
     /// The label names with their possible values, which are empty if they depend on the configuration or the build.
     pub labels: Vec<(&'static str, Vec<&'static str>)>,
     /// The help text.
@@ -46,20 +47,20 @@ pub struct Description {
 /// Registering a name twice is a bug: the second handle works but is not exposed, and an error is logged (which fails
 /// the test that builds all metrics).
 #[derive(Clone, Debug, Default)]
-pub struct Registry {
-    inner: Arc<Inner>,
+pub struct MetricRegistry {
+    inner: Arc<MetricRegistryState>,
 }
 
 #[derive(Debug, Default)]
-struct Inner {
+struct MetricRegistryState {
     prometheus: prometheus::Registry,
-    descriptions: Mutex<Vec<Description>>,
+    descriptions: Mutex<Vec<MetricDescription>>,
     shared: Mutex<HashMap<TypeId, Box<dyn Any + Send>>>,
 }
 
-// === impl Registry ===
+// === impl MetricRegistry ===
 
-impl Registry {
+impl MetricRegistry {
     /// An empty registry.
     pub fn new() -> Self {
         Self::default()
@@ -71,12 +72,16 @@ impl Registry {
     }
 
     /// Counters by one label.
-    pub fn counters<A: Label>(&self, name: &'static str, help: &'static str) -> CounterFamily<A> {
+    pub fn counters<A: MetricLabel>(
+        &self,
+        name: &'static str,
+        help: &'static str,
+    ) -> CounterFamily<A> {
         self.family(name, help)
     }
 
     /// Counters by two labels.
-    pub fn counters2<A: Label, B: Label>(
+    pub fn counters2<A: MetricLabel, B: MetricLabel>(
         &self,
         name: &'static str,
         help: &'static str,
@@ -85,7 +90,7 @@ impl Registry {
     }
 
     /// Counters by three labels.
-    pub fn counters3<A: Label, B: Label, C: Label>(
+    pub fn counters3<A: MetricLabel, B: MetricLabel, C: MetricLabel>(
         &self,
         name: &'static str,
         help: &'static str,
@@ -94,7 +99,7 @@ impl Registry {
     }
 
     /// Counters by four labels.
-    pub fn counters4<A: Label, B: Label, C: Label, D: Label>(
+    pub fn counters4<A: MetricLabel, B: MetricLabel, C: MetricLabel, D: MetricLabel>(
         &self,
         name: &'static str,
         help: &'static str,
@@ -108,12 +113,12 @@ impl Registry {
     }
 
     /// Gauges by one label.
-    pub fn gauges<A: Label>(&self, name: &'static str, help: &'static str) -> GaugeFamily<A> {
+    pub fn gauges<A: MetricLabel>(&self, name: &'static str, help: &'static str) -> GaugeFamily<A> {
         self.family(name, help)
     }
 
     /// Gauges by three labels.
-    pub fn gauges3<A: Label, B: Label, C: Label>(
+    pub fn gauges3<A: MetricLabel, B: MetricLabel, C: MetricLabel>(
         &self,
         name: &'static str,
         help: &'static str,
@@ -122,7 +127,11 @@ impl Registry {
     }
 
     /// Duration gauges by one label.
-    pub fn seconds<A: Label>(&self, name: &'static str, help: &'static str) -> SecondsFamily<A> {
+    pub fn seconds<A: MetricLabel>(
+        &self,
+        name: &'static str,
+        help: &'static str,
+    ) -> SecondsFamily<A> {
         self.family(name, help)
     }
 
@@ -132,7 +141,7 @@ impl Registry {
     }
 
     /// Histograms of durations in seconds by one label.
-    pub fn histograms<A: Label>(
+    pub fn histograms<A: MetricLabel>(
         &self,
         name: &'static str,
         help: &'static str,
@@ -141,7 +150,7 @@ impl Registry {
     }
 
     /// Histograms of durations in seconds by two labels.
-    pub fn histograms2<A: Label, B: Label>(
+    pub fn histograms2<A: MetricLabel, B: MetricLabel>(
         &self,
         name: &'static str,
         help: &'static str,
@@ -150,25 +159,25 @@ impl Registry {
     }
 
     /// Registers a family with one handle per combination of labels. The functions above are shorthands for this.
-    pub fn family<M: Measure, L: Labels>(
+    pub fn family<M: MetricHandle, L: MetricLabelSet>(
         &self,
         name: &'static str,
         help: &'static str,
-    ) -> Family<M, L> {
-        let family = Family::new();
+    ) -> LabeledMetric<M, L> {
+        let family = LabeledMetric::new();
         self.add(name, help, described::<L>(), family.series(&[]));
         family
     }
 
     /// Registers a metric with a `label` whose `values` come from the configuration, such as the hosts.
-    pub fn by_name<M: Measure, L: Labels>(
+    pub fn by_name<M: MetricHandle, L: MetricLabelSet>(
         &self,
         name: &'static str,
         help: &'static str,
         label: &'static str,
         values: &[&str],
-    ) -> ByName<M, L> {
-        let by_name = ByName::new(values);
+    ) -> MetricsByName<M, L> {
+        let by_name = MetricsByName::new(values);
         let mut labels = vec![(label, Vec::new())];
         labels.extend(described::<L>());
         self.add(name, help, labels, by_name.series(label));
@@ -177,7 +186,7 @@ impl Registry {
 
     /// A gauge whose labels have one constant value each, such as `build_info`.
     pub fn info(&self, name: &'static str, help: &'static str, labels: &[(&'static str, &str)]) {
-        let family = Family::<Gauge, ()>::new();
+        let family = LabeledMetric::<Gauge, ()>::new();
         family.get(()).set(1);
         let described = labels.iter().map(|(label, _)| (*label, vec![])).collect();
         self.add(name, help, described, family.series(labels));
@@ -207,35 +216,35 @@ impl Registry {
     }
 
     /// Describes all registered metrics, sorted by name, for the metrics reference.
-    pub fn descriptions(&self) -> Vec<Description> {
+    pub fn descriptions(&self) -> Vec<MetricDescription> {
         let mut list = self.inner.descriptions.lock().clone();
         list.sort_by(|a, b| a.name.cmp(&b.name));
         list
     }
 
     /// Registers a metric with a `label` whose values appear at run time, such as the peers of a cluster.
-    pub fn growing<M: Measure, L: Labels>(
+    pub fn dynamic_family<M: MetricHandle, L: MetricLabelSet>(
         &self,
         name: &'static str,
         help: &'static str,
         label: &'static str,
-    ) -> DynamicFamily<M, L> {
-        let growing = DynamicFamily::new();
+    ) -> DynamicLabelMetric<M, L> {
+        let growing = DynamicLabelMetric::new();
         let mut labels = vec![(label, Vec::new())];
         labels.extend(described::<L>());
-        let exposed = growing.exposed(label, desc(name, help, &labels));
+        let exposed = growing.collector(label, desc(name, help, &labels));
         self.expose(name, help, labels, M::TYPE, exposed);
         growing
     }
 
-    fn add<M: Measure>(
+    fn add<M: MetricHandle>(
         &self,
         name: &'static str,
         help: &'static str,
         labels: Vec<(&'static str, Vec<&'static str>)>,
-        series: Vec<Series<M>>,
+        series: Vec<LabeledSeries<M>>,
     ) {
-        let exposed = desc(name, help, &labels).map(|desc| FamilyCollector::of(desc, series));
+        let exposed = desc(name, help, &labels).map(|desc| MetricFamilyCollector::of(desc, series));
         self.expose(name, help, labels, M::TYPE, exposed);
     }
 
@@ -253,9 +262,9 @@ impl Registry {
             tracing::error!(name, %error, "cannot register a metric; it is not exposed");
             return;
         }
-        self.inner.descriptions.lock().push(Description {
+        self.inner.descriptions.lock().push(MetricDescription {
             name: full_name(name),
-            kind: Kind::of(kind),
+            kind: MetricKind::of(kind),
             labels,
             help,
         });
@@ -279,9 +288,9 @@ fn desc(
     Desc::new(full_name(name), help.to_owned(), labels, HashMap::new())
 }
 
-// === impl Kind ===
+// === impl MetricKind ===
 
-impl Kind {
+impl MetricKind {
     fn of(kind: MetricType) -> Self {
         match kind {
             MetricType::COUNTER => Self::Counter,
@@ -292,7 +301,7 @@ impl Kind {
 }
 
 /// The names of labels, with the values that each has in any combination.
-fn described<L: Labels>() -> Vec<(&'static str, Vec<&'static str>)> {
+fn described<L: MetricLabelSet>() -> Vec<(&'static str, Vec<&'static str>)> {
     let mut labels: Vec<_> = L::NAMES.iter().map(|name| (*name, Vec::new())).collect();
     for combination in L::all() {
         for ((_, known), value) in labels.iter_mut().zip(combination.values()) {
@@ -338,7 +347,7 @@ mod tests {
 
     #[test]
     fn every_series_exists_at_zero_from_the_start() {
-        let registry = Registry::new();
+        let registry = MetricRegistry::new();
         let closed = registry.counters::<Reason>("connections_closed_total", "Who ended it?");
         closed.of(Reason::Client).increment();
         let text = registry.render();
@@ -354,7 +363,7 @@ mod tests {
 
     #[test]
     fn each_triple_of_label_values_has_its_own_counter_and_gauge() {
-        let registry = Registry::new();
+        let registry = MetricRegistry::new();
         let family = registry.counters3::<Reason, Outcome, Side>("triples_total", "Triples?");
         family.of(Reason::Timeout, Outcome::Ok, Side::Near).add(3);
         let gauges = registry.gauges3::<Reason, Outcome, Side>("triples", "Triples?");
@@ -373,7 +382,7 @@ mod tests {
 
     #[test]
     fn the_reference_lists_labels_and_values() {
-        let registry = Registry::new();
+        let registry = MetricRegistry::new();
         registry.counters2::<Reason, Outcome>("pairs_total", "Pairs?");
         let [pairs] = &registry.descriptions()[..] else {
             panic!("one family")
@@ -384,10 +393,10 @@ mod tests {
 
     #[test]
     fn label_values_from_the_configuration_are_capped() {
-        let registry = Registry::new();
+        let registry = MetricRegistry::new();
         let names: Vec<String> = (10..50).map(|number| format!("{number}.example")).collect();
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
-        let gauges: ByName<Gauge, (Side,)> =
+        let gauges: MetricsByName<Gauge, (Side,)> =
             registry.by_name("sessions", "Sessions?", "host", &names);
         gauges.of("10.example").of(Side::Near).add(2);
         gauges.of("49.example").of(Side::Far).add(3);
@@ -409,8 +418,8 @@ mod tests {
 
     #[test]
     fn overflow_series_has_the_minimum_and_removed_values_have_no_series() {
-        let registry = Registry::new();
-        let expiries = registry.growing::<Gauge, ()>("expires", "When?", "certificate");
+        let registry = MetricRegistry::new();
+        let expiries = registry.dynamic_family::<Gauge, ()>("expires", "When?", "certificate");
         let hosts: Vec<String> = (0..35).map(|host| format!("host-{host}")).collect();
         let values = [50; 32].into_iter().chain([40, 20, 30]);
         let values: Vec<_> = hosts.iter().map(String::as_str).zip(values).collect();
@@ -427,8 +436,8 @@ mod tests {
 
     #[test]
     fn dynamic_label_values_are_capped() {
-        let registry = Registry::new();
-        let queues = registry.growing::<Gauge, (Side,)>("queue", "How long?", "peer");
+        let registry = MetricRegistry::new();
+        let queues = registry.dynamic_family::<Gauge, (Side,)>("queue", "How long?", "peer");
         assert!(!registry.render().contains("rookery_queue{"));
         for number in 0..40 {
             let queue = queues.of(&format!("node-{number}"));
@@ -448,7 +457,7 @@ mod tests {
 
     #[test]
     fn shared_metrics_are_registered_once() {
-        let registry = Registry::new();
+        let registry = MetricRegistry::new();
         let handles = || registry.shared(|registry| registry.counter("shared_total", "Shared?"));
         handles().increment();
         handles().increment();
@@ -457,7 +466,7 @@ mod tests {
 
     #[test]
     fn invalid_metric_name_is_skipped_without_affecting_others() {
-        let registry = Registry::new();
+        let registry = MetricRegistry::new();
         registry.counter("no name", "Bad?").increment();
         registry.counter("good_total", "Good?").increment();
         assert_eq!(registry.descriptions().len(), 1);
@@ -466,7 +475,7 @@ mod tests {
 
     #[test]
     fn histogram_ends_with_an_inf_bucket() {
-        let registry = Registry::new();
+        let registry = MetricRegistry::new();
         let histogram = registry.histogram("wait_seconds", "How long?");
         histogram.observe(std::time::Duration::from_millis(20));
         histogram.observe(std::time::Duration::from_secs(60));

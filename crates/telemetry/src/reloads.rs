@@ -2,11 +2,11 @@
 
 use crate::family::GaugeFamily;
 use crate::label;
-use crate::registry::Registry;
+use crate::registry::MetricRegistry;
 
 label! {
     /// The kind of reloaded files.
-    pub enum FileKind("files") {
+    pub enum ReloadedFileKind("files") {
         /// The configuration.
         Settings = "settings",
         /// The configured certificates.
@@ -18,16 +18,16 @@ label! {
 
 /// Gauges for the result of the last reload and the time of the last successful one.
 #[derive(Clone, Debug)]
-pub struct Reloads {
-    successful: GaugeFamily<FileKind>,
-    success_at: GaugeFamily<FileKind>,
+pub struct ReloadMetrics {
+    successful: GaugeFamily<ReloadedFileKind>,
+    success_at: GaugeFamily<ReloadedFileKind>,
 }
 
-// === impl Reloads ===
+// === impl ReloadMetrics ===
 
-impl Reloads {
+impl ReloadMetrics {
     /// Returns the registry's shared reload metrics.
-    pub fn of(registry: &Registry) -> Self {
+    pub fn of(registry: &MetricRegistry) -> Self {
         registry.shared(|registry| Self {
             successful: registry.gauges(
                 "config_last_reload_successful",
@@ -41,13 +41,13 @@ impl Reloads {
     }
 
     /// Records a successful reload at `now`, in Unix seconds.
-    pub fn all_good(&self, files: FileKind, now: i64) {
+    pub fn record_success(&self, files: ReloadedFileKind, now: i64) {
         self.successful.of(files).set(1);
         self.success_at.of(files).set(now);
     }
 
     /// Records a failed reload.
-    pub fn something_bad(&self, files: FileKind) {
+    pub fn record_failure(&self, files: ReloadedFileKind) {
         self.successful.of(files).set(0);
     }
 }

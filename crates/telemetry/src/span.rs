@@ -17,7 +17,7 @@ pub const TRACEPARENT: &str = "traceparent";
 ///
 /// Its attributes are only numbers and hashed accounts, so no user text can get into a trace.
 #[derive(Clone)]
-pub struct Span(Arc<SpanState>);
+pub struct TraceSpan(Arc<SpanState>);
 
 struct SpanState {
     /// A context that holds only the span.
@@ -27,11 +27,11 @@ struct SpanState {
 
 /// Collects the outgoing `traceparent` header.
 #[derive(Default)]
-struct HeaderInjector(String);
+struct TraceparentInjector(String);
 
-// === impl Span ===
+// === impl TraceSpan ===
 
-impl Span {
+impl TraceSpan {
     pub(crate) fn start(active: &Arc<TracerState>, name: &'static str, parent: &Context) -> Self {
         let builder = SpanBuilder::from_name(name);
         let span = active.tracer.build_with_context(builder, parent);
@@ -56,7 +56,7 @@ impl Span {
     }
 
     /// Adds the account as a hashed attribute.
-    pub fn of_account(&self, account: &str) {
+    pub fn set_account(&self, account: &str) {
         if let Some(hash) = self.0.active.hash(account) {
             let span = self.0.context.span();
             span.set_attribute(KeyValue::new("enduser.pseudo.id", hash));
@@ -65,46 +65,48 @@ impl Span {
 
     /// The `traceparent` value with which another node continues the trace.
     pub fn traceparent(&self) -> String {
-        let mut written = HeaderInjector::default();
+        let mut written = TraceparentInjector::default();
         TraceContextPropagator::new().inject_context(&self.0.context, &mut written);
         written.0
     }
 }
 
-/// The current trace span, as set by [`under`] or [`running_under`].
-pub fn current() -> Option<Span> {
-    Context::map_current(|context| context.get::<Span>().cloned())
+/// The current trace span, as set by [`in_span`] or [`instrument`].
+pub fn current() -> Option<TraceSpan> {
+    Context::map_current(|context| context.get::<TraceSpan>().cloned())
 }
 
 /// Starts a child of the current span.
-pub fn child(name: &'static str) -> Option<Span> {
+pub fn child(name: &'static str) -> Option<TraceSpan> {
     Some(current()?.child(name))
 }
 
 /// Runs `call` with this span as the [current] one.
-pub fn under<T>(span: Option<&Span>, call: impl FnOnce() -> T) -> T {
+pub fn in_span<T>(span: Option<&TraceSpan>, call: impl FnOnce() -> T) -> T {
     let _attached = span.map(|span| context_with(span).attach());
     call()
 }
 
 /// Wraps a future so that this span is the [current] one whenever it is polled.
-pub fn running_under<F: Future>(span: Option<&Span>, future: F) -> WithContext<F> {
+pub fn instrument<F: Future>(span: Option<&TraceSpan>, future: F) -> WithContext<F> {
     let context = span.map_or_else(Context::new, context_with);
     future.with_context(context)
 }
 
-fn context_with(span: &Span) -> Context {
+fn context_with(span: &TraceSpan) -> Context {
     Context::new().with_value(span.clone())
 }
 
-impl fmt::Debug for Span {
+impl fmt::Debug for TraceSpan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let span = self.0.context.span();
-        f.debug_tuple("Span").field(span.span_context()).finish()
+        f.debug_tuple("TraceSpan")
+            .field(span.span_context())
+            .finish()
     }
 }
 
-impl Injector for HeaderInjector {
+impl Injector for TraceparentInjector {
     fn set(&mut self, key: &str, value: String) {
         if key == TRACEPARENT {
             self.0 = value;

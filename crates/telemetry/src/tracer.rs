@@ -1,6 +1,6 @@
 //! Starts traces, each of which follows one login or one read of stanzas across all nodes.
 //!
-//! Sampling is decided where a trace begins. Unsampled work has no [`Span`] and no further cost.
+//! Sampling is decided where a trace begins. Unsampled work has no [`TraceSpan`] and no further cost.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -13,8 +13,8 @@ use opentelemetry_sdk::propagation::TraceContextPropagator;
 use opentelemetry_sdk::trace::{SdkTracer, SdkTracerProvider};
 use sha2::Sha256;
 
-use crate::registry::Registry;
-use crate::span::{Span, TRACEPARENT};
+use crate::registry::MetricRegistry;
+use crate::span::{TRACEPARENT, TraceSpan};
 
 /// Samples and starts traces. Cheap to clone.
 #[derive(Clone, Debug, Default)]
@@ -26,13 +26,13 @@ pub(crate) struct TracerState {
     pub(crate) tracer: SdkTracer,
     /// One in this many operations is traced.
     one_in: u64,
-    begun: AtomicU64,
+    operations: AtomicU64,
     /// The key for hashing accounts. Until it is set, spans omit the account.
     secret: OnceLock<[u8; 32]>,
 }
 
 /// An incoming `traceparent` header.
-struct HeaderExtractor<'a>(&'a str);
+struct TraceparentExtractor<'a>(&'a str);
 
 // === impl Tracer ===
 
@@ -42,46 +42,46 @@ impl Tracer {
         Self(Some(Arc::new(TracerState {
             tracer: provider.tracer("rookery"),
             one_in: one_in.max(1),
-            begun: AtomicU64::new(0),
+            operations: AtomicU64::new(0),
             secret: OnceLock::new(),
         })))
     }
 
     /// The tracer of a node. It traces nothing, unless another one was [installed](Self::install) before.
-    pub fn of(registry: &Registry) -> Self {
+    pub fn of(registry: &MetricRegistry) -> Self {
         registry.shared(|_| Self::default())
     }
 
     /// Makes this the node's tracer. Call it before any subsystem gets the tracer from the registry.
-    pub fn install(self, registry: &Registry) {
+    pub fn install(self, registry: &MetricRegistry) {
         registry.shared(|_| self);
     }
 
     /// Sets the cluster-wide secret that accounts are hashed with.
-    pub fn hash_with(&self, secret: [u8; 32]) {
+    pub fn set_hash_secret(&self, secret: [u8; 32]) {
         if let Some(active) = &self.0 {
             active.secret.get_or_init(|| secret);
         }
     }
 
     /// Starts a trace for an external event, if it is sampled.
-    pub fn begin(&self, name: &'static str) -> Option<Span> {
+    pub fn begin(&self, name: &'static str) -> Option<TraceSpan> {
         let active = self.0.as_ref()?;
-        let number = active.begun.fetch_add(1, Ordering::Relaxed);
+        let number = active.operations.fetch_add(1, Ordering::Relaxed);
         number
             .is_multiple_of(active.one_in)
-            .then(|| Span::start(active, name, &Context::new()))
+            .then(|| TraceSpan::start(active, name, &Context::new()))
     }
 
     /// Continues another node's trace from its `traceparent` (W3C Trace Context); `None` if that node did not sample
     /// it.
-    pub fn follow(&self, traceparent: &str, name: &'static str) -> Option<Span> {
+    pub fn continue_trace(&self, traceparent: &str, name: &'static str) -> Option<TraceSpan> {
         let active = self.0.as_ref().filter(|_| !traceparent.is_empty())?;
-        let received = HeaderExtractor(traceparent);
+        let received = TraceparentExtractor(traceparent);
         let context =
             TraceContextPropagator::new().extract_with_context(&Context::new(), &received);
         let is_sampled = context.span().span_context().is_sampled();
-        is_sampled.then(|| Span::start(active, name, &context))
+        is_sampled.then(|| TraceSpan::start(active, name, &context))
     }
 }
 
@@ -100,7 +100,7 @@ impl TracerState {
     }
 }
 
-impl Extractor for HeaderExtractor<'_> {
+impl Extractor for TraceparentExtractor<'_> {
     fn get(&self, key: &str) -> Option<&str> {
         (key == TRACEPARENT).then_some(self.0)
     }
@@ -138,9 +138,9 @@ mod tests {
         let (tracer, ended) = tracer(10);
         let traced = (0..100).filter_map(|_| tracer.begin("xmpp.route")).count();
         assert_eq!((traced, ended().len()), (10, 10));
-        let registry = Registry::new();
+        let registry = MetricRegistry::new();
         assert!(Tracer::of(&registry).begin("xmpp.route").is_none());
-        let registry = Registry::new();
+        let registry = MetricRegistry::new();
         tracer.install(&registry);
         let traced = (0..10).filter_map(|_| Tracer::of(&registry).begin("xmpp.route"));
         assert_eq!(traced.count(), 1);
@@ -152,7 +152,7 @@ mod tests {
         let (there, ended_there) = tracer(1_000_000);
         let root = here.begin("xmpp.route").unwrap();
         let traceparent = root.traceparent();
-        let far = there.follow(&traceparent, "xmpp.route").unwrap();
+        let far = there.continue_trace(&traceparent, "xmpp.route").unwrap();
         drop((far.child("store.write"), far, root));
         let (here, there) = (ended_here(), ended_there());
         let [root] = &here[..] else {
@@ -174,7 +174,7 @@ mod tests {
         let unsampled = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-00";
         for traceparent in ["", "nonsense", unsampled, "00-0-0-01"] {
             assert!(
-                tracer.follow(traceparent, "xmpp.route").is_none(),
+                tracer.continue_trace(traceparent, "xmpp.route").is_none(),
                 "{traceparent}"
             );
         }
@@ -185,9 +185,9 @@ mod tests {
         let hashed = |secret: Option<[u8; 32]>, account| {
             let (tracer, ended) = tracer(1);
             if let Some(secret) = secret {
-                tracer.hash_with(secret);
+                tracer.set_hash_secret(secret);
             }
-            tracer.begin("xmpp.login").unwrap().of_account(account);
+            tracer.begin("xmpp.login").unwrap().set_account(account);
             value(&ended()[0], "enduser.pseudo.id")
         };
         let juliet = hashed(Some([7; 32]), "juliet@capulet.example");
@@ -203,7 +203,7 @@ mod tests {
         let (tracer, ended) = tracer(1);
         let root = tracer.begin("xmpp.login");
         assert!(span::current().is_none());
-        let inner = span::under(root.as_ref(), || span::child("raft.propose"));
+        let inner = span::in_span(root.as_ref(), || span::child("raft.propose"));
         assert!(inner.is_some() && span::current().is_none());
         drop((inner, root));
         let names: Vec<_> = ended().into_iter().map(|span| span.name).collect();

@@ -7,7 +7,9 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::{Bytes, BytesMut};
-use rookery_xml::{Element, Frame, Limits, Scanner, StreamNamespaces, XmlError, read_header};
+use rookery_xml::{
+    Element, FrameScanner, ScannedFrame, StreamNamespaces, XmlError, XmlLimits, read_header,
+};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::{Instant, timeout_at};
@@ -24,8 +26,8 @@ pub struct Client {
     transport: Transport,
     buffer: BytesMut,
     raw: Bytes,
-    scanner: Scanner,
-    limits: Limits,
+    scanner: FrameScanner,
+    limits: XmlLimits,
     namespaces: StreamNamespaces,
     jid: Option<String>,
 }
@@ -103,16 +105,16 @@ impl Client {
     }
 
     fn over(transport: Transport) -> Self {
-        let limits = Limits {
+        let limits = XmlLimits {
             max_stanza_bytes: 16 << 20,
             max_depth: 512,
-            ..Limits::default()
+            ..XmlLimits::default()
         };
         Self {
             transport,
             buffer: BytesMut::new(),
             raw: Bytes::new(),
-            scanner: Scanner::new(&limits),
+            scanner: FrameScanner::new(&limits),
             limits,
             namespaces: StreamNamespaces::default(),
             jid: None,
@@ -187,19 +189,19 @@ impl Client {
                 break;
             };
             match frame {
-                Frame::Whitespace { len } => drop(self.buffer.split_to(len)),
-                Frame::Header { len } => {
+                ScannedFrame::Whitespace { len } => drop(self.buffer.split_to(len)),
+                ScannedFrame::Header { len } => {
                     let header = self.buffer.split_to(len);
                     self.namespaces = read_header(&header, &self.limits)?.namespaces;
                     let text = String::from_utf8_lossy(&header).into_owned();
                     return Ok(Some(Received::Header(text)));
                 }
-                Frame::Stanza { len } => {
+                ScannedFrame::Stanza { len } => {
                     self.raw = self.buffer.split_to(len).freeze();
                     let element = Element::parse(&self.raw, &self.namespaces, &self.limits)?;
                     return Ok(Some(Received::Element(element)));
                 }
-                Frame::End { len } => {
+                ScannedFrame::End { len } => {
                     drop(self.buffer.split_to(len));
                     return Ok(Some(Received::StreamEnd));
                 }
@@ -243,7 +245,7 @@ impl Client {
 
     /// Expects a new stream header from the server.
     pub fn restart(&mut self) {
-        self.scanner = Scanner::new(&self.limits);
+        self.scanner = FrameScanner::new(&self.limits);
     }
 
     /// Starts TLS in an open stream (RFC 6120 §5).

@@ -12,35 +12,39 @@ use crate::store::{CertificateSnapshot, CertificateStore};
 
 /// Creates the TLS sessions for one kind of client listener. Cheap to clone.
 #[derive(Clone, Debug)]
-pub struct Acceptor {
-    inner: Arc<Inner>,
+pub struct ClientTlsAcceptor {
+    inner: Arc<ClientTlsAcceptorState>,
 }
 
 #[derive(Debug)]
-struct Inner {
+struct ClientTlsAcceptorState {
     store: Arc<CertificateStore>,
     alpn: Vec<Vec<u8>>,
     /// Cached rustls configurations, one for each certificate used as the fallback without SNI.
-    made: Mutex<Vec<CachedConfig>>,
+    cached_configs: Mutex<Vec<CachedTlsConfig>>,
 }
 
 /// A rustls configuration and the certificates that it was built from.
 #[derive(Clone, Debug)]
-struct CachedConfig {
+struct CachedTlsConfig {
     from: Arc<CertificateSnapshot>,
     config: Arc<ServerConfig>,
 }
 
-// === impl Acceptor ===
+// === impl ClientTlsAcceptor ===
 
-impl Acceptor {
+impl ClientTlsAcceptor {
     /// `alpn` lists the offered protocols (XEP-0368 §3, rule 8: `xmpp-client`). A client that names only others is
     /// refused (RFC 7301 §3.2). One that sends no ALPN is accepted, because rule 7 is only a SHOULD.
     pub(crate) fn new(store: Arc<CertificateStore>, alpn: &[&str]) -> Self {
         let alpn = alpn.iter().map(|name| name.as_bytes().to_vec()).collect();
         let made = Mutex::default();
         let acceptor = Self {
-            inner: Arc::new(Inner { store, alpn, made }),
+            inner: Arc::new(ClientTlsAcceptorState {
+                store,
+                alpn,
+                cached_configs: made,
+            }),
         };
         // Warm up: the first secret that a process generates takes tenths of a second, and no client should wait for
         // that. Any error recurs with the first real session, whose owner reports it.
@@ -56,25 +60,25 @@ impl Acceptor {
     /// Creates a session after STARTTLS. A client that sends no SNI gets the certificate of `host`, the domain in its
     /// stream header (RFC 6120 §5.4.3.1, rule 4).
     pub fn session_for(&self, host: Option<&str>) -> Result<TlsSession, TlsError> {
-        let current = self.inner.store.loaded();
+        let current = self.inner.store.snapshot();
         let wanted = match host {
             None => CertificateSnapshot::clone(&current),
-            Some(host) => current.for_clients_of(host),
+            Some(host) => current.with_fallback_host(host),
         };
-        let CachedConfig { from, config } = self.made(wanted)?;
+        let CachedTlsConfig { from, config } = self.cached_config(wanted)?;
         TlsSession::new(config, from)
     }
 
     /// Returns the cached configuration for these certificates, or builds it and evicts outdated ones.
-    fn made(&self, wanted: CertificateSnapshot) -> Result<CachedConfig, TlsError> {
-        let mut all = self.inner.made.lock();
+    fn cached_config(&self, wanted: CertificateSnapshot) -> Result<CachedTlsConfig, TlsError> {
+        let mut all = self.inner.cached_configs.lock();
         if let Some(made) = all.iter().find(|made| made.from.is_same(&wanted)) {
             return Ok(made.clone());
         }
-        all.retain(|made| made.from.is_as_current_as(&wanted));
+        all.retain(|made| made.from.is_same_generation(&wanted));
         let from = Arc::new(wanted);
         let config = Arc::new(self.config(&from)?);
-        let made = CachedConfig { from, config };
+        let made = CachedTlsConfig { from, config };
         all.push(made.clone());
         Ok(made)
     }
@@ -104,27 +108,27 @@ impl Acceptor {
 mod tests {
     use bytes::BytesMut;
     use rookery_lifecycle::Clock;
-    use rookery_telemetry::Registry;
+    use rookery_telemetry::MetricRegistry;
     use rustls::pki_types::pem::PemObject;
     use rustls::pki_types::{CertificateDer, ServerName};
     use rustls::{ClientConfig, ClientConnection, RootCertStore};
 
     use super::*;
-    use crate::{Config, HostConfig, ensure_development_certificate, server_end_point};
+    use crate::{HostTlsConfig, TlsConfig, ensure_development_certificate, server_end_point};
 
     const HOSTS: [&str; 3] = ["first.example", "second.example", "münchen.example"];
 
     /// Creates a certificate from a separate CA for each host. Returns the host configurations and their trust roots.
-    fn hosts(directory: &std::path::Path) -> (Vec<(String, HostConfig)>, Vec<RootCertStore>) {
+    fn hosts(directory: &std::path::Path) -> (Vec<(String, HostTlsConfig)>, Vec<RootCertStore>) {
         let host = |host: &str| {
-            let names = [crate::source::ascii(host)];
+            let names = [crate::source::to_ascii_host(host)];
             let made =
                 ensure_development_certificate(&directory.join(host), &names, &Clock::system());
             let made = made.unwrap();
             let mut roots = RootCertStore::empty();
             let authority = CertificateDer::from_pem_file(made.ca).unwrap();
             roots.add(authority).unwrap();
-            let config = HostConfig {
+            let config = HostTlsConfig {
                 certificate: Some(made.certificate),
                 key: Some(made.key),
             };
@@ -147,7 +151,7 @@ mod tests {
             .with_root_certificates(roots.clone())
             .with_no_client_auth();
         config.enable_sni = names;
-        let name = ServerName::try_from(crate::source::ascii(host)).unwrap();
+        let name = ServerName::try_from(crate::source::to_ascii_host(host)).unwrap();
         let mut client = ClientConnection::new(Arc::new(config), name).unwrap();
         while session.is_handshaking() {
             let mut wire = Vec::new();
@@ -169,8 +173,9 @@ mod tests {
     fn client_without_sni_gets_the_certificate_of_the_stream_host_rfc6120_s5_4_3_1() {
         let directory = tempfile::tempdir().unwrap();
         let (hosts, roots) = hosts(directory.path());
-        let registry = Registry::new();
-        let store = CertificateStore::load(&Config::default(), &hosts, Clock::system(), &registry);
+        let registry = MetricRegistry::new();
+        let store =
+            CertificateStore::load(&TlsConfig::default(), &hosts, Clock::system(), &registry);
         let acceptor = store.unwrap().acceptor(&[]);
         for (host, roots) in HOSTS.into_iter().zip(&roots) {
             let mut session = acceptor.session_for(Some(host)).unwrap();
@@ -189,7 +194,7 @@ mod tests {
             );
         }
         assert_eq!(
-            acceptor.inner.made.lock().len(),
+            acceptor.inner.cached_configs.lock().len(),
             HOSTS.len(),
             "one for each certificate"
         );

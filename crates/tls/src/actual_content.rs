@@ -3,13 +3,13 @@
 
 use std::path::Path;
 
-use crate::pem::{Block, PemKind, blocks};
+use crate::pem::{PemBlock, PemBlockKind, blocks};
 
 /// The content found in a file instead of the expected PEM block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ActualContent {
+pub enum UnexpectedFileContent {
     /// The file is empty.
-    Nothing,
+    Empty,
     /// A PEM block without an end marker.
     Truncated,
     /// A PEM block whose content cannot be parsed.
@@ -21,7 +21,7 @@ pub enum ActualContent {
     /// A certificate.
     Certificate,
     /// A certificate signing request.
-    Request,
+    SigningRequest,
     /// Certificate and key in one binary file.
     Pkcs12,
     /// A PKCS#7 certificate bundle, as text or binary.
@@ -35,26 +35,26 @@ pub enum ActualContent {
     Other,
 }
 
-// === impl ActualContent ===
+// === impl UnexpectedFileContent ===
 
-impl ActualContent {
+impl UnexpectedFileContent {
     /// Classifies a file. `text` is its ASCII content.
     pub(crate) fn of(file: &[u8], text: &str) -> Self {
         match blocks(text).find_map(Self::of_block) {
             Some(block) => block,
             None if matches!(file, [0x30, 0x81..=0x84, ..]) => Self::of_binary(file),
-            None if text.trim().is_empty() => Self::Nothing,
+            None if text.trim().is_empty() => Self::Empty,
             None => Self::Other,
         }
     }
 
-    fn of_block(block: Block<'_>) -> Option<Self> {
+    fn of_block(block: PemBlock<'_>) -> Option<Self> {
         match block.label {
             _ if block.is_encrypted() => Some(Self::EncryptedKey),
             "CERTIFICATE" => Some(Self::Certificate),
             "PKCS7" => Some(Self::Pkcs7 { is_text: true }),
             label if label.ends_with("PRIVATE KEY") => Some(Self::Key),
-            label if label.ends_with("CERTIFICATE REQUEST") => Some(Self::Request),
+            label if label.ends_with("CERTIFICATE REQUEST") => Some(Self::SigningRequest),
             _ => None,
         }
     }
@@ -76,11 +76,11 @@ impl ActualContent {
     }
 
     /// Describes the problem with the file `path` and how to fix it.
-    pub(crate) fn advice(self, path: &Path, wanted: PemKind) -> String {
+    pub(crate) fn advice(self, path: &Path, wanted: PemBlockKind) -> String {
         let new = path.with_extension("new.pem");
         let files = format!("-in {} -out {}", path.display(), new.display());
         match self {
-            Self::Nothing => "the file is empty".to_owned(),
+            Self::Empty => "the file is empty".to_owned(),
             Self::Truncated => "a PEM block has no end; copy the whole file again".to_owned(),
             Self::Damaged => "a PEM block is damaged; copy the whole file again".to_owned(),
             Self::EncryptedKey => format!(
@@ -93,7 +93,7 @@ impl ActualContent {
             Self::Certificate => {
                 "the file holds a certificate; have the two files been mixed up?".to_owned()
             }
-            Self::Request => {
+            Self::SigningRequest => {
                 "the file holds a certificate signing request; use the certificate that the CA issued for it"
                     .to_owned()
             }
@@ -108,9 +108,9 @@ impl ActualContent {
             }
             Self::Binary => {
                 let command = match wanted {
-                    PemKind::Certificate => "x509",
-                    PemKind::Key => "pkey",
-                    PemKind::RevocationList => "crl",
+                    PemBlockKind::Certificate => "x509",
+                    PemBlockKind::Key => "pkey",
+                    PemBlockKind::RevocationList => "crl",
                 };
                 format!(
                     "the file is binary (DER); write it as PEM: openssl {command} -inform der {files}"

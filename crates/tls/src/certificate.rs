@@ -11,20 +11,20 @@ use x509_parser::extensions::{GeneralName, ParsedExtension};
 use x509_parser::oid_registry::OID_PKIX_ACCESS_DESCRIPTOR_CA_ISSUERS;
 use x509_parser::prelude::{ASN1Time, FromDer, X509Certificate, X509Version};
 
-use crate::actual_content::ActualContent;
+use crate::actual_content::UnexpectedFileContent;
 use crate::end_point::server_end_point;
 use crate::error::CertificateError;
 use crate::files::FileContents;
-use crate::pem::{self, PemKind};
+use crate::pem::{self, PemBlockKind};
 
 /// A certificate chain with its private key.
 #[derive(Debug)]
 pub(crate) struct CertifiedChain {
     pub(crate) certified: Arc<CertifiedKey>,
     /// Details of the leaf certificate.
-    pub(crate) facts: CertificateFields,
+    pub(crate) leaf: CertificateFields,
     /// Details of the other certificates, in chain order.
-    pub(crate) others: Vec<CertificateFields>,
+    pub(crate) rest_of_chain: Vec<CertificateFields>,
     /// The `tls-server-end-point` channel binding, if it is defined (RFC 5929 §4).
     pub(crate) end_point: Option<Vec<u8>>,
 }
@@ -41,7 +41,7 @@ pub(crate) struct CertificateFields {
     /// Whether the certificate is X.509 version 1, which has no subject alternative names.
     pub(crate) is_version_1: bool,
     /// Whether the certificate has an HTTP URL for its issuer's certificate (Authority Information Access).
-    pub(crate) has_issuer_on_web: bool,
+    pub(crate) has_issuer_url: bool,
     /// False if the certificate has an extended key usage without `clientAuth`.
     pub(crate) allows_client_auth: bool,
     key_id: Option<Vec<u8>>,
@@ -70,15 +70,16 @@ impl CertifiedChain {
         for der in chain {
             read.push((CertificateFields::read(certificate, &der)?, der));
         }
-        let ordered = in_order(read, &*signing).ok_or_else(|| CertificateError::KeyMismatch {
-            certificate: certificate.clone(),
-            key: key.clone(),
-        })?;
+        let ordered =
+            order_chain(read, &*signing).ok_or_else(|| CertificateError::KeyMismatch {
+                certificate: certificate.clone(),
+                key: key.clone(),
+            })?;
         let (mut others, chain): (Vec<CertificateFields>, Vec<_>) = ordered.into_iter().unzip();
         let end_point = chain.first().and_then(|own| server_end_point(own));
         Ok(Self {
-            facts: others.remove(0),
-            others,
+            leaf: others.remove(0),
+            rest_of_chain: others,
             certified: Arc::new(CertifiedKey::new(chain, signing)),
             end_point,
         })
@@ -93,8 +94,8 @@ impl CertificateFields {
         let (_, certificate) =
             X509Certificate::from_der(der).map_err(|_| CertificateError::Unusable {
                 path: path.to_owned(),
-                wanted: PemKind::Certificate,
-                instead: ActualContent::Damaged,
+                wanted: PemBlockKind::Certificate,
+                instead: UnexpectedFileContent::Damaged,
             })?;
         let mut facts = Self {
             names: Vec::new(),
@@ -103,19 +104,19 @@ impl CertificateFields {
             subject: certificate.subject().to_string(),
             issuer: certificate.issuer().to_string(),
             is_version_1: certificate.version() == X509Version::V1,
-            has_issuer_on_web: false,
+            has_issuer_url: false,
             allows_client_auth: true,
             key_id: None,
             issuer_key_id: None,
             public_key: certificate.public_key().raw.to_owned(),
         };
         for extension in certificate.iter_extensions() {
-            facts.take_note(extension.parsed_extension());
+            facts.read_extension(extension.parsed_extension());
         }
         Ok(facts)
     }
 
-    fn take_note(&mut self, extension: &ParsedExtension<'_>) {
+    fn read_extension(&mut self, extension: &ParsedExtension<'_>) {
         match extension {
             ParsedExtension::SubjectAlternativeName(names) => {
                 self.names = names.general_names.iter().filter_map(name).collect();
@@ -126,7 +127,7 @@ impl CertificateFields {
                 self.issuer_key_id = id.key_identifier.as_ref().map(|id| id.0.to_vec());
             }
             ParsedExtension::AuthorityInfoAccess(access) => {
-                self.has_issuer_on_web = access.iter().any(|one| {
+                self.has_issuer_url = access.iter().any(|one| {
                     one.access_method == OID_PKIX_ACCESS_DESCRIPTOR_CA_ISSUERS
                         && matches!(one.access_location, GeneralName::URI(uri) if uri.starts_with("http"))
                 });
@@ -136,7 +137,7 @@ impl CertificateFields {
     }
 
     /// Whether the certificate is valid for `host`, given in lower-case ASCII (RFC 6125 §6.4).
-    pub(crate) fn cover(&self, host: &str) -> bool {
+    pub(crate) fn covers_host(&self, host: &str) -> bool {
         let parent = host.split_once('.').map(|(_, parent)| parent);
         self.names
             .iter()
@@ -155,7 +156,7 @@ impl CertificateFields {
 
 /// Orders a chain: the leaf for `key`, its issuers in turn (RFC 8446 §4.4.2), then the rest without duplicates.
 /// Returns `None` if no certificate matches the key.
-fn in_order<T: PartialEq>(
+fn order_chain<T: PartialEq>(
     mut rest: Vec<(CertificateFields, T)>,
     key: &dyn SigningKey,
 ) -> Option<Vec<(CertificateFields, T)>> {
@@ -184,7 +185,7 @@ pub(crate) fn chain(
     path: &Path,
     file: &[u8],
 ) -> Result<Vec<CertificateDer<'static>>, CertificateError> {
-    pem::read(path, file, PemKind::Certificate)
+    pem::read(path, file, PemBlockKind::Certificate)
 }
 
 fn signing_key(
@@ -192,7 +193,7 @@ fn signing_key(
     file: &[u8],
     provider: &CryptoProvider,
 ) -> Result<Arc<dyn SigningKey>, CertificateError> {
-    let keys: Vec<PrivateKeyDer<'static>> = pem::read(path, file, PemKind::Key)?;
+    let keys: Vec<PrivateKeyDer<'static>> = pem::read(path, file, PemBlockKind::Key)?;
     let key = keys.into_iter().next();
     // Discard the rustls error, because it does not say what is wrong with the key.
     key.and_then(|key| provider.key_provider.load_private_key(key).ok())

@@ -14,15 +14,15 @@ use rustls::{DigitallySignedStruct, DistinguishedName, Error, RootCertStore, Sig
 use crate::certificate::chain;
 use crate::error::CertificateError;
 use crate::files::FileContents;
-use crate::pem::{self, PemKind};
+use crate::pem::{self, PemBlockKind};
 
 /// Decides about a client's certificate during the handshake.
-pub(crate) type Verifier = Arc<dyn ClientCertVerifier>;
+pub(crate) type SharedClientCertVerifier = Arc<dyn ClientCertVerifier>;
 
 /// Accepts only client certificates that are valid for one given name.
 #[derive(Debug)]
-struct NameVerifier {
-    authorities: Verifier,
+struct ClientCertNameVerifier {
+    authorities: SharedClientCertVerifier,
     name: ServerName<'static>,
 }
 
@@ -32,7 +32,7 @@ pub(crate) fn verifier(
     paths: &[PathBuf],
     contents: &FileContents,
     provider: &Arc<CryptoProvider>,
-) -> Result<Verifier, CertificateError> {
+) -> Result<SharedClientCertVerifier, CertificateError> {
     let mut paths = paths.iter();
     let ca = paths.next().cloned().unwrap_or_default();
     let roots = Arc::new(roots(&ca, contents.get(0))?);
@@ -41,22 +41,24 @@ pub(crate) fn verifier(
     let mut blamed = ca;
     if let Some(path) = paths.next() {
         let lists: Vec<CertificateRevocationListDer<'static>> =
-            pem::read(path, contents.get(1), PemKind::RevocationList)?;
+            pem::read(path, contents.get(1), PemBlockKind::RevocationList)?;
         builder = builder.with_crls(lists).allow_unknown_revocation_status();
         blamed.clone_from(path);
     }
-    builder.build().map_err(|error| distrusted(&blamed, &error))
+    builder
+        .build()
+        .map_err(|error| trust_error(&blamed, &error))
 }
 
 /// Builds a verifier that requires a certificate for `name` from one of these CAs.
-pub(crate) fn same_name(
+pub(crate) fn name_verifier(
     authorities: Arc<RootCertStore>,
     name: ServerName<'static>,
     provider: &Arc<CryptoProvider>,
-) -> Result<Verifier, VerifierBuilderError> {
+) -> Result<SharedClientCertVerifier, VerifierBuilderError> {
     let authorities =
         WebPkiClientVerifier::builder_with_provider(authorities, Arc::clone(provider)).build()?;
-    Ok(Arc::new(NameVerifier { authorities, name }))
+    Ok(Arc::new(ClientCertNameVerifier { authorities, name }))
 }
 
 /// Parses the CA certificates in the PEM text of the file `path`. Fails if there is none.
@@ -65,22 +67,22 @@ pub(crate) fn roots(path: &Path, pem: &[u8]) -> Result<RootCertStore, Certificat
     for authority in chain(path, pem)? {
         roots
             .add(authority)
-            .map_err(|error| distrusted(path, &error))?;
+            .map_err(|error| trust_error(path, &error))?;
     }
     Ok(roots)
 }
 
 /// Wraps a rustls error. Its text is safe to show, because CA certificates and revocation lists are public.
-pub(crate) fn distrusted(path: &Path, error: &dyn std::error::Error) -> CertificateError {
+pub(crate) fn trust_error(path: &Path, error: &dyn std::error::Error) -> CertificateError {
     CertificateError::Trust {
         path: path.to_owned(),
         reason: error.to_string(),
     }
 }
 
-// === impl NameVerifier ===
+// === impl ClientCertNameVerifier ===
 
-impl ClientCertVerifier for NameVerifier {
+impl ClientCertVerifier for ClientCertNameVerifier {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         self.authorities.root_hint_subjects()
     }

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 #[schemars(extend("x-reload" = true))]
-pub struct Config {
+pub struct TlsConfig {
     /// PEM file with the certificate chain, the server's certificate first. If unset, a development certificate is
     /// generated in `data_dir`, which clients do not trust by default.
     pub certificate: Option<PathBuf>,
@@ -23,14 +23,14 @@ pub struct Config {
     pub client_crl: Option<PathBuf>,
     /// The minimum TLS version: `1.2` or `1.3`.
     #[schemars(extend("x-reload" = false))]
-    pub min_version: MinimumVersion,
+    pub min_version: MinimumTlsVersion,
 }
 
 /// `[host.tls]`: a certificate for one host.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 #[schemars(extend("x-reload" = true))]
-pub struct HostConfig {
+pub struct HostTlsConfig {
     /// PEM file with the certificate chain, the host's own certificate first. Absent: `tls.certificate`.
     pub certificate: Option<PathBuf>,
     /// PEM file with the private key of the certificate.
@@ -39,7 +39,7 @@ pub struct HostConfig {
 
 /// The minimum TLS version.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub enum MinimumVersion {
+pub enum MinimumTlsVersion {
     /// TLS 1.2 and 1.3.
     #[default]
     #[serde(rename = "1.2")]

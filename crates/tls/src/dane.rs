@@ -8,20 +8,20 @@ use rustls::{Error, RootCertStore};
 use sha2::{Digest, Sha256, Sha512};
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-use crate::servers::{IdentityError, ServerIdentity};
+use crate::servers::{PeerCertificateChain, PeerCertificateError};
 
 /// A TLSA record (RFC 6698 §2.1) with supported parameters.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TlsaRecord {
-    usage: Usage,
-    selector: Selector,
-    matching: Matching,
+    usage: TlsaUsage,
+    selector: TlsaSelector,
+    matching: TlsaMatchingType,
     data: Vec<u8>,
 }
 
 /// The certificate usage field of a TLSA record (RFC 6698 §2.1.1, RFC 7218 §2.1).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Usage {
+enum TlsaUsage {
     /// A CA certificate; PKIX validation must also pass.
     PkixTa,
     /// The server's certificate; PKIX validation must also pass.
@@ -34,14 +34,14 @@ enum Usage {
 
 /// The selector field of a TLSA record: which part of the certificate is compared (RFC 6698 §2.1.2).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Selector {
+enum TlsaSelector {
     Certificate,
     Key,
 }
 
 /// The matching type field of a TLSA record: whether the data is compared whole or as a hash (RFC 6698 §2.1.3).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Matching {
+enum TlsaMatchingType {
     Whole,
     Sha256,
     Sha512,
@@ -54,21 +54,21 @@ impl TlsaRecord {
     pub fn new([usage, selector, matching]: [u8; 3], data: &[u8]) -> Option<Self> {
         Some(Self {
             usage: match usage {
-                0 => Usage::PkixTa,
-                1 => Usage::PkixEe,
-                2 => Usage::DaneTa,
-                3 => Usage::DaneEe,
+                0 => TlsaUsage::PkixTa,
+                1 => TlsaUsage::PkixEe,
+                2 => TlsaUsage::DaneTa,
+                3 => TlsaUsage::DaneEe,
                 _ => return None,
             },
             selector: match selector {
-                0 => Selector::Certificate,
-                1 => Selector::Key,
+                0 => TlsaSelector::Certificate,
+                1 => TlsaSelector::Key,
                 _ => return None,
             },
             matching: match matching {
-                0 => Matching::Whole,
-                1 => Matching::Sha256,
-                2 => Matching::Sha512,
+                0 => TlsaMatchingType::Whole,
+                1 => TlsaMatchingType::Sha256,
+                2 => TlsaMatchingType::Sha512,
                 _ => return None,
             },
             data: data.to_vec(),
@@ -77,48 +77,57 @@ impl TlsaRecord {
 
     fn matches(&self, certificate: &CertificateDer<'_>) -> bool {
         let part = match self.selector {
-            Selector::Certificate => certificate.to_vec(),
-            Selector::Key => match X509Certificate::from_der(certificate) {
+            TlsaSelector::Certificate => certificate.to_vec(),
+            TlsaSelector::Key => match X509Certificate::from_der(certificate) {
                 Ok((_, certificate)) => certificate.public_key().raw.to_vec(),
                 Err(_) => return false,
             },
         };
         self.data
             == match self.matching {
-                Matching::Whole => part,
-                Matching::Sha256 => Sha256::digest(part).to_vec(),
-                Matching::Sha512 => Sha512::digest(part).to_vec(),
+                TlsaMatchingType::Whole => part,
+                TlsaMatchingType::Sha256 => Sha256::digest(part).to_vec(),
+                TlsaMatchingType::Sha512 => Sha512::digest(part).to_vec(),
             }
     }
 }
 
-// === impl ServerIdentity ===
+// === impl PeerCertificateChain ===
 
-impl ServerIdentity {
+impl PeerCertificateChain {
     /// Checks that the certificate matches one of the records and, if the usage requires it, one of the names
     /// (RFC 7673 §4.2).
     ///
     /// # Errors
     /// Fails if there is no certificate or no record matches.
-    pub fn is_published(
+    pub fn check_tlsa(
         &self,
         as_one_of: &[TlsaRecord],
         names: &[&str],
-    ) -> Result<(), IdentityError> {
-        let (own, _) = self.chain.split_first().ok_or(IdentityError::Absent)?;
-        let proves = |identity: &Self| names.iter().any(|name| identity.proves(name).is_ok());
+    ) -> Result<(), PeerCertificateError> {
+        let (own, _) = self
+            .chain
+            .split_first()
+            .ok_or(PeerCertificateError::Absent)?;
+        let proves = |identity: &Self| {
+            names
+                .iter()
+                .any(|name| identity.verify_domain(name).is_ok())
+        };
         let is_signed = |by: &TlsaRecord| {
             let trusting = self.authority(by).and_then(|it| self.trusting(it).ok());
             trusting.is_some_and(|identity| proves(&identity))
         };
         let is_it = |published: &TlsaRecord| match published.usage {
-            Usage::DaneEe => published.matches(own),
-            Usage::PkixEe => published.matches(own) && proves(self),
-            Usage::PkixTa => is_signed(published) && proves(self),
-            Usage::DaneTa => is_signed(published),
+            TlsaUsage::DaneEe => published.matches(own),
+            TlsaUsage::PkixEe => published.matches(own) && proves(self),
+            TlsaUsage::PkixTa => is_signed(published) && proves(self),
+            TlsaUsage::DaneTa => is_signed(published),
         };
         let is_any = as_one_of.iter().any(is_it);
-        is_any.then_some(()).ok_or(IdentityError::Unpublished)
+        is_any
+            .then_some(())
+            .ok_or(PeerCertificateError::TlsaMismatch)
     }
 
     fn authority(&self, published: &TlsaRecord) -> Option<&CertificateDer<'static>> {
@@ -149,7 +158,7 @@ mod tests {
     use super::*;
 
     /// A server certificate chain from an untrusted CA.
-    fn identity() -> ServerIdentity {
+    fn identity() -> PeerCertificateChain {
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let [authority_key, key] = [(); 2].map(|()| KeyPair::generate().unwrap());
         let mut authority = CertificateParams::new(Vec::new()).unwrap();
@@ -167,7 +176,7 @@ mod tests {
             .unwrap();
         let pkix_verifier =
             WebPkiServerVerifier::builder_with_provider(Arc::new(others), provider.clone());
-        ServerIdentity {
+        PeerCertificateChain {
             chain: vec![own.der().clone(), root.der().clone()],
             unsupported: None,
             pkix_verifier: pkix_verifier.build().unwrap(),
@@ -198,7 +207,7 @@ mod tests {
             ([0, 0, 1], sha256(&authority), "host.example", false),
         ] {
             let published = TlsaRecord::new(record, &data).unwrap();
-            let outcome = identity.is_published(&[published], &[name]);
+            let outcome = identity.check_tlsa(&[published], &[name]);
             assert_eq!(outcome.is_ok(), is_it, "{record:?} {name}");
         }
         assert_eq!(TlsaRecord::new([4, 0, 0], &[]), None);

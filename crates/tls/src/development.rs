@@ -15,25 +15,25 @@ use rookery_lifecycle::Clock;
 use crate::certificate::{CertificateFields, CertifiedChain, chain};
 use crate::error::CertificateError;
 use crate::files::FileContents;
-use crate::source::ascii;
+use crate::source::to_ascii_host;
 
 const DAY: u64 = 24 * 60 * 60;
-const AUTHORITY_LIFE: u64 = 3650 * DAY;
-const LIFE: u64 = 365 * DAY;
+const CA_LIFETIME_SECS: u64 = 3650 * DAY;
+const CERTIFICATE_LIFETIME_SECS: u64 = 365 * DAY;
 /// A certificate with less validity left than this is regenerated.
 const RENEWAL_MARGIN: u64 = 30 * DAY;
 
 /// Paths of the development certificate, its key and its CA.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct DevelopmentFiles {
-    /// The certificate chain, for [`Config::certificate`](crate::Config::certificate).
+pub struct DevelopmentCertificateFiles {
+    /// The certificate chain, for [`TlsConfig::certificate`](crate::Config::certificate).
     pub certificate: PathBuf,
-    /// The certificate's private key, for [`Config::key`](crate::Config::key).
+    /// The certificate's private key, for [`TlsConfig::key`](crate::Config::key).
     pub key: PathBuf,
     /// The authority's certificate: a client that trusts it accepts the server.
     pub ca: PathBuf,
     /// Whether the files were newly generated instead of reused.
-    pub made: bool,
+    pub is_generated: bool,
 }
 
 /// Ensures that `directory` holds a certificate for the hosts `names` that is valid for the next 30 days.
@@ -44,43 +44,43 @@ pub fn ensure_development_certificate(
     directory: &Path,
     names: &[String],
     clock: &Clock,
-) -> Result<DevelopmentFiles, CertificateError> {
-    let mut development = DevelopmentFiles {
+) -> Result<DevelopmentCertificateFiles, CertificateError> {
+    let mut development = DevelopmentCertificateFiles {
         certificate: directory.join("certificate.pem"),
         key: directory.join("key.pem"),
         ca: directory.join("ca.pem"),
-        made: false,
+        is_generated: false,
     };
-    let mut names: Vec<String> = names.iter().map(|name| ascii(name)).collect();
+    let mut names: Vec<String> = names.iter().map(|name| to_ascii_host(name)).collect();
     names.sort_unstable();
     names.dedup();
     let now = clock.unix_millis() / 1000;
-    if !development.is_good(&names, now) {
+    if !development.is_usable(&names, now) {
         DirBuilder::new()
             .recursive(true)
             .mode(0o700)
             .create(directory)
             .map_err(|source| unwritable(directory, source))?;
-        development.make(&directory.join("ca-key.pem"), names, now)?;
-        development.made = true;
+        development.generate(&directory.join("ca-key.pem"), names, now)?;
+        development.is_generated = true;
     }
     Ok(development)
 }
 
-// === impl DevelopmentFiles ===
+// === impl DevelopmentCertificateFiles ===
 
-impl DevelopmentFiles {
+impl DevelopmentCertificateFiles {
     /// Whether the files exist, match each other, cover exactly `names` (sorted) and do not expire soon.
-    fn is_good(&self, names: &[String], now: u64) -> bool {
+    fn is_usable(&self, names: &[String], now: u64) -> bool {
         let (Ok(pair), Some(authority)) = (self.pair(), self.authority()) else {
             return false;
         };
-        let is_issuer = authority.has_issued(&pair.facts);
-        let mut named = pair.facts.names;
+        let is_issuer = authority.has_issued(&pair.leaf);
+        let mut named = pair.leaf.names;
         named.sort_unstable();
         let until = i64::try_from(now + RENEWAL_MARGIN).unwrap_or(i64::MAX);
         named == names
-            && pair.facts.not_after.timestamp() > until
+            && pair.leaf.not_after.timestamp() > until
             && authority.not_after.timestamp() > until
             && is_issuer
     }
@@ -97,7 +97,12 @@ impl DevelopmentFiles {
         CertificateFields::read(&self.ca, chain.first()?).ok()
     }
 
-    fn make(&self, ca_key: &Path, names: Vec<String>, now: u64) -> Result<(), CertificateError> {
+    fn generate(
+        &self,
+        ca_key: &Path,
+        names: Vec<String>,
+        now: u64,
+    ) -> Result<(), CertificateError> {
         let authority_key = authority_key(ca_key)?;
         let authority = authority_params(&authority_key, now);
         write(
@@ -115,7 +120,7 @@ impl DevelopmentFiles {
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
         params.use_authority_key_identifier_extension = true;
-        valid_for(&mut params, now, LIFE);
+        valid_for(&mut params, now, CERTIFICATE_LIFETIME_SECS);
         write(&self.key, 0o600, &key.serialize_pem())?;
         write(
             &self.certificate,
@@ -157,7 +162,7 @@ fn authority_params(key: &KeyPair, now: u64) -> CertificateParams {
         KeyUsagePurpose::CrlSign,
         KeyUsagePurpose::DigitalSignature,
     ];
-    valid_for(&mut params, now, AUTHORITY_LIFE);
+    valid_for(&mut params, now, CA_LIFETIME_SECS);
     params
 }
 
@@ -209,7 +214,7 @@ mod tests {
         names.iter().map(|&name| name.to_owned()).collect()
     }
 
-    fn ensure(directory: &Path, hosts: &[&str]) -> DevelopmentFiles {
+    fn ensure(directory: &Path, hosts: &[&str]) -> DevelopmentCertificateFiles {
         ensure_development_certificate(directory, &names(hosts), &Clock::system()).unwrap()
     }
 
@@ -218,9 +223,9 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let directory = directory.path().join("tls");
         let first = ensure(&directory, &["localhost", "Example.NET", "127.0.0.1"]);
-        assert!(first.made);
+        assert!(first.is_generated);
         let again = ensure(&directory, &["example.net", "localhost", "127.0.0.1"]);
-        assert!(!again.made);
+        assert!(!again.is_generated);
     }
 
     #[test]
@@ -253,8 +258,8 @@ mod tests {
         let first = ensure(directory.path(), &["localhost"]);
         let authority = first.authority().unwrap();
         let second = ensure(directory.path(), &["localhost", "münchen.example"]);
-        assert!(second.made);
-        assert!(authority.has_issued(&second.pair().unwrap().facts));
+        assert!(second.is_generated);
+        assert!(authority.has_issued(&second.pair().unwrap().leaf));
     }
 
     #[test]
@@ -263,15 +268,21 @@ mod tests {
         let first = ensure(directory.path(), &["localhost"]);
         for path in [&first.certificate, &first.key, &first.ca] {
             std::fs::remove_file(path).unwrap();
-            assert!(ensure(directory.path(), &["localhost"]).made, "{path:?}");
+            assert!(
+                ensure(directory.path(), &["localhost"]).is_generated,
+                "{path:?}"
+            );
             std::fs::write(path, "torn").unwrap();
-            assert!(ensure(directory.path(), &["localhost"]).made, "{path:?}");
+            assert!(
+                ensure(directory.path(), &["localhost"]).is_generated,
+                "{path:?}"
+            );
         }
         let elsewhere = tempfile::tempdir().unwrap();
         let other = ensure(elsewhere.path(), &["localhost"]);
         std::fs::copy(other.ca, &first.ca).unwrap();
-        assert!(ensure(directory.path(), &["localhost"]).made);
-        assert!(!ensure(directory.path(), &["localhost"]).made);
+        assert!(ensure(directory.path(), &["localhost"]).is_generated);
+        assert!(!ensure(directory.path(), &["localhost"]).is_generated);
     }
 
     #[test]
@@ -280,7 +291,13 @@ mod tests {
         let made = ensure(directory.path(), &["localhost"]);
         let hosts = names(&["localhost"]);
         let now = Clock::system().unix_millis() / 1000;
-        assert!(made.is_good(&hosts, now + LIFE - RENEWAL_MARGIN - 60));
-        assert!(!made.is_good(&hosts, now + LIFE - RENEWAL_MARGIN + 60));
+        assert!(made.is_usable(
+            &hosts,
+            now + CERTIFICATE_LIFETIME_SECS - RENEWAL_MARGIN - 60
+        ));
+        assert!(!made.is_usable(
+            &hosts,
+            now + CERTIFICATE_LIFETIME_SECS - RENEWAL_MARGIN + 60
+        ));
     }
 }

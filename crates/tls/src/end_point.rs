@@ -16,16 +16,16 @@ pub fn server_end_point(certificate: &[u8]) -> Option<Vec<u8>> {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Hash {
+enum SignatureHashAlgorithm {
     Sha224,
     Sha256,
     Sha384,
     Sha512,
 }
 
-// === impl Hash ===
+// === impl SignatureHashAlgorithm ===
 
-impl Hash {
+impl SignatureHashAlgorithm {
     fn digest(self, bytes: &[u8]) -> Vec<u8> {
         match self {
             Self::Sha224 => Sha224::digest(bytes).to_vec(),
@@ -49,17 +49,17 @@ impl Hash {
 }
 
 /// The hash function that a signature algorithm stands for (RFC 8017 A.2.4, RFC 5758 §3, RFC 4055 §3.1).
-fn hash_of_signature(algorithm: &AlgorithmIdentifier<'_>) -> Option<Hash> {
+fn hash_of_signature(algorithm: &AlgorithmIdentifier<'_>) -> Option<SignatureHashAlgorithm> {
     match algorithm.algorithm.to_id_string().as_str() {
         // RSA (PKCS #1 version 1.5) with MD5, SHA-1 and SHA-256; ECDSA with SHA-1 and SHA-256
         "1.2.840.113549.1.1.4"
         | "1.2.840.113549.1.1.5"
         | "1.2.840.113549.1.1.11"
         | "1.2.840.10045.4.1"
-        | "1.2.840.10045.4.3.2" => Some(Hash::Sha256),
-        "1.2.840.113549.1.1.12" | "1.2.840.10045.4.3.3" => Some(Hash::Sha384),
-        "1.2.840.113549.1.1.13" | "1.2.840.10045.4.3.4" => Some(Hash::Sha512),
-        "1.2.840.113549.1.1.14" | "1.2.840.10045.4.3.1" => Some(Hash::Sha224),
+        | "1.2.840.10045.4.3.2" => Some(SignatureHashAlgorithm::Sha256),
+        "1.2.840.113549.1.1.12" | "1.2.840.10045.4.3.3" => Some(SignatureHashAlgorithm::Sha384),
+        "1.2.840.113549.1.1.13" | "1.2.840.10045.4.3.4" => Some(SignatureHashAlgorithm::Sha512),
+        "1.2.840.113549.1.1.14" | "1.2.840.10045.4.3.1" => Some(SignatureHashAlgorithm::Sha224),
         "1.2.840.113549.1.1.10" => hash_of_pss(algorithm),
         _ => None,
     }
@@ -67,7 +67,7 @@ fn hash_of_signature(algorithm: &AlgorithmIdentifier<'_>) -> Option<Hash> {
 
 /// The hash function of an RSASSA-PSS signature. Its parameters name one for the message and one for the mask, and
 /// the result is `None` unless they are the same.
-fn hash_of_pss(algorithm: &AlgorithmIdentifier<'_>) -> Option<Hash> {
+fn hash_of_pss(algorithm: &AlgorithmIdentifier<'_>) -> Option<SignatureHashAlgorithm> {
     let Ok(SignatureAlgorithm::RSASSA_PSS(parameters)) = SignatureAlgorithm::try_from(algorithm)
     else {
         return None;
@@ -75,7 +75,7 @@ fn hash_of_pss(algorithm: &AlgorithmIdentifier<'_>) -> Option<Hash> {
     let message = parameters.hash_algorithm_oid().to_id_string();
     let mask = parameters.mask_gen_algorithm().ok()?;
     (mask.hash.to_id_string() == message)
-        .then(|| Hash::by_identifier(&message))
+        .then(|| SignatureHashAlgorithm::by_identifier(&message))
         .flatten()
 }
 

@@ -5,9 +5,9 @@ use std::path::PathBuf;
 
 use rustls::AlertDescription;
 
-use crate::actual_content::ActualContent;
-use crate::metrics::HandshakeResult;
-use crate::pem::PemKind;
+use crate::actual_content::UnexpectedFileContent;
+use crate::metrics::TlsHandshakeResult;
+use crate::pem::PemBlockKind;
 
 /// Why certificates could not be loaded. Each message names the file and what to do.
 #[derive(Debug, thiserror::Error)]
@@ -54,7 +54,7 @@ pub enum CertificateError {
     },
     /// A file was written to while it was read.
     #[error("{path} changed while it was being read; retrying shortly")]
-    Unsettled {
+    ChangedDuringRead {
         /// The path of the file that kept changing.
         path: PathBuf,
     },
@@ -64,9 +64,9 @@ pub enum CertificateError {
         /// The path of the file with the wrong content.
         path: PathBuf,
         /// The kind of PEM block that the file should hold.
-        wanted: PemKind,
+        wanted: PemBlockKind,
         /// What the file holds instead.
-        instead: ActualContent,
+        instead: UnexpectedFileContent,
     },
     /// A private key is damaged or of an unsupported type.
     #[error(
@@ -110,7 +110,7 @@ pub enum CertificateError {
         "{path} is issued for {names}, not for {wanted}, so the other nodes would refuse it: add that DNS name to \
          the certificates of all nodes, or set cluster.tls.name to a name that they all have"
     )]
-    OtherName {
+    ClusterNameMissing {
         /// The certificate's file.
         path: PathBuf,
         /// The DNS names that the certificate is issued for.
@@ -141,24 +141,24 @@ pub enum TlsError {
 
 impl TlsError {
     /// The metric label for a handshake that failed with this error.
-    pub fn handshake_result(&self) -> HandshakeResult {
+    pub fn handshake_result(&self) -> TlsHandshakeResult {
         let Self::Protocol(error) = self else {
-            return HandshakeResult::Other;
+            return TlsHandshakeResult::Other;
         };
         match error {
             rustls::Error::AlertReceived(alert) if about_certificate(*alert) => {
-                HandshakeResult::Certificate
+                TlsHandshakeResult::Certificate
             }
-            rustls::Error::AlertReceived(_) => HandshakeResult::ClientAlert,
+            rustls::Error::AlertReceived(_) => TlsHandshakeResult::ClientAlert,
             rustls::Error::InvalidCertificate(_)
             | rustls::Error::InvalidCertRevocationList(_)
             | rustls::Error::NoCertificatesPresented
-            | rustls::Error::UnsupportedNameType => HandshakeResult::Certificate,
+            | rustls::Error::UnsupportedNameType => TlsHandshakeResult::Certificate,
             rustls::Error::FailedToGetCurrentTime
             | rustls::Error::FailedToGetRandomBytes
             | rustls::Error::General(_)
-            | rustls::Error::Other(_) => HandshakeResult::Other,
-            _ => HandshakeResult::Protocol,
+            | rustls::Error::Other(_) => TlsHandshakeResult::Other,
+            _ => TlsHandshakeResult::Protocol,
         }
     }
 }

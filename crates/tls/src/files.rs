@@ -23,18 +23,18 @@ pub(crate) struct FileContents(Vec<Zeroizing<Vec<u8>>>);
 
 /// A value loaded from files. The last valid value stays in use if the files change to invalid content.
 #[derive(Debug)]
-pub(crate) struct LastGood<T> {
+pub(crate) struct LastValidValue<T> {
     paths: Vec<PathBuf>,
     /// File metadata from before the last read, if it is reliable enough to skip rereading.
-    stamp: Option<FileStamp>,
+    stamp: Option<FileMetadataStamp>,
     /// Digest of the contents last read, or `None` if that read failed.
-    seen: Option<[u8; 32]>,
+    last_digest: Option<[u8; 32]>,
     pub(crate) value: T,
 }
 
 /// Metadata for change detection: device, inode, size and ctime (seconds, nanoseconds) of each file.
 #[derive(Debug, PartialEq, Eq)]
-struct FileStamp(Vec<(u64, u64, u64, i64, i64)>);
+struct FileMetadataStamp(Vec<(u64, u64, u64, i64, i64)>);
 
 // === impl FileContents ===
 
@@ -51,7 +51,7 @@ impl FileContents {
             last = next;
         }
         let path = paths.first().cloned().unwrap_or_default();
-        Err(CertificateError::Unsettled { path })
+        Err(CertificateError::ChangedDuringRead { path })
     }
 
     /// The contents of one file; empty when there is no such file.
@@ -80,9 +80,9 @@ impl FileContents {
     }
 }
 
-// === impl LastGood ===
+// === impl LastValidValue ===
 
-impl<T> LastGood<T> {
+impl<T> LastValidValue<T> {
     /// Reads the files and builds the initial value.
     pub(crate) fn load(
         paths: Vec<PathBuf>,
@@ -91,7 +91,7 @@ impl<T> LastGood<T> {
         let contents = FileContents::read(&paths)?;
         Ok(Self {
             value: make(&paths, &contents)?,
-            seen: Some(contents.digest()),
+            last_digest: Some(contents.digest()),
             stamp: None,
             paths,
         })
@@ -104,19 +104,19 @@ impl<T> LastGood<T> {
         now: i64,
         make: impl FnOnce(&[PathBuf], &FileContents) -> Result<T, CertificateError>,
     ) -> Option<Result<(), CertificateError>> {
-        let stamp = FileStamp::of(&self.paths);
+        let stamp = FileMetadataStamp::of(&self.paths);
         if stamp.is_some() && stamp == self.stamp {
             return None;
         }
-        self.stamp = stamp.filter(|stamp| stamp.is_settled(now));
+        self.stamp = stamp.filter(|stamp| stamp.is_old_enough(now));
         match FileContents::read(&self.paths) {
             Err(error) => {
                 self.stamp = None;
-                self.seen.take().map(|_| Err(error))
+                self.last_digest.take().map(|_| Err(error))
             }
             Ok(contents) => {
                 let digest = contents.digest();
-                if self.seen.replace(digest) == Some(digest) {
+                if self.last_digest.replace(digest) == Some(digest) {
                     return None;
                 }
                 Some(make(&self.paths, &contents).map(|value| self.value = value))
@@ -130,9 +130,9 @@ impl<T> LastGood<T> {
     }
 }
 
-// === impl FileStamp ===
+// === impl FileMetadataStamp ===
 
-impl FileStamp {
+impl FileMetadataStamp {
     fn of(paths: &[PathBuf]) -> Option<Self> {
         paths
             .iter()
@@ -151,7 +151,7 @@ impl FileStamp {
     }
 
     /// Whether the files' timestamps are old enough that any later write is certain to change them.
-    fn is_settled(&self, now: i64) -> bool {
+    fn is_old_enough(&self, now: i64) -> bool {
         self.0
             .iter()
             .all(|(.., changed, _)| changed.saturating_add(TIMESTAMP_GRANULARITY) < now)
@@ -180,8 +180,10 @@ mod tests {
     use super::*;
 
     fn text(paths: &[PathBuf], contents: &FileContents) -> Result<String, CertificateError> {
-        String::from_utf8(contents.get(0).to_vec()).map_err(|_| CertificateError::Unsettled {
-            path: paths[0].clone(),
+        String::from_utf8(contents.get(0).to_vec()).map_err(|_| {
+            CertificateError::ChangedDuringRead {
+                path: paths[0].clone(),
+            }
         })
     }
 
@@ -191,7 +193,7 @@ mod tests {
         let path = directory.path().join("file");
         std::fs::write(&path, "one").unwrap();
         let changed = path.metadata().unwrap().ctime();
-        let mut kept = LastGood::load(vec![path.clone()], text).unwrap();
+        let mut kept = LastValidValue::load(vec![path.clone()], text).unwrap();
         for now in [changed, changed + 10] {
             assert!(kept.refresh(now, text).is_none());
             assert!(kept.refresh(now, text).is_none());
@@ -211,7 +213,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("file");
         std::fs::write(&path, "one").unwrap();
-        let mut kept = LastGood::load(vec![path.clone()], text).unwrap();
+        let mut kept = LastValidValue::load(vec![path.clone()], text).unwrap();
         std::fs::remove_file(&path).unwrap();
         assert!(matches!(kept.refresh(0, text), Some(Err(_))));
         assert!(kept.refresh(0, text).is_none());

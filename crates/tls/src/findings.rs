@@ -6,13 +6,13 @@ use std::path::{Path, PathBuf};
 use rookery_lifecycle::Clock;
 
 use crate::certificate::{CertificateFields, CertifiedChain};
-use crate::config::{Config, HostConfig};
+use crate::config::{HostTlsConfig, TlsConfig};
 use crate::error::CertificateError;
-use crate::source::{CertificateSource, ascii, pair_paths};
+use crate::source::{CertificateSource, pair_paths, to_ascii_host};
 
 /// A warning about a certificate, for the operator.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Finding {
+pub struct CertificateWarning {
     /// Whether clients or other nodes will certainly refuse the certificate. Otherwise it depends on their trusted CAs.
     pub is_certain: bool,
     /// The certificate's file.
@@ -25,15 +25,15 @@ pub struct Finding {
 ///
 /// # Errors
 /// When a certificate cannot be used.
-pub fn findings(
-    default: &Config,
-    hosts: &[(String, HostConfig)],
+pub fn certificate_warnings(
+    default: &TlsConfig,
+    hosts: &[(String, HostTlsConfig)],
     clock: &Clock,
-) -> Result<Vec<Finding>, CertificateError> {
+) -> Result<Vec<CertificateWarning>, CertificateError> {
     let now = i64::try_from(clock.unix_millis() / 1000).unwrap_or(i64::MAX);
     Ok(load_sources(default, hosts)?
         .iter()
-        .flat_map(|source| source.findings(now))
+        .flat_map(|source| source.warnings(now))
         .collect())
 }
 
@@ -42,19 +42,19 @@ pub fn findings(
 /// # Errors
 /// When a certificate cannot be used.
 pub fn uncovered_services(
-    default: &Config,
-    hosts: &[(String, HostConfig)],
+    default: &TlsConfig,
+    hosts: &[(String, HostTlsConfig)],
     domains: &[String],
-) -> Result<Vec<Finding>, CertificateError> {
+) -> Result<Vec<CertificateWarning>, CertificateError> {
     let sources = load_sources(default, hosts)?;
     let finding = |domain: String| {
-        let covers = |source: &CertificateSource| source.pair.value.facts.cover(&domain);
+        let covers = |source: &CertificateSource| source.pair.value.leaf.covers_host(&domain);
         if sources.iter().any(covers) {
             return None;
         }
         let is_parent = |host: &String| domain.ends_with(&format!(".{host}"));
         let of_host = sources.iter().find(|it| it.hosts.iter().any(is_parent));
-        Some(Finding {
+        Some(CertificateWarning {
             is_certain: true,
             path: of_host.or(sources.last())?.info().path,
             text: format!(
@@ -63,19 +63,19 @@ pub fn uncovered_services(
             ),
         })
     };
-    let domains = domains.iter().map(|domain| ascii(domain));
+    let domains = domains.iter().map(|domain| to_ascii_host(domain));
     Ok(domains.filter_map(finding).collect())
 }
 
 /// Loads the configured certificates. The default certificate of `[tls]` comes last.
 fn load_sources(
-    default: &Config,
-    hosts: &[(String, HostConfig)],
+    default: &TlsConfig,
+    hosts: &[(String, HostTlsConfig)],
 ) -> Result<Vec<CertificateSource>, CertificateError> {
     let provider = rustls::crypto::aws_lc_rs::default_provider();
     let (mut sources, mut others) = (Vec::new(), Vec::new());
     for (host, config) in hosts {
-        let (table, host) = (format!("host[{host}].tls"), ascii(host));
+        let (table, host) = (format!("host[{host}].tls"), to_ascii_host(host));
         match pair_paths(&table, config.certificate.as_ref(), config.key.as_ref())? {
             Some(paths) => sources.push(CertificateSource::load(
                 table,
@@ -98,21 +98,21 @@ fn load_sources(
 }
 
 /// Logs the warnings about certificates that clients will certainly refuse.
-pub(crate) fn log(table: &str, findings: &[Finding]) {
+pub(crate) fn log(table: &str, findings: &[CertificateWarning]) {
     for finding in findings.iter().filter(|finding| finding.is_certain) {
         tracing::warn!(table, "{finding}");
     }
 }
 
 /// Checks the certificate in `path` for these hosts at `now`, in Unix seconds.
-pub(crate) fn about(
+pub(crate) fn check_certificate(
     path: &Path,
     pair: &CertifiedChain,
     hosts: &[String],
     now: i64,
-) -> Vec<Finding> {
-    let facts = &pair.facts;
-    let certain = |text| Finding {
+) -> Vec<CertificateWarning> {
+    let facts = &pair.leaf;
+    let certain = |text| CertificateWarning {
         is_certain: true,
         path: path.to_owned(),
         text,
@@ -126,10 +126,13 @@ pub(crate) fn about(
         format!("is not valid before {date}, and clients refuse it: check the clock, or wait")
     });
     let hosts: Vec<&str> = hosts.iter().map(String::as_str).collect();
-    let strange = hosts.into_iter().filter(|host| !facts.cover(host));
+    let strange = hosts.into_iter().filter(|host| !facts.covers_host(host));
     let strange = strange.map(|host| name_mismatch(host, facts));
     let texts = expired.into_iter().chain(early).chain(strange);
-    texts.map(certain).chain(incomplete(path, pair)).collect()
+    texts
+        .map(certain)
+        .chain(missing_issuer_warning(path, pair))
+        .collect()
 }
 
 fn name_mismatch(host: &str, facts: &CertificateFields) -> String {
@@ -157,15 +160,15 @@ fn name_mismatch(host: &str, facts: &CertificateFields) -> String {
 /// The file need not contain the root CA, and the server cannot know which roots clients trust. Two signs make the
 /// refusal certain: the file contains an unrelated CA, or the certificate has a URL for its issuer. Public CAs add
 /// that URL, and always issue host certificates through an intermediate.
-fn incomplete(path: &Path, pair: &CertifiedChain) -> Option<Finding> {
-    let own = &pair.facts;
+fn missing_issuer_warning(path: &Path, pair: &CertifiedChain) -> Option<CertificateWarning> {
+    let own = &pair.leaf;
     // The chain is ordered, so the issuer is either the certificate itself or the next one.
-    let mut issuers = std::iter::once(own).chain(pair.others.first());
+    let mut issuers = std::iter::once(own).chain(pair.rest_of_chain.first());
     if issuers.any(|issuer| issuer.has_issued(own)) {
         return None;
     }
     let is_for_nothing = |other: &CertificateFields| other.subject != own.subject;
-    let is_certain = own.has_issuer_on_web || pair.others.iter().any(is_for_nothing);
+    let is_certain = own.has_issuer_url || pair.rest_of_chain.iter().any(is_for_nothing);
     let issuer = &own.issuer;
     let text = if is_certain {
         format!(
@@ -179,16 +182,16 @@ fn incomplete(path: &Path, pair: &CertifiedChain) -> Option<Finding> {
              chain"
         )
     };
-    Some(Finding {
+    Some(CertificateWarning {
         is_certain,
         path: path.to_owned(),
         text,
     })
 }
 
-// === impl Finding ===
+// === impl CertificateWarning ===
 
-impl fmt::Display for Finding {
+impl fmt::Display for CertificateWarning {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {}", self.path.display(), self.text)
     }

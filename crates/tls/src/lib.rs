@@ -1,11 +1,11 @@
 //! TLS for streams: certificates with reload, SNI, and sessions without I/O, over rustls.
 //!
-//! * [`CertificateStore`] holds the certificates from [`Config`] and [`HostConfig`], and reloads them ([`watch`]).
-//! * [`Acceptor`] creates a [`TlsSession`] with the current certificates for each connection.
+//! * [`CertificateStore`] holds the certificates from [`TlsConfig`] and [`HostTlsConfig`], and reloads them ([`watch`]).
+//! * [`ClientTlsAcceptor`] creates a [`TlsSession`] with the current certificates for each connection.
 //! * [`TlsSession`] converts between ciphertext and plaintext. The owner of the socket does the I/O.
 //! * [`findings`] reports certificate problems that clients may hit.
 //! * [`clean_pem`] normalises PEM files for other libraries.
-//! * [`ServerTls`] secures server-to-server streams.
+//! * [`S2sTls`] secures server-to-server streams.
 //! * [`NodeTls`] provides mutual TLS between cluster nodes.
 //! * [`server_end_point`] and [`xmpp_addresses`] extract the certificate data that SASL needs.
 //!
@@ -36,20 +36,20 @@ mod watch;
 #[cfg(test)]
 mod tests;
 
-pub use acceptor::Acceptor;
-pub use actual_content::ActualContent;
+pub use acceptor::ClientTlsAcceptor;
+pub use actual_content::UnexpectedFileContent;
 pub use client_identity::xmpp_addresses;
-pub use config::{Config, HostConfig, MinimumVersion};
+pub use config::{HostTlsConfig, MinimumTlsVersion, TlsConfig};
 pub use dane::TlsaRecord;
-pub use development::{DevelopmentFiles, ensure_development_certificate};
+pub use development::{DevelopmentCertificateFiles, ensure_development_certificate};
 pub use end_point::server_end_point;
 pub use error::{CertificateError, TlsError};
-pub use findings::{Finding, findings, uncovered_services};
-pub use metrics::{HandshakeResult, ReloadResult};
-pub use nodes::{NodeConfig, NodeStream, NodeTls};
-pub use pem::{PemKind, clean_pem};
-pub use servers::{IdentityError, ServerIdentity, ServerTls};
-pub use session::{TlsInfo, TlsSession};
-pub use source::ascii;
-pub use store::{CertificateInfo, CertificateStore, ReloadReport};
+pub use findings::{CertificateWarning, certificate_warnings, uncovered_services};
+pub use metrics::{CertificateReloadResult, TlsHandshakeResult};
+pub use nodes::{NodeTls, NodeTlsConfig, NodeTlsStream};
+pub use pem::{PemBlockKind, clean_pem};
+pub use servers::{PeerCertificateChain, PeerCertificateError, S2sTls};
+pub use session::{TlsSession, TlsSessionInfo};
+pub use source::to_ascii_host;
+pub use store::{CertificateInfo, CertificateReloadReport, CertificateStore};
 pub use watch::watch;

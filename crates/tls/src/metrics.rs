@@ -1,10 +1,13 @@
 //! Certificate metrics, and the labels for TLS handshake results.
 
-use rookery_telemetry::{CounterFamily, DynamicFamily, FileKind, Gauge, Registry, Reloads, label};
+use rookery_telemetry::{
+    CounterFamily, DynamicLabelMetric, Gauge, MetricRegistry, ReloadMetrics, ReloadedFileKind,
+    label,
+};
 
 label! {
     /// How a TLS handshake with a client ended.
-    pub enum HandshakeResult("result") {
+    pub enum TlsHandshakeResult("result") {
         /// A full handshake succeeded.
         Ok = "ok",
         /// A session was resumed.
@@ -24,7 +27,7 @@ label! {
 
 label! {
     /// Result of reloading changed certificate files.
-    pub enum ReloadResult("result") {
+    pub enum CertificateReloadResult("result") {
         /// The changed files were loaded and are in use.
         Ok = "ok",
         /// The changed files are invalid. The previous files stay in use.
@@ -34,18 +37,18 @@ label! {
 
 /// Handles to the metrics of certificates.
 #[derive(Clone, Debug)]
-pub(crate) struct Metrics {
-    not_after: DynamicFamily<Gauge, ()>,
-    pub(crate) reloads: CounterFamily<ReloadResult>,
-    files: Reloads,
+pub(crate) struct CertificateMetrics {
+    not_after: DynamicLabelMetric<Gauge, ()>,
+    pub(crate) reloads: CounterFamily<CertificateReloadResult>,
+    files: ReloadMetrics,
 }
 
-// === impl Metrics ===
+// === impl CertificateMetrics ===
 
-impl Metrics {
-    pub(crate) fn new(registry: &Registry) -> Self {
+impl CertificateMetrics {
+    pub(crate) fn new(registry: &MetricRegistry) -> Self {
         Self {
-            not_after: registry.growing(
+            not_after: registry.dynamic_family(
                 "tls_certificate_not_after_timestamp_seconds",
                 "Expiry time of each loaded certificate, by its configuration table.",
                 "certificate",
@@ -54,24 +57,25 @@ impl Metrics {
                 "tls_certificate_reloads_total",
                 "Reloads of changed certificate files, by result.",
             ),
-            files: Reloads::of(registry),
+            files: ReloadMetrics::of(registry),
         }
     }
 
     /// Sets the expiry metric, in Unix seconds, of each configuration table's certificate. If there are more
     /// certificates than the metric may have series, those that expire first are reported.
-    pub(crate) fn expire(&self, mut certificates: Vec<(&str, i64)>) {
+    pub(crate) fn set_expiry_times(&self, mut certificates: Vec<(&str, i64)>) {
         certificates.sort_by_key(|(_, not_after)| *not_after);
         self.not_after.set_all(&certificates);
     }
 
     /// Records that all certificate files were loaded at `now`, in Unix seconds.
-    pub(crate) fn all_good(&self, now: i64) {
-        self.files.all_good(FileKind::Certificates, now);
+    pub(crate) fn record_load_success(&self, now: i64) {
+        self.files
+            .record_success(ReloadedFileKind::Certificates, now);
     }
 
     /// Records that a certificate file was rejected.
-    pub(crate) fn something_bad(&self) {
-        self.files.something_bad(FileKind::Certificates);
+    pub(crate) fn record_load_failure(&self) {
+        self.files.record_failure(ReloadedFileKind::Certificates);
     }
 }

@@ -22,11 +22,11 @@ use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
 
 use crate::certificate::{CertificateFields, CertifiedChain};
-use crate::client_trust::{distrusted, roots, same_name};
+use crate::client_trust::{name_verifier, roots, trust_error};
 use crate::error::CertificateError;
-use crate::files::{FileContents, LastGood};
-use crate::findings::{self, Finding};
-use crate::source::ascii;
+use crate::files::{FileContents, LastValidValue};
+use crate::findings::{self, CertificateWarning};
+use crate::source::to_ascii_host;
 
 /// The name of the configuration table for TLS between nodes.
 pub(crate) const TABLE: &str = "cluster.tls";
@@ -37,7 +37,7 @@ const HTTP2: &[u8] = b"h2";
 /// `[cluster.tls]`: mutual TLS between the nodes. Set all three files or none.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-pub struct NodeConfig {
+pub struct NodeTlsConfig {
     /// PEM file with the certificate chain that this node presents, its own certificate first.
     pub certificate: Option<PathBuf>,
     /// PEM file with the private key of the certificate.
@@ -52,32 +52,32 @@ pub struct NodeConfig {
 /// Accepts and opens TLS connections between cluster nodes, always with the current certificate. Cheap to clone.
 #[derive(Clone)]
 pub struct NodeTls {
-    inner: Arc<Inner>,
+    inner: Arc<NodeTlsState>,
 }
 
 /// An incoming TLS connection from another node.
-pub type NodeStream = server::TlsStream<TcpStream>;
+pub type NodeTlsStream = server::TlsStream<TcpStream>;
 
-struct Inner {
+struct NodeTlsState {
     provider: Arc<CryptoProvider>,
     name: ServerName<'static>,
-    files: Mutex<LastGood<Arc<NodeTlsConfigs>>>,
-    current: RwLock<Arc<NodeTlsConfigs>>,
+    files: Mutex<LastValidValue<Arc<NodeRustlsConfigs>>>,
+    current: RwLock<Arc<NodeRustlsConfigs>>,
 }
 
 /// The rustls configurations for incoming and outgoing node connections.
 #[derive(Debug)]
-struct NodeTlsConfigs {
+struct NodeRustlsConfigs {
     server_config: Arc<ServerConfig>,
     client_config: Arc<ClientConfig>,
-    facts: CertificateFields,
+    leaf: CertificateFields,
     /// Reasons why the other nodes will refuse this certificate, as of the last load.
-    findings: Vec<Finding>,
+    warnings: Vec<CertificateWarning>,
 }
 
-// === impl NodeConfig ===
+// === impl NodeTlsConfig ===
 
-impl NodeConfig {
+impl NodeTlsConfig {
     /// Paths of the certificate, key and CA files, or `None` if none is set.
     fn paths(&self) -> Result<Option<[PathBuf; 3]>, CertificateError> {
         let missing = match (&self.certificate, &self.key, &self.ca) {
@@ -96,7 +96,7 @@ impl NodeConfig {
     }
 }
 
-impl Default for NodeConfig {
+impl Default for NodeTlsConfig {
     fn default() -> Self {
         Self {
             certificate: None,
@@ -114,21 +114,21 @@ impl NodeTls {
     ///
     /// # Errors
     /// When a file cannot be used, or the other nodes would refuse the certificate for its name.
-    pub fn load(config: &NodeConfig) -> Result<Option<Self>, CertificateError> {
+    pub fn load(config: &NodeTlsConfig) -> Result<Option<Self>, CertificateError> {
         let Some(paths) = config.paths()? else {
             return Ok(None);
         };
-        let name = ascii(&config.name);
+        let name = to_ascii_host(&config.name);
         let name = ServerName::try_from(name).map_err(|_| CertificateError::Name {
             table: TABLE.to_owned(),
             name: config.name.clone(),
         })?;
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-        let files = LastGood::load(paths.to_vec(), |paths, contents| {
-            NodeTlsConfigs::make(paths, contents, &name, &provider).map(Arc::new)
+        let files = LastValidValue::load(paths.to_vec(), |paths, contents| {
+            NodeRustlsConfigs::make(paths, contents, &name, &provider).map(Arc::new)
         })?;
-        findings::log(TABLE, &files.value.findings);
-        let inner = Inner {
+        findings::log(TABLE, &files.value.warnings);
+        let inner = NodeTlsState {
             current: RwLock::new(Arc::clone(&files.value)),
             files: Mutex::new(files),
             provider,
@@ -141,33 +141,33 @@ impl NodeTls {
 
     /// Reloads changed files for new connections. Returns `None` if nothing changed. Blocks on file I/O.
     pub(crate) fn refresh(&self, now: i64) -> Option<Result<(), CertificateError>> {
-        let Inner { provider, name, .. } = &*self.inner;
+        let NodeTlsState { provider, name, .. } = &*self.inner;
         let mut files = self.inner.files.lock();
         let refreshed = files.refresh(now, |paths, contents| {
-            NodeTlsConfigs::make(paths, contents, name, provider).map(Arc::new)
+            NodeRustlsConfigs::make(paths, contents, name, provider).map(Arc::new)
         });
         if matches!(refreshed, Some(Ok(()))) {
-            findings::log(TABLE, &files.value.findings);
+            findings::log(TABLE, &files.value.warnings);
             *self.inner.current.write() = Arc::clone(&files.value);
         }
         refreshed
     }
 
     /// Reasons why the other nodes will refuse this node's certificate, as far as they can be detected locally.
-    pub fn findings(&self) -> Vec<Finding> {
-        self.current().findings.clone()
+    pub fn warnings(&self) -> Vec<CertificateWarning> {
+        self.current().warnings.clone()
     }
 
     /// When the certificate in use expires, in seconds since 1970-01-01T00:00:00Z.
     pub(crate) fn not_after(&self) -> i64 {
-        self.current().facts.not_after.timestamp()
+        self.current().leaf.not_after.timestamp()
     }
 
     /// Performs the server handshake with another node.
     ///
     /// # Errors
     /// Fails if the peer's certificate is from another CA or lacks the cluster's name.
-    pub async fn accept(&self, socket: TcpStream) -> io::Result<NodeStream> {
+    pub async fn accept(&self, socket: TcpStream) -> io::Result<NodeTlsStream> {
         let config = Arc::clone(&self.current().server_config);
         TlsAcceptor::from(config).accept(socket).await
     }
@@ -182,7 +182,7 @@ impl NodeTls {
         TlsConnector::from(config).connect(name, socket).await
     }
 
-    fn current(&self) -> Arc<NodeTlsConfigs> {
+    fn current(&self) -> Arc<NodeRustlsConfigs> {
         Arc::clone(&self.inner.current.read())
     }
 }
@@ -193,9 +193,9 @@ impl fmt::Debug for NodeTls {
     }
 }
 
-// === impl NodeTlsConfigs ===
+// === impl NodeRustlsConfigs ===
 
-impl NodeTlsConfigs {
+impl NodeRustlsConfigs {
     /// Builds both configurations from the contents of the three files.
     fn make(
         paths: &[PathBuf],
@@ -210,19 +210,19 @@ impl NodeTlsConfigs {
         };
         let pair = CertifiedChain::make(&[certificate.clone(), key.clone()], contents, provider)?;
         let wanted = name.to_str();
-        if !pair.facts.cover(&wanted) {
-            return Err(CertificateError::OtherName {
+        if !pair.leaf.covers_host(&wanted) {
+            return Err(CertificateError::ClusterNameMissing {
                 path: certificate.clone(),
-                names: pair.facts.names.join(", "),
+                names: pair.leaf.names.join(", "),
                 wanted: wanted.into_owned(),
             });
         }
         let authorities = Arc::new(roots(ca, contents.get(2))?);
         let own = Arc::new(SingleCertAndKey::from(Arc::clone(&pair.certified)));
         let resolver: Arc<dyn ResolvesServerCert> = own.clone();
-        let verifier = same_name(Arc::clone(&authorities), name.clone(), provider)
-            .map_err(|error| distrusted(ca, &error))?;
-        let findings = refusal(&pair, &authorities, name, provider).map(|reason| Finding {
+        let verifier = name_verifier(Arc::clone(&authorities), name.clone(), provider)
+            .map_err(|error| trust_error(ca, &error))?;
+        let findings = refusal(&pair, &authorities, name, provider).map(|reason| CertificateWarning {
             is_certain: true,
             path: certificate.clone(),
             text: format!(
@@ -246,8 +246,8 @@ impl NodeTlsConfigs {
         Ok(Self {
             server_config: Arc::new(server_config),
             client_config: Arc::new(client_config),
-            facts: pair.facts,
-            findings: findings.into_iter().collect(),
+            leaf: pair.leaf,
+            warnings: findings.into_iter().collect(),
         })
     }
 }
@@ -264,7 +264,7 @@ fn refusal(
         WebPkiServerVerifier::builder_with_provider(Arc::clone(authorities), Arc::clone(provider));
     let verifier = verifier.build().ok()?;
     let verified = verifier.verify_server_cert(own, others, name, &[], UnixTime::now());
-    let issuer = &pair.facts.issuer;
+    let issuer = &pair.leaf.issuer;
     match verified {
         Ok(_) => None,
         Err(rustls::Error::InvalidCertificate(rustls::CertificateError::UnknownIssuer)) => {

@@ -19,12 +19,12 @@ const RSA_BITS: std::ops::RangeInclusive<usize> = 2048..=8192;
 
 /// Verifies one handshake, and records whether the peer has proved that it holds its certificate's key.
 #[derive(Debug)]
-pub(crate) struct PeerVerifier {
+pub(crate) struct S2sHandshakeVerifier {
     provider: Arc<CryptoProvider>,
     signature: OnceLock<Result<(), Error>>,
 }
 
-impl PeerVerifier {
+impl S2sHandshakeVerifier {
     pub(crate) fn new(provider: &Arc<CryptoProvider>) -> Arc<Self> {
         Arc::new(Self {
             provider: Arc::clone(provider),
@@ -67,7 +67,7 @@ fn unsupported_rsa_bits(certificate: &CertificateDer<'_>) -> Option<usize> {
     Some(bytes * 8).filter(|bits| !RSA_BITS.contains(bits))
 }
 
-impl ServerCertVerifier for PeerVerifier {
+impl ServerCertVerifier for S2sHandshakeVerifier {
     fn verify_server_cert(
         &self,
         _end_entity: &CertificateDer<'_>,
@@ -105,7 +105,7 @@ impl ServerCertVerifier for PeerVerifier {
     }
 }
 
-impl ClientCertVerifier for PeerVerifier {
+impl ClientCertVerifier for S2sHandshakeVerifier {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         &[]
     }

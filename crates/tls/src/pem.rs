@@ -6,12 +6,12 @@ use std::path::Path;
 use rustls::pki_types::pem::PemObject;
 use zeroize::Zeroizing;
 
-use crate::actual_content::ActualContent;
+use crate::actual_content::UnexpectedFileContent;
 use crate::error::CertificateError;
 
 /// The kind of PEM block expected in a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum PemKind {
+pub enum PemBlockKind {
     /// One or more X.509 certificates.
     Certificate,
     /// A private key.
@@ -22,23 +22,23 @@ pub enum PemKind {
 
 /// A PEM block between its `BEGIN` and `END` markers.
 #[derive(Clone, Copy)]
-pub(crate) struct Block<'a> {
+pub(crate) struct PemBlock<'a> {
     pub(crate) label: &'a str,
     pub(crate) body: &'a str,
     /// Whether the block has its end marker.
-    is_whole: bool,
+    has_end_marker: bool,
 }
 
 /// Parses all blocks of one kind, in file order. Fails if there is none.
 pub(crate) fn read<T: PemObject>(
     path: &Path,
     file: &[u8],
-    wanted: PemKind,
+    wanted: PemBlockKind,
 ) -> Result<Vec<T>, CertificateError> {
     let pem = clean_pem(path, file, wanted)?;
     let read: Result<Vec<T>, _> = T::pem_slice_iter(pem.as_bytes()).collect();
     // Drop the parser's error, because it quotes the input, which may be a key.
-    read.map_err(|_| wanted.missing(path, ActualContent::Damaged))
+    read.map_err(|_| wanted.missing(path, UnexpectedFileContent::Damaged))
 }
 
 /// Extracts all blocks of one kind as well-formed PEM that any library can read.
@@ -48,17 +48,17 @@ pub(crate) fn read<T: PemObject>(
 pub fn clean_pem(
     path: &Path,
     file: &[u8],
-    wanted: PemKind,
+    wanted: PemBlockKind,
 ) -> Result<Zeroizing<String>, CertificateError> {
     let text = text(file);
     // Allocate enough up front, so that no reallocation leaves a copy of the key in memory.
     let mut pem = Zeroizing::new(String::with_capacity(2 * text.len()));
     for block in blocks(&text).filter(|block| wanted.labels().contains(&block.label)) {
         if block.is_encrypted() {
-            return Err(wanted.missing(path, ActualContent::EncryptedKey));
+            return Err(wanted.missing(path, UnexpectedFileContent::EncryptedKey));
         }
-        if !block.is_whole {
-            return Err(wanted.missing(path, ActualContent::Truncated));
+        if !block.has_end_marker {
+            return Err(wanted.missing(path, UnexpectedFileContent::Truncated));
         }
         pem.extend(["-----BEGIN ", block.label, "-----\n"]);
         // JSON and shells leave a literal `\n` for each line break.
@@ -66,7 +66,7 @@ pub fn clean_pem(
         pem.extend(["\n-----END ", block.label, "-----\n"]);
     }
     if pem.is_empty() {
-        return Err(wanted.missing(path, ActualContent::of(file, &text)));
+        return Err(wanted.missing(path, UnexpectedFileContent::of(file, &text)));
     }
     Ok(pem)
 }
@@ -80,24 +80,24 @@ fn text(file: &[u8]) -> Zeroizing<String> {
 }
 
 /// Splits text into blocks without relying on line breaks: five dashes surround each marker and occur nowhere else.
-pub(crate) fn blocks(text: &str) -> impl Iterator<Item = Block<'_>> {
+pub(crate) fn blocks(text: &str) -> impl Iterator<Item = PemBlock<'_>> {
     let mut parts = text.split("-----");
     std::iter::from_fn(move || {
         let label = parts.find_map(|part| part.strip_prefix("BEGIN "))?;
         let body = parts.next().unwrap_or_default();
         // Only peek: if the end marker is missing, this may be the start of the next block.
         let end = parts.clone().next().unwrap_or_default();
-        Some(Block {
+        Some(PemBlock {
             label,
             body,
-            is_whole: end.strip_prefix("END ") == Some(label),
+            has_end_marker: end.strip_prefix("END ") == Some(label),
         })
     })
 }
 
-// === impl PemKind ===
+// === impl PemBlockKind ===
 
-impl fmt::Display for PemKind {
+impl fmt::Display for PemBlockKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Certificate => "certificate",
@@ -107,7 +107,7 @@ impl fmt::Display for PemKind {
     }
 }
 
-impl PemKind {
+impl PemBlockKind {
     /// The accepted PEM labels, the usual one first.
     pub(crate) fn labels(self) -> &'static [&'static str] {
         match self {
@@ -117,7 +117,7 @@ impl PemKind {
         }
     }
 
-    fn missing(self, path: &Path, instead: ActualContent) -> CertificateError {
+    fn missing(self, path: &Path, instead: UnexpectedFileContent) -> CertificateError {
         CertificateError::Unusable {
             path: path.to_owned(),
             wanted: self,
@@ -126,9 +126,9 @@ impl PemKind {
     }
 }
 
-// === impl Block ===
+// === impl PemBlock ===
 
-impl Block<'_> {
+impl PemBlock<'_> {
     /// Whether the block is an encrypted key, going by its label or by OpenSSL's legacy `Proc-Type` header.
     pub(crate) fn is_encrypted(&self) -> bool {
         self.label == "ENCRYPTED PRIVATE KEY" || self.body.contains("4,ENCRYPTED")

@@ -18,10 +18,10 @@ use rustls::{ClientConfig, Error, RootCertStore, ServerConfig, SignatureScheme};
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
 
-use crate::client_trust::{distrusted, roots};
+use crate::client_trust::{roots, trust_error};
 use crate::error::CertificateError;
-use crate::peer_verifier::PeerVerifier;
-use crate::source::ascii;
+use crate::peer_verifier::S2sHandshakeVerifier;
+use crate::source::to_ascii_host;
 use crate::store::CertificateStore;
 
 /// The application protocol of streams between servers (XEP-0368 §3).
@@ -29,7 +29,7 @@ const ALPN: &[u8] = b"xmpp-server";
 
 /// Performs the TLS handshakes of s2s connections. Cheap to clone.
 #[derive(Clone)]
-pub struct ServerTls {
+pub struct S2sTls {
     store: Arc<CertificateStore>,
     provider: Arc<CryptoProvider>,
     pkix_verifier: Arc<WebPkiServerVerifier>,
@@ -37,7 +37,7 @@ pub struct ServerTls {
 
 /// The certificate chain that a remote server presented.
 #[derive(Clone)]
-pub struct ServerIdentity {
+pub struct PeerCertificateChain {
     /// The peer's certificates; empty unless the peer has proved that it holds the private key.
     pub(crate) chain: Vec<CertificateDer<'static>>,
     /// Why the peer's handshake signature could not be checked.
@@ -48,7 +48,7 @@ pub struct ServerIdentity {
 
 /// Why a remote server's certificate does not authenticate a domain.
 #[derive(Debug, thiserror::Error)]
-pub enum IdentityError {
+pub enum PeerCertificateError {
     /// The server presented no certificate.
     #[error("the server presented no certificate")]
     Absent,
@@ -60,7 +60,7 @@ pub enum IdentityError {
     Name,
     /// The certificate matches none of the domain's TLSA records (RFC 6698).
     #[error("the certificate matches none of the domain's TLSA records")]
-    Unpublished,
+    TlsaMismatch,
     /// The certificate is not valid for the domain.
     #[error("{}", describe_error(.0))]
     Invalid(Error),
@@ -83,11 +83,11 @@ fn describe_error(error: &Error) -> String {
 
 /// Presents the local domain's certificate as the client certificate.
 #[derive(Debug)]
-struct OwnCertificate(Arc<CertifiedKey>);
+struct OwnCertificateResolver(Arc<CertifiedKey>);
 
-// === impl ServerTls ===
+// === impl S2sTls ===
 
-impl ServerTls {
+impl S2sTls {
     /// Creates the s2s TLS settings, which trust the CAs in the PEM file `authorities`, or else the system's CAs.
     ///
     /// # Errors
@@ -99,12 +99,12 @@ impl ServerTls {
         let provider = Arc::clone(store.provider());
         let system = PathBuf::from("/etc/ssl/certs");
         let path = authorities.unwrap_or(&system);
-        let trusted = trusted(authorities)?;
+        let trusted = trusted_roots(authorities)?;
         let pkix_verifier =
             WebPkiServerVerifier::builder_with_provider(Arc::new(trusted), Arc::clone(&provider));
         let pkix_verifier = pkix_verifier
             .build()
-            .map_err(|error| distrusted(path, &error))?;
+            .map_err(|error| trust_error(path, &error))?;
         Ok(Self {
             store: Arc::clone(store),
             provider,
@@ -117,7 +117,7 @@ impl ServerTls {
     /// # Errors
     /// Fails if the file cannot be read or holds no CA certificate.
     pub fn check_authorities(authorities: Option<&Path>) -> Result<(), CertificateError> {
-        trusted(authorities).map(drop)
+        trusted_roots(authorities).map(drop)
     }
 
     /// Accepts TLS from another server. `is_direct`: the connection begins with TLS (XEP-0368).
@@ -132,13 +132,13 @@ impl ServerTls {
         socket: TcpStream,
         domain: Option<&str>,
         is_direct: bool,
-    ) -> io::Result<(server::TlsStream<TcpStream>, ServerIdentity)> {
-        let loaded = self.store.loaded();
+    ) -> io::Result<(server::TlsStream<TcpStream>, PeerCertificateChain)> {
+        let loaded = self.store.snapshot();
         let certificates = match domain {
-            Some(domain) => Arc::new(loaded.for_clients_of(domain)),
+            Some(domain) => Arc::new(loaded.with_fallback_host(domain)),
             None => loaded,
         };
-        let verifier = PeerVerifier::new(&self.provider);
+        let verifier = S2sHandshakeVerifier::new(&self.provider);
         let mut config = ServerConfig::builder_with_provider(Arc::clone(&self.provider))
             .with_protocol_versions(self.store.versions())
             .map_err(io::Error::other)?
@@ -157,8 +157,11 @@ impl ServerTls {
 
     /// Whether the certificate of the local `domain` may be used as a TLS client certificate (RFC 5280 §4.2.1.12).
     pub fn allows_client_auth(&self, domain: &str) -> bool {
-        let loaded = self.store.loaded();
-        loaded.pair(Some(&ascii(domain))).facts.allows_client_auth
+        let loaded = self.store.snapshot();
+        loaded
+            .select(Some(&to_ascii_host(domain)))
+            .leaf
+            .allows_client_auth
     }
 
     /// Performs the client handshake with the server of `remote`, presenting the certificate of `local`.
@@ -171,12 +174,12 @@ impl ServerTls {
         local: &str,
         remote: &str,
         is_direct: bool,
-    ) -> io::Result<(client::TlsStream<TcpStream>, ServerIdentity)> {
-        let name = ServerName::try_from(ascii(remote)).map_err(io::Error::other)?;
-        let pair = Arc::clone(self.store.loaded().pair(Some(&ascii(local))));
+    ) -> io::Result<(client::TlsStream<TcpStream>, PeerCertificateChain)> {
+        let name = ServerName::try_from(to_ascii_host(remote)).map_err(io::Error::other)?;
+        let pair = Arc::clone(self.store.snapshot().select(Some(&to_ascii_host(local))));
         let own: Arc<dyn ResolvesClientCert> =
-            Arc::new(OwnCertificate(Arc::clone(&pair.certified)));
-        let verifier = PeerVerifier::new(&self.provider);
+            Arc::new(OwnCertificateResolver(Arc::clone(&pair.certified)));
+        let verifier = S2sHandshakeVerifier::new(&self.provider);
         let mut config = ClientConfig::builder_with_provider(Arc::clone(&self.provider))
             .with_protocol_versions(self.store.versions())
             .map_err(io::Error::other)?
@@ -195,11 +198,11 @@ impl ServerTls {
     fn identity(
         &self,
         chain: Option<&[CertificateDer<'static>]>,
-        verifier: &PeerVerifier,
-    ) -> ServerIdentity {
+        verifier: &S2sHandshakeVerifier,
+    ) -> PeerCertificateChain {
         let signature = verifier.signature();
         let chain = chain.filter(|_| signature == Some(Ok(())));
-        ServerIdentity {
+        PeerCertificateChain {
             unsupported: signature.and_then(Result::err),
             chain: chain.unwrap_or_default().to_vec(),
             pkix_verifier: Arc::clone(&self.pkix_verifier),
@@ -209,16 +212,16 @@ impl ServerTls {
 }
 
 /// The authorities in this PEM file, or else those that the system trusts.
-fn trusted(authorities: Option<&Path>) -> Result<RootCertStore, CertificateError> {
+fn trusted_roots(authorities: Option<&Path>) -> Result<RootCertStore, CertificateError> {
     let Some(path) = authorities else {
-        return Ok(of_system());
+        return Ok(system_roots());
     };
-    let pem = std::fs::read(path).map_err(|error| distrusted(path, &error))?;
+    let pem = std::fs::read(path).map_err(|error| trust_error(path, &error))?;
     roots(path, &pem)
 }
 
 /// Loads the system's trusted CAs. If there are none, no certificate is valid.
-fn of_system() -> RootCertStore {
+fn system_roots() -> RootCertStore {
     let found = rustls_native_certs::load_native_certs();
     for error in &found.errors {
         tracing::warn!(%error, "cannot read a CA certificate from the system trust store");
@@ -228,44 +231,48 @@ fn of_system() -> RootCertStore {
     trusted
 }
 
-impl fmt::Debug for ServerTls {
+impl fmt::Debug for S2sTls {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ServerTls").finish_non_exhaustive()
+        f.debug_struct("S2sTls").finish_non_exhaustive()
     }
 }
 
-// === impl ServerIdentity ===
+// === impl PeerCertificateChain ===
 
-impl ServerIdentity {
+impl PeerCertificateChain {
     /// Checks that the certificate is currently valid for this domain (RFC 9525 §6). A server certificate is accepted
     /// in both directions, because few CAs issue client certificates.
     ///
     /// # Errors
     /// Why the certificate is not valid for the domain.
-    pub fn proves(&self, domain: &str) -> Result<(), IdentityError> {
+    pub fn verify_domain(&self, domain: &str) -> Result<(), PeerCertificateError> {
         if let Some(error) = &self.unsupported {
-            return Err(IdentityError::Unsupported(error.clone()));
+            return Err(PeerCertificateError::Unsupported(error.clone()));
         }
-        let (own, others) = self.chain.split_first().ok_or(IdentityError::Absent)?;
-        let name = ServerName::try_from(ascii(domain)).map_err(|_| IdentityError::Name)?;
+        let (own, others) = self
+            .chain
+            .split_first()
+            .ok_or(PeerCertificateError::Absent)?;
+        let name =
+            ServerName::try_from(to_ascii_host(domain)).map_err(|_| PeerCertificateError::Name)?;
         let verified =
             self.pkix_verifier
                 .verify_server_cert(own, others, &name, &[], UnixTime::now());
-        verified.map(drop).map_err(IdentityError::Invalid)
+        verified.map(drop).map_err(PeerCertificateError::Invalid)
     }
 }
 
-impl fmt::Debug for ServerIdentity {
+impl fmt::Debug for PeerCertificateChain {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ServerIdentity")
+        f.debug_struct("PeerCertificateChain")
             .field("certificates", &self.chain.len())
             .finish_non_exhaustive()
     }
 }
 
-// === impl OwnCertificate ===
+// === impl OwnCertificateResolver ===
 
-impl ResolvesClientCert for OwnCertificate {
+impl ResolvesClientCert for OwnCertificateResolver {
     fn resolve(
         &self,
         _root_hint_subjects: &[&[u8]],

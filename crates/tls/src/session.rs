@@ -19,15 +19,15 @@ use crate::store::CertificateSnapshot;
 pub struct TlsSession {
     connection: ServerConnection,
     /// The certificates that this session chooses from, or `None` if the HTTP listener did the handshake.
-    loaded: Option<Arc<CertificateSnapshot>>,
+    certificates: Option<Arc<CertificateSnapshot>>,
     /// Whether the pending output (session tickets) can wait for the next write.
-    can_wait: bool,
+    can_defer_output: bool,
     peer_closed: bool,
 }
 
 /// The parameters negotiated in a TLS handshake.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TlsInfo {
+pub struct TlsSessionInfo {
     /// The TLS version: `1.2` or `1.3`; `none` before the handshake.
     pub version: &'static str,
     /// The name of the cipher suite as the IANA registry has it.
@@ -58,19 +58,19 @@ impl TlsSession {
         connection.set_buffer_limit(None);
         Ok(Self {
             connection,
-            loaded: Some(loaded),
-            can_wait: false,
+            certificates: Some(loaded),
+            can_defer_output: false,
             peer_closed: false,
         })
     }
 
     /// Takes over an established session. Appends any data that is already decrypted to `plaintext`.
-    pub fn taken_over(mut connection: ServerConnection, plaintext: &mut BytesMut) -> Self {
+    pub fn from_established(mut connection: ServerConnection, plaintext: &mut BytesMut) -> Self {
         connection.set_buffer_limit(None);
         let mut session = Self {
             connection,
-            loaded: None,
-            can_wait: false,
+            certificates: None,
+            can_defer_output: false,
             peer_closed: false,
         };
         session.take_plaintext(plaintext);
@@ -87,7 +87,7 @@ impl TlsSession {
         plaintext: &mut BytesMut,
     ) -> Result<(), TlsError> {
         let was_handshaking = self.is_handshaking();
-        self.can_wait = false;
+        self.can_defer_output = false;
         while !ciphertext.is_empty() {
             // `read_tls` fails only if the plaintext buffer is full, and each iteration empties that buffer.
             match self.connection.read_tls(&mut ciphertext) {
@@ -101,7 +101,7 @@ impl TlsSession {
         // After the client's Finished, TLS 1.3 sends only tickets (RFC 8446 §4.6.1), which can be deferred. TLS 1.2
         // must send its own Finished at once.
         let is_complete = was_handshaking && !self.is_handshaking();
-        self.can_wait = is_complete && self.version() == "1.3";
+        self.can_defer_output = is_complete && self.version() == "1.3";
         Ok(())
     }
 
@@ -119,7 +119,7 @@ impl TlsSession {
     /// Appends the output that must be sent at once: handshake messages and alerts. Session tickets are held back
     /// and sent with the first application data.
     pub fn take_urgent_output(&mut self, out: &mut Vec<u8>) {
-        if !self.can_wait {
+        if !self.can_defer_output {
             self.take_output(out);
         }
     }
@@ -172,10 +172,10 @@ impl TlsSession {
     }
 
     /// The parameters negotiated in the handshake.
-    pub fn info(&self) -> TlsInfo {
+    pub fn info(&self) -> TlsSessionInfo {
         let sni = self.connection.server_name();
         let peer = self.connection.peer_certificates().unwrap_or_default();
-        TlsInfo {
+        TlsSessionInfo {
             version: self.version(),
             cipher: self
                 .connection
@@ -186,10 +186,10 @@ impl TlsSession {
             alpn: self.connection.alpn_protocol().map(<[u8]>::to_vec),
             resumed: self.connection.handshake_kind() == Some(HandshakeKind::Resumed),
             server_end_point: self
-                .loaded
+                .certificates
                 .as_ref()
                 .filter(|_| !self.is_handshaking())
-                .and_then(|loaded| loaded.pair(sni).end_point.clone()),
+                .and_then(|loaded| loaded.select(sni).end_point.clone()),
             peer_certificates: peer
                 .iter()
                 .map(|certificate| certificate.to_vec())

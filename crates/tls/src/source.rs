@@ -7,8 +7,8 @@ use rustls::crypto::CryptoProvider;
 
 use crate::certificate::CertifiedChain;
 use crate::error::CertificateError;
-use crate::files::LastGood;
-use crate::findings::{self, Finding};
+use crate::files::LastValidValue;
+use crate::findings::{self, CertificateWarning};
 use crate::store::CertificateInfo;
 
 /// A configured certificate and the hosts that use it.
@@ -17,7 +17,7 @@ pub(crate) struct CertificateSource {
     pub(crate) table: String,
     /// The hosts that use the certificate, in lower-case ASCII.
     pub(crate) hosts: Vec<String>,
-    pub(crate) pair: LastGood<Arc<CertifiedChain>>,
+    pub(crate) pair: LastValidValue<Arc<CertifiedChain>>,
 }
 
 // === impl CertificateSource ===
@@ -29,7 +29,7 @@ impl CertificateSource {
         paths: Vec<PathBuf>,
         provider: &CryptoProvider,
     ) -> Result<Self, CertificateError> {
-        let pair = LastGood::load(paths, |paths, contents| {
+        let pair = LastValidValue::load(paths, |paths, contents| {
             CertifiedChain::make(paths, contents, provider).map(Arc::new)
         })?;
         Ok(Self { table, hosts, pair })
@@ -39,26 +39,26 @@ impl CertificateSource {
         CertificateInfo {
             table: self.table.clone(),
             path: self.pair.paths().first().cloned().unwrap_or_default(),
-            names: self.pair.value.facts.names.clone(),
-            not_after: self.pair.value.facts.not_after.timestamp(),
+            names: self.pair.value.leaf.names.clone(),
+            not_after: self.pair.value.leaf.not_after.timestamp(),
         }
     }
 
     /// Checks the certificate for its hosts at `now`, in Unix seconds.
-    pub(crate) fn findings(&self, now: i64) -> Vec<Finding> {
+    pub(crate) fn warnings(&self, now: i64) -> Vec<CertificateWarning> {
         let path = self.pair.paths().first().cloned().unwrap_or_default();
-        findings::about(&path, &self.pair.value, &self.hosts, now)
+        findings::check_certificate(&path, &self.pair.value, &self.hosts, now)
     }
 
     /// Logs the loaded certificate and warns of problems that make clients refuse it.
     pub(crate) fn log(&self, now: i64) {
-        let facts = &self.pair.value.facts;
+        let facts = &self.pair.value.leaf;
         let CertificateInfo {
             table, path, names, ..
         } = self.info();
         let (issuer, not_after) = (&facts.issuer, facts.not_after);
         tracing::info!(table, path = %path.display(), ?names, issuer, %not_after, "certificate loaded");
-        findings::log(&table, &self.findings(now));
+        findings::log(&table, &self.warnings(now));
     }
 }
 
@@ -81,6 +81,6 @@ pub(crate) fn pair_paths(
 }
 
 /// Converts a host to its form in certificates and SNI: lower-case ASCII (RFC 5890 §2.3.2.1).
-pub fn ascii(host: &str) -> String {
+pub fn to_ascii_host(host: &str) -> String {
     idna::domain_to_ascii(host).unwrap_or_else(|_| host.to_ascii_lowercase())
 }

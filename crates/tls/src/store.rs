@@ -6,29 +6,29 @@ use std::sync::Arc;
 
 use parking_lot::{Mutex, RwLock};
 use rookery_lifecycle::Clock;
-use rookery_telemetry::Registry;
+use rookery_telemetry::MetricRegistry;
 use rustls::CipherSuite;
 use rustls::crypto::CryptoProvider;
 use rustls::server::{ClientHello, ResolvesServerCert, WebPkiClientVerifier};
 use rustls::sign::CertifiedKey;
 
-use crate::acceptor::Acceptor;
+use crate::acceptor::ClientTlsAcceptor;
 use crate::certificate::CertifiedChain;
-use crate::client_trust::{Verifier, verifier};
-use crate::config::{Config, HostConfig, MinimumVersion};
+use crate::client_trust::{SharedClientCertVerifier, verifier};
+use crate::config::{HostTlsConfig, MinimumTlsVersion, TlsConfig};
 use crate::error::CertificateError;
-use crate::files::LastGood;
-use crate::metrics::{Metrics, ReloadResult};
+use crate::files::LastValidValue;
+use crate::metrics::{CertificateMetrics, CertificateReloadResult};
 use crate::nodes::{self, NodeTls};
-use crate::source::{CertificateSource, ascii, pair_paths};
+use crate::source::{CertificateSource, pair_paths, to_ascii_host};
 
 /// Holds the certificates that the configuration names, and reloads them.
 #[derive(Debug)]
 pub struct CertificateStore {
     provider: Arc<CryptoProvider>,
-    min_version: MinimumVersion,
+    min_version: MinimumTlsVersion,
     clock: Clock,
-    metrics: Metrics,
+    metrics: CertificateMetrics,
     files: Mutex<CertificateFiles>,
     current: RwLock<Arc<CertificateSnapshot>>,
 }
@@ -48,7 +48,7 @@ pub struct CertificateInfo {
 
 /// Result of a certificate reload. Unchanged files are not listed.
 #[derive(Debug, Default)]
-pub struct ReloadReport {
+pub struct CertificateReloadReport {
     /// The configuration tables whose new files are in use.
     pub changed: Vec<String>,
     /// The configuration tables whose new files are invalid, with the errors. Their previous files stay in use.
@@ -58,19 +58,19 @@ pub struct ReloadReport {
 /// An immutable snapshot of all certificates. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct CertificateSnapshot {
-    names: Arc<NameIndex>,
+    names: Arc<CertificateNameIndex>,
     /// The certificate for clients that send no SNI or an unknown name.
     fallback: Arc<CertifiedChain>,
-    client_verifier: Verifier,
+    client_verifier: SharedClientCertVerifier,
 }
 
 /// Selects the certificate for each handshake from the store's latest certificates, so that reloads take effect.
 #[derive(Debug)]
-struct CurrentResolver(Arc<CertificateStore>);
+struct CurrentCertificateResolver(Arc<CertificateStore>);
 
 /// Certificates indexed by host name.
 #[derive(Debug, Default)]
-struct NameIndex {
+struct CertificateNameIndex {
     exact: HashMap<String, Arc<CertifiedChain>>,
     /// Wildcard certificates, keyed by the part of the name after `*.`.
     wildcard: HashMap<String, Arc<CertifiedChain>>,
@@ -80,13 +80,13 @@ struct NameIndex {
 #[derive(Debug)]
 struct CertificateFiles {
     /// The `[tls]` and `[host.tls]` settings that name the certificate files.
-    named: (Config, Vec<(String, HostConfig)>),
+    configured: (TlsConfig, Vec<(String, HostTlsConfig)>),
     /// The configured certificates; never empty. The last one is the fallback for a missing or unknown SNI name.
     sources: Vec<CertificateSource>,
-    client_trust: Option<LastGood<Verifier>>,
+    client_trust: Option<LastValidValue<SharedClientCertVerifier>>,
     nodes: Option<NodeTls>,
     /// The configuration tables whose latest files are invalid.
-    bad: BTreeSet<String>,
+    invalid_tables: BTreeSet<String>,
 }
 
 const CLIENT_TRUST: &str = "tls.client_ca";
@@ -109,23 +109,23 @@ impl CertificateStore {
     /// Loads everything that the configuration names. `hosts` are all hosts of the server: one without a
     /// certificate of its own uses the one of `default`.
     pub fn load(
-        default: &Config,
-        hosts: &[(String, HostConfig)],
+        default: &TlsConfig,
+        hosts: &[(String, HostTlsConfig)],
         clock: Clock,
-        registry: &Registry,
+        registry: &MetricRegistry,
     ) -> Result<Arc<Self>, CertificateError> {
         let provider = Arc::new(provider());
         let files = CertificateFiles::load(default, hosts, &provider)?;
-        let current = RwLock::new(Arc::new(files.loaded()?));
+        let current = RwLock::new(Arc::new(files.snapshot()?));
         let store = Self {
             min_version: default.min_version,
             current,
             files: Mutex::new(files),
-            metrics: Metrics::new(registry),
+            metrics: CertificateMetrics::new(registry),
             provider,
             clock,
         };
-        store.begin(&store.files.lock());
+        store.report_loaded(&store.files.lock());
         Ok(Arc::new(store))
     }
 
@@ -133,9 +133,12 @@ impl CertificateStore {
     ///
     /// # Errors
     /// Returns the first load error.
-    pub fn check(default: &Config, hosts: &[(String, HostConfig)]) -> Result<(), CertificateError> {
+    pub fn check(
+        default: &TlsConfig,
+        hosts: &[(String, HostTlsConfig)],
+    ) -> Result<(), CertificateError> {
         let files = CertificateFiles::load(default, hosts, &Arc::new(provider()))?;
-        files.loaded().map(drop)
+        files.snapshot().map(drop)
     }
 
     /// Switches to the files that these settings name. The minimum TLS version does not change.
@@ -144,45 +147,46 @@ impl CertificateStore {
     /// Fails if a file is invalid. The previous certificates stay in use.
     pub fn configure(
         &self,
-        default: &Config,
-        hosts: &[(String, HostConfig)],
+        default: &TlsConfig,
+        hosts: &[(String, HostTlsConfig)],
     ) -> Result<(), CertificateError> {
         let mut files = self.files.lock();
-        if files.named.0 == *default && files.named.1 == hosts {
+        if files.configured.0 == *default && files.configured.1 == hosts {
             return Ok(());
         }
         let mut new = CertificateFiles::load(default, hosts, &self.provider)?;
-        *self.current.write() = Arc::new(new.loaded()?);
+        *self.current.write() = Arc::new(new.snapshot()?);
         new.nodes = files.nodes.take();
         // These settings do not cover the cluster's TLS files, so keep their error state.
-        new.bad.extend(files.bad.take(nodes::TABLE));
+        new.invalid_tables
+            .extend(files.invalid_tables.take(nodes::TABLE));
         *files = new;
-        self.begin(&files);
+        self.report_loaded(&files);
         Ok(())
     }
 
     /// Logs newly loaded certificates and updates the metrics.
-    fn begin(&self, files: &CertificateFiles) {
+    fn report_loaded(&self, files: &CertificateFiles) {
         for source in &files.sources {
             source.log(self.now());
         }
-        self.measure(files);
-        if files.bad.is_empty() {
-            self.metrics.all_good(self.now());
+        self.update_expiry_metrics(files);
+        if files.invalid_tables.is_empty() {
+            self.metrics.record_load_success(self.now());
         }
     }
 
     /// An acceptor whose sessions offer these application protocols: `xmpp-client` for direct TLS
     /// (XEP-0368 §3), none for STARTTLS.
-    pub fn acceptor(self: &Arc<Self>, alpn: &[&str]) -> Acceptor {
-        Acceptor::new(Arc::clone(self), alpn)
+    pub fn acceptor(self: &Arc<Self>, alpn: &[&str]) -> ClientTlsAcceptor {
+        ClientTlsAcceptor::new(Arc::clone(self), alpn)
     }
 
     /// Reloads changed files for new sessions. Invalid files are reported, logged and counted once, and the previous
     /// ones stay in use. Blocks on file I/O.
-    pub fn reload(&self) -> ReloadReport {
+    pub fn reload(&self) -> CertificateReloadReport {
         let mut files = self.files.lock();
-        let mut report = ReloadReport::default();
+        let mut report = CertificateReloadReport::default();
         for source in &mut files.sources {
             let refreshed = source.pair.refresh(self.now(), |paths, contents| {
                 CertifiedChain::make(paths, contents, &self.provider).map(Arc::new)
@@ -202,11 +206,11 @@ impl CertificateStore {
             report.add(nodes::TABLE, nodes.refresh(self.now()));
         }
         if !report.changed.is_empty() {
-            match files.loaded() {
+            match files.snapshot() {
                 Ok(loaded) => *self.current.write() = Arc::new(loaded),
                 Err(error) => report.refused.push(("tls".to_owned(), error)),
             }
-            self.measure(&files);
+            self.update_expiry_metrics(&files);
         }
         report.log_and_count(&self.metrics);
         self.update_reload_status(&mut files, &report);
@@ -214,10 +218,10 @@ impl CertificateStore {
     }
 
     /// Includes the cluster's TLS files in reloads and metrics.
-    pub fn look_after(&self, nodes: NodeTls) {
+    pub fn track_node_tls(&self, nodes: NodeTls) {
         let mut files = self.files.lock();
         files.nodes = Some(nodes);
-        self.measure(&files);
+        self.update_expiry_metrics(&files);
     }
 
     /// The certificates in use.
@@ -230,7 +234,7 @@ impl CertificateStore {
             .collect()
     }
 
-    pub(crate) fn loaded(&self) -> Arc<CertificateSnapshot> {
+    pub(crate) fn snapshot(&self) -> Arc<CertificateSnapshot> {
         Arc::clone(&self.current.read())
     }
 
@@ -239,7 +243,8 @@ impl CertificateStore {
     /// # Errors
     /// Fails if rustls rejects the provider or the versions.
     pub fn https(self: &Arc<Self>) -> Result<rustls::ServerConfig, rustls::Error> {
-        let current: Arc<dyn ResolvesServerCert> = Arc::new(CurrentResolver(Arc::clone(self)));
+        let current: Arc<dyn ResolvesServerCert> =
+            Arc::new(CurrentCertificateResolver(Arc::clone(self)));
         let config = rustls::ServerConfig::builder_with_provider(Arc::clone(&self.provider));
         let config = config.with_protocol_versions(self.versions())?;
         Ok(config.with_no_client_auth().with_cert_resolver(current))
@@ -253,8 +258,8 @@ impl CertificateStore {
     pub(crate) fn versions(&self) -> &'static [&'static rustls::SupportedProtocolVersion] {
         const NEWEST: &[&rustls::SupportedProtocolVersion] = &[&rustls::version::TLS13];
         match self.min_version {
-            MinimumVersion::Tls12 => rustls::ALL_VERSIONS,
-            MinimumVersion::Tls13 => NEWEST,
+            MinimumTlsVersion::Tls12 => rustls::ALL_VERSIONS,
+            MinimumTlsVersion::Tls13 => NEWEST,
         }
     }
 
@@ -263,23 +268,25 @@ impl CertificateStore {
     }
 
     /// Updates the set of invalid tables and the reload status metric.
-    fn update_reload_status(&self, files: &mut CertificateFiles, report: &ReloadReport) {
-        files.bad.retain(|table| !report.changed.contains(table));
+    fn update_reload_status(&self, files: &mut CertificateFiles, report: &CertificateReloadReport) {
+        files
+            .invalid_tables
+            .retain(|table| !report.changed.contains(table));
         let refused = report.refused.iter().map(|(table, _)| table.clone());
-        files.bad.extend(refused);
-        if !files.bad.is_empty() {
-            self.metrics.something_bad();
+        files.invalid_tables.extend(refused);
+        if !files.invalid_tables.is_empty() {
+            self.metrics.record_load_failure();
         } else if !report.changed.is_empty() {
-            self.metrics.all_good(self.now());
+            self.metrics.record_load_success(self.now());
         }
     }
 
-    fn measure(&self, files: &CertificateFiles) {
+    fn update_expiry_metrics(&self, files: &CertificateFiles) {
         let infos: Vec<_> = files.sources.iter().map(CertificateSource::info).collect();
         let own = infos.iter().map(|info| (&*info.table, info.not_after));
         let nodes = files.nodes.iter();
         let nodes = nodes.map(|nodes| (nodes::TABLE, nodes.not_after()));
-        self.metrics.expire(own.chain(nodes).collect());
+        self.metrics.set_expiry_times(own.chain(nodes).collect());
     }
 }
 
@@ -287,7 +294,7 @@ impl CertificateStore {
 
 impl CertificateSnapshot {
     /// Selects the certificate for an SNI name: the host's own, then an exact match, then a wildcard, then the default.
-    pub(crate) fn pair(&self, sni: Option<&str>) -> &Arc<CertifiedChain> {
+    pub(crate) fn select(&self, sni: Option<&str>) -> &Arc<CertifiedChain> {
         let exact = sni.and_then(|host| self.names.exact.get(host));
         let wildcard = || {
             let (_, parent) = sni?.split_once('.')?;
@@ -297,37 +304,37 @@ impl CertificateSnapshot {
     }
 
     /// Returns a copy whose fallback is the certificate of `host`, for clients that send no SNI after STARTTLS.
-    pub(crate) fn for_clients_of(&self, host: &str) -> Self {
+    pub(crate) fn with_fallback_host(&self, host: &str) -> Self {
         Self {
-            fallback: Arc::clone(self.pair(Some(&ascii(host)))),
+            fallback: Arc::clone(self.select(Some(&to_ascii_host(host)))),
             ..self.clone()
         }
     }
 
     /// Whether both snapshots come from the same load of the certificate files.
-    pub(crate) fn is_as_current_as(&self, other: &Self) -> bool {
+    pub(crate) fn is_same_generation(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.names, &other.names)
     }
 
     /// Whether both snapshots give every client the same certificate.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
-        self.is_as_current_as(other) && Arc::ptr_eq(&self.fallback, &other.fallback)
+        self.is_same_generation(other) && Arc::ptr_eq(&self.fallback, &other.fallback)
     }
 
-    pub(crate) fn client_verifier(&self) -> Verifier {
+    pub(crate) fn client_verifier(&self) -> SharedClientCertVerifier {
         Arc::clone(&self.client_verifier)
     }
 }
 
-impl ResolvesServerCert for CurrentResolver {
+impl ResolvesServerCert for CurrentCertificateResolver {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        self.0.loaded().resolve(hello)
+        self.0.snapshot().resolve(hello)
     }
 }
 
 impl ResolvesServerCert for CertificateSnapshot {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        Some(Arc::clone(&self.pair(hello.server_name()).certified))
+        Some(Arc::clone(&self.select(hello.server_name()).certified))
     }
 }
 
@@ -335,15 +342,15 @@ impl ResolvesServerCert for CertificateSnapshot {
 
 impl CertificateFiles {
     fn load(
-        default: &Config,
-        hosts: &[(String, HostConfig)],
+        default: &TlsConfig,
+        hosts: &[(String, HostTlsConfig)],
         provider: &Arc<CryptoProvider>,
     ) -> Result<Self, CertificateError> {
         let mut sources = Vec::new();
         let mut others = Vec::new();
         for (host, config) in hosts {
             let table = format!("host[{host}].tls");
-            let host = ascii(host);
+            let host = to_ascii_host(host);
             match pair_paths(&table, config.certificate.as_ref(), config.key.as_ref())? {
                 Some(paths) => {
                     sources.push(CertificateSource::load(table, vec![host], paths, provider)?);
@@ -368,30 +375,30 @@ impl CertificateFiles {
         let client_trust = default.client_ca.as_ref().map(|ca| {
             let paths = [Some(ca), default.client_crl.as_ref()];
             let paths = paths.into_iter().flatten().cloned().collect();
-            LastGood::load(paths, |paths, contents| verifier(paths, contents, provider))
+            LastValidValue::load(paths, |paths, contents| verifier(paths, contents, provider))
         });
         Ok(Self {
-            named: (default.clone(), hosts.to_vec()),
+            configured: (default.clone(), hosts.to_vec()),
             sources,
             client_trust: client_trust.transpose()?,
             nodes: None,
-            bad: BTreeSet::new(),
+            invalid_tables: BTreeSet::new(),
         })
     }
 
-    fn loaded(&self) -> Result<CertificateSnapshot, CertificateError> {
+    fn snapshot(&self) -> Result<CertificateSnapshot, CertificateError> {
         let fallback = self.sources.last().map(|source| &source.pair.value);
         let fallback = fallback.ok_or_else(|| CertificateError::NotConfigured {
             table: "tls".to_owned(),
         })?;
-        let mut names = NameIndex::default();
+        let mut names = CertificateNameIndex::default();
         for CertificateSource { hosts, pair, .. } in &self.sources {
             for host in hosts {
                 names.exact.insert(host.clone(), Arc::clone(&pair.value));
             }
         }
         for CertificateSource { pair, .. } in &self.sources {
-            for name in &pair.value.facts.names {
+            for name in &pair.value.leaf.names {
                 let (map, name) = match name.strip_prefix("*.") {
                     Some(parent) => (&mut names.wildcard, parent),
                     None => (&mut names.exact, name.as_str()),
@@ -411,9 +418,9 @@ impl CertificateFiles {
     }
 }
 
-// === impl ReloadReport ===
+// === impl CertificateReloadReport ===
 
-impl ReloadReport {
+impl CertificateReloadReport {
     fn add(&mut self, table: &str, refreshed: Option<Result<(), CertificateError>>) {
         match refreshed {
             None => {}
@@ -422,14 +429,17 @@ impl ReloadReport {
         }
     }
 
-    fn log_and_count(&self, metrics: &Metrics) {
+    fn log_and_count(&self, metrics: &CertificateMetrics) {
         for table in &self.changed {
             tracing::info!(table, "TLS files reloaded");
-            metrics.reloads.of(ReloadResult::Ok).increment();
+            metrics.reloads.of(CertificateReloadResult::Ok).increment();
         }
         for (table, error) in &self.refused {
             tracing::error!(table, %error, "cannot reload TLS files; the previous ones stay in use");
-            metrics.reloads.of(ReloadResult::Error).increment();
+            metrics
+                .reloads
+                .of(CertificateReloadResult::Error)
+                .increment();
         }
     }
 }

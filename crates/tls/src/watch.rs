@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use rookery_lifecycle::{DrainSignal, ScopeClosed, TaskScope, watch_files};
+use rookery_lifecycle::{DrainSignal, TaskScope, TaskSpawnError, watch_files};
 
 use crate::store::CertificateStore;
 
@@ -11,7 +11,7 @@ pub fn watch(
     store: Arc<CertificateStore>,
     scope: &TaskScope,
     drain: DrainSignal,
-) -> Result<(), ScopeClosed> {
+) -> Result<(), TaskSpawnError> {
     watch_files("certificate_watch", scope, drain, move || {
         store.reload();
     })

@@ -14,8 +14,8 @@ use opentelemetry_sdk::error::OTelSdkResult;
 use opentelemetry_sdk::trace::{
     Sampler, SdkTracerProvider, Span, SpanData, SpanExporter, SpanProcessor,
 };
-use rookery_lifecycle::{ScopeClosed, TaskScope};
-use rookery_telemetry::{Counter, CounterFamily, Registry, Tracer, TracingConfig, label};
+use rookery_lifecycle::{TaskScope, TaskSpawnError};
+use rookery_telemetry::{Counter, CounterFamily, MetricRegistry, Tracer, TracingConfig, label};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
@@ -37,7 +37,7 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(300);
 
 label! {
     /// The result of exporting a trace span.
-    enum SpanResult("result") {
+    enum SpanExportResult("result") {
         /// The collector accepted the span.
         Exported = "exported",
         /// The collector was unreachable, or refused the span.
@@ -50,7 +50,7 @@ label! {
 /// The tracing configuration cannot be used. Holds the key and the reason.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-pub struct TracingConfigError(String);
+pub struct TraceExporterError(String);
 
 /// Queues finished spans.
 #[derive(Debug)]
@@ -60,31 +60,31 @@ struct SpanQueue {
 }
 
 /// Sends queued spans to the collector in batches.
-struct Exporter<C> {
+struct BatchSpanExporter<C> {
     collector: C,
     waiting: mpsc::Receiver<SpanData>,
-    results: CounterFamily<SpanResult>,
-    outages: OutageLog,
+    results: CounterFamily<SpanExportResult>,
+    outages: OutageLogLimiter,
 }
 
 /// Rate-limits the log lines about collector outages.
 #[derive(Default)]
-struct OutageLog {
+struct OutageLogLimiter {
     /// When the last outage warning was logged.
-    silent_at: Option<Instant>,
+    warned_at: Option<Instant>,
     /// Whether an outage was logged and its recovery was not.
-    is_silent: bool,
+    is_outage_logged: bool,
 }
 
 /// Starts tracing, if enabled. Call it before any subsystem gets the tracer. `node` is this node's cluster address.
 pub fn start(
     config: &TracingConfig,
     node: Option<String>,
-    registry: &Registry,
+    registry: &MetricRegistry,
     control: &Handle,
     scope: &TaskScope,
-) -> Result<(), ScopeClosed> {
-    let results: CounterFamily<SpanResult> =
+) -> Result<(), TaskSpawnError> {
+    let results: CounterFamily<SpanExportResult> =
         registry.counters("trace_spans_total", "Trace spans, by export result.");
     if !config.enabled {
         return Ok(());
@@ -106,7 +106,7 @@ pub fn start(
     let (spans, waiting) = mpsc::channel(QUEUE_CAPACITY);
     let queue = SpanQueue {
         spans,
-        dropped: results.of(SpanResult::Dropped).clone(),
+        dropped: results.of(SpanExportResult::Dropped).clone(),
     };
     let provider = SdkTracerProvider::builder()
         .with_span_processor(queue)
@@ -115,11 +115,11 @@ pub fn start(
         .with_sampler(Sampler::AlwaysOn)
         .build();
     Tracer::new(&provider, config.one_in).install(registry);
-    let export = Exporter {
+    let export = BatchSpanExporter {
         collector,
         waiting,
         results,
-        outages: OutageLog::default(),
+        outages: OutageLogLimiter::default(),
     };
     scope.spawn("traces", export.run())
 }
@@ -128,14 +128,14 @@ pub fn start(
 ///
 /// # Errors
 /// When the headers file cannot be read, or has an invalid line.
-pub fn check(config: &TracingConfig) -> Result<(), TracingConfigError> {
+pub fn check(config: &TracingConfig) -> Result<(), TraceExporterError> {
     let file = config.headers_file.as_deref();
     let file = file.filter(|_| config.enabled);
     file.map(headers).transpose().map(drop)
 }
 
 /// Creates the collector client, which connects lazily.
-fn collector(config: &TracingConfig) -> Result<Collector, TracingConfigError> {
+fn collector(config: &TracingConfig) -> Result<Collector, TraceExporterError> {
     let headers = config.headers_file.as_deref().map(headers).transpose()?;
     let builder = Collector::builder().with_tonic();
     let builder = if config.endpoint.starts_with("https:") {
@@ -148,16 +148,16 @@ fn collector(config: &TracingConfig) -> Result<Collector, TracingConfigError> {
         .with_timeout(EXPORT_TIMEOUT)
         .with_metadata(headers.unwrap_or_default())
         .build();
-    collector.map_err(|error| TracingConfigError(format!("endpoint: {error}")))
+    collector.map_err(|error| TraceExporterError(format!("endpoint: {error}")))
 }
 
 /// Reads headers, one `name: value` a line.
-fn headers(path: &Path) -> Result<MetadataMap, TracingConfigError> {
+fn headers(path: &Path) -> Result<MetadataMap, TraceExporterError> {
     let unusable =
-        |what: String| TracingConfigError(format!("headers_file: {} {what}", path.display()));
+        |what: String| TraceExporterError(format!("headers_file: {} {what}", path.display()));
     let text =
         fs::read_to_string(path).map_err(|error| unusable(format!("cannot be read: {error}")))?;
-    let header = |(index, line): (usize, &str)| -> Result<(String, String), TracingConfigError> {
+    let header = |(index, line): (usize, &str)| -> Result<(String, String), TraceExporterError> {
         // Report only the line number, because the line may hold a secret.
         let wrong = || unusable(format!("has no \"name: value\" in line {}", index + 1));
         let (name, value) = line.split_once(':').ok_or_else(wrong)?;
@@ -201,9 +201,9 @@ impl SpanProcessor for SpanQueue {
     }
 }
 
-// === impl Exporter ===
+// === impl BatchSpanExporter ===
 
-impl<C: SpanExporter> Exporter<C> {
+impl<C: SpanExporter> BatchSpanExporter<C> {
     async fn run(mut self) {
         let mut batch = Vec::with_capacity(MAX_BATCH_SPANS);
         while self.waiting.recv_many(&mut batch, MAX_BATCH_SPANS).await > 0 {
@@ -218,9 +218,9 @@ impl<C: SpanExporter> Exporter<C> {
             let count = batch.len() as u64;
             let sent = self.collector.export(std::mem::take(&mut batch)).await;
             let result = if sent.is_ok() {
-                SpanResult::Exported
+                SpanExportResult::Exported
             } else {
-                SpanResult::Failed
+                SpanExportResult::Failed
             };
             self.results.of(result).add(count);
             self.log_result(sent);
@@ -241,18 +241,18 @@ impl<C: SpanExporter> Exporter<C> {
     }
 }
 
-// === impl OutageLog ===
+// === impl OutageLogLimiter ===
 
-impl OutageLog {
+impl OutageLogLimiter {
     /// Whether to log this result: an outage at most once per interval, and then its recovery.
     fn should_log(&mut self, is_sent: bool, now: Instant) -> bool {
         if is_sent {
-            return std::mem::take(&mut self.is_silent);
+            return std::mem::take(&mut self.is_outage_logged);
         }
-        let should_log = self.silent_at.is_none_or(|at| now - at >= WARNING_INTERVAL);
+        let should_log = self.warned_at.is_none_or(|at| now - at >= WARNING_INTERVAL);
         if should_log {
-            self.silent_at = Some(now);
-            self.is_silent = true;
+            self.warned_at = Some(now);
+            self.is_outage_logged = true;
         }
         should_log
     }
@@ -264,7 +264,7 @@ mod tests {
 
     #[test]
     fn a_collector_that_fails_on_and_off_does_not_fill_the_log() {
-        let (mut outages, start) = (OutageLog::default(), Instant::now());
+        let (mut outages, start) = (OutageLogLimiter::default(), Instant::now());
         let mut should_log = |seconds, is_sent| {
             let now = start + Duration::from_secs(seconds);
             outages.should_log(is_sent, now)

@@ -9,10 +9,10 @@ use actix_web::dev::Extensions;
 use actix_web::http::{Method, StatusCode, header};
 use actix_web::rt::net::UnixStream;
 use actix_web::{HttpRequest, HttpResponse, web};
-use rookery_admin::http::{MAX_BODY_BYTES, Operation, PATH};
-use rookery_admin::{Actor, Operations, Request, Response, Tokens, openapi};
-use rookery_lifecycle::{ScopeClosed, Settings, TaskScope, WaitStatus};
-use rookery_telemetry::{CounterFamily, Registry, label};
+use rookery_admin::http::{AdminHttpOperation, MAX_BODY_BYTES, PATH_PREFIX};
+use rookery_admin::{AdminCaller, AdminOperations, AdminTokens, Request, Response, openapi};
+use rookery_lifecycle::{NodeWaitStatus, ReloadableSettings, TaskScope, TaskSpawnError};
+use rookery_telemetry::{CounterFamily, MetricRegistry, label};
 use serde_json::{Map, Value};
 use tokio::sync::oneshot;
 
@@ -21,7 +21,7 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(60);
 
 label! {
     /// Why a request was denied.
-    enum Denial("reason") {
+    enum AdminDenialReason("reason") {
         /// The request has no token.
         NoToken = "no_token",
         /// The token is unknown.
@@ -33,66 +33,66 @@ label! {
 
 /// The administration API. It responds during startup, but runs operations only after [`open`](Self::open).
 #[derive(Clone, Debug)]
-pub struct Administration {
-    operations: Arc<OnceLock<Operations>>,
-    tokens: Settings<Tokens>,
+pub struct AdminApi {
+    operations: Arc<OnceLock<AdminOperations>>,
+    tokens: ReloadableSettings<AdminTokens>,
     /// Runs the operations, so that they complete even if the caller disconnects.
     scope: TaskScope,
-    denied: CounterFamily<Denial>,
-    wait: WaitStatus,
+    denied: CounterFamily<AdminDenialReason>,
+    wait: NodeWaitStatus,
 }
 
 /// User ids of the peer on the local socket and of the server.
 #[derive(Clone, Copy, Debug)]
-struct LocalUser {
+struct SocketPeerUser {
     id: Option<u32>,
     owner: u32,
 }
 
-// === impl Administration ===
+// === impl AdminApi ===
 
-impl Administration {
+impl AdminApi {
     /// Creates the administration API, which accepts these bearer tokens.
-    pub fn new(tokens: Tokens, scope: TaskScope, registry: &Registry) -> Self {
+    pub fn new(tokens: AdminTokens, scope: TaskScope, registry: &MetricRegistry) -> Self {
         let denied = registry.counters(
             "admin_denied_total",
             "Denied administration requests, by reason.",
         );
         Self {
             operations: Arc::default(),
-            tokens: Settings::new(tokens),
+            tokens: ReloadableSettings::new(tokens),
             scope,
             denied,
-            wait: WaitStatus::default(),
+            wait: NodeWaitStatus::default(),
         }
     }
 
     /// Sets the startup status that error responses report until the API is opened.
-    pub fn showing(self, wait: WaitStatus) -> Self {
+    pub fn with_wait_status(self, wait: NodeWaitStatus) -> Self {
         Self { wait, ..self }
     }
 
     /// Replaces the accepted tokens.
-    pub fn admit(&self, tokens: Tokens) {
+    pub fn set_tokens(&self, tokens: AdminTokens) {
         self.tokens.set(tokens);
     }
 
     /// Starts serving operations.
-    pub fn open(&self, operations: Operations) {
+    pub fn open(&self, operations: AdminOperations) {
         if self.operations.set(operations).is_err() {
             tracing::error!("the administration API was opened twice; this is a bug");
         }
     }
 
     /// Authenticates the caller.
-    fn actor(&self, request: &HttpRequest) -> Result<Actor, HttpResponse> {
-        if let Some(user) = request.conn_data::<LocalUser>() {
+    fn authenticate(&self, request: &HttpRequest) -> Result<AdminCaller, HttpResponse> {
+        if let Some(user) = request.conn_data::<SocketPeerUser>() {
             if user.id.is_some_and(|id| id == user.owner || id == 0) {
-                return Ok(Actor::local());
+                return Ok(AdminCaller::local());
             }
             tracing::warn!(user = ?user.id, "administration socket: access denied to a user other than the server's");
             return Err(self.deny(
-                Denial::OtherUser,
+                AdminDenialReason::OtherUser,
                 "only the user that runs the server may use the administration socket",
             ));
         }
@@ -106,24 +106,24 @@ impl Administration {
             } else {
                 "missing token: send `Authorization: Bearer ...`"
             };
-            return Err(self.deny(Denial::NoToken, missing));
+            return Err(self.deny(AdminDenialReason::NoToken, missing));
         };
-        let actor = tokens.find(token, from);
+        let actor = tokens.authenticate(token, from);
         actor.ok_or_else(|| {
             self.deny(
-                Denial::UnknownToken,
+                AdminDenialReason::UnknownToken,
                 "this token is not known: it matches no [[admin.token]]",
             )
         })
     }
 
-    fn deny(&self, denial: Denial, reason: &str) -> HttpResponse {
+    fn deny(&self, denial: AdminDenialReason, reason: &str) -> HttpResponse {
         self.denied.of(denial).increment();
         let reason = reason.to_owned();
-        answer(StatusCode::UNAUTHORIZED, &Response::Forbidden { reason })
+        json_response(StatusCode::UNAUTHORIZED, &Response::Forbidden { reason })
     }
 
-    async fn carry_out(&self, actor: Actor, request: Request) -> Response {
+    async fn execute(&self, actor: AdminCaller, request: Request) -> Response {
         let failed = |reason: &str| Response::Failed {
             reason: reason.to_owned(),
         };
@@ -147,8 +147,8 @@ impl Administration {
             Ok(()) => outcome
                 .await
                 .unwrap_or_else(|_| failed("the server is shutting down")),
-            Err(ScopeClosed::Ended) => failed("the server is shutting down"),
-            Err(ScopeClosed::Full) => failed("too many concurrent requests; try again"),
+            Err(TaskSpawnError::Ended) => failed("the server is shutting down"),
+            Err(TaskSpawnError::Full) => failed("too many concurrent requests; try again"),
         }
     }
 }
@@ -157,38 +157,44 @@ impl Administration {
 pub(crate) fn record_local_user(connection: &dyn Any, owner: u32, data: &mut Extensions) {
     if let Some(stream) = connection.downcast_ref::<UnixStream>() {
         let id = stream.peer_cred().map(|peer| peer.uid()).ok();
-        data.insert(LocalUser { id, owner });
+        data.insert(SocketPeerUser { id, owner });
     }
 }
 
 /// Registers the routes of the API.
 pub(crate) fn routes(config: &mut web::ServiceConfig) {
     config
-        .route(&format!("{PATH}openapi.json"), web::get().to(describe))
-        .route(&format!("{PATH}{{operation}}"), web::route().to(ask));
+        .route(
+            &format!("{PATH_PREFIX}openapi.json"),
+            web::get().to(serve_openapi),
+        )
+        .route(
+            &format!("{PATH_PREFIX}{{operation}}"),
+            web::route().to(handle_request),
+        );
 }
 
 /// Serves the OpenAPI document, which needs no authentication.
-async fn describe() -> HttpResponse {
+async fn serve_openapi() -> HttpResponse {
     HttpResponse::Ok().json(openapi::document())
 }
 
-async fn ask(
-    administration: web::Data<Administration>,
+async fn handle_request(
+    administration: web::Data<AdminApi>,
     http: HttpRequest,
     payload: web::Payload,
 ) -> HttpResponse {
-    let actor = match administration.actor(&http) {
+    let actor = match administration.authenticate(&http) {
         Ok(actor) => actor,
         Err(denied) => return denied,
     };
-    let refused = |status, reason: String| answer(status, &Response::Refused { reason });
+    let refused = |status, reason: String| json_response(status, &Response::Refused { reason });
     let name = http.match_info().query("operation");
-    let Some(operation) = Operation::named(name) else {
-        let reason = format!("there is no operation {name}; see {PATH}openapi.json");
+    let Some(operation) = AdminHttpOperation::named(name) else {
+        let reason = format!("there is no operation {name}; see {PATH_PREFIX}openapi.json");
         return refused(StatusCode::NOT_FOUND, reason);
     };
-    let method = if operation.changes() {
+    let method = if operation.is_mutating() {
         Method::POST
     } else {
         Method::GET
@@ -197,7 +203,7 @@ async fn ask(
         let reason = format!("{name} requires the method {method}");
         return refused(StatusCode::METHOD_NOT_ALLOWED, reason);
     }
-    let fields = if operation.changes() {
+    let fields = if operation.is_mutating() {
         body(payload).await
     } else {
         query(&http)
@@ -205,9 +211,9 @@ async fn ask(
     let request = fields.and_then(|fields| operation.request(fields).map_err(|e| e.to_string()));
     match request {
         Ok(request) => {
-            let response = administration.carry_out(actor, request).await;
+            let response = administration.execute(actor, request).await;
             let status = StatusCode::from_u16(response.status());
-            answer(
+            json_response(
                 status.unwrap_or(StatusCode::INTERNAL_SERVER_ERROR),
                 &response,
             )
@@ -239,7 +245,7 @@ fn query(http: &HttpRequest) -> Result<Map<String, Value>, String> {
     Ok(fields.collect())
 }
 
-fn answer(status: StatusCode, response: &Response) -> HttpResponse {
+fn json_response(status: StatusCode, response: &Response) -> HttpResponse {
     HttpResponse::build(status)
         .insert_header((header::CACHE_CONTROL, "no-store"))
         .json(response)

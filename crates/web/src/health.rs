@@ -4,18 +4,18 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use rookery_lifecycle::WaitStatus;
-use rookery_telemetry::{GaugeFamily, Label, Registry, SecondsFamily, label};
+use rookery_lifecycle::NodeWaitStatus;
+use rookery_telemetry::{GaugeFamily, MetricLabel, MetricRegistry, SecondsFamily, label};
 use tokio::time::Instant;
 
-use crate::heartbeats::Heartbeats;
+use crate::heartbeats::ThreadHeartbeats;
 
 /// A load balancer is assumed to probe readiness at least this often.
 const PROBE_WINDOW: Duration = Duration::from_secs(60);
 
 label! {
     /// The lifecycle state of the node.
-    pub enum State("state") {
+    pub enum NodeLifecycleState("state") {
         /// The node is starting its local subsystems.
         Starting = "starting",
         /// The node has started locally and is looking for the other nodes of its cluster.
@@ -31,7 +31,7 @@ label! {
 
 label! {
     /// A condition for the node to be ready.
-    pub enum Gate("gate") {
+    pub enum ReadinessGate("gate") {
         /// The configuration is loaded.
         Config = "config",
         /// The store answers.
@@ -49,7 +49,7 @@ label! {
 
 label! {
     /// A startup phase.
-    pub enum Phase("phase") {
+    pub enum StartupPhase("phase") {
         /// Loading certificates.
         Certificate = "certificate",
         /// Opening the store.
@@ -65,78 +65,81 @@ label! {
 
 /// Health of a node. Clones are cheap and share state.
 #[derive(Clone, Debug)]
-pub struct Health {
-    inner: Arc<Inner>,
+pub struct NodeHealth {
+    inner: Arc<NodeHealthInner>,
 }
 
 // The gauges are the only copy of the state, so the metrics and the probes cannot disagree.
 #[derive(Debug)]
-struct Inner {
-    state: GaugeFamily<State>,
-    gates: GaugeFamily<Gate>,
-    startup: SecondsFamily<Phase>,
-    heartbeats: Heartbeats,
+struct NodeHealthInner {
+    state: GaugeFamily<NodeLifecycleState>,
+    gates: GaugeFamily<ReadinessGate>,
+    startup: SecondsFamily<StartupPhase>,
+    heartbeats: ThreadHeartbeats,
     failure: OnceLock<&'static str>,
-    wait: WaitStatus,
+    wait: NodeWaitStatus,
     /// Time of the last readiness probe.
-    asked: Mutex<Option<Instant>>,
+    last_probe: Mutex<Option<Instant>>,
 }
 
-// === impl Health ===
+// === impl NodeHealth ===
 
-impl Health {
+impl NodeHealth {
     /// Creates the health of a starting node, with all readiness gates closed except `NotDraining`.
-    pub fn new(registry: &Registry, heartbeats: Heartbeats) -> Self {
+    pub fn new(registry: &MetricRegistry, heartbeats: ThreadHeartbeats) -> Self {
         let state = registry.gauges("lifecycle_state", "1 for the node's current state.");
         let gates = registry.gauges("ready", "1 if the readiness gate is open, 0 if it is shut.");
         let startup = registry.seconds("startup_duration_seconds", "Startup time, by phase.");
-        let inner = Inner {
+        let inner = NodeHealthInner {
             state,
             gates,
             startup,
             heartbeats,
             failure: OnceLock::new(),
-            wait: WaitStatus::default(),
-            asked: Mutex::new(None),
+            wait: NodeWaitStatus::default(),
+            last_probe: Mutex::new(None),
         };
-        inner.state.set_only(State::Starting);
-        inner.gates.of(Gate::NotDraining).set(1);
+        inner.state.set_only(NodeLifecycleState::Starting);
+        inner.gates.of(ReadinessGate::NotDraining).set(1);
         Self {
             inner: Arc::new(inner),
         }
     }
 
     /// Sets the node's lifecycle state. Draining or stopping also makes the node not ready.
-    pub fn enter(&self, state: State) {
+    pub fn enter(&self, state: NodeLifecycleState) {
         self.inner.state.set_only(state);
-        if matches!(state, State::Draining | State::Stopped) {
-            self.set(Gate::NotDraining, false);
+        if matches!(
+            state,
+            NodeLifecycleState::Draining | NodeLifecycleState::Stopped
+        ) {
+            self.set(ReadinessGate::NotDraining, false);
         }
     }
 
     /// Opens or closes a readiness gate.
-    pub fn set(&self, gate: Gate, open: bool) {
+    pub fn set(&self, gate: ReadinessGate, open: bool) {
         self.inner.gates.of(gate).set(i64::from(open));
     }
 
     /// Records the duration of a startup phase.
-    pub fn took(&self, phase: Phase, duration: Duration) {
+    pub fn record_phase(&self, phase: StartupPhase, duration: Duration) {
         self.inner.startup.of(phase).set(duration);
     }
 
     /// The node's current lifecycle state.
-    pub fn state(&self) -> State {
-        let is_now = |state: &&State| self.inner.state.of(**state).get() == 1;
-        State::VALUES
+    pub fn state(&self) -> NodeLifecycleState {
+        let is_now = |state: &&NodeLifecycleState| self.inner.state.of(**state).get() == 1;
+        NodeLifecycleState::VALUES
             .iter()
             .find(is_now)
             .copied()
-            .unwrap_or(State::Starting)
+            .unwrap_or(NodeLifecycleState::Starting)
     }
 
     /// All readiness gates, and whether each is open.
-    pub fn gates(&self) -> impl Iterator<Item = (Gate, bool)> {
-        Gate::VALUES
+    pub fn gates(&self) -> impl Iterator<Item = (ReadinessGate, bool)> {
+        ReadinessGate::VALUES
             .iter()
             .map(|gate| (*gate, self.inner.gates.of(*gate).get() == 1))
     }
@@ -144,17 +147,17 @@ impl Health {
     /// Whether the node is serving, every readiness gate is open, and no fatal failure has occurred.
     pub fn is_ready(&self) -> bool {
         let is_well = self.failure().is_none();
-        is_well && self.state() == State::Serving && self.gates().all(|(_, open)| open)
+        is_well && self.state() == NodeLifecycleState::Serving && self.gates().all(|(_, open)| open)
     }
 
     /// Records a readiness probe.
-    pub(crate) fn ask(&self, now: Instant) {
-        *self.inner.asked.lock() = Some(now);
+    pub(crate) fn record_probe(&self, now: Instant) {
+        *self.inner.last_probe.lock() = Some(now);
     }
 
     /// Whether readiness was probed within the last minute, which suggests that a load balancer sends clients here.
-    pub fn is_watched(&self, now: Instant) -> bool {
-        let asked = *self.inner.asked.lock();
+    pub fn was_recently_probed(&self, now: Instant) -> bool {
+        let asked = *self.inner.last_probe.lock();
         asked.is_some_and(|asked| now.duration_since(asked) < PROBE_WINDOW)
     }
 
@@ -171,7 +174,7 @@ impl Health {
     }
 
     /// What the node is waiting for while it starts, drains or stops.
-    pub fn wait(&self) -> &WaitStatus {
+    pub fn wait_status(&self) -> &NodeWaitStatus {
         &self.inner.wait
     }
 
@@ -179,18 +182,18 @@ impl Health {
     pub fn closed_gates(&self) -> Vec<String> {
         let closed = self
             .gates()
-            .filter(|(gate, open)| !open && *gate != Gate::NotDraining);
+            .filter(|(gate, open)| !open && *gate != ReadinessGate::NotDraining);
         closed.map(|(gate, _)| gate.value().to_owned()).collect()
     }
 
     /// The thread heartbeats.
-    pub fn heartbeats(&self) -> &Heartbeats {
+    pub fn heartbeats(&self) -> &ThreadHeartbeats {
         &self.inner.heartbeats
     }
 
     /// The threads that are blocked.
-    pub fn late(&self, now: Instant) -> Vec<&str> {
-        self.inner.heartbeats.late(now)
+    pub fn blocked_threads(&self, now: Instant) -> Vec<&str> {
+        self.inner.heartbeats.blocked_threads(now)
     }
 }
 
@@ -198,20 +201,23 @@ impl Health {
 mod tests {
     use super::*;
 
-    fn health() -> Health {
-        Health::new(&Registry::new(), Heartbeats::new([], Instant::now()))
+    fn health() -> NodeHealth {
+        NodeHealth::new(
+            &MetricRegistry::new(),
+            ThreadHeartbeats::new([], Instant::now()),
+        )
     }
 
     #[tokio::test]
     async fn a_node_is_ready_when_it_serves_and_all_gates_are_open() {
         let health = health();
-        health.enter(State::Serving);
+        health.enter(NodeLifecycleState::Serving);
         assert!(!health.is_ready());
-        for gate in Gate::VALUES {
+        for gate in ReadinessGate::VALUES {
             health.set(*gate, true);
         }
         assert!(health.is_ready());
-        for gate in Gate::VALUES {
+        for gate in ReadinessGate::VALUES {
             health.set(*gate, false);
             assert!(!health.is_ready(), "{gate:?} is shut");
             health.set(*gate, true);
@@ -221,22 +227,22 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn node_counts_as_watched_while_readiness_probes_arrive() {
         let health = health();
-        assert!(!health.is_watched(Instant::now()));
-        health.ask(Instant::now());
-        assert!(health.is_watched(Instant::now()));
+        assert!(!health.was_recently_probed(Instant::now()));
+        health.record_probe(Instant::now());
+        assert!(health.was_recently_probed(Instant::now()));
         tokio::time::advance(PROBE_WINDOW).await;
-        assert!(!health.is_watched(Instant::now()));
+        assert!(!health.was_recently_probed(Instant::now()));
     }
 
     #[tokio::test]
     async fn draining_closes_its_readiness_gate() {
         let health = health();
-        health.enter(State::Draining);
-        assert_eq!(health.state(), State::Draining);
+        health.enter(NodeLifecycleState::Draining);
+        assert_eq!(health.state(), NodeLifecycleState::Draining);
         assert!(
             health
                 .gates()
-                .any(|gate| gate == (Gate::NotDraining, false))
+                .any(|gate| gate == (ReadinessGate::NotDraining, false))
         );
     }
 }

@@ -11,15 +11,15 @@ const BLOCKED_AFTER: Duration = Duration::from_secs(15);
 
 /// Time of each thread's last heartbeat. Cheap to clone.
 #[derive(Clone, Debug)]
-pub struct Heartbeats {
+pub struct ThreadHeartbeats {
     started: Instant,
     // Milliseconds from the start to the last beat of each thread.
     threads: Arc<[(String, AtomicU64)]>,
 }
 
-// === impl Heartbeats ===
+// === impl ThreadHeartbeats ===
 
-impl Heartbeats {
+impl ThreadHeartbeats {
     /// Tracks these threads, each with a first heartbeat at `now`.
     pub fn new(threads: impl IntoIterator<Item = String>, now: Instant) -> Self {
         let threads = threads.into_iter().map(|name| (name, AtomicU64::new(0)));
@@ -37,7 +37,7 @@ impl Heartbeats {
     }
 
     /// The threads without a heartbeat in the last 15 seconds.
-    pub fn late(&self, now: Instant) -> Vec<&str> {
+    pub fn blocked_threads(&self, now: Instant) -> Vec<&str> {
         let (now, late) = (
             self.millis(now),
             u64::try_from(BLOCKED_AFTER.as_millis()).unwrap_or(u64::MAX),
@@ -59,11 +59,11 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn thread_without_a_heartbeat_is_reported_after_15_seconds() {
         let threads = ["arbiter-0".to_owned(), "arbiter-1".to_owned()];
-        let heartbeats = Heartbeats::new(threads, Instant::now());
+        let heartbeats = ThreadHeartbeats::new(threads, Instant::now());
         tokio::time::advance(BLOCKED_AFTER).await;
-        assert!(heartbeats.late(Instant::now()).is_empty());
+        assert!(heartbeats.blocked_threads(Instant::now()).is_empty());
         heartbeats.beat(1, Instant::now());
         tokio::time::advance(Duration::from_millis(1)).await;
-        assert_eq!(heartbeats.late(Instant::now()), ["arbiter-0"]);
+        assert_eq!(heartbeats.blocked_threads(Instant::now()), ["arbiter-0"]);
     }
 }

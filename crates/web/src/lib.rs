@@ -1,8 +1,8 @@
 //! HTTP listeners, built on actix-web: one for operators and monitoring, and one for web clients.
 //!
-//! * [`Health`] holds a node's state, readiness gates and thread heartbeats.
+//! * [`NodeHealth`] holds a node's state, readiness gates and thread heartbeats.
 //! * [`listen`] serves `/metrics`, `/livez`, `/readyz` and `/startupz`.
-//! * [`Administration`] serves the operations of `rookery_admin`, on that listener and on the local [`Socket`].
+//! * [`AdminApi`] serves the operations of `rookery_admin`, on that listener and on the local [`AdminSocket`].
 //! * [`serve`] serves web clients and carries their streams.
 //! * [`process`] reads the process metrics from the kernel.
 //!
@@ -19,14 +19,15 @@ pub mod process;
 mod series;
 mod socket;
 
-pub use administration::Administration;
+pub use administration::AdminApi;
 pub use clients::{
-    Binding, BoshForwarder, HttpListener, NotAdmitted, StreamPermit, Streams, Upgraded, WebLimits,
-    WebListener, WebMetrics, WebSources, serve,
+    BoshForwarder, ClientNotAdmitted, HttpBinding, HttpListenerConfig, HttpStreamAcceptor,
+    HttpStreamPermit, UpgradedConnection, WebLimits, WebListener, WebListenerDependencies,
+    WebMetrics, serve,
 };
-pub use health::{Gate, Health, Phase, State};
-pub use heartbeats::Heartbeats;
-pub use ops::{Ops, OpsError, OpsListener, Sources, listen};
+pub use health::{NodeHealth, NodeLifecycleState, ReadinessGate, StartupPhase};
+pub use heartbeats::ThreadHeartbeats;
+pub use ops::{OpsListenerConfig, OpsListenerDependencies, OpsListenerError, OpsServer, listen};
 pub use rookery_lifecycle::ListenError;
 pub use series::SERIES;
-pub use socket::{Socket, SocketError};
+pub use socket::{AdminSocket, AdminSocketError};

@@ -8,18 +8,18 @@ use actix_web::dev::ServerHandle;
 use actix_web::http::header;
 use actix_web::{App, HttpRequest, HttpResponse, HttpServer, Route, guard, web};
 use rookery_lifecycle::{Clock, ListenError, TaskScope};
-use rookery_telemetry::Registry;
+use rookery_telemetry::MetricRegistry;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::administration::{self, Administration};
-use crate::health::Health;
+use crate::administration::{self, AdminApi};
+use crate::health::NodeHealth;
 use crate::listening;
 use crate::probes::{self, ProbeResult};
-use crate::socket::{Socket, SocketFile};
+use crate::socket::{AdminSocket, SocketFileGuard};
 
 /// Connection limit of the operations listener. It is low because scrapes and probes are few and short.
-const CONNECTIONS: usize = 256;
+const MAX_CONNECTIONS: usize = 256;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const KEEP_ALIVE: Duration = Duration::from_secs(75);
 const STOP_SECONDS: u64 = 2;
@@ -30,22 +30,22 @@ const STOP_SECONDS: u64 = 2;
 /// `[[admin.token]]`. The traffic is not encrypted, so keep it off public addresses.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-pub struct OpsListener {
+pub struct OpsListenerConfig {
     /// Addresses to listen on. An empty list turns the listener off.
     pub address: Vec<SocketAddr>,
 }
 
 /// The running operations listener, which serves metrics, probes and administration.
 #[derive(Debug)]
-pub struct Ops {
+pub struct OpsServer {
     addresses: Vec<SocketAddr>,
     server: ServerHandle,
-    _socket: SocketFile,
+    _socket: SocketFileGuard,
 }
 
 /// Why the listener could not be started.
 #[derive(Debug, thiserror::Error)]
-pub enum OpsError {
+pub enum OpsListenerError {
     /// An address cannot be bound.
     #[error(transparent)]
     Listen(#[from] ListenError),
@@ -56,25 +56,25 @@ pub enum OpsError {
 
 /// Dependencies of the operations listener.
 #[derive(Clone, Debug)]
-pub struct Sources {
+pub struct OpsListenerDependencies {
     /// The registry whose metrics `/metrics` serves.
-    pub registry: Registry,
+    pub registry: MetricRegistry,
     /// The node's health.
-    pub health: Health,
+    pub health: NodeHealth,
     /// The clock for heartbeat and probe times.
     pub clock: Clock,
     /// The administration API.
-    pub administration: Administration,
+    pub administration: AdminApi,
 }
 
 /// Starts the operations listener on all configured addresses and the administration socket, as a task in `scope`.
 pub fn listen(
-    config: &OpsListener,
-    socket: Socket,
-    sources: Sources,
+    config: &OpsListenerConfig,
+    socket: AdminSocket,
+    sources: OpsListenerDependencies,
     scope: &TaskScope,
-) -> Result<Ops, OpsError> {
-    let Socket {
+) -> Result<OpsServer, OpsListenerError> {
+    let AdminSocket {
         listener: local,
         owner,
         file,
@@ -94,16 +94,16 @@ pub fn listen(
         App::new()
             .app_data(web::Data::new(sources.administration.clone()))
             .app_data(web::Data::new(sources.clone()))
-            .route("/metrics", read().to(metrics))
-            .route("/livez", read().to(live))
-            .route("/readyz", read().to(ready))
-            .route("/startupz", read().to(started))
+            .route("/metrics", get_or_head().to(metrics))
+            .route("/livez", get_or_head().to(live))
+            .route("/readyz", get_or_head().to(ready))
+            .route("/startupz", get_or_head().to(started))
             .configure(administration::routes)
     })
     .on_connect(move |connection, data| administration::record_local_user(connection, owner, data))
     .workers(1)
     .disable_signals()
-    .max_connections(CONNECTIONS)
+    .max_connections(MAX_CONNECTIONS)
     .client_request_timeout(REQUEST_TIMEOUT)
     .keep_alive(KEEP_ALIVE)
     .shutdown_timeout(STOP_SECONDS);
@@ -112,7 +112,7 @@ pub fn listen(
             .listen(listener)
             .map_err(|source| ListenError::Bind { address, source })?;
     }
-    server = server.listen_uds(local).map_err(OpsError::Socket)?;
+    server = server.listen_uds(local).map_err(OpsListenerError::Socket)?;
     let _runtime = scope.runtime().enter();
     let server = server.run();
     let handle = server.handle();
@@ -123,16 +123,16 @@ pub fn listen(
             }
         })
         .map_err(ListenError::from)?;
-    Ok(Ops {
+    Ok(OpsServer {
         addresses,
         server: handle,
         _socket: file,
     })
 }
 
-// === impl OpsListener ===
+// === impl OpsListenerConfig ===
 
-impl Default for OpsListener {
+impl Default for OpsListenerConfig {
     fn default() -> Self {
         Self {
             address: vec![SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 9091)],
@@ -140,9 +140,9 @@ impl Default for OpsListener {
     }
 }
 
-// === impl Ops ===
+// === impl OpsServer ===
 
-impl Ops {
+impl OpsServer {
     /// The addresses that are listened on, with the ports that the system chose.
     pub fn addresses(&self) -> &[SocketAddr] {
         &self.addresses
@@ -155,31 +155,31 @@ impl Ops {
 }
 
 /// A route that matches GET and HEAD.
-fn read() -> Route {
+fn get_or_head() -> Route {
     web::route().guard(guard::Any(guard::Get()).or(guard::Head()))
 }
 
-async fn metrics(sources: web::Data<Sources>) -> HttpResponse {
+async fn metrics(sources: web::Data<OpsListenerDependencies>) -> HttpResponse {
     let text = probes::metrics(&sources.registry);
     HttpResponse::Ok()
         .content_type("text/plain; version=0.0.4; charset=utf-8")
         .body(text)
 }
 
-async fn live(sources: web::Data<Sources>) -> HttpResponse {
+async fn live(sources: web::Data<OpsListenerDependencies>) -> HttpResponse {
     answer(probes::live(&sources.health, sources.clock.now()))
 }
 
-async fn ready(sources: web::Data<Sources>, request: HttpRequest) -> HttpResponse {
+async fn ready(sources: web::Data<OpsListenerDependencies>, request: HttpRequest) -> HttpResponse {
     let verbose = request
         .query_string()
         .split('&')
         .any(|name| name == "verbose");
-    sources.health.ask(sources.clock.now());
+    sources.health.record_probe(sources.clock.now());
     answer(probes::ready(&sources.health, verbose))
 }
 
-async fn started(sources: web::Data<Sources>) -> HttpResponse {
+async fn started(sources: web::Data<OpsListenerDependencies>) -> HttpResponse {
     answer(probes::started(&sources.health))
 }
 

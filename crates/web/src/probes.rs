@@ -1,9 +1,9 @@
 //! Responses of the health probes. A probe depends on nothing outside the process.
 
-use rookery_telemetry::{Label, Registry};
+use rookery_telemetry::{MetricLabel, MetricRegistry};
 use tokio::time::Instant;
 
-use crate::health::{Health, State};
+use crate::health::{NodeHealth, NodeLifecycleState};
 use crate::{process, series};
 
 /// Result of a probe: success or failure, and a human-readable text.
@@ -14,7 +14,7 @@ pub(crate) struct ProbeResult {
 }
 
 /// Renders all metrics in the Prometheus text format.
-pub(crate) fn metrics(registry: &Registry) -> String {
+pub(crate) fn metrics(registry: &MetricRegistry) -> String {
     let mut text = registry.render();
     text.push_str(&process::render());
     series::append(&mut text);
@@ -22,12 +22,12 @@ pub(crate) fn metrics(registry: &Registry) -> String {
 }
 
 /// Liveness: no thread is blocked and no fatal failure has occurred. Otherwise the process should be restarted.
-pub(crate) fn live(health: &Health, now: Instant) -> ProbeResult {
+pub(crate) fn live(health: &NodeHealth, now: Instant) -> ProbeResult {
     if let Some(failure) = health.failure() {
         let text = format!("failed: {failure}\n");
         return ProbeResult { is_ok: false, text };
     }
-    let late = health.late(now);
+    let late = health.blocked_threads(now);
     if late.is_empty() {
         return ProbeResult {
             is_ok: true,
@@ -42,16 +42,16 @@ pub(crate) fn live(health: &Health, now: Instant) -> ProbeResult {
 
 /// Startup probe: succeeds once the local subsystems have started, so that a node is not killed while it waits for
 /// other nodes.
-pub(crate) fn started(health: &Health) -> ProbeResult {
+pub(crate) fn started(health: &NodeHealth) -> ProbeResult {
     let state = health.state();
     ProbeResult {
-        is_ok: state != State::Starting,
+        is_ok: state != NodeLifecycleState::Starting,
         text: format!("{}\n", state.value()),
     }
 }
 
 /// Readiness: the node can accept clients.
-pub(crate) fn ready(health: &Health, verbose: bool) -> ProbeResult {
+pub(crate) fn ready(health: &NodeHealth, verbose: bool) -> ProbeResult {
     let is_ok = health.is_ready();
     let mut lines: Vec<String> = Vec::new();
     if verbose {
@@ -64,7 +64,7 @@ pub(crate) fn ready(health: &Health, verbose: bool) -> ProbeResult {
             (false, true) => {}
         }
     }
-    lines.extend(health.wait().current().map(|wait| wait.to_string()));
+    lines.extend(health.wait_status().current().map(|wait| wait.to_string()));
     if let Some(failure) = health.failure() {
         lines.push(format!("failed: {failure}"));
     }
@@ -80,12 +80,12 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::health::Gate;
-    use crate::heartbeats::Heartbeats;
+    use crate::health::ReadinessGate;
+    use crate::heartbeats::ThreadHeartbeats;
 
-    fn health() -> Health {
-        let heartbeats = Heartbeats::new(["arbiter-0".to_owned()], Instant::now());
-        Health::new(&Registry::new(), heartbeats)
+    fn health() -> NodeHealth {
+        let heartbeats = ThreadHeartbeats::new(["arbiter-0".to_owned()], Instant::now());
+        NodeHealth::new(&MetricRegistry::new(), heartbeats)
     }
 
     #[tokio::test(start_paused = true)]
@@ -115,7 +115,7 @@ mod tests {
     #[tokio::test]
     async fn readiness_fails_after_a_fatal_error() {
         let health = health();
-        health.enter(State::Serving);
+        health.enter(NodeLifecycleState::Serving);
         for (gate, _) in health.gates() {
             health.set(gate, true);
         }
@@ -129,19 +129,19 @@ mod tests {
     #[tokio::test]
     async fn readiness_names_the_gates_that_are_shut() {
         let health = health();
-        health.enter(State::Serving);
+        health.enter(NodeLifecycleState::Serving);
         for gate in [
-            Gate::Config,
-            Gate::Listeners,
-            Gate::Cluster,
-            Gate::Certificate,
+            ReadinessGate::Config,
+            ReadinessGate::Listeners,
+            ReadinessGate::Cluster,
+            ReadinessGate::Certificate,
         ] {
             health.set(gate, true);
         }
         let answer = ready(&health, false);
         assert_eq!(answer.text, "gate store shut\nnot ready\n");
         assert!(ready(&health, true).text.contains("gate config open\n"));
-        health.set(Gate::Store, true);
+        health.set(ReadinessGate::Store, true);
         assert_eq!(
             ready(&health, false),
             ProbeResult {
@@ -155,15 +155,15 @@ mod tests {
     async fn startup_probe_passes_once_local_startup_is_complete() {
         let health = health();
         assert!(!started(&health).is_ok);
-        health.enter(State::Joining);
+        health.enter(NodeLifecycleState::Joining);
         assert!(
             started(&health).is_ok,
             "peers may stay down for a long time"
         );
         assert!(!ready(&health, false).is_ok);
-        health.enter(State::Serving);
+        health.enter(NodeLifecycleState::Serving);
         assert!(started(&health).is_ok);
-        health.enter(State::Draining);
+        health.enter(NodeLifecycleState::Draining);
         assert!(started(&health).is_ok, "a node that drains has started");
     }
 }

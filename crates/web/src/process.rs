@@ -5,7 +5,7 @@ use std::fs;
 
 /// The description of a metric that is computed at each scrape.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Metric {
+pub struct ProcessMetric {
     /// The metric's name.
     pub name: &'static str,
     /// The metric's type: `counter` or `gauge`.
@@ -14,44 +14,44 @@ pub struct Metric {
     pub help: &'static str,
 }
 
-const CPU: Metric = Metric {
+const CPU: ProcessMetric = ProcessMetric {
     name: "process_cpu_seconds_total",
     kind: "counter",
     help: "Total user and system CPU time, in seconds.",
 };
-const RESIDENT: Metric = Metric {
+const RESIDENT: ProcessMetric = ProcessMetric {
     name: "process_resident_memory_bytes",
     kind: "gauge",
     help: "Resident memory size, in bytes.",
 };
-const VIRTUAL: Metric = Metric {
+const VIRTUAL: ProcessMetric = ProcessMetric {
     name: "process_virtual_memory_bytes",
     kind: "gauge",
     help: "Virtual memory size, in bytes.",
 };
-const THREADS: Metric = Metric {
+const THREADS: ProcessMetric = ProcessMetric {
     name: "process_threads",
     kind: "gauge",
     help: "Number of threads.",
 };
-const OPEN_FILES: Metric = Metric {
+const OPEN_FILES: ProcessMetric = ProcessMetric {
     name: "process_open_fds",
     kind: "gauge",
     help: "Number of open file descriptors.",
 };
-const MAX_FILES: Metric = Metric {
+const MAX_FILES: ProcessMetric = ProcessMetric {
     name: "process_max_fds",
     kind: "gauge",
     help: "Maximum number of open file descriptors.",
 };
-const STARTED: Metric = Metric {
+const STARTED: ProcessMetric = ProcessMetric {
     name: "process_start_time_seconds",
     kind: "gauge",
     help: "Start time of the process, in seconds since the Unix epoch.",
 };
 
 /// All process metrics.
-pub const METRICS: [Metric; 7] = [
+pub const METRICS: [ProcessMetric; 7] = [
     CPU, MAX_FILES, OPEN_FILES, RESIDENT, STARTED, THREADS, VIRTUAL,
 ];
 
@@ -61,8 +61,8 @@ const TICKS_PER_SECOND: f64 = 100.0;
 /// Renders the available process metrics in the Prometheus text format.
 pub fn render() -> String {
     let mut text = String::new();
-    let mut write = |metric: Metric, value: Option<f64>| {
-        let Metric { name, kind, help } = metric;
+    let mut write = |metric: ProcessMetric, value: Option<f64>| {
+        let ProcessMetric { name, kind, help } = metric;
         if let Some(value) = value {
             let lines = writeln!(
                 text,
@@ -86,7 +86,7 @@ pub fn render() -> String {
     write(
         STARTED,
         ticks(&stat, 22)
-            .zip(boot())
+            .zip(boot_time())
             .map(|(since_boot, boot)| boot + since_boot),
     );
     write(THREADS, field(&status, "Threads:"));
@@ -107,7 +107,7 @@ fn ticks(stat: &str, number: usize) -> Option<f64> {
 }
 
 /// When the machine started, in seconds since 1970.
-fn boot() -> Option<f64> {
+fn boot_time() -> Option<f64> {
     field(&fs::read_to_string("/proc/stat").ok()?, "btime")
 }
 

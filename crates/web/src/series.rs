@@ -2,10 +2,10 @@
 
 use std::fmt::Write;
 
-use crate::process::Metric;
+use crate::process::ProcessMetric;
 
 /// The gauge that reports the number of series.
-pub const SERIES: Metric = Metric {
+pub const SERIES: ProcessMetric = ProcessMetric {
     name: "rookery_metrics_series",
     kind: "gauge",
     help: "Number of metric series that the node exposes.",
@@ -13,7 +13,7 @@ pub const SERIES: Metric = Metric {
 
 /// Appends the number of series in `text`, including the appended one.
 pub(crate) fn append(text: &mut String) {
-    let Metric { name, kind, help } = SERIES;
+    let ProcessMetric { name, kind, help } = SERIES;
     let is_sample = |line: &&str| !line.is_empty() && !line.starts_with('#');
     let count = text.lines().filter(is_sample).count() + 1;
     let lines = writeln!(

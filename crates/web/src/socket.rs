@@ -11,19 +11,19 @@ const MAX_PATH_BYTES: usize = 107;
 
 /// A bound Unix socket that is not served yet. Dropping it removes its file.
 #[derive(Debug)]
-pub struct Socket {
+pub struct AdminSocket {
     pub(crate) listener: UnixListener,
     pub(crate) owner: u32,
-    pub(crate) file: SocketFile,
+    pub(crate) file: SocketFileGuard,
 }
 
 /// Removes the socket's file on drop.
 #[derive(Debug)]
-pub(crate) struct SocketFile(PathBuf);
+pub(crate) struct SocketFileGuard(PathBuf);
 
 /// Why the administration socket could not be created.
 #[derive(Debug, thiserror::Error)]
-pub enum SocketError {
+pub enum AdminSocketError {
     /// The path is too long for a socket.
     #[error(
         "the path of the administration socket {} is longer than {MAX_PATH_BYTES} bytes; set admin.socket to a shorter one",
@@ -40,17 +40,17 @@ pub enum SocketError {
     },
 }
 
-// === impl Socket ===
+// === impl AdminSocket ===
 
-impl Socket {
+impl AdminSocket {
     /// Listens on `path`, replacing a socket left by an earlier process. The caller must hold the store's lock, which
     /// guarantees that no other server is running.
     ///
     /// # Errors
     /// Fails if the path is too long or a system call fails.
-    pub fn bind(path: &Path) -> Result<Self, SocketError> {
+    pub fn bind(path: &Path) -> Result<Self, AdminSocketError> {
         if path.as_os_str().len() > MAX_PATH_BYTES {
-            return Err(SocketError::TooLong(path.to_owned()));
+            return Err(AdminSocketError::TooLong(path.to_owned()));
         }
         let bind = || {
             match fs::remove_file(path) {
@@ -58,7 +58,7 @@ impl Socket {
                 _ => {}
             }
             let listener = UnixListener::bind(path)?;
-            let file = SocketFile(path.to_owned());
+            let file = SocketFileGuard(path.to_owned());
             fs::set_permissions(path, Permissions::from_mode(0o600))?;
             let owner = fs::metadata(path)?.uid();
             Ok(Self {
@@ -67,14 +67,14 @@ impl Socket {
                 file,
             })
         };
-        bind().map_err(|source| SocketError::Io {
+        bind().map_err(|source| AdminSocketError::Io {
             path: path.to_owned(),
             source,
         })
     }
 }
 
-impl Drop for SocketFile {
+impl Drop for SocketFileGuard {
     fn drop(&mut self) {
         if let Err(error) = fs::remove_file(&self.0) {
             tracing::debug!(%error, "cannot remove the administration socket");

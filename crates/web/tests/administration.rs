@@ -14,19 +14,22 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use rookery_admin::access::{Token, new_token};
-use rookery_admin::cluster::{Cluster, Nodes, State};
+use rookery_admin::access::{AdminTokenConfig, new_token};
+use rookery_admin::cluster::{Cluster, ClusterControl, State};
 use rookery_admin::{
-    Client, MAX_USERS_PER_BATCH, NewUser, Operations, Request, Response, Role, Secret, Sessions,
-    Tokens,
+    AdminClient, AdminOperations, AdminRole, AdminTokens, MAX_USERS_PER_BATCH, NewUser, Request,
+    Response, Secret, SessionControl,
 };
-use rookery_auth::{Accounts, Authenticator, Services};
+use rookery_auth::{AccountManager, Authenticator, AuthenticatorServices};
 use rookery_lifecycle::{Clock, TaskScope};
 use rookery_stanza::BareJid;
 use rookery_storage::memory::MemoryStore;
 use rookery_storage::{AccountStore, StoreError};
-use rookery_telemetry::Registry;
-use rookery_web::{Administration, Health, Heartbeats, Ops, OpsListener, Socket, Sources, listen};
+use rookery_telemetry::MetricRegistry;
+use rookery_web::{
+    AdminApi, AdminSocket, NodeHealth, OpsListenerConfig, OpsListenerDependencies, OpsServer,
+    ThreadHeartbeats, listen,
+};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
@@ -37,7 +40,7 @@ use tokio::sync::mpsc;
 struct EndedSessions(mpsc::Sender<BareJid>);
 
 #[async_trait]
-impl Sessions for EndedSessions {
+impl SessionControl for EndedSessions {
     async fn end(&self, account: &BareJid) {
         self.0.send(account.clone()).await.unwrap();
     }
@@ -52,8 +55,8 @@ impl Sessions for EndedSessions {
 struct FakeNodes(mpsc::Sender<String>);
 
 #[async_trait]
-impl Nodes for FakeNodes {
-    async fn look(&self) -> Cluster {
+impl ClusterControl for FakeNodes {
+    async fn snapshot(&self) -> Cluster {
         let node = |id| rookery_admin::cluster::Node {
             id,
             address: format!("node-{id}:7280"),
@@ -91,7 +94,7 @@ impl Nodes for FakeNodes {
         self.note("remove", node).await
     }
 
-    async fn lead(&self, node: u64) -> Result<(), String> {
+    async fn transfer_leadership(&self, node: u64) -> Result<(), String> {
         self.note("lead", node).await
     }
 }
@@ -107,10 +110,10 @@ struct Node {
     runtime: Runtime,
     directory: TempDir,
     store: Arc<MemoryStore>,
-    registry: Registry,
+    registry: MetricRegistry,
     ended: mpsc::Receiver<BareJid>,
     commands: mpsc::Receiver<String>,
-    ops: Ops,
+    ops: OpsServer,
     /// Bearer tokens for the roles read, operate and admin.
     tokens: [String; 3],
 }
@@ -118,16 +121,16 @@ struct Node {
 impl Node {
     fn new() -> Self {
         let runtime = Runtime::new().unwrap();
-        let (registry, store) = (Registry::new(), Arc::new(MemoryStore::new()));
+        let (registry, store) = (MetricRegistry::new(), Arc::new(MemoryStore::new()));
         let (ended_sender, ended) = mpsc::channel(8);
         let (command_sender, commands) = mpsc::channel(8);
-        let sessions: Arc<dyn Sessions> = Arc::new(EndedSessions(ended_sender));
+        let sessions: Arc<dyn SessionControl> = Arc::new(EndedSessions(ended_sender));
         let operations = operations(&runtime, &store, &registry, sessions);
-        let roles = [Role::Read, Role::Operate, Role::Admin];
+        let roles = [AdminRole::Read, AdminRole::Operate, AdminRole::Admin];
         let made = roles.map(|role| (role, new_token().unwrap()));
-        let known: Vec<Token> = made
+        let known: Vec<AdminTokenConfig> = made
             .iter()
-            .map(|(role, (_, hash))| Token {
+            .map(|(role, (_, hash))| AdminTokenConfig {
                 name: format!("{role}er"),
                 role: *role,
                 sha256: hash.clone(),
@@ -135,18 +138,18 @@ impl Node {
             .collect();
         let scope = |name| TaskScope::new(name, runtime.handle().clone(), 4);
         let administration =
-            Administration::new(Tokens::new(&known).unwrap(), scope("admin"), &registry);
+            AdminApi::new(AdminTokens::new(&known).unwrap(), scope("admin"), &registry);
         administration.open(operations.in_cluster(Arc::new(FakeNodes(command_sender))));
         let clock = Clock::system();
-        let sources = Sources {
+        let sources = OpsListenerDependencies {
             registry: registry.clone(),
-            health: Health::new(&registry, Heartbeats::new([], clock.now())),
+            health: NodeHealth::new(&registry, ThreadHeartbeats::new([], clock.now())),
             clock,
             administration,
         };
         let directory = tempfile::tempdir().unwrap();
-        let socket = Socket::bind(&directory.path().join("admin.sock")).unwrap();
-        let config = OpsListener {
+        let socket = AdminSocket::bind(&directory.path().join("admin.sock")).unwrap();
+        let config = OpsListenerConfig {
             address: vec!["127.0.0.1:0".parse().unwrap()],
         };
         let ops = listen(&config, socket, sources, &scope("ops")).unwrap();
@@ -166,8 +169,8 @@ impl Node {
         self.directory.path().join("admin.sock")
     }
 
-    fn client(&self) -> Client {
-        Client::connect(&self.path()).unwrap().unwrap()
+    fn client(&self) -> AdminClient {
+        AdminClient::connect(&self.path()).unwrap().unwrap()
     }
 
     fn exists(&self, jid: &str) -> bool {
@@ -199,15 +202,15 @@ impl Node {
 fn operations(
     runtime: &Runtime,
     store: &Arc<MemoryStore>,
-    registry: &Registry,
-    sessions: Arc<dyn Sessions>,
-) -> Operations {
+    registry: &MetricRegistry,
+    sessions: Arc<dyn SessionControl>,
+) -> AdminOperations {
     let hosts = vec!["example.org".to_owned(), "example.net".to_owned()];
-    let config = rookery_auth::Config {
+    let config = rookery_auth::AuthConfig {
         iterations: 4096,
-        ..rookery_auth::Config::default()
+        ..rookery_auth::AuthConfig::default()
     };
-    let services = Services {
+    let services = AuthenticatorServices {
         store: store.clone(),
         scope: TaskScope::new("hashing", runtime.handle().clone(), 4),
         clock: Clock::system(),
@@ -216,11 +219,11 @@ fn operations(
     };
     let of_hosts = hosts
         .iter()
-        .map(|host| (host.clone(), rookery_auth::HostConfig::default()));
+        .map(|host| (host.clone(), rookery_auth::HostAuthConfig::default()));
     let authenticator = Authenticator::new(&config, of_hosts, services);
     let hashing = authenticator.hashing().clone();
-    let accounts = Accounts::new(&config, hosts.clone(), store.clone(), hashing);
-    Operations::new(accounts, hosts, Some(sessions), registry)
+    let accounts = AccountManager::new(&config, hosts.clone(), store.clone(), hashing);
+    AdminOperations::new(accounts, hosts, Some(sessions), registry)
 }
 
 fn user(jid: &str) -> NewUser {
@@ -310,7 +313,7 @@ fn import_reports_each_entry_and_user_listing_is_paged() {
 fn store_failure_is_distinguished_from_a_refusal() {
     let node = Node::new();
     let full = StoreError::Unavailable("the disk is full".to_owned());
-    node.store.fail(Some(full));
+    node.store.inject_failure(Some(full));
     let add = Request::AddUser(user("a@example.org"));
     let response = node.client().request(&add).unwrap();
     let Response::Failed { reason } = response else {
@@ -331,11 +334,11 @@ fn client_detects_a_stopped_server_and_a_stale_socket() {
     let node = Node::new();
     let path = node.path();
     node.runtime.block_on(node.ops.stop());
-    assert!(Client::connect(&path).unwrap().is_none());
+    assert!(AdminClient::connect(&path).unwrap().is_none());
     assert!(!path.exists());
     // A stale socket file, as a killed server leaves it.
     drop(std::os::unix::net::UnixListener::bind(&path).unwrap());
-    assert!(Client::connect(&path).unwrap().is_none());
+    assert!(AdminClient::connect(&path).unwrap().is_none());
     assert!(UnixStream::connect(&path).is_err());
 }
 

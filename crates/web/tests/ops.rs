@@ -9,12 +9,12 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-use rookery_admin::Tokens;
+use rookery_admin::AdminTokens;
 use rookery_lifecycle::{Clock, TaskScope};
-use rookery_telemetry::{Label, Registry};
+use rookery_telemetry::{MetricLabel, MetricRegistry};
 use rookery_web::{
-    Administration, Gate, Health, Heartbeats, Ops, OpsError, OpsListener, Socket, Sources, State,
-    listen,
+    AdminApi, AdminSocket, NodeHealth, NodeLifecycleState, OpsListenerConfig,
+    OpsListenerDependencies, OpsListenerError, OpsServer, ReadinessGate, ThreadHeartbeats, listen,
 };
 use tempfile::TempDir;
 use tokio::runtime::{Handle, Runtime};
@@ -22,8 +22,8 @@ use tokio::runtime::{Handle, Runtime};
 struct Node {
     runtime: Runtime,
     scope: TaskScope,
-    registry: Registry,
-    health: Health,
+    registry: MetricRegistry,
+    health: NodeHealth,
     directory: TempDir,
 }
 
@@ -31,9 +31,9 @@ impl Node {
     fn new() -> Self {
         let runtime = Runtime::new().unwrap();
         let scope = TaskScope::new("test", runtime.handle().clone(), 8);
-        let registry = Registry::new();
+        let registry = MetricRegistry::new();
         let clock = Clock::system();
-        let health = Health::new(&registry, Heartbeats::new([], clock.now()));
+        let health = NodeHealth::new(&registry, ThreadHeartbeats::new([], clock.now()));
         Self {
             runtime,
             scope,
@@ -43,22 +43,22 @@ impl Node {
         }
     }
 
-    fn listen(&self, address: SocketAddr) -> Result<Ops, OpsError> {
-        let config = OpsListener {
+    fn listen(&self, address: SocketAddr) -> Result<OpsServer, OpsListenerError> {
+        let config = OpsListenerConfig {
             address: vec![address],
         };
         let registry = self.registry.clone();
-        let sources = Sources {
-            administration: Administration::new(Tokens::default(), self.scope.clone(), &registry),
+        let sources = OpsListenerDependencies {
+            administration: AdminApi::new(AdminTokens::default(), self.scope.clone(), &registry),
             registry,
             health: self.health.clone(),
             clock: Clock::system(),
         };
-        let socket = Socket::bind(&self.directory.path().join("socket")).unwrap();
+        let socket = AdminSocket::bind(&self.directory.path().join("socket")).unwrap();
         listen(&config, socket, sources, &self.scope)
     }
 
-    fn serving(&self) -> (Ops, SocketAddr) {
+    fn serving(&self) -> (OpsServer, SocketAddr) {
         let ops = self.listen("127.0.0.1:0".parse().unwrap()).unwrap();
         let address = ops.addresses()[0];
         (ops, address)
@@ -106,14 +106,14 @@ fn probes_follow_the_state_of_the_node() {
     assert!(ask(address, "GET", "/startupz").starts_with("HTTP/1.1 503"));
     assert!(ask(address, "GET", "/readyz").starts_with("HTTP/1.1 503"));
 
-    node.health.enter(State::Serving);
-    for gate in Gate::VALUES {
+    node.health.enter(NodeLifecycleState::Serving);
+    for gate in ReadinessGate::VALUES {
         node.health.set(*gate, true);
     }
     assert!(ask(address, "GET", "/startupz").starts_with("HTTP/1.1 200"));
     assert!(ask(address, "GET", "/readyz").starts_with("HTTP/1.1 200"));
 
-    node.health.enter(State::Draining);
+    node.health.enter(NodeLifecycleState::Draining);
     let answer = ask(address, "GET", "/readyz?verbose");
     assert!(answer.starts_with("HTTP/1.1 503"), "{answer}");
     assert!(body(&answer).contains("state draining\n"), "{answer}");

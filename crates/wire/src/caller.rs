@@ -18,7 +18,7 @@ const TARGET_KEY: &str = "rookery-for";
 
 /// The calling node. As a client interceptor, it adds itself to every call's metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Caller {
+pub struct RpcCaller {
     /// The cluster that the caller belongs to.
     pub cluster: String,
     /// The caller's member id; 0 until the caller is admitted.
@@ -31,23 +31,23 @@ pub struct Caller {
 
 /// Client interceptor that also names the target member, so that another member at the same address rejects the call.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TargetedCaller {
+pub struct TargetedRpcCaller {
     /// The calling node.
-    pub caller: Caller,
+    pub caller: RpcCaller,
     /// The target member id; 0 for any node.
     pub member: u64,
 }
 
 /// Server interceptor that accepts only calls from this cluster and this protocol version.
 #[derive(Clone, Debug)]
-pub struct ClusterCheck {
+pub struct SameClusterInterceptor {
     /// Id of this node's cluster, to which callers must belong.
     pub cluster: String,
 }
 
 /// Why a call is refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum CallerError {
+pub enum RpcCallerError {
     /// A metadata field is missing or invalid.
     #[error("the call's metadata has no valid {0}")]
     Missing(&'static str),
@@ -74,36 +74,36 @@ pub enum CallerError {
     Version(u32),
 }
 
-// === impl Caller ===
+// === impl RpcCaller ===
 
-impl Caller {
+impl RpcCaller {
     /// Reads the caller from a call's metadata.
     ///
     /// # Errors
     /// When a field is missing or invalid, or the protocol version differs.
-    pub fn of(metadata: &MetadataMap) -> Result<Self, CallerError> {
+    pub fn of(metadata: &MetadataMap) -> Result<Self, RpcCallerError> {
         let text = |name| {
             let value = metadata.get(name).and_then(|value| value.to_str().ok());
-            value.ok_or(CallerError::Missing(name))
+            value.ok_or(RpcCallerError::Missing(name))
         };
         let version = text(VERSION_KEY)?.parse();
         match version {
             Ok(VERSION) => {}
-            Ok(other) => return Err(CallerError::Version(other)),
-            Err(_) => return Err(CallerError::Missing(VERSION_KEY)),
+            Ok(other) => return Err(RpcCallerError::Version(other)),
+            Err(_) => return Err(RpcCallerError::Missing(VERSION_KEY)),
         }
         let member = text(MEMBER)?.parse();
         let run_id = text(RUN)?.parse();
         Ok(Self {
             cluster: text(CLUSTER)?.to_owned(),
-            member: member.map_err(|_| CallerError::Missing(MEMBER))?,
-            run_id: run_id.map_err(|_| CallerError::Missing(RUN))?,
+            member: member.map_err(|_| RpcCallerError::Missing(MEMBER))?,
+            run_id: run_id.map_err(|_| RpcCallerError::Missing(RUN))?,
             address: text(ADDRESS)?.to_owned(),
         })
     }
 }
 
-impl Interceptor for Caller {
+impl Interceptor for RpcCaller {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
         let metadata = request.metadata_mut();
         for (name, text) in [(CLUSTER, &self.cluster), (ADDRESS, &self.address)] {
@@ -131,26 +131,26 @@ pub fn traceparent(metadata: &MetadataMap) -> &str {
         .unwrap_or_default()
 }
 
-// === impl TargetedCaller ===
+// === impl TargetedRpcCaller ===
 
-impl TargetedCaller {
+impl TargetedRpcCaller {
     /// Checks that a call is addressed to `member`, or to any node.
     ///
     /// # Errors
     /// When the call is addressed to another member.
-    pub fn is_for(member: u64, metadata: &MetadataMap) -> Result<(), CallerError> {
+    pub fn check_target(member: u64, metadata: &MetadataMap) -> Result<(), RpcCallerError> {
         let meant = metadata
             .get(TARGET_KEY)
             .and_then(|value| value.to_str().ok());
         match meant.and_then(|value| value.parse().ok()) {
             None | Some(0) => Ok(()),
             Some(meant) if meant == member => Ok(()),
-            Some(meant) => Err(CallerError::Member { member, meant }),
+            Some(meant) => Err(RpcCallerError::Member { member, meant }),
         }
     }
 }
 
-impl Interceptor for TargetedCaller {
+impl Interceptor for TargetedRpcCaller {
     fn call(&mut self, request: Request<()>) -> Result<Request<()>, Status> {
         let mut request = self.caller.call(request)?;
         request
@@ -160,26 +160,26 @@ impl Interceptor for TargetedCaller {
     }
 }
 
-// === impl ClusterCheck ===
+// === impl SameClusterInterceptor ===
 
-impl Interceptor for ClusterCheck {
+impl Interceptor for SameClusterInterceptor {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
-        let caller = Caller::of(request.metadata())?;
+        let caller = RpcCaller::of(request.metadata())?;
         if caller.cluster != self.cluster {
             let (ours, theirs) = (self.cluster.clone(), caller.cluster);
-            return Err(CallerError::Cluster { ours, theirs }.into());
+            return Err(RpcCallerError::Cluster { ours, theirs }.into());
         }
         request.extensions_mut().insert(caller);
         Ok(request)
     }
 }
 
-impl From<CallerError> for Status {
-    fn from(error: CallerError) -> Self {
+impl From<RpcCallerError> for Status {
+    fn from(error: RpcCallerError) -> Self {
         match error {
-            CallerError::Missing(_) => Self::unauthenticated(error.to_string()),
-            CallerError::Cluster { .. } => Self::permission_denied(error.to_string()),
-            CallerError::Version(_) | CallerError::Member { .. } => {
+            RpcCallerError::Missing(_) => Self::unauthenticated(error.to_string()),
+            RpcCallerError::Cluster { .. } => Self::permission_denied(error.to_string()),
+            RpcCallerError::Version(_) | RpcCallerError::Member { .. } => {
                 Self::failed_precondition(error.to_string())
             }
         }
@@ -192,8 +192,8 @@ mod tests {
 
     use super::*;
 
-    fn caller(cluster: &str) -> Caller {
-        Caller {
+    fn caller(cluster: &str) -> RpcCaller {
+        RpcCaller {
             cluster: cluster.to_owned(),
             member: 7,
             run_id: 9,
@@ -203,7 +203,7 @@ mod tests {
 
     fn check(request: Request<()>) -> Result<Request<()>, Code> {
         let cluster = "verona".to_owned();
-        let checked = ClusterCheck { cluster }.call(request);
+        let checked = SameClusterInterceptor { cluster }.call(request);
         checked.map_err(|status| status.code())
     }
 
@@ -219,13 +219,19 @@ mod tests {
         let caller = caller("verona");
         let call = |member| {
             let caller = caller.clone();
-            TargetedCaller { caller, member }
+            TargetedRpcCaller { caller, member }
                 .call(Request::new(()))
                 .unwrap()
         };
-        assert_eq!(TargetedCaller::is_for(9, call(9).metadata()), Ok(()));
-        assert_eq!(TargetedCaller::is_for(9, call(0).metadata()), Ok(()));
-        let refused = TargetedCaller::is_for(12, call(9).metadata()).unwrap_err();
+        assert_eq!(
+            TargetedRpcCaller::check_target(9, call(9).metadata()),
+            Ok(())
+        );
+        assert_eq!(
+            TargetedRpcCaller::check_target(9, call(0).metadata()),
+            Ok(())
+        );
+        let refused = TargetedRpcCaller::check_target(12, call(9).metadata()).unwrap_err();
         assert_eq!(refused.to_string(), "this is member 12, the call is for 9");
     }
 

@@ -9,7 +9,7 @@ pub mod caller;
 #[cfg(test)]
 mod tests;
 
-pub use caller::{Caller, CallerError, ClusterCheck, TargetedCaller, VERSION};
+pub use caller::{RpcCaller, RpcCallerError, SameClusterInterceptor, TargetedRpcCaller, VERSION};
 
 /// Code generated from `proto/rookery/cluster/v1`: `raft.proto` (the replicated log), `forwarding.proto` (peer
 /// messages), `sessions.proto` (session transfer) and `leases.proto`.

@@ -3,7 +3,7 @@
 use std::hint::black_box;
 
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
-use rookery_xml::{Element, Frame, Limits, Scanner, StreamNamespaces, read_top};
+use rookery_xml::{Element, FrameScanner, ScannedFrame, StreamNamespaces, XmlLimits, read_outline};
 
 const HEADER: &str = "<?xml version='1.0'?><stream:stream to='example.org' version='1.0' \
      xmlns='jabber:client' xmlns:stream='http://etherx.jabber.org/streams'>";
@@ -26,15 +26,15 @@ const IQ: &str = "<iq type='get' id='disco-1' to='example.org'>\
 const STANZAS: [(&str, &str); 3] = [("message", MESSAGE), ("presence", PRESENCE), ("iq", IQ)];
 
 fn bench(c: &mut Criterion) {
-    let limits = Limits::default();
+    let limits = XmlLimits::default();
     let namespaces = StreamNamespaces::with_default("jabber:client");
 
     let mut group = c.benchmark_group("scan");
     for (name, stanza) in STANZAS {
-        let mut scanner = Scanner::new(&limits);
+        let mut scanner = FrameScanner::new(&limits);
         assert!(matches!(
             scanner.scan(HEADER.as_bytes()),
-            Ok(Some(Frame::Header { .. }))
+            Ok(Some(ScannedFrame::Header { .. }))
         ));
         group.throughput(Throughput::Bytes(stanza.len() as u64));
         group.bench_function(name, |b| {
@@ -48,7 +48,8 @@ fn bench(c: &mut Criterion) {
         group.throughput(Throughput::Bytes(stanza.len() as u64));
         group.bench_function(name, |b| {
             b.iter(|| {
-                read_top(black_box(stanza.as_bytes()), &namespaces, &limits).is_ok_and(|t| t.plain)
+                read_outline(black_box(stanza.as_bytes()), &namespaces, &limits)
+                    .is_ok_and(|t| t.is_self_contained)
             });
         });
     }

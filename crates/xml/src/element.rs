@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use crate::chars::{is_xml_char, is_xml_text};
 use crate::names::{is_name_char, is_name_start, is_ncname};
-use crate::namespaces::{XMLNS_NAMESPACE, is_uri, no_uri_has};
+use crate::namespaces::{XMLNS_NAMESPACE, illegal_in_uri, is_uri};
 
 /// An element with its attributes, text and children.
 ///
@@ -15,13 +15,13 @@ use crate::namespaces::{XMLNS_NAMESPACE, is_uri, no_uri_has};
 pub struct Element {
     pub(crate) name: Cow<'static, str>,
     pub(crate) namespace: Cow<'static, str>,
-    pub(crate) attributes: Vec<Attribute>,
-    pub(crate) nodes: Vec<Node>,
+    pub(crate) attributes: Vec<ElementAttribute>,
+    pub(crate) nodes: Vec<XmlNode>,
 }
 
 /// One attribute; an empty namespace means none.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Attribute {
+pub(crate) struct ElementAttribute {
     pub(crate) name: Cow<'static, str>,
     pub(crate) namespace: Cow<'static, str>,
     pub(crate) value: Cow<'static, str>,
@@ -29,7 +29,7 @@ pub(crate) struct Attribute {
 
 /// A child of an element. Text nodes are never empty and never adjacent.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Node {
+pub(crate) enum XmlNode {
     Element(Element),
     Text(String),
 }
@@ -109,10 +109,10 @@ impl Element {
             return;
         }
         let (namespace, value) = (legal_namespace(namespace), legal_text(value.into()));
-        let same = |a: &&mut Attribute| a.name == name && a.namespace == namespace;
+        let same = |a: &&mut ElementAttribute| a.name == name && a.namespace == namespace;
         match self.attributes.iter_mut().find(same) {
             Some(attribute) => attribute.value = value,
-            None => self.attributes.push(Attribute {
+            None => self.attributes.push(ElementAttribute {
                 name,
                 namespace,
                 value,
@@ -153,8 +153,8 @@ impl Element {
     /// The child elements, in order.
     pub fn children(&self) -> impl Iterator<Item = &Element> {
         self.nodes.iter().filter_map(|node| match node {
-            Node::Element(child) => Some(child),
-            Node::Text(_) => None,
+            XmlNode::Element(child) => Some(child),
+            XmlNode::Text(_) => None,
         })
     }
 
@@ -166,8 +166,8 @@ impl Element {
     /// The child elements, in order, each one owned; text is dropped.
     pub fn into_children(self) -> impl Iterator<Item = Element> {
         self.nodes.into_iter().filter_map(|node| match node {
-            Node::Element(child) => Some(child),
-            Node::Text(_) => None,
+            XmlNode::Element(child) => Some(child),
+            XmlNode::Text(_) => None,
         })
     }
 
@@ -176,9 +176,9 @@ impl Element {
         let nodes = std::mem::take(&mut self.nodes);
         for node in nodes {
             match node {
-                Node::Element(child) if keep(&child) => self.nodes.push(Node::Element(child)),
-                Node::Element(_) => {}
-                Node::Text(text) => self.push_legal_text(text.into()),
+                XmlNode::Element(child) if keep(&child) => self.nodes.push(XmlNode::Element(child)),
+                XmlNode::Element(_) => {}
+                XmlNode::Text(text) => self.push_legal_text(text.into()),
             }
         }
     }
@@ -186,8 +186,8 @@ impl Element {
     /// The element's own text, without that of its children.
     pub fn text(&self) -> Cow<'_, str> {
         let mut texts = self.nodes.iter().filter_map(|node| match node {
-            Node::Text(text) => Some(text.as_str()),
-            Node::Element(_) => None,
+            XmlNode::Text(text) => Some(text.as_str()),
+            XmlNode::Element(_) => None,
         });
         let Some(first) = texts.next() else {
             return Cow::Borrowed("");
@@ -199,7 +199,7 @@ impl Element {
     pub fn has_text(&self) -> bool {
         self.nodes
             .iter()
-            .any(|n| matches!(n, Node::Text(text) if !crate::chars::is_blank(text)))
+            .any(|n| matches!(n, XmlNode::Text(text) if !crate::chars::is_blank(text)))
     }
 
     /// Replaces a namespace throughout the tree, to convert between the content namespaces of two kinds of stream.
@@ -209,7 +209,7 @@ impl Element {
             self.namespace = Cow::Borrowed(after);
         }
         for node in &mut self.nodes {
-            if let Node::Element(child) = node {
+            if let XmlNode::Element(child) = node {
                 let taken = std::mem::replace(child, Self::from_checked("".into(), "".into()));
                 *child = taken.with_namespace_replaced(before, after);
             }
@@ -236,15 +236,15 @@ impl Element {
 
     /// Appends a child.
     pub fn push(&mut self, child: Element) {
-        self.nodes.push(Node::Element(child));
+        self.nodes.push(XmlNode::Element(child));
     }
 
     /// Appends text that is known to be legal.
     pub(crate) fn push_legal_text(&mut self, text: Cow<'_, str>) {
         match self.nodes.last_mut() {
             _ if text.is_empty() => {}
-            Some(Node::Text(before)) => before.push_str(&text),
-            _ => self.nodes.push(Node::Text(text.into_owned())),
+            Some(XmlNode::Text(before)) => before.push_str(&text),
+            _ => self.nodes.push(XmlNode::Text(text.into_owned())),
         }
     }
 }
@@ -281,7 +281,7 @@ pub(crate) fn legal_uri(uri: Cow<'_, str>) -> Cow<'_, str> {
     let mut escaped = String::with_capacity(uri.len() + 8);
     for c in uri.chars() {
         match u8::try_from(c) {
-            Ok(b) if no_uri_has(b) == 1 => escaped.extend(format!("%{b:02X}").chars()),
+            Ok(b) if illegal_in_uri(b) == 1 => escaped.extend(format!("%{b:02X}").chars()),
             _ => escaped.push(c),
         }
     }

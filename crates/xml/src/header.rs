@@ -4,14 +4,14 @@ use std::borrow::Cow;
 
 use crate::chars::{is_space, trim_start};
 use crate::error::XmlError;
-use crate::limits::Limits;
+use crate::limits::XmlLimits;
 use crate::namespaces::StreamNamespaces;
-use crate::reader::{Reader, checked_text};
-use crate::tag::{Attributes, RawAttribute, Tag};
+use crate::reader::{StrictXmlReader, checked_text};
+use crate::tag::{AttributeParser, RawAttribute, XmlStartTag};
 
 /// The well-formed start tag of a stream's root element. The caller validates it against RFC 6120 §4.7 and §4.8.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Header {
+pub struct XmlStreamHeader {
     /// Prefix of the stream element's name; empty for none.
     pub prefix: String,
     /// Local name of the stream element.
@@ -19,14 +19,14 @@ pub struct Header {
     /// Namespace of the stream element; empty for none.
     pub namespace: String,
     /// The stream element's attributes, without namespace declarations.
-    pub attributes: Vec<HeaderAttribute>,
+    pub attributes: Vec<StreamHeaderAttribute>,
     /// The namespace declarations, which apply to every stanza of the stream.
     pub namespaces: StreamNamespaces,
 }
 
 /// An attribute of the stream header.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct HeaderAttribute {
+pub struct StreamHeaderAttribute {
     /// The attribute's namespace; empty for none.
     pub namespace: String,
     /// The attribute's local name.
@@ -35,7 +35,7 @@ pub struct HeaderAttribute {
     pub value: String,
 }
 
-impl Header {
+impl XmlStreamHeader {
     /// The value of an attribute that has no namespace.
     pub fn attribute(&self, name: &str) -> Option<&str> {
         self.attribute_ns(name, "")
@@ -55,7 +55,7 @@ impl Header {
 ///
 /// # Errors
 /// Fails if the header is not well-formed, is not UTF-8, declares another encoding, or exceeds the limits.
-pub fn read_header(bytes: &[u8], limits: &Limits) -> Result<Header, XmlError> {
+pub fn read_header(bytes: &[u8], limits: &XmlLimits) -> Result<XmlStreamHeader, XmlError> {
     let (text, has_controls) = checked_text(bytes, limits)?;
     let tag_text = match text
         .strip_prefix("<?xml")
@@ -74,20 +74,20 @@ pub fn read_header(bytes: &[u8], limits: &Limits) -> Result<Header, XmlError> {
         return Err(XmlError::NotWellFormed("malformed XML declaration"));
     }
     let nothing = StreamNamespaces::default();
-    let mut reader = Reader::of_text(tag_text, has_controls, &nothing, limits)?;
-    let mut tag = Tag::default();
+    let mut reader = StrictXmlReader::of_text(tag_text, has_controls, &nothing, limits)?;
+    let mut tag = XmlStartTag::default();
     reader.advance(&mut tag)?;
     if reader.position() != tag_text.len() || tag_text.ends_with("/>") {
         return Err(XmlError::NotWellFormed("stream header is not a start tag"));
     }
-    Ok(Header {
+    Ok(XmlStreamHeader {
         prefix: tag.prefix.to_owned(),
         name: tag.name.to_owned(),
         namespace: tag.namespace.into_owned(),
         attributes: tag
             .attributes
             .into_iter()
-            .map(|attribute| HeaderAttribute {
+            .map(|attribute| StreamHeaderAttribute {
                 namespace: attribute.namespace.into_owned(),
                 name: attribute.name.to_owned(),
                 value: attribute.value.into_owned(),
@@ -107,7 +107,7 @@ fn check_declaration(declaration: &str) -> Result<(), XmlError> {
     let ill_formed = XmlError::NotWellFormed("malformed XML declaration");
     let mut expected = ["version", "encoding", "standalone"].into_iter();
     let mut has_version = false;
-    for pseudo_attribute in Attributes::new(declaration, declaration.len(), true) {
+    for pseudo_attribute in AttributeParser::new(declaration, declaration.len(), true) {
         let RawAttribute {
             key,
             value: Cow::Borrowed(value),

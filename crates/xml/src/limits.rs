@@ -9,7 +9,7 @@ const MAX_DEPTH: usize = 1024;
     clippy::struct_field_names,
     reason = "each field is read far from this type"
 )]
-pub struct Limits {
+pub struct XmlLimits {
     /// Maximum bytes of one stanza, and of the stream header. RFC 6120 §13.12 requires at least 10 000.
     pub max_stanza_bytes: usize,
     /// Maximum nesting depth, including the stanza itself. Values above 1024 act as 1024.
@@ -23,7 +23,7 @@ pub struct Limits {
     pub max_name_bytes: usize,
 }
 
-impl Default for Limits {
+impl Default for XmlLimits {
     fn default() -> Self {
         Self {
             max_stanza_bytes: 256 * 1024,
@@ -35,7 +35,7 @@ impl Default for Limits {
     }
 }
 
-impl Limits {
+impl XmlLimits {
     /// The effective nesting limit: `max_depth`, capped to keep recursion safe.
     pub(crate) fn depth(&self) -> usize {
         self.max_depth.min(MAX_DEPTH)

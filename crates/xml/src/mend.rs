@@ -4,12 +4,12 @@ use crate::chars::{is_space, split_before};
 use crate::element::legal_uri;
 use crate::escape::escape_attribute;
 use crate::names::{is_name_char, is_name_start};
-use crate::tag::{Attributes, RawAttribute};
+use crate::tag::{AttributeParser, RawAttribute};
 
 /// Replaces names that clients reject (`<x😀/>` becomes `<x_x1F600_/>`) and escapes namespaces as URIs.
 ///
 /// Returns `None` if the tags cannot be delimited. All other checks are left to the readers.
-pub fn mend_names(xml: &[u8]) -> Option<Vec<u8>> {
+pub fn repair_names(xml: &[u8]) -> Option<Vec<u8>> {
     let mut rest = std::str::from_utf8(xml).ok()?;
     let mut out = Vec::with_capacity(xml.len() + 64);
     while let Some(begin) = rest.find('<') {
@@ -50,7 +50,7 @@ fn write_tag(tag: &str, out: &mut Vec<u8>) -> Option<()> {
     out.push(b'<');
     out.extend_from_slice(end.as_bytes());
     write_name(name, out);
-    for attribute in Attributes::new(attributes, attributes.len(), true) {
+    for attribute in AttributeParser::new(attributes, attributes.len(), true) {
         write_attribute(attribute.ok()?, out);
     }
     out.extend_from_slice(empty.as_bytes());
@@ -91,7 +91,7 @@ mod tests {
     use crate::Element;
 
     fn mended(xml: &str) -> Option<String> {
-        mend_names(xml.as_bytes()).map(|it| String::from_utf8(it).unwrap())
+        repair_names(xml.as_bytes()).map(|it| String::from_utf8(it).unwrap())
     }
 
     #[test]

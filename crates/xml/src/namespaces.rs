@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use smallvec::SmallVec;
 
 use crate::error::XmlError;
-use crate::limits::Limits;
+use crate::limits::XmlLimits;
 
 /// The namespace that is always bound to the prefix `xml`.
 pub const XML_NAMESPACE: &str = "http://www.w3.org/XML/1998/namespace";
@@ -22,9 +22,9 @@ pub struct StreamNamespaces {
 
 /// The bindings in scope while one stanza is read.
 #[derive(Debug)]
-pub(crate) struct Scope<'a> {
+pub(crate) struct NamespaceScope<'a> {
     outer: &'a StreamNamespaces,
-    bindings: SmallVec<[Binding<'a>; 4]>,
+    bindings: SmallVec<[NamespaceBinding<'a>; 4]>,
     /// The distinct prefixes used so far that the stream header binds.
     pub(crate) borrowed: SmallVec<[&'a str; 2]>,
     /// Whether a descendant inherits its default namespace from the stanza's own tag or from the stream header.
@@ -33,7 +33,7 @@ pub(crate) struct Scope<'a> {
 
 /// One namespace declaration that is in scope.
 #[derive(Debug)]
-struct Binding<'a> {
+struct NamespaceBinding<'a> {
     /// The declared prefix; empty for the default namespace.
     prefix: &'a str,
     namespace: Cow<'a, str>,
@@ -85,9 +85,9 @@ impl StreamNamespaces {
 /// Namespaces may have this many bytes even if `max_name_bytes` is lower.
 const NAMESPACE_BYTES: usize = 256;
 
-// === impl Scope ===
+// === impl NamespaceScope ===
 
-impl<'a> Scope<'a> {
+impl<'a> NamespaceScope<'a> {
     pub(crate) fn new(outer: &'a StreamNamespaces) -> Self {
         Self {
             outer,
@@ -105,7 +105,7 @@ impl<'a> Scope<'a> {
         prefix: &'a str,
         namespace: Cow<'a, str>,
         depth: usize,
-        limits: &Limits,
+        limits: &XmlLimits,
     ) -> Result<(), XmlError> {
         check_declaration(prefix, &namespace)?;
         // Limit the length, because each element in the namespace holds a copy.
@@ -115,7 +115,7 @@ impl<'a> Scope<'a> {
         if self.bindings.len() + self.outer.prefixes.len() >= limits.max_namespaces {
             return Err(XmlError::TooManyNamespaces);
         }
-        self.bindings.push(Binding {
+        self.bindings.push(NamespaceBinding {
             prefix,
             namespace,
             depth,
@@ -222,17 +222,17 @@ fn check_declaration(prefix: &str, namespace: &str) -> Result<(), XmlError> {
 /// character (ElementTree uses `}`), and close the stream if a namespace contains it.
 pub(crate) fn is_uri(namespace: &str) -> bool {
     // Check sixteen bytes at a time. The last chunk may overlap the one before.
-    let is_part = |some: &[u8; 16]| some.iter().fold(0, |found, &b| found | no_uri_has(b)) == 0;
+    let is_part = |some: &[u8; 16]| some.iter().fold(0, |found, &b| found | illegal_in_uri(b)) == 0;
     let bytes = namespace.as_bytes();
     match bytes.last_chunk() {
         Some(last) => is_part(last) && bytes.as_chunks().0.iter().all(is_part),
-        None => bytes.iter().all(|&b| no_uri_has(b) == 0),
+        None => bytes.iter().all(|&b| illegal_in_uri(b) == 0),
     }
 }
 
 /// Returns 1 for a byte that is illegal in a URI (RFC 3986 §2), else 0. Non-ASCII bytes pass, as in an IRI. The
 /// result is a number so that callers can be vectorised.
-pub(crate) fn no_uri_has(b: u8) -> u8 {
+pub(crate) fn illegal_in_uri(b: u8) -> u8 {
     let others = b"\"<>\\^`{|}\x7F".iter();
     others.fold(u8::from(b <= b' '), |found, &it| found | u8::from(b == it))
 }

@@ -2,32 +2,32 @@
 
 use std::borrow::Cow;
 
-use crate::element::{Attribute, Element};
+use crate::element::{Element, ElementAttribute};
 use crate::error::XmlError;
 use crate::escape::line_ends;
-use crate::limits::Limits;
-use crate::mend::mend_names;
+use crate::limits::XmlLimits;
+use crate::mend::repair_names;
 use crate::namespaces::StreamNamespaces;
-use crate::reader::{Reader, Token};
-use crate::tag::Tag;
+use crate::reader::{StrictXmlReader, XmlReaderToken};
+use crate::tag::XmlStartTag;
 
 impl Element {
     /// Parses exactly one element.
     ///
     /// An unlimited `max_name_bytes` marks XML that was accepted before, possibly by an earlier version. Names now
-    /// illegal are then replaced with [`mend_names`].
+    /// illegal are then replaced with [`repair_names`].
     ///
     /// # Errors
-    /// As [`read_top`](crate::read_top).
+    /// As [`read_outline`](crate::read_top).
     pub fn parse(
         bytes: &[u8],
         namespaces: &StreamNamespaces,
-        limits: &Limits,
+        limits: &XmlLimits,
     ) -> Result<Self, XmlError> {
-        let read = |bytes: &[u8]| build(Reader::new(bytes, namespaces, limits)?);
+        let read = |bytes: &[u8]| build(StrictXmlReader::new(bytes, namespaces, limits)?);
         match read(bytes) {
             Err(error) if limits.max_name_bytes == usize::MAX => {
-                read(&mend_names(bytes).ok_or(error)?)
+                read(&repair_names(bytes).ok_or(error)?)
             }
             read => read,
         }
@@ -36,44 +36,46 @@ impl Element {
     /// Parses exactly one standalone element, with no outer namespaces and the default limits.
     ///
     /// # Errors
-    /// As [`read_top`](crate::read_top).
+    /// As [`read_outline`](crate::read_top).
     pub fn parse_str(text: &str) -> Result<Self, XmlError> {
         Self::parse(
             text.as_bytes(),
             &StreamNamespaces::default(),
-            &Limits::default(),
+            &XmlLimits::default(),
         )
     }
 }
 
 /// Builds the element that the reader finds, without recursion.
-fn build(mut reader: Reader<'_>) -> Result<Element, XmlError> {
+fn build(mut reader: StrictXmlReader<'_>) -> Result<Element, XmlError> {
     let mut open: Vec<Element> = Vec::new();
     let mut complete = None;
-    let mut tag = Tag::default();
+    let mut tag = XmlStartTag::default();
     loop {
         match (reader.advance(&mut tag)?, open.last_mut()) {
-            (Token::Start, _) => open.push(element(&mut tag)),
-            (Token::End, _) => {
+            (XmlReaderToken::Start, _) => open.push(element(&mut tag)),
+            (XmlReaderToken::End, _) => {
                 let ended = open.pop();
                 match open.last_mut() {
                     Some(parent) => ended.into_iter().for_each(|child| parent.push(child)),
                     None => complete = ended,
                 }
             }
-            (Token::Text(raw), Some(parent)) => parent.push_legal_text(line_ends(raw)),
-            (Token::Character(c), Some(parent)) => {
+            (XmlReaderToken::Text(raw), Some(parent)) => parent.push_legal_text(line_ends(raw)),
+            (XmlReaderToken::Character(c), Some(parent)) => {
                 parent.push_legal_text(Cow::Borrowed(c.encode_utf8(&mut [0; 4])));
             }
             // The reader allows no text outside of the element, and no end without one.
-            (Token::Text(_) | Token::Character(_), None) => {}
-            (Token::Eof, _) => return complete.ok_or(XmlError::NotWellFormed("no element")),
+            (XmlReaderToken::Text(_) | XmlReaderToken::Character(_), None) => {}
+            (XmlReaderToken::Eof, _) => {
+                return complete.ok_or(XmlError::NotWellFormed("no element"));
+            }
         }
     }
 }
 
 /// The element that a start tag begins. Its names have been checked by the reader.
-fn element(tag: &mut Tag<'_>) -> Element {
+fn element(tag: &mut XmlStartTag<'_>) -> Element {
     let mut element = Element::from_checked(
         owned(Cow::Borrowed(tag.name)),
         owned(std::mem::take(&mut tag.namespace)),
@@ -81,7 +83,7 @@ fn element(tag: &mut Tag<'_>) -> Element {
     element.attributes = tag
         .attributes
         .drain(..)
-        .map(|attribute| Attribute {
+        .map(|attribute| ElementAttribute {
             name: owned(Cow::Borrowed(attribute.name)),
             namespace: owned(attribute.namespace),
             value: owned(attribute.value),

@@ -2,10 +2,10 @@
 
 use crate::error::XmlError;
 use crate::escape::{escape_attribute, escape_text, line_ends};
-use crate::limits::Limits;
+use crate::limits::XmlLimits;
 use crate::namespaces::StreamNamespaces;
-use crate::reader::{Reader, Token};
-use crate::tag::Tag;
+use crate::reader::{StrictXmlReader, XmlReaderToken};
+use crate::tag::XmlStartTag;
 
 /// Rewrites one element without the legal but rare syntax that some client parsers reject.
 ///
@@ -15,50 +15,50 @@ use crate::tag::Tag;
 /// The canonical form of the element stays the same: names keep their prefixes, and declarations their places.
 ///
 /// # Errors
-/// As [`read_top`](crate::read_top).
-pub fn write_plainly(
+/// As [`read_outline`](crate::read_top).
+pub fn write_normalised(
     element: &[u8],
     namespaces: &StreamNamespaces,
-    limits: &Limits,
+    limits: &XmlLimits,
 ) -> Result<Vec<u8>, XmlError> {
-    let mut reader = Reader::new(element, namespaces, limits)?;
+    let mut reader = StrictXmlReader::new(element, namespaces, limits)?;
     let mut out = Vec::with_capacity(element.len());
-    let mut tag = Tag::default();
+    let mut tag = XmlStartTag::default();
     // Names of the elements that are open.
     let mut open = Vec::new();
     // The last start tag still lacks its `>`, because it may turn out to be empty.
     let mut is_empty = false;
     loop {
         let token = reader.advance(&mut tag)?;
-        if is_empty && !matches!(token, Token::End | Token::Text("")) {
+        if is_empty && !matches!(token, XmlReaderToken::End | XmlReaderToken::Text("")) {
             out.push(b'>');
             is_empty = false;
         }
         match token {
-            Token::Start => {
+            XmlReaderToken::Start => {
                 write_start(&tag, &mut out);
                 open.push((tag.prefix, tag.name));
                 is_empty = true;
             }
-            Token::End if std::mem::take(&mut is_empty) => {
+            XmlReaderToken::End if std::mem::take(&mut is_empty) => {
                 open.pop();
                 out.extend_from_slice(b"/>");
             }
-            Token::End => {
+            XmlReaderToken::End => {
                 let (prefix, name) = open.pop().unwrap_or_default();
                 out.extend_from_slice(b"</");
                 write_name(prefix, name, &mut out);
                 out.push(b'>');
             }
-            Token::Text(raw) => escape_text(&line_ends(raw), &mut out),
-            Token::Character(c) => escape_text(c.encode_utf8(&mut [0; 4]), &mut out),
-            Token::Eof => return Ok(out),
+            XmlReaderToken::Text(raw) => escape_text(&line_ends(raw), &mut out),
+            XmlReaderToken::Character(c) => escape_text(c.encode_utf8(&mut [0; 4]), &mut out),
+            XmlReaderToken::Eof => return Ok(out),
         }
     }
 }
 
 /// Writes a start tag without its closing `>`.
-fn write_start(tag: &Tag<'_>, out: &mut Vec<u8>) {
+fn write_start(tag: &XmlStartTag<'_>, out: &mut Vec<u8>) {
     out.push(b'<');
     write_name(tag.prefix, tag.name, out);
     for declaration in &tag.declarations {

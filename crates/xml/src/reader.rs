@@ -2,7 +2,7 @@
 //!
 //! quick-xml checks that end tags match and that references and markup are terminated. It does not check
 //! characters, names, attributes, `]]>`, what references mean, namespaces, or that the document is
-//! complete: all of that happens here and in [`Tag`].
+//! complete: all of that happens here and in [`XmlStartTag`].
 
 use memchr::{memchr, memmem};
 use quick_xml::Reader as Tokenizer;
@@ -12,15 +12,15 @@ use quick_xml::events::{BytesStart, Event};
 use crate::chars::{begins_declaration, has_controls_in_xml};
 use crate::error::XmlError;
 use crate::escape::{is_usual_reference, split_reference};
-use crate::limits::Limits;
-use crate::namespaces::{Scope, StreamNamespaces};
-use crate::tag::{Attributes, Tag};
+use crate::limits::XmlLimits;
+use crate::namespaces::{NamespaceScope, StreamNamespaces};
+use crate::tag::{AttributeParser, XmlStartTag};
 
 /// Reads exactly one element, token by token.
-pub(crate) struct Reader<'a> {
+pub(crate) struct StrictXmlReader<'a> {
     text: &'a str,
-    pieces: Tokenizer<&'a [u8]>,
-    limits: Limits,
+    tokenizer: Tokenizer<&'a [u8]>,
+    limits: XmlLimits,
     /// Whether the input contains tabs or line ends.
     has_controls: bool,
     /// Number of open elements.
@@ -31,16 +31,16 @@ pub(crate) struct Reader<'a> {
     /// The top-level element has ended.
     complete: bool,
     /// The last start tag was that of an empty element, so the next token is its end.
-    ends_at_once: bool,
-    /// The input so far has unusual syntax: see [`write_plainly`](crate::write_plainly).
+    is_self_closing: bool,
+    /// The input so far has unusual syntax: see [`write_normalised`](crate::write_plainly).
     pub(crate) is_unusual: bool,
-    pub(crate) scope: Scope<'a>,
+    pub(crate) scope: NamespaceScope<'a>,
 }
 
 /// One token of XML: a tag, text, or the end of the input.
 #[derive(Debug)]
-pub(crate) enum Token<'a> {
-    /// A start tag; it is in the [`Tag`] that [`Reader::advance`] was given.
+pub(crate) enum XmlReaderToken<'a> {
+    /// A start tag; it is in the [`XmlStartTag`] that [`StrictXmlReader::advance`] was given.
     Start,
     /// An end tag, or the end of an empty element.
     End,
@@ -52,13 +52,13 @@ pub(crate) enum Token<'a> {
     Eof,
 }
 
-impl<'a> Reader<'a> {
+impl<'a> StrictXmlReader<'a> {
     /// Checks the size, encoding and characters of the input, and creates a reader at its start.
     #[inline]
     pub(crate) fn new(
         bytes: &'a [u8],
         namespaces: &'a StreamNamespaces,
-        limits: &Limits,
+        limits: &XmlLimits,
     ) -> Result<Self, XmlError> {
         let (text, has_controls) = checked_text(bytes, limits)?;
         Self::of_text(text, has_controls, namespaces, limits)
@@ -70,7 +70,7 @@ impl<'a> Reader<'a> {
         text: &'a str,
         has_controls: bool,
         namespaces: &'a StreamNamespaces,
-        limits: &Limits,
+        limits: &XmlLimits,
     ) -> Result<Self, XmlError> {
         // quick-xml would skip a byte order mark, which is text here (RFC 6120 §11.6).
         if !text.starts_with('<') {
@@ -78,16 +78,16 @@ impl<'a> Reader<'a> {
         }
         Ok(Self {
             text,
-            pieces: Tokenizer::from_str(text),
+            tokenizer: Tokenizer::from_str(text),
             limits: *limits,
             has_controls,
             depth: 0,
             start: 0,
             position: 0,
             complete: false,
-            ends_at_once: false,
+            is_self_closing: false,
             is_unusual: false,
-            scope: Scope::new(namespaces),
+            scope: NamespaceScope::new(namespaces),
         })
     }
 
@@ -108,21 +108,23 @@ impl<'a> Reader<'a> {
 
     /// Reads the next token. A start tag goes into `tag`.
     #[inline]
-    pub(crate) fn advance(&mut self, tag: &mut Tag<'a>) -> Result<Token<'a>, XmlError> {
+    pub(crate) fn advance(
+        &mut self,
+        tag: &mut XmlStartTag<'a>,
+    ) -> Result<XmlReaderToken<'a>, XmlError> {
         self.start = self.position;
-        if std::mem::take(&mut self.ends_at_once) {
+        if std::mem::take(&mut self.is_self_closing) {
             return Ok(self.close());
         }
-        let event = self
-            .pieces
-            .read_event()
-            .map_err(|error| refusal(&error, self.text.get(self.start..).unwrap_or_default()))?;
-        self.position = usize::try_from(self.pieces.buffer_position()).unwrap_or(usize::MAX);
+        let event = self.tokenizer.read_event().map_err(|error| {
+            to_xml_error(&error, self.text.get(self.start..).unwrap_or_default())
+        })?;
+        self.position = usize::try_from(self.tokenizer.buffer_position()).unwrap_or(usize::MAX);
         let piece = self.text.get(self.start..self.position).unwrap_or_default();
         match event {
             Event::Start(found) => self.start_tag(&found, tag),
             Event::Empty(found) => {
-                self.ends_at_once = true;
+                self.is_self_closing = true;
                 self.start_tag(&found, tag)
             }
             Event::End(_) => {
@@ -130,7 +132,7 @@ impl<'a> Reader<'a> {
                 self.is_unusual |= piece.bytes().nth_back(1).is_some_and(|b| b <= b' ');
                 Ok(self.close())
             }
-            Event::Eof if self.complete => Ok(Token::Eof),
+            Event::Eof if self.complete => Ok(XmlReaderToken::Eof),
             Event::Eof => Err(XmlError::NotWellFormed("unclosed element")),
             Event::Comment(_) => Err(XmlError::Restricted("comment")),
             Event::PI(_) | Event::Decl(_) => Err(XmlError::Restricted("processing instruction")),
@@ -145,11 +147,11 @@ impl<'a> Reader<'a> {
                 let inside = piece
                     .strip_prefix("<![CDATA[")
                     .and_then(|p| p.strip_suffix("]]>"));
-                Ok(Token::Text(inside.unwrap_or_default()))
+                Ok(XmlReaderToken::Text(inside.unwrap_or_default()))
             }
             Event::GeneralRef(_) => {
                 self.is_unusual |= !is_usual_reference(piece);
-                Ok(Token::Character(split_reference(piece)?.0))
+                Ok(XmlReaderToken::Character(split_reference(piece)?.0))
             }
         }
     }
@@ -159,8 +161,8 @@ impl<'a> Reader<'a> {
     fn start_tag(
         &mut self,
         found: &BytesStart<'_>,
-        tag: &mut Tag<'a>,
-    ) -> Result<Token<'a>, XmlError> {
+        tag: &mut XmlStartTag<'a>,
+    ) -> Result<XmlReaderToken<'a>, XmlError> {
         if self.complete {
             return Err(XmlError::NotWellFormed("more than one element"));
         }
@@ -176,32 +178,32 @@ impl<'a> Reader<'a> {
             .get(begin..end)
             .and_then(|inside| inside.split_at_checked(found.name().0.len()))
             .unwrap_or_default();
-        let attributes = Attributes::new(rest, end, self.has_controls);
+        let attributes = AttributeParser::new(rest, end, self.has_controls);
         tag.read(name, attributes, self.depth, &mut self.scope, &self.limits)?;
         self.is_unusual |= tag.is_unusual;
-        Ok(Token::Start)
+        Ok(XmlReaderToken::Start)
     }
 
     /// Closes the innermost element. quick-xml has checked that one is open and that the end tag matches.
-    fn close(&mut self) -> Token<'a> {
+    fn close(&mut self) -> XmlReaderToken<'a> {
         self.depth = self.depth.saturating_sub(1);
         self.scope.leave(self.depth);
         self.complete = self.depth == 0;
-        Token::End
+        XmlReaderToken::End
     }
 }
 
 /// Checks character data, which must not contain `]]>` (XML 1.0, production 14).
-fn text(piece: &str) -> Result<Token<'_>, XmlError> {
+fn text(piece: &str) -> Result<XmlReaderToken<'_>, XmlError> {
     let bytes = piece.as_bytes();
     if memchr(b'>', bytes).is_some() && memmem::find(bytes, b"]]>").is_some() {
         return Err(XmlError::NotWellFormed("']]>' in text"));
     }
-    Ok(Token::Text(piece))
+    Ok(XmlReaderToken::Text(piece))
 }
 
 /// Maps a quick-xml error at `rest` to restricted XML or XML that is not well-formed.
-fn refusal(error: &Error, rest: &str) -> XmlError {
+fn to_xml_error(error: &Error, rest: &str) -> XmlError {
     let markup = rest.as_bytes().strip_prefix(b"<!");
     if let Some(&[b'-', b'-', ..]) = markup {
         return XmlError::Restricted("comment");
@@ -227,7 +229,7 @@ fn refusal(error: &Error, rest: &str) -> XmlError {
 /// it has tabs or line ends.
 pub(crate) fn checked_text<'a>(
     bytes: &'a [u8],
-    limits: &Limits,
+    limits: &XmlLimits,
 ) -> Result<(&'a str, bool), XmlError> {
     if bytes.len() > limits.max_stanza_bytes {
         return Err(XmlError::TooLarge);

@@ -10,12 +10,12 @@ use smallvec::SmallVec;
 
 use crate::chars::{begins_declaration, is_space};
 use crate::error::XmlError;
-use crate::limits::Limits;
+use crate::limits::XmlLimits;
 use crate::names::may_begin_name;
 
 /// A complete frame at the start of the buffer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Frame {
+pub enum ScannedFrame {
     /// The XML declaration, if there is one, and the start tag of the stream. It occurs once, unless the peer opens
     /// a stream inside the stream.
     Header {
@@ -41,14 +41,14 @@ pub enum Frame {
 
 /// Finds the boundaries in one stream, and keeps its position between reads.
 #[derive(Debug)]
-pub struct Scanner {
-    limits: Limits,
-    phase: Phase,
-    state: State,
+pub struct FrameScanner {
+    limits: XmlLimits,
+    phase: ScannerPhase,
+    state: ScannerState,
     /// Number of buffer bytes scanned. The current frame begins at 0.
     position: usize,
     /// The names of the open elements in the frame, as spans of the buffer.
-    open: SmallVec<[Span; 4]>,
+    open: SmallVec<[ByteSpan; 4]>,
     /// Where the tag that is being read begins.
     tag_start: usize,
     /// The stream element's name as the header wrote it, to compare with the end tag.
@@ -57,14 +57,14 @@ pub struct Scanner {
 
 /// A byte range of the current frame.
 #[derive(Clone, Copy, Debug)]
-struct Span {
+struct ByteSpan {
     start: usize,
     end: usize,
 }
 
 /// Whether the stream is before its header, open, or past its end tag.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Phase {
+enum ScannerPhase {
     Header,
     Open,
     Closed,
@@ -72,7 +72,7 @@ enum Phase {
 
 /// The scanner's position in the grammar.
 #[derive(Clone, Copy, Debug)]
-enum State {
+enum ScannerState {
     /// Outside of markup.
     Text,
     /// After `<`.
@@ -93,13 +93,13 @@ enum State {
     CData,
 }
 
-impl Scanner {
+impl FrameScanner {
     /// A scanner that expects a stream header.
-    pub fn new(limits: &Limits) -> Self {
+    pub fn new(limits: &XmlLimits) -> Self {
         Self {
             limits: *limits,
-            phase: Phase::Header,
-            state: State::Text,
+            phase: ScannerPhase::Header,
+            state: ScannerState::Text,
             position: 0,
             open: SmallVec::new(),
             tag_start: 0,
@@ -112,20 +112,20 @@ impl Scanner {
         *self = Self::new(&self.limits);
     }
 
-    /// Forgets the frame under construction. The caller discards its bytes, with a [`Skipper`](crate::Skipper).
+    /// Forgets the frame under construction. The caller discards its bytes, with a [`ElementSkipper`](crate::Skipper).
     pub fn abandon_frame(&mut self) {
-        self.state = State::Text;
+        self.state = ScannerState::Text;
         self.position = 0;
         self.open = SmallVec::new();
     }
 
     /// The XML limits that the scanner currently enforces.
-    pub fn limits(&self) -> &Limits {
+    pub fn limits(&self) -> &XmlLimits {
         &self.limits
     }
 
     /// Changes the limits, for example after the peer has authenticated.
-    pub fn set_limits(&mut self, limits: &Limits) {
+    pub fn set_limits(&mut self, limits: &XmlLimits) {
         self.limits = *limits;
     }
 
@@ -135,11 +135,11 @@ impl Scanner {
     /// # Errors
     /// Fails on an invalid start of a frame, restricted XML, or a frame that exceeds the limits. Do not use the
     /// scanner again before [`restart`](Self::restart) or [`abandon_frame`](Self::abandon_frame).
-    pub fn scan(&mut self, buffered: &[u8]) -> Result<Option<Frame>, XmlError> {
+    pub fn scan(&mut self, buffered: &[u8]) -> Result<Option<ScannedFrame>, XmlError> {
         if self.position == 0 {
             let len = buffered.iter().take_while(|&&b| is_space(b)).count();
             if len > 0 {
-                return Ok(Some(Frame::Whitespace { len }));
+                return Ok(Some(ScannedFrame::Whitespace { len }));
             }
         }
         // Never scan past the maximum frame size, so that the outcome does not depend on how the input was split.
@@ -151,7 +151,7 @@ impl Scanner {
         {
             if let Some(frame) = self.step(next, rest, window)? {
                 self.position = 0;
-                self.state = State::Text;
+                self.state = ScannerState::Text;
                 return Ok(Some(frame));
             }
         }
@@ -163,38 +163,45 @@ impl Scanner {
     }
 
     /// Consumes one significant byte, or a run of bytes that do not affect framing.
-    fn step(&mut self, next: u8, rest: &[u8], window: &[u8]) -> Result<Option<Frame>, XmlError> {
+    fn step(
+        &mut self,
+        next: u8,
+        rest: &[u8],
+        window: &[u8],
+    ) -> Result<Option<ScannedFrame>, XmlError> {
         match self.state {
-            State::Text => self.text(next, rest)?,
-            State::Markup => self.markup(next)?,
-            State::StartTag => match self.skip_to(memchr3(b'>', b'\'', b'"', rest), rest) {
+            ScannerState::Text => self.text(next, rest)?,
+            ScannerState::Markup => self.markup(next)?,
+            ScannerState::StartTag => match self.skip_to(memchr3(b'>', b'\'', b'"', rest), rest) {
                 Some(b'>') => return self.start_tag_end(window),
-                Some(quote) => self.state = State::Quoted(quote),
+                Some(quote) => self.state = ScannerState::Quoted(quote),
                 None => {}
             },
-            State::Quoted(quote) => match self.skip_to(memchr2(quote, b'<', rest), rest) {
+            ScannerState::Quoted(quote) => match self.skip_to(memchr2(quote, b'<', rest), rest) {
                 Some(b'<') => return Err(XmlError::NotWellFormed("'<' in an attribute value")),
-                Some(_) => self.state = State::StartTag,
+                Some(_) => self.state = ScannerState::StartTag,
                 None => {}
             },
-            State::EndTag => match self.skip_to(memchr2(b'>', b'<', rest), rest) {
+            ScannerState::EndTag => match self.skip_to(memchr2(b'>', b'<', rest), rest) {
                 Some(b'<') => return Err(XmlError::NotWellFormed("'<' in an end tag")),
                 Some(_) => return self.end_tag_end(window),
                 None => {}
             },
-            State::Bang => self.bang(next)?,
-            State::Dash if next == b'-' => return Err(XmlError::Restricted("comment")),
-            State::Dash => {
+            ScannerState::Bang => self.bang(next)?,
+            ScannerState::Dash if next == b'-' => return Err(XmlError::Restricted("comment")),
+            ScannerState::Dash => {
                 return Err(XmlError::NotWellFormed(
                     "'<!-' that does not start a comment",
                 ));
             }
-            State::Section(expected) => self.section(next, expected)?,
-            State::Declaration(expected) => self.declaration(next, expected, rest, window)?,
-            State::CData => {
+            ScannerState::Section(expected) => self.section(next, expected)?,
+            ScannerState::Declaration(expected) => {
+                self.declaration(next, expected, rest, window)?;
+            }
+            ScannerState::CData => {
                 let end = self.skip_to(memchr(b'>', rest), rest).is_some();
-                if end && self.looked_at(window).ends_with(b"]]>") {
-                    self.state = State::Text;
+                if end && self.scanned_bytes(window).ends_with(b"]]>") {
+                    self.state = ScannerState::Text;
                 }
             }
         }
@@ -207,7 +214,7 @@ impl Scanner {
         found.and_then(|at| rest.get(at)).copied()
     }
 
-    fn looked_at<'b>(&self, window: &'b [u8]) -> &'b [u8] {
+    fn scanned_bytes<'b>(&self, window: &'b [u8]) -> &'b [u8] {
         window.get(..self.position).unwrap_or(window)
     }
 
@@ -224,39 +231,47 @@ impl Scanner {
             (b'<', _) => self.begin_markup(),
             // White space is allowed between the XML declaration and the stream header.
             _ if is_space(next) => {}
-            (0x00 | 0xFE | 0xFF, Phase::Header) => return Err(XmlError::UnsupportedEncoding),
+            (0x00 | 0xFE | 0xFF, ScannerPhase::Header) => {
+                return Err(XmlError::UnsupportedEncoding);
+            }
             // A byte order mark counts as a zero-width no-break space (RFC 6120 §11.6), and so as text.
-            (_, Phase::Header) => {
+            (_, ScannerPhase::Header) => {
                 return Err(XmlError::NotWellFormed("text before the stream header"));
             }
-            (_, Phase::Open) => return Err(XmlError::TextBetweenStanzas),
-            (_, Phase::Closed) => return Err(XmlError::NotWellFormed("text after the stream")),
+            (_, ScannerPhase::Open) => return Err(XmlError::TextBetweenStanzas),
+            (_, ScannerPhase::Closed) => {
+                return Err(XmlError::NotWellFormed("text after the stream"));
+            }
         }
         Ok(())
     }
 
     fn begin_markup(&mut self) {
         self.tag_start = self.position - 1;
-        self.state = State::Markup;
+        self.state = ScannerState::Markup;
     }
 
     /// Dispatches on the byte after `<`.
     fn markup(&mut self, next: u8) -> Result<(), XmlError> {
         self.position += 1;
         self.state = match next {
-            b'!' => State::Bang,
-            b'?' if self.phase == Phase::Header && self.position == 2 => State::Declaration(b"xml"),
+            b'!' => ScannerState::Bang,
+            b'?' if self.phase == ScannerPhase::Header && self.position == 2 => {
+                ScannerState::Declaration(b"xml")
+            }
             b'?' => return Err(XmlError::Restricted("processing instruction")),
-            _ if self.phase == Phase::Closed => {
+            _ if self.phase == ScannerPhase::Closed => {
                 return Err(XmlError::NotWellFormed("element after the stream"));
             }
-            b'/' if self.phase == Phase::Open => State::EndTag,
-            0x00 if self.phase == Phase::Header => return Err(XmlError::UnsupportedEncoding),
+            b'/' if self.phase == ScannerPhase::Open => ScannerState::EndTag,
+            0x00 if self.phase == ScannerPhase::Header => {
+                return Err(XmlError::UnsupportedEncoding);
+            }
             _ if !may_begin_name(next) => {
                 return Err(XmlError::NotWellFormed("'<' that does not start a tag"));
             }
             _ if self.open.len() >= self.limits.depth() => return Err(XmlError::TooDeep),
-            _ => State::StartTag,
+            _ => ScannerState::StartTag,
         };
         Ok(())
     }
@@ -266,8 +281,8 @@ impl Scanner {
     fn bang(&mut self, next: u8) -> Result<(), XmlError> {
         self.position += 1;
         self.state = match next {
-            b'[' => State::Section(b"CDATA["),
-            b'-' => State::Dash,
+            b'[' => ScannerState::Section(b"CDATA["),
+            b'-' => ScannerState::Dash,
             _ if begins_declaration(next) => return Err(XmlError::Restricted("document type")),
             _ => return Err(XmlError::NotWellFormed("invalid markup after '<!'")),
         };
@@ -278,9 +293,11 @@ impl Scanner {
     fn section(&mut self, next: u8, expected: &'static [u8]) -> Result<(), XmlError> {
         self.position += 1;
         self.state = match expected.split_first() {
-            Some((&first, rest)) if first == next && !rest.is_empty() => State::Section(rest),
-            Some((&first, _)) if first == next && !self.open.is_empty() => State::CData,
-            Some((&first, _)) if first == next && self.phase == Phase::Open => {
+            Some((&first, rest)) if first == next && !rest.is_empty() => {
+                ScannerState::Section(rest)
+            }
+            Some((&first, _)) if first == next && !self.open.is_empty() => ScannerState::CData,
+            Some((&first, _)) if first == next && self.phase == ScannerPhase::Open => {
                 return Err(XmlError::TextBetweenStanzas);
             }
             Some((&first, _)) if first == next => {
@@ -306,14 +323,14 @@ impl Scanner {
         match expected.split_first() {
             Some((&first, left)) if first == next => {
                 self.position += 1;
-                self.state = State::Declaration(left);
+                self.state = ScannerState::Declaration(left);
             }
             None if self.position > b"<?xml".len() || is_space(next) => {
                 let end = self.skip_to(memchr(b'>', rest), rest).is_some();
-                if end && !self.looked_at(window).ends_with(b"?>") {
+                if end && !self.scanned_bytes(window).ends_with(b"?>") {
                     return Err(XmlError::NotWellFormed("malformed XML declaration"));
                 } else if end {
-                    self.state = State::Text;
+                    self.state = ScannerState::Text;
                 }
             }
             _ => return Err(XmlError::Restricted("processing instruction")),
@@ -322,41 +339,41 @@ impl Scanner {
     }
 
     /// Handles the `>` of a start tag.
-    fn start_tag_end(&mut self, window: &[u8]) -> Result<Option<Frame>, XmlError> {
+    fn start_tag_end(&mut self, window: &[u8]) -> Result<Option<ScannedFrame>, XmlError> {
         let len = self.position;
-        let is_empty = self.looked_at(window).ends_with(b"/>");
-        self.state = State::Text;
+        let is_empty = self.scanned_bytes(window).ends_with(b"/>");
+        self.state = ScannerState::Text;
         let name = self.name_at(window, self.tag_start + 1)?;
-        if self.phase == Phase::Header {
+        if self.phase == ScannerPhase::Header {
             if is_empty {
                 return Err(XmlError::EmptyStream);
             }
             self.root = name.of(window).into();
-            self.phase = Phase::Open;
-            return Ok(Some(Frame::Header { len }));
+            self.phase = ScannerPhase::Open;
+            return Ok(Some(ScannedFrame::Header { len }));
         }
         if !is_empty {
             // Report a second stream header now. As an element it would never end, and would block all later input.
             if self.open.is_empty() && name.of(window) == self.root.as_slice() {
-                return Ok(Some(Frame::Header { len }));
+                return Ok(Some(ScannedFrame::Header { len }));
             }
             self.open.push(name);
         }
-        Ok(self.open.is_empty().then_some(Frame::Stanza { len }))
+        Ok(self.open.is_empty().then_some(ScannedFrame::Stanza { len }))
     }
 
     /// Handles the `>` of an end tag, which must match the innermost open element. Checking here, before the frame
     /// is complete, reports a mismatch while the peer is still connected.
-    fn end_tag_end(&mut self, window: &[u8]) -> Result<Option<Frame>, XmlError> {
+    fn end_tag_end(&mut self, window: &[u8]) -> Result<Option<ScannedFrame>, XmlError> {
         let len = self.position;
-        self.state = State::Text;
+        self.state = ScannerState::Text;
         let name = self.name_at(window, self.tag_start + 2)?;
         let Some(opened) = self.open.pop() else {
             if name.of(window) != self.root.as_slice() {
                 return Err(XmlError::NotWellFormed("mismatched end tag"));
             }
-            self.phase = Phase::Closed;
-            return Ok(Some(Frame::End { len }));
+            self.phase = ScannerPhase::Closed;
+            return Ok(Some(ScannedFrame::End { len }));
         };
         if name.of(window) != opened.of(window) {
             return Err(XmlError::NotWellFormed("mismatched end tag"));
@@ -364,27 +381,27 @@ impl Scanner {
         if self.open.is_empty() {
             // Free the memory that an unusually deep stanza allocated.
             self.open = SmallVec::new();
-            return Ok(Some(Frame::Stanza { len }));
+            return Ok(Some(ScannedFrame::Stanza { len }));
         }
         Ok(None)
     }
 
     /// Returns the span of the name at `start` in the tag that just ended.
-    fn name_at(&self, window: &[u8], start: usize) -> Result<Span, XmlError> {
+    fn name_at(&self, window: &[u8], start: usize) -> Result<ByteSpan, XmlError> {
         let tag = window.get(start..self.position).unwrap_or_default();
         let ends = |&b: &u8| is_space(b) || matches!(b, b'>' | b'/');
         let len = tag.iter().position(ends).unwrap_or(tag.len());
         if len > self.limits.max_name_bytes {
             return Err(XmlError::NameTooLong);
         }
-        Ok(Span {
+        Ok(ByteSpan {
             start,
             end: start + len,
         })
     }
 }
 
-impl Span {
+impl ByteSpan {
     fn of(self, window: &[u8]) -> &[u8] {
         window.get(self.start..self.end).unwrap_or_default()
     }

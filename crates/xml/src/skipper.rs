@@ -6,14 +6,14 @@ use crate::error::XmlError;
 
 /// Consumes one element, from its first `<`, across any number of reads.
 #[derive(Debug, Default)]
-pub struct Skipper {
-    state: State,
+pub struct ElementSkipper {
+    state: SkipperState,
     /// Number of open elements.
     depth: usize,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-enum State {
+enum SkipperState {
     #[default]
     Text,
     /// After `<`.
@@ -31,7 +31,7 @@ enum State {
     CData(u8),
 }
 
-impl Skipper {
+impl ElementSkipper {
     /// Consumes `bytes`. If the element ends in them, returns how many belong to it; otherwise returns `None`.
     ///
     /// # Errors
@@ -39,40 +39,50 @@ impl Skipper {
     pub fn skip(&mut self, bytes: &[u8]) -> Result<Option<usize>, XmlError> {
         for (at, &byte) in bytes.iter().enumerate() {
             self.state = self.next_state(byte)?;
-            if self.depth == 0 && matches!(self.state, State::Text) {
+            if self.depth == 0 && matches!(self.state, SkipperState::Text) {
                 return Ok(Some(at + 1));
             }
         }
         Ok(None)
     }
 
-    fn next_state(&mut self, byte: u8) -> Result<State, XmlError> {
+    fn next_state(&mut self, byte: u8) -> Result<SkipperState, XmlError> {
         Ok(match (self.state, byte) {
-            (State::Text, b'<') => State::Markup,
-            (State::Markup, b'/') => State::EndTag,
-            (State::Markup, b'!') => State::Section(b"[CDATA["),
-            (State::Markup, b'?') => return Err(XmlError::Restricted("processing instruction")),
-            (State::StartTag { after_slash }, b'>') => {
-                self.depth += usize::from(!after_slash);
-                State::Text
+            (SkipperState::Text, b'<') => SkipperState::Markup,
+            (SkipperState::Markup, b'/') => SkipperState::EndTag,
+            (SkipperState::Markup, b'!') => SkipperState::Section(b"[CDATA["),
+            (SkipperState::Markup, b'?') => {
+                return Err(XmlError::Restricted("processing instruction"));
             }
-            (State::StartTag { .. }, b'\'' | b'"') => State::Quoted(byte),
-            (State::Markup | State::StartTag { .. }, _) => State::StartTag {
+            (SkipperState::StartTag { after_slash }, b'>') => {
+                self.depth += usize::from(!after_slash);
+                SkipperState::Text
+            }
+            (SkipperState::StartTag { .. }, b'\'' | b'"') => SkipperState::Quoted(byte),
+            (SkipperState::Markup | SkipperState::StartTag { .. }, _) => SkipperState::StartTag {
                 after_slash: byte == b'/',
             },
-            (State::Quoted(quote), _) if byte == quote => State::StartTag { after_slash: false },
-            (State::EndTag, b'>') => {
+            (SkipperState::Quoted(quote), _) if byte == quote => {
+                SkipperState::StartTag { after_slash: false }
+            }
+            (SkipperState::EndTag, b'>') => {
                 let unopened = XmlError::NotWellFormed("mismatched end tag");
                 self.depth = self.depth.checked_sub(1).ok_or(unopened)?;
-                State::Text
+                SkipperState::Text
             }
-            (State::Section([last]), _) if byte == *last => State::CData(0),
-            (State::Section([next, rest @ ..]), _) if byte == *next => State::Section(rest),
-            (State::Section(_), _) => return Err(XmlError::Restricted("comment or document type")),
-            (State::CData(2), b'>') => State::Text,
-            (State::CData(brackets), b']') => State::CData(2.min(brackets + 1)),
-            (State::CData(_), _) => State::CData(0),
-            (state @ (State::Text | State::Quoted(_) | State::EndTag), _) => state,
+            (SkipperState::Section([last]), _) if byte == *last => SkipperState::CData(0),
+            (SkipperState::Section([next, rest @ ..]), _) if byte == *next => {
+                SkipperState::Section(rest)
+            }
+            (SkipperState::Section(_), _) => {
+                return Err(XmlError::Restricted("comment or document type"));
+            }
+            (SkipperState::CData(2), b'>') => SkipperState::Text,
+            (SkipperState::CData(brackets), b']') => SkipperState::CData(2.min(brackets + 1)),
+            (SkipperState::CData(_), _) => SkipperState::CData(0),
+            (state @ (SkipperState::Text | SkipperState::Quoted(_) | SkipperState::EndTag), _) => {
+                state
+            }
         })
     }
 }
@@ -92,7 +102,7 @@ mod tests {
             let input = format!("{element}<next/>");
             for split in 0..element.len() {
                 let (first, second) = input.as_bytes().split_at(split);
-                let mut skipper = Skipper::default();
+                let mut skipper = ElementSkipper::default();
                 assert_eq!(skipper.skip(first), Ok(None), "{element}");
                 let rest = element.len() - split;
                 assert_eq!(skipper.skip(second), Ok(Some(rest)), "{element}");
@@ -103,7 +113,7 @@ mod tests {
     #[test]
     fn restricted_xml_and_stray_end_tags_are_refused() {
         for input in ["<a><!-- --></a>", "<a><?b?></a>", "</a>"] {
-            assert!(Skipper::default().skip(input.as_bytes()).is_err());
+            assert!(ElementSkipper::default().skip(input.as_bytes()).is_err());
         }
     }
 }

@@ -9,30 +9,30 @@ use smallvec::SmallVec;
 use crate::chars::{is_space, split_before, trim_start};
 use crate::error::XmlError;
 use crate::escape::{attribute_value, is_usual_value};
-use crate::limits::Limits;
+use crate::limits::XmlLimits;
 use crate::names::split_qname;
-use crate::namespaces::Scope;
-use crate::top::{Declaration, TopAttribute};
+use crate::namespaces::NamespaceScope;
+use crate::top::{NamespaceDeclaration, ResolvedAttribute};
 
 /// Up to this many attributes are checked for duplicates pair by pair; more are sorted first.
 const MAX_PAIRWISE_NAMES: usize = 16;
 
 /// A start tag that has been checked, with its names resolved.
 #[derive(Debug, Default)]
-pub(crate) struct Tag<'a> {
+pub(crate) struct XmlStartTag<'a> {
     /// The prefix of the element's name; empty if it has none.
     pub(crate) prefix: &'a str,
     pub(crate) name: &'a str,
     pub(crate) namespace: Cow<'a, str>,
-    pub(crate) attributes: SmallVec<[TopAttribute<'a>; 5]>,
-    pub(crate) declarations: SmallVec<[Declaration<'a>; 2]>,
-    /// The tag has unusual syntax: see [`write_plainly`](crate::write_plainly).
+    pub(crate) attributes: SmallVec<[ResolvedAttribute<'a>; 5]>,
+    pub(crate) declarations: SmallVec<[NamespaceDeclaration<'a>; 2]>,
+    /// The tag has unusual syntax: see [`write_normalised`](crate::write_plainly).
     pub(crate) is_unusual: bool,
 }
 
 /// Reads the attributes of a tag one by one and checks their syntax.
 #[derive(Debug)]
-pub(crate) struct Attributes<'a> {
+pub(crate) struct AttributeParser<'a> {
     rest: &'a str,
     /// Where `rest` ends, in bytes of the whole stanza.
     end: usize,
@@ -52,17 +52,17 @@ pub(crate) struct RawAttribute<'a> {
     pub(crate) range: Range<usize>,
 }
 
-// === impl Tag ===
+// === impl XmlStartTag ===
 
-impl<'a> Tag<'a> {
+impl<'a> XmlStartTag<'a> {
     /// Reads the start tag of an element at `depth`. Its declarations enter the scope.
     pub(crate) fn read(
         &mut self,
         name: &'a str,
-        mut attributes: Attributes<'a>,
+        mut attributes: AttributeParser<'a>,
         depth: usize,
-        scope: &mut Scope<'a>,
-        limits: &Limits,
+        scope: &mut NamespaceScope<'a>,
+        limits: &XmlLimits,
     ) -> Result<(), XmlError> {
         self.attributes.clear();
         self.declarations.clear();
@@ -81,8 +81,8 @@ impl<'a> Tag<'a> {
         &mut self,
         written: RawAttribute<'a>,
         depth: usize,
-        scope: &mut Scope<'a>,
-        limits: &Limits,
+        scope: &mut NamespaceScope<'a>,
+        limits: &XmlLimits,
     ) -> Result<(), XmlError> {
         if self.attributes.len() + self.declarations.len() >= limits.max_attributes {
             return Err(XmlError::TooManyAttributes);
@@ -98,7 +98,7 @@ impl<'a> Tag<'a> {
             }
             _ => {
                 let namespace = Cow::Borrowed("");
-                self.attributes.push(TopAttribute {
+                self.attributes.push(ResolvedAttribute {
                     namespace,
                     prefix,
                     name,
@@ -109,7 +109,7 @@ impl<'a> Tag<'a> {
             }
         };
         scope.declare(declared, value.clone(), depth, limits)?;
-        self.declarations.push(Declaration {
+        self.declarations.push(NamespaceDeclaration {
             prefix: declared,
             namespace: value,
             range,
@@ -119,7 +119,11 @@ impl<'a> Tag<'a> {
 
     /// Resolves the prefixes of attributes, now that all declarations are known, and refuses two
     /// attributes of one name (XML 1.0 §3.1, Namespaces in XML 1.0 §6.3).
-    fn resolve_attributes(&mut self, depth: usize, scope: &mut Scope<'a>) -> Result<(), XmlError> {
+    fn resolve_attributes(
+        &mut self,
+        depth: usize,
+        scope: &mut NamespaceScope<'a>,
+    ) -> Result<(), XmlError> {
         for attribute in &mut self.attributes {
             if !attribute.prefix.is_empty() {
                 attribute.namespace = scope.resolve(attribute.prefix, depth)?;
@@ -153,16 +157,16 @@ fn has_duplicate<'n>(names: impl ExactSizeIterator<Item = (&'n str, &'n str)> + 
 }
 
 /// Checks a name's length and syntax, and splits it into prefix and local part.
-fn checked_name<'a>(name: &'a str, limits: &Limits) -> Result<(&'a str, &'a str), XmlError> {
+fn checked_name<'a>(name: &'a str, limits: &XmlLimits) -> Result<(&'a str, &'a str), XmlError> {
     if name.len() > limits.max_name_bytes {
         return Err(XmlError::NameTooLong);
     }
     split_qname(name).ok_or(XmlError::ILLEGAL_NAME)
 }
 
-// === impl Attributes ===
+// === impl AttributeParser ===
 
-impl<'a> Attributes<'a> {
+impl<'a> AttributeParser<'a> {
     /// `rest` is what follows the name of the tag, up to its closing bracket, and ends at the byte `end`.
     pub(crate) fn new(rest: &'a str, end: usize, has_controls: bool) -> Self {
         Self {
@@ -219,7 +223,7 @@ impl<'a> Attributes<'a> {
     }
 }
 
-impl<'a> Iterator for Attributes<'a> {
+impl<'a> Iterator for AttributeParser<'a> {
     type Item = Result<RawAttribute<'a>, XmlError>;
 
     #[inline]

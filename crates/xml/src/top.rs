@@ -7,26 +7,26 @@ use smallvec::SmallVec;
 
 use crate::chars::is_blank;
 use crate::error::XmlError;
-use crate::limits::Limits;
+use crate::limits::XmlLimits;
 use crate::namespaces::StreamNamespaces;
-use crate::reader::{Reader, Token};
-use crate::tag::Tag;
+use crate::reader::{StrictXmlReader, XmlReaderToken};
+use crate::tag::XmlStartTag;
 
 /// The top level of a stanza, which is all that routing needs. Ranges are byte offsets in the stanza.
 #[derive(Clone, Debug)]
-pub struct Top<'a> {
+pub struct StanzaOutline<'a> {
     /// Namespace of the element; empty for none.
     pub namespace: Cow<'a, str>,
     /// Local name of the element.
     pub name: &'a str,
     /// Attributes, without namespace declarations.
-    pub attributes: SmallVec<[TopAttribute<'a>; 5]>,
+    pub attributes: SmallVec<[ResolvedAttribute<'a>; 5]>,
     /// Namespace declarations on the element itself.
-    pub declarations: SmallVec<[Declaration<'a>; 2]>,
+    pub declarations: SmallVec<[NamespaceDeclaration<'a>; 2]>,
     /// Byte range of the element's content, between its start tag and its end tag.
     pub content: Range<usize>,
     /// The child elements, in order.
-    pub children: SmallVec<[Child<'a>; 4]>,
+    pub children: SmallVec<[ChildElementSpan<'a>; 4]>,
     /// Whether the element has text of its own other than white space.
     pub has_text: bool,
     /// Prefixes that are used in names anywhere in the stanza and bound by the stream header.
@@ -36,15 +36,15 @@ pub struct Top<'a> {
     ///
     /// False if unprefixed elements in the content inherit another default namespace. `borrowed_prefixes` are not
     /// considered.
-    pub plain: bool,
+    pub is_self_contained: bool,
     /// Whether the stanza has rare syntax that some clients reject, and that
-    /// [`write_plainly`](crate::write_plainly) normalises.
+    /// [`write_normalised`](crate::write_plainly) normalises.
     pub is_unusual: bool,
 }
 
 /// An attribute whose prefix has been resolved to a namespace.
 #[derive(Clone, Debug)]
-pub struct TopAttribute<'a> {
+pub struct ResolvedAttribute<'a> {
     /// The attribute's namespace; empty for none.
     pub namespace: Cow<'a, str>,
     /// The attribute's prefix; empty for none.
@@ -59,7 +59,7 @@ pub struct TopAttribute<'a> {
 
 /// A namespace declaration in a start tag.
 #[derive(Clone, Debug)]
-pub struct Declaration<'a> {
+pub struct NamespaceDeclaration<'a> {
     /// The declared prefix; empty for the default namespace.
     pub prefix: &'a str,
     /// The bound namespace; empty if the default namespace is undeclared.
@@ -70,7 +70,7 @@ pub struct Declaration<'a> {
 
 /// The name and byte range of a first-level child of a stanza.
 #[derive(Clone, Debug)]
-pub struct Child<'a> {
+pub struct ChildElementSpan<'a> {
     /// The child's namespace; empty for none.
     pub namespace: Cow<'a, str>,
     /// The child's local name.
@@ -85,16 +85,16 @@ pub struct Child<'a> {
 /// # Errors
 /// Fails unless the input is exactly one element that is well-formed, namespace-well-formed under `namespaces`, and
 /// within the limits.
-pub fn read_top<'a>(
+pub fn read_outline<'a>(
     stanza: &'a [u8],
     namespaces: &'a StreamNamespaces,
-    limits: &Limits,
-) -> Result<Top<'a>, XmlError> {
-    let mut reader = Reader::new(stanza, namespaces, limits)?;
-    let mut tag = Tag::default();
+    limits: &XmlLimits,
+) -> Result<StanzaOutline<'a>, XmlError> {
+    let mut reader = StrictXmlReader::new(stanza, namespaces, limits)?;
+    let mut tag = XmlStartTag::default();
     reader.advance(&mut tag)?;
-    let mut top = Top {
-        plain: reader.scope.default_namespace() == tag.namespace,
+    let mut top = StanzaOutline {
+        is_self_contained: reader.scope.default_namespace() == tag.namespace,
         namespace: tag.namespace,
         name: tag.name,
         attributes: tag.attributes,
@@ -105,27 +105,29 @@ pub fn read_top<'a>(
         borrowed_prefixes: SmallVec::new(),
         is_unusual: false,
     };
-    let mut tag = Tag::default();
+    let mut tag = XmlStartTag::default();
     loop {
         match reader.advance(&mut tag)? {
-            Token::Start if reader.depth() == 2 => top.children.push(Child {
+            XmlReaderToken::Start if reader.depth() == 2 => top.children.push(ChildElementSpan {
                 namespace: std::mem::take(&mut tag.namespace),
                 name: tag.name,
                 range: reader.start()..reader.start(),
             }),
-            Token::End if reader.depth() == 1 => {
+            XmlReaderToken::End if reader.depth() == 1 => {
                 if let Some(child) = top.children.last_mut() {
                     child.range.end = reader.position();
                 }
             }
-            Token::End if reader.depth() == 0 => top.content.end = reader.start(),
-            Token::Text(text) if reader.depth() == 1 => top.has_text |= !is_blank(text),
-            Token::Character(c) if reader.depth() == 1 => top.has_text |= !c.is_ascii_whitespace(),
-            Token::Eof => break,
+            XmlReaderToken::End if reader.depth() == 0 => top.content.end = reader.start(),
+            XmlReaderToken::Text(text) if reader.depth() == 1 => top.has_text |= !is_blank(text),
+            XmlReaderToken::Character(c) if reader.depth() == 1 => {
+                top.has_text |= !c.is_ascii_whitespace();
+            }
+            XmlReaderToken::Eof => break,
             _ => {}
         }
     }
-    top.plain |= !reader.scope.inherits_default;
+    top.is_self_contained |= !reader.scope.inherits_default;
     top.borrowed_prefixes = reader.scope.borrowed;
     top.is_unusual = reader.is_unusual;
     Ok(top)

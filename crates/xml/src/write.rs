@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::element::{Attribute, Element, Node};
+use crate::element::{Element, ElementAttribute, XmlNode};
 use crate::escape::{escape_attribute, escape_text};
 use crate::namespaces::XML_NAMESPACE;
 
@@ -32,8 +32,8 @@ impl Element {
         put(out, &[">"]);
         for node in &self.nodes {
             match node {
-                Node::Element(child) => child.write(inner, out),
-                Node::Text(text) => escape_text(text, out),
+                XmlNode::Element(child) => child.write(inner, out),
+                XmlNode::Text(text) => escape_text(text, out),
             }
         }
         put(out, &["</", prefix, &self.name, ">"]);
@@ -69,7 +69,7 @@ impl Element {
     /// The index of the first attribute in `namespace`.
     fn first_in(&self, namespace: &str) -> Option<usize> {
         self.attributes.iter().position(
-            |Attribute {
+            |ElementAttribute {
                  namespace: other, ..
              }| other == namespace,
         )

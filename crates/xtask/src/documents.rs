@@ -4,15 +4,15 @@ use std::collections::BTreeMap;
 use std::io;
 use std::process::Command;
 
-use crate::finding::Report;
-use crate::repository::{Repository, RepositoryError};
+use crate::finding::CheckReport;
+use crate::repository::{GitRepository, RepositoryError};
 
 /// The file that lists each generated document with the command that prints it.
 const LIST: &str = "docs/generated.toml";
 
 /// Why the documents cannot be generated.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum DocumentsError {
+pub(crate) enum DocGenerationError {
     #[error("{LIST}, the list of generated documents, is missing")]
     NoList,
     #[error("{LIST}: {0}")]
@@ -28,14 +28,14 @@ pub(crate) enum DocumentsError {
 }
 
 /// Rewrites every generated document that is out of date.
-pub(crate) fn write(repository: &Repository) -> Result<Report, DocumentsError> {
-    let list = repository.text(LIST)?.ok_or(DocumentsError::NoList)?;
+pub(crate) fn write(repository: &GitRepository) -> Result<CheckReport, DocGenerationError> {
+    let list = repository.text(LIST)?.ok_or(DocGenerationError::NoList)?;
     let list: BTreeMap<String, String> = toml::from_str(&list)?;
     let mut written = Vec::new();
     for (path, command) in list {
-        let fresh = produce(&command)?;
+        let fresh = command_output(&command)?;
         let is_fresh =
-            repository.holds(&path) && repository.text(&path)?.as_deref() == Some(&fresh);
+            repository.contains(&path) && repository.text(&path)?.as_deref() == Some(&fresh);
         if !is_fresh {
             repository.replace(&path, &fresh)?;
             written.push(path);
@@ -45,23 +45,23 @@ pub(crate) fn write(repository: &Repository) -> Result<Report, DocumentsError> {
         [] => "all generated documents are up to date".to_owned(),
         paths => format!("wrote {}", paths.join(", ")),
     };
-    Ok(Report {
+    Ok(CheckReport {
         summary,
         findings: Vec::new(),
     })
 }
 
 /// The output of a `rookery` command; cargo builds the binary first if needed.
-fn produce(command: &str) -> Result<String, DocumentsError> {
+fn command_output(command: &str) -> Result<String, DocGenerationError> {
     let output = Command::new("cargo")
         .args(["run", "--quiet", "--package", "rookery-server", "--"])
         .args(command.split_whitespace().skip(1))
         .output()
-        .map_err(DocumentsError::NoCargo)?;
+        .map_err(DocGenerationError::NoCargo)?;
     let command = command.to_owned();
     if !output.status.success() {
         let output = String::from_utf8_lossy(&output.stderr).into_owned();
-        return Err(DocumentsError::Failed { command, output });
+        return Err(DocGenerationError::Failed { command, output });
     }
-    String::from_utf8(output.stdout).map_err(|_| DocumentsError::NotText { command })
+    String::from_utf8(output.stdout).map_err(|_| DocGenerationError::NotText { command })
 }

@@ -4,7 +4,7 @@ use std::fmt;
 
 /// A problem that a repository check found, with its location.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Finding {
+pub(crate) struct CheckViolation {
     /// The path of the affected file, relative to the repository root.
     path: String,
     /// The affected line, counted from 1; `None` if the problem concerns the whole file.
@@ -15,14 +15,14 @@ pub(crate) struct Finding {
 
 /// The result of a repository check that ran to completion.
 #[derive(Debug)]
-pub(crate) struct Report {
+pub(crate) struct CheckReport {
     /// The line to print if there are no findings.
     pub(crate) summary: String,
     /// The problems found; empty if the check passed.
-    pub(crate) findings: Vec<Finding>,
+    pub(crate) findings: Vec<CheckViolation>,
 }
 
-impl Finding {
+impl CheckViolation {
     /// Creates a violation that concerns a whole file.
     pub(crate) fn file(path: &str, message: impl Into<String>) -> Self {
         Self {
@@ -42,7 +42,7 @@ impl Finding {
     }
 }
 
-impl fmt::Display for Finding {
+impl fmt::Display for CheckViolation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.line {
             Some(line) => write!(f, "{}:{line}: {}", self.path, self.message),

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use cargo_metadata::camino::Utf8Path;
 use cargo_metadata::{DependencyKind, Metadata, MetadataCommand};
 
-use crate::finding::{Finding, Report};
+use crate::finding::{CheckReport, CheckViolation};
 
 /// A crate's layer in `[workspace.metadata.layers]`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Layer {
+enum CrateLayer {
     /// A product crate, which may depend only on crates with a lower level.
     Level(u8),
     /// A development crate: it may use everything, and only tests and other development crates may use it.
@@ -18,14 +18,14 @@ enum Layer {
 
 /// A crate of the workspace, named by its folder under `crates/`.
 #[derive(Debug)]
-struct Member {
+struct WorkspaceCrate {
     name: String,
-    edges: Vec<Edge>,
+    edges: Vec<CrateDependency>,
 }
 
 /// A dependency on another crate of the repository.
 #[derive(Debug)]
-struct Edge {
+struct CrateDependency {
     /// The dependency's folder under `crates/`; `None` if the dependency is outside `crates/`.
     to: Option<String>,
     development: bool,
@@ -33,7 +33,7 @@ struct Edge {
 
 /// Why the layers cannot be checked.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum LayersError {
+pub(crate) enum LayerCheckError {
     #[error("cannot read the workspace: {0}")]
     Metadata(#[from] cargo_metadata::Error),
     #[error("Cargo.toml has no table [workspace.metadata.layers]; add it")]
@@ -44,10 +44,10 @@ pub(crate) enum LayersError {
     BadList(String),
 }
 
-type Table = BTreeMap<String, Layer>;
+type CrateLayerTable = BTreeMap<String, CrateLayer>;
 
 /// Checks the dependencies of all workspace crates against the layer table.
-pub(crate) fn run() -> Result<Report, LayersError> {
+pub(crate) fn run() -> Result<CheckReport, LayerCheckError> {
     let metadata = MetadataCommand::new()
         .no_deps()
         .other_options(vec!["--offline".to_owned()])
@@ -61,33 +61,36 @@ pub(crate) fn run() -> Result<Report, LayersError> {
         "{} crates, {edges} dependencies between them, all downwards",
         members.len()
     );
-    Ok(Report { summary, findings })
+    Ok(CheckReport { summary, findings })
 }
 
-fn read_table(metadata: &Metadata, findings: &mut Vec<Finding>) -> Result<Table, LayersError> {
+fn read_table(
+    metadata: &Metadata,
+    findings: &mut Vec<CheckViolation>,
+) -> Result<CrateLayerTable, LayerCheckError> {
     let layers = metadata
         .workspace_metadata
         .get("layers")
         .and_then(|value| value.as_object());
-    let mut table = Table::new();
-    for (key, names) in layers.ok_or(LayersError::NoTable)? {
+    let mut table = CrateLayerTable::new();
+    for (key, names) in layers.ok_or(LayerCheckError::NoTable)? {
         let layer = match key.as_str() {
-            "dev" => Layer::Development,
-            number => Layer::Level(
+            "dev" => CrateLayer::Development,
+            number => CrateLayer::Level(
                 number
                     .parse()
-                    .map_err(|_| LayersError::BadLayer(number.to_owned()))?,
+                    .map_err(|_| LayerCheckError::BadLayer(number.to_owned()))?,
             ),
         };
         for name in names
             .as_array()
-            .ok_or_else(|| LayersError::BadList(key.clone()))?
+            .ok_or_else(|| LayerCheckError::BadList(key.clone()))?
         {
             let name = name
                 .as_str()
-                .ok_or_else(|| LayersError::BadList(key.clone()))?;
+                .ok_or_else(|| LayerCheckError::BadList(key.clone()))?;
             if table.insert(name.to_owned(), layer).is_some() {
-                findings.push(wrong(format!(
+                findings.push(table_violation(format!(
                     "crate {name} is in two layers; leave it in one"
                 )));
             }
@@ -96,7 +99,7 @@ fn read_table(metadata: &Metadata, findings: &mut Vec<Finding>) -> Result<Table,
     Ok(table)
 }
 
-fn read_members(metadata: &Metadata) -> Vec<Member> {
+fn read_members(metadata: &Metadata) -> Vec<WorkspaceCrate> {
     let crates = metadata.workspace_root.join("crates");
     let folder = |path: &Utf8Path| {
         path.strip_prefix(&crates)
@@ -108,12 +111,12 @@ fn read_members(metadata: &Metadata) -> Vec<Member> {
         let edges = package.dependencies.iter().filter_map(|dependency| {
             let path = dependency.path.as_ref()?;
             let development = dependency.kind == DependencyKind::Development;
-            Some(Edge {
+            Some(CrateDependency {
                 to: folder(path),
                 development,
             })
         });
-        Some(Member {
+        Some(WorkspaceCrate {
             name: folder(&package.manifest_path)?,
             edges: edges.collect(),
         })
@@ -125,19 +128,19 @@ fn read_members(metadata: &Metadata) -> Vec<Member> {
         .collect()
 }
 
-fn check(table: &Table, members: &[Member]) -> Vec<Finding> {
+fn check(table: &CrateLayerTable, members: &[WorkspaceCrate]) -> Vec<CheckViolation> {
     let mut findings = Vec::new();
     for name in table
         .keys()
         .filter(|name| members.iter().all(|member| member.name != **name))
     {
-        findings.push(wrong(format!(
+        findings.push(table_violation(format!(
             "crate {name} is listed but does not exist; remove it"
         )));
     }
     for member in members {
         let Some(&layer) = table.get(&member.name) else {
-            findings.push(wrong(format!(
+            findings.push(table_violation(format!(
                 "crate {} is in no layer; list it",
                 member.name
             )));
@@ -146,14 +149,18 @@ fn check(table: &Table, members: &[Member]) -> Vec<Finding> {
         for edge in &member.edges {
             if let Err(message) = check_edge(table, layer, edge) {
                 let path = format!("crates/{}/Cargo.toml", member.name);
-                findings.push(Finding::file(&path, message));
+                findings.push(CheckViolation::file(&path, message));
             }
         }
     }
     findings
 }
 
-fn check_edge(table: &Table, from: Layer, edge: &Edge) -> Result<(), String> {
+fn check_edge(
+    table: &CrateLayerTable,
+    from: CrateLayer,
+    edge: &CrateDependency,
+) -> Result<(), String> {
     let Some(name) = &edge.to else {
         return Err(
             "depends on a package outside crates/; move what it needs into a crate".to_owned(),
@@ -164,21 +171,21 @@ fn check_edge(table: &Table, from: Layer, edge: &Edge) -> Result<(), String> {
         return Ok(());
     };
     match (from, to) {
-        (Layer::Development, _) => Ok(()),
-        (Layer::Level(_), Layer::Development) if edge.development => Ok(()),
-        (Layer::Level(_), Layer::Development) => Err(format!(
+        (CrateLayer::Development, _) => Ok(()),
+        (CrateLayer::Level(_), CrateLayer::Development) if edge.development => Ok(()),
+        (CrateLayer::Level(_), CrateLayer::Development) => Err(format!(
             "depends on {name}, which is for development; make it a dev-dependency"
         )),
-        (Layer::Level(upper), Layer::Level(lower)) if upper > lower => Ok(()),
-        (Layer::Level(from), Layer::Level(to)) => Err(format!(
+        (CrateLayer::Level(upper), CrateLayer::Level(lower)) if upper > lower => Ok(()),
+        (CrateLayer::Level(from), CrateLayer::Level(to)) => Err(format!(
             "layer {from} depends on {name} of layer {to}; \
              define a trait in a lower layer and connect the two crates in a higher one"
         )),
     }
 }
 
-fn wrong(message: String) -> Finding {
-    Finding::file(
+fn table_violation(message: String) -> CheckViolation {
+    CheckViolation::file(
         "Cargo.toml",
         format!("[workspace.metadata.layers]: {message}"),
     )
@@ -186,28 +193,28 @@ fn wrong(message: String) -> Finding {
 
 #[cfg(test)]
 mod tests {
-    use super::{Edge, Layer, Member, Table, check};
+    use super::{CrateDependency, CrateLayer, CrateLayerTable, WorkspaceCrate, check};
 
-    fn table() -> Table {
+    fn table() -> CrateLayerTable {
         [
-            ("xml", Layer::Level(0)),
-            ("stanza", Layer::Level(1)),
-            ("tls", Layer::Level(1)),
+            ("xml", CrateLayer::Level(0)),
+            ("stanza", CrateLayer::Level(1)),
+            ("tls", CrateLayer::Level(1)),
         ]
         .into_iter()
-        .chain([("testkit", Layer::Development)])
+        .chain([("testkit", CrateLayer::Development)])
         .map(|(name, layer)| (name.to_owned(), layer))
         .collect()
     }
 
     /// The findings for the workspace of `table()` with one added dependency.
     fn found_with(from: &str, to: Option<&str>, development: bool) -> Vec<String> {
-        let members: Vec<Member> = ["xml", "stanza", "tls", "testkit"]
+        let members: Vec<WorkspaceCrate> = ["xml", "stanza", "tls", "testkit"]
             .into_iter()
-            .map(|name| Member {
+            .map(|name| WorkspaceCrate {
                 name: name.to_owned(),
                 edges: (name == from)
-                    .then(|| Edge {
+                    .then(|| CrateDependency {
                         to: to.map(str::to_owned),
                         development,
                     })
@@ -267,7 +274,7 @@ mod tests {
 
     #[test]
     fn the_table_and_the_folders_must_agree() {
-        let member = |name: &str| Member {
+        let member = |name: &str| WorkspaceCrate {
             name: name.to_owned(),
             edges: Vec::new(),
         };

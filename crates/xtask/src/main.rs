@@ -16,8 +16,8 @@ mod tidy;
 use std::error::Error;
 use std::process::ExitCode;
 
-use finding::Report;
-use repository::Repository;
+use finding::CheckReport;
+use repository::GitRepository;
 
 const HELP: &str = "\
 usage: cargo xtask COMMAND
@@ -58,13 +58,13 @@ fn main() -> ExitCode {
 
 /// Runs a command that works on the files of the repository.
 fn in_repository<E: Error + 'static>(
-    command: impl FnOnce(&Repository) -> Result<Report, E>,
-) -> Result<Report, Box<dyn Error>> {
-    Ok(command(&Repository::open()?)?)
+    command: impl FnOnce(&GitRepository) -> Result<CheckReport, E>,
+) -> Result<CheckReport, Box<dyn Error>> {
+    Ok(command(&GitRepository::open()?)?)
 }
 
 /// Prints a command's findings, and returns the exit code.
-fn show(command: &str, outcome: Result<Report, Box<dyn Error>>) -> ExitCode {
+fn show(command: &str, outcome: Result<CheckReport, Box<dyn Error>>) -> ExitCode {
     match outcome {
         Ok(report) if report.findings.is_empty() => {
             println!("{command}: {}", report.summary);

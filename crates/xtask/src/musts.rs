@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::finding::{Finding, Report};
-use crate::repository::{Repository, RepositoryError};
+use crate::finding::{CheckReport, CheckViolation};
+use crate::repository::{GitRepository, RepositoryError};
 
 /// The requirements table: one requirement per line, with tab-separated columns.
 const TABLE: &str = "docs/protocol/musts.tsv";
@@ -15,7 +15,7 @@ const SCENES: (&str, &str) = ("tests/conformance/scenes/", ".scene");
 
 /// The conformance scenes and Rust tests that the requirements table may cite as evidence.
 #[derive(Debug, Default)]
-struct KnownEvidence {
+struct KnownScenesAndTests {
     /// Scene names: paths below the scene directory, without the extension.
     scenes: BTreeSet<String>,
     /// Names of test functions, for each crate by the name of its folder.
@@ -23,28 +23,28 @@ struct KnownEvidence {
 }
 
 /// Reads the table, and checks that all the evidence it names exists.
-pub(crate) fn run(repository: &Repository) -> Result<Report, RepositoryError> {
-    if !repository.holds(TABLE) {
+pub(crate) fn run(repository: &GitRepository) -> Result<CheckReport, RepositoryError> {
+    if !repository.contains(TABLE) {
         let message = format!("is absent; create it with the line {HEADER:?} and fill it");
-        let findings = vec![Finding::file(TABLE, message)];
-        return Ok(Report {
+        let findings = vec![CheckViolation::file(TABLE, message)];
+        return Ok(CheckReport {
             summary: String::new(),
             findings,
         });
     }
     let table = repository.text(TABLE)?.unwrap_or_default();
-    let shown = look_for_evidence(repository)?;
+    let shown = collect_evidence(repository)?;
     let findings = check(&table, &shown);
     let demands = table.lines().skip(1).count();
     let summary = format!(
         "{demands} demands, {} scenes, all accounted for",
         shown.scenes.len()
     );
-    Ok(Report { summary, findings })
+    Ok(CheckReport { summary, findings })
 }
 
-fn look_for_evidence(repository: &Repository) -> Result<KnownEvidence, RepositoryError> {
-    let mut shown = KnownEvidence::default();
+fn collect_evidence(repository: &GitRepository) -> Result<KnownScenesAndTests, RepositoryError> {
+    let mut shown = KnownScenesAndTests::default();
     let (folder, ending) = SCENES;
     let scene = |path: &str| {
         path.strip_prefix(folder)?
@@ -89,13 +89,13 @@ fn declared_function(line: &str) -> Option<&str> {
         .next()
 }
 
-fn check(table: &str, shown: &KnownEvidence) -> Vec<Finding> {
+fn check(table: &str, shown: &KnownScenesAndTests) -> Vec<CheckViolation> {
     let mut findings = Vec::new();
     let mut named = BTreeSet::new();
     let mut seen = BTreeSet::new();
     let mut lines = table.lines().enumerate();
     if lines.next().is_none_or(|(_, first)| first != HEADER) {
-        findings.push(Finding::line(
+        findings.push(CheckViolation::line(
             TABLE,
             0,
             format!("the first line must be {HEADER:?}"),
@@ -106,14 +106,14 @@ fn check(table: &str, shown: &KnownEvidence) -> Vec<Finding> {
             Ok((demand, scenes)) => {
                 named.extend(scenes);
                 if !seen.insert(demand) {
-                    findings.push(Finding::line(
+                    findings.push(CheckViolation::line(
                         TABLE,
                         index,
                         "this requirement is listed twice",
                     ));
                 }
             }
-            Err(message) => findings.push(Finding::line(TABLE, index, message)),
+            Err(message) => findings.push(CheckViolation::line(TABLE, index, message)),
         }
     }
     for scene in shown
@@ -122,7 +122,7 @@ fn check(table: &str, shown: &KnownEvidence) -> Vec<Finding> {
         .filter(|scene| !named.contains(scene.as_str()))
     {
         let path = format!("{}{scene}{}", SCENES.0, SCENES.1);
-        findings.push(Finding::file(
+        findings.push(CheckViolation::file(
             &path,
             format!("no row of {TABLE} names this scene; add one"),
         ));
@@ -131,9 +131,9 @@ fn check(table: &str, shown: &KnownEvidence) -> Vec<Finding> {
 }
 
 /// A row's requirement (all columns but the evidence) and the scenes that it names.
-type Row<'a> = ([&'a str; 3], Vec<&'a str>);
+type RequirementRow<'a> = ([&'a str; 3], Vec<&'a str>);
 
-fn check_row<'a>(line: &'a str, shown: &KnownEvidence) -> Result<Row<'a>, String> {
+fn check_row<'a>(line: &'a str, shown: &KnownScenesAndTests) -> Result<RequirementRow<'a>, String> {
     let columns: Vec<&str> = line.split('\t').map(str::trim).collect();
     let [standard, section, demand, evidence] = columns.as_slice() else {
         return Err(format!(
@@ -152,7 +152,10 @@ fn check_row<'a>(line: &'a str, shown: &KnownEvidence) -> Result<Row<'a>, String
 }
 
 /// Checks evidence (one or more of `scene:` and `test:`, or `none:`); returns the scenes it names.
-fn check_evidence<'a>(evidence: &'a str, shown: &KnownEvidence) -> Result<Vec<&'a str>, String> {
+fn check_evidence<'a>(
+    evidence: &'a str,
+    shown: &KnownScenesAndTests,
+) -> Result<Vec<&'a str>, String> {
     if let Some(reason) = evidence.strip_prefix("none:") {
         let told = !reason.trim().is_empty();
         return told
@@ -179,7 +182,7 @@ fn check_evidence<'a>(evidence: &'a str, shown: &KnownEvidence) -> Result<Vec<&'
 }
 
 /// Checks that the test named by `crate::path::to::function` exists in that crate.
-fn check_test(path: &str, shown: &KnownEvidence) -> Result<(), String> {
+fn check_test(path: &str, shown: &KnownScenesAndTests) -> Result<(), String> {
     let name = path
         .split("::")
         .next()
@@ -201,10 +204,10 @@ fn check_test(path: &str, shown: &KnownEvidence) -> Result<(), String> {
 
 #[cfg(test)]
 mod tests {
-    use super::{HEADER, KnownEvidence, check, test_functions};
+    use super::{HEADER, KnownScenesAndTests, check, test_functions};
 
     fn found(rows: &str) -> Vec<String> {
-        let mut shown = KnownEvidence::default();
+        let mut shown = KnownScenesAndTests::default();
         shown.scenes.insert("ping".to_owned());
         let tests = shown
             .tests
@@ -264,7 +267,7 @@ mod tests {
 
     #[test]
     fn unreferenced_scene_is_reported() {
-        let mut shown = KnownEvidence::default();
+        let mut shown = KnownScenesAndTests::default();
         shown.scenes.insert("roster/push".to_owned());
         let found = check(HEADER, &shown);
         assert!(
@@ -276,9 +279,9 @@ mod tests {
 
     #[test]
     fn missing_table_header_is_reported() {
-        assert_eq!(check("", &KnownEvidence::default()).len(), 1);
+        assert_eq!(check("", &KnownScenesAndTests::default()).len(), 1);
         assert_eq!(
-            check("standard\tsection\n", &KnownEvidence::default()).len(),
+            check("standard\tsection\n", &KnownScenesAndTests::default()).len(),
             1
         );
     }

@@ -7,7 +7,7 @@ use std::{fs, io};
 
 /// The repository that the command was started in.
 #[derive(Debug)]
-pub(crate) struct Repository {
+pub(crate) struct GitRepository {
     root: PathBuf,
     /// The paths of all files, relative to the repository root and separated by `/`.
     files: BTreeSet<String>,
@@ -26,7 +26,7 @@ pub(crate) enum RepositoryError {
     Write { path: String, source: io::Error },
 }
 
-impl Repository {
+impl GitRepository {
     /// Finds the root and lists the files.
     pub(crate) fn open() -> Result<Self, RepositoryError> {
         let root = PathBuf::from(git(&["rev-parse", "--show-toplevel"], None)?.trim_end());
@@ -56,13 +56,13 @@ impl Repository {
     /// The Rust sources of the crates and of the test crates.
     pub(crate) fn sources(&self) -> impl Iterator<Item = &str> {
         self.files().filter(|path| {
-            ending(path) == Some("rs")
+            extension(path) == Some("rs")
                 && (path.starts_with("crates/") || path.starts_with("tests/"))
         })
     }
 
     /// Whether a path names a file, or a folder with files in it.
-    pub(crate) fn holds(&self, path: &str) -> bool {
+    pub(crate) fn contains(&self, path: &str) -> bool {
         let path = path.trim_end_matches('/');
         self.files.contains(path)
             || self
@@ -120,7 +120,7 @@ impl Repository {
 }
 
 /// The extension of a path.
-pub(crate) fn ending(path: &str) -> Option<&str> {
+pub(crate) fn extension(path: &str) -> Option<&str> {
     path.rsplit_once('.').map(|(_, ending)| ending)
 }
 
@@ -144,16 +144,16 @@ fn git(arguments: &[&str], folder: Option<&PathBuf>) -> Result<String, Repositor
 
 #[cfg(test)]
 mod tests {
-    use super::Repository;
+    use super::GitRepository;
 
     #[test]
     fn repository_contains_only_its_files_and_their_folders() {
-        let repository = Repository::of(&["crates/xml/src/lib.rs", "docs.md", "docs-old/a.md"]);
+        let repository = GitRepository::of(&["crates/xml/src/lib.rs", "docs.md", "docs-old/a.md"]);
         for path in ["crates/xml/src/lib.rs", "crates/xml", "crates/", "docs-old"] {
-            assert!(repository.holds(path), "{path}");
+            assert!(repository.contains(path), "{path}");
         }
         for path in ["crates/xm", "docs", "lib.rs"] {
-            assert!(!repository.holds(path), "{path}");
+            assert!(!repository.contains(path), "{path}");
         }
     }
 }

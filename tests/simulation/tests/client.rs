@@ -3,9 +3,9 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use rookery_delivery::Delivery;
-use rookery_session::stream_management::SmId;
-use rookery_stanza::{BareJid, Jid, Kind, PresenceType, Stanza, ns};
+use rookery_delivery::SessionDelivery;
+use rookery_session::stream_management::ResumptionId;
+use rookery_stanza::{BareJid, Jid, PresenceType, Stanza, StanzaType, ns};
 use rookery_xml::Element;
 
 use crate::checker::StreamId;
@@ -50,7 +50,7 @@ pub(crate) struct Client {
 pub(crate) struct ClientStream {
     pub(crate) id: StreamId,
     /// The id for `<resume/>`.
-    resumption: Option<SmId>,
+    resumption: Option<ResumptionId>,
     is_enabled: bool,
     /// Number of stanzas received.
     handled: u32,
@@ -63,7 +63,7 @@ pub(crate) struct ClientStream {
     /// Value of `handled` when the client last answered an IQ request.
     answered: u32,
     /// The last logged message that the client received.
-    last: Option<Delivery>,
+    last: Option<SessionDelivery>,
 }
 
 // === impl Client ===
@@ -207,7 +207,7 @@ impl Client {
             "enabled" => {
                 if let Some(stream) = &mut self.stream {
                     stream.is_enabled = true;
-                    stream.resumption = element.attribute("id").map(SmId::new);
+                    stream.resumption = element.attribute("id").map(ResumptionId::new);
                 }
             }
             "r" if self.acks == AckPolicy::WhenAsked => self.send_ack(to_server),
@@ -274,8 +274,8 @@ impl Client {
         }
         checker.outgoing_bounced(stanza);
         match (stanza.kind, number) {
-            (Kind::Message(_), _) if stanza.is_error() => {}
-            (Kind::Message(_), number) => match (inspect::carbon(stanza), number) {
+            (StanzaType::Message(_), _) if stanza.is_error() => {}
+            (StanzaType::Message(_), number) => match (inspect::carbon(stanza), number) {
                 (Some(is_sent), _) => {
                     if let Some(number) = inspect::number_in(stanza.payload()) {
                         let row = inspect::row_in(stanza.payload());
@@ -289,7 +289,7 @@ impl Client {
                 }
                 (None, None) => {}
             },
-            (Kind::Iq(kind), number) if kind.is_request() => {
+            (StanzaType::Iq(kind), number) if kind.is_request() => {
                 if let Some(number) = number {
                     checker.requested(id, number);
                 }
@@ -297,7 +297,7 @@ impl Client {
                 drop(checker);
                 self.send(stanza.result_reply(None), to_server);
             }
-            (Kind::Iq(_), Some(number)) => checker.answered(stream.id, number),
+            (StanzaType::Iq(_), Some(number)) => checker.answered(stream.id, number),
             _ => {}
         }
     }

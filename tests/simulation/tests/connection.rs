@@ -9,11 +9,16 @@ use std::sync::Arc;
 
 use actix::{Actor, Addr, Context, Handler, Recipient};
 use bytes::Bytes;
-use rookery_delivery::{Budget, Close, Credit, Delivery, Load};
-use rookery_session::stream_management::{Failed, Origin, Requester, Resume, SmId};
+use rookery_delivery::{
+    QueueBudget, SenderCredit, SessionCloseReason, SessionDelivery, TrafficLoad,
+};
+use rookery_session::stream_management::{
+    ResumeRequester, ResumedSessionOrigin, ResumptionId, SmFailure, SmResumeRequest,
+};
 use rookery_session::{
-    ClientInput, ConnectionClosed, ConnectionId, FromClient, NotResumed, PositionedInput, Resumed,
-    RowsWritten, SessionActor, SessionContext, SessionLocation, Takeover, ToConnection,
+    ClientInput, ClientInputBatch, ConnectionClosed, ConnectionId, MessagesWrittenToSocket,
+    PositionedClientInput, ResumeRefusal, ResumedSession, SessionActor, SessionContext,
+    SessionLocation, SessionTakeoverRequest, SessionToConnection,
 };
 use rookery_stanza::{BareJid, Condition, Stanza, ns};
 use rookery_xml::Element;
@@ -29,7 +34,7 @@ use crate::mutant::Mutant;
 #[derive(Debug)]
 pub(crate) enum ToServer {
     Bind,
-    Resume(SmId, u32),
+    Resume(ResumptionId, u32),
     Stanza(Stanza),
     /// A top-level element that is not a stanza.
     Nonza(Element),
@@ -43,12 +48,12 @@ pub(crate) enum ToClient {
     /// The resource is bound.
     Bound,
     /// A stanza, and whether the session keeps it until the client acknowledges it.
-    Stanza(Delivery, bool),
+    Stanza(SessionDelivery, bool),
     /// A top-level element that is not a stanza.
     Nonza(Bytes),
     /// The stream is resumed, with the number of the client's stanzas that the server has handled.
     Resumed(u32),
-    NotResumed(Failed),
+    NotResumed(SmFailure),
     /// The stream is closed and its session has ended.
     End,
     /// The connection is closed, but the stream is not.
@@ -71,7 +76,7 @@ pub(crate) struct Connection {
     session: Option<ConnectedSession>,
     is_bound: bool,
     /// The credit of the latest batch.
-    credit: Option<Arc<Credit>>,
+    credit: Option<Arc<SenderCredit>>,
     /// Whether the session was notified that the connection is closed.
     is_closed: bool,
     /// Whether the client's end of the connection is open.
@@ -87,7 +92,7 @@ pub(crate) struct Connection {
 struct ConnectedSession {
     address: Addr<SessionActor>,
     link: ConnectionId,
-    budget: Arc<Budget>,
+    budget: Arc<QueueBudget>,
 }
 
 /// Receives a session's messages for its connection.
@@ -117,7 +122,7 @@ impl Connection {
     }
 
     /// Starts the connection's actor and returns its address.
-    pub(crate) fn address(connection: &Rc<RefCell<Self>>) -> Recipient<ToConnection> {
+    pub(crate) fn address(connection: &Rc<RefCell<Self>>) -> Recipient<SessionToConnection> {
         SimulatedSocket(Rc::clone(connection)).start().recipient()
     }
 
@@ -126,7 +131,7 @@ impl Connection {
         &mut self,
         address: Addr<SessionActor>,
         link: ConnectionId,
-        budget: Arc<Budget>,
+        budget: Arc<QueueBudget>,
     ) {
         self.session = Some(ConnectedSession {
             address,
@@ -148,9 +153,9 @@ impl Connection {
         for one in written {
             match one {
                 ToServer::Stanza(stanza) => stanzas.push(stanza),
-                ToServer::Nonza(element) => asides.push(PositionedInput {
-                    behind: stanzas.len(),
-                    what: ClientInput::Nonza(element),
+                ToServer::Nonza(element) => asides.push(PositionedClientInput {
+                    stanzas_before: stanzas.len(),
+                    input: ClientInput::Nonza(element),
                 }),
                 _ => {}
             }
@@ -158,21 +163,21 @@ impl Connection {
         let Some(session) = &self.session else {
             return;
         };
-        let load = Load {
+        let load = TrafficLoad {
             stanzas: stanzas.len() + asides.len(),
             bytes: stanzas.iter().map(Stanza::size).sum(),
         };
-        let credit = Credit::new(load);
+        let credit = SenderCredit::new(load);
         for number in stanzas.iter().filter_map(inspect::number) {
             let mut checker = self.context.checker();
             if let Some(message) = checker.messages.get_mut(&number) {
                 message.credit = Some(Arc::clone(&credit));
             }
         }
-        let from_client = FromClient {
-            link: session.link,
+        let from_client = ClientInputBatch {
+            connection_id: session.link,
             stanzas,
-            asides,
+            other_inputs: asides,
             permit: credit.take(load, Instant::now().into_std()),
         };
         send_to_session(&session.address, from_client);
@@ -180,13 +185,13 @@ impl Connection {
     }
 
     /// Reports that the client has read a stanza that the session does not keep.
-    pub(crate) fn has_written(&self, delivery: &Delivery) {
+    pub(crate) fn has_written(&self, delivery: &SessionDelivery) {
         let Some(session) = &self.session else {
             return;
         };
-        session.budget.give_back(delivery.stanza.size());
+        session.budget.release(delivery.stanza.size());
         if let Some(row) = delivery.custody.row() {
-            send_to_session(&session.address, RowsWritten(vec![row]));
+            send_to_session(&session.address, MessagesWrittenToSocket(vec![row]));
         }
     }
 
@@ -212,11 +217,11 @@ impl Connection {
         self.give_back(undelivered.collect(), is_finished);
     }
 
-    fn give_back(&self, undelivered: Vec<Delivery>, finished: bool) {
+    fn give_back(&self, undelivered: Vec<SessionDelivery>, finished: bool) {
         if let Some(session) = &self.session {
             let link = session.link;
             let closed = ConnectionClosed {
-                link,
+                connection_id: link,
                 undelivered,
                 finished,
                 credit: self.credit.clone(),
@@ -241,15 +246,15 @@ impl Connection {
     }
 
     /// Asks a session to move to this connection.
-    fn ask(&mut self, session: &Addr<SessionActor>, takeover: Takeover) {
+    fn ask(&mut self, session: &Addr<SessionActor>, takeover: SessionTakeoverRequest) {
         if session.try_send(takeover).is_err() {
-            let failed = Failed::new(Condition::ItemNotFound);
+            let failed = SmFailure::new(Condition::ItemNotFound);
             self.to_client.push_back(ToClient::NotResumed(failed));
         }
     }
 
     /// Handles the session's answer to a resumption request.
-    fn resumed(&mut self, answer: Result<Box<Resumed>, NotResumed>) {
+    fn resumed(&mut self, answer: Result<Box<ResumedSession>, ResumeRefusal>) {
         let has_waited = self.asked != Some(Instant::now());
         match answer {
             // The claim is dropped, so the session waits for a client again.
@@ -267,7 +272,7 @@ impl Connection {
                 self.resumed = Some(Instant::now());
                 self.release(ToClient::Resumed(handled));
             }
-            Err(NotResumed::Failed(failed)) => {
+            Err(ResumeRefusal::Failed(failed)) => {
                 if has_waited && failed.handled.is_some() {
                     self.context.record(Hazard::ExpiredDuringResume);
                 }
@@ -279,27 +284,32 @@ impl Connection {
 }
 
 /// Finds the session that a client wants to resume, on this node or another.
-pub(crate) fn find_session(connection: &Rc<RefCell<Connection>>, request: Resume) {
+pub(crate) fn find_session(connection: &Rc<RefCell<Connection>>, request: SmResumeRequest) {
     let address = Connection::address(connection);
     let mut guard = connection.borrow_mut();
     let Some((account, sessions)) = guard.resumer.clone() else {
         return;
     };
-    let resumer = Requester {
+    let resumer = ResumeRequester {
         account: Some(&account),
         bound: false,
     };
     let found = sessions.find(resumer, &request.previous);
-    let takeover = |origin| Takeover {
+    let takeover = |origin| SessionTakeoverRequest {
         connection: address,
         request,
         origin,
         since: Instant::now(),
     };
     match found {
-        Ok(SessionLocation::Here(session)) => guard.ask(&session, takeover(Origin::SameNode)),
+        Ok(SessionLocation::Here(session)) => {
+            guard.ask(&session, takeover(ResumedSessionOrigin::SameNode));
+        }
         Ok(SessionLocation::Elsewhere(coming)) => {
-            let (connection, takeover) = (Rc::clone(connection), takeover(Origin::OtherNode));
+            let (connection, takeover) = (
+                Rc::clone(connection),
+                takeover(ResumedSessionOrigin::OtherNode),
+            );
             #[expect(clippy::disallowed_methods, reason = "it ends with the run")]
             actix_rt::spawn(async move {
                 let found = coming.await;
@@ -343,31 +353,32 @@ impl Actor for SimulatedSocket {
     }
 }
 
-impl Handler<ToConnection> for SimulatedSocket {
+impl Handler<SessionToConnection> for SimulatedSocket {
     type Result = ();
 
-    fn handle(&mut self, message: ToConnection, _: &mut Self::Context) {
+    fn handle(&mut self, message: SessionToConnection, _: &mut Self::Context) {
         let mut guard = self.0.borrow_mut();
         let connection = &mut *guard;
         match message {
-            ToConnection::Bound(Ok(_)) => connection.release(ToClient::Bound),
-            ToConnection::Bound(Err(_)) => {
+            SessionToConnection::Bound(Ok(_)) => connection.release(ToClient::Bound),
+            SessionToConnection::Bound(Err(_)) => {
                 connection.session = None;
                 connection.to_client.push_back(ToClient::End);
             }
-            ToConnection::Resumed(Err(NotResumed::Gone(request))) => {
+            SessionToConnection::Resumed(Err(ResumeRefusal::Moved(request))) => {
                 drop(guard);
                 find_session(&self.0, *request);
             }
-            ToConnection::Resumed(answer) => connection.resumed(answer),
-            ToConnection::Deliver(batch) if connection.is_closed => {
+            SessionToConnection::Resumed(answer) => connection.resumed(answer),
+            SessionToConnection::Deliver(batch) if connection.is_closed => {
                 connection.give_back(batch, true);
             }
-            ToConnection::Deliver(batch) => {
+            SessionToConnection::Deliver(batch) => {
                 connection.send(batch.into_iter().map(|one| ToClient::Stanza(one, false)));
             }
-            ToConnection::Kept(_) | ToConnection::Reply(_) if connection.is_closed => {}
-            ToConnection::Kept(mut batch) => {
+            SessionToConnection::DeliverRetained(_) | SessionToConnection::Reply(_)
+                if connection.is_closed => {}
+            SessionToConnection::DeliverRetained(mut batch) => {
                 let is_again = connection.resumed.take() == Some(Instant::now());
                 if is_again {
                     connection
@@ -379,16 +390,18 @@ impl Handler<ToConnection> for SimulatedSocket {
                 }
                 connection.send(batch.into_iter().map(|one| ToClient::Stanza(one, true)));
             }
-            ToConnection::Reply(bytes) => connection.send([ToClient::Nonza(bytes)].into_iter()),
-            ToConnection::Close(Close::Moved) => {
+            SessionToConnection::Reply(bytes) => {
+                connection.send([ToClient::Nonza(bytes)].into_iter());
+            }
+            SessionToConnection::Close(SessionCloseReason::Moved) => {
                 connection.detach_session(false);
                 connection.to_client.push_back(ToClient::Lost);
             }
-            ToConnection::Close(_) | ToConnection::Fail(_) => {
+            SessionToConnection::Close(_) | SessionToConnection::Fail(_) => {
                 connection.detach_session(false);
                 connection.to_client.push_back(ToClient::End);
             }
-            ToConnection::Abandon => {
+            SessionToConnection::Abandon => {
                 connection.context.record(Hazard::SilentClient);
                 connection.detach_session(false);
                 connection.to_client = [ToClient::Lost].into();

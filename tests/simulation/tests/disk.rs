@@ -7,7 +7,8 @@ use futures_util::FutureExt as _;
 use parking_lot::Mutex;
 use rookery_stanza::{BareJid, RowId, Stanza};
 use rookery_storage::message_log::{
-    Appended, LogReads as _, MemoryLog, MessageLog as _, NewRow, PageQuery, PageResult, Row,
+    AppendOutcome, ArchivePageQuery, ArchivePageResult, MemoryMessageLog, MessageLog as _,
+    MessageLogPaging as _, MessageRow, NewMessageRow,
 };
 
 use crate::inspect;
@@ -18,7 +19,7 @@ pub(crate) struct Disk(Mutex<DiskState>);
 
 #[derive(Debug, Default)]
 struct DiskState {
-    log: Arc<MemoryLog>,
+    log: Arc<MemoryMessageLog>,
     journal: Vec<JournalEntry>,
     /// Number of durable journal entries: all of them, unless a mutant is active.
     durable: usize,
@@ -37,7 +38,7 @@ pub(crate) struct RowInfo {
 
 #[derive(Clone, Debug)]
 enum JournalEntry {
-    Append(Vec<NewRow>),
+    Append(Vec<NewMessageRow>),
     Confirm(BareJid, Vec<RowId>),
 }
 
@@ -45,11 +46,15 @@ enum JournalEntry {
 
 impl Disk {
     /// Returns the log, for operations that change no rows.
-    pub(crate) fn log(&self) -> Arc<MemoryLog> {
+    pub(crate) fn log(&self) -> Arc<MemoryMessageLog> {
         Arc::clone(&self.0.lock().log)
     }
 
-    pub(crate) fn append(&self, messages: Vec<NewRow>, is_durable: bool) -> Vec<Appended> {
+    pub(crate) fn append(
+        &self,
+        messages: Vec<NewMessageRow>,
+        is_durable: bool,
+    ) -> Vec<AppendOutcome> {
         self.0
             .lock()
             .change(JournalEntry::Append(messages), is_durable)
@@ -65,7 +70,7 @@ impl Disk {
         account: &BareJid,
         after: Option<RowId>,
         limit: usize,
-    ) -> Vec<Row> {
+    ) -> Vec<MessageRow> {
         ready(self.log().read_owed(account, after, limit))
     }
 
@@ -96,15 +101,15 @@ impl Disk {
 
     /// The rows in the archive of a room, with the numbers of their messages.
     pub(crate) fn archive(&self, room: &BareJid) -> Vec<(RowId, u64)> {
-        let all = PageQuery {
+        let all = ArchivePageQuery {
             limit: usize::MAX,
-            ..PageQuery::default()
+            ..ArchivePageQuery::default()
         };
-        let PageResult::Page(page) = ready(self.log().page(room, all)) else {
+        let ArchivePageResult::Page(page) = ready(self.log().page(room, all)) else {
             return Vec::new();
         };
-        let numbered = |row: Row| {
-            let stanza = Stanza::parse_again(row.payload).unwrap();
+        let numbered = |row: MessageRow| {
+            let stanza = Stanza::parse_trusted(row.payload).unwrap();
             Some((row.id, inspect::numbered(&stanza, "said")?))
         };
         page.rows.into_iter().filter_map(numbered).collect()
@@ -122,7 +127,7 @@ impl Disk {
 // === impl DiskState ===
 
 impl DiskState {
-    fn change(&mut self, change: JournalEntry, is_durable: bool) -> Vec<Appended> {
+    fn change(&mut self, change: JournalEntry, is_durable: bool) -> Vec<AppendOutcome> {
         let appended = self.apply(&change);
         let is_durable = is_durable && self.durable == self.journal.len();
         self.journal.push(change);
@@ -132,13 +137,13 @@ impl DiskState {
         appended
     }
 
-    fn apply(&mut self, change: &JournalEntry) -> Vec<Appended> {
+    fn apply(&mut self, change: &JournalEntry) -> Vec<AppendOutcome> {
         match change {
             JournalEntry::Append(messages) => {
                 let appended = ready(self.log.append(messages.clone()));
                 for (row, answer) in messages.iter().zip(&appended) {
                     let number = inspect::number_in(&row.message.payload);
-                    if let (Appended::At(id), Some(number)) = (answer, number) {
+                    if let (AppendOutcome::Stored(id), Some(number)) = (answer, number) {
                         let is_owed = row.message.purpose.is_owed();
                         let info = RowInfo {
                             number,

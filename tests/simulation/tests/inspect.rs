@@ -1,7 +1,7 @@
 //! Helpers that extract message numbers, row ids and carbon directions from stanzas.
 
-use rookery_delivery::{PeerMessage, Stanzas};
-use rookery_stanza::{BareJid, Jid, Kind, PresenceType, RowId, Stanza, ns};
+use rookery_delivery::{PeerMessage, RoutedPayload};
+use rookery_stanza::{BareJid, Jid, PresenceType, RowId, Stanza, StanzaType, ns};
 
 use crate::checker::StreamId;
 
@@ -80,13 +80,13 @@ pub(crate) fn priority(presence: &Stanza) -> i8 {
 /// Summarises a stanza for the event log.
 pub(crate) fn brief(stanza: &Stanza) -> String {
     let kind = match (stanza.kind, carbon(stanza)) {
-        (Kind::Message(_), Some(_)) => "copy of message",
-        (Kind::Message(_), None) if stanza.is_error() => "error about message",
-        (Kind::Message(_), None) => "message",
-        (Kind::Presence(PresenceType::Available), _) => "presence",
-        (Kind::Presence(PresenceType::Error), _) => "presence error",
-        (Kind::Presence(_), _) => "unavailable",
-        (Kind::Iq(kind), _) => kind.as_str(),
+        (StanzaType::Message(_), Some(_)) => "copy of message",
+        (StanzaType::Message(_), None) if stanza.is_error() => "error about message",
+        (StanzaType::Message(_), None) => "message",
+        (StanzaType::Presence(PresenceType::Available), _) => "presence",
+        (StanzaType::Presence(PresenceType::Error), _) => "presence error",
+        (StanzaType::Presence(_), _) => "unavailable",
+        (StanzaType::Iq(kind), _) => kind.as_str(),
     };
     let inner = || number_in(stanza.payload()).map(|number| format!("m{number}"));
     let item = || items(stanza).next().map(|number| format!("item{number}"));
@@ -118,7 +118,7 @@ pub(crate) fn peer_message(message: &PeerMessage) -> String {
             .to_owned()
     };
     match message {
-        PeerMessage::Stanzas(Stanzas::One(stanza, _) | Stanzas::Many(stanza, _))
+        PeerMessage::Stanzas(RoutedPayload::One(stanza, _) | RoutedPayload::Many(stanza, _))
         | PeerMessage::ForService(stanza, _) => brief(stanza),
         PeerMessage::FromSession(key, call) => {
             format!("{} of {:?}", name(format!("{call:?}")), StreamId(key.id.0))

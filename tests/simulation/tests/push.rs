@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use rookery_extension::{
-    AccountView, Feature, Order, Registry, Spec, WaitingMessage, WaitingMessageHandler,
+    AccountView, Feature, FeatureAction, FeatureRegistry, FeatureSpec, WaitingMessage,
+    WaitingMessageHandler,
 };
 use rookery_stanza::{Jid, StanzaError};
 
@@ -29,20 +30,24 @@ impl PushObserver {
 }
 
 impl Feature for PushObserver {
-    fn spec(&self) -> Spec {
-        Spec {
+    fn spec(&self) -> FeatureSpec {
+        FeatureSpec {
             name: "calls",
-            ..Spec::EMPTY
+            ..FeatureSpec::EMPTY
         }
     }
 
-    fn install(self: Box<Self>, registry: &mut Registry) {
-        registry.waiting(*self);
+    fn install(self: Box<Self>, registry: &mut FeatureRegistry) {
+        registry.waiting_message_handler(*self);
     }
 }
 
 impl WaitingMessageHandler for PushObserver {
-    fn waits(&self, messages: &[WaitingMessage<'_>], account: AccountView<'_>) -> Vec<Order> {
+    fn on_messages_waiting(
+        &self,
+        messages: &[WaitingMessage<'_>],
+        account: AccountView<'_>,
+    ) -> Vec<FeatureAction> {
         if self.process.is_dead() {
             return Vec::new();
         }
@@ -54,16 +59,16 @@ impl WaitingMessageHandler for PushObserver {
             self.context.checker().pushed(account.jid, number);
         }
         // Return a no-op order: without one, the home reports these messages again.
-        vec![Order::Unfollow("calls")]
+        vec![FeatureAction::UnsubscribeFromPushes("calls")]
     }
 
-    fn answered(
+    fn on_iq_reply(
         &self,
         _: &Jid,
         _: &str,
         _: Result<(), &StanzaError>,
         _: AccountView<'_>,
-    ) -> Vec<Order> {
+    ) -> Vec<FeatureAction> {
         Vec::new()
     }
 }

@@ -3,10 +3,10 @@
 //! Three checks cover all routes: stanzas of the client, stanzas that features send for the account, and remote
 //! requests. Refusing the requests means that no remote entity can subscribe to the account's presence or PEP nodes.
 
-use rookery_stanza::{Condition, IqType, Jid, Kind, PresenceType, Stanza, StanzaError};
+use rookery_stanza::{Condition, IqType, Jid, PresenceType, Stanza, StanzaError, StanzaType};
 use rookery_xml::Element;
 
-use super::{Account, Context};
+use super::{Account, AccountContext};
 
 const MUC_USER: &str = "http://jabber.org/protocol/muc#user";
 
@@ -25,7 +25,7 @@ impl Account {
     ///
     /// Any account of an anonymous host that is not in the store counts as anonymous, because the last messages of a
     /// session can arrive after its account was unloaded.
-    fn is_confined(&self, cx: &Context<'_>) -> bool {
+    fn is_federation_denied(&self, cx: &AccountContext<'_>) -> bool {
         !self.is_stored()
             && self.jid.local().is_some()
             && (self.host(cx)).is_some_and(|host| host.anonymous && !host.anonymous_federation)
@@ -35,43 +35,43 @@ impl Account {
     pub(super) fn federation_error(
         &self,
         stanza: &Stanza,
-        cx: &Context<'_>,
+        cx: &AccountContext<'_>,
     ) -> Option<StanzaError> {
         let leaves = || {
             stanza.to.as_ref().is_some_and(|to| is_remote(to, cx))
                 || is_mediated_to_remote(stanza, cx)
                 || enrolls_remote(stanza, cx)
         };
-        (self.is_confined(cx) && leaves()).then(|| {
+        (self.is_federation_denied(cx) && leaves()).then(|| {
             StanzaError::new(Condition::NotAllowed)
                 .with_text("anonymous users cannot contact other servers")
         })
     }
 
     /// Whether a feature may send a stanza to `to` on behalf of the account.
-    pub(super) fn may_send_to(&self, to: &Jid, cx: &Context<'_>) -> bool {
-        !(self.exists() && self.is_confined(cx) && is_remote(to, cx))
+    pub(super) fn may_send_to(&self, to: &Jid, cx: &AccountContext<'_>) -> bool {
+        !(self.exists() && self.is_federation_denied(cx) && is_remote(to, cx))
     }
 
     /// Whether `stanza` is a remote request that the account would not be allowed to answer.
-    pub(super) fn is_unanswerable(&self, stanza: &Stanza, cx: &Context<'_>) -> bool {
+    pub(super) fn is_unanswerable(&self, stanza: &Stanza, cx: &AccountContext<'_>) -> bool {
         let is_request = match stanza.kind {
-            Kind::Iq(kind) => kind.is_request(),
-            Kind::Presence(kind) => kind == PresenceType::Subscribe,
-            Kind::Message(_) => false,
+            StanzaType::Iq(kind) => kind.is_request(),
+            StanzaType::Presence(kind) => kind == PresenceType::Subscribe,
+            StanzaType::Message(_) => false,
         };
         is_request && (stanza.from.as_ref()).is_some_and(|from| !self.may_send_to(from, cx))
     }
 }
 
 /// Whether `jid` is on another server and federation is on.
-fn is_remote(jid: &Jid, cx: &Context<'_>) -> bool {
-    let hosts = &cx.rules.hosts;
-    !hosts.serve(jid.domain()) && hosts.is_component(jid.domain())
+fn is_remote(jid: &Jid, cx: &AccountContext<'_>) -> bool {
+    let hosts = &cx.env.hosts;
+    !hosts.is_local_domain(jid.domain()) && hosts.is_component(jid.domain())
 }
 
 /// Whether `stanza` asks a room to forward an invitation or a decline to another server (XEP-0045 §7.8.2).
-fn is_mediated_to_remote(stanza: &Stanza, cx: &Context<'_>) -> bool {
+fn is_mediated_to_remote(stanza: &Stanza, cx: &AccountContext<'_>) -> bool {
     if !stanza.has("x", MUC_USER) {
         return false;
     }
@@ -85,8 +85,8 @@ fn is_mediated_to_remote(stanza: &Stanza, cx: &Context<'_>) -> bool {
 
 /// Whether `stanza` gives a remote user an affiliation or a subscription, through which a room or node would write to
 /// that user.
-fn enrolls_remote(stanza: &Stanza, cx: &Context<'_>) -> bool {
-    if stanza.kind != Kind::Iq(IqType::Set) {
+fn enrolls_remote(stanza: &Stanza, cx: &AccountContext<'_>) -> bool {
+    if stanza.kind != StanzaType::Iq(IqType::Set) {
         return false;
     }
     let children = stanza.children().unwrap_or_default();

@@ -2,23 +2,23 @@
 
 use std::collections::VecDeque;
 
-use rookery_extension::Outcome;
-use rookery_storage::message_log::{Appended, Row};
-use rookery_storage::{DataWritten, StoreError};
+use rookery_extension::IqOutcome;
+use rookery_storage::message_log::{AppendOutcome, MessageRow};
+use rookery_storage::{RecordUpdateOutcome, StoreError};
 
-use super::{Change, LogSummary, StoreResult};
+use super::{AccountStoreOperation, LogSummary, StoreResult};
 
 /// The store's results for one job.
 #[derive(Debug, Default)]
 pub struct JobResults {
     pub(crate) roster: Option<Result<bool, StoreError>>,
     /// Results of the appends, in order and consumed from the front. Empty if the append failed.
-    pub appended: std::vec::IntoIter<Appended>,
-    pub(crate) page: Option<Result<Vec<Row>, StoreError>>,
-    pub(crate) survey: Option<Result<Box<LogSummary>, StoreError>>,
+    pub appended: std::vec::IntoIter<AppendOutcome>,
+    pub(crate) page: Option<Result<Vec<MessageRow>, StoreError>>,
+    pub(crate) log_summary: Option<Result<Box<LogSummary>, StoreError>>,
     /// Results of the feature data updates, in order.
-    pub data: VecDeque<Result<DataWritten, StoreError>>,
-    pub(crate) outcome: Option<Box<Outcome>>,
+    pub data: VecDeque<Result<RecordUpdateOutcome, StoreError>>,
+    pub(crate) outcome: Option<Box<IqOutcome>>,
     /// The message log's current epoch, if the log rejected an append because a newer home has opened it.
     pub fenced: Option<u64>,
     /// The account in memory may differ from the store.
@@ -27,7 +27,7 @@ pub struct JobResults {
 
 impl JobResults {
     /// Creates the results of a job that failed or timed out, so that its writes may or may not have been made.
-    pub fn none() -> Self {
+    pub fn unknown() -> Self {
         Self {
             uncertain: true,
             ..Self::default()
@@ -35,12 +35,14 @@ impl JobResults {
     }
 
     /// Creates the results of a job that only appended messages to the message log.
-    pub fn appended(rows: Vec<Appended>) -> Self {
+    pub fn appended(rows: Vec<AppendOutcome>) -> Self {
         let fenced = rows.iter().find_map(|row| match row {
-            Appended::Fenced { epoch } => Some(*epoch),
+            AppendOutcome::Fenced { epoch } => Some(*epoch),
             _ => None,
         });
-        let is_refused = |row: &Appended| !matches!(row, Appended::At(_) | Appended::Repeat(_));
+        let is_refused = |row: &AppendOutcome| {
+            !matches!(row, AppendOutcome::Stored(_) | AppendOutcome::Duplicate(_))
+        };
         Self {
             uncertain: rows.iter().any(is_refused),
             appended: rows.into_iter(),
@@ -51,38 +53,42 @@ impl JobResults {
 
     /// Takes the result of a store operation. Call this in the order of the operations; one without a result has
     /// failed.
-    pub(crate) fn next(&mut self, change: &Change) -> StoreResult {
+    pub(crate) fn next(&mut self, change: &AccountStoreOperation) -> StoreResult {
         match change {
-            Change::Roster(_) => match self.roster.take() {
+            AccountStoreOperation::Roster(_) => match self.roster.take() {
                 Some(Ok(true)) => StoreResult::Done,
                 Some(Ok(false)) => StoreResult::Refused,
                 Some(Err(_)) | None => StoreResult::Failed,
             },
-            Change::Append(_) => match self.appended.next() {
-                Some(Appended::At(row)) => StoreResult::At(row),
-                Some(Appended::Repeat(row)) => StoreResult::Again(row),
-                Some(Appended::Fenced { .. }) => StoreResult::Fenced,
-                Some(Appended::OutOfOrder { .. }) | None => StoreResult::Failed,
+            AccountStoreOperation::Append(_) => match self.appended.next() {
+                Some(AppendOutcome::Stored(row)) => StoreResult::Appended(row),
+                Some(AppendOutcome::Duplicate(row)) => StoreResult::Duplicate(row),
+                Some(AppendOutcome::Fenced { .. }) => StoreResult::Fenced,
+                Some(AppendOutcome::OutOfOrder { .. }) | None => StoreResult::Failed,
             },
-            Change::Data(_) => match self.data.pop_front() {
+            AccountStoreOperation::Data(_) => match self.data.pop_front() {
                 // An account that was removed meanwhile needs no records.
-                Some(Ok(DataWritten::Done | DataWritten::NoSuchAccount)) => StoreResult::Done,
-                Some(Ok(DataWritten::Full)) => StoreResult::Refused,
+                Some(Ok(RecordUpdateOutcome::Done | RecordUpdateOutcome::NoSuchAccount)) => {
+                    StoreResult::Done
+                }
+                Some(Ok(RecordUpdateOutcome::QuotaExceeded)) => StoreResult::Refused,
                 Some(Err(_)) | None => StoreResult::Failed,
             },
-            Change::Ask(_) => match self.outcome.take() {
+            AccountStoreOperation::FeatureRequest(_) => match self.outcome.take() {
                 Some(outcome) => StoreResult::Outcome(outcome),
                 None => StoreResult::Failed,
             },
-            Change::AwaitConfirmations => StoreResult::Done,
-            Change::Read(_) => match self.page.take() {
+            AccountStoreOperation::AwaitConfirmations => StoreResult::Done,
+            AccountStoreOperation::Read(_) => match self.page.take() {
                 Some(Ok(page)) => StoreResult::Page(page),
                 Some(Err(_)) | None => StoreResult::Failed,
             },
-            Change::Survey(_) | Change::Offline(_) => match self.survey.take() {
-                Some(Ok(survey)) => StoreResult::Surveyed(survey),
-                Some(Err(_)) | None => StoreResult::Failed,
-            },
+            AccountStoreOperation::SummarizeLog(_) | AccountStoreOperation::Offline(_) => {
+                match self.log_summary.take() {
+                    Some(Ok(survey)) => StoreResult::LogSummary(survey),
+                    Some(Err(_)) | None => StoreResult::Failed,
+                }
+            }
         }
     }
 }

@@ -9,21 +9,23 @@
 //! not overtake; or the node is in a cluster, where another home may have to redo the work.
 
 use bytes::Bytes;
-use rookery_archive::{Push, Side, Treatment};
-use rookery_delivery::{Custody, Limit, SessionId, SessionKey};
+use rookery_archive::{ConversationSide, MessageHandling, PushUrgency};
+use rookery_delivery::{ExceededLimit, SessionId, SessionKey, StanzaCustody};
 use rookery_stanza::payload::stanza_id::StanzaId;
 use rookery_stanza::{Condition, Jid, RowId, Stanza, StanzaError};
-use rookery_storage::message_log::{IngressId, NewMessage, Origin, Purpose};
+use rookery_storage::message_log::{IngressId, MessageIdDigest, MessageToStore, RetentionReason};
 
-use super::effect::{Change, Effect, Effects, Step, Write};
+use super::effect::{
+    AccountEffect, AccountEffects, AccountStep, AccountStoreOperation, AccountWrite,
+};
 use super::notifications::is_call;
-use super::session::Session;
-use super::{Account, Context, Existence, Input, durable};
-use crate::labels::Outcome;
+use super::session::AccountSession;
+use super::{Account, AccountContext, AccountExistence, AccountInput, durable};
+use crate::labels::RoutingOutcome;
 
 /// A message to append to the account's message log, with the action to take once it is durable.
 #[derive(Debug)]
-pub(crate) struct Append {
+pub(crate) struct LogAppend {
     /// The message, without the account's stanza id.
     stanza: Stanza,
     ingress: IngressId,
@@ -31,40 +33,40 @@ pub(crate) struct Append {
     received: u64,
     /// The other party of the conversation.
     with: Jid,
-    purpose: Purpose,
-    treatment: Treatment,
-    plan: AfterAppend,
+    purpose: RetentionReason,
+    treatment: MessageHandling,
+    next_action: AfterAppend,
 }
 
 /// The action to take once an appended message is durable.
 #[derive(Debug)]
 enum AfterAppend {
     /// Forward the message, which this session sent, to its recipient.
-    PassOn(SessionId),
+    Forward(SessionId),
     /// Only send carbons: the message was forwarded already.
-    Tell,
+    SendCarbons,
     /// Deliver the message to these sessions.
-    HandTo(Vec<SessionId>),
+    DeliverTo(Vec<SessionId>),
 }
 
 /// Generates the deduplication ids of the messages that the account sends (see [`IngressId`]).
 #[derive(Debug)]
-pub struct IngressIds {
+pub struct IngressIdGenerator {
     session: u64,
     count: u64,
     /// The deduplication id of the message that is being handled, if it arrived with one.
-    pub(super) given: Option<IngressId>,
+    pub(super) current: Option<IngressId>,
 }
 
-// === impl IngressIds ===
+// === impl IngressIdGenerator ===
 
-impl IngressIds {
+impl IngressIdGenerator {
     /// Creates a generator with a globally unique prefix.
     pub fn new(session: u64) -> Self {
         Self {
             session,
             count: 0,
-            given: None,
+            current: None,
         }
     }
 
@@ -74,8 +76,8 @@ impl IngressIds {
     }
 
     /// Returns the deduplication id that the current message arrived with, or else generates a new one.
-    pub fn mint(&mut self) -> IngressId {
-        if let Some(given) = self.given.take() {
+    pub fn next_id(&mut self) -> IngressId {
+        if let Some(given) = self.current.take() {
             return given;
         }
         self.count += 1;
@@ -86,15 +88,15 @@ impl IngressIds {
     }
 }
 
-// === impl Append ===
+// === impl LogAppend ===
 
-impl Append {
+impl LogAppend {
     /// Serialises the message as a new entry for the message log.
-    pub(crate) fn to_message(&self) -> NewMessage {
-        NewMessage {
+    pub(crate) fn to_message(&self) -> MessageToStore {
+        MessageToStore {
             ingress: self.ingress,
             received: self.received,
-            origin: self.stanza.id.as_deref().map(Origin::of),
+            origin: self.stanza.id.as_deref().map(MessageIdDigest::of),
             with: self.with.clone(),
             purpose: self.purpose.clone(),
             payload: Bytes::from(durable::write(&self.stanza)),
@@ -103,9 +105,9 @@ impl Append {
 
     /// Whether this message is distinct from the stored message `row`, which has the same content. The time between
     /// the two decides.
-    pub(crate) fn is_new_beside(&self, row: RowId) -> bool {
+    pub(crate) fn is_distinct_from(&self, row: RowId) -> bool {
         let since = self.received.saturating_sub(row.time());
-        !self.ingress.is_repeat_after(since)
+        !self.ingress.is_duplicate_after(since)
     }
 
     /// The message, the other party, and the time of receipt in unix milliseconds.
@@ -115,49 +117,49 @@ impl Append {
 
     /// The number of messages (0 or 1) that this append adds to the in-flight gauge until it is durable.
     pub(super) fn messages(&self) -> i64 {
-        match self.plan {
-            AfterAppend::Tell => 0,
-            AfterAppend::PassOn(_) | AfterAppend::HandTo(_) => 1,
+        match self.next_action {
+            AfterAppend::SendCarbons => 0,
+            AfterAppend::Forward(_) | AfterAppend::DeliverTo(_) => 1,
         }
     }
 
     /// Whether the message is forwarded to another account once it is durable.
     pub(super) fn sends(&self) -> bool {
-        matches!(self.plan, AfterAppend::PassOn(_))
+        matches!(self.next_action, AfterAppend::Forward(_))
     }
 
     /// Handles an append that the message log rejected because a newer home has opened it.
     ///
     /// The message has had no effect here, so the new home redoes it. The deduplication id keeps an inbound message
     /// from being stored twice.
-    pub(super) fn fenced(self, step: &mut Step) {
-        if let AfterAppend::Tell = self.plan {
+    pub(super) fn fenced(self, step: &mut AccountStep) {
+        if let AfterAppend::SendCarbons = self.next_action {
             // This is the only node, so no other home exists. It has just adopted the log's epoch, so retry.
             return step.append_row(self);
         }
-        let out = step.now();
-        let input = match (self.plan, &self.stanza.from) {
-            (AfterAppend::PassOn(id), Some(from)) => {
+        let out = step.next_effects();
+        let input = match (self.next_action, &self.stanza.from) {
+            (AfterAppend::Forward(id), Some(from)) => {
                 // Count the message as forwarded, because redoing it counts it as accepted a second time.
-                out.settled(self.stanza.kind, Outcome::Node);
+                out.settled(self.stanza.kind, RoutingOutcome::Node);
                 let jid = from.clone();
-                Input::Sent {
+                AccountInput::Sent {
                     session: SessionKey { jid, id },
                     stanza: self.stanza,
                     ingress: Some(self.ingress),
                 }
             }
-            _ => Input::Received(self.stanza, Some(self.ingress)),
+            _ => AccountInput::Received(self.stanza, Some(self.ingress)),
         };
-        out.push(Effect::Again(Box::new(input)));
+        out.push(AccountEffect::Redo(Box::new(input)));
     }
 
     /// Handles a failed append by bouncing the message. If it was forwarded already, the recipient's home decides its
     /// fate, and only the sender's archive copy is lost.
-    pub(super) fn failed(self, out: &mut Effects) {
-        match self.plan {
-            AfterAppend::Tell => out.push(Effect::Uncopied(self.stanza)),
-            AfterAppend::PassOn(_) | AfterAppend::HandTo(_) => {
+    pub(super) fn failed(self, out: &mut AccountEffects) {
+        match self.next_action {
+            AfterAppend::SendCarbons => out.push(AccountEffect::ArchiveCopyLost(self.stanza)),
+            AfterAppend::Forward(_) | AfterAppend::DeliverTo(_) => {
                 out.bounce(self.stanza, Condition::ResourceConstraint);
             }
         }
@@ -167,8 +169,13 @@ impl Append {
 impl Account {
     /// Decides how to store and copy a message, from its content, the host and the account's preferences. Nothing is
     /// stored for an anonymous account.
-    fn treatment(&self, stanza: &Stanza, side: Side, cx: &Context<'_>) -> Treatment {
-        let treatment = Treatment::of(stanza, side);
+    fn treatment(
+        &self,
+        stanza: &Stanza,
+        side: ConversationSide,
+        cx: &AccountContext<'_>,
+    ) -> MessageHandling {
+        let treatment = MessageHandling::of(stanza, side);
         if treatment.archived && !self.archives(stanza, side, cx) {
             return treatment.without_archive();
         }
@@ -176,15 +183,15 @@ impl Account {
     }
 
     /// Whether the account archives its conversation with the other party of this message.
-    fn archives(&self, stanza: &Stanza, side: Side, cx: &Context<'_>) -> bool {
+    fn archives(&self, stanza: &Stanza, side: ConversationSide, cx: &AccountContext<'_>) -> bool {
         let contact = match side {
-            Side::Sender => &stanza.to,
-            Side::Recipient => &stanza.from,
+            ConversationSide::Sender => &stanza.to,
+            ConversationSide::Recipient => &stanza.from,
         };
         match (contact, self.host(cx)) {
             (Some(contact), Some(host)) if host.archive => {
                 let view = self.view(cx);
-                cx.rules.features.archives(contact, host, view)
+                cx.env.features.should_archive(contact, host, view)
             }
             _ => false,
         }
@@ -195,40 +202,43 @@ impl Account {
         &mut self,
         session: SessionId,
         mut stanza: Stanza,
-        cx: &Context<'_>,
-        step: &mut Step,
+        cx: &AccountContext<'_>,
+        step: &mut AccountStep,
     ) {
         StanzaId::remove_forged(&mut stanza, &self.jid);
-        let treatment = self.treatment(&stanza, Side::Sender, cx);
-        let ingress = self.ingress.mint();
+        let treatment = self.treatment(&stanza, ConversationSide::Sender, cx);
+        let ingress = self.ingress.next_id();
         match &stanza.to {
-            Some(to) if treatment.archived && self.existence == Existence::Stored => {
-                let is_component = cx.rules.hosts.is_component(to.domain());
-                let plan = if cx.is_only_home && !is_component && !self.has_other_readers(session) {
-                    step.now().pass_on(stanza.clone(), ingress);
-                    AfterAppend::Tell
+            Some(to) if treatment.archived && self.existence == AccountExistence::Stored => {
+                let is_component = cx.env.hosts.is_component(to.domain());
+                let plan = if cx.is_only_home
+                    && !is_component
+                    && !self.has_other_carbon_clients(session)
+                {
+                    step.next_effects().forward(stanza.clone(), ingress);
+                    AfterAppend::SendCarbons
                 } else {
-                    AfterAppend::PassOn(session)
+                    AfterAppend::Forward(session)
                 };
-                step.append_row(Append {
+                step.append_row(LogAppend {
                     with: to.clone(),
                     stanza,
                     ingress,
                     received: cx.now,
-                    purpose: Purpose::Archive,
+                    purpose: RetentionReason::Archive,
                     treatment,
-                    plan,
+                    next_action: plan,
                 });
             }
             _ => {
-                self.copy(
-                    (&stanza, Custody::Copy(None)),
+                self.send_carbons(
+                    (&stanza, StanzaCustody::Copy(None)),
                     treatment,
-                    Side::Sender,
+                    ConversationSide::Sender,
                     &[],
-                    step.now(),
+                    step.next_effects(),
                 );
-                step.now().pass_on(stanza, ingress);
+                step.next_effects().forward(stanza, ingress);
             }
         }
     }
@@ -240,65 +250,75 @@ impl Account {
         to: Vec<SessionId>,
         stanza: Stanza,
         ingress: Option<IngressId>,
-        cx: &Context<'_>,
-        step: &mut Step,
+        cx: &AccountContext<'_>,
+        step: &mut AccountStep,
     ) {
-        let treatment = self.treatment(&stanza, Side::Recipient, cx);
-        if self.existence != Existence::Stored {
-            if to.is_empty() && treatment.owed {
-                return step.now().bounce(stanza, Condition::ServiceUnavailable);
+        let treatment = self.treatment(&stanza, ConversationSide::Recipient, cx);
+        if self.existence != AccountExistence::Stored {
+            if to.is_empty() && treatment.stored_until_delivered {
+                return step
+                    .next_effects()
+                    .bounce(stanza, Condition::ServiceUnavailable);
             }
-            return self.hand_over(&to, stanza, treatment, cx, step);
+            return self.deliver_unstored(&to, stanza, treatment, cx, step);
         }
         // In an archived conversation, store every message that might be delivered late, so that it keeps its order
         // among the archived ones (RFC 6120 §10.1).
-        let has_place = || treatment.owed && self.archives(&stanza, Side::Recipient, cx);
+        let has_place = || {
+            treatment.stored_until_delivered
+                && self.archives(&stanza, ConversationSide::Recipient, cx)
+        };
         if !treatment.archived && !self.must_persist(&to, cx) && !has_place() {
-            return self.hand_over(&to, stanza, treatment, cx, step);
+            return self.deliver_unstored(&to, stanza, treatment, cx, step);
         }
-        let is_left = to.is_empty() && treatment.owed;
+        let is_left = to.is_empty() && treatment.stored_until_delivered;
         let has_room = !is_left || self.has_room_for(&stanza, cx);
         if !has_room {
-            step.now().push(Effect::Limited(Limit::Offline));
+            step.next_effects()
+                .push(AccountEffect::Limited(ExceededLimit::Offline));
             if !treatment.archived {
-                return step.now().bounce(stanza, full()); // XEP-0160 §3, step 3
+                return step.next_effects().bounce(stanza, offline_storage_full()); // XEP-0160 §3, step 3
             }
             // The message is only archived. Clients find it there, after the earlier offline messages.
         }
-        let routed = (treatment.owed && has_room).then(|| self.resources(&to));
-        let Some(purpose) = Purpose::of(treatment.archived, routed) else {
-            return self.hand_over(&to, stanza, treatment, cx, step);
+        let routed = (treatment.stored_until_delivered && has_room).then(|| self.resources(&to));
+        let Some(purpose) = RetentionReason::of(treatment.archived, routed) else {
+            return self.deliver_unstored(&to, stanza, treatment, cx, step);
         };
         if is_left && has_room {
-            self.owed.expect(stanza.size());
+            self.owed.count_offline(stanza.size());
         }
         let with = stanza.from.clone().unwrap_or_else(|| self.jid.to_jid());
-        step.append_row(Append {
+        step.append_row(LogAppend {
             with,
-            ingress: ingress.unwrap_or_else(|| self.ingress.mint()),
+            ingress: ingress.unwrap_or_else(|| self.ingress.next_id()),
             received: cx.now,
             stanza,
             purpose,
             treatment,
-            plan: AfterAppend::HandTo(to),
+            next_action: AfterAppend::DeliverTo(to),
         });
     }
 
     /// Whether the offline limits allow one more message.
-    fn has_room_for(&self, message: &Stanza, cx: &Context<'_>) -> bool {
-        let limit = cx.rules.config.get().offline_limit();
+    fn has_room_for(&self, message: &Stanza, cx: &AccountContext<'_>) -> bool {
+        let limit = cx.env.config.get().offline_limit();
         self.owed.has_room(message.size(), limit)
     }
 
     /// Whether an unarchived message must be stored before delivery: its sender may get an acknowledgement, no
     /// recipient is active, or older stored messages must be delivered first.
-    fn must_persist(&self, to: &[SessionId], cx: &Context<'_>) -> bool {
+    fn must_persist(&self, to: &[SessionId], cx: &AccountContext<'_>) -> bool {
         let is_there = |id: &SessionId| {
             let session = self.sessions.get(*id);
-            session.is_some_and(Session::is_active)
+            session.is_some_and(AccountSession::is_active)
         };
-        let is_behind = |id: &SessionId| self.sessions.get(*id).is_some_and(Session::is_behind);
-        cx.promised || !to.iter().any(is_there) || to.iter().any(is_behind)
+        let is_behind = |id: &SessionId| {
+            self.sessions
+                .get(*id)
+                .is_some_and(AccountSession::is_behind)
+        };
+        cx.must_be_durable || !to.iter().any(is_there) || to.iter().any(is_behind)
     }
 
     /// The resources of these sessions.
@@ -313,16 +333,16 @@ impl Account {
     ///
     /// Only messages that this home delivered live count. A crashed home may not have delivered its messages, and a
     /// message whose write timed out has not reached all clients.
-    pub(super) fn has_handed(&self, append: &Append, row: RowId) -> bool {
+    pub(super) fn has_delivered(&self, append: &LogAppend, row: RowId) -> bool {
         let row = Some(row);
         let is_from_others = append.ingress.is_of_content();
-        let was_here = row > self.owed.opened && row <= self.owed.handed;
-        matches!(append.plan, AfterAppend::HandTo(_)) && is_from_others && was_here
+        let was_here = row > self.owed.last_at_open && row <= self.owed.last_delivered;
+        matches!(append.next_action, AfterAppend::DeliverTo(_)) && is_from_others && was_here
     }
 
     /// Appends a message again under a new deduplication id, because it only has the same content as an earlier one.
-    pub(super) fn append_anew(&mut self, mut append: Append, step: &mut Step) {
-        append.ingress = self.ingress.mint();
+    pub(super) fn append_with_new_id(&mut self, mut append: LogAppend, step: &mut AccountStep) {
+        append.ingress = self.ingress.next_id();
         step.append_row(append);
     }
 
@@ -330,85 +350,101 @@ impl Account {
     /// and was resent after a crash.
     pub(super) fn appended(
         &mut self,
-        append: Append,
+        append: LogAppend,
         (row, is_repeat): (RowId, bool),
-        cx: &Context<'_>,
-        step: &mut Step,
+        cx: &AccountContext<'_>,
+        step: &mut AccountStep,
     ) {
-        let Append {
+        let LogAppend {
             stanza,
             ingress,
             purpose,
             treatment,
-            plan,
+            next_action: plan,
             ..
         } = append;
         self.owed.last = self.owed.last.max(Some(row));
         let copy = if is_repeat {
-            Custody::RepeatedCopy(row)
+            StanzaCustody::RepeatedCopy(row)
         } else {
-            Custody::Copy(Some(row))
+            StanzaCustody::Copy(Some(row))
         };
         let own = |account: &Self| {
-            let mut own = account.with_id(stanza.clone(), row, &purpose, cx);
+            let mut own = account.with_stanza_id(stanza.clone(), row, &purpose, cx);
             if is_repeat {
-                account.note_delay(&mut own, row.time()); // XEP-0203
+                account.add_delay_stamp(&mut own, row.time()); // XEP-0203
             }
             own
         };
         match plan {
-            AfterAppend::PassOn(_) | AfterAppend::Tell => {
-                if self.wants_copies() {
+            AfterAppend::Forward(_) | AfterAppend::SendCarbons => {
+                if self.wants_carbons() {
                     let own = own(self);
-                    self.copy((&own, copy), treatment, Side::Sender, &[], step.now());
+                    self.send_carbons(
+                        (&own, copy),
+                        treatment,
+                        ConversationSide::Sender,
+                        &[],
+                        step.next_effects(),
+                    );
                 }
-                if let AfterAppend::PassOn(_) = plan {
-                    step.now().pass_on(stanza, ingress);
+                if let AfterAppend::Forward(_) = plan {
+                    step.next_effects().forward(stanza, ingress);
                 }
             }
-            AfterAppend::HandTo(mut gets_it) => {
+            AfterAppend::DeliverTo(mut gets_it) => {
                 let own = own(self);
-                self.owed.handed = self.owed.handed.max(Some(row));
+                self.owed.last_delivered = self.owed.last_delivered.max(Some(row));
                 let outcome = if !purpose.is_owed() {
-                    self.hand_archived(&gets_it, &own, step)
+                    self.deliver_archived(&gets_it, &own, step)
                 } else if is_repeat {
-                    gets_it = self.hand_from_log(row, step);
-                    Outcome::Offline
+                    gets_it = self.deliver_from_log(row, step);
+                    RoutingOutcome::Offline
                 } else {
-                    self.hand_row(&gets_it, &own, row, cx, step)
+                    self.deliver_owed_row(&gets_it, &own, row, cx, step)
                 };
-                step.now().settled(stanza.kind, outcome);
-                if purpose.is_owed() && !self.sessions.have(row) {
+                step.next_effects().settled(stanza.kind, outcome);
+                if purpose.is_owed() && !self.sessions.have_row(row) {
                     // The recipient sessions have ended meanwhile. The session that gets the message instead needs no
                     // carbon.
                     gets_it.extend(self.next_offline_recipient());
                 }
-                self.copy_received((&own, copy), treatment, &gets_it, cx, step.now());
+                self.send_received_carbons(
+                    (&own, copy),
+                    treatment,
+                    &gets_it,
+                    cx,
+                    step.next_effects(),
+                );
                 // Also notify for a message that is only archived because the offline limit was reached.
-                let may_call = purpose.is_owed() || treatment.push != Push::No;
-                if may_call && (outcome == Outcome::Offline || self.may_go_unseen(&stanza, cx)) {
-                    self.wait(&[(stanza, Some(row))], cx, step);
+                let may_call = purpose.is_owed() || treatment.push != PushUrgency::No;
+                if may_call
+                    && (outcome == RoutingOutcome::Offline || self.may_need_push(&stanza, cx))
+                {
+                    self.report_pending(&[(stanza, Some(row))], cx, step);
                 }
             }
         }
     }
 
     /// Whether a delivered message may still need a push notification.
-    fn may_go_unseen(&self, message: &Stanza, cx: &Context<'_>) -> bool {
+    fn may_need_push(&self, message: &Stanza, cx: &AccountContext<'_>) -> bool {
         is_call(message) || self.sessions.iter().any(|it| !it.is_attended(cx))
     }
 }
 
 /// The error for a message that can be neither stored offline nor archived.
-fn full() -> StanzaError {
+fn offline_storage_full() -> StanzaError {
     let error = StanzaError::new(Condition::ServiceUnavailable);
     error.with_text("the recipient is offline and their offline storage is full")
 }
 
-// === impl Step ===
+// === impl AccountStep ===
 
-impl Step {
-    fn append_row(&mut self, append: Append) {
-        self.write(Write::new(Change::Append(Box::new(append))));
+impl AccountStep {
+    fn append_row(&mut self, append: LogAppend) {
+        self.write(AccountWrite::new(AccountStoreOperation::Append(Box::new(
+            append,
+        ))));
     }
 }

@@ -9,43 +9,43 @@ use rookery_delivery::SessionId;
 use rookery_stanza::payload::client_state::ClientState;
 use rookery_stanza::{RowId, Stanza, ns};
 
-use super::effect::{Effect, Step};
-use super::session::Session;
-use super::{Account, Context};
+use super::effect::{AccountEffect, AccountStep};
+use super::session::AccountSession;
+use super::{Account, AccountContext};
 
 /// Payloads that show user activity. Clients send others, such as receipts, automatically.
 const ACTIVITY_ELEMENTS: [&str; 4] = ["body", "encrypted", "composing", "displayed"];
 
 /// The evidence that the user is actively using a client.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Attention {
+pub(super) struct UserAttention {
     /// The client has reported `inactive` once, so it is trusted to report every change.
     pub(super) reports_state: bool,
     /// Until when the user counts as active on the client, in unix milliseconds.
     until: u64,
 }
 
-// === impl Attention ===
+// === impl UserAttention ===
 
-impl Attention {
+impl UserAttention {
     /// Records user activity.
-    fn seen(&mut self, cx: &Context<'_>) {
-        let seconds = cx.rules.config.get().attention_seconds;
+    fn record_activity(&mut self, cx: &AccountContext<'_>) {
+        let seconds = cx.env.config.get().attention_seconds;
         let until = cx.now.saturating_add(seconds.saturating_mul(1000));
         self.until = self.until.max(until);
     }
 }
 
-// === impl Session ===
+// === impl AccountSession ===
 
-impl Session {
+impl AccountSession {
     /// Whether the user is actively using this session's client, and so sees its messages.
-    pub(super) fn is_attended(&self, cx: &Context<'_>) -> bool {
-        let Attention {
+    pub(super) fn is_attended(&self, cx: &AccountContext<'_>) -> bool {
+        let UserAttention {
             reports_state,
             until,
         } = self.attention;
-        let is_trusted = reports_state && cx.rules.config.get().attention_seconds > 0;
+        let is_trusted = reports_state && cx.env.config.get().attention_seconds > 0;
         let is_seen = is_trusted || cx.now < until;
         is_seen && self.is_active() && !self.is_away()
     }
@@ -62,18 +62,23 @@ impl Session {
 
 impl Account {
     /// Records user activity if a message from the client shows any.
-    pub(super) fn written(&mut self, id: SessionId, message: &Stanza, cx: &Context<'_>) {
+    pub(super) fn record_message_activity(
+        &mut self,
+        id: SessionId,
+        message: &Stanza,
+        cx: &AccountContext<'_>,
+    ) {
         let mut children = message.names().iter();
         if children.any(|child| ACTIVITY_ELEMENTS.contains(&child.name()))
             && let Some(session) = self.sessions.get_mut(id)
         {
-            session.attention.seen(cx);
+            session.attention.record_activity(cx);
         }
     }
 
     /// Marks confirmed messages as seen if the user is actively using that client, so that they cause no push
     /// notification.
-    pub(super) fn read_by(&mut self, id: SessionId, rows: &[RowId], cx: &Context<'_>) {
+    pub(super) fn mark_seen(&mut self, id: SessionId, rows: &[RowId], cx: &AccountContext<'_>) {
         if self.owed.unseen.is_empty() {
             return;
         }
@@ -90,18 +95,19 @@ impl Account {
         &mut self,
         id: SessionId,
         state: ClientState,
-        cx: &Context<'_>,
-        step: &mut Step,
+        cx: &AccountContext<'_>,
+        step: &mut AccountStep,
     ) {
         let Some(session) = self.sessions.get_mut(id) else {
             return;
         };
         match state {
-            ClientState::Active => session.attention.seen(cx),
+            ClientState::Active => session.attention.record_activity(cx),
             ClientState::Inactive => session.attention.reports_state = true,
         }
         (session.detached, session.client_state) = (false, state);
         session.suspended = false;
-        step.now().push(Effect::State(id, session.state()));
+        step.next_effects()
+            .push(AccountEffect::State(id, session.state()));
     }
 }

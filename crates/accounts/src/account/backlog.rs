@@ -9,14 +9,14 @@
 
 use std::collections::BTreeMap;
 
-use rookery_delivery::{Custody, Delivery, SessionId};
+use rookery_delivery::{SessionDelivery, SessionId, StanzaCustody};
 use rookery_stanza::{RowId, Stanza, ns};
-use rookery_storage::message_log::{self, Row};
+use rookery_storage::message_log::{self, MessageRow};
 
-use super::effect::{Change, Effect, Step, Write};
-use super::session::Session;
+use super::effect::{AccountEffect, AccountStep, AccountStoreOperation, AccountWrite};
+use super::session::AccountSession;
 use super::unlogged::UnloggedQueue;
-use super::{Account, Context, Existence, durable};
+use super::{Account, AccountContext, AccountExistence, durable};
 
 /// The number of stored messages that are read from the message log at once.
 pub(crate) const PAGE_ROWS: usize = 64;
@@ -29,15 +29,15 @@ const MAX_BACKLOG_ROWS: usize = 10_000;
 
 /// The read position and pending messages of a session that has not caught up with the message log.
 #[derive(Debug, Default)]
-pub(super) struct Backlog {
+pub(super) struct SessionBacklog {
     /// The id of the last stored message that was read for the session.
     pub(super) after: Option<RowId>,
     /// The id of the last stored message that was delivered to the session.
-    pub(super) handed: Option<RowId>,
+    pub(super) last_delivered: Option<RowId>,
     /// Stored messages routed to the session while it is behind, each with whether another client has confirmed it.
     ///
     /// They go to no other session, and stay unconfirmed in the message log until this session has them.
-    pub(super) own: BTreeMap<RowId, bool>,
+    pub(super) routed_rows: BTreeMap<RowId, bool>,
     /// Messages that arrived while the session was behind, and that are not stored in the message log.
     pub(super) unlogged: UnloggedQueue,
     /// The session was bound at an earlier home and has registered with this one. So it also gets the stored messages
@@ -45,9 +45,9 @@ pub(super) struct Backlog {
     pub(super) has_registered: bool,
 }
 
-// === impl Session ===
+// === impl AccountSession ===
 
-impl Session {
+impl AccountSession {
     /// Whether older stored messages must still be delivered to this session.
     pub(super) fn is_behind(&self) -> bool {
         self.backlog.is_some()
@@ -56,27 +56,34 @@ impl Session {
     /// Whether this stored message was delivered to the session, or waits in its backlog.
     pub(super) fn has(&self, row: RowId) -> bool {
         let backlog = self.backlog.as_ref();
-        self.unconfirmed.contains(row) || backlog.is_some_and(|it| it.own.contains_key(&row))
+        self.unconfirmed.contains(row)
+            || backlog.is_some_and(|it| it.routed_rows.contains_key(&row))
     }
 
     /// The ids of the unconfirmed stored messages that were delivered to the session or wait in its backlog.
-    pub(super) fn handed(&self) -> impl Iterator<Item = RowId> {
-        let own = self.backlog.iter().flat_map(|it| it.own.keys().copied());
+    pub(super) fn unconfirmed_rows(&self) -> impl Iterator<Item = RowId> {
+        let own = self
+            .backlog
+            .iter()
+            .flat_map(|it| it.routed_rows.keys().copied());
         self.unconfirmed.iter().chain(own)
     }
 
     /// Whether the session is closing with unconfirmed messages, which other sessions must get before later ones.
     fn is_leaving(&self) -> bool {
-        let own = self.backlog.as_ref().map_or(0, |backlog| backlog.own.len());
+        let own = self
+            .backlog
+            .as_ref()
+            .map_or(0, |backlog| backlog.routed_rows.len());
         self.is_held() && self.unconfirmed.len() + own > 0
     }
 
     /// Whether the session's client has confirmed the previous pages, so that the next page may be sent.
     fn is_ready(&self) -> bool {
-        let has_read = |last: RowId| !self.unconfirmed.reaches(last);
+        let has_read = |last: RowId| !self.unconfirmed.has_any_up_to(last);
         let backlog = self.backlog.as_ref();
         let backlog = backlog.filter(|_| !self.is_held() && !self.suspended);
-        backlog.is_some_and(|backlog| backlog.handed.is_none_or(has_read))
+        backlog.is_some_and(|backlog| backlog.last_delivered.is_none_or(has_read))
     }
 
     /// Stops delivering stored messages to the session while it moves to another node.
@@ -93,13 +100,13 @@ impl Session {
 
     /// Queues a stored message in the backlog if the session is behind, and returns whether it did. `None` if the
     /// backlog is full.
-    pub(super) fn await_turn(&mut self, row: RowId) -> Option<bool> {
+    pub(super) fn queue_if_behind(&mut self, row: RowId) -> Option<bool> {
         let Some(backlog) = self.backlog.as_mut().filter(|_| self.held.is_none()) else {
             return Some(false);
         };
-        let has_room = backlog.own.len() < MAX_BACKLOG_ROWS;
+        let has_room = backlog.routed_rows.len() < MAX_BACKLOG_ROWS;
         has_room.then(|| {
-            backlog.own.insert(row, false);
+            backlog.routed_rows.insert(row, false);
             backlog.unlogged.precede(row);
             true
         })
@@ -107,7 +114,12 @@ impl Session {
 
     /// Delivers a stored message that the client must confirm, unless the session is closing. Returns whether the
     /// session has the message now.
-    pub(super) fn hand(&mut self, stanza: Stanza, row: RowId, step: &mut Step) -> bool {
+    pub(super) fn deliver_row(
+        &mut self,
+        stanza: Stanza,
+        row: RowId,
+        step: &mut AccountStep,
+    ) -> bool {
         if self.is_held() {
             return false;
         }
@@ -116,14 +128,14 @@ impl Session {
             return true;
         }
         if let Some(backlog) = &mut self.backlog {
-            backlog.handed = Some(row);
+            backlog.last_delivered = Some(row);
         }
-        let delivery = Delivery {
+        let delivery = SessionDelivery {
             stanza,
-            custody: Custody::Log(row),
+            custody: StanzaCustody::Log(row),
             since: None,
         };
-        self.give(delivery, step.now());
+        self.deliver(delivery, step.next_effects());
         true
     }
 }
@@ -133,7 +145,7 @@ impl Session {
 impl Account {
     /// Starts to read the next page of stored messages for a session that is behind. Called after every input; only
     /// one page is read at a time.
-    pub(super) fn read_next_page(&mut self, step: &mut Step) {
+    pub(super) fn read_next_page(&mut self, step: &mut AccountStep) {
         if !self.is_any_behind() {
             return;
         }
@@ -141,23 +153,23 @@ impl Account {
         if self.owed.reading.is_some() {
             return;
         }
-        let waits = self.sessions.iter().any(Session::is_leaving);
-        let is_due = |session: &&Session| {
+        let waits = self.sessions.iter().any(AccountSession::is_leaving);
+        let is_due = |session: &&AccountSession| {
             let is_offline_recipient = self.owed.offline_recipient == Some(session.key.id);
             session.is_ready() && !(is_offline_recipient && waits)
         };
         if let Some(session) = self.sessions.iter().find(is_due) {
             let after = session.backlog.as_ref().and_then(|backlog| backlog.after);
             self.owed.reading = Some(session.key.id);
-            step.write(Write::new(Change::Read(after)));
+            step.write(AccountWrite::new(AccountStoreOperation::Read(after)));
         }
     }
 
     /// Whether any backlog or offline message is pending.
     pub(super) fn is_any_behind(&self) -> bool {
-        self.owed.left
+        self.owed.has_unclaimed
             || self.owed.offline_recipient.is_some()
-            || self.sessions.iter().any(Session::is_behind)
+            || self.sessions.iter().any(AccountSession::is_behind)
     }
 
     /// Picks the session that receives offline messages. Replaces one that stops accepting messages, or is detached
@@ -168,21 +180,27 @@ impl Account {
             .or_else(|| self.first_accepting(true));
         if let Some(offline_recipient) = self.owed.offline_recipient {
             let session = self.sessions.get(offline_recipient);
-            let is_there =
-                |session: &Session| !session.is_detached() || next == Some(offline_recipient);
-            if session.is_some_and(|session| takes(session) && is_there(session)) {
+            let is_there = |session: &AccountSession| {
+                !session.is_detached() || next == Some(offline_recipient)
+            };
+            if session
+                .is_some_and(|session| accepts_bare_jid_messages(session) && is_there(session))
+            {
                 return;
             }
             self.clear_offline_recipient(offline_recipient);
         }
-        if !self.owed.left || self.is_withheld() || self.existence != Existence::Stored {
+        if !self.owed.has_unclaimed
+            || self.is_retrieved_on_demand()
+            || self.existence != AccountExistence::Stored
+        {
             return;
         }
         let Some(session) = next.and_then(|next| self.sessions.get_mut(next)) else {
             return;
         };
         session.backlog.get_or_insert_default().after = None;
-        (self.owed.offline_recipient, self.owed.left) = (next, false);
+        (self.owed.offline_recipient, self.owed.has_unclaimed) = (next, false);
         // Discard a page that is being read for this session, because it would skip earlier offline messages.
         self.owed.is_outdated |= self.owed.reading == next;
     }
@@ -196,18 +214,20 @@ impl Account {
         self.owed
             .offline_recipient
             .or_else(next)
-            .filter(|_| !self.is_withheld())
+            .filter(|_| !self.is_retrieved_on_demand())
     }
 
     /// The first session that accepts messages, among the detached or the connected ones.
     fn first_accepting(&self, detached: bool) -> Option<SessionId> {
         let mut sessions = self.sessions.iter();
-        let first = sessions.find(|session| takes(session) && session.is_detached() == detached);
+        let first = sessions.find(|session| {
+            accepts_bare_jid_messages(session) && session.is_detached() == detached
+        });
         first.map(|session| session.key.id)
     }
 
     /// Whether a client retrieves offline messages on demand (XEP-0013 §2.2).
-    fn is_withheld(&self) -> bool {
+    fn is_retrieved_on_demand(&self) -> bool {
         let mut sessions = self.sessions.iter();
         sessions.any(|session| session.follows(ns::FLEXIBLE_OFFLINE))
     }
@@ -215,11 +235,11 @@ impl Account {
     /// Stops sending offline messages to a session. The session keeps its backlog if it is suspended, or if it has
     /// registered from an earlier home and so may have more messages in the message log.
     fn clear_offline_recipient(&mut self, offline_recipient: SessionId) {
-        (self.owed.offline_recipient, self.owed.left) = (None, true);
+        (self.owed.offline_recipient, self.owed.has_unclaimed) = (None, true);
         if let Some(session) = self.sessions.get_mut(offline_recipient) {
             let is_suspended = session.suspended;
-            let is_over = |backlog: &mut Box<Backlog>| {
-                let is_empty = backlog.own.is_empty() && backlog.unlogged.is_empty();
+            let is_over = |backlog: &mut Box<SessionBacklog>| {
+                let is_empty = backlog.routed_rows.is_empty() && backlog.unlogged.is_empty();
                 is_empty && !backlog.has_registered && !is_suspended
             };
             session.backlog.take_if(is_over);
@@ -227,7 +247,12 @@ impl Account {
     }
 
     /// Delivers a page of stored messages to the session for which it was read.
-    pub(super) fn page(&mut self, rows: Vec<Row>, cx: &Context<'_>, step: &mut Step) {
+    pub(super) fn deliver_page(
+        &mut self,
+        rows: Vec<MessageRow>,
+        cx: &AccountContext<'_>,
+        step: &mut AccountStep,
+    ) {
         let Some(session) = self.owed.reading.take() else {
             return;
         };
@@ -244,7 +269,7 @@ impl Account {
                 is_last = false;
                 break;
             }
-            self.pass_row(session, row, cx, step);
+            self.offer_row(session, row, cx, step);
         }
         if is_last {
             self.caught_up(session, step);
@@ -253,22 +278,28 @@ impl Account {
     }
 
     /// Delivers a stored message if it was routed to the session, or if it is an offline message for that session.
-    fn pass_row(&mut self, id: SessionId, row: Row, cx: &Context<'_>, step: &mut Step) {
+    fn offer_row(
+        &mut self,
+        id: SessionId,
+        row: MessageRow,
+        cx: &AccountContext<'_>,
+        step: &mut AccountStep,
+    ) {
         let is_left = self.is_missing(id, &row);
         let Some(session) = self.sessions.get_mut(id) else {
             return;
         };
-        session.give_unlogged_before(row.id, step.now());
+        session.deliver_unlogged_before(row.id, step.next_effects());
         let Some(backlog) = &mut session.backlog else {
             return;
         };
         backlog.after = Some(row.id);
-        let (row_id, own) = (row.id, backlog.own.remove(&row.id));
+        let (row_id, own) = (row.id, backlog.routed_rows.remove(&row.id));
         if is_left {
-            self.owed.take(row.payload.len());
+            self.owed.uncount_offline(row.payload.len());
         }
         if (own.is_some() || is_left) && !self.owed.is_unpersisted(row_id) {
-            self.hand_again(id, row, cx, step);
+            self.deliver_stored_row(id, row, cx, step);
         }
         if own == Some(true) {
             // Another client has already confirmed the message. Confirm it in the message log now, or that client
@@ -279,9 +310,9 @@ impl Account {
 
     /// Whether this session gets a stored message that this home did not route to it: one that a former home routed to
     /// the session, or an offline message that no other session has or expects.
-    fn is_missing(&self, id: SessionId, row: &Row) -> bool {
+    fn is_missing(&self, id: SessionId, row: &MessageRow) -> bool {
         let routed = row.purpose.routed().unwrap_or_default();
-        let is_routed = |session: &Session| {
+        let is_routed = |session: &AccountSession| {
             let backlog = session.backlog.as_ref();
             let resource = session.key.jid.resource().unwrap_or_default();
             backlog.is_some_and(|backlog| backlog.has_registered)
@@ -291,48 +322,55 @@ impl Account {
         match self.sessions.get(id) {
             Some(session) if is_routed(session) => !session.has(row.id),
             _ => {
-                let is_awaited = self.sessions.have(row.id) || self.sessions.iter().any(is_routed);
+                let is_awaited =
+                    self.sessions.have_row(row.id) || self.sessions.iter().any(is_routed);
                 self.owed.offline_recipient == Some(id) && !is_awaited
             }
         }
     }
 
     /// Parses a message from the message log and delivers it with a delay stamp (XEP-0203).
-    fn hand_again(&mut self, session: SessionId, row: Row, cx: &Context<'_>, step: &mut Step) {
+    fn deliver_stored_row(
+        &mut self,
+        session: SessionId,
+        row: MessageRow,
+        cx: &AccountContext<'_>,
+        step: &mut AccountStep,
+    ) {
         let (id, received) = (row.id, row.received);
         let stanza = match durable::read(row.payload) {
             Ok(stanza) => stanza,
             Err(error) => {
                 tracing::error!(account = %self.jid, row = %id, %error, "stored message dropped: it cannot be parsed");
-                step.now().push(Effect::Unreadable);
-                return step.now().push(Effect::Confirm(vec![id]));
+                step.next_effects().push(AccountEffect::Unreadable);
+                return step.next_effects().push(AccountEffect::Confirm(vec![id]));
             }
         };
         if !self.still_passes_filters(&stanza, cx) {
-            return step.now().push(Effect::Confirm(vec![id]));
+            return step.next_effects().push(AccountEffect::Confirm(vec![id]));
         }
-        let mut stanza = self.with_id(stanza, id, &row.purpose, cx);
-        self.note_delay(&mut stanza, received);
+        let mut stanza = self.with_stanza_id(stanza, id, &row.purpose, cx);
+        self.add_delay_stamp(&mut stanza, received);
         let session = self.sessions.get_mut(session);
-        if !session.is_some_and(|session| session.hand(stanza, id, step)) {
-            self.leave(id);
+        if !session.is_some_and(|session| session.deliver_row(stanza, id, step)) {
+            self.make_offline(id);
         }
     }
 
     /// Ends the backlog of a session, so that new messages are delivered immediately.
-    fn caught_up(&mut self, id: SessionId, step: &mut Step) {
+    fn caught_up(&mut self, id: SessionId, step: &mut AccountStep) {
         if self.owed.offline_recipient == Some(id) {
             self.owed.offline_recipient = None;
-            self.owed.settle();
+            self.owed.reset_if_drained();
         }
         let Some(session) = self.sessions.get_mut(id) else {
             return;
         };
         for message in session.take_unlogged() {
-            session.give(message, step.now());
+            session.deliver(message, step.next_effects());
         }
         if let Some(backlog) = session.backlog.take() {
-            confirm_had(backlog.own, step);
+            confirm_received_by_others(backlog.routed_rows, step);
         }
     }
 
@@ -343,13 +381,13 @@ impl Account {
 
     /// Marks a message as confirmed in every backlog that has it, and returns whether any does. If so, the message
     /// stays unconfirmed in the message log until those sessions have it too.
-    pub(super) fn is_still_to_come(&mut self, row: RowId) -> bool {
+    pub(super) fn mark_confirmed_in_backlogs(&mut self, row: RowId) -> bool {
         let backlogs = self
             .sessions
             .iter_mut()
             .filter_map(|it| it.backlog.as_mut());
         let mut is_to_come = false;
-        for had in backlogs.filter_map(|backlog| backlog.own.get_mut(&row)) {
+        for had in backlogs.filter_map(|backlog| backlog.routed_rows.get_mut(&row)) {
             (*had, is_to_come) = (true, true);
         }
         is_to_come
@@ -357,13 +395,13 @@ impl Account {
 
     /// Takes the ids of stored messages that one client has confirmed and a suspended session still expects. A home
     /// that moves must persist these confirmations, because the next home would not know of them.
-    pub fn take_had(&mut self) -> Vec<RowId> {
+    pub fn take_confirmed_by_others(&mut self) -> Vec<RowId> {
         let mut rows = Vec::new();
         for session in self.sessions.iter_mut().filter(|it| it.suspended) {
             if let Some(backlog) = &mut session.backlog {
-                let had = backlog.own.iter().filter(|(_, had)| **had);
+                let had = backlog.routed_rows.iter().filter(|(_, had)| **had);
                 rows.extend(had.map(|(row, _)| *row));
-                backlog.own.retain(|_, had| !*had);
+                backlog.routed_rows.retain(|_, had| !*had);
             }
         }
         rows
@@ -371,7 +409,7 @@ impl Account {
 
     /// Drops the backlog of an ended session. Its messages become offline messages unless another client confirmed
     /// them.
-    pub(super) fn leave_backlog(&mut self, ended: &mut Session, step: &mut Step) {
+    pub(super) fn drop_backlog(&mut self, ended: &mut AccountSession, step: &mut AccountStep) {
         if self.owed.offline_recipient == Some(ended.key.id) {
             self.clear_offline_recipient(ended.key.id);
         }
@@ -380,27 +418,27 @@ impl Account {
         };
         // Messages that an earlier home routed to the session's full JID were reserved for it, and are offline
         // messages now.
-        self.owed.left |= backlog.has_registered;
-        backlog.own.retain(|row, had| {
+        self.owed.has_unclaimed |= backlog.has_registered;
+        backlog.routed_rows.retain(|row, had| {
             if !*had {
-                self.not_confirmed(*row);
+                self.release_undelivered(*row);
             }
-            *had && !self.is_still_to_come(*row)
+            *had && !self.mark_confirmed_in_backlogs(*row)
         });
-        confirm_had(backlog.own, step);
+        confirm_received_by_others(backlog.routed_rows, step);
     }
 }
 
 /// Whether a session accepts messages to the bare JID.
-fn takes(session: &Session) -> bool {
+fn accepts_bare_jid_messages(session: &AccountSession) -> bool {
     session.takes_messages() && !session.is_held() && !session.suspended
 }
 
 /// Persists the confirmation of those messages in a finished backlog that another client has received.
-fn confirm_had(own: BTreeMap<RowId, bool>, step: &mut Step) {
+fn confirm_received_by_others(own: BTreeMap<RowId, bool>, step: &mut AccountStep) {
     let had = own.into_iter().filter(|(_, had)| *had);
     let had: Vec<RowId> = had.map(|(row, _)| row).collect();
     if !had.is_empty() {
-        step.now().push(Effect::Confirm(had));
+        step.next_effects().push(AccountEffect::Confirm(had));
     }
 }

@@ -1,24 +1,32 @@
 //! Binding and unbinding of resources (RFC 6120 §7).
 
-use rookery_delivery::{BindParams, Close, Delivery, Limit, RejectReason, SessionId, SessionKey};
-use rookery_stanza::{ClientId, Condition, ErrorType, Jid, StanzaError, ns};
+use rookery_delivery::{
+    BatchRejectReason, BindParams, ExceededLimit, SessionCloseReason, SessionDelivery, SessionId,
+    SessionKey,
+};
+use rookery_stanza::{ClientId, Condition, Jid, StanzaError, StanzaErrorType, ns};
 
-use super::effect::{Effect, Effects, Step};
-use super::{Account, Bind, Context, Existence};
-use crate::config::Conflict;
+use super::effect::{AccountEffect, AccountEffects, AccountStep};
+use super::{Account, AccountContext, AccountExistence, ResourceBind};
+use crate::config::BindConflictPolicy;
 
 /// A bind request that waits for the resource's current session to end.
 #[derive(Debug)]
 pub(super) struct PendingBind {
     pub(super) session: SessionId,
     pub(super) jid: Jid,
-    pub(super) terms: BindParams,
+    pub(super) params: BindParams,
 }
 
 impl Account {
     /// Handles a request to bind a resource (RFC 6120 §7.6, §7.7).
-    pub(super) fn bind(&mut self, bind: Bind, cx: &Context<'_>, step: &mut Step) {
-        let (session, terms) = (bind.session, bind.terms);
+    pub(super) fn bind(
+        &mut self,
+        bind: ResourceBind,
+        cx: &AccountContext<'_>,
+        step: &mut AccountStep,
+    ) {
+        let (session, terms) = (bind.session, bind.params);
         // The request may be a duplicate, resent after a home crashed.
         let is_known = self.sessions.get(session).is_some()
             || self
@@ -28,41 +36,41 @@ impl Account {
         if is_known {
             return;
         }
-        let out = step.now();
+        let out = step.next_effects();
         match self.choose_resource(bind, cx, out) {
-            Ok((jid, None)) => self.admit(session, jid, terms, cx, step),
+            Ok((jid, None)) => self.add_bound_session(session, jid, terms, cx, step),
             Ok((jid, Some(old))) => {
-                self.displace(old, Close::Conflict, out);
+                self.displace(old, SessionCloseReason::Conflict, out);
                 // If two bind requests wait for the same resource, the later one wins and the earlier gets `conflict`.
                 while let Some(at) = self.pending.iter().position(|pending| pending.jid == jid) {
                     let earlier = self.pending.swap_remove(at);
                     let error = Box::new(Condition::Conflict.into());
-                    out.push(Effect::Bound(earlier.session, Err(error)));
+                    out.push(AccountEffect::Bound(earlier.session, Err(error)));
                 }
                 self.pending.push(PendingBind {
                     session,
                     jid,
-                    terms,
+                    params: terms,
                 });
             }
-            Err(error) => out.push(Effect::Bound(session, Err(Box::new(error)))),
+            Err(error) => out.push(AccountEffect::Bound(session, Err(Box::new(error)))),
         }
     }
 
     /// Chooses the full JID for a client, and returns it with the session that must end first.
     fn choose_resource(
         &mut self,
-        bind: Bind,
-        cx: &Context<'_>,
-        out: &mut Effects,
+        bind: ResourceBind,
+        cx: &AccountContext<'_>,
+        out: &mut AccountEffects,
     ) -> Result<(Jid, Option<SessionId>), StanzaError> {
         if !self.exists() {
             if !self.host(cx).is_some_and(|host| host.anonymous) {
                 return Err(Condition::NotAllowed.into());
             }
-            self.existence = Existence::Guest;
+            self.existence = AccountExistence::Anonymous;
         }
-        let config = cx.rules.config.get();
+        let config = cx.env.config.get();
         let random = |random: &str| {
             self.jid
                 .with_resource(random)
@@ -80,37 +88,39 @@ impl Account {
         // A returning client always gets its resource back. RFC 6120 §7.7.2.2 protects only a connected client: a
         // detached session loses nothing but the chance to resume.
         let gives_way = old.is_some_and(|old| {
-            old.is_detached() || (old.client.is_some() && old.client == bind.terms.client)
+            old.is_detached() || (old.client.is_some() && old.client == bind.params.client)
         });
         let old = old.map(|session| session.key.id);
         let (jid, old) = match (old, config.resource_conflict) {
             (Some(old), _) if gives_way => return Ok((jid, Some(old))),
             (None, _) => (jid, None),
-            (Some(old), Conflict::TerminateOld) => return Ok((jid, Some(old))),
-            (Some(_), Conflict::NewResource) => (random(&bind.random)?, None),
-            (Some(_), Conflict::DenyNew) => {
+            (Some(old), BindConflictPolicy::TerminateOld) => return Ok((jid, Some(old))),
+            (Some(_), BindConflictPolicy::NewResource) => (random(&bind.random)?, None),
+            (Some(_), BindConflictPolicy::DenyNew) => {
                 // §7.7.2.2
-                return Err(StanzaError::new(Condition::Conflict).with_type(ErrorType::Modify));
+                return Err(
+                    StanzaError::new(Condition::Conflict).with_type(StanzaErrorType::Modify)
+                );
             }
         };
         if self.sessions.len() + self.pending.len() >= config.sessions_per_account {
-            out.push(Effect::Limited(Limit::Sessions));
+            out.push(AccountEffect::Limited(ExceededLimit::Sessions));
             return Err(Condition::ResourceConstraint.into()); // §7.6.2.1
         }
         Ok((jid, old))
     }
 
-    fn admit(
+    fn add_bound_session(
         &mut self,
         session: SessionId,
         jid: Jid,
         terms: BindParams,
-        cx: &Context<'_>,
-        step: &mut Step,
+        cx: &AccountContext<'_>,
+        step: &mut AccountStep,
     ) {
         self.end_directed(cx, step);
         if self.sessions.is_empty() {
-            step.now().push(Effect::Online(true));
+            step.next_effects().push(AccountEffect::Online(true));
         }
         let key = SessionKey { jid, id: session };
         self.sessions.add(key.clone());
@@ -118,17 +128,22 @@ impl Account {
             bound.client = terms.client;
             bound.after = self.owed.last;
             if terms.carbons {
-                bound.dialogue().follow(ns::CARBONS);
+                bound.features().follow(ns::CARBONS);
             }
         }
         if terms.archive && self.is_archived(cx) {
-            step.survey(key);
+            step.summarize_log(key);
         } else {
-            step.now().bound(key, None);
+            step.next_effects().bound(key, None);
         }
         if let Some(client) = terms.client {
             // XEP-0386 §"Performing the bind".
-            self.end_client(client, Some(session), Close::Conflict, step.now());
+            self.end_client(
+                client,
+                Some(session),
+                SessionCloseReason::Conflict,
+                step.next_effects(),
+            );
         }
     }
 
@@ -137,8 +152,8 @@ impl Account {
         &mut self,
         client: ClientId,
         but: Option<SessionId>,
-        reason: Close,
-        out: &mut Effects,
+        reason: SessionCloseReason,
+        out: &mut AccountEffects,
     ) {
         let others = self.sessions.iter().filter_map(|session| {
             let is_other = session.client == Some(client) && Some(session.key.id) != but;
@@ -150,7 +165,12 @@ impl Account {
     }
 
     /// Closes all sessions except the one with the JID `but`, and refuses logins that have not bound a resource yet.
-    pub(super) fn end_others(&mut self, but: Option<&Jid>, reason: Close, out: &mut Effects) {
+    pub(super) fn end_others(
+        &mut self,
+        but: Option<&Jid>,
+        reason: SessionCloseReason,
+        out: &mut AccountEffects,
+    ) {
         let others = self.sessions.iter();
         let others = others.filter(|session| Some(&session.key.jid) != but);
         for old in others.map(|session| session.key.id).collect::<Vec<_>>() {
@@ -158,20 +178,25 @@ impl Account {
         }
         for pending in std::mem::take(&mut self.pending) {
             let error = Box::new(Condition::NotAuthorized.into());
-            out.push(Effect::Bound(pending.session, Err(error)));
+            out.push(AccountEffect::Bound(pending.session, Err(error)));
         }
-        out.push(Effect::Revoke);
+        out.push(AccountEffect::Revoke);
     }
 
     /// Closes a session and stops delivering to it.
-    pub(super) fn displace(&mut self, old: SessionId, reason: Close, out: &mut Effects) {
+    pub(super) fn displace(
+        &mut self,
+        old: SessionId,
+        reason: SessionCloseReason,
+        out: &mut AccountEffects,
+    ) {
         if let Some(session) = self.sessions.get_mut(old)
             && !session.is_held()
         {
             session.hold();
-            out.push(Effect::Expire(old));
+            out.push(AccountEffect::Expire(old));
         }
-        out.push(Effect::Close(old, reason));
+        out.push(AccountEffect::Close(old, reason));
     }
 
     /// Stops delivering to a session whose unbind is still queued behind other inputs, so that it is not chosen for
@@ -187,41 +212,42 @@ impl Account {
     pub(super) fn unbound(
         &mut self,
         key: &SessionKey,
-        undelivered: Vec<Delivery>,
-        cx: &Context<'_>,
-        step: &mut Step,
+        undelivered: Vec<SessionDelivery>,
+        cx: &AccountContext<'_>,
+        step: &mut AccountStep,
     ) {
         let mut ended = self.sessions.remove(key.id);
         let mut returned = undelivered;
         // Also for an unknown session: its home may have crashed, and its resource must be freed.
-        step.now().push(Effect::Forget(key.id));
+        step.next_effects().push(AccountEffect::Forget(key.id));
         if let Some(session) = &mut ended {
             returned.extend(session.take_unlogged());
             returned.extend(session.take_held());
             self.wake_to_rejoin(session, cx, step);
             self.gone_offline(session, cx, step);
             if self.sessions.is_empty() {
-                step.now().push(Effect::Online(false));
+                step.next_effects().push(AccountEffect::Online(false));
             }
             self.release_rows(session, step);
-            self.admit_next(&key.jid, cx, step);
+            self.bind_next_pending(&key.jid, cx, step);
         }
-        self.all_returned(returned, ended.as_ref(), cx, step);
+        self.reroute_all(returned, ended.as_ref(), cx, step);
         self.notify_of_expected(cx, step);
     }
 
     /// Gives a resource that became free to the session that waits for it, unless the account was removed in
     /// the meantime.
-    fn admit_next(&mut self, jid: &Jid, cx: &Context<'_>, step: &mut Step) {
+    fn bind_next_pending(&mut self, jid: &Jid, cx: &AccountContext<'_>, step: &mut AccountStep) {
         let Some(at) = self.pending.iter().position(|pending| pending.jid == *jid) else {
             return;
         };
         let next = self.pending.swap_remove(at);
         if self.exists() {
-            self.admit(next.session, next.jid, next.terms, cx, step);
+            self.add_bound_session(next.session, next.jid, next.params, cx, step);
         } else {
             let error = Box::new(Condition::NotAllowed.into());
-            step.now().push(Effect::Bound(next.session, Err(error)));
+            step.next_effects()
+                .push(AccountEffect::Bound(next.session, Err(error)));
         }
     }
 
@@ -230,25 +256,31 @@ impl Account {
     pub(super) fn refused(
         &mut self,
         id: SessionId,
-        why: RejectReason,
-        batch: Vec<Delivery>,
-        cx: &Context<'_>,
-        step: &mut Step,
+        why: BatchRejectReason,
+        batch: Vec<SessionDelivery>,
+        cx: &AccountContext<'_>,
+        step: &mut AccountStep,
     ) {
         let Some(session) = self.sessions.get_mut(id) else {
-            return self.all_returned(batch, None, cx, step);
+            return self.reroute_all(batch, None, cx, step);
         };
         if !session.is_held() {
-            step.now().push(Effect::Expire(id));
+            step.next_effects().push(AccountEffect::Expire(id));
         }
-        session.hold_back(batch, step.now());
-        if why == RejectReason::Busy {
-            step.now().push(Effect::Close(id, Close::SlowConsumer));
+        session.hold_rejected(batch, step.next_effects());
+        if why == BatchRejectReason::Busy {
+            step.next_effects()
+                .push(AccountEffect::Close(id, SessionCloseReason::SlowConsumer));
         }
     }
 
     /// Unbinds a session that has missed its deadline to do so.
-    pub(super) fn expired(&mut self, id: SessionId, cx: &Context<'_>, step: &mut Step) {
+    pub(super) fn expired(
+        &mut self,
+        id: SessionId,
+        cx: &AccountContext<'_>,
+        step: &mut AccountStep,
+    ) {
         if let Some(session) = self.sessions.get(id) {
             let key = session.key.clone();
             self.unbound(&key, Vec::new(), cx, step);

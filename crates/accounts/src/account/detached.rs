@@ -3,22 +3,22 @@
 //! A detached session stays bound and keeps receiving stanzas. But its messages count as pending, like offline
 //! messages, its resource is not protected in a conflict, and connected sessions are preferred.
 
-use rookery_archive::{Side, Treatment};
-use rookery_delivery::{Delivery, SessionId};
-use rookery_stanza::{Jid, Kind, MessageType, Stanza};
+use rookery_archive::{ConversationSide, MessageHandling};
+use rookery_delivery::{SessionDelivery, SessionId};
+use rookery_stanza::{Jid, MessageType, Stanza, StanzaType};
 
-use super::effect::{Effect, Step};
-use super::session::Session;
-use super::{Account, Context};
+use super::effect::{AccountEffect, AccountStep};
+use super::session::AccountSession;
+use super::{Account, AccountContext};
 
 impl Account {
     /// Marks a session as detached, and reports its queued messages for push notifications.
     pub(super) fn detached(
         &mut self,
         id: SessionId,
-        waiting: Vec<Delivery>,
-        cx: &Context<'_>,
-        step: &mut Step,
+        waiting: Vec<SessionDelivery>,
+        cx: &AccountContext<'_>,
+        step: &mut AccountStep,
     ) {
         let Some(session) = self.sessions.get_mut(id) else {
             // The session was unbound, and its unconfirmed messages are offline messages now.
@@ -26,54 +26,70 @@ impl Account {
         };
         self.owed.allow_renotify(session);
         (session.detached, session.suspended) = (true, false);
-        step.now().push(Effect::State(id, session.state()));
+        step.next_effects()
+            .push(AccountEffect::State(id, session.state()));
         let messages = waiting.into_iter().filter_map(|delivery| {
             let row = delivery.custody.row();
             // The message needs no push notification if another client has received or confirmed it meanwhile.
             let waits = match row {
-                Some(row) => self.sessions.have(row) || self.owed.unseen.contains(&row),
-                None if delivery.stanza.kind == Kind::Message(MessageType::Groupchat) => {
+                Some(row) => self.sessions.have_row(row) || self.owed.unseen.contains(&row),
+                None if delivery.stanza.kind == StanzaType::Message(MessageType::Groupchat) => {
                     self.is_unseen_in_room(&delivery.stanza, cx)
                 }
-                None => self.is_only_with(id, &delivery.stanza, cx),
+                None => self.reached_no_attended_client(id, &delivery.stanza, cx),
             };
             waits.then_some((delivery.stanza, row))
         });
         let messages: Vec<_> = messages.collect();
-        self.wait(&messages, cx, step);
+        self.report_pending(&messages, cx, step);
         self.notify_of_expected(cx, step);
     }
 
     /// Lets features wake the client of a session that ended without a connection while it was in rooms. Rooms send
     /// nothing more until the client joins again.
-    pub(super) fn wake_to_rejoin(&mut self, ended: &Session, cx: &Context<'_>, step: &mut Step) {
+    pub(super) fn wake_to_rejoin(
+        &mut self,
+        ended: &AccountSession,
+        cx: &AccountContext<'_>,
+        step: &mut AccountStep,
+    ) {
         let is_replaced = self.pending.iter().any(|next| next.jid == ended.key.jid);
-        if ended.is_detached() && !is_replaced && ended.shared.iter().any(Jid::is_full) {
-            let orders = cx.rules.features.expired(&ended.key.jid, self.view(cx));
+        if ended.is_detached() && !is_replaced && ended.directed_recipients.iter().any(Jid::is_full)
+        {
+            let orders = cx
+                .env
+                .features
+                .on_session_expired(&ended.key.jid, self.view(cx));
             self.run_orders(orders, None, cx, step);
         }
     }
 
     /// Whether a room message is from another occupant, and the user is not actively using any client in that room.
-    fn is_unseen_in_room(&self, message: &Stanza, cx: &Context<'_>) -> bool {
+    fn is_unseen_in_room(&self, message: &Stanza, cx: &AccountContext<'_>) -> bool {
         let Some(from) = &message.from else {
             return false;
         };
         !self.sessions.iter().any(|session| {
-            let is_own = session.shared.contains(from);
+            let is_own = session.directed_recipients.contains(from);
             is_own || (session.is_attended(cx) && session.nickname_in(from).is_some())
         })
     }
 
     /// Whether an unstored message would qualify for offline storage, and has reached no client that the user is
     /// actively using.
-    fn is_only_with(&self, id: SessionId, message: &Stanza, cx: &Context<'_>) -> bool {
+    fn reached_no_attended_client(
+        &self,
+        id: SessionId,
+        message: &Stanza,
+        cx: &AccountContext<'_>,
+    ) -> bool {
         let to_bare = message.to.as_ref().is_some_and(Jid::is_bare);
         let session = self.sessions.get(id).filter(|_| to_bare);
         let mut others = session
             .into_iter()
             .flat_map(|it| self.sessions.covering(it));
-        let is_owed = Treatment::of(message, Side::Recipient).owed;
+        let is_owed =
+            MessageHandling::of(message, ConversationSide::Recipient).stored_until_delivered;
         is_owed && !others.any(|session| session.is_attended(cx))
     }
 }

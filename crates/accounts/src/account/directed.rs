@@ -7,10 +7,10 @@
 use std::collections::BTreeSet;
 
 use rookery_stanza::{BareJid, Jid};
-use rookery_storage::{DataUpdate, DataWrite, Datum};
+use rookery_storage::{AccountRecord, RecordUpdate, RecordWrite};
 
-use super::effect::{Change, Step, Write};
-use super::{Account, Context, LostSession};
+use super::effect::{AccountStep, AccountStoreOperation, AccountWrite};
+use super::{Account, AccountContext, LostSession};
 
 /// The store's record kind for directed presence. Each record has an empty value, and is named by the session's
 /// resource and the recipient's JID, separated by a line feed.
@@ -24,9 +24,9 @@ pub(super) struct DirectedPresence(BTreeSet<(Jid, Jid)>);
 
 impl DirectedPresence {
     /// Builds the set from the records of an account.
-    pub(super) fn read(account: &BareJid, records: &[Datum]) -> Self {
+    pub(super) fn read(account: &BareJid, records: &[AccountRecord]) -> Self {
         let records = records.iter().filter(|record| record.kind == DIRECTED);
-        let read = |record: &Datum| {
+        let read = |record: &AccountRecord| {
             let (resource, to) = record.name.split_once('\n')?;
             Some((account.with_resource(resource).ok()?, Jid::parse(to).ok()?))
         };
@@ -48,21 +48,21 @@ fn name((session, to): &(Jid, Jid)) -> String {
 
 impl Account {
     /// Records the recipient before a session sends directed presence to another server.
-    pub(super) fn note_directed(
+    pub(super) fn record_directed(
         &mut self,
         session: &Jid,
         to: &Jid,
-        cx: &Context<'_>,
-        step: &mut Step,
+        cx: &AccountContext<'_>,
+        step: &mut AccountStep,
     ) {
-        if !self.is_stored() || cx.rules.hosts.serve(to.domain()) {
+        if !self.is_stored() || cx.env.hosts.is_local_domain(to.domain()) {
             return;
         }
         let directed = (session.clone(), to.clone());
         let name = name(&directed);
         if self.directed.0.insert(directed) {
             let mut writes = self.take_ended(session);
-            writes.push(DataWrite::Put {
+            writes.push(RecordWrite::Put {
                 kind: DIRECTED,
                 name,
                 value: Vec::new(),
@@ -73,7 +73,7 @@ impl Account {
     }
 
     /// Removes the records of an ended session whose recipients have been notified.
-    pub(super) fn forget_directed(&mut self, session: &Jid, step: &mut Step) {
+    pub(super) fn forget_directed(&mut self, session: &Jid, step: &mut AccountStep) {
         let writes = self.take_ended(session);
         if !writes.is_empty() {
             self.write_directed(writes, step);
@@ -81,7 +81,7 @@ impl Account {
     }
 
     /// Sends unavailable presence for the recorded sessions that are not bound, which were lost in a crash.
-    pub(super) fn end_directed(&mut self, cx: &Context<'_>, step: &mut Step) {
+    pub(super) fn end_directed(&mut self, cx: &AccountContext<'_>, step: &mut AccountStep) {
         let sessions = self.directed.0.iter().map(|(session, _)| session);
         let lost: BTreeSet<&Jid> = sessions
             .filter(|it| self.sessions.at(it).is_none())
@@ -89,33 +89,38 @@ impl Account {
         let fallen = lost.into_iter().map(|jid| LostSession {
             jid: jid.clone(),
             was_available: false,
-            shared: BTreeSet::new(),
+            directed_recipients: BTreeSet::new(),
         });
-        self.fallen(fallen.collect(), cx, step);
+        self.announce_lost_sessions(fallen.collect(), cx, step);
     }
 
     /// Forgets the recipients that no longer have this session's presence, and returns the deletions.
-    fn take_ended(&mut self, session: &Jid) -> Vec<DataWrite> {
-        let shared = self.sessions.at(session).map(|session| &session.shared);
+    fn take_ended(&mut self, session: &Jid) -> Vec<RecordWrite> {
+        let shared = self
+            .sessions
+            .at(session)
+            .map(|session| &session.directed_recipients);
         let mut writes = Vec::new();
         self.directed.0.retain(|directed| {
             let (from, to) = directed;
             let stays = from != session || shared.is_some_and(|it| it.contains(to));
             if !stays {
                 let (kind, name) = (DIRECTED, name(directed));
-                writes.push(DataWrite::Remove { kind, name });
+                writes.push(RecordWrite::Remove { kind, name });
             }
             stays
         });
         writes
     }
 
-    fn write_directed(&self, writes: Vec<DataWrite>, step: &mut Step) {
-        step.write(Write::new(Change::Data(DataUpdate {
-            account: self.jid.clone(),
-            writes,
-            // No quota is needed here, because the number of a session's recipients is already limited.
-            limit: u64::MAX,
-        })));
+    fn write_directed(&self, writes: Vec<RecordWrite>, step: &mut AccountStep) {
+        step.write(AccountWrite::new(AccountStoreOperation::Data(
+            RecordUpdate {
+                account: self.jid.clone(),
+                writes,
+                // No quota is needed here, because the number of a session's recipients is already limited.
+                limit: u64::MAX,
+            },
+        )));
     }
 }

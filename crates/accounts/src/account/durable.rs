@@ -1,13 +1,13 @@
 //! Applies the results of store writes to the account.
 
 use bytes::Bytes;
-use rookery_extension::Outcome;
-use rookery_stanza::{ParseError, RowId, Stanza};
-use rookery_storage::message_log::Row;
+use rookery_extension::IqOutcome;
+use rookery_stanza::{RowId, Stanza, StanzaParseError};
+use rookery_storage::message_log::MessageRow;
 
-use super::effect::{Change, Effects, Step, Write};
+use super::effect::{AccountEffects, AccountStep, AccountStoreOperation, AccountWrite};
 use super::log_summary::LogSummary;
-use super::{Account, Context};
+use super::{Account, AccountContext};
 
 /// The store's result for one operation of an account.
 #[derive(Debug)]
@@ -15,9 +15,9 @@ pub(crate) enum StoreResult {
     /// The write is durable.
     Done,
     /// The message is durable in the message log under this id.
-    At(RowId),
+    Appended(RowId),
     /// The message is a duplicate of the stored message with this id.
-    Again(RowId),
+    Duplicate(RowId),
     /// The store refused the write, because a quota is exceeded or the account does not exist.
     Refused,
     /// Another node is the home of the account by now. Nothing was appended.
@@ -25,61 +25,69 @@ pub(crate) enum StoreResult {
     /// The store failed, and the change may or may not have been made.
     Failed,
     /// The requested page of stored messages.
-    Page(Vec<Row>),
+    Page(Vec<MessageRow>),
     /// The requested summary of the account's message log.
-    Surveyed(Box<LogSummary>),
+    LogSummary(Box<LogSummary>),
     /// The outcome of a feature's own store access.
-    Outcome(Box<Outcome>),
+    Outcome(Box<IqOutcome>),
 }
 
 impl Account {
     /// Applies the store's result for one operation, and adds the resulting actions to `step`.
     pub(crate) fn stored(
         &mut self,
-        write: Write,
+        write: AccountWrite,
         answer: StoreResult,
-        cx: &Context<'_>,
-        step: &mut Step,
+        cx: &AccountContext<'_>,
+        step: &mut AccountStep,
     ) {
-        let Write {
+        let AccountWrite {
             change,
-            then,
-            refused,
-            failed,
+            on_success: then,
+            on_refusal: refused,
+            on_failure: failed,
         } = write;
         match (change, answer) {
-            (Change::Read(_), StoreResult::Page(page)) => self.page(page, cx, step),
-            (Change::Read(_), _) => self.page_failed(),
-            (Change::Survey(session), StoreResult::Surveyed(survey)) => {
+            (AccountStoreOperation::Read(_), StoreResult::Page(page)) => {
+                self.deliver_page(page, cx, step);
+            }
+            (AccountStoreOperation::Read(_), _) => self.page_failed(),
+            (AccountStoreOperation::SummarizeLog(session), StoreResult::LogSummary(survey)) => {
                 self.finish_bind(session, *survey, step);
             }
-            (Change::Offline(request), StoreResult::Surveyed(survey)) => {
+            (AccountStoreOperation::Offline(request), StoreResult::LogSummary(survey)) => {
                 self.answer_offline(request, survey.owed, cx, step);
             }
-            (Change::Append(append), StoreResult::Again(row)) if append.is_new_beside(row) => {
-                self.append_anew(*append, step);
+            (AccountStoreOperation::Append(append), StoreResult::Duplicate(row))
+                if append.is_distinct_from(row) =>
+            {
+                self.append_with_new_id(*append, step);
             }
-            (Change::Append(append), StoreResult::Again(row)) if self.has_handed(&append, row) => {
-                step.now()
-                    .settled(append.parts().0.kind, crate::labels::Outcome::Dropped);
+            (AccountStoreOperation::Append(append), StoreResult::Duplicate(row))
+                if self.has_delivered(&append, row) =>
+            {
+                step.next_effects().settled(
+                    append.parts().0.kind,
+                    crate::labels::RoutingOutcome::Dropped,
+                );
             }
-            (Change::Append(append), StoreResult::At(row)) => {
+            (AccountStoreOperation::Append(append), StoreResult::Appended(row)) => {
                 self.appended(*append, (row, false), cx, step);
             }
-            (Change::Append(append), StoreResult::Again(row)) => {
+            (AccountStoreOperation::Append(append), StoreResult::Duplicate(row)) => {
                 self.appended(*append, (row, true), cx, step);
             }
-            (Change::Append(append), StoreResult::Fenced) => append.fenced(step),
-            (Change::Append(append), _) => append.failed(step.now()),
-            (Change::Roster(update), StoreResult::Done) => {
-                self.push_to_components(&update, cx, step.now());
+            (AccountStoreOperation::Append(append), StoreResult::Fenced) => append.fenced(step),
+            (AccountStoreOperation::Append(append), _) => append.failed(step.next_effects()),
+            (AccountStoreOperation::Roster(update), StoreResult::Done) => {
+                self.push_to_components(&update, cx, step.next_effects());
                 self.roster.apply(update);
                 step.append(then);
             }
-            (Change::Ask(asking), StoreResult::Outcome(outcome)) => {
+            (AccountStoreOperation::FeatureRequest(asking), StoreResult::Outcome(outcome)) => {
                 self.finish_request(*asking.request, *outcome, cx, step);
             }
-            (Change::Data(update), StoreResult::Refused | StoreResult::Failed) => {
+            (AccountStoreOperation::Data(update), StoreResult::Refused | StoreResult::Failed) => {
                 tracing::warn!(account = %update.account, "feature data not saved: the store refused or failed the write");
             }
             (_, StoreResult::Refused) => step.append(refused),
@@ -91,8 +99,12 @@ impl Account {
 
 impl Account {
     /// Treats every write of a step as failed because the store is unavailable, and returns the resulting actions.
-    pub(crate) fn not_stored(&mut self, asked: Step, cx: &Context<'_>) -> Effects {
-        let mut step = Step {
+    pub(crate) fn fail_writes(
+        &mut self,
+        asked: AccountStep,
+        cx: &AccountContext<'_>,
+    ) -> AccountEffects {
+        let mut step = AccountStep {
             effects: asked.effects,
             writes: Vec::new(),
             redo: None,
@@ -106,10 +118,10 @@ impl Account {
     }
 }
 
-impl Step {
+impl AccountStep {
     /// Adds actions to the end of the step, after all its writes so far.
-    pub fn append(&mut self, mut effects: Effects) {
-        self.now().0.append(&mut effects.0);
+    pub fn append(&mut self, mut effects: AccountEffects) {
+        self.next_effects().0.append(&mut effects.0);
     }
 }
 
@@ -121,6 +133,6 @@ pub(super) fn write(stanza: &Stanza) -> Vec<u8> {
 }
 
 /// Parses a stored stanza.
-pub(super) fn read(xml: impl Into<Bytes>) -> Result<Stanza, ParseError> {
-    Stanza::parse_again(xml.into())
+pub(super) fn read(xml: impl Into<Bytes>) -> Result<Stanza, StanzaParseError> {
+    Stanza::parse_trusted(xml.into())
 }

@@ -3,33 +3,35 @@
 use std::fmt;
 
 use futures_util::future::BoxFuture;
-use rookery_delivery::{BoundResource, Close, Delivery, Limit, SessionId, SessionKey};
-use rookery_extension::{Outcome, ResultStream};
-use rookery_stanza::payload::archive::Metadata;
-use rookery_stanza::{Condition, Jid, Kind, RowId, Stanza, StanzaError};
+use rookery_delivery::{
+    BoundResource, ExceededLimit, SessionCloseReason, SessionDelivery, SessionId, SessionKey,
+};
+use rookery_extension::{IqOutcome, ResultMessageStream};
+use rookery_stanza::payload::archive::ArchiveMetadata;
+use rookery_stanza::{Condition, Jid, RowId, Stanza, StanzaError, StanzaType};
 use rookery_storage::message_log::IngressId;
-use rookery_storage::{DataUpdate, RosterUpdate};
+use rookery_storage::{RecordUpdate, RosterUpdate};
 use rookery_xml::Element;
 
-use super::appending::Append;
-use super::input::Input;
+use super::appending::LogAppend;
+use super::input::AccountInput;
 use super::offline::OfflineRequest;
-use crate::labels::{Outcome as Counted, SessionState};
+use crate::labels::{RoutingOutcome as Counted, SessionStateLabel};
 
 /// The result of an IQ request: the payload of the answer, if it has one, or an error.
 pub type IqResult = Result<Option<Element>, StanzaError>;
 
 /// An action that an account requests from its shard.
-pub enum Effect {
+pub enum AccountEffect {
     /// Deliver a stanza to a session of the account.
-    Deliver(SessionId, Delivery),
+    Deliver(SessionId, SessionDelivery),
     /// Send a stanza to the address in its `to`.
     Route(Stanza),
     /// Forward the account's message to its recipient, with an id for deduplication.
-    PassOn(Stanza, IngressId),
+    Forward(Stanza, IngressId),
     /// Send a session's presence to a service, with the session id, so that the service can distinguish the session
     /// from a later one with the same JID.
-    Introduce(Stanza, SessionId),
+    SendSessionPresence(Stanza, SessionId),
     /// Send one stanza to each of several addresses.
     FanOut {
         /// The stanza; its `to` is replaced.
@@ -45,41 +47,41 @@ pub enum Effect {
         to: Vec<Jid>,
     },
     /// Bounce a message to a nonexistent account, if its sender may learn that (RFC 6121 §8.5.1).
-    Unknown(Stanza),
+    BounceUnknownAccount(Stanza),
     /// Return a stanza to its sender with an error.
     Bounce(Stanza, Box<StanzaError>),
     /// Bounce a stanza to the session that sent it, bypassing the inbound filters.
     Return(SessionId, Stanza, Box<StanzaError>),
     /// Answer this request when the future is ready.
-    Later(Box<Stanza>, BoxFuture<'static, IqResult>),
+    AnswerLater(Box<Stanza>, BoxFuture<'static, IqResult>),
     /// Send results to the session that sent this request, then answer it.
-    Results(Box<Stanza>, ResultStream),
+    Results(Box<Stanza>, ResultMessageStream),
     /// Count a message as accepted in the metrics.
     Accepted,
     /// Count a stanza of this kind in the metrics as delivered, stored, bounced or dropped.
-    Settled(Kind, Counted),
+    Settled(StanzaType, Counted),
     /// Count a stored message as lost, because it could not be parsed.
     Unreadable,
     /// Count a message that was forwarded, but could not be written to its sender's archive.
-    Uncopied(Stanza),
+    ArchiveCopyLost(Stanza),
     /// Record in the message log that a client has received the messages with these ids.
     Confirm(Vec<RowId>),
     /// Count a refusal caused by this limit.
-    Limited(Limit),
+    Limited(ExceededLimit),
     /// Answer a session's request to bind a resource.
     Bound(SessionId, Result<BoundResource, Box<StanzaError>>),
     /// Redo this input ahead of the queue, on whichever node is the account's home by then.
-    Again(Box<Input>),
+    Redo(Box<AccountInput>),
     /// Ask a session to end.
-    Close(SessionId, Close),
+    Close(SessionId, SessionCloseReason),
     /// Ask all sessions of the account to end, and reload the account from the store.
-    End(Close),
+    End(SessionCloseReason),
     /// Revoke the logins of the account's clients that have authenticated but not yet bound a resource.
     Revoke,
     /// Start the session's deadline to unbind.
     Expire(SessionId),
     /// Record that a session has become active, inactive or detached.
-    State(SessionId, SessionState),
+    State(SessionId, SessionStateLabel),
     /// Confirm to a moving session that it gets no more deliveries until it resumes.
     Suspended(SessionId),
     /// Remove a session that is no longer bound, and free its resource.
@@ -90,38 +92,38 @@ pub enum Effect {
 
 /// An ordered list of actions that an account requests from its shard.
 #[derive(Debug, Default)]
-pub struct Effects(pub Vec<Effect>);
+pub struct AccountEffects(pub Vec<AccountEffect>);
 
 /// A store operation, with the actions to perform for each possible result.
 #[derive(Debug)]
-pub struct Write {
+pub struct AccountWrite {
     /// The store operation to run.
-    pub(crate) change: Change,
+    pub(crate) change: AccountStoreOperation,
     /// The actions to perform once the write is durable.
-    pub then: Effects,
+    pub on_success: AccountEffects,
     /// The actions to perform if the store refuses the write: a quota is exceeded, or the account does not exist.
-    pub refused: Effects,
+    pub on_refusal: AccountEffects,
     /// The actions to perform if the store fails.
-    pub failed: Effects,
+    pub on_failure: AccountEffects,
 }
 
 /// A store operation of an account.
 #[derive(Debug)]
-pub(crate) enum Change {
+pub(crate) enum AccountStoreOperation {
     /// Change the roster.
     Roster(RosterUpdate),
     /// Update the records that features keep for the account.
-    Data(DataUpdate),
+    Data(RecordUpdate),
     /// Run a feature's store access for a request.
-    Ask(FeatureRequest),
+    FeatureRequest(FeatureRequest),
     /// Append a message to the account's message log.
-    Append(Box<Append>),
+    Append(Box<LogAppend>),
     /// Read a page of stored messages that no client has confirmed, starting after this id.
     Read(Option<RowId>),
     /// Wait until all earlier delivery confirmations are persisted.
     AwaitConfirmations,
     /// Summarise the message log for a session that has just bound.
-    Survey(SessionKey),
+    SummarizeLog(SessionKey),
     /// Summarise the message log for a request about offline messages (XEP-0013).
     Offline(OfflineRequest),
 }
@@ -131,61 +133,61 @@ pub(crate) struct FeatureRequest {
     /// The IQ request to answer.
     pub(crate) request: Box<Stanza>,
     /// The handler's future; taken when the job starts.
-    pub(crate) outcome: Option<BoxFuture<'static, Outcome>>,
+    pub(crate) outcome: Option<BoxFuture<'static, IqOutcome>>,
 }
 
 /// The result of one input of an account: immediate actions, then store writes, each with the actions that wait for
 /// it.
 #[derive(Debug, Default)]
-pub struct Step {
+pub struct AccountStep {
     /// The actions that wait for none of this step's writes.
-    pub effects: Effects,
+    pub effects: AccountEffects,
     /// The store writes in order, each with the actions that follow it.
-    pub writes: Vec<(Write, Effects)>,
+    pub writes: Vec<(AccountWrite, AccountEffects)>,
     /// A copy of the message that caused this step, if the step has no writes. If an earlier append is fenced, the
     /// next home redoes that append and then this message, which keeps their order.
-    pub(crate) redo: Option<Box<Input>>,
+    pub(crate) redo: Option<Box<AccountInput>>,
 }
 
-// === impl Effects ===
+// === impl AccountEffects ===
 
-impl Effects {
-    pub(crate) fn push(&mut self, effect: Effect) {
+impl AccountEffects {
+    pub(crate) fn push(&mut self, effect: AccountEffect) {
         self.0.push(effect);
     }
 
     pub(crate) fn route(&mut self, stanza: Stanza) {
-        self.push(Effect::Route(stanza));
+        self.push(AccountEffect::Route(stanza));
     }
 
-    pub(crate) fn pass_on(&mut self, message: Stanza, ingress: IngressId) {
-        self.push(Effect::PassOn(message, ingress));
+    pub(crate) fn forward(&mut self, message: Stanza, ingress: IngressId) {
+        self.push(AccountEffect::Forward(message, ingress));
     }
 
     /// Answers a bind request with success.
-    pub(crate) fn bound(&mut self, session: SessionKey, archive: Option<Metadata>) {
+    pub(crate) fn bound(&mut self, session: SessionKey, archive: Option<ArchiveMetadata>) {
         let SessionKey { jid, id } = session;
-        self.push(Effect::Bound(id, Ok(BoundResource { jid, archive })));
+        self.push(AccountEffect::Bound(id, Ok(BoundResource { jid, archive })));
     }
 
     /// Whether any of the actions sends a stanza to another address.
-    fn send(&self) -> bool {
-        self.0.iter().any(Effect::sends)
+    fn sends(&self) -> bool {
+        self.0.iter().any(AccountEffect::sends)
     }
 
     /// Bounces a stanza. The shard checks later whether it may be answered with an error.
     pub(crate) fn bounce(&mut self, stanza: Stanza, error: impl Into<StanzaError>) {
-        self.push(Effect::Bounce(stanza, Box::new(error.into())));
+        self.push(AccountEffect::Bounce(stanza, Box::new(error.into())));
     }
 
     /// Bounces a stanza with `resource-constraint` because it exceeds `limit`, and counts the refusal.
-    pub(crate) fn over_limit(&mut self, limit: Limit, stanza: Stanza) {
-        self.push(Effect::Limited(limit));
+    pub(crate) fn over_limit(&mut self, limit: ExceededLimit, stanza: Stanza) {
+        self.push(AccountEffect::Limited(limit));
         self.bounce(stanza, Condition::ResourceConstraint);
     }
 
-    pub(crate) fn settled(&mut self, kind: Kind, outcome: Counted) {
-        self.push(Effect::Settled(kind, outcome));
+    pub(crate) fn settled(&mut self, kind: StanzaType, outcome: Counted) {
+        self.push(AccountEffect::Settled(kind, outcome));
     }
 
     /// Counts the stanza as dropped.
@@ -205,22 +207,25 @@ impl Effects {
     }
 }
 
-// === impl Write ===
+// === impl AccountWrite ===
 
-impl Write {
+impl AccountWrite {
     /// Creates a write with no follow-up actions.
-    pub(crate) fn new(change: Change) -> Self {
+    pub(crate) fn new(change: AccountStoreOperation) -> Self {
         Self {
             change,
-            then: Effects::default(),
-            refused: Effects::default(),
-            failed: Effects::default(),
+            on_success: AccountEffects::default(),
+            on_refusal: AccountEffects::default(),
+            on_failure: AccountEffects::default(),
         }
     }
 
     /// A write that runs a feature's store access before the request is answered.
-    pub(crate) fn asking(request: Stanza, outcome: BoxFuture<'static, Outcome>) -> Self {
-        let write = Self::new(Change::Ask(FeatureRequest {
+    pub(crate) fn for_feature_request(
+        request: Stanza,
+        outcome: BoxFuture<'static, IqOutcome>,
+    ) -> Self {
+        let write = Self::new(AccountStoreOperation::FeatureRequest(FeatureRequest {
             request: Box::new(request.clone()),
             outcome: Some(outcome),
         }));
@@ -228,9 +233,9 @@ impl Write {
     }
 
     /// Returns the actions to perform if the write failed or was never started.
-    pub fn into_failed(self) -> Effects {
-        let mut failed = self.failed;
-        if let Change::Append(append) = self.change {
+    pub fn into_failed(self) -> AccountEffects {
+        let mut failed = self.on_failure;
+        if let AccountStoreOperation::Append(append) = self.change {
             append.failed(&mut failed);
         }
         failed
@@ -238,15 +243,16 @@ impl Write {
 
     /// Bounces `stanza` if the store refuses or fails the write.
     pub(crate) fn or_bounce(mut self, stanza: Stanza, refused: Condition) -> Self {
-        self.refused.bounce(stanza.clone(), refused);
-        self.failed.bounce(stanza, Condition::ResourceConstraint);
+        self.on_refusal.bounce(stanza.clone(), refused);
+        self.on_failure
+            .bounce(stanza, Condition::ResourceConstraint);
         self
     }
 }
 
-// === impl Change ===
+// === impl AccountStoreOperation ===
 
-impl Change {
+impl AccountStoreOperation {
     /// The number of messages that count as in flight until this store operation is done.
     pub(crate) fn messages(&self) -> i64 {
         match self {
@@ -259,16 +265,20 @@ impl Change {
     fn is_depended_on(&self) -> bool {
         matches!(
             self,
-            Self::Roster(_) | Self::Read(_) | Self::Ask(_) | Self::Survey(_) | Self::Offline(_)
+            Self::Roster(_)
+                | Self::Read(_)
+                | Self::FeatureRequest(_)
+                | Self::SummarizeLog(_)
+                | Self::Offline(_)
         )
     }
 }
 
-// === impl Step ===
+// === impl AccountStep ===
 
-impl Step {
+impl AccountStep {
     /// The list to which the next action is added. Its actions run after all writes that the step has so far.
-    pub fn now(&mut self) -> &mut Effects {
+    pub fn next_effects(&mut self) -> &mut AccountEffects {
         match self.writes.last_mut() {
             Some((_, after)) => after,
             None => &mut self.effects,
@@ -276,27 +286,27 @@ impl Step {
     }
 
     /// Adds a store write. Actions that are added afterwards wait for it.
-    pub fn write(&mut self, write: Write) {
-        self.writes.push((write, Effects::default()));
+    pub fn write(&mut self, write: AccountWrite) {
+        self.writes.push((write, AccountEffects::default()));
     }
 }
 
-impl rookery_homes::Step for Step {
+impl rookery_homes::ScheduledStep for AccountStep {
     fn has_writes(&self) -> bool {
         !self.writes.is_empty()
     }
 
     fn sends(&self) -> bool {
-        let writes = |(write, after): &(Write, Effects)| match &write.change {
-            Change::Append(append) => append.sends() || after.send(),
+        let writes = |(write, after): &(AccountWrite, AccountEffects)| match &write.change {
+            AccountStoreOperation::Append(append) => append.sends() || after.sends(),
             _ => true,
         };
-        self.effects.send() || self.writes.iter().any(writes)
+        self.effects.sends() || self.writes.iter().any(writes)
     }
 
     fn only_appends(&self) -> bool {
         let mut writes = self.writes.iter();
-        writes.all(|(write, _)| matches!(write.change, Change::Append(_)))
+        writes.all(|(write, _)| matches!(write.change, AccountStoreOperation::Append(_)))
     }
 
     fn ends_batch(&self) -> bool {
@@ -306,10 +316,10 @@ impl rookery_homes::Step for Step {
     }
 }
 
-impl Effect {
+impl AccountEffect {
     /// Whether this action redoes an input.
-    pub(crate) fn is_again(&self) -> bool {
-        matches!(self, Self::Again(_))
+    pub(crate) fn is_redo(&self) -> bool {
+        matches!(self, Self::Redo(_))
     }
 
     /// Whether this action sends a stanza to another address.
@@ -317,14 +327,14 @@ impl Effect {
         matches!(
             self,
             Self::Route(_)
-                | Self::PassOn(..)
-                | Self::Introduce(..)
+                | Self::Forward(..)
+                | Self::SendSessionPresence(..)
                 | Self::FanOut { .. }
                 | Self::Probe { .. }
-                | Self::Unknown(_)
+                | Self::BounceUnknownAccount(_)
                 | Self::Bounce(..)
-                | Self::Later(..)
-                | Self::Again(_)
+                | Self::AnswerLater(..)
+                | Self::Redo(_)
         )
     }
 
@@ -332,32 +342,34 @@ impl Effect {
     pub fn messages(&self) -> i64 {
         match self {
             Self::Accepted => -1,
-            Self::PassOn(..) => 1,
+            Self::Forward(..) => 1,
             Self::Route(stanza)
-            | Self::Unknown(stanza)
+            | Self::BounceUnknownAccount(stanza)
             | Self::Bounce(stanza, _)
             | Self::Return(_, stanza, _) => messages(stanza.kind),
             Self::Settled(kind, _) => messages(*kind),
-            Self::Again(input) => input.messages(),
+            Self::Redo(input) => input.messages(),
             _ => 0,
         }
     }
 }
 
-impl Step {
+impl AccountStep {
     /// The number of messages that count as in flight until this step is performed.
     pub fn messages(&self) -> i64 {
-        let of = |effects: &Effects| effects.0.iter().map(Effect::messages).sum::<i64>();
-        let written = |(write, after): &(Write, Effects)| write.change.messages() + of(after);
+        let of =
+            |effects: &AccountEffects| effects.0.iter().map(AccountEffect::messages).sum::<i64>();
+        let written =
+            |(write, after): &(AccountWrite, AccountEffects)| write.change.messages() + of(after);
         of(&self.effects) + self.writes.iter().map(written).sum::<i64>()
     }
 }
 
 /// Returns 1 for a message and 0 for other stanzas.
-pub fn messages(kind: Kind) -> i64 {
+pub fn messages(kind: StanzaType) -> i64 {
     match kind {
-        Kind::Message(_) => 1,
-        Kind::Presence(_) | Kind::Iq(_) => 0,
+        StanzaType::Message(_) => 1,
+        StanzaType::Presence(_) | StanzaType::Iq(_) => 0,
     }
 }
 
@@ -369,7 +381,7 @@ impl fmt::Debug for FeatureRequest {
     }
 }
 
-impl fmt::Debug for Effect {
+impl fmt::Debug for AccountEffect {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Deliver(session, delivery) => f
@@ -378,12 +390,12 @@ impl fmt::Debug for Effect {
                 .field(delivery)
                 .finish(),
             Self::Route(stanza) => f.debug_tuple("Route").field(stanza).finish(),
-            Self::PassOn(stanza, ingress) => f
+            Self::Forward(stanza, ingress) => f
                 .debug_tuple("Forward")
                 .field(stanza)
                 .field(ingress)
                 .finish(),
-            Self::Introduce(stanza, session) => f
+            Self::SendSessionPresence(stanza, session) => f
                 .debug_tuple("SendSessionPresence")
                 .field(stanza)
                 .field(session)
@@ -398,7 +410,7 @@ impl fmt::Debug for Effect {
                 .field("from", from)
                 .field("to", to)
                 .finish(),
-            Self::Unknown(message) => f
+            Self::BounceUnknownAccount(message) => f
                 .debug_tuple("BounceUnknownAccount")
                 .field(message)
                 .finish(),
@@ -411,18 +423,20 @@ impl fmt::Debug for Effect {
                 .field(stanza)
                 .field(error)
                 .finish(),
-            Self::Later(request, _) => f.debug_tuple("AnswerLater").field(request).finish(),
+            Self::AnswerLater(request, _) => f.debug_tuple("AnswerLater").field(request).finish(),
             Self::Results(request, _) => f.debug_tuple("Results").field(request).finish(),
             Self::Accepted => f.write_str("Accepted"),
             Self::Settled(kind, outcome) => {
                 f.debug_tuple("Settled").field(kind).field(outcome).finish()
             }
             Self::Unreadable => f.write_str("Unreadable"),
-            Self::Uncopied(stanza) => f.debug_tuple("ArchiveCopyLost").field(stanza).finish(),
+            Self::ArchiveCopyLost(stanza) => {
+                f.debug_tuple("ArchiveCopyLost").field(stanza).finish()
+            }
             Self::Confirm(rows) => f.debug_tuple("Confirm").field(rows).finish(),
             Self::Limited(limit) => f.debug_tuple("Limited").field(limit).finish(),
             Self::Bound(session, jid) => f.debug_tuple("Bound").field(session).field(jid).finish(),
-            Self::Again(input) => f.debug_tuple("Redo").field(input).finish(),
+            Self::Redo(input) => f.debug_tuple("Redo").field(input).finish(),
             Self::Close(session, why) => f.debug_tuple("Close").field(session).field(why).finish(),
             Self::End(why) => f.debug_tuple("End").field(why).finish(),
             Self::Revoke => f.write_str("Revoke"),

@@ -1,35 +1,38 @@
-//! Runs an account on the [`Scheduler`]: picks the next input, and decides which actions may overtake a pending write.
+//! Runs an account on the [`HomeScheduler`]: picks the next input, and decides which actions may overtake a pending write.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use rookery_extension::FeatureState;
-use rookery_homes::Scheduler;
-use rookery_storage::AccountState;
-use rookery_storage::message_log::Tail;
+use rookery_extension::FeatureStateMap;
+use rookery_homes::HomeScheduler;
+use rookery_storage::StoredAccountState;
+use rookery_storage::message_log::MessageLogTail;
 
-use super::effect::{Effect, Effects, Step};
+use super::effect::{AccountEffect, AccountEffects, AccountStep};
 use super::subscription::removed_contacts;
-use super::{Account, Cause, Context, Input, InputQueue, JobResults, OwedSummary, QueuedInput};
+use super::{
+    Account, AccountContext, AccountInput, InputCause, InputQueue, JobResults, OwedSummary,
+    QueuedInput,
+};
 
 /// Steps that wait for the store, each with the origin of the input that caused it.
-pub type PendingSteps = Vec<(Step, Cause)>;
+pub type PendingSteps = Vec<(AccountStep, InputCause)>;
 
 /// A batch of an account's inputs that are handled together.
-pub type Turn = rookery_homes::Turn<(Step, Cause)>;
+pub type AccountTurn = rookery_homes::SchedulerTurn<(AccountStep, InputCause)>;
 /// The shard's next action after a turn.
-pub type NextAction = rookery_homes::NextAction<(Step, Cause)>;
+pub type AccountNextAction = rookery_homes::SchedulerAction<(AccountStep, InputCause)>;
 /// A finished store job of an account.
-pub type FinishedJob = rookery_homes::FinishedJob<(Step, Cause), JobResults>;
+pub type FinishedAccountJob = rookery_homes::FinishedJob<(AccountStep, InputCause), JobResults>;
 
 /// An account with its queued inputs and pending writes.
 #[derive(Debug)]
-pub struct Home {
+pub struct AccountHome {
     /// The account's state machine.
     pub account: Account,
     /// The inputs that the account has not handled yet.
-    pub waiting: InputQueue,
+    pub queue: InputQueue,
     /// Tracks the home's lifecycle and pending store writes.
-    pub scheduler: Scheduler<(Step, Cause), JobResults>,
+    pub scheduler: HomeScheduler<(AccountStep, InputCause), JobResults>,
 }
 
 /// The account's state machine has panicked.
@@ -38,29 +41,29 @@ pub struct AccountPanic;
 
 /// The work that follows a finished store job.
 #[derive(Debug)]
-pub struct Continuation {
+pub struct JobContinuation {
     /// The steps that follow from the store's results.
     pub steps: PendingSteps,
     /// A turn with the steps that need the store again. The writes of `steps` go after them.
-    pub turn: Turn,
+    pub turn: AccountTurn,
     /// The account's state machine has panicked.
-    pub is_broken: bool,
+    pub has_panicked: bool,
 }
 
-// === impl Home ===
+// === impl AccountHome ===
 
-impl Home {
+impl AccountHome {
     /// Creates a home that must load its account first. The home of a host's own domain has nothing to load.
     pub fn new(mut account: Account) -> Self {
         let is_host = account.jid().local().is_none();
         if is_host {
             account.load(None);
         }
-        let mut scheduler = Scheduler::default();
+        let mut scheduler = HomeScheduler::default();
         scheduler.is_stale = !is_host;
         Self {
             account,
-            waiting: InputQueue::default(),
+            queue: InputQueue::default(),
             scheduler,
         }
     }
@@ -68,12 +71,12 @@ impl Home {
     /// Initialises the account from the store.
     pub fn loaded(
         &mut self,
-        stored: Option<(AccountState, FeatureState, Tail)>,
+        stored: Option<(StoredAccountState, FeatureStateMap, MessageLogTail)>,
         owed_summary: OwedSummary,
     ) {
         if let Some((state, ..)) = &stored {
             for removed in removed_contacts(self.account.jid(), &state.data) {
-                self.waiting.push_front((removed, Cause::default()));
+                self.queue.push_front((removed, InputCause::default()));
             }
         }
         self.account.load(stored);
@@ -81,8 +84,8 @@ impl Home {
         if self.account.needs_offline_scan() {
             // Queue an empty registration, which makes the sessions catch up with the message log first. Otherwise the
             // next live message would reach them through the log, marked as delayed.
-            let nobody_new = Input::Registered(Vec::new());
-            self.waiting.push_front((nobody_new, Cause::default()));
+            let nobody_new = AccountInput::Registered(Vec::new());
+            self.queue.push_front((nobody_new, InputCause::default()));
         }
         self.scheduler.is_stale = false;
     }
@@ -90,22 +93,26 @@ impl Home {
     /// Handles a failed load of the account. The next input retries the load.
     ///
     /// Returns the inputs to refuse, and the actions of the other inputs, which are handled with the state in memory.
-    pub fn not_loaded(&mut self, cx: &Context<'_>) -> (Vec<QueuedInput>, Vec<(Effects, Cause)>) {
-        let waiting = self.waiting.take().into_iter();
+    pub fn load_failed(
+        &mut self,
+        cx: &AccountContext<'_>,
+    ) -> (Vec<QueuedInput>, Vec<(AccountEffects, InputCause)>) {
+        let waiting = self.queue.take().into_iter();
         let is_refused = |(input, _): &QueuedInput| {
-            input.may_be_refused() || matches!(input, Input::Recall) && self.account.is_loaded()
+            input.may_be_refused()
+                || matches!(input, AccountInput::Recall) && self.account.is_loaded()
         };
         let (refused, left): (Vec<_>, Vec<_>) = waiting.partition(is_refused);
         let mut handled = Vec::new();
         for (input, cause) in left {
             if !cx.is_only_home && !self.account.is_loaded() {
                 // Keep the input queued until the account's sessions are known.
-                self.waiting.push_back((input, cause));
+                self.queue.push_back((input, cause));
                 continue;
             }
-            let mut step = Step::default();
+            let mut step = AccountStep::default();
             if catch_panic(|| self.account.handle(input, cx, &mut step)) {
-                handled.push((self.account.not_stored(step, cx), cause));
+                handled.push((self.account.fail_writes(step, cx), cause));
             }
         }
         (refused, handled)
@@ -113,31 +120,35 @@ impl Home {
 
     /// Takes the next input that may be handled now: `first`, and then the queue.
     #[inline]
-    pub fn next(&mut self, turn: &Turn, first: &mut Option<QueuedInput>) -> Option<QueuedInput> {
+    pub fn next(
+        &mut self,
+        turn: &AccountTurn,
+        first: &mut Option<QueuedInput>,
+    ) -> Option<QueuedInput> {
         if !self.scheduler.admits(turn) {
             return None;
         }
         if self.account.has_suspended() {
             return self.next_while_paused(turn, first);
         }
-        let (input, _) = first.as_ref().or_else(|| self.waiting.front())?;
+        let (input, _) = first.as_ref().or_else(|| self.queue.front())?;
         if turn.is_waiting() && input.waits_for_writes() {
             return None;
         }
         let mut next = if first.is_some() {
             first.take()
         } else {
-            self.waiting.pop_front()
+            self.queue.pop_front()
         };
         if let Some((
-            Input::Unbound {
+            AccountInput::Unbound {
                 session,
                 undelivered,
             },
             _,
         )) = &mut next
         {
-            undelivered.extend(self.waiting.take_refused(session.id));
+            undelivered.extend(self.queue.take_refused(session.id));
         }
         next
     }
@@ -148,40 +159,40 @@ impl Home {
     /// their senders in order.
     fn next_while_paused(
         &mut self,
-        turn: &Turn,
+        turn: &AccountTurn,
         first: &mut Option<QueuedInput>,
     ) -> Option<QueuedInput> {
         if let Some(first) = first.take() {
-            self.waiting.push_front(first);
+            self.queue.push_front(first);
         }
-        let (at, input) = self.waiting.find(|input| match input {
-            Input::Unbound { session, .. } => self.account.is_suspended(session.id),
-            Input::Expired(session) => self.account.is_suspended(*session),
-            Input::Confirmed { .. }
-            | Input::Connected(..)
-            | Input::Detached { .. }
-            | Input::Suspend(_)
-            | Input::Registered(_)
-            | Input::Recall => true,
+        let (at, input) = self.queue.find(|input| match input {
+            AccountInput::Unbound { session, .. } => self.account.is_suspended(session.id),
+            AccountInput::Expired(session) => self.account.is_suspended(*session),
+            AccountInput::Confirmed { .. }
+            | AccountInput::Connected(..)
+            | AccountInput::Detached { .. }
+            | AccountInput::Suspend(_)
+            | AccountInput::Registered(_)
+            | AccountInput::Recall => true,
             _ => false,
         })?;
         if turn.is_waiting() && input.waits_for_writes() {
             return None;
         }
-        self.waiting.remove(at)
+        self.queue.remove(at)
     }
 
     /// Runs an input through the account, and leaves in `step` the actions that can be performed at once.
     #[inline]
     pub fn handle(
         &mut self,
-        turn: &mut Turn,
-        (input, cause): (Input, &Cause),
-        cx: &Context<'_>,
-        step: &mut Step,
+        turn: &mut AccountTurn,
+        (input, cause): (AccountInput, &InputCause),
+        cx: &AccountContext<'_>,
+        step: &mut AccountStep,
     ) -> Result<(), AccountPanic> {
         let may_be_fenced = !cx.is_only_home && turn.is_waiting();
-        let redo = may_be_fenced.then(|| input.answerable()).flatten();
+        let redo = may_be_fenced.then(|| input.clone_if_stanza()).flatten();
         if !catch_panic(|| self.account.handle(input, cx, step)) {
             return Err(AccountPanic);
         }
@@ -192,21 +203,21 @@ impl Home {
 
     /// Leaves in `step` the actions that depend on no pending write, and holds the rest in `turn`.
     #[inline]
-    pub fn hold(&mut self, turn: &mut Turn, step: &mut Step, cause: &Cause) {
-        let (mut effects, redo) = (Effects::default(), step.redo.take());
+    pub fn hold(&mut self, turn: &mut AccountTurn, step: &mut AccountStep, cause: &InputCause) {
+        let (mut effects, redo) = (AccountEffects::default(), step.redo.take());
         if turn.is_waiting() {
             let now = take_unordered(step, turn.sends() || redo.is_some());
             effects.0 = std::mem::replace(&mut step.effects.0, now);
-        } else if step.effects.0.iter().any(Effect::is_again) {
-            for again in step.effects.0.extract_if(.., |effect| effect.is_again()) {
-                if let Effect::Again(input) = again {
-                    self.waiting.push_again((*input, cause.clone()));
+        } else if step.effects.0.iter().any(AccountEffect::is_redo) {
+            for again in step.effects.0.extract_if(.., |effect| effect.is_redo()) {
+                if let AccountEffect::Redo(input) = again {
+                    self.queue.push_redo((*input, cause.clone()));
                 }
             }
         }
         if !step.writes.is_empty() || !effects.0.is_empty() {
             let writes = std::mem::take(&mut step.writes);
-            let held = Step {
+            let held = AccountStep {
                 effects,
                 writes,
                 redo,
@@ -217,16 +228,20 @@ impl Home {
 
     /// Ends the turn, and requeues `first` if it was not handled.
     #[inline]
-    pub fn end(&mut self, turn: Turn, first: Option<QueuedInput>) -> NextAction {
+    pub fn end(&mut self, turn: AccountTurn, first: Option<QueuedInput>) -> AccountNextAction {
         if let Some(first) = first {
-            self.waiting.push_front(first);
+            self.queue.push_front(first);
         }
         self.scheduler.end(turn)
     }
 
     /// Continues the steps of a finished store job.
-    pub fn go_on(&mut self, done: FinishedJob, cx: &Context<'_>) -> Continuation {
-        let FinishedJob {
+    pub fn continue_after_job(
+        &mut self,
+        done: FinishedAccountJob,
+        cx: &AccountContext<'_>,
+    ) -> JobContinuation {
+        let FinishedAccountJob {
             steps,
             answer: mut answers,
             retries,
@@ -241,7 +256,7 @@ impl Home {
         }
         let (mut next, mut is_broken) = (PendingSteps::with_capacity(steps.len()), false);
         for (step, cause) in steps {
-            let mut then = Step::default();
+            let mut then = AccountStep::default();
             then.append(step.effects);
             then.redo = step.redo;
             for (write, after) in step.writes {
@@ -255,30 +270,30 @@ impl Home {
         if self.scheduler.is_fenced {
             for (step, _) in &mut next {
                 if let Some(input) = step.redo.take() {
-                    step.effects.0 = vec![Effect::Again(input)];
+                    step.effects.0 = vec![AccountEffect::Redo(input)];
                 }
             }
         }
-        Continuation {
+        JobContinuation {
             steps: next,
-            turn: Turn::closed(retries),
-            is_broken,
+            turn: AccountTurn::closed(retries),
+            has_panicked: is_broken,
         }
     }
 
     /// How many messages are queued or wait for the store.
     pub fn messages(&self) -> i64 {
         let held = self.scheduler.steps().map(|(step, _)| step.messages());
-        held.sum::<i64>() + self.waiting.messages()
+        held.sum::<i64>() + self.queue.messages()
     }
 }
 
 /// Removes the actions that need not wait for earlier writes: delivery confirmations, which later reads must see, and
 /// outgoing messages, unless an earlier step also `sends` a stanza.
-fn take_unordered(step: &mut Step, mut sends: bool) -> Vec<Effect> {
-    let passes = |effect: &mut Effect| match effect {
-        Effect::Confirm(_) => true,
-        Effect::Accepted | Effect::PassOn(..) => !sends,
+fn take_unordered(step: &mut AccountStep, mut sends: bool) -> Vec<AccountEffect> {
+    let passes = |effect: &mut AccountEffect| match effect {
+        AccountEffect::Confirm(_) => true,
+        AccountEffect::Accepted | AccountEffect::Forward(..) => !sends,
         other => {
             sends = sends || other.sends();
             false
@@ -301,12 +316,13 @@ mod tests {
 
     #[test]
     fn only_confirmations_bypass_pending_writes() {
-        let mut step = Step::default();
-        step.now().push(Effect::Forget(SessionId(1)));
+        let mut step = AccountStep::default();
+        step.next_effects()
+            .push(AccountEffect::Forget(SessionId(1)));
         let rows = vec![RowId::from_halves(1, 1)];
-        step.now().push(Effect::Confirm(rows));
+        step.next_effects().push(AccountEffect::Confirm(rows));
         let passed = take_unordered(&mut step, true);
-        assert!(matches!(passed[..], [Effect::Confirm(_)]));
-        assert!(matches!(step.effects.0[..], [Effect::Forget(_)]));
+        assert!(matches!(passed[..], [AccountEffect::Confirm(_)]));
+        assert!(matches!(step.effects.0[..], [AccountEffect::Forget(_)]));
     }
 }

@@ -4,19 +4,20 @@ use std::collections::BTreeSet;
 use std::time::Instant;
 
 use rookery_delivery::{
-    BindParams, Delivery, Permit, Registration, RejectReason, SessionId, SessionKey,
+    BatchRejectReason, BindParams, CreditPermit, SessionDelivery, SessionId, SessionKey,
+    SessionRegistration,
 };
 use rookery_stanza::payload::client_state::ClientState;
-use rookery_stanza::{IqType, Jid, Kind, MessageType, PresenceType, RowId, Stanza, ns};
+use rookery_stanza::{IqType, Jid, MessageType, PresenceType, RowId, Stanza, StanzaType, ns};
 use rookery_storage::message_log::IngressId;
 
 use super::effect::messages;
 
 /// An event for an account. Inputs are handled strictly in order.
 #[derive(Debug)]
-pub enum Input {
+pub enum AccountInput {
     /// A client asks for a resource.
-    Bind(Bind),
+    Bind(ResourceBind),
     /// A stanza from one of the account's own clients.
     Sent {
         /// The session that sent the stanza.
@@ -38,14 +39,14 @@ pub enum Input {
         /// The session that has ended.
         session: SessionKey,
         /// The deliveries that its client did not get, in order.
-        undelivered: Vec<Delivery>,
+        undelivered: Vec<SessionDelivery>,
     },
     /// A session has lost its connection, and waits for its client (XEP-0198 §5).
     Detached {
         /// The session that has lost its connection.
         session: SessionId,
         /// The stored messages that are queued in the session, in order.
-        waiting: Vec<Delivery>,
+        waiting: Vec<SessionDelivery>,
     },
     /// The client of a session is connected, and is active or inactive (XEP-0352).
     Connected(SessionId, ClientState),
@@ -63,18 +64,18 @@ pub enum Input {
         /// The session that rejected the batch.
         session: SessionId,
         /// Why the session rejected the batch.
-        why: RejectReason,
+        why: BatchRejectReason,
         /// The rejected deliveries, in order.
-        batch: Vec<Delivery>,
+        batch: Vec<SessionDelivery>,
     },
     /// A closed or vanished session has reached its deadline to unbind.
     Expired(SessionId),
     /// Sessions that were bound at an earlier home register with this home.
-    Registered(Vec<Registration>),
+    Registered(Vec<SessionRegistration>),
     /// Another node asks the home to return that node's unprocessed inputs, and waits for the answer.
     Recall,
     /// These sessions were lost when the account's state machine panicked.
-    Fallen(Vec<LostSession>),
+    SessionsLost(Vec<LostSession>),
 }
 
 /// A session that was lost in a crash, with the recipients of its presence.
@@ -85,12 +86,12 @@ pub struct LostSession {
     /// Whether the session was available, so that subscribers must get unavailable presence.
     pub(crate) was_available: bool,
     /// The recipients of the session's directed presence.
-    pub shared: BTreeSet<Jid>,
+    pub directed_recipients: BTreeSet<Jid>,
 }
 
 /// A client asks for a resource (RFC 6120 §7).
 #[derive(Clone, Debug)]
-pub struct Bind {
+pub struct ResourceBind {
     /// The session that requests the resource.
     pub session: SessionId,
     /// The resource that the client asked for.
@@ -98,12 +99,12 @@ pub struct Bind {
     /// An unguessable resource, for when the server chooses (§7.6).
     pub random: String,
     /// Options of the bind request.
-    pub terms: BindParams,
+    pub params: BindParams,
 }
 
-// === impl Input ===
+// === impl AccountInput ===
 
-impl Input {
+impl AccountInput {
     /// Whether this input reports the end of the session `id`.
     pub fn ends(&self, id: SessionId) -> bool {
         matches!(self, Self::Unbound { session, .. } if session.id == id)
@@ -114,16 +115,19 @@ impl Input {
         matches!(self, Self::Sent { .. } | Self::Unbound { .. })
     }
 
-    /// Like [`Self::answerable`], but `None` for inbound presence and IQ results, whose senders expect no error.
+    /// Like [`Self::clone_if_stanza`], but `None` for inbound presence and IQ results, whose senders expect no error.
     #[inline]
-    pub fn owed_an_error(&self) -> Option<Self> {
+    pub fn clone_if_error_expected(&self) -> Option<Self> {
         match self {
             Self::Received(stanza, _)
-                if matches!(stanza.kind, Kind::Presence(_) | Kind::Iq(IqType::Result)) =>
+                if matches!(
+                    stanza.kind,
+                    StanzaType::Presence(_) | StanzaType::Iq(IqType::Result)
+                ) =>
             {
                 None
             }
-            _ => self.answerable(),
+            _ => self.clone_if_stanza(),
         }
     }
 
@@ -135,7 +139,7 @@ impl Input {
     pub(crate) fn waits_for_writes(&self) -> bool {
         match self {
             Self::Sent { stanza, .. } | Self::Received(stanza, _) => {
-                !matches!(stanza.kind, Kind::Message(_))
+                !matches!(stanza.kind, StanzaType::Message(_))
             }
             Self::Recall | Self::Unbound { .. } => true,
             _ => false,
@@ -144,25 +148,27 @@ impl Input {
 
     /// Whether this input matters to an account that has no session, so that the account must be loaded for it.
     #[inline]
-    pub fn concerns_absent(&self) -> bool {
+    pub fn needs_offline_account(&self) -> bool {
         match self {
             // A confirmation may be for messages that a former home delivered, and must still reach the message log.
             Self::Bind(_) | Self::Sent { .. } | Self::Confirmed { .. } => true,
             Self::Registered(sessions) => !sessions.is_empty(),
             Self::Received(stanza, _) => match stanza.kind {
-                Kind::Message(MessageType::Error) => false,
+                StanzaType::Message(MessageType::Error) => false,
                 // XEP-0163 §4.3: PEP notifications go only to online resources.
-                Kind::Message(MessageType::Headline) => !stanza.has("event", ns::PUBSUB_EVENT),
-                Kind::Message(_) => true,
-                Kind::Presence(_) if is_departure(stanza) => true,
+                StanzaType::Message(MessageType::Headline) => {
+                    !stanza.has("event", ns::PUBSUB_EVENT)
+                }
+                StanzaType::Message(_) => true,
+                StanzaType::Presence(_) if is_departure(stanza) => true,
                 // XEP-0163 §4.3.4: a contact who logs in gets the last items, also of an account that is offline.
-                Kind::Presence(PresenceType::Available) => {
+                StanzaType::Presence(PresenceType::Available) => {
                     is_from_foreign_client(stanza) && stanza.has("c", ns::CAPS)
                 }
-                Kind::Presence(kind) => {
+                StanzaType::Presence(kind) => {
                     !matches!(kind, PresenceType::Unavailable | PresenceType::Error)
                 }
-                Kind::Iq(kind) => matches!(kind, IqType::Get | IqType::Set),
+                StanzaType::Iq(kind) => matches!(kind, IqType::Get | IqType::Set),
             },
             // Returned messages must be rerouted even if the account was unloaded.
             Self::Unbound { undelivered, .. } => !undelivered.is_empty(),
@@ -173,7 +179,7 @@ impl Input {
             | Self::Suspend(_)
             | Self::Recall
             | Self::Expired(_)
-            | Self::Fallen(_) => false,
+            | Self::SessionsLost(_) => false,
         }
     }
 
@@ -196,7 +202,7 @@ impl Input {
 
     /// A copy of a stanza input, to answer it if the account panics. Cheap, because stanzas share their payload.
     #[inline]
-    pub fn answerable(&self) -> Option<Self> {
+    pub fn clone_if_stanza(&self) -> Option<Self> {
         match self {
             Self::Sent {
                 session,
@@ -214,7 +220,7 @@ impl Input {
 
     /// Whether this input is a refusable stanza that the server read before `before`. Such a stanza bounces, so that
     /// its sender learns of the failure.
-    pub fn is_overdue(&self, permit: Option<&Permit>, before: Instant) -> bool {
+    pub fn is_overdue(&self, permit: Option<&CreditPermit>, before: Instant) -> bool {
         self.may_be_refused() && permit.is_some_and(|permit| permit.since() < before)
     }
 
@@ -226,9 +232,9 @@ impl Input {
         match self {
             Self::Bind(_) | Self::Probed { .. } => true,
             Self::Sent { stanza, .. } | Self::Received(stanza, _) => match stanza.kind {
-                Kind::Iq(kind) => kind.is_request(),
-                Kind::Message(_) => !stanza.is_error(),
-                Kind::Presence(_) => true,
+                StanzaType::Iq(kind) => kind.is_request(),
+                StanzaType::Message(_) => !stanza.is_error(),
+                StanzaType::Presence(_) => true,
             },
             _ => false,
         }
@@ -238,7 +244,7 @@ impl Input {
 /// Whether the stanza reports that one of the account's own resources is gone. A node sends this after the session's
 /// home has crashed.
 pub(super) fn is_departure(stanza: &Stanza) -> bool {
-    let (Some(from), Some(to), Kind::Presence(PresenceType::Unavailable)) =
+    let (Some(from), Some(to), StanzaType::Presence(PresenceType::Unavailable)) =
         (&stanza.from, &stanza.to, stanza.kind)
     else {
         return false;

@@ -3,23 +3,25 @@
 use std::collections::VecDeque;
 use std::time::Instant;
 
-use rookery_delivery::{Delivery, Permit, Registration, SessionId, Source};
+use rookery_delivery::{
+    CreditPermit, InputSource, SessionDelivery, SessionId, SessionRegistration,
+};
 use rookery_stanza::Jid;
-use rookery_telemetry::Span;
+use rookery_telemetry::TraceSpan;
 
-use super::Input;
+use super::AccountInput;
 
 /// Where an input came from, and the sender's flow-control credit that it holds.
 #[derive(Clone, Debug, Default)]
-pub struct Cause {
+pub struct InputCause {
     /// The sender's flow-control credit, released when the input and all resulting stanzas are fully processed.
-    pub permit: Option<Permit>,
+    pub permit: Option<CreditPermit>,
     /// Where the input came from, in case it must be returned.
-    pub source: Source,
+    pub source: InputSource,
 }
 
 /// An input of an account, with its origin.
-pub type QueuedInput = (Input, Cause);
+pub type QueuedInput = (AccountInput, InputCause);
 
 /// The input queue of an account, with the size of its stanzas.
 #[derive(Debug, Default)]
@@ -27,21 +29,21 @@ pub struct InputQueue {
     list: VecDeque<QueuedInput>,
     bytes: usize,
     /// How many inputs at the front are being redone.
-    again: usize,
+    redo_count: usize,
 }
 
-// === impl Cause ===
+// === impl InputCause ===
 
-impl Cause {
+impl InputCause {
     /// Whether the sender may get an acknowledgement once the input is fully processed.
     pub fn is_awaited(&self) -> bool {
-        self.permit.as_ref().is_none_or(Permit::is_awaited)
+        self.permit.as_ref().is_none_or(CreditPermit::is_awaited)
     }
 }
 
-impl From<Option<Permit>> for Cause {
-    fn from(permit: Option<Permit>) -> Self {
-        let source = Source::Here;
+impl From<Option<CreditPermit>> for InputCause {
+    fn from(permit: Option<CreditPermit>) -> Self {
+        let source = InputSource::Here;
         Self { permit, source }
     }
 }
@@ -50,7 +52,7 @@ impl From<Option<Permit>> for Cause {
 
 impl InputQueue {
     /// Whether one more input fits within these limits. An oversized input fits into an empty queue.
-    pub fn has_room(&self, input: &Input, inputs: usize, bytes: usize) -> bool {
+    pub fn has_room(&self, input: &AccountInput, inputs: usize, bytes: usize) -> bool {
         let fits = self.bytes.saturating_add(input.size()) <= bytes || self.list.is_empty();
         fits && self.list.len() < inputs
     }
@@ -69,17 +71,17 @@ impl InputQueue {
 
     /// Queues session registrations at the front as one input. Registering them together keeps a message that one
     /// session already has from being delivered to another.
-    pub fn register(&mut self, sessions: Vec<Registration>) {
-        if let Some((Input::Registered(registered), _)) = self.list.front_mut() {
+    pub fn register(&mut self, sessions: Vec<SessionRegistration>) {
+        if let Some((AccountInput::Registered(registered), _)) = self.list.front_mut() {
             return registered.extend(sessions);
         }
-        self.push_front((Input::Registered(sessions), Cause::default()));
+        self.push_front((AccountInput::Registered(sessions), InputCause::default()));
     }
 
     /// The session with this full JID, if its registration is still queued.
     pub fn registration(&self, jid: &Jid) -> Option<SessionId> {
         let registered = self.list.iter().filter_map(|(input, _)| match input {
-            Input::Registered(sessions) => Some(sessions),
+            AccountInput::Registered(sessions) => Some(sessions),
             _ => None,
         });
         let session = registered.flatten().find(|it| it.key.jid == *jid)?;
@@ -87,10 +89,10 @@ impl InputQueue {
     }
 
     /// Requeues an input at the front, behind those requeued before it.
-    pub fn push_again(&mut self, waiting: QueuedInput) {
+    pub fn push_redo(&mut self, waiting: QueuedInput) {
         self.bytes += waiting.0.size();
-        self.list.insert(self.again, waiting);
-        self.again += 1;
+        self.list.insert(self.redo_count, waiting);
+        self.redo_count += 1;
     }
 
     /// The next input.
@@ -103,13 +105,13 @@ impl InputQueue {
     #[inline]
     pub fn pop_front(&mut self) -> Option<QueuedInput> {
         let waiting = self.list.pop_front()?;
-        self.again = self.again.saturating_sub(1);
+        self.redo_count = self.redo_count.saturating_sub(1);
         self.bytes = self.bytes.saturating_sub(waiting.0.size());
         Some(waiting)
     }
 
     /// The first input that matches the predicate, with its index.
-    pub fn find(&self, is_such: impl Fn(&Input) -> bool) -> Option<(usize, &Input)> {
+    pub fn find(&self, is_such: impl Fn(&AccountInput) -> bool) -> Option<(usize, &AccountInput)> {
         let mut inputs = self.list.iter().map(|(input, _)| input).enumerate();
         inputs.find(|(_, input)| is_such(input))
     }
@@ -117,7 +119,7 @@ impl InputQueue {
     /// Takes the input at this index.
     pub fn remove(&mut self, at: usize) -> Option<QueuedInput> {
         let waiting = self.list.remove(at)?;
-        self.again -= usize::from(at < self.again);
+        self.redo_count -= usize::from(at < self.redo_count);
         self.bytes = self.bytes.saturating_sub(waiting.0.size());
         Some(waiting)
     }
@@ -139,7 +141,7 @@ impl InputQueue {
     }
 
     /// The tracing span of the first queued input, if that input is traced.
-    pub fn span(&self) -> Option<&Span> {
+    pub fn span(&self) -> Option<&TraceSpan> {
         let (_, cause) = self.list.front()?;
         cause.permit.as_ref()?.span()
     }
@@ -151,7 +153,7 @@ impl InputQueue {
 
     /// Removes and returns the refusable stanzas that were read before the cutoff time that `before` gives for their
     /// source.
-    pub fn take_overdue(&mut self, before: impl Fn(Source) -> Instant) -> Vec<QueuedInput> {
+    pub fn take_overdue(&mut self, before: impl Fn(InputSource) -> Instant) -> Vec<QueuedInput> {
         let is_overdue = |(input, cause): &QueuedInput| {
             let permit = cause.permit.as_ref();
             input.is_overdue(permit, before(cause.source))
@@ -167,7 +169,7 @@ impl InputQueue {
     }
 
     /// Removes and returns the inputs whose origin matches the predicate.
-    pub fn take_if(&mut self, is_such: impl Fn(&Cause) -> bool) -> Vec<QueuedInput> {
+    pub fn take_if(&mut self, is_such: impl Fn(&InputCause) -> bool) -> Vec<QueuedInput> {
         let inputs = self.take().into_iter();
         let (taken, left): (Vec<_>, Vec<_>) = inputs.partition(|(_, cause)| is_such(cause));
         for waiting in left {
@@ -177,15 +179,17 @@ impl InputQueue {
     }
 
     /// Removes and returns the deliveries that this session has rejected.
-    pub(crate) fn take_refused(&mut self, by: SessionId) -> Vec<Delivery> {
-        let is_by = |(input, _): &QueuedInput| matches!(input, Input::Refused { session, .. } if *session == by);
+    pub(crate) fn take_refused(&mut self, by: SessionId) -> Vec<SessionDelivery> {
+        let is_by = |(input, _): &QueuedInput| matches!(input, AccountInput::Refused { session, .. } if *session == by);
         let mut refused = Vec::new();
         if !self.list.iter().any(is_by) {
             return refused;
         }
         for (input, cause) in self.take() {
             match input {
-                Input::Refused { session, batch, .. } if session == by => refused.extend(batch),
+                AccountInput::Refused { session, batch, .. } if session == by => {
+                    refused.extend(batch);
+                }
                 input => self.push_back((input, cause)),
             }
         }
@@ -202,7 +206,7 @@ impl InputQueue {
 mod tests {
     use std::time::Duration;
 
-    use rookery_delivery::{Credit, Load, RejectReason};
+    use rookery_delivery::{BatchRejectReason, SenderCredit, TrafficLoad};
     use rookery_stanza::{MessageType, Stanza};
 
     use super::*;
@@ -213,14 +217,14 @@ mod tests {
         reason = "the test needs an arbitrary instant and never sleeps"
     )]
     fn take_overdue_removes_only_overdue_stanzas() {
-        let credit = Credit::new(Load {
+        let credit = SenderCredit::new(TrafficLoad {
             stanzas: 10,
             bytes: 1000,
         });
         let start = Instant::now();
         let at = |second| start + Duration::from_secs(second);
-        let message = || Input::Received(Stanza::message(MessageType::Chat), None);
-        let load = Load {
+        let message = || AccountInput::Received(Stanza::message(MessageType::Chat), None);
+        let load = TrafficLoad {
             stanzas: 1,
             bytes: 1,
         };
@@ -228,7 +232,7 @@ mod tests {
         for second in [0, 10, 20] {
             inputs.push_back((message(), Some(credit.take(load, at(second))).into()));
         }
-        inputs.push_back((Input::Expired(SessionId(1)), Cause::default()));
+        inputs.push_back((AccountInput::Expired(SessionId(1)), InputCause::default()));
         assert_eq!(inputs.take_overdue(|_| at(0)).len(), 0);
         assert_eq!(inputs.take_overdue(|_| at(11)).len(), 2);
         assert_eq!(credit.in_flight().stanzas, 1, "their credit is returned");
@@ -241,14 +245,14 @@ mod tests {
 
     #[test]
     fn take_refused_removes_only_the_batches_of_that_session() {
-        let refused = |session| Input::Refused {
+        let refused = |session| AccountInput::Refused {
             session: SessionId(session),
-            why: RejectReason::Gone,
+            why: BatchRejectReason::Gone,
             batch: vec![Stanza::message(MessageType::Chat).into()],
         };
         let mut inputs = InputQueue::default();
         for input in [refused(1), refused(2), refused(1)] {
-            inputs.push_back((input, Cause::default()));
+            inputs.push_back((input, InputCause::default()));
         }
         assert_eq!(inputs.take_refused(SessionId(1)).len(), 2);
         assert_eq!(
@@ -265,15 +269,15 @@ mod tests {
     fn a_bounced_message_is_never_overdue() {
         let (now, load) = (
             Instant::now(),
-            Load {
+            TrafficLoad {
                 stanzas: 1,
                 bytes: 1,
             },
         );
-        let permit = Credit::new(load).take(load, now);
+        let permit = SenderCredit::new(load).take(load, now);
         let returned = Stanza::message(MessageType::Error);
         let mut inputs = InputQueue::default();
-        inputs.push_back((Input::Received(returned, None), Some(permit).into()));
+        inputs.push_back((AccountInput::Received(returned, None), Some(permit).into()));
         let late = now + Duration::from_secs(60);
         assert_eq!((inputs.take_overdue(|_| late).len(), inputs.len()), (0, 1));
     }

@@ -4,34 +4,48 @@
 
 use std::sync::Arc;
 
-use rookery_extension::{AccountView, Addressee, Answer, Host, IqContext, IqMethod, Relation};
-use rookery_stanza::{Condition, IqType, Jid, Kind, Stanza, ns};
+use rookery_extension::{
+    AccountView, IqAddressee, IqAnswer, IqContext, IqMethod, SenderRelation, VirtualHost,
+};
+use rookery_stanza::{Condition, IqType, Jid, Stanza, StanzaType, ns};
 
-use super::effect::{Effect, Effects, Step, Write};
-use super::{Account, Context};
-use crate::config::StrangersRequests;
+use super::effect::{AccountEffect, AccountEffects, AccountStep, AccountWrite};
+use super::{Account, AccountContext};
+use crate::config::StrangerIqPolicy;
 
 impl Account {
     /// Handles an IQ that is addressed to the account's bare or full JID.
-    pub(super) fn iq(&mut self, stanza: Stanza, kind: IqType, cx: &Context<'_>, step: &mut Step) {
+    pub(super) fn iq(
+        &mut self,
+        stanza: Stanza,
+        kind: IqType,
+        cx: &AccountContext<'_>,
+        step: &mut AccountStep,
+    ) {
         match &stanza.to {
-            Some(to) if to.is_full() => self.iq_to_full(stanza, kind, cx, step.now()),
+            Some(to) if to.is_full() => self.iq_to_full(stanza, kind, cx, step.next_effects()),
             // This is a reply to a request that the server made for the account, such as a roster push
             // (RFC 6121 §2.1.6).
-            _ if !kind.is_request() => self.answered(stanza, cx, step),
+            _ if !kind.is_request() => self.handle_iq_reply(stanza, cx, step),
             _ => self.iq_to_account(stanza, cx, step),
         }
     }
 
     /// Delivers an IQ to a full JID (RFC 6121 §8.5.3).
-    fn iq_to_full(&mut self, stanza: Stanza, kind: IqType, cx: &Context<'_>, out: &mut Effects) {
-        let allowed = match cx.rules.config.get().iq_from_strangers {
-            StrangersRequests::Deliver => true,
-            StrangersRequests::Refuse => !kind.is_request() || self.may_know_presence(&stanza),
+    fn iq_to_full(
+        &mut self,
+        stanza: Stanza,
+        kind: IqType,
+        cx: &AccountContext<'_>,
+        out: &mut AccountEffects,
+    ) {
+        let allowed = match cx.env.config.get().iq_from_strangers {
+            StrangerIqPolicy::Deliver => true,
+            StrangerIqPolicy::Refuse => !kind.is_request() || self.may_know_presence(&stanza),
         };
         let session = stanza.to.as_ref().and_then(|to| self.sessions.at_mut(to));
         match session {
-            Some(session) if allowed => session.pass(stanza, out),
+            Some(session) if allowed => session.deliver_and_count(stanza, out),
             _ if kind.is_request() => out.bounce(stanza, Condition::ServiceUnavailable),
             _ => out.ignore(&stanza),
         }
@@ -47,37 +61,45 @@ impl Account {
             || self
                 .sessions
                 .at(to)
-                .is_some_and(|session| session.shares_with(from))
+                .is_some_and(|session| session.has_directed_recipient(from))
     }
 
     /// Answers an IQ request to the bare JID on behalf of the account (RFC 6121 §8.5.2.1.3).
-    pub(super) fn iq_to_account(&mut self, stanza: Stanza, cx: &Context<'_>, step: &mut Step) {
+    pub(super) fn iq_to_account(
+        &mut self,
+        stanza: Stanza,
+        cx: &AccountContext<'_>,
+        step: &mut AccountStep,
+    ) {
         if is_roster(&stanza) && self.exists() {
             return self.roster_request(stanza, cx, step);
         }
         let Some(host) = self.host(cx) else {
-            return step.now().bounce(stanza, Condition::ServiceUnavailable);
+            return step
+                .next_effects()
+                .bounce(stanza, Condition::ServiceUnavailable);
         };
-        let addressee = Addressee::Account(self.jid.clone(), self.relation(stanza.from.as_ref()));
-        let answer = ask(&stanza, &addressee, host, self.view(cx), cx);
-        self.carry_out(stanza, answer, cx, step);
+        let addressee = IqAddressee::Account(self.jid.clone(), self.relation(stanza.from.as_ref()));
+        let answer = query_features(&stanza, &addressee, host, self.view(cx), cx);
+        self.apply_answer(stanza, answer, cx, step);
     }
 
     /// Processes a feature's answer to a request.
-    pub(super) fn carry_out(
+    pub(super) fn apply_answer(
         &mut self,
         request: Stanza,
-        answer: Answer,
-        cx: &Context<'_>,
-        step: &mut Step,
+        answer: IqAnswer,
+        cx: &AccountContext<'_>,
+        step: &mut AccountStep,
     ) {
         match answer {
-            Answer::Results(mut results) => {
-                let orders = std::mem::take(&mut results.orders);
+            IqAnswer::Results(mut results) => {
+                let orders = std::mem::take(&mut results.actions);
                 self.run_orders(orders, request.from.as_ref(), cx, step);
-                step.now().push(Effect::Results(Box::new(request), results));
+                step.next_effects()
+                    .push(AccountEffect::Results(Box::new(request), results));
             }
-            Answer::Offline(answer) => step.list_offline(request, answer),
+            IqAnswer::Offline(answer) => step.list_offline(request, answer),
             answer => reply(request, answer, step),
         }
     }
@@ -86,39 +108,39 @@ impl Account {
     pub(super) fn iq_to_host(
         &self,
         request: Stanza,
-        host: &Arc<Host>,
-        cx: &Context<'_>,
-        step: &mut Step,
+        host: &Arc<VirtualHost>,
+        cx: &AccountContext<'_>,
+        step: &mut AccountStep,
     ) {
-        let answer = ask(&request, &Addressee::Host, host, self.view(cx), cx);
+        let answer = query_features(&request, &IqAddressee::Host, host, self.view(cx), cx);
         reply(request, answer, step);
     }
 
     /// The sender's relation to the account. Everyone is a stranger to a nonexistent account, and gets the same
     /// answer as from an existing one: by default `service-unavailable` (§8.5.1).
-    fn relation(&self, from: Option<&Jid>) -> Relation {
+    fn relation(&self, from: Option<&Jid>) -> SenderRelation {
         match from {
-            _ if !self.exists() => Relation::Stranger,
-            None => Relation::Own,
-            Some(from) if self.is_own(from) => Relation::Own,
-            Some(from) if self.roster.is_subscriber(from) => Relation::Subscriber,
-            Some(_) => Relation::Stranger,
+            _ if !self.exists() => SenderRelation::Stranger,
+            None => SenderRelation::Own,
+            Some(from) if self.is_own(from) => SenderRelation::Own,
+            Some(from) if self.roster.is_subscriber(from) => SenderRelation::Subscriber,
+            Some(_) => SenderRelation::Stranger,
         }
     }
 }
 
 /// Passes a request to the installed features; `service-unavailable` if none understands it.
-fn ask(
+fn query_features(
     request: &Stanza,
-    addressee: &Addressee,
-    host: &Arc<Host>,
+    addressee: &IqAddressee,
+    host: &Arc<VirtualHost>,
     account: AccountView<'_>,
-    cx: &Context<'_>,
-) -> Answer {
-    let refusal = |condition: Condition| Answer::Now(Err(condition.into()));
+    cx: &AccountContext<'_>,
+) -> IqAnswer {
+    let refusal = |condition: Condition| IqAnswer::Now(Err(condition.into()));
     let method = match request.kind {
-        Kind::Iq(IqType::Get) => IqMethod::Get,
-        Kind::Iq(IqType::Set) => IqMethod::Set,
+        StanzaType::Iq(IqType::Get) => IqMethod::Get,
+        StanzaType::Iq(IqType::Set) => IqMethod::Set,
         _ => return refusal(Condition::BadRequest),
     };
     let payload = request
@@ -128,7 +150,7 @@ fn ask(
     let (Some(payload), Some(from)) = (payload, &request.from) else {
         return refusal(Condition::BadRequest);
     };
-    let features = &cx.rules.features;
+    let features = &cx.env.features;
     let context = IqContext {
         method,
         from,
@@ -142,13 +164,16 @@ fn ask(
 }
 
 /// Handles the kinds of answer that are common to hosts and accounts.
-fn reply(request: Stanza, answer: Answer, step: &mut Step) {
+fn reply(request: Stanza, answer: IqAnswer, step: &mut AccountStep) {
     match answer {
-        Answer::Now(result) => step.now().answer(request, result),
-        Answer::Later(future) => step.now().push(Effect::Later(Box::new(request), future)),
-        Answer::Ordered(future) => step.write(Write::asking(request, future)),
-        Answer::Results(_) | Answer::Offline(_) => {
-            step.now().bounce(request, Condition::ServiceUnavailable);
+        IqAnswer::Now(result) => step.next_effects().answer(request, result),
+        IqAnswer::Later(future) => step
+            .next_effects()
+            .push(AccountEffect::AnswerLater(Box::new(request), future)),
+        IqAnswer::Ordered(future) => step.write(AccountWrite::for_feature_request(request, future)),
+        IqAnswer::Results(_) | IqAnswer::Offline(_) => {
+            step.next_effects()
+                .bounce(request, Condition::ServiceUnavailable);
         }
     }
 }

@@ -6,29 +6,29 @@
 use rookery_archive::query::metadata;
 use rookery_delivery::{SessionId, SessionKey};
 use rookery_stanza::RowId;
-use rookery_storage::message_log::{Header, Span, Tail};
+use rookery_storage::message_log::{ArchiveIdRange, MessageLogTail, MessageRowHeader};
 
-use super::effect::{Change, Step, Write};
-use super::session::Session;
-use super::{Account, Context, Existence};
+use super::effect::{AccountStep, AccountStoreOperation, AccountWrite};
+use super::session::AccountSession;
+use super::{Account, AccountContext, AccountExistence};
 
 /// The range of an account's archive, and its stored messages that no client has confirmed.
 #[derive(Debug)]
 pub(crate) struct LogSummary {
     /// The first and last message of the archive; `None` if it is empty.
-    pub(crate) span: Option<Span>,
+    pub(crate) span: Option<ArchiveIdRange>,
     /// The headers of all stored messages that no client has confirmed.
-    pub(crate) owed: Vec<Header>,
+    pub(crate) owed: Vec<MessageRowHeader>,
 }
 
-// === impl Step ===
+// === impl AccountStep ===
 
-impl Step {
+impl AccountStep {
     /// Summarises the message log, and then answers the bind request. If the read fails, the bind still succeeds and
     /// all offline messages stay pending.
-    pub(super) fn survey(&mut self, session: SessionKey) {
-        let mut write = Write::new(Change::Survey(session.clone()));
-        write.failed.bound(session, None);
+    pub(super) fn summarize_log(&mut self, session: SessionKey) {
+        let mut write = AccountWrite::new(AccountStoreOperation::SummarizeLog(session.clone()));
+        write.on_failure.bound(session, None);
         self.write(write);
     }
 }
@@ -37,15 +37,20 @@ impl Step {
 
 impl Account {
     /// Whether the account has a message archive.
-    pub(super) fn is_archived(&self, cx: &Context<'_>) -> bool {
+    pub(super) fn is_archived(&self, cx: &AccountContext<'_>) -> bool {
         let host = self.host(cx);
-        self.existence == Existence::Stored && host.is_some_and(|host| host.archive)
+        self.existence == AccountExistence::Stored && host.is_some_and(|host| host.archive)
     }
 
     /// Confirms the archived offline messages, and answers the bind request with the archive's metadata.
-    pub(super) fn finish_bind(&mut self, session: SessionKey, survey: LogSummary, step: &mut Step) {
+    pub(super) fn finish_bind(
+        &mut self,
+        session: SessionKey,
+        survey: LogSummary,
+        step: &mut AccountStep,
+    ) {
         let LogSummary { span, owed } = survey;
-        if !self.sessions.iter().any(Session::is_behind) {
+        if !self.sessions.iter().any(AccountSession::is_behind) {
             let left = owed
                 .into_iter()
                 .filter(|row| !self.others_have(row.id, session.id));
@@ -54,20 +59,21 @@ impl Account {
             if !archived.is_empty() {
                 self.confirmed(archived.into_iter().map(|row| row.id).collect(), step);
             }
-            self.owed.found(Tail {
+            self.owed.update_from_tail(MessageLogTail {
                 last: None,
                 owed: others.len() as u64,
             });
             self.set_owed_bytes(others.iter().map(|row| row.bytes as u64).sum());
         }
-        step.now().bound(session, Some(metadata(span)));
+        step.next_effects().bound(session, Some(metadata(span)));
     }
 
     /// Whether a session of another client has this stored message. Earlier sessions of the same client do not count:
     /// they are ending, and the client reads their messages from the archive.
     fn others_have(&self, row: RowId, session: SessionId) -> bool {
         let client = self.sessions.get(session).and_then(|it| it.client);
-        let is_earlier = |it: &Session| it.is_held() && client.is_some() && it.client == client;
+        let is_earlier =
+            |it: &AccountSession| it.is_held() && client.is_some() && it.client == client;
         let mut others = self.sessions.iter().filter(|it| !is_earlier(it));
         others.any(|it| it.has(row))
     }

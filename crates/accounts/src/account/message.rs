@@ -5,16 +5,16 @@ use rookery_stanza::payload::stanza_id::StanzaId;
 use rookery_stanza::{Condition, MessageType, Stanza};
 use rookery_storage::message_log::IngressId;
 
-use super::effect::{Effect, Effects, Step};
-use super::session::Session;
-use super::{Account, Context};
+use super::effect::{AccountEffect, AccountEffects, AccountStep};
+use super::session::AccountSession;
+use super::{Account, AccountContext};
 
 /// The recipients of a message, by its address and type.
-enum Recipients {
+enum MessageRecipients {
     /// Deliver the message to these sessions. If there are none, the message is stored offline or dropped.
     Sessions(Vec<SessionId>),
     /// No recipient: bounce the message.
-    Nobody,
+    Bounce,
     /// No recipient: drop the message.
     Ignored,
 }
@@ -26,94 +26,110 @@ impl Account {
         mut stanza: Stanza,
         kind: MessageType,
         ingress: Option<IngressId>,
-        cx: &Context<'_>,
-        step: &mut Step,
+        cx: &AccountContext<'_>,
+        step: &mut AccountStep,
     ) {
         if !self.exists() {
-            return no_such_user(stanza, kind, step.now());
+            return no_such_user(stanza, kind, step.next_effects());
         }
         StanzaId::remove_forged(&mut stanza, &self.jid);
         match self.recipients(&stanza, kind, cx) {
-            Recipients::Sessions(to) => self.message_for(to, stanza, ingress, cx, step),
-            Recipients::Nobody => step.now().bounce(stanza, Condition::ServiceUnavailable),
-            Recipients::Ignored => step.now().ignore(&stanza),
+            MessageRecipients::Sessions(to) => self.message_for(to, stanza, ingress, cx, step),
+            MessageRecipients::Bounce => step
+                .next_effects()
+                .bounce(stanza, Condition::ServiceUnavailable),
+            MessageRecipients::Ignored => step.next_effects().ignore(&stanza),
         }
     }
 
     /// Chooses the recipients of a message by the table in RFC 6121 §8.5.4.
-    fn recipients(&self, stanza: &Stanza, kind: MessageType, cx: &Context<'_>) -> Recipients {
+    fn recipients(
+        &self,
+        stanza: &Stanza,
+        kind: MessageType,
+        cx: &AccountContext<'_>,
+    ) -> MessageRecipients {
         let Some(to) = &stanza.to else {
-            return Recipients::Ignored;
+            return MessageRecipients::Ignored;
         };
         let session = self.sessions.at(to).filter(|_| to.is_full());
         match (kind, session) {
             // §8.5.3.1
-            (_, Some(session)) => Recipients::Sessions(vec![session.key.id]),
+            (_, Some(session)) => MessageRecipients::Sessions(vec![session.key.id]),
             // §8.5.2.1.1, §8.5.2.2.1, §8.5.3.2.1
             (MessageType::Chat, None) => self.most_available(stanza, cx),
             (MessageType::Normal, None) if to.is_bare() => self.most_available(stanza, cx),
             (MessageType::Headline, None) if to.is_bare() => self.all_non_negative(stanza, cx),
-            (MessageType::Normal | MessageType::Groupchat, None) => Recipients::Nobody,
-            (MessageType::Headline | MessageType::Error, None) => Recipients::Ignored,
+            (MessageType::Normal | MessageType::Groupchat, None) => MessageRecipients::Bounce,
+            (MessageType::Headline | MessageType::Error, None) => MessageRecipients::Ignored,
         }
     }
 
     /// The resources with the highest non-negative priority, among those from which no filter hides the message.
-    fn most_available(&self, message: &Stanza, cx: &Context<'_>) -> Recipients {
+    fn most_available(&self, message: &Stanza, cx: &AccountContext<'_>) -> MessageRecipients {
         let hidden = self.hidden_from(message, cx);
-        let open = |session: &&Session| !hidden.contains(&session.key.id);
+        let open = |session: &&AccountSession| !hidden.contains(&session.key.id);
         let priorities = self
             .sessions
             .iter()
             .filter(open)
-            .filter_map(Session::priority);
+            .filter_map(AccountSession::priority);
         match priorities.filter(|priority| *priority >= 0).max() {
-            Some(top) => self.those(|session| open(&session) && session.priority() == Some(top)),
-            None if self.is_kept_out(message, &hidden, cx) => Recipients::Nobody,
-            None => Recipients::Sessions(Vec::new()),
+            Some(top) => {
+                self.matching_sessions(|session| open(&session) && session.priority() == Some(top))
+            }
+            None if self.is_storage_filtered(message, &hidden, cx) => MessageRecipients::Bounce,
+            None => MessageRecipients::Sessions(Vec::new()),
         }
     }
 
     /// All resources with a non-negative priority, which are the recipients of a headline to the bare JID.
-    fn all_non_negative(&self, message: &Stanza, cx: &Context<'_>) -> Recipients {
+    fn all_non_negative(&self, message: &Stanza, cx: &AccountContext<'_>) -> MessageRecipients {
         let hidden = self.hidden_from(message, cx);
-        self.those(|session| session.takes_messages() && !hidden.contains(&session.key.id))
+        self.matching_sessions(|session| {
+            session.takes_messages() && !hidden.contains(&session.key.id)
+        })
     }
 
-    fn those(&self, are_meant: impl Fn(&Session) -> bool) -> Recipients {
+    fn matching_sessions(&self, are_meant: impl Fn(&AccountSession) -> bool) -> MessageRecipients {
         let sessions = self.sessions.iter().filter(|session| are_meant(session));
-        Recipients::Sessions(sessions.map(|session| session.key.id).collect())
+        MessageRecipients::Sessions(sessions.map(|session| session.key.id).collect())
     }
 
     /// The sessions from which a per-session filter hides this stanza to the bare JID.
-    pub(super) fn hidden_from(&self, stanza: &Stanza, cx: &Context<'_>) -> Vec<SessionId> {
-        let (features, account) = (&cx.rules.features, self.view(cx));
-        if !features.judges_sessions(stanza, account) {
+    pub(super) fn hidden_from(&self, stanza: &Stanza, cx: &AccountContext<'_>) -> Vec<SessionId> {
+        let (features, account) = (&cx.env.features, self.view(cx));
+        if !features.filters_per_session(stanza, account) {
             return Vec::new();
         }
         let sessions = self.sessions.iter();
         let hidden = sessions
-            .filter(|session| !features.reaches(stanza, Some(session.view()), account))
+            .filter(|session| !features.allows_delivery(stanza, Some(session.view()), account))
             .map(|session| session.key.id);
         hidden.collect()
     }
 
     /// Whether a filter also prevents storing an undelivered message: it was hidden from a session that accepts
     /// messages, or from future sessions.
-    fn is_kept_out(&self, message: &Stanza, hidden: &[SessionId], cx: &Context<'_>) -> bool {
+    fn is_storage_filtered(
+        &self,
+        message: &Stanza,
+        hidden: &[SessionId],
+        cx: &AccountContext<'_>,
+    ) -> bool {
         let mut hidden = hidden.iter().filter_map(|id| self.sessions.get(*id));
-        let (features, account) = (&cx.rules.features, self.view(cx));
-        hidden.any(Session::takes_messages)
-            || (features.judges_sessions(message, account)
-                && !features.reaches(message, None, account))
+        let (features, account) = (&cx.env.features, self.view(cx));
+        hidden.any(AccountSession::takes_messages)
+            || (features.filters_per_session(message, account)
+                && !features.allows_delivery(message, None, account))
     }
 }
 
 /// Handles a message to a nonexistent account (§8.5.1).
-fn no_such_user(stanza: Stanza, kind: MessageType, out: &mut Effects) {
+fn no_such_user(stanza: Stanza, kind: MessageType, out: &mut AccountEffects) {
     match kind {
         MessageType::Normal | MessageType::Chat | MessageType::Groupchat => {
-            out.push(Effect::Unknown(stanza));
+            out.push(AccountEffect::BounceUnknownAccount(stanza));
         }
         MessageType::Headline | MessageType::Error => out.ignore(&stanza),
     }

@@ -1,7 +1,7 @@
 //! The home of one account: everything that it sends and everything addressed to it, in one order.
 //!
-//! [`Account`] is a pure state machine. [`Account::handle`] turns an input into a [`Step`], in which every effect
-//! waits until the writes that it depends on are durable. [`Home`] runs it.
+//! [`Account`] is a pure state machine. [`Account::handle`] turns an input into a [`AccountStep`], in which every effect
+//! waits until the writes that it depends on are durable. [`AccountHome`] runs it.
 //!
 //! * `outbound`: stanzas from the account's clients (RFC 6120 §10.3, RFC 6121 §4.6.3);
 //! * `host`: stanzas to a host from elsewhere (RFC 6120 §10.5.1, §10.5.2);
@@ -55,72 +55,75 @@ mod tests;
 mod undelivered;
 mod unlogged;
 
-use rookery_archive::copied::CopiedMessages;
+use rookery_archive::copied::RecentCarbonCopies;
 use rookery_delivery::SessionId;
-use rookery_extension::{FeatureState, Features, Host, Hosts};
-use rookery_lifecycle::Settings;
+use rookery_extension::{FeatureStateMap, InstalledFeatures, VirtualHost, VirtualHosts};
+use rookery_lifecycle::ReloadableSettings;
 use rookery_stanza::{BareJid, Jid};
-use rookery_storage::AccountState;
-use rookery_storage::message_log::{LogWriter, Tail};
+use rookery_storage::StoredAccountState;
+use rookery_storage::message_log::{MessageLogTail, RowIdAssigner};
 
 pub use answers::JobResults;
-pub(crate) use appending::Append;
-pub use appending::IngressIds;
+pub use appending::IngressIdGenerator;
+pub(crate) use appending::LogAppend;
 pub(crate) use backlog::PAGE_ROWS;
 pub(crate) use directed::DIRECTED;
 pub(crate) use durable::StoreResult;
-pub(crate) use effect::Change;
-pub use effect::{Effect, Effects, IqResult, Step, Write, messages};
-pub use home::{AccountPanic, Continuation, FinishedJob, Home, NextAction, PendingSteps, Turn};
-pub use input::{Bind, Input, LostSession};
-pub use inputs::{Cause, InputQueue, QueuedInput};
+pub(crate) use effect::AccountStoreOperation;
+pub use effect::{AccountEffect, AccountEffects, AccountStep, AccountWrite, IqResult, messages};
+pub use home::{
+    AccountHome, AccountNextAction, AccountPanic, AccountTurn, FinishedAccountJob, JobContinuation,
+    PendingSteps,
+};
+pub use input::{AccountInput, LostSession, ResourceBind};
+pub use inputs::{InputCause, InputQueue, QueuedInput};
 pub use owed::{OwedSummary, UnconfirmedRows};
-pub use registration::written_by_earlier_versions;
+pub use registration::decode_legacy_sessions;
 
 pub(crate) use log_summary::LogSummary;
-pub use subscription::notice;
+pub use subscription::removal_notice;
 
-use crate::config::Config;
+use crate::config::RouterConfig;
 use bind::PendingBind;
 use owed::OwedRows;
-use roster::Roster;
-use sessions::Sessions;
+use roster::AccountRoster;
+use sessions::AccountSessions;
 
 /// The settings, hosts, features and services that all accounts share.
 #[derive(Debug)]
 pub struct AccountEnv {
     /// The `[router]` settings.
-    pub config: Settings<Config>,
+    pub config: ReloadableSettings<RouterConfig>,
     /// The hosts of this server.
-    pub hosts: Hosts,
+    pub hosts: VirtualHosts,
     /// The installed features.
-    pub features: Features,
+    pub features: InstalledFeatures,
     /// The services that handle domains other than the hosts.
-    pub services: rookery_delivery::Services,
+    pub services: rookery_delivery::DomainServices,
 }
 
 /// The context in which an account handles one input.
 #[derive(Clone, Copy, Debug)]
-pub struct Context<'a> {
+pub struct AccountContext<'a> {
     /// The shared settings, hosts, features and services.
-    pub rules: &'a AccountEnv,
+    pub env: &'a AccountEnv,
     /// Wall time in unix milliseconds.
     pub now: u64,
     /// Whether the current stanza must be stored before delivery, because its sender may get an acknowledgement.
-    pub promised: bool,
+    pub must_be_durable: bool,
     /// Whether this node runs without a cluster, so that no other home can open the account and fence its writes.
     pub is_only_home: bool,
 }
 
 /// Whether and how the account exists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Existence {
+enum AccountExistence {
     /// The account has not been loaded yet, or loading failed.
     Unknown,
     /// The account exists in the store.
     Stored,
     /// An anonymous login (RFC 4505): the account lives as long as its sessions, and nothing is stored for it.
-    Guest,
+    Anonymous,
     /// The account does not exist.
     Missing,
 }
@@ -129,19 +132,19 @@ enum Existence {
 #[derive(Debug)]
 pub struct Account {
     jid: BareJid,
-    existence: Existence,
-    roster: Roster,
-    sessions: Sessions,
+    existence: AccountExistence,
+    roster: AccountRoster,
+    sessions: AccountSessions,
     pending: Vec<PendingBind>,
     owed: OwedRows,
     directed: directed::DirectedPresence,
     /// Recent messages that were sent as carbons. Allocated on first use.
-    copied: Option<Box<CopiedMessages>>,
-    ingress: IngressIds,
+    copied: Option<Box<RecentCarbonCopies>>,
+    ingress: IngressIdGenerator,
     /// Assigns the epoch and ids of the entries that the account appends to its message log.
-    pub(crate) writer: LogWriter,
+    pub(crate) writer: RowIdAssigner,
     /// The features' state for the account.
-    kept: FeatureState,
+    feature_state: FeatureStateMap,
     /// The number of roster pushes and server queries sent so far, from which their ids are made.
     pushes: u64,
     /// When the last resource became unavailable, in unix milliseconds.
@@ -156,16 +159,16 @@ impl Account {
     pub fn new(jid: BareJid, ingress: u64) -> Self {
         Self {
             jid,
-            existence: Existence::Unknown,
-            roster: Roster::default(),
-            sessions: Sessions::default(),
+            existence: AccountExistence::Unknown,
+            roster: AccountRoster::default(),
+            sessions: AccountSessions::default(),
             pending: Vec::new(),
             owed: OwedRows::default(),
             directed: directed::DirectedPresence::default(),
             copied: None,
-            ingress: IngressIds::new(ingress),
-            writer: LogWriter::default(),
-            kept: FeatureState::default(),
+            ingress: IngressIdGenerator::new(ingress),
+            writer: RowIdAssigner::default(),
+            feature_state: FeatureStateMap::default(),
             pushes: 0,
             last_unavailable: None,
         }
@@ -177,21 +180,21 @@ impl Account {
     }
 
     /// Loads the account's stored state; `None` if there is no such account.
-    pub fn load(&mut self, stored: Option<(AccountState, FeatureState, Tail)>) {
-        let is_removed = stored.is_none() && self.existence == Existence::Stored;
+    pub fn load(&mut self, stored: Option<(StoredAccountState, FeatureStateMap, MessageLogTail)>) {
+        let is_removed = stored.is_none() && self.existence == AccountExistence::Stored;
         self.existence = match (&stored, self.existence) {
-            (Some(_), _) => Existence::Stored,
-            (None, Existence::Guest) => Existence::Guest,
-            (None, _) => Existence::Missing,
+            (Some(_), _) => AccountExistence::Stored,
+            (None, AccountExistence::Anonymous) => AccountExistence::Anonymous,
+            (None, _) => AccountExistence::Missing,
         };
         // Keep the roster of a removed account, whose contacts must still be notified.
         if stored.is_some() || (self.is_idle() && !is_removed) {
             let (state, kept, tail) = stored.unwrap_or_default();
-            self.roster = Roster::from(state.roster);
+            self.roster = AccountRoster::from(state.roster);
             self.directed = directed::DirectedPresence::read(&self.jid, &state.data);
-            self.owed.found(tail);
+            self.owed.update_from_tail(tail);
             self.writer.continue_after(tail.last);
-            self.kept.read_again(kept);
+            self.feature_state.replace_account_data(kept);
         }
     }
 
@@ -213,7 +216,7 @@ impl Account {
 
     /// Whether the account has been loaded from the store, or is known not to be there.
     pub fn is_loaded(&self) -> bool {
-        self.existence != Existence::Unknown
+        self.existence != AccountExistence::Unknown
     }
 
     /// Whether the account can be unloaded without loss: it has no session and no pending bind.
@@ -223,7 +226,7 @@ impl Account {
 
     /// Whether the account exists in the store, and so is worth keeping in memory while it is idle.
     pub fn is_stored(&self) -> bool {
-        self.existence == Existence::Stored
+        self.existence == AccountExistence::Stored
     }
 
     /// The ids of the bound sessions, and the ids of the sessions that wait for a resource.
@@ -239,65 +242,70 @@ impl Account {
     }
 
     /// Handles one input, and adds the resulting store writes and actions to `step`.
-    pub fn handle(&mut self, input: Input, cx: &Context<'_>, step: &mut Step) {
+    pub fn handle(&mut self, input: AccountInput, cx: &AccountContext<'_>, step: &mut AccountStep) {
         #[cfg(test)]
         tests::mistake(&input);
         match input {
-            Input::Sent {
+            AccountInput::Sent {
                 session,
                 stanza,
                 ingress,
             } => {
-                self.ingress.given = ingress;
-                self.sent(&session, stanza, cx, step);
-                self.ingress.given = None;
+                self.ingress.current = ingress;
+                self.handle_client_stanza(&session, stanza, cx, step);
+                self.ingress.current = None;
             }
-            Input::Received(stanza, ingress) => self.received(stanza, ingress, cx, step),
-            Input::Probed { from } => self.probed(&from, cx, step.now()),
-            Input::Bind(bind) => self.bind(bind, cx, step),
-            Input::Unbound {
+            AccountInput::Received(stanza, ingress) => self.received(stanza, ingress, cx, step),
+            AccountInput::Probed { from } => self.probed(&from, cx, step.next_effects()),
+            AccountInput::Bind(bind) => self.bind(bind, cx, step),
+            AccountInput::Unbound {
                 session,
                 undelivered,
             } => {
                 self.unbound(&session, undelivered, cx, step);
             }
-            Input::Detached { session, waiting } => self.detached(session, waiting, cx, step),
-            Input::Connected(session, state) => self.connected(session, state, cx, step),
-            Input::Confirmed { session, rows } => {
-                self.read_by(session, &rows, cx);
+            AccountInput::Detached { session, waiting } => {
+                self.detached(session, waiting, cx, step);
+            }
+            AccountInput::Connected(session, state) => self.connected(session, state, cx, step),
+            AccountInput::Confirmed { session, rows } => {
+                self.mark_seen(session, &rows, cx);
                 self.confirmed(rows, step);
             }
-            Input::Suspend(id) => {
+            AccountInput::Suspend(id) => {
                 if let Some(session) = self.sessions.get_mut(id) {
                     session.suspend();
                 }
                 // Wait until confirmations are persisted. The next home may open as soon as the session has left, and
                 // would deliver every unconfirmed message again.
-                step.write(Write::new(Change::AwaitConfirmations));
-                step.now().push(Effect::Suspended(id));
+                step.write(AccountWrite::new(AccountStoreOperation::AwaitConfirmations));
+                step.next_effects().push(AccountEffect::Suspended(id));
             }
-            Input::Refused {
+            AccountInput::Refused {
                 session,
                 why,
                 batch,
             } => self.refused(session, why, batch, cx, step),
-            Input::Expired(session) => self.expired(session, cx, step),
-            Input::Registered(sessions) => self.register(sessions, cx, step),
+            AccountInput::Expired(session) => self.expired(session, cx, step),
+            AccountInput::Registered(sessions) => self.register(sessions, cx, step),
             // The shard answers a recall.
-            Input::Recall => {}
-            Input::Fallen(sessions) => self.fallen(sessions, cx, step),
+            AccountInput::Recall => {}
+            AccountInput::SessionsLost(sessions) => self.announce_lost_sessions(sessions, cx, step),
         }
         self.read_next_page(step);
     }
 
     /// Whether the account exists, either in the store or as an anonymous login.
     fn exists(&self) -> bool {
-        matches!(self.existence, Existence::Stored | Existence::Guest)
+        matches!(
+            self.existence,
+            AccountExistence::Stored | AccountExistence::Anonymous
+        )
     }
 
     /// The host of the account.
-    fn host<'a>(&self, cx: &Context<'a>) -> Option<&'a std::sync::Arc<Host>> {
-        cx.rules.hosts.get(self.jid.domain())
+    fn host<'a>(&self, cx: &AccountContext<'a>) -> Option<&'a std::sync::Arc<VirtualHost>> {
+        cx.env.hosts.get(self.jid.domain())
     }
 
     /// Whether `jid` is one of the account's own addresses.

@@ -2,14 +2,14 @@
 
 use std::cell::LazyCell;
 
-use rookery_archive::{Push, Side, Treatment};
+use rookery_archive::{ConversationSide, MessageHandling, PushUrgency};
 use rookery_extension::WaitingMessage;
-use rookery_stanza::{Condition, IqType, Jid, Kind, RowId, Stanza, StanzaError, ns};
+use rookery_stanza::{Condition, IqType, Jid, RowId, Stanza, StanzaError, StanzaType, ns};
 use smallvec::SmallVec;
 
-use super::effect::Step;
-use super::session::Session;
-use super::{Account, Context};
+use super::effect::AccountStep;
+use super::session::AccountSession;
+use super::{Account, AccountContext};
 
 /// Maximum messages remembered for a later push notification, in case their recipient session ends first. The limit is
 /// low because one notification is enough to wake a device.
@@ -20,23 +20,23 @@ impl Account {
     ///
     /// A message is pending if it is offline, or its session is detached or not in use. Features get all incoming
     /// calls, and the messages that reach no client that the user is actively using.
-    pub(super) fn wait(
+    pub(super) fn report_pending(
         &mut self,
         messages: &[(Stanza, Option<RowId>)],
-        cx: &Context<'_>,
-        step: &mut Step,
+        cx: &AccountContext<'_>,
+        step: &mut AccountStep,
     ) {
         let (quiet, readable): (SmallVec<[_; 1]>, SmallVec<[_; 1]>) =
             messages.iter().partition(|(stanza, _)| is_quiet(stanza));
         self.owed
-            .note_quiet(quiet.iter().filter_map(|(_, row)| *row));
+            .record_quiet(quiet.iter().filter_map(|(_, row)| *row));
         for (stanza, row) in &readable {
             if let (Some(row), Some(from)) = (row, &stanza.from) {
-                self.owed.note_sender(*row, from.bare());
+                self.owed.record_sender(*row, from.bare());
             }
         }
         let unkept = readable.iter().filter(|(_, row)| row.is_none()).count();
-        let count = LazyCell::new(|| self.waiting().saturating_add(unkept as u64).max(1));
+        let count = LazyCell::new(|| self.unread_count().saturating_add(unkept as u64).max(1));
         let is_new = |(stanza, row): &&(Stanza, Option<RowId>)| {
             let waits = |row| is_call(stanza) || !self.reaches_attended_client(row, cx);
             row.is_none_or(|row| !self.owed.is_notified(row) && waits(row))
@@ -63,29 +63,29 @@ impl Account {
         if told.is_empty() {
             return;
         }
-        let orders = cx.rules.features.waits(&told, self.view(cx));
+        let orders = cx.env.features.on_messages_waiting(&told, self.view(cx));
         if !orders.is_empty() {
-            self.owed.tell(rows);
+            self.owed.record_notified(rows);
             self.run_orders(orders, None, cx, step);
         } else if self.sessions.len() > 1 {
-            self.owed.leave_unseen(rows);
+            self.owed.record_unseen(rows);
         }
     }
 
     /// Reconsiders push notifications after a session has ended or lost its connection, for the messages that it was
     /// about to get.
-    pub(super) fn notify_of_expected(&mut self, cx: &Context<'_>, step: &mut Step) {
+    pub(super) fn notify_of_expected(&mut self, cx: &AccountContext<'_>, step: &mut AccountStep) {
         let expected = std::mem::take(&mut self.owed.expected);
         if !expected.is_empty() {
-            self.wait(&expected.into_iter().rev().collect::<Vec<_>>(), cx, step);
+            self.report_pending(&expected.into_iter().rev().collect::<Vec<_>>(), cx, step);
         }
     }
 
     /// Whether a client that the user is actively using has this stored message, or is about to get it.
-    fn reaches_attended_client(&self, row: RowId, cx: &Context<'_>) -> bool {
-        let takes = |session: &Session| session.takes_messages() && !session.is_held();
+    fn reaches_attended_client(&self, row: RowId, cx: &AccountContext<'_>) -> bool {
+        let takes = |session: &AccountSession| session.takes_messages() && !session.is_held();
         let mut reached = self.sessions.iter().filter(|it| it.is_attended(cx));
-        if self.sessions.have(row) {
+        if self.sessions.have_row(row) {
             reached.any(|session| session.has(row))
         } else {
             reached.any(takes)
@@ -94,32 +94,32 @@ impl Account {
 
     /// The approximate number of unread messages: the offline ones, plus the longest queue of a detached session.
     /// The queues are not summed, because sessions mostly have the same messages.
-    fn waiting(&self) -> u64 {
+    fn unread_count(&self) -> u64 {
         let quiet = &self.owed.quiet;
         let detached = self.sessions.iter().filter(|session| session.is_detached());
-        let unread = |session: &Session| {
+        let unread = |session: &AccountSession| {
             let rows = session.unconfirmed.iter();
             rows.filter(|row| !quiet.contains(row)).count()
         };
         let most = detached.map(unread).max().unwrap_or_default();
         let quiet = quiet
             .iter()
-            .filter(|row| !self.sessions.have(**row))
+            .filter(|row| !self.sessions.have_row(**row))
             .count();
         let left = self.owed.rows().saturating_sub(quiet as u64);
         left.saturating_add(most as u64)
     }
 
     /// Passes an IQ reply from another account, service or server to the features.
-    pub(super) fn answered_from_outside(
+    pub(super) fn handle_external_reply(
         &mut self,
         stanza: &Stanza,
         (from, id): (&Jid, &str),
-        cx: &Context<'_>,
-        step: &mut Step,
+        cx: &AccountContext<'_>,
+        step: &mut AccountStep,
     ) {
         let error = match stanza.kind {
-            Kind::Iq(IqType::Result) => None,
+            StanzaType::Iq(IqType::Result) => None,
             _ => match stanza.child("error", ns::CLIENT) {
                 Ok(Some(error)) => Some(StanzaError::parse(&error)),
                 _ => Some(Condition::UndefinedCondition.into()),
@@ -127,19 +127,19 @@ impl Account {
         };
         let answer = error.as_ref().map_or(Ok(()), Err);
         let view = self.view(cx);
-        let features = &cx.rules.features;
-        let orders = features.answered_from_outside(from, id, answer, view);
+        let features = &cx.env.features;
+        let orders = features.on_iq_reply(from, id, answer, view);
         self.run_orders(orders, None, cx, step);
     }
 }
 
 /// Whether a message has no readable content, such as a receipt, marker or reaction.
 pub(super) fn is_quiet(message: &Stanza) -> bool {
-    Treatment::of(message, Side::Recipient).push == Push::No
+    MessageHandling::of(message, ConversationSide::Recipient).push == PushUrgency::No
 }
 
 /// Whether the message is an incoming call to the bare JID.
 pub(super) fn is_call(message: &Stanza) -> bool {
     let to_bare = message.to.as_ref().is_some_and(Jid::is_bare);
-    to_bare && Treatment::of(message, Side::Recipient).push == Push::Call
+    to_bare && MessageHandling::of(message, ConversationSide::Recipient).push == PushUrgency::Call
 }

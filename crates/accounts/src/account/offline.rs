@@ -5,25 +5,25 @@
 
 use std::fmt;
 
-use rookery_extension::OfflineHandler;
+use rookery_extension::OfflineMessagesCallback;
 use rookery_stanza::{Condition, Stanza};
-use rookery_storage::message_log::Header;
+use rookery_storage::message_log::MessageRowHeader;
 
-use super::effect::{Change, Step, Write};
-use super::{Account, Context};
+use super::effect::{AccountStep, AccountStoreOperation, AccountWrite};
+use super::{Account, AccountContext};
 
 /// A request about offline messages, with the function that answers it from their list.
 pub(crate) struct OfflineRequest {
     request: Box<Stanza>,
-    answer: OfflineHandler,
+    answer: OfflineMessagesCallback,
 }
 
-// === impl Step ===
+// === impl AccountStep ===
 
-impl Step {
+impl AccountStep {
     /// Lists the unconfirmed stored messages, so that the request can be answered from that list.
-    pub(super) fn list_offline(&mut self, request: Stanza, answer: OfflineHandler) {
-        let write = Write::new(Change::Offline(OfflineRequest {
+    pub(super) fn list_offline(&mut self, request: Stanza, answer: OfflineMessagesCallback) {
+        let write = AccountWrite::new(AccountStoreOperation::Offline(OfflineRequest {
             request: Box::new(request.clone()),
             answer,
         }));
@@ -38,12 +38,12 @@ impl Account {
     pub(super) fn answer_offline(
         &mut self,
         OfflineRequest { request, answer }: OfflineRequest,
-        mut owed: Vec<Header>,
-        cx: &Context<'_>,
-        step: &mut Step,
+        mut owed: Vec<MessageRowHeader>,
+        cx: &AccountContext<'_>,
+        step: &mut AccountStep,
     ) {
-        owed.retain(|row| !self.sessions.have(row.id) && !self.owed.is_unpersisted(row.id));
-        self.carry_out(*request, answer(owed), cx, step);
+        owed.retain(|row| !self.sessions.have_row(row.id) && !self.owed.is_unpersisted(row.id));
+        self.apply_answer(*request, answer(owed), cx, step);
     }
 }
 

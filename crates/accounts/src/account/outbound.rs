@@ -2,34 +2,36 @@
 
 use std::sync::Arc;
 
-use rookery_delivery::{Limit, SessionKey};
-use rookery_extension::{Host, Verdict};
-use rookery_stanza::payload::delay::Delay;
-use rookery_stanza::{Condition, IqType, Jid, Kind, PresenceType, Stanza, ns};
+use rookery_delivery::{ExceededLimit, SessionKey};
+use rookery_extension::{FilterVerdict, VirtualHost};
+use rookery_stanza::payload::delay::DelayedDelivery;
+use rookery_stanza::{Condition, IqType, Jid, PresenceType, Stanza, StanzaType, ns};
 
-use super::effect::{Effect, Effects, Step};
-use super::{Account, Context, iq};
-use crate::decide::{Destination, decide};
-use crate::labels::Outcome;
+use super::effect::{AccountEffect, AccountEffects, AccountStep};
+use super::{Account, AccountContext, iq};
+use crate::decide::{StanzaDestination, destination_of};
+use crate::labels::RoutingOutcome;
 
 impl Account {
     /// Handles a stanza from a client.
-    pub(super) fn sent(
+    pub(super) fn handle_client_stanza(
         &mut self,
         session: &SessionKey,
         mut stanza: Stanza,
-        cx: &Context<'_>,
-        step: &mut Step,
+        cx: &AccountContext<'_>,
+        step: &mut AccountStep,
     ) {
         match stanza.kind {
-            Kind::Message(_) => {
-                step.now().push(Effect::Accepted);
-                self.written(session.id, &stanza, cx);
+            StanzaType::Message(_) => {
+                step.next_effects().push(AccountEffect::Accepted);
+                self.record_message_activity(session.id, &stanza, cx);
             }
             // The requester waits for this reply, even if the session has ended.
-            Kind::Iq(IqType::Result | IqType::Error) => {}
+            StanzaType::Iq(IqType::Result | IqType::Error) => {}
             // The session was replaced, and is being closed.
-            _ if self.sessions.get(session.id).is_none() => return step.now().ignore(&stanza),
+            _ if self.sessions.get(session.id).is_none() => {
+                return step.next_effects().ignore(&stanza);
+            }
             _ => {}
         }
         stanza.from = Some(session.jid.clone());
@@ -41,19 +43,20 @@ impl Account {
         &mut self,
         session: &SessionKey,
         mut stanza: Stanza,
-        cx: &Context<'_>,
-        step: &mut Step,
+        cx: &AccountContext<'_>,
+        step: &mut AccountStep,
     ) {
         let verdict = match self.federation_error(&stanza, cx) {
-            Some(error) => Verdict::Refuse(error),
-            None => cx.rules.features.outbound(&mut stanza, self.view(cx)),
+            Some(error) => FilterVerdict::Refuse(error),
+            None => cx.env.features.outbound(&mut stanza, self.view(cx)),
         };
         match verdict {
-            Verdict::Pass => self.dispatch(session, stanza, cx, step),
-            Verdict::Ignore => step.now().ignore(&stanza),
-            Verdict::Refuse(error) => {
+            FilterVerdict::Pass => self.dispatch(session, stanza, cx, step),
+            FilterVerdict::Ignore => step.next_effects().ignore(&stanza),
+            FilterVerdict::Refuse(error) => {
                 let error = Box::new(error);
-                step.now().push(Effect::Return(session.id, stanza, error));
+                step.next_effects()
+                    .push(AccountEffect::Return(session.id, stanza, error));
             }
         }
     }
@@ -63,17 +66,17 @@ impl Account {
         &mut self,
         session: &SessionKey,
         stanza: Stanza,
-        cx: &Context<'_>,
-        step: &mut Step,
+        cx: &AccountContext<'_>,
+        step: &mut AccountStep,
     ) {
         let Some(to) = stanza.to.clone() else {
             return self.sent_without_to(session, stanza, cx, step);
         };
-        match decide(&to, &cx.rules.hosts) {
-            Destination::Account => self.sent_to_account(session, stanza, &to, cx, step),
-            Destination::Host(host) => self.sent_to_host(session, stanza, &host, cx, step),
-            Destination::Component => self.sent_to_component(session, stanza, &to, cx, step),
-            Destination::Remote => self.sent_without_federation(stanza, &to, cx, step),
+        match destination_of(&to, &cx.env.hosts) {
+            StanzaDestination::Account => self.sent_to_account(session, stanza, &to, cx, step),
+            StanzaDestination::Host(host) => self.sent_to_host(session, stanza, &host, cx, step),
+            StanzaDestination::Component => self.sent_to_component(session, stanza, &to, cx, step),
+            StanzaDestination::Remote => self.sent_without_federation(stanza, &to, cx, step),
         }
     }
 
@@ -82,17 +85,17 @@ impl Account {
         &mut self,
         session: &SessionKey,
         mut stanza: Stanza,
-        cx: &Context<'_>,
-        step: &mut Step,
+        cx: &AccountContext<'_>,
+        step: &mut AccountStep,
     ) {
         match stanza.kind {
-            Kind::Message(_) => {
+            StanzaType::Message(_) => {
                 stanza.to = Some(self.jid.to_jid());
                 self.received(without_forged_delay(stanza, cx), None, cx, step);
             }
-            Kind::Presence(kind) => self.broadcast(session, stanza, kind, cx, step),
-            Kind::Iq(kind) if kind.is_request() => self.iq_to_account(stanza, cx, step),
-            Kind::Iq(_) => step.now().ignore(&stanza),
+            StanzaType::Presence(kind) => self.broadcast(session, stanza, kind, cx, step),
+            StanzaType::Iq(kind) if kind.is_request() => self.iq_to_account(stanza, cx, step),
+            StanzaType::Iq(_) => step.next_effects().ignore(&stanza),
         }
     }
 
@@ -101,11 +104,11 @@ impl Account {
         session: &SessionKey,
         stanza: Stanza,
         to: &Jid,
-        cx: &Context<'_>,
-        step: &mut Step,
+        cx: &AccountContext<'_>,
+        step: &mut AccountStep,
     ) {
         match stanza.kind {
-            Kind::Message(_) => {
+            StanzaType::Message(_) => {
                 let stanza = without_forged_delay(stanza, cx);
                 if self.is_own(to) {
                     self.received(stanza, None, cx, step);
@@ -113,44 +116,47 @@ impl Account {
                     self.message_sent(session.id, stanza, cx, step);
                 }
             }
-            Kind::Presence(PresenceType::Available) => {
+            StanzaType::Presence(PresenceType::Available) => {
                 let id = session.id;
                 if self
                     .sessions
                     .get_mut(id)
-                    .is_some_and(|session| !session.share_with(to))
+                    .is_some_and(|session| !session.add_directed_recipient(to))
                 {
-                    return step.now().over_limit(Limit::DirectedPresence, stanza);
+                    return step
+                        .next_effects()
+                        .over_limit(ExceededLimit::DirectedPresence, stanza);
                 }
-                if cx.rules.hosts.is_component(to.domain()) {
-                    self.note_directed(&session.jid, to, cx, step);
-                    step.now().push(Effect::Introduce(stanza, id));
+                if cx.env.hosts.is_component(to.domain()) {
+                    self.record_directed(&session.jid, to, cx, step);
+                    step.next_effects()
+                        .push(AccountEffect::SendSessionPresence(stanza, id));
                 } else {
-                    self.pass_on(stanza, to, cx, step);
+                    self.route_or_receive(stanza, to, cx, step);
                 }
             }
-            Kind::Presence(PresenceType::Unavailable) => {
+            StanzaType::Presence(PresenceType::Unavailable) => {
                 if let Some(session) = self.sessions.get_mut(session.id) {
-                    session.unshare(to);
+                    session.remove_directed_recipient(to);
                 }
-                self.pass_on(stanza, to, cx, step);
+                self.route_or_receive(stanza, to, cx, step);
             }
             // The user's subscription request to this contact is still unanswered, so drop the probe. Silence does not
             // reveal whether the contact's account exists.
-            Kind::Presence(PresenceType::Probe) if self.roster.waits_for(to) => {
-                step.now().ignore(&stanza);
+            StanzaType::Presence(PresenceType::Probe) if self.roster.is_pending_out(to) => {
+                step.next_effects().ignore(&stanza);
             }
-            Kind::Presence(PresenceType::Probe | PresenceType::Error) => {
-                self.pass_on(stanza, to, cx, step);
+            StanzaType::Presence(PresenceType::Probe | PresenceType::Error) => {
+                self.route_or_receive(stanza, to, cx, step);
             }
-            Kind::Presence(kind) => self.subscription_sent(stanza, kind, to, cx, step),
+            StanzaType::Presence(kind) => self.subscription_sent(stanza, kind, to, cx, step),
             // RFC 6121 §2.3.3: a request for another user's roster is refused without checking that the user exists.
-            Kind::Iq(IqType::Get | IqType::Set)
+            StanzaType::Iq(IqType::Get | IqType::Set)
                 if to.is_bare() && iq::is_roster(&stanza) && !self.is_own(to) =>
             {
-                step.now().bounce(stanza, Condition::Forbidden);
+                step.next_effects().bounce(stanza, Condition::Forbidden);
             }
-            Kind::Iq(_) => self.pass_on(stanza, to, cx, step),
+            StanzaType::Iq(_) => self.route_or_receive(stanza, to, cx, step),
         }
     }
 
@@ -161,19 +167,16 @@ impl Account {
         session: &SessionKey,
         stanza: Stanza,
         to: &Jid,
-        cx: &Context<'_>,
-        step: &mut Step,
+        cx: &AccountContext<'_>,
+        step: &mut AccountStep,
     ) {
-        if !cx.rules.hosts.serve(to.domain()) {
-            let orders = cx
-                .rules
-                .features
-                .sent_to_other_server(&stanza, self.view(cx));
+        if !cx.env.hosts.is_local_domain(to.domain()) {
+            let orders = cx.env.features.on_send_to_remote(&stanza, self.view(cx));
             self.run_orders(orders, Some(&session.jid), cx, step);
         }
         match stanza.kind {
-            Kind::Iq(_) => step.now().route(stanza),
-            Kind::Message(_) | Kind::Presence(_) => {
+            StanzaType::Iq(_) => step.next_effects().route(stanza),
+            StanzaType::Message(_) | StanzaType::Presence(_) => {
                 self.sent_to_account(session, stanza, to, cx, step);
             }
         }
@@ -181,11 +184,17 @@ impl Account {
 
     /// Routes a stanza. A stanza to the account itself is handled at once, because the client's next stanza could
     /// change its outcome (RFC 6120 §10.1).
-    fn pass_on(&mut self, stanza: Stanza, to: &Jid, cx: &Context<'_>, step: &mut Step) {
+    fn route_or_receive(
+        &mut self,
+        stanza: Stanza,
+        to: &Jid,
+        cx: &AccountContext<'_>,
+        step: &mut AccountStep,
+    ) {
         if self.is_own(to) {
             self.received(stanza, None, cx, step);
         } else {
-            step.now().route(stanza);
+            step.next_effects().route(stanza);
         }
     }
 
@@ -195,40 +204,51 @@ impl Account {
         &mut self,
         session: &SessionKey,
         stanza: Stanza,
-        host: &Arc<Host>,
-        cx: &Context<'_>,
-        step: &mut Step,
+        host: &Arc<VirtualHost>,
+        cx: &AccountContext<'_>,
+        step: &mut AccountStep,
     ) {
-        if let Kind::Iq(kind) = stanza.kind {
+        if let StanzaType::Iq(kind) = stanza.kind {
             let is_host = stanza.to.as_ref().is_some_and(Jid::is_bare);
             if kind.is_request() && is_host {
                 return self.iq_to_host(stanza, host, cx, step);
             }
-            return step.now().bounce(stanza, Condition::ServiceUnavailable);
+            return step
+                .next_effects()
+                .bounce(stanza, Condition::ServiceUnavailable);
         }
-        let features = &cx.rules.features;
-        match features.to_host(&stanza, host, self.view(cx)) {
+        let features = &cx.env.features;
+        match features.handle_client_stanza_to_host(&stanza, host, self.view(cx)) {
             Some(Ok(copies)) => {
-                step.now().settled(stanza.kind, Outcome::Local);
+                step.next_effects()
+                    .settled(stanza.kind, RoutingOutcome::Local);
                 for copy in copies {
                     self.send_copy(session, copy, cx, step);
                 }
             }
-            Some(Err(error)) => step.now().bounce(stanza, error),
-            None => unread(stanza, step.now()),
+            Some(Err(error)) => step.next_effects().bounce(stanza, error),
+            None => reject_unhandled(stanza, step.next_effects()),
         }
     }
 
     /// Sends a stanza that a host's feature produced, as if the client had sent it. If the stanza is addressed to a
     /// host again, it bounces.
-    fn send_copy(&mut self, session: &SessionKey, copy: Stanza, cx: &Context<'_>, step: &mut Step) {
+    fn send_copy(
+        &mut self,
+        session: &SessionKey,
+        copy: Stanza,
+        cx: &AccountContext<'_>,
+        step: &mut AccountStep,
+    ) {
         let copy = copy.with_from(session.jid.clone());
-        if let Kind::Message(_) = copy.kind {
-            step.now().push(Effect::Accepted);
+        if let StanzaType::Message(_) = copy.kind {
+            step.next_effects().push(AccountEffect::Accepted);
         }
-        let to = copy.to.as_ref().map(|to| decide(to, &cx.rules.hosts));
-        if let None | Some(Destination::Host(_)) = to {
-            return step.now().bounce(copy, Condition::ServiceUnavailable);
+        let to = copy.to.as_ref().map(|to| destination_of(to, &cx.env.hosts));
+        if let None | Some(StanzaDestination::Host(_)) = to {
+            return step
+                .next_effects()
+                .bounce(copy, Condition::ServiceUnavailable);
         }
         self.filter_sent(session, copy, cx, step);
     }
@@ -239,10 +259,10 @@ impl Account {
         &mut self,
         stanza: Stanza,
         to: &Jid,
-        cx: &Context<'_>,
-        step: &mut Step,
+        cx: &AccountContext<'_>,
+        step: &mut AccountStep,
     ) {
-        if let Kind::Presence(
+        if let StanzaType::Presence(
             kind @ (PresenceType::Subscribed
             | PresenceType::Unsubscribe
             | PresenceType::Unsubscribed),
@@ -250,14 +270,15 @@ impl Account {
         {
             return self.subscription_sent(stanza, kind, to, cx, step);
         }
-        step.now().bounce(stanza, Condition::RemoteServerNotFound);
+        step.next_effects()
+            .bounce(stanza, Condition::RemoteServerNotFound);
     }
 }
 
 /// Drops or bounces a message or presence to a host that no feature handles.
-pub(super) fn unread(stanza: Stanza, out: &mut Effects) {
+pub(super) fn reject_unhandled(stanza: Stanza, out: &mut AccountEffects) {
     match stanza.kind {
-        Kind::Presence(
+        StanzaType::Presence(
             PresenceType::Available
             | PresenceType::Unavailable
             | PresenceType::Probe
@@ -269,16 +290,16 @@ pub(super) fn unread(stanza: Stanza, out: &mut Effects) {
 }
 
 /// Removes delay stamps that claim to come from this server (XEP-0203, security considerations).
-fn without_forged_delay(stanza: Stanza, cx: &Context<'_>) -> Stanza {
-    if !stanza.has(Delay::NAME, ns::DELAY) {
+fn without_forged_delay(stanza: Stanza, cx: &AccountContext<'_>) -> Stanza {
+    if !stanza.has(DelayedDelivery::NAME, ns::DELAY) {
         return stanza;
     }
     let Ok(children) = stanza.children() else {
         return stanza;
     };
     let is_forged = |element: &rookery_xml::Element| {
-        let from = Delay::parse(element).and_then(|delay| delay.from);
-        from.is_some_and(|from| cx.rules.hosts.get(from.as_str()).is_some())
+        let from = DelayedDelivery::parse(element).and_then(|delay| delay.from);
+        from.is_some_and(|from| cx.env.hosts.get(from.as_str()).is_some())
     };
     let mut children = children.into_iter();
     let mut stanza = stanza;

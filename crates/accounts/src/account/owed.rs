@@ -7,14 +7,14 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use rookery_delivery::SessionId;
 use rookery_stanza::{BareJid, Jid, RowId, Stanza};
-use rookery_storage::message_log::{Row, Tail};
+use rookery_storage::message_log::{MessageLogTail, MessageRow};
 
-use super::effect::{Effect, Step};
-use super::session::Session;
-use super::sessions::Sessions;
+use super::effect::{AccountEffect, AccountStep};
+use super::session::AccountSession;
+use super::sessions::AccountSessions;
 use super::{Account, durable, notifications};
 use crate::config::OfflineLimit;
-use crate::labels::SessionState;
+use crate::labels::SessionStateLabel;
 
 /// How many stored messages are remembered as having no readable content, and so as not counting as unread.
 const MAX_QUIET_ROWS: usize = 200;
@@ -36,11 +36,11 @@ pub(super) struct OwedRows {
     /// The id of the newest entry in the account's message log.
     pub(super) last: Option<RowId>,
     /// The id of the newest entry in the message log when this home opened it.
-    pub(super) opened: Option<RowId>,
+    pub(super) last_at_open: Option<RowId>,
     /// The id of the newest stored message that this home delivered live.
-    pub(super) handed: Option<RowId>,
+    pub(super) last_delivered: Option<RowId>,
     /// Whether there may be offline messages that no session is about to get.
-    pub(super) left: bool,
+    pub(super) has_unclaimed: bool,
     /// The session that receives offline messages.
     pub(super) offline_recipient: Option<SessionId>,
     /// The session for which a page of stored messages is being read.
@@ -56,7 +56,7 @@ pub(super) struct OwedRows {
     /// The senders of recent stored messages with readable content.
     pub(super) senders: BTreeMap<RowId, BareJid>,
     /// Stored messages for which features have sent push notifications.
-    pub(super) told: BTreeSet<RowId>,
+    pub(super) notified: BTreeSet<RowId>,
     /// Stored messages that the user has not seen and that caused no push notification, because all devices seemed
     /// connected.
     ///
@@ -66,7 +66,7 @@ pub(super) struct OwedRows {
     /// are reconsidered if that client's session ends first.
     pub(super) expected: VecDeque<(Stanza, Option<RowId>)>,
     /// Stored messages that clients have confirmed, but whose confirmation is not persisted yet.
-    pub(super) unnoted: BTreeSet<RowId>,
+    pub(super) unpersisted: BTreeSet<RowId>,
 }
 
 /// A summary of an account's unconfirmed stored messages, read when the account is loaded.
@@ -90,7 +90,7 @@ impl OwedSummary {
     }
 
     /// Summarises these stored messages: their total size, and which have no readable content.
-    pub(crate) fn of_rows(rows: Vec<Row>) -> Self {
+    pub(crate) fn of_rows(rows: Vec<MessageRow>) -> Self {
         let bytes = rows.iter().map(|row| row.payload.len() as u64).sum();
         let quiet = rows.into_iter().filter_map(|row| {
             let stanza = durable::read(row.payload).ok()?;
@@ -144,7 +144,7 @@ impl UnconfirmedRows {
     }
 
     /// Whether any unconfirmed message has the id `row` or an earlier one.
-    pub(super) fn reaches(&self, row: RowId) -> bool {
+    pub(super) fn has_any_up_to(&self, row: RowId) -> bool {
         self.0.front().is_some_and(|first| *first <= row)
     }
 }
@@ -153,28 +153,33 @@ impl UnconfirmedRows {
 
 impl OwedRows {
     /// Updates the number of offline messages and the newest id from the tail of the message log.
-    pub(super) fn found(&mut self, tail: Tail) {
+    pub(super) fn update_from_tail(&mut self, tail: MessageLogTail) {
         if self.last.is_none() {
-            self.opened = tail.last;
+            self.last_at_open = tail.last;
         }
         self.last = self.last.max(tail.last);
-        self.left = tail.owed > 0;
+        self.has_unclaimed = tail.owed > 0;
         self.rows = tail.owed;
-        if !self.left {
+        if !self.has_unclaimed {
             self.bytes = 0;
         }
     }
 
     /// Schedules a scan for offline messages after sessions have registered. The number of offline messages becomes
     /// approximate, because some of the sessions' confirmations may be persisted already.
-    pub(super) fn rescan(&mut self, is_first: bool, sessions: &Sessions, confirmed: &[RowId]) {
+    pub(super) fn rescan(
+        &mut self,
+        is_first: bool,
+        sessions: &AccountSessions,
+        confirmed: &[RowId],
+    ) {
         if !is_first {
-            self.left = true;
+            self.has_unclaimed = true;
             return;
         }
-        let handed = sessions.iter().flat_map(Session::handed);
+        let handed = sessions.iter().flat_map(AccountSession::unconfirmed_rows);
         let known: BTreeSet<RowId> = handed.chain(confirmed.iter().copied()).collect();
-        self.left = self.rows > 0;
+        self.has_unclaimed = self.rows > 0;
         self.rows = self.rows.saturating_sub(known.len() as u64);
     }
 
@@ -190,26 +195,26 @@ impl OwedRows {
     }
 
     /// Counts a new offline message of this size.
-    pub(super) fn expect(&mut self, size: usize) {
+    pub(super) fn count_offline(&mut self, size: usize) {
         self.rows = self.rows.saturating_add(1);
         self.bytes = self.bytes.saturating_add(size as u64);
     }
 
     /// Subtracts a delivered offline message of this size from the counts.
-    pub(super) fn take(&mut self, size: usize) {
+    pub(super) fn uncount_offline(&mut self, size: usize) {
         self.rows = self.rows.saturating_sub(1);
         self.bytes = self.bytes.saturating_sub(size as u64);
     }
 
     /// Resets the counts if all offline messages were delivered.
-    pub(super) fn settle(&mut self) {
-        if !self.left {
+    pub(super) fn reset_if_drained(&mut self) {
+        if !self.has_unclaimed {
             (self.rows, self.bytes) = (0, 0);
         }
     }
 
     /// Records the sender of a stored message with readable content.
-    pub(super) fn note_sender(&mut self, row: RowId, sender: BareJid) {
+    pub(super) fn record_sender(&mut self, row: RowId, sender: BareJid) {
         self.senders.insert(row, sender);
         while self.senders.len() > MAX_QUIET_ROWS {
             self.senders.pop_first();
@@ -222,11 +227,11 @@ impl OwedRows {
         let read = read.filter(|(_, sender)| sender.as_str() == chat.bare_str());
         let read: Vec<RowId> = read.map(|(row, _)| *row).collect();
         self.senders.retain(|row, _| !read.contains(row));
-        self.note_quiet(read);
+        self.record_quiet(read);
     }
 
     /// Records stored messages that have no readable content, so that they do not count as unread.
-    pub(super) fn note_quiet(&mut self, rows: impl IntoIterator<Item = RowId>) {
+    pub(super) fn record_quiet(&mut self, rows: impl IntoIterator<Item = RowId>) {
         self.quiet.extend(rows);
         while self.quiet.len() > MAX_QUIET_ROWS {
             self.quiet.pop_first();
@@ -234,7 +239,7 @@ impl OwedRows {
     }
 
     /// Records stored messages that the user has not seen and that caused no push notification.
-    pub(super) fn leave_unseen(&mut self, rows: impl IntoIterator<Item = RowId>) {
+    pub(super) fn record_unseen(&mut self, rows: impl IntoIterator<Item = RowId>) {
         self.unseen.extend(rows);
         while self.unseen.len() > MAX_NOTIFIED_ROWS {
             self.unseen.pop_first();
@@ -243,59 +248,59 @@ impl OwedRows {
 
     /// Whether this stored message has caused a push notification.
     pub(super) fn is_notified(&self, row: RowId) -> bool {
-        self.told.contains(&row)
+        self.notified.contains(&row)
     }
 
     /// Records stored messages that caused a push notification.
-    pub(super) fn tell(&mut self, rows: impl IntoIterator<Item = RowId>) {
-        self.told.extend(rows);
-        while self.told.len() > MAX_NOTIFIED_ROWS {
-            self.told.pop_first();
+    pub(super) fn record_notified(&mut self, rows: impl IntoIterator<Item = RowId>) {
+        self.notified.extend(rows);
+        while self.notified.len() > MAX_NOTIFIED_ROWS {
+            self.notified.pop_first();
         }
     }
 
     /// Allows new push notifications for the unconfirmed messages of an inactive client that disconnects. That client
     /// got no notification while it was connected.
-    pub(super) fn allow_renotify(&mut self, gone: &Session) {
-        if gone.state() == SessionState::Inactive {
+    pub(super) fn allow_renotify(&mut self, gone: &AccountSession) {
+        if gone.state() == SessionStateLabel::Inactive {
             for row in gone.unconfirmed.iter() {
-                self.told.remove(&row);
+                self.notified.remove(&row);
             }
         }
     }
 
     /// Whether a client has confirmed this stored message, but the confirmation is not persisted yet.
     pub(super) fn is_unpersisted(&self, row: RowId) -> bool {
-        self.unnoted.contains(&row)
+        self.unpersisted.contains(&row)
     }
 }
 
 impl Account {
     /// Makes a stored message an offline message. The session that receives offline messages gets it, unless that
     /// session has already read past it; then a new scan starts.
-    pub(super) fn leave(&mut self, row: RowId) {
+    pub(super) fn make_offline(&mut self, row: RowId) {
         let offline_recipient = self
             .owed
             .offline_recipient
             .and_then(|offline_recipient| self.sessions.get(offline_recipient));
         let backlog =
             offline_recipient.and_then(|offline_recipient| offline_recipient.backlog.as_ref());
-        self.owed.left |= backlog.is_none_or(|backlog| backlog.after >= Some(row));
+        self.owed.has_unclaimed |= backlog.is_none_or(|backlog| backlog.after >= Some(row));
     }
 
     /// Makes an undelivered stored message an offline message, unless another session has it.
-    pub(super) fn not_confirmed(&mut self, row: RowId) {
-        if !self.sessions.have(row) {
-            self.leave(row);
+    pub(super) fn release_undelivered(&mut self, row: RowId) {
+        if !self.sessions.have_row(row) {
+            self.make_offline(row);
         }
     }
 
     /// Turns the unconfirmed messages and the backlog of an ended session into offline messages.
-    pub(super) fn release_rows(&mut self, ended: &mut Session, step: &mut Step) {
-        self.leave_backlog(ended, step);
+    pub(super) fn release_rows(&mut self, ended: &mut AccountSession, step: &mut AccountStep) {
+        self.drop_backlog(ended, step);
         for row in ended.unconfirmed.iter() {
-            if !self.sessions.have(row) {
-                self.leave(row);
+            if !self.sessions.have_row(row) {
+                self.make_offline(row);
                 self.owed.rows = self.owed.rows.saturating_add(1);
             }
         }
@@ -309,7 +314,7 @@ impl Account {
 
     /// Whether the account has sessions, and its message log must be scanned for messages that none of them has.
     pub(crate) fn needs_offline_scan(&self) -> bool {
-        self.owed.left && !self.sessions.is_empty()
+        self.owed.has_unclaimed && !self.sessions.is_empty()
     }
 
     /// Sets the total size of the unconfirmed stored messages, as read from the message log.
@@ -331,7 +336,7 @@ impl Account {
     }
 
     /// Handles a client's confirmation that it received these stored messages, so that they are not delivered again.
-    pub(super) fn confirmed(&mut self, mut rows: Vec<RowId>, step: &mut Step) {
+    pub(super) fn confirmed(&mut self, mut rows: Vec<RowId>, step: &mut AccountStep) {
         for row in &rows {
             self.owed.quiet.remove(row);
             self.owed.senders.remove(row);
@@ -342,16 +347,16 @@ impl Account {
                 session.unconfirmed.remove(*row);
             }
         }
-        rows.retain(|row| !self.is_still_to_come(*row));
+        rows.retain(|row| !self.mark_confirmed_in_backlogs(*row));
         if !rows.is_empty() {
-            step.now().push(Effect::Confirm(rows));
+            step.next_effects().push(AccountEffect::Confirm(rows));
         }
     }
 
     /// Records delivery confirmations that could not be persisted, so that their messages are not delivered again.
     /// Beyond a limit the oldest are forgotten, and those messages may be delivered twice.
-    pub fn not_noted(&mut self, rows: Vec<RowId>) {
-        let unnoted = &mut self.owed.unnoted;
+    pub fn confirmations_failed(&mut self, rows: Vec<RowId>) {
+        let unnoted = &mut self.owed.unpersisted;
         unnoted.extend(rows);
         while unnoted.len() > MAX_UNPERSISTED_ROWS {
             unnoted.pop_first();
@@ -359,19 +364,19 @@ impl Account {
     }
 
     /// Records that the delivery confirmations of these messages are now persisted.
-    pub fn noted(&mut self, rows: &[RowId]) {
+    pub fn confirmations_persisted(&mut self, rows: &[RowId]) {
         for row in rows {
-            self.owed.unnoted.remove(row);
+            self.owed.unpersisted.remove(row);
         }
     }
 
     /// Whether any delivery confirmation is not persisted yet.
-    pub fn has_unnoted(&self) -> bool {
-        !self.owed.unnoted.is_empty()
+    pub fn has_unpersisted_confirmations(&self) -> bool {
+        !self.owed.unpersisted.is_empty()
     }
 
     /// The ids of the messages whose delivery confirmations must be written again.
-    pub fn unnoted(&self) -> Vec<RowId> {
-        self.owed.unnoted.iter().copied().collect()
+    pub fn unpersisted_confirmations(&self) -> Vec<RowId> {
+        self.owed.unpersisted.iter().copied().collect()
     }
 }

@@ -3,34 +3,34 @@
 use std::collections::BTreeSet;
 
 use rookery_delivery::SessionKey;
-use rookery_extension::{FeatureState, PresenceEvent, SessionView};
+use rookery_extension::{FeatureStateMap, PresenceEvent, SessionView};
 use rookery_stanza::payload::room_status;
-use rookery_stanza::{Condition, Jid, Kind, PresenceType, Stanza, ns};
+use rookery_stanza::{Condition, Jid, PresenceType, Stanza, StanzaType, ns};
 
-use super::effect::{Effect, Effects, Step};
-use super::session::Session;
-use super::{Account, Context, LostSession};
-use crate::labels::Outcome;
+use super::effect::{AccountEffect, AccountEffects, AccountStep};
+use super::session::AccountSession;
+use super::{Account, AccountContext, LostSession};
+use crate::labels::RoutingOutcome;
 
 /// The presence state of a session that has become unavailable.
 struct EndedPresence {
     was_available: bool,
     /// The recipients of the session's directed presence.
-    shared: BTreeSet<Jid>,
+    directed_recipients: BTreeSet<Jid>,
     /// The features' state for the session.
-    kept: FeatureState,
+    feature_state: FeatureStateMap,
 }
 
 // === impl EndedPresence ===
 
 impl EndedPresence {
-    fn of(session: &mut Session) -> Self {
-        let kept = session.view().kept.clone();
+    fn of(session: &mut AccountSession) -> Self {
+        let kept = session.view().feature_state.clone();
         let (was_available, shared) = session.end_presence();
         Self {
             was_available,
-            shared,
-            kept,
+            directed_recipients: shared,
+            feature_state: kept,
         }
     }
 }
@@ -42,8 +42,8 @@ impl Account {
         session: &SessionKey,
         stanza: Stanza,
         kind: PresenceType,
-        cx: &Context<'_>,
-        step: &mut Step,
+        cx: &AccountContext<'_>,
+        step: &mut AccountStep,
     ) {
         match kind {
             PresenceType::Available => self.available(session, stanza, cx, step),
@@ -52,30 +52,43 @@ impl Account {
             PresenceType::Subscribe
             | PresenceType::Subscribed
             | PresenceType::Unsubscribe
-            | PresenceType::Unsubscribed => step.now().bounce(stanza, Condition::BadRequest),
-            PresenceType::Probe | PresenceType::Error => step.now().ignore(&stanza),
+            | PresenceType::Unsubscribed => {
+                step.next_effects().bounce(stanza, Condition::BadRequest);
+            }
+            PresenceType::Probe | PresenceType::Error => step.next_effects().ignore(&stanza),
         }
     }
 
     /// Handles a client's initial presence or presence update (RFC 6121 §4.2.2, §4.4.2).
-    fn available(&mut self, key: &SessionKey, stanza: Stanza, cx: &Context<'_>, step: &mut Step) {
+    fn available(
+        &mut self,
+        key: &SessionKey,
+        stanza: Stanza,
+        cx: &AccountContext<'_>,
+        step: &mut AccountStep,
+    ) {
         let Ok(priority) = priority(&stanza) else {
-            return step.now().bounce(stanza, Condition::BadRequest);
+            return step.next_effects().bounce(stanza, Condition::BadRequest);
         };
         let initial = self
             .sessions
             .set_available(key.id, stanza.clone(), priority);
-        let kept = self.kept_for(key);
-        self.broadcast_to_subscribers(stanza.clone(), &kept, cx, step.now());
+        let kept = self.feature_state_of(key);
+        self.broadcast_to_subscribers(stanza.clone(), &kept, cx, step.next_effects());
         if initial {
-            self.send_initial_presence(key, cx, step.now());
+            self.send_initial_presence(key, cx, step.next_effects());
         }
-        self.follow_presence(&key.jid, &stanza, initial, cx, step);
+        self.notify_features_of_presence(&key.jid, &stanza, initial, cx, step);
     }
 
     /// Sends a newly available resource the presence of the account's other resources and the pending subscription
     /// requests (§3.1.3), and probes its contacts (§4.3.1).
-    fn send_initial_presence(&mut self, key: &SessionKey, cx: &Context<'_>, out: &mut Effects) {
+    fn send_initial_presence(
+        &mut self,
+        key: &SessionKey,
+        cx: &AccountContext<'_>,
+        out: &mut AccountEffects,
+    ) {
         let others: Vec<Stanza> = self
             .sessions
             .available()
@@ -88,12 +101,12 @@ impl Account {
             .collect();
         if let Some(session) = self.sessions.get_mut(key.id) {
             for stanza in others.into_iter().chain(requests) {
-                session.give(stanza, out);
+                session.deliver(stanza, out);
             }
         }
         let contacts: Vec<Jid> = self.sharing(self.roster.subscriptions(), cx).collect();
         if !contacts.is_empty() {
-            out.push(Effect::Probe {
+            out.push(AccountEffect::Probe {
                 from: key.jid.clone(),
                 to: contacts,
             });
@@ -106,13 +119,22 @@ impl Account {
     }
 
     /// Handles unavailable presence from a client (§4.5.2).
-    fn unavailable(&mut self, key: &SessionKey, stanza: Stanza, cx: &Context<'_>, step: &mut Step) {
+    fn unavailable(
+        &mut self,
+        key: &SessionKey,
+        stanza: Stanza,
+        cx: &AccountContext<'_>,
+        step: &mut AccountStep,
+    ) {
         let Some(session) = self.sessions.get_mut(key.id) else {
             return;
         };
         let ended = EndedPresence::of(session);
         if ended.was_available {
-            session.give(stanza.clone().with_to(self.jid.to_jid()), step.now());
+            session.deliver(
+                stanza.clone().with_to(self.jid.to_jid()),
+                step.next_effects(),
+            );
         }
         self.send_unavailable(&key.jid, stanza, ended, cx, step);
     }
@@ -120,9 +142,9 @@ impl Account {
     /// Sends unavailable presence on behalf of a session that ended without it (§4.5.2).
     pub(super) fn gone_offline(
         &mut self,
-        session: &mut Session,
-        cx: &Context<'_>,
-        step: &mut Step,
+        session: &mut AccountSession,
+        cx: &AccountContext<'_>,
+        step: &mut AccountStep,
     ) {
         let stanza = Stanza::presence(PresenceType::Unavailable);
         let mut ended = EndedPresence::of(session);
@@ -130,7 +152,8 @@ impl Account {
         let next = self.sessions.at_mut(jid);
         if let Some(next) = next.filter(|next| next.presence.is_some()) {
             // A newer session is available at this JID, so send no unavailable presence and pass the recipients on.
-            next.shared.append(&mut ended.shared);
+            next.directed_recipients
+                .append(&mut ended.directed_recipients);
             return;
         }
         self.send_unavailable(jid, stanza.with_from(jid.clone()), ended, cx, step);
@@ -138,25 +161,30 @@ impl Account {
     }
 
     /// Consumes an account that has panicked, and returns its sessions that have sent presence.
-    pub fn fall(mut self) -> Vec<LostSession> {
-        let fallen = |session: &mut Session| {
+    pub fn into_lost_sessions(mut self) -> Vec<LostSession> {
+        let fallen = |session: &mut AccountSession| {
             let (was_available, shared) = session.end_presence();
             let jid = session.key.jid.clone();
             (was_available || !shared.is_empty()).then_some(LostSession {
                 jid,
                 was_available,
-                shared,
+                directed_recipients: shared,
             })
         };
         self.sessions.iter_mut().filter_map(fallen).collect()
     }
 
     /// Sends unavailable presence for sessions that were lost in a crash (§4.5.2).
-    pub(super) fn fallen(&mut self, sessions: Vec<LostSession>, cx: &Context<'_>, step: &mut Step) {
+    pub(super) fn announce_lost_sessions(
+        &mut self,
+        sessions: Vec<LostSession>,
+        cx: &AccountContext<'_>,
+        step: &mut AccountStep,
+    ) {
         for LostSession {
             jid,
             was_available,
-            mut shared,
+            directed_recipients: mut shared,
         } in sessions
         {
             if self.sessions.at(&jid).is_none() {
@@ -166,14 +194,14 @@ impl Account {
             if let Some(next) = next.filter(|next| next.presence.is_some()) {
                 // A newer session is available at this JID, so send no unavailable presence and pass the recipients
                 // on.
-                next.shared.append(&mut shared);
+                next.directed_recipients.append(&mut shared);
                 continue;
             }
             let stanza = Stanza::presence(PresenceType::Unavailable).with_from(jid.clone());
             let ended = EndedPresence {
                 was_available,
-                shared,
-                kept: FeatureState::default(),
+                directed_recipients: shared,
+                feature_state: FeatureStateMap::default(),
             };
             self.send_unavailable(&jid, stanza, ended, cx, step);
             self.forget_directed(&jid, step);
@@ -181,13 +209,18 @@ impl Account {
     }
 
     /// Notifies contacts that a resource crashed with its home, unless a newer session is available at that JID.
-    pub(super) fn departed(&mut self, jid: Jid, cx: &Context<'_>, step: &mut Step) {
+    pub(super) fn announce_crashed_resource(
+        &mut self,
+        jid: Jid,
+        cx: &AccountContext<'_>,
+        step: &mut AccountStep,
+    ) {
         let fallen = LostSession {
             jid,
             was_available: true,
-            shared: BTreeSet::new(),
+            directed_recipients: BTreeSet::new(),
         };
-        self.fallen(vec![fallen], cx, step);
+        self.announce_lost_sessions(vec![fallen], cx, step);
     }
 
     /// Sends unavailable presence to subscribers, if the resource was available, and to the recipients of its
@@ -197,19 +230,25 @@ impl Account {
         session: &Jid,
         stanza: Stanza,
         ended: EndedPresence,
-        cx: &Context<'_>,
-        step: &mut Step,
+        cx: &AccountContext<'_>,
+        step: &mut AccountStep,
     ) {
-        let mut shared = ended.shared;
+        let mut shared = ended.directed_recipients;
         if ended.was_available {
             self.last_unavailable = Some(cx.now);
             shared.retain(|jid| !self.may_see(jid));
-            self.broadcast_to_subscribers(stanza.clone(), &ended.kept, cx, step.now());
-            self.follow_presence(session, &stanza, false, cx, step);
+            self.broadcast_to_subscribers(
+                stanza.clone(),
+                &ended.feature_state,
+                cx,
+                step.next_effects(),
+            );
+            self.notify_features_of_presence(session, &stanza, false, cx, step);
         }
         if !shared.is_empty() {
             let to = shared.into_iter().collect();
-            step.now().push(Effect::FanOut { stanza, to });
+            step.next_effects()
+                .push(AccountEffect::FanOut { stanza, to });
         }
     }
 
@@ -218,27 +257,27 @@ impl Account {
     fn broadcast_to_subscribers(
         &mut self,
         stanza: Stanza,
-        kept: &FeatureState,
-        cx: &Context<'_>,
-        out: &mut Effects,
+        kept: &FeatureStateMap,
+        cx: &AccountContext<'_>,
+        out: &mut AccountEffects,
     ) {
-        out.settled(stanza.kind, Outcome::Local);
+        out.settled(stanza.kind, RoutingOutcome::Local);
         let own = stanza.clone().with_to(self.jid.to_jid());
-        self.sessions.give_available(&own, out);
+        self.sessions.deliver_to_available(&own, out);
         let Some(jid) = &stanza.from else { return };
         let session = SessionView {
             jid,
             client: None,
             is_connected: true,
             presence: Some(&stanza),
-            kept,
+            feature_state: kept,
         };
-        let (features, account) = (&cx.rules.features, self.view(cx));
+        let (features, account) = (&cx.env.features, self.view(cx));
         let subscribers = self.roster.subscribers();
         let shown = subscribers.filter(|to| features.shows_presence(session, to, account));
         let subscribers: Vec<Jid> = shown.collect();
         if !subscribers.is_empty() {
-            out.push(Effect::FanOut {
+            out.push(AccountEffect::FanOut {
                 stanza,
                 to: subscribers,
             });
@@ -246,51 +285,67 @@ impl Account {
     }
 
     /// The features' state for a session.
-    fn kept_for(&self, session: &SessionKey) -> FeatureState {
+    fn feature_state_of(&self, session: &SessionKey) -> FeatureStateMap {
         let session = self.sessions.get(session.id);
-        session.map_or_else(FeatureState::default, |session| session.view().kept.clone())
+        session.map_or_else(FeatureStateMap::default, |session| {
+            session.view().feature_state.clone()
+        })
     }
 
     /// The `contacts` with whom the filters allow sharing presence.
     fn sharing(
         &self,
         contacts: impl Iterator<Item = Jid>,
-        cx: &Context<'_>,
+        cx: &AccountContext<'_>,
     ) -> impl Iterator<Item = Jid> {
         let view = self.view(cx);
-        contacts.filter(move |jid| cx.rules.features.shares_presence(jid, view))
+        contacts.filter(move |jid| cx.env.features.shares_presence(jid, view))
     }
 
     /// Passes a presence broadcast to the features.
-    fn follow_presence(
+    fn notify_features_of_presence(
         &mut self,
         session: &Jid,
         stanza: &Stanza,
         initial: bool,
-        cx: &Context<'_>,
-        step: &mut Step,
+        cx: &AccountContext<'_>,
+        step: &mut AccountStep,
     ) {
         let event = PresenceEvent {
             session,
             stanza,
             initial,
         };
-        let orders = cx.rules.features.presence(event, self.view(cx));
+        let orders = cx.env.features.on_presence(event, self.view(cx));
         self.run_orders(orders, Some(session), cx, step);
     }
 
     /// Sends a new subscriber the account's presence and any messages from features.
-    pub(super) fn introduce(&self, contact: &Jid, cx: &Context<'_>, out: &mut Effects) {
+    pub(super) fn greet_subscriber(
+        &self,
+        contact: &Jid,
+        cx: &AccountContext<'_>,
+        out: &mut AccountEffects,
+    ) {
         self.show_presence(contact, cx, out);
-        for message in cx.rules.features.admitted(contact, self.view(cx)) {
-            out.push(Effect::Accepted);
+        for message in cx
+            .env
+            .features
+            .on_subscriber_approved(contact, self.view(cx))
+        {
+            out.push(AccountEffect::Accepted);
             out.route(message);
         }
     }
 
     /// Sends the current presence of every available resource to a contact that may now see it (§3.1.5).
-    pub(super) fn show_presence(&self, to: &Jid, cx: &Context<'_>, out: &mut Effects) {
-        let (features, account) = (&cx.rules.features, self.view(cx));
+    pub(super) fn show_presence(
+        &self,
+        to: &Jid,
+        cx: &AccountContext<'_>,
+        out: &mut AccountEffects,
+    ) {
+        let (features, account) = (&cx.env.features, self.view(cx));
         let shown = self
             .sessions
             .available()
@@ -301,7 +356,7 @@ impl Account {
     }
 
     /// Sends unavailable presence for every resource to a former subscriber (§3.2.2, §3.3.3).
-    pub(super) fn hide_presence(&self, to: &Jid, out: &mut Effects) {
+    pub(super) fn hide_presence(&self, to: &Jid, out: &mut AccountEffects) {
         for (session, _) in self.sessions.available() {
             let gone = Stanza::presence(PresenceType::Unavailable);
             out.route(gone.with_from(session.key.jid.clone()).with_to(to.clone()));
@@ -312,8 +367,8 @@ impl Account {
     pub(super) fn presence_received(
         &mut self,
         stanza: &Stanza,
-        cx: &Context<'_>,
-        out: &mut Effects,
+        cx: &AccountContext<'_>,
+        out: &mut AccountEffects,
     ) {
         let Some(to) = &stanza.to else {
             return out.ignore(stanza);
@@ -324,38 +379,41 @@ impl Account {
             };
             match (stanza.kind, &stanza.from) {
                 // §4.6.1
-                (Kind::Presence(PresenceType::Unavailable), Some(from)) => session.unshare(from),
+                (StanzaType::Presence(PresenceType::Unavailable), Some(from)) => {
+                    session.remove_directed_recipient(from);
+                }
                 // A room's self-presence shows that the session is an occupant. Record the room again, because
                 // unavailable presence for an earlier session with this JID may have removed it since the join.
-                (Kind::Presence(PresenceType::Available), Some(from))
-                    if cx.rules.hosts.is_component(from.domain())
+                (StanzaType::Presence(PresenceType::Available), Some(from))
+                    if cx.env.hosts.is_component(from.domain())
                         && room_status::has(stanza, room_status::SELF) =>
                 {
-                    session.share_with(from);
+                    session.add_directed_recipient(from);
                 }
                 _ => {}
             }
-            return session.pass(stanza.clone(), out);
+            return session.deliver_and_count(stanza.clone(), out);
         }
-        if let (Kind::Presence(PresenceType::Unavailable), Some(from)) = (stanza.kind, &stanza.from)
+        if let (StanzaType::Presence(PresenceType::Unavailable), Some(from)) =
+            (stanza.kind, &stanza.from)
         {
             for session in self.sessions.iter_mut() {
-                session.unshare(from); // §4.6.1
+                session.remove_directed_recipient(from); // §4.6.1
             }
         }
         if self.sessions.available().next().is_none() {
             return out.ignore(stanza);
         }
-        out.settled(stanza.kind, Outcome::Local);
+        out.settled(stanza.kind, RoutingOutcome::Local);
         let hidden = self.hidden_from(stanza, cx);
         if hidden.is_empty() {
-            return self.sessions.give_available(stanza, out);
+            return self.sessions.deliver_to_available(stanza, out);
         }
-        let open = |session: &&mut Session| {
+        let open = |session: &&mut AccountSession| {
             session.presence.is_some() && !hidden.contains(&session.key.id)
         };
         for session in self.sessions.iter_mut().filter(open) {
-            session.give(stanza.clone(), out);
+            session.deliver(stanza.clone(), out);
         }
     }
 }

@@ -1,24 +1,29 @@
 //! XEP-0356: components that read and change rosters, and send messages for accounts.
 
 use rookery_extension::PRIVILEGE;
-use rookery_stanza::payload::forwarded::Forwarded;
-use rookery_stanza::{BareJid, Condition, IqType, Jid, Kind, Stanza, ns};
+use rookery_stanza::payload::forwarded::ForwardedStanza;
+use rookery_stanza::{BareJid, Condition, IqType, Jid, Stanza, StanzaType, ns};
 use rookery_storage::{RosterUpdate, RosterWrite, Subscription};
 use rookery_xml::Element;
 
-use super::effect::{Effect, Effects};
+use super::effect::{AccountEffect, AccountEffects};
 use super::roster::item;
-use super::{Account, Context};
+use super::{Account, AccountContext};
 
 /// The namespace of component streams (XEP-0114).
 const COMPONENT_NS: &str = "jabber:component:accept";
 
 impl Account {
     /// Whether a component may make this roster request (XEP-0356 §3).
-    pub(super) fn is_privileged(&self, from: &Jid, kind: Kind, cx: &Context<'_>) -> bool {
+    pub(super) fn is_privileged(
+        &self,
+        from: &Jid,
+        kind: StanzaType,
+        cx: &AccountContext<'_>,
+    ) -> bool {
         let privileges = self.host(cx).and_then(|host| host.privileges(from));
         privileges.is_some_and(|it| match kind {
-            Kind::Iq(IqType::Get) => it.reads_rosters,
+            StanzaType::Iq(IqType::Get) => it.reads_rosters,
             _ => it.changes_rosters,
         })
     }
@@ -47,8 +52,8 @@ impl Account {
     pub(super) fn push_to_components(
         &mut self,
         update: &RosterUpdate,
-        cx: &Context<'_>,
-        out: &mut Effects,
+        cx: &AccountContext<'_>,
+        out: &mut AccountEffects,
     ) {
         let Some(host) = self.host(cx).filter(|host| !host.privileged.is_empty()) else {
             return;
@@ -61,7 +66,7 @@ impl Account {
             let changed = match write {
                 RosterWrite::Put(contact) if contact.listed => item::to_element(contact),
                 RosterWrite::Remove(tombstone) => item::removal(&tombstone.jid),
-                RosterWrite::Put(_) | RosterWrite::Forget(_) => continue,
+                RosterWrite::Put(_) | RosterWrite::RemoveUnlisted(_) => continue,
             };
             let query = item::query(update.version, [changed]);
             let push = self.push_id(Stanza::iq(IqType::Set, "").with_payload(query));
@@ -77,8 +82,8 @@ impl Account {
     pub(super) fn send_for(
         &self,
         stanza: &Stanza,
-        cx: &Context<'_>,
-        out: &mut Effects,
+        cx: &AccountContext<'_>,
+        out: &mut AccountEffects,
     ) -> Option<Result<(), Condition>> {
         let wrapped = stanza.child("privilege", PRIVILEGE).ok()??;
         // COMPAT: components write the message in the namespace of their streams.
@@ -88,16 +93,16 @@ impl Account {
         if !privileges.is_some_and(|it| it.sends_messages) {
             return Some(Err(Condition::Forbidden));
         }
-        let forwarded = wrapped.child(Forwarded::NAME, ns::FORWARD);
-        let message = forwarded.and_then(|it| Forwarded::parse(it).ok()?.stanza().ok());
-        let Some(message) = message.filter(|it| matches!(it.kind, Kind::Message(_))) else {
+        let forwarded = wrapped.child(ForwardedStanza::NAME, ns::FORWARD);
+        let message = forwarded.and_then(|it| ForwardedStanza::parse(it).ok()?.stanza().ok());
+        let Some(message) = message.filter(|it| matches!(it.kind, StanzaType::Message(_))) else {
             return Some(Err(Condition::BadRequest));
         };
         let is_ours = |from: &Jid| from.is_bare() && from.domain() == host.name();
         if !message.from.as_ref().is_some_and(is_ours) || message.to.is_none() {
             return Some(Err(Condition::Forbidden));
         }
-        out.push(Effect::Accepted);
+        out.push(AccountEffect::Accepted);
         out.route(message);
         Some(Ok(()))
     }

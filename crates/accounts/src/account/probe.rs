@@ -2,53 +2,64 @@
 
 use rookery_stanza::{Jid, PresenceType, Stanza};
 
-use super::effect::{Effects, Step};
-use super::{Account, Context};
-use crate::labels::Outcome;
+use super::effect::{AccountEffects, AccountStep};
+use super::{Account, AccountContext};
+use crate::labels::RoutingOutcome;
 
 impl Account {
     /// Answers a probe from the home of a local contact that became available. No answer means unavailable.
-    pub(super) fn probed(&mut self, from: &Jid, cx: &Context<'_>, out: &mut Effects) {
-        let features = &cx.rules.features;
+    pub(super) fn probed(&mut self, from: &Jid, cx: &AccountContext<'_>, out: &mut AccountEffects) {
+        let features = &cx.env.features;
         if !self.exists() || !features.shares_presence(from, self.view(cx)) {
             return;
         }
         if self.may_see(from) {
             self.show_presence(from, cx, out);
-        } else if !self.roster.waits_for_answer(from) {
+        } else if !self.roster.is_pending_in(from) {
             out.route(self.unsubscribed(from));
         }
     }
 
     /// Handles a presence probe. A probe with a payload is offered to the features first.
-    pub(super) fn probe(&mut self, stanza: &Stanza, cx: &Context<'_>, step: &mut Step) {
+    pub(super) fn probe(
+        &mut self,
+        stanza: &Stanza,
+        cx: &AccountContext<'_>,
+        step: &mut AccountStep,
+    ) {
         let is_plain = stanza.names().is_empty() || !self.exists();
-        let asked = || cx.rules.features.probed(stanza, self.view(cx));
+        let asked = || cx.env.features.on_probe(stanza, self.view(cx));
         match (!is_plain).then(asked).flatten() {
             Some(orders) => {
-                step.now().settled(stanza.kind, Outcome::Local);
+                step.next_effects()
+                    .settled(stanza.kind, RoutingOutcome::Local);
                 self.run_orders(orders, None, cx, step);
             }
-            None => self.probe_received(stanza, cx, step.now()),
+            None => self.probe_received(stanza, cx, step.next_effects()),
         }
     }
 
     /// Answers a plain probe stanza.
-    fn probe_received(&mut self, stanza: &Stanza, cx: &Context<'_>, out: &mut Effects) {
+    fn probe_received(
+        &mut self,
+        stanza: &Stanza,
+        cx: &AccountContext<'_>,
+        out: &mut AccountEffects,
+    ) {
         let (Some(from), Some(to)) = (&stanza.from, &stanza.to) else {
             return out.ignore(stanza);
         };
-        if self.roster.waits_for_answer(from) {
+        if self.roster.is_pending_in(from) {
             // `unsubscribed` would deny a request that the user has yet to decide on.
             return out.ignore(stanza);
         }
-        out.settled(stanza.kind, Outcome::Local);
+        out.settled(stanza.kind, RoutingOutcome::Local);
         if !self.exists() || !self.may_see(from) {
             // §4.6.6: a recipient of directed presence may probe that resource.
             let shared = self
                 .sessions
                 .at(to)
-                .is_some_and(|session| session.shares_with(from));
+                .is_some_and(|session| session.has_directed_recipient(from));
             let answer = if shared {
                 empty_presence(PresenceType::Available, to, from)
             } else {

@@ -4,16 +4,16 @@ use std::borrow::Cow;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use rookery_delivery::{Custody, Delivery, SessionKey};
-use rookery_extension::{FeatureState, SessionView, StateUpdate};
+use rookery_delivery::{SessionDelivery, SessionKey, StanzaCustody};
+use rookery_extension::{FeatureStateMap, FeatureStateUpdate, SessionView};
 use rookery_stanza::payload::client_state::ClientState;
-use rookery_stanza::{ClientId, Jid, Kind, RowId, Stanza};
+use rookery_stanza::{ClientId, Jid, RowId, Stanza, StanzaType};
 
-use super::attention::Attention;
-use super::backlog::Backlog;
-use super::effect::{Effect, Effects};
+use super::attention::UserAttention;
+use super::backlog::SessionBacklog;
+use super::effect::{AccountEffect, AccountEffects};
 use super::owed::UnconfirmedRows;
-use crate::labels::{Outcome, SessionState};
+use crate::labels::{RoutingOutcome, SessionStateLabel};
 
 /// Maximum recipients of one session's directed presence. Further presence bounces, because its recipient could not
 /// be notified when the session ends.
@@ -30,7 +30,7 @@ const MAX_PENDING_QUERIES: usize = 4;
 
 /// The state that an account keeps for one connected resource (RFC 6120 §7.1).
 #[derive(Debug)]
-pub(crate) struct Session {
+pub(crate) struct AccountSession {
     /// The session's full JID and id.
     pub(crate) key: SessionKey,
     /// The id of the client that owns the session, if known.
@@ -38,13 +38,13 @@ pub(crate) struct Session {
     /// Whether the client has requested the roster, which makes it an interested resource (RFC 6121 §2.2).
     pub(crate) interested: bool,
     /// The session's last broadcast presence, while it is an available resource (RFC 6121 §4.1).
-    pub(crate) presence: Option<Presence>,
+    pub(crate) presence: Option<AvailablePresence>,
     /// The highest presence priority that the session has ever had.
-    pub(super) highest: i8,
+    pub(super) highest_priority: i8,
     /// When the session first became available, as a value of the account's counter of presence changes.
     pub(super) available_since: Option<u64>,
     /// The recipients of the session's directed presence (RFC 6121 §4.6).
-    pub(super) shared: BTreeSet<Jid>,
+    pub(super) directed_recipients: BTreeSet<Jid>,
     /// Deliveries held since the session began to close.
     pub(super) held: Option<Box<HeldDeliveries>>,
     /// Whether the session has lost its connection, and waits for its client to resume (XEP-0198 §5).
@@ -52,25 +52,25 @@ pub(crate) struct Session {
     /// Whether the connected client is active or inactive (XEP-0352).
     pub(super) client_state: ClientState,
     /// Evidence, besides the client state, that the user is actively using the client.
-    pub(super) attention: Attention,
+    pub(super) attention: UserAttention,
     /// Whether the session is moving to another node. Its messages wait in the message log until it has registered
     /// there, or the move is cancelled.
     pub(super) suspended: bool,
     /// The session's feature state. Allocated on first use, because few sessions have any.
-    pub(super) dialogue: Option<Box<SessionFeatures>>,
+    pub(super) features: Option<Box<SessionFeatures>>,
     /// The id of the newest stored message when the session was bound. Messages up to it were not routed to the
     /// session.
     pub(super) after: Option<RowId>,
     /// Stored messages that were delivered to the session and that its client has not confirmed.
     pub(super) unconfirmed: UnconfirmedRows,
     /// Stored messages that the session has yet to receive from the message log.
-    pub(super) backlog: Option<Box<Backlog>>,
+    pub(super) backlog: Option<Box<SessionBacklog>>,
 }
 
 /// Deliveries for a closing session, which are rerouted once it has unbound.
 #[derive(Debug, Default)]
 pub(super) struct HeldDeliveries {
-    deliveries: Vec<Delivery>,
+    deliveries: Vec<SessionDelivery>,
     bytes: usize,
 }
 
@@ -80,14 +80,14 @@ pub(crate) struct SessionFeatures {
     /// The topics, such as carbons or the block list, about which the session gets pushes.
     pub(super) topics: Vec<Cow<'static, str>>,
     /// The ids and tags of the server's queries that the client has not answered.
-    pub(super) questions: VecDeque<(Arc<str>, String)>,
+    pub(super) pending_queries: VecDeque<(Arc<str>, String)>,
     /// The features' state for the session.
-    pub(super) kept: FeatureState,
+    pub(super) feature_state: FeatureStateMap,
 }
 
 /// The presence of an available resource.
 #[derive(Debug)]
-pub(crate) struct Presence {
+pub(crate) struct AvailablePresence {
     /// The presence stanza as the client sent it, with `from` and without `to`.
     pub(crate) stanza: Stanza,
     /// The priority of the presence (RFC 6121 §4.7.2.3).
@@ -96,24 +96,24 @@ pub(crate) struct Presence {
     pub(crate) since: u64,
 }
 
-// === impl Session ===
+// === impl AccountSession ===
 
-impl Session {
+impl AccountSession {
     pub(super) fn new(key: SessionKey) -> Self {
         Self {
             key,
             client: None,
             interested: false,
             presence: None,
-            highest: i8::MIN,
+            highest_priority: i8::MIN,
             available_since: None,
-            shared: BTreeSet::new(),
+            directed_recipients: BTreeSet::new(),
             held: None,
             detached: false,
             client_state: ClientState::Active,
-            attention: Attention::default(),
+            attention: UserAttention::default(),
             suspended: false,
-            dialogue: None,
+            features: None,
             after: None,
             unconfirmed: UnconfirmedRows::default(),
             backlog: None,
@@ -121,33 +121,39 @@ impl Session {
     }
 
     /// Delivers a stanza, or holds it if the session is closing.
-    pub(crate) fn give(&mut self, delivery: impl Into<Delivery>, out: &mut Effects) {
+    pub(crate) fn deliver(
+        &mut self,
+        delivery: impl Into<SessionDelivery>,
+        out: &mut AccountEffects,
+    ) {
         let delivery = delivery.into();
         let Some(held) = &mut self.held else {
-            out.push(Effect::Deliver(self.key.id, delivery));
+            out.push(AccountEffect::Deliver(self.key.id, delivery));
             return;
         };
         match delivery.stanza.kind {
-            _ if delivery.custody != Custody::Session => {}
-            Kind::Iq(kind) if kind.is_request() => refuse_request(delivery.stanza, out),
-            Kind::Message(_) | Kind::Iq(_) if held.has_room(&delivery) => held.push(delivery),
-            Kind::Message(_) | Kind::Iq(_) => {
-                if let Kind::Message(_) = delivery.stanza.kind {
-                    out.push(Effect::Accepted);
+            _ if delivery.custody != StanzaCustody::Session => {}
+            StanzaType::Iq(kind) if kind.is_request() => refuse_request(delivery.stanza, out),
+            StanzaType::Message(_) | StanzaType::Iq(_) if held.has_room(&delivery) => {
+                held.push(delivery);
+            }
+            StanzaType::Message(_) | StanzaType::Iq(_) => {
+                if let StanzaType::Message(_) = delivery.stanza.kind {
+                    out.push(AccountEffect::Accepted);
                 }
                 out.bounce(
                     delivery.stanza,
                     rookery_stanza::Condition::ResourceConstraint,
                 );
             }
-            Kind::Presence(_) => {}
+            StanzaType::Presence(_) => {}
         }
     }
 
     /// Delivers an inbound stanza to the session, and counts it as delivered in the metrics.
-    pub(crate) fn pass(&mut self, stanza: Stanza, out: &mut Effects) {
-        out.settled(stanza.kind, Outcome::Local);
-        self.give(stanza, out);
+    pub(crate) fn deliver_and_count(&mut self, stanza: Stanza, out: &mut AccountEffects) {
+        out.settled(stanza.kind, RoutingOutcome::Local);
+        self.deliver(stanza, out);
     }
 
     /// Holds all further deliveries until the session has unbound.
@@ -167,22 +173,22 @@ impl Session {
 
     /// Whether the session's client is connected and active.
     pub(crate) fn is_active(&self) -> bool {
-        self.state() == SessionState::Active
+        self.state() == SessionStateLabel::Active
     }
 
     /// Whether the session is active, inactive or detached, as a label for the metrics.
-    pub(crate) fn state(&self) -> SessionState {
+    pub(crate) fn state(&self) -> SessionStateLabel {
         if self.detached {
-            SessionState::Detached
+            SessionStateLabel::Detached
         } else {
             self.client_state.into()
         }
     }
 
     /// Holds a batch that the session has rejected.
-    pub(crate) fn hold_back(&mut self, batch: Vec<Delivery>, out: &mut Effects) {
+    pub(crate) fn hold_rejected(&mut self, batch: Vec<SessionDelivery>, out: &mut AccountEffects) {
         let held = self.held.get_or_insert_default();
-        let is_missed = |delivery: &Delivery| !delivery.custody.is_copy();
+        let is_missed = |delivery: &SessionDelivery| !delivery.custody.is_copy();
         for delivery in batch.into_iter().filter(is_missed) {
             if delivery.stanza.is_request() {
                 refuse_request(delivery.stanza, out);
@@ -193,7 +199,7 @@ impl Session {
     }
 
     /// Takes the held deliveries.
-    pub(crate) fn take_held(&mut self) -> Vec<Delivery> {
+    pub(crate) fn take_held(&mut self) -> Vec<SessionDelivery> {
         let held = self.held.take().unwrap_or_default();
         held.deliveries
     }
@@ -209,29 +215,33 @@ impl Session {
     }
 
     /// Adds a recipient of directed presence (RFC 6121 §4.6.1). Returns false if the session has too many.
-    pub(crate) fn share_with(&mut self, to: &Jid) -> bool {
-        let fits = self.shared.len() < MAX_DIRECTED_RECIPIENTS || self.shared.contains(to);
+    pub(crate) fn add_directed_recipient(&mut self, to: &Jid) -> bool {
+        let fits = self.directed_recipients.len() < MAX_DIRECTED_RECIPIENTS
+            || self.directed_recipients.contains(to);
         if fits {
-            self.shared.insert(to.clone());
+            self.directed_recipients.insert(to.clone());
         }
         fits
     }
 
     /// Removes an address from the recipients of the session's directed presence.
-    pub(crate) fn unshare(&mut self, with: &Jid) {
-        self.shared.remove(with);
+    pub(crate) fn remove_directed_recipient(&mut self, with: &Jid) {
+        self.directed_recipients.remove(with);
     }
 
     /// Removes and returns the matching recipients of directed presence.
-    pub(crate) fn unshare_matching(&mut self, mut named: impl FnMut(&Jid) -> bool) -> Vec<Jid> {
+    pub(crate) fn remove_directed_matching(
+        &mut self,
+        mut named: impl FnMut(&Jid) -> bool,
+    ) -> Vec<Jid> {
         let gone: Vec<Jid> = self
-            .shared
+            .directed_recipients
             .iter()
             .filter(|jid| named(jid))
             .cloned()
             .collect();
         for jid in &gone {
-            self.shared.remove(jid);
+            self.directed_recipients.remove(jid);
         }
         gone
     }
@@ -243,31 +253,32 @@ impl Session {
             client: self.client,
             is_connected: !self.detached,
             presence: self.presence.as_ref().map(|presence| &presence.stanza),
-            kept: (self.dialogue.as_ref()).map_or(FeatureState::NOTHING, |dialogue| &dialogue.kept),
+            feature_state: (self.features.as_ref())
+                .map_or(FeatureStateMap::EMPTY, |dialogue| &dialogue.feature_state),
         }
     }
 
     /// The session's feature state, created on first use.
-    pub(crate) fn dialogue(&mut self) -> &mut SessionFeatures {
-        self.dialogue.get_or_insert_default()
+    pub(crate) fn features(&mut self) -> &mut SessionFeatures {
+        self.features.get_or_insert_default()
     }
 
     /// Whether the session gets pushes about a topic.
     pub(crate) fn follows(&self, topic: &str) -> bool {
-        let dialogue = self.dialogue.as_ref();
+        let dialogue = self.features.as_ref();
         dialogue.is_some_and(|dialogue| dialogue.topics.iter().any(|followed| followed == topic))
     }
 
     /// Unsubscribes the session from pushes about a topic.
     pub(crate) fn unfollow(&mut self, topic: &str) {
-        if let Some(dialogue) = &mut self.dialogue {
+        if let Some(dialogue) = &mut self.features {
             dialogue.topics.retain(|followed| followed != topic);
         }
     }
 
     /// Removes the pending query with this id, and returns its tag.
-    pub(crate) fn answered(&mut self, id: &str) -> Option<String> {
-        let questions = &mut self.dialogue.as_mut()?.questions;
+    pub(crate) fn take_pending_query(&mut self, id: &str) -> Option<String> {
+        let questions = &mut self.features.as_mut()?.pending_queries;
         let at = questions.iter().position(|(asked, _)| &**asked == id)?;
         questions.remove(at).map(|(_, tag)| tag)
     }
@@ -276,31 +287,32 @@ impl Session {
     pub(crate) fn end_presence(&mut self) -> (bool, BTreeSet<Jid>) {
         (
             self.presence.take().is_some(),
-            std::mem::take(&mut self.shared),
+            std::mem::take(&mut self.directed_recipients),
         )
     }
 
     /// The session's nickname in `room`, derived from the directed presence that it sent there.
     pub(crate) fn nickname_in(&self, room: &Jid) -> Option<&str> {
-        let mut shared = self.shared.iter();
+        let mut shared = self.directed_recipients.iter();
         shared.find_map(|to| to.resource().filter(|_| to.bare_str() == room.bare_str()))
     }
 
     /// Whether the session sent directed presence to this JID, or to its bare JID.
-    pub(crate) fn shares_with(&self, jid: &Jid) -> bool {
-        self.shared.contains(jid.as_str()) || self.shared.contains(jid.bare_str())
+    pub(crate) fn has_directed_recipient(&self, jid: &Jid) -> bool {
+        self.directed_recipients.contains(jid.as_str())
+            || self.directed_recipients.contains(jid.bare_str())
     }
 }
 
 // === impl HeldDeliveries ===
 
 impl HeldDeliveries {
-    fn has_room(&self, delivery: &Delivery) -> bool {
+    fn has_room(&self, delivery: &SessionDelivery) -> bool {
         let bytes = self.bytes.saturating_add(delivery.stanza.size());
         self.deliveries.len() < MAX_HELD_DELIVERIES && bytes <= MAX_HELD_BYTES
     }
 
-    pub(super) fn push(&mut self, delivery: Delivery) {
+    pub(super) fn push(&mut self, delivery: SessionDelivery) {
         self.bytes += delivery.stanza.size();
         self.deliveries.push(delivery);
     }
@@ -319,21 +331,21 @@ impl SessionFeatures {
     }
 
     /// Applies an update of the feature state.
-    pub(crate) fn keep(&mut self, keep: StateUpdate) {
-        self.kept.apply(keep);
+    pub(crate) fn update_state(&mut self, keep: FeatureStateUpdate) {
+        self.feature_state.apply(keep);
     }
 
     /// Whether a query with this tag is unanswered.
-    pub(crate) fn is_asked(&self, tag: &str) -> bool {
-        self.questions.iter().any(|(_, asked)| asked == tag)
+    pub(crate) fn has_pending_query(&self, tag: &str) -> bool {
+        self.pending_queries.iter().any(|(_, asked)| asked == tag)
     }
 
     /// Records a query. At the limit, forgets the oldest unanswered one.
-    pub(crate) fn asked(&mut self, id: Arc<str>, tag: String) {
-        if self.questions.len() >= MAX_PENDING_QUERIES {
-            self.questions.pop_front();
+    pub(crate) fn record_query(&mut self, id: Arc<str>, tag: String) {
+        if self.pending_queries.len() >= MAX_PENDING_QUERIES {
+            self.pending_queries.pop_front();
         }
-        self.questions.push_back((id, tag));
+        self.pending_queries.push_back((id, tag));
     }
 }
 
@@ -341,7 +353,7 @@ impl SessionFeatures {
 ///
 /// The request must not be held: its sender's node treats it as delivered, and would not answer it if this node
 /// crashed.
-pub(super) fn refuse_request(request: Stanza, out: &mut Effects) {
+pub(super) fn refuse_request(request: Stanza, out: &mut AccountEffects) {
     // A request without a sender is a roster push, which needs no answer.
     if request.from.is_some() {
         out.bounce(request, rookery_stanza::Condition::ServiceUnavailable);

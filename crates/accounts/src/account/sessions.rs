@@ -4,25 +4,28 @@ use rookery_delivery::{SessionId, SessionKey};
 use rookery_extension::SessionView;
 use rookery_stanza::{Jid, RowId, Stanza};
 
-use super::effect::Effects;
-use super::session::{Presence, Session};
+use super::effect::AccountEffects;
+use super::session::{AccountSession, AvailablePresence};
 
 /// All bound resources of an account.
 #[derive(Debug, Default)]
-pub(crate) struct Sessions {
-    list: Vec<Session>,
+pub(crate) struct AccountSessions {
+    list: Vec<AccountSession>,
     changes: u64,
 }
 
-// === impl Sessions ===
+// === impl AccountSessions ===
 
-impl rookery_extension::Sessions for Sessions {
+impl rookery_extension::AccountSessionsView for AccountSessions {
     fn each<'a>(&'a self, look: &mut dyn FnMut(SessionView<'a>)) {
-        self.list.iter().map(Session::view).for_each(look);
+        self.list.iter().map(AccountSession::view).for_each(look);
     }
 
-    fn show_themselves_to(&self, jid: &Jid) -> bool {
-        let mut shared = self.list.iter().flat_map(|session| &session.shared);
+    fn sent_directed_presence_to(&self, jid: &Jid) -> bool {
+        let mut shared = self
+            .list
+            .iter()
+            .flat_map(|session| &session.directed_recipients);
         shared.any(|to| to.bare_str() == jid.bare_str())
     }
 
@@ -31,7 +34,7 @@ impl rookery_extension::Sessions for Sessions {
     }
 }
 
-impl Sessions {
+impl AccountSessions {
     pub(crate) fn len(&self) -> usize {
         self.list.len()
     }
@@ -41,74 +44,74 @@ impl Sessions {
     }
 
     pub(crate) fn add(&mut self, key: SessionKey) {
-        self.push(Session::new(key));
+        self.push(AccountSession::new(key));
     }
 
     /// Adds a session that is already bound.
-    pub(super) fn push(&mut self, session: Session) {
+    pub(super) fn push(&mut self, session: AccountSession) {
         // Most accounts have one session, so spare capacity would waste memory.
         self.list.reserve_exact(1);
         self.list.push(session);
     }
 
-    pub(crate) fn remove(&mut self, id: SessionId) -> Option<Session> {
+    pub(crate) fn remove(&mut self, id: SessionId) -> Option<AccountSession> {
         let at = self.list.iter().position(|session| session.key.id == id)?;
         Some(self.list.remove(at))
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = &Session> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &AccountSession> {
         self.list.iter()
     }
 
-    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Session> {
+    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = &mut AccountSession> {
         self.list.iter_mut()
     }
 
-    pub(crate) fn get(&self, id: SessionId) -> Option<&Session> {
+    pub(crate) fn get(&self, id: SessionId) -> Option<&AccountSession> {
         self.list.iter().find(|session| session.key.id == id)
     }
 
-    pub(crate) fn get_mut(&mut self, id: SessionId) -> Option<&mut Session> {
+    pub(crate) fn get_mut(&mut self, id: SessionId) -> Option<&mut AccountSession> {
         self.list.iter_mut().find(|session| session.key.id == id)
     }
 
     /// The session that has this full JID.
-    pub(crate) fn at_mut(&mut self, jid: &Jid) -> Option<&mut Session> {
+    pub(crate) fn at_mut(&mut self, jid: &Jid) -> Option<&mut AccountSession> {
         self.list.iter_mut().find(|session| session.key.jid == *jid)
     }
 
     /// The session that has this full JID.
-    pub(crate) fn at(&self, jid: &Jid) -> Option<&Session> {
+    pub(crate) fn at(&self, jid: &Jid) -> Option<&AccountSession> {
         self.list.iter().find(|session| session.key.jid == *jid)
     }
 
     /// Whether this stored message was delivered to any session, or waits in any backlog.
-    pub(super) fn have(&self, row: RowId) -> bool {
+    pub(super) fn have_row(&self, row: RowId) -> bool {
         self.list.iter().any(|session| session.has(row))
     }
 
     /// The available resources.
-    pub(crate) fn available(&self) -> impl Iterator<Item = (&Session, &Presence)> {
+    pub(crate) fn available(&self) -> impl Iterator<Item = (&AccountSession, &AvailablePresence)> {
         self.list
             .iter()
             .filter_map(|session| Some((session, session.presence.as_ref()?)))
     }
 
     /// Delivers a stanza to all available resources.
-    pub(crate) fn give_available(&mut self, stanza: &Stanza, out: &mut Effects) {
+    pub(crate) fn deliver_to_available(&mut self, stanza: &Stanza, out: &mut AccountEffects) {
         for session in self
             .list
             .iter_mut()
             .filter(|session| session.presence.is_some())
         {
-            session.give(stanza.clone(), out);
+            session.deliver(stanza.clone(), out);
         }
     }
 
     /// Delivers a stanza to all resources that have requested the roster.
-    pub(crate) fn give_interested(&mut self, stanza: &Stanza, out: &mut Effects) {
+    pub(crate) fn deliver_to_interested(&mut self, stanza: &Stanza, out: &mut AccountEffects) {
         for session in self.list.iter_mut().filter(|session| session.interested) {
-            session.give(stanza.clone(), out);
+            session.deliver(stanza.clone(), out);
         }
     }
 
@@ -119,14 +122,14 @@ impl Sessions {
         let Some(session) = self.get_mut(id) else {
             return false;
         };
-        session.highest = session.highest.max(priority);
+        session.highest_priority = session.highest_priority.max(priority);
         session.available_since.get_or_insert(since);
         let before = session.presence.take();
         let since = match &before {
             Some(before) if before.priority == priority => before.since,
             _ => since,
         };
-        session.presence = Some(Presence {
+        session.presence = Some(AvailablePresence {
             stanza,
             priority,
             since,
@@ -136,14 +139,14 @@ impl Sessions {
 
     /// Whether a remaining session also got every message to the bare JID that `ended` got, because its priority was
     /// never lower.
-    pub(crate) fn cover(&self, ended: &Session) -> bool {
+    pub(crate) fn cover(&self, ended: &AccountSession) -> bool {
         self.covering(ended).next().is_some()
     }
 
     /// The other sessions that got every message to the bare JID that `given` got.
-    pub(crate) fn covering(&self, given: &Session) -> impl Iterator<Item = &Session> {
-        let (id, highest) = (given.key.id, given.highest.max(0));
-        let covers = move |(session, presence): &(&Session, &Presence)| {
+    pub(crate) fn covering(&self, given: &AccountSession) -> impl Iterator<Item = &AccountSession> {
+        let (id, highest) = (given.key.id, given.highest_priority.max(0));
+        let covers = move |(session, presence): &(&AccountSession, &AvailablePresence)| {
             let is_another = session.key.id != id && !session.is_held();
             is_another
                 && presence.priority >= highest

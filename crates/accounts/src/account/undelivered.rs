@@ -1,65 +1,67 @@
 //! Reroutes the stanzas that an ending session returns undelivered.
 
-use rookery_delivery::{Custody, Delivery};
-use rookery_stanza::payload::delay::Delay;
-use rookery_stanza::{Jid, Kind, MessageType, RowId, Stanza, ns};
+use rookery_delivery::{SessionDelivery, StanzaCustody};
+use rookery_stanza::payload::delay::DelayedDelivery;
+use rookery_stanza::{Jid, MessageType, RowId, Stanza, StanzaType, ns};
 
-use super::effect::{Effect, Step};
-use super::session::{Session, refuse_request};
-use super::{Account, Context};
-use crate::labels::Outcome;
+use super::effect::{AccountEffect, AccountStep};
+use super::session::{AccountSession, refuse_request};
+use super::{Account, AccountContext};
+use crate::labels::RoutingOutcome;
 
 impl Account {
     /// Reroutes all returned deliveries, in order.
-    pub(super) fn all_returned(
+    pub(super) fn reroute_all(
         &mut self,
-        returned: Vec<Delivery>,
-        ended: Option<&Session>,
-        cx: &Context<'_>,
-        step: &mut Step,
+        returned: Vec<SessionDelivery>,
+        ended: Option<&AccountSession>,
+        cx: &AccountContext<'_>,
+        step: &mut AccountStep,
     ) {
         // Skip a stored message that the client of another session has confirmed in the meantime.
         let is_owed = |row: &RowId| ended.is_none_or(|it| it.unconfirmed.contains(*row));
-        let row = |delivery: &Delivery| {
+        let row = |delivery: &SessionDelivery| {
             let row = delivery.custody.row().filter(is_owed)?;
             Some((delivery.stanza.clone(), Some(row)))
         };
         let rows: Vec<_> = returned.iter().filter_map(row).collect();
         for delivery in returned {
-            self.returned(delivery, ended, cx, step);
+            self.reroute(delivery, ended, cx, step);
         }
         if let Some(ended) = ended {
             self.owed.allow_renotify(ended);
         }
-        self.wait(&rows, cx, step);
+        self.report_pending(&rows, cx, step);
     }
 
     /// Reroutes one delivery. A message is handled as new (RFC 6121 §8.5), with a delay stamp; a request bounces; the
     /// rest is dropped.
-    fn returned(
+    fn reroute(
         &mut self,
-        delivery: Delivery,
-        ended: Option<&Session>,
-        cx: &Context<'_>,
-        step: &mut Step,
+        delivery: SessionDelivery,
+        ended: Option<&AccountSession>,
+        cx: &AccountContext<'_>,
+        step: &mut AccountStep,
     ) {
         let stanza = delivery.stanza;
         match delivery.custody {
-            Custody::Session => {}
+            StanzaCustody::Session => {}
             // The message is still in the message log, and will be read from there again.
-            Custody::Log(row) => {
-                self.not_confirmed(row);
+            StanzaCustody::Log(row) => {
+                self.release_undelivered(row);
                 return self.returned_before(row);
             }
-            Custody::Copy(_) | Custody::RepeatedCopy(_) => return,
+            StanzaCustody::Copy(_) | StanzaCustody::RepeatedCopy(_) => return,
         }
         match stanza.kind {
-            Kind::Message(kind) => {
-                step.now().push(Effect::Accepted);
+            StanzaType::Message(kind) => {
+                step.next_effects().push(AccountEffect::Accepted);
                 self.message_returned(stanza, kind, ended, cx, step);
             }
-            Kind::Iq(kind) if kind.is_request() => refuse_request(stanza, step.now()),
-            Kind::Iq(_) | Kind::Presence(_) => step.now().ignore(&stanza),
+            StanzaType::Iq(kind) if kind.is_request() => {
+                refuse_request(stanza, step.next_effects());
+            }
+            StanzaType::Iq(_) | StanzaType::Presence(_) => step.next_effects().ignore(&stanza),
         }
     }
 
@@ -67,16 +69,18 @@ impl Account {
         &mut self,
         mut stanza: Stanza,
         kind: MessageType,
-        ended: Option<&Session>,
-        cx: &Context<'_>,
-        step: &mut Step,
+        ended: Option<&AccountSession>,
+        cx: &AccountContext<'_>,
+        step: &mut AccountStep,
     ) {
         let to_bare = stanza.to.as_ref().is_some_and(Jid::is_bare);
         if to_bare && ended.is_some_and(|ended| self.sessions.cover(ended)) {
-            return step.now().settled(stanza.kind, Outcome::Local);
+            return step
+                .next_effects()
+                .settled(stanza.kind, RoutingOutcome::Local);
         }
         if to_bare && kind == MessageType::Headline {
-            return step.now().ignore(&stanza);
+            return step.next_effects().ignore(&stanza);
         }
         // A later session with the same JID is not the occupant. It gets the room's history when it joins, and an
         // error would remove it from the room.
@@ -87,33 +91,35 @@ impl Account {
                 .is_some_and(|to| self.sessions.at(to).is_some())
         };
         if kind == MessageType::Groupchat && has_successor() {
-            return step.now().ignore(&stanza);
+            return step.next_effects().ignore(&stanza);
         }
-        self.note_delay(&mut stanza, cx.now);
+        self.add_delay_stamp(&mut stanza, cx.now);
         self.message(stanza, kind, None, cx, step);
     }
 
     /// Adds this server's delay stamp for `received`, in unix milliseconds, unless the message has one.
-    pub(super) fn note_delay(&self, message: &mut Stanza, received: u64) {
-        let is_ours = |delay: &Delay| {
+    pub(super) fn add_delay_stamp(&self, message: &mut Stanza, received: u64) {
+        let is_ours = |delay: &DelayedDelivery| {
             let from = delay.from.as_ref();
             from.is_some_and(|from| from.as_str() == self.jid.domain())
         };
-        let is_noted = message.has(Delay::NAME, ns::DELAY)
-            && message
-                .children()
-                .is_ok_and(|all| all.iter().filter_map(Delay::parse).any(|it| is_ours(&it)));
+        let is_noted = message.has(DelayedDelivery::NAME, ns::DELAY)
+            && message.children().is_ok_and(|all| {
+                all.iter()
+                    .filter_map(DelayedDelivery::parse)
+                    .any(|it| is_ours(&it))
+            });
         if !is_noted {
             message.append(self.delay(received).to_element());
         }
     }
 
     /// This server's delay stamp for `received`, in unix milliseconds.
-    pub(super) fn delay(&self, received: u64) -> Delay {
+    pub(super) fn delay(&self, received: u64) -> DelayedDelivery {
         let received = i64::try_from(received).unwrap_or(i64::MAX);
         match Jid::from_parts(None, self.jid.domain(), None) {
-            Ok(host) => Delay::new(host, received),
-            Err(_) => Delay {
+            Ok(host) => DelayedDelivery::new(host, received),
+            Err(_) => DelayedDelivery {
                 from: None,
                 stamp: received,
                 reason: None,

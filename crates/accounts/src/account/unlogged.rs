@@ -3,12 +3,12 @@
 
 use std::collections::VecDeque;
 
-use rookery_delivery::Delivery;
-use rookery_stanza::{Kind, MessageType, RowId, Stanza};
+use rookery_delivery::SessionDelivery;
+use rookery_stanza::{MessageType, RowId, Stanza, StanzaType};
 
 use super::Account;
-use super::effect::Effects;
-use super::session::Session;
+use super::effect::AccountEffects;
+use super::session::AccountSession;
 
 /// Limits of the queue, in messages and bytes. Beyond them all queued messages are delivered at once: out of order is
 /// better than lost.
@@ -69,17 +69,17 @@ impl UnloggedQueue {
     }
 }
 
-// === impl Session ===
+// === impl AccountSession ===
 
-impl Session {
+impl AccountSession {
     /// Delivers an unstored message to the session, after its backlog if it has one.
     ///
     /// Room messages skip the queue, to stay in order with the room's presence. So do errors, or the client might
     /// assume that its message was delivered.
-    pub(super) fn give_in_turn(&mut self, message: Stanza, out: &mut Effects) {
+    pub(super) fn deliver_after_backlog(&mut self, message: Stanza, out: &mut AccountEffects) {
         let comes_at_once = matches!(
             message.kind,
-            Kind::Message(MessageType::Groupchat | MessageType::Error)
+            StanzaType::Message(MessageType::Groupchat | MessageType::Error)
         );
         let waits = self.held.is_none() && !comes_at_once;
         if let Some(backlog) = self.backlog.as_mut().filter(|_| waits) {
@@ -88,25 +88,25 @@ impl Session {
             }
             // The queue is full: flush it in order.
             for earlier in self.take_unlogged() {
-                self.give(earlier, out);
+                self.deliver(earlier, out);
             }
         }
-        self.give(message, out);
+        self.deliver(message, out);
     }
 
     /// Delivers the queued messages that precede the stored message `row`.
-    pub(super) fn give_unlogged_before(&mut self, row: RowId, out: &mut Effects) {
+    pub(super) fn deliver_unlogged_before(&mut self, row: RowId, out: &mut AccountEffects) {
         while let Some(message) = self
             .backlog
             .as_mut()
             .and_then(|backlog| backlog.unlogged.next_before(row))
         {
-            self.give(message, out);
+            self.deliver(message, out);
         }
     }
 
     /// Takes all queued messages.
-    pub(super) fn take_unlogged(&mut self) -> impl Iterator<Item = Delivery> + use<> {
+    pub(super) fn take_unlogged(&mut self) -> impl Iterator<Item = SessionDelivery> + use<> {
         let unlogged = self
             .backlog
             .as_mut()

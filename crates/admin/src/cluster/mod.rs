@@ -15,9 +15,9 @@ pub(crate) use operations::execute;
 
 /// Control of the server's cluster. Callers run the safety checks first.
 #[async_trait]
-pub trait Nodes: Send + Sync + fmt::Debug {
+pub trait ClusterControl: Send + Sync + fmt::Debug {
     /// Takes a snapshot of the cluster. Nodes that do not respond within a second or two are marked as silent.
-    async fn look(&self) -> Cluster;
+    async fn snapshot(&self) -> Cluster;
 
     /// Drains a node: it accepts no new work, and its sessions move to other nodes.
     async fn drain(&self, node: u64) -> Result<(), String>;
@@ -33,7 +33,7 @@ pub trait Nodes: Send + Sync + fmt::Debug {
     async fn remove(&self, node: u64) -> Result<(), String>;
 
     /// Transfers leadership to a node.
-    async fn lead(&self, node: u64) -> Result<(), String>;
+    async fn transfer_leadership(&self, node: u64) -> Result<(), String>;
 }
 
 /// A cluster, as one of its nodes sees it.
@@ -101,18 +101,18 @@ pub enum State {
 
 impl Node {
     /// Whether the node responded to the status request.
-    pub fn answers(&self) -> bool {
+    pub fn responds(&self) -> bool {
         self.applied.is_some()
     }
 
     /// Whether clients can use the node.
     pub fn serves(&self) -> bool {
-        self.state == State::Serving && self.answers()
+        self.state == State::Serving && self.responds()
     }
 
     /// Whether the node is down or unresponsive.
-    pub fn is_gone(&self) -> bool {
-        self.state == State::Down || !self.answers()
+    pub fn is_unreachable(&self) -> bool {
+        self.state == State::Down || !self.responds()
     }
 }
 

@@ -1,14 +1,14 @@
 //! Cluster operations. Each is checked against a fresh snapshot of the cluster.
 
-use super::{Cluster, Nodes};
+use super::{Cluster, ClusterControl};
 use crate::request::{Request, Response};
 
 /// How many times a leadership transfer is attempted.
 const MAX_TRANSFER_ATTEMPTS: usize = 5;
 
 /// Executes a cluster request, after checking it against a fresh snapshot of the cluster.
-pub(crate) async fn execute(nodes: &dyn Nodes, request: Request) -> Response {
-    let cluster = nodes.look().await;
+pub(crate) async fn execute(nodes: &dyn ClusterControl, request: Request) -> Response {
+    let cluster = nodes.snapshot().await;
     match request {
         Request::DrainNode { node } => match cluster.may_drain(node) {
             Ok(()) => done(drain(nodes, &cluster, node).await),
@@ -31,7 +31,7 @@ pub(crate) async fn execute(nodes: &dyn Nodes, request: Request) -> Response {
         },
         Request::RemoveNode { node, confirmed } => match cluster.may_remove(node) {
             Ok(consequence) if !confirmed => Response::Unconfirmed { consequence },
-            Ok(_) => match cluster.has_left(node) {
+            Ok(_) => match cluster.check_drained(node) {
                 Ok(()) => done(remove(nodes, &cluster, node).await),
                 Err(reason) => Response::Refused { reason },
             },
@@ -39,7 +39,7 @@ pub(crate) async fn execute(nodes: &dyn Nodes, request: Request) -> Response {
         },
         Request::TransferLeader { to } => match cluster.successor(to) {
             Ok(node) if cluster.leader == Some(node) => Response::Leader { node },
-            Ok(node) => match nodes.lead(node).await {
+            Ok(node) => match nodes.transfer_leadership(node).await {
                 Ok(()) => Response::Leader { node },
                 Err(reason) => Response::Failed { reason },
             },
@@ -50,7 +50,7 @@ pub(crate) async fn execute(nodes: &dyn Nodes, request: Request) -> Response {
 }
 
 /// Removes a node, transferring leadership first if it leads. If it is the only voter, another is promoted first.
-async fn remove(nodes: &dyn Nodes, cluster: &Cluster, node: u64) -> Result<(), String> {
+async fn remove(nodes: &dyn ClusterControl, cluster: &Cluster, node: u64) -> Result<(), String> {
     if cluster.leader == Some(node)
         && let Ok(successor) = cluster.successor(None)
     {
@@ -60,7 +60,7 @@ async fn remove(nodes: &dyn Nodes, cluster: &Cluster, node: u64) -> Result<(), S
 }
 
 /// Drains a node, and transfers leadership if it leads. If it is the only voter, it stays leader.
-async fn drain(nodes: &dyn Nodes, cluster: &Cluster, node: u64) -> Result<(), String> {
+async fn drain(nodes: &dyn ClusterControl, cluster: &Cluster, node: u64) -> Result<(), String> {
     nodes.drain(node).await?;
     match cluster.successor(None) {
         Ok(successor) if cluster.leader == Some(node) => {
@@ -73,13 +73,13 @@ async fn drain(nodes: &dyn Nodes, cluster: &Cluster, node: u64) -> Result<(), St
 /// Moves leadership from `node` to `successor`, or to any other node that is elected meanwhile.
 /// On a busy machine `node` may be re-elected, so this retries.
 async fn transfer_leadership(
-    nodes: &dyn Nodes,
+    nodes: &dyn ClusterControl,
     mut successor: u64,
     node: u64,
 ) -> Result<(), String> {
     let mut attempts = 1;
-    while let Err(reason) = nodes.lead(successor).await {
-        let cluster = nodes.look().await;
+    while let Err(reason) = nodes.transfer_leadership(successor).await {
+        let cluster = nodes.snapshot().await;
         if cluster.leader != Some(node) {
             break;
         }
@@ -114,8 +114,8 @@ mod tests {
     struct FlakyElections(AtomicUsize);
 
     #[async_trait]
-    impl Nodes for FlakyElections {
-        async fn look(&self) -> Cluster {
+    impl ClusterControl for FlakyElections {
+        async fn snapshot(&self) -> Cluster {
             let node = |id| Node {
                 id,
                 address: format!("node-{id}:7280"),
@@ -153,7 +153,7 @@ mod tests {
             Ok(())
         }
 
-        async fn lead(&self, node: u64) -> Result<(), String> {
+        async fn transfer_leadership(&self, node: u64) -> Result<(), String> {
             assert_eq!(node, 3, "node 3 has applied the most entries");
             self.0.fetch_sub(1, Ordering::Relaxed);
             Err("node 3 was not elected in time".to_owned())

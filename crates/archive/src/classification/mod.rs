@@ -2,19 +2,19 @@
 //! pushed.
 //!
 //! A message is classified by its type and the names of its payloads, without parsing them. The highest-ranking
-//! payload determines its [`Content`], `TableRow::of` maps that to a rule, and processing hints
+//! payload determines its [`MessageContentKind`], `ContentHandlingRule::of` maps that to a rule, and processing hints
 //! (XEP-0334) override the rule.
 
 #[cfg(test)]
 mod tests;
 
 use rookery_stanza::payload::carbon::PRIVATE;
-use rookery_stanza::payload::hint::Hint;
-use rookery_stanza::{Jid, Kind, MessageType, PayloadName, Stanza, ns};
+use rookery_stanza::payload::hint::ProcessingHint;
+use rookery_stanza::{Jid, MessageType, PayloadName, Stanza, StanzaType, ns};
 
 /// Whose copy of a message is classified.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Side {
+pub enum ConversationSide {
     /// The copy of the account that sends the message.
     Sender,
     /// The copy of the account that receives the message.
@@ -23,20 +23,20 @@ pub enum Side {
 
 /// Whether a message is archived, stored offline, carbon-copied and pushed, for its sender or its recipient.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Treatment {
+pub struct MessageHandling {
     /// Whether the message is stored in the account's archive (XEP-0313 §6.1.1).
     pub archived: bool,
     /// Whether the message is stored until a client has received it (XEP-0160 §3). Always false for the sender.
-    pub owed: bool,
+    pub stored_until_delivered: bool,
     /// Whether the account's other clients get a copy (XEP-0280 §6.1).
-    pub copies: Copies,
+    pub copies: CarbonEligibility,
     /// Whether the message triggers a push notification to an offline recipient (XEP-0357). Never for the sender.
-    pub push: Push,
+    pub push: PushUrgency,
 }
 
 /// Whether a message is eligible for carbon copies (XEP-0280 §6.1).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Copies {
+pub enum CarbonEligibility {
     /// No client gets a copy.
     No,
     /// Each client that enabled carbons gets a copy.
@@ -47,7 +47,7 @@ pub enum Copies {
 
 /// Whether a message triggers a push notification.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Push {
+pub enum PushUrgency {
     /// No notification.
     No,
     /// A normal notification: there is a message to read.
@@ -58,11 +58,11 @@ pub enum Push {
 
 /// The kind of content in a message, in ascending rank. A message has the kind of its highest-ranking payload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Content {
+pub enum MessageContentKind {
     /// No payload, or only metadata such as a thread, ids or receipt requests.
     Nothing,
     /// Ephemeral content: a chat state (XEP-0085) or real-time text (XEP-0301).
-    Momentary,
+    Ephemeral,
     /// Unknown payloads.
     Other,
     /// A subject (RFC 6121 §5.2.4).
@@ -94,17 +94,17 @@ pub enum Content {
 }
 
 /// The handling of one kind of content in a `normal` or `chat` message.
-struct TableRow {
+struct ContentHandlingRule {
     archived: bool,
-    owed: bool,
+    stored_until_delivered: bool,
     /// Whether a `normal` message is carbon-copied. A `chat` message always is.
     copied: bool,
-    push: Push,
+    push: PushUrgency,
 }
 
 /// The properties of a message that follow from its payload names.
 struct MessageFlags {
-    content: Content,
+    content: MessageContentKind,
     /// The message has a typical conversation payload or an invitation. That makes a message of any type but
     /// `groupchat` eligible for carbon copies (XEP-0280 §6.1).
     conversational: bool,
@@ -123,49 +123,49 @@ const CALLS: &str = "urn:xmpp:jingle-message:0";
 const DIRECT_INVITATION: &str = "jabber:x:conference";
 const ROOM_USER: &str = "http://jabber.org/protocol/muc#user";
 
-// === impl TableRow ===
+// === impl ContentHandlingRule ===
 
-impl TableRow {
+impl ContentHandlingRule {
     /// Returns the handling rule for a kind of content.
     #[rustfmt::skip]
     #[expect(clippy::match_same_arms, reason = "each row of the table stands by itself")]
-    fn of(content: Content) -> Self {
+    fn of(content: MessageContentKind) -> Self {
         const YES: bool = true;
         const NO: bool = false;
         match content {
             //                                 archived  owed  copied  push
-            Content::Nothing      => Self::new(NO,       YES,  NO,     Push::No),
-            Content::Momentary    => Self::new(NO,       NO,   NO,     Push::No),
-            Content::Other        => Self::new(NO,       YES,  NO,     Push::No),
-            Content::Subject      => Self::new(YES,      YES,  NO,     Push::Alert),
-            Content::Receipt      => Self::new(YES,      YES,  YES,    Push::No),
-            Content::Marker       => Self::new(YES,      YES,  YES,    Push::No),
-            Content::Invitation   => Self::new(YES,      YES,  YES,    Push::Alert),
-            Content::Body         => Self::new(YES,      YES,  YES,    Push::Alert),
-            Content::File         => Self::new(YES,      YES,  YES,    Push::Alert),
-            Content::Encrypted    => Self::new(YES,      YES,  YES,    Push::Alert),
-            Content::FileSource   => Self::new(YES,      YES,  YES,    Push::No),
-            Content::CallProgress => Self::new(YES,      YES,  YES,    Push::No),
-            Content::Call         => Self::new(YES,      YES,  YES,    Push::Call),
-            Content::Reaction     => Self::new(YES,      YES,  YES,    Push::No),
-            Content::Correction   => Self::new(YES,      YES,  YES,    Push::No),
-            Content::Retraction   => Self::new(YES,      YES,  YES,    Push::No),
+            MessageContentKind::Nothing      => Self::new(NO,       YES,  NO,     PushUrgency::No),
+            MessageContentKind::Ephemeral    => Self::new(NO,       NO,   NO,     PushUrgency::No),
+            MessageContentKind::Other        => Self::new(NO,       YES,  NO,     PushUrgency::No),
+            MessageContentKind::Subject      => Self::new(YES,      YES,  NO,     PushUrgency::Alert),
+            MessageContentKind::Receipt      => Self::new(YES,      YES,  YES,    PushUrgency::No),
+            MessageContentKind::Marker       => Self::new(YES,      YES,  YES,    PushUrgency::No),
+            MessageContentKind::Invitation   => Self::new(YES,      YES,  YES,    PushUrgency::Alert),
+            MessageContentKind::Body         => Self::new(YES,      YES,  YES,    PushUrgency::Alert),
+            MessageContentKind::File         => Self::new(YES,      YES,  YES,    PushUrgency::Alert),
+            MessageContentKind::Encrypted    => Self::new(YES,      YES,  YES,    PushUrgency::Alert),
+            MessageContentKind::FileSource   => Self::new(YES,      YES,  YES,    PushUrgency::No),
+            MessageContentKind::CallProgress => Self::new(YES,      YES,  YES,    PushUrgency::No),
+            MessageContentKind::Call         => Self::new(YES,      YES,  YES,    PushUrgency::Call),
+            MessageContentKind::Reaction     => Self::new(YES,      YES,  YES,    PushUrgency::No),
+            MessageContentKind::Correction   => Self::new(YES,      YES,  YES,    PushUrgency::No),
+            MessageContentKind::Retraction   => Self::new(YES,      YES,  YES,    PushUrgency::No),
         }
     }
 
-    fn new(archived: bool, owed: bool, copied: bool, push: Push) -> Self {
+    fn new(archived: bool, owed: bool, copied: bool, push: PushUrgency) -> Self {
         Self {
             archived,
-            owed,
+            stored_until_delivered: owed,
             copied,
             push,
         }
     }
 }
 
-// === impl Content ===
+// === impl MessageContentKind ===
 
-impl Content {
+impl MessageContentKind {
     /// Classifies a message by its payload names. A MUC `<x/>` (XEP-0045) counts as an invitation if there is no
     /// other known content, and otherwise marks a private message.
     pub fn of(names: &[PayloadName]) -> Self {
@@ -174,7 +174,7 @@ impl Content {
 
     /// Whether a person is expected to read this content, so that the sender should be told of a failed delivery.
     pub fn is_for_a_person(self) -> bool {
-        TableRow::of(self).push != Push::No
+        ContentHandlingRule::of(self).push != PushUrgency::No
     }
 
     /// Classifies one payload by its name.
@@ -212,8 +212,8 @@ impl Content {
             (ns::RECEIPTS, "received") => Self::Receipt,
             (ns::RECEIPTS, _) => Self::Nothing,
 
-            (ns::CHAT_STATES, _) => Self::Momentary,
-            ("urn:xmpp:rtt:0", "rtt") => Self::Momentary,
+            (ns::CHAT_STATES, _) => Self::Ephemeral,
+            ("urn:xmpp:rtt:0", "rtt") => Self::Ephemeral,
 
             (ns::STANZA_ID | ns::DELAY | ns::HINTS | ns::CARBONS | ROOM_USER, _) => Self::Nothing,
             ("urn:xmpp:occupant-id:0", "occupant-id") => Self::Nothing,
@@ -233,7 +233,7 @@ impl Content {
 impl MessageFlags {
     fn of(names: &[PayloadName]) -> Self {
         let mut marks = Self {
-            content: Content::Nothing,
+            content: MessageContentKind::Nothing,
             conversational: false,
             room: false,
             private: false,
@@ -245,19 +245,24 @@ impl MessageFlags {
         for payload in names {
             marks.add(payload.namespace(), payload.name());
         }
-        if marks.room && matches!(marks.content, Content::Nothing | Content::Other) {
-            marks.content = Content::Invitation;
+        if marks.room
+            && matches!(
+                marks.content,
+                MessageContentKind::Nothing | MessageContentKind::Other
+            )
+        {
+            marks.content = MessageContentKind::Invitation;
             marks.conversational = true;
         }
         marks
     }
 
     fn add(&mut self, namespace: &str, name: &str) {
-        match Hint::of(namespace, name) {
-            Some(Hint::NoCopy) => self.no_copy = true,
-            Some(Hint::NoStore) => self.no_store = true,
-            Some(Hint::NoPermanentStore) => self.no_permanent_store = true,
-            Some(Hint::Store) => self.store = true,
+        match ProcessingHint::of(namespace, name) {
+            Some(ProcessingHint::NoCopy) => self.no_copy = true,
+            Some(ProcessingHint::NoStore) => self.no_store = true,
+            Some(ProcessingHint::NoPermanentStore) => self.no_permanent_store = true,
+            Some(ProcessingHint::Store) => self.store = true,
             None => {}
         }
         match (namespace, name) {
@@ -268,19 +273,21 @@ impl MessageFlags {
             }
             _ => {}
         }
-        self.content = self.content.max(Content::of_name(namespace, name));
+        self.content = self
+            .content
+            .max(MessageContentKind::of_name(namespace, name));
     }
 }
 
-// === impl Treatment ===
+// === impl MessageHandling ===
 
-impl Treatment {
+impl MessageHandling {
     /// The message is only delivered: it is not archived, stored, carbon-copied or pushed.
     pub const NONE: Self = Self {
         archived: false,
-        owed: false,
-        copies: Copies::No,
-        push: Push::No,
+        stored_until_delivered: false,
+        copies: CarbonEligibility::No,
+        push: PushUrgency::No,
     };
 
     /// Disables archiving, for an account or host without an archive. Undelivered messages are still stored.
@@ -292,8 +299,8 @@ impl Treatment {
     }
 
     /// Classifies a message for its sender or its recipient. Returns [`NONE`](Self::NONE) for other stanzas.
-    pub fn of(stanza: &Stanza, side: Side) -> Self {
-        let Kind::Message(kind) = stanza.kind else {
+    pub fn of(stanza: &Stanza, side: ConversationSide) -> Self {
+        let StanzaType::Message(kind) = stanza.kind else {
             return Self::NONE;
         };
         let marks = MessageFlags::of(stanza.names());
@@ -302,33 +309,37 @@ impl Treatment {
             // (XEP-0313 §6.1.2).
             MessageType::Groupchat => Self {
                 push: match marks.content {
-                    Content::Body | Content::File | Content::Encrypted if !marks.no_store => {
-                        Push::Alert
+                    MessageContentKind::Body
+                    | MessageContentKind::File
+                    | MessageContentKind::Encrypted
+                        if !marks.no_store =>
+                    {
+                        PushUrgency::Alert
                     }
-                    _ => Push::No,
+                    _ => PushUrgency::No,
                 },
                 ..Self::NONE
             },
             // Hints in an error belong to the original message (XEP-0334 §5).
             MessageType::Error => Self {
                 copies: if marks.private {
-                    Copies::No
+                    CarbonEligibility::No
                 } else {
-                    Copies::AsTheOriginal
+                    CarbonEligibility::AsTheOriginal
                 },
                 ..Self::NONE
             },
             MessageType::Normal | MessageType::Chat | MessageType::Headline => {
                 Self::of_content(kind, &marks)
-                    .without_reflection(stanza, &marks, side)
+                    .with_private_muc_rules(stanza, &marks, side)
                     .with_hints(kind, &marks)
             }
         };
         match side {
-            Side::Recipient => treatment,
-            Side::Sender => Self {
-                owed: false,
-                push: Push::No,
+            ConversationSide::Recipient => treatment,
+            ConversationSide::Sender => Self {
+                stored_until_delivered: false,
+                push: PushUrgency::No,
                 ..treatment
             },
         }
@@ -336,7 +347,7 @@ impl Treatment {
 
     /// Applies the rule for the message's content. Headlines are never stored (XEP-0160 §3, XEP-0313 §6.1.1).
     fn of_content(kind: MessageType, marks: &MessageFlags) -> Self {
-        let row = TableRow::of(marks.content);
+        let row = ContentHandlingRule::of(marks.content);
         let copied = match kind {
             MessageType::Chat => true,
             MessageType::Normal => row.copied || marks.conversational,
@@ -345,26 +356,35 @@ impl Treatment {
         let stored = kind != MessageType::Headline;
         Self {
             archived: row.archived && stored,
-            owed: row.owed && stored,
-            copies: if copied { Copies::Yes } else { Copies::No },
-            push: if stored { row.push } else { Push::No },
+            stored_until_delivered: row.stored_until_delivered && stored,
+            copies: if copied {
+                CarbonEligibility::Yes
+            } else {
+                CarbonEligibility::No
+            },
+            push: if stored { row.push } else { PushUrgency::No },
         }
     }
 
     /// Applies the carbon rules for private MUC messages (XEP-0280 §6.1). Received ones are not copied, because the
     /// room sends them to each client. Sent ones are always copied.
-    fn without_reflection(self, stanza: &Stanza, marks: &MessageFlags, side: Side) -> Self {
+    fn with_private_muc_rules(
+        self,
+        stanza: &Stanza,
+        marks: &MessageFlags,
+        side: ConversationSide,
+    ) -> Self {
         let occupant = match side {
-            Side::Sender => &stanza.to,
-            Side::Recipient => &stanza.from,
+            ConversationSide::Sender => &stanza.to,
+            ConversationSide::Recipient => &stanza.from,
         };
         let is_private = marks.room
-            && marks.content != Content::Invitation
+            && marks.content != MessageContentKind::Invitation
             && occupant.as_ref().is_some_and(Jid::is_full);
         let copies = match side {
             _ if !is_private => self.copies,
-            Side::Sender => Copies::Yes,
-            Side::Recipient => Copies::No,
+            ConversationSide::Sender => CarbonEligibility::Yes,
+            ConversationSide::Recipient => CarbonEligibility::No,
         };
         Self { copies, ..self }
     }
@@ -372,20 +392,20 @@ impl Treatment {
     /// Applies processing hints. Restrictive hints override `<store/>` (XEP-0334 §4).
     fn with_hints(mut self, kind: MessageType, marks: &MessageFlags) -> Self {
         if marks.private || marks.no_copy {
-            self.copies = Copies::No;
+            self.copies = CarbonEligibility::No;
         }
         if marks.no_store {
             // No push notification either: the woken client would find no stored message.
             return Self {
                 archived: false,
-                owed: false,
-                push: Push::No,
+                stored_until_delivered: false,
+                push: PushUrgency::No,
                 ..self
             };
         }
         if marks.store {
             self.archived = true;
-            self.owed |= kind != MessageType::Headline;
+            self.stored_until_delivered |= kind != MessageType::Headline;
         }
         if marks.no_permanent_store {
             self.archived = false;

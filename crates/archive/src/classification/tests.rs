@@ -14,31 +14,38 @@ fn message(attributes: &str, payload: &str) -> Stanza {
     let from = unless_given("from", "from='romeo@montague.lit/orchard' ");
     let to = unless_given("to", "to='juliet@capulet.lit' ");
     let xml = format!("<message {from}{to}{attributes}>{payload}</message>");
-    Stanza::parse_again(Bytes::from(xml)).unwrap()
+    Stanza::parse_trusted(Bytes::from(xml)).unwrap()
 }
 
 /// A treatment in letters: `A`rchived, `O`wed, `C`opied (`E` as the original of an error), `P`ush (`!` for
 /// a call), with `-` where it is not.
-fn letters(treatment: Treatment) -> String {
+fn letters(treatment: MessageHandling) -> String {
     let archived = if treatment.archived { 'A' } else { '-' };
-    let owed = if treatment.owed { 'O' } else { '-' };
+    let owed = if treatment.stored_until_delivered {
+        'O'
+    } else {
+        '-'
+    };
     let copies = match treatment.copies {
-        Copies::No => '-',
-        Copies::Yes => 'C',
-        Copies::AsTheOriginal => 'E',
+        CarbonEligibility::No => '-',
+        CarbonEligibility::Yes => 'C',
+        CarbonEligibility::AsTheOriginal => 'E',
     };
     let push = match treatment.push {
-        Push::No => '-',
-        Push::Alert => 'P',
-        Push::Call => '!',
+        PushUrgency::No => '-',
+        PushUrgency::Alert => 'P',
+        PushUrgency::Call => '!',
     };
     [archived, owed, copies, push].iter().collect()
 }
 
 /// The message's treatment on the sender's side and on the recipient's side.
 fn both(stanza: &Stanza) -> (String, String) {
-    let of = |side| letters(Treatment::of(stanza, side));
-    (of(Side::Sender), of(Side::Recipient))
+    let of = |side| letters(MessageHandling::of(stanza, side));
+    (
+        of(ConversationSide::Sender),
+        of(ConversationSide::Recipient),
+    )
 }
 
 /// Checks rows of source, attributes, payload, sender's treatment and recipient's treatment.
@@ -275,8 +282,14 @@ fn private_messages_are_not_copied_xep0280_s9() {
 fn presence_and_iq_get_no_treatment() {
     let presence = Stanza::presence(rookery_stanza::PresenceType::Available);
     let iq = Stanza::iq(rookery_stanza::IqType::Get, "1");
-    assert_eq!(Treatment::of(&presence, Side::Recipient), Treatment::NONE);
-    assert_eq!(Treatment::of(&iq, Side::Sender), Treatment::NONE);
+    assert_eq!(
+        MessageHandling::of(&presence, ConversationSide::Recipient),
+        MessageHandling::NONE
+    );
+    assert_eq!(
+        MessageHandling::of(&iq, ConversationSide::Sender),
+        MessageHandling::NONE
+    );
 }
 
 const PAYLOADS: &[&str] = &[
@@ -319,8 +332,8 @@ proptest! {
         chosen in prop::sample::subsequence(PAYLOADS, 0..=6),
         kind in prop::sample::select(&[CHAT, NORMAL, HEADLINE, GROUPCHAT, ERROR][..]),
     ) {
-        let treatment = Treatment::of(&message(kind, &chosen.concat()), Side::Recipient);
+        let treatment = MessageHandling::of(&message(kind, &chosen.concat()), ConversationSide::Recipient);
         // A room message waits in the queue of the session that it wakes.
-        prop_assert!(treatment.push == Push::No || treatment.owed || kind == GROUPCHAT);
+        prop_assert!(treatment.push == PushUrgency::No || treatment.stored_until_delivered || kind == GROUPCHAT);
     }
 }

@@ -1,7 +1,7 @@
 //! XEP-0313: state machine that answers a query of an account's archive.
 //!
-//! [`ArchiveQuery`] turns a client's query into a sequence of message log reads ([`LogRead`]), and their
-//! results ([`LogReadResult`]) into the reply ([`Results`]). It reads only by key and by page, so its cost
+//! [`ArchiveQuery`] turns a client's query into a sequence of message log reads ([`ArchiveRead`]), and their
+//! results ([`ArchiveReadResult`]) into the reply ([`ArchiveResults`]). It reads only by key and by page, so its cost
 //! does not depend on the size of the archive. It does no I/O: the caller reads the message log, and sends the
 //! results as fast as the client accepts them.
 
@@ -10,16 +10,18 @@ mod results;
 mod tests;
 
 use bytes::Bytes;
-use rookery_stanza::payload::archive::Query;
+use rookery_stanza::payload::archive::MamQuery;
 use rookery_stanza::payload::result_set::PagePosition;
 use rookery_stanza::{BareJid, Condition, Jid, StanzaError};
-use rookery_storage::message_log::{End, Filter, PageQuery, PageResult, Row, RowId};
+use rookery_storage::message_log::{
+    ArchiveFilter, ArchivePageQuery, ArchivePageResult, MessageRow, PageStart, RowId,
+};
 
-pub use results::{Results, metadata};
+pub use results::{ArchiveResults, metadata};
 
 /// Size limits for one archive query.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Limits {
+pub struct ArchiveQueryLimits {
     /// Page size when the client specifies none.
     pub default_page: usize,
     /// Maximum page size (§4.3.1).
@@ -33,33 +35,33 @@ pub struct Limits {
 
 /// The requester and the archive of a query.
 #[derive(Clone, Copy, Debug)]
-pub struct QueryParties<'a> {
+pub struct ArchiveQueryParties<'a> {
     /// The account that the archive belongs to.
     pub archive: &'a BareJid,
     /// The full JID of the requesting client.
-    pub asker: &'a Jid,
+    pub requester: &'a Jid,
 }
 
 /// State machine for one archive query (XEP-0313) that is being answered.
 #[derive(Debug)]
 pub struct ArchiveQuery {
-    results: Results,
-    state: State,
+    results: ArchiveResults,
+    state: ArchiveQueryState,
     /// The number of messages at which counting stops, if the client asks for the count.
     count: usize,
 }
 
 /// The message log read whose result an archive query is waiting for.
 #[derive(Debug)]
-enum State {
+enum ArchiveQueryState {
     /// Checking that the message ids in the query exist in the archive.
-    Checking(Box<IdLookup>),
+    Checking(Box<ArchiveIdLookup>),
     /// Fetching the messages of a page by id. The flag is true if this is the last page of the results.
     Fetching(Vec<RowId>, bool),
     /// Reading a page of the messages that match the query's filter.
     Paging,
     /// Reading one message to see whether any matches. The messages that match this filter are counted next.
-    Probing(Filter),
+    Probing(ArchiveFilter),
     /// Counting the matching messages. The flag is true if none match, so that the empty page is the complete result.
     Counting(bool),
 }
@@ -67,52 +69,52 @@ enum State {
 /// A read of the account's message log. Each variant corresponds to a method of
 /// [`MessageLog`](rookery_storage::message_log::MessageLog).
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum LogRead {
+pub enum ArchiveRead {
     /// Read the stored messages with these ids, with `rows`.
     Rows(Vec<RowId>),
     /// Read a page of stored messages, with `page`.
-    Page(PageQuery),
+    Page(ArchivePageQuery),
     /// Count the matching messages up to a limit, with `count`.
-    Count(Filter, usize),
+    Count(ArchiveFilter, usize),
 }
 
 /// The result of a message log read for an archive query.
 #[derive(Debug)]
-pub enum LogReadResult {
-    /// The result of [`LogRead::Rows`].
-    Rows(Vec<Option<Row>>),
-    /// The result of [`LogRead::Page`].
-    Page(PageResult),
-    /// The result of [`LogRead::Count`].
+pub enum ArchiveReadResult {
+    /// The result of [`ArchiveRead::Rows`].
+    Rows(Vec<Option<MessageRow>>),
+    /// The result of [`ArchiveRead::Page`].
+    Page(ArchivePageResult),
+    /// The result of [`ArchiveRead::Count`].
     Count(usize),
 }
 
 /// What the caller must do next to answer an archive query.
 #[derive(Debug)]
-pub enum QueryStep {
+pub enum ArchiveQueryStep {
     /// Perform this message log read, and pass the result to the query.
-    Ask(ArchiveQuery, LogRead),
+    Read(ArchiveQuery, ArchiveRead),
     /// The query is finished: send its results to the client.
-    Send(Results),
+    Send(ArchiveResults),
 }
 
 /// Lookup of the archived messages that a query names by id.
 #[derive(Debug)]
-struct IdLookup {
+struct ArchiveIdLookup {
     /// The ids still to look up.
     ids: Vec<RowId>,
     /// The messages found so far. Payloads are kept only if one read returned all messages, because together they
     /// may exceed the memory allowed for a query.
-    found: Vec<Row>,
+    found: Vec<MessageRow>,
     /// How many of the ids, from the start, are requested messages; the others only bound the page. If 0, a page is
     /// read after the lookup.
-    wanted: usize,
-    page: PageQuery,
+    requested_count: usize,
+    page: ArchivePageQuery,
 }
 
 /// The message ids that bound a query. Each pair has the id from the query form, then the one from the RSM request.
 #[derive(Clone, Copy, Debug, Default)]
-struct Bounds {
+struct ArchiveIdBounds {
     /// Results must come after each of these message ids.
     after: [Option<RowId>; 2],
     /// Results must come before each of these message ids.
@@ -129,11 +131,11 @@ impl ArchiveQuery {
     /// `feature-not-implemented` for a node (§6.1.3), and for paging by index (XEP-0059 §2.6), which would require
     /// counting; `not-acceptable` for too many ids.
     pub fn new(
-        query: Query,
-        context: QueryParties<'_>,
-        limits: &Limits,
-    ) -> Result<(Self, LogRead), StanzaError> {
-        if context.asker.bare() != *context.archive {
+        query: MamQuery,
+        context: ArchiveQueryParties<'_>,
+        limits: &ArchiveQueryLimits,
+    ) -> Result<(Self, ArchiveRead), StanzaError> {
+        if context.requester.bare() != *context.archive {
             return Err(Condition::Forbidden.into());
         }
         if query.node.is_some() {
@@ -143,22 +145,22 @@ impl ArchiveQuery {
             let text = format!("a query may name at most {} message ids", limits.ids);
             return Err(StanzaError::new(Condition::NotAcceptable).with_text(text));
         }
-        let bounds = Bounds::of(&query)?;
+        let bounds = ArchiveIdBounds::of(&query)?;
         let ids = query
             .ids
             .iter()
             .map(|id| row_id(id))
             .collect::<Result<Vec<_>, _>>()?;
         let page = page_query(&query, bounds, limits)?;
-        let results = Results::new(query, context);
+        let results = ArchiveResults::new(query, context);
         let count = limits.count;
         let (state, question) = if !ids.is_empty() {
             let wanted = ids.len();
-            IdLookup::new(ids.into_iter().chain(bounds.all()), wanted, page).look()
+            ArchiveIdLookup::new(ids.into_iter().chain(bounds.all()), wanted, page).next_read()
         } else if bounds.are_covered_by(&page) {
             page_or_probe(page)
         } else {
-            IdLookup::new(bounds.all(), 0, page).look()
+            ArchiveIdLookup::new(bounds.all(), 0, page).next_read()
         };
         let query = Self {
             results,
@@ -172,72 +174,91 @@ impl ArchiveQuery {
     ///
     /// # Errors
     /// `item-not-found` if a message that the query names is not in the archive (§4.1.3, §4.3.2).
-    pub fn answered(self, answer: LogReadResult) -> Result<QueryStep, StanzaError> {
+    pub fn on_read_result(
+        self,
+        answer: ArchiveReadResult,
+    ) -> Result<ArchiveQueryStep, StanzaError> {
         let Self {
             results,
             state,
             count,
         } = self;
         match (state, answer) {
-            (State::Checking(mut named), LogReadResult::Rows(rows)) => {
-                let at_once = named.take(rows)?;
+            (ArchiveQueryState::Checking(mut named), ArchiveReadResult::Rows(rows)) => {
+                let at_once = named.add_rows(rows)?;
                 let (state, question) = if !named.ids.is_empty() {
-                    named.look()
-                } else if named.wanted == 0 {
+                    named.next_read()
+                } else if named.requested_count == 0 {
                     page_or_probe(named.page)
                 } else {
-                    named.found.truncate(named.wanted);
+                    named.found.truncate(named.requested_count);
                     let (rows, complete) = select(named.found, &named.page);
                     if at_once {
-                        return Ok(QueryStep::Send(results.with_page(rows, complete)));
+                        return Ok(ArchiveQueryStep::Send(results.with_page(rows, complete)));
                     }
                     let mut ids: Vec<RowId> = rows.into_iter().map(|row| row.id).collect();
                     // Paging backwards: fetch the newest first, so that those that do not fit go to the next page.
-                    if named.page.end == End::Newest {
+                    if named.page.end == PageStart::Newest {
                         ids.reverse();
                     }
-                    (State::Fetching(ids.clone(), complete), LogRead::Rows(ids))
+                    (
+                        ArchiveQueryState::Fetching(ids.clone(), complete),
+                        ArchiveRead::Rows(ids),
+                    )
                 };
                 let query = Self {
                     results,
                     state,
                     count,
                 };
-                Ok(QueryStep::Ask(query, question))
+                Ok(ArchiveQueryStep::Read(query, question))
             }
-            (State::Fetching(ids, complete), LogReadResult::Rows(rows)) => {
+            (ArchiveQueryState::Fetching(ids, complete), ArchiveReadResult::Rows(rows)) => {
                 let complete = complete && rows.len() == ids.len();
-                let mut rows = all_there(rows)?;
+                let mut rows = require_all_rows(rows)?;
                 rows.sort_by_key(|row| row.id);
-                Ok(QueryStep::Send(results.with_page(rows, complete)))
+                Ok(ArchiveQueryStep::Send(results.with_page(rows, complete)))
             }
-            (State::Paging, LogReadResult::Page(PageResult::Page(page))) => {
-                Ok(QueryStep::Send(results.with_page(page.rows, page.complete)))
+            (ArchiveQueryState::Paging, ArchiveReadResult::Page(ArchivePageResult::Page(page))) => {
+                Ok(ArchiveQueryStep::Send(
+                    results.with_page(page.rows, page.complete),
+                ))
             }
-            (State::Paging | State::Probing(_), LogReadResult::Page(PageResult::NoSuchRow(_))) => {
-                Err(Condition::ItemNotFound.into())
-            }
-            (State::Probing(filter), LogReadResult::Page(PageResult::Page(page))) => {
+            (
+                ArchiveQueryState::Paging | ArchiveQueryState::Probing(_),
+                ArchiveReadResult::Page(ArchivePageResult::NoSuchRow(_)),
+            ) => Err(Condition::ItemNotFound.into()),
+            (
+                ArchiveQueryState::Probing(filter),
+                ArchiveReadResult::Page(ArchivePageResult::Page(page)),
+            ) => {
                 let query = Self {
                     results,
-                    state: State::Counting(page.rows.is_empty()),
+                    state: ArchiveQueryState::Counting(page.rows.is_empty()),
                     count,
                 };
-                Ok(QueryStep::Ask(query, LogRead::Count(filter, count)))
+                Ok(ArchiveQueryStep::Read(
+                    query,
+                    ArchiveRead::Count(filter, count),
+                ))
             }
-            (State::Counting(complete), LogReadResult::Count(number)) => {
-                Ok(QueryStep::Send(results.with_count(number, count, complete)))
-            }
+            (ArchiveQueryState::Counting(complete), ArchiveReadResult::Count(number)) => Ok(
+                ArchiveQueryStep::Send(results.with_count(number, count, complete)),
+            ),
             _ => Err(Condition::InternalServerError.into()),
         }
     }
 }
 
 /// Builds the page read for a query (§4.3).
-fn page_query(query: &Query, bounds: Bounds, limits: &Limits) -> Result<PageQuery, StanzaError> {
-    let end = match query.page.place {
-        PagePosition::First | PagePosition::After(_) | PagePosition::Index(0) => End::Oldest,
-        PagePosition::Before(_) | PagePosition::Last => End::Newest,
+fn page_query(
+    query: &MamQuery,
+    bounds: ArchiveIdBounds,
+    limits: &ArchiveQueryLimits,
+) -> Result<ArchivePageQuery, StanzaError> {
+    let end = match query.page.position {
+        PagePosition::First | PagePosition::After(_) | PagePosition::Index(0) => PageStart::Oldest,
+        PagePosition::Before(_) | PagePosition::Last => PageStart::Newest,
         PagePosition::Index(_) => return Err(Condition::FeatureNotImplemented.into()),
     };
     let size = match query.page.max {
@@ -245,7 +266,7 @@ fn page_query(query: &Query, bounds: Bounds, limits: &Limits) -> Result<PageQuer
         None => limits.default_page,
     };
     let time = |time: i64| u64::try_from(time).unwrap_or(0);
-    let mut filter = Filter {
+    let mut filter = ArchiveFilter {
         with: query.with.clone(),
         start: query.start.map(time),
         end: query.end.map(time),
@@ -253,7 +274,7 @@ fn page_query(query: &Query, bounds: Bounds, limits: &Limits) -> Result<PageQuer
     if size == 0 {
         bounds.narrow(&mut filter);
     }
-    Ok(PageQuery {
+    Ok(ArchivePageQuery {
         filter,
         after: bounds.after.into_iter().flatten().max(),
         before: bounds.before.into_iter().flatten().min(),
@@ -263,21 +284,21 @@ fn page_query(query: &Query, bounds: Bounds, limits: &Limits) -> Result<PageQuer
 }
 
 /// Requests a page. If the client wants only the count (XEP-0059 §2.7), requests one message to see if any match.
-fn page_or_probe(page: PageQuery) -> (State, LogRead) {
+fn page_or_probe(page: ArchivePageQuery) -> (ArchiveQueryState, ArchiveRead) {
     if page.limit == 0 {
         let filter = page.filter.clone();
         (
-            State::Probing(filter),
-            LogRead::Page(PageQuery { limit: 1, ..page }),
+            ArchiveQueryState::Probing(filter),
+            ArchiveRead::Page(ArchivePageQuery { limit: 1, ..page }),
         )
     } else {
-        (State::Paging, LogRead::Page(page))
+        (ArchiveQueryState::Paging, ArchiveRead::Page(page))
     }
 }
 
 /// Selects a page from messages requested by id, deduplicated and in archive order. Also returns whether it is the
 /// last page.
-fn select(mut rows: Vec<Row>, page: &PageQuery) -> (Vec<Row>, bool) {
+fn select(mut rows: Vec<MessageRow>, page: &ArchivePageQuery) -> (Vec<MessageRow>, bool) {
     let times = page.filter.first_order()..page.filter.end_order();
     rows.retain(|row| {
         page.filter.matches(&row.with)
@@ -289,14 +310,14 @@ fn select(mut rows: Vec<Row>, page: &PageQuery) -> (Vec<Row>, bool) {
     rows.dedup_by_key(|row| row.id);
     let complete = rows.len() <= page.limit;
     match page.end {
-        End::Oldest => rows.truncate(page.limit),
-        End::Newest => drop(rows.drain(..rows.len().saturating_sub(page.limit))),
+        PageStart::Oldest => rows.truncate(page.limit),
+        PageStart::Newest => drop(rows.drain(..rows.len().saturating_sub(page.limit))),
     }
     (rows, complete)
 }
 
 /// Returns the stored messages, or `item-not-found` if one is missing.
-fn all_there(rows: Vec<Option<Row>>) -> Result<Vec<Row>, StanzaError> {
+fn require_all_rows(rows: Vec<Option<MessageRow>>) -> Result<Vec<MessageRow>, StanzaError> {
     let rows: Option<Vec<_>> = rows.into_iter().collect();
     rows.ok_or_else(|| Condition::ItemNotFound.into())
 }
@@ -306,28 +327,28 @@ fn row_id(text: &str) -> Result<RowId, StanzaError> {
     text.parse().map_err(|_| Condition::ItemNotFound.into())
 }
 
-// === impl IdLookup ===
+// === impl ArchiveIdLookup ===
 
-impl IdLookup {
-    fn new(ids: impl Iterator<Item = RowId>, wanted: usize, page: PageQuery) -> Box<Self> {
+impl ArchiveIdLookup {
+    fn new(ids: impl Iterator<Item = RowId>, wanted: usize, page: ArchivePageQuery) -> Box<Self> {
         Box::new(Self {
             ids: ids.collect(),
             found: Vec::new(),
-            wanted,
+            requested_count: wanted,
             page,
         })
     }
 
     /// Returns the message log read for the ids that are not looked up yet.
-    fn look(self: Box<Self>) -> (State, LogRead) {
-        let question = LogRead::Rows(self.ids.clone());
-        (State::Checking(self), question)
+    fn next_read(self: Box<Self>) -> (ArchiveQueryState, ArchiveRead) {
+        let question = ArchiveRead::Rows(self.ids.clone());
+        (ArchiveQueryState::Checking(self), question)
     }
 
     /// Adds the messages that a read returned for the first of the remaining ids. Returns whether a single read
     /// returned all messages.
-    fn take(&mut self, rows: Vec<Option<Row>>) -> Result<bool, StanzaError> {
-        let rows = all_there(rows)?;
+    fn add_rows(&mut self, rows: Vec<Option<MessageRow>>) -> Result<bool, StanzaError> {
+        let rows = require_all_rows(rows)?;
         if rows.is_empty() {
             return Err(Condition::InternalServerError.into());
         }
@@ -343,14 +364,14 @@ impl IdLookup {
     }
 }
 
-// === impl Bounds ===
+// === impl ArchiveIdBounds ===
 
-impl Bounds {
+impl ArchiveIdBounds {
     /// Parses the id bounds in the query form (§4.1.3) and in the RSM page request (§4.3.2).
-    fn of(query: &Query) -> Result<Self, StanzaError> {
+    fn of(query: &MamQuery) -> Result<Self, StanzaError> {
         let id = |text: &Option<Box<str>>| text.as_deref().map(row_id).transpose();
         let (mut after, mut before) = (None, None);
-        match &query.page.place {
+        match &query.page.position {
             PagePosition::After(id) => after = Some(row_id(id)?),
             PagePosition::Before(id) => before = Some(row_id(id)?),
             PagePosition::First | PagePosition::Last | PagePosition::Index(_) => {}
@@ -367,7 +388,7 @@ impl Bounds {
 
     /// Narrows a count's time filter to the form's id bounds. This also excludes messages from the same millisecond
     /// as a bound, which is allowed because a count may be approximate (XEP-0059 §2.7).
-    fn narrow(self, filter: &mut Filter) {
+    fn narrow(self, filter: &mut ArchiveFilter) {
         let ([after, _], [before, _]) = (self.after, self.before);
         let start = after.map(|id| id.time().saturating_add(1));
         filter.start = filter.start.max(start);
@@ -376,15 +397,15 @@ impl Bounds {
     }
 
     /// Whether the page read already uses every bounding id, so that no separate read must check that they exist.
-    fn are_covered_by(self, page: &PageQuery) -> bool {
+    fn are_covered_by(self, page: &ArchivePageQuery) -> bool {
         self.all()
             .all(|id| page.after == Some(id) || page.before == Some(id))
     }
 }
 
-// === impl Limits ===
+// === impl ArchiveQueryLimits ===
 
-impl Default for Limits {
+impl Default for ArchiveQueryLimits {
     fn default() -> Self {
         Self {
             default_page: 50,

@@ -2,62 +2,70 @@
 
 use std::vec;
 
-use rookery_stanza::payload::archive::{Extent, Finish, Mark, Metadata, Query, QueryResult};
-use rookery_stanza::payload::delay::Delay;
-use rookery_stanza::payload::forwarded::Forwarded;
-use rookery_stanza::payload::result_set::{Ends, PagePosition, SetResult};
+use rookery_stanza::payload::archive::{
+    ArchiveBoundary, ArchiveExtent, ArchiveMetadata, MamFin, MamQuery, MamResult,
+};
+use rookery_stanza::payload::delay::DelayedDelivery;
+use rookery_stanza::payload::forwarded::ForwardedStanza;
+use rookery_stanza::payload::result_set::{PageBounds, PagePosition, ResultSetReply};
 use rookery_stanza::{BareJid, Jid, Stanza};
-use rookery_storage::message_log::{Row, RowId, Span};
+use rookery_storage::message_log::{ArchiveIdRange, MessageRow, RowId};
 
-use super::QueryParties;
+use super::ArchiveQueryParties;
 
 /// Iterator over the result messages of a query, in order.
 ///
 /// Messages are built lazily, so that sending can wait for a slow client. After the last one,
 /// [`finish`](Self::finish) gives the payload of the IQ result.
 #[derive(Debug)]
-pub struct Results {
+pub struct ArchiveResults {
     archive: BareJid,
-    asker: Jid,
+    requester: Jid,
     query_id: Option<Box<str>>,
     /// Send the page in reverse order (§4.3.4).
     flip: bool,
     /// Whether the client requested the page by index. Only index 0 is supported.
     is_by_index: bool,
-    rows: vec::IntoIter<Row>,
-    finish: Finish,
+    rows: vec::IntoIter<MessageRow>,
+    finish: MamFin,
 }
 
-// === impl Results ===
+// === impl ArchiveResults ===
 
-impl Results {
+impl ArchiveResults {
     /// Creates empty results for a query.
-    pub(super) fn new(query: Query, context: QueryParties<'_>) -> Self {
+    pub(super) fn new(query: MamQuery, context: ArchiveQueryParties<'_>) -> Self {
         Self {
             archive: context.archive.clone(),
-            asker: context.asker.clone(),
+            requester: context.requester.clone(),
             query_id: query.query_id,
             flip: query.flip,
-            is_by_index: matches!(query.page.place, PagePosition::Index(_)),
+            is_by_index: matches!(query.page.position, PagePosition::Index(_)),
             rows: Vec::new().into_iter(),
-            finish: Finish::default(),
+            finish: MamFin::default(),
         }
     }
 
     /// Sets the page of messages, oldest first. Its first and last ids do not depend on the sending order (§4.3.4).
-    pub(super) fn with_page(self, rows: Vec<Row>, complete: bool) -> Self {
-        let ends = rows.first().zip(rows.last()).map(|(first, last)| Ends {
-            first: first.id.to_string().into(),
-            // Only a page requested by index reports its index (XEP-0059 §2.6).
-            index: self.is_by_index.then_some(0),
-            last: last.id.to_string().into(),
-        });
+    pub(super) fn with_page(self, rows: Vec<MessageRow>, complete: bool) -> Self {
+        let ends = rows
+            .first()
+            .zip(rows.last())
+            .map(|(first, last)| PageBounds {
+                first: first.id.to_string().into(),
+                // Only a page requested by index reports its index (XEP-0059 §2.6).
+                index: self.is_by_index.then_some(0),
+                last: last.id.to_string().into(),
+            });
         Self {
             rows: rows.into_iter(),
-            finish: Finish {
+            finish: MamFin {
                 complete,
                 unstable: false,
-                page: SetResult { ends, count: None },
+                page: ResultSetReply {
+                    bounds: ends,
+                    count: None,
+                },
             },
             ..self
         }
@@ -66,11 +74,11 @@ impl Results {
     /// Sets the number of matching messages, for a query that asks only for that. A count at the limit is omitted.
     pub(super) fn with_count(self, count: usize, limit: usize, complete: bool) -> Self {
         Self {
-            finish: Finish {
+            finish: MamFin {
                 complete,
                 unstable: false,
-                page: SetResult {
-                    ends: None,
+                page: ResultSetReply {
+                    bounds: None,
                     count: (count < limit).then_some(count as u64),
                 },
             },
@@ -79,17 +87,17 @@ impl Results {
     }
 
     /// The payload of the IQ result, which follows the last result message (§4).
-    pub fn finish(&self) -> &Finish {
+    pub fn finish(&self) -> &MamFin {
         &self.finish
     }
 
     /// Builds the result message that forwards one archived message to the requester (§4.2).
-    fn message(&self, row: Row) -> Stanza {
-        let result = QueryResult {
+    fn message(&self, row: MessageRow) -> Stanza {
+        let result = MamResult {
             query_id: self.query_id.clone(),
             id: row.id.to_string().into(),
-            message: Forwarded {
-                delay: Some(Delay {
+            message: ForwardedStanza {
+                delay: Some(DelayedDelivery {
                     from: None,
                     stamp: unix(row.received),
                     reason: None,
@@ -100,11 +108,11 @@ impl Results {
         result
             .to_message()
             .with_from(self.archive.to_jid())
-            .with_to(self.asker.clone())
+            .with_to(self.requester.clone())
     }
 }
 
-impl Iterator for Results {
+impl Iterator for ArchiveResults {
     type Item = Stanza;
 
     fn next(&mut self) -> Option<Stanza> {
@@ -121,16 +129,16 @@ impl Iterator for Results {
     }
 }
 
-impl ExactSizeIterator for Results {}
+impl ExactSizeIterator for ArchiveResults {}
 
 /// Builds the metadata of an archive from its first and last ids (§5).
-pub fn metadata(span: Option<Span>) -> Metadata {
-    let mark = |id: RowId| Mark {
+pub fn metadata(span: Option<ArchiveIdRange>) -> ArchiveMetadata {
+    let mark = |id: RowId| ArchiveBoundary {
         id: id.to_string().into(),
         timestamp: unix(id.time()),
     };
-    Metadata {
-        extent: span.map(|span| Extent {
+    ArchiveMetadata {
+        extent: span.map(|span| ArchiveExtent {
             start: mark(span.first),
             end: mark(span.last),
         }),

@@ -3,10 +3,10 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use rookery_stanza::{BareJid, ClientId};
-use rookery_storage::{ScramHash, Token};
+use rookery_storage::{ScramHash, StoredFastToken};
 use zeroize::Zeroizing;
 
-use crate::hashed_token::Secret;
+use crate::hashed_token::FastTokenSecret;
 use crate::scram::hash;
 
 /// Length of the server-generated part of a resource, in bytes.
@@ -24,26 +24,31 @@ impl ClientSecret {
 
     /// Derives the client id. It does not reveal `agent`, which must stay private (XEP-0388 §"Initiation").
     pub(super) fn client(&self, account: &BareJid, agent: &str) -> ClientId {
-        let made = self.make("client", &[account.as_str(), agent], &[]);
+        let made = self.derive_bytes("client", &[account.as_str(), agent], &[]);
         ClientId::new(made.first_chunk().copied().unwrap_or_default())
     }
 
     /// Derives the client's stable resource (XEP-0386 §"Resource identifier generation").
     pub(super) fn resource(&self, account: &BareJid, agent: &str) -> String {
-        let mut made = self.make("resource", &[account.as_str(), agent], &[]);
+        let mut made = self.derive_bytes("resource", &[account.as_str(), agent], &[]);
         made.truncate(RESOURCE_BYTES);
         URL_SAFE_NO_PAD.encode(made)
     }
 
     /// Derives a token from its stored record. The record alone is not enough to compute it.
-    pub(super) fn token(&self, account: &BareJid, client: ClientId, token: &Token) -> Secret {
+    pub(super) fn token(
+        &self,
+        account: &BareJid,
+        client: ClientId,
+        token: &StoredFastToken,
+    ) -> FastTokenSecret {
         let names = [account.as_str(), &client.to_string(), &token.mechanism];
-        let made = Zeroizing::new(self.make("token", &names, &token.seed));
-        Secret(Zeroizing::new(URL_SAFE_NO_PAD.encode(&*made)))
+        let made = Zeroizing::new(self.derive_bytes("token", &names, &token.seed));
+        FastTokenSecret(Zeroizing::new(URL_SAFE_NO_PAD.encode(&*made)))
     }
 
     /// Derives 256 pseudorandom bits with HMAC. The inputs are joined with NUL, so only `last` may contain one.
-    fn make(&self, use_of: &str, names: &[&str], last: &[u8]) -> Vec<u8> {
+    fn derive_bytes(&self, use_of: &str, names: &[&str], last: &[u8]) -> Vec<u8> {
         let mut text = [&[use_of], names].concat().join("\0").into_bytes();
         text.push(0);
         text.extend_from_slice(last);
@@ -55,13 +60,13 @@ impl ClientSecret {
 mod tests {
     use super::*;
 
-    fn token(seed: u8) -> Token {
-        Token {
+    fn token(seed: u8) -> StoredFastToken {
+        StoredFastToken {
             seed: vec![seed; 16],
             mechanism: "HT-SHA-256-NONE".to_owned(),
             issued: 0,
             expires: 1,
-            count: 0,
+            replay_counter: 0,
         }
     }
 
@@ -86,7 +91,7 @@ mod tests {
         };
         assert_eq!(secret(1).len(), 43);
         assert_ne!(secret(1), secret(2));
-        let other = Token {
+        let other = StoredFastToken {
             mechanism: "HT-SHA-256-EXPR".to_owned(),
             ..token(1)
         };

@@ -1,10 +1,10 @@
 //! Lists an account's clients and revokes their access (XEP-0494).
 
 use rookery_stanza::{BareJid, ClientId};
-use rookery_storage::record::Record as _;
-use rookery_storage::{Client, DataWrite, StoreError};
+use rookery_storage::record::VersionedRecord as _;
+use rookery_storage::{RecordWrite, StoreError, StoredClient};
 
-use super::{Clients, KIND, tokens};
+use super::{CLIENT_RECORD_KIND, ClientRegistry, tokens};
 use crate::metrics::TokenEvent;
 
 /// A client that has logged in to an account. Times are seconds since 1970-01-01T00:00:00Z.
@@ -28,7 +28,7 @@ pub struct KnownClient {
 
 /// Result of revoking a client's access.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Revocation {
+pub enum RevocationResult {
     /// Access was revoked.
     Done,
     /// The account has no client with this id.
@@ -37,23 +37,28 @@ pub enum Revocation {
     KnowsPassword,
 }
 
-// === impl Clients ===
+// === impl ClientRegistry ===
 
-impl Clients {
+impl ClientRegistry {
     /// Lists, in no particular order, the account's clients that have a valid token or were seen recently.
     pub async fn list(&self, account: &BareJid) -> Result<Vec<KnownClient>, StoreError> {
         let salt = self.salt(account).await?;
-        let records = self.inner.store.read_data(account, KIND, None).await?;
+        let records = self
+            .inner
+            .store
+            .read_data(account, CLIENT_RECORD_KIND, None)
+            .await?;
         let now = self.now();
         let forget = self.inner.settings.get().clients.forget_seconds;
         let mut known = Vec::with_capacity(records.len());
         for datum in records {
-            let (Ok(id), Ok(client)) = (datum.name.parse(), Client::from_record(&datum.value))
+            let (Ok(id), Ok(client)) =
+                (datum.name.parse(), StoredClient::from_record(&datum.value))
             else {
                 tracing::warn!(%account, client = datum.name, "skipping an unreadable client record");
                 continue;
             };
-            let has_token = tokens::has_any(&client, &salt, now);
+            let has_token = tokens::has_valid_token(&client, &salt, now);
             let seen = now.saturating_sub(client.last_seen) <= forget;
             if has_token || seen {
                 known.push(KnownClient {
@@ -71,20 +76,27 @@ impl Clients {
     }
 
     /// Revokes a client's access by deleting its record and tokens. Does not end its sessions.
-    pub async fn revoke(&self, account: &BareJid, id: ClientId) -> Result<Revocation, StoreError> {
+    pub async fn revoke(
+        &self,
+        account: &BareJid,
+        id: ClientId,
+    ) -> Result<RevocationResult, StoreError> {
         let _writing = self.lock_client(id).await;
         let salt = self.salt(account).await?;
         let Some(client) = self.read(account, id).await? else {
-            return Ok(Revocation::Unknown);
+            return Ok(RevocationResult::Unknown);
         };
         if client.knows_password && client.salt == salt {
-            return Ok(Revocation::KnowsPassword);
+            return Ok(RevocationResult::KnowsPassword);
         }
         let name = id.to_string();
-        let remove = DataWrite::Remove { kind: KIND, name };
+        let remove = RecordWrite::Remove {
+            kind: CLIENT_RECORD_KIND,
+            name,
+        };
         self.write(account, vec![remove]).await?;
         self.count(TokenEvent::Revoked);
-        Ok(Revocation::Done)
+        Ok(RevocationResult::Done)
     }
 
     /// The salt of the account's password.

@@ -13,25 +13,26 @@ pub(crate) mod tokens;
 use std::fmt;
 use std::sync::Arc;
 
-use rookery_lifecycle::{Clock, Settings};
+use rookery_lifecycle::{Clock, ReloadableSettings};
 use rookery_stanza::{BareJid, ClientId};
-use rookery_storage::record::Record as _;
+use rookery_storage::record::VersionedRecord as _;
 use rookery_storage::{
-    Client, DataUpdate, DataWrite, DataWritten, Fence, Store, StoreError, Token,
+    AccountDataStore, RecordUpdate, RecordUpdateOutcome, RecordWrite, StoreError, StoredClient,
+    StoredFastToken, WriteFence,
 };
-use rookery_stream::{GrantedToken, LoginGrants, Sasl2Options};
+use rookery_stream::{GrantedFastToken, LoginGrants, Sasl2Options};
 use rookery_telemetry::CounterFamily;
 use tokio::sync::{Mutex, MutexGuard};
 
 use self::identity::ClientSecret;
-pub use self::listing::{KnownClient, Revocation};
+pub use self::listing::{KnownClient, RevocationResult};
 use self::tokens::{NewToken, SLOTS, TokenRejection, TokenSlot};
-use crate::config::Config;
-use crate::hashed_token::Secret;
+use crate::config::AuthConfig;
+use crate::hashed_token::FastTokenSecret;
 use crate::metrics::TokenEvent;
 
 /// The record kind under which an account's client records are stored.
-const KIND: &str = "client";
+const CLIENT_RECORD_KIND: &str = "client";
 /// Number of striped write locks. Clients that map to the same lock wait for each other.
 const WRITE_LOCKS: usize = 64;
 /// Minimum interval between updates of a client's `last_seen`, in seconds.
@@ -39,17 +40,17 @@ const LAST_SEEN_INTERVAL: u64 = 3600;
 
 /// Registry of the clients of all accounts. Clones are cheap and share state.
 #[derive(Clone)]
-pub struct Clients {
-    inner: Arc<Inner>,
+pub struct ClientRegistry {
+    inner: Arc<ClientRegistryState>,
 }
 
-struct Inner {
-    store: Arc<dyn Store>,
+struct ClientRegistryState {
+    store: Arc<dyn AccountDataStore>,
     client_secret: ClientSecret,
     clock: Clock,
-    settings: Settings<Config>,
+    settings: ReloadableSettings<AuthConfig>,
     events: CounterFamily<TokenEvent>,
-    writing: [Mutex<()>; WRITE_LOCKS],
+    write_locks: [Mutex<()>; WRITE_LOCKS],
 }
 
 /// A client record that is locked for a token login.
@@ -57,7 +58,7 @@ pub(crate) struct LockedClient<'a> {
     _writing: MutexGuard<'a, ()>,
     account: BareJid,
     id: ClientId,
-    client: Client,
+    client: StoredClient,
     salt: Vec<u8>,
     /// The client's FAST tokens, with decoys for empty slots.
     pub(crate) tokens: [TokenCandidate; 2],
@@ -66,7 +67,7 @@ pub(crate) struct LockedClient<'a> {
 /// A real or decoy token to compare the client's proof with.
 pub(crate) struct TokenCandidate {
     /// The real or decoy token value.
-    pub(crate) secret: Secret,
+    pub(crate) secret: FastTokenSecret,
     /// The token's slot, or `None` for a decoy.
     pub(crate) slot: Option<TokenSlot>,
 }
@@ -80,7 +81,7 @@ pub(crate) struct ClientLogin<'a> {
     /// Whether the client has shown that it knows the password.
     pub(crate) knows_password: bool,
     /// The client's SASL2 options.
-    pub(crate) wishes: &'a Sasl2Options,
+    pub(crate) sasl2_options: &'a Sasl2Options,
     /// The mechanism to issue a token for, if the client requested an offered one.
     pub(crate) token: Option<&'a str>,
 }
@@ -94,23 +95,23 @@ pub(crate) enum TokenFailure {
     Store(StoreError),
 }
 
-// === impl Clients ===
+// === impl ClientRegistry ===
 
-impl Clients {
+impl ClientRegistry {
     pub(crate) fn new(
-        settings: Settings<Config>,
-        store: Arc<dyn Store>,
+        settings: ReloadableSettings<AuthConfig>,
+        store: Arc<dyn AccountDataStore>,
         clock: Clock,
         secret: [u8; 32],
         events: CounterFamily<TokenEvent>,
     ) -> Self {
-        let inner = Inner {
+        let inner = ClientRegistryState {
             store,
             client_secret: ClientSecret::new(secret),
             clock,
             settings,
             events,
-            writing: std::array::from_fn(|_| Mutex::new(())),
+            write_locks: std::array::from_fn(|_| Mutex::new(())),
         };
         Self {
             inner: Arc::new(inner),
@@ -128,7 +129,7 @@ impl Clients {
 
     /// Locks a client's record and loads its tokens for a mechanism. Does the same work for an unknown account or
     /// client, so that timing reveals nothing.
-    pub(crate) async fn hold(
+    pub(crate) async fn lock_for_token_login(
         &self,
         account: &BareJid,
         agent: &str,
@@ -140,13 +141,13 @@ impl Clients {
         let credentials = inner.store.credentials(account).await?;
         let client = self.read(account, id).await?.unwrap_or_default();
         let tokens = SLOTS.map(|slot| {
-            let token = tokens::at(&client, slot, mechanism);
-            let made_up = Token {
+            let token = tokens::token_in_slot(&client, slot, mechanism);
+            let made_up = StoredFastToken {
                 seed: Vec::new(),
                 mechanism: String::new(),
                 issued: 0,
                 expires: 0,
-                count: 0,
+                replay_counter: 0,
             };
             let slot = token.is_some().then_some(slot);
             TokenCandidate {
@@ -169,7 +170,7 @@ impl Clients {
     }
 
     /// Records a login with the token in this slot. The record is stored before the client gets the reply.
-    pub(crate) async fn used(
+    pub(crate) async fn record_token_login(
         &self,
         held: LockedClient<'_>,
         slot: TokenSlot,
@@ -179,15 +180,16 @@ impl Clients {
         let now = self.now();
         let used = wishes.fast.unwrap_or_default();
         let mut client = held.client.clone();
-        if let Err(refused) = tokens::take(&mut client, slot, used, &held.salt, now) {
+        if let Err(refused) = tokens::validate_and_use(&mut client, slot, used, &held.salt, now) {
             self.count(match refused {
                 TokenRejection::Expired => TokenEvent::Expired,
                 TokenRejection::Replayed => TokenEvent::Replayed,
             });
             return Err(TokenFailure::Rejected(refused));
         }
-        let settings = self.inner.settings.keep();
-        let due = || tokens::due(&client, &settings.fast, now).filter(|_| !used.invalidate);
+        let settings = self.inner.settings.snapshot();
+        let due =
+            || tokens::due_for_rotation(&client, &settings.fast, now).filter(|_| !used.invalidate);
         let mechanism = wanted.map(str::to_owned).or_else(due);
         let mut grants = LoginGrants {
             token: mechanism.and_then(|mechanism| {
@@ -208,9 +210,9 @@ impl Clients {
         }
         let written = self.write(&held.account, vec![put(held.id, &client)]).await;
         match written.map_err(TokenFailure::Store)? {
-            DataWritten::Done => Ok(grants),
+            RecordUpdateOutcome::Done => Ok(grants),
             // The account is being removed, so a new token would be useless.
-            DataWritten::NoSuchAccount | DataWritten::Full => {
+            RecordUpdateOutcome::NoSuchAccount | RecordUpdateOutcome::QuotaExceeded => {
                 grants.token = None;
                 Ok(grants)
             }
@@ -218,8 +220,8 @@ impl Clients {
     }
 
     /// Records a login without a token. If the record cannot be stored, the login succeeds but no token is issued.
-    pub(crate) async fn arrived(&self, arrival: ClientLogin<'_>) -> LoginGrants {
-        let Some(agent) = arrival.wishes.agent.as_deref() else {
+    pub(crate) async fn record_login(&self, arrival: ClientLogin<'_>) -> LoginGrants {
+        let Some(agent) = arrival.sasl2_options.agent.as_deref() else {
             return LoginGrants::default();
         };
         let mut grants = self.identify(arrival.account, agent);
@@ -229,7 +231,7 @@ impl Clients {
         if arrival.token.is_none() && !self.inner.settings.get().clients.remember {
             return grants;
         }
-        match self.remember(&arrival, id, salt).await {
+        match self.store_client_record(&arrival, id, salt).await {
             Ok(token) => grants.token = token,
             Err(error) => {
                 tracing::warn!(account = %arrival.account, %error, "cannot store the client record; no token issued");
@@ -238,30 +240,30 @@ impl Clients {
         grants
     }
 
-    async fn remember(
+    async fn store_client_record(
         &self,
         arrival: &ClientLogin<'_>,
         id: ClientId,
         salt: &[u8],
-    ) -> Result<Option<GrantedToken>, StoreError> {
+    ) -> Result<Option<GrantedFastToken>, StoreError> {
         let (account, now) = (arrival.account, self.now());
         let _writing = self.lock_client(id).await;
         let known = self.read(account, id).await?;
-        let mut client = known.clone().unwrap_or(Client {
+        let mut client = known.clone().unwrap_or(StoredClient {
             first_seen: now,
-            ..Client::default()
+            ..StoredClient::default()
         });
         if client.salt != salt {
-            client = Client {
+            client = StoredClient {
                 salt: salt.to_vec(),
                 knows_password: false,
-                current: None,
-                fresh: None,
+                current_token: None,
+                unused_token: None,
                 ..client
             };
         }
         client.knows_password |= arrival.knows_password;
-        update(&mut client, arrival.wishes, now);
+        update(&mut client, arrival.sasl2_options, now);
         let token = arrival
             .token
             .and_then(|mechanism| self.issue(account, id, &mut client, mechanism, now));
@@ -270,11 +272,11 @@ impl Clients {
         }
         let mut writes = vec![put(id, &client)];
         if known.is_none() {
-            writes.extend(self.make_room(account, now).await?);
+            writes.extend(self.eviction_writes(account, now).await?);
         }
         match self.write(account, writes).await? {
-            DataWritten::Done => Ok(token),
-            DataWritten::NoSuchAccount | DataWritten::Full => Ok(None),
+            RecordUpdateOutcome::Done => Ok(token),
+            RecordUpdateOutcome::NoSuchAccount | RecordUpdateOutcome::QuotaExceeded => Ok(None),
         }
     }
 
@@ -288,11 +290,11 @@ impl Clients {
         let credentials = self.inner.store.credentials(account).await?;
         let known = self.read(account, id).await?;
         if let (Some(credentials), Some(client)) = (credentials, known) {
-            let client = Client {
+            let client = StoredClient {
                 salt: credentials.salt().to_vec(),
                 knows_password: true,
-                current: None,
-                fresh: None,
+                current_token: None,
+                unused_token: None,
                 ..client
             };
             self.write(account, vec![put(id, &client)]).await?;
@@ -301,13 +303,21 @@ impl Clients {
     }
 
     /// Returns the writes that remove expired clients and evict enough others to make room for a new one.
-    async fn make_room(&self, account: &BareJid, now: u64) -> Result<Vec<DataWrite>, StoreError> {
-        let records = self.inner.store.read_data(account, KIND, None).await?;
+    async fn eviction_writes(
+        &self,
+        account: &BareJid,
+        now: u64,
+    ) -> Result<Vec<RecordWrite>, StoreError> {
+        let records = self
+            .inner
+            .store
+            .read_data(account, CLIENT_RECORD_KIND, None)
+            .await?;
         let mut seen: Vec<(u64, String)> = records
             .into_iter()
             .map(|datum| {
                 // Treat an unreadable record as the oldest.
-                let client = Client::from_record(&datum.value).unwrap_or_default();
+                let client = StoredClient::from_record(&datum.value).unwrap_or_default();
                 (client.last_seen, datum.name)
             })
             .collect();
@@ -324,7 +334,10 @@ impl Clients {
             evicted || now.saturating_sub(*last_seen) > forget
         });
         Ok(gone
-            .map(|(_, (_, name))| DataWrite::Remove { kind: KIND, name })
+            .map(|(_, (_, name))| RecordWrite::Remove {
+                kind: CLIENT_RECORD_KIND,
+                name,
+            })
             .collect())
     }
 
@@ -333,10 +346,10 @@ impl Clients {
         &self,
         account: &BareJid,
         id: ClientId,
-        client: &mut Client,
+        client: &mut StoredClient,
         mechanism: &str,
         now: u64,
-    ) -> Option<GrantedToken> {
+    ) -> Option<GrantedFastToken> {
         let mut seed = [0; 16];
         if let Err(error) = getrandom::fill(&mut seed) {
             tracing::error!(%error, "login token not issued: no random bytes available");
@@ -349,9 +362,9 @@ impl Clients {
         };
         tokens::issue(client, &new, &self.inner.settings.get().fast);
         self.count(TokenEvent::Issued);
-        let token = client.fresh.as_ref()?;
+        let token = client.unused_token.as_ref()?;
         let secret = self.inner.client_secret.token(account, id, token);
-        Some(GrantedToken {
+        Some(GrantedFastToken {
             token: secret.0.to_string(),
             expiry: i64::try_from(token.expires.saturating_mul(1000)).unwrap_or(i64::MAX),
         })
@@ -359,38 +372,42 @@ impl Clients {
 
     /// Acquires the write lock for this client.
     async fn lock_client(&self, id: ClientId) -> MutexGuard<'_, ()> {
-        let [first, others @ ..] = &self.inner.writing;
+        let [first, others @ ..] = &self.inner.write_locks;
         let [byte, ..] = id.bytes();
         let slot = usize::from(byte) % WRITE_LOCKS;
         let slot = slot.checked_sub(1).and_then(|slot| others.get(slot));
         slot.unwrap_or(first).lock().await
     }
 
-    async fn read(&self, account: &BareJid, id: ClientId) -> Result<Option<Client>, StoreError> {
+    async fn read(
+        &self,
+        account: &BareJid,
+        id: ClientId,
+    ) -> Result<Option<StoredClient>, StoreError> {
         let name = id.to_string();
         let records = self
             .inner
             .store
-            .read_data(account, KIND, Some(&name))
+            .read_data(account, CLIENT_RECORD_KIND, Some(&name))
             .await?;
         let record = records
             .first()
-            .map(|datum| Client::from_record(&datum.value));
+            .map(|datum| StoredClient::from_record(&datum.value));
         record.transpose()
     }
 
     async fn write(
         &self,
         account: &BareJid,
-        writes: Vec<DataWrite>,
-    ) -> Result<DataWritten, StoreError> {
-        let update = DataUpdate {
+        writes: Vec<RecordWrite>,
+    ) -> Result<RecordUpdateOutcome, StoreError> {
+        let update = RecordUpdate {
             account: account.clone(),
             writes,
             // No quota is needed: an account has a bounded number of client records, and each is small.
             limit: i64::MAX.unsigned_abs(),
         };
-        self.inner.store.update_data(update, Fence::NONE).await
+        self.inner.store.update_data(update, WriteFence::NONE).await
     }
 
     /// The current Unix time, in seconds.
@@ -403,17 +420,17 @@ impl Clients {
     }
 }
 
-impl fmt::Debug for Clients {
+impl fmt::Debug for ClientRegistry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Clients")
+        f.debug_struct("ClientRegistry")
             .field("settings", &self.inner.settings)
             .finish_non_exhaustive()
     }
 }
 
-fn put(id: ClientId, client: &Client) -> DataWrite {
-    DataWrite::Put {
-        kind: KIND,
+fn put(id: ClientId, client: &StoredClient) -> RecordWrite {
+    RecordWrite::Put {
+        kind: CLIENT_RECORD_KIND,
         name: id.to_string(),
         value: client.to_record(),
         terms: Vec::new(),
@@ -421,7 +438,7 @@ fn put(id: ClientId, client: &Client) -> DataWrite {
 }
 
 /// Updates the client's software and device names, and `last_seen` if it is stale.
-fn update(client: &mut Client, wishes: &Sasl2Options, now: u64) {
+fn update(client: &mut StoredClient, wishes: &Sasl2Options, now: u64) {
     if now.saturating_sub(client.last_seen) >= LAST_SEEN_INTERVAL {
         client.last_seen = now;
     }

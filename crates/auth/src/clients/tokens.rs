@@ -3,8 +3,8 @@
 //! A client has two token slots: one for the token in use and one for the most recently issued token
 //! (§"Server-side handling of multiple active tokens").
 
-use rookery_storage::{Client, Token};
-use rookery_stream::TokenUse;
+use rookery_storage::{StoredClient, StoredFastToken};
+use rookery_stream::FastTokenUse;
 
 use crate::config::FastConfig;
 
@@ -40,27 +40,31 @@ pub(crate) struct NewToken<'a> {
 pub(crate) const SLOTS: [TokenSlot; 2] = [TokenSlot::Fresh, TokenSlot::Current];
 
 /// The token in this slot, if it was issued for this mechanism.
-pub(crate) fn at<'a>(client: &'a Client, slot: TokenSlot, mechanism: &str) -> Option<&'a Token> {
+pub(crate) fn token_in_slot<'a>(
+    client: &'a StoredClient,
+    slot: TokenSlot,
+    mechanism: &str,
+) -> Option<&'a StoredFastToken> {
     let token = match slot {
-        TokenSlot::Fresh => client.fresh.as_ref(),
-        TokenSlot::Current => client.current.as_ref(),
+        TokenSlot::Fresh => client.unused_token.as_ref(),
+        TokenSlot::Current => client.current_token.as_ref(),
     };
     token.filter(|token| token.mechanism == mechanism)
 }
 
 /// Validates and records a login with the token in this slot. Using a new token invalidates the previous one
 /// (§"Server initiates token rotation").
-pub(crate) fn take(
-    client: &mut Client,
+pub(crate) fn validate_and_use(
+    client: &mut StoredClient,
     slot: TokenSlot,
-    used: TokenUse,
+    used: FastTokenUse,
     salt: &[u8],
     now: u64,
 ) -> Result<(), TokenRejection> {
     let is_old = client.salt != salt;
     let token = match slot {
-        TokenSlot::Fresh => &mut client.fresh,
-        TokenSlot::Current => &mut client.current,
+        TokenSlot::Fresh => &mut client.unused_token,
+        TokenSlot::Current => &mut client.current_token,
     };
     let Some(token) = token else {
         return Err(TokenRejection::Expired);
@@ -69,45 +73,49 @@ pub(crate) fn take(
         return Err(TokenRejection::Expired);
     }
     if let Some(count) = used.count {
-        if count <= token.count {
+        if count <= token.replay_counter {
             return Err(TokenRejection::Replayed);
         }
-        token.count = count;
+        token.replay_counter = count;
     }
     if slot == TokenSlot::Fresh {
-        client.current = client.fresh.take();
+        client.current_token = client.unused_token.take();
     }
     if used.invalidate {
         // Logging out also invalidates a fresh token that the client never received.
-        client.current = None;
-        client.fresh = None;
+        client.current_token = None;
+        client.unused_token = None;
     }
     Ok(())
 }
 
 /// Returns the current token's mechanism if the token is due for rotation.
-pub(crate) fn due(client: &Client, config: &FastConfig, now: u64) -> Option<String> {
-    let token = client.current.as_ref()?;
+pub(crate) fn due_for_rotation(
+    client: &StoredClient,
+    config: &FastConfig,
+    now: u64,
+) -> Option<String> {
+    let token = client.current_token.as_ref()?;
     let age = now.saturating_sub(token.issued);
     (age >= config.rotation_seconds).then(|| token.mechanism.clone())
 }
 
 /// Stores a new token in the fresh slot, replacing any unused one.
-pub(crate) fn issue(client: &mut Client, issue: &NewToken<'_>, config: &FastConfig) {
-    client.fresh = Some(Token {
+pub(crate) fn issue(client: &mut StoredClient, issue: &NewToken<'_>, config: &FastConfig) {
+    client.unused_token = Some(StoredFastToken {
         seed: issue.seed.to_vec(),
         mechanism: issue.mechanism.to_owned(),
         issued: issue.now,
         expires: issue.now.saturating_add(config.lifetime_seconds),
-        count: 0,
+        replay_counter: 0,
     });
 }
 
 /// Whether the client has an unexpired token for the password with this salt.
-pub(crate) fn has_any(client: &Client, salt: &[u8], now: u64) -> bool {
-    let good = |token: &Token| token.expires > now;
+pub(crate) fn has_valid_token(client: &StoredClient, salt: &[u8], now: u64) -> bool {
+    let good = |token: &StoredFastToken| token.expires > now;
     client.salt == salt
-        && [&client.fresh, &client.current]
+        && [&client.unused_token, &client.current_token]
             .into_iter()
             .any(|token| token.as_ref().is_some_and(good))
 }
@@ -126,7 +134,7 @@ mod tests {
         }
     }
 
-    fn issue_token(client: &mut Client, seed: u8, now: u64) {
+    fn issue_token(client: &mut StoredClient, seed: u8, now: u64) {
         let new = NewToken {
             mechanism: NONE,
             seed: [seed; 16],
@@ -135,24 +143,28 @@ mod tests {
         issue(client, &new, &config());
     }
 
-    fn client() -> Client {
-        let mut client = Client {
+    fn client() -> StoredClient {
+        let mut client = StoredClient {
             salt: SALT.to_vec(),
-            ..Client::default()
+            ..StoredClient::default()
         };
         issue_token(&mut client, 1, 0);
         client
     }
 
-    fn seeds(client: &Client) -> [Option<u8>; 2] {
+    fn seeds(client: &StoredClient) -> [Option<u8>; 2] {
         SLOTS.map(|slot| {
-            let token = at(client, slot, NONE)?;
+            let token = token_in_slot(client, slot, NONE)?;
             token.seed.first().copied()
         })
     }
 
-    fn use_token(client: &mut Client, slot: TokenSlot, now: u64) -> Result<(), TokenRejection> {
-        take(client, slot, TokenUse::default(), SALT, now)
+    fn use_token(
+        client: &mut StoredClient,
+        slot: TokenSlot,
+        now: u64,
+    ) -> Result<(), TokenRejection> {
+        validate_and_use(client, slot, FastTokenUse::default(), SALT, now)
     }
 
     #[test]
@@ -181,38 +193,38 @@ mod tests {
     #[test]
     fn token_is_bound_to_its_mechanism_lifetime_and_password() {
         let client = client();
-        assert!(at(&client, TokenSlot::Fresh, "HT-SHA-256-EXPR").is_none());
+        assert!(token_in_slot(&client, TokenSlot::Fresh, "HT-SHA-256-EXPR").is_none());
         let mut late = client.clone();
         assert_eq!(
             use_token(&mut late, TokenSlot::Fresh, 100),
             Err(TokenRejection::Expired)
         );
-        let used = TokenUse::default();
+        let used = FastTokenUse::default();
         let mut changed = client.clone();
-        let refused = take(&mut changed, TokenSlot::Fresh, used, b"other", 1);
+        let refused = validate_and_use(&mut changed, TokenSlot::Fresh, used, b"other", 1);
         assert_eq!(refused, Err(TokenRejection::Expired));
-        assert!(has_any(&client, SALT, 99));
-        assert!(!has_any(&client, SALT, 100) && !has_any(&client, b"other", 1));
+        assert!(has_valid_token(&client, SALT, 99));
+        assert!(!has_valid_token(&client, SALT, 100) && !has_valid_token(&client, b"other", 1));
     }
 
     #[test]
     fn replay_counter_must_increase_s_client_authenticates_using_fast() {
         let mut client = client();
-        let count = |count| TokenUse {
+        let count = |count| FastTokenUse {
             count: Some(count),
             invalidate: false,
         };
         assert_eq!(
-            take(&mut client, TokenSlot::Fresh, count(0), SALT, 1),
+            validate_and_use(&mut client, TokenSlot::Fresh, count(0), SALT, 1),
             Err(TokenRejection::Replayed),
             "a positive integer"
         );
-        take(&mut client, TokenSlot::Fresh, count(5), SALT, 1).unwrap();
+        validate_and_use(&mut client, TokenSlot::Fresh, count(5), SALT, 1).unwrap();
         for seen in [4, 5] {
-            let refused = take(&mut client, TokenSlot::Current, count(seen), SALT, 1);
+            let refused = validate_and_use(&mut client, TokenSlot::Current, count(seen), SALT, 1);
             assert_eq!(refused, Err(TokenRejection::Replayed), "{seen}");
         }
-        take(&mut client, TokenSlot::Current, count(6), SALT, 1).unwrap();
+        validate_and_use(&mut client, TokenSlot::Current, count(6), SALT, 1).unwrap();
     }
 
     #[test]
@@ -220,20 +232,23 @@ mod tests {
         let mut client = client();
         use_token(&mut client, TokenSlot::Fresh, 1).unwrap();
         issue_token(&mut client, 2, 2);
-        let out = TokenUse {
+        let out = FastTokenUse {
             count: None,
             invalidate: true,
         };
-        take(&mut client, TokenSlot::Current, out, SALT, 3).unwrap();
+        validate_and_use(&mut client, TokenSlot::Current, out, SALT, 3).unwrap();
         assert_eq!(seeds(&client), [None, None]);
     }
 
     #[test]
     fn rotation_is_due_by_the_age_of_the_current_token() {
         let mut client = client();
-        assert_eq!(due(&client, &config(), 50), None);
+        assert_eq!(due_for_rotation(&client, &config(), 50), None);
         use_token(&mut client, TokenSlot::Fresh, 1).unwrap();
-        assert_eq!(due(&client, &config(), 9), None);
-        assert_eq!(due(&client, &config(), 10).as_deref(), Some(NONE));
+        assert_eq!(due_for_rotation(&client, &config(), 9), None);
+        assert_eq!(
+            due_for_rotation(&client, &config(), 10).as_deref(),
+            Some(NONE)
+        );
     }
 }

@@ -7,7 +7,7 @@ use super::ScramError;
 
 /// SCRAM's `gs2-cbind-flag`: whether the client uses channel binding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Flag<'a> {
+pub enum ChannelBindingFlag<'a> {
     /// `n`: the client has no channel binding.
     Unsupported,
     /// `y`: the client has channel binding, and believes that the server has none.
@@ -18,11 +18,11 @@ pub enum Flag<'a> {
 
 /// SCRAM's `client-first-message`, parsed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ClientFirst<'a> {
+pub struct ScramClientFirst<'a> {
     /// `gs2-header`, with its final comma.
     pub gs2_header: &'a str,
     /// The channel binding flag of the GS2 header.
-    pub flag: Flag<'a>,
+    pub flag: ChannelBindingFlag<'a>,
     /// The decoded authorization identity of the GS2 header.
     pub authzid: Option<String>,
     /// `client-first-message-bare`: the message without its GS2 header.
@@ -35,7 +35,7 @@ pub struct ClientFirst<'a> {
 
 /// SCRAM's `client-final-message`, parsed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ClientFinal<'a> {
+pub struct ScramClientFinal<'a> {
     /// `client-final-message-without-proof`: the part of the message that the proof signs.
     pub without_proof: &'a str,
     /// The value of `c`: the GS2 header and the channel binding data in base 64.
@@ -46,18 +46,18 @@ pub struct ClientFinal<'a> {
     pub proof: Vec<u8>,
 }
 
-// === impl ClientFirst ===
+// === impl ScramClientFirst ===
 
-impl<'a> ClientFirst<'a> {
+impl<'a> ScramClientFirst<'a> {
     /// Reads the client's first message.
     pub fn parse(message: &'a [u8]) -> Result<Self, ScramError> {
         let message = text(message)?;
         let (flag, rest) = message.split_once(',').ok_or(ScramError::Syntax)?;
         let (authzid, bare) = rest.split_once(',').ok_or(ScramError::Syntax)?;
         let flag = match flag {
-            "n" => Flag::Unsupported,
-            "y" => Flag::Unoffered,
-            required => Flag::Required(binding_name(required)?),
+            "n" => ChannelBindingFlag::Unsupported,
+            "y" => ChannelBindingFlag::Unoffered,
+            required => ChannelBindingFlag::Required(binding_name(required)?),
         };
         let authzid = match authzid {
             "" => None,
@@ -82,9 +82,9 @@ impl<'a> ClientFirst<'a> {
     }
 }
 
-// === impl ClientFinal ===
+// === impl ScramClientFinal ===
 
-impl<'a> ClientFinal<'a> {
+impl<'a> ScramClientFinal<'a> {
     /// Reads the client's final message.
     pub fn parse(message: &'a [u8]) -> Result<Self, ScramError> {
         let (without_proof, proof) = text(message)?.rsplit_once(',').ok_or(ScramError::Syntax)?;
@@ -184,25 +184,31 @@ mod tests {
 
     use super::*;
 
-    fn first(message: &str) -> Result<ClientFirst<'_>, ScramError> {
-        ClientFirst::parse(message.as_bytes())
+    fn first(message: &str) -> Result<ScramClientFirst<'_>, ScramError> {
+        ScramClientFirst::parse(message.as_bytes())
     }
 
-    fn last(message: &str) -> Result<ClientFinal<'_>, ScramError> {
-        ClientFinal::parse(message.as_bytes())
+    fn last(message: &str) -> Result<ScramClientFinal<'_>, ScramError> {
+        ScramClientFinal::parse(message.as_bytes())
     }
 
     #[test]
     fn client_first_message_is_parsed_into_its_fields() {
         let message = first("p=tls-exporter,a=o=2Cx,n=us=3Der,r=abc,x=1=2,Y=z").unwrap();
         assert_eq!(message.gs2_header, "p=tls-exporter,a=o=2Cx,");
-        assert_eq!(message.flag, Flag::Required("tls-exporter"));
+        assert_eq!(message.flag, ChannelBindingFlag::Required("tls-exporter"));
         assert_eq!(message.authzid.as_deref(), Some("o,x"));
         assert_eq!(message.bare, "n=us=3Der,r=abc,x=1=2,Y=z");
         assert_eq!(message.username, "us=er");
         assert_eq!(message.nonce, "abc");
-        assert_eq!(first("n,,n=a,r=b").unwrap().flag, Flag::Unsupported);
-        assert_eq!(first("y,,n=a,r=b").unwrap().flag, Flag::Unoffered);
+        assert_eq!(
+            first("n,,n=a,r=b").unwrap().flag,
+            ChannelBindingFlag::Unsupported
+        );
+        assert_eq!(
+            first("y,,n=a,r=b").unwrap().flag,
+            ChannelBindingFlag::Unoffered
+        );
     }
 
     #[test]
@@ -239,7 +245,7 @@ mod tests {
             assert_eq!(first(message), Err(ScramError::Syntax), "{message:?}");
         }
         assert_eq!(
-            ClientFirst::parse(b"n,,n=\xFF,r=abc"),
+            ScramClientFirst::parse(b"n,,n=\xFF,r=abc"),
             Err(ScramError::Syntax)
         );
     }
@@ -287,15 +293,15 @@ mod tests {
     proptest! {
         #[test]
         fn no_message_breaks_the_parsers(message in "[nypacrmx=,2CD3 -~\u{e4}\0]{0,60}") {
-            drop(ClientFirst::parse(message.as_bytes()));
-            drop(ClientFinal::parse(message.as_bytes()));
+            drop(ScramClientFirst::parse(message.as_bytes()));
+            drop(ScramClientFinal::parse(message.as_bytes()));
         }
 
         #[test]
         fn usernames_round_trip_through_escaping(name in "[^\0]{1,40}") {
             let encoded = name.replace('=', "=3D").replace(',', "=2C");
             let message = format!("n,a={encoded},n={encoded},r=abc");
-            let read = ClientFirst::parse(message.as_bytes()).unwrap();
+            let read = ScramClientFirst::parse(message.as_bytes()).unwrap();
             prop_assert_eq!(&read.username, &name);
             prop_assert_eq!(read.authzid, Some(name));
         }

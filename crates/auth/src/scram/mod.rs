@@ -1,15 +1,15 @@
 //! SCRAM, the server's side (RFC 5802, RFC 7677), without I/O and randomness.
 //!
 //! * `message` reads what the client sends (RFC 5802 §7);
-//! * `server` is the exchange: [`ServerFirst`], then [`ServerFinal`];
+//! * `server` is the exchange: [`ScramServerFirst`], then [`ScramServerFinal`];
 //! * `hash` has the functions `H`, `HMAC` and `Hi`.
 
 pub(crate) mod hash;
 mod message;
 mod server;
 
-pub use message::{ClientFinal, ClientFirst, Flag};
-pub use server::{Channel, ServerFinal, ServerFirst};
+pub use message::{ChannelBindingFlag, ScramClientFinal, ScramClientFirst};
+pub use server::{ScramChannelBindingInputs, ScramServerFinal, ScramServerFirst};
 
 use rookery_stream::SaslCondition;
 

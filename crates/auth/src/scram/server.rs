@@ -10,23 +10,23 @@ use zeroize::Zeroizing;
 
 use super::ScramError;
 use super::hash;
-use super::message::{ClientFinal, ClientFirst, Flag};
-use crate::offer::{ChannelBinding, TlsFacts};
+use super::message::{ChannelBindingFlag, ScramClientFinal, ScramClientFirst};
+use crate::offer::{ChannelBinding, TlsAuthDetails};
 
 /// Channel binding inputs of a SCRAM exchange.
 #[derive(Clone, Copy, Debug)]
-pub struct Channel<'a> {
+pub struct ScramChannelBindingInputs<'a> {
     /// Whether the client chose a `-PLUS` mechanism.
     pub plus: bool,
     /// Whether `-PLUS` mechanisms were offered.
     pub plus_offered: bool,
     /// The TLS session that supplies the channel binding data.
-    pub tls: Option<&'a TlsFacts>,
+    pub tls: Option<&'a TlsAuthDetails>,
 }
 
 /// The exchange after `client-first-message`, waiting for the user's keys.
 #[derive(Debug)]
-pub struct ServerFirst {
+pub struct ScramServerFirst {
     hash: ScramHash,
     binding: Option<ChannelBinding>,
     channel_binding: String,
@@ -37,25 +37,30 @@ pub struct ServerFirst {
 }
 
 /// The exchange after `server-first-message`, waiting for the client's proof.
-pub struct ServerFinal {
+pub struct ScramServerFinal {
     hash: ScramHash,
     channel_binding: String,
     nonce: String,
     /// `AuthMessage` up to its last comma.
     auth_message: String,
     keys: ScramKeys,
-    known: bool,
+    account_exists: bool,
 }
 
-// === impl Channel ===
+// === impl ScramChannelBindingInputs ===
 
-impl Channel<'_> {
+impl ScramChannelBindingInputs<'_> {
     /// Validates the client's flag (§6). Returns the channel binding type and its data.
-    fn bind(&self, flag: Flag<'_>) -> Result<Option<(ChannelBinding, &[u8])>, ScramError> {
+    fn bind(
+        &self,
+        flag: ChannelBindingFlag<'_>,
+    ) -> Result<Option<(ChannelBinding, &[u8])>, ScramError> {
         match flag {
-            Flag::Unoffered if self.plus_offered => Err(ScramError::Downgrade),
-            Flag::Unsupported | Flag::Unoffered if !self.plus => Ok(None),
-            Flag::Required(name) if self.plus => {
+            ChannelBindingFlag::Unoffered if self.plus_offered => Err(ScramError::Downgrade),
+            ChannelBindingFlag::Unsupported | ChannelBindingFlag::Unoffered if !self.plus => {
+                Ok(None)
+            }
+            ChannelBindingFlag::Required(name) if self.plus => {
                 let unsupported = ScramError::UnsupportedBinding;
                 let binding = ChannelBinding::named(name).ok_or(unsupported)?;
                 let data = self
@@ -69,12 +74,16 @@ impl Channel<'_> {
     }
 }
 
-// === impl ServerFirst ===
+// === impl ScramServerFirst ===
 
-impl ServerFirst {
+impl ScramServerFirst {
     /// Reads `client-first-message`.
-    pub fn new(hash: ScramHash, channel: &Channel<'_>, message: &[u8]) -> Result<Self, ScramError> {
-        let first = ClientFirst::parse(message)?;
+    pub fn new(
+        hash: ScramHash,
+        channel: &ScramChannelBindingInputs<'_>,
+        message: &[u8],
+    ) -> Result<Self, ScramError> {
+        let first = ScramClientFirst::parse(message)?;
         let bound = channel.bind(first.flag)?;
         // §5.1: `c` is the GS2 header followed by the data, in base 64.
         let mut input = first.gs2_header.as_bytes().to_vec();
@@ -114,7 +123,7 @@ impl ServerFirst {
         known: bool,
         nonce: &str,
         downgrade_hash: Option<&str>,
-    ) -> (ServerFinal, Vec<u8>) {
+    ) -> (ScramServerFinal, Vec<u8>) {
         let nonce = self.client_nonce + nonce;
         let salt = STANDARD.encode(&keys.salt);
         let mut message = format!("r={nonce},s={salt},i={}", keys.iterations);
@@ -122,24 +131,24 @@ impl ServerFirst {
             message.push_str(",h=");
             message.push_str(downgrade_hash);
         }
-        let next = ServerFinal {
+        let next = ScramServerFinal {
             hash: self.hash,
             channel_binding: self.channel_binding,
             nonce,
             auth_message: format!("{},{message}", self.client_first_bare),
             keys,
-            known,
+            account_exists: known,
         };
         (next, message.into_bytes())
     }
 }
 
-// === impl ServerFinal ===
+// === impl ScramServerFinal ===
 
-impl ServerFinal {
+impl ScramServerFinal {
     /// Verifies `client-final-message`, and returns `server-final-message` if the proof is valid.
     pub fn finish(self, message: &[u8]) -> Result<Vec<u8>, ScramError> {
-        let last = ClientFinal::parse(message)?;
+        let last = ScramClientFinal::parse(message)?;
         if last.channel_binding != self.channel_binding {
             return Err(ScramError::Mismatch);
         }
@@ -162,13 +171,13 @@ impl ServerFinal {
         let stored_key = hash::h(self.hash, &client_key);
         let proven = stored_key.ct_eq(&self.keys.stored_key);
         let whole = Choice::from(u8::from(proof.len() == signature.len()));
-        (proven & whole & Choice::from(u8::from(self.known))).into()
+        (proven & whole & Choice::from(u8::from(self.account_exists))).into()
     }
 }
 
-impl fmt::Debug for ServerFinal {
+impl fmt::Debug for ScramServerFinal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ServerFinal")
+        f.debug_struct("ScramServerFinal")
             .field("hash", &self.hash)
             .finish_non_exhaustive()
     }

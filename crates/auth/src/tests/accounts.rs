@@ -6,29 +6,32 @@ use rookery_lifecycle::TaskScope;
 use rookery_stanza::BareJid;
 use rookery_storage::memory::MemoryStore;
 use rookery_storage::{
-    DataStore, DataUpdate, DataWrite, Fence, RosterItem, RosterStore, RosterUpdate, RosterWrite,
-    StoreError, Subscription, removal,
+    RecordStore, RecordUpdate, RecordWrite, RosterItem, RosterStore, RosterUpdate, RosterWrite,
+    StoreError, Subscription, WriteFence, removal,
 };
-use rookery_telemetry::Registry;
+use rookery_telemetry::MetricRegistry;
 use tokio::runtime::Handle;
 
 use super::ITERATIONS;
-use crate::accounts::{AccountError, Accounts, NewAccount};
-use crate::config::Config;
-use crate::hashing::Hashing;
+use crate::accounts::{AccountError, AccountManager, NewAccount};
+use crate::config::AuthConfig;
+use crate::hashing::PasswordHashingPool;
 use crate::password::PasswordError;
 
-fn accounts() -> (Arc<MemoryStore>, Accounts) {
-    let config = Config {
+fn accounts() -> (Arc<MemoryStore>, AccountManager) {
+    let config = AuthConfig {
         iterations: ITERATIONS,
-        ..Config::default()
+        ..AuthConfig::default()
     };
     let store = Arc::new(MemoryStore::new());
     let scope = TaskScope::new("test", Handle::current(), 8);
-    let gauge = Registry::new().gauge("login_queue", "test");
-    let hashing = Hashing::new(&scope, 2, 16, gauge);
+    let gauge = MetricRegistry::new().gauge("login_queue", "test");
+    let hashing = PasswordHashingPool::new(&scope, 2, 16, gauge);
     let hosts = ["localhost".to_owned(), "example.com".to_owned()];
-    (store.clone(), Accounts::new(&config, hosts, store, hashing))
+    (
+        store.clone(),
+        AccountManager::new(&config, hosts, store, hashing),
+    )
 }
 
 fn new(jid: &str, password: &str) -> NewAccount {
@@ -74,29 +77,29 @@ async fn deleting_an_account_leaves_a_removal_notice_for_its_contacts() {
             .map(|jid| RosterWrite::Put(contact(jid)))
             .into(),
     };
-    assert!(store.update_roster(update, Fence::NONE).await.unwrap());
+    assert!(store.update_roster(update, WriteFence::NONE).await.unwrap());
     // The nurse has pre-approved this account, and tybalt another one whose name has the same prefix.
     for (account, approved) in [
         (&nurse, &romeo),
         (&tybalt, &BareJid::parse("romeo@localhost.net").unwrap()),
     ] {
-        let write = DataWrite::Put {
-            kind: Accounts::APPROVED,
+        let write = RecordWrite::Put {
+            kind: AccountManager::PRE_APPROVAL_KIND,
             name: approved.to_string(),
             value: Vec::new(),
-            terms: vec![removal::about(approved)],
+            terms: vec![removal::account_search_term(approved)],
         };
-        let update = DataUpdate {
+        let update = RecordUpdate {
             account: account.clone(),
             writes: vec![write],
             limit: u64::MAX,
         };
-        store.update_data(update, Fence::NONE).await.unwrap();
+        store.update_data(update, WriteFence::NONE).await.unwrap();
     }
     accounts.delete("romeo@localhost").await.unwrap();
     for (account, is_notified) in [(&juliet, true), (&nurse, true), (&tybalt, false)] {
         let notes = store
-            .read_data(account, removal::REMOVED, None)
+            .read_data(account, removal::REMOVED_CONTACT_KIND, None)
             .await
             .unwrap();
         let notes: Vec<&str> = notes.iter().map(|note| note.name.as_str()).collect();
@@ -203,7 +206,7 @@ async fn import_returns_a_result_for_each_account_in_order() {
 #[tokio::test]
 async fn store_failure_is_reported_for_each_valid_import_entry() {
     let (store, accounts) = accounts();
-    store.fail(Some(StoreError::Unavailable("full".to_owned())));
+    store.inject_failure(Some(StoreError::Unavailable("full".to_owned())));
     let list = vec![
         new("a b@localhost", "pencil"),
         new("juliet@localhost", "pencil"),

@@ -8,29 +8,29 @@ use rookery_stanza::BareJid;
 use rookery_storage::memory::MemoryStore;
 use rookery_storage::{AccountStore as _, ScramHash, StoreError};
 use rookery_stream::SaslCondition;
-use rookery_telemetry::Registry;
+use rookery_telemetry::MetricRegistry;
 use tokio::runtime::Handle;
 
 use super::client::Client;
 use super::{ITERATIONS, PASSWORD, certified, credentials, tls};
-use crate::authenticator::{Authenticator, Services, Step};
-use crate::config::{Config, HostConfig};
-use crate::login::{Login, Origin, Reply, Request};
-use crate::mechanism::Mechanism;
-use crate::metrics::Transport;
+use crate::authenticator::{Authenticator, AuthenticatorServices, LoginStep};
+use crate::config::{AuthConfig, HostAuthConfig};
+use crate::login::{LoginOrigin, LoginReply, LoginRequest, SaslLogin};
+use crate::mechanism::SaslMechanism;
+use crate::metrics::LoginTransport;
 
 struct Server {
     store: Arc<MemoryStore>,
     authenticator: Authenticator,
-    registry: Registry,
+    registry: MetricRegistry,
 }
 
 impl Server {
     async fn new() -> Self {
-        let config = Config {
+        let config = AuthConfig {
             iterations: ITERATIONS,
             failures_per_address: 3,
-            ..Config::default()
+            ..AuthConfig::default()
         };
         let store = Arc::new(MemoryStore::new());
         let juliet = BareJid::parse("juliet@localhost").unwrap();
@@ -38,15 +38,15 @@ impl Server {
             .create_accounts(vec![(juliet, credentials())])
             .await
             .unwrap();
-        let registry = Registry::new();
-        let services = Services {
+        let registry = MetricRegistry::new();
+        let services = AuthenticatorServices {
             store: store.clone(),
             scope: TaskScope::new("test", Handle::current(), 8),
             clock: Clock::system(),
             registry: registry.clone(),
             secret: [5; 32],
         };
-        let hosts = [("localhost".to_owned(), HostConfig::default())];
+        let hosts = [("localhost".to_owned(), HostAuthConfig::default())];
         let authenticator = Authenticator::new(&config, hosts, services);
         Self {
             store,
@@ -55,24 +55,24 @@ impl Server {
         }
     }
 
-    fn login(&self) -> Login {
+    fn login(&self) -> SaslLogin {
         self.authenticator.begin("localhost", Some(tls()), origin())
     }
 
     /// Every authenticated client counts as having a session.
-    async fn step(&self, login: Login, request: Request) -> (Login, Reply) {
+    async fn step(&self, login: SaslLogin, request: LoginRequest) -> (SaslLogin, LoginReply) {
         let (login, reply) = match self.authenticator.step(login, request) {
-            Step::Done(login, reply) => (login, reply),
-            Step::Pending(future) => future.await,
+            LoginStep::Done(login, reply) => (login, reply),
+            LoginStep::Pending(future) => future.await,
         };
-        if let Reply::Success(success) = &reply {
+        if let LoginReply::Success(success) = &reply {
             let authenticated = self.authenticator.authenticated(&login, success.mechanism);
-            authenticated.has_session();
+            authenticated.record_success();
         }
         (login, reply)
     }
 
-    async fn plain(&self, login: Login, message: &str) -> (Login, Reply) {
+    async fn plain(&self, login: SaslLogin, message: &str) -> (SaslLogin, LoginReply) {
         self.step(login, start("PLAIN", Some(message))).await
     }
 
@@ -84,33 +84,33 @@ impl Server {
     }
 }
 
-fn origin() -> Origin {
-    Origin {
+fn origin() -> LoginOrigin {
+    LoginOrigin {
         address: "192.0.2.1".parse().unwrap(),
-        transport: Transport::Tls,
+        transport: LoginTransport::Tls,
     }
 }
 
-fn start(mechanism: &str, initial: Option<&str>) -> Request {
+fn start(mechanism: &str, initial: Option<&str>) -> LoginRequest {
     let initial = initial.map(|initial| initial.as_bytes().to_vec());
-    Request::Start {
+    LoginRequest::Start {
         mechanism: mechanism.to_owned(),
         initial,
         wishes: None,
     }
 }
 
-fn failure(condition: SaslCondition) -> Reply {
-    Reply::Failure {
+fn failure(condition: SaslCondition) -> LoginReply {
+    LoginReply::Failure {
         condition,
         text: None,
         close: false,
     }
 }
 
-fn challenge(reply: Reply) -> Vec<u8> {
+fn challenge(reply: LoginReply) -> Vec<u8> {
     match reply {
-        Reply::Challenge(challenge) => challenge,
+        LoginReply::Challenge(challenge) => challenge,
         other => panic!("{other:?}"),
     }
 }
@@ -122,8 +122,10 @@ async fn a_client_logs_in_by_scram() {
     let request = start("SCRAM-SHA-256-PLUS", Some(&client.first()));
     let (login, reply) = server.step(server.login(), request).await;
     let proven = client.last(&challenge(reply)).unwrap();
-    let request = Request::Response(proven.message.clone().into_bytes());
-    let Step::Done(_, Reply::Success(success)) = server.authenticator.step(login, request) else {
+    let request = LoginRequest::Response(proven.message.clone().into_bytes());
+    let LoginStep::Done(_, LoginReply::Success(success)) =
+        server.authenticator.step(login, request)
+    else {
         panic!("a proof is checked without waiting");
     };
     assert_eq!(success.account.as_str(), "juliet@localhost");
@@ -134,7 +136,7 @@ async fn a_client_logs_in_by_scram() {
 async fn plain_login_accepts_only_the_right_password() {
     let server = Server::new().await;
     let (_, reply) = server.plain(server.login(), "\0juliet\0pencil").await;
-    assert!(matches!(reply, Reply::Success(_)), "{reply:?}");
+    assert!(matches!(reply, LoginReply::Success(_)), "{reply:?}");
     let (_, reply) = server.plain(server.login(), "\0juliet\0wrong").await;
     assert_eq!(reply, failure(SaslCondition::NotAuthorized));
     assert!(server.counted("PLAIN", "success") && server.counted("PLAIN", "auth_failed"));
@@ -166,7 +168,7 @@ async fn unknown_user_gets_a_stable_decoy_challenge() {
 #[tokio::test]
 async fn mechanisms_that_are_not_offered_are_refused_by_rfc_6120_s6_5() {
     let server = Server::new().await;
-    let refused = async |login: Login, mechanism| {
+    let refused = async |login: SaslLogin, mechanism| {
         let (_, reply) = server.step(login, start(mechanism, Some(""))).await;
         reply
     };
@@ -194,13 +196,13 @@ async fn a_refused_certificate_closes_the_stream_by_xep_0178() {
     let login = server.authenticator.begin("localhost", Some(tls), origin());
     assert_eq!(
         login.offer().mechanisms().first(),
-        Some(&Mechanism::External)
+        Some(&SaslMechanism::External)
     );
     let (_, reply) = server.step(login, start("EXTERNAL", Some(""))).await;
     let condition = SaslCondition::NotAuthorized;
     assert_eq!(
         reply,
-        Reply::Failure {
+        LoginReply::Failure {
             condition,
             text: None,
             close: true
@@ -213,13 +215,13 @@ async fn a_store_that_fails_is_a_temporary_failure_by_rfc_6120_s6_5_11() {
     let server = Server::new().await;
     server
         .store
-        .fail(Some(StoreError::Unavailable("busy".to_owned())));
+        .inject_failure(Some(StoreError::Unavailable("busy".to_owned())));
     let (login, reply) = server.plain(server.login(), "\0juliet\0pencil").await;
     assert_eq!(reply, failure(SaslCondition::TemporaryAuthFailure));
     assert!(server.counted("PLAIN", "store_error"));
-    server.store.fail(None);
+    server.store.inject_failure(None);
     let (_, reply) = server.plain(login, "\0juliet\0pencil").await;
-    assert!(matches!(reply, Reply::Success(_)), "a retry succeeds");
+    assert!(matches!(reply, LoginReply::Success(_)), "a retry succeeds");
 }
 
 #[tokio::test(start_paused = true)]
@@ -230,7 +232,7 @@ async fn repeated_failures_throttle_the_ip_address() {
         assert_eq!(reply, failure(SaslCondition::NotAuthorized));
     }
     let (_, reply) = server.plain(server.login(), "\0juliet\0pencil").await;
-    let Reply::Failure {
+    let LoginReply::Failure {
         condition,
         close: true,
         ..
@@ -242,16 +244,16 @@ async fn repeated_failures_throttle_the_ip_address() {
     let elsewhere = server.authenticator.begin(
         "localhost",
         Some(tls()),
-        Origin {
+        LoginOrigin {
             address: "192.0.2.2".parse().unwrap(),
             ..origin()
         },
     );
     let (_, reply) = server.plain(elsewhere, "\0juliet\0pencil").await;
-    assert!(matches!(reply, Reply::Success(_)));
+    assert!(matches!(reply, LoginReply::Success(_)));
     tokio::time::advance(Duration::from_secs(20)).await;
     let (_, reply) = server.plain(server.login(), "\0juliet\0pencil").await;
-    assert!(matches!(reply, Reply::Success(_)));
+    assert!(matches!(reply, LoginReply::Success(_)));
 }
 
 #[tokio::test]
@@ -264,10 +266,13 @@ async fn exchange_in_progress_fails_once_its_ip_address_is_throttled() {
         drop(server.plain(server.login(), "\0juliet\0wrong").await);
     }
     let (_, reply) = server
-        .step(early, Request::Response(b"c=biws,r=abc,p=AAAA".to_vec()))
+        .step(
+            early,
+            LoginRequest::Response(b"c=biws,r=abc,p=AAAA".to_vec()),
+        )
         .await;
     assert!(
-        matches!(reply, Reply::Failure { close: true, .. }),
+        matches!(reply, LoginReply::Failure { close: true, .. }),
         "{reply:?}"
     );
 }
@@ -278,12 +283,14 @@ async fn aborting_ends_the_exchange_by_rfc_6120_s6_4_4() {
     let request = start("SCRAM-SHA-1", Some("n,,n=juliet,r=abc"));
     let (login, reply) = server.step(server.login(), request).await;
     challenge(reply);
-    let (login, reply) = server.step(login, Request::Abort).await;
+    let (login, reply) = server.step(login, LoginRequest::Abort).await;
     assert_eq!(reply, failure(SaslCondition::Aborted));
-    let (login, reply) = server.step(login, Request::Response(b"x".to_vec())).await;
+    let (login, reply) = server
+        .step(login, LoginRequest::Response(b"x".to_vec()))
+        .await;
     assert_eq!(reply, failure(SaslCondition::MalformedRequest));
     let (_, reply) = server.plain(login, "\0juliet\0pencil").await;
-    assert!(matches!(reply, Reply::Success(_)));
+    assert!(matches!(reply, LoginReply::Success(_)));
 }
 
 #[tokio::test]
@@ -293,10 +300,10 @@ async fn another_auth_discards_the_exchange_under_way_by_rfc_6120_s6_4_2() {
     let (login, _) = server.step(server.login(), request).await;
     let (login, reply) = server.step(login, start("PLAIN", None)).await;
     assert_eq!(challenge(reply), b"");
-    assert_eq!(login.mechanism(), Some(Mechanism::Plain));
-    let response = Request::Response(b"\0juliet\0pencil".to_vec());
+    assert_eq!(login.mechanism(), Some(SaslMechanism::Plain));
+    let response = LoginRequest::Response(b"\0juliet\0pencil".to_vec());
     let (_, reply) = server.step(login, response).await;
-    assert!(matches!(reply, Reply::Success(_)));
+    assert!(matches!(reply, LoginReply::Success(_)));
 }
 
 #[tokio::test]
@@ -325,7 +332,9 @@ async fn advertised_mechanisms_match_those_of_the_login() {
 async fn login_counts_as_a_success_only_once_it_has_a_session() {
     let server = Server::new().await;
     let login = server.login();
-    let authenticated = server.authenticator.authenticated(&login, Mechanism::Plain);
+    let authenticated = server
+        .authenticator
+        .authenticated(&login, SaslMechanism::Plain);
     assert!(!server.counted("PLAIN", "success") && !server.counted("PLAIN", "unbound"));
     drop(authenticated);
     assert!(!server.counted("PLAIN", "success") && server.counted("PLAIN", "unbound"));

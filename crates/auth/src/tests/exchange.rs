@@ -6,34 +6,36 @@ use rookery_stream::SaslCondition;
 
 use super::client::Client;
 use super::{PASSWORD, SCRAM, answer, begin, certified, context, credentials, tls};
-use crate::exchange::{Context, Entropy, Exchange, Failure, FoundKeys, Outcome, Success};
-use crate::mechanism::Mechanism;
+use crate::exchange::{
+    SaslContext, SaslEntropy, SaslExchange, SaslFailure, SaslOutcome, SaslSuccess, ScramKeyLookup,
+};
+use crate::mechanism::SaslMechanism;
 use crate::offer::ChannelBinding;
 use crate::scram::hash::work;
 
-fn success(outcome: Outcome) -> Success {
+fn success(outcome: SaslOutcome) -> SaslSuccess {
     match outcome {
-        Outcome::Success(success) => success,
+        SaslOutcome::Success(success) => success,
         other => panic!("{other:?}"),
     }
 }
 
-fn challenge(outcome: Outcome) -> Vec<u8> {
+fn challenge(outcome: SaslOutcome) -> Vec<u8> {
     match outcome {
-        Outcome::Challenge(challenge) => challenge,
+        SaslOutcome::Challenge(challenge) => challenge,
         other => panic!("{other:?}"),
     }
 }
 
-fn condition(outcome: Outcome) -> SaslCondition {
+fn condition(outcome: SaslOutcome) -> SaslCondition {
     match outcome {
-        Outcome::Failure(Failure { condition, .. }) => condition,
+        SaslOutcome::Failure(SaslFailure { condition, .. }) => condition,
         other => panic!("{other:?}"),
     }
 }
 
-fn plain(context: &Context, message: &str) -> Outcome {
-    begin(Mechanism::Plain, context, message.as_bytes()).1
+fn plain(context: &SaslContext, message: &str) -> SaslOutcome {
+    begin(SaslMechanism::Plain, context, message.as_bytes()).1
 }
 
 #[test]
@@ -68,15 +70,15 @@ fn each_scram_mechanism_ends_in_success_with_data() {
 fn without_an_initial_response_an_empty_challenge_comes_first_by_rfc_4422_s3() {
     let context = context(Some(certified(&["juliet@localhost"])));
     for mechanism in [
-        Mechanism::ScramSha256,
-        Mechanism::Plain,
-        Mechanism::External,
+        SaslMechanism::ScramSha256,
+        SaslMechanism::Plain,
+        SaslMechanism::External,
     ] {
-        let mut exchange = Exchange::new(mechanism, Entropy([9; 24]));
-        assert_eq!(challenge(exchange.invite(&context)), b"");
+        let mut exchange = SaslExchange::new(mechanism, SaslEntropy([9; 24]));
+        assert_eq!(challenge(exchange.start_without_response(&context)), b"");
         let message = match mechanism {
-            Mechanism::Plain => "\0juliet\0pencil",
-            Mechanism::External => "",
+            SaslMechanism::Plain => "\0juliet\0pencil",
+            SaslMechanism::External => "",
             _ => continue,
         };
         let outcome = exchange.receive(&context, message.as_bytes());
@@ -135,7 +137,7 @@ fn authzid_must_be_the_authenticated_account_by_rfc_6120_s6_3_8() {
             "{authzid}"
         );
         let first = format!("n,a={authzid},n=juliet,r=abc");
-        let (_, outcome) = begin(Mechanism::ScramSha1, &context, first.as_bytes());
+        let (_, outcome) = begin(SaslMechanism::ScramSha1, &context, first.as_bytes());
         assert_eq!(
             condition(outcome),
             SaslCondition::InvalidAuthzid,
@@ -143,13 +145,13 @@ fn authzid_must_be_the_authenticated_account_by_rfc_6120_s6_3_8() {
         );
     }
     let first = b"n,a=juliet@localhost,n=juliet,r=abc";
-    challenge(begin(Mechanism::ScramSha1, &context, first).1);
+    challenge(begin(SaslMechanism::ScramSha1, &context, first).1);
 }
 
 #[test]
 fn external_requires_an_existing_account_by_xep_0178() {
     let context = context(Some(certified(&["juliet@localhost", "nobody@localhost"])));
-    let external = |message: &[u8]| begin(Mechanism::External, &context, message).1;
+    let external = |message: &[u8]| begin(SaslMechanism::External, &context, message).1;
     assert_eq!(
         success(external(b"juliet@localhost")).account.as_str(),
         "juliet@localhost"
@@ -168,23 +170,27 @@ fn external_requires_an_existing_account_by_xep_0178() {
 #[test]
 fn anonymous_generates_an_account_without_a_challenge_by_xep_0175() {
     let context = context(None);
-    let mut exchange = Exchange::new(Mechanism::Anonymous, Entropy([0xAB; 24]));
-    let account = success(exchange.invite(&context)).account;
+    let mut exchange = SaslExchange::new(SaslMechanism::Anonymous, SaslEntropy([0xAB; 24]));
+    let account = success(exchange.start_without_response(&context)).account;
     assert_eq!(
         account.as_str(),
         "abababab-abab-4bab-abab-abababababab@localhost"
     );
-    let (_, outcome) = begin(Mechanism::Anonymous, &context, b"sirhc");
+    let (_, outcome) = begin(SaslMechanism::Anonymous, &context, b"sirhc");
     assert_ne!(success(outcome).account, account);
     // The example of RFC 6120 §6.5.8.
-    let (_, outcome) = begin(Mechanism::Anonymous, &context, "x".repeat(256).as_bytes());
+    let (_, outcome) = begin(
+        SaslMechanism::Anonymous,
+        &context,
+        "x".repeat(256).as_bytes(),
+    );
     assert_eq!(condition(outcome), SaslCondition::MalformedRequest);
 }
 
 #[test]
 fn finished_or_pending_exchange_rejects_messages() {
     let context = context(Some(tls()));
-    let (mut exchange, outcome) = begin(Mechanism::Plain, &context, b"\0juliet\0pencil");
+    let (mut exchange, outcome) = begin(SaslMechanism::Plain, &context, b"\0juliet\0pencil");
     success(outcome);
     let malformed = SaslCondition::MalformedRequest;
     assert_eq!(
@@ -192,32 +198,35 @@ fn finished_or_pending_exchange_rejects_messages() {
         malformed
     );
     assert_eq!(
-        condition(exchange.verified(true)),
+        condition(exchange.on_password_verified(true)),
         malformed,
         "no verification is pending"
     );
 
-    let mut exchange = Exchange::new(Mechanism::ScramSha1, Entropy([9; 24]));
+    let mut exchange = SaslExchange::new(SaslMechanism::ScramSha1, SaslEntropy([9; 24]));
     assert!(matches!(
         exchange.receive(&context, b"n,,n=juliet,r=abc"),
-        Outcome::Find(_)
+        SaslOutcome::FindKeys(_)
     ));
     assert_eq!(
         condition(exchange.receive(&context, b"n,,n=juliet,r=abc")),
         malformed
     );
-    let found = FoundKeys {
+    let found = ScramKeyLookup {
         keys: credentials().sha1,
         hash: ScramHash::Sha1,
-        known: true,
+        account_exists: true,
     };
-    assert_eq!(condition(exchange.found(&context, found)), malformed);
+    assert_eq!(
+        condition(exchange.on_keys_found(&context, found)),
+        malformed
+    );
 }
 
 #[test]
 fn a_final_message_cannot_come_first() {
     let context = context(None);
-    let (_, outcome) = begin(Mechanism::ScramSha1, &context, b"c=biws,r=abc,p=AAAA");
+    let (_, outcome) = begin(SaslMechanism::ScramSha1, &context, b"c=biws,r=abc,p=AAAA");
     assert_eq!(condition(outcome), SaslCondition::MalformedRequest);
 }
 
@@ -234,8 +243,11 @@ fn unknown_user_costs_the_same_work_as_a_known_one_by_rfc_6120_s6_5_10() {
     }
     let scram_cost = |name: &str| {
         let client = Client::new(ScramHash::Sha1, name, "wrong");
-        let (mut exchange, outcome) =
-            begin(Mechanism::ScramSha1, &context, client.first().as_bytes());
+        let (mut exchange, outcome) = begin(
+            SaslMechanism::ScramSha1,
+            &context,
+            client.first().as_bytes(),
+        );
         let message = client.last(&challenge(outcome)).unwrap().message;
         work::of(|| condition(exchange.receive(&context, message.as_bytes())))
     };
@@ -246,35 +258,35 @@ fn unknown_user_costs_the_same_work_as_a_known_one_by_rfc_6120_s6_5_10() {
 #[test]
 fn debug_output_contains_no_secrets() {
     let context = context(Some(tls()));
-    let mut exchange = Exchange::new(Mechanism::Plain, Entropy([9; 24]));
+    let mut exchange = SaslExchange::new(SaslMechanism::Plain, SaslEntropy([9; 24]));
     let outcome = exchange.receive(&context, b"\0juliet\0pencil");
     assert!(!format!("{exchange:?} {outcome:?}").contains("pencil"));
-    let request = crate::Request::Response(b"\0juliet\0pencil".to_vec());
+    let request = crate::LoginRequest::Response(b"\0juliet\0pencil".to_vec());
     assert_eq!(format!("{request:?}"), "Response");
 }
 
 proptest! {
     #[test]
     fn no_messages_break_an_exchange(
-        mechanism in prop::sample::select(Mechanism::ALL.to_vec()),
+        mechanism in prop::sample::select(SaslMechanism::ALL.to_vec()),
         messages in prop::collection::vec("[nyp,=racm0-9@\0\u{e4}]{0,40}", 1..4),
     ) {
         let context = context(Some(certified(&["juliet@localhost"])));
-        let mut exchange = Exchange::new(mechanism, Entropy([9; 24]));
+        let mut exchange = SaslExchange::new(mechanism, SaslEntropy([9; 24]));
         for message in messages {
             let outcome = exchange.receive(&context, message.as_bytes());
-            if let Outcome::Find(wanted) = outcome {
+            if let SaslOutcome::FindKeys(wanted) = outcome {
                 let hash = wanted.hash.unwrap_or(ScramHash::Sha256);
                 let keys = cheap_credentials().keys(hash).clone();
-                drop(exchange.found(&context, FoundKeys { keys, hash, known: true }));
+                drop(exchange.on_keys_found(&context, ScramKeyLookup { keys, hash, account_exists: true }));
             }
         }
     }
 }
 
 /// Credentials derived with a single iteration, for speed.
-fn cheap_credentials() -> rookery_storage::Credentials {
-    let salts = crate::Salts {
+fn cheap_credentials() -> rookery_storage::ScramCredentials {
+    let salts = crate::ScramSalts {
         sha1: [1; 16],
         sha256: [2; 16],
         sha512: [3; 16],

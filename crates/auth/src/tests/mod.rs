@@ -8,13 +8,13 @@ mod sasl2;
 mod scram;
 
 use rookery_stanza::BareJid;
-use rookery_storage::{Credentials, ScramHash};
+use rookery_storage::{ScramCredentials, ScramHash};
 
-use crate::config::HostConfig;
-use crate::exchange::{Context, Entropy, Exchange, FoundKeys, Outcome};
-use crate::mechanism::Mechanism;
-use crate::offer::{Offer, TlsFacts};
-use crate::password::{Salts, derive};
+use crate::config::HostAuthConfig;
+use crate::exchange::{SaslContext, SaslEntropy, SaslExchange, SaslOutcome, ScramKeyLookup};
+use crate::mechanism::SaslMechanism;
+use crate::offer::{SaslOffer, TlsAuthDetails};
+use crate::password::{ScramSalts, derive};
 
 /// A low iteration count that keeps tests fast. The examples from the standards use their own.
 pub(super) const ITERATIONS: u32 = 64;
@@ -22,43 +22,43 @@ pub(super) const ITERATIONS: u32 = 64;
 /// The password of all test accounts.
 pub(super) const PASSWORD: &str = "pencil";
 
-pub(super) fn tls() -> TlsFacts {
-    TlsFacts {
+pub(super) fn tls() -> TlsAuthDetails {
+    TlsAuthDetails {
         exporter: Some([7; 32]),
         server_end_point: Some(vec![8; 32]),
         identities: Vec::new(),
     }
 }
 
-pub(super) fn certified(identities: &[&str]) -> TlsFacts {
+pub(super) fn certified(identities: &[&str]) -> TlsAuthDetails {
     let identities = identities
         .iter()
         .map(|jid| BareJid::parse(jid).unwrap())
         .collect();
-    TlsFacts {
+    TlsAuthDetails {
         identities,
         ..tls()
     }
 }
 
-pub(super) fn context(tls: Option<TlsFacts>) -> Context {
-    let policy = HostConfig {
+pub(super) fn context(tls: Option<TlsAuthDetails>) -> SaslContext {
+    let policy = HostAuthConfig {
         plain: true,
         anonymous: true,
         fast: true,
-        ..HostConfig::default()
+        ..HostAuthConfig::default()
     };
-    let protection = tls.as_ref().map(TlsFacts::protection);
-    let offer = Offer::new("localhost", &policy, protection.as_ref());
-    Context {
+    let protection = tls.as_ref().map(TlsAuthDetails::protection);
+    let offer = SaslOffer::new("localhost", &policy, protection.as_ref());
+    SaslContext {
         host: "localhost".to_owned(),
         offer,
         tls,
     }
 }
 
-pub(super) fn credentials() -> Credentials {
-    let salts = Salts {
+pub(super) fn credentials() -> ScramCredentials {
+    let salts = ScramSalts {
         sha1: [1; 16],
         sha256: [2; 16],
         sha512: [3; 16],
@@ -69,39 +69,46 @@ pub(super) fn credentials() -> Credentials {
 /// Starts an exchange with `initial`. The only account is `juliet`, and passwords are verified
 /// synchronously.
 pub(super) fn begin(
-    mechanism: Mechanism,
-    context: &Context,
+    mechanism: SaslMechanism,
+    context: &SaslContext,
     initial: &[u8],
-) -> (Exchange, Outcome) {
-    let mut exchange = Exchange::new(mechanism, Entropy([9; 24]));
+) -> (SaslExchange, SaslOutcome) {
+    let mut exchange = SaslExchange::new(mechanism, SaslEntropy([9; 24]));
     let outcome = exchange.receive(context, initial);
     let outcome = answer(&mut exchange, context, outcome);
     (exchange, outcome)
 }
 
 /// Answers the key lookups and password checks of an exchange.
-fn answer(exchange: &mut Exchange, context: &Context, outcome: Outcome) -> Outcome {
+fn answer(exchange: &mut SaslExchange, context: &SaslContext, outcome: SaslOutcome) -> SaslOutcome {
     match outcome {
-        Outcome::Find(wanted) => {
+        SaslOutcome::FindKeys(wanted) => {
             let known = wanted
                 .claim
                 .account()
                 .is_some_and(|one| one.local() == Some("juliet"));
             let hash = wanted.hash.unwrap_or(ScramHash::Sha256);
             let keys = credentials().keys(hash).clone();
-            let outcome = exchange.found(context, FoundKeys { keys, hash, known });
+            let outcome = exchange.on_keys_found(
+                context,
+                ScramKeyLookup {
+                    keys,
+                    hash,
+                    account_exists: known,
+                },
+            );
             answer(exchange, context, outcome)
         }
-        Outcome::Verify(check) => exchange.verified(check.run()),
+        SaslOutcome::Verify(check) => exchange.on_password_verified(check.run()),
         outcome => outcome,
     }
 }
 
-pub(super) const SCRAM: [(Mechanism, ScramHash); 6] = [
-    (Mechanism::ScramSha1, ScramHash::Sha1),
-    (Mechanism::ScramSha256, ScramHash::Sha256),
-    (Mechanism::ScramSha512, ScramHash::Sha512),
-    (Mechanism::ScramSha1Plus, ScramHash::Sha1),
-    (Mechanism::ScramSha256Plus, ScramHash::Sha256),
-    (Mechanism::ScramSha512Plus, ScramHash::Sha512),
+pub(super) const SCRAM: [(SaslMechanism, ScramHash); 6] = [
+    (SaslMechanism::ScramSha1, ScramHash::Sha1),
+    (SaslMechanism::ScramSha256, ScramHash::Sha256),
+    (SaslMechanism::ScramSha512, ScramHash::Sha512),
+    (SaslMechanism::ScramSha1Plus, ScramHash::Sha1),
+    (SaslMechanism::ScramSha256Plus, ScramHash::Sha256),
+    (SaslMechanism::ScramSha512Plus, ScramHash::Sha512),
 ];

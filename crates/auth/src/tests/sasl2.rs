@@ -7,21 +7,23 @@ use base64::engine::general_purpose::STANDARD;
 use rookery_lifecycle::{Clock, TaskScope};
 use rookery_stanza::{BareJid, ns};
 use rookery_storage::memory::MemoryStore;
-use rookery_storage::{AccountStore as _, Credentials, DataStore as _, ScramHash, StoreError};
-use rookery_stream::{GrantedToken, LoginGrants, Sasl2Options, SaslCondition, TokenUse};
-use rookery_telemetry::Registry;
+use rookery_storage::{
+    AccountStore as _, RecordStore as _, ScramCredentials, ScramHash, StoreError,
+};
+use rookery_stream::{FastTokenUse, GrantedFastToken, LoginGrants, Sasl2Options, SaslCondition};
+use rookery_telemetry::MetricRegistry;
 use rookery_xml::Element;
 use tokio::runtime::Handle;
 
 use super::{ITERATIONS, PASSWORD, credentials, tls};
-use crate::authenticator::{Authenticator, Services, Step};
-use crate::clients::{KnownClient, Revocation};
-use crate::config::{ClientsConfig, Config, FastConfig, HostConfig};
-use crate::exchange::Success;
+use crate::authenticator::{Authenticator, AuthenticatorServices, LoginStep};
+use crate::clients::{KnownClient, RevocationResult};
+use crate::config::{AuthConfig, ClientRecordsConfig, FastConfig, HostAuthConfig};
+use crate::exchange::SaslSuccess;
 use crate::hashed_token::tests::initiate;
-use crate::login::{Login, Origin, Reply, Request};
-use crate::metrics::{Profile, Transport};
-use crate::password::{Salts, derive, verify};
+use crate::login::{LoginOrigin, LoginReply, LoginRequest, SaslLogin};
+use crate::metrics::{LoginTransport, SaslProfile};
+use crate::password::{ScramSalts, derive, verify};
 use crate::scram::hash;
 
 const AGENT: &str = "d4565fa7-4d72-4749-b3d3-740edbf87770";
@@ -31,7 +33,7 @@ const UNBOUND: &str = "HT-SHA-256-NONE";
 struct Server {
     store: Arc<MemoryStore>,
     authenticator: Authenticator,
-    registry: Registry,
+    registry: MetricRegistry,
 }
 
 impl Server {
@@ -39,10 +41,10 @@ impl Server {
         Self::with(|_| ()).await
     }
 
-    async fn with(change: impl FnOnce(&mut Config)) -> Self {
-        let mut config = Config {
+    async fn with(change: impl FnOnce(&mut AuthConfig)) -> Self {
+        let mut config = AuthConfig {
             iterations: ITERATIONS,
-            ..Config::default()
+            ..AuthConfig::default()
         };
         change(&mut config);
         let store = Arc::new(MemoryStore::new());
@@ -50,17 +52,17 @@ impl Server {
             .create_accounts(vec![(juliet(), credentials())])
             .await
             .unwrap();
-        let registry = Registry::new();
-        let services = Services {
+        let registry = MetricRegistry::new();
+        let services = AuthenticatorServices {
             store: store.clone(),
             scope: TaskScope::new("test", Handle::current(), 8),
             clock: Clock::system(),
             registry: registry.clone(),
             secret: [5; 32],
         };
-        let policy = HostConfig {
+        let policy = HostAuthConfig {
             anonymous: true,
-            ..HostConfig::default()
+            ..HostAuthConfig::default()
         };
         let hosts = [("localhost".to_owned(), policy)];
         Self {
@@ -70,20 +72,25 @@ impl Server {
         }
     }
 
-    async fn step(&self, login: Login, request: Request) -> (Login, Reply) {
+    async fn step(&self, login: SaslLogin, request: LoginRequest) -> (SaslLogin, LoginReply) {
         match self.authenticator.step(login, request) {
-            Step::Done(login, reply) => (login, reply),
-            Step::Pending(future) => future.await,
+            LoginStep::Done(login, reply) => (login, reply),
+            LoginStep::Pending(future) => future.await,
         }
     }
 
-    async fn start(&self, mechanism: &str, initial: &[u8], wishes: Sasl2Options) -> (Login, Reply) {
-        let origin = Origin {
+    async fn start(
+        &self,
+        mechanism: &str,
+        initial: &[u8],
+        wishes: Sasl2Options,
+    ) -> (SaslLogin, LoginReply) {
+        let origin = LoginOrigin {
             address: "192.0.2.1".parse().unwrap(),
-            transport: Transport::Tls,
+            transport: LoginTransport::Tls,
         };
         let login = self.authenticator.begin("localhost", Some(tls()), origin);
-        let request = Request::Start {
+        let request = LoginRequest::Start {
             mechanism: mechanism.to_owned(),
             initial: Some(initial.to_vec()),
             wishes: Some(Box::new(wishes)),
@@ -91,12 +98,12 @@ impl Server {
         self.step(login, request).await
     }
 
-    async fn plain(&self, wishes: Sasl2Options) -> (Login, Reply) {
+    async fn plain(&self, wishes: Sasl2Options) -> (SaslLogin, LoginReply) {
         self.start("PLAIN", b"\0juliet\0pencil", wishes).await
     }
 
     /// Logs in with the password and requests a token.
-    async fn token(&self, mechanism: &str) -> GrantedToken {
+    async fn token(&self, mechanism: &str) -> GrantedFastToken {
         let wishes = Sasl2Options {
             token: Some(mechanism.to_owned()),
             ..agent()
@@ -106,7 +113,7 @@ impl Server {
     }
 
     /// Logs in by token.
-    async fn fast(&self, mechanism: &str, token: &str, used: TokenUse) -> Reply {
+    async fn fast(&self, mechanism: &str, token: &str, used: FastTokenUse) -> LoginReply {
         let wishes = Sasl2Options {
             fast: Some(used),
             ..agent()
@@ -121,7 +128,7 @@ impl Server {
     }
 
     async fn change_password(&self) {
-        let changed = derive("other", ITERATIONS, &Salts::random().unwrap()).unwrap();
+        let changed = derive("other", ITERATIONS, &ScramSalts::random().unwrap()).unwrap();
         assert!(
             self.store
                 .set_credentials(&juliet(), changed)
@@ -143,26 +150,26 @@ fn agent() -> Sasl2Options {
     }
 }
 
-fn success(reply: Reply) -> Success {
+fn success(reply: LoginReply) -> SaslSuccess {
     match reply {
-        Reply::Success(success) => success,
+        LoginReply::Success(success) => success,
         other => panic!("{other:?}"),
     }
 }
 
-fn condition(reply: Reply) -> SaslCondition {
+fn condition(reply: LoginReply) -> SaslCondition {
     match reply {
-        Reply::Failure { condition, .. } => condition,
+        LoginReply::Failure { condition, .. } => condition,
         other => panic!("{other:?}"),
     }
 }
 
-fn default_use() -> TokenUse {
-    TokenUse::default()
+fn default_use() -> FastTokenUse {
+    FastTokenUse::default()
 }
 
-fn count(count: u64) -> TokenUse {
-    TokenUse {
+fn count(count: u64) -> FastTokenUse {
+    FastTokenUse {
         count: Some(count),
         invalidate: false,
     }
@@ -208,7 +215,7 @@ async fn stream_header_from_must_match_the_account_xep_0388() {
 async fn token_login_authenticates_both_client_and_server_xep_0484() {
     let server = Server::new().await;
     for (mechanism, binding) in [(BOUND, &[7u8; 32][..]), (UNBOUND, &[])] {
-        let GrantedToken { token, .. } = server.token(mechanism).await;
+        let GrantedFastToken { token, .. } = server.token(mechanism).await;
         for _ in 0..2 {
             let success = success(server.fast(mechanism, &token, default_use()).await);
             assert_eq!(success.account, juliet());
@@ -228,7 +235,7 @@ async fn token_login_authenticates_both_client_and_server_xep_0484() {
 #[tokio::test]
 async fn token_is_bound_to_its_mechanism_account_and_client_xep_0484() {
     let server = Server::new().await;
-    let GrantedToken { token, .. } = server.token(BOUND).await;
+    let GrantedFastToken { token, .. } = server.token(BOUND).await;
     let refused = SaslCondition::CredentialsExpired;
     assert_eq!(
         condition(server.fast(UNBOUND, &token, default_use()).await),
@@ -277,7 +284,7 @@ async fn token_guessing_is_throttled() {
 #[tokio::test]
 async fn token_login_requires_the_fast_element_and_a_user_agent_id_xep_0484() {
     let server = Server::new().await;
-    let GrantedToken { token, .. } = server.token(UNBOUND).await;
+    let GrantedFastToken { token, .. } = server.token(UNBOUND).await;
     let message = initiate("juliet", &token, &[]);
     let (_, reply) = server.start(UNBOUND, &message, agent()).await;
     assert_eq!(condition(reply), SaslCondition::InvalidMechanism);
@@ -292,7 +299,7 @@ async fn token_login_requires_the_fast_element_and_a_user_agent_id_xep_0484() {
 #[tokio::test]
 async fn password_change_and_account_deletion_invalidate_tokens_xep_0484() {
     let server = Server::new().await;
-    let GrantedToken { token, .. } = server.token(UNBOUND).await;
+    let GrantedFastToken { token, .. } = server.token(UNBOUND).await;
     server.change_password().await;
     assert_eq!(
         condition(server.fast(UNBOUND, &token, default_use()).await),
@@ -316,7 +323,7 @@ async fn password_change_and_account_deletion_invalidate_tokens_xep_0484() {
 #[tokio::test]
 async fn an_old_token_is_replaced_when_the_new_one_is_used_xep_0484() {
     let server = Server::with(|config| config.fast.rotation_seconds = 0).await;
-    let GrantedToken { token: first, .. } = server.token(UNBOUND).await;
+    let GrantedFastToken { token: first, .. } = server.token(UNBOUND).await;
     let rotated = success(server.fast(UNBOUND, &first, default_use()).await);
     let second = rotated.grants.token.unwrap().token;
     assert_ne!(first, second);
@@ -337,8 +344,8 @@ async fn an_old_token_is_replaced_when_the_new_one_is_used_xep_0484() {
 #[tokio::test]
 async fn a_client_can_log_out_and_gets_no_token_then_xep_0484() {
     let server = Server::with(|config| config.fast.rotation_seconds = 0).await;
-    let GrantedToken { token, .. } = server.token(UNBOUND).await;
-    let out = TokenUse {
+    let GrantedFastToken { token, .. } = server.token(UNBOUND).await;
+    let out = FastTokenUse {
         count: None,
         invalidate: true,
     };
@@ -353,7 +360,7 @@ async fn a_client_can_log_out_and_gets_no_token_then_xep_0484() {
 #[tokio::test]
 async fn replay_counter_value_is_accepted_only_once_xep_0484() {
     let server = Server::new().await;
-    let GrantedToken { token, .. } = server.token(UNBOUND).await;
+    let GrantedFastToken { token, .. } = server.token(UNBOUND).await;
     let both = tokio::join!(
         server.fast(UNBOUND, &token, count(1)),
         server.fast(UNBOUND, &token, count(1)),
@@ -361,7 +368,7 @@ async fn replay_counter_value_is_accepted_only_once_xep_0484() {
     let replies = [both.0, both.1];
     let successes = replies
         .iter()
-        .filter(|reply| matches!(reply, Reply::Success(_)));
+        .filter(|reply| matches!(reply, LoginReply::Success(_)));
     assert_eq!(successes.count(), 1, "{replies:?}");
     success(server.fast(UNBOUND, &token, count(2)).await);
     assert_eq!(
@@ -395,14 +402,14 @@ async fn no_token_is_issued_for_unknown_mechanisms_or_unidentified_clients_xep_0
 #[tokio::test]
 async fn token_login_fails_temporarily_while_the_store_is_down() {
     let server = Server::new().await;
-    let GrantedToken { token, .. } = server.token(UNBOUND).await;
+    let GrantedFastToken { token, .. } = server.token(UNBOUND).await;
     let down = StoreError::Unavailable("busy".to_owned());
-    server.store.fail(Some(down));
+    server.store.inject_failure(Some(down));
     assert_eq!(
         condition(server.fast(UNBOUND, &token, default_use()).await),
         SaslCondition::TemporaryAuthFailure
     );
-    server.store.fail(None);
+    server.store.inject_failure(None);
     success(server.fast(UNBOUND, &token, default_use()).await);
 }
 
@@ -432,9 +439,9 @@ async fn clients_are_remembered_unless_the_operator_does_not_want_that_xep_0494(
     };
     assert!(known.knows_password && !known.has_token);
     assert_eq!(known.software.as_deref(), Some("AwesomeXMPP"));
-    let clients = ClientsConfig {
+    let clients = ClientRecordsConfig {
         remember: false,
-        ..ClientsConfig::default()
+        ..ClientRecordsConfig::default()
     };
     let server = Server::with(|config| config.clients = clients).await;
     server.plain(agent()).await;
@@ -446,17 +453,17 @@ async fn clients_are_remembered_unless_the_operator_does_not_want_that_xep_0494(
 #[tokio::test]
 async fn client_can_be_revoked_only_if_it_lacks_the_current_password_xep_0494() {
     let server = Server::new().await;
-    let GrantedToken { token, .. } = server.token(UNBOUND).await;
+    let GrantedFastToken { token, .. } = server.token(UNBOUND).await;
     let clients = server.authenticator.clients();
     let [known] = &server.clients().await[..] else {
         panic!("expected one client");
     };
     let revoke = async || clients.revoke(&juliet(), known.id).await.unwrap();
-    assert_eq!(revoke().await, Revocation::KnowsPassword);
+    assert_eq!(revoke().await, RevocationResult::KnowsPassword);
     server.change_password().await;
     assert!(!server.clients().await[0].knows_password);
-    assert_eq!(revoke().await, Revocation::Done);
-    assert_eq!(revoke().await, Revocation::Unknown);
+    assert_eq!(revoke().await, RevocationResult::Done);
+    assert_eq!(revoke().await, RevocationResult::Unknown);
     assert_eq!(server.clients().await, []);
     let records = server.store.read_data(&juliet(), "client", None).await;
     assert_eq!(records.unwrap(), []);
@@ -477,7 +484,7 @@ async fn client_that_changed_the_password_cannot_be_revoked_xep_0494() {
     let known = &server.clients().await[0];
     assert!(known.knows_password && !known.has_token);
     let revoked = clients.revoke(&juliet(), id).await.unwrap();
-    assert_eq!(revoked, Revocation::KnowsPassword);
+    assert_eq!(revoked, RevocationResult::KnowsPassword);
 }
 
 fn upgrading(upgrades: &[&str]) -> Sasl2Options {
@@ -488,8 +495,8 @@ fn upgrading(upgrades: &[&str]) -> Sasl2Options {
 }
 
 /// Computes the client's reply to an upgrade task.
-fn salted(hash: ScramHash, asked: Reply) -> Element {
-    let Reply::TaskData(asked) = asked else {
+fn salted(hash: ScramHash, asked: LoginReply) -> Element {
+    let LoginReply::TaskData(asked) = asked else {
         panic!("{asked:?}");
     };
     let salt = STANDARD.decode(&*asked.text()).unwrap();
@@ -504,11 +511,13 @@ async fn upgrade_tasks_replace_outdated_keys_one_at_a_time_xep_0480() {
     let wishes = upgrading(&["UPGR-SCRAM-SHA-256", "UPGR-SCRAM-SHA-512", "UPGR-BLOOP"]);
     let (mut login, mut reply) = server.plain(wishes).await;
     for hash in [ScramHash::Sha256, ScramHash::Sha512] {
-        let Reply::Continue { task, .. } = reply else {
+        let LoginReply::Continue { task, .. } = reply else {
             panic!("{reply:?}");
         };
-        let (begun, asked) = server.step(login, Request::Next(task.to_owned())).await;
-        let answer = Request::TaskData(Some(salted(hash, asked)));
+        let (begun, asked) = server
+            .step(login, LoginRequest::Next(task.to_owned()))
+            .await;
+        let answer = LoginRequest::TaskData(Some(salted(hash, asked)));
         (login, reply) = server.step(begun, answer).await;
         let kept = server.store.credentials(&juliet()).await.unwrap().unwrap();
         assert_eq!(kept.keys(hash).iterations, ITERATIONS * 2);
@@ -520,7 +529,7 @@ async fn upgrade_tasks_replace_outdated_keys_one_at_a_time_xep_0480() {
 }
 
 /// Gives the account keys imported from another server.
-async fn import_keys(server: &Server, kept: Credentials) {
+async fn import_keys(server: &Server, kept: ScramCredentials) {
     let set = server.store.set_credentials(&juliet(), kept).await;
     assert_eq!(set, Ok(true));
 }
@@ -530,9 +539,9 @@ async fn upgrade_task_adds_keys_for_a_missing_mechanism_xep_0480() {
     let server = Server::new().await;
     import_keys(
         &server,
-        Credentials {
+        ScramCredentials {
             sha1: credentials().sha1,
-            ..Credentials::default()
+            ..ScramCredentials::default()
         },
     )
     .await;
@@ -540,16 +549,18 @@ async fn upgrade_task_adds_keys_for_a_missing_mechanism_xep_0480() {
     for mechanism in ["SCRAM-SHA-256", "SCRAM-SHA-1"] {
         let (_, reply) = server.start(mechanism, first, agent()).await;
         assert!(
-            matches!(reply, Reply::Challenge(_)),
+            matches!(reply, LoginReply::Challenge(_)),
             "the reply must not reveal which keys exist"
         );
     }
     let (login, reply) = server.plain(upgrading(&["UPGR-SCRAM-SHA-256"])).await;
-    let Reply::Continue { task, .. } = reply else {
+    let LoginReply::Continue { task, .. } = reply else {
         panic!("{reply:?}");
     };
-    let (login, asked) = server.step(login, Request::Next(task.to_owned())).await;
-    let answer = Request::TaskData(Some(salted(ScramHash::Sha256, asked)));
+    let (login, asked) = server
+        .step(login, LoginRequest::Next(task.to_owned()))
+        .await;
+    let answer = LoginRequest::TaskData(Some(salted(ScramHash::Sha256, asked)));
     success(server.step(login, answer).await.1);
     let kept = server.store.credentials(&juliet()).await.unwrap().unwrap();
     assert!(verify(PASSWORD, ScramHash::Sha256, &kept.sha256));
@@ -562,9 +573,9 @@ async fn account_without_sha_1_keys_is_upgraded_and_gets_a_valid_token_xep_0480(
     let server = Server::with(|config| config.iterations = ITERATIONS * 2).await;
     import_keys(
         &server,
-        Credentials {
+        ScramCredentials {
             sha256: credentials().sha256,
-            ..Credentials::default()
+            ..ScramCredentials::default()
         },
     )
     .await;
@@ -573,13 +584,15 @@ async fn account_without_sha_1_keys_is_upgraded_and_gets_a_valid_token_xep_0480(
         ..upgrading(&["UPGR-SCRAM-SHA-256", "UPGR-SCRAM-SHA-512"])
     };
     let (mut login, mut reply) = server.plain(wishes).await;
-    while let Reply::Continue { task, .. } = reply {
+    while let LoginReply::Continue { task, .. } = reply {
         let hash = match task {
             "UPGR-SCRAM-SHA-256" => ScramHash::Sha256,
             _ => ScramHash::Sha512,
         };
-        let (begun, asked) = server.step(login, Request::Next(task.to_owned())).await;
-        let answer = Request::TaskData(Some(salted(hash, asked)));
+        let (begun, asked) = server
+            .step(login, LoginRequest::Next(task.to_owned()))
+            .await;
+        let answer = LoginRequest::TaskData(Some(salted(hash, asked)));
         (login, reply) = server.step(begun, answer).await;
     }
     let granted = success(reply).grants.token.unwrap();
@@ -592,7 +605,7 @@ async fn account_without_sha_1_keys_is_upgraded_and_gets_a_valid_token_xep_0480(
 #[tokio::test]
 async fn token_login_gets_no_upgrade_task_xep_0480() {
     let server = Server::with(|config| config.iterations = ITERATIONS * 2).await;
-    let GrantedToken { token, .. } = server.token(UNBOUND).await;
+    let GrantedFastToken { token, .. } = server.token(UNBOUND).await;
     let wishes = Sasl2Options {
         fast: Some(default_use()),
         ..upgrading(&["UPGR-SCRAM-SHA-256"])
@@ -605,12 +618,12 @@ async fn token_login_gets_no_upgrade_task_xep_0480() {
 async fn failed_upgrade_task_fails_the_login_xep_0388() {
     let server = Server::with(|config| config.iterations = ITERATIONS * 2).await;
     let begin = async || server.plain(upgrading(&["UPGR-SCRAM-SHA-256"])).await.0;
-    let next = || Request::Next("UPGR-SCRAM-SHA-256".to_owned());
-    let empty = || Request::TaskData(None);
+    let next = || LoginRequest::Next("UPGR-SCRAM-SHA-256".to_owned());
+    let empty = || LoginRequest::TaskData(None);
     let malformed = SaslCondition::MalformedRequest;
     let (_, reply) = server.step(begin().await, empty()).await;
     assert_eq!(condition(reply), malformed, "task not started");
-    let other = Request::Next("UPGR-SCRAM-SHA-512".to_owned());
+    let other = LoginRequest::Next("UPGR-SCRAM-SHA-512".to_owned());
     let (login, reply) = server.step(begin().await, other).await;
     assert_eq!(condition(reply), malformed, "wrong task");
     let (_, reply) = server.step(login, next()).await;
@@ -619,9 +632,9 @@ async fn failed_upgrade_task_fails_the_login_xep_0388() {
     let (_, reply) = server.step(login, empty()).await;
     assert_eq!(condition(reply), malformed, "task data is empty");
     let (login, asked) = server.step(begin().await, next()).await;
-    let (login, reply) = server.step(login, Request::Abort).await;
+    let (login, reply) = server.step(login, LoginRequest::Abort).await;
     assert_eq!(condition(reply), SaslCondition::Aborted);
-    let answer = Request::TaskData(Some(salted(ScramHash::Sha256, asked)));
+    let answer = LoginRequest::TaskData(Some(salted(ScramHash::Sha256, asked)));
     let (_, reply) = server.step(login, answer).await;
     assert_eq!(condition(reply), malformed, "login was aborted");
     let kept = server.store.credentials(&juliet()).await.unwrap();
@@ -632,10 +645,10 @@ async fn failed_upgrade_task_fails_the_login_xep_0388() {
 async fn upgraded_keys_are_discarded_after_a_concurrent_password_change_xep_0480() {
     let server = Server::with(|config| config.iterations = ITERATIONS * 2).await;
     let (login, _) = server.plain(upgrading(&["UPGR-SCRAM-SHA-256"])).await;
-    let next = Request::Next("UPGR-SCRAM-SHA-256".to_owned());
+    let next = LoginRequest::Next("UPGR-SCRAM-SHA-256".to_owned());
     let (login, asked) = server.step(login, next).await;
     server.change_password().await;
-    let answer = Request::TaskData(Some(salted(ScramHash::Sha256, asked)));
+    let answer = LoginRequest::TaskData(Some(salted(ScramHash::Sha256, asked)));
     success(server.step(login, answer).await.1);
     let kept = server.store.credentials(&juliet()).await.unwrap().unwrap();
     assert!(verify("other", ScramHash::Sha256, &kept.sha256));
@@ -651,5 +664,5 @@ async fn token_expiry_follows_the_configured_lifetime_xep_0484() {
     let now = i64::try_from(Clock::system().unix_millis()).unwrap();
     let token = server.token(UNBOUND).await;
     assert!((now + 98_000..=now + 102_000).contains(&token.expiry));
-    assert_eq!(server.plain(agent()).await.0.profile(), Profile::Sasl2);
+    assert_eq!(server.plain(agent()).await.0.profile(), SaslProfile::Sasl2);
 }

@@ -7,11 +7,11 @@ use rookery_storage::{ScramHash, ScramKeys};
 
 use super::client::Client;
 use super::{PASSWORD, SCRAM, context, credentials, tls};
-use crate::password::{Salts, derive};
+use crate::password::{ScramSalts, derive};
 use crate::scram::hash::work;
-use crate::scram::{Channel, ScramError, ServerFinal, ServerFirst};
+use crate::scram::{ScramChannelBindingInputs, ScramError, ScramServerFinal, ScramServerFirst};
 
-const CLEAR: Channel<'static> = Channel {
+const CLEAR: ScramChannelBindingInputs<'static> = ScramChannelBindingInputs {
     plus: false,
     plus_offered: false,
     tls: None,
@@ -30,8 +30,12 @@ fn example_keys(hash: ScramHash, salt: &str, iterations: u32) -> ScramKeys {
     }
 }
 
-fn challenge(hash: ScramHash, channel: &Channel<'_>, client: &Client) -> (ServerFinal, Vec<u8>) {
-    let server = ServerFirst::new(hash, channel, client.first().as_bytes()).unwrap();
+fn challenge(
+    hash: ScramHash,
+    channel: &ScramChannelBindingInputs<'_>,
+    client: &Client,
+) -> (ScramServerFinal, Vec<u8>) {
+    let server = ScramServerFirst::new(hash, channel, client.first().as_bytes()).unwrap();
     server.answer(
         credentials().keys(hash).clone(),
         true,
@@ -52,7 +56,8 @@ struct ScramExample {
 }
 
 fn assert_example(example: &ScramExample) {
-    let server = ServerFirst::new(example.hash, &CLEAR, example.client_first.as_bytes()).unwrap();
+    let server =
+        ScramServerFirst::new(example.hash, &CLEAR, example.client_first.as_bytes()).unwrap();
     assert_eq!(server.username(), "user");
     let keys = example_keys(example.hash, example.salt, 4096);
     let (server, message) = server.answer(keys, true, example.nonce, None);
@@ -95,13 +100,13 @@ fn the_example_of_rfc_7677_s3() {
 #[test]
 fn the_first_messages_of_the_example_of_xep_0474() {
     let (hash, facts) = (ScramHash::Sha1, tls());
-    let channel = Channel {
+    let channel = ScramChannelBindingInputs {
         plus: true,
         plus_offered: true,
         tls: Some(&facts),
     };
     let first = "p=tls-exporter,,n=user,r=12C4CD5C-E38E-4A98-8F6D-15C38F51CCC6";
-    let server = ServerFirst::new(hash, &channel, first.as_bytes()).unwrap();
+    let server = ScramServerFirst::new(hash, &channel, first.as_bytes()).unwrap();
     let keys = example_keys(hash, "QSXCR+Q6sek8bf92", 4096);
     let downgrade_hash = "G6k/rBLDqgOhRRaCuuatSDFkJ08=";
     let nonce = "a09117a6-ac50-4f2f-93f1-93799c2bddf6";
@@ -118,7 +123,7 @@ fn independent_client_and_server_authenticate_each_other() {
     let facts = tls();
     for (mechanism, hash) in SCRAM {
         let plus = mechanism.is_plus();
-        let channel = Channel {
+        let channel = ScramChannelBindingInputs {
             plus,
             plus_offered: true,
             tls: Some(&facts),
@@ -144,14 +149,14 @@ fn independent_client_and_server_authenticate_each_other() {
 #[test]
 fn scram_accepts_a_password_with_the_same_saslprep_form() {
     let hash = ScramHash::Sha256;
-    let salts = Salts {
+    let salts = ScramSalts {
         sha1: [1; 16],
         sha256: [2; 16],
         sha512: [3; 16],
     };
     let keys = derive("\u{2168}\u{A0}\u{AA}", 4096, &salts).unwrap().sha256;
     let client = Client::new(hash, "juliet", "IX a");
-    let server = ServerFirst::new(hash, &CLEAR, client.first().as_bytes()).unwrap();
+    let server = ScramServerFirst::new(hash, &CLEAR, client.first().as_bytes()).unwrap();
     let (server, message) = server.answer(keys, true, "n", None);
     server
         .finish(client.last(&message).unwrap().message.as_bytes())
@@ -168,7 +173,7 @@ fn a_wrong_password_or_an_unknown_user_is_an_invalid_proof() {
 
     // Even a client that knows the password for the decoy's keys is refused.
     let right = Client::new(hash, "juliet", PASSWORD);
-    let server = ServerFirst::new(hash, &CLEAR, right.first().as_bytes()).unwrap();
+    let server = ScramServerFirst::new(hash, &CLEAR, right.first().as_bytes()).unwrap();
     let (server, message) = server.answer(credentials().sha256, false, "nonce", None);
     let proof = right.last(&message).unwrap().message;
     assert_eq!(server.finish(proof.as_bytes()), Err(ScramError::Proof));
@@ -179,7 +184,7 @@ fn an_unknown_user_costs_as_many_hashes_as_a_known_one() {
     let hash = ScramHash::Sha256;
     let wrong = Client::new(hash, "juliet", "pencils");
     let cost = |known| {
-        let server = ServerFirst::new(hash, &CLEAR, wrong.first().as_bytes()).unwrap();
+        let server = ScramServerFirst::new(hash, &CLEAR, wrong.first().as_bytes()).unwrap();
         let (server, message) = server.answer(credentials().sha256, known, "nonce", None);
         let proof = wrong.last(&message).unwrap().message;
         let (cost, outcome) = work::of(|| server.finish(proof.as_bytes()));
@@ -193,29 +198,29 @@ fn an_unknown_user_costs_as_many_hashes_as_a_known_one() {
 #[test]
 fn gs2_flag_y_is_a_downgrade_if_plus_was_offered_by_rfc_5802_s6() {
     let facts = tls();
-    let offered = Channel {
+    let offered = ScramChannelBindingInputs {
         plus: false,
         plus_offered: true,
         tls: Some(&facts),
     };
-    let unseen = ServerFirst::new(ScramHash::Sha1, &offered, b"y,,n=juliet,r=abc");
+    let unseen = ScramServerFirst::new(ScramHash::Sha1, &offered, b"y,,n=juliet,r=abc");
     assert_eq!(unseen.unwrap_err(), ScramError::Downgrade);
     // A client without channel binding is not a downgrade.
-    ServerFirst::new(ScramHash::Sha1, &offered, b"n,,n=juliet,r=abc").unwrap();
+    ScramServerFirst::new(ScramHash::Sha1, &offered, b"n,,n=juliet,r=abc").unwrap();
     // The flag `y` is valid if the server offered no `-PLUS` mechanism.
-    ServerFirst::new(ScramHash::Sha1, &CLEAR, b"y,,n=juliet,r=abc").unwrap();
+    ScramServerFirst::new(ScramHash::Sha1, &CLEAR, b"y,,n=juliet,r=abc").unwrap();
 }
 
 #[test]
 fn gs2_flag_must_match_the_mechanism() {
     let facts = tls();
     let refusal = |plus, plus_offered, message: &str| {
-        let channel = Channel {
+        let channel = ScramChannelBindingInputs {
             plus,
             plus_offered,
             tls: Some(&facts),
         };
-        ServerFirst::new(ScramHash::Sha1, &channel, message.as_bytes()).unwrap_err()
+        ScramServerFirst::new(ScramHash::Sha1, &channel, message.as_bytes()).unwrap_err()
     };
     assert_eq!(refusal(true, true, "n,,n=juliet,r=abc"), ScramError::Flag);
     assert_eq!(
@@ -230,18 +235,18 @@ fn gs2_flag_must_match_the_mechanism() {
 
 #[test]
 fn a_binding_that_the_connection_does_not_have_is_refused_by_rfc_5802_s6() {
-    let facts = crate::TlsFacts {
+    let facts = crate::TlsAuthDetails {
         exporter: None,
         ..tls()
     };
-    let channel = Channel {
+    let channel = ScramChannelBindingInputs {
         plus: true,
         plus_offered: true,
         tls: Some(&facts),
     };
     for name in ["tls-unique", "tls-exporter", "TLS-SERVER-END-POINT", "x"] {
         let message = format!("p={name},,n=juliet,r=abc");
-        let refused = ServerFirst::new(ScramHash::Sha1, &channel, message.as_bytes());
+        let refused = ScramServerFirst::new(ScramHash::Sha1, &channel, message.as_bytes());
         assert_eq!(
             refused.unwrap_err(),
             ScramError::UnsupportedBinding,
@@ -253,7 +258,7 @@ fn a_binding_that_the_connection_does_not_have_is_refused_by_rfc_5802_s6() {
 #[test]
 fn a_client_that_is_bound_to_another_channel_is_refused() {
     let (facts, hash) = (tls(), ScramHash::Sha256);
-    let channel = Channel {
+    let channel = ScramChannelBindingInputs {
         plus: true,
         plus_offered: true,
         tls: Some(&facts),
@@ -273,7 +278,7 @@ fn tampered_gs2_header_is_detected() {
         ..Client::new(hash, "juliet", PASSWORD)
     };
     let changed = client.first().replacen('y', "n", 1);
-    let server = ServerFirst::new(hash, &CLEAR, changed.as_bytes()).unwrap();
+    let server = ScramServerFirst::new(hash, &CLEAR, changed.as_bytes()).unwrap();
     let (server, message) = server.answer(credentials().sha256, true, "nonce", None);
     let proof = client.last(&message).unwrap().message;
     assert_eq!(server.finish(proof.as_bytes()), Err(ScramError::Mismatch));
@@ -288,7 +293,7 @@ fn another_nonce_or_a_replayed_proof_is_refused() {
     server.finish(proof.as_bytes()).unwrap();
 
     // Replay: the client nonce is the same, but the server nonce differs.
-    let first = ServerFirst::new(hash, &CLEAR, client.first().as_bytes()).unwrap();
+    let first = ScramServerFirst::new(hash, &CLEAR, client.first().as_bytes()).unwrap();
     let (server, _) = first.answer(credentials().sha1, true, "another", None);
     assert_eq!(server.finish(proof.as_bytes()), Err(ScramError::Nonce));
 
@@ -321,7 +326,7 @@ fn client_detects_a_tampered_mechanism_list_by_xep_0474() {
         ..Client::new(hash, "juliet", PASSWORD)
     };
     let answer = |client: &Client, downgrade_hash: &str| {
-        let server = ServerFirst::new(hash, &CLEAR, client.first().as_bytes()).unwrap();
+        let server = ScramServerFirst::new(hash, &CLEAR, client.first().as_bytes()).unwrap();
         server.answer(credentials().sha256, true, "nonce", Some(downgrade_hash))
     };
     let real_hash = context.offer.downgrade_hash(hash);
@@ -353,7 +358,7 @@ proptest! {
     #[test]
     fn any_change_to_the_final_message_is_refused(position in 0usize..200, byte: u8) {
         let client = Client::new(ScramHash::Sha1, "juliet", PASSWORD);
-        let server = ServerFirst::new(ScramHash::Sha1, &CLEAR, client.first().as_bytes()).unwrap();
+        let server = ScramServerFirst::new(ScramHash::Sha1, &CLEAR, client.first().as_bytes()).unwrap();
         let keys = ScramKeys { iterations: 1, ..example_keys(ScramHash::Sha1, "QSXCR+Q6sek8bf92", 1) };
         let (server, message) = server.answer(keys, true, "nonce", None);
         let right = client.last(&message).unwrap().message.into_bytes();

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::{Account, Security};
+use super::{CheckAccount, CheckTlsOptions};
 use crate::error::BenchError;
 
 /// Details of a successful login.
 #[derive(Clone, Copy, Debug)]
-pub struct LoggedIn {
+pub struct LoginCheckResult {
     /// The address at which the login succeeded.
     pub server: SocketAddr,
     /// The negotiated TLS version.
@@ -18,7 +18,7 @@ pub struct LoggedIn {
     /// The SASL mechanism that was used.
     pub mechanism: &'static str,
     /// The time from connecting until stream management was enabled.
-    pub took: Duration,
+    pub duration: Duration,
 }
 
 /// Logs in at the first reachable address, with verified TLS, SCRAM, resource binding and stream management.
@@ -26,23 +26,23 @@ pub struct LoggedIn {
 /// # Errors
 /// The step that failed.
 pub async fn login(
-    account: &Account,
-    security: &Security,
+    account: &CheckAccount,
+    security: &CheckTlsOptions,
     servers: &[SocketAddr],
-) -> Result<LoggedIn, BenchError> {
+) -> Result<LoginCheckResult, BenchError> {
     let harness = account.harness(security)?;
     let mut failure = BenchError::Options("there is no address to connect to");
     for &server in servers {
         let begun = Instant::now();
         match harness.login.log_in_at(server, 0).await {
             Ok(session) => {
-                let logged_in = LoggedIn {
+                let logged_in = LoginCheckResult {
                     server,
                     tls: session.tls_version().unwrap_or("no TLS"),
                     mechanism: session.mechanism,
-                    took: begun.elapsed(),
+                    duration: begun.elapsed(),
                 };
-                session.leave(harness.options()).await?;
+                session.close(harness.options()).await?;
                 return Ok(logged_in);
             }
             // Try the next address.

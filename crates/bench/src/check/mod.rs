@@ -5,16 +5,16 @@ mod nodes;
 mod script;
 
 use crate::error::BenchError;
-use crate::harness::Harness;
-use crate::options::{Mechanism, Mode, Options};
+use crate::harness::BenchHarness;
+use crate::options::{BenchOptions, BenchSaslMechanism, BenchTransportMode};
 
-pub use login::{LoggedIn, login};
-pub use nodes::{Flow, exchange};
+pub use login::{LoginCheckResult, login};
+pub use nodes::{MessageFlowResult, exchange};
 pub use script::run_script;
 
 /// The credentials of an existing account that a check logs in with.
 #[derive(Clone)]
-pub struct Account {
+pub struct CheckAccount {
     /// The localpart of the account's JID.
     pub user: String,
     /// The domain, which is also the name that the certificate must have.
@@ -25,32 +25,32 @@ pub struct Account {
 
 /// The TLS options with which a check connects.
 #[derive(Clone, Debug, Default)]
-pub struct Security {
+pub struct CheckTlsOptions {
     /// Use direct TLS (XEP-0368) instead of STARTTLS.
     pub direct_tls: bool,
     /// A PEM file with the trusted CAs; by default the system's.
     pub ca: Option<String>,
 }
 
-// === impl Account ===
+// === impl CheckAccount ===
 
-impl Account {
+impl CheckAccount {
     /// Builds a benchmark harness that logs in as this account.
-    fn harness(&self, security: &Security) -> Result<Harness, BenchError> {
-        Harness::new(Options {
+    fn harness(&self, security: &CheckTlsOptions) -> Result<BenchHarness, BenchError> {
+        BenchHarness::new(BenchOptions {
             domain: self.domain.clone(),
             mode: if security.direct_tls {
-                Mode::Tls
+                BenchTransportMode::Tls
             } else {
-                Mode::Starttls
+                BenchTransportMode::Starttls
             },
             ca: security.ca.clone(),
-            mechanism: Mechanism::Scram,
+            mechanism: BenchSaslMechanism::Scram,
             stream_management: true,
             users: 1,
             user: self.user.clone(),
             password: self.password.clone(),
-            ..Options::default()
+            ..BenchOptions::default()
         })
     }
 }

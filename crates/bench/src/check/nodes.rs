@@ -6,13 +6,13 @@ use std::time::Duration;
 use memchr::memmem;
 use tokio::time::{Instant, sleep_until};
 
-use super::{Account, Security};
+use super::{CheckAccount, CheckTlsOptions};
 use crate::error::BenchError;
-use crate::harness::Harness;
-use crate::latency::{Latency, Percentiles};
-use crate::ledger::{DeliveryCounts, Ledger};
-use crate::session::{Session, quote};
-use crate::stamp::Stamp;
+use crate::harness::BenchHarness;
+use crate::latency::{LatencyHistogram, LatencyPercentiles};
+use crate::ledger::{DeliveryCounts, SequenceTracker};
+use crate::session::{BenchSession, quote};
+use crate::stamp::StanzaStamp;
 
 /// Messages that each side sends per round. A round ends when both have received all of them.
 const MESSAGES_PER_ROUND: u64 = 10;
@@ -25,28 +25,28 @@ const DELIVERY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The delivery counts and latency of the messages from one node to another.
 #[derive(Clone, Copy, Debug)]
-pub struct Flow {
+pub struct MessageFlowResult {
     /// The node that the messages came from.
     pub from: SocketAddr,
     /// The node that the messages went to.
     pub to: SocketAddr,
     /// The delivery counts.
-    pub balance: DeliveryCounts,
+    pub counts: DeliveryCounts,
     /// Delivery latency in milliseconds.
-    pub delay_ms: Percentiles,
+    pub delay_ms: LatencyPercentiles,
 }
 
 /// One of the two clients that exchange messages across nodes.
-struct Participant {
-    harness: Harness,
-    session: Session,
+struct NodeCheckClient {
+    harness: BenchHarness,
+    session: BenchSession,
     node: SocketAddr,
     /// The start of each message to the other side.
     head: String,
     /// How many messages this client has sent.
     sent: u64,
-    received: Ledger,
-    delay: Latency,
+    received: SequenceTracker,
+    delay: LatencyHistogram,
 }
 
 /// Logs each account in at its node, and sends 100 messages in each direction.
@@ -54,14 +54,14 @@ struct Participant {
 /// # Errors
 /// When a login or a connection fails. Lost, duplicate and reordered messages are reported in the result.
 pub async fn exchange(
-    accounts: [&Account; 2],
-    security: &Security,
+    accounts: [&CheckAccount; 2],
+    security: &CheckTlsOptions,
     nodes: [SocketAddr; 2],
-) -> Result<[Flow; 2], BenchError> {
+) -> Result<[MessageFlowResult; 2], BenchError> {
     let ([one, other], [here, there]) = (accounts, nodes);
     let mut ends = [
-        Participant::log_in((one, other), security, here).await?,
-        Participant::log_in((other, one), security, there).await?,
+        NodeCheckClient::log_in((one, other), security, here).await?,
+        NodeCheckClient::log_in((other, one), security, there).await?,
     ];
     // Both clients use one harness for their stamps, so that they share the time origin and the run id.
     let clock = ends[0].harness.clone();
@@ -76,13 +76,16 @@ pub async fn exchange(
     let [one, other] = &ends;
     let flows = [one.flow(other), other.flow(one)];
     for end in ends {
-        end.session.leave(end.harness.options()).await?;
+        end.session.close(end.harness.options()).await?;
     }
     Ok(flows)
 }
 
 /// Waits until both sides have received everything; false on timeout.
-async fn all_received(ends: &mut [Participant; 2], clock: &Harness) -> Result<bool, BenchError> {
+async fn all_received(
+    ends: &mut [NodeCheckClient; 2],
+    clock: &BenchHarness,
+) -> Result<bool, BenchError> {
     let deadline = Instant::now() + DELIVERY_TIMEOUT;
     // Both sides have sent the same number.
     while ends.iter().any(|end| end.received.received() < end.sent) {
@@ -99,13 +102,13 @@ async fn all_received(ends: &mut [Participant; 2], clock: &Harness) -> Result<bo
     Ok(true)
 }
 
-// === impl Participant ===
+// === impl NodeCheckClient ===
 
-impl Participant {
+impl NodeCheckClient {
     /// Logs in and waits until the session is available.
     async fn log_in(
-        (own, other): (&Account, &Account),
-        security: &Security,
+        (own, other): (&CheckAccount, &CheckAccount),
+        security: &CheckTlsOptions,
         node: SocketAddr,
     ) -> Result<Self, BenchError> {
         let harness = own.harness(security)?;
@@ -114,7 +117,7 @@ impl Participant {
         let domain = &own.domain;
         let ping =
             format!("<iq type='get' id='here' to='{domain}'><ping xmlns='urn:xmpp:ping'/></iq>");
-        session.ask("here", &ping).await?;
+        session.send_iq("here", &ping).await?;
         Ok(Self {
             harness,
             session,
@@ -124,18 +127,18 @@ impl Participant {
                 other.user, other.domain
             ),
             sent: 0,
-            received: Ledger::default(),
-            delay: Latency::new(),
+            received: SequenceTracker::default(),
+            delay: LatencyHistogram::new(),
         })
     }
 
     /// Sends one round of messages.
-    async fn write(&mut self, clock: &Harness) -> Result<(), BenchError> {
+    async fn write(&mut self, clock: &BenchHarness) -> Result<(), BenchError> {
         for number in self.sent..self.sent + MESSAGES_PER_ROUND {
             let out = &mut self.session.output;
             out.extend_from_slice(self.head.as_bytes());
-            let stamp = Stamp {
-                run: clock.run,
+            let stamp = StanzaStamp {
+                run_id: clock.run_id,
                 sender: 0,
                 number,
                 nanoseconds: clock.nanoseconds(Instant::now()),
@@ -148,7 +151,7 @@ impl Participant {
     }
 
     /// Records the received messages.
-    fn read(&mut self, clock: &Harness) -> Result<(), BenchError> {
+    fn read(&mut self, clock: &BenchHarness) -> Result<(), BenchError> {
         let now = Instant::now();
         self.session.stanzas(|stanza| {
             let is_error = [&b"type='error'"[..], b"type=\"error\""]
@@ -158,7 +161,7 @@ impl Participant {
                 let error = String::from_utf8_lossy(stanza);
                 return Err(BenchError::Unexpected("a message", quote(&error)));
             }
-            if let Some(stamp) = Stamp::find(stanza, b"<body>", clock.run) {
+            if let Some(stamp) = StanzaStamp::find(stanza, b"<body>", clock.run_id) {
                 self.received.receive(stamp.number);
                 self.delay.record(clock.since(stamp.nanoseconds, now));
             }
@@ -167,11 +170,11 @@ impl Participant {
     }
 
     /// The result for the direction from this side to `other`.
-    fn flow(&self, other: &Self) -> Flow {
-        Flow {
+    fn flow(&self, other: &Self) -> MessageFlowResult {
+        MessageFlowResult {
             from: self.node,
             to: other.node,
-            balance: other.received.close(self.sent),
+            counts: other.received.final_counts(self.sent),
             delay_ms: other.delay.percentiles().unwrap_or_default(),
         }
     }

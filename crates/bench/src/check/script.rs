@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use tokio::time::timeout;
 
-use super::{Account, Security};
+use super::{CheckAccount, CheckTlsOptions};
 use crate::error::BenchError;
 
 /// Logs in, sends the stanzas in order, and logs out. Each IQ must have `id='script'`, and is answered before the next
@@ -13,8 +13,8 @@ use crate::error::BenchError;
 /// # Errors
 /// When the login or the connection fails, or the server does not answer.
 pub async fn run_script(
-    account: &Account,
-    security: &Security,
+    account: &CheckAccount,
+    security: &CheckTlsOptions,
     server: SocketAddr,
     stanzas: &[String],
 ) -> Result<Vec<String>, BenchError> {
@@ -26,12 +26,15 @@ pub async fn run_script(
             session.send(stanza).await?;
             continue;
         }
-        let response = timeout(harness.options().timeout(), session.ask("script", stanza));
-        let response = response.await.map_err(|_| BenchError::Silence)??;
+        let response = timeout(
+            harness.options().timeout(),
+            session.send_iq("script", stanza),
+        );
+        let response = response.await.map_err(|_| BenchError::Timeout)??;
         if response.contains("<error") {
             errors.push(response);
         }
     }
-    session.leave(harness.options()).await?;
+    session.close(harness.options()).await?;
     Ok(errors)
 }

@@ -6,18 +6,18 @@ use tokio::time::sleep;
 
 use crate::accounts;
 use crate::error::BenchError;
-use crate::harness::Harness;
-use crate::options::Command;
-use crate::report::{DetachedMemory, Report};
+use crate::harness::BenchHarness;
+use crate::options::BenchCommand;
+use crate::report::{BenchReport, DetachedSessionMemory};
 
 /// How many messages are buffered before each flush.
 const BATCH: u32 = 100;
 
 pub(super) async fn run(
-    harness: &Harness,
-    command: &Command,
+    harness: &BenchHarness,
+    command: &BenchCommand,
     waiting: u32,
-) -> Result<Report, BenchError> {
+) -> Result<BenchReport, BenchError> {
     let users = command.options.users;
     let rest = Duration::from_secs(command.options.settle);
     let (mut senders, _) = harness.log_in(1..2).await?;
@@ -52,8 +52,8 @@ pub(super) async fn run(
     sleep(rest).await;
     let full = harness.memory()?;
     let used = begun.used(harness)?;
-    let mut report = Report::new(command, "sessions", count, used).with_latency(&latency);
-    report.away = Some(DetachedMemory {
+    let mut report = BenchReport::new(command, "sessions", count, used).with_latency(&latency);
+    report.away = Some(DetachedSessionMemory {
         before,
         connected,
         lost,

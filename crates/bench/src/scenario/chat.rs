@@ -7,20 +7,20 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::accounts;
 use crate::error::BenchError;
-use crate::harness::{Harness, Window};
-use crate::latency::Latency;
-use crate::ledger::{DeliveryCounts, Ledger};
-use crate::options::{Command, Scenario};
-use crate::report::Report;
-use crate::session::Session;
-use crate::stamp::{self, Stamp};
+use crate::harness::{BenchHarness, MeasurementWindow};
+use crate::latency::LatencyHistogram;
+use crate::ledger::{DeliveryCounts, SequenceTracker};
+use crate::options::{BenchCommand, BenchScenario};
+use crate::report::BenchReport;
+use crate::session::BenchSession;
+use crate::stamp::{self, StanzaStamp};
 
 /// Timer lateness that is not counted as server latency. Timers have a resolution of one millisecond.
 const TIMER_TOLERANCE: Duration = Duration::from_millis(2);
 
 /// How a pair paces its messages.
 #[derive(Clone, Copy, Debug)]
-enum Pacing {
+enum MessagePacing {
     /// Keep this many messages in flight.
     Closed(u32),
     /// Send one message per period.
@@ -28,29 +28,32 @@ enum Pacing {
 }
 
 /// A sender and its receiver.
-struct Pair {
-    harness: Harness,
-    window: Window,
-    sender: Session,
-    receiver: Session,
+struct ChatPair {
+    harness: BenchHarness,
+    window: MeasurementWindow,
+    sender: BenchSession,
+    receiver: BenchSession,
     head: Vec<u8>,
     padding: usize,
     sent: u64,
     refused: u64,
-    ledger: Ledger,
-    found: PairResult,
+    ledger: SequenceTracker,
+    result: ChatPairResult,
 }
 
 /// The results of a pair.
-struct PairResult {
+struct ChatPairResult {
     done: u64,
-    latency: Latency,
-    late: Latency,
-    balance: DeliveryCounts,
+    latency: LatencyHistogram,
+    late: LatencyHistogram,
+    counts: DeliveryCounts,
 }
 
-pub(super) async fn run(harness: &Harness, command: &Command) -> Result<Report, BenchError> {
-    let Scenario::Chat {
+pub(super) async fn run(
+    harness: &BenchHarness,
+    command: &BenchCommand,
+) -> Result<BenchReport, BenchError> {
+    let BenchScenario::Chat {
         in_flight,
         rate,
         body,
@@ -61,8 +64,8 @@ pub(super) async fn run(harness: &Harness, command: &Command) -> Result<Report, 
     let pairs = command.options.users / 2;
     let (sessions, _) = harness.log_in(0..pairs * 2).await?;
     let mut sessions = sessions.into_iter();
-    let kind = rate.map_or(Pacing::Closed(in_flight), |rate| {
-        Pacing::Open(Duration::from_secs(1) * pairs / rate)
+    let kind = rate.map_or(MessagePacing::Closed(in_flight), |rate| {
+        MessagePacing::Open(Duration::from_secs(1) * pairs / rate)
     });
     let mut ready = Vec::new();
     let window = harness.window();
@@ -70,7 +73,7 @@ pub(super) async fn run(harness: &Harness, command: &Command) -> Result<Report, 
         let (Some(sender), Some(receiver)) = (sessions.next(), sessions.next()) else {
             break;
         };
-        ready.push(Pair::new(
+        ready.push(ChatPair::new(
             harness,
             window,
             [sender, receiver],
@@ -83,20 +86,28 @@ pub(super) async fn run(harness: &Harness, command: &Command) -> Result<Report, 
         tasks.spawn(pair.run(kind, place, pairs));
     }
     let used = harness.measure(window).await?;
-    let mut sum = PairResult::new();
+    let mut sum = ChatPairResult::new();
     while let Some(found) = tasks.join_next().await {
         sum.add(&found??);
     }
-    let report = Report::new(command, "messages", sum.done, used);
-    let mut report = report.with_latency(&sum.latency).with_balance(sum.balance);
+    let report = BenchReport::new(command, "messages", sum.done, used);
+    let mut report = report
+        .with_latency(&sum.latency)
+        .with_delivery_counts(sum.counts);
     report.generator_late_ms = sum.late.percentiles();
     Ok(report)
 }
 
-// === impl Pair ===
+// === impl ChatPair ===
 
-impl Pair {
-    fn new(harness: &Harness, window: Window, pair: [Session; 2], to: u32, body: u32) -> Self {
+impl ChatPair {
+    fn new(
+        harness: &BenchHarness,
+        window: MeasurementWindow,
+        pair: [BenchSession; 2],
+        to: u32,
+        body: u32,
+    ) -> Self {
         let [sender, receiver] = pair;
         let jid = accounts::jid(harness.options(), to);
         Self {
@@ -110,38 +121,46 @@ impl Pair {
             receiver,
             sent: 0,
             refused: 0,
-            ledger: Ledger::default(),
-            found: PairResult::new(),
+            ledger: SequenceTracker::default(),
+            result: ChatPairResult::new(),
         }
     }
 
-    async fn run(mut self, kind: Pacing, place: u32, pairs: u32) -> Result<PairResult, BenchError> {
+    async fn run(
+        mut self,
+        kind: MessagePacing,
+        place: u32,
+        pairs: u32,
+    ) -> Result<ChatPairResult, BenchError> {
         for session in [&mut self.sender, &mut self.receiver] {
             session.output.extend_from_slice(b"<presence/>");
             session.flush().await?;
         }
         match kind {
-            Pacing::Closed(in_flight) => self.closed(u64::from(in_flight)).await?,
-            Pacing::Open(period) => self.open(period, period * place / pairs.max(1)).await?,
+            MessagePacing::Closed(in_flight) => self.run_closed_loop(u64::from(in_flight)).await?,
+            MessagePacing::Open(period) => {
+                self.run_open_loop(period, period * place / pairs.max(1))
+                    .await?;
+            }
         }
-        self.rest().await?;
-        self.found.balance = self.ledger.close(self.sent);
-        self.found.balance.refused = self.refused;
+        self.wait_for_in_flight().await?;
+        self.result.counts = self.ledger.final_counts(self.sent);
+        self.result.counts.refused = self.refused;
         let options = self.harness.options();
-        self.sender.leave(options).await?;
-        self.receiver.leave(options).await?;
-        Ok(self.found)
+        self.sender.close(options).await?;
+        self.receiver.close(options).await?;
+        Ok(self.result)
     }
 
     /// Closed loop: sends a message for each one received.
-    async fn closed(&mut self, in_flight: u64) -> Result<(), BenchError> {
+    async fn run_closed_loop(&mut self, in_flight: u64) -> Result<(), BenchError> {
         loop {
             let now = Instant::now();
             if now >= self.window.until {
                 return Ok(());
             }
             while self.sent < self.ledger.received() + self.refused + in_flight {
-                self.put(now);
+                self.append_message(now);
             }
             self.sender.flush().await?;
             self.read(self.window.until).await?;
@@ -149,7 +168,7 @@ impl Pair {
     }
 
     /// Open loop: sends on schedule, regardless of deliveries.
-    async fn open(&mut self, period: Duration, delay: Duration) -> Result<(), BenchError> {
+    async fn run_open_loop(&mut self, period: Duration, delay: Duration) -> Result<(), BenchError> {
         let mut due = Instant::now() + delay;
         while due < self.window.until {
             self.read(due).await?;
@@ -157,9 +176,9 @@ impl Pair {
             while due <= now {
                 let late = now - due;
                 if self.window.contains(now) {
-                    self.found.late.record(late);
+                    self.result.late.record(late);
                 }
-                self.put(if late > TIMER_TOLERANCE { due } else { now });
+                self.append_message(if late > TIMER_TOLERANCE { due } else { now });
                 due += period;
             }
             self.sender.flush().await?;
@@ -168,7 +187,7 @@ impl Pair {
     }
 
     /// Waits for the messages still in flight.
-    async fn rest(&mut self) -> Result<(), BenchError> {
+    async fn wait_for_in_flight(&mut self) -> Result<(), BenchError> {
         while self.ledger.received() + self.refused < self.sent
             && Instant::now() < self.window.deadline
         {
@@ -178,11 +197,11 @@ impl Pair {
     }
 
     /// Appends the next message, which counts as sent at `at`.
-    fn put(&mut self, at: Instant) {
+    fn append_message(&mut self, at: Instant) {
         let out = &mut self.sender.output;
         out.extend_from_slice(&self.head);
-        let stamp = Stamp {
-            run: self.harness.run,
+        let stamp = StanzaStamp {
+            run_id: self.harness.run_id,
             sender: 0,
             number: self.sent,
             nanoseconds: self.harness.nanoseconds(at),
@@ -205,14 +224,14 @@ impl Pair {
             harness,
             window,
             ledger,
-            found,
+            result: found,
             refused,
             ..
         } = self;
         let now = Instant::now();
         let before = found.done;
         self.receiver.stanzas(|stanza| {
-            if let Some(stamp) = Stamp::find(stanza, b"<body>", harness.run) {
+            if let Some(stamp) = StanzaStamp::find(stanza, b"<body>", harness.run_id) {
                 ledger.receive(stamp.number);
                 if window.contains(now) {
                     found.done += 1;
@@ -230,15 +249,15 @@ impl Pair {
     }
 }
 
-// === impl PairResult ===
+// === impl ChatPairResult ===
 
-impl PairResult {
+impl ChatPairResult {
     fn new() -> Self {
         Self {
             done: 0,
-            latency: Latency::new(),
-            late: Latency::new(),
-            balance: DeliveryCounts::default(),
+            latency: LatencyHistogram::new(),
+            late: LatencyHistogram::new(),
+            counts: DeliveryCounts::default(),
         }
     }
 
@@ -246,6 +265,6 @@ impl PairResult {
         self.done += other.done;
         self.latency.add(&other.latency);
         self.late.add(&other.late);
-        self.balance.add(other.balance);
+        self.counts.add(other.counts);
     }
 }

@@ -4,12 +4,15 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::error::BenchError;
-use crate::harness::{Harness, Window};
-use crate::latency::Latency;
-use crate::options::Command;
-use crate::report::Report;
+use crate::harness::{BenchHarness, MeasurementWindow};
+use crate::latency::LatencyHistogram;
+use crate::options::BenchCommand;
+use crate::report::BenchReport;
 
-pub(super) async fn run(harness: &Harness, command: &Command) -> Result<Report, BenchError> {
+pub(super) async fn run(
+    harness: &BenchHarness,
+    command: &BenchCommand,
+) -> Result<BenchReport, BenchError> {
     let window = harness.window();
     let workers = command.options.parallel.min(command.options.users);
     let mut tasks = JoinSet::new();
@@ -17,26 +20,26 @@ pub(super) async fn run(harness: &Harness, command: &Command) -> Result<Report, 
         tasks.spawn(cycles(harness.clone(), window, worker, workers));
     }
     let used = harness.measure(window).await?;
-    let mut latency = Latency::new();
+    let mut latency = LatencyHistogram::new();
     let mut done = 0;
     while let Some(task) = tasks.join_next().await {
         let (cycles, took) = task??;
         done += cycles;
         latency.add(&took);
     }
-    Ok(Report::new(command, "cycles", done, used).with_latency(&latency))
+    Ok(BenchReport::new(command, "cycles", done, used).with_latency(&latency))
 }
 
 /// Logs every `step`th account in and out in turn, until the window closes. Returns the count and latency of these
 /// cycles.
 async fn cycles(
-    harness: Harness,
-    window: Window,
+    harness: BenchHarness,
+    window: MeasurementWindow,
     first: u32,
     step: u32,
-) -> Result<(u64, Latency), BenchError> {
+) -> Result<(u64, LatencyHistogram), BenchError> {
     let users = harness.options().users;
-    let mut latency = Latency::new();
+    let mut latency = LatencyHistogram::new();
     let mut done = 0;
     let mut accounts = (first..users)
         .step_by(usize::try_from(step).unwrap_or(1))
@@ -45,7 +48,7 @@ async fn cycles(
         let begun = Instant::now();
         let mut session = harness.login.log_in(index).await?;
         session.output.extend_from_slice(b"<presence/>");
-        session.leave(harness.options()).await?;
+        session.close(harness.options()).await?;
         let ended = Instant::now();
         if window.contains(ended) {
             done += 1;

@@ -8,22 +8,22 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use crate::error::BenchError;
-use crate::harness::Harness;
-use crate::options::Command;
-use crate::report::{Memory, Report};
-use crate::session::Session;
+use crate::harness::BenchHarness;
+use crate::options::BenchCommand;
+use crate::report::{BenchReport, IdleSessionMemory};
+use crate::session::BenchSession;
 
 const ROSTER: &str = "<iq type='get' id='roster'><query xmlns='jabber:iq:roster'/></iq>";
 
 pub(super) async fn run(
-    harness: &Harness,
-    command: &Command,
+    harness: &BenchHarness,
+    command: &BenchCommand,
     warm_up_logins: u32,
-) -> Result<Report, BenchError> {
+) -> Result<BenchReport, BenchError> {
     let users = command.options.users;
     let rest = Duration::from_secs(command.options.settle);
     let (sessions, _) = harness.log_in(0..warm_up_logins.min(users)).await?;
-    harness.leave(sessions).await?;
+    harness.close_sessions(sessions).await?;
     sleep(rest).await;
     let before = harness.memory()?;
     let begun = harness.mark()?;
@@ -31,7 +31,7 @@ pub(super) async fn run(
     let count = u64::try_from(sessions.len()).unwrap_or(u64::MAX);
     let mut tasks = JoinSet::new();
     for session in sessions {
-        tasks.spawn(settle(session, rest, command.options.is_relay()));
+        tasks.spawn(become_idle(session, rest, command.options.is_relay()));
     }
     let mut sessions = Vec::new();
     while let Some(session) = tasks.join_next().await {
@@ -39,27 +39,27 @@ pub(super) async fn run(
     }
     let with_sessions = harness.memory()?;
     let used = begun.used(harness)?;
-    harness.leave(sessions).await?;
+    harness.close_sessions(sessions).await?;
     sleep(rest).await;
-    let memory = Memory {
+    let memory = IdleSessionMemory {
         before,
         with_sessions,
         after: harness.memory()?,
         per_session: with_sessions.saturating_sub(before) / count.max(1),
     };
-    let mut report = Report::new(command, "sessions", count, used).with_latency(&latency);
+    let mut report = BenchReport::new(command, "sessions", count, used).with_latency(&latency);
     report.memory = Some(memory);
     Ok(report)
 }
 
 /// Fetches the roster, sends presence, and reads input for a while.
-async fn settle(
-    mut session: Session,
+async fn become_idle(
+    mut session: BenchSession,
     rest: Duration,
     is_relay: bool,
-) -> Result<Session, BenchError> {
+) -> Result<BenchSession, BenchError> {
     if !is_relay {
-        session.ask("roster", ROSTER).await?;
+        session.send_iq("roster", ROSTER).await?;
     }
     session.output.extend_from_slice(b"<presence/>");
     session.flush().await?;

@@ -11,42 +11,46 @@ mod rosters;
 mod travel;
 
 use crate::error::BenchError;
-use crate::harness::Harness;
-use crate::options::{Command, Scenario};
-use crate::report::Report;
+use crate::harness::BenchHarness;
+use crate::options::{BenchCommand, BenchScenario};
+use crate::report::BenchReport;
 
 /// Runs a scenario to its end.
-pub(crate) async fn run(command: &Command) -> Result<Report, BenchError> {
+pub(crate) async fn run(command: &BenchCommand) -> Result<BenchReport, BenchError> {
     command.options.check(&command.scenario)?;
-    let harness = Harness::new(command.options.clone())?;
+    let harness = BenchHarness::new(command.options.clone())?;
     let work = async {
         match command.scenario {
-            Scenario::Accounts => Err(BenchError::Options("bug: `accounts` is not a benchmark")),
-            Scenario::Rosters => Box::pin(rosters::run(&harness, command)).await,
-            Scenario::Login => Box::pin(login::run(&harness, command)).await,
-            Scenario::Idle { warm_up_logins } => {
+            BenchScenario::Accounts => {
+                Err(BenchError::Options("bug: `accounts` is not a benchmark"))
+            }
+            BenchScenario::Rosters => Box::pin(rosters::run(&harness, command)).await,
+            BenchScenario::Login => Box::pin(login::run(&harness, command)).await,
+            BenchScenario::Idle { warm_up_logins } => {
                 Box::pin(idle::run(&harness, command, warm_up_logins)).await
             }
-            Scenario::Away { waiting } => Box::pin(away::run(&harness, command, waiting)).await,
-            Scenario::Chat { .. } => Box::pin(chat::run(&harness, command)).await,
-            Scenario::Presence => Box::pin(presence::run(&harness, command)).await,
-            Scenario::Rooms {
+            BenchScenario::Away { waiting } => {
+                Box::pin(away::run(&harness, command, waiting)).await
+            }
+            BenchScenario::Chat { .. } => Box::pin(chat::run(&harness, command)).await,
+            BenchScenario::Presence => Box::pin(presence::run(&harness, command)).await,
+            BenchScenario::Rooms {
                 size,
                 ref service,
                 unannounced,
             } => {
-                let rooms = rooms::RoomOptions {
+                let rooms = rooms::RoomScenarioOptions {
                     size,
                     service,
                     unannounced,
                 };
                 Box::pin(rooms::run(&harness, command, rooms)).await
             }
-            Scenario::Travel {
+            BenchScenario::Travel {
                 ref elsewhere,
                 rate,
             } => Box::pin(travel::run(&harness, command, elsewhere, rate)).await,
-            Scenario::Churn => Box::pin(churn::run(&harness, command)).await,
+            BenchScenario::Churn => Box::pin(churn::run(&harness, command)).await,
         }
     };
     harness.progress.show(command.scenario.name(), work).await

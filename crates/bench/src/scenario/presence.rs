@@ -10,13 +10,13 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::error::BenchError;
-use crate::harness::{Harness, Window};
-use crate::latency::Latency;
-use crate::ledger::{DeliveryCounts, Ledger};
-use crate::options::Command;
-use crate::report::Report;
-use crate::session::Session;
-use crate::stamp::Stamp;
+use crate::harness::{BenchHarness, MeasurementWindow};
+use crate::latency::LatencyHistogram;
+use crate::ledger::{DeliveryCounts, SequenceTracker};
+use crate::options::BenchCommand;
+use crate::report::BenchReport;
+use crate::session::BenchSession;
+use crate::stamp::StanzaStamp;
 
 /// Delivery feedback from the receivers to one sender.
 #[derive(Debug, Default)]
@@ -27,29 +27,32 @@ struct DeliveryFeedback {
 }
 
 /// One account in the ring.
-struct Member {
-    harness: Harness,
-    window: Window,
-    session: Session,
+struct PresenceRingMember {
+    harness: BenchHarness,
+    window: MeasurementWindow,
+    session: BenchSession,
     index: u32,
     ring: Arc<[DeliveryFeedback]>,
     sent: u64,
     done: u64,
-    ledgers: HashMap<u32, Ledger>,
-    latency: Latency,
+    ledgers: HashMap<u32, SequenceTracker>,
+    latency: LatencyHistogram,
 }
 
 /// The results of one account in the presence scenario.
-struct MemberResult {
+struct PresenceMemberResult {
     index: u32,
     sent: u64,
     done: u64,
-    ledgers: HashMap<u32, Ledger>,
-    latency: Latency,
-    session: Session,
+    ledgers: HashMap<u32, SequenceTracker>,
+    latency: LatencyHistogram,
+    session: BenchSession,
 }
 
-pub(super) async fn run(harness: &Harness, command: &Command) -> Result<Report, BenchError> {
+pub(super) async fn run(
+    harness: &BenchHarness,
+    command: &BenchCommand,
+) -> Result<BenchReport, BenchError> {
     let users = command.options.users;
     let (mut sessions, _) = harness.log_in(0..users).await?;
     for session in &mut sessions {
@@ -61,7 +64,7 @@ pub(super) async fn run(harness: &Harness, command: &Command) -> Result<Report, 
     let window = harness.window();
     let mut tasks = JoinSet::new();
     for (index, session) in (0..).zip(sessions) {
-        let member = Member {
+        let member = PresenceRingMember {
             harness: harness.clone(),
             window,
             session,
@@ -70,7 +73,7 @@ pub(super) async fn run(harness: &Harness, command: &Command) -> Result<Report, 
             sent: 0,
             done: 0,
             ledgers: HashMap::new(),
-            latency: Latency::new(),
+            latency: LatencyHistogram::new(),
         };
         tasks.spawn(member.run());
     }
@@ -80,43 +83,46 @@ pub(super) async fn run(harness: &Harness, command: &Command) -> Result<Report, 
         all.push(found??);
     }
     all.sort_unstable_by_key(|found| found.index);
-    let (balance, latency) = close(harness, &all);
+    let (balance, latency) = sum_results(harness, &all);
     let done: u64 = all.iter().map(|found| found.done).sum();
     if balance.received == 0 {
-        return Err(BenchError::Unprepared(
+        return Err(BenchError::MissingPrerequisite(
             "no status reached a contact; `rookery bench rosters` makes the accounts contacts of each other",
         ));
     }
     harness
-        .leave(all.into_iter().map(|found| found.session).collect())
+        .close_sessions(all.into_iter().map(|found| found.session).collect())
         .await?;
-    let report = Report::new(command, "deliveries", done, used);
-    Ok(report.with_latency(&latency).with_balance(balance))
+    let report = BenchReport::new(command, "deliveries", done, used);
+    Ok(report.with_latency(&latency).with_delivery_counts(balance))
 }
 
 /// Sums the delivery counts of every account and contact.
-fn close(harness: &Harness, all: &[MemberResult]) -> (DeliveryCounts, Latency) {
+fn sum_results(
+    harness: &BenchHarness,
+    all: &[PresenceMemberResult],
+) -> (DeliveryCounts, LatencyHistogram) {
     let mut balance = DeliveryCounts::default();
-    let mut latency = Latency::new();
+    let mut latency = LatencyHistogram::new();
     let sent = |index: u32| {
         let found = usize::try_from(index).ok().and_then(|index| all.get(index));
         found.map_or(0, |found| found.sent)
     };
-    let nothing = Ledger::default();
+    let nothing = SequenceTracker::default();
     for found in all {
         latency.add(&found.latency);
         for contact in harness.options().neighbours(found.index) {
             let ledger = found.ledgers.get(&contact).unwrap_or(&nothing);
-            balance.add(ledger.close(sent(contact)));
+            balance.add(ledger.final_counts(sent(contact)));
         }
     }
     (balance, latency)
 }
 
-// === impl Member ===
+// === impl PresenceRingMember ===
 
-impl Member {
-    async fn run(mut self) -> Result<MemberResult, BenchError> {
+impl PresenceRingMember {
+    async fn run(mut self) -> Result<PresenceMemberResult, BenchError> {
         let contacts = u64::from(self.harness.options().contacts);
         let ring = self.ring.clone();
         let place = usize::try_from(self.index).ok();
@@ -127,27 +133,27 @@ impl Member {
             let now = Instant::now();
             let seen = own.count.load(Ordering::Acquire);
             if now < self.window.until && seen >= self.sent * contacts {
-                self.put(now);
+                self.append_status(now);
                 self.session.flush().await?;
             }
             // Keep reading until the deadline: the other accounts may still have stanzas in flight.
             if now >= self.window.deadline {
-                return Ok(self.into_found());
+                return Ok(self.into_result());
             }
             tokio::select! {
                 filled = self.session.fill() => filled?,
                 () = own.changed.notified() => {}
                 () = sleep_until(self.window.deadline) => {}
             }
-            self.take()?;
+            self.record_received()?;
         }
     }
 
-    fn put(&mut self, now: Instant) {
+    fn append_status(&mut self, now: Instant) {
         let out = &mut self.session.output;
         out.extend_from_slice(b"<presence><status>");
-        let stamp = Stamp {
-            run: self.harness.run,
+        let stamp = StanzaStamp {
+            run_id: self.harness.run_id,
             sender: self.index,
             number: self.sent,
             nanoseconds: self.harness.nanoseconds(now),
@@ -158,7 +164,7 @@ impl Member {
     }
 
     /// Records the received statuses, and notifies their senders.
-    fn take(&mut self) -> Result<(), BenchError> {
+    fn record_received(&mut self) -> Result<(), BenchError> {
         let Self {
             harness,
             window,
@@ -173,7 +179,7 @@ impl Member {
         let now = Instant::now();
         let before = *done;
         self.session.stanzas(|stanza| {
-            let stamp = Stamp::find(stanza, b"<status>", harness.run);
+            let stamp = StanzaStamp::find(stanza, b"<status>", harness.run_id);
             let stamp = stamp.filter(|stamp| stamp.sender != *index);
             let Some(stamp) = stamp else { return Ok(()) };
             ledgers
@@ -197,8 +203,8 @@ impl Member {
         Ok(())
     }
 
-    fn into_found(self) -> MemberResult {
-        MemberResult {
+    fn into_result(self) -> PresenceMemberResult {
+        PresenceMemberResult {
             index: self.index,
             sent: self.sent,
             done: self.done,

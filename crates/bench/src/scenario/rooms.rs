@@ -9,17 +9,17 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::error::BenchError;
-use crate::harness::{Harness, Window};
-use crate::latency::Latency;
-use crate::ledger::{DeliveryCounts, Ledger};
-use crate::options::Command;
-use crate::report::Report;
-use crate::session::Session;
-use crate::stamp::Stamp;
+use crate::harness::{BenchHarness, MeasurementWindow};
+use crate::latency::LatencyHistogram;
+use crate::ledger::{DeliveryCounts, SequenceTracker};
+use crate::options::BenchCommand;
+use crate::report::BenchReport;
+use crate::session::BenchSession;
+use crate::stamp::StanzaStamp;
 
 /// The options of the `rooms` scenario.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct RoomOptions<'a> {
+pub(super) struct RoomScenarioOptions<'a> {
     pub(super) size: u32,
     /// The domain of the room service.
     pub(super) service: &'a str,
@@ -29,7 +29,7 @@ pub(super) struct RoomOptions<'a> {
 
 /// Delivery feedback from a room's occupants to the one occupant that sends.
 #[derive(Debug, Default)]
-struct RoomFeedback {
+struct RoomDeliveryFeedback {
     /// How many of the sender's messages the occupants have received in total.
     count: AtomicU64,
     /// How many messages the sender has sent.
@@ -38,97 +38,102 @@ struct RoomFeedback {
 }
 
 /// One occupant of a room.
-struct Occupant {
-    harness: Harness,
-    window: Window,
-    session: Session,
+struct BenchOccupant {
+    harness: BenchHarness,
+    window: MeasurementWindow,
+    session: BenchSession,
     index: u32,
     room: String,
     /// The number of occupants in the room.
     size: u64,
-    heard: Arc<RoomFeedback>,
-    speaks: bool,
-    ledger: Ledger,
-    latency: Latency,
+    feedback: Arc<RoomDeliveryFeedback>,
+    is_sender: bool,
+    ledger: SequenceTracker,
+    latency: LatencyHistogram,
     done: u64,
     /// When this occupant last sent a message, if it is the room's sender.
-    spoke: Option<Instant>,
-    pause: Duration,
+    last_sent: Option<Instant>,
+    longest_pause: Duration,
 }
 
 pub(super) async fn run(
-    harness: &Harness,
-    command: &Command,
-    rooms: RoomOptions<'_>,
-) -> Result<Report, BenchError> {
-    let RoomOptions { size, service, .. } = rooms;
+    harness: &BenchHarness,
+    command: &BenchCommand,
+    rooms: RoomScenarioOptions<'_>,
+) -> Result<BenchReport, BenchError> {
+    let RoomScenarioOptions { size, service, .. } = rooms;
     let users = command.options.users / size * size;
     let (mut sessions, _) = harness.log_in(0..users).await?;
     enter(harness, &mut sessions, rooms).await?;
     let window = harness.window();
-    let mut heard = Arc::new(RoomFeedback::default());
+    let mut heard = Arc::new(RoomDeliveryFeedback::default());
     let mut tasks = JoinSet::new();
     for (index, session) in (0..).zip(sessions) {
         let speaks = index % size == 0;
         if speaks {
             heard = Arc::default();
         }
-        let occupant = Occupant {
+        let occupant = BenchOccupant {
             harness: harness.clone(),
             window,
             session,
             index,
             room: room(harness, index / size, service),
             size: size.into(),
-            heard: Arc::clone(&heard),
-            speaks,
-            ledger: Ledger::default(),
-            latency: Latency::new(),
+            feedback: Arc::clone(&heard),
+            is_sender: speaks,
+            ledger: SequenceTracker::default(),
+            latency: LatencyHistogram::new(),
             done: 0,
-            spoke: None,
-            pause: Duration::ZERO,
+            last_sent: None,
+            longest_pause: Duration::ZERO,
         };
         tasks.spawn(occupant.run());
     }
     let used = harness.measure(window).await?;
-    let (mut balance, mut latency, mut done) = (DeliveryCounts::default(), Latency::new(), 0);
-    let (mut sessions, mut pauses) = (Vec::new(), Latency::new());
+    let (mut balance, mut latency, mut done) =
+        (DeliveryCounts::default(), LatencyHistogram::new(), 0);
+    let (mut sessions, mut pauses) = (Vec::new(), LatencyHistogram::new());
     while let Some(found) = tasks.join_next().await {
         let found = found??;
-        if found.speaks {
-            pauses.record(found.pause);
+        if found.is_sender {
+            pauses.record(found.longest_pause);
         }
-        balance.add(found.ledger.close(found.heard.sent.load(Ordering::Acquire)));
+        balance.add(
+            found
+                .ledger
+                .final_counts(found.feedback.sent.load(Ordering::Acquire)),
+        );
         latency.add(&found.latency);
         done += found.done;
         sessions.push(found.session);
     }
     if balance.received == 0 {
-        return Err(BenchError::Unprepared(
+        return Err(BenchError::MissingPrerequisite(
             "no message came back from a room; check the room domain in --service",
         ));
     }
-    harness.leave(sessions).await?;
-    let report = Report::new(command, "deliveries", done, used);
-    let report = report.with_latency(&latency).with_balance(balance);
+    harness.close_sessions(sessions).await?;
+    let report = BenchReport::new(command, "deliveries", done, used);
+    let report = report.with_latency(&latency).with_delivery_counts(balance);
     Ok(report.with_pauses(&pauses))
 }
 
 /// The JID of the benchmark room with this number.
-fn room(harness: &Harness, number: u32, service: &str) -> String {
-    format!("bench{}-{number}@{service}", harness.run)
+fn room(harness: &BenchHarness, number: u32, service: &str) -> String {
+    format!("bench{}-{number}@{service}", harness.run_id)
 }
 
 /// Joins all sessions to their rooms. The first occupant creates and unlocks each room.
 async fn enter(
-    harness: &Harness,
-    sessions: &mut [Session],
-    rooms: RoomOptions<'_>,
+    harness: &BenchHarness,
+    sessions: &mut [BenchSession],
+    rooms: RoomScenarioOptions<'_>,
 ) -> Result<(), BenchError> {
     const ENTERS: &str = "<x xmlns='http://jabber.org/protocol/muc'/></presence>";
     const OPENS: &str = "<query xmlns='http://jabber.org/protocol/muc#owner'><x xmlns='jabber:x:data' type='submit'>";
     const UNANNOUNCED: &str = "<field var='muc#roomconfig_presencebroadcast'/>";
-    let RoomOptions { size, service, .. } = rooms;
+    let RoomScenarioOptions { size, service, .. } = rooms;
     let field = if rooms.unannounced { UNANNOUNCED } else { "" };
     for is_first in [true, false] {
         for (index, session) in (0..).zip(sessions.iter_mut()) {
@@ -150,17 +155,17 @@ async fn enter(
     Ok(())
 }
 
-// === impl Occupant ===
+// === impl BenchOccupant ===
 
-impl Occupant {
+impl BenchOccupant {
     async fn run(mut self) -> Result<Self, BenchError> {
-        let heard = Arc::clone(&self.heard);
+        let heard = Arc::clone(&self.feedback);
         loop {
             let now = Instant::now();
             let sent = heard.sent.load(Ordering::Acquire);
             let is_heard = heard.count.load(Ordering::Acquire) >= sent * self.size;
-            if self.speaks && is_heard && now < self.window.until {
-                self.speak(sent, now);
+            if self.is_sender && is_heard && now < self.window.until {
+                self.append_message(sent, now);
                 self.session.flush().await?;
             }
             if now >= self.window.deadline {
@@ -168,26 +173,26 @@ impl Occupant {
             }
             tokio::select! {
                 filled = self.session.fill() => filled?,
-                () = heard.changed.notified(), if self.speaks => {}
+                () = heard.changed.notified(), if self.is_sender => {}
                 () = sleep_until(self.window.deadline) => {}
             }
-            self.take()?;
+            self.record_received()?;
         }
     }
 
-    fn speak(&mut self, number: u64, now: Instant) {
-        if let Some(spoke) = self.spoke.replace(now)
+    fn append_message(&mut self, number: u64, now: Instant) {
+        if let Some(spoke) = self.last_sent.replace(now)
             && self.window.contains(now)
         {
-            self.pause = self.pause.max(now - spoke);
+            self.longest_pause = self.longest_pause.max(now - spoke);
         }
-        self.heard.sent.fetch_add(1, Ordering::AcqRel);
+        self.feedback.sent.fetch_add(1, Ordering::AcqRel);
         let out = &mut self.session.output;
         out.extend_from_slice(
             format!("<message type='groupchat' to='{}'><body>", self.room).as_bytes(),
         );
-        let stamp = Stamp {
-            run: self.harness.run,
+        let stamp = StanzaStamp {
+            run_id: self.harness.run_id,
             sender: self.index,
             number,
             nanoseconds: self.harness.nanoseconds(now),
@@ -196,12 +201,12 @@ impl Occupant {
         out.extend_from_slice(b"</body></message>");
     }
 
-    fn take(&mut self) -> Result<(), BenchError> {
+    fn record_received(&mut self) -> Result<(), BenchError> {
         let Self {
             harness,
             window,
             size,
-            heard,
+            feedback: heard,
             ledger,
             latency,
             done,
@@ -209,7 +214,7 @@ impl Occupant {
         } = self;
         let (now, before) = (Instant::now(), *done);
         self.session.stanzas(|stanza| {
-            let Some(stamp) = Stamp::find(stanza, b"<body>", harness.run) else {
+            let Some(stamp) = StanzaStamp::find(stanza, b"<body>", harness.run_id) else {
                 return Ok(());
             };
             ledger.receive(stamp.number);

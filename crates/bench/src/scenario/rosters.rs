@@ -12,10 +12,10 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::accounts;
 use crate::error::BenchError;
-use crate::harness::Harness;
-use crate::options::{Command, Options};
-use crate::report::Report;
-use crate::session::Session;
+use crate::harness::BenchHarness;
+use crate::options::{BenchCommand, BenchOptions};
+use crate::report::BenchReport;
+use crate::session::BenchSession;
 
 const ROSTER: &str = "<iq type='get' id='roster'><query xmlns='jabber:iq:roster'/></iq>";
 /// The timeout for completing all subscriptions.
@@ -25,26 +25,34 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How many missing subscriptions an account retries on each roster check.
 const RETRIES_PER_POLL: usize = 5;
 
-pub(super) async fn run(harness: &Harness, command: &Command) -> Result<Report, BenchError> {
+pub(super) async fn run(
+    harness: &BenchHarness,
+    command: &BenchCommand,
+) -> Result<BenchReport, BenchError> {
     let users = command.options.users;
     let begun = harness.mark()?;
     let (sessions, _) = harness.log_in(0..users).await?;
     let (done, _) = watch::channel(0_u32);
     let mut tasks = JoinSet::new();
     for (index, session) in (0..).zip(sessions) {
-        tasks.spawn(befriend(harness.clone(), session, index, done.clone()));
+        tasks.spawn(subscribe_to_neighbours(
+            harness.clone(),
+            session,
+            index,
+            done.clone(),
+        ));
     }
     while let Some(task) = tasks.join_next().await {
         task??;
     }
     let used = begun.used(harness)?;
-    Ok(Report::new(command, "rosters", u64::from(users), used))
+    Ok(BenchReport::new(command, "rosters", u64::from(users), used))
 }
 
 /// Subscribes to all neighbours, approves their requests, and stays online until all accounts are done.
-async fn befriend(
-    harness: Harness,
-    mut session: Session,
+async fn subscribe_to_neighbours(
+    harness: BenchHarness,
+    mut session: BenchSession,
     index: u32,
     done: watch::Sender<u32>,
 ) -> Result<(), BenchError> {
@@ -53,7 +61,7 @@ async fn befriend(
     let mut everybody = done.subscribe();
     // Fetch the roster before sending initial presence: subscription requests follow that presence (RFC 6121 §3.1.3),
     // and waiting for the roster would discard them.
-    let roster = session.ask("roster", ROSTER).await?;
+    let roster = session.send_iq("roster", ROSTER).await?;
     session.output.extend_from_slice(b"<presence/>");
     let mut ready = is_ready(&mutual(&roster), options);
     let neighbours: Vec<String> = options
@@ -64,14 +72,14 @@ async fn befriend(
         done.send_modify(|done| *done += 1);
     } else {
         for jid in &neighbours {
-            put(&mut session, "subscribe", jid);
+            append_subscription(&mut session, "subscribe", jid);
         }
         session.flush().await?;
     }
     let deadline = Instant::now() + SUBSCRIPTION_TIMEOUT;
     let mut look = Instant::now() + POLL_INTERVAL;
     loop {
-        let roster = take(&mut session)?;
+        let roster = process_input(&mut session)?;
         if let Some(roster) = roster.filter(|_| !ready) {
             let mutual = mutual(&roster);
             ready = is_ready(&mutual, options);
@@ -84,16 +92,16 @@ async fn befriend(
                 .iter()
                 .filter(|jid| !mutual.contains(jid.as_str()));
             for jid in missing.take(RETRIES_PER_POLL) {
-                put(&mut session, "subscribe", jid);
-                put(&mut session, "subscribed", jid);
+                append_subscription(&mut session, "subscribe", jid);
+                append_subscription(&mut session, "subscribed", jid);
             }
         }
         session.flush().await?;
         if *everybody.borrow_and_update() >= users {
-            return session.leave(options).await;
+            return session.close(options).await;
         }
         if Instant::now() > deadline {
-            return Err(BenchError::Unprepared(
+            return Err(BenchError::MissingPrerequisite(
                 "timed out waiting for the server to complete the presence subscriptions",
             ));
         }
@@ -111,11 +119,11 @@ async fn befriend(
 }
 
 /// Approves received subscription requests, and returns the roster if it has arrived.
-fn take(session: &mut Session) -> Result<Option<String>, BenchError> {
+fn process_input(session: &mut BenchSession) -> Result<Option<String>, BenchError> {
     let mut answers = Vec::new();
     let mut roster = None;
     session.stanzas(|stanza| {
-        agree(stanza, &mut answers);
+        approve_request(stanza, &mut answers);
         // Match the roster result by its id; roster pushes have other ids (RFC 6121 §2.1.6).
         let ids = [&b"id='roster'"[..], b"id=\"roster\""];
         let is_answer = ids.iter().any(|id| memmem::find(stanza, id).is_some());
@@ -129,7 +137,7 @@ fn take(session: &mut Session) -> Result<Option<String>, BenchError> {
 }
 
 /// Queues a subscription request or approval (RFC 6121 §3.1.1, §3.1.4).
-fn put(session: &mut Session, kind: &str, jid: &str) {
+fn append_subscription(session: &mut BenchSession, kind: &str, jid: &str) {
     let presence = format!("<presence type='{kind}' to='{jid}'/>");
     session.output.extend_from_slice(presence.as_bytes());
 }
@@ -145,7 +153,7 @@ fn mutual(roster: &str) -> HashSet<&str> {
 }
 
 /// Whether the account has all its contacts.
-fn is_ready(mutual: &HashSet<&str>, options: &Options) -> bool {
+fn is_ready(mutual: &HashSet<&str>, options: &BenchOptions) -> bool {
     u32::try_from(mutual.len()).is_ok_and(|mutual| mutual >= options.contacts)
 }
 
@@ -159,7 +167,7 @@ fn attribute<'a>(tag: &'a str, name: &str) -> Option<&'a str> {
 }
 
 /// Approves a subscription request (RFC 6121 §3.1.4).
-fn agree(stanza: &[u8], answers: &mut Vec<u8>) {
+fn approve_request(stanza: &[u8], answers: &mut Vec<u8>) {
     let is_request = [&b"type='subscribe'"[..], b"type=\"subscribe\""]
         .iter()
         .any(|kind| memmem::find(stanza, kind).is_some());
@@ -179,10 +187,10 @@ mod tests {
     #[test]
     fn only_subscription_requests_are_approved() {
         let mut answers = Vec::new();
-        agree(b"<presence from='a@b' type='subscribe'/>", &mut answers);
-        agree(b"<presence type=\"subscribe\" from=\"c@d\"/>", &mut answers);
-        agree(b"<presence from='e@f' type='subscribed'/>", &mut answers);
-        agree(b"<message from='g@h' type='subscribe'/>", &mut answers);
+        approve_request(b"<presence from='a@b' type='subscribe'/>", &mut answers);
+        approve_request(b"<presence type=\"subscribe\" from=\"c@d\"/>", &mut answers);
+        approve_request(b"<presence from='e@f' type='subscribed'/>", &mut answers);
+        approve_request(b"<message from='g@h' type='subscribe'/>", &mut answers);
         let answers = String::from_utf8(answers).unwrap();
         assert_eq!(
             answers,
@@ -192,9 +200,9 @@ mod tests {
 
     #[test]
     fn a_roster_is_ready_when_it_has_all_contacts_in_both_directions() {
-        let options = Options {
+        let options = BenchOptions {
             contacts: 2,
-            ..Options::default()
+            ..BenchOptions::default()
         };
         let [first, to, second] = [
             "<item jid='a@b' subscription='both'/>",

@@ -8,34 +8,34 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep, sleep_until, tim
 
 use crate::accounts;
 use crate::error::BenchError;
-use crate::harness::{Harness, Window};
-use crate::latency::Latency;
-use crate::ledger::{DeliveryCounts, Ledger};
-use crate::options::Command;
-use crate::report::Report;
-use crate::session::Session;
-use crate::stamp::Stamp;
+use crate::harness::{BenchHarness, MeasurementWindow};
+use crate::latency::LatencyHistogram;
+use crate::ledger::{DeliveryCounts, SequenceTracker};
+use crate::options::BenchCommand;
+use crate::report::BenchReport;
+use crate::session::BenchSession;
+use crate::stamp::StanzaStamp;
 
 /// The interval between the sender's batches of messages.
-const TICK: Duration = Duration::from_millis(10);
+const BATCH_INTERVAL: Duration = Duration::from_millis(10);
 
 /// How soon a client that cannot connect tries again.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// A client that receives messages, and resumes its stream on another node when its connection is lost.
 struct ResumingClient {
-    harness: Harness,
-    window: Window,
+    harness: BenchHarness,
+    window: MeasurementWindow,
     elsewhere: Vec<SocketAddr>,
     index: u32,
-    session: Session,
-    ledger: Ledger,
-    resumed: Latency,
+    session: BenchSession,
+    ledger: SequenceTracker,
+    resumed: LatencyHistogram,
     count: u64,
 }
 
 /// The totals of the account that sends to all other accounts in turn.
-struct WriterTotals {
+struct SenderTotals {
     /// Messages that the server acknowledged.
     acknowledged: u64,
     /// Messages that bounced.
@@ -43,11 +43,11 @@ struct WriterTotals {
 }
 
 pub(super) async fn run(
-    harness: &Harness,
-    command: &Command,
+    harness: &BenchHarness,
+    command: &BenchCommand,
     elsewhere: &[SocketAddr],
     rate: u32,
-) -> Result<Report, BenchError> {
+) -> Result<BenchReport, BenchError> {
     let refuge = elsewhere.first();
     let refuge = *refuge.ok_or(BenchError::Options("travel needs --elsewhere"))?;
     let users = command.options.users;
@@ -62,15 +62,16 @@ pub(super) async fn run(
             elsewhere: elsewhere.to_vec(),
             index,
             session,
-            ledger: Ledger::default(),
-            resumed: Latency::new(),
+            ledger: SequenceTracker::default(),
+            resumed: LatencyHistogram::new(),
             count: 0,
         };
         travellers.spawn(traveller.run());
     }
     let writing = write(harness, &mut writer, rate, window);
     let (used, written) = tokio::try_join!(harness.measure(window), writing)?;
-    let (mut resumed, mut count, mut balance) = (Latency::new(), 0, DeliveryCounts::default());
+    let (mut resumed, mut count, mut balance) =
+        (LatencyHistogram::new(), 0, DeliveryCounts::default());
     while let Some(traveller) = travellers.join_next().await {
         let traveller = traveller?;
         resumed.add(&traveller.resumed);
@@ -78,44 +79,47 @@ pub(super) async fn run(
         balance.add(
             traveller
                 .ledger
-                .close(written.promised(traveller.index, users)),
+                .final_counts(written.acknowledged_for(traveller.index, users)),
         );
     }
     balance.refused = written.refused;
     balance.lost = balance.lost.saturating_sub(written.refused);
-    let report = Report::new(command, "resumptions", count, used);
-    Ok(report.with_latency(&resumed).with_balance(balance))
+    let report = BenchReport::new(command, "resumptions", count, used);
+    Ok(report.with_latency(&resumed).with_delivery_counts(balance))
 }
 
 /// Sends messages to all other accounts in turn.
 async fn write(
-    harness: &Harness,
-    writer: &mut Session,
+    harness: &BenchHarness,
+    writer: &mut BenchSession,
     rate: u32,
-    window: Window,
-) -> Result<WriterTotals, BenchError> {
+    window: MeasurementWindow,
+) -> Result<SenderTotals, BenchError> {
     let users = harness.options().users;
     let mut refused = 0;
     let mut sent = 0;
-    let mut ticks = interval(TICK);
+    let mut ticks = interval(BATCH_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Burst);
     let each = rate.div_ceil(100);
     while Instant::now() < window.until {
         tokio::select! {
             filled = writer.fill() => {
                 filled?;
-                refused += errors(writer)?;
+                refused += count_bounces(writer)?;
                 continue;
             }
             _ = ticks.tick() => {}
         }
         for _ in 0..each {
-            let (number, index) = (sent / others(users), sent % others(users) + 1);
+            let (number, index) = (
+                sent / receiver_count(users),
+                sent % receiver_count(users) + 1,
+            );
             let to = accounts::jid(harness.options(), u32::try_from(index).unwrap_or_default());
             let head = format!("<message to='{to}' type='chat'><body>");
             writer.output.extend_from_slice(head.as_bytes());
-            let stamp = Stamp {
-                run: harness.run,
+            let stamp = StanzaStamp {
+                run_id: harness.run_id,
                 sender: 0,
                 number,
                 nanoseconds: harness.nanoseconds(Instant::now()),
@@ -130,17 +134,17 @@ async fn write(
     while Instant::now() < window.deadline {
         if let Ok(filled) = timeout_at(window.deadline, writer.fill()).await {
             filled?;
-            refused += errors(writer)?;
+            refused += count_bounces(writer)?;
         }
     }
-    Ok(WriterTotals {
+    Ok(SenderTotals {
         acknowledged: writer.acknowledged().into(),
         refused,
     })
 }
 
 /// Counts the bounced messages.
-fn errors(writer: &mut Session) -> Result<u64, BenchError> {
+fn count_bounces(writer: &mut BenchSession) -> Result<u64, BenchError> {
     let mut count = 0;
     writer.stanzas(|stanza| {
         count += u64::from(stanza.starts_with(b"<message"));
@@ -150,18 +154,18 @@ fn errors(writer: &mut Session) -> Result<u64, BenchError> {
 }
 
 /// The number of receivers.
-fn others(users: u32) -> u64 {
+fn receiver_count(users: u32) -> u64 {
     u64::from(users).saturating_sub(1).max(1)
 }
 
-// === impl WriterTotals ===
+// === impl SenderTotals ===
 
-impl WriterTotals {
+impl SenderTotals {
     /// How many messages to this receiver the server acknowledged. Only those must arrive.
-    fn promised(&self, index: u32, users: u32) -> u64 {
+    fn acknowledged_for(&self, index: u32, users: u32) -> u64 {
         let (rounds, rest) = (
-            self.acknowledged / others(users),
-            self.acknowledged % others(users),
+            self.acknowledged / receiver_count(users),
+            self.acknowledged % receiver_count(users),
         );
         rounds + u64::from(u64::from(index) <= rest)
     }
@@ -172,7 +176,7 @@ impl WriterTotals {
 impl ResumingClient {
     /// Receives messages, and resumes on another node when the connection is lost.
     async fn run(mut self) -> Self {
-        self.be_available().await;
+        self.send_initial_presence().await;
         while Instant::now() < self.window.deadline {
             // Process buffered stanzas before waiting: some may have arrived together with `<resumed/>`.
             let read = match self.read() {
@@ -190,7 +194,7 @@ impl ResumingClient {
     }
 
     /// Sends initial presence, and resends it if the server has not acknowledged it (XEP-0198 §5).
-    async fn be_available(&mut self) {
+    async fn send_initial_presence(&mut self) {
         if self.session.acknowledged() == 0 {
             // A lost connection is detected by the next read.
             drop(self.session.send("<presence/>").await);
@@ -198,9 +202,9 @@ impl ResumingClient {
     }
 
     fn read(&mut self) -> Result<(), BenchError> {
-        let (run, ledger) = (self.harness.run, &mut self.ledger);
+        let (run, ledger) = (self.harness.run_id, &mut self.ledger);
         self.session.stanzas(|stanza| {
-            if let Some(stamp) = Stamp::find(stanza, b"<body>", run) {
+            if let Some(stamp) = StanzaStamp::find(stanza, b"<body>", run) {
                 ledger.receive(stamp.number);
             }
             Ok(())
@@ -223,7 +227,7 @@ impl ResumingClient {
                     self.resumed.record(lost.elapsed());
                     self.count += 1;
                     self.harness.progress.count(1);
-                    self.be_available().await;
+                    self.send_initial_presence().await;
                     return true;
                 }
                 Err(BenchError::Unexpected(..)) => return false,
@@ -240,11 +244,11 @@ mod tests {
 
     #[test]
     fn round_robin_gives_the_remainder_to_the_first_recipients() {
-        let written = WriterTotals {
+        let written = SenderTotals {
             acknowledged: 5,
             refused: 0,
         };
-        let promised = [1, 2, 3].map(|index| written.promised(index, 4));
+        let promised = [1, 2, 3].map(|index| written.acknowledged_for(index, 4));
         assert_eq!(promised, [2, 2, 1]);
     }
 }

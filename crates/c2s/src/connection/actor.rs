@@ -3,14 +3,19 @@
 use std::sync::Arc;
 
 use actix::{Actor, AsyncContext, Context, Handler};
-use rookery_session::ToConnection;
-use rookery_stream::{Input, Negotiation, Security, StartTls, TlsFacts};
+use rookery_session::SessionToConnection;
+use rookery_stream::{
+    StartTlsPolicy, StreamInput, StreamNegotiation, StreamTlsDetails, StreamTlsMode,
+};
 
-use super::pump::Pump;
-use super::{AcceptedConnection, Connection, ConnectionGauge, ConnectionInfo, PendingLogin, Phase};
-use crate::context::ConnectionContext;
-use crate::metrics::{CloseReason, Listener};
-use crate::outgoing::{OutputItem, OutputQueue};
+use super::pump::ConnectionIoLoop;
+use super::{
+    AcceptedConnection, C2sConnection, ClientConnectionInfo, ConnectionPhase, OpenConnectionGuard,
+    PendingLogin,
+};
+use crate::context::ClientConnectionContext;
+use crate::metrics::{ClientListenerKind, ConnectionCloseReason};
+use crate::outgoing::{ClientOutputItem, ClientOutputQueue};
 use crate::throttle::ReadThrottle;
 
 /// Maximum number of session messages queued for a connection.
@@ -18,14 +23,14 @@ const MAILBOX_CAPACITY: usize = 4096;
 
 /// Actor that owns a client connection until it closes or migrates to another worker thread.
 #[derive(Debug)]
-pub(super) struct ConnectionActor {
-    pub(super) connection: Option<Box<Connection>>,
+pub(super) struct ClientConnectionActor {
+    pub(super) connection: Option<Box<C2sConnection>>,
 }
 
 /// Starts a client connection on the current worker thread, whose index is `arbiter`.
 pub(crate) fn accept(
     accepted: AcceptedConnection,
-    context: Arc<ConnectionContext>,
+    context: Arc<ClientConnectionContext>,
     arbiter: usize,
 ) {
     let AcceptedConnection {
@@ -43,51 +48,55 @@ pub(crate) fn accept(
         }
     };
     let security = match listener {
-        Listener::C2s => Security::StartTls(context.policy),
-        Listener::C2sTls => Security::DirectTls,
-        Listener::Websocket | Listener::Bosh if is_https => Security::DirectTls,
+        ClientListenerKind::C2s => StreamTlsMode::StartTls(context.policy),
+        ClientListenerKind::C2sTls => StreamTlsMode::DirectTls,
+        ClientListenerKind::Websocket | ClientListenerKind::Bosh if is_https => {
+            StreamTlsMode::DirectTls
+        }
         // RFC 7395 §3.9, XEP-0206: TLS belongs to the HTTP layer, so STARTTLS is not offered.
-        Listener::Websocket | Listener::Bosh => Security::StartTls(StartTls::Off),
+        ClientListenerKind::Websocket | ClientListenerKind::Bosh => {
+            StreamTlsMode::StartTls(StartTlsPolicy::Off)
+        }
     };
-    if listener == Listener::C2sTls
-        && let Err(error) = transport.secure(&context.direct, None)
+    if listener == ClientListenerKind::C2sTls
+        && let Err(error) = transport.start_tls(&context.direct, None)
     {
         return tracing::error!(%peer, %error, "client connection dropped: cannot create a TLS session");
     }
-    let (config, service) = (context.stream.keep(), Arc::clone(&context.service));
+    let (config, service) = (context.stream.snapshot(), Arc::clone(&context.service));
     let now = accepted.into_std();
-    let mut negotiation = Negotiation::new(config, service, security, now);
+    let mut negotiation = StreamNegotiation::new(config, service, security, now);
     let mut pending_login = PendingLogin::default();
     if is_https {
-        let established = Input::TlsEstablished(TlsFacts::default());
+        let established = StreamInput::TlsEstablished(StreamTlsDetails::default());
         negotiation.handle(established, now, &mut Vec::new());
-        pending_login.tls = Some(rookery_auth::TlsFacts::default());
+        pending_login.tls = Some(rookery_auth::TlsAuthDetails::default());
     }
-    let counted = ConnectionGauge::new(Arc::clone(&context), listener);
-    let connection = Connection {
+    let counted = OpenConnectionGuard::new(Arc::clone(&context), listener);
+    let connection = C2sConnection {
         context,
         arbiter,
-        info: ConnectionInfo::new(counted, peer, permit, accepted),
+        info: ClientConnectionInfo::new(counted, peer, permit, accepted),
         transport,
         negotiation,
         pending_login: Some(Box::new(pending_login)),
         login: None,
         attached: None,
-        outgoing: OutputQueue::default(),
-        phase: Phase::Open,
+        outgoing: ClientOutputQueue::default(),
+        phase: ConnectionPhase::Open,
         is_migrating: false,
         throttle: ReadThrottle::default(),
-        read: accepted,
+        last_read: accepted,
         waker: None,
     };
-    ConnectionActor::launch(connection);
+    ClientConnectionActor::launch(connection);
 }
 
-// === impl ConnectionActor ===
+// === impl ClientConnectionActor ===
 
-impl ConnectionActor {
+impl ClientConnectionActor {
     /// Starts the connection's actor on the current worker thread.
-    pub(super) fn launch(connection: Connection) {
+    pub(super) fn launch(connection: C2sConnection) {
         Self {
             connection: Some(Box::new(connection)),
         }
@@ -95,43 +104,45 @@ impl ConnectionActor {
     }
 }
 
-impl Actor for ConnectionActor {
+impl Actor for ClientConnectionActor {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Self::Context) {
         ctx.set_mailbox_capacity(MAILBOX_CAPACITY);
         if let Some(connection) = &mut self.connection {
             let context = &connection.context;
-            ctx.spawn(Pump::new(context.drain.clone(), &context.lease));
-            connection.arrived(ctx);
+            ctx.spawn(ConnectionIoLoop::new(context.drain.clone(), &context.lease));
+            connection.process_buffered_input(ctx);
         }
     }
 
     fn stopped(&mut self, _: &mut Self::Context) {
         if let Some(connection) = self.connection.take() {
-            connection.ended();
+            connection.on_stopped();
         }
     }
 }
 
-impl Handler<ToConnection> for ConnectionActor {
+impl Handler<SessionToConnection> for ClientConnectionActor {
     type Result = ();
 
-    fn handle(&mut self, message: ToConnection, ctx: &mut Self::Context) {
+    fn handle(&mut self, message: SessionToConnection, ctx: &mut Self::Context) {
         let Some(connection) = &mut self.connection else {
             return;
         };
         match message {
-            ToConnection::Bound(answer) => connection.bound(answer, ctx),
-            ToConnection::Resumed(answer) => connection.resumed(answer, ctx),
-            ToConnection::Deliver(batch) => connection.deliver(batch, OutputItem::Delivery),
-            ToConnection::Kept(batch) => {
-                connection.deliver(batch, |one| OutputItem::Kept(one.stanza));
+            SessionToConnection::Bound(answer) => connection.on_bind_result(answer, ctx),
+            SessionToConnection::Resumed(answer) => connection.on_resume_result(answer, ctx),
+            SessionToConnection::Deliver(batch) => {
+                connection.deliver(batch, ClientOutputItem::Delivery);
             }
-            ToConnection::Reply(bytes) => connection.reply(bytes),
-            ToConnection::Close(close) => connection.shut_down(close, ctx),
-            ToConnection::Fail(error) => connection.fail(*error, ctx),
-            ToConnection::Abandon => connection.abandon(CloseReason::Timeout),
+            SessionToConnection::DeliverRetained(batch) => {
+                connection.deliver(batch, |one| ClientOutputItem::Retained(one.stanza));
+            }
+            SessionToConnection::Reply(bytes) => connection.reply(bytes),
+            SessionToConnection::Close(close) => connection.shut_down(close, ctx),
+            SessionToConnection::Fail(error) => connection.fail(*error, ctx),
+            SessionToConnection::Abandon => connection.abandon(ConnectionCloseReason::Timeout),
         }
     }
 }

@@ -3,35 +3,39 @@
 use std::sync::Arc;
 
 use actix::{Addr, AsyncContext};
-use rookery_delivery::{BindParams, BindRefused, Budget, Close, Credit, Delivery, Load, SessionId};
-use rookery_session::{
-    BindParameters, Bound, ConnectionClosed, ConnectionId, SessionActor, SessionClaim,
+use rookery_delivery::{
+    BindParams, BindRefused, QueueBudget, SenderCredit, SessionCloseReason, SessionDelivery,
+    SessionId, TrafficLoad,
 };
-use rookery_stanza::{Condition, IqType, Kind, StanzaError};
-use rookery_stream::{BindOptions, Input};
+use rookery_session::{
+    ConnectionClosed, ConnectionId, ResumedSessionClaim, SessionActor, SessionBindRequest,
+    SessionBindSuccess,
+};
+use rookery_stanza::{Condition, IqType, StanzaError, StanzaType};
+use rookery_stream::{BindOptions, StreamInput};
 use rookery_telemetry::span;
 
-use super::{Connection, Ctx};
-use crate::context::ConnectionContext;
-use crate::outgoing::OutputItem;
-use crate::security::SessionGauge;
+use super::{C2sConnection, ConnectionActorContext};
+use crate::context::ClientConnectionContext;
+use crate::outgoing::ClientOutputItem;
+use crate::security::SessionGaugeGuard;
 
 /// The session that is attached to a connection.
 #[derive(Debug)]
 pub(super) struct AttachedSession {
     pub(super) session: Addr<SessionActor>,
     /// Identifies this connection among the session's successive connections.
-    pub(super) link: ConnectionId,
-    pub(super) budget: Arc<Budget>,
-    pub(super) credit: Arc<Credit>,
+    pub(super) connection_id: ConnectionId,
+    pub(super) budget: Arc<QueueBudget>,
+    pub(super) credit: Arc<SenderCredit>,
     /// Whether the client has been sent its bound resource.
     pub(super) bound: bool,
     /// Counts the session in the security metrics once it is bound.
-    pub(super) counted: Option<SessionGauge>,
+    pub(super) security_gauge: Option<SessionGaugeGuard>,
     /// Whether the session was notified that this connection sends nothing more to the client.
-    pub(super) over: bool,
+    pub(super) is_close_reported: bool,
     /// Output held back before the resource is bound or after the stream has ended.
-    pub(super) held: Vec<OutputItem>,
+    pub(super) held: Vec<ClientOutputItem>,
 }
 
 // === impl AttachedSession ===
@@ -41,30 +45,30 @@ impl AttachedSession {
     fn new(
         session: Addr<SessionActor>,
         link: ConnectionId,
-        budget: Arc<Budget>,
-        context: &ConnectionContext,
+        budget: Arc<QueueBudget>,
+        context: &ClientConnectionContext,
     ) -> Self {
         let limits = context.sessions.config.get();
         Self {
             session,
-            link,
+            connection_id: link,
             budget,
-            credit: Credit::new(Load {
+            credit: SenderCredit::new(TrafficLoad {
                 stanzas: limits.max_in_flight_stanzas,
                 bytes: limits.max_in_flight_bytes,
             }),
             bound: false,
-            counted: None,
-            over: false,
+            security_gauge: None,
+            is_close_reported: false,
             held: Vec::new(),
         }
     }
 
     /// Attaches a session that the client has resumed on this connection (XEP-0198 §5).
     pub(super) fn resumed(
-        claim: SessionClaim,
-        budget: Arc<Budget>,
-        context: &ConnectionContext,
+        claim: ResumedSessionClaim,
+        budget: Arc<QueueBudget>,
+        context: &ClientConnectionContext,
     ) -> Option<Self> {
         let (session, link) = claim.take()?;
         Some(Self::new(session, link, budget, context))
@@ -72,13 +76,17 @@ impl AttachedSession {
 
     /// Notifies the session that the connection has closed, and returns the undelivered stanzas to it. `finished`
     /// means that the stream has ended too, not only the connection.
-    pub(super) fn give_back(&mut self, mut undelivered: Vec<Delivery>, finished: bool) {
-        self.over = true;
-        undelivered.extend(self.held.drain(..).filter_map(OutputItem::delivery));
+    pub(super) fn return_undelivered(
+        &mut self,
+        mut undelivered: Vec<SessionDelivery>,
+        finished: bool,
+    ) {
+        self.is_close_reported = true;
+        undelivered.extend(self.held.drain(..).filter_map(ClientOutputItem::delivery));
         // actix reserves a mailbox slot for each sender, so a fresh clone of the address can always send. This fails
         // only if the session has panicked.
         let closed = ConnectionClosed {
-            link: self.link,
+            connection_id: self.connection_id,
             undelivered,
             finished,
             credit: Some(Arc::clone(&self.credit)),
@@ -89,18 +97,18 @@ impl AttachedSession {
     }
 }
 
-// === impl Connection ===
+// === impl C2sConnection ===
 
-impl Connection {
+impl C2sConnection {
     /// Starts a session, which asks the account's home to bind it. Reading pauses until the home replies.
-    pub(super) fn bind(&mut self, wish: BindOptions, ctx: &mut Ctx) {
+    pub(super) fn bind(&mut self, wish: BindOptions, ctx: &mut ConnectionActorContext) {
         let Some(account) = self.negotiation.account().cloned() else {
             return;
         };
-        let Some(session) = random() else {
+        let Some(session) = random_session_id() else {
             return self.refuse_bind(Condition::InternalServerError.into(), ctx);
         };
-        let budget = Arc::new(Budget::new(
+        let budget = Arc::new(QueueBudget::new(
             self.context.sessions.config.get().max_outgoing_bytes,
             self.context.session_metrics.shared.queued.clone(),
         ));
@@ -109,11 +117,11 @@ impl Connection {
             self.info.accepted.elapsed(),
         );
         let age = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
-        let wanted = BindParameters {
+        let wanted = SessionBindRequest {
             account,
             resource: wish.resource,
-            terms: BindParams {
-                connected: Some(now.saturating_sub(age)),
+            options: BindParams {
+                connected_at: Some(now.saturating_sub(age)),
                 client: wish.client,
                 carbons: wish.bind2.as_ref().is_some_and(|bind2| bind2.carbons),
                 archive: wish.bind2.is_some(),
@@ -124,7 +132,7 @@ impl Connection {
             ctx.address().recipient(),
             Arc::clone(&self.context.sessions),
         );
-        let session = span::under(self.info.login_span.as_ref(), || {
+        let session = span::in_span(self.info.login_span.as_ref(), || {
             SessionActor::launch(session, wanted, connection, Arc::clone(&budget), sessions)
         });
         let link = ConnectionId::default();
@@ -132,19 +140,23 @@ impl Connection {
     }
 
     /// Handles the home's reply to the bind request.
-    pub(super) fn bound(&mut self, answer: Result<Box<Bound>, BindRefused>, ctx: &mut Ctx) {
+    pub(super) fn on_bind_result(
+        &mut self,
+        answer: Result<Box<SessionBindSuccess>, BindRefused>,
+        ctx: &mut ConnectionActorContext,
+    ) {
         match answer {
             Ok(bound) => {
-                let Bound { jid, outcomes } = *bound;
+                let SessionBindSuccess { jid, outcomes } = *bound;
                 let stream = self.negotiation.stream_id();
                 tracing::debug!(stream, %jid, peer = %self.info.peer, "session bound");
                 let login = self.context.metrics.login_seconds.of(self.info.profile);
                 login.observe(self.info.accepted.elapsed());
-                self.handle_input(Input::Bound { jid, outcomes }, ctx);
-                self.release();
+                self.handle_input(StreamInput::Bound { jid, outcomes }, ctx);
+                self.mark_session_bound();
                 if self.context.drain.is_draining() {
                     // The home may have announced the node's shutdown before this session was bound, so end it here.
-                    self.shut_down(Close::SystemShutdown, ctx);
+                    self.shut_down(SessionCloseReason::SystemShutdown, ctx);
                 }
             }
             Err(BindRefused(error)) => {
@@ -154,31 +166,31 @@ impl Connection {
         }
     }
 
-    fn refuse_bind(&mut self, error: StanzaError, ctx: &mut Ctx) {
+    fn refuse_bind(&mut self, error: StanzaError, ctx: &mut ConnectionActorContext) {
         self.context
-            .answered(Kind::Iq(IqType::Set), error.condition);
-        self.handle_input(Input::BindRefused(error), ctx);
+            .count_error_reply(StanzaType::Iq(IqType::Set), error.condition);
+        self.handle_input(StreamInput::BindRefused(error), ctx);
     }
 
     /// Marks the session as bound and queues the output that was held back.
-    pub(super) fn release(&mut self) {
+    pub(super) fn mark_session_bound(&mut self) {
         let Some(attached) = &mut self.attached else {
             return;
         };
         attached.bound = true;
         self.info.login_span = None;
         if let Some(login) = self.info.authenticated.take() {
-            login.has_session();
+            login.record_success();
         }
-        attached.counted = self
+        attached.security_gauge = self
             .info
-            .secured
+            .login_security
             .map(|how| self.context.metrics.sessions.count(how));
         self.outgoing.push(std::mem::take(&mut attached.held));
     }
 }
 
 /// Generates a unique, unpredictable session id.
-fn random() -> Option<SessionId> {
+fn random_session_id() -> Option<SessionId> {
     getrandom::u64().ok().map(SessionId)
 }

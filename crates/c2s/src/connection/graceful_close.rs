@@ -11,9 +11,9 @@ use bytes::BytesMut;
 use rookery_tls::TlsSession;
 use tokio::time::Instant;
 
-use super::Connection;
-use crate::metrics::CloseReason;
-use crate::transport::ReadOutcome;
+use super::C2sConnection;
+use crate::metrics::ConnectionCloseReason;
+use crate::transport::TransportReadOutcome;
 
 /// Timeout for writing the remaining output.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
@@ -44,8 +44,8 @@ impl GracefulClose {
     /// Advances the graceful close. Returns `Ready` when the socket can be dropped.
     pub(super) fn poll(
         &mut self,
-        connection: &mut Connection,
-        reason: CloseReason,
+        connection: &mut C2sConnection,
+        reason: ConnectionCloseReason,
         cx: &mut TaskContext<'_>,
     ) -> Poll<()> {
         self.deadline(connection);
@@ -56,7 +56,7 @@ impl GracefulClose {
             if ready!(connection.transport.poll_flush(cx)).is_err() {
                 return Poll::Ready(());
             }
-            if reason == CloseReason::Client {
+            if reason == ConnectionCloseReason::Client {
                 *self = Self::AwaitingClient(connection.context.clock.now() + CLIENT_CLOSE_GRACE);
             } else {
                 self.end(connection);
@@ -77,7 +77,7 @@ impl GracefulClose {
     }
 
     /// Returns the deadline of the current state, starting the close if necessary.
-    pub(super) fn deadline(&mut self, connection: &Connection) -> Instant {
+    pub(super) fn deadline(&mut self, connection: &C2sConnection) -> Instant {
         match *self {
             Self::None => {
                 let deadline = connection.context.clock.now() + FLUSH_TIMEOUT;
@@ -91,20 +91,20 @@ impl GracefulClose {
     }
 
     /// Whether the socket must be dropped once the deadline has passed.
-    pub(super) fn is_late(&self) -> bool {
+    pub(super) fn drops_socket_at_deadline(&self) -> bool {
         !matches!(self, Self::AwaitingClient(_))
     }
 
     /// Closes the server's side of the transport, and starts waiting for the client to close its own.
-    pub(super) fn end(&mut self, connection: &mut Connection) {
+    pub(super) fn end(&mut self, connection: &mut C2sConnection) {
         connection.transport.close();
         *self = Self::Ended(connection.context.clock.now() + PEER_CLOSE_TIMEOUT);
     }
 }
 
-// === impl Connection ===
+// === impl C2sConnection ===
 
-impl Connection {
+impl C2sConnection {
     /// Reads and discards input. Ready when the client has closed its side.
     fn poll_discard_input(&mut self, cx: &mut TaskContext<'_>) -> Poll<()> {
         let mut ignored = BytesMut::new();
@@ -113,8 +113,8 @@ impl Connection {
                 return Poll::Ready(());
             }
             match ready!(self.transport.poll_read(cx, &mut ignored)) {
-                Ok(ReadOutcome::Some) => ignored.clear(),
-                Ok(ReadOutcome::End) | Err(_) => return Poll::Ready(()),
+                Ok(TransportReadOutcome::Some) => ignored.clear(),
+                Ok(TransportReadOutcome::End) | Err(_) => return Poll::Ready(()),
             }
         }
         cx.waker().wake_by_ref(); // More input may be ready; yield to other connections first.

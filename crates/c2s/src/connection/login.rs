@@ -5,28 +5,32 @@ use std::panic::AssertUnwindSafe;
 use actix::fut::wrap_future;
 use actix::{ActorFutureExt, AsyncContext};
 use futures_util::FutureExt;
-use rookery_auth::{Login, Origin, Reply, Request, Step};
-use rookery_delivery::Limit;
+use rookery_auth::{LoginOrigin, LoginReply, LoginRequest, LoginStep, SaslLogin};
+use rookery_delivery::ExceededLimit;
 use rookery_extension::IqMethod;
-use rookery_stanza::{Condition, IqType, Kind, StanzaError, StreamCondition, StreamError};
-use rookery_stream::{Input, PreAuthRequest, SaslReply, SaslRequest};
-use rookery_tls::{HandshakeResult, TlsSession};
+use rookery_stanza::{Condition, IqType, StanzaError, StanzaType, StreamCondition, StreamError};
+use rookery_stream::{PreAuthRequest, SaslReply, SaslRequest, StreamInput};
+use rookery_tls::{TlsHandshakeResult, TlsSession};
 use rookery_xml::Element;
 
-use super::actor::ConnectionActor;
-use super::{Connection, Ctx};
-use crate::metrics::{CloseReason, Listener};
+use super::actor::ClientConnectionActor;
+use super::{C2sConnection, ConnectionActorContext};
+use crate::metrics::{ClientListenerKind, ConnectionCloseReason};
 use crate::security::{HTTPS, LoginSecurity};
 use crate::tls_facts::EstablishedTls;
-use crate::transport::TransportError;
+use crate::transport::ClientTransportError;
 
-impl Connection {
+impl C2sConnection {
     /// Checks whether the last read completed or failed the TLS handshake, and records the result.
-    pub(super) fn handshake(&mut self, error: Option<&TransportError>, ctx: &mut Ctx) {
+    pub(super) fn handshake(
+        &mut self,
+        error: Option<&ClientTransportError>,
+        ctx: &mut ConnectionActorContext,
+    ) {
         if let Some(error) = error {
             let result = match error {
-                TransportError::Tls(error) => error.handshake_result(),
-                TransportError::Socket(_) => HandshakeResult::Other,
+                ClientTransportError::Tls(error) => error.handshake_result(),
+                ClientTransportError::Socket(_) => TlsHandshakeResult::Other,
             };
             return self.count_handshake(result);
         }
@@ -38,9 +42,9 @@ impl Connection {
         };
         let info = tls.info();
         let result = if info.resumed {
-            HandshakeResult::Resumed
+            TlsHandshakeResult::Resumed
         } else {
-            HandshakeResult::Ok
+            TlsHandshakeResult::Ok
         };
         self.count_handshake(result);
         self.context
@@ -54,27 +58,30 @@ impl Connection {
             cipher = info.cipher,
             "TLS established"
         );
-        let established = EstablishedTls::by(tls, info);
+        let established = EstablishedTls::from_session(tls, info);
         if let Some(pending_login) = &mut self.pending_login {
             pending_login.tls = Some(established.for_login);
         }
-        self.handle_input(Input::TlsEstablished(established.for_stream), ctx);
+        self.handle_input(StreamInput::TlsEstablished(established.for_stream), ctx);
     }
 
-    pub(super) fn count_handshake(&self, result: HandshakeResult) {
+    pub(super) fn count_handshake(&self, result: TlsHandshakeResult) {
         let handshakes = &self.context.metrics.handshakes;
         handshakes.of(self.info.listener, result).increment();
     }
 
     /// Passes a SASL request to the authenticator. Reading pauses until it replies.
-    pub(super) fn sasl(&mut self, request: SaslRequest, ctx: &mut Ctx) {
+    pub(super) fn sasl(&mut self, request: SaslRequest, ctx: &mut ConnectionActorContext) {
         let begins = matches!(request, SaslRequest::Start { .. });
         if begins && self.context.admission.is_short_of_memory() {
-            self.context.session_metrics.shared.exceeded(Limit::Memory);
-            self.closing(CloseReason::Policy);
+            self.context
+                .session_metrics
+                .shared
+                .count_exceeded(ExceededLimit::Memory);
+            self.mark_closing(ConnectionCloseReason::Policy);
             let error = StreamError::new(StreamCondition::ResourceConstraint)
                 .with_text("the server is short of memory; try again later");
-            return self.handle_input(Input::Shutdown(error), ctx);
+            return self.handle_input(StreamInput::Shutdown(error), ctx);
         }
         let login = self.login.take().unwrap_or_else(|| self.begin_login());
         if begins && self.info.login_span.is_none() {
@@ -85,39 +92,44 @@ impl Connection {
             SaslRequest::Start {
                 mechanism,
                 initial,
-                wishes,
-            } => Request::Start {
+                sasl2_options: wishes,
+            } => LoginRequest::Start {
                 mechanism,
                 initial,
                 wishes,
             },
-            SaslRequest::Response(response) => Request::Response(response),
-            SaslRequest::Abort => Request::Abort,
-            SaslRequest::Next(task) => Request::Next(task),
-            SaslRequest::TaskData(payload) => Request::TaskData(payload),
+            SaslRequest::Response(response) => LoginRequest::Response(response),
+            SaslRequest::Abort => LoginRequest::Abort,
+            SaslRequest::Next(task) => LoginRequest::Next(task),
+            SaslRequest::TaskData(payload) => LoginRequest::TaskData(payload),
         };
-        let reply_wanted = !matches!(request, Request::Abort);
+        let reply_wanted = !matches!(request, LoginRequest::Abort);
         match self.context.authenticator.step(login, request) {
-            Step::Done(login, reply) if reply_wanted => self.replied(login, reply, ctx),
-            Step::Done(login, _) => self.login = Some(login),
-            Step::Pending(step) => {
+            LoginStep::Done(login, reply) if reply_wanted => self.on_login_reply(login, reply, ctx),
+            LoginStep::Done(login, _) => self.login = Some(login),
+            LoginStep::Pending(step) => {
                 let span = self.info.login_span.as_ref();
                 let span = span.map(|span| span.child("auth.step"));
-                let replied =
-                    |(login, reply): (Login, Reply), act: &mut ConnectionActor, ctx: &mut Ctx| {
-                        drop(span);
-                        let Some(connection) = &mut act.connection else {
-                            return;
-                        };
-                        connection.replied(login, reply, ctx);
+                let replied = |(login, reply): (SaslLogin, LoginReply),
+                               act: &mut ClientConnectionActor,
+                               ctx: &mut ConnectionActorContext| {
+                    drop(span);
+                    let Some(connection) = &mut act.connection else {
+                        return;
                     };
+                    connection.on_login_reply(login, reply, ctx);
+                };
                 ctx.spawn(wrap_future(step).map(replied));
             }
         }
     }
 
     /// Handles an IQ request from an unauthenticated client. Reading pauses until it is answered.
-    pub(super) fn before_login(&mut self, request: PreAuthRequest, ctx: &mut Ctx) {
+    pub(super) fn before_login(
+        &mut self,
+        request: PreAuthRequest,
+        ctx: &mut ConnectionActorContext,
+    ) {
         let PreAuthRequest { is_set, payload } = request;
         let method = if is_set { IqMethod::Set } else { IqMethod::Get };
         let (service, secure) = (&self.context.service, self.negotiation.tls().is_some());
@@ -126,95 +138,102 @@ impl Connection {
             .get(self.negotiation.host().unwrap_or_default());
         let handled = host.and_then(|host| {
             let features = &service.features;
-            let handler = features.before_login(payload.namespace(), host, secure)?;
+            let handler = features.pre_login_handler(payload.namespace(), host, secure)?;
             Some(handler.handle(method, payload.clone(), host, self.info.peer))
         });
         let Some(answer) = handled else {
             let error = Condition::ServiceUnavailable.into();
-            return self.answered(method, Err(error), ctx);
+            return self.on_pre_auth_reply(method, Err(error), ctx);
         };
         let contained = AssertUnwindSafe(answer).catch_unwind();
-        let answered =
-            move |answer: std::thread::Result<_>, act: &mut ConnectionActor, ctx: &mut Ctx| {
-                let failed = |_| Err(Condition::InternalServerError.into());
-                if let Some(connection) = &mut act.connection {
-                    connection.answered(method, answer.unwrap_or_else(failed), ctx);
-                }
-            };
+        let answered = move |answer: std::thread::Result<_>,
+                             act: &mut ClientConnectionActor,
+                             ctx: &mut ConnectionActorContext| {
+            let failed = |_| Err(Condition::InternalServerError.into());
+            if let Some(connection) = &mut act.connection {
+                connection.on_pre_auth_reply(method, answer.unwrap_or_else(failed), ctx);
+            }
+        };
         ctx.spawn(wrap_future(contained).map(answered));
     }
 
-    fn answered(
+    fn on_pre_auth_reply(
         &mut self,
         method: IqMethod,
         answer: Result<Option<Element>, StanzaError>,
-        ctx: &mut Ctx,
+        ctx: &mut ConnectionActorContext,
     ) {
         if let Err(error) = &answer {
             let kind = match method {
                 IqMethod::Get => IqType::Get,
                 IqMethod::Set => IqType::Set,
             };
-            self.context.answered(Kind::Iq(kind), error.condition);
+            self.context
+                .count_error_reply(StanzaType::Iq(kind), error.condition);
         }
-        self.handle_input(Input::Answered(answer), ctx);
+        self.handle_input(StreamInput::PreAuthReply(answer), ctx);
     }
 
-    fn begin_login(&self) -> Login {
+    fn begin_login(&self) -> SaslLogin {
         let host = self.negotiation.host().unwrap_or_default();
         let tls = self.pending_login.as_ref().and_then(|one| one.tls.clone());
-        let origin = Origin {
+        let origin = LoginOrigin {
             address: self.info.peer.ip(),
             transport: match self.info.listener {
-                Listener::C2s => rookery_auth::Transport::Tcp,
-                Listener::C2sTls => rookery_auth::Transport::Tls,
-                Listener::Websocket => rookery_auth::Transport::Websocket,
-                Listener::Bosh => rookery_auth::Transport::Bosh,
+                ClientListenerKind::C2s => rookery_auth::LoginTransport::Tcp,
+                ClientListenerKind::C2sTls => rookery_auth::LoginTransport::Tls,
+                ClientListenerKind::Websocket => rookery_auth::LoginTransport::Websocket,
+                ClientListenerKind::Bosh => rookery_auth::LoginTransport::Bosh,
             },
         };
         self.context.authenticator.begin(host, tls, origin)
     }
 
-    fn replied(&mut self, login: Login, reply: Reply, ctx: &mut Ctx) {
+    fn on_login_reply(
+        &mut self,
+        login: SaslLogin,
+        reply: LoginReply,
+        ctx: &mut ConnectionActorContext,
+    ) {
         let reply = match reply {
-            Reply::Challenge(challenge) => {
+            LoginReply::Challenge(challenge) => {
                 self.login = Some(login);
                 SaslReply::Challenge(challenge)
             }
-            Reply::Continue { data, task } => {
+            LoginReply::Continue { data, task } => {
                 self.login = Some(login);
                 SaslReply::Continue { data, task }
             }
-            Reply::TaskData(payload) => {
+            LoginReply::TaskData(payload) => {
                 self.login = Some(login);
                 SaslReply::TaskData(payload)
             }
-            Reply::Success(success) => {
+            LoginReply::Success(success) => {
                 self.info.profile = login.profile();
                 let authenticator = &self.context.authenticator;
                 let authenticated = authenticator.authenticated(&login, success.mechanism);
                 self.info.authenticated = Some(Box::new(authenticated));
                 self.info.permit.authenticated();
                 if let Some(span) = &self.info.login_span {
-                    span.of_account(success.account.as_str());
+                    span.set_account(success.account.as_str());
                 }
                 let version = self.transport.tls().map(TlsSession::version);
                 let version = version.or(self.negotiation.tls().map(|_| HTTPS));
-                self.info.secured = Some(LoginSecurity::new(version, &success));
+                self.info.login_security = Some(LoginSecurity::new(version, &success));
                 SaslReply::Success {
                     data: success.data,
                     jid: success.account,
                     grants: success.grants,
                 }
             }
-            Reply::Failure {
+            LoginReply::Failure {
                 condition,
                 text,
                 close,
             } => {
                 self.login = Some(login);
                 if close {
-                    self.closing(CloseReason::StreamError);
+                    self.mark_closing(ConnectionCloseReason::StreamError);
                 }
                 let text = text.map(str::to_owned);
                 SaslReply::Failure {
@@ -224,6 +243,6 @@ impl Connection {
                 }
             }
         };
-        self.handle_input(Input::Sasl(reply), ctx);
+        self.handle_input(StreamInput::Sasl(reply), ctx);
     }
 }

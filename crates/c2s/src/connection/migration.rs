@@ -5,31 +5,31 @@
 use std::sync::Arc;
 
 use rookery_stanza::BareJid;
-use rookery_stream::Negotiation;
+use rookery_stream::StreamNegotiation;
 
-use super::actor::ConnectionActor;
-use super::{Connection, ConnectionInfo, Ctx, Phase};
-use crate::context::ConnectionContext;
-use crate::outgoing::OutputQueue;
+use super::actor::ClientConnectionActor;
+use super::{C2sConnection, ClientConnectionInfo, ConnectionActorContext, ConnectionPhase};
+use crate::context::ClientConnectionContext;
+use crate::outgoing::ClientOutputQueue;
 use crate::throttle::ReadThrottle;
-use crate::transport::Detached;
+use crate::transport::UnregisteredTransport;
 
 /// A connection in transit between two worker threads. It has authenticated and has no session yet.
 #[derive(Debug)]
 struct MigratingConnection {
-    context: Arc<ConnectionContext>,
-    info: ConnectionInfo,
-    transport: Detached,
-    negotiation: Negotiation,
-    outgoing: OutputQueue,
+    context: Arc<ClientConnectionContext>,
+    info: ClientConnectionInfo,
+    transport: UnregisteredTransport,
+    negotiation: StreamNegotiation,
+    outgoing: ClientOutputQueue,
     throttle: ReadThrottle,
 }
 
-// === impl Connection ===
+// === impl C2sConnection ===
 
-impl Connection {
+impl C2sConnection {
     /// Starts the migration after authentication, unless the account's home is on this worker thread.
-    pub(super) fn authenticated(&mut self, account: &BareJid, ctx: &mut Ctx) {
+    pub(super) fn authenticated(&mut self, account: &BareJid, ctx: &mut ConnectionActorContext) {
         self.pending_login = None;
         self.login = None;
         let home = self.context.homes.arbiter(account);
@@ -42,7 +42,7 @@ impl Connection {
     }
 
     /// Processes buffered input when the actor starts after a migration.
-    pub(super) fn arrived(&mut self, ctx: &mut Ctx) {
+    pub(super) fn process_buffered_input(&mut self, ctx: &mut ConnectionActorContext) {
         if self.negotiation.account().is_some() {
             self.receive(&[], ctx);
         }
@@ -80,7 +80,7 @@ impl Connection {
         let sent = arbiters
             .arbiters
             .get(target)
-            .is_some_and(|arbiter| arbiter.spawn_fn(move || moving.arrive(target)));
+            .is_some_and(|arbiter| arbiter.spawn_fn(move || moving.start_on_thread(target)));
         if !sent {
             tracing::warn!(%peer, target, "client disconnected: the worker thread of its account has stopped");
         }
@@ -90,7 +90,7 @@ impl Connection {
 // === impl MigratingConnection ===
 
 impl MigratingConnection {
-    fn arrive(self, arbiter: usize) {
+    fn start_on_thread(self, arbiter: usize) {
         let Self {
             context,
             info,
@@ -107,7 +107,7 @@ impl MigratingConnection {
             }
         };
         let read = context.clock.now();
-        ConnectionActor::launch(Connection {
+        ClientConnectionActor::launch(C2sConnection {
             context,
             arbiter,
             info,
@@ -117,10 +117,10 @@ impl MigratingConnection {
             login: None,
             attached: None,
             outgoing,
-            phase: Phase::Open,
+            phase: ConnectionPhase::Open,
             is_migrating: false,
             throttle,
-            read,
+            last_read: read,
             waker: None,
         });
     }

@@ -1,7 +1,7 @@
 //! One client's connection: an actor that owns the socket and drives the stream on it.
 //!
 //! The actor runs on the worker thread (actix arbiter) that accepted it until the client has authenticated. Then it
-//! migrates, once, to the thread of the account's home, where its session also runs. [`Negotiation`] makes all
+//! migrates, once, to the thread of the account's home, where its session also runs. [`StreamNegotiation`] makes all
 //! decisions about the stream; this module moves bytes and executes the actions that it requests:
 //!
 //! - `actor`: the actix actor
@@ -29,33 +29,33 @@ use std::task::Waker;
 
 use actix::Context;
 use bytes::Bytes;
-use rookery_auth::{Authenticated, Login, Profile};
-use rookery_delivery::{Close, Delivery};
+use rookery_auth::{LoginMetricGuard, SaslLogin, SaslProfile};
+use rookery_delivery::{SessionCloseReason, SessionDelivery};
 use rookery_stanza::{StreamCondition, StreamError};
-use rookery_stream::{Input, Negotiation};
-use rookery_telemetry::Span;
+use rookery_stream::{StreamInput, StreamNegotiation};
+use rookery_telemetry::TraceSpan;
 use tokio::time::Instant;
 
 use crate::admission::ConnectionPermit;
-use crate::context::ConnectionContext;
-use crate::handshakes::ReadTurn;
-use crate::metrics::{CloseReason, Listener};
-use crate::outgoing::{OutputItem, OutputQueue};
+use crate::context::ClientConnectionContext;
+use crate::handshakes::HandshakeReadTurn;
+use crate::metrics::{ClientListenerKind, ConnectionCloseReason};
+use crate::outgoing::{ClientOutputItem, ClientOutputQueue};
 use crate::security::LoginSecurity;
 use crate::throttle::ReadThrottle;
-use crate::transport::{Detached, Transport};
-use actor::ConnectionActor;
+use crate::transport::{ClientTransport, UnregisteredTransport};
+use actor::ClientConnectionActor;
 pub(crate) use actor::accept;
 use binding::AttachedSession;
 
 /// The actix context of a connection actor.
-type Ctx = Context<ConnectionActor>;
+type ConnectionActorContext = Context<ClientConnectionActor>;
 
 /// A newly accepted connection, not yet started on a worker thread.
 #[derive(Debug)]
 pub(crate) struct AcceptedConnection {
-    pub(crate) listener: Listener,
-    pub(crate) transport: Detached,
+    pub(crate) listener: ClientListenerKind,
+    pub(crate) transport: UnregisteredTransport,
     /// Whether the connection arrived over HTTPS.
     pub(crate) is_https: bool,
     pub(crate) peer: SocketAddr,
@@ -64,24 +64,24 @@ pub(crate) struct AcceptedConnection {
 
 /// A client's connection.
 #[derive(Debug)]
-struct Connection {
-    context: Arc<ConnectionContext>,
+struct C2sConnection {
+    context: Arc<ClientConnectionContext>,
     /// Index of the worker thread that runs the connection.
     arbiter: usize,
-    info: ConnectionInfo,
-    transport: Transport,
-    negotiation: Negotiation,
+    info: ClientConnectionInfo,
+    transport: ClientTransport,
+    negotiation: StreamNegotiation,
     /// State that is needed only until the client has authenticated.
     pending_login: Option<Box<PendingLogin>>,
-    login: Option<Login>,
+    login: Option<SaslLogin>,
     attached: Option<AttachedSession>,
-    outgoing: OutputQueue,
-    phase: Phase,
+    outgoing: ClientOutputQueue,
+    phase: ConnectionPhase,
     /// Whether the connection is about to migrate to the worker thread of the account's home.
     is_migrating: bool,
     throttle: ReadThrottle,
     /// Time of the last read.
-    read: Instant,
+    last_read: Instant,
     waker: Option<Waker>,
 }
 
@@ -89,54 +89,54 @@ struct Connection {
 #[derive(Default)]
 struct PendingLogin {
     /// TLS details for the authenticator.
-    tls: Option<rookery_auth::TlsFacts>,
+    tls: Option<rookery_auth::TlsAuthDetails>,
     /// The wait for the handshake scheduler, which must complete before the next socket read.
-    turn: Option<ReadTurn>,
+    turn: Option<HandshakeReadTurn>,
 }
 
 /// A connection's peer address, its slot in the connection limits, and its data for metrics and tracing.
 #[derive(Debug)]
-struct ConnectionInfo {
-    listener: Listener,
+struct ClientConnectionInfo {
+    listener: ClientListenerKind,
     peer: SocketAddr,
     permit: ConnectionPermit,
     accepted: Instant,
-    counted: ConnectionGauge,
+    gauge_guard: OpenConnectionGuard,
     /// TLS version, mechanism and channel binding of the login, once it has succeeded.
-    secured: Option<LoginSecurity>,
+    login_security: Option<LoginSecurity>,
     /// Records the login's result in the metrics. Held until the session is bound.
-    authenticated: Option<Box<Authenticated>>,
-    profile: Profile,
+    authenticated: Option<Box<LoginMetricGuard>>,
+    profile: SaslProfile,
     /// Trace span of the login, if it is traced. Held until the session is bound.
-    login_span: Option<Span>,
+    login_span: Option<TraceSpan>,
 }
 
 /// Counts an open connection, and records its close on drop, even if that happens during migration.
 #[derive(Debug)]
-struct ConnectionGauge {
-    context: Arc<ConnectionContext>,
-    listener: Listener,
+struct OpenConnectionGuard {
+    context: Arc<ClientConnectionContext>,
+    listener: ClientListenerKind,
     /// The close reason to record on drop.
-    reason: CloseReason,
+    reason: ConnectionCloseReason,
 }
 
 /// Lifecycle phase of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Phase {
+enum ConnectionPhase {
     /// The stream is open or being negotiated.
     Open,
     /// The stream is ending. No more output of the session is sent.
-    Closing(CloseReason),
+    Closing(ConnectionCloseReason),
     /// Both sides have finished. The remaining output is flushed.
-    Disconnecting(CloseReason),
+    Disconnecting(ConnectionCloseReason),
 }
 
-// === impl ConnectionInfo ===
+// === impl ClientConnectionInfo ===
 
-impl ConnectionInfo {
+impl ClientConnectionInfo {
     /// Creates the metadata of an unauthenticated connection.
     fn new(
-        counted: ConnectionGauge,
+        counted: OpenConnectionGuard,
         peer: SocketAddr,
         permit: ConnectionPermit,
         accepted: Instant,
@@ -146,20 +146,20 @@ impl ConnectionInfo {
             peer,
             permit,
             accepted,
-            counted,
-            secured: None,
+            gauge_guard: counted,
+            login_security: None,
             authenticated: None,
-            profile: Profile::Legacy,
+            profile: SaslProfile::Legacy,
             login_span: None,
         }
     }
 }
 
-// === impl Connection ===
+// === impl C2sConnection ===
 
-impl Connection {
+impl C2sConnection {
     /// Passes an input to the stream negotiation and executes the actions that it requests.
-    fn handle_input(&mut self, input: Input, ctx: &mut Ctx) {
+    fn handle_input(&mut self, input: StreamInput, ctx: &mut ConnectionActorContext) {
         let mut effects = Vec::new();
         let now = self.context.clock.now();
         self.negotiation.handle(input, now.into_std(), &mut effects);
@@ -175,24 +175,29 @@ impl Connection {
     }
 
     /// Marks the connection as closing. The first reason is kept.
-    fn closing(&mut self, reason: CloseReason) {
-        if self.phase == Phase::Open {
-            self.phase = Phase::Closing(reason);
+    fn mark_closing(&mut self, reason: ConnectionCloseReason) {
+        if self.phase == ConnectionPhase::Open {
+            self.phase = ConnectionPhase::Closing(reason);
         }
     }
 
     /// Queues stanzas from the session for the client.
-    fn deliver(&mut self, batch: Vec<Delivery>, item: impl Fn(Delivery) -> OutputItem) {
+    fn deliver(
+        &mut self,
+        batch: Vec<SessionDelivery>,
+        item: impl Fn(SessionDelivery) -> ClientOutputItem,
+    ) {
         let Some(attached) = &mut self.attached else {
             return;
         };
-        let is_open = self.phase == Phase::Open;
-        if is_open && !attached.over {
+        let is_open = self.phase == ConnectionPhase::Open;
+        if is_open && !attached.is_close_reported {
             self.context.session_metrics.delivered(&batch);
         }
         let items = batch.into_iter().map(item);
-        if attached.over {
-            attached.give_back(items.filter_map(OutputItem::delivery).collect(), true);
+        if attached.is_close_reported {
+            attached
+                .return_undelivered(items.filter_map(ClientOutputItem::delivery).collect(), true);
         } else if attached.bound && is_open {
             self.outgoing.push(items);
         } else {
@@ -204,53 +209,67 @@ impl Connection {
     /// Queues the session's own serialised reply to the client.
     fn reply(&mut self, bytes: Bytes) {
         match &mut self.attached {
-            Some(attached) if !attached.bound => attached.held.push(OutputItem::Raw(bytes)),
-            Some(_) if self.phase == Phase::Open => self.outgoing.push_raw(bytes),
+            Some(attached) if !attached.bound => attached.held.push(ClientOutputItem::Raw(bytes)),
+            Some(_) if self.phase == ConnectionPhase::Open => self.outgoing.push_raw(bytes),
             _ => {}
         }
     }
 
     /// Ends the stream on the server's initiative.
-    fn shut_down(&mut self, close: Close, ctx: &mut Ctx) {
+    fn shut_down(&mut self, close: SessionCloseReason, ctx: &mut ConnectionActorContext) {
         let (condition, reason) = match close {
-            Close::Conflict => (StreamCondition::Conflict, CloseReason::Policy),
-            Close::NotAuthorized => (StreamCondition::NotAuthorized, CloseReason::Policy),
-            Close::SystemShutdown => (StreamCondition::SystemShutdown, CloseReason::Shutdown),
-            Close::SlowConsumer => (StreamCondition::PolicyViolation, CloseReason::SlowConsumer),
-            Close::Internal => (StreamCondition::InternalServerError, CloseReason::Internal),
-            Close::Moved => return self.abandon(CloseReason::Shutdown),
+            SessionCloseReason::Conflict => {
+                (StreamCondition::Conflict, ConnectionCloseReason::Policy)
+            }
+            SessionCloseReason::NotAuthorized => (
+                StreamCondition::NotAuthorized,
+                ConnectionCloseReason::Policy,
+            ),
+            SessionCloseReason::SystemShutdown => (
+                StreamCondition::SystemShutdown,
+                ConnectionCloseReason::Shutdown,
+            ),
+            SessionCloseReason::SlowConsumer => (
+                StreamCondition::PolicyViolation,
+                ConnectionCloseReason::SlowConsumer,
+            ),
+            SessionCloseReason::Internal => (
+                StreamCondition::InternalServerError,
+                ConnectionCloseReason::Internal,
+            ),
+            SessionCloseReason::Moved => return self.abandon(ConnectionCloseReason::Shutdown),
         };
         let mut error = StreamError::new(condition);
-        if close == Close::SlowConsumer {
+        if close == SessionCloseReason::SlowConsumer {
             error = error.with_text("too much unread data is queued for this client");
         }
-        self.closing(reason);
-        if close == Close::NotAuthorized {
+        self.mark_closing(reason);
+        if close == SessionCloseReason::NotAuthorized {
             // Send the reply to an account removal before the stream error (XEP-0077 §3.2).
             self.send_chunk();
         }
-        if close != Close::SystemShutdown {
+        if close != SessionCloseReason::SystemShutdown {
             // Detach the session now and let the connection close later: another session may be waiting for this
             // resource, and this client may never read again.
             self.detach_session();
         }
-        self.handle_input(Input::Shutdown(error), ctx);
+        self.handle_input(StreamInput::Shutdown(error), ctx);
     }
 
     /// Ends the stream with an error that the session requested.
-    fn fail(&mut self, error: StreamError, ctx: &mut Ctx) {
-        self.closing(CloseReason::StreamError);
+    fn fail(&mut self, error: StreamError, ctx: &mut ConnectionActorContext) {
+        self.mark_closing(ConnectionCloseReason::StreamError);
         // Send the session's earlier output first.
         self.send_chunk();
         self.detach_session();
-        self.handle_input(Input::Shutdown(error), ctx);
+        self.handle_input(StreamInput::Shutdown(error), ctx);
     }
 
     /// Closes the connection without ending the stream, so that it can be resumed (XEP-0198 §7).
-    fn abandon(&mut self, reason: CloseReason) {
-        self.closing(reason);
+    fn abandon(&mut self, reason: ConnectionCloseReason) {
+        self.mark_closing(reason);
         self.detach_session();
-        self.broken(reason);
+        self.on_transport_closed(reason);
         self.wake();
     }
 
@@ -258,37 +277,40 @@ impl Connection {
     /// connection can resume the session.
     fn detach_session(&mut self) {
         if let Some(attached) = &mut self.attached
-            && !attached.over
+            && !attached.is_close_reported
         {
             let finished = !attached.bound || self.negotiation.is_ending();
-            attached.give_back(self.outgoing.undelivered(), finished);
+            attached.return_undelivered(self.outgoing.undelivered(), finished);
         }
     }
 
     /// Records the close reason and detaches the session.
-    fn ended(mut self) {
-        let reason = self.phase.reason().unwrap_or(CloseReason::Internal);
-        self.info.counted.reason = reason;
+    fn on_stopped(mut self) {
+        let reason = self
+            .phase
+            .reason()
+            .unwrap_or(ConnectionCloseReason::Internal);
+        self.info.gauge_guard.reason = reason;
         let stream = self.negotiation.stream_id();
         tracing::debug!(stream, peer = %self.info.peer, ?reason, "connection ended");
         self.detach_session();
     }
 }
 
-// === impl ConnectionGauge ===
+// === impl OpenConnectionGuard ===
 
-impl ConnectionGauge {
-    fn new(context: Arc<ConnectionContext>, listener: Listener) -> Self {
+impl OpenConnectionGuard {
+    fn new(context: Arc<ClientConnectionContext>, listener: ClientListenerKind) -> Self {
         context.metrics.connections.of(listener).add(1);
         Self {
             context,
             listener,
-            reason: CloseReason::Internal,
+            reason: ConnectionCloseReason::Internal,
         }
     }
 }
 
-impl Drop for ConnectionGauge {
+impl Drop for OpenConnectionGuard {
     fn drop(&mut self) {
         let metrics = &self.context.metrics;
         metrics.connections.of(self.listener).add(-1);
@@ -306,10 +328,10 @@ impl fmt::Debug for PendingLogin {
     }
 }
 
-// === impl Phase ===
+// === impl ConnectionPhase ===
 
-impl Phase {
-    fn reason(self) -> Option<CloseReason> {
+impl ConnectionPhase {
+    fn reason(self) -> Option<ConnectionCloseReason> {
         match self {
             Self::Open => None,
             Self::Closing(reason) | Self::Disconnecting(reason) => Some(reason),
@@ -321,7 +343,7 @@ impl Phase {
 mod tests {
     #[test]
     fn idle_connection_takes_at_most_1_kib_excluding_tls() {
-        let size = size_of::<super::Connection>();
+        let size = size_of::<super::C2sConnection>();
         assert!(size <= 1024, "{size}");
     }
 }

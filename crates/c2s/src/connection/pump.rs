@@ -11,20 +11,20 @@ use actix::fut::ActorFuture;
 use bytes::BytesMut;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use rookery_delivery::Close;
+use rookery_delivery::SessionCloseReason;
 use rookery_lifecycle::{DrainSignal, Lease};
-use rookery_session::{Limiter, RowsWritten};
-use rookery_stream::Input;
+use rookery_session::{MessagesWrittenToSocket, SessionLimitLabel};
+use rookery_stream::StreamInput;
 use tokio::time::{Instant, Sleep};
 
-use super::actor::ConnectionActor;
+use super::actor::ClientConnectionActor;
 use super::binding::AttachedSession;
 use super::graceful_close::GracefulClose;
-use super::{Connection, Ctx, Phase};
-use crate::handshakes::ReadCost;
-use crate::metrics::CloseReason;
-use crate::throttle::ReadRates;
-use crate::transport::{ReadOutcome, TransportError};
+use super::{C2sConnection, ConnectionActorContext, ConnectionPhase};
+use crate::handshakes::HandshakeReadCost;
+use crate::metrics::ConnectionCloseReason;
+use crate::throttle::ReadRateLimits;
+use crate::transport::{ClientTransportError, TransportReadOutcome};
 
 /// Maximum reads per wake-up before yielding to other connections.
 const MAX_READS_PER_POLL: usize = 4;
@@ -32,23 +32,23 @@ const MAX_READS_PER_POLL: usize = 4;
 const BACKPRESSURE_BYTES: usize = 256 * 1024;
 
 /// The I/O loop of one client connection. The future completes when the connection closes or changes threads.
-pub(super) struct Pump {
+pub(super) struct ConnectionIoLoop {
     timer: Option<Pin<Box<Sleep>>>,
     graceful_close: GracefulClose,
     /// Completes when the node starts draining. Dropped once a session is bound, because from then on the account's
     /// home announces the shutdown.
-    node_stops: Option<BoxFuture<'static, ()>>,
+    drain_started: Option<BoxFuture<'static, ()>>,
     /// Wakes an idle connection when the node loses its lease.
     lease_lost: Option<BoxFuture<'static, ()>>,
 }
 
-impl ActorFuture<ConnectionActor> for Pump {
+impl ActorFuture<ClientConnectionActor> for ConnectionIoLoop {
     type Output = ();
 
     fn poll(
         mut self: Pin<&mut Self>,
-        actor: &mut ConnectionActor,
-        ctx: &mut Ctx,
+        actor: &mut ClientConnectionActor,
+        ctx: &mut ConnectionActorContext,
         cx: &mut TaskContext<'_>,
     ) -> Poll<()> {
         let Some(connection) = &mut actor.connection else {
@@ -57,13 +57,13 @@ impl ActorFuture<ConnectionActor> for Pump {
         if connection.register_waker(cx) {
             self.watch_lease(&connection.context.lease, cx);
         }
-        self.poll_node(connection, ctx, cx);
+        self.poll_drain(connection, ctx, cx);
         self.poll_timer(connection, ctx, cx);
         connection.poll_read(ctx, cx);
         if !connection.context.lease.holds() {
             // The node lost its lease, so another node may have taken over its accounts. Drop the connection without
             // ending the stream, so that the client can resume.
-            connection.closing(CloseReason::CutOff);
+            connection.mark_closing(ConnectionCloseReason::CutOff);
             ctx.stop();
             return Poll::Ready(());
         }
@@ -80,7 +80,7 @@ impl ActorFuture<ConnectionActor> for Pump {
             // Reading may continue. The socket has already reported readiness and will not wake the task again.
             cx.waker().wake_by_ref();
         }
-        if let Phase::Disconnecting(reason) = connection.phase
+        if let ConnectionPhase::Disconnecting(reason) = connection.phase
             && self.graceful_close.poll(connection, reason, cx).is_ready()
         {
             ctx.stop();
@@ -92,16 +92,16 @@ impl ActorFuture<ConnectionActor> for Pump {
     }
 }
 
-// === impl Pump ===
+// === impl ConnectionIoLoop ===
 
-impl Pump {
+impl ConnectionIoLoop {
     /// Creates the I/O loop. Until a session is bound, it ends the stream when the node starts draining.
     pub(super) fn new(mut drain: DrainSignal, lease: &Lease) -> Self {
         Self {
             lease_lost: lease.lost().map(FutureExt::boxed),
             timer: None,
             graceful_close: GracefulClose::default(),
-            node_stops: Some(async move { drain.draining().await }.boxed()),
+            drain_started: Some(async move { drain.draining().await }.boxed()),
         }
     }
 
@@ -114,24 +114,29 @@ impl Pump {
         }
     }
 
-    fn poll_node(&mut self, connection: &mut Connection, ctx: &mut Ctx, cx: &mut TaskContext<'_>) {
+    fn poll_drain(
+        &mut self,
+        connection: &mut C2sConnection,
+        ctx: &mut ConnectionActorContext,
+        cx: &mut TaskContext<'_>,
+    ) {
         match &connection.attached {
-            Some(attached) if attached.bound => self.node_stops = None,
+            Some(attached) if attached.bound => self.drain_started = None,
             // A bind is in progress; its reply handler checks for a drain.
             Some(_) => {}
             None => {
-                if let Some(stops) = &mut self.node_stops
+                if let Some(stops) = &mut self.drain_started
                     && stops.as_mut().poll(cx).is_ready()
                 {
-                    self.node_stops = None;
-                    connection.shut_down(Close::SystemShutdown, ctx);
+                    self.drain_started = None;
+                    connection.shut_down(SessionCloseReason::SystemShutdown, ctx);
                 }
             }
         }
     }
 
-    fn deadline(&mut self, connection: &Connection) -> Option<Instant> {
-        if let Phase::Disconnecting(_) = connection.phase {
+    fn deadline(&mut self, connection: &C2sConnection) -> Option<Instant> {
+        if let ConnectionPhase::Disconnecting(_) = connection.phase {
             return Some(self.graceful_close.deadline(connection));
         }
         let stream = connection.negotiation.deadline().map(Instant::from_std);
@@ -140,7 +145,12 @@ impl Pump {
     }
 
     /// Sets the timer to the connection's next deadline, and handles the deadline once it has passed.
-    fn poll_timer(&mut self, connection: &mut Connection, ctx: &mut Ctx, cx: &mut TaskContext<'_>) {
+    fn poll_timer(
+        &mut self,
+        connection: &mut C2sConnection,
+        ctx: &mut ConnectionActorContext,
+        cx: &mut TaskContext<'_>,
+    ) {
         loop {
             let Some(deadline) = self.deadline(connection) else {
                 self.timer = None;
@@ -164,20 +174,24 @@ impl Pump {
                 continue;
             }
             match connection.phase {
-                Phase::Disconnecting(_) if self.graceful_close.is_late() => return ctx.stop(),
-                Phase::Disconnecting(_) => {
+                ConnectionPhase::Disconnecting(_)
+                    if self.graceful_close.drops_socket_at_deadline() =>
+                {
+                    return ctx.stop();
+                }
+                ConnectionPhase::Disconnecting(_) => {
                     self.graceful_close.end(connection);
                     cx.waker().wake_by_ref();
                 }
-                _ => connection.handle_input(Input::Tick, ctx),
+                _ => connection.handle_input(StreamInput::Tick, ctx),
             }
         }
     }
 }
 
-// === impl Connection ===
+// === impl C2sConnection ===
 
-impl Connection {
+impl C2sConnection {
     /// Stores the task's waker. Returns whether it has changed.
     fn register_waker(&mut self, cx: &TaskContext<'_>) -> bool {
         let known = self.waker.as_ref();
@@ -189,7 +203,7 @@ impl Connection {
     }
 
     /// Reads available input, up to `MAX_READS_PER_POLL` times.
-    fn poll_read(&mut self, ctx: &mut Ctx, cx: &mut TaskContext<'_>) {
+    fn poll_read(&mut self, ctx: &mut ConnectionActorContext, cx: &mut TaskContext<'_>) {
         let mut plaintext = BytesMut::new();
         for _ in 0..MAX_READS_PER_POLL {
             if !self.may_read(cx) {
@@ -203,8 +217,8 @@ impl Connection {
             if self.poll_turn(cx).is_pending() {
                 return;
             }
-            if has_waited && self.transport.has_given_up() {
-                return self.broken(CloseReason::Client);
+            if has_waited && self.transport.closed_before_key_exchange() {
+                return self.on_transport_closed(ConnectionCloseReason::Client);
             }
             let was_handshaking = self.transport.is_handshaking();
             let read = match self.transport.poll_read(cx, &mut plaintext) {
@@ -220,15 +234,17 @@ impl Connection {
             self.receive(&plaintext, ctx);
             plaintext.clear();
             match read {
-                Ok(ReadOutcome::Some) => {}
-                Ok(ReadOutcome::End) => return self.broken(CloseReason::Client),
-                Err(TransportError::Tls(error)) => {
-                    tracing::debug!(peer = %self.info.peer, %error, "TLS failed");
-                    return self.broken(CloseReason::Tls);
+                Ok(TransportReadOutcome::Some) => {}
+                Ok(TransportReadOutcome::End) => {
+                    return self.on_transport_closed(ConnectionCloseReason::Client);
                 }
-                Err(TransportError::Socket(error)) => {
+                Err(ClientTransportError::Tls(error)) => {
+                    tracing::debug!(peer = %self.info.peer, %error, "TLS failed");
+                    return self.on_transport_closed(ConnectionCloseReason::Tls);
+                }
+                Err(ClientTransportError::Socket(error)) => {
                     tracing::debug!(peer = %self.info.peer, %error, "socket read failed");
-                    return self.broken(CloseReason::TcpReset);
+                    return self.on_transport_closed(ConnectionCloseReason::TcpReset);
                 }
             }
         }
@@ -244,11 +260,11 @@ impl Connection {
         if pending_login.turn.is_none() {
             ready!(self.transport.poll_readable(cx));
             let step = if self.transport.awaits_key_exchange() {
-                ReadCost::KeyExchange
+                HandshakeReadCost::KeyExchange
             } else {
-                ReadCost::Small
+                HandshakeReadCost::Small
             };
-            pending_login.turn = self.context.handshakes.wait(self.arbiter, step);
+            pending_login.turn = self.context.handshakes.request_turn(self.arbiter, step);
         }
         if let Some(turn) = &mut pending_login.turn {
             ready!(turn.as_mut().poll(cx));
@@ -271,7 +287,9 @@ impl Connection {
     }
 
     fn may_read(&self, cx: &TaskContext<'_>) -> bool {
-        if !self.negotiation.wants_input() || matches!(self.phase, Phase::Disconnecting(_)) {
+        if !self.negotiation.wants_input()
+            || matches!(self.phase, ConnectionPhase::Disconnecting(_))
+        {
             return false;
         }
         if self.throttle.paused_until().is_some() {
@@ -279,11 +297,11 @@ impl Connection {
         }
         let has_credit = |attached: &AttachedSession| attached.credit.available(cx.waker());
         let limiter = if self.is_backpressured() {
-            Limiter::UnreadBytes
+            SessionLimitLabel::UnreadBytes
         } else if self.attached.as_ref().is_none_or(has_credit) {
             return true;
         } else {
-            Limiter::InFlight
+            SessionLimitLabel::InFlight
         };
         self.context.session_metrics.limited.of(limiter).increment();
         false
@@ -295,13 +313,13 @@ impl Connection {
     }
 
     /// Passes decrypted input to the stream negotiation and applies the rate limits.
-    pub(super) fn receive(&mut self, plaintext: &[u8], ctx: &mut Ctx) {
+    pub(super) fn receive(&mut self, plaintext: &[u8], ctx: &mut ConnectionActorContext) {
         let began = self.context.clock.now();
-        self.read = began;
+        self.last_read = began;
         let mut effects = Vec::new();
         self.negotiation
             .receive(plaintext, began.into_std(), &mut effects);
-        let rates = ReadRates::of(&self.context.limits.get());
+        let rates = ReadRateLimits::of(&self.context.limits.get());
         let limit = self
             .throttle
             .read(&rates, plaintext.len(), effects.len(), began);
@@ -322,20 +340,20 @@ impl Connection {
     }
 
     /// Starts disconnecting after the transport has closed or failed. Remaining output is still flushed.
-    pub(super) fn broken(&mut self, reason: CloseReason) {
-        self.closing(reason);
-        self.phase = Phase::Disconnecting(self.phase.reason().unwrap_or(reason));
+    pub(super) fn on_transport_closed(&mut self, reason: ConnectionCloseReason) {
+        self.mark_closing(reason);
+        self.phase = ConnectionPhase::Disconnecting(self.phase.reason().unwrap_or(reason));
     }
 
     /// Writes until the socket would block or the queue is empty.
-    fn poll_write(&mut self, ctx: &mut Ctx, cx: &mut TaskContext<'_>) {
+    fn poll_write(&mut self, ctx: &mut ConnectionActorContext, cx: &mut TaskContext<'_>) {
         loop {
             match self.transport.poll_flush(cx) {
                 Poll::Pending => return,
                 Poll::Ready(Ok(())) => self.confirm(),
                 Poll::Ready(Err(error)) => {
                     tracing::debug!(peer = %self.info.peer, %error, "socket write failed");
-                    self.broken(CloseReason::TcpReset);
+                    self.on_transport_closed(ConnectionCloseReason::TcpReset);
                     return ctx.stop();
                 }
             }
@@ -354,7 +372,7 @@ impl Connection {
         self.outgoing.next_chunk(&mut piece);
         if let Err(error) = self.transport.send(&piece) {
             tracing::debug!(peer = %self.info.peer, %error, "TLS failed");
-            self.broken(CloseReason::Tls);
+            self.on_transport_closed(ConnectionCloseReason::Tls);
             return false;
         }
         true
@@ -367,11 +385,11 @@ impl Connection {
         let Some(attached) = &self.attached else {
             return;
         };
-        attached.budget.give_back(flushed.bytes);
+        attached.budget.release(flushed.bytes);
         if !flushed.rows.is_empty()
             && attached
                 .session
-                .try_send(RowsWritten(flushed.rows))
+                .try_send(MessagesWrittenToSocket(flushed.rows))
                 .is_err()
         {
             // The stored messages stay unconfirmed, so they will be delivered again.

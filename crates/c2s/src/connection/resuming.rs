@@ -2,35 +2,40 @@
 
 use actix::fut::wrap_future;
 use actix::{ActorFutureExt, Addr, AsyncContext};
-use rookery_session::stream_management::{Command, Failed, Origin, Reply, Requester, Resume};
-use rookery_session::{NotResumed, Resumed, SessionActor, SessionLocation, Takeover};
+use rookery_session::stream_management::{
+    ResumeRequester, ResumedSessionOrigin, SmClientElement, SmFailure, SmResumeRequest,
+    SmServerElement,
+};
+use rookery_session::{
+    ResumeRefusal, ResumedSession, SessionActor, SessionLocation, SessionTakeoverRequest,
+};
 use rookery_stanza::Condition;
-use rookery_stream::Input;
+use rookery_stream::StreamInput;
 use rookery_xml::Element;
 
-use super::actor::ConnectionActor;
+use super::actor::ClientConnectionActor;
 use super::binding::AttachedSession;
-use super::{Connection, Ctx, Phase};
-use crate::metrics::CloseReason;
+use super::{C2sConnection, ConnectionActorContext, ConnectionPhase};
+use crate::metrics::ConnectionCloseReason;
 
-impl Connection {
+impl C2sConnection {
     /// Handles `<resume/>`. Reading pauses until the session replies.
-    pub(super) fn resume(&mut self, request: &Element, ctx: &mut Ctx) {
-        match Command::parse(request) {
-            Ok(Some(Command::Resume(request))) => self.look_for(request, ctx),
-            _ => self.not_resumed(Failed::new(Condition::BadRequest), ctx),
+    pub(super) fn resume(&mut self, request: &Element, ctx: &mut ConnectionActorContext) {
+        match SmClientElement::parse(request) {
+            Ok(Some(SmClientElement::Resume(request))) => self.locate_session(request, ctx),
+            _ => self.refuse_resume(SmFailure::new(Condition::BadRequest), ctx),
         }
     }
 
     /// Locates the session, on this node or another, and requests the takeover.
-    fn look_for(&mut self, request: Resume, ctx: &mut Ctx) {
-        let asker = Requester {
+    fn locate_session(&mut self, request: SmResumeRequest, ctx: &mut ConnectionActorContext) {
+        let asker = ResumeRequester {
             account: self.negotiation.account(),
             bound: false,
         };
         let found = self.context.sessions.find(asker, &request.previous);
         let (connection, since) = (ctx.address().recipient(), self.context.clock.now());
-        let takeover = |origin| Takeover {
+        let takeover = |origin| SessionTakeoverRequest {
             connection,
             request,
             origin,
@@ -38,47 +43,57 @@ impl Connection {
         };
         match found {
             Ok(SessionLocation::Here(session)) => {
-                self.ask(&session, takeover(Origin::SameNode), ctx);
+                self.request_takeover(&session, takeover(ResumedSessionOrigin::SameNode), ctx);
             }
             Ok(SessionLocation::Elsewhere(coming)) => {
-                let takeover = takeover(Origin::OtherNode);
-                let come = |found: Result<Addr<_>, _>, act: &mut ConnectionActor, ctx: &mut _| {
-                    let Some(connection) = &mut act.connection else {
-                        return;
+                let takeover = takeover(ResumedSessionOrigin::OtherNode);
+                let come =
+                    |found: Result<Addr<_>, _>, act: &mut ClientConnectionActor, ctx: &mut _| {
+                        let Some(connection) = &mut act.connection else {
+                            return;
+                        };
+                        match found {
+                            Ok(session) => connection.request_takeover(&session, takeover, ctx),
+                            Err(refused) => connection.on_resume_result(Err(refused), ctx),
+                        }
                     };
-                    match found {
-                        Ok(session) => connection.ask(&session, takeover, ctx),
-                        Err(refused) => connection.resumed(Err(refused), ctx),
-                    }
-                };
                 ctx.spawn(wrap_future(coming).map(come));
             }
-            Err(failed) => self.not_resumed(failed, ctx),
+            Err(failed) => self.refuse_resume(failed, ctx),
         }
     }
 
-    fn ask(&mut self, session: &Addr<SessionActor>, takeover: Takeover, ctx: &mut Ctx) {
+    fn request_takeover(
+        &mut self,
+        session: &Addr<SessionActor>,
+        takeover: SessionTakeoverRequest,
+        ctx: &mut ConnectionActorContext,
+    ) {
         // actix reserves a mailbox slot for each sender, so a fresh clone of the address can always send. This fails
         // only if the session has just ended.
         if session.try_send(takeover).is_err() {
-            self.not_resumed(Failed::new(Condition::ItemNotFound), ctx);
+            self.refuse_resume(SmFailure::new(Condition::ItemNotFound), ctx);
         }
     }
 
-    fn not_resumed(&mut self, failed: Failed, ctx: &mut Ctx) {
-        let reply = Reply::Failed(failed).to_element();
-        self.handle_input(Input::ResumeRefused(reply), ctx);
+    fn refuse_resume(&mut self, failed: SmFailure, ctx: &mut ConnectionActorContext) {
+        let reply = SmServerElement::Failed(failed).to_element();
+        self.handle_input(StreamInput::ResumeRefused(reply), ctx);
     }
 
     /// Handles the session's reply to the takeover.
-    pub(super) fn resumed(&mut self, answer: Result<Box<Resumed>, NotResumed>, ctx: &mut Ctx) {
+    pub(super) fn on_resume_result(
+        &mut self,
+        answer: Result<Box<ResumedSession>, ResumeRefusal>,
+        ctx: &mut ConnectionActorContext,
+    ) {
         match answer {
             Ok(resumed) => {
-                if self.phase != Phase::Open || self.negotiation.is_ending() {
+                if self.phase != ConnectionPhase::Open || self.negotiation.is_ending() {
                     // This connection is closing. Dropping `resumed` makes the session wait for another resumption.
                     return;
                 }
-                let Resumed {
+                let ResumedSession {
                     claim,
                     budget,
                     jid,
@@ -87,15 +102,15 @@ impl Connection {
                 let stream = self.negotiation.stream_id();
                 tracing::debug!(stream, %jid, peer = %self.info.peer, "session resumed");
                 self.attached = AttachedSession::resumed(claim, budget, &self.context);
-                self.handle_input(Input::Resumed { jid, reply }, ctx);
-                self.release();
+                self.handle_input(StreamInput::Resumed { jid, reply }, ctx);
+                self.mark_session_bound();
             }
-            Err(NotResumed::Failed(failed)) => self.not_resumed(failed, ctx),
+            Err(ResumeRefusal::Failed(failed)) => self.refuse_resume(failed, ctx),
             // The session has just left this node. Locate it again.
-            Err(NotResumed::Gone(request)) => self.look_for(*request, ctx),
-            Err(NotResumed::Error(error)) => {
-                self.closing(CloseReason::StreamError);
-                self.handle_input(Input::Shutdown(*error), ctx);
+            Err(ResumeRefusal::Moved(request)) => self.locate_session(*request, ctx),
+            Err(ResumeRefusal::Error(error)) => {
+                self.mark_closing(ConnectionCloseReason::StreamError);
+                self.handle_input(StreamInput::Shutdown(*error), ctx);
             }
         }
     }

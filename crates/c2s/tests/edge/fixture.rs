@@ -16,18 +16,20 @@ use std::time::Duration;
 use actix::{Arbiter, ArbiterHandle};
 use futures_util::future::{BoxFuture, FutureExt};
 use parking_lot::Mutex;
-use rookery_auth::{Authenticator, HostConfig};
-use rookery_c2s::{Config, DirectTlsListener, Listening, Services, StartTlsListener};
-use rookery_delivery::{
-    BindRefused, BindRequest, BoundResource, Delivery, Homes, LocalSessions, Overloaded, Permit,
-    SessionKey, SessionPort, SessionTransfer,
+use rookery_auth::{Authenticator, HostAuthConfig};
+use rookery_c2s::{
+    C2sConfig, C2sServices, DirectTlsListenerConfig, RunningClientListeners, StartTlsListenerConfig,
 };
-use rookery_extension::{Features, Host, Hosts};
-use rookery_lifecycle::{Clock, Drain, Lease, TaskScope};
+use rookery_delivery::{
+    AccountHomes, BindRefused, BindRequest, BoundResource, CreditPermit, HomeOverloaded,
+    LocalSessions, SessionDelivery, SessionKey, SessionPort, SessionTransfer,
+};
+use rookery_extension::{InstalledFeatures, VirtualHost, VirtualHosts};
+use rookery_lifecycle::{Clock, DrainTrigger, Lease, TaskScope};
 use rookery_stanza::payload::client_state::ClientState;
 use rookery_stanza::{BareJid, RowId, Stanza};
-use rookery_stream::StartTls;
-use rookery_telemetry::Registry;
+use rookery_stream::StartTlsPolicy;
+use rookery_telemetry::MetricRegistry;
 use rookery_tls::CertificateStore;
 use tokio::sync::Semaphore;
 
@@ -51,15 +53,15 @@ pub(crate) enum Event {
     Bound(Arc<dyn SessionPort>),
     Submitted(Vec<Stanza>),
     Confirmed(Vec<RowId>),
-    Unbound(Vec<Delivery>),
-    Detached(Vec<Delivery>),
+    Unbound(Vec<SessionDelivery>),
+    Detached(Vec<SessionDelivery>),
     Connected(ClientState),
 }
 
 struct FakeHomes {
     events: SyncSender<Event>,
     hold: AtomicBool,
-    held: Mutex<Vec<Permit>>,
+    held: Mutex<Vec<CreditPermit>>,
     submitted: AtomicUsize,
     // One permit for each bind request that may be answered.
     binds: Arc<Semaphore>,
@@ -70,13 +72,13 @@ struct FakeHomes {
 pub(crate) type Suspend = Box<dyn Fn() + Send + Sync>;
 
 pub(crate) struct Fixture {
-    listening: Listening,
-    registry: Registry,
+    listening: RunningClientListeners,
+    registry: MetricRegistry,
     events: Receiver<Event>,
     homes: Arc<FakeHomes>,
     /// The arbiter that runs the sessions.
     arbiter: ArbiterHandle,
-    drain: Drain,
+    drain: DrainTrigger,
     _directory: tempfile::TempDir,
 }
 
@@ -100,7 +102,7 @@ impl FakeHomes {
     }
 }
 
-impl Homes for FakeHomes {
+impl AccountHomes for FakeHomes {
     fn arbiter(&self, _: &BareJid) -> usize {
         1
     }
@@ -120,8 +122,8 @@ impl Homes for FakeHomes {
     fn unbind(
         &self,
         _: &SessionKey,
-        undelivered: Vec<Delivery>,
-    ) -> Result<(), Overloaded<Vec<Delivery>>> {
+        undelivered: Vec<SessionDelivery>,
+    ) -> Result<(), HomeOverloaded<Vec<SessionDelivery>>> {
         self.record(Event::Unbound(undelivered));
         Ok(())
     }
@@ -130,8 +132,8 @@ impl Homes for FakeHomes {
         &self,
         _: &SessionKey,
         batch: Vec<Stanza>,
-        permit: Permit,
-    ) -> Result<(), Overloaded<Vec<Stanza>>> {
+        permit: CreditPermit,
+    ) -> Result<(), HomeOverloaded<Vec<Stanza>>> {
         if self.hold.load(Ordering::SeqCst) {
             self.held.lock().push(permit);
         }
@@ -140,7 +142,11 @@ impl Homes for FakeHomes {
         Ok(())
     }
 
-    fn confirmed(&self, _: &SessionKey, rows: Vec<RowId>) -> Result<(), Overloaded<Vec<RowId>>> {
+    fn confirmed(
+        &self,
+        _: &SessionKey,
+        rows: Vec<RowId>,
+    ) -> Result<(), HomeOverloaded<Vec<RowId>>> {
         self.record(Event::Confirmed(rows));
         Ok(())
     }
@@ -148,18 +154,18 @@ impl Homes for FakeHomes {
     fn detached(
         &self,
         _: &SessionKey,
-        waiting: Vec<Delivery>,
-    ) -> Result<(), Overloaded<Vec<Delivery>>> {
+        waiting: Vec<SessionDelivery>,
+    ) -> Result<(), HomeOverloaded<Vec<SessionDelivery>>> {
         self.record(Event::Detached(waiting));
         Ok(())
     }
 
-    fn suspend(&self, _: &SessionKey) -> Result<(), Overloaded<()>> {
+    fn suspend(&self, _: &SessionKey) -> Result<(), HomeOverloaded<()>> {
         self.suspend.get().unwrap()();
         Ok(())
     }
 
-    fn connected(&self, _: &SessionKey, state: ClientState) -> Result<(), Overloaded<()>> {
+    fn connected(&self, _: &SessionKey, state: ClientState) -> Result<(), HomeOverloaded<()>> {
         self.record(Event::Connected(state));
         Ok(())
     }
@@ -168,28 +174,28 @@ impl Homes for FakeHomes {
 // === impl Fixture ===
 
 impl Fixture {
-    pub(crate) fn start(change: impl FnOnce(&mut Config)) -> Self {
+    pub(crate) fn start(change: impl FnOnce(&mut C2sConfig)) -> Self {
         Self::start_in_cluster(None, change)
     }
 
     /// Starts a node that is part of a cluster.
     pub(crate) fn start_in_cluster(
         session_transfer: Option<Arc<dyn SessionTransfer>>,
-        change: impl FnOnce(&mut Config),
+        change: impl FnOnce(&mut C2sConfig),
     ) -> Self {
-        let mut config = Config {
-            starttls: StartTlsListener {
+        let mut config = C2sConfig {
+            starttls: StartTlsListenerConfig {
                 address: vec!["127.0.0.1:0".parse().unwrap()],
-                starttls: StartTls::Off,
-                ..StartTlsListener::default()
+                starttls: StartTlsPolicy::Off,
+                ..StartTlsListenerConfig::default()
             },
-            direct: DirectTlsListener {
+            direct: DirectTlsListenerConfig {
                 address: vec![],
-                ..DirectTlsListener::default()
+                ..DirectTlsListenerConfig::default()
             },
-            limits: rookery_c2s::Limits::default(),
-            session: rookery_session::Config::default(),
-            stream: rookery_stream::Config::default(),
+            limits: rookery_c2s::ClientConnectionLimits::default(),
+            session: rookery_session::SessionConfig::default(),
+            stream: rookery_stream::ClientStreamConfig::default(),
         };
         change(&mut config);
         let (sender, events) = sync_channel(100_000);
@@ -202,9 +208,9 @@ impl Fixture {
             suspend: OnceLock::new(),
         });
         let directory = tempfile::tempdir().unwrap();
-        let (drain, signal) = Drain::new();
+        let (drain, signal) = DrainTrigger::new();
         let (ready, listening) = sync_channel(1);
-        let registry = Registry::new();
+        let registry = MetricRegistry::new();
         let for_services = registry.clone();
         let (path, for_edge) = (directory.path().to_owned(), Arc::clone(&homes));
         std::thread::spawn(move || {
@@ -214,7 +220,7 @@ impl Fixture {
                 services.session_transfer = session_transfer;
                 let arbiter = services.arbiters[1].clone();
                 let listening = rookery_c2s::listen(config, services).unwrap();
-                let listening = listening.let_in().unwrap();
+                let listening = listening.start_accepting().unwrap();
                 ready.send((listening, arbiter)).unwrap();
             });
             system.run().unwrap();
@@ -295,7 +301,7 @@ impl Fixture {
     }
 
     /// The pending stanzas that a detached session reports to its home.
-    pub(crate) fn detached(&self) -> Vec<Delivery> {
+    pub(crate) fn detached(&self) -> Vec<SessionDelivery> {
         self.wait_for(|event| match event {
             Event::Detached(waiting) => Some(waiting),
             _ => None,
@@ -303,7 +309,7 @@ impl Fixture {
     }
 
     /// The stanzas that a session returned when it ended.
-    pub(crate) fn undelivered(&self) -> Vec<Delivery> {
+    pub(crate) fn undelivered(&self) -> Vec<SessionDelivery> {
         self.wait_for(|event| match event {
             Event::Unbound(undelivered) => Some(undelivered),
             _ => None,
@@ -371,23 +377,23 @@ async fn services(
     path: &std::path::Path,
     homes: Arc<FakeHomes>,
     drain: rookery_lifecycle::DrainSignal,
-    registry: Registry,
-) -> Services {
+    registry: MetricRegistry,
+) -> C2sServices {
     let clock = Clock::system();
     let scope = TaskScope::new("test", tokio::runtime::Handle::current(), 100);
     let names = vec!["localhost".to_owned()];
     let made = rookery_tls::ensure_development_certificate(path, &names, &clock).unwrap();
-    let tls = rookery_tls::Config {
+    let tls = rookery_tls::TlsConfig {
         certificate: Some(made.certificate),
         key: Some(made.key),
-        ..rookery_tls::Config::default()
+        ..rookery_tls::TlsConfig::default()
     };
-    let policy = HostConfig {
+    let policy = HostAuthConfig {
         anonymous: true,
-        ..HostConfig::default()
+        ..HostAuthConfig::default()
     };
     let store = Arc::new(rookery_storage::memory::MemoryStore::new());
-    let logins = rookery_auth::Services {
+    let logins = rookery_auth::AuthenticatorServices {
         store: store.clone(),
         scope: scope.clone(),
         clock: clock.clone(),
@@ -395,27 +401,27 @@ async fn services(
         secret: [7; 32],
     };
     let hosts = [("localhost".to_owned(), policy)];
-    let host = Host {
+    let host = VirtualHost {
         anonymous: true,
-        ..Host::new("localhost".parse().unwrap())
+        ..VirtualHost::new("localhost".parse().unwrap())
     };
     let names = ["localhost".to_owned()];
-    let config = rookery_auth::Config::default();
+    let config = rookery_auth::AuthConfig::default();
     let authenticator = Authenticator::new(&config, hosts, logins);
     let accounts =
-        rookery_auth::Accounts::new(&config, names, store, authenticator.hashing().clone());
+        rookery_auth::AccountManager::new(&config, names, store, authenticator.hashing().clone());
     let juliet = format!("{JULIET}@localhost");
     accounts.create(&juliet, PASSWORD.to_owned()).await.unwrap();
-    Services {
+    C2sServices {
         arbiters: (0..2).map(|_| Arbiter::new().handle()).collect(),
         authenticator,
         certificates: CertificateStore::load(&tls, &[], clock.clone(), &registry).unwrap(),
         clock,
-        features: Features::default(),
+        features: InstalledFeatures::default(),
         homes,
         session_transfer: None,
         lease: Lease::unlimited(),
-        hosts: Hosts::new([host]),
+        hosts: VirtualHosts::new([host]),
         default_host: "localhost".to_owned(),
         registry,
         scope,

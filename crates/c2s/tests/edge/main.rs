@@ -8,11 +8,11 @@ mod stream_management;
 use std::time::Duration;
 
 use fixture::{Event, Fixture};
-use rookery_delivery::{Close, Custody, Delivery, RejectReason};
+use rookery_delivery::{BatchRejectReason, SessionCloseReason, SessionDelivery, StanzaCustody};
 use rookery_stanza::{MessageType, RowId, Stanza};
 use rookery_xml::Element;
 
-fn chat(id: &str, size: usize) -> Delivery {
+fn chat(id: &str, size: usize) -> SessionDelivery {
     let body = Element::new("body", "jabber:client").with_text("x".repeat(size));
     Stanza::message(MessageType::Chat)
         .with_id(id)
@@ -97,7 +97,7 @@ fn replaced_session_ends_immediately_with_conflict_s7_7_2_2() {
     let mut client = fixture.client();
     client.log_in();
     let port = fixture.port();
-    port.close(Close::Conflict);
+    port.close(SessionCloseReason::Conflict);
     // The client does not close its side, and the server must not wait for it.
     assert!(fixture.undelivered().is_empty());
     let rest = client.read_until("</stream:stream>");
@@ -114,7 +114,7 @@ fn pending_stanzas_are_flushed_on_shutdown() {
     client.log_in();
     let port = fixture.port();
     port.deliver(vec![chat("last", 10)]).unwrap();
-    port.close(Close::SystemShutdown);
+    port.close(SessionCloseReason::SystemShutdown);
     let rest = client.read_until("</stream:stream>");
     assert!(rest.contains("<body>"), "{rest}");
     assert!(rest.contains("<system-shutdown xmlns='urn:ietf:params:xml:ns:xmpp-streams'/>"));
@@ -125,7 +125,7 @@ fn stanzas_are_still_accepted_after_system_shutdown_s4_4() {
     let fixture = Fixture::start(|_| {});
     let mut client = fixture.client();
     client.log_in();
-    fixture.port().close(Close::SystemShutdown);
+    fixture.port().close(SessionCloseReason::SystemShutdown);
     client.read_until("</stream:stream>");
     client.send("<message id='last'><body>bye</body></message></stream:stream>");
     fixture.wait_for(|event| matches!(event, Event::Submitted(_)).then_some(()));
@@ -230,7 +230,7 @@ fn ended_session_rejects_further_deliveries_s10_1() {
     assert!(fixture.undelivered().is_empty());
     // If it had been accepted, it would be returned after the stanzas that the home received meanwhile.
     let refused = port.deliver(vec![chat("late", 1)]).unwrap_err();
-    assert_eq!(refused.why, RejectReason::Gone);
+    assert_eq!(refused.why, BatchRejectReason::Gone);
 }
 
 #[test]
@@ -263,8 +263,8 @@ fn logged_messages_are_confirmed_once_written_to_the_socket() {
     client.log_in();
     let port = fixture.port();
     let rows = [3, 4].map(|order| RowId::from_halves(order, 0));
-    let deliveries = rows.map(|row| Delivery {
-        custody: Custody::Log(row),
+    let deliveries = rows.map(|row| SessionDelivery {
+        custody: StanzaCustody::Log(row),
         ..chat("m", 5)
     });
     port.deliver(deliveries.into()).unwrap();
@@ -424,7 +424,7 @@ fn stalled_tls_handshake_times_out() {
     );
 }
 
-fn behind_a_proxy(config: &mut rookery_c2s::Config) {
+fn behind_a_proxy(config: &mut rookery_c2s::C2sConfig) {
     let loopback = "127.0.0.1".parse();
     config.starttls.proxy_protocol.trusted = loopback.into_iter().collect();
     config.limits.unauthenticated_per_address = 1;
@@ -478,7 +478,7 @@ fn idle_proxy_connections_do_not_block_logins() {
 fn proxy_header_can_be_configured_as_optional() {
     let fixture = Fixture::start(|config| {
         behind_a_proxy(config);
-        config.starttls.proxy_protocol.header = rookery_c2s::ProxyHeader::Optional;
+        config.starttls.proxy_protocol.header = rookery_c2s::ProxyHeaderPolicy::Optional;
     });
     let (mut with, mut without) = (fixture.client(), fixture.client());
     with.send("PROXY TCP6 2001:db8::1 ::1 1 2\r\n");

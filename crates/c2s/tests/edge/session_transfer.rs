@@ -12,8 +12,8 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use rookery_delivery::{
-    Close, Delivery, LocalSessions, MoveError, MoveReason, NodeId, SessionKey, SessionPort,
-    SessionTransfer,
+    LocalSessions, NodeId, SessionCloseReason, SessionDelivery, SessionKey, SessionMoveError,
+    SessionMoveReason, SessionPort, SessionTransfer,
 };
 use rookery_stanza::BareJid;
 
@@ -40,7 +40,7 @@ struct Home {
     port: Option<Arc<dyn SessionPort>>,
     /// The port of the suspended session, during a transfer.
     former: Option<Arc<dyn SessionPort>>,
-    waiting: Vec<Delivery>,
+    waiting: Vec<SessionDelivery>,
 }
 
 /// The fake cluster as seen by the node with this index.
@@ -53,7 +53,7 @@ struct TwoNodes {
 }
 
 impl Home {
-    fn deliver(&mut self, delivery: Delivery) {
+    fn deliver(&mut self, delivery: SessionDelivery) {
         match &self.port {
             Some(port) => port.deliver(vec![delivery]).unwrap(),
             None => self.waiting.push(delivery),
@@ -62,7 +62,7 @@ impl Home {
 }
 
 impl FakeCluster {
-    fn deliver(&self, delivery: Delivery) {
+    fn deliver(&self, delivery: SessionDelivery) {
         self.home.lock().deliver(delivery);
     }
 
@@ -85,36 +85,40 @@ impl FakeCluster {
 }
 
 impl SessionTransfer for NodeView {
-    fn fetch(&self, account: &BareJid, stream: &str) -> BoxFuture<'static, Result<(), MoveError>> {
+    fn fetch(
+        &self,
+        account: &BareJid,
+        stream: &str,
+    ) -> BoxFuture<'static, Result<(), SessionMoveError>> {
         let (local_sessions, _) = &self.0.nodes.get().unwrap()[1 - self.1];
         let here = NodeId(self.1 as u64);
-        local_sessions.give(account, stream, here, MoveReason::Resumed)
+        local_sessions.hand_over(account, stream, here, SessionMoveReason::Resumed)
     }
 
     fn saves(&self, _: &BareJid) -> bool {
         self.0.is_saving.load(Ordering::SeqCst)
     }
 
-    fn ready(&self, _: &BareJid, _: NodeId) -> BoxFuture<'static, Result<(), MoveError>> {
+    fn ready(&self, _: &BareJid, _: NodeId) -> BoxFuture<'static, Result<(), SessionMoveError>> {
         async { Ok(()) }.boxed()
     }
 
-    fn go(
+    fn transfer(
         &self,
         session: &SessionKey,
         to: NodeId,
         written: Bytes,
-    ) -> BoxFuture<'static, Result<(), MoveError>> {
+    ) -> BoxFuture<'static, Result<(), SessionMoveError>> {
         if self.0.is_stuck.load(Ordering::SeqCst) {
             let former = self.0.home.lock().former.take();
             self.0.arrive(former.unwrap());
-            return async { Err(MoveError::Stays) }.boxed();
+            return async { Err(SessionMoveError::NotMoved) }.boxed();
         }
         let (cluster, session) = (Arc::clone(&self.0), session.clone());
         let (_, arbiter) = &self.0.nodes.get().unwrap()[usize::try_from(to.0).unwrap()];
         arbiter.spawn_fn(move || {
             let (local_sessions, _) = &cluster.nodes.get().unwrap()[usize::try_from(to.0).unwrap()];
-            let arrived = local_sessions.take(&session, &written).unwrap();
+            let arrived = local_sessions.restore(&session, &written).unwrap();
             assert_eq!(arrived.state, HOME_STATE);
             cluster.home.lock().former = None;
             cluster.arrive(arrived.port);
@@ -141,7 +145,7 @@ impl TwoNodes {
         Self { nodes, cluster }
     }
 
-    fn deliver(&self, delivery: Delivery) {
+    fn deliver(&self, delivery: SessionDelivery) {
         self.cluster.deliver(delivery);
     }
 
@@ -274,7 +278,7 @@ fn stopping_node_transfers_its_sessions_without_closing_their_streams() {
     let (local_sessions, _) = first.local_sessions();
     for (account, stream) in local_sessions.streams(Duration::ZERO) {
         // The transfer continues even if the requester stops waiting.
-        drop(local_sessions.give(&account, &stream, NodeId(1), MoveReason::GivenAway));
+        drop(local_sessions.hand_over(&account, &stream, NodeId(1), SessionMoveReason::HandedOver));
     }
     second.wait_for_metric("sm_detached_sessions", 1);
     client.read_until("<a xmlns='urn:xmpp:sm:3' h='0'/>");
@@ -299,7 +303,7 @@ fn detached_session_survives_shutdown_when_the_node_saves_sessions() {
     client.reset();
     first.wait_for_metric("sm_detached_sessions", 1);
     pair.cluster.is_saving.store(true, Ordering::SeqCst);
-    port.close(Close::SystemShutdown);
+    port.close(SessionCloseReason::SystemShutdown);
     let (_, answer) = resume(second, &id, 0);
     assert!(answer.contains("<resumed "), "{answer}");
 }

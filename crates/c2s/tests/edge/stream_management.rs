@@ -3,16 +3,16 @@
 
 use std::sync::Arc;
 
-use rookery_delivery::{Close, Custody, Delivery, SessionPort};
+use rookery_delivery::{SessionCloseReason, SessionDelivery, SessionPort, StanzaCustody};
 use rookery_stanza::payload::client_state::ClientState;
-use rookery_stanza::{Kind, MessageType, RowId, Stanza};
+use rookery_stanza::{MessageType, RowId, Stanza, StanzaType};
 use rookery_xml::Element;
 
 use crate::fixture::{Client, Event, Fixture};
 
 const ENABLE: &str = "<enable xmlns='urn:xmpp:sm:3' resume='true'/>";
 
-pub(crate) fn message(id: &str) -> Delivery {
+pub(crate) fn message(id: &str) -> SessionDelivery {
     let body = Element::new("body", "jabber:client").with_text("hi");
     Stanza::message(MessageType::Chat)
         .with_id(id)
@@ -24,9 +24,9 @@ pub(crate) fn row(order: u64) -> RowId {
     RowId::from_halves(order, 0)
 }
 
-pub(crate) fn owed(id: &str, order: u64) -> Delivery {
-    Delivery {
-        custody: Custody::Log(row(order)),
+pub(crate) fn owed(id: &str, order: u64) -> SessionDelivery {
+    SessionDelivery {
+        custody: StanzaCustody::Log(row(order)),
         ..message(id)
     }
 }
@@ -57,7 +57,7 @@ pub(crate) fn resume(fixture: &Fixture, id: &str, handled: u32) -> (Client, Stri
     (client, answer)
 }
 
-pub(crate) fn ids(deliveries: &[Delivery]) -> Vec<&str> {
+pub(crate) fn ids(deliveries: &[SessionDelivery]) -> Vec<&str> {
     let ids = deliveries.iter().map(|one| one.stanza.id.as_deref());
     ids.map(Option::unwrap).collect()
 }
@@ -298,7 +298,7 @@ fn expired_session_returns_its_unacknowledged_stanzas_s4() {
     let undelivered = fixture.undelivered();
     assert_eq!(ids(&undelivered), ["3"]);
     let [three] = &undelivered[..] else { panic!() };
-    assert!(matches!(three.stanza.kind, Kind::Message(_)));
+    assert!(matches!(three.stanza.kind, StanzaType::Message(_)));
     assert!(
         three.stanza.has("delay", "urn:xmpp:delay"),
         "stamped with the first send time"
@@ -446,7 +446,7 @@ fn server_sends_a_final_ack_before_closing_the_stream_s4() {
     let (mut client, port, _) = managed_client(&fixture);
     client.send("<message id='1'><body>hi</body></message><r xmlns='urn:xmpp:sm:3'/>");
     client.read_until("<a xmlns='urn:xmpp:sm:3' h='1'/>");
-    port.close(Close::SystemShutdown);
+    port.close(SessionCloseReason::SystemShutdown);
     let rest = client.read_until("</stream:stream>");
     let ack = rest.find("<a xmlns='urn:xmpp:sm:3' h='1'/>");
     assert!(
@@ -493,7 +493,10 @@ fn number_of_detached_sessions_is_limited() {
 #[test]
 fn detached_session_ends_on_resource_conflict_or_shutdown() {
     let fixture = Fixture::start(|_| {});
-    for reason in [Close::Conflict, Close::SystemShutdown] {
+    for reason in [
+        SessionCloseReason::Conflict,
+        SessionCloseReason::SystemShutdown,
+    ] {
         let (client, port, _) = managed_client(&fixture);
         port.deliver(vec![message("1")]).unwrap();
         client.reset();
@@ -518,9 +521,9 @@ fn stream_that_cannot_be_resumed_ends_with_its_connection_s3() {
     assert_eq!(ids(&fixture.undelivered()), ["1"]);
 }
 
-fn chat_state(id: &str) -> Delivery {
+fn chat_state(id: &str) -> SessionDelivery {
     let composing = Element::new("composing", "http://jabber.org/protocol/chatstates");
-    let mut delivery = Delivery::from(
+    let mut delivery = SessionDelivery::from(
         Stanza::message(MessageType::Chat)
             .with_id(id)
             .with_payload(composing),

@@ -10,22 +10,24 @@ use std::io::{self, ErrorKind, IsTerminal, Write};
 use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
-use rookery_backup::{Backup, BackupError, Heading, NewFile, Source, Summary, create};
-use rookery_files::Files;
+use rookery_backup::{
+    AtomicFile, BackupError, BackupHeader, BackupReader, BackupSource, BackupSummary, create,
+};
+use rookery_files::UploadManager;
 use rookery_lifecycle::Clock;
 use rookery_stanza::date;
-use rookery_storage::backup::CopyFiles;
-use rookery_storage_embedded::EmbeddedFiles;
+use rookery_storage::backup::UploadBackupStore;
+use rookery_storage_embedded::EmbeddedBackupSource;
 use rookery_storage_redis::RedisStore;
-use rookery_telemetry::Registry;
+use rookery_telemetry::MetricRegistry;
 
-use self::progress::Progress;
-use self::restore::Restore;
-use crate::exit::Failure;
+use self::progress::BackupProgressLine;
+use self::restore::RestoreJob;
+use crate::exit::CliError;
 use crate::output;
-use rookery_config::{Config, StoreKind};
+use rookery_config::{RookeryConfig, StoreKind};
 use rookery_node::build;
-use rookery_node::{DataDirectory, StartError};
+use rookery_node::{DataDirectory, NodeError};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum BackupCommand {
@@ -57,41 +59,41 @@ pub(crate) enum BackupCommand {
 
 /// Where a backup is written.
 #[derive(Debug)]
-enum Output {
-    New(NewFile),
+enum BackupDestination {
+    New(AtomicFile),
     /// A special file, such as a pipe, which is written in place.
-    Other(File),
-    Standard(io::Stdout),
+    SpecialFile(File),
+    Stdout(io::Stdout),
 }
 
-pub(crate) fn execute(command: BackupCommand, config: &Config) -> Result<(), Failure> {
+pub(crate) fn execute(command: BackupCommand, config: &RookeryConfig) -> Result<(), CliError> {
     match command {
         BackupCommand::Create { file, uploads } => write(&file, config, uploads),
-        BackupCommand::Verify { file } => output::print_document(&described(&verify(&file)?)),
+        BackupCommand::Verify { file } => output::print_document(&format_summary(&verify(&file)?)),
         BackupCommand::Restore {
             file,
             account,
             host,
-        } => Restore::new(&file, config, account, host)?.execute(),
+        } => RestoreJob::new(&file, config, account, host)?.execute(),
     }
 }
 
-fn write(file: &Path, config: &Config, uploads: bool) -> Result<(), Failure> {
+fn write(file: &Path, config: &RookeryConfig, uploads: bool) -> Result<(), CliError> {
     let name = file.display().to_string();
-    let into = Output::begin(file).map_err(|error| unwritable(&name, &error))?;
-    let is_standard = matches!(into, Output::Standard(_));
+    let into = BackupDestination::begin(file).map_err(|error| unwritable(&name, &error))?;
+    let is_standard = matches!(into, BackupDestination::Stdout(_));
     let (into, summary) = read_store(config, uploads, into, &name)?;
-    into.keep().map_err(|error| unwritable(&name, &error))?;
-    let text = described(&summary);
+    into.commit().map_err(|error| unwritable(&name, &error))?;
+    let text = format_summary(&summary);
     if is_standard {
-        text.lines().for_each(output::complain);
+        text.lines().for_each(output::print_error);
     } else {
         output::print_document(&text)?;
     }
     if summary.missing == 0 {
         return Ok(());
     }
-    Err(Failure::Partly(format!(
+    Err(CliError::Partial(format!(
         "{} messages cannot be read in the store, and are not in the backup: `rookery log check` names them",
         summary.missing
     )))
@@ -99,34 +101,36 @@ fn write(file: &Path, config: &Config, uploads: bool) -> Result<(), Failure> {
 
 /// Writes a backup of the store of this configuration.
 fn read_store(
-    config: &Config,
+    config: &RookeryConfig,
     uploads: bool,
-    into: Output,
+    into: BackupDestination,
     name: &str,
-) -> Result<(Output, Summary), Failure> {
+) -> Result<(BackupDestination, BackupSummary), CliError> {
     if !config.data_dir.is_dir() {
         let path = config.data_dir.display();
         let what = format!("data_dir: {path} does not exist; nothing was ever stored");
-        return Err(Failure::Failed(what));
+        return Err(CliError::Failed(what));
     }
     let directory = DataDirectory::prepare(&config.data_dir)?;
     let runtime = rookery_node::control_runtime(config)?;
-    let heading = Heading {
-        made: Clock::system().unix_millis(),
+    let heading = BackupHeader {
+        created_at: Clock::system().unix_millis(),
         version: build::VERSION.to_owned(),
         secret: directory.secret()?.to_vec(),
     };
     let uploads = uploads
         .then(|| open_uploads(config, &directory))
         .transpose()?;
-    let uploads = uploads.as_ref().map(|files| -> &dyn CopyFiles { files });
-    let mut progress = Progress::new();
-    let update = |summary: &Summary| progress.update(summary);
+    let uploads = uploads
+        .as_ref()
+        .map(|files| -> &dyn UploadBackupStore { files });
+    let mut progress = BackupProgressLine::new();
+    let update = |summary: &BackupSummary| progress.update(summary);
     let created = match config.store.kind {
         StoreKind::Embedded => {
-            let files = EmbeddedFiles::open(&directory.store(), &directory.messages()?);
-            let files = files.map_err(|error| Failure::Failed(error.to_string()))?;
-            let source = Source {
+            let files = EmbeddedBackupSource::open(&directory.store(), &directory.messages()?);
+            let files = files.map_err(|error| CliError::Failed(error.to_string()))?;
+            let source = BackupSource {
                 accounts: &files,
                 logs: &files,
                 files: uploads,
@@ -134,17 +138,17 @@ fn read_store(
             runtime.block_on(create(source, heading, into, update))
         }
         StoreKind::Redis => runtime.block_on(async {
-            let (redis, registry) = (&config.store.redis, Registry::new());
+            let (redis, registry) = (&config.store.redis, MetricRegistry::new());
             let opened = RedisStore::open(redis, runtime.handle().clone(), &registry).await;
-            let redis = opened.map_err(StartError::from)?;
-            let source = Source {
+            let redis = opened.map_err(NodeError::from)?;
+            let source = BackupSource {
                 accounts: &*redis,
                 logs: &*redis,
                 files: uploads,
             };
             let created = create(source, heading, into, update).await;
             redis.close().await;
-            Ok::<_, StartError>(created)
+            Ok::<_, NodeError>(created)
         })?,
     };
     created.map_err(|error| match error {
@@ -153,10 +157,13 @@ fn read_store(
     })
 }
 
-fn open_uploads(config: &Config, directory: &DataDirectory) -> Result<Files, Failure> {
-    let files = rookery_node::open_files(config, directory, &Registry::new())?;
+fn open_uploads(
+    config: &RookeryConfig,
+    directory: &DataDirectory,
+) -> Result<UploadManager, CliError> {
+    let files = rookery_node::open_files(config, directory, &MetricRegistry::new())?;
     let none = "--uploads: this configuration stores no uploads; leave the flag out";
-    files.ok_or_else(|| Failure::Refused(none.to_owned()))
+    files.ok_or_else(|| CliError::Refused(none.to_owned()))
 }
 
 /// Formats the counts of a backup or a restore. Uploads appear only if there are some.
@@ -169,42 +176,44 @@ fn counts(accounts: u64, messages: u64, files: u64) -> String {
 }
 
 /// Reads and verifies a whole backup.
-fn verify(file: &Path) -> Result<Summary, Failure> {
+fn verify(file: &Path) -> Result<BackupSummary, CliError> {
     let name = file.display().to_string();
-    let opened = File::open(file).map_err(|error| Failure::Unreadable(name, error))?;
-    let mut progress = Progress::new();
-    let verified = Backup::open(opened).and_then(|backup| backup.verify(|it| progress.update(it)));
+    let opened = File::open(file).map_err(|error| CliError::Unreadable(name, error))?;
+    let mut progress = BackupProgressLine::new();
+    let verified =
+        BackupReader::open(opened).and_then(|backup| backup.verify(|it| progress.update(it)));
     verified.map_err(failed)
 }
 
 /// Maps an error to `Failed` if a retry may help, else to `Refused`.
-fn failed(error: BackupError) -> Failure {
+fn failed(error: BackupError) -> CliError {
     let text = error.to_string();
     match error {
         BackupError::NotABackup | BackupError::Newer { .. } | BackupError::Damaged { .. } => {
-            Failure::Refused(text)
+            CliError::Refused(text)
         }
         BackupError::Read(_) | BackupError::Write(_) | BackupError::Store(_) => {
-            Failure::Failed(text)
+            CliError::Failed(text)
         }
     }
 }
 
-fn unwritable(name: &str, error: &io::Error) -> Failure {
+fn unwritable(name: &str, error: &io::Error) -> CliError {
     let why = match error.kind() {
         ErrorKind::StorageFull | ErrorKind::QuotaExceeded => "the disk is full".to_owned(),
         _ => error.to_string(),
     };
-    Failure::Failed(format!(
+    CliError::Failed(format!(
         "no backup was made: {name} cannot be written: {why}"
     ))
 }
 
 /// Formats the summary of a backup.
-fn described(summary: &Summary) -> String {
-    let made = date::format(i64::try_from(summary.made / 1000 * 1000).unwrap_or(i64::MAX));
+fn format_summary(summary: &BackupSummary) -> String {
+    let made = date::format(i64::try_from(summary.created_at / 1000 * 1000).unwrap_or(i64::MAX));
     let mut text = format!("made at {made} by rookery {}\n", summary.version);
-    let counted = |host: &rookery_backup::Host| counts(host.accounts, host.messages, host.files);
+    let counted =
+        |host: &rookery_backup::BackupHostTotals| counts(host.accounts, host.messages, host.files);
     for (name, host) in &summary.hosts {
         text.extend([name, ": ", &counted(host), "\n"]);
     }
@@ -212,48 +221,48 @@ fn described(summary: &Summary) -> String {
     text
 }
 
-// === impl Output ===
+// === impl BackupDestination ===
 
-impl Output {
+impl BackupDestination {
     fn begin(path: &Path) -> io::Result<Self> {
         if path == Path::new("-") {
             let out = io::stdout();
             if out.is_terminal() {
                 return Err(io::Error::other("standard output is a terminal"));
             }
-            return Ok(Self::Standard(out));
+            return Ok(Self::Stdout(out));
         }
         match fs::metadata(path) {
-            Ok(found) if !found.is_file() && !found.is_dir() => {
-                Ok(Self::Other(OpenOptions::new().write(true).open(path)?))
-            }
-            _ => Ok(Self::New(NewFile::begin(path)?)),
+            Ok(found) if !found.is_file() && !found.is_dir() => Ok(Self::SpecialFile(
+                OpenOptions::new().write(true).open(path)?,
+            )),
+            _ => Ok(Self::New(AtomicFile::begin(path)?)),
         }
     }
 
-    fn keep(self) -> io::Result<()> {
+    fn commit(self) -> io::Result<()> {
         match self {
-            Self::New(file) => file.keep(),
-            Self::Other(mut file) => file.flush(),
-            Self::Standard(mut out) => out.flush(),
+            Self::New(file) => file.commit(),
+            Self::SpecialFile(mut file) => file.flush(),
+            Self::Stdout(mut out) => out.flush(),
         }
     }
 }
 
-impl Write for Output {
+impl Write for BackupDestination {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         match self {
             Self::New(file) => file.write(bytes),
-            Self::Other(file) => file.write(bytes),
-            Self::Standard(out) => out.write(bytes),
+            Self::SpecialFile(file) => file.write(bytes),
+            Self::Stdout(out) => out.write(bytes),
         }
     }
 
     fn flush(&mut self) -> io::Result<()> {
         match self {
             Self::New(file) => file.flush(),
-            Self::Other(file) => file.flush(),
-            Self::Standard(out) => out.flush(),
+            Self::SpecialFile(file) => file.flush(),
+            Self::Stdout(out) => out.flush(),
         }
     }
 }

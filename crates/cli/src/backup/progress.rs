@@ -3,7 +3,7 @@
 use std::io::{self, IsTerminal, Write};
 use std::time::Duration;
 
-use rookery_backup::Summary;
+use rookery_backup::BackupSummary;
 use tokio::time::Instant;
 
 /// Minimum time between updates.
@@ -11,14 +11,14 @@ const UPDATE_INTERVAL: Duration = Duration::from_millis(200);
 
 /// A progress line on standard error, if that is a terminal.
 #[derive(Debug)]
-pub(super) struct Progress {
+pub(super) struct BackupProgressLine {
     is_terminal: bool,
     last_update: Option<Instant>,
 }
 
-// === impl Progress ===
+// === impl BackupProgressLine ===
 
-impl Progress {
+impl BackupProgressLine {
     pub(super) fn new() -> Self {
         Self {
             is_terminal: io::stderr().is_terminal(),
@@ -27,7 +27,7 @@ impl Progress {
     }
 
     /// Shows the current counts, at most once per interval.
-    pub(super) fn update(&mut self, summary: &Summary) {
+    pub(super) fn update(&mut self, summary: &BackupSummary) {
         let is_new = self
             .last_update
             .is_none_or(|last_update| last_update.elapsed() >= UPDATE_INTERVAL);
@@ -40,7 +40,7 @@ impl Progress {
     }
 }
 
-impl Drop for Progress {
+impl Drop for BackupProgressLine {
     fn drop(&mut self) {
         if self.last_update.is_some() {
             write_stderr("\r\x1b[K");

@@ -8,23 +8,26 @@ use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
-use rookery_admin::Client;
-use rookery_backup::{Backup, RestoreScope, RestoreSummary, Summary, Target, restore};
-use rookery_files::Files;
-use rookery_stanza::BareJid;
-use rookery_storage::backup::{CopyFiles, ExportAccounts};
-use rookery_storage_embedded::{
-    Durability, EmbeddedFiles, FilesError, LockError, OpenError, StoreLock,
+use rookery_admin::AdminClient;
+use rookery_backup::{
+    BackupReader, BackupSummary, RestoreScope, RestoreSummary, RestoreTarget, restore,
 };
-use rookery_telemetry::Registry;
+use rookery_files::UploadManager;
+use rookery_stanza::BareJid;
+use rookery_storage::backup::{ExportAccounts, UploadBackupStore};
+use rookery_storage_embedded::{
+    BackupSourceError, EmbeddedBackupSource, EmbeddedDurability, EmbeddedOpenError, StoreLock,
+    StoreLockError,
+};
+use rookery_telemetry::MetricRegistry;
 use tokio::runtime::Runtime;
 
-use super::progress::Progress;
+use super::progress::BackupProgressLine;
 use super::{counts, failed, verify};
-use crate::exit::Failure;
+use crate::exit::CliError;
 use crate::output;
-use rookery_config::{self as config, Config, StoreKind};
-use rookery_node::{Adapter, DataDirectory, StartError, Stores};
+use rookery_config::{self as config, RookeryConfig, StoreKind};
+use rookery_node::{DataDirectory, NodeError, OpenedStores, StoreAdapter};
 
 /// The staging directory, inside `data_dir`.
 const STAGING_DIRECTORY: &str = "restoring";
@@ -36,26 +39,26 @@ const PARTIAL_RESTORE_HINT: &str =
 
 /// A restore operation.
 #[derive(Debug)]
-pub(super) struct Restore<'a> {
+pub(super) struct RestoreJob<'a> {
     file: &'a Path,
-    config: &'a Config,
-    only: RestoreScope,
+    config: &'a RookeryConfig,
+    scope: RestoreScope,
     /// Whether the backup includes uploaded files.
     has_uploads: bool,
 }
 
-// === impl Restore ===
+// === impl RestoreJob ===
 
-impl<'a> Restore<'a> {
+impl<'a> RestoreJob<'a> {
     pub(super) fn new(
         file: &'a Path,
-        config: &'a Config,
+        config: &'a RookeryConfig,
         account: Option<String>,
         host: Option<String>,
-    ) -> Result<Self, Failure> {
+    ) -> Result<Self, CliError> {
         let address = |text: String| {
             let parsed = BareJid::parse(&text);
-            parsed.map_err(|error| Failure::Usage(format!("{text} is not an address: {error}")))
+            parsed.map_err(|error| CliError::Usage(format!("{text} is not an address: {error}")))
         };
         let only = match (account, host) {
             (Some(account), _) => RestoreScope::Account(address(account)?),
@@ -65,35 +68,35 @@ impl<'a> Restore<'a> {
         Ok(Self {
             file,
             config,
-            only,
+            scope: only,
             has_uploads: false,
         })
     }
 
-    pub(super) fn execute(mut self) -> Result<(), Failure> {
+    pub(super) fn execute(mut self) -> Result<(), CliError> {
         // A partial restore only creates missing accounts, and Redis can be shared with a running server.
-        let may_run = self.config.store.kind == StoreKind::Redis && self.only != RestoreScope::All;
-        if !may_run && Client::connect(&self.config.admin_socket())?.is_some() {
+        let may_run = self.config.store.kind == StoreKind::Redis && self.scope != RestoreScope::All;
+        if !may_run && AdminClient::connect(&self.config.admin_socket())?.is_some() {
             let what = "a server runs with this configuration: stop it first";
-            return Err(Failure::Refused(what.to_owned()));
+            return Err(CliError::Refused(what.to_owned()));
         }
         self.has_uploads = verify(self.file)?.total().files > 0;
         let runtime = rookery_node::control_runtime(self.config)?;
         let directory = DataDirectory::prepare(&self.config.data_dir)?;
         let store = &self.config.store;
-        let restored = if store.kind == StoreKind::Embedded && self.only == RestoreScope::All {
+        let restored = if store.kind == StoreKind::Embedded && self.scope == RestoreScope::All {
             self.replace_files(&runtime, &directory)?
         } else {
-            let restored = self.put_into(&runtime, store, &directory);
+            let restored = self.open_and_restore(&runtime, store, &directory);
             restored.map_err(|failure| {
                 let rest = "the accounts restored so far are complete; `--host` restores the rest of a host";
-                with(failure, rest)
+                with_note(failure, rest)
             })?
         };
         self.report(&restored)
     }
 
-    fn report(&self, restored: &RestoreSummary) -> Result<(), Failure> {
+    fn report(&self, restored: &RestoreSummary) -> Result<(), CliError> {
         let RestoreSummary {
             accounts,
             messages,
@@ -101,68 +104,68 @@ impl<'a> Restore<'a> {
             skipped_files,
             existing,
         } = restored;
-        if *accounts > 0 || self.only == RestoreScope::All {
+        if *accounts > 0 || self.scope == RestoreScope::All {
             let counts = counts(*accounts, *messages, *files);
             output::print(&format!("restored: {counts}\n"))?;
         }
         if *skipped_files > 0 {
-            return Err(Failure::Partly(format!(
+            return Err(CliError::Partial(format!(
                 "{skipped_files} uploads were left out: this server stores none, or its secret differs from the \
                  backup's, so their links would not work"
             )));
         }
         match (accounts, existing) {
-            (0, 0) if self.only != RestoreScope::All => {
-                Err(Failure::Refused("the backup has no such account".to_owned()))
+            (0, 0) if self.scope != RestoreScope::All => {
+                Err(CliError::Refused("the backup has no such account".to_owned()))
             }
             (_, 0) => Ok(()),
-            (0, _) => Err(Failure::Refused(
+            (0, _) => Err(CliError::Refused(
                 "existing accounts are not overwritten: remove the account with `rookery user delete`, then restore it".to_owned(),
             )),
-            _ => Err(Failure::Partly(format!("existing accounts skipped: {existing}"))),
+            _ => Err(CliError::Partial(format!("existing accounts skipped: {existing}"))),
         }
     }
 
     /// Restores accounts into an existing store.
-    fn put_into(
+    fn open_and_restore(
         &self,
         runtime: &Runtime,
-        store: &config::Store,
+        store: &config::StoreConfig,
         directory: &DataDirectory,
-    ) -> Result<RestoreSummary, Failure> {
+    ) -> Result<RestoreSummary, CliError> {
         runtime.block_on(async {
-            let registry = Registry::new();
-            let opened = Stores::open(store, directory, runtime.handle(), &registry);
+            let registry = MetricRegistry::new();
+            let opened = OpenedStores::open(store, directory, runtime.handle(), &registry);
             let stores = Box::pin(opened).await?;
-            let restored = self.put(&stores, directory).await;
+            let restored = self.restore_into(&stores, directory).await;
             stores.close().await;
             restored
         })
     }
 
-    async fn put(
+    async fn restore_into(
         &self,
-        stores: &Stores,
+        stores: &OpenedStores,
         directory: &DataDirectory,
-    ) -> Result<RestoreSummary, Failure> {
+    ) -> Result<RestoreSummary, CliError> {
         let target = match stores.adapter() {
-            Adapter::Embedded(store, log) => Target {
+            StoreAdapter::Embedded(store, log) => RestoreTarget {
                 accounts: &**store,
                 logs: &**log,
                 put_accounts: &**store,
                 put_logs: &**log,
                 files: None,
             },
-            Adapter::Redis(redis) => {
+            StoreAdapter::Redis(redis) => {
                 let hosts = redis.hosts().await;
-                let hosts = hosts.map_err(|error| Failure::Failed(error.to_string()))?;
-                if self.only == RestoreScope::All && !hosts.is_empty() {
+                let hosts = hosts.map_err(|error| CliError::Failed(error.to_string()))?;
+                if self.scope == RestoreScope::All && !hosts.is_empty() {
                     let anew = "to start afresh, set another store.redis.prefix";
-                    return Err(Failure::Refused(format!(
+                    return Err(CliError::Refused(format!(
                         "{STORE_NOT_EMPTY}: {anew}; {PARTIAL_RESTORE_HINT}"
                     )));
                 }
-                Target {
+                RestoreTarget {
                     accounts: &**redis,
                     logs: &**redis,
                     put_accounts: &**redis,
@@ -172,21 +175,24 @@ impl<'a> Restore<'a> {
             }
         };
         let file = File::open(self.file);
-        let file = file.map_err(|error| Failure::Unreadable(self.name(), error))?;
-        let backup = Backup::open(file).map_err(failed)?;
+        let file = file.map_err(|error| CliError::Unreadable(self.name(), error))?;
+        let backup = BackupReader::open(file).map_err(failed)?;
         let secret = <[u8; 32]>::try_from(backup.heading().secret.as_slice());
-        let secret = secret.map_err(|_| Failure::Refused("the backup has no secret".to_owned()))?;
+        let secret =
+            secret.map_err(|_| CliError::Refused("the backup has no secret".to_owned()))?;
         let uploads = self.open_uploads(&secret)?;
-        let files = uploads.as_ref().map(|files| -> &dyn CopyFiles { files });
-        let target = Target { files, ..target };
-        let mut progress = Progress::new();
-        let update = |summary: &Summary| progress.update(summary);
-        let restored = restore(backup, target, &self.only, update).await;
+        let files = uploads
+            .as_ref()
+            .map(|files| -> &dyn UploadBackupStore { files });
+        let target = RestoreTarget { files, ..target };
+        let mut progress = BackupProgressLine::new();
+        let update = |summary: &BackupSummary| progress.update(summary);
+        let restored = restore(backup, target, &self.scope, update).await;
         let restored = restored.map_err(failed)?;
-        if self.only == RestoreScope::All {
-            directory.adopt(&secret)?;
+        if self.scope == RestoreScope::All {
+            directory.replace_secret(&secret)?;
         } else if restored.accounts > 0 && directory.secret()? != secret {
-            output::complain(
+            output::print_error(
                 "this server's secret differs from the backup's: clients must log in with their passwords once",
             );
         }
@@ -194,16 +200,17 @@ impl<'a> Restore<'a> {
     }
 
     /// Opens the upload store. Upload links depend on the secret, so the server must end up with the backup's secret.
-    fn open_uploads(&self, secret: &[u8; 32]) -> Result<Option<Files>, Failure> {
+    fn open_uploads(&self, secret: &[u8; 32]) -> Result<Option<UploadManager>, CliError> {
         let directory = DataDirectory::prepare(&self.config.data_dir)?;
-        if !self.has_uploads || (self.only != RestoreScope::All && directory.secret()? != *secret) {
+        if !self.has_uploads || (self.scope != RestoreScope::All && directory.secret()? != *secret)
+        {
             return Ok(None);
         }
         Ok(rookery_node::open_files_with_secret(
             self.config,
             &directory,
             secret,
-            &Registry::new(),
+            &MetricRegistry::new(),
         )?)
     }
 
@@ -216,54 +223,60 @@ impl<'a> Restore<'a> {
         &self,
         runtime: &Runtime,
         directory: &DataDirectory,
-    ) -> Result<RestoreSummary, Failure> {
+    ) -> Result<RestoreSummary, CliError> {
         let data = &self.config.data_dir;
         let _node = lock(&data.join("node"))?;
         let _store = lock(&directory.store())?;
-        refuse_accounts(runtime, data, directory)?;
+        check_store_is_empty(runtime, data, directory)?;
         let staging = data.join(STAGING_DIRECTORY);
         remove(&staging)?;
-        let restored = self.fill(runtime, &staging).and_then(|restored| {
-            let moved = move_files(&staging, data, &directory.store());
-            moved.map_err(|error| unusable(data, error))?;
-            Ok(restored)
-        });
+        let restored = self
+            .restore_to_staging(runtime, &staging)
+            .and_then(|restored| {
+                let moved = move_files(&staging, data, &directory.store());
+                moved.map_err(|error| unusable(data, error))?;
+                Ok(restored)
+            });
         remove(&staging)?;
-        restored.map_err(|failure| with(failure, "nothing was restored"))
+        restored.map_err(|failure| with_note(failure, "nothing was restored"))
     }
 
-    fn fill(&self, runtime: &Runtime, staging: &Path) -> Result<RestoreSummary, Failure> {
+    fn restore_to_staging(
+        &self,
+        runtime: &Runtime,
+        staging: &Path,
+    ) -> Result<RestoreSummary, CliError> {
         let mut store = self.config.store.clone();
         // Skip syncing each write: the whole staging directory is synced once, at the end.
-        store.embedded.durability = Durability::Unsynced;
-        store.log.durability = Durability::Unsynced;
-        let restored = self.put_into(runtime, &store, &DataDirectory::prepare(staging)?)?;
+        store.embedded.durability = EmbeddedDurability::Unsynced;
+        store.log.durability = EmbeddedDurability::Unsynced;
+        let restored = self.open_and_restore(runtime, &store, &DataDirectory::prepare(staging)?)?;
         sync(staging).map_err(|error| unusable(staging, error))?;
         Ok(restored)
     }
 }
 
 /// Appends to a failure a note on the state that it leaves behind.
-fn with(failure: Failure, rest: &str) -> Failure {
+fn with_note(failure: CliError, rest: &str) -> CliError {
     match failure {
-        Failure::Failed(text) => Failure::Failed(format!("{text}; {rest}")),
+        CliError::Failed(text) => CliError::Failed(format!("{text}; {rest}")),
         other => other,
     }
 }
 
-fn lock(path: &Path) -> Result<StoreLock, Failure> {
+fn lock(path: &Path) -> Result<StoreLock, CliError> {
     StoreLock::take(path).map_err(|error| match error {
-        LockError::Held(process) => {
+        StoreLockError::Held(process) => {
             let path = path.to_owned();
-            StartError::from(OpenError::InUse { path, process }).into()
+            NodeError::from(EmbeddedOpenError::InUse { path, process }).into()
         }
-        LockError::File(error) => unusable(path, error),
+        StoreLockError::File(error) => unusable(path, error),
     })
 }
 
-fn unusable(path: &Path, error: io::Error) -> Failure {
+fn unusable(path: &Path, error: io::Error) -> CliError {
     let path = path.to_owned();
-    StartError::File {
+    NodeError::File {
         path,
         source: error,
     }
@@ -271,16 +284,16 @@ fn unusable(path: &Path, error: io::Error) -> Failure {
 }
 
 /// Fails if the existing store has accounts or cannot be read.
-fn refuse_accounts(
+fn check_store_is_empty(
     runtime: &Runtime,
     data: &Path,
     directory: &DataDirectory,
-) -> Result<(), Failure> {
+) -> Result<(), CliError> {
     let anew = format!("to start afresh, move {} away", data.display());
-    let unknown = |error: String| Failure::Refused(format!("{error}; {anew}"));
-    let files = match EmbeddedFiles::open(&directory.store(), &directory.messages()?) {
+    let unknown = |error: String| CliError::Refused(format!("{error}; {anew}"));
+    let files = match EmbeddedBackupSource::open(&directory.store(), &directory.messages()?) {
         Ok(files) => files,
-        Err(FilesError::Missing(_)) => return Ok(()),
+        Err(BackupSourceError::Missing(_)) => return Ok(()),
         Err(error) => return Err(unknown(error.to_string())),
     };
     let hosts = runtime.block_on(files.hosts());
@@ -290,12 +303,12 @@ fn refuse_accounts(
     {
         return Ok(());
     }
-    Err(Failure::Refused(format!(
+    Err(CliError::Refused(format!(
         "{STORE_NOT_EMPTY}: {anew}; {PARTIAL_RESTORE_HINT}"
     )))
 }
 
-fn remove(path: &Path) -> Result<(), Failure> {
+fn remove(path: &Path) -> Result<(), CliError> {
     remove_any(path).map_err(|error| unusable(path, error))
 }
 

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use super::super::exit::Failure;
+use super::super::exit::CliError;
 
 /// How long a DNS answer in Kubernetes may be out of date: CoreDNS caches for 30 seconds by default.
-const STALE_DNS: Duration = Duration::from_secs(45);
+const MAX_DNS_STALENESS: Duration = Duration::from_secs(45);
 
 const LOOKUP_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -19,22 +19,22 @@ const LOOKUP_INTERVAL: Duration = Duration::from_secs(1);
 /// install or a rollout, the name of the headless service is missing, incomplete, or has the addresses of deleted pods.
 pub(super) async fn with_nodes(
     names: &[String],
-    check: impl AsyncFn(&[SocketAddr]) -> Result<String, Failure>,
-) -> Result<String, Failure> {
+    check: impl AsyncFn(&[SocketAddr]) -> Result<String, CliError>,
+) -> Result<String, CliError> {
     let has_names = names.iter().any(|name| name.parse::<SocketAddr>().is_err());
     let is_in_pod = std::env::var_os("KUBERNETES_SERVICE_HOST").is_some();
     let deadline = Instant::now()
         + if has_names && is_in_pod {
-            STALE_DNS
+            MAX_DNS_STALENESS
         } else {
             Duration::ZERO
         };
     let mut checked = Vec::new();
-    let mut outcome = Err(Failure::Failed(
+    let mut outcome = Err(CliError::Failed(
         "the node names resolve to no address".to_owned(),
     ));
     loop {
-        match nodes_at(names).await {
+        match resolve_nodes(names).await {
             Ok(nodes) if nodes != checked => {
                 outcome = check(&nodes).await;
                 checked = nodes;
@@ -42,7 +42,7 @@ pub(super) async fn with_nodes(
             Err(failure) if checked.is_empty() => outcome = Err(failure),
             Ok(_) | Err(_) => {}
         }
-        if !matches!(outcome, Err(Failure::Failed(_))) || Instant::now() >= deadline {
+        if !matches!(outcome, Err(CliError::Failed(_))) || Instant::now() >= deadline {
             return outcome;
         }
         sleep(LOOKUP_INTERVAL).await;
@@ -50,17 +50,17 @@ pub(super) async fn with_nodes(
 }
 
 /// Resolves `HOST:PORT` to all its socket addresses.
-pub(super) async fn look_up(name: &str) -> Result<Vec<SocketAddr>, Failure> {
+pub(super) async fn look_up(name: &str) -> Result<Vec<SocketAddr>, CliError> {
     let found = tokio::net::lookup_host(name).await;
     let found = found.map_err(|error| match error.kind() {
-        io::ErrorKind::InvalidInput => Failure::Usage(format!("{name}: write it like HOST:PORT")),
-        _ => Failure::Failed(format!("{name}: {error}")),
+        io::ErrorKind::InvalidInput => CliError::Usage(format!("{name}: write it like HOST:PORT")),
+        _ => CliError::Failed(format!("{name}: {error}")),
     })?;
     Ok(found.collect())
 }
 
 /// Resolves the names to node addresses. IPv4 is preferred, so a dual-stack node counts once.
-async fn nodes_at(names: &[String]) -> Result<Vec<SocketAddr>, Failure> {
+async fn resolve_nodes(names: &[String]) -> Result<Vec<SocketAddr>, CliError> {
     let mut nodes = Vec::new();
     for name in names {
         let mut found = look_up(name).await?;

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use super::super::documents::MetricInfo;
-use super::super::exit::Failure;
+use super::super::exit::CliError;
 
 /// How long a node may take to answer.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -21,7 +21,7 @@ struct MetricsPage {
 }
 
 /// Fetches the metrics of these nodes and checks them.
-pub(super) async fn check(wanted: &[MetricInfo], nodes: &[SocketAddr]) -> Result<String, Failure> {
+pub(super) async fn check(wanted: &[MetricInfo], nodes: &[SocketAddr]) -> Result<String, CliError> {
     let client = client().map_err(|error| request_failure(&error))?;
     let mut pages = Vec::new();
     for &node in nodes {
@@ -32,7 +32,7 @@ pub(super) async fn check(wanted: &[MetricInfo], nodes: &[SocketAddr]) -> Result
         let text = answer.await.map_err(|error| request_failure(&error))?;
         pages.push(MetricsPage { node, text });
     }
-    judge(wanted, &pages).map_err(Failure::Failed)
+    evaluate(wanted, &pages).map_err(CliError::Failed)
 }
 
 /// An HTTP client that bypasses proxies.
@@ -44,23 +44,23 @@ pub(super) fn client() -> reqwest::Result<reqwest::Client> {
 }
 
 /// Reports a failed request by its root cause.
-pub(super) fn request_failure(error: &reqwest::Error) -> Failure {
+pub(super) fn request_failure(error: &reqwest::Error) -> CliError {
     let mut cause: &dyn Error = error;
     while let Some(source) = cause.source() {
         cause = source;
     }
     let url = error.url().map_or("", |url| url.as_str());
-    Failure::Failed(format!("{url}: {cause}"))
+    CliError::Failed(format!("{url}: {cause}"))
 }
 
 /// Checks the nodes' metrics for completeness, a single leader and lost messages. Returns a summary, or all problems
 /// found.
-fn judge(wanted: &[MetricInfo], pages: &[MetricsPage]) -> Result<String, String> {
+fn evaluate(wanted: &[MetricInfo], pages: &[MetricsPage]) -> Result<String, String> {
     let mut faults: Vec<String> = pages
         .iter()
         .filter_map(|page| page.missing(wanted))
         .collect();
-    let of_cluster = pages.iter().filter(|page| page.is_of_cluster());
+    let of_cluster = pages.iter().filter(|page| page.is_cluster_node());
     let leaders: Vec<&MetricsPage> = of_cluster
         .clone()
         .filter(|page| page.sum("rookery_raft_state", &["state=\"leader\""]) > 0.0)
@@ -129,7 +129,7 @@ impl MetricsPage {
         ];
         if of_cluster.iter().any(|it| row.name.starts_with(it)) {
             let nodes = self.sum("rookery_routing_table_entries", &["kind=\"node\""]);
-            return self.is_of_cluster() && (!has_label("peer") || nodes > 1.0);
+            return self.is_cluster_node() && (!has_label("peer") || nodes > 1.0);
         }
         let uses = |store| {
             self.text
@@ -138,7 +138,7 @@ impl MetricsPage {
         (!is_of_redis || uses("redis")) && (!is_of_disk || uses("embedded"))
     }
 
-    fn is_of_cluster(&self) -> bool {
+    fn is_cluster_node(&self) -> bool {
         self.text.contains("\nrookery_raft_state{")
     }
 
@@ -192,13 +192,13 @@ mod tests {
 
     #[test]
     fn exactly_one_node_of_a_cluster_leads() {
-        let said = judge(&[], &[member(1, 0), member(2, 1)]).unwrap();
+        let said = evaluate(&[], &[member(1, 0), member(2, 1)]).unwrap();
         assert!(said.contains("127.0.0.1:2 leads"), "{said}");
-        let none = judge(&[], &[member(1, 0)]).unwrap_err();
+        let none = evaluate(&[], &[member(1, 0)]).unwrap_err();
         assert_eq!(none, "none of the nodes is the Raft leader");
-        let two = judge(&[], &[member(1, 1), member(2, 1)]).unwrap_err();
+        let two = evaluate(&[], &[member(1, 1), member(2, 1)]).unwrap_err();
         assert_eq!(two, "several nodes lead: 127.0.0.1:1, 127.0.0.1:2");
-        judge(&[], &[page(1, "rookery_sessions 0")]).unwrap();
+        evaluate(&[], &[page(1, "rookery_sessions 0")]).unwrap();
     }
 
     #[test]
@@ -209,8 +209,8 @@ mod tests {
                 &format!("rookery_messages_lost_total{{reason=\"{reason}\"}} 2"),
             )
         };
-        judge(&[], &[lost("expired")]).unwrap();
-        let said = judge(&[], &[lost("overflow")]).unwrap_err();
+        evaluate(&[], &[lost("expired")]).unwrap();
+        let said = evaluate(&[], &[lost("overflow")]).unwrap_err();
         assert_eq!(said, "127.0.0.1:1 has lost 2 messages");
     }
 
@@ -222,8 +222,8 @@ mod tests {
             row("rookery_cluster_peer_state", &[("peer", &[])]),
             row("rookery_store_reconnects_total", &[("backend", &["redis"])]),
         ];
-        judge(&wanted, &[page(1, "rookery_sessions 0")]).unwrap();
-        let said = judge(&wanted, &[member(1, 1)]).unwrap_err();
+        evaluate(&wanted, &[page(1, "rookery_sessions 0")]).unwrap();
+        let said = evaluate(&wanted, &[member(1, 1)]).unwrap_err();
         let lacks = "127.0.0.1:1 lacks 2 metrics, such as rookery_sessions, rookery_raft_term";
         assert_eq!(said, lacks);
     }

@@ -9,14 +9,14 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use rookery_bench::BenchError;
-use rookery_bench::check::{Account, Flow, Security, exchange, login};
+use rookery_bench::check::{CheckAccount, CheckTlsOptions, MessageFlowResult, exchange, login};
 use rookery_stanza::BareJid;
 use tokio::runtime::Runtime;
 
-use crate::exit::Failure;
+use crate::exit::CliError;
 use crate::{documents, import, output};
 use addresses::{look_up, with_nodes};
-use rookery_config::Config;
+use rookery_config::RookeryConfig;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum CheckCommand {
@@ -29,7 +29,7 @@ pub(crate) enum CheckCommand {
         #[arg(value_name = "HOST:PORT")]
         server: Option<String>,
         #[command(flatten)]
-        client: ClientArgs,
+        client: CheckClientArgs,
     },
     /// Send 100 messages each way between every pair of nodes, with the first two accounts in the list
     ///
@@ -42,7 +42,7 @@ pub(crate) enum CheckCommand {
         #[arg(long, value_name = "MILLISECONDS", default_value_t = 1000)]
         within: u32,
         #[command(flatten)]
-        client: ClientArgs,
+        client: CheckClientArgs,
     },
     /// Check that the server with this configuration is ready for clients; for container health checks
     Ready,
@@ -58,7 +58,7 @@ pub(crate) enum CheckCommand {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct ClientArgs {
+pub(crate) struct CheckClientArgs {
     /// A file with one JID and password per line, or - for standard input. `rookery user import FILE` creates the
     /// accounts. Do not use them for anything else
     #[arg(long, value_name = "FILE")]
@@ -73,9 +73,9 @@ pub(crate) struct ClientArgs {
 
 pub(crate) fn execute(
     command: CheckCommand,
-    load: impl FnOnce() -> Result<Config, Failure>,
-) -> Result<(), Failure> {
-    let runtime = || Runtime::new().map_err(|error| Failure::Failed(error.to_string()));
+    load: impl FnOnce() -> Result<RookeryConfig, CliError>,
+) -> Result<(), CliError> {
+    let runtime = || Runtime::new().map_err(|error| CliError::Failed(error.to_string()));
     let said = match command {
         CheckCommand::Login { server, client } => {
             runtime()?.block_on(Box::pin(check_login(server, &client)))
@@ -95,7 +95,7 @@ pub(crate) fn execute(
             runtime()?.block_on(ready::check(&config))
         }
         CheckCommand::Metrics { nodes } => {
-            let wanted = documents::rows()?;
+            let wanted = documents::all_metrics()?;
             let check = async |nodes: &[SocketAddr]| metrics::check(&wanted, nodes).await;
             runtime()?.block_on(Box::pin(with_nodes(&nodes, check)))
         }
@@ -103,7 +103,7 @@ pub(crate) fn execute(
     output::print(&format!("{}\n", said?))
 }
 
-async fn check_login(server: Option<String>, client: &ClientArgs) -> Result<String, Failure> {
+async fn check_login(server: Option<String>, client: &CheckClientArgs) -> Result<String, CliError> {
     let [account] = client.accounts()?;
     let server = server.unwrap_or_else(|| {
         let port = if client.direct_tls { 5223 } else { 5222 };
@@ -114,7 +114,7 @@ async fn check_login(server: Option<String>, client: &ClientArgs) -> Result<Stri
     let done = done.map_err(|error| failed(&server, error))?;
     let (user, domain) = (&account.user, &account.domain);
     let (address, tls, mechanism) = (done.server, done.tls, done.mechanism);
-    let took = done.took.as_millis();
+    let took = done.duration.as_millis();
     Ok(format!(
         "login works: {user}@{domain} at {address} in {took} ms, by {tls}, {mechanism} and stream management"
     ))
@@ -122,13 +122,13 @@ async fn check_login(server: Option<String>, client: &ClientArgs) -> Result<Stri
 
 async fn check_nodes(
     nodes: &[SocketAddr],
-    [one, other]: &[Account; 2],
+    [one, other]: &[CheckAccount; 2],
     within: u32,
-    client: &ClientArgs,
-) -> Result<String, Failure> {
+    client: &CheckClientArgs,
+) -> Result<String, CliError> {
     if nodes.len() < 2 {
         let text = "there is only one node; name two or more";
-        return Err(Failure::Failed(text.to_owned()));
+        return Err(CliError::Failed(text.to_owned()));
     }
     let mut flows = Vec::new();
     for (at, &here) in nodes.iter().enumerate() {
@@ -139,13 +139,13 @@ async fn check_nodes(
     }
     let faults: Vec<String> = flows
         .iter()
-        .filter_map(|flow| fault(flow, within))
+        .filter_map(|flow| delivery_problem(flow, within))
         .collect();
     if !faults.is_empty() {
-        return Err(Failure::Failed(faults.join("; ")));
+        return Err(CliError::Failed(faults.join("; ")));
     }
-    let messages: u64 = flows.iter().map(|flow| flow.balance.received).sum();
-    let worst = |of: fn(&Flow) -> f64| flows.iter().map(of).fold(0.0, f64::max);
+    let messages: u64 = flows.iter().map(|flow| flow.counts.received).sum();
+    let worst = |of: fn(&MessageFlowResult) -> f64| flows.iter().map(of).fold(0.0, f64::max);
     let (median, slowest) = (worst(|it| it.delay_ms.p50), worst(|it| it.delay_ms.p99));
     Ok(format!(
         "{} nodes work: {messages} messages arrived once and in order; between the slowest two p50 is \
@@ -155,11 +155,11 @@ async fn check_nodes(
 }
 
 /// Describes the delivery problem between two nodes, if any.
-fn fault(flow: &Flow, within: u32) -> Option<String> {
-    let Flow {
+fn delivery_problem(flow: &MessageFlowResult, within: u32) -> Option<String> {
+    let MessageFlowResult {
         from,
         to,
-        balance,
+        counts: balance,
         delay_ms,
     } = flow;
     let (sent, p99) = (balance.sent, delay_ms.p99);
@@ -173,7 +173,7 @@ fn fault(flow: &Flow, within: u32) -> Option<String> {
         .then(|| format!("messages from {from} to {to} are slow: p99 is {p99:.0} ms"))
 }
 
-fn failed(place: &str, error: BenchError) -> Failure {
+fn failed(place: &str, error: BenchError) -> CliError {
     let why = match error {
         BenchError::Login(user, answer) => {
             format!(
@@ -182,31 +182,31 @@ fn failed(place: &str, error: BenchError) -> Failure {
         }
         error => error.to_string(),
     };
-    Failure::Failed(format!("{place}: {why}"))
+    CliError::Failed(format!("{place}: {why}"))
 }
 
-// === impl ClientArgs ===
+// === impl CheckClientArgs ===
 
-impl ClientArgs {
+impl CheckClientArgs {
     /// Reads the first `COUNT` accounts from the `--accounts` file.
-    fn accounts<const COUNT: usize>(&self) -> Result<[Account; COUNT], Failure> {
-        let account = |(jid, password): (BareJid, String)| Account {
+    fn accounts<const COUNT: usize>(&self) -> Result<[CheckAccount; COUNT], CliError> {
+        let account = |(jid, password): (BareJid, String)| CheckAccount {
             user: jid.local().unwrap_or_default().to_owned(),
             domain: jid.domain().to_owned(),
             password,
         };
         let listed = import::accounts(&self.accounts)?.into_iter();
-        let accounts: Vec<Account> = listed.take(COUNT).map(account).collect();
+        let accounts: Vec<CheckAccount> = listed.take(COUNT).map(account).collect();
         accounts.try_into().map_err(|_| {
             let file = self.accounts.display();
-            Failure::Usage(format!(
+            CliError::Usage(format!(
                 "{file}: name as many accounts as are needed: {COUNT}"
             ))
         })
     }
 
-    fn security(&self) -> Security {
-        Security {
+    fn security(&self) -> CheckTlsOptions {
+        CheckTlsOptions {
             direct_tls: self.direct_tls,
             ca: self.ca.clone(),
         }

@@ -2,15 +2,15 @@
 
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 
-use super::super::exit::Failure;
+use super::super::exit::CliError;
 use super::metrics::{client, request_failure};
-use rookery_config::Config;
+use rookery_config::RookeryConfig;
 
 /// Queries `/readyz` at the configured `[listener.ops]` address.
-pub(super) async fn check(config: &Config) -> Result<String, Failure> {
+pub(super) async fn check(config: &RookeryConfig) -> Result<String, CliError> {
     let Some(address) = config.listener.ops.address.first() else {
         let text = "listener.ops.address: no address is configured, so readiness cannot be checked";
-        return Err(Failure::Usage(text.to_owned()));
+        return Err(CliError::Usage(text.to_owned()));
     };
     let url = format!("http://{}/readyz", reachable(*address));
     let answer = async {
@@ -22,7 +22,7 @@ pub(super) async fn check(config: &Config) -> Result<String, Failure> {
     if is_ready {
         Ok(text)
     } else {
-        Err(Failure::Failed(text))
+        Err(CliError::Failed(text))
     }
 }
 

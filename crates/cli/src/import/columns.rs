@@ -4,7 +4,7 @@ use csv::StringRecord;
 
 /// The content of a column.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Column {
+pub(super) enum ImportColumn {
     /// The account's bare JID.
     Jid,
     /// The localpart of the account's JID.
@@ -27,17 +27,17 @@ pub(super) enum Column {
 
 /// Names of columns, without blanks, hyphens and underscores. `server_host`, `serverkey` and `iterationcount` are those
 /// of ejabberd's tables, `storedkey` and `plainpassword` those of Openfire's.
-const NAMES: [(Column, &[&str]); 8] = [
+const NAMES: [(ImportColumn, &[&str]); 8] = [
     (
-        Column::Jid,
+        ImportColumn::Jid,
         &["jid", "barejid", "jabberid", "xmpp", "xmppaddress"],
     ),
     (
-        Column::User,
+        ImportColumn::User,
         &["user", "username", "localpart", "node", "login"],
     ),
     (
-        Column::Host,
+        ImportColumn::Host,
         &[
             "host",
             "hostname",
@@ -48,28 +48,28 @@ const NAMES: [(Column, &[&str]); 8] = [
         ],
     ),
     (
-        Column::Password,
+        ImportColumn::Password,
         &["password", "plainpassword", "pass", "passwd", "pwd"],
     ),
-    (Column::StoredKey, &["storedkey"]),
-    (Column::ServerKey, &["serverkey"]),
-    (Column::Salt, &["salt"]),
-    (Column::Iterations, &["iterations", "iterationcount"]),
+    (ImportColumn::StoredKey, &["storedkey"]),
+    (ImportColumn::ServerKey, &["serverkey"]),
+    (ImportColumn::Salt, &["salt"]),
+    (ImportColumn::Iterations, &["iterations", "iterationcount"]),
 ];
 
 /// The columns of a table, in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Columns(Vec<Column>);
+pub(super) struct ImportColumns(Vec<ImportColumn>);
 
-// === impl Columns ===
+// === impl ImportColumns ===
 
-impl Columns {
+impl ImportColumns {
     /// Parses a header; `None` if the line does not name an address column and a password or key column.
     pub(super) fn read(line: &str, separator: char) -> Option<Self> {
         let columns = Self(line.split(separator).map(column).collect());
         let has = |column| columns.0.contains(&column);
-        let is_whole = (has(Column::Jid) || has(Column::User))
-            && (has(Column::Password) || has(Column::StoredKey));
+        let is_whole = (has(ImportColumn::Jid) || has(ImportColumn::User))
+            && (has(ImportColumn::Password) || has(ImportColumn::StoredKey));
         is_whole.then_some(columns)
     }
 
@@ -79,24 +79,24 @@ impl Columns {
 
     /// Whether the first column is a JID or localpart. If so, a row that begins with `#` is taken for a comment.
     pub(super) fn begin_with_address(&self) -> bool {
-        matches!(self.0.first(), Some(Column::Jid | Column::User))
+        matches!(self.0.first(), Some(ImportColumn::Jid | ImportColumn::User))
     }
 
     /// The row's field in `column`; empty if the table has no such column.
-    pub(super) fn field<'a>(&self, row: &'a StringRecord, column: Column) -> &'a str {
+    pub(super) fn field<'a>(&self, row: &'a StringRecord, column: ImportColumn) -> &'a str {
         let fields = row.iter().zip(&self.0);
         let mut found = fields.filter(|(_, its)| **its == column);
         found.next().map_or("", |(field, _)| field)
     }
 }
 
-fn column(name: &str) -> Column {
+fn column(name: &str) -> ImportColumn {
     let letters = name.chars().filter(|c| c.is_alphanumeric());
     let name: String = letters.flat_map(char::to_lowercase).collect();
     let known = NAMES
         .iter()
         .find(|(_, names)| names.contains(&name.as_str()));
-    known.map_or(Column::Other, |(column, _)| *column)
+    known.map_or(ImportColumn::Other, |(column, _)| *column)
 }
 
 #[cfg(test)]
@@ -105,7 +105,7 @@ mod tests {
 
     #[test]
     fn headers_are_known_in_any_order_and_spelling() {
-        use Column::{Host, Jid, Other, Password, User};
+        use ImportColumn::{Host, Jid, Other, Password, User};
         for (line, separator, columns) in [
             ("jid,password", ',', vec![Jid, Password]),
             ("\"Password\";\"JID\"", ';', vec![Password, Jid]),
@@ -117,8 +117,8 @@ mod tests {
             ),
         ] {
             assert_eq!(
-                Columns::read(line, separator),
-                Some(Columns(columns)),
+                ImportColumns::read(line, separator),
+                Some(ImportColumns(columns)),
                 "{line}"
             );
         }
@@ -134,7 +134,7 @@ mod tests {
             "anna@example.org,password",
             "name,email",
         ] {
-            assert_eq!(Columns::read(line, ','), None, "{line}");
+            assert_eq!(ImportColumns::read(line, ','), None, "{line}");
         }
     }
 }

@@ -3,36 +3,36 @@
 
 use csv::{ReaderBuilder, StringRecord};
 
-use super::table::{self, Table};
-use super::{Blanks, Format};
+use super::table::{self, AccountTable};
+use super::{ImportFormat, PasswordWhitespace};
 
 /// The supported separators. No domain contains these characters (RFC 7622 §3.2).
 pub(super) const SEPARATORS: [char; 4] = [',', ';', '\t', '|'];
 
 /// Options for parsing a list.
 #[derive(Clone, Debug, Default)]
-pub(super) struct ParseOptions {
+pub(super) struct ImportParseOptions {
     /// The value of `--format`.
-    pub(super) format: Option<Format>,
+    pub(super) format: Option<ImportFormat>,
     /// The value of `--blanks`.
-    pub(super) blanks: Option<Blanks>,
+    pub(super) blanks: Option<PasswordWhitespace>,
     /// The default host for entries without one, if only one host is served.
     pub(super) only_host: Option<String>,
 }
 
 /// An account as written in the file.
 #[derive(Clone, PartialEq, Eq)]
-pub(super) struct Account {
+pub(super) struct ListedAccount {
     pub(super) jid: String,
     pub(super) password: String,
 }
 
 /// The number and parse result of a line that is not a comment.
-pub(super) type Line = (usize, Result<Account, LineError>);
+pub(super) type AccountListLine = (usize, Result<ListedAccount, ImportLineError>);
 
 /// Why a line is rejected. No message quotes the line, since any part of it may be a password.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum LineError {
+pub(super) enum ImportLineError {
     #[error("there is no password after the address")]
     NoPassword,
     #[error(
@@ -59,12 +59,12 @@ pub(super) enum LineError {
     )]
     OpenQuotes(usize),
     #[error("the password spans several lines")]
-    LineEnd,
+    MultilinePassword,
     #[error(
         "a spreadsheet or database has written something else in place of the password; if this is the password, use \
          `rookery user add`"
     )]
-    NotTyped,
+    SpreadsheetArtifact,
     #[error(
         "this may be a row or a comment: put the addresses in the first column, or remove the line"
     )]
@@ -74,28 +74,28 @@ pub(super) enum LineError {
 }
 
 /// Parses an account list: as a table if it has a header, else line by line.
-pub(super) fn read(text: &str, options: &ParseOptions) -> Vec<Line> {
-    if options.format != Some(Format::Lines)
-        && let Some(table) = Table::find(text)
+pub(super) fn read(text: &str, options: &ImportParseOptions) -> Vec<AccountListLine> {
+    if options.format != Some(ImportFormat::Lines)
+        && let Some(table) = AccountTable::find(text)
     {
         return table.read(text, options);
     }
     let lines = text.lines().enumerate();
-    let lines = lines.filter(|(_, line)| !is_empty(line));
+    let lines = lines.filter(|(_, line)| !is_ignorable(line));
     lines
         .map(|(index, line)| (index + 1, read_line(line.trim(), options)))
         .collect()
 }
 
 /// Whether a line is blank, a comment, or Excel's `sep=` directive.
-pub(super) fn is_empty(line: &str) -> bool {
+pub(super) fn is_ignorable(line: &str) -> bool {
     let line = line.trim();
     line.is_empty() || line.starts_with('#') || line.trim_matches('"').starts_with("sep=")
 }
 
-fn read_line(line: &str, options: &ParseOptions) -> Result<Account, LineError> {
-    let separator = separator(line).ok_or(LineError::NoPassword)?;
-    if options.format == Some(Format::Lines)
+fn read_line(line: &str, options: &ImportParseOptions) -> Result<ListedAccount, ImportLineError> {
+    let separator = separator(line).ok_or(ImportLineError::NoPassword)?;
+    if options.format == Some(ImportFormat::Lines)
         || options.format.is_none() && separator.is_whitespace()
     {
         return parse_plain_line(line, options.format.is_some());
@@ -107,33 +107,33 @@ fn read_line(line: &str, options: &ParseOptions) -> Result<Account, LineError> {
     let mut row = StringRecord::new();
     if !table::is_well_quoted(line, separator) || !reader.read_record(&mut row).unwrap_or_default()
     {
-        return Err(LineError::Quotes);
+        return Err(ImportLineError::Quotes);
     }
     match (row.get(0), row.get(1), row.len()) {
-        (Some(jid), Some(password), 2) => Ok(Account {
+        (Some(jid), Some(password), 2) => Ok(ListedAccount {
             jid: jid.trim().to_owned(),
             password: table::password(password, options.blanks)?,
         }),
-        (_, _, count) => Err(LineError::Fields(count, 2)),
+        (_, _, count) => Err(ImportLineError::Fields(count, 2)),
     }
 }
 
 /// Parses the `lines` format: an address, whitespace, and a password that may contain spaces.
-fn parse_plain_line(line: &str, is_certain: bool) -> Result<Account, LineError> {
+fn parse_plain_line(line: &str, is_certain: bool) -> Result<ListedAccount, ImportLineError> {
     let (jid, password) = line
         .split_once(char::is_whitespace)
-        .ok_or(LineError::NoPassword)?;
+        .ok_or(ImportLineError::NoPassword)?;
     let password = password.trim_start();
     if !is_certain {
         if password.len() > 1 && password.starts_with('"') && password.ends_with('"') {
-            return Err(LineError::InQuotes);
+            return Err(ImportLineError::InQuotes);
         }
         let behind = password.strip_prefix(SEPARATORS);
         if behind.is_some_and(|rest| rest.starts_with(char::is_whitespace)) {
-            return Err(LineError::BetweenBlanks);
+            return Err(ImportLineError::BetweenBlanks);
         }
     }
-    Ok(Account {
+    Ok(ListedAccount {
         jid: jid.to_owned(),
         password: password.to_owned(),
     })
@@ -152,17 +152,17 @@ pub(super) mod tests {
     use super::*;
 
     /// A line, and the address and password that it has.
-    pub(in crate::import) type ParsedLine = (usize, Result<(String, String), LineError>);
+    pub(in crate::import) type ParsedLine = (usize, Result<(String, String), ImportLineError>);
 
-    pub(in crate::import) fn said(text: &str, options: &ParseOptions) -> Vec<ParsedLine> {
-        let pair = |account: Account| (account.jid, account.password);
+    pub(in crate::import) fn said(text: &str, options: &ImportParseOptions) -> Vec<ParsedLine> {
+        let pair = |account: ListedAccount| (account.jid, account.password);
         let lines = read(text, options).into_iter();
         lines.map(|(line, it)| (line, it.map(pair))).collect()
     }
 
     #[track_caller]
-    fn assert_password(line: &str, password: Result<&str, LineError>) {
-        let found = said(line, &ParseOptions::default());
+    fn assert_password(line: &str, password: Result<&str, ImportLineError>) {
+        let found = said(line, &ImportParseOptions::default());
         let expected = password.map(|it| ("a@example.org".to_owned(), it.to_owned()));
         assert_eq!(found, [(1, expected)], "{line}");
     }
@@ -191,14 +191,14 @@ pub(super) mod tests {
         assert_eq!(
             said(
                 "# who\n\n  \n  # a@example.org x\n",
-                &ParseOptions::default()
+                &ImportParseOptions::default()
             ),
             []
         );
         for line in ["a@example.org", "a", "secret a@example.org"] {
             assert_eq!(
-                said(line, &ParseOptions::default()),
-                [(1, Err(LineError::NoPassword))]
+                said(line, &ImportParseOptions::default()),
+                [(1, Err(ImportLineError::NoPassword))]
             );
         }
     }
@@ -220,18 +220,24 @@ pub(super) mod tests {
     #[test]
     fn what_may_be_meant_in_two_ways_is_a_fault() {
         for (line, fault) in [
-            ("a@example.org \"correct horse\"", LineError::InQuotes),
-            ("a@example.org\t\"say \"\"hi\"\"\"", LineError::InQuotes),
-            ("a@example.org , secret", LineError::BetweenBlanks),
-            ("a@example.org, secret", LineError::Blanks),
-            ("a@example.org,a,b", LineError::Fields(3, 2)),
-            ("a@example.org,secret,", LineError::Fields(3, 2)),
-            ("1,a@example.org,secret", LineError::Fields(3, 2)),
-            ("a@example.org,sec\"ret", LineError::Quotes),
-            ("a@example.org,\"secret", LineError::Quotes),
-            ("a@example.org,\"sec\"ret", LineError::Quotes),
-            ("a@example.org,", LineError::NoPassword),
-            ("a@example.org,1.23457E+15", LineError::NotTyped),
+            ("a@example.org \"correct horse\"", ImportLineError::InQuotes),
+            (
+                "a@example.org\t\"say \"\"hi\"\"\"",
+                ImportLineError::InQuotes,
+            ),
+            ("a@example.org , secret", ImportLineError::BetweenBlanks),
+            ("a@example.org, secret", ImportLineError::Blanks),
+            ("a@example.org,a,b", ImportLineError::Fields(3, 2)),
+            ("a@example.org,secret,", ImportLineError::Fields(3, 2)),
+            ("1,a@example.org,secret", ImportLineError::Fields(3, 2)),
+            ("a@example.org,sec\"ret", ImportLineError::Quotes),
+            ("a@example.org,\"secret", ImportLineError::Quotes),
+            ("a@example.org,\"sec\"ret", ImportLineError::Quotes),
+            ("a@example.org,", ImportLineError::NoPassword),
+            (
+                "a@example.org,1.23457E+15",
+                ImportLineError::SpreadsheetArtifact,
+            ),
         ] {
             assert_password(line, Err(fault));
         }
@@ -241,18 +247,18 @@ pub(super) mod tests {
     fn whoever_knows_how_the_file_is_written_can_say_so() {
         let line = "a@example.org\t\"say \"\"hi\"\"\"";
         let password = |format| {
-            let options = ParseOptions {
+            let options = ImportParseOptions {
                 format: Some(format),
-                ..ParseOptions::default()
+                ..ImportParseOptions::default()
             };
             said(line, &options).remove(0).1.unwrap().1
         };
-        assert_eq!(password(Format::Table), "say \"hi\"");
-        assert_eq!(password(Format::Lines), "\"say \"\"hi\"\"\"");
+        assert_eq!(password(ImportFormat::Table), "say \"hi\"");
+        assert_eq!(password(ImportFormat::Lines), "\"say \"\"hi\"\"\"");
         let password = |blanks| {
-            let options = ParseOptions {
+            let options = ImportParseOptions {
                 blanks: Some(blanks),
-                ..ParseOptions::default()
+                ..ImportParseOptions::default()
             };
             said("a@example.org, secret", &options)
                 .remove(0)
@@ -260,7 +266,7 @@ pub(super) mod tests {
                 .unwrap()
                 .1
         };
-        assert_eq!(password(Blanks::Drop), "secret");
-        assert_eq!(password(Blanks::Keep), " secret");
+        assert_eq!(password(PasswordWhitespace::Drop), "secret");
+        assert_eq!(password(PasswordWhitespace::Keep), " secret");
     }
 }

@@ -17,18 +17,18 @@ use std::path::{Path, PathBuf};
 use clap::{Args, ValueEnum};
 use encoding_rs::Encoding;
 use rookery_admin::{MAX_USERS_PER_BATCH, NewUser, Request, Response, Secret};
-use rookery_auth::{AccountError, HashingError};
+use rookery_auth::{AccountError, PasswordHashingError};
 use rookery_stanza::BareJid;
 use rookery_storage::StoreError;
 
-use crate::exit::Failure;
+use crate::exit::CliError;
 use crate::output;
 use crate::target::AdminTarget;
 use crate::user::unexpected;
-use list::ParseOptions;
-use progress::Progress;
-use rookery_config::Config;
-use rookery_config::text::{self, TextError};
+use list::ImportParseOptions;
+use progress::ImportProgress;
+use rookery_config::RookeryConfig;
+use rookery_config::text::{self, TextDecodeError};
 
 #[derive(Debug, Args)]
 pub(crate) struct ImportCommand {
@@ -36,17 +36,17 @@ pub(crate) struct ImportCommand {
     file: PathBuf,
     /// The file format, if it cannot be detected
     #[arg(long, value_enum)]
-    format: Option<Format>,
+    format: Option<ImportFormat>,
     /// The encoding of a file that is neither UTF-8 nor UTF-16, such as windows-1252
     #[arg(long, value_name = "NAME", value_parser = encoding)]
     encoding: Option<&'static Encoding>,
     /// How to treat whitespace around the passwords in a table
     #[arg(long, value_enum)]
-    blanks: Option<Blanks>,
+    blanks: Option<PasswordWhitespace>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum Format {
+enum ImportFormat {
     /// One JID, whitespace and a password per line; quotes are part of the password
     Lines,
     /// Separated and optionally quoted fields, as in CSV
@@ -54,7 +54,7 @@ enum Format {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum Blanks {
+enum PasswordWhitespace {
     /// Keep the whitespace as part of the password
     Keep,
     /// Remove the whitespace
@@ -62,27 +62,27 @@ enum Blanks {
 }
 
 /// The state of an import.
-struct Import {
+struct AccountImport {
     target: AdminTarget,
-    progress: Progress,
-    made: usize,
+    progress: ImportProgress,
+    created: usize,
     /// Accounts that already existed.
-    found: usize,
+    existing: usize,
     refused: usize,
 }
 
 /// An account to create.
-struct Entry {
+struct ImportEntry {
     line: usize,
     account: BareJid,
     user: NewUser,
 }
 
-pub(crate) fn execute(config: &Config, command: &ImportCommand) -> Result<(), Failure> {
+pub(crate) fn execute(config: &RookeryConfig, command: &ImportCommand) -> Result<(), CliError> {
     let text = read(&command.file, command.encoding)?;
     let hosts = rookery_node::hosts(config);
     let hosts: Vec<&str> = hosts.iter().map(|host| host.name()).collect();
-    let options = ParseOptions {
+    let options = ImportParseOptions {
         format: command.format,
         blanks: command.blanks,
         only_host: match hosts[..] {
@@ -91,11 +91,11 @@ pub(crate) fn execute(config: &Config, command: &ImportCommand) -> Result<(), Fa
         },
     };
     let lines = list::read(&text, &options);
-    let mut import = Import {
+    let mut import = AccountImport {
         target: AdminTarget::open(config)?,
-        progress: Progress::new(lines.len()),
-        made: 0,
-        found: 0,
+        progress: ImportProgress::new(lines.len()),
+        created: 0,
+        existing: 0,
         refused: 0,
     };
     let mut lines_of = HashMap::new();
@@ -104,7 +104,7 @@ pub(crate) fn execute(config: &Config, command: &ImportCommand) -> Result<(), Fa
         let entry = said.map_err(|fault| fault.to_string()).and_then(|said| {
             let account = address(&said.jid, &hosts)?;
             match lines_of.insert(account.clone(), line) {
-                None => Ok(Entry {
+                None => Ok(ImportEntry {
                     line,
                     account,
                     user: NewUser {
@@ -120,7 +120,7 @@ pub(crate) fn execute(config: &Config, command: &ImportCommand) -> Result<(), Fa
             Err(reason) => import.refuse(line, &reason),
         }
     }
-    let made = import.make(entries);
+    let made = import.create_accounts(entries);
     import.finish(made)
 }
 
@@ -145,12 +145,12 @@ fn encoding(name: &str) -> Result<&'static Encoding, &'static str> {
 }
 
 /// Reads the JIDs and passwords from a file in the format of `rookery user import`.
-pub(crate) fn accounts(file: &Path) -> Result<Vec<(BareJid, String)>, Failure> {
-    let lines = list::read(&read(file, None)?, &ParseOptions::default()).into_iter();
+pub(crate) fn accounts(file: &Path) -> Result<Vec<(BareJid, String)>, CliError> {
+    let lines = list::read(&read(file, None)?, &ImportParseOptions::default()).into_iter();
     let accounts = lines.map(|(line, said)| {
         let wrong = |reason: &str| {
             let name = file.display();
-            Failure::Usage(format!("{name}: line {line}: {reason}"))
+            CliError::Usage(format!("{name}: line {line}: {reason}"))
         };
         let said = said.map_err(|fault| wrong(&fault.to_string()))?;
         // The error must not quote the input, which may be a password.
@@ -163,7 +163,7 @@ pub(crate) fn accounts(file: &Path) -> Result<Vec<(BareJid, String)>, Failure> {
     accounts.collect()
 }
 
-fn read(file: &Path, encoding: Option<&'static Encoding>) -> Result<String, Failure> {
+fn read(file: &Path, encoding: Option<&'static Encoding>) -> Result<String, CliError> {
     let name = file.display();
     let read = if file == Path::new("-") {
         let mut bytes = Vec::new();
@@ -171,50 +171,51 @@ fn read(file: &Path, encoding: Option<&'static Encoding>) -> Result<String, Fail
     } else {
         fs::read(file)
     };
-    let bytes = read.map_err(|error| Failure::Unreadable(name.to_string(), error))?;
+    let bytes = read.map_err(|error| CliError::Unreadable(name.to_string(), error))?;
     text::decode(&bytes, encoding).map_err(|error| {
         let what = match error {
-            TextError::Encoding { .. } => {
+            TextDecodeError::Encoding { .. } => {
                 "save the file as UTF-8, or name its encoding, such as --encoding windows-1252"
             }
-            TextError::Utf8(_) => "leave out --encoding",
+            TextDecodeError::Utf8(_) => "leave out --encoding",
         };
-        Failure::Usage(format!("{name}: {error}; {what}"))
+        CliError::Usage(format!("{name}: {error}; {what}"))
     })
 }
 
-// === impl Import ===
+// === impl AccountImport ===
 
-impl Import {
+impl AccountImport {
     fn refuse(&mut self, line: usize, reason: &str) {
         self.refused += 1;
         self.progress.clear();
-        output::complain(&format!("line {line}: {reason}"));
+        output::print_error(&format!("line {line}: {reason}"));
     }
 
-    fn make(&mut self, entries: Vec<Entry>) -> Result<(), Failure> {
+    fn create_accounts(&mut self, entries: Vec<ImportEntry>) -> Result<(), CliError> {
         let mut entries = entries.into_iter();
         loop {
-            let mut batch: Vec<Entry> = entries.by_ref().take(MAX_USERS_PER_BATCH).collect();
+            let mut batch: Vec<ImportEntry> = entries.by_ref().take(MAX_USERS_PER_BATCH).collect();
             if batch.is_empty() {
                 return Ok(());
             }
-            if self.found > 0 {
+            if self.existing > 0 {
                 // This looks like a resumed import. An existence check is cheaper than hashing a password.
                 batch = self.missing(batch)?;
             }
-            self.make_batch(batch)?;
-            self.progress.update(self.made + self.found + self.refused);
+            self.create_batch(batch)?;
+            self.progress
+                .update(self.created + self.existing + self.refused);
         }
     }
 
     /// Returns the entries whose accounts do not exist yet.
-    fn missing(&mut self, batch: Vec<Entry>) -> Result<Vec<Entry>, Failure> {
+    fn missing(&mut self, batch: Vec<ImportEntry>) -> Result<Vec<ImportEntry>, CliError> {
         let mut missing = Vec::new();
         for entry in batch {
             let jid = entry.account.to_string();
-            match self.target.ask(Request::UserExists { jid })? {
-                Response::Exists { exists: true } => self.found += 1,
+            match self.target.request(Request::UserExists { jid })? {
+                Response::Exists { exists: true } => self.existing += 1,
                 Response::Exists { exists: false } => missing.push(entry),
                 other => return Err(unexpected(other)),
             }
@@ -222,12 +223,12 @@ impl Import {
         Ok(missing)
     }
 
-    fn make_batch(&mut self, batch: Vec<Entry>) -> Result<(), Failure> {
+    fn create_batch(&mut self, batch: Vec<ImportEntry>) -> Result<(), CliError> {
         let (lines, users): (Vec<_>, Vec<_>) = batch
             .into_iter()
             .map(|entry| ((entry.line, entry.account), entry.user))
             .unzip();
-        let refused = match self.target.ask(Request::ImportUsers { users })? {
+        let refused = match self.target.request(Request::ImportUsers { users })? {
             Response::Imported { refused } => refused,
             other => return Err(unexpected(other)),
         };
@@ -235,13 +236,13 @@ impl Import {
         let mut trouble = Ok(());
         for ((line, account), reason) in lines.into_iter().zip(refused) {
             match reason {
-                None => self.made += 1,
-                Some(reason) if reason == exists => self.found += 1,
+                None => self.created += 1,
+                Some(reason) if reason == exists => self.existing += 1,
                 Some(reason) if !is_server_failure(&reason) => {
                     self.refuse(line, &format!("{account}: {reason}"));
                 }
                 Some(reason) if trouble.is_ok() => {
-                    trouble = Err(Failure::Failed(format!("line {line}: {reason}")));
+                    trouble = Err(CliError::Failed(format!("line {line}: {reason}")));
                 }
                 Some(_) => {}
             }
@@ -250,10 +251,10 @@ impl Import {
     }
 
     /// Prints the totals, also after a failure.
-    fn finish(self, made_all: Result<(), Failure>) -> Result<(), Failure> {
+    fn finish(self, made_all: Result<(), CliError>) -> Result<(), CliError> {
         let Self {
-            made,
-            found,
+            created: made,
+            existing: found,
             refused,
             ..
         } = self;
@@ -261,26 +262,26 @@ impl Import {
         let mut there = String::new();
         if found > 0 {
             there = format!("; there already: {found}");
-            output::complain("existing accounts keep their passwords");
+            output::print_error("existing accounts keep their passwords");
         }
         output::print(&format!(
             "accounts made: {made}; lines refused: {refused}{there}\n"
         ))?;
         if made_all.is_err() {
-            output::complain(
+            output::print_error(
                 "the import has stopped; run the same command again to import the rest",
             );
         }
         made_all?;
         match (made, refused) {
             (0, 0) if found == 0 => {
-                output::complain("the list names no account; nothing was imported");
+                output::print_error("the list names no account; nothing was imported");
                 Ok(())
             }
-            (0, 0) => Err(Failure::Refused("all accounts already exist".to_owned())),
-            (0, _) => Err(Failure::Refused("no account was made".to_owned())),
+            (0, 0) => Err(CliError::Refused("all accounts already exist".to_owned())),
+            (0, _) => Err(CliError::Refused("no account was made".to_owned())),
             (_, 0) => Ok(()),
-            _ => Err(Failure::Partly(
+            _ => Err(CliError::Partial(
                 "some lines were refused; see above".to_owned(),
             )),
         }
@@ -290,6 +291,9 @@ impl Import {
 /// Whether the reason is a server failure rather than a problem with the line.
 fn is_server_failure(reason: &str) -> bool {
     let store = StoreError::Unavailable(String::new()).to_string();
-    let hashing = [HashingError::Busy, HashingError::Ended];
+    let hashing = [
+        PasswordHashingError::Busy,
+        PasswordHashingError::Interrupted,
+    ];
     reason.starts_with(&store) || hashing.iter().any(|error| error.to_string() == reason)
 }

@@ -11,21 +11,21 @@ const TERMINAL_INTERVAL: Duration = Duration::from_millis(500);
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
-pub(super) struct Progress {
-    all: usize,
-    begun: Instant,
+pub(super) struct ImportProgress {
+    total: usize,
+    started: Instant,
     last_update: Instant,
     is_terminal: bool,
 }
 
-// === impl Progress ===
+// === impl ImportProgress ===
 
-impl Progress {
+impl ImportProgress {
     pub(super) fn new(all: usize) -> Self {
         let now = Instant::now();
         Self {
-            all,
-            begun: now,
+            total: all,
+            started: now,
             last_update: now,
             is_terminal: io::stderr().is_terminal(),
         }
@@ -38,15 +38,15 @@ impl Progress {
         } else {
             LOG_INTERVAL
         };
-        if self.last_update.elapsed() < pause || done >= self.all {
+        if self.last_update.elapsed() < pause || done >= self.total {
             return;
         }
         self.last_update = Instant::now();
-        let text = text(done, self.all, self.begun.elapsed());
+        let text = text(done, self.total, self.started.elapsed());
         if self.is_terminal {
             output::replace_line(&text);
         } else {
-            output::complain(&text);
+            output::print_error(&text);
         }
     }
 

@@ -2,32 +2,34 @@
 
 use csv::{ReaderBuilder, StringRecord};
 
-use super::Blanks;
-use super::columns::{Column, Columns};
-use super::list::{self, Account, Line, LineError, ParseOptions, SEPARATORS};
+use super::PasswordWhitespace;
+use super::columns::{ImportColumn, ImportColumns};
+use super::list::{
+    self, AccountListLine, ImportLineError, ImportParseOptions, ListedAccount, SEPARATORS,
+};
 
 /// How many lines are searched for the header. Titles and export metadata may precede it.
 const HEADER_SEARCH_LINES: usize = 20;
 
 /// The layout of an account table, as its header line defines it.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Table {
+pub(super) struct AccountTable {
     separator: char,
-    columns: Columns,
+    columns: ImportColumns,
     /// The line of the header, counted from 1.
     header: usize,
 }
 
-// === impl Table ===
+// === impl AccountTable ===
 
-impl Table {
+impl AccountTable {
     /// Finds the table's header among the first lines of the text.
     pub(super) fn find(text: &str) -> Option<Self> {
         let lines = text.lines().enumerate().take(HEADER_SEARCH_LINES);
-        let mut lines = lines.filter(|(_, line)| !list::is_empty(line));
+        let mut lines = lines.filter(|(_, line)| !list::is_ignorable(line));
         lines.find_map(|(index, line)| {
             SEPARATORS.into_iter().find_map(|separator| {
-                let columns = Columns::read(line, separator)?;
+                let columns = ImportColumns::read(line, separator)?;
                 Some(Self {
                     separator,
                     columns,
@@ -38,11 +40,11 @@ impl Table {
     }
 
     /// Parses the rows, and rejects lines above the header that look like rows.
-    pub(super) fn read(&self, text: &str, options: &ParseOptions) -> Vec<Line> {
+    pub(super) fn read(&self, text: &str, options: &ImportParseOptions) -> Vec<AccountListLine> {
         let mut lines = Vec::new();
         for (index, line) in text.lines().enumerate().take(self.header) {
-            if line.contains('@') && !list::is_empty(line) {
-                lines.push((index + 1, Err(LineError::AboveHeader)));
+            if line.contains('@') && !list::is_ignorable(line) {
+                lines.push((index + 1, Err(ImportLineError::AboveHeader)));
             }
         }
         let begin: usize = text
@@ -84,47 +86,47 @@ impl Table {
         &self,
         row: &StringRecord,
         written: &str,
-        options: &ParseOptions,
-    ) -> Result<Option<Account>, LineError> {
+        options: &ImportParseOptions,
+    ) -> Result<Option<ListedAccount>, ImportLineError> {
         if written.starts_with('#') {
             let is_row = row.len() >= self.columns.count();
             return if is_row {
-                Err(LineError::CommentOrRow)
+                Err(ImportLineError::CommentOrRow)
             } else {
                 Ok(None)
             };
         }
         if !is_well_quoted(written, self.separator) {
             return Err(match written.matches('\n').count() {
-                0 => LineError::Quotes,
-                more => LineError::OpenQuotes(more),
+                0 => ImportLineError::Quotes,
+                more => ImportLineError::OpenQuotes(more),
             });
         }
         if row.len() > self.columns.count() {
-            return Err(LineError::Fields(row.len(), self.columns.count()));
+            return Err(ImportLineError::Fields(row.len(), self.columns.count()));
         }
         let field = |column| self.columns.field(row, column);
         let [jid, user, host] =
-            [Column::Jid, Column::User, Column::Host].map(|it| field(it).trim());
+            [ImportColumn::Jid, ImportColumn::User, ImportColumn::Host].map(|it| field(it).trim());
         let jid = match (jid, host, &options.only_host) {
             ("", "", Some(host)) if !user.contains('@') => format!("{user}@{host}"),
             ("", "", _) => user.to_owned(),
             ("", host, _) => format!("{user}@{host}"),
             (jid, _, _) => jid.to_owned(),
         };
-        let password = if field(Column::ServerKey).is_empty() {
-            password(field(Column::Password), options.blanks)?
+        let password = if field(ImportColumn::ServerKey).is_empty() {
+            password(field(ImportColumn::Password), options.blanks)?
         } else {
             self.keys(row)
         };
-        Ok(Some(Account { jid, password }))
+        Ok(Some(ListedAccount { jid, password }))
     }
 
     /// Formats a row's SCRAM keys as in RFC 5803 §2. The server validates them.
     fn keys(&self, row: &StringRecord) -> String {
         let field = |column| self.columns.field(row, column).trim();
-        let stored = match field(Column::StoredKey) {
-            "" => field(Column::Password),
+        let stored = match field(ImportColumn::StoredKey) {
+            "" => field(ImportColumn::Password),
             stored => stored,
         };
         // ejabberd prefixes the key with the name of the hash, such as `sha256:`.
@@ -135,27 +137,34 @@ impl Table {
             44 => "SHA-256",
             _ => "SHA-512",
         };
-        let [iterations, salt, server] =
-            [Column::Iterations, Column::Salt, Column::ServerKey].map(field);
+        let [iterations, salt, server] = [
+            ImportColumn::Iterations,
+            ImportColumn::Salt,
+            ImportColumn::ServerKey,
+        ]
+        .map(field);
         format!("SCRAM-{hash}${iterations}:{salt}${stored}:{server}")
     }
 }
 
 /// Extracts the password from a field, unless it is ambiguous.
-pub(super) fn password(field: &str, blanks: Option<Blanks>) -> Result<String, LineError> {
+pub(super) fn password(
+    field: &str,
+    blanks: Option<PasswordWhitespace>,
+) -> Result<String, ImportLineError> {
     let trimmed = field.trim();
     match blanks {
-        _ if field.contains('\n') => Err(LineError::LineEnd),
-        _ if trimmed.is_empty() => Err(LineError::NoPassword),
-        _ if is_left_by_program(trimmed) => Err(LineError::NotTyped),
-        Some(Blanks::Drop) => Ok(trimmed.to_owned()),
-        None if trimmed != field => Err(LineError::Blanks),
-        None | Some(Blanks::Keep) => Ok(field.to_owned()),
+        _ if field.contains('\n') => Err(ImportLineError::MultilinePassword),
+        _ if trimmed.is_empty() => Err(ImportLineError::NoPassword),
+        _ if is_spreadsheet_artifact(trimmed) => Err(ImportLineError::SpreadsheetArtifact),
+        Some(PasswordWhitespace::Drop) => Ok(trimmed.to_owned()),
+        None if trimmed != field => Err(ImportLineError::Blanks),
+        None | Some(PasswordWhitespace::Keep) => Ok(field.to_owned()),
     }
 }
 
 /// Whether the text is a spreadsheet artefact (formula error, rounded number, `###`) or a database null.
-fn is_left_by_program(text: &str) -> bool {
+fn is_spreadsheet_artifact(text: &str) -> bool {
     let is_number = text.split_once("E+").is_some_and(|(digits, power)| {
         let is_digits = |text: &str| {
             text.bytes()
@@ -195,9 +204,9 @@ mod tests {
 
     /// The accounts and faults of a text with the only host `example.org`, each with its line.
     fn said(text: &str) -> Vec<ParsedLine> {
-        let options = ParseOptions {
+        let options = ImportParseOptions {
             only_host: Some("example.org".to_owned()),
-            ..ParseOptions::default()
+            ..ImportParseOptions::default()
         };
         list::tests::said(text, &options)
     }
@@ -241,34 +250,50 @@ mod tests {
     #[test]
     fn what_may_be_meant_in_two_ways_is_a_fault() {
         for (text, line, fault) in [
-            ("x@example.org,1\njid,password\n", 1, LineError::AboveHeader),
+            (
+                "x@example.org,1\njid,password\n",
+                1,
+                ImportLineError::AboveHeader,
+            ),
             (
                 "password,jid\n#1,a@example.org\n",
                 2,
-                LineError::CommentOrRow,
+                ImportLineError::CommentOrRow,
             ),
             (
                 "jid,password\na@example.org,one,two\n",
                 2,
-                LineError::Fields(3, 2),
+                ImportLineError::Fields(3, 2),
             ),
-            ("jid,password\na@example.org, one\n", 2, LineError::Blanks),
+            (
+                "jid,password\na@example.org, one\n",
+                2,
+                ImportLineError::Blanks,
+            ),
             (
                 "jid,password\na@example.org,\"one\nb@example.org,two\n",
                 2,
-                LineError::OpenQuotes(1),
+                ImportLineError::OpenQuotes(1),
             ),
             (
                 "jid,password\na@example.org,\"one\ntwo\"\n",
                 2,
-                LineError::LineEnd,
+                ImportLineError::MultilinePassword,
             ),
-            ("jid,password\na@example.org\n", 2, LineError::NoPassword),
-            ("jid,password\na@example.org,NULL\n", 2, LineError::NotTyped),
+            (
+                "jid,password\na@example.org\n",
+                2,
+                ImportLineError::NoPassword,
+            ),
+            (
+                "jid,password\na@example.org,NULL\n",
+                2,
+                ImportLineError::SpreadsheetArtifact,
+            ),
             (
                 "jid,password\na@example.org,########\n",
                 2,
-                LineError::NotTyped,
+                ImportLineError::SpreadsheetArtifact,
             ),
         ] {
             assert_eq!(said(text), [(line, Err(fault))], "{text}");

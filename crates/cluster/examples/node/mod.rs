@@ -5,11 +5,13 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rookery_cluster::{AppliedEntry, Bootstrap, Node, Secret, Settings};
-use rookery_lifecycle::{Clock, TaskScope, WaitStatus};
-use rookery_routing::Table;
+use rookery_cluster::{
+    AppliedRaftEntry, BootstrapMode, ClusterNode, ClusterNodeSettings, ClusterSecret,
+};
+use rookery_lifecycle::{Clock, NodeWaitStatus, TaskScope};
+use rookery_routing::ClusterRoutingTable;
 use rookery_storage::memory::MemoryStore;
-use rookery_telemetry::Registry;
+use rookery_telemetry::MetricRegistry;
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 
@@ -21,33 +23,40 @@ pub(crate) async fn start(
     listener: TcpListener,
     founder: Option<String>,
     scope: &TaskScope,
-) -> Result<Node> {
-    let settings = Settings {
+) -> Result<ClusterNode> {
+    let settings = ClusterNodeSettings {
         directory: directory.to_owned(),
         address: listener.local_addr()?.to_string(),
         bootstrap: match founder {
-            None => Bootstrap::Auto,
-            Some(_) => Bootstrap::Never,
+            None => BootstrapMode::Auto,
+            Some(_) => BootstrapMode::Never,
         },
         peers: founder.into_iter().collect(),
         claims: Arc::new(MemoryStore::new()),
         // Each node has a store of its own here, and may claim it.
         replaces: Some("nobody".to_owned()),
-        registry: Registry::new(),
+        registry: MetricRegistry::new(),
         tls: None,
         max_voters: 3,
         heartbeat: Duration::from_millis(200),
         join_timeout: Duration::from_secs(120),
-        wait: WaitStatus::default(),
+        wait: NodeWaitStatus::default(),
         clock: Clock::system(),
-        secret: Secret([0; 32]),
+        secret: ClusterSecret([0; 32]),
     };
-    let (applied, mut events) = mpsc::channel::<AppliedEntry>(64);
+    let (applied, mut events) = mpsc::channel::<AppliedRaftEntry>(64);
     scope.spawn(
         "events",
         async move { while events.recv().await.is_some() {} },
     )?;
-    let node = Node::start(settings, Arc::new(Table::new()), listener, applied, scope).await?;
+    let node = ClusterNode::start(
+        settings,
+        Arc::new(ClusterRoutingTable::new()),
+        listener,
+        applied,
+        scope,
+    )
+    .await?;
     node.serve().await?;
     Ok(node)
 }

@@ -5,16 +5,16 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use rookery_lifecycle::{ScopeClosed, TaskScope};
+use rookery_lifecycle::{TaskScope, TaskSpawnError};
 use rookery_storage::ClaimStore;
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 
 use super::LOOKUP_TIMEOUT;
-use super::dns::Dns;
+use super::dns::DnsResolver;
 
 /// How long an address announcement stays in the store after its node last refreshed it.
-const LIFETIME: Duration = Duration::from_secs(60);
+const ANNOUNCEMENT_TTL: Duration = Duration::from_secs(60);
 
 /// How often a node repeats its announcement: the store may have lost it.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
@@ -30,27 +30,27 @@ const MAX_SOCKETS: usize = 8;
 
 /// The entry that a node writes to the shared store so that other nodes can find it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Announcement {
+pub(crate) struct AddressAnnouncement {
     pub(crate) sockets: Vec<SocketAddr>,
-    /// The [`digest`] of the node's `cluster.peers`. All nodes of one deployment have the same digest.
-    pub(crate) peers: String,
+    /// The [`peers_digest`] of the node's `cluster.peers`. All nodes of one deployment have the same digest.
+    pub(crate) peers_digest: String,
 }
 
 /// Announcements by advertised address.
-type ByAddress = BTreeMap<String, Announcement>;
+type AnnouncementsByAddress = BTreeMap<String, AddressAnnouncement>;
 
 /// Reads the announcements of all nodes. Cheap to clone.
 #[derive(Clone, Debug)]
-pub(crate) struct Announcements {
+pub(crate) struct AddressAnnouncements {
     store: Arc<dyn ClaimStore>,
     /// Asks the reader task for a read. Concurrent lookups share one.
-    wanted: Arc<Notify>,
-    last: watch::Receiver<ByAddress>,
+    read_requested: Arc<Notify>,
+    last_read: watch::Receiver<AnnouncementsByAddress>,
 }
 
 /// The addresses of this node from which its announcement is built.
 #[derive(Debug)]
-pub(crate) struct LocalNode {
+pub(crate) struct AnnouncedNode {
     /// This node's advertised address, as `host:port`.
     pub(crate) address: String,
     /// The address of this node's cluster listener. The IP address may be a wildcard.
@@ -59,15 +59,15 @@ pub(crate) struct LocalNode {
     pub(crate) peers: Vec<String>,
 }
 
-// === impl Announcements ===
+// === impl AddressAnnouncements ===
 
-impl Announcements {
+impl AddressAnnouncements {
     /// Starts the task that reads the announcements from the store on demand. The task runs in `scope`.
     pub(super) fn start(
         store: Arc<dyn ClaimStore>,
         scope: &TaskScope,
-    ) -> Result<Self, ScopeClosed> {
-        let (sender, last) = watch::channel(ByAddress::new());
+    ) -> Result<Self, TaskSpawnError> {
+        let (sender, last) = watch::channel(AnnouncementsByAddress::new());
         let wanted = Arc::<Notify>::default();
         scope.spawn(
             "address reader",
@@ -75,18 +75,18 @@ impl Announcements {
         )?;
         Ok(Self {
             store,
-            wanted,
-            last,
+            read_requested: wanted,
+            last_read: last,
         })
     }
 
     /// Starts a task in `scope` that periodically writes this node's addresses to the store.
     pub(crate) fn announce(
         &self,
-        own: LocalNode,
-        dns: &Dns,
+        own: AnnouncedNode,
+        dns: &DnsResolver,
         scope: &TaskScope,
-    ) -> Result<(), ScopeClosed> {
+    ) -> Result<(), TaskSpawnError> {
         scope.spawn(
             "address announcer",
             announce(Arc::clone(&self.store), own, dns.clone()),
@@ -94,28 +94,28 @@ impl Announcements {
     }
 
     /// All announcements: the current ones if the store answers in time, otherwise those of the last read.
-    pub(crate) async fn all(&self) -> ByAddress {
-        let mut last = self.last.clone();
+    pub(crate) async fn all(&self) -> AnnouncementsByAddress {
+        let mut last = self.last_read.clone();
         last.mark_unchanged();
-        self.wanted.notify_one();
+        self.read_requested.notify_one();
         drop(timeout(LOOKUP_TIMEOUT, last.changed()).await);
         last.borrow().clone()
     }
 
     /// The socket addresses of the node with this advertised address.
-    pub(crate) async fn of(&self, address: &str) -> Vec<SocketAddr> {
+    pub(crate) async fn sockets_of(&self, address: &str) -> Vec<SocketAddr> {
         self.all().await.remove(address).unwrap_or_default().sockets
     }
 }
 
 #[expect(clippy::infinite_loop, reason = "its scope ends it")]
-async fn announce(store: Arc<dyn ClaimStore>, own: LocalNode, dns: Dns) {
+async fn announce(store: Arc<dyn ClaimStore>, own: AnnouncedNode, dns: DnsResolver) {
     loop {
         let sockets = own.sockets(&dns).await;
         let mut words: Vec<String> = sockets.iter().map(ToString::to_string).collect();
-        words.push(format!("peers={}", digest(&own.peers)));
+        words.push(format!("peers={}", peers_digest(&own.peers)));
         match store
-            .announce(&own.address, &words.join(" "), LIFETIME)
+            .announce(&own.address, &words.join(" "), ANNOUNCEMENT_TTL)
             .await
         {
             Ok(()) => sleep(REFRESH_INTERVAL).await,
@@ -128,7 +128,11 @@ async fn announce(store: Arc<dyn ClaimStore>, own: LocalNode, dns: Dns) {
 }
 
 #[expect(clippy::infinite_loop, reason = "its scope ends it")]
-async fn read(store: Arc<dyn ClaimStore>, wanted: Arc<Notify>, last: watch::Sender<ByAddress>) {
+async fn read(
+    store: Arc<dyn ClaimStore>,
+    wanted: Arc<Notify>,
+    last: watch::Sender<AnnouncementsByAddress>,
+) {
     loop {
         wanted.notified().await;
         match store.announcements().await {
@@ -147,29 +151,29 @@ async fn read(store: Arc<dyn ClaimStore>, wanted: Arc<Notify>, last: watch::Send
 }
 
 /// An announcement is a list of words: socket addresses, `peers=DIGEST`, and whatever later versions add.
-fn parse(value: &str) -> Announcement {
+fn parse(value: &str) -> AddressAnnouncement {
     let sockets = value.split(' ').filter_map(|word| word.parse().ok());
     let peers = value
         .split(' ')
         .find_map(|word| word.strip_prefix("peers="));
-    Announcement {
+    AddressAnnouncement {
         sockets: sockets.take(MAX_SOCKETS).collect(),
-        peers: peers.unwrap_or_default().to_owned(),
+        peers_digest: peers.unwrap_or_default().to_owned(),
     }
 }
 
 /// Returns a checksum of a list of peers that does not depend on their order.
-pub(crate) fn digest(peers: &[String]) -> String {
+pub(crate) fn peers_digest(peers: &[String]) -> String {
     let mut peers = peers.to_vec();
     peers.sort_unstable();
     format!("{:08x}", crc32fast::hash(peers.join(" ").as_bytes()))
 }
 
-// === impl LocalNode ===
+// === impl AnnouncedNode ===
 
-impl LocalNode {
+impl AnnouncedNode {
     /// The socket addresses at which other nodes may reach this one.
-    async fn sockets(&self, dns: &Dns) -> Vec<SocketAddr> {
+    async fn sockets(&self, dns: &DnsResolver) -> Vec<SocketAddr> {
         if let Ok(literal) = self.address.parse() {
             return vec![literal];
         }
@@ -181,19 +185,19 @@ impl LocalNode {
             Vec::new()
         });
         let local: Vec<IpAddr> = interfaces.iter().map(if_addrs::Interface::ip).collect();
-        let usable = select(self.listen, &local, &[]);
+        let usable = select_sockets(self.listen, &local, &[]);
         if usable.len() < 2 {
             return usable;
         }
         let named = dns.look_up(&self.address, LOOKUP_TIMEOUT).await;
-        select(self.listen, &local, &named.unwrap_or_default())
+        select_sockets(self.listen, &local, &named.unwrap_or_default())
     }
 }
 
 /// Picks the addresses to announce among the `local` addresses of a wildcard listener.
 ///
 /// If the advertised name resolves to some of them, the operator has chosen that network, so only those are picked.
-fn select(listen: SocketAddr, local: &[IpAddr], named: &[SocketAddr]) -> Vec<SocketAddr> {
+fn select_sockets(listen: SocketAddr, local: &[IpAddr], named: &[SocketAddr]) -> Vec<SocketAddr> {
     let is_usable = |ip: &IpAddr| match ip {
         IpAddr::V4(ip) => !ip.is_loopback() && !ip.is_link_local(),
         IpAddr::V6(ip) => listen.is_ipv6() && !ip.is_loopback() && !ip.is_unicast_link_local(),
@@ -218,7 +222,7 @@ mod tests {
 
     fn selected(listen: &str, local: &[&str], named: &str) -> Vec<SocketAddr> {
         let local: Vec<IpAddr> = local.iter().map(|ip| ip.parse().unwrap()).collect();
-        select(listen.parse().unwrap(), &local, &sockets(named))
+        select_sockets(listen.parse().unwrap(), &local, &sockets(named))
     }
 
     #[test]

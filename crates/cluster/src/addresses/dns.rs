@@ -14,20 +14,20 @@ use tokio::time::timeout;
 
 /// Resolves `host:port` names through the system's resolver. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Dns {
-    names: Arc<Mutex<HashMap<String, watch::Sender<Lookup>>>>,
+pub(crate) struct DnsResolver {
+    names: Arc<Mutex<HashMap<String, watch::Sender<DnsLookupState>>>>,
 }
 
 /// Whether a DNS lookup of one name is running, and the result of the previous lookup.
 #[derive(Debug, Default)]
-struct Lookup {
+struct DnsLookupState {
     is_running: bool,
-    last: Option<Result<Vec<SocketAddr>, String>>,
+    last_result: Option<Result<Vec<SocketAddr>, String>>,
 }
 
-// === impl Dns ===
+// === impl DnsResolver ===
 
-impl Dns {
+impl DnsResolver {
     /// The addresses of a name: the current answer if it comes within `limit`, otherwise the previous one.
     ///
     /// # Errors
@@ -50,15 +50,15 @@ impl Dns {
             let (state, name) = (state.clone(), name.to_owned());
             tokio::task::spawn_blocking(move || {
                 let found = name.to_socket_addrs().map(Iterator::collect);
-                state.send_replace(Lookup {
+                state.send_replace(DnsLookupState {
                     is_running: false,
-                    last: Some(found.map_err(|error| error.to_string())),
+                    last_result: Some(found.map_err(|error| error.to_string())),
                 });
             });
         }
         let mut changes = state.subscribe();
         drop(timeout(limit, changes.wait_for(|lookup| !lookup.is_running)).await);
-        let last = state.borrow().last.clone();
+        let last = state.borrow().last_result.clone();
         last.unwrap_or_else(|| Err("the name server has not answered yet".to_owned()))
     }
 

@@ -22,15 +22,15 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use parking_lot::Mutex;
-use rookery_lifecycle::{ScopeClosed, TaskScope};
+use rookery_lifecycle::{TaskScope, TaskSpawnError};
 use rookery_storage::ClaimStore;
 use rookery_wire::raft::StatusRequest;
 use rookery_wire::raft::directory_client::DirectoryClient;
 use tokio::time::{Instant, interval_at};
 
-use crate::transport::Dialer;
-use announcements::Announcements;
-use dns::Dns;
+use crate::transport::PeerDialer;
+use announcements::AddressAnnouncements;
+use dns::DnsResolver;
 
 /// How long a lookup in DNS or in the store is waited for.
 pub(crate) const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
@@ -40,27 +40,27 @@ const RECHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Resolves advertised addresses. Cheap to clone.
 #[derive(Clone, Debug)]
-pub(crate) struct Resolver {
-    pub(crate) dialer: Dialer,
-    pub(crate) dns: Dns,
-    pub(crate) announcements: Announcements,
+pub(crate) struct PeerAddressResolver {
+    pub(crate) dialer: PeerDialer,
+    pub(crate) dns: DnsResolver,
+    pub(crate) announcements: AddressAnnouncements,
     /// For each advertised address, the socket address at which the node last confirmed its identity.
     confirmed: Arc<Mutex<HashMap<String, SocketAddr>>>,
 }
 
-// === impl Resolver ===
+// === impl PeerAddressResolver ===
 
-impl Resolver {
+impl PeerAddressResolver {
     /// Creates a resolver, and starts its task that reads announcements from the store in `scope`.
     pub(crate) fn start(
         store: Arc<dyn ClaimStore>,
-        dialer: Dialer,
+        dialer: PeerDialer,
         scope: &TaskScope,
-    ) -> Result<Self, ScopeClosed> {
+    ) -> Result<Self, TaskSpawnError> {
         Ok(Self {
             dialer,
-            announcements: Announcements::start(store, scope)?,
-            dns: Dns::default(),
+            announcements: AddressAnnouncements::start(store, scope)?,
+            dns: DnsResolver::default(),
             confirmed: Arc::default(),
         })
     }
@@ -73,7 +73,7 @@ impl Resolver {
         if let Ok(literal) = address.parse() {
             return Ok(literal);
         }
-        let announced = || async { Ok(self.announcements.of(address).await) }.boxed();
+        let announced = || async { Ok(self.announcements.sockets_of(address).await) }.boxed();
         let mut lookups: FuturesUnordered<BoxFuture<'_, Result<Vec<SocketAddr>, String>>> = [
             announced(),
             self.dns.look_up(address, LOOKUP_TIMEOUT).boxed(),
@@ -145,11 +145,11 @@ impl Resolver {
 }
 
 #[cfg(test)]
-impl Resolver {
+impl PeerAddressResolver {
     /// A resolver without TLS, over an empty store.
     pub(crate) fn for_tests() -> Self {
         let scope = TaskScope::new("test", tokio::runtime::Handle::current(), 2);
         let store = Arc::new(rookery_storage::memory::MemoryStore::new());
-        Self::start(store, Dialer::default(), &scope).unwrap()
+        Self::start(store, PeerDialer::default(), &scope).unwrap()
     }
 }

@@ -11,13 +11,13 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use openraft::ChangeMembers;
-use rookery_routing::{MemberId, Members};
+use rookery_routing::{ClusterMembers, MemberId};
 use tokio::time::{Instant, timeout};
 
-use crate::member::Member;
-use crate::metrics::{ChangeResult, Operation};
-use crate::raft::{Address, Membership};
-use voters::{Availability, Electorate};
+use crate::member::RaftMember;
+use crate::metrics::{MembershipChangeResult, MembershipOperation};
+use crate::raft::{Membership, NodeAddress};
+use voters::{VoterAvailability, VoterCandidates};
 
 /// Interval between the leader's membership checks.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
@@ -48,14 +48,14 @@ struct AddressConflict {
 /// A Raft membership change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum MembershipChange {
-    AddLearners(BTreeMap<u64, Address>),
-    SetAddresses(BTreeMap<u64, Address>),
+    AddLearners(BTreeMap<u64, NodeAddress>),
+    SetAddresses(BTreeMap<u64, NodeAddress>),
     SetVoters(BTreeSet<u64>),
     RemoveLearners(BTreeSet<u64>),
 }
 
 /// Reconciles the Raft membership until the node stops.
-pub(crate) async fn run(member: Arc<Member>, max_voters: usize) {
+pub(crate) async fn run(member: Arc<RaftMember>, max_voters: usize) {
     let mut ticks = tokio::time::interval(CHECK_INTERVAL);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let own = member.identity.member;
@@ -68,7 +68,7 @@ pub(crate) async fn run(member: Arc<Member>, max_voters: usize) {
             .peers
             .retain(|id| members.get(MemberId(id)).is_some());
         // Without a quorum nothing commits, and a change begun now could lose the quorum permanently.
-        if metrics.current_leader != Some(own) || !member.is_led() {
+        if metrics.current_leader != Some(own) || !member.has_leader() {
             (conflict, demotion_due) = (None, None);
             continue;
         }
@@ -77,12 +77,12 @@ pub(crate) async fn run(member: Arc<Member>, max_voters: usize) {
         let voters: BTreeSet<u64> = group.voter_ids().collect();
         let addresses = members
             .iter()
-            .map(|(id, it)| (id.0, Address(it.address.to_string())));
-        if let Some(step) = next(group, &addresses.collect()) {
-            take(&member, &voters, step).await;
+            .map(|(id, it)| (id.0, NodeAddress(it.address.to_string())));
+        if let Some(step) = next_membership_change(group, &addresses.collect()) {
+            apply_membership_change(&member, &voters, step).await;
             continue;
         }
-        let electorate = Electorate::of(&members, Some(own), max_voters);
+        let electorate = VoterCandidates::of(&members, Some(own), max_voters);
         let Some(chosen) = choose_verified(&member, electorate, &voters).await else {
             demotion_due = None;
             continue;
@@ -90,7 +90,7 @@ pub(crate) async fn run(member: Arc<Member>, max_voters: usize) {
         let due = *demotion_due.get_or_insert_with(|| Instant::now() + DEMOTION_DELAY);
         if chosen.is_superset(&voters) || Instant::now() >= due {
             demotion_due = None;
-            take(&member, &voters, MembershipChange::SetVoters(chosen)).await;
+            apply_membership_change(&member, &voters, MembershipChange::SetVoters(chosen)).await;
         }
     }
 }
@@ -98,8 +98,8 @@ pub(crate) async fn run(member: Arc<Member>, max_voters: usize) {
 /// Removes a member that lost its disk, once a newer member has its address. If the old member still replicates, the
 /// address is a configuration error instead, which is logged once per pair.
 async fn remove_replaced_member(
-    member: &Member,
-    members: &Members,
+    member: &RaftMember,
+    members: &ClusterMembers,
     conflict: &mut Option<AddressConflict>,
 ) {
     let Some(pair) = address_conflict(members) else {
@@ -149,7 +149,7 @@ async fn remove_replaced_member(
 }
 
 /// Whether `former` has replicated past the entry that admitted `successor`. A member id is that entry's index.
-fn is_replicating(member: &Member, former: MemberId, successor: MemberId) -> bool {
+fn is_replicating(member: &RaftMember, former: MemberId, successor: MemberId) -> bool {
     let metrics = member.raft.metrics().borrow().clone();
     let has = metrics.replication.iter().flatten();
     let has = has.filter(|(id, _)| **id == former.0);
@@ -158,7 +158,7 @@ fn is_replicating(member: &Member, former: MemberId, successor: MemberId) -> boo
 }
 
 /// Finds two members that advertise the same address; the older one comes first.
-fn address_conflict(members: &Members) -> Option<(MemberId, MemberId)> {
+fn address_conflict(members: &ClusterMembers) -> Option<(MemberId, MemberId)> {
     members.iter().find_map(|(id, member)| {
         let mut newer = members.iter().filter(|(other, _)| *other > id);
         let successor = newer.find(|(_, other)| other.address == member.address);
@@ -167,7 +167,10 @@ fn address_conflict(members: &Members) -> Option<(MemberId, MemberId)> {
 }
 
 /// Returns the next change needed for the Raft membership to match the routing table's members and addresses.
-fn next(group: &Membership, members: &BTreeMap<u64, Address>) -> Option<MembershipChange> {
+fn next_membership_change(
+    group: &Membership,
+    members: &BTreeMap<u64, NodeAddress>,
+) -> Option<MembershipChange> {
     if let [_, .., target] = group.get_joint_config().as_slice() {
         // A change of voters takes two log entries (joint consensus), and the previous leader wrote only the first.
         return Some(MembershipChange::SetVoters(target.clone()));
@@ -192,8 +195,8 @@ fn next(group: &Membership, members: &BTreeMap<u64, Address>) -> Option<Membersh
 ///
 /// The routing table shows a crash only after seconds, and a change that depends on a dead node would block Raft.
 async fn choose_verified(
-    member: &Member,
-    mut electorate: Electorate,
+    member: &RaftMember,
+    mut electorate: VoterCandidates,
     voters: &BTreeSet<u64>,
 ) -> Option<BTreeSet<u64>> {
     // Each round but the last marks at least one member as unavailable.
@@ -201,7 +204,7 @@ async fn choose_verified(
         let chosen = electorate.choose(voters)?;
         let checks = chosen
             .iter()
-            .map(|id| is_fit(member, *id, voters.contains(id)));
+            .map(|id| is_eligible_voter(member, *id, voters.contains(id)));
         let fit = join_all(checks).await;
         if fit.iter().all(|fit| *fit) {
             return Some(chosen);
@@ -209,13 +212,13 @@ async fn choose_verified(
         let unfit = chosen.iter().zip(fit).filter(|(_, fit)| !fit);
         electorate
             .members
-            .extend(unfit.map(|(id, _)| (*id, Availability::Unavailable)));
+            .extend(unfit.map(|(id, _)| (*id, VoterAvailability::Unavailable)));
     }
     None
 }
 
 /// Whether a member may vote: it responds and is not about to stop. A learner must also be ready and caught up.
-async fn is_fit(member: &Member, id: u64, votes: bool) -> bool {
+async fn is_eligible_voter(member: &RaftMember, id: u64, votes: bool) -> bool {
     let members = member.table.members();
     let Some(address) = members.get(MemberId(id)).map(|it| &it.address) else {
         return false;
@@ -233,21 +236,30 @@ async fn is_fit(member: &Member, id: u64, votes: bool) -> bool {
     })
 }
 
-async fn take(member: &Member, voters: &BTreeSet<u64>, step: MembershipChange) {
+async fn apply_membership_change(
+    member: &RaftMember,
+    voters: &BTreeSet<u64>,
+    step: MembershipChange,
+) {
     let (operation, change) = match step.clone() {
-        MembershipChange::AddLearners(nodes) => {
-            (Operation::AddLearner, ChangeMembers::AddNodes(nodes))
+        MembershipChange::AddLearners(nodes) => (
+            MembershipOperation::AddLearner,
+            ChangeMembers::AddNodes(nodes),
+        ),
+        MembershipChange::SetAddresses(nodes) => {
+            (MembershipOperation::Move, ChangeMembers::SetNodes(nodes))
         }
-        MembershipChange::SetAddresses(nodes) => (Operation::Move, ChangeMembers::SetNodes(nodes)),
         MembershipChange::RemoveLearners(ids) => {
-            (Operation::Remove, ChangeMembers::RemoveNodes(ids))
+            (MembershipOperation::Remove, ChangeMembers::RemoveNodes(ids))
         }
-        MembershipChange::SetVoters(ids) if ids.is_subset(voters) => {
-            (Operation::Demote, ChangeMembers::ReplaceAllVoters(ids))
-        }
-        MembershipChange::SetVoters(ids) => {
-            (Operation::Promote, ChangeMembers::ReplaceAllVoters(ids))
-        }
+        MembershipChange::SetVoters(ids) if ids.is_subset(voters) => (
+            MembershipOperation::Demote,
+            ChangeMembers::ReplaceAllVoters(ids),
+        ),
+        MembershipChange::SetVoters(ids) => (
+            MembershipOperation::Promote,
+            ChangeMembers::ReplaceAllVoters(ids),
+        ),
     };
     let changed = match timeout(CHANGE_TIMEOUT, member.raft.change_membership(change, true)).await {
         Ok(changed) => changed.map_err(|error| error.to_string()),
@@ -256,11 +268,11 @@ async fn take(member: &Member, voters: &BTreeSet<u64>, step: MembershipChange) {
     let result = match changed {
         Ok(_) => {
             tracing::info!(?step, "Raft membership changed");
-            ChangeResult::Ok
+            MembershipChangeResult::Ok
         }
         Err(error) => {
             tracing::warn!(?step, %error, "Raft membership change failed; it is tried again");
-            ChangeResult::Error
+            MembershipChangeResult::Error
         }
     };
     member.metrics.changes.of(operation, result).increment();
@@ -270,9 +282,9 @@ async fn take(member: &Member, voters: &BTreeSet<u64>, step: MembershipChange) {
 mod tests {
     use super::*;
 
-    fn nodes(ids: &[u64]) -> BTreeMap<u64, Address> {
+    fn nodes(ids: &[u64]) -> BTreeMap<u64, NodeAddress> {
         ids.iter()
-            .map(|id| (*id, Address(format!("node-{id}:1"))))
+            .map(|id| (*id, NodeAddress(format!("node-{id}:1"))))
             .collect()
     }
 
@@ -283,31 +295,38 @@ mod tests {
 
     #[test]
     fn a_new_member_is_added_as_a_learner() {
-        let step = next(&group(&[&[1]], &[1, 5]), &nodes(&[1, 5, 9]));
+        let step = next_membership_change(&group(&[&[1]], &[1, 5]), &nodes(&[1, 5, 9]));
         assert_eq!(step, Some(MembershipChange::AddLearners(nodes(&[9]))));
-        assert_eq!(next(&group(&[&[1]], &[1, 5, 9]), &nodes(&[1, 5, 9])), None);
+        assert_eq!(
+            next_membership_change(&group(&[&[1]], &[1, 5, 9]), &nodes(&[1, 5, 9])),
+            None
+        );
     }
 
     #[test]
     fn a_removed_member_leaves_the_group_after_it_has_lost_its_vote() {
         let members = nodes(&[1, 9]);
-        assert_eq!(next(&group(&[&[1, 5, 9]], &[1, 5, 9]), &members), None);
-        let step = next(&group(&[&[1]], &[1, 5, 9]), &members);
+        assert_eq!(
+            next_membership_change(&group(&[&[1, 5, 9]], &[1, 5, 9]), &members),
+            None
+        );
+        let step = next_membership_change(&group(&[&[1]], &[1, 5, 9]), &members);
         assert_eq!(step, Some(MembershipChange::RemoveLearners([5].into())));
     }
 
     #[test]
     fn a_changed_member_address_is_updated_in_the_group() {
-        let moved = BTreeMap::from([(5, Address("elsewhere:1".to_owned()))]);
+        let moved = BTreeMap::from([(5, NodeAddress("elsewhere:1".to_owned()))]);
         let mut members = nodes(&[1]);
         members.extend(moved.clone());
-        let step = next(&group(&[&[1]], &[1, 5]), &members);
+        let step = next_membership_change(&group(&[&[1]], &[1, 5]), &members);
         assert_eq!(step, Some(MembershipChange::SetAddresses(moved)));
     }
 
     #[test]
     fn an_interrupted_change_of_voters_is_completed() {
-        let step = next(&group(&[&[1], &[1, 5, 9]], &[1, 5, 9]), &nodes(&[1, 5, 9]));
+        let step =
+            next_membership_change(&group(&[&[1], &[1, 5, 9]], &[1, 5, 9]), &nodes(&[1, 5, 9]));
         assert_eq!(step, Some(MembershipChange::SetVoters([1, 5, 9].into())));
     }
 }

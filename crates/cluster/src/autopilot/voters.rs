@@ -5,11 +5,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use rookery_routing::{MemberState, Members};
+use rookery_routing::{ClusterMembers, MemberState};
 
 /// A member's availability as a voter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Availability {
+pub(crate) enum VoterAvailability {
     /// The member serves clients. Only serving members are promoted to voter.
     Serving,
     /// The member's process is running but does not serve yet. If the member is a voter, it stays one.
@@ -20,22 +20,22 @@ pub(crate) enum Availability {
 
 /// The input for choosing Raft voters: each member's availability, the leader and the maximum number of voters.
 #[derive(Clone, Debug)]
-pub(crate) struct Electorate {
-    pub(crate) members: BTreeMap<u64, Availability>,
+pub(crate) struct VoterCandidates {
+    pub(crate) members: BTreeMap<u64, VoterAvailability>,
     pub(crate) leader: Option<u64>,
     pub(crate) max_voters: usize,
 }
 
-// === impl Electorate ===
+// === impl VoterCandidates ===
 
-impl Electorate {
+impl VoterCandidates {
     /// Builds the candidates from the members in the routing table.
-    pub(crate) fn of(members: &Members, leader: Option<u64>, max_voters: usize) -> Self {
+    pub(crate) fn of(members: &ClusterMembers, leader: Option<u64>, max_voters: usize) -> Self {
         let members = members.iter().map(|(id, member)| {
-            let condition = match (member.run, member.standing) {
-                (None, _) | (_, MemberState::Draining) => Availability::Unavailable,
-                (_, MemberState::Joining) => Availability::Starting,
-                (_, MemberState::Serving) => Availability::Serving,
+            let condition = match (member.run, member.state) {
+                (None, _) | (_, MemberState::Draining) => VoterAvailability::Unavailable,
+                (_, MemberState::Joining) => VoterAvailability::Starting,
+                (_, MemberState::Serving) => VoterAvailability::Serving,
             };
             (id.0, condition)
         });
@@ -65,7 +65,7 @@ impl Electorate {
         let serving = self
             .members
             .iter()
-            .filter(|(_, it)| **it == Availability::Serving);
+            .filter(|(_, it)| **it == VoterAvailability::Serving);
         let mut serving: Vec<u64> = serving.map(|(id, _)| *id).collect();
         serving.sort_by_key(|id| (!voters.contains(id), self.leader != Some(*id), *id));
         let odd = serving.len().saturating_sub(1 - serving.len() % 2);
@@ -75,7 +75,7 @@ impl Electorate {
     /// How many more of these voters may fail; `None` if the available voters are already no majority.
     pub(crate) fn tolerance(&self, voters: &BTreeSet<u64>) -> Option<usize> {
         let conditions = voters.iter().filter_map(|id| self.members.get(id));
-        let staying = conditions.filter(|it| **it != Availability::Unavailable);
+        let staying = conditions.filter(|it| **it != VoterAvailability::Unavailable);
         staying.count().checked_sub(voters.len() / 2 + 1)
     }
 }
@@ -84,19 +84,19 @@ impl Electorate {
 mod tests {
     use proptest::prelude::*;
 
-    use super::Availability::{Serving, Starting, Unavailable};
+    use super::VoterAvailability::{Serving, Starting, Unavailable};
     use super::*;
 
     /// Members 1, 2, ... with these availabilities. Member 1 is the leader.
-    fn electorate(members: &[Availability]) -> Electorate {
-        Electorate {
+    fn electorate(members: &[VoterAvailability]) -> VoterCandidates {
+        VoterCandidates {
             members: (1..).zip(members.iter().copied()).collect(),
             leader: Some(1),
             max_voters: 5,
         }
     }
 
-    fn choose(voters: &[u64], members: &[Availability]) -> Option<Vec<u64>> {
+    fn choose(voters: &[u64], members: &[VoterAvailability]) -> Option<Vec<u64>> {
         let chosen = electorate(members).choose(&voters.iter().copied().collect());
         chosen.map(Vec::from_iter)
     }

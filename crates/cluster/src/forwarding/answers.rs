@@ -9,29 +9,29 @@ use futures_util::future::{BoxFuture, Fuse};
 use futures_util::stream::BoxStream;
 use futures_util::{FutureExt, Stream, TryStreamExt};
 use parking_lot::Mutex;
-use rookery_delivery::Settlements;
+use rookery_delivery::SettledStanzaNumbers;
 use rookery_wire::forwarding as wire;
 use tonic::Status;
 
-use super::pace::Pacer;
-use super::progress::{CompletedRanges, joined};
-use super::receiving::{Inbox, over};
+use super::pace::SendPacer;
+use super::progress::{CompletedRanges, merge_ranges};
+use super::receiving::{PeerInbox, caller_dead_status};
 
 /// Tracks which messages from one process of another node were received and handled. It survives reconnects.
 #[derive(Debug)]
-pub(super) struct ReceiveState {
+pub(super) struct PeerReceiveState {
     /// The id of this node's process. The first report names it, so that the sender can detect a restart.
     run: u32,
     /// Number of the last peer message that was dispatched.
     received: AtomicU64,
-    pub(super) settled: Arc<Settlements>,
-    told: Mutex<ReportState>,
+    pub(super) settled: Arc<SettledStanzaNumbers>,
+    reported: Mutex<ProgressReportState>,
     /// Set when this node stops acknowledging peer messages, at shutdown.
-    silent: Arc<AtomicBool>,
+    stopped_acknowledging: Arc<AtomicBool>,
 }
 
 #[derive(Debug, Default)]
-struct ReportState {
+struct ProgressReportState {
     settled: CompletedRanges,
     /// Number of the newest gRPC stream from the peer. Only that stream sends reports.
     stream: u64,
@@ -39,29 +39,29 @@ struct ReportState {
 
 /// The progress reports of one stream.
 pub(super) struct ProgressReporter {
-    record: Arc<ReceiveState>,
+    receive_state: Arc<PeerReceiveState>,
     stream: u64,
-    has_greeted: bool,
+    has_sent_first_report: bool,
     /// Passes incoming batches to the inbox.
     reading: Fuse<BoxFuture<'static, Result<(), Status>>>,
-    pace: Pacer,
+    pace: SendPacer,
 }
 
-// === impl ReceiveState ===
+// === impl PeerReceiveState ===
 
-impl ReceiveState {
+impl PeerReceiveState {
     pub(super) fn new(run: u32, silent: Arc<AtomicBool>) -> Self {
         Self {
             run,
             received: AtomicU64::new(0),
-            settled: Settlements::new(),
-            told: Mutex::default(),
-            silent,
+            settled: SettledStanzaNumbers::new(),
+            reported: Mutex::default(),
+            stopped_acknowledging: silent,
         }
     }
 
     /// Marks all message numbers below `end` as received, and returns the first number that is not a duplicate.
-    pub(super) fn begin(&self, end: u64) -> u64 {
+    pub(super) fn mark_received(&self, end: u64) -> u64 {
         let before = self
             .received
             .fetch_max(end.saturating_sub(1), Ordering::AcqRel);
@@ -69,7 +69,7 @@ impl ReceiveState {
     }
 
     fn new_stream(&self) -> u64 {
-        let mut told = self.told.lock();
+        let mut told = self.reported.lock();
         told.stream += 1;
         told.stream
     }
@@ -81,7 +81,7 @@ impl ReceiveState {
         has_greeted: bool,
         context: &Context<'_>,
     ) -> Poll<Option<wire::Progress>> {
-        let mut told = self.told.lock();
+        let mut told = self.reported.lock();
         if told.stream != stream {
             return Poll::Ready(None);
         }
@@ -90,7 +90,7 @@ impl ReceiveState {
             return Poll::Pending;
         }
         // Checked after polling: messages that the shutdown dropped must not be acknowledged as handled.
-        if self.silent.load(Ordering::SeqCst) {
+        if self.stopped_acknowledging.load(Ordering::SeqCst) {
             return Poll::Ready(None);
         }
         let settled = match settled {
@@ -102,7 +102,7 @@ impl ReceiveState {
         }
         let mut progress = wire::Progress::default();
         if has_greeted {
-            progress.settled = joined(settled);
+            progress.settled = merge_ranges(settled);
         } else {
             progress.settled = told.settled.all();
             progress.run = self.run;
@@ -116,24 +116,29 @@ impl ReceiveState {
 
 impl ProgressReporter {
     pub(super) fn new(
-        inbox: Inbox,
+        inbox: PeerInbox,
         mut messages: BoxStream<'static, Result<wire::Batch, Status>>,
     ) -> Self {
-        let Inbox {
-            batches, record, ..
+        let PeerInbox {
+            batches,
+            receive_state: record,
+            ..
         } = inbox;
         let reading = async move {
             while let Some(batch) = messages.try_next().await? {
-                batches.send(batch).await.map_err(|_| over())?;
+                batches
+                    .send(batch)
+                    .await
+                    .map_err(|_| caller_dead_status())?;
             }
             Ok(())
         };
         Self {
             stream: record.new_stream(),
-            record,
-            has_greeted: false,
+            receive_state: record,
+            has_sent_first_report: false,
             reading: reading.boxed().fuse(),
-            pace: Pacer::new(),
+            pace: SendPacer::new(),
         }
     }
 }
@@ -145,13 +150,15 @@ impl Stream for ProgressReporter {
         if let Poll::Ready(ended) = self.reading.poll_unpin(context) {
             return Poll::Ready(ended.err().map(Err));
         }
-        if self.has_greeted {
+        if self.has_sent_first_report {
             ready!(self.pace.poll(context));
         }
-        let progress = self.record.poll(self.stream, self.has_greeted, context);
+        let progress = self
+            .receive_state
+            .poll(self.stream, self.has_sent_first_report, context);
         let progress = ready!(progress);
-        self.has_greeted = true;
-        self.pace.rest();
+        self.has_sent_first_report = true;
+        self.pace.start_pause();
         Poll::Ready(progress.map(Ok))
     }
 }

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use rookery_delivery::{NodeId, PeerMessage, Permit};
+use rookery_delivery::{CreditPermit, NodeId, PeerMessage};
 use tokio::time::{sleep, timeout};
 
-use super::Forwarder;
+use super::PeerForwarder;
 use super::peer_queue::PeerQueue;
 
 /// How long an exiting node waits for its peers.
@@ -16,9 +16,9 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-// === impl Forwarder ===
+// === impl PeerForwarder ===
 
-impl Forwarder {
+impl PeerForwarder {
     /// Waits until `peers` have no messages in flight to this node, or are exiting too.
     ///
     /// The peers must already know that this node is draining. If no node serves (`none_serves`), homes stay on the
@@ -45,7 +45,7 @@ impl Forwarder {
     }
 
     /// Acknowledges the flush message of an exiting node as soon as the queue to that node is empty.
-    pub(super) fn answer_flush(&self, from: NodeId, permit: Permit) {
+    pub(super) fn answer_flush(&self, from: NodeId, permit: CreditPermit) {
         let Some(queue) = self.queue(from) else {
             return;
         };

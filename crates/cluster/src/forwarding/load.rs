@@ -1,7 +1,10 @@
 //! Size estimates and queue limits of peer messages.
 
-use rookery_delivery::{Delivery, Envelope, FromSession, Notice, PeerMessage, Stanzas, ToSession};
-use rookery_stanza::Kind;
+use rookery_delivery::{
+    FederationNotice, HomeToSessionMessage, PeerEnvelope, PeerMessage, RoutedPayload,
+    SessionDelivery, SessionToHomeMessage,
+};
+use rookery_stanza::StanzaType;
 
 /// About how many bytes of memory a peer message takes besides its stanzas.
 const MESSAGE_OVERHEAD_BYTES: usize = 200;
@@ -10,23 +13,24 @@ const MESSAGE_OVERHEAD_BYTES: usize = 200;
 ///
 /// Stanzas that can be bounced are refused first, other stanzas much later. `None` means never: the number of sessions
 /// already bounds such messages.
-pub(super) fn limit_factor(envelope: &Envelope) -> Option<usize> {
+pub(super) fn limit_factor(envelope: &PeerEnvelope) -> Option<usize> {
     match &envelope.message {
-        PeerMessage::Stanzas(Stanzas::One(stanza, _)) | PeerMessage::ForService(stanza, _)
-            if stanza.kind.is_answerable() =>
+        PeerMessage::Stanzas(RoutedPayload::One(stanza, _))
+        | PeerMessage::ForService(stanza, _)
+            if stanza.kind.gets_error_reply() =>
         {
             Some(1)
         }
         // Never refuse errors and responses: without its error, a sender would assume delivery. The sender's limit on
         // in-flight stanzas bounds them.
-        PeerMessage::Stanzas(Stanzas::One(stanza, _))
-            if envelope.permit.is_some() && !matches!(stanza.kind, Kind::Presence(_)) =>
+        PeerMessage::Stanzas(RoutedPayload::One(stanza, _))
+            if envelope.permit.is_some() && !matches!(stanza.kind, StanzaType::Presence(_)) =>
         {
             None
         }
         // Responses and presence cannot be bounced, so they would be lost. The session's in-flight limit bounds them.
-        PeerMessage::FromSession(_, FromSession::Submit(batch)) => {
-            let is_answerable = batch.iter().all(|sent| sent.stanza.kind.is_answerable());
+        PeerMessage::FromSession(_, SessionToHomeMessage::Submit(batch)) => {
+            let is_answerable = batch.iter().all(|sent| sent.stanza.kind.gets_error_reply());
             is_answerable.then_some(1)
         }
         PeerMessage::Stanzas(_) | PeerMessage::ForService(..) | PeerMessage::Notice(_) => Some(4),
@@ -38,22 +42,23 @@ pub(super) fn limit_factor(envelope: &Envelope) -> Option<usize> {
 pub(super) fn bytes(message: &PeerMessage) -> usize {
     let content = match message {
         PeerMessage::Stanzas(content) => content.size(),
-        PeerMessage::ForService(stanza, _) | PeerMessage::Notice(Notice::BlockList(stanza)) => {
-            stanza.size()
-        }
+        PeerMessage::ForService(stanza, _)
+        | PeerMessage::Notice(FederationNotice::BlockList(stanza)) => stanza.size(),
         PeerMessage::FromSession(_, said) => match said {
-            FromSession::Submit(batch) => batch.iter().map(|sent| sent.stanza.size()).sum(),
-            FromSession::Unbind(batch)
-            | FromSession::Detached(batch)
-            | FromSession::Refused(_, batch) => deliveries(batch),
-            FromSession::Confirmed(rows) => size_of_val(&**rows),
-            FromSession::Bind(_)
-            | FromSession::Connected(_)
-            | FromSession::Queued(_)
-            | FromSession::Suspend => 0,
+            SessionToHomeMessage::Submit(batch) => {
+                batch.iter().map(|sent| sent.stanza.size()).sum()
+            }
+            SessionToHomeMessage::Unbind(batch)
+            | SessionToHomeMessage::Detached(batch)
+            | SessionToHomeMessage::Refused(_, batch) => deliveries(batch),
+            SessionToHomeMessage::Confirmed(rows) => size_of_val(&**rows),
+            SessionToHomeMessage::Bind(_)
+            | SessionToHomeMessage::Connected(_)
+            | SessionToHomeMessage::Queued(_)
+            | SessionToHomeMessage::Suspend => 0,
         },
-        PeerMessage::ToSession(_, ToSession::Deliver(batch)) => deliveries(batch),
-        PeerMessage::ToSession(_, ToSession::State(state)) => state.len(),
+        PeerMessage::ToSession(_, HomeToSessionMessage::Deliver(batch)) => deliveries(batch),
+        PeerMessage::ToSession(_, HomeToSessionMessage::State(state)) => state.len(),
         PeerMessage::Register(_, sessions) => sessions.iter().map(|it| it.state.len()).sum(),
         _ => 0,
     };
@@ -63,21 +68,21 @@ pub(super) fn bytes(message: &PeerMessage) -> usize {
 /// Number of stanzas in a peer message. A fan-out counts as one.
 pub(super) fn stanzas(message: &PeerMessage) -> u64 {
     let count = match message {
-        PeerMessage::Stanzas(Stanzas::One(..) | Stanzas::Many(..))
+        PeerMessage::Stanzas(RoutedPayload::One(..) | RoutedPayload::Many(..))
         | PeerMessage::ForService(..) => 1,
-        PeerMessage::FromSession(_, FromSession::Submit(batch)) => batch.len(),
+        PeerMessage::FromSession(_, SessionToHomeMessage::Submit(batch)) => batch.len(),
         PeerMessage::FromSession(
             _,
-            FromSession::Unbind(batch)
-            | FromSession::Detached(batch)
-            | FromSession::Refused(_, batch),
+            SessionToHomeMessage::Unbind(batch)
+            | SessionToHomeMessage::Detached(batch)
+            | SessionToHomeMessage::Refused(_, batch),
         )
-        | PeerMessage::ToSession(_, ToSession::Deliver(batch)) => batch.len(),
+        | PeerMessage::ToSession(_, HomeToSessionMessage::Deliver(batch)) => batch.len(),
         _ => 0,
     };
     u64::try_from(count).unwrap_or(u64::MAX)
 }
 
-fn deliveries(batch: &[Delivery]) -> usize {
+fn deliveries(batch: &[SessionDelivery]) -> usize {
     batch.iter().map(|delivery| delivery.stanza.size()).sum()
 }

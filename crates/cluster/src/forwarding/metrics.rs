@@ -1,14 +1,15 @@
 //! Forwarding metrics, by peer.
 
 use rookery_telemetry::{
-    Counter, CounterFamily, DynamicFamily, Gauge, Histogram, Registry, Seconds, label,
+    Counter, CounterFamily, DurationGauge, DynamicLabelMetric, Gauge, Histogram, MetricRegistry,
+    label,
 };
 
-use crate::metrics::PEER;
+use crate::metrics::PEER_LABEL;
 
 label! {
     /// Direction of forwarded stanzas.
-    pub(super) enum Direction("direction") {
+    pub(super) enum ForwardingDirection("direction") {
         /// Stanzas received from the other node.
         In = "in",
         /// Stanzas sent to the other node.
@@ -18,7 +19,7 @@ label! {
 
 label! {
     /// Result of a probe.
-    pub(super) enum ProbeResult("result") {
+    pub(super) enum ForwardingProbeResult("result") {
         /// The other node acknowledged the probe in time.
         Ok = "ok",
         /// The probe timed out.
@@ -28,21 +29,21 @@ label! {
 
 /// Metric handles for all peers.
 #[derive(Clone, Debug)]
-pub(crate) struct Metrics {
-    forwarded: DynamicFamily<Counter, (Direction,)>,
-    messages: DynamicFamily<Gauge, ()>,
-    bytes: DynamicFamily<Gauge, ()>,
-    oldest: DynamicFamily<Seconds, ()>,
-    refused: DynamicFamily<Counter, ()>,
-    connected: DynamicFamily<Counter, ()>,
-    unreadable: DynamicFamily<Counter, ()>,
-    probes: DynamicFamily<Counter, (ProbeResult,)>,
+pub(crate) struct ForwardingMetrics {
+    forwarded: DynamicLabelMetric<Counter, (ForwardingDirection,)>,
+    messages: DynamicLabelMetric<Gauge, ()>,
+    bytes: DynamicLabelMetric<Gauge, ()>,
+    oldest: DynamicLabelMetric<DurationGauge, ()>,
+    refused: DynamicLabelMetric<Counter, ()>,
+    connected: DynamicLabelMetric<Counter, ()>,
+    unreadable: DynamicLabelMetric<Counter, ()>,
+    probes: DynamicLabelMetric<Counter, (ForwardingProbeResult,)>,
     probe_time: Histogram,
 }
 
 /// Forwarding metrics for one peer.
 #[derive(Debug)]
-pub(crate) struct PeerMetrics {
+pub(crate) struct PeerForwardingMetrics {
     /// Stanzas sent to the peer.
     pub(super) sent: Counter,
     /// Stanzas received from the peer.
@@ -52,7 +53,7 @@ pub(crate) struct PeerMetrics {
     /// Memory used by the messages that the peer has not acknowledged.
     pub(super) bytes: Gauge,
     /// Age of the oldest message that the peer has not acknowledged.
-    pub(super) oldest: Seconds,
+    pub(super) oldest: DurationGauge,
     /// Messages refused because the queue to the peer was full.
     pub(super) refused: Counter,
     /// Forwarding streams opened to the peer.
@@ -60,55 +61,55 @@ pub(crate) struct PeerMetrics {
     /// Messages from the peer that could not be decoded.
     pub(super) unreadable: Counter,
     /// Probes sent to the peer, by result.
-    pub(super) probes: CounterFamily<ProbeResult>,
+    pub(super) probes: CounterFamily<ForwardingProbeResult>,
     /// Round-trip time of probes, over all peers.
     pub(super) probe_time: Histogram,
 }
 
-// === impl Metrics ===
+// === impl ForwardingMetrics ===
 
-impl Metrics {
-    pub(crate) fn new(registry: &Registry) -> Self {
+impl ForwardingMetrics {
+    pub(crate) fn new(registry: &MetricRegistry) -> Self {
         Self {
-            forwarded: registry.growing(
+            forwarded: registry.dynamic_family(
                 "cluster_forwarded_stanzas_total",
                 "Stanzas forwarded to and received from other nodes.",
-                PEER,
+                PEER_LABEL,
             ),
-            messages: registry.growing(
+            messages: registry.dynamic_family(
                 "cluster_forward_queue_stanzas",
                 "Peer messages queued for another node that it has not yet acknowledged.",
-                PEER,
+                PEER_LABEL,
             ),
-            bytes: registry.growing(
+            bytes: registry.dynamic_family(
                 "cluster_forward_queue_bytes",
                 "Memory used by the peer messages queued for another node.",
-                PEER,
+                PEER_LABEL,
             ),
-            oldest: registry.growing(
+            oldest: registry.dynamic_family(
                 "cluster_forward_queue_oldest_seconds",
                 "Age of the oldest unacknowledged peer message to another node, at a resolution of one second.",
-                PEER,
+                PEER_LABEL,
             ),
-            refused: registry.growing(
+            refused: registry.dynamic_family(
                 "cluster_backpressure_total",
                 "Peer messages refused because the queue to another node was full.",
-                PEER,
+                PEER_LABEL,
             ),
-            connected: registry.growing(
+            connected: registry.dynamic_family(
                 "cluster_forward_connections_total",
                 "Forwarding streams opened to another node.",
-                PEER,
+                PEER_LABEL,
             ),
-            unreadable: registry.growing(
+            unreadable: registry.dynamic_family(
                 "cluster_unreadable_letters_total",
                 "Peer messages from another node that could not be decoded and were dropped.",
-                PEER,
+                PEER_LABEL,
             ),
-            probes: registry.growing(
+            probes: registry.dynamic_family(
                 "cluster_probes_total",
                 "Delivery probes, sent to each other node every 5 seconds, by result.",
-                PEER,
+                PEER_LABEL,
             ),
             probe_time: registry.histogram(
                 "cluster_probe_duration_seconds",
@@ -118,11 +119,11 @@ impl Metrics {
     }
 
     /// Returns the handles for the node at `address`, and creates its series.
-    pub(crate) fn peer(&self, address: &str) -> PeerMetrics {
+    pub(crate) fn peer(&self, address: &str) -> PeerForwardingMetrics {
         let forwarded = self.forwarded.of(address);
-        PeerMetrics {
-            sent: forwarded.of(Direction::Out).clone(),
-            received: forwarded.of(Direction::In).clone(),
+        PeerForwardingMetrics {
+            sent: forwarded.of(ForwardingDirection::Out).clone(),
+            received: forwarded.of(ForwardingDirection::In).clone(),
             messages: self.messages.of(address).get(()).clone(),
             bytes: self.bytes.of(address).get(()).clone(),
             oldest: self.oldest.of(address).get(()).clone(),

@@ -32,25 +32,25 @@ use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
 use parking_lot::{Mutex, RwLock};
-use rookery_delivery::{ClusterHandler, Envelope, NodeId, UnprocessedItems};
+use rookery_delivery::{ClusterHandler, NodeId, PeerEnvelope, UnprocessedItems};
 use rookery_lifecycle::TaskScope;
 use rookery_routing::RunId;
-use rookery_telemetry::{Registry, Tracer};
-use rookery_wire::Caller;
+use rookery_telemetry::{MetricRegistry, Tracer};
+use rookery_wire::RpcCaller;
 use rookery_wire::forwarding::Batch;
 use tokio::sync::SetOnce;
 use tonic::Status;
 
-use crate::peer_api::{PeerApi, ProgressStream};
-pub(crate) use metrics::Metrics;
+use crate::peer_api::{PeerApi, ProgressReportStream};
+pub(crate) use metrics::ForwardingMetrics;
 use peer_queue::PeerQueue;
 pub(crate) use receiving::ForwardingService;
-use receiving::Inbox;
+use receiving::PeerInbox;
 
 /// Limits of the queue to one node. At the limit, messages, requests and client submissions for homes on that node are
 /// refused. Other stanzas are refused at four times the limit.
 #[derive(Clone, Copy, Debug)]
-pub struct QueueLimits {
+pub struct PeerQueueLimits {
     /// Maximum number of queued peer messages.
     pub messages: usize,
     /// Maximum memory used by the queued peer messages, in bytes.
@@ -58,12 +58,12 @@ pub struct QueueLimits {
 }
 
 /// The part of the routing table that the queues read.
-pub trait TableView: Send + Sync + fmt::Debug {
+pub trait RoutingTableView: Send + Sync + fmt::Debug {
     /// Index of the last Raft log entry applied to this node's routing table.
     fn applied(&self) -> u64;
 
     /// Waits until this node's routing table has applied the Raft log entry at `index`.
-    fn reaches(&self, index: u64) -> BoxFuture<'_, ()>;
+    fn until_applied(&self, index: u64) -> BoxFuture<'_, ()>;
 
     /// The `host:port` of a node process; `None` if that process has ended.
     fn address(&self, node: NodeId) -> Option<Arc<str>>;
@@ -71,30 +71,30 @@ pub trait TableView: Send + Sync + fmt::Debug {
 
 /// The queues to all other nodes. Cheap to clone.
 #[derive(Clone, Debug)]
-pub struct Forwarder {
-    shared: Arc<ForwarderState>,
+pub struct PeerForwarder {
+    shared: Arc<PeerForwarderState>,
 }
 
 #[derive(Debug)]
-struct ForwarderState {
-    settings: QueueLimits,
-    table: Arc<dyn TableView>,
+struct PeerForwarderState {
+    limits: PeerQueueLimits,
+    table: Arc<dyn RoutingTableView>,
     peers: Arc<dyn PeerApi>,
     /// The id of this node's process.
     run: RunId,
-    metrics: Metrics,
+    metrics: ForwardingMetrics,
     scope: TaskScope,
     /// The queue to each peer. A `Vec`, because there are few peers and it is searched for every message.
-    forwarder: RwLock<Vec<Arc<PeerQueue>>>,
-    inboxes: Mutex<HashMap<NodeId, Inbox>>,
+    queues: RwLock<Vec<Arc<PeerQueue>>>,
+    inboxes: Mutex<HashMap<NodeId, PeerInbox>>,
     handler: SetOnce<Arc<dyn ClusterHandler>>,
-    silent: Arc<AtomicBool>,
+    stopped_acknowledging: Arc<AtomicBool>,
     tracer: Tracer,
 }
 
-// === impl QueueLimits ===
+// === impl PeerQueueLimits ===
 
-impl Default for QueueLimits {
+impl Default for PeerQueueLimits {
     fn default() -> Self {
         Self {
             messages: 65_536,
@@ -103,29 +103,29 @@ impl Default for QueueLimits {
     }
 }
 
-// === impl Forwarder ===
+// === impl PeerForwarder ===
 
-impl Forwarder {
+impl PeerForwarder {
     /// Creates the forwarder of the node process `run`. It calls other nodes through `peers`, on tasks of `scope`.
     pub fn new(
-        settings: QueueLimits,
-        table: Arc<dyn TableView>,
+        settings: PeerQueueLimits,
+        table: Arc<dyn RoutingTableView>,
         (run, peers): (RunId, Arc<dyn PeerApi>),
-        registry: &Registry,
+        registry: &MetricRegistry,
         scope: &TaskScope,
     ) -> Self {
         Self {
-            shared: Arc::new(ForwarderState {
-                settings,
+            shared: Arc::new(PeerForwarderState {
+                limits: settings,
                 table,
                 peers,
                 run,
-                metrics: crate::metrics::Metrics::of(registry).forwarder,
+                metrics: crate::metrics::ClusterMetrics::of(registry).forwarder,
                 scope: scope.clone(),
-                forwarder: RwLock::default(),
+                queues: RwLock::default(),
                 inboxes: Mutex::default(),
                 handler: SetOnce::new(),
-                silent: Arc::default(),
+                stopped_acknowledging: Arc::default(),
                 tracer: Tracer::of(registry),
             }),
         }
@@ -146,9 +146,9 @@ impl Forwarder {
     /// When the calling node was declared dead, or this node is stopping.
     pub fn accept(
         &self,
-        caller: &Caller,
+        caller: &RpcCaller,
         messages: BoxStream<'static, Result<Batch, Status>>,
-    ) -> Result<ProgressStream, Status> {
+    ) -> Result<ProgressReportStream, Status> {
         let inbox = self.shared.inbox(caller)?;
         Ok(answers::ProgressReporter::new(inbox, messages).boxed())
     }
@@ -156,14 +156,16 @@ impl Forwarder {
     /// Stops acknowledging incoming messages. Call it before stopping this node's homes: messages that the homes drop
     /// then stay unacknowledged, and the senders reroute them.
     pub fn stop_acknowledging(&self) {
-        self.shared.silent.store(true, Ordering::SeqCst);
+        self.shared
+            .stopped_acknowledging
+            .store(true, Ordering::SeqCst);
     }
 
     /// Queues a peer message and returns its sequence number. Messages arrive in order, exactly once.
     ///
     /// # Errors
     /// Returns the message if the node is down, or if the queue is full and the message may be refused.
-    pub fn post(&self, to: NodeId, envelope: Envelope) -> Result<u64, Box<Envelope>> {
+    pub fn post(&self, to: NodeId, envelope: PeerEnvelope) -> Result<u64, Box<PeerEnvelope>> {
         match self.queue(to) {
             Some(queue) => queue.post(envelope),
             None => Err(Box::new(envelope)),
@@ -173,47 +175,47 @@ impl Forwarder {
     /// The sequence number up to which a node has acknowledged all messages; 0 if the node is down, since its
     /// unacknowledged messages are being rerouted.
     pub fn settled(&self, by: NodeId) -> u64 {
-        self.known(by).map_or(0, |queue| queue.settled())
+        self.existing_queue(by).map_or(0, |queue| queue.settled())
     }
 
     /// Removes and returns the queued messages that a node has reported as unprocessed.
-    pub fn take_back(&self, from: NodeId, unbegun: &[UnprocessedItems]) -> Vec<Envelope> {
-        let queue = self.known(from);
+    pub fn take_back(&self, from: NodeId, unbegun: &[UnprocessedItems]) -> Vec<PeerEnvelope> {
+        let queue = self.existing_queue(from);
         queue.map_or_else(Vec::new, |queue| queue.take_back(unbegun))
     }
 
     /// Whether the other nodes have acknowledged all messages queued for them.
     pub fn are_empty(&self) -> bool {
-        let forwarder = self.shared.forwarder.read();
+        let forwarder = self.shared.queues.read();
         forwarder.iter().all(|queue| queue.is_empty())
     }
 
     /// Closes the queue and inbox of a node that was declared dead, and returns its unacknowledged messages in order.
-    pub fn close(&self, node: NodeId) -> Vec<Envelope> {
+    pub fn close(&self, node: NodeId) -> Vec<PeerEnvelope> {
         self.shared.inboxes.lock().remove(&node);
-        let mut forwarder = self.shared.forwarder.write();
+        let mut forwarder = self.shared.queues.write();
         let at = forwarder.iter().position(|queue| queue.node == node);
         let closed = at.map(|at| forwarder.swap_remove(at));
         drop(forwarder);
         closed.map_or_else(Vec::new, |queue| queue.close())
     }
 
-    fn known(&self, node: NodeId) -> Option<Arc<PeerQueue>> {
-        let forwarder = self.shared.forwarder.read();
+    fn existing_queue(&self, node: NodeId) -> Option<Arc<PeerQueue>> {
+        let forwarder = self.shared.queues.read();
         forwarder.iter().find(|queue| queue.node == node).cloned()
     }
 
     /// The queue to a node, created on first use; `None` if the node is down.
     fn queue(&self, node: NodeId) -> Option<Arc<PeerQueue>> {
-        if let Some(queue) = self.known(node) {
+        if let Some(queue) = self.existing_queue(node) {
             return Some(queue);
         }
-        let mut forwarder = self.shared.forwarder.write();
+        let mut forwarder = self.shared.queues.write();
         if let Some(queue) = forwarder.iter().find(|queue| queue.node == node) {
             return Some(Arc::clone(queue));
         }
-        let ForwarderState {
-            settings,
+        let PeerForwarderState {
+            limits: settings,
             table,
             metrics,
             scope,

@@ -3,11 +3,11 @@
 use std::collections::VecDeque;
 use std::collections::vec_deque::Drain;
 
-use rookery_delivery::{Envelope, PeerMessage, UnprocessedItems};
+use rookery_delivery::{PeerEnvelope, PeerMessage, UnprocessedItems};
 use rookery_wire::forwarding as wire;
 use tokio::time::Instant;
 
-use super::codec::Writer;
+use super::codec::PeerMessageEncoder;
 use super::load;
 
 /// Maximum number of peer messages in a batch.
@@ -18,8 +18,8 @@ const MAX_BATCH_BYTES: usize = 256 << 10;
 
 /// A queued peer message.
 #[derive(Debug)]
-pub(super) struct QueuedMessage {
-    pub(super) envelope: Envelope,
+pub(super) struct QueuedPeerMessage {
+    pub(super) envelope: PeerEnvelope,
     /// Estimated memory use of the message, in bytes.
     pub(super) bytes: usize,
     /// Original indexes of the message's items that the peer returned unprocessed, and that were removed from it.
@@ -28,19 +28,19 @@ pub(super) struct QueuedMessage {
 
 /// A batch of encoded peer messages, ready to be sent.
 #[derive(Debug)]
-pub(super) struct OutgoingBatch {
+pub(super) struct OutgoingPeerBatch {
     pub(super) batch: wire::Batch,
     /// Number of stanzas in the batch.
     pub(super) stanzas: u64,
     /// Whether more messages may be ready, so that the next batch should follow without a pause.
-    pub(super) is_followed: bool,
+    pub(super) more_follows: bool,
 }
 
 /// The send window of one queue.
 #[derive(Debug)]
 pub(super) struct SendWindow {
     /// The messages in sequence order. `None` marks a message that the peer has acknowledged.
-    messages: VecDeque<Option<QueuedMessage>>,
+    messages: VecDeque<Option<QueuedPeerMessage>>,
     /// Sequence number of the first element of `messages`.
     first: u64,
     /// Number of leading `messages` that the current stream has sent or can skip.
@@ -48,12 +48,12 @@ pub(super) struct SendWindow {
     /// Number of the current gRPC stream. It may send only once `is_open` is set.
     stream: u64,
     is_open: bool,
-    writer: Writer,
+    writer: PeerMessageEncoder,
 }
 
-// === impl QueuedMessage ===
+// === impl QueuedPeerMessage ===
 
-impl QueuedMessage {
+impl QueuedPeerMessage {
     /// Removes these items from the message, and returns them and whether the message is now empty. Each recipient of
     /// a fan-out returns its item separately.
     fn take(&mut self, items: &[u32]) -> (PeerMessage, bool) {
@@ -63,7 +63,7 @@ impl QueuedMessage {
         };
         let indexes: Vec<u32> = items.iter().map(left).collect();
         self.taken.extend(items);
-        self.envelope.message.take(&indexes)
+        self.envelope.message.split_off(&indexes)
     }
 }
 
@@ -78,7 +78,7 @@ impl SendWindow {
             sent: 0,
             stream: 0,
             is_open: false,
-            writer: Writer::new(Instant::now().into_std()),
+            writer: PeerMessageEncoder::new(Instant::now().into_std()),
         }
     }
 
@@ -93,7 +93,7 @@ impl SendWindow {
         self.stream
     }
 
-    pub(super) fn is_present(&self, stream: u64) -> bool {
+    pub(super) fn is_current_stream(&self, stream: u64) -> bool {
         self.stream == stream
     }
 
@@ -115,18 +115,18 @@ impl SendWindow {
     }
 
     /// How many more peer messages would fill a batch.
-    pub(super) fn wanted(&self) -> usize {
+    pub(super) fn batch_room(&self) -> usize {
         MAX_BATCH_MESSAGES.saturating_sub(self.messages.len() - self.sent)
     }
 
     /// Appends peer messages to the window.
-    pub(super) fn take(&mut self, messages: Drain<'_, QueuedMessage>) {
+    pub(super) fn append(&mut self, messages: Drain<'_, QueuedPeerMessage>) {
         self.messages.extend(messages.map(Some));
     }
 
     /// Builds the next batch. `table` is the routing table index that the receiver must reach first.
-    pub(super) fn batch(&mut self, table: u64) -> OutgoingBatch {
-        self.writer.at(Instant::now().into_std());
+    pub(super) fn batch(&mut self, table: u64) -> OutgoingPeerBatch {
+        self.writer.set_send_time(Instant::now().into_std());
         let settled = self.messages.range(self.sent..);
         self.sent += settled.take_while(|message| message.is_none()).count();
         let first = self.first + self.sent as u64;
@@ -142,9 +142,9 @@ impl SendWindow {
             }
         }
         self.sent += messages.len();
-        OutgoingBatch {
+        OutgoingPeerBatch {
             // A batch also ends early at a message that the peer has already acknowledged, and more may follow that.
-            is_followed: messages.len() == MAX_BATCH_MESSAGES
+            more_follows: messages.len() == MAX_BATCH_MESSAGES
                 || bytes >= MAX_BATCH_BYTES
                 || self.has_more(),
             stanzas,
@@ -157,7 +157,7 @@ impl SendWindow {
     }
 
     /// Removes and returns acknowledged messages. `ranges` holds pairs of first and last sequence number.
-    pub(super) fn settle(&mut self, ranges: &[u64]) -> Vec<QueuedMessage> {
+    pub(super) fn settle(&mut self, ranges: &[u64]) -> Vec<QueuedPeerMessage> {
         let mut settled = Vec::new();
         for range in ranges.chunks_exact(2) {
             let &[first, last] = range else { continue };
@@ -166,7 +166,7 @@ impl SendWindow {
             let start = self.index(first).min(end);
             settled.extend(self.messages.range_mut(start..end).filter_map(Option::take));
         }
-        self.forget_first();
+        self.drop_settled_prefix();
         settled
     }
 
@@ -175,7 +175,7 @@ impl SendWindow {
     pub(super) fn take_back(
         &mut self,
         unbegun: &[UnprocessedItems],
-    ) -> (Vec<Envelope>, Vec<QueuedMessage>) {
+    ) -> (Vec<PeerEnvelope>, Vec<QueuedPeerMessage>) {
         let (mut back, mut done) = (Vec::with_capacity(unbegun.len()), Vec::new());
         for UnprocessedItems { number, items } in unbegun {
             let index = self.index(*number);
@@ -184,7 +184,7 @@ impl SendWindow {
             };
             let Some(entry) = place else { continue };
             let (message, is_empty) = entry.take(items);
-            back.push(Envelope {
+            back.push(PeerEnvelope {
                 permit: entry.envelope.permit.clone(),
                 number: *number,
                 ..message.into()
@@ -193,12 +193,12 @@ impl SendWindow {
                 done.extend(place.take());
             }
         }
-        self.forget_first();
+        self.drop_settled_prefix();
         (back, done)
     }
 
     /// Removes and returns all messages, and stops the current stream from sending.
-    pub(super) fn take_all(&mut self) -> Vec<QueuedMessage> {
+    pub(super) fn take_all(&mut self) -> Vec<QueuedPeerMessage> {
         self.new_stream();
         std::mem::take(&mut self.messages)
             .into_iter()
@@ -206,7 +206,7 @@ impl SendWindow {
             .collect()
     }
 
-    fn forget_first(&mut self) {
+    fn drop_settled_prefix(&mut self) {
         let gone = self.messages.iter().take_while(|message| message.is_none());
         let gone = gone.count();
         self.messages.drain(..gone);
@@ -224,7 +224,7 @@ impl SendWindow {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
-    use rookery_delivery::Stanzas;
+    use rookery_delivery::RoutedPayload;
     use rookery_stanza::{Jid, MessageType, Stanza};
 
     use super::*;
@@ -236,11 +236,11 @@ mod tests {
         ) {
             let jid = |item: u32| Jid::parse(&format!("user{item}@example.com")).unwrap();
             let stanza = Stanza::message(MessageType::Groupchat);
-            let message = PeerMessage::Stanzas(Stanzas::Many(stanza, (0..6).map(jid).collect()));
-            let mut entry = QueuedMessage { envelope: message.into(), bytes: 0, taken: Vec::new() };
+            let message = PeerMessage::Stanzas(RoutedPayload::Many(stanza, (0..6).map(jid).collect()));
+            let mut entry = QueuedPeerMessage { envelope: message.into(), bytes: 0, taken: Vec::new() };
             for (count, item) in (1..).zip(order) {
                 let (taken, is_empty) = entry.take(&[item]);
-                let is_right = matches!(taken, PeerMessage::Stanzas(Stanzas::Many(_, to)) if to == [jid(item)]);
+                let is_right = matches!(taken, PeerMessage::Stanzas(RoutedPayload::Many(_, to)) if to == [jid(item)]);
                 prop_assert!(is_right && is_empty == (count == 6));
             }
         }

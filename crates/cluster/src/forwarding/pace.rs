@@ -12,11 +12,11 @@ const SEND_PAUSE: Duration = Duration::from_millis(1);
 /// Enforces a short pause after each send. Light traffic is sent at once, while heavy traffic accumulates into a few
 /// large batches, which matters because each batch wakes three tasks.
 #[derive(Debug)]
-pub(super) struct Pacer(Pin<Box<Sleep>>);
+pub(super) struct SendPacer(Pin<Box<Sleep>>);
 
-// === impl Pacer ===
+// === impl SendPacer ===
 
-impl Pacer {
+impl SendPacer {
     /// Creates a pacer that is ready at once.
     pub(super) fn new() -> Self {
         Self(Box::pin(tokio::time::sleep(Duration::ZERO)))
@@ -28,7 +28,7 @@ impl Pacer {
     }
 
     /// Starts a pause after a send.
-    pub(super) fn rest(&mut self) {
+    pub(super) fn start_pause(&mut self) {
         self.0.as_mut().reset(Instant::now() + SEND_PAUSE);
     }
 }

@@ -6,13 +6,13 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::{Context, Poll, Waker};
 
 use parking_lot::{Mutex, MutexGuard};
-use rookery_delivery::{Envelope, NodeId, UnprocessedItems};
+use rookery_delivery::{NodeId, PeerEnvelope, UnprocessedItems};
 use rookery_wire::forwarding as wire;
 use tokio::sync::Notify;
 
-use super::metrics::PeerMetrics;
-use super::outstanding::{OutgoingBatch, QueuedMessage, SendWindow};
-use super::{QueueLimits, TableView, load};
+use super::metrics::PeerForwardingMetrics;
+use super::outstanding::{OutgoingPeerBatch, QueuedPeerMessage, SendWindow};
+use super::{PeerQueueLimits, RoutingTableView, load};
 
 /// The ordered queue of messages to one process of another node.
 ///
@@ -22,11 +22,11 @@ use super::{QueueLimits, TableView, load};
 pub(super) struct PeerQueue {
     pub(super) node: NodeId,
     pub(super) address: Arc<str>,
-    pub(super) metrics: PeerMetrics,
-    settings: QueueLimits,
-    table: Arc<dyn TableView>,
+    pub(super) metrics: PeerForwardingMetrics,
+    limits: PeerQueueLimits,
+    table: Arc<dyn RoutingTableView>,
     outstanding: Mutex<SendWindow>,
-    posted: Mutex<PostedMessages>,
+    posted: Mutex<PostedPeerMessages>,
     /// The peer has acknowledged all messages up to this sequence number.
     settled: AtomicU64,
     /// Sequence number of the flush message that this node sends before it exits; 0 until then.
@@ -39,8 +39,8 @@ pub(super) struct PeerQueue {
 
 /// Posted messages that are not in a batch yet.
 #[derive(Debug, Default)]
-struct PostedMessages {
-    queue: VecDeque<QueuedMessage>,
+struct PostedPeerMessages {
+    queue: VecDeque<QueuedPeerMessage>,
     /// Sequence number of the newest queued message.
     last: u64,
     /// Number of messages that the peer has not acknowledged, including those in transit.
@@ -54,7 +54,7 @@ struct PostedMessages {
 
 /// The fill level of a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct QueueDepth {
+pub(super) struct PeerQueueDepth {
     pub(super) messages: usize,
     pub(super) bytes: usize,
     /// Sequence number of the newest queued message.
@@ -70,15 +70,15 @@ impl PeerQueue {
     pub(super) fn new(
         node: NodeId,
         address: Arc<str>,
-        settings: QueueLimits,
-        table: Arc<dyn TableView>,
-        metrics: PeerMetrics,
+        settings: PeerQueueLimits,
+        table: Arc<dyn RoutingTableView>,
+        metrics: PeerForwardingMetrics,
     ) -> Self {
         Self {
             node,
             address,
             metrics,
-            settings,
+            limits: settings,
             table,
             outstanding: Mutex::new(SendWindow::new()),
             posted: Mutex::default(),
@@ -91,16 +91,16 @@ impl PeerQueue {
 
     /// Queues a peer message and returns its sequence number. Returns the message instead if the peer is down, or if
     /// the queue is full and the message may be refused.
-    pub(super) fn post(&self, mut envelope: Envelope) -> Result<u64, Box<Envelope>> {
+    pub(super) fn post(&self, mut envelope: PeerEnvelope) -> Result<u64, Box<PeerEnvelope>> {
         let bytes = load::bytes(&envelope.message);
         let mut posted = self.posted.lock();
         if posted.is_closed {
             return Err(Box::new(envelope));
         }
-        let QueueLimits {
+        let PeerQueueLimits {
             messages,
             bytes: limit,
-        } = self.settings;
+        } = self.limits;
         let is_full = |times: usize| {
             posted.messages >= messages.saturating_mul(times)
                 || posted.bytes >= limit.saturating_mul(times)
@@ -114,7 +114,7 @@ impl PeerQueue {
         posted.messages += 1;
         posted.bytes += bytes;
         envelope.number = posted.last;
-        posted.queue.push_back(QueuedMessage {
+        posted.queue.push_back(QueuedPeerMessage {
             envelope,
             bytes,
             taken: Vec::new(),
@@ -133,10 +133,10 @@ impl PeerQueue {
     }
 
     /// The fill level; `None` if the queue is closed.
-    pub(super) fn depth(&self) -> Option<QueueDepth> {
+    pub(super) fn depth(&self) -> Option<PeerQueueDepth> {
         let outstanding = self.outstanding.lock();
         let posted = self.posted.lock();
-        (!posted.is_closed).then(|| QueueDepth {
+        (!posted.is_closed).then(|| PeerQueueDepth {
             messages: posted.messages,
             bytes: posted.bytes,
             last: posted.last,
@@ -152,15 +152,15 @@ impl PeerQueue {
     }
 
     /// Removes and returns the messages that the peer has reported as unprocessed, and so will never acknowledge.
-    pub(super) fn take_back(&self, unbegun: &[UnprocessedItems]) -> Vec<Envelope> {
+    pub(super) fn take_back(&self, unbegun: &[UnprocessedItems]) -> Vec<PeerEnvelope> {
         let mut outstanding = self.outstanding.lock();
         let (back, done) = outstanding.take_back(unbegun);
-        self.forget(outstanding, done);
+        self.release_entries(outstanding, done);
         back
     }
 
     /// Closes the queue, and returns all unacknowledged messages in order.
-    pub(super) fn close(&self) -> Vec<Envelope> {
+    pub(super) fn close(&self) -> Vec<PeerEnvelope> {
         let mut outstanding = self.outstanding.lock();
         let mut posted = self.posted.lock();
         posted.is_closed = true;
@@ -177,7 +177,11 @@ impl PeerQueue {
     }
 
     /// Releases queue entries that the peer acknowledged or returned, and updates the queue's size.
-    fn forget(&self, outstanding: MutexGuard<'_, SendWindow>, entries: Vec<QueuedMessage>) {
+    fn release_entries(
+        &self,
+        outstanding: MutexGuard<'_, SendWindow>,
+        entries: Vec<QueuedPeerMessage>,
+    ) {
         self.settled
             .fetch_max(outstanding.first() - 1, Ordering::AcqRel);
         drop(outstanding);
@@ -223,15 +227,15 @@ impl PeerQueue {
         &self,
         stream: u64,
         context: &Context<'_>,
-    ) -> Poll<Option<OutgoingBatch>> {
+    ) -> Poll<Option<OutgoingPeerBatch>> {
         let mut outstanding = self.outstanding.lock();
         let mut posted = self.posted.lock();
-        if !outstanding.is_present(stream) || posted.is_closed {
+        if !outstanding.is_current_stream(stream) || posted.is_closed {
             return Poll::Ready(None);
         }
         if outstanding.is_open() {
-            let wanted = outstanding.wanted().min(posted.queue.len());
-            outstanding.take(posted.queue.drain(..wanted));
+            let wanted = outstanding.batch_room().min(posted.queue.len());
+            outstanding.append(posted.queue.drain(..wanted));
         }
         if !outstanding.has_more() {
             posted.waker = Some(context.waker().clone());
@@ -249,6 +253,6 @@ impl PeerQueue {
     pub(super) fn progress(&self, progress: &wire::Progress) {
         let mut outstanding = self.outstanding.lock();
         let settled = outstanding.settle(&progress.settled);
-        self.forget(outstanding, settled);
+        self.release_entries(outstanding, settled);
     }
 }

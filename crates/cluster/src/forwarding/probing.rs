@@ -3,12 +3,15 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use rookery_delivery::{Credit, Envelope, Load, NodeId, PeerMessage, Settlements, Stanzas};
+use rookery_delivery::{
+    NodeId, PeerEnvelope, PeerMessage, RoutedPayload, SenderCredit, SettledStanzaNumbers,
+    TrafficLoad,
+};
 use rookery_stanza::Jid;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
-use super::Forwarder;
-use super::metrics::ProbeResult;
+use super::PeerForwarder;
+use super::metrics::ForwardingProbeResult;
 
 /// How often each other node gets a probe.
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
@@ -19,7 +22,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(4);
 /// The placeholder JID that probes carry as their sender.
 pub(super) const PROBE_SENDER: &str = "probe.invalid";
 
-const NO_LOAD: Load = Load {
+const NO_LOAD: TrafficLoad = TrafficLoad {
     stanzas: 0,
     bytes: 0,
 };
@@ -28,12 +31,15 @@ const NO_LOAD: Load = Load {
 /// it.
 fn probe() -> Option<PeerMessage> {
     let nobody = Jid::parse(PROBE_SENDER).ok()?;
-    Some(PeerMessage::Stanzas(Stanzas::Probe(nobody, Vec::new())))
+    Some(PeerMessage::Stanzas(RoutedPayload::Probe(
+        nobody,
+        Vec::new(),
+    )))
 }
 
-// === impl Forwarder ===
+// === impl PeerForwarder ===
 
-impl Forwarder {
+impl PeerForwarder {
     /// Periodically probes each of the `others`.
     #[expect(clippy::infinite_loop, reason = "its scope ends it")]
     pub(crate) async fn probe_all(&self, others: impl Fn() -> Vec<NodeId>) {
@@ -52,10 +58,10 @@ impl Forwarder {
         };
         let begun = Instant::now();
         // The permit is dropped when the peer acknowledges the probe, which wakes `settlements`.
-        let settlements = Settlements::new();
-        let permit = Credit::new(NO_LOAD).take(NO_LOAD, begun.into_std());
-        let permit = Some(permit.settling(&settlements, 0..1));
-        let posted = queue.post(Envelope {
+        let settlements = SettledStanzaNumbers::new();
+        let permit = SenderCredit::new(NO_LOAD).take(NO_LOAD, begun.into_std());
+        let permit = Some(permit.report_when_settled(&settlements, 0..1));
+        let posted = queue.post(PeerEnvelope {
             permit,
             ..message.into()
         });
@@ -67,9 +73,9 @@ impl Forwarder {
             queue.metrics.probe_time.observe(begun.elapsed());
         }
         let result = if is_settled {
-            ProbeResult::Ok
+            ForwardingProbeResult::Ok
         } else {
-            ProbeResult::Lost
+            ForwardingProbeResult::Lost
         };
         queue.metrics.probes.of(result).increment();
     }

@@ -41,7 +41,7 @@ impl CompletedRanges {
 }
 
 /// Merges adjacent ranges, and returns pairs of first and last number.
-pub(super) fn joined(mut ranges: Vec<Range<u64>>) -> Vec<u64> {
+pub(super) fn merge_ranges(mut ranges: Vec<Range<u64>>) -> Vec<u64> {
     ranges.sort_unstable_by_key(|range| range.start);
     let mut joined: Vec<u64> = Vec::new();
     for range in ranges.into_iter().filter(|range| !range.is_empty()) {
@@ -71,14 +71,14 @@ mod tests {
                     ranges.chunks(2).any(|range| range[0] <= number && number <= range[1])
                 };
                 reported.push(*number..number + 1);
-                let (all, joined) = (done.all(), joined(reported.clone()));
+                let (all, joined) = (done.all(), merge_ranges(reported.clone()));
                 for number in 1..40 {
                     prop_assert_eq!(is_reported(&all, number), some.contains(&number));
                     prop_assert_eq!(is_reported(&joined, number), some.contains(&number));
                 }
             }
             prop_assert_eq!(done.all(), [1, 39]);
-            prop_assert_eq!(joined(reported), [1, 39]);
+            prop_assert_eq!(merge_ranges(reported), [1, 39]);
         }
     }
 }

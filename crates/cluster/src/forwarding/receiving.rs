@@ -5,18 +5,20 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::StreamExt;
-use rookery_delivery::{Credit, Envelope, Load, NodeId, PeerMessage, Permit};
+use rookery_delivery::{
+    CreditPermit, NodeId, PeerEnvelope, PeerMessage, SenderCredit, TrafficLoad,
+};
 use rookery_telemetry::Tracer;
 use rookery_wire::forwarding as wire;
-use rookery_wire::{Caller, forwarding::forwarding_server::Forwarding};
+use rookery_wire::{RpcCaller, forwarding::forwarding_server::Forwarding};
 use tokio::sync::{SetOnce, mpsc};
 use tokio::time::Instant;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::answers::ReceiveState;
-use super::metrics::PeerMetrics;
-use super::{Forwarder, ForwarderState, codec, load};
-use crate::peer_api::ProgressStream;
+use super::answers::PeerReceiveState;
+use super::metrics::PeerForwardingMetrics;
+use super::{PeerForwarder, PeerForwarderState, codec, load};
+use crate::peer_api::ProgressReportStream;
 
 /// Maximum number of queued batches per peer. Further batches are not read from the stream.
 const MAX_QUEUED_BATCHES: usize = 8;
@@ -26,21 +28,21 @@ const AGE_TOLERANCE: Duration = Duration::from_millis(10);
 
 /// The gRPC service that receives peer messages. It refuses calls until it has a forwarder.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct ForwardingService(Arc<SetOnce<Forwarder>>);
+pub(crate) struct ForwardingService(Arc<SetOnce<PeerForwarder>>);
 
 /// The queue of batches received from one process of another node.
 #[derive(Clone, Debug)]
-pub(super) struct Inbox {
+pub(super) struct PeerInbox {
     pub(super) batches: mpsc::Sender<wire::Batch>,
-    pub(super) record: Arc<ReceiveState>,
+    pub(super) receive_state: Arc<PeerReceiveState>,
 }
 
 /// The task that passes the messages from one peer process to this node's homes.
-struct Dispatcher {
+struct PeerMessageDispatcher {
     from: NodeId,
-    record: Arc<ReceiveState>,
-    metrics: PeerMetrics,
-    credit: Arc<Credit>,
+    receive_state: Arc<PeerReceiveState>,
+    metrics: PeerForwardingMetrics,
+    credit: Arc<SenderCredit>,
     tracer: Tracer,
 }
 
@@ -48,7 +50,7 @@ struct Dispatcher {
 
 impl ForwardingService {
     /// Starts accepting peer messages.
-    pub(crate) fn open(&self, forwarder: Forwarder) {
+    pub(crate) fn open(&self, forwarder: PeerForwarder) {
         if self.0.set(forwarder).is_err() {
             tracing::error!(
                 "bug: the forwarding service was started twice; the second forwarder is ignored"
@@ -59,13 +61,13 @@ impl ForwardingService {
 
 #[tonic::async_trait]
 impl Forwarding for ForwardingService {
-    type ForwardStream = ProgressStream;
+    type ForwardStream = ProgressReportStream;
 
     async fn forward(
         &self,
         request: Request<Streaming<wire::Batch>>,
-    ) -> Result<Response<ProgressStream>, Status> {
-        let caller = request.extensions().get::<Caller>();
+    ) -> Result<Response<ProgressReportStream>, Status> {
+        let caller = request.extensions().get::<RpcCaller>();
         let caller = caller
             .ok_or_else(|| Status::unauthenticated("the RPC does not identify the calling node"))?;
         let forwarder = self.0.get();
@@ -77,27 +79,30 @@ impl Forwarding for ForwardingService {
     }
 }
 
-// === impl ForwarderState ===
+// === impl PeerForwarderState ===
 
-impl ForwarderState {
+impl PeerForwarderState {
     /// Returns the caller's inbox, and creates it on first use.
-    pub(super) fn inbox(self: &Arc<Self>, caller: &Caller) -> Result<Inbox, Status> {
+    pub(super) fn inbox(self: &Arc<Self>, caller: &RpcCaller) -> Result<PeerInbox, Status> {
         let from = NodeId(caller.run_id.into());
         let mut inboxes = self.inboxes.lock();
         if let Some(inbox) = inboxes.get(&from) {
             return if inbox.batches.is_closed() {
-                Err(over())
+                Err(caller_dead_status())
             } else {
                 Ok(inbox.clone())
             };
         }
         let (batches, waiting) = mpsc::channel(MAX_QUEUED_BATCHES);
-        let record = Arc::new(ReceiveState::new(self.run.0, Arc::clone(&self.silent)));
-        let receiving = Dispatcher {
+        let record = Arc::new(PeerReceiveState::new(
+            self.run.0,
+            Arc::clone(&self.stopped_acknowledging),
+        ));
+        let receiving = PeerMessageDispatcher {
             from,
-            record: Arc::clone(&record),
+            receive_state: Arc::clone(&record),
             metrics: self.metrics.peer(&caller.address),
-            credit: Credit::new(Load {
+            credit: SenderCredit::new(TrafficLoad {
                 stanzas: usize::MAX,
                 bytes: usize::MAX,
             }),
@@ -106,26 +111,29 @@ impl ForwarderState {
         let task = receiving.run(waiting, Arc::clone(self));
         let spawned = self.scope.spawn("peer messages of another node", task);
         spawned.map_err(|closed| Status::unavailable(closed.to_string()))?;
-        let inbox = Inbox { batches, record };
+        let inbox = PeerInbox {
+            batches,
+            receive_state: record,
+        };
         inboxes.insert(from, inbox.clone());
         Ok(inbox)
     }
 }
 
 /// The status for a caller that was declared dead.
-pub(super) fn over() -> Status {
+pub(super) fn caller_dead_status() -> Status {
     Status::failed_precondition("the calling node was declared dead by the cluster")
 }
 
-// === impl Dispatcher ===
+// === impl PeerMessageDispatcher ===
 
-impl Dispatcher {
+impl PeerMessageDispatcher {
     /// Dispatches peer messages until the peer's process ends. This is a separate task, so that a broken stream cannot
     /// cancel a dispatch halfway.
-    async fn run(self, mut batches: mpsc::Receiver<wire::Batch>, shared: Arc<ForwarderState>) {
+    async fn run(self, mut batches: mpsc::Receiver<wire::Batch>, shared: Arc<PeerForwarderState>) {
         let handler = shared.handler.wait().await;
         while let Some(batch) = batches.recv().await {
-            shared.table.reaches(batch.table).await;
+            shared.table.until_applied(batch.table).await;
             // The routing table is now at least as new as the sender's, so a sender that is missing from it is dead.
             if shared.table.address(self.from).is_none() {
                 tracing::info!(
@@ -135,11 +143,11 @@ impl Dispatcher {
                 shared.inboxes.lock().remove(&self.from);
                 return;
             }
-            if shared.silent.load(Ordering::SeqCst) {
+            if shared.stopped_acknowledging.load(Ordering::SeqCst) {
                 // This node is shutting down. The batch stays unacknowledged, so the sender reroutes it.
                 continue;
             }
-            let envelope = self.open(batch, &shared);
+            let envelope = self.decode_batch(batch, &shared);
             if !envelope.is_empty() {
                 handler.receive(self.from, envelope).await;
             }
@@ -147,39 +155,45 @@ impl Dispatcher {
     }
 
     /// Decodes a batch and skips duplicates.
-    fn open(&self, batch: wire::Batch, shared: &Arc<ForwarderState>) -> Vec<Envelope> {
+    fn decode_batch(
+        &self,
+        batch: wire::Batch,
+        shared: &Arc<PeerForwarderState>,
+    ) -> Vec<PeerEnvelope> {
         let end = batch.first.saturating_add(batch.messages.len() as u64);
-        let start = self.record.begin(end);
+        let start = self.receive_state.mark_received(end);
         if start == end {
             return Vec::new();
         }
         let now = Instant::now().into_std();
         let mut envelope = Vec::with_capacity(batch.messages.len());
         let mut stanzas = 0;
-        let mut common: Option<Permit> = None;
+        let mut common: Option<CreditPermit> = None;
         for (number, message) in (batch.first..).zip(batch.messages) {
             if number < start {
                 continue;
             }
-            let span = self.tracer.follow(&message.traceparent, "xmpp.route");
-            let opened = codec::open(message, now);
+            let span = self
+                .tracer
+                .continue_trace(&message.traceparent, "xmpp.route");
+            let opened = codec::decode(message, now);
             let since = opened.as_ref().map_or(now, |opened| opened.since);
             let permit = match common.take() {
-                Some(permit) if is_about(permit.since(), since) => permit,
+                Some(permit) if is_within_age_tolerance(permit.since(), since) => permit,
                 _ => self.credit.take(NO_LOAD, since),
             };
             common = Some(permit.clone());
             let is_awaited = opened.as_ref().is_ok_and(|opened| opened.is_awaited);
             let permit = permit.traced(span);
-            let permit = permit.of_letter(&self.record.settled, number, is_awaited);
+            let permit = permit.for_peer_message(&self.receive_state.settled, number, is_awaited);
             match opened {
                 Ok(opened) if matches!(opened.message, PeerMessage::Flush) => {
                     let shared = Arc::clone(shared);
-                    Forwarder { shared }.answer_flush(self.from, permit);
+                    PeerForwarder { shared }.answer_flush(self.from, permit);
                 }
                 Ok(opened) => {
                     stanzas += load::stanzas(&opened.message);
-                    envelope.push(Envelope {
+                    envelope.push(PeerEnvelope {
                         permit: Some(permit),
                         number,
                         ..opened.message.into()
@@ -203,11 +217,11 @@ impl Dispatcher {
 }
 
 /// A flow-control cost of zero, because the sending node already limits the peer messages in flight.
-const NO_LOAD: Load = Load {
+const NO_LOAD: TrafficLoad = TrafficLoad {
     stanzas: 0,
     bytes: 0,
 };
 
-fn is_about(one: std::time::Instant, other: std::time::Instant) -> bool {
+fn is_within_age_tolerance(one: std::time::Instant, other: std::time::Instant) -> bool {
     one.max(other).duration_since(one.min(other)) < AGE_TOLERANCE
 }

@@ -11,37 +11,37 @@ use rookery_wire::forwarding as wire;
 use tokio::time::Instant;
 use tonic::Status;
 
-use super::ForwarderState;
-use super::pace::Pacer;
-use super::peer_queue::{PeerQueue, QueueDepth};
+use super::PeerForwarderState;
+use super::pace::SendPacer;
+use super::peer_queue::{PeerQueue, PeerQueueDepth};
 
 /// Delay before reconnecting after the first failure. It doubles after each further failure.
-const FIRST_PAUSE: Duration = Duration::from_millis(20);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(20);
 
 /// Maximum backoff.
-const MAX_PAUSE: Duration = Duration::from_secs(1);
+const MAX_BACKOFF: Duration = Duration::from_secs(1);
 
 /// Interval between samples of the queue's metrics.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The gRPC request stream that yields the batches of one peer queue.
-struct Batches {
+struct OutgoingBatchStream {
     queue: Arc<PeerQueue>,
     stream: u64,
-    pace: Pacer,
+    pace: SendPacer,
 }
 
 /// Samples of a queue's newest sequence number and their times, used to estimate the age of its oldest message.
 #[derive(Default)]
-struct AgeSamples(VecDeque<(u64, Instant)>);
+struct QueueAgeSamples(VecDeque<(u64, Instant)>);
 
 /// Sends a queue's messages to the peer, and updates the queue's metrics, until the queue is closed.
-pub(super) async fn run(queue: Arc<PeerQueue>, shared: Arc<ForwarderState>) {
-    future::join(send(&queue, &shared), watch(&queue)).await;
+pub(super) async fn run(queue: Arc<PeerQueue>, shared: Arc<PeerForwarderState>) {
+    future::join(send(&queue, &shared), sample_metrics(&queue)).await;
 }
 
-async fn send(queue: &Arc<PeerQueue>, shared: &ForwarderState) {
-    let mut pause = FIRST_PAUSE;
+async fn send(queue: &Arc<PeerQueue>, shared: &PeerForwarderState) {
+    let mut pause = INITIAL_BACKOFF;
     let closed = queue.closed();
     tokio::pin!(closed);
     loop {
@@ -53,24 +53,24 @@ async fn send(queue: &Arc<PeerQueue>, shared: &ForwarderState) {
         let (node, address) = (queue.node.0, &queue.address);
         tracing::debug!(node, %address, %status, "forwarding stream failed; reconnecting");
         if queue.is_open() {
-            pause = FIRST_PAUSE;
+            pause = INITIAL_BACKOFF;
         }
         tokio::select! {
             biased;
             () = &mut closed => return,
             () = tokio::time::sleep(pause) => {}
         }
-        pause = MAX_PAUSE.min(pause * 2);
+        pause = MAX_BACKOFF.min(pause * 2);
     }
 }
 
 /// Sends peer messages until the stream breaks, and returns the reason.
-async fn connect(queue: &Arc<PeerQueue>, shared: &ForwarderState) -> Status {
+async fn connect(queue: &Arc<PeerQueue>, shared: &PeerForwarderState) -> Status {
     let stream = queue.new_stream();
-    let batches = Batches {
+    let batches = OutgoingBatchStream {
         queue: Arc::clone(queue),
         stream,
-        pace: Pacer::new(),
+        pace: SendPacer::new(),
     };
     let talk = async {
         let connecting = shared.peers.forward(&queue.address, batches.boxed());
@@ -93,25 +93,25 @@ async fn connect(queue: &Arc<PeerQueue>, shared: &ForwarderState) -> Status {
     talk.await.err().unwrap_or_else(|| Status::ok("ended"))
 }
 
-// === impl Batches ===
+// === impl OutgoingBatchStream ===
 
-impl Stream for Batches {
+impl Stream for OutgoingBatchStream {
     type Item = wire::Batch;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<wire::Batch>> {
         ready!(self.pace.poll(context));
         let filled = self.queue.poll_batch(self.stream, context);
         let filled = ready!(filled);
-        if filled.as_ref().is_some_and(|filled| !filled.is_followed) {
-            self.pace.rest();
+        if filled.as_ref().is_some_and(|filled| !filled.more_follows) {
+            self.pace.start_pause();
         }
         Poll::Ready(filled.map(|filled| filled.batch))
     }
 }
 
 /// Samples the queue's size and age for the metrics, until the queue is closed.
-async fn watch(queue: &PeerQueue) {
-    let mut marks = AgeSamples::default();
+async fn sample_metrics(queue: &PeerQueue) {
+    let mut marks = QueueAgeSamples::default();
     while let Some(depth) = queue.depth() {
         let gauge = |size: usize| i64::try_from(size).unwrap_or(i64::MAX);
         queue.metrics.messages.set(gauge(depth.messages));
@@ -124,11 +124,11 @@ async fn watch(queue: &PeerQueue) {
     queue.metrics.oldest.set(Duration::ZERO);
 }
 
-// === impl AgeSamples ===
+// === impl QueueAgeSamples ===
 
-impl AgeSamples {
+impl QueueAgeSamples {
     /// Estimates the age of the oldest message from the samples.
-    fn age(&mut self, depth: QueueDepth, now: Instant) -> Duration {
+    fn age(&mut self, depth: PeerQueueDepth, now: Instant) -> Duration {
         self.0.push_back((depth.last, now));
         // Drop the samples that precede the oldest message.
         while self.0.front().is_some_and(|(last, _)| *last < depth.first) {
@@ -146,10 +146,10 @@ mod tests {
 
     #[test]
     fn the_age_of_a_queue_is_that_of_its_oldest_message() {
-        let mut marks = AgeSamples::default();
+        let mut marks = QueueAgeSamples::default();
         let start = Instant::now();
         let mut look = |second, first, last| {
-            let depth = QueueDepth {
+            let depth = PeerQueueDepth {
                 messages: 0,
                 bytes: 0,
                 last,

@@ -8,14 +8,14 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use rookery_lifecycle::boot_time;
-use rookery_routing::{Command, MemberId, MemberState, RunId};
+use rookery_routing::{MemberId, MemberState, RoutingCommand, RunId};
 use rookery_wire::leases::InquireRequest;
 use tokio::time::MissedTickBehavior;
 use tonic::Request;
 
-use super::{RENEW_INTERVAL, RPC_TIMEOUT, in_time};
-use crate::member::Member;
-use crate::rpc_metrics::Rpc;
+use super::{RENEW_INTERVAL, RPC_TIMEOUT, with_rpc_timeout};
+use crate::member::RaftMember;
+use crate::rpc_metrics::RpcMethod;
 
 /// How long the voters' confirmation of a node's death stays valid. No voter can restart and register again this fast.
 const INQUIRY_VALIDITY: Duration = Duration::from_secs(1);
@@ -24,27 +24,27 @@ const INQUIRY_VALIDITY: Duration = Duration::from_secs(1);
 const REQUIRED_CONFIRMATIONS: u32 = 4;
 
 /// Checks for failed nodes while this node is the leader, until it stops.
-pub(crate) async fn run(member: Arc<Member>) {
+pub(crate) async fn run(member: Arc<RaftMember>) {
     let mut ticks = tokio::time::interval(RENEW_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     // The partly partitioned node to evict, and the number of consecutive checks that picked it.
     let mut found = (None, 0);
     while !member.has_stopped() {
         ticks.tick().await;
-        let Some(own) = *member.leases.own.lock() else {
+        let Some(own) = *member.leases.own_run.lock() else {
             continue;
         };
         let members = member.table.members();
         let runs = members.iter().filter_map(|(_, it)| it.run);
         {
-            let mut witness = member.leases.witness.lock();
-            witness.retain(|run| members.is_over(run));
-            witness.see(runs.map(|run| run.run_id), boot_time());
+            let mut witness = member.leases.renewals.lock();
+            witness.retain(|run| members.has_ended(run));
+            witness.track_runs(runs.map(|run| run.run_id), boot_time());
         }
         let leads = member
             .leader()
             .is_some_and(|(id, _)| id == member.identity.member);
-        if !leads || !member.is_led() {
+        if !leads || !member.has_leader() {
             continue;
         }
         let odd = member.partitioned_run(own);
@@ -52,9 +52,9 @@ pub(crate) async fn run(member: Arc<Member>) {
         let others = members.iter().filter_map(|(_, it)| Some(it.run?.run_id));
         for run in others.filter(|run| *run != own) {
             let is_odd = found.0 == Some(run) && found.1 >= REQUIRED_CONFIRMATIONS;
-            let is_suspect = (member.leases.witness.lock()).is_suspect(run, boot_time());
+            let is_suspect = (member.leases.renewals.lock()).is_suspect(run, boot_time());
             if is_odd || is_suspect {
-                end(&member, run, is_odd).await;
+                declare_dead(&member, run, is_odd).await;
             }
         }
     }
@@ -62,21 +62,26 @@ pub(crate) async fn run(member: Arc<Member>) {
 
 /// Declares a node process dead if a majority of the voters confirms it. For a partly partitioned node (`is_odd`), the
 /// voters first stop renewing its lease.
-async fn end(member: &Member, run: RunId, is_odd: bool) {
-    if !is_odd && !inquire(member, run, false).await {
+async fn declare_dead(member: &RaftMember, run: RunId, is_odd: bool) {
+    if !is_odd && !majority_considers_dead(member, run, false).await {
         return;
     }
     let begun = boot_time();
-    if !inquire(member, run, true).await || boot_time().saturating_sub(begun) > INQUIRY_VALIDITY {
+    if !majority_considers_dead(member, run, true).await
+        || boot_time().saturating_sub(begun) > INQUIRY_VALIDITY
+    {
         return;
     }
     let members = member.table.members();
     let id = members.owner(run).unwrap_or(MemberId(0));
     let address = members.get(id).map(|node| &*node.address);
     // Append only if this node is still the leader, because a new leader must ask the voters again.
-    match member.lead(Bytes::from(Command::Down(run).encode())).await {
+    match member
+        .append_as_leader(Bytes::from(RoutingCommand::Down(run).encode()))
+        .await
+    {
         Ok(_) => {
-            member.metrics.leases.given_up.increment();
+            member.metrics.leases.declared_dead.increment();
             tracing::warn!(%id, address, %run, "node declared dead; the other nodes take over its work");
         }
         Err(error) => {
@@ -86,7 +91,7 @@ async fn end(member: &Member, run: RunId, is_odd: bool) {
 }
 
 /// Whether a majority of the voters considers a node process dead. Returns as soon as that majority has replied.
-async fn inquire(member: &Member, run: RunId, give_up: bool) -> bool {
+async fn majority_considers_dead(member: &RaftMember, run: RunId, give_up: bool) -> bool {
     let voters = member.voters();
     let all: BTreeSet<u64> = voters.iter().flatten().copied().collect();
     let members = member.table.members();
@@ -94,7 +99,7 @@ async fn inquire(member: &Member, run: RunId, give_up: bool) -> bool {
         let address = members.get(MemberId(id)).map(|it| Arc::clone(&it.address));
         async move {
             if id == member.identity.member {
-                return member.is_gone(run, give_up).await.then_some(id);
+                return member.considers_dead(run, give_up).await.then_some(id);
             }
             let address = address?;
             let mut client = member.peers.leases(id, &address);
@@ -103,8 +108,11 @@ async fn inquire(member: &Member, run: RunId, give_up: bool) -> bool {
                 give_up,
             });
             request.set_timeout(RPC_TIMEOUT);
-            let answer = in_time(client.inquire(request));
-            let answer = member.peers.calls.note(Rpc::Inquire, &address, answer);
+            let answer = with_rpc_timeout(client.inquire(request));
+            let answer = member
+                .peers
+                .calls
+                .measure(RpcMethod::Inquire, &address, answer);
             answer.await.ok()?.into_inner().gone.then_some(id)
         }
     });
@@ -120,20 +128,20 @@ async fn inquire(member: &Member, run: RunId, give_up: bool) -> bool {
     false
 }
 
-// === impl Member ===
+// === impl RaftMember ===
 
-impl Member {
+impl RaftMember {
     /// Picks a node to evict that a majority can reach but some peers cannot.
     fn partitioned_run(&self, own: RunId) -> Option<RunId> {
         let unreachable = self.leases.unreachable.lock().clone();
-        let witness = self.leases.witness.lock();
+        let witness = self.leases.renewals.lock();
         let reports = witness.reports(boot_time());
         let mut reports: BTreeMap<_, _> = reports.map(|(run, whom)| (run, whom.clone())).collect();
         reports.insert(own, unreachable);
         let members = self.table.members();
         let joining = members
             .iter()
-            .filter(|(_, it)| it.standing == MemberState::Joining);
+            .filter(|(_, it)| it.state == MemberState::Joining);
         let joining = joining.filter_map(|(_, it)| Some(it.run?.run_id)).collect();
         partitioned_run(&reports, &joining, own)
     }

@@ -7,20 +7,20 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use rookery_lifecycle::{Lease, boot_time};
-use rookery_routing::{MemberId, MemberState, Members, RunId};
+use rookery_routing::{ClusterMembers, MemberId, MemberState, RunId};
 use rookery_wire::leases::RenewRequest;
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 use tonic::{Code, Request, Response};
 
-use super::{LEASE_DURATION, RENEW_INTERVAL, RPC_TIMEOUT, UNREACHABLE, in_time};
-use crate::member::Member;
-use crate::peers::Peers;
-use crate::rpc_metrics::Rpc;
+use super::{LEASE_DURATION, RENEW_INTERVAL, RPC_TIMEOUT, UNREACHABLE_AFTER, with_rpc_timeout};
+use crate::member::RaftMember;
+use crate::peers::PeerChannels;
+use crate::rpc_metrics::RpcMethod;
 
 /// The outcome of a renewal request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Reply {
+enum LeaseRenewalReply {
     /// A voter granted the renewal.
     Granted,
     /// A learner replied, which does not count towards the quorum.
@@ -33,29 +33,29 @@ enum Reply {
 
 /// Send times of the newest renewal requests that peers have answered.
 #[derive(Debug, Default)]
-struct RenewalReplies {
+struct LeaseRenewalReplies {
     /// For each voter, when the newest request that it granted was sent.
     granted: BTreeMap<u64, Duration>,
     /// For each peer process, when the last answered request was sent, or the first request if it never replied.
-    heard: BTreeMap<RunId, Duration>,
+    last_answered: BTreeMap<RunId, Duration>,
     /// The last reply from each peer process.
-    last: BTreeMap<RunId, Reply>,
+    last: BTreeMap<RunId, LeaseRenewalReply>,
 }
 
 /// Renews the lease of the node process `own` until it is declared dead. While `obstacle` has a receiver, it reports
 /// why the node cannot serve yet.
 pub(crate) async fn run(
-    member: Arc<Member>,
+    member: Arc<RaftMember>,
     own: RunId,
     lease: Lease,
     obstacle: watch::Sender<Option<String>>,
 ) {
-    let peers = member.peers.of_run(own.0);
+    let peers = member.peers.for_run(own.0);
     let mut ticks = tokio::time::interval(RENEW_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut under_way = FuturesUnordered::new();
     let mut asked = BTreeSet::new();
-    let mut answers = RenewalReplies::default();
+    let mut answers = LeaseRenewalReplies::default();
     let mut held = false;
     while !member.has_stopped() {
         tokio::select! {
@@ -65,37 +65,37 @@ pub(crate) async fn run(
                 }
                 let members = member.table.members();
                 answers.retain(&members);
-                if member.leases.grants_itself(own) {
+                if member.leases.grant_own_lease(own) {
                     answers.granted.insert(member.identity.member, boot_time());
                 }
                 for (id, other) in members.iter() {
                     let Some(run) = other.run.map(|run| run.run_id) else { continue };
                     if run != own && asked.insert(run) {
-                        answers.heard.entry(run).or_insert_with(boot_time);
-                        under_way.push(ask(&member, &peers, (id.0, run), Arc::clone(&other.address)));
+                        answers.last_answered.entry(run).or_insert_with(boot_time);
+                        under_way.push(request_renewal(&member, &peers, (id.0, run), Arc::clone(&other.address)));
                     }
                 }
                 *member.leases.unreachable.lock() = answers.unreachable(boot_time());
             }
             Some((of, sent, reply)) = under_way.next() => {
                 asked.remove(&of.1);
-                answers.note(of, sent, reply);
+                answers.record(of, sent, reply);
             }
             () = member.leases.new_caller.notified() => ticks.reset_immediately(),
         }
         let (voters, members) = (member.voters(), member.table.members());
-        if let Some(since) = majority(&voters, &answers.granted) {
+        if let Some(since) = majority_grant_time(&voters, &answers.granted) {
             lease.extend(since + LEASE_DURATION);
         }
         if answers.is_refused(&voters, &members) {
             *member.leases.refused.lock() = Some(own);
         }
-        held = note_change(&member, &lease, held);
+        held = log_lease_change(&member, &lease, held);
         if !obstacle.is_closed() {
             obstacle.send_replace(if held {
-                answers.one_way(&member, own)
+                answers.one_way_connection(&member, own)
             } else {
-                Some(answers.tally(&voters))
+                Some(answers.describe_grants(&voters))
             });
         }
     }
@@ -104,7 +104,7 @@ pub(crate) async fn run(
 }
 
 /// Logs when the lease is gained or lost, and returns whether it holds.
-fn note_change(member: &Member, lease: &Lease, held: bool) -> bool {
+fn log_lease_change(member: &RaftMember, lease: &Lease, held: bool) -> bool {
     let holds = lease.holds();
     member.metrics.leases.held.set(i64::from(holds));
     if held && !holds {
@@ -119,12 +119,12 @@ fn note_change(member: &Member, lease: &Lease, held: bool) -> bool {
     holds
 }
 
-async fn ask(
-    member: &Member,
-    peers: &Peers,
+async fn request_renewal(
+    member: &RaftMember,
+    peers: &PeerChannels,
     (id, run): (u64, RunId),
     address: Arc<str>,
-) -> ((u64, RunId), Duration, Reply) {
+) -> ((u64, RunId), Duration, LeaseRenewalReply) {
     let unreachable = member.leases.unreachable.lock().clone();
     let mut request = Request::new(RenewRequest {
         unreachable: unreachable.iter().map(|run| run.0).collect(),
@@ -132,19 +132,26 @@ async fn ask(
     request.set_timeout(RPC_TIMEOUT);
     let mut client = peers.leases(id, &address);
     let sent = boot_time();
-    let answer = in_time(client.renew(request));
-    let answer = member.peers.calls.note(Rpc::Renew, &address, answer).await;
+    let answer = with_rpc_timeout(client.renew(request));
+    let answer = member
+        .peers
+        .calls
+        .measure(RpcMethod::Renew, &address, answer)
+        .await;
     let reply = match answer.map(Response::into_inner) {
-        Ok(answer) if answer.votes => Reply::Granted,
-        Ok(_) => Reply::NoVote,
-        Err(status) if status.code() == Code::Aborted => Reply::Refused,
-        Err(_) => Reply::Missing,
+        Ok(answer) if answer.votes => LeaseRenewalReply::Granted,
+        Ok(_) => LeaseRenewalReply::NoVote,
+        Err(status) if status.code() == Code::Aborted => LeaseRenewalReply::Refused,
+        Err(_) => LeaseRenewalReply::Missing,
     };
     ((id, run), sent, reply)
 }
 
 /// The latest time at which a majority of each voter set had granted the lease.
-fn majority(voters: &[BTreeSet<u64>], granted: &BTreeMap<u64, Duration>) -> Option<Duration> {
+fn majority_grant_time(
+    voters: &[BTreeSet<u64>],
+    granted: &BTreeMap<u64, Duration>,
+) -> Option<Duration> {
     let of = |set: &BTreeSet<u64>| {
         let mut times: Vec<_> = set.iter().filter_map(|id| granted.get(id)).collect();
         times.sort_unstable_by(|a, b| b.cmp(a));
@@ -153,31 +160,31 @@ fn majority(voters: &[BTreeSet<u64>], granted: &BTreeMap<u64, Duration>) -> Opti
     voters.iter().map(of).min().flatten()
 }
 
-// === impl RenewalReplies ===
+// === impl LeaseRenewalReplies ===
 
-impl RenewalReplies {
+impl LeaseRenewalReplies {
     /// Discards the replies of removed members and of peer processes that have ended.
-    fn retain(&mut self, members: &Members) {
+    fn retain(&mut self, members: &ClusterMembers) {
         (self.granted).retain(|id, _| members.get(MemberId(*id)).is_some());
-        self.heard.retain(|run, _| members.is_alive(*run));
+        self.last_answered.retain(|run, _| members.is_alive(*run));
         self.last.retain(|run, _| members.is_alive(*run));
     }
 
-    fn note(&mut self, (id, run): (u64, RunId), sent: Duration, reply: Reply) {
+    fn record(&mut self, (id, run): (u64, RunId), sent: Duration, reply: LeaseRenewalReply) {
         self.last.insert(run, reply);
-        if reply != Reply::Missing {
-            self.heard.insert(run, sent);
+        if reply != LeaseRenewalReply::Missing {
+            self.last_answered.insert(run, sent);
         }
-        if reply == Reply::Granted {
+        if reply == LeaseRenewalReply::Granted {
             self.granted.insert(id, sent);
         }
     }
 
     /// Whether so many voters refuse this node's renewals that the remaining voters are no majority.
-    fn is_refused(&self, voters: &[BTreeSet<u64>], members: &Members) -> bool {
+    fn is_refused(&self, voters: &[BTreeSet<u64>], members: &ClusterMembers) -> bool {
         let refuses = |id: &&u64| {
             let run = members.run(MemberId(**id));
-            run.and_then(|run| self.last.get(&run)) == Some(&Reply::Refused)
+            run.and_then(|run| self.last.get(&run)) == Some(&LeaseRenewalReply::Refused)
         };
         let is_blocked =
             |set: &BTreeSet<u64>| set.iter().filter(refuses).count() >= set.len().div_ceil(2);
@@ -185,7 +192,7 @@ impl RenewalReplies {
     }
 
     /// Describes how many voters have granted the lease.
-    fn tally(&self, voters: &[BTreeSet<u64>]) -> String {
+    fn describe_grants(&self, voters: &[BTreeSet<u64>]) -> String {
         let all: BTreeSet<&u64> = voters.iter().flatten().collect();
         let granted = all
             .iter()
@@ -197,15 +204,15 @@ impl RenewalReplies {
     /// Describes a peer with sessions that is connected to this node in one direction only, or was not tried yet.
     ///
     /// A peer that is silent in both directions may be dead, and is not waited for.
-    fn one_way(&self, member: &Member, own: RunId) -> Option<String> {
+    fn one_way_connection(&self, member: &RaftMember, own: RunId) -> Option<String> {
         let members = member.table.members();
         let mut active = members
             .iter()
-            .filter(|(_, it)| it.standing != MemberState::Joining);
+            .filter(|(_, it)| it.state != MemberState::Joining);
         active.find_map(|(_, peer)| {
             let run = peer.run.map(|run| run.run_id).filter(|run| *run != own)?;
-            let answers = self.last.get(&run).map(|reply| *reply != Reply::Missing);
-            let calls = member.leases.witness.lock().knows(run);
+            let answers = self.last.get(&run).map(|reply| *reply != LeaseRenewalReply::Missing);
+            let calls = member.leases.renewals.lock().has_renewed(run);
             let (peer, own) = (&peer.address, member.peers.own_address());
             match (answers, calls) {
                 (_, true) if **peer == *own => Some(format!(
@@ -218,20 +225,22 @@ impl RenewalReplies {
         })
     }
 
-    /// The peer processes that have not replied within [`UNREACHABLE`].
+    /// The peer processes that have not replied within [`UNREACHABLE_AFTER`].
     fn unreachable(&self, now: Duration) -> BTreeSet<RunId> {
-        let silent = self.heard.iter();
-        let silent = silent.filter(|(_, last)| now.saturating_sub(**last) >= UNREACHABLE);
+        let silent = self.last_answered.iter();
+        let silent = silent.filter(|(_, last)| now.saturating_sub(**last) >= UNREACHABLE_AFTER);
         silent.map(|(run, _)| *run).collect()
     }
 }
 
 // === impl super ===
 
-impl super::Leases {
+impl super::ClusterLeaseState {
     /// Casts this node's own vote for its lease.
-    fn grants_itself(&self, own: RunId) -> bool {
-        self.witness.lock().renew(own, BTreeSet::new(), boot_time())
+    fn grant_own_lease(&self, own: RunId) -> bool {
+        self.renewals
+            .lock()
+            .renew(own, BTreeSet::new(), boot_time())
     }
 }
 
@@ -247,7 +256,8 @@ mod tests {
     #[test]
     fn a_lease_starts_at_the_oldest_request_of_its_quorum() {
         let voters = [BTreeSet::from([1, 2, 3])];
-        let since = |times: &[_]| majority(&voters, &granted(times)).map(|at| at.as_secs());
+        let since =
+            |times: &[_]| majority_grant_time(&voters, &granted(times)).map(|at| at.as_secs());
         assert_eq!(since(&[(1, 50), (2, 40), (3, 10)]), Some(40));
         assert_eq!(since(&[(1, 50), (9, 50)]), None, "non-voters do not count");
         assert_eq!(since(&[(1, 50), (3, 10)]), Some(10));
@@ -256,20 +266,20 @@ mod tests {
     #[test]
     fn a_joint_configuration_needs_a_majority_of_both_voter_sets() {
         let voters = [BTreeSet::from([1]), BTreeSet::from([1, 2, 3])];
-        assert_eq!(majority(&voters, &granted(&[(1, 50)])), None);
-        let both = majority(&voters, &granted(&[(1, 50), (2, 20)]));
+        assert_eq!(majority_grant_time(&voters, &granted(&[(1, 50)])), None);
+        let both = majority_grant_time(&voters, &granted(&[(1, 50), (2, 20)]));
         assert_eq!(both, Some(Duration::from_secs(20)));
     }
 
     #[test]
     fn unreachability_is_tracked_per_run_not_per_node() {
         let (at, run) = (Duration::from_secs, RunId);
-        let mut answers = RenewalReplies::default();
-        answers.note((2, run(5)), at(10), Reply::NoVote);
+        let mut answers = LeaseRenewalReplies::default();
+        answers.record((2, run(5)), at(10), LeaseRenewalReply::NoVote);
         assert_eq!(answers.unreachable(at(15)), BTreeSet::new());
-        answers.note((2, run(5)), at(15), Reply::Missing);
+        answers.record((2, run(5)), at(15), LeaseRenewalReply::Missing);
         assert_eq!(answers.unreachable(at(16)), BTreeSet::from([run(5)]));
-        answers.note((2, run(6)), at(17), Reply::NoVote);
+        answers.record((2, run(6)), at(17), LeaseRenewalReply::NoVote);
         assert_eq!(answers.unreachable(at(18)), BTreeSet::from([run(5)]));
     }
 }

@@ -1,7 +1,7 @@
 //! Leases and failure detection.
 //!
 //! * [`holder`]: renews this node's right to serve, the [`Lease`](rookery_lifecycle::Lease);
-//! * [`witness`]: grants renewals to other nodes, and tracks how long each has been silent;
+//! * [`renewals`]: grants renewals to other nodes, and tracks how long each has been silent;
 //! * [`failure`]: the leader declares failed node processes (*runs*) dead in the Raft log.
 //!
 //! No node takes over from one that may still be serving. A run is declared dead only when a majority of the voters
@@ -19,14 +19,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use rookery_lifecycle::{Lease, TaskScope, WaitStatus};
+use rookery_lifecycle::{Lease, NodeWaitStatus, TaskScope};
 use rookery_routing::RunId;
 use tokio::sync::{Notify, watch};
 use tonic::Status;
 
 use crate::error::ClusterError;
-use crate::member::Member;
-use witness::Witness;
+use crate::member::RaftMember;
+use witness::LeaseRenewalTracker;
 
 /// Interval between renewals, and between the leader's failure checks.
 const RENEW_INTERVAL: Duration = Duration::from_millis(500);
@@ -38,21 +38,21 @@ const LEASE_DURATION: Duration = Duration::from_secs(10);
 const RPC_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A peer that has not answered for this long is reported to the leader as unreachable.
-pub(crate) const UNREACHABLE: Duration = Duration::from_secs(6);
+pub(crate) const UNREACHABLE_AFTER: Duration = Duration::from_secs(6);
 
 /// Applies the RPC timeout to a call.
-async fn in_time<T>(answer: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
+async fn with_rpc_timeout<T>(answer: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
     let answer = tokio::time::timeout(RPC_TIMEOUT, answer).await;
     answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer")))
 }
 
 /// This node's state of its own lease and of its peers' leases.
 #[derive(Debug, Default)]
-pub(crate) struct Leases {
-    witness: Mutex<Witness>,
+pub(crate) struct ClusterLeaseState {
+    renewals: Mutex<LeaseRenewalTracker>,
     /// This node's process id, once it is in the local routing table. Until then the node grants no leases, because
     /// the restart may have erased its record of whom it refused.
-    own: Mutex<Option<RunId>>,
+    own_run: Mutex<Option<RunId>>,
     /// A process of this node that so many voters refuse that it can never get a lease again.
     refused: Mutex<Option<RunId>>,
     /// The peer processes that do not answer this node's renewal requests.
@@ -62,43 +62,46 @@ pub(crate) struct Leases {
 }
 
 /// Starts the task that declares unresponsive nodes dead whenever this node is the leader.
-pub(crate) fn detect_failures(member: &Arc<Member>, scope: &TaskScope) -> Result<(), ClusterError> {
+pub(crate) fn detect_failures(
+    member: &Arc<RaftMember>,
+    scope: &TaskScope,
+) -> Result<(), ClusterError> {
     let spawned = scope.spawn("failure detection", failure::run(Arc::clone(member)));
-    spawned.map_err(|_| ClusterError::ended())
+    spawned.map_err(|_| ClusterError::stopping())
 }
 
 /// Obtains the first lease of this registered node process, and keeps renewing it. `None` if it is declared dead first.
 ///
 /// It also waits until no peer is connected in one direction only: such a node would be declared dead soon after its first logins.
 pub(crate) async fn acquire(
-    member: &Arc<Member>,
+    member: &Arc<RaftMember>,
     run: RunId,
-    wait: &WaitStatus,
+    wait: &NodeWaitStatus,
     scope: &TaskScope,
 ) -> Result<Option<Lease>, ClusterError> {
     wait.begin("a lease from a quorum of the voters");
-    *member.leases.own.lock() = Some(run);
-    let lease = Lease::to_be_granted();
+    *member.leases.own_run.lock() = Some(run);
+    let lease = Lease::ungranted();
     let (obstacle, mut changes) = watch::channel(None);
     let holder = holder::run(Arc::clone(member), run, lease.clone(), obstacle);
     scope
         .spawn("lease", holder)
-        .map_err(|_| ClusterError::ended())?;
+        .map_err(|_| ClusterError::stopping())?;
     // The renewal task ends, and closes this channel, when this node process is declared dead.
     while changes.changed().await.is_ok() {
         match changes.borrow_and_update().clone() {
-            Some(obstacle) => wait.explain(obstacle),
+            Some(obstacle) => wait.set_reason(obstacle),
             None => return Ok(Some(lease)),
         }
     }
     Ok(None)
 }
 
-// === impl Member ===
+// === impl RaftMember ===
 
-impl Member {
+impl RaftMember {
     /// Whether this node's process was declared dead. The voters' refusals show it even if the leader is unreachable.
     pub(crate) fn is_declared_dead(&self, run: RunId) -> bool {
-        self.table.members().is_over(run) || *self.leases.refused.lock() == Some(run)
+        self.table.members().has_ended(run) || *self.leases.refused.lock() == Some(run)
     }
 }

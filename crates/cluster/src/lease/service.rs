@@ -7,24 +7,24 @@ use rookery_lifecycle::boot_time;
 use rookery_routing::{MemberId, RunId};
 use rookery_wire::leases::leases_server::Leases;
 use rookery_wire::leases::{InquireRequest, InquireResponse, RenewRequest, RenewResponse};
-use rookery_wire::{Caller, TargetedCaller};
+use rookery_wire::{RpcCaller, TargetedRpcCaller};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tonic::{Request, Response, Status};
 
 use super::RENEW_INTERVAL;
-use crate::member::Member;
+use crate::member::RaftMember;
 
 /// The lease service of a member.
 #[derive(Debug)]
-pub(crate) struct Service(pub(crate) Arc<Member>);
+pub(crate) struct LeaseService(pub(crate) Arc<RaftMember>);
 
-// === impl Service ===
+// === impl LeaseService ===
 
-impl Service {
+impl LeaseService {
     /// Rejects a call for another member that had this address before.
-    fn is_meant<T>(&self, request: &Request<T>) -> Result<(), Status> {
-        Ok(TargetedCaller::is_for(
+    fn check_target<T>(&self, request: &Request<T>) -> Result<(), Status> {
+        Ok(TargetedRpcCaller::check_target(
             self.0.identity.member,
             request.metadata(),
         )?)
@@ -32,25 +32,25 @@ impl Service {
 }
 
 #[tonic::async_trait]
-impl Leases for Service {
+impl Leases for LeaseService {
     async fn renew(
         &self,
         request: Request<RenewRequest>,
     ) -> Result<Response<RenewResponse>, Status> {
-        self.is_meant(&request)?;
-        let caller = request.extensions().get::<Caller>().cloned();
+        self.check_target(&request)?;
+        let caller = request.extensions().get::<RpcCaller>().cloned();
         let caller = caller
             .ok_or_else(|| Status::unauthenticated("the RPC does not identify the calling node"))?;
         let run = RunId(caller.run_id);
         let unreachable = request.into_inner().unreachable;
         let unreachable = unreachable.into_iter().map(RunId).collect();
         let member = &self.0;
-        if member.leases.own.lock().is_none() {
+        if member.leases.own_run.lock().is_none() {
             return Err(Status::unavailable("this node is still starting"));
         }
-        let is_over = member.table.members().is_over(run);
-        let mut witness = member.leases.witness.lock();
-        let is_new = !witness.knows(run);
+        let is_over = member.table.members().has_ended(run);
+        let mut witness = member.leases.renewals.lock();
+        let is_new = !witness.has_renewed(run);
         if is_over || !witness.renew(run, unreachable, boot_time()) {
             return Err(Status::aborted(
                 "lease not renewed: the calling node was declared dead",
@@ -58,7 +58,7 @@ impl Leases for Service {
         }
         drop(witness);
         // Update the caller's address: followers exchange no Raft calls, so an old address would stay for ever.
-        member.peers.learn(caller.member, &caller.address);
+        member.peers.record_address(caller.member, &caller.address);
         if is_new {
             member.leases.new_caller.notify_one();
         }
@@ -70,44 +70,47 @@ impl Leases for Service {
         &self,
         request: Request<InquireRequest>,
     ) -> Result<Response<InquireResponse>, Status> {
-        self.is_meant(&request)?;
+        self.check_target(&request)?;
         let InquireRequest { run, give_up } = request.into_inner();
-        let gone = self.0.is_gone(RunId(run), give_up).await;
+        let gone = self.0.considers_dead(RunId(run), give_up).await;
         Ok(Response::new(InquireResponse { gone }))
     }
 }
 
-// === impl Member ===
+// === impl RaftMember ===
 
-impl Member {
+impl RaftMember {
     /// Whether this voter considers a node process dead. With `give_up`, it also refuses its renewals from now on.
-    pub(super) async fn is_gone(&self, run: RunId, give_up: bool) -> bool {
-        if !self.votes() || self.leases.own.lock().is_none() {
+    pub(super) async fn considers_dead(&self, run: RunId, give_up: bool) -> bool {
+        if !self.votes() || self.leases.own_run.lock().is_none() {
             return false;
         }
         let (is_suspect, has_asked) = {
-            let mut witness = self.leases.witness.lock();
-            (witness.is_suspect(run, boot_time()), witness.knows(run))
+            let mut witness = self.leases.renewals.lock();
+            (
+                witness.is_suspect(run, boot_time()),
+                witness.has_renewed(run),
+            )
         };
         let mut refused = false;
         if is_suspect {
-            let answers = async { !has_asked && self.answers(run).await };
-            let (is_refused, answers) = tokio::join!(self.is_refused(run), answers);
+            let answers = async { !has_asked && self.responds_to_status(run).await };
+            let (is_refused, answers) = tokio::join!(self.refuses_connections(run), answers);
             if answers {
                 // The node is alive, but has requested no lease yet because it is still catching up with the Raft log.
                 return false;
             }
             refused = is_refused;
         }
-        let mut witness = self.leases.witness.lock();
+        let mut witness = self.leases.renewals.lock();
         if give_up {
-            witness.give_up(run);
+            witness.refuse_renewals(run);
         }
-        witness.is_gone(run, refused, boot_time())
+        witness.is_dead(run, refused, boot_time())
     }
 
     /// Whether the last known address of a node process refuses connections, which means that the process has exited.
-    async fn is_refused(&self, run: RunId) -> bool {
+    async fn refuses_connections(&self, run: RunId) -> bool {
         // Do not resolve the address through DNS: a stale answer would make a live node look dead.
         let known = self.member_and_address(run);
         let Some(socket) = known.and_then(|(_, at)| self.peers.resolver.last_known(&at)) else {
@@ -118,7 +121,7 @@ impl Member {
     }
 
     /// Whether the node of this process responds to a status request.
-    async fn answers(&self, run: RunId) -> bool {
+    async fn responds_to_status(&self, run: RunId) -> bool {
         let Some((id, address)) = self.member_and_address(run) else {
             return false;
         };

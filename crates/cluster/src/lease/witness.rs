@@ -21,43 +21,43 @@ const FREEZE_THRESHOLD: Duration = Duration::from_secs(2);
 
 /// The lease renewals that a voter has seen. All times are measured since the machine's boot.
 #[derive(Debug)]
-pub(crate) struct Witness {
+pub(crate) struct LeaseRenewalTracker {
     /// Since when this node has been running without a freeze.
-    began: Duration,
+    running_since: Duration,
     /// Time of the last request.
-    awake: Duration,
+    last_request: Duration,
     /// When each node process first appeared in this node's routing table.
-    first: BTreeMap<RunId, Duration>,
-    heard: BTreeMap<RunId, Renewal>,
-    given_up: BTreeSet<RunId>,
+    first_seen: BTreeMap<RunId, Duration>,
+    last_renewals: BTreeMap<RunId, GrantedRenewal>,
+    refused: BTreeSet<RunId>,
 }
 
 /// The last lease renewal granted to a node process.
 #[derive(Debug)]
-struct Renewal {
+struct GrantedRenewal {
     at: Duration,
     /// The peers that the renewing node reported as unreachable.
     unreachable: BTreeSet<RunId>,
 }
 
-// === impl Witness ===
+// === impl LeaseRenewalTracker ===
 
-impl Witness {
+impl LeaseRenewalTracker {
     /// Creates an empty record.
     pub(crate) fn new(now: Duration) -> Self {
         Self {
-            began: now,
-            awake: now,
-            first: BTreeMap::new(),
-            heard: BTreeMap::new(),
-            given_up: BTreeSet::new(),
+            running_since: now,
+            last_request: now,
+            first_seen: BTreeMap::new(),
+            last_renewals: BTreeMap::new(),
+            refused: BTreeSet::new(),
         }
     }
 
     /// Starts tracking the node processes that are alive in the routing table. This starts a new one's grace period.
-    pub(crate) fn see(&mut self, runs: impl Iterator<Item = RunId>, now: Duration) {
+    pub(crate) fn track_runs(&mut self, runs: impl Iterator<Item = RunId>, now: Duration) {
         for run in runs {
-            self.first.entry(run).or_insert(now);
+            self.first_seen.entry(run).or_insert(now);
         }
     }
 
@@ -68,25 +68,26 @@ impl Witness {
         unreachable: BTreeSet<RunId>,
         now: Duration,
     ) -> bool {
-        self.wake(now);
-        if self.given_up.contains(&run) {
+        self.detect_freeze(now);
+        if self.refused.contains(&run) {
             return false;
         }
         let at = now;
-        self.heard.insert(run, Renewal { at, unreachable });
+        self.last_renewals
+            .insert(run, GrantedRenewal { at, unreachable });
         true
     }
 
     /// Whether a node has not renewed for so long that its port should be checked.
     pub(crate) fn is_suspect(&mut self, run: RunId, now: Duration) -> bool {
-        self.wake(now);
+        self.detect_freeze(now);
         self.silence(run, now) >= DEAD_AFTER_EXIT
     }
 
     /// Whether a node process is dead. `refused` means that its port refuses connections.
-    pub(crate) fn is_gone(&mut self, run: RunId, refused: bool, now: Duration) -> bool {
-        self.wake(now);
-        let enough = match (refused, self.given_up.contains(&run)) {
+    pub(crate) fn is_dead(&mut self, run: RunId, refused: bool, now: Duration) -> bool {
+        self.detect_freeze(now);
+        let enough = match (refused, self.refused.contains(&run)) {
             (true, _) => DEAD_AFTER_EXIT,
             (false, true) => DEAD_AFTER_REFUSAL,
             (false, false) => DEAD_AFTER,
@@ -95,18 +96,18 @@ impl Witness {
     }
 
     /// Refuses all further lease renewals of a node process.
-    pub(crate) fn give_up(&mut self, run: RunId) {
-        self.given_up.insert(run);
+    pub(crate) fn refuse_renewals(&mut self, run: RunId) {
+        self.refused.insert(run);
     }
 
     /// Whether a node process has ever renewed its lease with this voter.
-    pub(crate) fn knows(&self, run: RunId) -> bool {
-        self.heard.contains_key(&run)
+    pub(crate) fn has_renewed(&self, run: RunId) -> bool {
+        self.last_renewals.contains_key(&run)
     }
 
     /// The unreachable peers that each node has recently reported.
     pub(crate) fn reports(&self, now: Duration) -> impl Iterator<Item = (RunId, &BTreeSet<RunId>)> {
-        let recent = self.heard.iter();
+        let recent = self.last_renewals.iter();
         let recent =
             recent.filter(move |(_, heard)| now.saturating_sub(heard.at) < DEAD_AFTER_EXIT);
         recent.map(|(run, heard)| (*run, &heard.unreachable))
@@ -114,29 +115,32 @@ impl Witness {
 
     /// Discards the records of node processes that have ended.
     pub(crate) fn retain(&mut self, is_over: impl Fn(RunId) -> bool) {
-        self.first.retain(|run, _| !is_over(*run));
-        self.heard.retain(|run, _| !is_over(*run));
-        self.given_up.retain(|run| !is_over(*run));
+        self.first_seen.retain(|run, _| !is_over(*run));
+        self.last_renewals.retain(|run, _| !is_over(*run));
+        self.refused.retain(|run| !is_over(*run));
     }
 
     /// Detects a freeze of this process, so that it does not mistake its peers for silent afterwards.
-    fn wake(&mut self, now: Duration) {
-        if now.saturating_sub(self.awake) >= FREEZE_THRESHOLD {
-            self.began = now;
+    fn detect_freeze(&mut self, now: Duration) {
+        if now.saturating_sub(self.last_request) >= FREEZE_THRESHOLD {
+            self.running_since = now;
         }
-        self.awake = now;
+        self.last_request = now;
     }
 
     /// How long a node has not renewed its lease. Counted from this voter's start at the earliest, because the voter
     /// may have granted a lease just before it restarted.
     fn silence(&self, run: RunId, now: Duration) -> Duration {
-        let first = || self.first.get(&run).copied().unwrap_or(now);
-        let last = self.heard.get(&run).map_or_else(first, |heard| heard.at);
-        now.saturating_sub(last.max(self.began))
+        let first = || self.first_seen.get(&run).copied().unwrap_or(now);
+        let last = self
+            .last_renewals
+            .get(&run)
+            .map_or_else(first, |heard| heard.at);
+        now.saturating_sub(last.max(self.running_since))
     }
 }
 
-impl Default for Witness {
+impl Default for LeaseRenewalTracker {
     fn default() -> Self {
         Self::new(rookery_lifecycle::boot_time())
     }
@@ -154,8 +158,8 @@ mod tests {
     }
 
     /// A voter that last renewed the lease of `RUN` at second 10, and renews its own lease every second.
-    fn witness(until: u64) -> Witness {
-        let mut witness = Witness::new(at(0));
+    fn witness(until: u64) -> LeaseRenewalTracker {
+        let mut witness = LeaseRenewalTracker::new(at(0));
         for second in 1..=until {
             assert!(witness.renew(OWN, BTreeSet::new(), at(second)));
             if second == 10 {
@@ -167,8 +171,8 @@ mod tests {
 
     #[test]
     fn a_silent_run_is_dead_well_after_its_lease_expires() {
-        assert!(!witness(24).is_gone(RUN, false, at(24)));
-        assert!(witness(25).is_gone(RUN, false, at(25)));
+        assert!(!witness(24).is_dead(RUN, false, at(24)));
+        assert!(witness(25).is_dead(RUN, false, at(25)));
         assert!(DEAD_AFTER > LEASE_DURATION);
     }
 
@@ -177,29 +181,29 @@ mod tests {
         let new = RunId(8);
         let mut witness = witness(100);
         assert!(!witness.is_suspect(new, at(100)), "the run is unknown");
-        witness.see([new].into_iter(), at(100));
-        witness.see([new].into_iter(), at(101));
+        witness.track_runs([new].into_iter(), at(100));
+        witness.track_runs([new].into_iter(), at(101));
         assert!(!witness.is_suspect(new, at(101)));
         assert!(witness.is_suspect(new, at(102)));
-        assert!(!witness.is_gone(new, false, at(102)));
+        assert!(!witness.is_dead(new, false, at(102)));
     }
 
     #[test]
     fn a_run_is_dead_sooner_if_its_port_refuses_connections() {
         assert!(
-            !witness(11).is_gone(RUN, true, at(11)),
+            !witness(11).is_dead(RUN, true, at(11)),
             "it has just renewed"
         );
-        assert!(witness(12).is_gone(RUN, true, at(12)));
+        assert!(witness(12).is_dead(RUN, true, at(12)));
     }
 
     #[test]
     fn an_evicted_run_gets_no_renewal_and_is_dead_after_its_lease() {
         let given_up = |until| {
             let mut witness = witness(until);
-            witness.give_up(RUN);
+            witness.refuse_renewals(RUN);
             assert!(!witness.renew(RUN, BTreeSet::new(), at(until)));
-            witness.is_gone(RUN, false, at(until))
+            witness.is_dead(RUN, false, at(until))
         };
         assert!(!given_up(20));
         assert!(given_up(21));
@@ -209,15 +213,15 @@ mod tests {
     #[test]
     fn a_voter_counts_silence_from_its_own_start_or_last_pause() {
         let mut witness = witness(9);
-        witness.see([RUN].into_iter(), at(0));
-        assert!(!witness.is_gone(RUN, false, at(9)));
+        witness.track_runs([RUN].into_iter(), at(0));
+        assert!(!witness.is_dead(RUN, false, at(9)));
         assert!(
-            !witness.is_gone(RUN, false, at(100)),
+            !witness.is_dead(RUN, false, at(100)),
             "the voter was paused"
         );
         for second in 101..115 {
-            assert!(!witness.is_gone(RUN, false, at(second)));
+            assert!(!witness.is_dead(RUN, false, at(second)));
         }
-        assert!(witness.is_gone(RUN, false, at(115)));
+        assert!(witness.is_dead(RUN, false, at(115)));
     }
 }

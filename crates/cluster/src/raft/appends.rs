@@ -12,7 +12,7 @@ use rookery_lifecycle::TaskScope;
 use tokio::sync::{Semaphore, oneshot};
 use tonic::Status;
 
-use super::{Group, Raft};
+use super::{Raft, RaftTypeConfig};
 
 /// Maximum number of requests inside openraft. While one waits for the disk a second must be queued, so that openraft
 /// sees the leader before it checks its election timer.
@@ -26,32 +26,36 @@ const MAX_CONCURRENT_HEARTBEATS: usize = 256;
 
 /// Passes the leader's requests to openraft.
 #[derive(Clone, Debug)]
-pub(crate) struct AppendLimiter {
-    turns: Arc<Semaphore>,
-    beats: Arc<Semaphore>,
+pub(crate) struct AppendEntriesLimiter {
+    append_slots: Arc<Semaphore>,
+    heartbeat_slots: Arc<Semaphore>,
     scope: TaskScope,
 }
 
-// === impl AppendLimiter ===
+// === impl AppendEntriesLimiter ===
 
-impl AppendLimiter {
+impl AppendEntriesLimiter {
     /// Requests are processed on tasks of `scope`.
     pub(crate) fn new(scope: TaskScope) -> Self {
         Self {
-            turns: Arc::new(Semaphore::new(MAX_CONCURRENT_APPENDS)),
-            beats: Arc::new(Semaphore::new(MAX_CONCURRENT_HEARTBEATS)),
+            append_slots: Arc::new(Semaphore::new(MAX_CONCURRENT_APPENDS)),
+            heartbeat_slots: Arc::new(Semaphore::new(MAX_CONCURRENT_HEARTBEATS)),
             scope,
         }
     }
 
     /// Processes entries or a heartbeat. It runs to completion even if the leader cancels the call.
-    pub(crate) async fn take(
+    pub(crate) async fn append_entries(
         &self,
         raft: &Raft,
-        message: AppendEntriesRequest<Group>,
+        message: AppendEntriesRequest<RaftTypeConfig>,
     ) -> Result<AppendEntriesResponse<u64>, Status> {
         let is_beat = message.entries.is_empty();
-        let turns = if is_beat { &self.beats } else { &self.turns };
+        let turns = if is_beat {
+            &self.heartbeat_slots
+        } else {
+            &self.append_slots
+        };
         let turn = Arc::clone(turns).acquire_owned().await;
         let turn = turn.map_err(stopped)?;
         let (raft, (answer, answered)) = (raft.clone(), oneshot::channel());

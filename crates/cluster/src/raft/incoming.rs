@@ -10,15 +10,15 @@ use rookery_wire::raft::snapshot_chunk::Chunk;
 use tokio::sync::Mutex;
 use tonic::Status;
 
-use super::message::{self, MissingField};
-use super::snapshot_file::{self, FileError, Writer};
-use super::{Group, SnapshotFile, Vote, machine};
+use super::message::{self, MissingRaftField};
+use super::snapshot_file::{self, SnapshotFileError, SnapshotFileWriter};
+use super::{RaftSnapshotFile, RaftTypeConfig, Vote, machine};
 
 /// Writes incoming snapshots to disk, one at a time.
 #[derive(Clone, Debug)]
 pub(crate) struct SnapshotReceiver {
     directory: PathBuf,
-    turn: Arc<Mutex<()>>,
+    receive_lock: Arc<Mutex<()>>,
 }
 
 // === impl SnapshotReceiver ===
@@ -27,7 +27,7 @@ impl SnapshotReceiver {
     pub(crate) fn new(directory: &Path) -> Self {
         Self {
             directory: directory.to_owned(),
-            turn: Arc::default(),
+            receive_lock: Arc::default(),
         }
     }
 
@@ -35,38 +35,38 @@ impl SnapshotReceiver {
     ///
     /// The next snapshot waits until this one is dropped, because openraft keeps installing it when the sender times
     /// out and resends.
-    pub(crate) async fn take(
+    pub(crate) async fn receive(
         &self,
         mut chunks: impl Stream<Item = Result<SnapshotChunk, Status>> + Unpin,
-    ) -> Result<(Vote, Snapshot<Group>), Status> {
-        let turn = Arc::clone(&self.turn).lock_owned().await;
+    ) -> Result<(Vote, Snapshot<RaftTypeConfig>), Status> {
+        let turn = Arc::clone(&self.receive_lock).lock_owned().await;
         let first = chunks.try_next().await?.and_then(|chunk| chunk.chunk);
         let Some(Chunk::Header(header)) = first else {
-            return Err(MissingField("header").into());
+            return Err(MissingRaftField("header").into());
         };
         let vote = message::read_vote(header.vote)?;
         let path = self.directory.join("incoming");
-        let mut writer = Writer::create(&path)?;
+        let mut writer = SnapshotFileWriter::create(&path)?;
         let meta = machine::meta(header.clone());
         writer.chunk(Chunk::Header(header))?;
         let mut whole = false;
         while let Some(chunk) = chunks.try_next().await? {
-            let chunk = chunk.chunk.ok_or(MissingField("piece"))?;
+            let chunk = chunk.chunk.ok_or(MissingRaftField("piece"))?;
             whole = matches!(chunk, Chunk::End(_));
             writer.chunk(chunk)?;
         }
         if !whole {
-            return Err(MissingField("end").into());
+            return Err(MissingRaftField("end").into());
         }
         let (directory, id) = (self.directory.clone(), meta.snapshot_id.clone());
         // Move the file into place before openraft purges the entries that it covers: the node may be killed in
         // between.
         let kept = tokio::task::spawn_blocking(move || {
             writer.finish()?;
-            let path = snapshot_file::keep(&path, &directory, &id)?;
-            Ok::<_, FileError>(SnapshotFile {
+            let path = snapshot_file::move_into_place(&path, &directory, &id)?;
+            Ok::<_, SnapshotFileError>(RaftSnapshotFile {
                 path,
-                _turn: Some(turn),
+                _receive_guard: Some(turn),
             })
         });
         let kept = kept

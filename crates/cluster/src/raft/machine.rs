@@ -9,59 +9,60 @@ use openraft::{
     AnyError, EntryPayload, OptionalSend, RaftSnapshotBuilder, Snapshot, StorageIOError,
 };
 use rookery_routing::snapshot::SnapshotDecoder;
-use rookery_routing::{Answer, Command, Event, Table};
+use rookery_routing::{ClusterRoutingTable, CommandAnswer, RoutingCommand, RoutingEvent};
 use rookery_telemetry::Histogram;
 use rookery_wire::raft as wire;
 use tokio::sync::mpsc;
 
-use crate::metrics::{Metrics, Snapshot as Operation};
+use crate::metrics::{ClusterMetrics, Snapshot as Operation};
 
-use super::log::Log;
-use super::snapshot_file::{self, FileError, Reader};
+use super::log::RaftLog;
+use super::snapshot_file::{self, SnapshotFileError, SnapshotFileReader};
 use super::{
-    Entry, Group, LogId, SnapshotFile, SnapshotMeta, StorageError, StoredMembership, message,
+    LogId, RaftEntry, RaftSnapshotFile, RaftTypeConfig, SnapshotMeta, StorageError,
+    StoredMembership, message,
 };
 
 /// The routing events that one applied Raft log entry caused.
 #[derive(Debug)]
-pub struct AppliedEntry {
+pub struct AppliedRaftEntry {
     /// The index of the entry.
     pub index: u64,
     /// The events for nodes other than the proposer.
-    pub events: Vec<Event>,
+    pub events: Vec<RoutingEvent>,
 }
 
 /// The routing table, with its last applied entry and the Raft membership.
 #[derive(Debug)]
-pub(crate) struct Machine {
-    table: Arc<Table>,
+pub(crate) struct RoutingStateMachine {
+    table: Arc<ClusterRoutingTable>,
     directory: PathBuf,
     last: Option<LogId>,
     membership: StoredMembership,
-    applied: mpsc::Sender<AppliedEntry>,
-    metrics: Metrics,
+    applied: mpsc::Sender<AppliedRaftEntry>,
+    metrics: ClusterMetrics,
 }
 
 /// Writes a point-in-time copy of the table to disk.
 #[derive(Debug)]
-pub(crate) struct Builder {
-    snapshot: Option<rookery_routing::snapshot::Snapshot>,
+pub(crate) struct RoutingSnapshotBuilder {
+    snapshot: Option<rookery_routing::snapshot::RoutingTableSnapshot>,
     header: wire::SnapshotHeader,
     meta: SnapshotMeta,
     directory: PathBuf,
     duration: Histogram,
 }
 
-// === impl Machine ===
+// === impl RoutingStateMachine ===
 
-impl Machine {
+impl RoutingStateMachine {
     /// Restores the table from the newest snapshot in `directory`.
     pub(crate) fn open(
-        table: Arc<Table>,
+        table: Arc<ClusterRoutingTable>,
         directory: &Path,
-        applied: mpsc::Sender<AppliedEntry>,
-        metrics: &Metrics,
-    ) -> Result<Self, FileError> {
+        applied: mpsc::Sender<AppliedRaftEntry>,
+        metrics: &ClusterMetrics,
+    ) -> Result<Self, SnapshotFileError> {
         let mut machine = Self {
             table,
             directory: directory.to_owned(),
@@ -71,28 +72,32 @@ impl Machine {
             metrics: metrics.clone(),
         };
         if let Some((_, reader)) = snapshot_file::newest(directory)? {
-            machine.is_at(restore(&machine.table, reader)?);
+            machine.set_restored_from(restore(&machine.table, reader)?);
         }
         Ok(machine)
     }
 
     /// Checks that the Raft log has not purged entries that the restored snapshot lacks.
-    pub(crate) fn before(self, log: &Log, directory: &Path) -> Result<Self, FileError> {
+    pub(crate) fn check_against_log(
+        self,
+        log: &RaftLog,
+        directory: &Path,
+    ) -> Result<Self, SnapshotFileError> {
         if log.purged() > self.last {
-            return Err(FileError::Lost(directory.display().to_string()));
+            return Err(SnapshotFileError::Missing(directory.display().to_string()));
         }
         Ok(self)
     }
 
     /// Records that the table was restored from this snapshot.
-    fn is_at(&mut self, snapshot: SnapshotMeta) {
+    fn set_restored_from(&mut self, snapshot: SnapshotMeta) {
         self.last = snapshot.last_log_id;
         self.membership = snapshot.last_membership;
     }
 
     /// Applies one command. An undecodable command is fatal: skipping it would make the tables diverge.
-    async fn command(&mut self, id: LogId, bytes: &Bytes) -> Result<Answer, StorageError> {
-        let command = Command::decode(bytes).map_err(|error| {
+    async fn command(&mut self, id: LogId, bytes: &Bytes) -> Result<CommandAnswer, StorageError> {
+        let command = RoutingCommand::decode(bytes).map_err(|error| {
             tracing::error!(index = id.index, %error, "cannot apply a Raft log entry");
             StorageIOError::apply(id, AnyError::new(&error))
         })?;
@@ -101,7 +106,7 @@ impl Machine {
         if !events.is_empty() {
             let index = id.index;
             // The receiver is closed during shutdown.
-            drop(self.applied.send(AppliedEntry { index, events }).await);
+            drop(self.applied.send(AppliedRaftEntry { index, events }).await);
         }
         Ok(answer)
     }
@@ -119,7 +124,10 @@ impl Machine {
 }
 
 /// Restores a table from a snapshot. With millions of sessions this takes seconds.
-fn restore(table: &Table, mut reader: Reader) -> Result<SnapshotMeta, FileError> {
+fn restore(
+    table: &ClusterRoutingTable,
+    mut reader: SnapshotFileReader,
+) -> Result<SnapshotMeta, SnapshotFileError> {
     let header = reader.header()?;
     let mut restoring = SnapshotDecoder::new();
     while let Some(frame) = reader.frame()? {
@@ -143,19 +151,19 @@ pub(crate) fn meta(header: wire::SnapshotHeader) -> SnapshotMeta {
     }
 }
 
-impl RaftStateMachine<Group> for Machine {
-    type SnapshotBuilder = Builder;
+impl RaftStateMachine<RaftTypeConfig> for RoutingStateMachine {
+    type SnapshotBuilder = RoutingSnapshotBuilder;
 
     async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), StorageError> {
         Ok((self.last, self.membership.clone()))
     }
 
-    async fn apply<I>(&mut self, entries: I) -> Result<Vec<Option<Answer>>, StorageError>
+    async fn apply<I>(&mut self, entries: I) -> Result<Vec<Option<CommandAnswer>>, StorageError>
     where
-        I: IntoIterator<Item = Entry> + OptionalSend,
+        I: IntoIterator<Item = RaftEntry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        let done = Metrics::time(&self.metrics.durations.applying);
+        let done = ClusterMetrics::time(&self.metrics.durations.applying);
         let mut answers = Vec::new();
         for entry in entries {
             let id = entry.log_id;
@@ -174,9 +182,9 @@ impl RaftStateMachine<Group> for Machine {
         Ok(answers)
     }
 
-    async fn get_snapshot_builder(&mut self) -> Builder {
+    async fn get_snapshot_builder(&mut self) -> RoutingSnapshotBuilder {
         let header = self.header();
-        Builder {
+        RoutingSnapshotBuilder {
             snapshot: Some(self.table.snapshot()),
             meta: meta(header.clone()),
             header,
@@ -190,46 +198,49 @@ impl RaftStateMachine<Group> for Machine {
         }
     }
 
-    async fn begin_receiving_snapshot(&mut self) -> Result<Box<SnapshotFile>, StorageError> {
+    async fn begin_receiving_snapshot(&mut self) -> Result<Box<RaftSnapshotFile>, StorageError> {
         Ok(Box::new(self.directory.join("incoming").into()))
     }
 
     async fn install_snapshot(
         &mut self,
         meta: &SnapshotMeta,
-        snapshot: Box<SnapshotFile>,
+        snapshot: Box<RaftSnapshotFile>,
     ) -> Result<(), StorageError> {
         let signature = Some(meta.signature());
-        let failed = |error: FileError| {
+        let failed = |error: SnapshotFileError| {
             StorageIOError::read_snapshot(signature.clone(), AnyError::new(&error))
         };
-        let done = Metrics::time(self.metrics.durations.snapshots.of(Operation::Install));
+        let done = ClusterMetrics::time(self.metrics.durations.snapshots.of(Operation::Install));
         let before = self.table.members();
         let (table, directory) = (Arc::clone(&self.table), self.directory.clone());
         let id = meta.snapshot_id.clone();
         let restoring = tokio::task::spawn_blocking(move || {
-            let path = snapshot_file::keep(&snapshot.path, &directory, &id)?;
+            let path = snapshot_file::move_into_place(&snapshot.path, &directory, &id)?;
             drop(snapshot);
-            restore(&table, Reader::open(&path)?)
+            restore(&table, SnapshotFileReader::open(&path)?)
         });
         let restored = restoring.await.map_err(|error| {
             StorageIOError::read_snapshot(signature.clone(), AnyError::new(&error))
         })?;
-        self.is_at(restored.map_err(failed)?);
+        self.set_restored_from(restored.map_err(failed)?);
         done();
         // Emit the events of the entries that the snapshot replaces.
         let now = self.table.members();
         let runs = before.iter().filter_map(|(_, member)| member.run);
         let over = runs.filter(|run| !now.is_alive(run.run_id));
-        let mut events: Vec<_> = over.map(|run| Event::Down(run.run_id)).collect();
-        events.push(Event::Members);
+        let mut events: Vec<_> = over.map(|run| RoutingEvent::Down(run.run_id)).collect();
+        events.push(RoutingEvent::MembersChanged);
         let index = self.last.map_or(0, |id| id.index);
-        drop(self.applied.send(AppliedEntry { index, events }).await);
+        drop(self.applied.send(AppliedRaftEntry { index, events }).await);
         Ok(())
     }
 
-    async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot<Group>>, StorageError> {
-        let failed = |error: FileError| StorageIOError::read_snapshot(None, AnyError::new(&error));
+    async fn get_current_snapshot(
+        &mut self,
+    ) -> Result<Option<Snapshot<RaftTypeConfig>>, StorageError> {
+        let failed =
+            |error: SnapshotFileError| StorageIOError::read_snapshot(None, AnyError::new(&error));
         let newest = snapshot_file::newest(&self.directory).map_err(failed)?;
         let Some((path, mut reader)) = newest else {
             return Ok(None);
@@ -241,9 +252,10 @@ impl RaftStateMachine<Group> for Machine {
     }
 }
 
-impl RaftSnapshotBuilder<Group> for Builder {
-    async fn build_snapshot(&mut self) -> Result<Snapshot<Group>, StorageError> {
-        let failed = |error: FileError| StorageIOError::write_snapshot(None, AnyError::new(&error));
+impl RaftSnapshotBuilder<RaftTypeConfig> for RoutingSnapshotBuilder {
+    async fn build_snapshot(&mut self) -> Result<Snapshot<RaftTypeConfig>, StorageError> {
+        let failed =
+            |error: SnapshotFileError| StorageIOError::write_snapshot(None, AnyError::new(&error));
         let stopped = || {
             StorageIOError::write_snapshot(
                 None,
@@ -251,7 +263,7 @@ impl RaftSnapshotBuilder<Group> for Builder {
             )
         };
         let snapshot = self.snapshot.take().ok_or_else(stopped)?;
-        let done = Metrics::time(&self.duration);
+        let done = ClusterMetrics::time(&self.duration);
         let (header, directory) = (self.header.clone(), self.directory.clone());
         let written = tokio::task::spawn_blocking(move || {
             snapshot_file::write(&directory, &header, snapshot.frames())

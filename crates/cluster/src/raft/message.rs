@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use openraft::{CommittedLeaderId, EntryPayload, LeaderId};
 use rookery_wire::raft as wire;
 
-use super::{Address, Command, Entry, LogId, Membership, Vote};
+use super::{EncodedCommand, LogId, Membership, NodeAddress, RaftEntry, Vote};
 
 /// A message lacks a required field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the Raft message lacks the required field {0}")]
-pub(crate) struct MissingField(pub(crate) &'static str);
+pub(crate) struct MissingRaftField(pub(crate) &'static str);
 
 pub(crate) fn vote(vote: &Vote) -> wire::Vote {
     wire::Vote {
@@ -20,12 +20,12 @@ pub(crate) fn vote(vote: &Vote) -> wire::Vote {
     }
 }
 
-pub(crate) fn read_vote(vote: Option<wire::Vote>) -> Result<Vote, MissingField> {
+pub(crate) fn read_vote(vote: Option<wire::Vote>) -> Result<Vote, MissingRaftField> {
     let wire::Vote {
         term,
         node,
         committed,
-    } = vote.ok_or(MissingField("vote"))?;
+    } = vote.ok_or(MissingRaftField("vote"))?;
     Ok(Vote {
         leader_id: LeaderId::new(term, node),
         committed,
@@ -55,7 +55,7 @@ pub(crate) fn membership(membership: &Membership) -> wire::Membership {
             })
             .collect(),
         nodes: nodes
-            .map(|(id, Address(address))| (*id, address.clone()))
+            .map(|(id, NodeAddress(address))| (*id, address.clone()))
             .collect(),
     }
 }
@@ -64,14 +64,16 @@ pub(crate) fn read_membership(membership: wire::Membership) -> Membership {
     let voters = membership.voters.into_iter();
     let voters: Vec<BTreeSet<u64>> = voters.map(|set| set.ids.into_iter().collect()).collect();
     let nodes = membership.nodes.into_iter();
-    let nodes: BTreeMap<u64, Address> = nodes.map(|(id, at)| (id, Address(at))).collect();
+    let nodes: BTreeMap<u64, NodeAddress> = nodes.map(|(id, at)| (id, NodeAddress(at))).collect();
     Membership::new(voters, nodes)
 }
 
-pub(crate) fn entry(entry: &Entry) -> wire::Entry {
+pub(crate) fn entry(entry: &RaftEntry) -> wire::Entry {
     let payload = match &entry.payload {
         EntryPayload::Blank => None,
-        EntryPayload::Normal(Command(bytes)) => Some(wire::entry::Payload::Command(bytes.clone())),
+        EntryPayload::Normal(EncodedCommand(bytes)) => {
+            Some(wire::entry::Payload::Command(bytes.clone()))
+        }
         EntryPayload::Membership(group) => {
             Some(wire::entry::Payload::Membership(membership(group)))
         }
@@ -82,16 +84,16 @@ pub(crate) fn entry(entry: &Entry) -> wire::Entry {
     }
 }
 
-pub(crate) fn read_entry(entry: wire::Entry) -> Result<Entry, MissingField> {
+pub(crate) fn read_entry(entry: wire::Entry) -> Result<RaftEntry, MissingRaftField> {
     let payload = match entry.payload {
         None => EntryPayload::Blank,
-        Some(wire::entry::Payload::Command(bytes)) => EntryPayload::Normal(Command(bytes)),
+        Some(wire::entry::Payload::Command(bytes)) => EntryPayload::Normal(EncodedCommand(bytes)),
         Some(wire::entry::Payload::Membership(group)) => {
             EntryPayload::Membership(read_membership(group))
         }
     };
-    Ok(Entry {
-        log_id: read_log_id(entry.id.ok_or(MissingField("id"))?),
+    Ok(RaftEntry {
+        log_id: read_log_id(entry.id.ok_or(MissingRaftField("id"))?),
         payload,
     })
 }

@@ -22,50 +22,53 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use openraft::{Config, SnapshotPolicy};
-use rookery_routing::Answer;
+use rookery_routing::CommandAnswer;
 use tokio::sync::OwnedMutexGuard;
 
 openraft::declare_raft_types!(
     /// The type configuration of the cluster's Raft group.
-    pub(crate) Group:
-        D = Command,
-        R = Option<Answer>,
+    pub(crate) RaftTypeConfig:
+        D = EncodedCommand,
+        R = Option<CommandAnswer>,
         NodeId = u64,
-        Node = Address,
-        SnapshotData = SnapshotFile,
+        Node = NodeAddress,
+        SnapshotData = RaftSnapshotFile,
 );
 
 /// A routing table command in encoded form. The proposer encodes it once, and each node decodes it to apply it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Command(pub(crate) Bytes);
+pub(crate) struct EncodedCommand(pub(crate) Bytes);
 
 /// A node's advertised address, as `host:port`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Address(pub(crate) String);
+pub(crate) struct NodeAddress(pub(crate) String);
 
 /// A snapshot of the routing table on disk, as length-prefixed frames.
 #[derive(Debug)]
-pub(crate) struct SnapshotFile {
+pub(crate) struct RaftSnapshotFile {
     pub(crate) path: PathBuf,
     /// Held for a received snapshot, so that the next one cannot overwrite it.
-    pub(crate) _turn: Option<OwnedMutexGuard<()>>,
+    pub(crate) _receive_guard: Option<OwnedMutexGuard<()>>,
 }
 
-impl From<PathBuf> for SnapshotFile {
+impl From<PathBuf> for RaftSnapshotFile {
     fn from(path: PathBuf) -> Self {
-        Self { path, _turn: None }
+        Self {
+            path,
+            _receive_guard: None,
+        }
     }
 }
 
 pub(crate) type LogId = openraft::LogId<u64>;
 pub(crate) type Vote = openraft::Vote<u64>;
-pub(crate) type Entry = openraft::Entry<Group>;
-pub(crate) type Membership = openraft::Membership<u64, Address>;
-pub(crate) type StoredMembership = openraft::StoredMembership<u64, Address>;
-pub(crate) type SnapshotMeta = openraft::SnapshotMeta<u64, Address>;
+pub(crate) type RaftEntry = openraft::Entry<RaftTypeConfig>;
+pub(crate) type Membership = openraft::Membership<u64, NodeAddress>;
+pub(crate) type StoredMembership = openraft::StoredMembership<u64, NodeAddress>;
+pub(crate) type SnapshotMeta = openraft::SnapshotMeta<u64, NodeAddress>;
 pub(crate) type StorageError = openraft::StorageError<u64>;
-pub(crate) type Raft = openraft::Raft<Group>;
-pub(crate) type RaftMetrics = openraft::RaftMetrics<u64, Address>;
+pub(crate) type Raft = openraft::Raft<RaftTypeConfig>;
+pub(crate) type RaftMetrics = openraft::RaftMetrics<u64, NodeAddress>;
 
 /// The openraft configuration.
 ///

@@ -19,19 +19,19 @@ use rookery_wire::raft::snapshot_chunk::Chunk;
 use rookery_wire::raft::{self as wire};
 use tonic::{Code, Request, Status};
 
-use super::message::{self, MissingField};
-use super::snapshot_file::{FileError, Reader};
-use super::{Address, Group, Vote};
-use crate::last_contact::LastContact;
-use crate::metrics::{Metrics, Snapshot as Operation};
-use crate::peers::{Client, Peers};
-use crate::rpc_metrics::Rpc;
+use super::message::{self, MissingRaftField};
+use super::snapshot_file::{SnapshotFileError, SnapshotFileReader};
+use super::{NodeAddress, RaftTypeConfig, Vote};
+use crate::last_contact::LastRaftContact;
+use crate::metrics::{ClusterMetrics, Snapshot as Operation};
+use crate::peers::{PeerChannels, RaftRpcClient};
+use crate::rpc_metrics::RpcMethod;
 
 /// Creates Raft clients, which connect on first use.
 #[derive(Clone, Debug)]
-pub(crate) struct Network {
-    peers: Peers,
-    unresponsive: Arc<LastContact>,
+pub(crate) struct RaftClientFactory {
+    peers: PeerChannels,
+    last_contact: Arc<LastRaftContact>,
     /// The leader's heartbeat interval.
     heartbeat: Duration,
     /// Duration of snapshot transfers.
@@ -40,38 +40,38 @@ pub(crate) struct Network {
 
 /// The Raft client for one member.
 #[derive(Debug)]
-pub(crate) struct MemberClient {
-    network: Network,
+pub(crate) struct RaftMemberClient {
+    network: RaftClientFactory,
     member: u64,
     address: String,
 }
 
-// === impl Network ===
+// === impl RaftClientFactory ===
 
-impl Network {
+impl RaftClientFactory {
     pub(crate) fn new(
-        peers: &Peers,
-        unresponsive: &Arc<LastContact>,
+        peers: &PeerChannels,
+        unresponsive: &Arc<LastRaftContact>,
         heartbeat: Duration,
-        metrics: &Metrics,
+        metrics: &ClusterMetrics,
     ) -> Self {
         Self {
             peers: peers.clone(),
-            unresponsive: Arc::clone(unresponsive),
+            last_contact: Arc::clone(unresponsive),
             heartbeat,
             sending: metrics.durations.snapshots.of(Operation::Send).clone(),
         }
     }
 }
 
-type Failure<E = RaftError<u64>> = RPCError<u64, Address, E>;
+type RaftRpcError<E = RaftError<u64>> = RPCError<u64, NodeAddress, E>;
 
-impl RaftNetworkFactory<Group> for Network {
-    type Network = MemberClient;
+impl RaftNetworkFactory<RaftTypeConfig> for RaftClientFactory {
+    type Network = RaftMemberClient;
 
-    async fn new_client(&mut self, member: u64, address: &Address) -> MemberClient {
-        self.unresponsive.follower_is_asked(member);
-        MemberClient {
+    async fn new_client(&mut self, member: u64, address: &NodeAddress) -> RaftMemberClient {
+        self.last_contact.track_follower(member);
+        RaftMemberClient {
             network: self.clone(),
             member,
             address: address.0.clone(),
@@ -79,29 +79,29 @@ impl RaftNetworkFactory<Group> for Network {
     }
 }
 
-impl MemberClient {
-    fn client(&self) -> Client {
-        self.network.peers.member(self.member, &self.address)
+impl RaftMemberClient {
+    fn client(&self) -> RaftRpcClient {
+        self.network.peers.raft_client(self.member, &self.address)
     }
 
-    async fn note<T>(
+    async fn measure<T>(
         &self,
-        rpc: Rpc,
+        rpc: RpcMethod,
         call: impl Future<Output = Result<T, Status>>,
     ) -> Result<T, Status> {
         let calls = &self.network.peers.calls;
-        calls.note(rpc, &self.address, call).await
+        calls.measure(rpc, &self.address, call).await
     }
 
     /// Sends heartbeats during a snapshot transfer. openraft sends none then, so a voter would start an election and
     /// the transfer would restart.
-    async fn beat(&self, vote: wire::Vote) -> ! {
+    async fn send_heartbeats(&self, vote: wire::Vote) -> ! {
         let nothing_new = wire::AppendRequest {
             vote: Some(vote),
             ..wire::AppendRequest::default()
         };
-        let Network {
-            unresponsive,
+        let RaftClientFactory {
+            last_contact: unresponsive,
             heartbeat,
             ..
         } = &self.network;
@@ -109,19 +109,19 @@ impl MemberClient {
             let mut request = Request::new(nothing_new.clone());
             request.set_timeout(*heartbeat);
             if self.client().append(request).await.is_ok() {
-                unresponsive.follower_answers(self.member);
+                unresponsive.record_follower_reply(self.member);
             }
             tokio::time::sleep(*heartbeat).await;
         }
     }
 }
 
-impl RaftNetwork<Group> for MemberClient {
+impl RaftNetwork<RaftTypeConfig> for RaftMemberClient {
     async fn append_entries(
         &mut self,
-        rpc: AppendEntriesRequest<Group>,
+        rpc: AppendEntriesRequest<RaftTypeConfig>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<u64>, Failure> {
+    ) -> Result<AppendEntriesResponse<u64>, RaftRpcError> {
         let message = wire::AppendRequest {
             vote: Some(message::vote(&rpc.vote)),
             previous: rpc.prev_log_id.as_ref().map(message::log_id),
@@ -131,10 +131,15 @@ impl RaftNetwork<Group> for MemberClient {
         let mut request = Request::new(message);
         request.set_timeout(option.hard_ttl());
         let mut client = self.client();
-        let answer = self.note(Rpc::Append, client.append(request)).await;
+        let answer = self
+            .measure(RpcMethod::Append, client.append(request))
+            .await;
         let response = answer.map_err(failure)?;
-        self.network.unresponsive.follower_answers(self.member);
-        let result = response.into_inner().result.ok_or(MissingField("result"));
+        self.network.last_contact.record_follower_reply(self.member);
+        let result = response
+            .into_inner()
+            .result
+            .ok_or(MissingRaftField("result"));
         Ok(match result.map_err(invalid_reply)? {
             Appended::Success(_) => AppendEntriesResponse::Success,
             Appended::Partial(partial) => {
@@ -152,7 +157,7 @@ impl RaftNetwork<Group> for MemberClient {
         &mut self,
         rpc: VoteRequest<u64>,
         option: RPCOption,
-    ) -> Result<VoteResponse<u64>, Failure> {
+    ) -> Result<VoteResponse<u64>, RaftRpcError> {
         let message = wire::VoteRequest {
             vote: Some(message::vote(&rpc.vote)),
             last: rpc.last_log_id.as_ref().map(message::log_id),
@@ -160,7 +165,7 @@ impl RaftNetwork<Group> for MemberClient {
         let mut request = Request::new(message);
         request.set_timeout(option.hard_ttl());
         let mut client = self.client();
-        let answer = self.note(Rpc::Vote, client.vote(request)).await;
+        let answer = self.measure(RpcMethod::Vote, client.vote(request)).await;
         let response = answer.map_err(failure)?;
         let response = response.into_inner();
         Ok(VoteResponse {
@@ -173,25 +178,29 @@ impl RaftNetwork<Group> for MemberClient {
     async fn full_snapshot(
         &mut self,
         vote: Vote,
-        snapshot: Snapshot<Group>,
+        snapshot: Snapshot<RaftTypeConfig>,
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _: RPCOption,
-    ) -> Result<SnapshotResponse<u64>, StreamingError<Group, Fatal<u64>>> {
-        let unreadable = |error: FileError| StreamingError::Unreachable(Unreachable::new(&error));
-        let mut reader = Reader::open(&snapshot.snapshot.path).map_err(unreadable)?;
+    ) -> Result<SnapshotResponse<u64>, StreamingError<RaftTypeConfig, Fatal<u64>>> {
+        let unreadable =
+            |error: SnapshotFileError| StreamingError::Unreachable(Unreachable::new(&error));
+        let mut reader = SnapshotFileReader::open(&snapshot.snapshot.path).map_err(unreadable)?;
         let mut header = reader.header().map_err(unreadable)?;
         header.vote = Some(message::vote(&vote));
         let first = wire::SnapshotChunk {
             chunk: Some(Chunk::Header(header)),
         };
         let first = futures_util::stream::once(std::future::ready(first));
-        let mut client = self.network.peers.apart(self.member, &self.address);
-        let done = Metrics::time(&self.network.sending);
+        let mut client = self
+            .network
+            .peers
+            .dedicated_client(self.member, &self.address);
+        let done = ClusterMetrics::time(&self.network.sending);
         let sent = client.install_snapshot(first.chain(frames(reader)));
-        let sent = self.note(Rpc::Snapshot, sent);
+        let sent = self.measure(RpcMethod::Snapshot, sent);
         tokio::select! {
             closed = cancel => Err(closed.into()),
-            never = self.beat(message::vote(&vote)) => never,
+            never = self.send_heartbeats(message::vote(&vote)) => never,
             response = sent => {
                 let response = response.map_err(|status| StreamingError::Network(network(&status)))?;
                 done();
@@ -211,7 +220,7 @@ impl RaftNetwork<Group> for MemberClient {
 /// Streams the frames of a snapshot file. A read error ends the stream without its end marker, and the receiver
 /// rejects it.
 fn frames(
-    reader: Reader,
+    reader: SnapshotFileReader,
 ) -> impl futures_util::Stream<Item = wire::SnapshotChunk> + Send + 'static {
     futures_util::stream::unfold(Some((reader, 0_u64)), async |state| {
         let (mut reader, count) = state?;
@@ -231,7 +240,7 @@ fn frames(
 }
 
 /// Maps a gRPC status. openraft backs off from an unreachable or wrong node, and retries other errors at once.
-fn failure(status: Status) -> Failure {
+fn failure(status: Status) -> RaftRpcError {
     match status.code() {
         Code::Unavailable
         | Code::Unauthenticated
@@ -247,6 +256,6 @@ fn network(status: &Status) -> NetworkError {
     NetworkError::new(&AnyError::error(status.message()))
 }
 
-fn invalid_reply(error: MissingField) -> Failure {
+fn invalid_reply(error: MissingRaftField) -> RaftRpcError {
     RPCError::Network(NetworkError::new(&error))
 }

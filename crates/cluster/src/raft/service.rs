@@ -7,37 +7,39 @@ use rookery_wire::raft::append_response::Result as Appended;
 use rookery_wire::raft::directory_server::Directory as DirectoryService;
 use rookery_wire::raft::raft_server::Raft as RaftService;
 use rookery_wire::raft::{self as wire};
-use rookery_wire::{Caller, TargetedCaller, caller};
+use rookery_wire::{RpcCaller, TargetedRpcCaller, caller};
 use tonic::{Request, Response, Status, Streaming};
 
-use super::appends::{AppendLimiter, stopped};
+use super::appends::{AppendEntriesLimiter, stopped};
 use super::incoming::SnapshotReceiver;
-use super::message::{self, MissingField};
-use super::snapshot_file::FileError;
-use crate::member::Member;
+use super::message::{self, MissingRaftField};
+use super::snapshot_file::SnapshotFileError;
+use crate::member::RaftMember;
 
 /// The Raft and directory services of a member.
 #[derive(Clone, Debug)]
-pub(crate) struct Service {
-    pub(crate) member: Arc<Member>,
-    pub(crate) appends: AppendLimiter,
+pub(crate) struct RaftRpcService {
+    pub(crate) member: Arc<RaftMember>,
+    pub(crate) appends: AppendEntriesLimiter,
     pub(crate) incoming: SnapshotReceiver,
 }
 
-impl Service {
+impl RaftRpcService {
     /// Checks that the call is for this member, and records the caller's address. A node that lost its disk is a new
     /// member at the same address, and must not answer for the old member's log.
     fn check_caller<T>(&self, request: &Request<T>) -> Result<(), Status> {
-        TargetedCaller::is_for(self.member.identity.member, request.metadata())?;
-        if let Some(caller) = request.extensions().get::<Caller>() {
-            self.member.peers.learn(caller.member, &caller.address);
+        TargetedRpcCaller::check_target(self.member.identity.member, request.metadata())?;
+        if let Some(caller) = request.extensions().get::<RpcCaller>() {
+            self.member
+                .peers
+                .record_address(caller.member, &caller.address);
         }
         Ok(())
     }
 }
 
 #[tonic::async_trait]
-impl RaftService for Service {
+impl RaftService for RaftRpcService {
     async fn append(
         &self,
         request: Request<wire::AppendRequest>,
@@ -51,9 +53,9 @@ impl RaftService for Service {
             entries: entries.collect::<Result<_, _>>()?,
             leader_commit: request.committed.map(message::read_log_id),
         };
-        let appended = self.appends.take(&self.member.raft, rpc).await?;
+        let appended = self.appends.append_entries(&self.member.raft, rpc).await?;
         if !matches!(appended, AppendEntriesResponse::HigherVote(_)) {
-            self.member.unresponsive.leader_speaks();
+            self.member.last_contact.record_leader_message();
         }
         let result = match appended {
             AppendEntriesResponse::Success => Appended::Success(wire::Nothing {}),
@@ -92,7 +94,7 @@ impl RaftService for Service {
         request: Request<Streaming<wire::SnapshotChunk>>,
     ) -> Result<Response<wire::SnapshotResponse>, Status> {
         self.check_caller(&request)?;
-        let (vote, snapshot) = self.incoming.take(request.into_inner()).await?;
+        let (vote, snapshot) = self.incoming.receive(request.into_inner()).await?;
         let installed = self.member.raft.install_full_snapshot(vote, snapshot);
         let response = installed.await.map_err(stopped)?;
         let vote = Some(message::vote(&response.vote));
@@ -105,9 +107,12 @@ impl RaftService for Service {
     ) -> Result<Response<wire::ProposeResponse>, Status> {
         self.check_caller(&request)?;
         let traceparent = caller::traceparent(request.metadata());
-        let span = self.member.tracer.follow(traceparent, "raft.commit");
+        let span = self
+            .member
+            .tracer
+            .continue_trace(traceparent, "raft.commit");
         let command = request.into_inner().command;
-        let (index, answer) = self.member.lead(command).await?;
+        let (index, answer) = self.member.append_as_leader(command).await?;
         drop(span);
         let answer = answer.encode().into();
         Ok(Response::new(wire::ProposeResponse { index, answer }))
@@ -118,14 +123,14 @@ impl RaftService for Service {
         request: Request<wire::LeadRequest>,
     ) -> Result<Response<wire::Nothing>, Status> {
         let successor = request.into_inner().member;
-        let handed_over = self.member.have_lead(successor).await;
+        let handed_over = self.member.transfer_leadership(successor).await;
         handed_over.map_err(|error| Status::failed_precondition(error.to_string()))?;
         Ok(Response::new(wire::Nothing {}))
     }
 }
 
 #[tonic::async_trait]
-impl DirectoryService for Service {
+impl DirectoryService for RaftRpcService {
     async fn status(
         &self,
         request: Request<wire::StatusRequest>,
@@ -145,14 +150,14 @@ impl DirectoryService for Service {
     }
 }
 
-impl From<MissingField> for Status {
-    fn from(missing: MissingField) -> Self {
+impl From<MissingRaftField> for Status {
+    fn from(missing: MissingRaftField) -> Self {
         Self::invalid_argument(missing.to_string())
     }
 }
 
-impl From<FileError> for Status {
-    fn from(error: FileError) -> Self {
+impl From<SnapshotFileError> for Status {
+    fn from(error: SnapshotFileError) -> Self {
         Self::internal(error.to_string())
     }
 }

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use prost::Message;
-use rookery_routing::snapshot::SnapshotError;
+use rookery_routing::snapshot::SnapshotDecodeError;
 use rookery_wire::raft::snapshot_chunk::Chunk;
 use rookery_wire::raft::{SnapshotChunk, SnapshotHeader};
 
@@ -19,7 +19,7 @@ const EXTENSION: &str = "snapshot";
 
 /// Why a snapshot cannot be written or read.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum FileError {
+pub(crate) enum SnapshotFileError {
     /// A file cannot be read or written.
     #[error("{path}: {source}")]
     Io {
@@ -33,15 +33,15 @@ pub(crate) enum FileError {
     Damaged(String),
     /// The snapshot is missing, and the log has been purged.
     #[error("the snapshot in {0} is missing: remove the directory to join as a new member")]
-    Lost(String),
+    Missing(String),
     /// The content is not a valid routing table.
     #[error("invalid routing table snapshot: {0}")]
-    Table(#[from] SnapshotError),
+    Table(#[from] SnapshotDecodeError),
 }
 
 /// Reads the chunks of a snapshot file.
 #[derive(Debug)]
-pub(crate) struct Reader {
+pub(crate) struct SnapshotFileReader {
     path: PathBuf,
     file: BufReader<File>,
     frames: u64,
@@ -49,16 +49,16 @@ pub(crate) struct Reader {
 
 /// Writes the chunks of a snapshot file.
 #[derive(Debug)]
-pub(crate) struct Writer {
+pub(crate) struct SnapshotFileWriter {
     path: PathBuf,
     file: BufWriter<File>,
 }
 
-// === impl Reader ===
+// === impl SnapshotFileReader ===
 
-impl Reader {
-    pub(crate) fn open(path: &Path) -> Result<Self, FileError> {
-        let file = File::open(path).map_err(|source| failed(path, source))?;
+impl SnapshotFileReader {
+    pub(crate) fn open(path: &Path) -> Result<Self, SnapshotFileError> {
+        let file = File::open(path).map_err(|source| io_error(path, source))?;
         Ok(Self {
             path: path.to_owned(),
             file: BufReader::with_capacity(1 << 18, file),
@@ -67,7 +67,7 @@ impl Reader {
     }
 
     /// Reads the header, which is the first chunk.
-    pub(crate) fn header(&mut self) -> Result<SnapshotHeader, FileError> {
+    pub(crate) fn header(&mut self) -> Result<SnapshotHeader, SnapshotFileError> {
         match self.chunk()? {
             Chunk::Header(header) => Ok(header),
             Chunk::Frame(_) | Chunk::End(_) => Err(self.damaged()),
@@ -75,7 +75,7 @@ impl Reader {
     }
 
     /// Reads the next frame of the routing table; `None` at the end of the snapshot.
-    pub(crate) fn frame(&mut self) -> Result<Option<Bytes>, FileError> {
+    pub(crate) fn frame(&mut self) -> Result<Option<Bytes>, SnapshotFileError> {
         match self.chunk()? {
             Chunk::Frame(frame) => {
                 self.frames += 1;
@@ -86,9 +86,9 @@ impl Reader {
         }
     }
 
-    fn chunk(&mut self) -> Result<Chunk, FileError> {
-        let length = u32::from_le_bytes(self.four()?);
-        let checksum = u32::from_le_bytes(self.four()?);
+    fn chunk(&mut self) -> Result<Chunk, SnapshotFileError> {
+        let length = u32::from_le_bytes(self.read_four_bytes()?);
+        let checksum = u32::from_le_bytes(self.read_four_bytes()?);
         let length = usize::try_from(length).unwrap_or(usize::MAX);
         if length > MAX_CHUNK_BYTES {
             return Err(self.damaged());
@@ -104,53 +104,53 @@ impl Reader {
             .ok_or_else(|| self.damaged())
     }
 
-    fn four(&mut self) -> Result<[u8; 4], FileError> {
+    fn read_four_bytes(&mut self) -> Result<[u8; 4], SnapshotFileError> {
         let mut bytes = [0; 4];
         self.read(&mut bytes)?;
         Ok(bytes)
     }
 
-    fn read(&mut self, into: &mut [u8]) -> Result<(), FileError> {
+    fn read(&mut self, into: &mut [u8]) -> Result<(), SnapshotFileError> {
         self.file
             .read_exact(into)
             .map_err(|error| match error.kind() {
                 io::ErrorKind::UnexpectedEof => self.damaged(),
-                _ => failed(&self.path, error),
+                _ => io_error(&self.path, error),
             })
     }
 
-    fn damaged(&self) -> FileError {
-        FileError::Damaged(self.path.display().to_string())
+    fn damaged(&self) -> SnapshotFileError {
+        SnapshotFileError::Damaged(self.path.display().to_string())
     }
 }
 
-// === impl Writer ===
+// === impl SnapshotFileWriter ===
 
-impl Writer {
-    pub(crate) fn create(path: &Path) -> Result<Self, FileError> {
-        let file = File::create(path).map_err(|source| failed(path, source))?;
+impl SnapshotFileWriter {
+    pub(crate) fn create(path: &Path) -> Result<Self, SnapshotFileError> {
+        let file = File::create(path).map_err(|source| io_error(path, source))?;
         Ok(Self {
             path: path.to_owned(),
             file: BufWriter::with_capacity(1 << 18, file),
         })
     }
 
-    pub(crate) fn chunk(&mut self, chunk: Chunk) -> Result<(), FileError> {
+    pub(crate) fn chunk(&mut self, chunk: Chunk) -> Result<(), SnapshotFileError> {
         let body = SnapshotChunk { chunk: Some(chunk) }.encode_to_vec();
         let length = u32::try_from(body.len()).unwrap_or(u32::MAX).to_le_bytes();
         let checksum = crc32fast::hash(&body).to_le_bytes();
         for bytes in [&length[..], &checksum, &body] {
             let written = self.file.write_all(bytes);
-            written.map_err(|source| failed(&self.path, source))?;
+            written.map_err(|source| io_error(&self.path, source))?;
         }
         Ok(())
     }
 
     /// Flushes and syncs the file.
-    pub(crate) fn finish(mut self) -> Result<(), FileError> {
+    pub(crate) fn finish(mut self) -> Result<(), SnapshotFileError> {
         let flushed = self.file.flush();
         let synced = flushed.and_then(|()| self.file.get_ref().sync_all());
-        synced.map_err(|source| failed(&self.path, source))
+        synced.map_err(|source| io_error(&self.path, source))
     }
 }
 
@@ -159,9 +159,9 @@ pub(crate) fn write(
     directory: &Path,
     header: &SnapshotHeader,
     frames: impl Iterator<Item = Vec<u8>>,
-) -> Result<PathBuf, FileError> {
+) -> Result<PathBuf, SnapshotFileError> {
     let path = directory.join("outgoing");
-    let mut writer = Writer::create(&path)?;
+    let mut writer = SnapshotFileWriter::create(&path)?;
     writer.chunk(Chunk::Header(header.clone()))?;
     let mut count = 0;
     for frame in frames {
@@ -170,48 +170,55 @@ pub(crate) fn write(
     }
     writer.chunk(Chunk::End(count))?;
     writer.finish()?;
-    keep(&path, directory, &header.id)
+    move_into_place(&path, directory, &header.id)
 }
 
 /// Renames a complete file into place, and deletes older snapshots.
-pub(crate) fn keep(from: &Path, directory: &Path, id: &str) -> Result<PathBuf, FileError> {
+pub(crate) fn move_into_place(
+    from: &Path,
+    directory: &Path,
+    id: &str,
+) -> Result<PathBuf, SnapshotFileError> {
     let path = directory.join(format!("{id}.{EXTENSION}"));
     let moved = fs::rename(from, &path).and_then(|()| File::open(directory)?.sync_all());
-    moved.map_err(|source| failed(&path, source))?;
-    for old in all(directory)? {
+    moved.map_err(|source| io_error(&path, source))?;
+    for old in snapshot_paths(directory)? {
         if old < path {
-            fs::remove_file(&old).map_err(|source| failed(&old, source))?;
+            fs::remove_file(&old).map_err(|source| io_error(&old, source))?;
         }
     }
     Ok(path)
 }
 
 /// Opens the newest snapshot in a directory. The reader stays valid if a newer snapshot replaces the file.
-pub(crate) fn newest(directory: &Path) -> Result<Option<(PathBuf, Reader)>, FileError> {
+pub(crate) fn newest(
+    directory: &Path,
+) -> Result<Option<(PathBuf, SnapshotFileReader)>, SnapshotFileError> {
     loop {
-        let Some(path) = all(directory)?.into_iter().max() else {
+        let Some(path) = snapshot_paths(directory)?.into_iter().max() else {
             return Ok(None);
         };
-        match Reader::open(&path) {
-            Err(FileError::Io { source, .. }) if source.kind() == io::ErrorKind::NotFound => {}
+        match SnapshotFileReader::open(&path) {
+            Err(SnapshotFileError::Io { source, .. })
+                if source.kind() == io::ErrorKind::NotFound => {}
             reader => return Ok(Some((path, reader?))),
         }
     }
 }
 
-fn all(directory: &Path) -> Result<Vec<PathBuf>, FileError> {
+fn snapshot_paths(directory: &Path) -> Result<Vec<PathBuf>, SnapshotFileError> {
     let read = || -> io::Result<Vec<PathBuf>> {
         let files = fs::read_dir(directory)?.map(|file| Ok(file?.path()));
         files.collect()
     };
-    let mut files = read().map_err(|source| failed(directory, source))?;
+    let mut files = read().map_err(|source| io_error(directory, source))?;
     files.retain(|path| path.extension().is_some_and(|ending| ending == EXTENSION));
     Ok(files)
 }
 
-fn failed(path: &Path, source: io::Error) -> FileError {
+fn io_error(path: &Path, source: io::Error) -> SnapshotFileError {
     let path = path.display().to_string();
-    FileError::Io { path, source }
+    SnapshotFileError::Io { path, source }
 }
 
 #[cfg(test)]

@@ -23,7 +23,7 @@ struct PendingBind {
 impl PendingBinds {
     /// Registers a bind, and returns the receiver of its result. Call it before proposing the bind, so that the result
     /// is not missed.
-    pub(super) fn expect(&self, key: &SessionKey) -> oneshot::Receiver<bool> {
+    pub(super) fn register(&self, key: &SessionKey) -> oneshot::Receiver<bool> {
         let (answer, answered) = oneshot::channel();
         let key = key.clone();
         let waiting = PendingBind { key, answer };
@@ -32,17 +32,17 @@ impl PendingBinds {
     }
 
     /// Whether the session has a pending bind.
-    pub(super) fn is_expected(&self, session: SessionId) -> bool {
+    pub(super) fn is_pending(&self, session: SessionId) -> bool {
         self.0.lock().contains_key(&session)
     }
 
     /// Cancels a pending bind.
-    pub(super) fn forget(&self, session: SessionId) {
+    pub(super) fn cancel(&self, session: SessionId) {
         self.0.lock().remove(&session);
     }
 
     /// Completes a pending bind as granted or refused.
-    pub(super) fn decide(&self, session: SessionId, has_it: bool) {
+    pub(super) fn complete(&self, session: SessionId, has_it: bool) {
         let Some(waiting) = self.0.lock().remove(&session) else {
             return;
         };

@@ -4,11 +4,13 @@ use std::time::Duration;
 
 use futures_util::TryFutureExt;
 use futures_util::future::join_all;
-use rookery_delivery::{LocalSessions, MoveError, MoveReason, NodeId, Nodes as _};
+use rookery_delivery::{
+    ClusterNodes as _, LocalSessions, NodeId, SessionMoveError, SessionMoveReason,
+};
 use rookery_routing::MemberState;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
-use super::{ClusterView, PeerSessions, node_id};
+use super::{ClusterSessionTransfer, ClusterView, node_id};
 
 /// Minimum number of sessions moved per [`TICK`], which makes 500 a second. Each client logs in again, at a cost of
 /// milliseconds for its new node.
@@ -20,29 +22,29 @@ const MAX_ROUNDS: usize = 5;
 
 /// The result of moving the resumable sessions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct DrainOutcome {
+pub struct SessionDrainOutcome {
     /// Sessions that moved to other nodes.
-    pub gone: usize,
+    pub moved: usize,
     /// Sessions that remain on this node.
-    pub left: usize,
+    pub remaining: usize,
 }
 
-// === impl PeerSessions ===
+// === impl ClusterSessionTransfer ===
 
-impl PeerSessions {
+impl ClusterSessionTransfer {
     /// Moves all resumable sessions to the serving nodes, in about `within` or less. Their clients are disconnected
     /// and can resume on any node. Calls `moved` for each moved session.
-    pub async fn give_all(
+    pub async fn transfer_all(
         &self,
         local_sessions: &dyn LocalSessions,
         within: Duration,
         moved: impl Fn() + Copy,
-    ) -> DrainOutcome {
-        let mut given = DrainOutcome::default();
+    ) -> SessionDrainOutcome {
+        let mut given = SessionDrainOutcome::default();
         let until = Instant::now() + within;
         for _ in 0..MAX_ROUNDS {
             let streams = local_sessions.streams(Duration::ZERO);
-            given.left = streams.len();
+            given.remaining = streams.len();
             let others = self.view.others();
             if streams.is_empty() || others.is_empty() {
                 break;
@@ -57,36 +59,43 @@ impl PeerSessions {
             let mut nodes = others.iter().cycle();
             for batch in streams.chunks(pace) {
                 ticks.tick().await;
-                if self.are_none() {
+                if self.is_only_serving_node() {
                     break;
                 }
                 let give = |((account, stream), to): (&(_, Box<str>), &NodeId)| {
                     // The move starts with this call, before the future is polled.
-                    let given = local_sessions.give(account, stream, *to, MoveReason::GivenAway);
+                    let given = local_sessions.hand_over(
+                        account,
+                        stream,
+                        *to,
+                        SessionMoveReason::HandedOver,
+                    );
                     given.inspect_ok(move |()| moved())
                 };
                 under_way.extend(batch.iter().zip(&mut nodes).map(give));
             }
             let answers = join_all(under_way).await;
             let gone = answers.iter().filter(|answer| answer.is_ok()).count();
-            given.gone += gone;
+            given.moved += gone;
             // A session that is unknown by now has ended, or another node has fetched it.
-            let stays = |answer: &&Result<(), MoveError>| **answer == Err(MoveError::Stays);
-            given.left = answers.iter().filter(stays).count();
+            let stays = |answer: &&Result<(), SessionMoveError>| {
+                **answer == Err(SessionMoveError::NotMoved)
+            };
+            given.remaining = answers.iter().filter(stays).count();
         }
         given
     }
 
     /// Waits until this node's draining state in the table equals `is_draining`.
     pub async fn until_draining(&self, is_draining: bool) {
-        let mut standing = self.view.standing.subscribe();
+        let mut standing = self.view.own_state.subscribe();
         let changed = standing.wait_for(|now| (*now == MemberState::Draining) == is_draining);
         // This cannot fail: the view, which `self` holds, owns the channel's sender.
         drop(changed.await);
     }
 
     /// Whether the other nodes have acknowledged all messages that this node queued for them.
-    pub fn is_quiet(&self) -> bool {
+    pub fn are_queues_empty(&self) -> bool {
         self.view.forwarder.are_empty()
     }
 
@@ -94,7 +103,7 @@ impl PeerSessions {
     pub async fn flush(&self) {
         self.view
             .forwarder
-            .flush(self.view.alive_peers(), || self.are_none())
+            .flush(self.view.alive_peers(), || self.is_only_serving_node())
             .await;
     }
 

@@ -4,15 +4,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rookery_delivery::{
-    Close, ClusterHandler, Nodes as _, PeerMessage, Services, SessionKey, ToSession,
+    ClusterHandler, ClusterNodes as _, DomainServices, HomeToSessionMessage, PeerMessage,
+    SessionCloseReason, SessionKey,
 };
-use rookery_routing::{Event, RunId, SessionRef, Table};
+use rookery_routing::{ClusterRoutingTable, RoutingEvent, RunId, SessionRef};
 use rookery_stanza::{BareJid, Jid};
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 
 use super::{ClusterView, node_id};
-use crate::raft::machine::AppliedEntry;
+use crate::raft::machine::AppliedRaftEntry;
 
 /// Pause after removing dead nodes' sessions from one part of the routing table. Announcing their departure loads
 /// their accounts from the store, and the pause leaves store capacity for other work.
@@ -20,39 +21,39 @@ const SWEEP_PAUSE: Duration = Duration::from_millis(2);
 
 impl ClusterView {
     /// Processes the events of applied Raft log entries until the node is stopped.
-    pub(super) async fn follow(
+    pub(super) async fn process_events(
         self: Arc<Self>,
-        mut events: mpsc::Receiver<AppliedEntry>,
+        mut events: mpsc::Receiver<AppliedRaftEntry>,
         homes: Arc<dyn ClusterHandler>,
-        services: Services,
+        services: DomainServices,
     ) {
         // Catch up on changes from before this task started.
         self.publish_own_state();
         if !self.others().is_empty() {
             // Silently drop sessions of nodes that died earlier: the serving nodes have announced their departure, and
             // this node would announce it again when the next node goes down.
-            (0..Table::PARTS).for_each(|part| drop(self.table.sweep(part)));
+            (0..ClusterRoutingTable::PARTS).for_each(|part| drop(self.table.sweep(part)));
         }
         // The next part of the table to sweep, and the delay before it.
-        let (mut unswept, mut pause) = (Table::PARTS, Duration::ZERO);
+        let (mut unswept, mut pause) = (ClusterRoutingTable::PARTS, Duration::ZERO);
         loop {
             let applied = tokio::select! {
                 biased;
                 applied = events.recv() => applied,
-                () = sleep(pause), if unswept < Table::PARTS => {
+                () = sleep(pause), if unswept < ClusterRoutingTable::PARTS => {
                     let departed = self.sweep(unswept);
                     pause = if departed.is_empty() { Duration::ZERO } else { SWEEP_PAUSE };
-                    homes.departed(departed).await;
+                    homes.sessions_lost(departed).await;
                     unswept += 1;
                     continue;
                 }
             };
             let Some(applied) = applied else { return };
             for event in applied.events {
-                if let Event::Down(_) = event {
+                if let RoutingEvent::Down(_) = event {
                     unswept = 0;
                 }
-                self.event(event, &*homes, &services).await;
+                self.handle_event(event, &*homes, &services).await;
             }
         }
     }
@@ -65,66 +66,72 @@ impl ClusterView {
             self.table.sweep_rooms();
         }
         // A surviving home has already notified the contacts.
-        let untold = over.filter(|it| it.with_home);
-        let here = untold.filter(|it| self.table.seat(&it.account) == Some(self.own));
+        let untold = over.filter(|it| it.lost_home);
+        let here = untold.filter(|it| self.table.hashed_home(&it.account) == Some(self.own));
         here.filter_map(|it| it.account.with_resource(&it.route.resource).ok())
             .collect()
     }
 
-    async fn event(&self, event: Event, homes: &dyn ClusterHandler, services: &Services) {
+    async fn handle_event(
+        &self,
+        event: RoutingEvent,
+        homes: &dyn ClusterHandler,
+        services: &DomainServices,
+    ) {
         match event {
             // The waiting session asks the old one to close only while its client still waits, so a refused login
             // closes no session.
-            Event::Displaced {
+            RoutingEvent::Displaced {
                 account,
                 session,
                 by,
                 ..
             } => {
-                if by.run == self.run && self.binding.is_expected(by.session) {
+                if by.run == self.run && self.pending_binds.is_pending(by.session) {
                     self.displace(&account, session, homes).await;
                 }
             }
-            Event::Promoted { session, .. } if session.run == self.run => {
-                self.binding.decide(session.session, true);
+            RoutingEvent::Promoted { session, .. } if session.run == self.run => {
+                self.pending_binds.complete(session.session, true);
             }
-            Event::Overtaken { session, .. } if session.run == self.run => {
-                self.binding.decide(session.session, false);
+            RoutingEvent::BindSuperseded { session, .. } if session.run == self.run => {
+                self.pending_binds.complete(session.session, false);
             }
-            Event::Attached { domain, stream } if stream.run != self.run => {
+            RoutingEvent::Attached { domain, stream } if stream.run != self.run => {
                 services.replaced(&domain);
             }
-            Event::HomeMoved(account) => homes.moved(account).await,
-            Event::Entrusted {
+            RoutingEvent::HomeMoved(account) => homes.home_moved(account).await,
+            RoutingEvent::SessionMoved {
                 account,
                 resource,
                 session: id,
                 to,
             } => {
                 if let Ok(jid) = account.with_resource(&resource) {
-                    self.entrusted(SessionKey { jid, id }, to, homes).await;
+                    self.handle_session_move(SessionKey { jid, id }, to, homes)
+                        .await;
                 }
             }
-            Event::Members => {
+            RoutingEvent::MembersChanged => {
                 self.publish_own_state();
                 homes.nodes_changed().await;
                 services.nodes_changed();
             }
-            Event::Down(run) => {
-                self.decide_all();
+            RoutingEvent::Down(run) => {
+                self.complete_unblocked_binds();
                 let unsettled = self.forwarder.close(node_id(run));
                 if !unsettled.is_empty() {
                     let messages = unsettled.len();
                     tracing::info!(%run, messages, "node is down; rerouting its unacknowledged peer messages");
                 }
-                homes.fell(node_id(run), unsettled).await;
+                homes.node_down(node_id(run), unsettled).await;
                 services.nodes_changed();
             }
-            Event::Attached { .. }
-            | Event::Promoted { .. }
-            | Event::Overtaken { .. }
-            | Event::Up(_)
-            | Event::Given { .. } => {}
+            RoutingEvent::Attached { .. }
+            | RoutingEvent::Promoted { .. }
+            | RoutingEvent::BindSuperseded { .. }
+            | RoutingEvent::Up(_)
+            | RoutingEvent::RoomTransferred { .. } => {}
         }
     }
 
@@ -132,8 +139,8 @@ impl ClusterView {
     fn publish_own_state(&self) {
         let members = self.table.members();
         if let Some(member) = members.get(self.own) {
-            self.standing.send_if_modified(|standing| {
-                std::mem::replace(standing, member.standing) != member.standing
+            self.own_state.send_if_modified(|standing| {
+                std::mem::replace(standing, member.state) != member.state
             });
         }
     }
@@ -141,7 +148,7 @@ impl ClusterView {
     /// Asks a session to close, on whichever node it runs.
     async fn displace(&self, account: &BareJid, place: SessionRef, homes: &dyn ClusterHandler) {
         let routes = self.table.routes(account);
-        let Some(route) = routes.iter().find(|route| route.place == place) else {
+        let Some(route) = routes.iter().find(|route| route.session_ref == place) else {
             return;
         };
         let Ok(jid) = account.with_resource(&route.resource) else {
@@ -151,9 +158,12 @@ impl ClusterView {
             jid,
             id: place.session,
         };
-        let close = PeerMessage::ToSession(session, ToSession::Close(Close::Conflict));
-        let node = node_id(route.acting());
-        if node == self.own() {
+        let close = PeerMessage::ToSession(
+            session,
+            HomeToSessionMessage::Close(SessionCloseReason::Conflict),
+        );
+        let node = node_id(route.hosting_run());
+        if node == self.own_id() {
             homes.receive(node, vec![close.into()]).await;
         } else if self.forwarder.post(node, close.into()).is_err() {
             tracing::debug!(%account, "the session to displace has already ended with its node");
@@ -161,15 +171,20 @@ impl ClusterView {
     }
 
     /// Handles the committed move of a session to the node process `to`.
-    async fn entrusted(&self, session: SessionKey, to: RunId, homes: &dyn ClusterHandler) {
+    async fn handle_session_move(
+        &self,
+        session: SessionKey,
+        to: RunId,
+        homes: &dyn ClusterHandler,
+    ) {
         if to != self.run {
-            return homes.left(session).await;
+            return homes.session_left(session).await;
         }
         let id = session.id;
-        if let Some(written) = self.exit.arriving.get(id) {
-            homes.arrived(session, written).await;
+        if let Some(written) = self.sessions_service.arriving.get(id) {
+            homes.session_arrived(session, written).await;
             // Remove the saved session only after the home has it, because a stopping node waits for the removal.
-            return self.exit.arriving.forget(id);
+            return self.sessions_service.arriving.remove(id);
         }
         // The sending node took too long to commit the move.
         tracing::error!(session = %session.jid, "the saved state of an incoming session has expired; the session ends");
@@ -177,12 +192,12 @@ impl ClusterView {
     }
 
     /// Completes the binds that waited for a session on a node that is now dead.
-    fn decide_all(&self) {
-        for waiting in self.binding.all() {
+    fn complete_unblocked_binds(&self) {
+        for waiting in self.pending_binds.all() {
             let resource = waiting.jid.resource().unwrap_or_default();
             let found = self.table.session(&waiting.jid.bare(), resource);
             if found.is_some_and(|(place, _)| place.session == waiting.id) {
-                self.binding.decide(waiting.id, true);
+                self.pending_binds.complete(waiting.id, true);
             }
         }
     }

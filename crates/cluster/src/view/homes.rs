@@ -9,17 +9,18 @@ use std::sync::Arc;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use rookery_delivery::{
-    BindRefused, BindRequest, BoundResource, Close, Delivery, Homes, Overloaded, Permit, SessionKey,
+    AccountHomes, BindRefused, BindRequest, BoundResource, CreditPermit, HomeOverloaded,
+    SessionCloseReason, SessionDelivery, SessionKey,
 };
 use rookery_lifecycle::TaskScope;
-use rookery_routing::{Change, OnConflict, Outcome};
+use rookery_routing::{OnResourceConflict, RouteChange, RouteChangeOutcome};
 use rookery_stanza::payload::client_state::ClientState;
-use rookery_stanza::{BareJid, Condition, ErrorType, Jid, RowId, Stanza, StanzaError};
+use rookery_stanza::{BareJid, Condition, Jid, RowId, Stanza, StanzaError, StanzaErrorType};
 use rookery_telemetry::span;
 use tokio::sync::oneshot;
 
-use super::{ClusterView, named};
-use crate::proposals::ChangeError;
+use super::{ClusterView, session_name};
+use crate::proposals::RouteChangeError;
 
 /// Retry interval for a shard whose mailbox is full.
 const RETRY_INTERVAL: std::time::Duration = std::time::Duration::from_millis(20);
@@ -28,7 +29,7 @@ const BIND_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(15);
 
 /// What happens when a client asks for a resource that another session has (RFC 6120 §7.7.2.2).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ConflictPolicy {
+pub enum ResourceConflictPolicy {
     /// The old session is closed, and the new session gets the resource.
     Displace,
     /// The new session's bind is refused with a conflict error.
@@ -42,8 +43,8 @@ pub enum ConflictPolicy {
 pub struct ClusterHomes {
     view: Arc<ClusterView>,
     /// The shards of this node.
-    shards: Arc<dyn Homes>,
-    contest: ConflictPolicy,
+    shards: Arc<dyn AccountHomes>,
+    conflict_policy: ResourceConflictPolicy,
     scope: TaskScope,
 }
 
@@ -53,67 +54,73 @@ impl ClusterHomes {
     /// Wraps the local `shards`. Binds run on tasks of `scope`, and complete even if the client disconnects.
     pub fn new(
         view: Arc<ClusterView>,
-        shards: Arc<dyn Homes>,
-        contest: ConflictPolicy,
+        shards: Arc<dyn AccountHomes>,
+        contest: ResourceConflictPolicy,
         scope: TaskScope,
     ) -> Self {
         Self {
             view,
             shards,
-            contest,
+            conflict_policy: contest,
             scope,
         }
     }
 
     /// Claims the resource through the Raft log, then binds it at the account's home.
-    async fn granted(&self, mut request: BindRequest) -> Result<BoundResource, StanzaError> {
-        let key = self.grant(&request).await?;
+    async fn claim_and_bind(&self, mut request: BindRequest) -> Result<BoundResource, StanzaError> {
+        let key = self.claim_resource(&request).await?;
         let resource = key.jid.resource().unwrap_or_default();
         request.resource = Some(resource.to_owned());
         let port = Arc::clone(&request.port);
         let bound = self.shards.bind(request).await;
         if bound.is_err() {
-            self.give_back(&key);
-        } else if self.is_wanted(&key) {
+            self.release_resource(&key);
+        } else if self.is_contested(&key) {
             // The close request may have reached the home before it knew the session.
-            port.close(Close::Conflict);
+            port.close(SessionCloseReason::Conflict);
         }
         bound.map_err(|BindRefused(error)| error)
     }
 
     /// Proposes the bind, and waits until no other session holds the resource.
-    async fn grant(&self, request: &BindRequest) -> Result<SessionKey, StanzaError> {
+    async fn claim_resource(&self, request: &BindRequest) -> Result<SessionKey, StanzaError> {
         let id = request.session;
         let mut jid = match request.resource.as_deref() {
             // RFC 6120 §7.7.2.1: a resource that is empty or violates RFC 7622 is a bad request.
             Some(resource) => (request.account.with_resource(resource))
                 .map_err(|_| StanzaError::from(Condition::BadRequest))?,
-            None => random(&request.account)?,
+            None => random_resource(&request.account)?,
         };
         loop {
             let key = SessionKey { jid, id };
-            let conflict = match self.contest {
-                ConflictPolicy::Displace => OnConflict::Displace,
-                ConflictPolicy::Refuse | ConflictPolicy::Rename => OnConflict::Yield,
+            let conflict = match self.conflict_policy {
+                ResourceConflictPolicy::Displace => OnResourceConflict::Displace,
+                ResourceConflictPolicy::Refuse | ResourceConflictPolicy::Rename => {
+                    OnResourceConflict::Yield
+                }
             };
-            let waited = self.view.binding.expect(&key);
+            let waited = self.view.pending_binds.register(&key);
             let outcome = self.propose(&key, conflict).await;
-            if !matches!(outcome, Ok(Outcome::Pending(_))) {
-                self.view.binding.forget(id);
+            if !matches!(outcome, Ok(RouteChangeOutcome::Pending(_))) {
+                self.view.pending_binds.cancel(id);
             }
             match outcome {
-                Ok(Outcome::Done) => return Ok(key),
-                Ok(Outcome::Pending(_)) if waited.await == Ok(true) => return Ok(key),
-                Ok(Outcome::Conflict(_)) if self.contest == ConflictPolicy::Rename => {
-                    jid = random(&request.account)?;
+                Ok(RouteChangeOutcome::Done) => return Ok(key),
+                Ok(RouteChangeOutcome::Pending(_)) if waited.await == Ok(true) => return Ok(key),
+                Ok(RouteChangeOutcome::Conflict(_))
+                    if self.conflict_policy == ResourceConflictPolicy::Rename =>
+                {
+                    jid = random_resource(&request.account)?;
                 }
-                Ok(it @ (Outcome::Pending(_) | Outcome::Conflict(_))) => {
-                    if let Outcome::Pending(_) = it {
+                Ok(it @ (RouteChangeOutcome::Pending(_) | RouteChangeOutcome::Conflict(_))) => {
+                    if let RouteChangeOutcome::Pending(_) = it {
                         // The bind may have timed out for the client, so withdraw the claim.
-                        self.give_back(&key);
+                        self.release_resource(&key);
                     }
                     // RFC 6120 §7.7.2.2: another session keeps the resource.
-                    return Err(StanzaError::new(Condition::Conflict).with_type(ErrorType::Modify));
+                    return Err(
+                        StanzaError::new(Condition::Conflict).with_type(StanzaErrorType::Modify)
+                    );
                 }
                 Ok(_) => return Err(Condition::ResourceConstraint.into()), // §7.6.2.1
                 Err(error) => {
@@ -123,7 +130,7 @@ impl ClusterHomes {
                         "resource binding failed: the cluster did not commit it"
                     );
                     // The bind may have been committed despite the error, so release the resource.
-                    self.give_back(&key);
+                    self.release_resource(&key);
                     return Err(Condition::ResourceConstraint.into());
                 }
             }
@@ -133,34 +140,38 @@ impl ClusterHomes {
     async fn propose(
         &self,
         key: &SessionKey,
-        conflict: OnConflict,
-    ) -> Result<Outcome, ChangeError> {
-        match named(key) {
+        conflict: OnResourceConflict,
+    ) -> Result<RouteChangeOutcome, RouteChangeError> {
+        match session_name(key) {
             Some(named) => {
-                let change = Change::Bind(named, conflict);
+                let change = RouteChange::Bind(named, conflict);
                 self.view.proposals.change(change).await
             }
-            None => Ok(Outcome::Unknown),
+            None => Ok(RouteChangeOutcome::Unknown),
         }
     }
 
     /// Whether another session waits for the resource of this one.
-    fn is_wanted(&self, key: &SessionKey) -> bool {
+    fn is_contested(&self, key: &SessionKey) -> bool {
         let routes = self.view.table.routes(&key.jid.bare());
         let resource = key.jid.resource();
-        let mut others = routes.iter().filter(|route| route.place.session != key.id);
+        let mut others = routes
+            .iter()
+            .filter(|route| route.session_ref.session != key.id);
         others.any(|other| Some(&*other.resource) == resource)
     }
 
-    fn give_back(&self, key: &SessionKey) {
-        if let Some(named) = named(key) {
-            self.view.proposals.tell(Change::Unbind(named));
+    fn release_resource(&self, key: &SessionKey) {
+        if let Some(named) = session_name(key) {
+            self.view
+                .proposals
+                .propose_in_background(RouteChange::Unbind(named));
         }
     }
 }
 
 /// An unguessable resource of 128 random bits (RFC 6120 §7.5, §7.6).
-fn random(account: &BareJid) -> Result<Jid, StanzaError> {
+fn random_resource(account: &BareJid) -> Result<Jid, StanzaError> {
     let failed = || StanzaError::from(Condition::InternalServerError);
     let mut bytes = [0; 16];
     getrandom::fill(&mut bytes).map_err(|_| failed())?;
@@ -168,7 +179,7 @@ fn random(account: &BareJid) -> Result<Jid, StanzaError> {
     account.with_resource(&resource).map_err(|_| failed())
 }
 
-impl Homes for ClusterHomes {
+impl AccountHomes for ClusterHomes {
     fn has_rooms(&self, domain: &str) -> bool {
         self.shards.has_rooms(domain)
     }
@@ -183,7 +194,7 @@ impl Homes for ClusterHomes {
         let (sessions, session) = (self.clone(), request.session);
         let view = Arc::clone(&self.view);
         let bind = async move {
-            let bound = sessions.granted(request).await.map_err(BindRefused);
+            let bound = sessions.claim_and_bind(request).await.map_err(BindRefused);
             let Err(Ok(BoundResource { jid, .. })) = answer.send(bound) else {
                 return;
             };
@@ -193,7 +204,7 @@ impl Homes for ClusterHomes {
                 tokio::time::sleep(RETRY_INTERVAL).await;
             }
         };
-        let bind = span::running_under(span::current().as_ref(), bind);
+        let bind = span::instrument(span::current().as_ref(), bind);
         let spawned = self.scope.spawn("bind", bind);
         async move {
             spawned.map_err(|_| busy())?;
@@ -201,7 +212,7 @@ impl Homes for ClusterHomes {
                 return bound;
             }
             // Cancel the pending bind, so that a late grant is released again and displaces no other session.
-            view.binding.forget(session);
+            view.pending_binds.cancel(session);
             Err(busy())
         }
         .boxed()
@@ -210,8 +221,8 @@ impl Homes for ClusterHomes {
     fn unbind(
         &self,
         session: &SessionKey,
-        undelivered: Vec<Delivery>,
-    ) -> Result<(), Overloaded<Vec<Delivery>>> {
+        undelivered: Vec<SessionDelivery>,
+    ) -> Result<(), HomeOverloaded<Vec<SessionDelivery>>> {
         self.shards.unbind(session, undelivered)
     }
 
@@ -219,8 +230,8 @@ impl Homes for ClusterHomes {
         &self,
         session: &SessionKey,
         batch: Vec<Stanza>,
-        permit: Permit,
-    ) -> Result<(), Overloaded<Vec<Stanza>>> {
+        permit: CreditPermit,
+    ) -> Result<(), HomeOverloaded<Vec<Stanza>>> {
         self.shards.submit(session, batch, permit)
     }
 
@@ -228,23 +239,27 @@ impl Homes for ClusterHomes {
         &self,
         session: &SessionKey,
         rows: Vec<RowId>,
-    ) -> Result<(), Overloaded<Vec<RowId>>> {
+    ) -> Result<(), HomeOverloaded<Vec<RowId>>> {
         self.shards.confirmed(session, rows)
     }
 
     fn detached(
         &self,
         session: &SessionKey,
-        waiting: Vec<Delivery>,
-    ) -> Result<(), Overloaded<Vec<Delivery>>> {
+        waiting: Vec<SessionDelivery>,
+    ) -> Result<(), HomeOverloaded<Vec<SessionDelivery>>> {
         self.shards.detached(session, waiting)
     }
 
-    fn connected(&self, session: &SessionKey, state: ClientState) -> Result<(), Overloaded<()>> {
+    fn connected(
+        &self,
+        session: &SessionKey,
+        state: ClientState,
+    ) -> Result<(), HomeOverloaded<()>> {
         self.shards.connected(session, state)
     }
 
-    fn suspend(&self, session: &SessionKey) -> Result<(), Overloaded<()>> {
+    fn suspend(&self, session: &SessionKey) -> Result<(), HomeOverloaded<()>> {
         self.shards.suspend(session)
     }
 }

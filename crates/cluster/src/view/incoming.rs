@@ -22,7 +22,7 @@ pub(super) struct IncomingSessions(Mutex<HashMap<SessionId, IncomingSession>>);
 #[derive(Debug)]
 struct IncomingSession {
     account: BareJid,
-    written: Bytes,
+    saved_state: Bytes,
     since: Instant,
 }
 
@@ -30,16 +30,16 @@ struct IncomingSession {
 
 impl IncomingSessions {
     /// Stores a saved session; returns false if the size limit is reached.
-    pub(super) fn keep(&self, account: BareJid, session: SessionId, written: Bytes) -> bool {
+    pub(super) fn insert(&self, account: BareJid, session: SessionId, written: Bytes) -> bool {
         let since = Instant::now();
         let mut waiting = self.0.lock();
         waiting.retain(|_, it| since.duration_since(it.since) < EXPIRY);
-        let kept: usize = waiting.values().map(|it| it.written.len()).sum();
+        let kept: usize = waiting.values().map(|it| it.saved_state.len()).sum();
         let has_room = kept.saturating_add(written.len()) <= MAX_BYTES;
         if has_room {
             let written = IncomingSession {
                 account,
-                written,
+                saved_state: written,
                 since,
             };
             waiting.insert(session, written);
@@ -49,16 +49,16 @@ impl IncomingSessions {
 
     /// The serialised state of a session.
     pub(super) fn get(&self, session: SessionId) -> Option<Bytes> {
-        self.0.lock().get(&session).map(|it| it.written.clone())
+        self.0.lock().get(&session).map(|it| it.saved_state.clone())
     }
 
     /// Removes a session whose move is complete.
-    pub(super) fn forget(&self, session: SessionId) {
+    pub(super) fn remove(&self, session: SessionId) {
         self.0.lock().remove(&session);
     }
 
     /// Whether a session of this account is moving here.
-    pub(super) fn has_some_of(&self, account: &BareJid) -> bool {
+    pub(super) fn has_account(&self, account: &BareJid) -> bool {
         self.0.lock().values().any(|it| it.account == *account)
     }
 
@@ -81,14 +81,14 @@ mod tests {
         let arriving = IncomingSessions::default();
         let juliet = BareJid::parse("juliet@capulet.example").unwrap();
         let large = Bytes::from(vec![0; MAX_BYTES]);
-        assert!(arriving.keep(juliet.clone(), SessionId(1), large.clone()));
-        assert!(arriving.has_some_of(&juliet));
-        assert!(!arriving.keep(juliet.clone(), SessionId(2), Bytes::from_static(b"more")));
+        assert!(arriving.insert(juliet.clone(), SessionId(1), large.clone()));
+        assert!(arriving.has_account(&juliet));
+        assert!(!arriving.insert(juliet.clone(), SessionId(2), Bytes::from_static(b"more")));
         tokio::time::advance(EXPIRY).await;
-        assert!(arriving.keep(juliet.clone(), SessionId(2), Bytes::from_static(b"more")));
+        assert!(arriving.insert(juliet.clone(), SessionId(2), Bytes::from_static(b"more")));
         assert_eq!(arriving.get(SessionId(1)), None);
         assert_eq!(arriving.all(), [(juliet, SessionId(2))]);
-        arriving.forget(SessionId(2));
+        arriving.remove(SessionId(2));
         assert!(arriving.all().is_empty());
     }
 }

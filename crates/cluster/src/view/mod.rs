@@ -3,7 +3,7 @@
 //! * [`ClusterView`] connects homes to other nodes: it looks up homes in the routing table and queues peer messages;
 //! * [`ClusterHomes`] connects sessions to homes: the log grants a resource before the home binds it, and frees it
 //!   after the home releases the session;
-//! * [`PeerSessions`] moves sessions between nodes; `service` handles the peers' requests, `draining` moves all
+//! * [`ClusterSessionTransfer`] moves sessions between nodes; `service` handles the peers' requests, `draining` moves all
 //!   sessions away, and `rebalancing` some;
 //! * `incoming` holds sessions that are moving here;
 //! * `events` handles the routing table's events.
@@ -20,28 +20,30 @@ mod service;
 use std::sync::Arc;
 
 use rookery_delivery::{
-    ClusterHandler, Envelope, LocalSessions, NodeId, Nodes, ServiceDirectory, Services, SessionId,
-    SessionKey, UnprocessedItems,
+    ClusterHandler, ClusterNodes, DomainServices, LocalSessions, NodeId, PeerEnvelope,
+    ServiceDirectory, SessionId, SessionKey, UnprocessedItems,
 };
-use rookery_lifecycle::{ScopeClosed, TaskScope};
-use rookery_routing::{Change, MemberId, MemberState, Route, RunId, SessionName, Table};
+use rookery_lifecycle::{TaskScope, TaskSpawnError};
+use rookery_routing::{
+    ClusterRoutingTable, MemberId, MemberState, RouteChange, RunId, SessionName, SessionRoute,
+};
 use rookery_stanza::BareJid;
 use tokio::sync::{mpsc, watch};
 
-use crate::forwarding::Forwarder;
+use crate::forwarding::PeerForwarder;
 use crate::peer_api::PeerApi;
-use crate::proposals::Proposals;
-use crate::raft::machine::AppliedEntry;
+use crate::proposals::ProposalQueue;
+use crate::raft::machine::AppliedRaftEntry;
 
 use binding::PendingBinds;
-pub use draining::DrainOutcome;
-pub use homes::{ClusterHomes, ConflictPolicy};
-pub use peer_sessions::PeerSessions;
-pub use service::SessionsService;
+pub use draining::SessionDrainOutcome;
+pub use homes::{ClusterHomes, ResourceConflictPolicy};
+pub use peer_sessions::ClusterSessionTransfer;
+pub use service::SessionTransferService;
 
 /// The parts from which a node builds its [`ClusterView`].
 #[derive(Debug)]
-pub struct ViewParts {
+pub struct ClusterViewParts {
     /// This node's member id.
     pub member: MemberId,
     /// The id under which this node process is registered in the cluster.
@@ -49,15 +51,15 @@ pub struct ViewParts {
     /// The base of the homes' fencing tokens. It exceeds those of any earlier cluster in the same store.
     pub first_epoch: u64,
     /// This node's copy of the routing table.
-    pub table: Arc<Table>,
+    pub table: Arc<ClusterRoutingTable>,
     /// The queues for peer messages.
-    pub forwarder: Forwarder,
+    pub forwarder: PeerForwarder,
     /// The queue for changes to the table.
-    pub proposals: Proposals,
+    pub proposals: ProposalQueue,
     /// The client for RPCs to other nodes.
     pub peers: Arc<dyn PeerApi>,
     /// The service for session RPCs from other nodes.
-    pub exit: SessionsService,
+    pub sessions_service: SessionTransferService,
 }
 
 /// Locates homes and sessions in the cluster, and sends messages to them.
@@ -66,22 +68,22 @@ pub struct ClusterView {
     own: MemberId,
     run: RunId,
     first_epoch: u64,
-    table: Arc<Table>,
-    forwarder: Forwarder,
-    proposals: Proposals,
+    table: Arc<ClusterRoutingTable>,
+    forwarder: PeerForwarder,
+    proposals: ProposalQueue,
     peers: Arc<dyn PeerApi>,
-    exit: SessionsService,
-    binding: PendingBinds,
+    sessions_service: SessionTransferService,
+    pending_binds: PendingBinds,
     /// This node's state in the table.
-    standing: watch::Sender<MemberState>,
+    own_state: watch::Sender<MemberState>,
 }
 
 // === impl ClusterView ===
 
 impl ClusterView {
     /// Creates this node's view of the cluster.
-    pub fn new(run: ViewParts) -> Arc<Self> {
-        run.table.belong_to(run.member);
+    pub fn new(run: ClusterViewParts) -> Arc<Self> {
+        run.table.set_own_member(run.member);
         Arc::new(Self {
             own: run.member,
             run: run.run,
@@ -90,9 +92,9 @@ impl ClusterView {
             forwarder: run.forwarder,
             proposals: run.proposals,
             peers: run.peers,
-            exit: run.exit,
-            binding: PendingBinds::default(),
-            standing: watch::Sender::new(MemberState::Joining),
+            sessions_service: run.sessions_service,
+            pending_binds: PendingBinds::default(),
+            own_state: watch::Sender::new(MemberState::Joining),
         })
     }
 
@@ -103,24 +105,27 @@ impl ClusterView {
     pub fn open(
         self: &Arc<Self>,
         homes: Arc<dyn ClusterHandler>,
-        services: Services,
-        events: mpsc::Receiver<AppliedEntry>,
+        services: DomainServices,
+        events: mpsc::Receiver<AppliedRaftEntry>,
         scope: &TaskScope,
-    ) -> Result<(), ScopeClosed> {
+    ) -> Result<(), TaskSpawnError> {
         self.forwarder.open(Arc::clone(&homes));
         let view = Arc::clone(self);
-        scope.spawn("routing events", view.follow(events, homes, services))
+        scope.spawn(
+            "routing events",
+            view.process_events(events, homes, services),
+        )
     }
 
     /// Starts probing the forwarding path to the other nodes while this node serves.
     ///
     /// # Errors
     /// When the node is being stopped.
-    pub fn probe_others(self: &Arc<Self>, scope: &TaskScope) -> Result<(), ScopeClosed> {
+    pub fn probe_others(self: &Arc<Self>, scope: &TaskScope) -> Result<(), TaskSpawnError> {
         let view = Arc::clone(self);
         let others = {
             let view = Arc::clone(self);
-            move || match *view.standing.borrow() {
+            move || match *view.own_state.borrow() {
                 MemberState::Serving => view.others(),
                 MemberState::Joining | MemberState::Draining => Vec::new(),
             }
@@ -131,19 +136,19 @@ impl ClusterView {
     }
 
     /// Lets other nodes fetch this node's sessions for clients that resume there.
-    pub fn admit(&self, local_sessions: Arc<dyn LocalSessions>) {
-        self.exit.open(local_sessions);
+    pub fn register_local_sessions(&self, local_sessions: Arc<dyn LocalSessions>) {
+        self.sessions_service.open(local_sessions);
     }
 
     /// The route of a session.
-    fn route(&self, session: &SessionKey) -> Option<Route> {
+    fn route(&self, session: &SessionKey) -> Option<SessionRoute> {
         let mut routes = self.table.routes(&session.jid.bare()).into_iter();
-        routes.find(|route| route.place.session == session.id)
+        routes.find(|route| route.session_ref.session == session.id)
     }
 }
 
-impl Nodes for ClusterView {
-    fn own(&self) -> NodeId {
+impl ClusterNodes for ClusterView {
+    fn own_id(&self) -> NodeId {
         node_id(self.run)
     }
 
@@ -173,8 +178,8 @@ impl Nodes for ClusterView {
             };
             // A second route with the same resource is still waiting for it.
             if sessions.iter().all(|(session, _)| session.jid != jid) {
-                let node = node_id(route.acting());
-                let id = route.place.session;
+                let node = node_id(route.hosting_run());
+                let id = route.session_ref.session;
                 sessions.push((SessionKey { jid, id }, node));
             }
         }
@@ -183,8 +188,8 @@ impl Nodes for ClusterView {
 
     fn moved_sessions(&self, account: &BareJid) -> Vec<SessionId> {
         let routes = self.table.routes(account).into_iter();
-        let moved = routes.filter(|route| route.custodian.is_some());
-        moved.map(|route| route.place.session).collect()
+        let moved = routes.filter(|route| route.moved_to.is_some());
+        moved.map(|route| route.session_ref.session).collect()
     }
 
     fn is_any_serving(&self) -> bool {
@@ -201,21 +206,22 @@ impl Nodes for ClusterView {
         elsewhere.next().map(|stream| node_id(stream.run))
     }
 
-    fn post(&self, to: NodeId, envelope: Envelope) -> Result<u64, Box<Envelope>> {
+    fn post(&self, to: NodeId, envelope: PeerEnvelope) -> Result<u64, Box<PeerEnvelope>> {
         self.forwarder.post(to, envelope)
     }
 
-    fn settled(&self, by: NodeId) -> u64 {
+    fn settled_up_to(&self, by: NodeId) -> u64 {
         self.forwarder.settled(by)
     }
 
-    fn take_back(&self, from: NodeId, unbegun: &[UnprocessedItems]) -> Vec<Envelope> {
+    fn take_back(&self, from: NodeId, unbegun: &[UnprocessedItems]) -> Vec<PeerEnvelope> {
         self.forwarder.take_back(from, unbegun)
     }
 
     fn released(&self, session: &SessionKey) {
-        if let Some(named) = named(session) {
-            self.proposals.tell(Change::Unbind(named));
+        if let Some(named) = session_name(session) {
+            self.proposals
+                .propose_in_background(RouteChange::Unbind(named));
         }
     }
 }
@@ -223,12 +229,14 @@ impl Nodes for ClusterView {
 impl ServiceDirectory for ClusterView {
     fn attached(&self, domain: &str, stream: u64) {
         let (domain, stream) = (domain.into(), SessionId(stream));
-        self.proposals.tell(Change::Attach { domain, stream });
+        self.proposals
+            .propose_in_background(RouteChange::Attach { domain, stream });
     }
 
     fn detached(&self, domain: &str, stream: u64) {
         let (domain, stream) = (domain.into(), SessionId(stream));
-        self.proposals.tell(Change::Detach { domain, stream });
+        self.proposals
+            .propose_in_background(RouteChange::Detach { domain, stream });
     }
 }
 
@@ -241,7 +249,7 @@ fn run_of(node: NodeId) -> Option<RunId> {
 }
 
 /// Converts a session key to the table's form.
-fn named(session: &SessionKey) -> Option<SessionName> {
+fn session_name(session: &SessionKey) -> Option<SessionName> {
     Some(SessionName {
         account: session.jid.bare(),
         resource: session.jid.resource()?.into(),

@@ -10,16 +10,19 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all, ready, select};
 use rookery_delivery::{
-    HttpSessions, MoveError, NodeId, Nodes as _, Peers, SessionId, SessionKey, SessionTransfer,
+    ClusterNodes as _, HttpSessions, NodeId, SessionId, SessionKey, SessionMoveError,
+    SessionRestorePeers, SessionTransfer,
 };
-use rookery_routing::{Change, MemberState, OnConflict, Outcome, Route, RunId};
+use rookery_routing::{
+    MemberState, OnResourceConflict, RouteChange, RouteChangeOutcome, RunId, SessionRoute,
+};
 use rookery_stanza::BareJid;
 use rookery_wire::sessions::{GiveRequest, GiveResponse, Given, TakeRequest};
 use tokio::time::{Instant, sleep};
 use tonic::Status;
 
-use super::{ClusterView, named, run_of};
-use crate::proposals::ChangeError;
+use super::{ClusterView, run_of, session_name};
+use crate::proposals::RouteChangeError;
 
 /// How long to keep asking for a session that is moving between nodes.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
@@ -35,20 +38,20 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Session transfer to and from the other nodes. Cheap to clone.
 #[derive(Clone, Debug)]
-pub struct PeerSessions {
+pub struct ClusterSessionTransfer {
     pub(super) view: Arc<ClusterView>,
 }
 
-// === impl PeerSessions ===
+// === impl ClusterSessionTransfer ===
 
-impl PeerSessions {
+impl ClusterSessionTransfer {
     /// Creates the session transfer handle from a node's cluster view.
     pub fn new(view: Arc<ClusterView>) -> Self {
         Self { view }
     }
 
     /// Whether no other node serves.
-    pub fn are_none(&self) -> bool {
+    pub fn is_only_serving_node(&self) -> bool {
         self.view.others().is_empty()
     }
 
@@ -67,42 +70,47 @@ impl PeerSessions {
 
     /// Registers this node's HTTP sessions for relayed requests.
     pub fn open_http(&self, over_http: Arc<dyn HttpSessions>) {
-        self.view.exit.open_http(over_http);
+        self.view.sessions_service.open_http(over_http);
     }
 
     /// The id by which the other nodes know this node.
     pub fn own(&self) -> NodeId {
-        self.view.own()
+        self.view.own_id()
     }
 
     /// Asks the peers for a session until one sends it or the result is final.
-    async fn ask_all(self, account: BareJid, stream: String) -> Result<(), MoveError> {
+    async fn fetch_from_peers(
+        self,
+        account: BareJid,
+        stream: String,
+    ) -> Result<(), SessionMoveError> {
         let until = Instant::now() + FETCH_TIMEOUT;
         let (mut unknown_since, mut is_sure) = (None, false);
         loop {
             let routes = self.view.table.routes(&account);
             let mut nodes: Vec<RunId> = routes
                 .iter()
-                .map(Route::acting)
+                .map(SessionRoute::hosting_run)
                 .filter(|run| *run != self.view.run)
                 .collect();
             nodes.sort_unstable();
             nodes.dedup();
             let asked = nodes
                 .into_iter()
-                .map(|run| self.ask(run, &account, &stream));
+                .map(|run| self.fetch_from_node(run, &account, &stream));
             let answers = join_all(asked).await;
             if answers.contains(&Ok(())) {
                 return Ok(());
             }
-            let is_over =
-                |answer: &&Result<(), MoveError>| matches!(answer, Err(MoveError::Over(_)));
+            let is_over = |answer: &&Result<(), SessionMoveError>| {
+                matches!(answer, Err(SessionMoveError::Expired(_)))
+            };
             if let Some(over) = answers.iter().find(is_over) {
                 return *over;
             }
-            let is_moving = answers.contains(&Err(MoveError::Stays));
+            let is_moving = answers.contains(&Err(SessionMoveError::NotMoved));
             if Instant::now() >= until {
-                return Err(MoveError::Stays);
+                return Err(SessionMoveError::NotMoved);
             }
             if is_moving {
                 unknown_since = None;
@@ -110,46 +118,59 @@ impl PeerSessions {
                 >= UNKNOWN_SESSION_TIMEOUT
                 || (routes.is_empty() && std::mem::replace(&mut is_sure, true))
             {
-                return Err(MoveError::Unknown);
+                return Err(SessionMoveError::Unknown);
             }
             sleep(RETRY_INTERVAL).await;
         }
     }
 
     /// Asks one node for a session. An RPC failure causes a retry for as long as the table lists the node.
-    async fn ask(&self, run: RunId, account: &BareJid, stream: &str) -> Result<(), MoveError> {
+    async fn fetch_from_node(
+        &self,
+        run: RunId,
+        account: &BareJid,
+        stream: &str,
+    ) -> Result<(), SessionMoveError> {
         let members = self.view.table.members();
-        let id = members.owner(run).ok_or(MoveError::Unknown)?;
+        let id = members.owner(run).ok_or(SessionMoveError::Unknown)?;
         let address = members.get(id).map(|member| Arc::clone(&member.address));
-        let address = address.ok_or(MoveError::Unknown)?;
+        let address = address.ok_or(SessionMoveError::Unknown)?;
         let request = GiveRequest {
             account: account.to_string(),
             stream: stream.to_owned(),
         };
-        let answer = self.view.peers.give(id, &address, request);
+        let answer = self.view.peers.request_session(id, &address, request);
         let GiveResponse { given, handled } = answer.await.map_err(|status| {
             tracing::debug!(node = id.0, %status, "session transfer request failed");
-            MoveError::Stays
+            SessionMoveError::NotMoved
         })?;
         match Given::try_from(given) {
             Ok(Given::Sent) => Ok(()),
-            Ok(Given::Over) => Err(MoveError::Over(handled)),
-            Ok(Given::Stays) => Err(MoveError::Stays),
-            _ => Err(MoveError::Unknown),
+            Ok(Given::Over) => Err(SessionMoveError::Expired(handled)),
+            Ok(Given::Stays) => Err(SessionMoveError::NotMoved),
+            _ => Err(SessionMoveError::Unknown),
         }
     }
 
     /// Moves a session to another node: sends its saved state first, then commits the move to the log.
-    async fn send(self, session: SessionKey, to: NodeId, written: Bytes) -> Result<(), MoveError> {
+    async fn send(
+        self,
+        session: SessionKey,
+        to: NodeId,
+        written: Bytes,
+    ) -> Result<(), SessionMoveError> {
         let ClusterView {
             table,
             proposals,
             peers,
             ..
         } = &*self.view;
-        let named = named(&session).ok_or(MoveError::Unknown)?;
-        let run = run_of(to).ok_or(MoveError::Stays)?;
-        let member = table.members().owner(run).ok_or(MoveError::Stays)?;
+        let named = session_name(&session).ok_or(SessionMoveError::Unknown)?;
+        let run = run_of(to).ok_or(SessionMoveError::NotMoved)?;
+        let member = table
+            .members()
+            .owner(run)
+            .ok_or(SessionMoveError::NotMoved)?;
         let address = table
             .members()
             .get(member)
@@ -159,7 +180,7 @@ impl PeerSessions {
             id: session.id.0,
             written,
         };
-        let address = address.ok_or(MoveError::Stays)?;
+        let address = address.ok_or(SessionMoveError::NotMoved)?;
         // The session's home is paused during the call, so stop waiting as soon as the target node is declared dead.
         let ended = async {
             while table.members().is_alive(run) {
@@ -167,37 +188,40 @@ impl PeerSessions {
             }
             Err(Status::unavailable("the target node was declared dead"))
         };
-        let taken = select(peers.take(member, &address, request), Box::pin(ended));
+        let taken = select(
+            peers.send_session(member, &address, request),
+            Box::pin(ended),
+        );
         if let (Err(status), _) = taken.await.factor_first() {
             tracing::info!(
                 session = %session.jid,
                 %status,
                 "the target node did not accept the session; it stays on this node"
             );
-            return Err(MoveError::Stays);
+            return Err(SessionMoveError::NotMoved);
         }
         loop {
-            let change = Change::Entrust(named.clone(), run);
+            let change = RouteChange::MoveSession(named.clone(), run);
             match proposals.change(change).await {
-                Ok(Outcome::Done) => return Ok(()),
+                Ok(RouteChangeOutcome::Done) => return Ok(()),
                 // An earlier attempt was committed, and the session has since moved on or ended with that node.
-                Ok(_) if !self.lives_here(&session) => return Ok(()),
-                Ok(_) | Err(ChangeError::Refused(_) | ChangeError::Stopped) => {
-                    return Err(MoveError::Stays);
+                Ok(_) if !self.is_hosted_here(&session) => return Ok(()),
+                Ok(_) | Err(RouteChangeError::Refused(_) | RouteChangeError::Stopped) => {
+                    return Err(SessionMoveError::NotMoved);
                 }
                 // The move may have been committed despite the error, so retry until the result is known.
-                Err(ChangeError::Unknown(_)) => sleep(RETRY_INTERVAL).await,
+                Err(RouteChangeError::Unknown(_)) => sleep(RETRY_INTERVAL).await,
             }
         }
     }
 
-    fn lives_here(&self, session: &SessionKey) -> bool {
+    fn is_hosted_here(&self, session: &SessionKey) -> bool {
         let route = self.view.route(session);
-        route.is_some_and(|route| route.acting() == self.view.run)
+        route.is_some_and(|route| route.hosting_run() == self.view.run)
     }
 }
 
-impl Peers for PeerSessions {
+impl SessionRestorePeers for ClusterSessionTransfer {
     fn is_any_alive(&self) -> bool {
         !self.view.alive_peers().is_empty()
     }
@@ -205,7 +229,7 @@ impl Peers for PeerSessions {
     fn is_any_returning(&self) -> bool {
         let members = self.view.table.members();
         let mut others = members.iter().filter(|(id, _)| *id != self.view.own);
-        others.any(|(_, member)| member.standing != MemberState::Serving)
+        others.any(|(_, member)| member.state != MemberState::Serving)
     }
 
     fn until_returned(&self) -> BoxFuture<'_, ()> {
@@ -227,13 +251,18 @@ impl Peers for PeerSessions {
         self.view.home(account).is_none()
     }
 
-    fn are_coming(&self) -> bool {
+    fn has_incoming_sessions(&self) -> bool {
         let ClusterView {
-            table, run, exit, ..
+            table,
+            run,
+            sessions_service: exit,
+            ..
         } = &*self.view;
-        let takes_more = table.members().takes_sessions(*run);
+        let takes_more = table.members().accepts_sessions(*run);
         let is_given = |(account, id): &(BareJid, SessionId)| {
-            let is_here = |route: &Route| route.place.session == *id && route.acting() == *run;
+            let is_here = |route: &SessionRoute| {
+                route.session_ref.session == *id && route.hosting_run() == *run
+            };
             table.routes(account).iter().any(is_here)
         };
         exit.arriving
@@ -242,42 +271,46 @@ impl Peers for PeerSessions {
             .any(|it| takes_more || is_given(it))
     }
 
-    fn bring_back<'a>(&'a self, session: &'a SessionKey) -> BoxFuture<'a, bool> {
+    fn claim_restored<'a>(&'a self, session: &'a SessionKey) -> BoxFuture<'a, bool> {
         Box::pin(async move {
-            let Some(named) = named(session) else {
+            let Some(named) = session_name(session) else {
                 return false;
             };
             let proposals = &self.view.proposals;
-            let change = Change::Bind(named.clone(), OnConflict::Yield);
+            let change = RouteChange::Bind(named.clone(), OnResourceConflict::Yield);
             let outcome = proposals.change(change).await;
             if let Err(error) = &outcome {
                 tracing::warn!(session = %session.jid, %error, "cannot register a restored session with the cluster");
                 // The bind may have been committed despite the error, so release the resource.
-                proposals.tell(Change::Unbind(named));
+                proposals.propose_in_background(RouteChange::Unbind(named));
             }
-            matches!(outcome, Ok(Outcome::Done))
+            matches!(outcome, Ok(RouteChangeOutcome::Done))
         })
     }
 }
 
-impl SessionTransfer for PeerSessions {
-    fn fetch(&self, account: &BareJid, stream: &str) -> BoxFuture<'static, Result<(), MoveError>> {
+impl SessionTransfer for ClusterSessionTransfer {
+    fn fetch(
+        &self,
+        account: &BareJid,
+        stream: &str,
+    ) -> BoxFuture<'static, Result<(), SessionMoveError>> {
         let peer_sessions = self.clone();
         peer_sessions
-            .ask_all(account.clone(), stream.to_owned())
+            .fetch_from_peers(account.clone(), stream.to_owned())
             .boxed()
     }
 
-    fn ready(&self, _: &BareJid, _: NodeId) -> BoxFuture<'static, Result<(), MoveError>> {
+    fn ready(&self, _: &BareJid, _: NodeId) -> BoxFuture<'static, Result<(), SessionMoveError>> {
         ready(Ok(())).boxed()
     }
 
-    fn go(
+    fn transfer(
         &self,
         session: &SessionKey,
         to: NodeId,
         written: Bytes,
-    ) -> BoxFuture<'static, Result<(), MoveError>> {
+    ) -> BoxFuture<'static, Result<(), SessionMoveError>> {
         self.clone().send(session.clone(), to, written).boxed()
     }
 }

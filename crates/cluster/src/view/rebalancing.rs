@@ -12,16 +12,18 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use rookery_delivery::{LocalSessions, MoveError, MoveReason, NodeId, Nodes as _};
+use rookery_delivery::{
+    ClusterNodes as _, LocalSessions, NodeId, SessionMoveError, SessionMoveReason,
+};
 use rookery_routing::{MemberId, RunId};
 use rookery_stanza::BareJid;
-use rookery_telemetry::{CounterFamily, Gauge, Registry, label};
+use rookery_telemetry::{CounterFamily, Gauge, MetricRegistry, label};
 use rookery_wire::sessions::RebalanceRequest;
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval};
 use tonic::{Code, Status};
 
-use super::{PeerSessions, node_id};
+use super::{ClusterSessionTransfer, node_id};
 
 /// A node moves no sessions unless it exceeds the average by more than this percentage.
 const THRESHOLD_PERCENT: u64 = 10;
@@ -34,7 +36,7 @@ const MAX_CONCURRENT_MOVES: usize = 256;
 
 label! {
     /// The result of moving a session for rebalancing.
-    pub(crate) enum MoveOutcome("outcome") {
+    pub(crate) enum RebalanceMoveOutcome("outcome") {
         /// The session moved to another node.
         Moved = "moved",
         /// The session stayed on this node, or had already ended.
@@ -44,15 +46,15 @@ label! {
 
 /// Rebalancing metrics.
 #[derive(Clone, Debug)]
-pub(crate) struct Metrics {
+pub(crate) struct RebalanceMetrics {
     left: Gauge,
-    fates: CounterFamily<MoveOutcome>,
+    outcomes: CounterFamily<RebalanceMoveOutcome>,
 }
 
 /// The operator's current request, and the number of sessions left to move.
 #[derive(Debug, Default)]
-pub(crate) struct Rebalancing {
-    pace: watch::Sender<Option<RebalanceParameters>>,
+pub(crate) struct RebalanceState {
+    parameters: watch::Sender<Option<RebalanceParameters>>,
     left: AtomicU64,
 }
 
@@ -66,18 +68,18 @@ struct RebalanceParameters {
 }
 
 /// A session to move, as account and stream id, and its target node.
-type Move = ((BareJid, Box<str>), NodeId);
+type PlannedSessionMove = ((BareJid, Box<str>), NodeId);
 
-// === impl Metrics ===
+// === impl RebalanceMetrics ===
 
-impl Metrics {
-    pub(crate) fn of(registry: &Registry) -> Self {
+impl RebalanceMetrics {
+    pub(crate) fn of(registry: &MetricRegistry) -> Self {
         registry.shared(|registry| Self {
             left: registry.gauge(
                 "rebalance_sessions",
                 "Sessions that this node has yet to move to other nodes for rebalancing.",
             ),
-            fates: registry.counters(
+            outcomes: registry.counters(
                 "rebalance_sessions_total",
                 "Sessions that this node tried to move for rebalancing, by outcome.",
             ),
@@ -85,9 +87,9 @@ impl Metrics {
     }
 }
 
-// === impl Rebalancing ===
+// === impl RebalanceState ===
 
-impl Rebalancing {
+impl RebalanceState {
     /// Starts or stops rebalancing as requested.
     pub(crate) fn apply_request(&self, request: RebalanceRequest) {
         let RebalanceRequest { rate, age } = request;
@@ -95,7 +97,7 @@ impl Rebalancing {
         let age = Duration::from_secs(age.into());
         // Report one session left until the surplus is counted, so that rebalancing does not look finished.
         self.left.store(rate.min(1).into(), Ordering::Relaxed);
-        self.pace
+        self.parameters
             .send_replace(pause.map(|pause| RebalanceParameters { pause, age }));
     }
 
@@ -105,21 +107,23 @@ impl Rebalancing {
     }
 
     /// Records the number of sessions to move.
-    fn begin(&self, sessions: u64, metrics: &Metrics) {
+    fn begin(&self, sessions: u64, metrics: &RebalanceMetrics) {
         self.left.store(sessions.max(1), Ordering::Relaxed);
         metrics
             .left
             .set(i64::try_from(sessions).unwrap_or(i64::MAX));
     }
 
-    fn is_over(&self, metrics: &Metrics) {
+    fn finish(&self, metrics: &RebalanceMetrics) {
         self.left.store(0, Ordering::Relaxed);
         metrics.left.set(0);
     }
 
-    fn note(&self, given: Result<(), MoveError>, metrics: &Metrics) {
-        let fate = given.map_or(MoveOutcome::Stayed, |()| MoveOutcome::Moved);
-        metrics.fates.of(fate).increment();
+    fn record_move(&self, given: Result<(), SessionMoveError>, metrics: &RebalanceMetrics) {
+        let fate = given.map_or(RebalanceMoveOutcome::Stayed, |()| {
+            RebalanceMoveOutcome::Moved
+        });
+        metrics.outcomes.of(fate).increment();
         metrics.left.add(-1);
         let less = |left: u64| Some(left.saturating_sub(1).max(1));
         let _before = (self.left).fetch_update(Ordering::Relaxed, Ordering::Relaxed, less);
@@ -146,7 +150,7 @@ fn shares(own: u64, others: &BTreeMap<RunId, u64>) -> Vec<(RunId, u64)> {
 }
 
 /// Yields each node as often as its share, round-robin, because there may be fewer movable sessions than shares.
-fn in_turn(shares: Vec<(RunId, u64)>) -> impl Iterator<Item = RunId> {
+fn round_robin(shares: Vec<(RunId, u64)>) -> impl Iterator<Item = RunId> {
     let mut left: VecDeque<_> = shares.into();
     left.retain(|(_, share)| *share > 0);
     iter::from_fn(move || {
@@ -158,18 +162,21 @@ fn in_turn(shares: Vec<(RunId, u64)>) -> impl Iterator<Item = RunId> {
     })
 }
 
-// === impl PeerSessions ===
+// === impl ClusterSessionTransfer ===
 
-impl PeerSessions {
+impl ClusterSessionTransfer {
     /// Asks a node to move its surplus sessions away: `rate` per second, and only those older than `age` seconds. A
     /// rate of 0 stops it.
     ///
     /// # Errors
     /// When the node does not reply, or its version cannot rebalance.
-    pub async fn have_rebalance(&self, id: MemberId, rate: u32, age: u32) -> Result<(), Status> {
+    pub async fn request_rebalance(&self, id: MemberId, rate: u32, age: u32) -> Result<(), Status> {
         let request = RebalanceRequest { rate, age };
         if id == self.view.own {
-            self.view.exit.rebalancing.apply_request(request);
+            self.view
+                .sessions_service
+                .rebalancing
+                .apply_request(request);
             return Ok(());
         }
         let members = self.view.table.members();
@@ -187,10 +194,10 @@ impl PeerSessions {
     }
 
     /// Carries out the operator's rebalancing requests on this node.
-    pub async fn rebalance(&self, local_sessions: &dyn LocalSessions, registry: &Registry) {
-        let metrics = Metrics::of(registry);
-        let rebalancing = &self.view.exit.rebalancing;
-        let mut wanted = rebalancing.pace.subscribe();
+    pub async fn rebalance(&self, local_sessions: &dyn LocalSessions, registry: &MetricRegistry) {
+        let metrics = RebalanceMetrics::of(registry);
+        let rebalancing = &self.view.sessions_service.rebalancing;
+        let mut wanted = rebalancing.parameters.subscribe();
         // A request may have arrived already.
         wanted.mark_changed();
         while wanted.changed().await.is_ok() {
@@ -203,17 +210,21 @@ impl PeerSessions {
                     "rebalancing: moving sessions to nodes that have fewer"
                 );
                 let is_wanted = || !wanted.has_changed().unwrap_or(true);
-                self.give_some(local_sessions, (moves, pace.pause), is_wanted, &metrics)
+                self.move_sessions(local_sessions, (moves, pace.pause), is_wanted, &metrics)
                     .await;
             }
             if !wanted.has_changed().unwrap_or(true) {
-                rebalancing.is_over(&metrics);
+                rebalancing.finish(&metrics);
             }
         }
     }
 
     /// Picks this node's surplus sessions and their target nodes.
-    async fn surplus(&self, local_sessions: &dyn LocalSessions, age: Duration) -> Vec<Move> {
+    async fn surplus(
+        &self,
+        local_sessions: &dyn LocalSessions,
+        age: Duration,
+    ) -> Vec<PlannedSessionMove> {
         let table = Arc::clone(&self.view.table);
         let counted = tokio::task::spawn_blocking(move || table.session_counts());
         let counts = counted.await.unwrap_or_default();
@@ -224,7 +235,7 @@ impl PeerSessions {
             .collect();
         // A draining node is not in this map, and moves its sessions anyway.
         let own = all.remove(&self.view.run).unwrap_or_default();
-        let places = in_turn(shares(own, &all)).map(node_id);
+        let places = round_robin(shares(own, &all)).map(node_id);
         local_sessions
             .streams(age)
             .into_iter()
@@ -233,14 +244,14 @@ impl PeerSessions {
     }
 
     /// Moves one session per `pause`, until done or cancelled.
-    async fn give_some(
+    async fn move_sessions(
         &self,
         local_sessions: &dyn LocalSessions,
-        (moves, pause): (Vec<Move>, Duration),
+        (moves, pause): (Vec<PlannedSessionMove>, Duration),
         is_wanted: impl Fn() -> bool,
-        metrics: &Metrics,
+        metrics: &RebalanceMetrics,
     ) {
-        let rebalancing = &self.view.exit.rebalancing;
+        let rebalancing = &self.view.sessions_service.rebalancing;
         rebalancing.begin(moves.len() as u64, metrics);
         let mut ticks = interval(pause);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -255,13 +266,13 @@ impl PeerSessions {
                         continue;
                     };
                     if self.view.others().contains(&to) {
-                        let why = MoveReason::GivenAway;
-                        under_way.push(local_sessions.give(&account, &stream, to, why));
+                        let why = SessionMoveReason::HandedOver;
+                        under_way.push(local_sessions.hand_over(&account, &stream, to, why));
                     } else {
-                        rebalancing.note(Err(MoveError::Stays), metrics);
+                        rebalancing.record_move(Err(SessionMoveError::NotMoved), metrics);
                     }
                 }
-                Some(given) = under_way.next() => rebalancing.note(given, metrics),
+                Some(given) = under_way.next() => rebalancing.record_move(given, metrics),
                 else => return,
             }
         }
@@ -288,7 +299,7 @@ mod tests {
     #[test]
     fn nodes_get_sessions_in_turn() {
         let shares = [(1, 3), (2, 0), (3, 1)].map(|(run, share)| (RunId(run), share));
-        let places: Vec<u32> = in_turn(shares.to_vec()).map(|run| run.0).collect();
+        let places: Vec<u32> = round_robin(shares.to_vec()).map(|run| run.0).collect();
         assert_eq!(places, [1, 3, 1, 1]);
     }
 

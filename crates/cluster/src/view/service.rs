@@ -2,9 +2,11 @@
 
 use std::sync::Arc;
 
-use rookery_delivery::{HttpSessions, LocalSessions, MoveError, MoveReason, NodeId, SessionId};
+use rookery_delivery::{
+    HttpSessions, LocalSessions, NodeId, SessionId, SessionMoveError, SessionMoveReason,
+};
 use rookery_stanza::{BareJid, Jid};
-use rookery_wire::Caller;
+use rookery_wire::RpcCaller;
 use rookery_wire::sessions::sessions_server::Sessions;
 use rookery_wire::sessions::{
     self as wire, GiveRequest, GiveResponse, Given, RelayRequest, RelayResponse, TakeRequest, Taken,
@@ -13,20 +15,20 @@ use tokio::sync::SetOnce;
 use tonic::{Request, Response, Status};
 
 use super::incoming::IncomingSessions;
-use super::rebalancing::Rebalancing;
+use super::rebalancing::RebalanceState;
 
 /// Handles session RPCs from other nodes. It refuses them until this node can host sessions.
 #[derive(Clone, Debug, Default)]
-pub struct SessionsService {
+pub struct SessionTransferService {
     local_sessions: Arc<SetOnce<Arc<dyn LocalSessions>>>,
     pub(super) arriving: Arc<IncomingSessions>,
-    over_http: Arc<SetOnce<Arc<dyn HttpSessions>>>,
-    pub(crate) rebalancing: Arc<Rebalancing>,
+    http_sessions: Arc<SetOnce<Arc<dyn HttpSessions>>>,
+    pub(crate) rebalancing: Arc<RebalanceState>,
 }
 
-// === impl SessionsService ===
+// === impl SessionTransferService ===
 
-impl SessionsService {
+impl SessionTransferService {
     /// Registers this node's sessions.
     pub(super) fn open(&self, local_sessions: Arc<dyn LocalSessions>) {
         if self.local_sessions.set(local_sessions).is_err() {
@@ -38,7 +40,7 @@ impl SessionsService {
 
     /// Registers this node's HTTP sessions.
     pub fn open_http(&self, over_http: Arc<dyn HttpSessions>) {
-        if self.over_http.set(over_http).is_err() {
+        if self.http_sessions.set(over_http).is_err() {
             tracing::error!(
                 "bug: the HTTP sessions were registered twice; the second registration is ignored"
             );
@@ -46,7 +48,7 @@ impl SessionsService {
     }
 }
 
-impl SessionsService {
+impl SessionTransferService {
     /// Transfers a session to the node process `to`, which has requested it.
     ///
     /// # Errors
@@ -54,18 +56,20 @@ impl SessionsService {
     pub async fn give(&self, to: u32, request: GiveRequest) -> Result<GiveResponse, Status> {
         let to = NodeId(to.into());
         let local_sessions = self.local_sessions.get();
-        let local_sessions = local_sessions.ok_or_else(not_yet)?;
+        let local_sessions = local_sessions.ok_or_else(not_ready_status)?;
         let GiveRequest { account, stream } = request;
         let account = BareJid::parse(&account)
             .map_err(|_| Status::invalid_argument("invalid account JID"))?;
-        let given = local_sessions.give(&account, &stream, to, MoveReason::Resumed);
+        let given = local_sessions.hand_over(&account, &stream, to, SessionMoveReason::Resumed);
         let (given, handled) = match given.await {
             Ok(()) => (Given::Sent, 0),
-            Err(MoveError::Over(handled)) => (Given::Over, handled),
-            Err(MoveError::Stays) => (Given::Stays, 0),
+            Err(SessionMoveError::Expired(handled)) => (Given::Over, handled),
+            Err(SessionMoveError::NotMoved) => (Given::Stays, 0),
             // The session may be moving to this node.
-            Err(MoveError::Unknown) if self.arriving.has_some_of(&account) => (Given::Stays, 0),
-            Err(MoveError::Unknown) => (Given::Unknown, 0),
+            Err(SessionMoveError::Unknown) if self.arriving.has_account(&account) => {
+                (Given::Stays, 0)
+            }
+            Err(SessionMoveError::Unknown) => (Given::Unknown, 0),
         };
         let given = given.into();
         Ok(GiveResponse { given, handled })
@@ -76,10 +80,10 @@ impl SessionsService {
     /// # Errors
     /// When too many sessions are arriving, or the request is invalid.
     pub fn take(&self, request: TakeRequest) -> Result<(), Status> {
-        self.local_sessions.get().ok_or_else(not_yet)?;
+        self.local_sessions.get().ok_or_else(not_ready_status)?;
         let TakeRequest { jid, id, written } = request;
         let jid = Jid::parse(&jid).map_err(|_| Status::invalid_argument("invalid session JID"))?;
-        if self.arriving.keep(jid.bare(), SessionId(id), written) {
+        if self.arriving.insert(jid.bare(), SessionId(id), written) {
             Ok(())
         } else {
             Err(Status::resource_exhausted(
@@ -90,9 +94,9 @@ impl SessionsService {
 }
 
 #[tonic::async_trait]
-impl Sessions for SessionsService {
+impl Sessions for SessionTransferService {
     async fn give(&self, request: Request<GiveRequest>) -> Result<Response<GiveResponse>, Status> {
-        let caller = request.extensions().get::<Caller>();
+        let caller = request.extensions().get::<RpcCaller>();
         let to = caller
             .ok_or_else(|| Status::unauthenticated("the RPC does not identify the calling node"))?;
         let to = to.run_id;
@@ -118,12 +122,12 @@ impl Sessions for SessionsService {
         &self,
         request: Request<RelayRequest>,
     ) -> Result<Response<RelayResponse>, Status> {
-        let over_http = self.over_http.get().ok_or_else(not_yet)?;
+        let over_http = self.http_sessions.get().ok_or_else(not_ready_status)?;
         let body = over_http.answer(request.into_inner().body).await;
         Ok(Response::new(RelayResponse { body }))
     }
 }
 
-fn not_yet() -> Status {
+fn not_ready_status() -> Status {
     Status::unavailable("this node is still starting and cannot host sessions yet")
 }

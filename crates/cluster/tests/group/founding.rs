@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use rookery_cluster::{Bootstrap, ClusterError};
+use rookery_cluster::{BootstrapMode, ClusterError};
 use rookery_storage::ClaimStore;
 use rookery_storage::memory::MemoryStore;
 use tempfile::TempDir;
@@ -131,7 +131,7 @@ async fn a_node_of_another_store_or_cluster_gets_a_helpful_error() {
         .claim("cluster", "padua")
         .await
         .unwrap();
-    plan.settings.bootstrap = Bootstrap::Auto;
+    plan.settings.bootstrap = BootstrapMode::Auto;
     let refused = plan.start().await.err().unwrap().to_string();
     assert!(
         refused.contains("the store belongs to cluster padua"),

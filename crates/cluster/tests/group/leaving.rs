@@ -1,7 +1,7 @@
 //! Tests of nodes that leave the cluster permanently.
 
 use rookery_cluster::ClusterError;
-use rookery_routing::{Command, Outcome};
+use rookery_routing::{RouteChangeOutcome, RoutingCommand};
 
 use crate::running::{GroupNode, new, start, wait_for_voters};
 
@@ -19,16 +19,22 @@ async fn a_cluster_shrinks_to_one_node_even_if_the_leader_leaves() {
     wait_for_voters(&[&first, &second, &third]).await;
     // The leader leaves first.
     let directory = leave(first).await;
-    assert_eq!(second.bind("romeo@example.com", 1).await, Outcome::Done);
+    assert_eq!(
+        second.bind("romeo@example.com", 1).await,
+        RouteChangeOutcome::Done
+    );
     let others = [&*second.address, &third.address];
     let first = start(directory, &others).await.unwrap();
     assert!(first.node.id() > third.node.id(), "it is a new member");
     leave(second).await;
     leave(first).await;
-    assert_eq!(third.bind("romeo@example.com", 2).await, Outcome::Done);
+    assert_eq!(
+        third.bind("romeo@example.com", 2).await,
+        RouteChangeOutcome::Done
+    );
     wait_for_voters(&[&third]).await;
     let refused = third.node.leave().await;
-    assert!(matches!(refused, Err(ClusterError::Alone)));
+    assert!(matches!(refused, Err(ClusterError::OnlyNode)));
     third.stop().await;
 }
 
@@ -37,13 +43,16 @@ async fn one_of_two_nodes_continues_after_the_other_stops_gracefully() {
     let first = new(&[]).await;
     let second = new(&[&first.address]).await;
     wait_for_voters(&[&first]).await;
-    let serve = Command::Serve(second.node.id());
+    let serve = RoutingCommand::Serve(second.node.id());
     first.node.propose(&serve).await.unwrap();
-    let drain = Command::Drain(first.node.id());
+    let drain = RoutingCommand::Drain(first.node.id());
     first.node.propose(&drain).await.unwrap();
     first.node.step_down().await;
     first.stop().await;
-    assert_eq!(second.bind("romeo@example.com", 1).await, Outcome::Done);
+    assert_eq!(
+        second.bind("romeo@example.com", 1).await,
+        RouteChangeOutcome::Done
+    );
     second.stop().await;
 }
 

@@ -17,9 +17,11 @@ mod unreachable;
 
 use std::time::Duration;
 
-use rookery_cluster::{ClusterError, IdentityError};
+use rookery_cluster::{ClusterError, NodeIdentityError};
 use rookery_delivery::SessionId;
-use rookery_routing::{Answer, Change, Command, MemberId, Outcome, RunId, SessionName};
+use rookery_routing::{
+    CommandAnswer, MemberId, RouteChange, RouteChangeOutcome, RoutingCommand, RunId, SessionName,
+};
 
 use tempfile::TempDir;
 
@@ -37,7 +39,10 @@ async fn three_nodes_share_a_table_and_survive_a_leader_crash() {
     }
     for (session, node) in [&first, &second, &third].into_iter().enumerate() {
         let account = format!("user{session}@example.com");
-        assert_eq!(node.bind(&account, session as u64).await, Outcome::Done);
+        assert_eq!(
+            node.bind(&account, session as u64).await,
+            RouteChangeOutcome::Done
+        );
         assert!(
             has(node.node.table(), &account, session as u64),
             "its own table has it at once"
@@ -55,7 +60,10 @@ async fn three_nodes_share_a_table_and_survive_a_leader_crash() {
         .await;
     wait_for_voters(&[&first, &second, &third]).await;
     first.stop().await;
-    assert_eq!(second.bind("romeo@example.com", 50).await, Outcome::Done);
+    assert_eq!(
+        second.bind("romeo@example.com", 50).await,
+        RouteChangeOutcome::Done
+    );
     third
         .until("the other nodes continue", |table| {
             has(table, "romeo@example.com", 50)
@@ -67,8 +75,8 @@ async fn three_nodes_share_a_table_and_survive_a_leader_crash() {
             .leader()
             .is_some_and(|leader| leader == a || leader == b)
     );
-    let down = Command::Down(RunId(1));
-    assert_eq!(third.node.propose(&down).await, Ok(Answer::Done));
+    let down = RoutingCommand::Down(RunId(1));
+    assert_eq!(third.node.propose(&down).await, Ok(CommandAnswer::Done));
     second
         .until("its routes are gone", |table| {
             !has(table, "user0@example.com", 0)
@@ -88,11 +96,11 @@ async fn a_learner_has_a_leader_only_while_heartbeats_arrive() {
         [first.node.id()],
         "two nodes, one voter"
     );
-    assert!(second.node.is_led());
+    assert!(second.node.has_leader());
     let directory = first.stop().await;
     let is_led = async |led: bool| {
         let wait = async {
-            while second.node.is_led() != led {
+            while second.node.has_leader() != led {
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
         };
@@ -121,7 +129,7 @@ fn remove(directory: &TempDir, ending: &str) {
 async fn have_lead(asked: &GroupNode, id: MemberId) {
     let led = || asked.node.until(|node| node.leader().is_some());
     led().await.unwrap();
-    while asked.node.have_lead(id).await.is_err() {
+    while asked.node.transfer_leadership(id).await.is_err() {
         led().await.unwrap();
     }
 }
@@ -136,7 +144,7 @@ async fn leadership_transfer_works_during_table_changes() {
     let changing = async {
         for (session, node) in (0..200).zip(nodes.iter().cycle()) {
             let account = format!("user{session}@example.com");
-            assert_eq!(node.bind(&account, session).await, Outcome::Done);
+            assert_eq!(node.bind(&account, session).await, RouteChangeOutcome::Done);
         }
     };
     let leading = async {
@@ -173,7 +181,10 @@ async fn a_restarted_node_is_the_same_member_with_a_new_run() {
         !has(again.node.table(), "juliet@example.com", 1),
         "sessions of the earlier run are removed"
     );
-    assert_eq!(again.bind("juliet@example.com", 2).await, Outcome::Done);
+    assert_eq!(
+        again.bind("juliet@example.com", 2).await,
+        RouteChangeOutcome::Done
+    );
     again.stop().await;
 }
 
@@ -186,7 +197,12 @@ async fn a_former_leader_that_restarts_at_another_address_is_reached_by_every_no
     have_lead(&first, second.node.id()).await;
     let first = start(first.stop().await, &[&second.address]).await.unwrap();
     for node in [&second, &third] {
-        assert!(node.node.survey().await.contains_key(&first.node.id()));
+        assert!(
+            node.node
+                .query_progress()
+                .await
+                .contains_key(&first.node.id())
+        );
     }
     for running in [first, second, third] {
         running.stop().await;
@@ -203,7 +219,7 @@ async fn a_node_that_lost_its_log_cannot_reuse_its_identity() {
     let identity = |error: &ClusterError| {
         matches!(
             error,
-            ClusterError::Identity(IdentityError::IdentityWithoutLog { .. })
+            ClusterError::Identity(NodeIdentityError::IdentityWithoutLog { .. })
         )
     };
     assert!(refused.as_ref().is_some_and(identity), "{refused:?}");
@@ -235,7 +251,7 @@ async fn a_late_joiner_gets_the_table_as_a_snapshot() {
             .await;
     }
     first.node.snapshot().await.unwrap();
-    first.node.forget_entries().await.unwrap();
+    first.node.purge_log().await.unwrap();
     let second = new(&[&first.address]).await;
     let all = (0..200).all(|session| {
         has(
@@ -292,11 +308,14 @@ async fn changes_of_one_run_are_applied_in_order() {
         let proposals = second.proposals.clone();
         waiting.push(async move {
             let bound = proposals.change(bind(account, session)).await;
-            (bound, proposals.change(Change::Unbind(named)).await)
+            (bound, proposals.change(RouteChange::Unbind(named)).await)
         });
     }
     for both in waiting {
-        assert_eq!(both.await, (Ok(Outcome::Done), Ok(Outcome::Done)));
+        assert_eq!(
+            both.await,
+            (Ok(RouteChangeOutcome::Done), Ok(RouteChangeOutcome::Done))
+        );
     }
     let account = "juliet@example.com".parse().unwrap();
     first

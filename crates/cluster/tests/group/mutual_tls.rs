@@ -3,9 +3,9 @@
 use std::path::Path;
 
 use rookery_cluster::ClusterError;
-use rookery_routing::Outcome;
+use rookery_routing::RouteChangeOutcome;
 use rookery_testkit::Authority;
-use rookery_tls::{NodeConfig, NodeTls};
+use rookery_tls::{NodeTls, NodeTlsConfig};
 
 use crate::running::{GroupNode, NodeBuilder};
 
@@ -19,7 +19,7 @@ fn tls(authority: &Authority, directory: &Path) -> Option<NodeTls> {
         std::fs::write(&path, text).unwrap();
         Some(path)
     };
-    let config = NodeConfig {
+    let config = NodeTlsConfig {
         certificate: write("node.pem", issued.certificate),
         key: write("node.key", issued.key),
         ca: write("ca.pem", authority.pem()),
@@ -43,9 +43,12 @@ async fn only_nodes_with_certificates_of_the_same_authority_can_join() {
     );
     let first = start(Some(&ours), &[]).await.unwrap();
     let second = start(Some(&ours), &[&first.address]).await.unwrap();
-    assert_eq!(second.bind("romeo@example.com", 1).await, Outcome::Done);
+    assert_eq!(
+        second.bind("romeo@example.com", 1).await,
+        RouteChangeOutcome::Done
+    );
     let refused = start(Some(&theirs), &[&first.address]).await.err().unwrap();
-    assert!(matches!(refused, ClusterError::Distrusted(_)), "{refused}");
+    assert!(matches!(refused, ClusterError::TlsMismatch(_)), "{refused}");
     let words = refused.to_string();
     assert!(
         words.contains("UnknownIssuer") && words.contains("cluster.tls.ca"),

@@ -5,12 +5,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use rookery_cluster::{AppliedEntry, Bootstrap, ClusterError, Node, Proposals, Secret, Settings};
+use rookery_cluster::{
+    AppliedRaftEntry, BootstrapMode, ClusterError, ClusterNode, ClusterNodeSettings, ClusterSecret,
+    ProposalQueue,
+};
 use rookery_delivery::SessionId;
-use rookery_lifecycle::{Clock, TaskScope, WaitStatus};
-use rookery_routing::{Answer, Change, OnConflict, Outcome, SessionName, Table};
+use rookery_lifecycle::{Clock, NodeWaitStatus, TaskScope};
+use rookery_routing::{
+    ClusterRoutingTable, CommandAnswer, OnResourceConflict, RouteChange, RouteChangeOutcome,
+    SessionName,
+};
 use rookery_storage::memory::MemoryStore;
-use rookery_telemetry::Registry;
+use rookery_telemetry::MetricRegistry;
 use rookery_testkit::Wire;
 use tempfile::TempDir;
 use tokio::net::TcpListener;
@@ -19,17 +25,17 @@ use tokio::sync::mpsc;
 
 /// A running node and its directory.
 pub(crate) struct GroupNode {
-    pub(crate) node: Node,
-    pub(crate) proposals: Proposals,
+    pub(crate) node: ClusterNode,
+    pub(crate) proposals: ProposalQueue,
     pub(crate) address: String,
-    pub(crate) registry: Registry,
+    pub(crate) registry: MetricRegistry,
     pub(crate) scope: TaskScope,
     directory: TempDir,
 }
 
 /// A node that is not started yet. Its listener is bound, so its address is already known.
 pub(crate) struct NodeBuilder {
-    pub(crate) settings: Settings,
+    pub(crate) settings: ClusterNodeSettings,
     pub(crate) directory: TempDir,
     listener: TcpListener,
 }
@@ -38,26 +44,26 @@ impl NodeBuilder {
     /// Prepares a node in this directory. Without peers it may bootstrap a cluster.
     pub(crate) async fn new(directory: TempDir, peers: &[&str]) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let settings = Settings {
+        let settings = ClusterNodeSettings {
             directory: directory.path().to_owned(),
             address: listener.local_addr().unwrap().to_string(),
             peers: peers.iter().map(|peer| (*peer).to_owned()).collect(),
             bootstrap: if peers.is_empty() {
-                Bootstrap::Auto
+                BootstrapMode::Auto
             } else {
-                Bootstrap::Never
+                BootstrapMode::Never
             },
             claims: Arc::new(MemoryStore::new()),
             // Each node has its own store here, and may claim it.
             replaces: Some("nobody".to_owned()),
-            secret: Secret([listener.local_addr().unwrap().port().to_le_bytes()[0]; 32]),
+            secret: ClusterSecret([listener.local_addr().unwrap().port().to_le_bytes()[0]; 32]),
             clock: Clock::system(),
-            registry: Registry::new(),
+            registry: MetricRegistry::new(),
             tls: None,
             max_voters: 3,
             heartbeat: Duration::from_millis(200),
             join_timeout: Duration::from_secs(120),
-            wait: WaitStatus::default(),
+            wait: NodeWaitStatus::default(),
         };
         Self {
             settings,
@@ -83,11 +89,12 @@ impl NodeBuilder {
         let address = self.settings.address.clone();
         let registry = self.settings.registry.clone();
         let scope = TaskScope::new("node", Handle::current(), 16);
-        let (applied, mut events) = mpsc::channel::<AppliedEntry>(64);
+        let (applied, mut events) = mpsc::channel::<AppliedRaftEntry>(64);
         let listening = async move { while events.recv().await.is_some() {} };
         scope.spawn("events", listening).unwrap();
-        let table = Arc::new(Table::new());
-        let started = Node::start(self.settings, table, self.listener, applied, &scope).await;
+        let table = Arc::new(ClusterRoutingTable::new());
+        let started =
+            ClusterNode::start(self.settings, table, self.listener, applied, &scope).await;
         let node = match started {
             Ok(node) => node,
             Err(error) => {
@@ -95,7 +102,7 @@ impl NodeBuilder {
                 return Err(error);
             }
         };
-        assert_eq!(node.serve().await, Ok(Answer::Done));
+        assert_eq!(node.serve().await, Ok(CommandAnswer::Done));
         let proposals = node.proposals(&scope)?;
         Ok(GroupNode {
             node,
@@ -125,7 +132,7 @@ impl GroupNode {
         self.directory
     }
 
-    pub(crate) async fn bind(&self, account: &str, session: u64) -> Outcome {
+    pub(crate) async fn bind(&self, account: &str, session: u64) -> RouteChangeOutcome {
         self.proposals.change(bind(account, session)).await.unwrap()
     }
 
@@ -136,7 +143,7 @@ impl GroupNode {
             .collect();
         join_all(names.iter().map(|name| self.bind(name, 1))).await;
         self.node.snapshot().await.unwrap();
-        self.node.forget_entries().await.unwrap();
+        self.node.purge_log().await.unwrap();
     }
 
     /// The value of one of this node's metrics.
@@ -152,23 +159,23 @@ impl GroupNode {
     }
 
     /// Waits until a condition holds for the table.
-    pub(crate) async fn until(&self, what: &str, holds: impl Fn(&Table) -> bool) {
+    pub(crate) async fn until(&self, what: &str, holds: impl Fn(&ClusterRoutingTable) -> bool) {
         let waiting = self.node.until(|node| holds(node.table()));
         let waited = tokio::time::timeout(Duration::from_secs(20), waiting).await;
         waited.unwrap_or_else(|_| panic!("{what}")).unwrap();
     }
 }
 
-pub(crate) fn bind(account: &str, session: u64) -> Change {
+pub(crate) fn bind(account: &str, session: u64) -> RouteChange {
     let named = SessionName {
         account: account.parse().unwrap(),
         resource: "balcony".into(),
         session: SessionId(session),
     };
-    Change::Bind(named, OnConflict::Displace)
+    RouteChange::Bind(named, OnResourceConflict::Displace)
 }
 
-pub(crate) fn has(table: &Table, account: &str, session: u64) -> bool {
+pub(crate) fn has(table: &ClusterRoutingTable, account: &str, session: u64) -> bool {
     let found = table.session(&account.parse().unwrap(), "balcony");
     found.is_some_and(|(place, _)| place.session.0 == session)
 }
@@ -177,7 +184,7 @@ pub(crate) fn has(table: &Table, account: &str, session: u64) -> bool {
 pub(crate) async fn wait_for_voters(nodes: &[&GroupNode]) {
     let all: BTreeSet<_> = nodes.iter().map(|running| running.node.id()).collect();
     for running in nodes {
-        let vote = |node: &Node| node.voters().into_iter().collect::<BTreeSet<_>>() == all;
+        let vote = |node: &ClusterNode| node.voters().into_iter().collect::<BTreeSet<_>>() == all;
         let waited = tokio::time::timeout(Duration::from_secs(20), running.node.until(vote)).await;
         waited.expect("all vote").unwrap();
     }

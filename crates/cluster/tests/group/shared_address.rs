@@ -9,7 +9,7 @@ use futures_util::FutureExt;
 use futures_util::future::maybe_done;
 use parking_lot::Mutex;
 use rookery_lifecycle::TaskScope;
-use rookery_routing::Table;
+use rookery_routing::ClusterRoutingTable;
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
@@ -51,7 +51,7 @@ async fn a_live_member_is_not_replaced_by_a_new_one_at_its_address() {
     let third = at_that_address().await;
     let mut third = pin!(maybe_done(third.start()));
     let watched = async {
-        let has_joined = |table: &Table| table.members().len() == 3;
+        let has_joined = |table: &ClusterRoutingTable| table.members().len() == 3;
         first.until("the third node joins", has_joined).await;
         let is_removed = first.node.until(|node| node.table().members().len() < 3);
         tokio::time::timeout(Duration::from_secs(8), is_removed).await

@@ -6,11 +6,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use rookery_cluster::{Forwarder, QueueLimits};
+use rookery_cluster::{PeerForwarder, PeerQueueLimits};
 use rookery_delivery::{
-    ClusterHandler, Envelope, NodeId, PeerMessage, SessionId, SessionKey, ToSession,
+    ClusterHandler, HomeToSessionMessage, NodeId, PeerEnvelope, PeerMessage, SessionId, SessionKey,
 };
-use rookery_routing::{Answer, Change, Command, OnConflict, Outcome, SessionName, Table};
+use rookery_routing::{
+    ClusterRoutingTable, CommandAnswer, OnResourceConflict, RouteChange, RouteChangeOutcome,
+    RoutingCommand, SessionName,
+};
 use rookery_stanza::{BareJid, Jid};
 use tokio::time::Instant;
 
@@ -27,19 +30,19 @@ const ELECTION_TIMEOUT: Duration = Duration::from_secs(4);
 struct DiscardingHandler;
 
 impl ClusterHandler for DiscardingHandler {
-    fn receive(&self, _: NodeId, _: Vec<Envelope>) -> BoxFuture<'_, ()> {
+    fn receive(&self, _: NodeId, _: Vec<PeerEnvelope>) -> BoxFuture<'_, ()> {
         async {}.boxed()
     }
 
-    fn arrived(&self, _: SessionKey, _: Bytes) -> BoxFuture<'_, ()> {
+    fn session_arrived(&self, _: SessionKey, _: Bytes) -> BoxFuture<'_, ()> {
         async {}.boxed()
     }
 
-    fn left(&self, _: SessionKey) -> BoxFuture<'_, ()> {
+    fn session_left(&self, _: SessionKey) -> BoxFuture<'_, ()> {
         async {}.boxed()
     }
 
-    fn moved(&self, _: BareJid) -> BoxFuture<'_, ()> {
+    fn home_moved(&self, _: BareJid) -> BoxFuture<'_, ()> {
         async {}.boxed()
     }
 
@@ -47,19 +50,19 @@ impl ClusterHandler for DiscardingHandler {
         async {}.boxed()
     }
 
-    fn fell(&self, _: NodeId, _: Vec<Envelope>) -> BoxFuture<'_, ()> {
+    fn node_down(&self, _: NodeId, _: Vec<PeerEnvelope>) -> BoxFuture<'_, ()> {
         async {}.boxed()
     }
 
-    fn departed(&self, _: Vec<Jid>) -> BoxFuture<'_, ()> {
+    fn sessions_lost(&self, _: Vec<Jid>) -> BoxFuture<'_, ()> {
         async {}.boxed()
     }
 }
 
-fn forwarder(of: &GroupNode) -> Forwarder {
+fn forwarder(of: &GroupNode) -> PeerForwarder {
     let forwarder = of
         .node
-        .forwarder(QueueLimits::default(), &of.registry, &of.scope);
+        .forwarder(PeerQueueLimits::default(), &of.registry, &of.scope);
     forwarder.open(Arc::new(DiscardingHandler));
     forwarder
 }
@@ -96,7 +99,7 @@ async fn heartbeats_arrive_during_large_transfers_over_a_slow_link() {
         jid: "juliet@example.com/balcony".parse().unwrap(),
         id: SessionId(1),
     };
-    let state = ToSession::State(vec![7; 60_000].into());
+    let state = HomeToSessionMessage::State(vec![7; 60_000].into());
     let to = NodeId(third.node.run_id().0.into());
     let message = PeerMessage::ToSession(session, state);
     from.post(to, message.into()).unwrap();
@@ -122,11 +125,14 @@ async fn a_node_without_the_snapshot_neither_votes_nor_blocks_commits() {
     let wire = plan.behind_a_wire().await;
     wire.slow_down(BYTES_PER_SECOND / 2);
     let others = async {
-        let is_admitted = |table: &Table| table.members().len() == 3;
+        let is_admitted = |table: &ClusterRoutingTable| table.members().len() == 3;
         first.until("the third is a member", is_admitted).await;
         for session in 0..20 {
             let account = format!("late{session}@example.com");
-            assert_eq!(first.bind(&account, session).await, Outcome::Done);
+            assert_eq!(
+                first.bind(&account, session).await,
+                RouteChangeOutcome::Done
+            );
             assert_eq!(first.node.voters(), [first.node.id()]);
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
@@ -155,11 +161,11 @@ async fn a_change_of_five_megabytes_reaches_every_node() {
         resource: "o".repeat(5 << 20).into(),
         session: SessionId(1),
     };
-    let long = Command::Batch {
+    let long = RoutingCommand::Batch {
         by: second.node.run_id(),
-        changes: vec![Change::Bind(named, OnConflict::Displace)],
+        changes: vec![RouteChange::Bind(named, OnResourceConflict::Displace)],
     };
-    let done = Answer::Changed(vec![Outcome::Done]);
+    let done = CommandAnswer::Changed(vec![RouteChangeOutcome::Done]);
     // The entry is applied locally before the answer, so it went to the leader and back.
     assert_eq!(second.node.propose(&long).await, Ok(done));
     second.stop().await;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use rookery_cluster::ClusterError;
-use rookery_routing::{Command, Outcome, RunId, Table};
+use rookery_routing::{ClusterRoutingTable, RouteChangeOutcome, RoutingCommand, RunId};
 use rookery_testkit::Wire;
 use tokio::time::timeout;
 
@@ -28,12 +28,20 @@ async fn runs_declared_dead_while_joining_get_no_vote_and_are_replaced_by_new_ru
     let joining = join_all(plans.into_iter().map(NodeBuilder::start));
     let outage = async {
         let runs = [RunId(2), RunId(3)];
-        let are_alive = |table: &Table| runs.iter().all(|run| table.members().is_alive(*run));
+        let are_alive =
+            |table: &ClusterRoutingTable| runs.iter().all(|run| table.members().is_alive(*run));
         first.until("both are registered", are_alive).await;
         for run in runs {
-            first.node.propose(&Command::Down(run)).await.unwrap();
+            first
+                .node
+                .propose(&RoutingCommand::Down(run))
+                .await
+                .unwrap();
         }
-        assert_eq!(first.bind("romeo@example.com", 1).await, Outcome::Done);
+        assert_eq!(
+            first.bind("romeo@example.com", 1).await,
+            RouteChangeOutcome::Done
+        );
         assert_eq!(first.node.voters(), [first.node.id()]);
         while !wait
             .current()
@@ -69,7 +77,7 @@ async fn a_run_that_was_reported_as_unreachable_is_replaced_before_it_serves() {
     let (plan, wire) = unreachable(&first).await;
     let reported = RunId(2);
     let outage = async {
-        let is_alive = |table: &Table| table.members().is_alive(reported);
+        let is_alive = |table: &ClusterRoutingTable| table.members().is_alive(reported);
         first.until("it is registered", is_alive).await;
         tokio::time::sleep(OUTAGE).await;
         wire.block(false);
@@ -101,8 +109,12 @@ async fn a_serving_node_learns_that_it_was_declared_dead_although_the_log_does_n
     wire.block(true);
     wire.cut();
     let run = second.node.run_id();
-    first.node.propose(&Command::Down(run)).await.unwrap();
-    timeout(Duration::from_secs(30), second.node.given_up())
+    first
+        .node
+        .propose(&RoutingCommand::Down(run))
+        .await
+        .unwrap();
+    timeout(Duration::from_secs(30), second.node.until_declared_dead())
         .await
         .unwrap();
     assert!(

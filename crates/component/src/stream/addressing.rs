@@ -4,13 +4,13 @@
 //! stanza. A foreign sender domain or a missing address closes the stream, as it does between servers
 //! (RFC 6120 §8.1.1.2, §8.1.2.2).
 
-use rookery_stanza::{Condition, Jid, Stanza, StanzaError, StanzaFault, StreamCondition};
+use rookery_stanza::{Condition, InvalidStanza, Jid, Stanza, StanzaError, StreamCondition};
 
 /// Why a stanza's addresses are rejected.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum AddressingError {
     /// The sender is a user of the component whose name was not escaped.
-    Name,
+    UnescapedSender,
     /// The stream is closed with this condition.
     Stream(StreamCondition),
 }
@@ -19,7 +19,7 @@ pub(super) enum AddressingError {
 pub(super) fn check(stanza: &Stanza, component: &str) -> Result<(), AddressingError> {
     match (&stanza.from, &stanza.to) {
         (Some(from), _) if from.domain() != component => Err(if is_unescaped(from, component) {
-            AddressingError::Name
+            AddressingError::UnescapedSender
         } else {
             AddressingError::Stream(StreamCondition::InvalidFrom)
         }),
@@ -41,9 +41,9 @@ fn is_unescaped(from: &Jid, component: &str) -> bool {
 
 /// Builds the `jid-malformed` rejection for a stanza with a malformed sender. The error goes to the component's own
 /// JID, because the sender's is unusable.
-pub(super) fn sender_malformed(mut stanza: Stanza) -> Box<StanzaFault> {
+pub(super) fn sender_malformed(mut stanza: Stanza) -> Box<InvalidStanza> {
     stanza.from = None;
     let text = "the sender's address is malformed; names have to be escaped (XEP-0106)";
     let error = StanzaError::new(Condition::JidMalformed).with_text(text);
-    Box::new(StanzaFault { stanza, error })
+    Box::new(InvalidStanza { stanza, error })
 }

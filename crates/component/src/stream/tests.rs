@@ -13,16 +13,16 @@ const PLAYS: &str = "plays.shakespeare.lit";
 const ID: &str = "3BF96D32";
 
 #[derive(Debug)]
-struct TestComponent(Secret);
+struct TestComponent(ComponentSecret);
 
-impl SecretDirectory for TestComponent {
-    fn secret(&self, component: &str) -> Option<Secret> {
+impl ComponentSecretLookup for TestComponent {
+    fn secret(&self, component: &str) -> Option<ComponentSecret> {
         (component == PLAYS).then(|| self.0.clone())
     }
 }
 
 struct Peer {
-    stream: Stream,
+    stream: ComponentStream,
     now: Instant,
 }
 
@@ -32,8 +32,8 @@ struct StreamOutput {
     sent: String,
     opened: Option<String>,
     stanzas: Vec<Stanza>,
-    faults: Vec<StanzaFault>,
-    ending: Option<CloseReason>,
+    faults: Vec<InvalidStanza>,
+    ending: Option<ComponentCloseReason>,
     disconnects: bool,
 }
 
@@ -43,11 +43,11 @@ impl Peer {
         reason = "any moment will do, and nothing waits"
     )]
     fn new() -> Self {
-        let directory = Arc::new(TestComponent(Secret::new("test")));
+        let directory = Arc::new(TestComponent(ComponentSecret::new("test")));
         let now = Instant::now();
-        let config = Arc::new(Config::default());
+        let config = Arc::new(ClientStreamConfig::default());
         Self {
-            stream: Stream::new(config, directory, ID.to_owned(), now),
+            stream: ComponentStream::new(config, directory, ID.to_owned(), now),
             now,
         }
     }
@@ -76,18 +76,18 @@ impl Peer {
     }
 }
 
-fn collect_output(effects: Vec<Effect>) -> StreamOutput {
+fn collect_output(effects: Vec<ComponentStreamEffect>) -> StreamOutput {
     let mut output = StreamOutput::default();
     for effect in effects {
         match effect {
-            Effect::Send(bytes) => {
+            ComponentStreamEffect::Send(bytes) => {
                 output.sent.push_str(std::str::from_utf8(&bytes).unwrap());
             }
-            Effect::Opened(component) => output.opened = Some(component),
-            Effect::Stanza(stanza) => output.stanzas.push(stanza),
-            Effect::Fault(fault) => output.faults.push(*fault),
-            Effect::Closing(ending) => output.ending = Some(ending),
-            Effect::Disconnect => output.disconnects = true,
+            ComponentStreamEffect::Authenticated(component) => output.opened = Some(component),
+            ComponentStreamEffect::Stanza(stanza) => output.stanzas.push(stanza),
+            ComponentStreamEffect::Fault(fault) => output.faults.push(*fault),
+            ComponentStreamEffect::Closing(ending) => output.ending = Some(ending),
+            ComponentStreamEffect::Disconnect => output.disconnects = true,
         }
     }
     output
@@ -96,7 +96,7 @@ fn collect_output(effects: Vec<Effect>) -> StreamOutput {
 impl StreamOutput {
     fn condition(&self) -> Option<StreamCondition> {
         match &self.ending {
-            Some(CloseReason::Error(error)) => Some(error.condition),
+            Some(ComponentCloseReason::Error(error)) => Some(error.condition),
             _ => None,
         }
     }
@@ -313,7 +313,7 @@ fn other_elements_are_unsupported_by_rfc6120_s4_9_3_24() {
 #[test]
 fn closing_handshake_completes_before_disconnecting_by_rfc6120_s4_4() {
     let output = Peer::open().send("</stream:stream>");
-    assert_eq!(output.ending, Some(CloseReason::ByPeer));
+    assert_eq!(output.ending, Some(ComponentCloseReason::ByPeer));
     assert_eq!(output.sent, "</stream:stream>");
     assert!(output.disconnects);
 
@@ -321,7 +321,7 @@ fn closing_handshake_completes_before_disconnecting_by_rfc6120_s4_4() {
         "<stream:error><conflict xmlns='urn:ietf:params:xml:ns:xmpp-streams'/></stream:error>";
     let mut peer = Peer::open();
     let output = peer.send(error);
-    assert_eq!(output.ending, Some(CloseReason::ByPeer));
+    assert_eq!(output.ending, Some(ComponentCloseReason::ByPeer));
     assert!(!output.disconnects);
     assert!(peer.send("</stream:stream>").disconnects);
 }
@@ -424,7 +424,7 @@ proptest! {
         let whole = feed_in_chunks(Peer::open(), &bytes, bytes.len());
         prop_assert_eq!(&whole, &feed_in_chunks(Peer::open(), &bytes, part));
         for stanza in &whole.0 {
-            let read = Stanza::parse_again(stanza.clone().into()).unwrap();
+            let read = Stanza::parse_trusted(stanza.clone().into()).unwrap();
             let from = read.from.unwrap();
             prop_assert_eq!(from.domain(), PLAYS);
             prop_assert!(read.to.is_some());

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rookery_archive::query::Limits;
+use rookery_archive::query::ArchiveQueryLimits;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -13,7 +13,7 @@ const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 #[schemars(extend("x-reload" = true))]
-pub struct Config {
+pub struct ArchiveConfig {
     /// Whether messages are archived. If not, only undelivered messages are stored. A host can override this with
     /// `archive`, and an account can for its own messages (XEP-0441).
     #[schemars(extend("x-reload" = false))]
@@ -40,7 +40,7 @@ pub struct Config {
 /// An invalid setting in the `[archive]` section.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("archive.{key} {text}")]
-pub struct ConfigError {
+pub struct ArchiveConfigError {
     /// The name of the setting within `[archive]`.
     pub key: &'static str,
     /// Why the setting's value is invalid.
@@ -49,20 +49,20 @@ pub struct ConfigError {
 
 /// Retention limits of a message log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct RetentionLimits {
+pub(super) struct MessageRetentionLimits {
     /// Maximum age of an archived message, in milliseconds.
-    pub(super) age: u64,
+    pub(super) max_archived_age_ms: u64,
     /// Maximum number of archived messages.
-    pub(super) rows: usize,
+    pub(super) max_messages: usize,
     /// Maximum age of an undelivered message, in milliseconds.
-    pub(super) owed: u64,
+    pub(super) max_undelivered_age_ms: u64,
 }
 
-// === impl Config ===
+// === impl ArchiveConfig ===
 
-impl Default for Config {
+impl Default for ArchiveConfig {
     fn default() -> Self {
-        let limits = Limits::default();
+        let limits = ArchiveQueryLimits::default();
         Self {
             enabled: true,
             max_age_days: 365,
@@ -76,13 +76,13 @@ impl Default for Config {
     }
 }
 
-impl Config {
+impl ArchiveConfig {
     /// Checks the constraints that the field types cannot express.
     ///
     /// # Errors
     /// Returns the first invalid setting.
-    pub fn validate(&self) -> Result<(), ConfigError> {
-        let refuse = |key, text| Err(ConfigError { key, text });
+    pub fn validate(&self) -> Result<(), ArchiveConfigError> {
+        let refuse = |key, text| Err(ArchiveConfigError { key, text });
         match self {
             Self { page: 0, .. } => refuse("page", "must be at least 1"),
             Self { max_ids: 0, .. } => refuse("max_ids", "must be at least 1"),
@@ -91,23 +91,23 @@ impl Config {
         }
     }
 
-    pub(super) fn limits(&self) -> Limits {
-        Limits {
+    pub(super) fn limits(&self) -> ArchiveQueryLimits {
+        ArchiveQueryLimits {
             default_page: self.page,
             largest_page: self.max_page,
             ids: self.max_ids,
-            ..Limits::default()
+            ..ArchiveQueryLimits::default()
         }
     }
 
-    pub(super) fn kept(&self) -> RetentionLimits {
-        RetentionLimits {
-            age: days(self.max_age_days),
-            rows: match self.max_messages {
+    pub(super) fn retention_limits(&self) -> MessageRetentionLimits {
+        MessageRetentionLimits {
+            max_archived_age_ms: days(self.max_age_days),
+            max_messages: match self.max_messages {
                 0 => usize::MAX,
                 rows => rows,
             },
-            owed: days(self.max_owed_days),
+            max_undelivered_age_ms: days(self.max_owed_days),
         }
     }
 }

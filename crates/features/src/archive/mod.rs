@@ -15,15 +15,16 @@ pub mod retention;
 mod tests;
 
 use rookery_extension::{
-    Feature, Host, IqContext, Registry, Relation, Scope, Spec, Standard, Status,
+    Feature, FeatureRegistry, FeatureSpec, IqContext, IqHandlerScope, SenderRelation,
+    SupportStatus, SupportedStandard, VirtualHost,
 };
 use rookery_stanza::{Condition, StanzaError, ns};
 
-pub use config::{Config, ConfigError};
+pub use config::{ArchiveConfig, ArchiveConfigError};
 
-use crate::FeatureContext;
-use preferences::{ArchivePreferences, PreferencesFilter, PreferencesHandler};
-use query::{MetadataHandler, QueryHandler};
+use crate::FeatureDependencies;
+use preferences::{ArchivePreferences, ArchivePreferencesHandler, ArchivePreferencesPolicy};
+use query::{ArchiveMetadataHandler, ArchiveQueryHandler};
 use rookery_storage::records::AccountRecords;
 
 /// Disco feature for the fields and paging of §4.1.3 and §4.3.4, and the metadata of §5.
@@ -39,29 +40,29 @@ const TOMBSTONES: &str = "urn:xmpp:message-retract:1#tombstone";
 
 /// Handles client requests to account archives.
 #[derive(Debug)]
-pub struct Archive {
-    query: QueryHandler,
-    metadata: MetadataHandler,
-    preferences: PreferencesHandler,
+pub struct ArchiveFeature {
+    query: ArchiveQueryHandler,
+    metadata: ArchiveMetadataHandler,
+    preferences: ArchivePreferencesHandler,
 }
 
 /// The archive handlers accept requests from any sender, so that they can answer unauthorised ones with the error of
 /// §8.1. That error is the same whether or not the account exists.
-const SCOPE: Scope = Scope {
+const SCOPE: IqHandlerScope = IqHandlerScope {
     host: false,
-    account: Some(Relation::Stranger),
+    account: Some(SenderRelation::Stranger),
 };
 
-// === impl Archive ===
+// === impl ArchiveFeature ===
 
-impl Archive {
-    pub(crate) fn new(records: &AccountRecords, parts: &FeatureContext) -> Self {
+impl ArchiveFeature {
+    pub(crate) fn new(records: &AccountRecords, parts: &FeatureDependencies) -> Self {
         // Register the metrics of the retention task before it runs.
-        drop(retention::Metrics::register(&parts.metrics));
+        drop(retention::RetentionMetrics::register(&parts.metrics));
         Self {
-            query: QueryHandler::new(parts),
-            metadata: MetadataHandler::new(parts),
-            preferences: PreferencesHandler::new(&parts.archive, records),
+            query: ArchiveQueryHandler::new(parts),
+            metadata: ArchiveMetadataHandler::new(parts),
+            preferences: ArchivePreferencesHandler::new(&parts.archive, records),
         }
     }
 }
@@ -73,7 +74,7 @@ const ERROR_FOR_OTHERS: Option<Condition> = Some(Condition::Forbidden);
 ///
 /// # Errors
 /// `service-unavailable`, as for a request without a handler.
-fn admit(context: &IqContext<'_>) -> Result<(), StanzaError> {
+fn require_archive(context: &IqContext<'_>) -> Result<(), StanzaError> {
     if !context.host.archive {
         return Err(Condition::ServiceUnavailable.into());
     }
@@ -82,7 +83,7 @@ fn admit(context: &IqContext<'_>) -> Result<(), StanzaError> {
 
 /// Disco features of a host's accounts (§7; XEP-0359 §3; XEP-0424 §4). Without an archive, messages still have
 /// stanza ids until they are delivered.
-fn account_features(host: &Host) -> &'static [&'static str] {
+fn account_features(host: &VirtualHost) -> &'static [&'static str] {
     if host.archive {
         &[
             ns::ARCHIVE,
@@ -98,60 +99,60 @@ fn account_features(host: &Host) -> &'static [&'static str] {
     }
 }
 
-// === impl Archive ===
+// === impl ArchiveFeature ===
 
-impl Feature for Archive {
-    fn spec(&self) -> Spec {
-        Spec {
+impl Feature for ArchiveFeature {
+    fn spec(&self) -> FeatureSpec {
+        FeatureSpec {
             name: "archive",
             source: "crates/features/src/archive",
             standards: &[
-                Standard {
+                SupportedStandard {
                     document: "XEP-0313",
                     title: "Message Archive Management",
                     version: "1.1.3",
-                    status: Status::Complete,
+                    status: SupportStatus::Complete,
                     note: "For accounts. Room messages are in the room archives.",
                 },
-                Standard {
+                SupportedStandard {
                     document: "XEP-0441",
                     title: "Message Archive Management Preferences",
                     version: "0.2.0",
-                    status: Status::Complete,
+                    status: SupportStatus::Complete,
                     note: "An address in both lists is not archived.",
                 },
-                Standard {
+                SupportedStandard {
                     document: "XEP-0059",
                     title: "Result Set Management",
                     version: "1.0",
-                    status: Status::Partial,
+                    status: SupportStatus::Partial,
                     note: "For archive queries. Paging by index is not supported.",
                 },
-                Standard {
+                SupportedStandard {
                     document: "XEP-0359",
                     title: "Unique and Stable Stanza IDs",
                     version: "0.7.0",
-                    status: Status::Complete,
+                    status: SupportStatus::Complete,
                     note: "For archived and undelivered messages.",
                 },
-                Standard {
+                SupportedStandard {
                     document: "XEP-0424",
                     title: "Message Retraction",
                     version: "0.4.2",
-                    status: Status::Complete,
+                    status: SupportStatus::Complete,
                     note: "Tombstones in account and room archives.",
                 },
             ],
             // XEP-0424 §"Discovering support" calls retraction a server feature, so host and account both announce it.
-            switched_host_features: |host| if host.archive { &[RETRACTIONS] } else { &[] },
-            switched_account_features: account_features,
-            ..Spec::EMPTY
+            conditional_host_features: |host| if host.archive { &[RETRACTIONS] } else { &[] },
+            conditional_account_features: account_features,
+            ..FeatureSpec::EMPTY
         }
     }
 
-    fn install(self: Box<Self>, registry: &mut Registry) {
+    fn install(self: Box<Self>, registry: &mut FeatureRegistry) {
         registry.account_data::<ArchivePreferences>();
-        registry.archiving(PreferencesFilter);
+        registry.archiving(ArchivePreferencesPolicy);
         registry.iq(self.query);
         registry.iq(self.metadata);
         registry.iq(self.preferences);

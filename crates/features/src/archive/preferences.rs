@@ -2,19 +2,19 @@
 
 use futures_util::FutureExt;
 use prost::Message;
-use rookery_archive::preferences::archives;
+use rookery_archive::preferences::should_archive;
 use rookery_extension::{
-    AccountData, AccountView, Answer, Archiving, Host, IqContext, IqHandler, IqMethod, IqRequest,
-    Order, Outcome, Scope, StateUpdate,
+    AccountData, AccountView, ArchivingPolicy, FeatureAction, FeatureStateUpdate, IqAnswer,
+    IqContext, IqHandler, IqHandlerScope, IqMethod, IqOutcome, IqRequest, VirtualHost,
 };
-use rookery_lifecycle::Settings;
-use rookery_stanza::payload::archive::{Policy, Preferences};
+use rookery_lifecycle::ReloadableSettings;
+use rookery_stanza::payload::archive::{ArchivePolicy, MamPreferences};
 use rookery_stanza::{Condition, Jid, StanzaError, ns};
-use rookery_storage::record::{Record, RecordError};
-use rookery_storage::{DataWrite, Datum, StoreError};
+use rookery_storage::record::{RecordError, VersionedRecord};
+use rookery_storage::{AccountRecord, RecordWrite, StoreError};
 use rookery_xml::Element;
 
-use super::{Config, ERROR_FOR_OTHERS, SCOPE, admit};
+use super::{ArchiveConfig, ERROR_FOR_OTHERS, SCOPE, require_archive};
 use rookery_storage::records::AccountRecords;
 
 /// The store's record kind for archiving preferences. An account has at most one such record.
@@ -22,27 +22,27 @@ const KIND: &str = "archive";
 
 /// Gets and sets an account's archiving preferences (§2.1).
 #[derive(Debug)]
-pub(super) struct PreferencesHandler {
-    settings: Settings<Config>,
+pub(super) struct ArchivePreferencesHandler {
+    settings: ReloadableSettings<ArchiveConfig>,
     records: AccountRecords,
 }
 
 /// A `<prefs/>` request, which gets or sets the archiving preferences.
-pub(super) enum PreferencesRequest {
+pub(super) enum ArchivePreferencesRequest {
     Get,
-    Set(Preferences),
+    Set(MamPreferences),
 }
 
 /// Excludes messages from the archive according to the account's preferences, and on hosts without an archive.
-pub(super) struct PreferencesFilter;
+pub(super) struct ArchivePreferencesPolicy;
 
 /// The preferences of an account that does not use the default of archiving everything.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct ArchivePreferences(Preferences);
+pub(super) struct ArchivePreferences(MamPreferences);
 
 #[derive(Clone, PartialEq, Message)]
-struct PreferencesMessage {
-    #[prost(enumeration = "PolicyMessage", tag = "1")]
+struct ArchivePreferencesProto {
+    #[prost(enumeration = "ArchivePolicyProto", tag = "1")]
     default: i32,
     #[prost(string, repeated, tag = "2")]
     always: Vec<String>,
@@ -52,97 +52,100 @@ struct PreferencesMessage {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
-enum PolicyMessage {
+enum ArchivePolicyProto {
     Always = 0,
     Never = 1,
     Roster = 2,
 }
 
 /// The default preferences: archive everything.
-fn everything() -> Preferences {
-    Preferences::new(Policy::Always)
+fn default_preferences() -> MamPreferences {
+    MamPreferences::new(ArchivePolicy::Always)
 }
 
-// === impl PreferencesHandler ===
+// === impl ArchivePreferencesHandler ===
 
-impl PreferencesHandler {
-    pub(super) fn new(settings: &Settings<Config>, records: &AccountRecords) -> Self {
+impl ArchivePreferencesHandler {
+    pub(super) fn new(
+        settings: &ReloadableSettings<ArchiveConfig>,
+        records: &AccountRecords,
+    ) -> Self {
         Self {
             settings: settings.clone(),
             records: records.clone(),
         }
     }
 
-    fn set(&self, wanted: Preferences, context: &IqContext<'_>) -> Answer {
+    fn set(&self, wanted: MamPreferences, context: &IqContext<'_>) -> IqAnswer {
         if wanted.always.len() + wanted.never.len() > self.settings.get().max_preferences {
             let error = StanzaError::new(Condition::ResourceConstraint);
             let text = "too many addresses in the archiving preferences";
-            return Answer::Now(Err(error.with_text(text)));
+            return IqAnswer::Now(Err(error.with_text(text)));
         }
         let (records, account) = (self.records.clone(), context.account.jid.clone());
         let fence = context.account.fence;
         let change = async move {
             let answer = wanted.to_element();
-            let kept = (wanted != everything()).then_some(ArchivePreferences(wanted));
+            let kept = (wanted != default_preferences()).then_some(ArchivePreferences(wanted));
             records
                 .write(account, fence, vec![write(kept.as_ref())])
                 .await?;
             // Update the state before replying, so that the new preferences apply to the next stanza.
-            Ok(Outcome {
+            Ok(IqOutcome {
                 answer: Ok(Some(answer)),
-                before: vec![Order::Keep(StateUpdate::new(kept))],
+                before: vec![FeatureAction::UpdateState(FeatureStateUpdate::new(kept))],
                 after: Vec::new(),
             })
         };
-        let outcome = change.map(|done| done.unwrap_or_else(|error| Outcome::from(Err(error))));
-        Answer::Ordered(outcome.boxed())
+        let outcome = change.map(|done| done.unwrap_or_else(|error| IqOutcome::from(Err(error))));
+        IqAnswer::Ordered(outcome.boxed())
     }
 }
 
 /// Builds the write that stores the preferences, or removes them for `None`.
-fn write(kept: Option<&ArchivePreferences>) -> DataWrite {
+fn write(kept: Option<&ArchivePreferences>) -> RecordWrite {
     let name = String::new();
     match kept {
-        Some(kept) => DataWrite::Put {
+        Some(kept) => RecordWrite::Put {
             kind: KIND,
             name,
             value: kept.to_record(),
             terms: Vec::new(),
         },
-        None => DataWrite::Remove { kind: KIND, name },
+        None => RecordWrite::Remove { kind: KIND, name },
     }
 }
 
-// === impl PreferencesHandler ===
+// === impl ArchivePreferencesHandler ===
 
-impl IqHandler for PreferencesHandler {
-    type Request = PreferencesRequest;
-    const SCOPE: Scope = SCOPE;
-    const OTHERS: Option<Condition> = ERROR_FOR_OTHERS;
+impl IqHandler for ArchivePreferencesHandler {
+    type Request = ArchivePreferencesRequest;
+    const SCOPE: IqHandlerScope = SCOPE;
+    const NON_OWNER_ERROR: Option<Condition> = ERROR_FOR_OTHERS;
 
-    fn handle(&self, request: PreferencesRequest, context: IqContext<'_>) -> Answer {
-        if let Err(error) = admit(&context) {
-            return Answer::Now(Err(error));
+    fn handle(&self, request: ArchivePreferencesRequest, context: IqContext<'_>) -> IqAnswer {
+        if let Err(error) = require_archive(&context) {
+            return IqAnswer::Now(Err(error));
         }
         match request {
-            PreferencesRequest::Get => {
-                let kept = context.account.kept.get::<ArchivePreferences>();
-                let now = kept.map_or_else(everything, |kept| kept.0.clone());
-                Answer::Now(Ok(Some(now.to_element())))
+            ArchivePreferencesRequest::Get => {
+                let kept = context.account.feature_state.get::<ArchivePreferences>();
+                let now = kept.map_or_else(default_preferences, |kept| kept.0.clone());
+                IqAnswer::Now(Ok(Some(now.to_element())))
             }
-            PreferencesRequest::Set(wanted) => self.set(wanted, &context),
+            ArchivePreferencesRequest::Set(wanted) => self.set(wanted, &context),
         }
     }
 }
 
-impl IqRequest for PreferencesRequest {
-    const NAME: &'static str = Preferences::NAME;
+impl IqRequest for ArchivePreferencesRequest {
+    const NAME: &'static str = MamPreferences::NAME;
     const NAMESPACE: &'static str = ns::ARCHIVE;
 
     fn parse(method: IqMethod, payload: &Element) -> Result<Self, StanzaError> {
         match method {
             IqMethod::Get => Ok(Self::Get),
-            IqMethod::Set => match Preferences::parse(payload) {
+            IqMethod::Set => match MamPreferences::parse(payload) {
                 Ok(wanted) => Ok(Self::Set(wanted)),
                 Err(error) => Err(StanzaError::new(error.condition()).with_text(error.to_string())),
             },
@@ -150,14 +153,14 @@ impl IqRequest for PreferencesRequest {
     }
 }
 
-// === impl PreferencesFilter ===
+// === impl ArchivePreferencesPolicy ===
 
-impl Archiving for PreferencesFilter {
-    fn archives(&self, contact: &Jid, host: &Host, account: AccountView<'_>) -> bool {
-        let kept = || account.kept.get::<ArchivePreferences>();
+impl ArchivingPolicy for ArchivePreferencesPolicy {
+    fn should_archive(&self, contact: &Jid, host: &VirtualHost, account: AccountView<'_>) -> bool {
+        let kept = || account.feature_state.get::<ArchivePreferences>();
         host.archive
             && kept().is_none_or(|ArchivePreferences(preferences)| {
-                archives(preferences, contact, || account.roster.lists(contact))
+                should_archive(preferences, contact, || account.roster.has_contact(contact))
             })
     }
 }
@@ -167,7 +170,7 @@ impl Archiving for PreferencesFilter {
 impl AccountData for ArchivePreferences {
     const KIND: &'static str = KIND;
 
-    fn read(records: &[Datum]) -> Result<Option<Self>, StoreError> {
+    fn read(records: &[AccountRecord]) -> Result<Option<Self>, StoreError> {
         let first = records.first();
         first
             .map(|datum| Self::from_record(&datum.value))
@@ -175,7 +178,7 @@ impl AccountData for ArchivePreferences {
     }
 }
 
-impl Record for ArchivePreferences {
+impl VersionedRecord for ArchivePreferences {
     const NAME: &'static str = "archiving preferences";
     const VERSION: u32 = 1;
 
@@ -183,11 +186,11 @@ impl Record for ArchivePreferences {
         let Self(preferences) = self;
         let texts = |jids: &[Jid]| jids.iter().map(ToString::to_string).collect();
         let default = match preferences.default {
-            Policy::Always => PolicyMessage::Always,
-            Policy::Never => PolicyMessage::Never,
-            Policy::Roster => PolicyMessage::Roster,
+            ArchivePolicy::Always => ArchivePolicyProto::Always,
+            ArchivePolicy::Never => ArchivePolicyProto::Never,
+            ArchivePolicy::Roster => ArchivePolicyProto::Roster,
         };
-        let message = PreferencesMessage {
+        let message = ArchivePreferencesProto {
             default: default.into(),
             always: texts(&preferences.always),
             never: texts(&preferences.never),
@@ -196,11 +199,11 @@ impl Record for ArchivePreferences {
     }
 
     fn decode_body(body: &[u8]) -> Result<Self, RecordError> {
-        let message = PreferencesMessage::decode(body)?;
-        let default = match PolicyMessage::try_from(message.default) {
-            Ok(PolicyMessage::Always) => Policy::Always,
-            Ok(PolicyMessage::Never) => Policy::Never,
-            Ok(PolicyMessage::Roster) => Policy::Roster,
+        let message = ArchivePreferencesProto::decode(body)?;
+        let default = match ArchivePolicyProto::try_from(message.default) {
+            Ok(ArchivePolicyProto::Always) => ArchivePolicy::Always,
+            Ok(ArchivePolicyProto::Never) => ArchivePolicy::Never,
+            Ok(ArchivePolicyProto::Roster) => ArchivePolicy::Roster,
             Err(_) => return Err(RecordError::Field("unknown default policy")),
         };
         let jids = |texts: Vec<String>| {
@@ -208,7 +211,7 @@ impl Record for ArchivePreferences {
             jids.collect::<Result<Vec<_>, _>>()
                 .map_err(|_| RecordError::Field("an entry is not a valid JID"))
         };
-        Ok(Self(Preferences {
+        Ok(Self(MamPreferences {
             default,
             always: jids(message.always)?,
             never: jids(message.never)?,

@@ -5,74 +5,78 @@ use std::sync::Arc;
 
 use futures_util::FutureExt;
 use rookery_archive::ArchiveQuery;
-use rookery_archive::query::Results as QueryResults;
-use rookery_archive::query::{LogRead, LogReadResult, QueryParties, QueryStep, metadata};
-use rookery_extension::{Answer, IqContext, IqHandler, IqMethod, IqRequest, ResultStream, Scope};
-use rookery_lifecycle::{Clock, Settings};
-use rookery_stanza::payload::archive::{Metadata, Query, form};
+use rookery_archive::query::ArchiveResults as QueryResults;
+use rookery_archive::query::{
+    ArchiveQueryParties, ArchiveQueryStep, ArchiveRead, ArchiveReadResult, metadata,
+};
+use rookery_extension::{
+    IqAnswer, IqContext, IqHandler, IqHandlerScope, IqMethod, IqRequest, ResultMessageStream,
+};
+use rookery_lifecycle::{Clock, ReloadableSettings};
+use rookery_stanza::payload::archive::{ArchiveMetadata, MamQuery, form};
 use rookery_stanza::{BareJid, Condition, StanzaError, ns};
 use rookery_storage::StoreError;
-use rookery_storage::message_log::{LogReads as _, MessageLog};
+use rookery_storage::message_log::{MessageLog, MessageLogPaging as _};
 use rookery_telemetry::{Counter, CounterFamily, Histogram, label};
 use rookery_xml::Element;
 
-use super::{Config, ERROR_FOR_OTHERS, SCOPE, admit};
-use crate::FeatureContext;
-use rookery_storage::records::refusal;
+use super::{ArchiveConfig, ERROR_FOR_OTHERS, SCOPE, require_archive};
+use crate::FeatureDependencies;
+use rookery_storage::records::to_stanza_error;
 
 /// Answers archive queries (XEP-0313 §4).
-pub(super) struct QueryHandler {
+pub(super) struct ArchiveQueryHandler {
     log: Arc<dyn MessageLog>,
-    settings: Settings<Config>,
+    settings: ReloadableSettings<ArchiveConfig>,
     clock: Clock,
-    metrics: Metrics,
+    metrics: ArchiveQueryMetrics,
 }
 
 /// Answers requests for archive metadata (XEP-0313 §5).
-pub(super) struct MetadataHandler {
+pub(super) struct ArchiveMetadataHandler {
     log: Arc<dyn MessageLog>,
 }
 
 /// A MAM `<query/>` request.
-pub(super) enum QueryRequest {
+pub(super) enum ArchiveQueryRequest {
     /// Requests the supported query fields (§4.1.5).
     Form,
     /// Requests matching messages (§4).
-    Query(Box<Query>),
+    Query(Box<MamQuery>),
 }
 
 /// A `<metadata/>` request, which asks for the first and last message of the archive.
-pub(super) struct MetadataRequest;
+pub(super) struct ArchiveMetadataRequest;
 
 #[derive(Clone, Debug)]
-struct Metrics {
-    queries: CounterFamily<QueryOutcome>,
+struct ArchiveQueryMetrics {
+    queries: CounterFamily<ArchiveQueryOutcome>,
     messages: Counter,
     duration: Histogram,
 }
 
 label! {
     /// How a query ended.
-    enum QueryOutcome("result") {
+    enum ArchiveQueryOutcome("result") {
         /// All results were sent.
         Sent = "sent",
         /// The query names an unknown item or an unsupported feature, or the store failed.
         Refused = "refused",
         /// The client read too slowly or disconnected.
-        GivenUp = "given_up",
+        Aborted = "given_up",
     }
 }
 
-// === impl QueryHandler ===
+// === impl ArchiveQueryHandler ===
 
-impl QueryHandler {
-    pub(super) fn new(parts: &FeatureContext) -> Self {
+impl ArchiveQueryHandler {
+    pub(super) fn new(parts: &FeatureDependencies) -> Self {
         let metrics = &parts.metrics;
         Self {
             log: Arc::clone(&parts.log),
             settings: parts.archive.clone(),
             clock: parts.clock.clone(),
-            metrics: Metrics {
+            metrics: ArchiveQueryMetrics {
                 queries: metrics.counters("archive_queries_total", "Archive queries, by result."),
                 messages: metrics.counter(
                     "archive_results_total",
@@ -87,18 +91,21 @@ impl QueryHandler {
     }
 
     /// Sends the page of results, then the `<fin/>` that describes it (§4.3).
-    fn answer(&self, query: Query, context: &IqContext<'_>) -> Answer {
+    fn answer(&self, query: MamQuery, context: &IqContext<'_>) -> IqAnswer {
         let account = context.account.jid.clone();
-        let parties = QueryParties {
+        let parties = ArchiveQueryParties {
             archive: &account,
-            asker: context.from,
+            requester: context.from,
         };
         let limits = self.settings.get().limits();
         let (query, question) = match ArchiveQuery::new(query, parties, &limits) {
             Ok(taken) => taken,
             Err(error) => {
-                self.metrics.queries.of(QueryOutcome::Refused).increment();
-                return Answer::Now(Err(error));
+                self.metrics
+                    .queries
+                    .of(ArchiveQueryOutcome::Refused)
+                    .increment();
+                return IqAnswer::Now(Err(error));
             }
         };
         let (log, clock, metrics) = (
@@ -106,19 +113,19 @@ impl QueryHandler {
             self.clock.clone(),
             self.metrics.clone(),
         );
-        Answer::Results(ResultStream::new(move |mut asker| async move {
+        IqAnswer::Results(ResultMessageStream::new(move |mut asker| async move {
             let began = clock.now();
-            let found = ask(&*log, &account, query, question).await;
+            let found = run_query(&*log, &account, query, question).await;
             metrics.duration.observe(clock.now() - began);
-            let mut found =
-                found.inspect_err(|_| metrics.queries.of(QueryOutcome::Refused).increment())?;
+            let mut found = found
+                .inspect_err(|_| metrics.queries.of(ArchiveQueryOutcome::Refused).increment())?;
             let messages = found.len();
             let sent = asker.send(&mut found).await;
             metrics.messages.add((messages - found.len()) as u64);
             let ended = if sent.is_ok() {
-                QueryOutcome::Sent
+                ArchiveQueryOutcome::Sent
             } else {
-                QueryOutcome::GivenUp
+                ArchiveQueryOutcome::Aborted
             };
             metrics.queries.of(ended).increment();
             sent.map(|()| Some(found.finish().to_element()))
@@ -127,92 +134,99 @@ impl QueryHandler {
 }
 
 /// Runs an archive query to completion by performing the message log reads that it needs.
-async fn ask(
+async fn run_query(
     log: &dyn MessageLog,
     account: &BareJid,
     mut query: ArchiveQuery,
-    mut question: LogRead,
+    mut question: ArchiveRead,
 ) -> Result<QueryResults, StanzaError> {
     loop {
-        let answer = put(log, account, question).await;
-        match query.answered(answer.map_err(|error| refusal(&error))?)? {
-            QueryStep::Ask(next, another) => (query, question) = (next, another),
-            QueryStep::Send(found) => return Ok(found),
+        let answer = read_log(log, account, question).await;
+        match query.on_read_result(answer.map_err(|error| to_stanza_error(&error))?)? {
+            ArchiveQueryStep::Read(next, another) => (query, question) = (next, another),
+            ArchiveQueryStep::Send(found) => return Ok(found),
         }
     }
 }
 
 /// Performs one read of the account's message log.
-async fn put(
+async fn read_log(
     log: &dyn MessageLog,
     account: &BareJid,
-    question: LogRead,
-) -> Result<LogReadResult, StoreError> {
+    question: ArchiveRead,
+) -> Result<ArchiveReadResult, StoreError> {
     Ok(match question {
-        LogRead::Rows(ids) => LogReadResult::Rows(log.rows(account, ids).await?),
-        LogRead::Page(page) => LogReadResult::Page(log.page(account, page).await?),
-        LogRead::Count(filter, limit) => {
-            LogReadResult::Count(log.count(account, filter, limit).await?)
+        ArchiveRead::Rows(ids) => ArchiveReadResult::Rows(log.rows(account, ids).await?),
+        ArchiveRead::Page(page) => ArchiveReadResult::Page(log.page(account, page).await?),
+        ArchiveRead::Count(filter, limit) => {
+            ArchiveReadResult::Count(log.count(account, filter, limit).await?)
         }
     })
 }
 
-// === impl MetadataHandler ===
+// === impl ArchiveMetadataHandler ===
 
-impl MetadataHandler {
-    pub(super) fn new(parts: &FeatureContext) -> Self {
+impl ArchiveMetadataHandler {
+    pub(super) fn new(parts: &FeatureDependencies) -> Self {
         Self {
             log: Arc::clone(&parts.log),
         }
     }
 }
 
-// === impl QueryHandler ===
+// === impl ArchiveQueryHandler ===
 
-impl IqHandler for QueryHandler {
-    type Request = QueryRequest;
-    const SCOPE: Scope = SCOPE;
-    const OTHERS: Option<Condition> = ERROR_FOR_OTHERS;
+impl IqHandler for ArchiveQueryHandler {
+    type Request = ArchiveQueryRequest;
+    const SCOPE: IqHandlerScope = SCOPE;
+    const NON_OWNER_ERROR: Option<Condition> = ERROR_FOR_OTHERS;
 
-    fn handle(&self, request: QueryRequest, context: IqContext<'_>) -> Answer {
-        if let Err(error) = admit(&context) {
-            return Answer::Now(Err(error));
+    fn handle(&self, request: ArchiveQueryRequest, context: IqContext<'_>) -> IqAnswer {
+        if let Err(error) = require_archive(&context) {
+            return IqAnswer::Now(Err(error));
         }
         match request {
-            QueryRequest::Form => Answer::Now(Ok(Some(form()))),
-            QueryRequest::Query(query) => self.answer(*query, &context),
+            ArchiveQueryRequest::Form => IqAnswer::Now(Ok(Some(form()))),
+            ArchiveQueryRequest::Query(query) => self.answer(*query, &context),
         }
     }
 }
 
-impl IqHandler for MetadataHandler {
-    type Request = MetadataRequest;
-    const SCOPE: Scope = SCOPE;
-    const OTHERS: Option<Condition> = ERROR_FOR_OTHERS;
+impl IqHandler for ArchiveMetadataHandler {
+    type Request = ArchiveMetadataRequest;
+    const SCOPE: IqHandlerScope = SCOPE;
+    const NON_OWNER_ERROR: Option<Condition> = ERROR_FOR_OTHERS;
 
-    fn handle(&self, MetadataRequest: MetadataRequest, context: IqContext<'_>) -> Answer {
-        if let Err(error) = admit(&context) {
-            return Answer::Now(Err(error));
+    fn handle(
+        &self,
+        ArchiveMetadataRequest: ArchiveMetadataRequest,
+        context: IqContext<'_>,
+    ) -> IqAnswer {
+        if let Err(error) = require_archive(&context) {
+            return IqAnswer::Now(Err(error));
         }
         let (log, account) = (Arc::clone(&self.log), context.account.jid.clone());
         let span = async move {
-            let span = log.span(&account).await.map_err(|error| refusal(&error))?;
+            let span = log
+                .span(&account)
+                .await
+                .map_err(|error| to_stanza_error(&error))?;
             Ok(Some(metadata(span).to_element()))
         };
-        Answer::Later(span.boxed())
+        IqAnswer::Later(span.boxed())
     }
 }
 
-// === impl QueryRequest ===
+// === impl ArchiveQueryRequest ===
 
-impl IqRequest for QueryRequest {
-    const NAME: &'static str = Query::NAME;
+impl IqRequest for ArchiveQueryRequest {
+    const NAME: &'static str = MamQuery::NAME;
     const NAMESPACE: &'static str = ns::ARCHIVE;
 
     fn parse(method: IqMethod, payload: &Element) -> Result<Self, StanzaError> {
         match method {
             IqMethod::Get => Ok(Self::Form),
-            IqMethod::Set => match Query::parse(payload) {
+            IqMethod::Set => match MamQuery::parse(payload) {
                 Ok(query) => Ok(Self::Query(Box::new(query))),
                 Err(error) => Err(StanzaError::new(error.condition()).with_text(error.to_string())),
             },
@@ -220,8 +234,8 @@ impl IqRequest for QueryRequest {
     }
 }
 
-impl IqRequest for MetadataRequest {
-    const NAME: &'static str = Metadata::NAME;
+impl IqRequest for ArchiveMetadataRequest {
+    const NAME: &'static str = ArchiveMetadata::NAME;
     const NAMESPACE: &'static str = ns::ARCHIVE;
 
     fn parse(method: IqMethod, _payload: &Element) -> Result<Self, StanzaError> {
@@ -230,16 +244,17 @@ impl IqRequest for MetadataRequest {
     }
 }
 
-impl fmt::Debug for QueryHandler {
+impl fmt::Debug for ArchiveQueryHandler {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("QueryHandler")
+        f.debug_struct("ArchiveQueryHandler")
             .field("settings", &self.settings)
             .finish_non_exhaustive()
     }
 }
 
-impl fmt::Debug for MetadataHandler {
+impl fmt::Debug for ArchiveMetadataHandler {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("MetadataHandler").finish_non_exhaustive()
+        f.debug_struct("ArchiveMetadataHandler")
+            .finish_non_exhaustive()
     }
 }

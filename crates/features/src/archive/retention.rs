@@ -4,16 +4,18 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rookery_delivery::Lost;
-use rookery_lifecycle::{Clock, ScopeClosed, Settings, TaskScope};
+use rookery_delivery::MessageLossReason;
+use rookery_lifecycle::{Clock, ReloadableSettings, TaskScope, TaskSpawnError};
 use rookery_stanza::BareJid;
 use rookery_storage::StoreError;
-use rookery_storage::message_log::{LogReads as _, MessageLog, Retention, RowId, Trimmed};
-use rookery_telemetry::{Counter, CounterFamily, Gauge, Registry, label};
+use rookery_storage::message_log::{
+    MessageLog, MessageLogPaging as _, MessageRetention, RetentionOutcome, RowId,
+};
+use rookery_telemetry::{Counter, CounterFamily, Gauge, MetricRegistry, label};
 use tokio::time::sleep;
 
-use super::Config;
-use super::config::RetentionLimits;
+use super::ArchiveConfig;
+use super::config::MessageRetentionLimits;
 
 /// Number of message logs listed per store request.
 const LOGS_PER_PAGE: usize = 100;
@@ -28,7 +30,7 @@ const STEP_PAUSE: Duration = Duration::from_millis(20);
 ///
 /// The cap is [`CATCH_UP_FACTOR`] times the duration of a round if that is longer. More history expires at once after
 /// long downtime, after retention was shortened, or when the clock is wrong. The cap gives operators time to notice.
-const MIN_STRIDE_MS: u64 = 3 * 24 * 60 * 60 * 1000;
+const MIN_SPAN_MS: u64 = 3 * 24 * 60 * 60 * 1000;
 
 /// How many times faster than real time a backlog of expired messages is removed.
 const CATCH_UP_FACTOR: u32 = 72;
@@ -40,32 +42,32 @@ const ROUND_INTERVAL: Duration = Duration::from_secs(60 * 60);
 const RETRY_DELAY: Duration = Duration::from_secs(60);
 
 /// Dependencies of the retention task.
-pub struct RetentionContext {
+pub struct RetentionTaskContext {
     /// The message logs.
     pub log: Arc<dyn MessageLog>,
     /// The normalised name and archive settings of each host.
-    pub hosts: Settings<Vec<(String, Config)>>,
+    pub hosts: ReloadableSettings<Vec<(String, ArchiveConfig)>>,
     /// The clock that determines the age of messages.
     pub clock: Clock,
     /// The metrics registry.
-    pub metrics: Registry,
+    pub metrics: MetricRegistry,
 }
 
 /// Trims all message logs in rounds.
-pub(super) struct Trimmer {
+pub(super) struct MessageLogTrimmer {
     log: Arc<dyn MessageLog>,
-    hosts: Settings<Vec<(String, Config)>>,
+    hosts: ReloadableSettings<Vec<(String, ArchiveConfig)>>,
     clock: Clock,
-    metrics: Metrics,
-    ledger: rookery_delivery::Metrics,
+    metrics: RetentionMetrics,
+    delivery_metrics: rookery_delivery::DeliveryMetrics,
     /// Maximum time span of expired messages that this round removes from one message log, in milliseconds.
-    stride: u64,
+    max_span_ms: u64,
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct Metrics {
-    rows: CounterFamily<RemovedRow>,
-    rounds: CounterFamily<RoundResult>,
+pub(super) struct RetentionMetrics {
+    rows: CounterFamily<ExpiredMessageKind>,
+    rounds: CounterFamily<RetentionRoundResult>,
     held_back: Counter,
     duration: Gauge,
     finished: Gauge,
@@ -73,17 +75,17 @@ pub(super) struct Metrics {
 
 label! {
     /// Why a removed message had been stored.
-    enum RemovedRow("kept") {
+    enum ExpiredMessageKind("kept") {
         /// The message was archived.
         Archived = "archived",
         /// The message was undelivered and is now lost.
-        Owed = "owed",
+        Undelivered = "owed",
     }
 }
 
 label! {
     /// How a round ended.
-    enum RoundResult("result") {
+    enum RetentionRoundResult("result") {
         /// All message logs were checked.
         Done = "done",
         /// The store failed.
@@ -93,7 +95,7 @@ label! {
 
 /// Totals of one retention round over all message logs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct RoundStats {
+pub(super) struct RetentionRoundStats {
     pub(super) logs: usize,
     pub(super) removed: usize,
     pub(super) lost: usize,
@@ -105,16 +107,16 @@ pub(super) struct RoundStats {
 ///
 /// # Errors
 /// Fails if the task scope is already closed.
-pub fn start(parts: RetentionContext, scope: &TaskScope) -> Result<(), ScopeClosed> {
-    let trimmer = Trimmer::new(parts);
+pub fn start(parts: RetentionTaskContext, scope: &TaskScope) -> Result<(), TaskSpawnError> {
+    let trimmer = MessageLogTrimmer::new(parts);
     scope.spawn("archive-retention", async move { trimmer.run().await })
 }
 
-// === impl Trimmer ===
+// === impl MessageLogTrimmer ===
 
-impl Trimmer {
-    pub(super) fn new(parts: RetentionContext) -> Self {
-        let RetentionContext {
+impl MessageLogTrimmer {
+    pub(super) fn new(parts: RetentionTaskContext) -> Self {
+        let RetentionTaskContext {
             log,
             hosts,
             clock,
@@ -124,9 +126,9 @@ impl Trimmer {
             log,
             hosts,
             clock,
-            ledger: rookery_delivery::Metrics::of(&metrics),
-            metrics: Metrics::register(&metrics),
-            stride: MIN_STRIDE_MS,
+            delivery_metrics: rookery_delivery::DeliveryMetrics::of(&metrics),
+            metrics: RetentionMetrics::register(&metrics),
+            max_span_ms: MIN_SPAN_MS,
         }
     }
 
@@ -143,25 +145,27 @@ impl Trimmer {
             };
             sleep(rest).await;
             let took = CATCH_UP_FACTOR * (self.clock.now() - began);
-            self.stride = MIN_STRIDE_MS.max(u64::try_from(took.as_millis()).unwrap_or(u64::MAX));
+            self.max_span_ms = MIN_SPAN_MS.max(u64::try_from(took.as_millis()).unwrap_or(u64::MAX));
         }
     }
 
     /// Runs one retention round, which trims each message log of each host.
-    pub(super) async fn round(&self) -> Result<RoundStats, StoreError> {
+    pub(super) async fn round(&self) -> Result<RetentionRoundStats, StoreError> {
         let began = self.clock.now();
-        let mut round = RoundStats::default();
+        let mut round = RetentionRoundStats::default();
         let mut outcome = Ok(());
-        for (host, config) in self.hosts.keep().iter() {
-            outcome = self.host(host, config.kept(), &mut round).await;
+        for (host, config) in self.hosts.snapshot().iter() {
+            outcome = self
+                .trim_host(host, config.retention_limits(), &mut round)
+                .await;
             if outcome.is_err() {
                 break;
             }
         }
         let ended = if outcome.is_ok() {
-            RoundResult::Done
+            RetentionRoundResult::Done
         } else {
-            RoundResult::Failed
+            RetentionRoundResult::Failed
         };
         self.metrics.rounds.of(ended).increment();
         outcome?;
@@ -172,7 +176,7 @@ impl Trimmer {
             .set(whole_seconds(Duration::from_millis(
                 self.clock.unix_millis(),
             )));
-        let RoundStats {
+        let RetentionRoundStats {
             logs,
             removed,
             lost,
@@ -196,63 +200,73 @@ impl Trimmer {
         Ok(round)
     }
 
-    async fn host(
+    async fn trim_host(
         &self,
         host: &str,
-        kept: RetentionLimits,
-        round: &mut RoundStats,
+        kept: MessageRetentionLimits,
+        round: &mut RetentionRoundStats,
     ) -> Result<(), StoreError> {
         let mut after: Option<String> = None;
         loop {
-            let logs = self.log.logs(host, after.as_deref(), LOGS_PER_PAGE).await?;
+            let logs = self
+                .log
+                .list_logs(host, after.as_deref(), LOGS_PER_PAGE)
+                .await?;
             let Some(last) = logs.last() else {
                 return Ok(());
             };
             after = last.local().map(str::to_owned);
             for account in &logs {
-                self.account(account, kept, round).await?;
+                self.trim_account(account, kept, round).await?;
                 round.logs += 1;
             }
         }
     }
 
     /// Removes the expired messages from one account's message log, in small steps.
-    async fn account(
+    async fn trim_account(
         &self,
         account: &BareJid,
-        kept: RetentionLimits,
-        round: &mut RoundStats,
+        kept: MessageRetentionLimits,
+        round: &mut RetentionRoundStats,
     ) -> Result<(), StoreError> {
-        let (now, reach) = (self.clock.unix_millis(), self.reach(account, kept).await?);
+        let (now, reach) = (
+            self.clock.unix_millis(),
+            self.capped_now(account, kept).await?,
+        );
         if now > reach {
             self.metrics.held_back.increment();
             round.held_back += 1;
         }
-        let retention = Retention {
+        let retention = MessageRetention {
             now: now.min(reach),
-            age: kept.age,
-            rows: kept.rows,
-            owed: kept.owed,
+            max_archived_age: kept.max_archived_age_ms,
+            max_archived_rows: kept.max_messages,
+            max_owed_age: kept.max_undelivered_age_ms,
         };
         loop {
-            let Trimmed {
+            let RetentionOutcome {
                 removed,
                 lost,
-                more,
+                has_more: more,
             } = self.log.trim(account, retention, ROWS_PER_STEP).await?;
             self.metrics
                 .rows
-                .of(RemovedRow::Archived)
+                .of(ExpiredMessageKind::Archived)
                 .add(removed as u64);
-            self.metrics.rows.of(RemovedRow::Owed).add(lost as u64);
+            self.metrics
+                .rows
+                .of(ExpiredMessageKind::Undelivered)
+                .add(lost as u64);
             // The delivery metrics counted these messages as done when they were stored. Count them as accepted
             // again before counting them as lost, so that the totals still balance.
-            self.ledger.accept(lost as u64);
-            self.ledger.lose(Lost::Expired, lost as u64);
+            self.delivery_metrics.count_accepted(lost as u64);
+            self.delivery_metrics
+                .count_lost(MessageLossReason::Expired, lost as u64);
             round.removed += removed;
             round.lost += lost;
             if lost > 0 {
-                let days = kept.owed / (24 * 60 * 60 * 1000);
+                let days = kept.max_undelivered_age_ms / (24 * 60 * 60 * 1000);
                 tracing::warn!(%account, lost, days, "undelivered offline messages expired and were dropped");
             }
             sleep(STEP_PAUSE).await;
@@ -264,12 +278,20 @@ impl Trimmer {
 
     /// Returns the latest time that this round may use as "now" for a message log: the time at which its oldest
     /// message expires, plus the maximum span that a round may remove.
-    async fn reach(&self, account: &BareJid, kept: RetentionLimits) -> Result<u64, StoreError> {
-        let reach =
-            |first: RowId, age: u64| first.time().saturating_add(age).saturating_add(self.stride);
+    async fn capped_now(
+        &self,
+        account: &BareJid,
+        kept: MessageRetentionLimits,
+    ) -> Result<u64, StoreError> {
+        let reach = |first: RowId, age: u64| {
+            first
+                .time()
+                .saturating_add(age)
+                .saturating_add(self.max_span_ms)
+        };
         let span = self.log.span(account).await?;
-        let archived = span.map(|span| reach(span.first, kept.age));
-        let owed = match kept.owed {
+        let archived = span.map(|span| reach(span.first, kept.max_archived_age_ms));
+        let owed = match kept.max_undelivered_age_ms {
             u64::MAX => None,
             age => {
                 let owed = self.log.list_owed(account, None, 1).await?;
@@ -280,10 +302,10 @@ impl Trimmer {
     }
 }
 
-// === impl Metrics ===
+// === impl RetentionMetrics ===
 
-impl Metrics {
-    pub(super) fn register(registry: &Registry) -> Self {
+impl RetentionMetrics {
+    pub(super) fn register(registry: &MetricRegistry) -> Self {
         registry.shared(|registry| Self {
             rows: registry.counters(
                 "archive_trimmed_rows_total",
@@ -313,9 +335,9 @@ fn whole_seconds(duration: Duration) -> i64 {
     i64::try_from(duration.as_secs()).unwrap_or(i64::MAX)
 }
 
-impl fmt::Debug for RetentionContext {
+impl fmt::Debug for RetentionTaskContext {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("RetentionContext")
+        f.debug_struct("RetentionTaskContext")
             .field("hosts", &self.hosts)
             .finish_non_exhaustive()
     }

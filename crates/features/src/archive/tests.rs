@@ -4,32 +4,36 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use rookery_extension::{Host, Relation};
-use rookery_lifecycle::{Clock, Settings};
-use rookery_stanza::payload::archive::{Finish, Metadata, Policy, Preferences, QueryResult};
+use rookery_extension::{SenderRelation, VirtualHost};
+use rookery_lifecycle::{Clock, ReloadableSettings};
+use rookery_stanza::payload::archive::{
+    ArchiveMetadata, ArchivePolicy, MamFin, MamPreferences, MamResult,
+};
 use rookery_stanza::{Condition, Stanza, ns};
 use rookery_storage::StoreError;
-use rookery_storage::message_log::{Appended, Filter, IngressId, MemoryLog, MessageLog, Purpose};
+use rookery_storage::message_log::{
+    AppendOutcome, ArchiveFilter, IngressId, MemoryMessageLog, MessageLog, RetentionReason,
+};
 use rookery_storage_suite::{AppendDrafts as _, Draft};
-use rookery_telemetry::Registry;
+use rookery_telemetry::MetricRegistry;
 use rookery_xml::Element;
 
-use super::Config;
-use super::retention::{RetentionContext, RoundStats, Trimmer};
+use super::ArchiveConfig;
+use super::retention::{MessageLogTrimmer, RetentionRoundStats, RetentionTaskContext};
 use crate::fixture::{IqReply, TestHost, juliet, montague};
 
 const DAY: u64 = 24 * 60 * 60 * 1000;
 const START: u64 = 1_700_000_000_000;
 
 fn fixture() -> TestHost {
-    TestHost::with_host(Host {
+    TestHost::with_host(VirtualHost {
         archive: true,
         ..montague()
     })
 }
 
 /// Appends a message from romeo to juliet's log.
-fn append(log: &MemoryLog, count: u64, received: u64, purpose: Purpose) -> String {
+fn append(log: &MemoryMessageLog, count: u64, received: u64, purpose: RetentionReason) -> String {
     let body = format!("<body>{count}</body>");
     let message = Draft {
         ingress: IngressId { session: 1, count },
@@ -50,13 +54,20 @@ fn append(log: &MemoryLog, count: u64, received: u64, purpose: Purpose) -> Strin
         .unwrap()
         .unwrap()[..]
     {
-        [Appended::At(id)] => id.to_string(),
+        [AppendOutcome::Stored(id)] => id.to_string(),
         ref other => panic!("{other:?}"),
     }
 }
 
 fn fill(fixture: &TestHost, messages: u64) -> Vec<String> {
-    let append = |count| append(&fixture.log, count, START + count * 1000, Purpose::Archive);
+    let append = |count| {
+        append(
+            &fixture.log,
+            count,
+            START + count * 1000,
+            RetentionReason::Archive,
+        )
+    };
     (0..messages).map(append).collect()
 }
 
@@ -77,7 +88,7 @@ fn element(got: IqReply) -> Element {
 fn ids(results: &[Stanza]) -> Vec<String> {
     let id = |stanza: &Stanza| {
         let result = stanza.child("result", ns::ARCHIVE).unwrap().unwrap();
-        QueryResult::parse(&result).unwrap().id.to_string()
+        MamResult::parse(&result).unwrap().id.to_string()
     };
     results.iter().map(id).collect()
 }
@@ -87,11 +98,11 @@ fn a_page_is_sent_as_result_messages_followed_by_fin_s4_2_s4_3() {
     let fixture = fixture();
     let all = fill(&fixture, 5);
     let page = "<set xmlns='http://jabber.org/protocol/rsm'><max>2</max><before/></set>";
-    let end = Finish::parse(&element(fixture.set_on_own(&query(page)))).unwrap();
+    let end = MamFin::parse(&element(fixture.set_on_own(&query(page)))).unwrap();
     let results = fixture.results();
     assert_eq!(ids(&results), all[3..]);
     assert!(!end.complete);
-    let ends = end.page.ends.unwrap();
+    let ends = end.page.bounds.unwrap();
     assert_eq!((&*ends.first, &*ends.last), (&*all[3], &*all[4]));
     let mut written = Vec::new();
     results[0].write(&mut written);
@@ -116,7 +127,7 @@ fn other_users_are_forbidden_to_query_or_set_preferences_s8_1() {
         &query(""),
         "<prefs xmlns='urn:xmpp:mam:2' default='never'/>",
     ] {
-        for relation in [Relation::Subscriber, Relation::Stranger] {
+        for relation in [SenderRelation::Subscriber, SenderRelation::Stranger] {
             let got = fixture.set_on_account(payload, relation);
             assert_eq!(condition(got), Condition::Forbidden, "{payload}");
         }
@@ -157,7 +168,7 @@ fn a_log_failure_is_a_resource_constraint() {
     let fixture = fixture();
     fixture
         .log
-        .fail(Some(StoreError::Unavailable("the test says so".into())));
+        .inject_failure(Some(StoreError::Unavailable("the test says so".into())));
     let got = fixture.set_on_own(&query(""));
     assert_eq!(condition(got), Condition::ResourceConstraint);
     let got = fixture.get_on_own("<metadata xmlns='urn:xmpp:mam:2'/>");
@@ -176,7 +187,7 @@ fn query_form_and_metadata_are_returned_s4_1_5_s5() {
     assert!(form.child("x", ns::DATA_FORMS).is_some());
     let metadata = || {
         let got = fixture.get_on_own("<metadata xmlns='urn:xmpp:mam:2'/>");
-        Metadata::parse(&element(got)).unwrap().extent
+        ArchiveMetadata::parse(&element(got)).unwrap().extent
     };
     assert_eq!(metadata(), None);
     let all = fill(&fixture, 3);
@@ -208,15 +219,18 @@ fn accounts_announce_mam_only_if_the_host_archives_s7() {
     assert!(!without.archives("romeo@montague.lit"));
 }
 
-fn preferences(fixture: &TestHost) -> Preferences {
+fn preferences(fixture: &TestHost) -> MamPreferences {
     let got = fixture.get_on_own("<prefs xmlns='urn:xmpp:mam:2'/>");
-    Preferences::parse(&element(got)).unwrap()
+    MamPreferences::parse(&element(got)).unwrap()
 }
 
 #[test]
 fn preferences_are_returned_stored_and_applied_xep0441_s2_1() {
     let fixture = fixture();
-    assert_eq!(preferences(&fixture), Preferences::new(Policy::Always));
+    assert_eq!(
+        preferences(&fixture),
+        MamPreferences::new(ArchivePolicy::Always)
+    );
     assert!(fixture.archives("romeo@montague.lit/orchard"));
     let wanted = "<prefs xmlns='urn:xmpp:mam:2' default='never'><always><jid>romeo@montague.lit</jid></always>\
         <never><jid>nurse@capulet.lit</jid></never></prefs>";
@@ -246,7 +260,10 @@ fn the_roster_policy_archives_only_contacts_xep0441_s2_1_1() {
         .set_on_own("<prefs xmlns='urn:xmpp:mam:2' default='roster'/>")
         .unwrap()
         .unwrap();
-    assert_eq!(preferences(&fixture), Preferences::new(Policy::Roster));
+    assert_eq!(
+        preferences(&fixture),
+        MamPreferences::new(ArchivePolicy::Roster)
+    );
     assert!(
         !fixture.archives("romeo@montague.lit"),
         "the fixture's roster is empty"
@@ -274,48 +291,55 @@ fn malformed_or_oversized_preferences_are_refused_xep0441_s2_1() {
             format!("<prefs xmlns='urn:xmpp:mam:2' default='never'><never>{list}</never></prefs>");
         assert_eq!(condition(fixture.set_on_own(&asked)), expected);
     }
-    assert_eq!(preferences(&fixture), Preferences::new(Policy::Always));
+    assert_eq!(
+        preferences(&fixture),
+        MamPreferences::new(ArchivePolicy::Always)
+    );
 }
 
-fn trimmer(config: &Config, log: &Arc<MemoryLog>, metrics: &Registry) -> Trimmer {
-    let parts = RetentionContext {
+fn trimmer(
+    config: &ArchiveConfig,
+    log: &Arc<MemoryMessageLog>,
+    metrics: &MetricRegistry,
+) -> MessageLogTrimmer {
+    let parts = RetentionTaskContext {
         log: log.clone(),
-        hosts: Settings::new(vec![("montague.lit".to_owned(), config.clone())]),
+        hosts: ReloadableSettings::new(vec![("montague.lit".to_owned(), config.clone())]),
         clock: Clock::system(),
         metrics: metrics.clone(),
     };
-    Trimmer::new(parts)
+    MessageLogTrimmer::new(parts)
 }
 
 #[tokio::test(start_paused = true)]
 async fn retention_trims_old_and_excess_messages_but_not_owed_ones_s3_2() {
-    let (log, metrics) = (Arc::new(MemoryLog::new()), Registry::new());
-    let config = Config {
+    let (log, metrics) = (Arc::new(MemoryMessageLog::new()), MetricRegistry::new());
+    let config = ArchiveConfig {
         max_age_days: 30,
         max_messages: 1_000,
-        ..Config::default()
+        ..ArchiveConfig::default()
     };
     let now = Clock::system().unix_millis();
-    let owed = || Purpose::Both(Vec::new());
+    let owed = || RetentionReason::Both(Vec::new());
     append(&log, 0, now - 31 * DAY, owed());
     for count in 1..=700 {
-        append(&log, count, now - 31 * DAY, Purpose::Archive);
+        append(&log, count, now - 31 * DAY, RetentionReason::Archive);
     }
     for count in 701..=1801 {
-        append(&log, count, now - 29 * DAY, Purpose::Archive);
+        append(&log, count, now - 29 * DAY, RetentionReason::Archive);
     }
     let round = trimmer(&config, &log, &metrics).round().await.unwrap();
     let removed = 701 + 101;
     assert_eq!(
         round,
-        RoundStats {
+        RetentionRoundStats {
             logs: 1,
             removed,
-            ..RoundStats::default()
+            ..RetentionRoundStats::default()
         }
     );
     let left = log
-        .count(&juliet(), Filter::default(), 10_000)
+        .count(&juliet(), ArchiveFilter::default(), 10_000)
         .await
         .unwrap();
     assert_eq!(left, 1_000);
@@ -333,12 +357,17 @@ async fn retention_trims_old_and_excess_messages_but_not_owed_ones_s3_2() {
 
 #[tokio::test(start_paused = true)]
 async fn a_clock_that_is_a_year_ahead_does_not_empty_an_archive() {
-    let (log, metrics) = (Arc::new(MemoryLog::new()), Registry::new());
+    let (log, metrics) = (Arc::new(MemoryMessageLog::new()), MetricRegistry::new());
     let now = Clock::system().unix_millis() - 365 * DAY;
     for count in 0..100 {
-        append(&log, count, now - (100 - count) * DAY, Purpose::Archive);
+        append(
+            &log,
+            count,
+            now - (100 - count) * DAY,
+            RetentionReason::Archive,
+        );
     }
-    let trimmer = trimmer(&Config::default(), &log, &metrics);
+    let trimmer = trimmer(&ArchiveConfig::default(), &log, &metrics);
     for _ in 0..2 {
         let round = trimmer.round().await.unwrap();
         assert_eq!((round.removed, round.held_back), (3, 1), "three days");
@@ -349,37 +378,42 @@ async fn a_clock_that_is_a_year_ahead_does_not_empty_an_archive() {
 
 #[tokio::test(start_paused = true)]
 async fn each_host_has_its_own_retention_period_s3_2() {
-    let log = Arc::new(MemoryLog::new());
+    let log = Arc::new(MemoryMessageLog::new());
     let now = Clock::system().unix_millis();
-    append(&log, 1, now - 8 * DAY, Purpose::Archive);
+    append(&log, 1, now - 8 * DAY, RetentionReason::Archive);
     for (days, host, removed) in [
         (7, "capulet.lit", 0),
         (9, "montague.lit", 0),
         (7, "montague.lit", 1),
     ] {
-        let config = Config {
+        let config = ArchiveConfig {
             max_age_days: days,
-            ..Config::default()
+            ..ArchiveConfig::default()
         };
-        let parts = RetentionContext {
+        let parts = RetentionTaskContext {
             log: log.clone(),
-            hosts: Settings::new(vec![(host.to_owned(), config)]),
+            hosts: ReloadableSettings::new(vec![(host.to_owned(), config)]),
             clock: Clock::system(),
-            metrics: Registry::new(),
+            metrics: MetricRegistry::new(),
         };
-        let round = Trimmer::new(parts).round().await.unwrap();
+        let round = MessageLogTrimmer::new(parts).round().await.unwrap();
         assert_eq!(round.removed, removed, "{days} days at {host}");
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_expired_offline_message_is_counted_as_lost() {
-    let (log, metrics) = (Arc::new(MemoryLog::new()), Registry::new());
+    let (log, metrics) = (Arc::new(MemoryMessageLog::new()), MetricRegistry::new());
     let now = Clock::system().unix_millis();
-    append(&log, 1, now - 8 * DAY, Purpose::Delivery(Vec::new()));
-    let config = Config {
+    append(
+        &log,
+        1,
+        now - 8 * DAY,
+        RetentionReason::Delivery(Vec::new()),
+    );
+    let config = ArchiveConfig {
         max_owed_days: 7,
-        ..Config::default()
+        ..ArchiveConfig::default()
     };
     let round = trimmer(&config, &log, &metrics).round().await.unwrap();
     assert_eq!((round.removed, round.lost), (0, 1));
@@ -396,28 +430,28 @@ async fn an_expired_offline_message_is_counted_as_lost() {
 
 #[tokio::test(start_paused = true)]
 async fn unlimited_retention_trims_nothing() {
-    let (log, metrics) = (Arc::new(MemoryLog::new()), Registry::new());
-    append(&log, 1, 0, Purpose::Both(Vec::new()));
-    let config = Config {
+    let (log, metrics) = (Arc::new(MemoryMessageLog::new()), MetricRegistry::new());
+    append(&log, 1, 0, RetentionReason::Both(Vec::new()));
+    let config = ArchiveConfig {
         max_age_days: 0,
         max_messages: 0,
-        ..Config::default()
+        ..ArchiveConfig::default()
     };
     let round = trimmer(&config, &log, &metrics).round().await.unwrap();
     assert_eq!(
         round,
-        RoundStats {
+        RetentionRoundStats {
             logs: 1,
-            ..RoundStats::default()
+            ..RetentionRoundStats::default()
         }
     );
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_failed_trim_round_is_counted_and_retried() {
-    let (log, metrics) = (Arc::new(MemoryLog::new()), Registry::new());
-    log.fail(Some(StoreError::Unavailable("the test says so".into())));
-    let trimmer = trimmer(&Config::default(), &log, &metrics);
+    let (log, metrics) = (Arc::new(MemoryMessageLog::new()), MetricRegistry::new());
+    log.inject_failure(Some(StoreError::Unavailable("the test says so".into())));
+    let trimmer = trimmer(&ArchiveConfig::default(), &log, &metrics);
     assert!(trimmer.round().await.is_err());
     let failed = "rookery_archive_trim_rounds_total{result=\"failed\"}";
     assert!(metrics.render().contains(&format!("{failed} 1")));
@@ -432,11 +466,11 @@ async fn a_failed_trim_round_is_counted_and_retried() {
 
 #[test]
 fn an_invalid_setting_is_reported_with_its_key() {
-    let config = Config {
+    let config = ArchiveConfig {
         page: 300,
-        ..Config::default()
+        ..ArchiveConfig::default()
     };
     let error = config.validate().unwrap_err();
     assert_eq!(error.key, "page");
-    assert_eq!(Config::default().validate(), Ok(()));
+    assert_eq!(ArchiveConfig::default().validate(), Ok(()));
 }

@@ -1,8 +1,8 @@
 //! Stanza filter for blocked addresses (§3.3).
 
-use rookery_extension::{AccountView, SessionView, StanzaFilter, Verdict};
-use rookery_stanza::{Condition, Jid, Kind, MessageType, Stanza, StanzaError};
-use rookery_telemetry::{CounterFamily, Registry, label};
+use rookery_extension::{AccountView, FilterVerdict, SessionView, StanzaFilter};
+use rookery_stanza::{Condition, Jid, MessageType, Stanza, StanzaError, StanzaType};
+use rookery_telemetry::{CounterFamily, MetricRegistry, label};
 use rookery_xml::Element;
 
 use super::list::{BlockList, is_own};
@@ -15,13 +15,13 @@ const MUC_USER: &str = "http://jabber.org/protocol/muc#user";
 
 /// Stops inbound and outbound stanzas that match an account's block list.
 #[derive(Debug)]
-pub(super) struct Filter {
-    stopped: CounterFamily<Direction>,
+pub(super) struct BlockListFilter {
+    stopped: CounterFamily<BlockedStanzaDirection>,
 }
 
 label! {
     /// Direction of a blocked stanza.
-    enum Direction("direction") {
+    enum BlockedStanzaDirection("direction") {
         /// To the account.
         In = "in",
         /// From the account.
@@ -29,10 +29,10 @@ label! {
     }
 }
 
-// === impl Filter ===
+// === impl BlockListFilter ===
 
-impl Filter {
-    pub(super) fn new(metrics: &Registry) -> Self {
+impl BlockListFilter {
+    pub(super) fn new(metrics: &MetricRegistry) -> Self {
         Self {
             stopped: metrics.counters(
                 "blocked_stanzas_total",
@@ -43,7 +43,7 @@ impl Filter {
 }
 
 fn is_blocked(account: AccountView<'_>, jid: &Jid) -> bool {
-    let list = account.kept.get::<BlockList>();
+    let list = account.feature_state.get::<BlockList>();
     list.is_some_and(|list| list.blocks(jid)) && !is_own(account.jid, jid)
 }
 
@@ -53,48 +53,48 @@ fn has_blocked_inviter(stanza: &Stanza, account: AccountView<'_>) -> bool {
         let payload = stanza.child("x", MUC_USER).ok()??;
         Jid::parse(payload.child("invite", MUC_USER)?.attribute("from")?).ok()
     };
-    stanza.kind == Kind::Message(MessageType::Normal)
+    stanza.kind == StanzaType::Message(MessageType::Normal)
         && stanza.has("x", MUC_USER)
         && inviter().is_some_and(|inviter| is_blocked(account, &inviter))
 }
 
-impl StanzaFilter for Filter {
+impl StanzaFilter for BlockListFilter {
     /// Bounces stanzas to blocked addresses (§3.3). Errors and IQ results cannot be bounced, so they are dropped.
-    fn outbound(&self, stanza: &mut Stanza, account: AccountView<'_>) -> Verdict {
+    fn outbound(&self, stanza: &mut Stanza, account: AccountView<'_>) -> FilterVerdict {
         let Some(to) = &stanza.to else {
-            return Verdict::Pass; // Presence broadcasts are filtered by `shares_presence`.
+            return FilterVerdict::Pass; // Presence broadcasts are filtered by `shares_presence`.
         };
-        if !is_blocked(account, to) || is_replaced(account, stanza.from.as_ref()) {
-            return Verdict::Pass;
+        if !is_blocked(account, to) || is_overridden(account, stanza.from.as_ref()) {
+            return FilterVerdict::Pass;
         }
-        self.stopped.of(Direction::Out).increment();
+        self.stopped.of(BlockedStanzaDirection::Out).increment();
         match stanza.kind {
-            kind if kind.is_error() => Verdict::Ignore,
-            Kind::Iq(_) if !stanza.is_request() => Verdict::Ignore,
-            _ => Verdict::Refuse(blocked()),
+            kind if kind.is_error() => FilterVerdict::Ignore,
+            StanzaType::Iq(_) if !stanza.is_request() => FilterVerdict::Ignore,
+            _ => FilterVerdict::Refuse(blocked()),
         }
     }
 
     /// Makes the account appear offline to blocked senders (§3.3).
-    fn inbound(&self, stanza: &mut Stanza, account: AccountView<'_>) -> Verdict {
+    fn inbound(&self, stanza: &mut Stanza, account: AccountView<'_>) -> FilterVerdict {
         let Some(from) = &stanza.from else {
-            return Verdict::Pass;
+            return FilterVerdict::Pass;
         };
         if has_blocked_inviter(stanza, account) {
-            self.stopped.of(Direction::In).increment();
-            return Verdict::Ignore;
+            self.stopped.of(BlockedStanzaDirection::In).increment();
+            return FilterVerdict::Ignore;
         }
         if !is_blocked(account, from)
-            || is_replaced(account, stanza.to.as_ref())
-            || privacy_lists::is_judged_later(stanza, account)
+            || is_overridden(account, stanza.to.as_ref())
+            || privacy_lists::is_filtered_per_session(stanza, account)
         {
-            return Verdict::Pass;
+            return FilterVerdict::Pass;
         }
-        self.stopped.of(Direction::In).increment();
-        keep_out(stanza, account)
+        self.stopped.of(BlockedStanzaDirection::In).increment();
+        blocked_sender_verdict(stanza, account)
     }
 
-    fn reaches(
+    fn allows_delivery(
         &self,
         stanza: &Stanza,
         session: Option<SessionView<'_>>,
@@ -115,35 +115,35 @@ impl StanzaFilter for Filter {
 }
 
 /// Whether an active privacy list overrides the block list for a session (§5; XEP-0016 §2.2).
-fn is_replaced(account: AccountView<'_>, session: Option<&Jid>) -> bool {
+fn is_overridden(account: AccountView<'_>, session: Option<&Jid>) -> bool {
     session.is_some_and(|session| replaces_block_list(account, session))
 }
 
 /// Returns the verdict for a stanza from a blocked sender, to whom the account appears offline.
-pub(crate) fn keep_out(stanza: &Stanza, account: AccountView<'_>) -> Verdict {
+pub(crate) fn blocked_sender_verdict(stanza: &Stanza, account: AccountView<'_>) -> FilterVerdict {
     let is_from_room = || {
         let from = stanza.from.as_ref();
         from.is_some_and(|from| account.sessions.nickname_in(from).is_some())
     };
     match stanza.kind {
         // Do not bounce a private MUC message: the room would remove the user from it (XEP-0045 §18.1.2).
-        Kind::Message(_) if is_from_room() => Verdict::Ignore,
-        Kind::Message(MessageType::Normal | MessageType::Chat) => unavailable(),
-        Kind::Iq(_) if stanza.is_request() => unavailable(),
+        StanzaType::Message(_) if is_from_room() => FilterVerdict::Ignore,
+        StanzaType::Message(MessageType::Normal | MessageType::Chat) => unavailable(),
+        StanzaType::Iq(_) if stanza.is_request() => unavailable(),
         // Drop presence, replies and the other messages. An error in reply to one occupant would remove the account
         // from the room, and a headline to an offline user is dropped too (RFC 6121 §8.5.2.2).
-        _ => Verdict::Ignore,
+        _ => FilterVerdict::Ignore,
     }
 }
 
-fn unavailable() -> Verdict {
-    Verdict::Refuse(Condition::ServiceUnavailable.into())
+fn unavailable() -> FilterVerdict {
+    FilterVerdict::Refuse(Condition::ServiceUnavailable.into())
 }
 
 /// The error for a stanza sent to a blocked address. Its type follows the example in §3.3.
 fn blocked() -> StanzaError {
     StanzaError {
-        error_type: rookery_stanza::ErrorType::Cancel,
+        error_type: rookery_stanza::StanzaErrorType::Cancel,
         application: Some(Box::new(Element::new("blocked", ERRORS))),
         ..StanzaError::new(Condition::NotAcceptable)
     }

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use rookery_extension::AccountData;
 use rookery_stanza::{BareJid, Jid};
-use rookery_storage::record::{Record, RecordError};
-use rookery_storage::{DataWrite, Datum, StoreError};
+use rookery_storage::record::{RecordError, VersionedRecord};
+use rookery_storage::{AccountRecord, RecordWrite, StoreError};
 
 /// The store's record kind for block lists. There is one record per blocked address, named by the address.
 const KIND: &str = "blocking";
@@ -17,29 +17,29 @@ pub(crate) struct BlockList {
 }
 
 /// The stored record of a blocked address. The address is the record's name, so the body is empty.
-struct BlockedRecord;
+struct BlockedJidRecord;
 
 /// Builds the store write that adds an address to the block list.
-pub(crate) fn put(jid: &Jid) -> DataWrite {
-    DataWrite::Put {
+pub(crate) fn put(jid: &Jid) -> RecordWrite {
+    RecordWrite::Put {
         kind: KIND,
         name: jid.to_string(),
-        value: BlockedRecord.to_record(),
+        value: BlockedJidRecord.to_record(),
         terms: Vec::new(),
     }
 }
 
 /// Builds the store write that removes an address from the block list.
-pub(crate) fn remove(jid: &Jid) -> DataWrite {
-    DataWrite::Remove {
+pub(crate) fn remove(jid: &Jid) -> RecordWrite {
+    RecordWrite::Remove {
         kind: KIND,
         name: jid.to_string(),
     }
 }
 
 /// Builds the store write that clears the block list.
-pub(super) fn clear() -> DataWrite {
-    DataWrite::Clear { kind: KIND }
+pub(super) fn clear() -> RecordWrite {
+    RecordWrite::Clear { kind: KIND }
 }
 
 /// Whether an address belongs to the account or is its server. Neither can be blocked: not the account itself (§5,
@@ -101,13 +101,13 @@ impl FromIterator<Jid> for BlockList {
 impl AccountData for BlockList {
     const KIND: &'static str = KIND;
 
-    fn read(records: &[Datum]) -> Result<Option<Self>, StoreError> {
-        let read = |datum: &Datum| {
-            BlockedRecord::from_record(&datum.value)?;
+    fn read(records: &[AccountRecord]) -> Result<Option<Self>, StoreError> {
+        let read = |datum: &AccountRecord| {
+            BlockedJidRecord::from_record(&datum.value)?;
             let corrupt = |_| {
                 StoreError::Corrupt(format!(
                     "{}: the record name is not a valid JID",
-                    BlockedRecord::NAME
+                    BlockedJidRecord::NAME
                 ))
             };
             Jid::parse(&datum.name).map_err(corrupt)
@@ -117,9 +117,9 @@ impl AccountData for BlockList {
     }
 }
 
-// === impl BlockedRecord ===
+// === impl BlockedJidRecord ===
 
-impl Record for BlockedRecord {
+impl VersionedRecord for BlockedJidRecord {
     const NAME: &'static str = "blocked address";
     const VERSION: u32 = 1;
 

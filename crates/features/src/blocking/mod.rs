@@ -12,22 +12,26 @@ mod tests;
 use futures_util::FutureExt;
 use futures_util::future::ready;
 use rookery_extension::{
-    AccountView, Answer, Feature, FeatureState, IqContext, IqHandler, Order, Outcome, Registry,
-    Relation, Scope, Spec, Standard, StateUpdate, Status,
+    AccountView, Feature, FeatureAction, FeatureRegistry, FeatureSpec, FeatureStateMap,
+    FeatureStateUpdate, IqAnswer, IqContext, IqHandler, IqHandlerScope, IqOutcome, SenderRelation,
+    SupportStatus, SupportedStandard,
 };
-use rookery_lifecycle::Settings;
+use rookery_lifecycle::ReloadableSettings;
 use rookery_stanza::{BareJid, Condition, Jid, StanzaError};
-use rookery_storage::DataWrite;
+use rookery_storage::RecordWrite;
 use rookery_xml::Element;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use self::filter::Filter;
+use self::filter::BlockListFilter;
 pub(crate) use self::list::{BlockList, is_own, put, remove};
-use self::request::{Block, GetList, Unblock, block_push, list_element, unblock_push};
+use self::request::{
+    BlockJidsRequest, GetBlockListRequest, UnblockJidsRequest, block_push, list_element,
+    unblock_push,
+};
 use crate::privacy_lists::{self, changed_push, contact_changed};
-use crate::reports::Reports;
-use crate::{ConfigError, FeatureContext};
+use crate::reports::AbuseReportsFeature;
+use crate::{FeatureDependencies, FeaturesConfigError};
 use rookery_storage::records::AccountRecords;
 
 /// The XEP-0191 namespace. It is also the disco feature, and the topic that sessions subscribe to for pushes.
@@ -37,7 +41,7 @@ const NAMESPACE: &str = "urn:xmpp:blocking";
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 #[schemars(extend("x-reload" = true))]
-pub struct Config {
+pub struct BlockingConfig {
     /// Maximum number of addresses that one account may block. A request for more gets `resource-constraint`. The
     /// lists of active accounts are held in memory.
     pub max_items: usize,
@@ -45,23 +49,23 @@ pub struct Config {
 
 /// Stores and enforces block lists.
 #[derive(Debug)]
-pub struct Blocking {
-    list: ListHandler,
+pub struct BlockingFeature {
+    list: GetBlockListHandler,
     block: BlockHandler,
     unblock: UnblockHandler,
-    filter: Filter,
+    filter: BlockListFilter,
 }
 
 /// Answers requests for the block list (§3.2).
 #[derive(Debug)]
-struct ListHandler;
+struct GetBlockListHandler;
 
 /// Answers requests to add addresses to the block list (§3.3).
 #[derive(Debug)]
 struct BlockHandler {
-    settings: Settings<crate::Config>,
+    settings: ReloadableSettings<crate::FeaturesConfig>,
     records: AccountRecords,
-    reports: Reports,
+    reports: AbuseReportsFeature,
 }
 
 /// Answers requests to remove addresses from the block list (§3.4, §3.5).
@@ -71,37 +75,37 @@ struct UnblockHandler {
 }
 
 /// Only the account itself manages its block list.
-const SCOPE: Scope = Scope {
+const SCOPE: IqHandlerScope = IqHandlerScope {
     host: false,
-    account: Some(Relation::Own),
+    account: Some(SenderRelation::Own),
 };
 
-// === impl Config ===
+// === impl BlockingConfig ===
 
-impl Default for Config {
+impl Default for BlockingConfig {
     fn default() -> Self {
         Self { max_items: 1000 }
     }
 }
 
-impl Config {
-    pub(crate) fn validate(&self) -> Result<(), ConfigError> {
-        ConfigError::at_least_one("blocking.max_items", self.max_items)
+impl BlockingConfig {
+    pub(crate) fn validate(&self) -> Result<(), FeaturesConfigError> {
+        FeaturesConfigError::at_least_one("blocking.max_items", self.max_items)
     }
 }
 
-// === impl Blocking ===
+// === impl BlockingFeature ===
 
-impl Blocking {
+impl BlockingFeature {
     /// Creates the feature. Spam and abuse reports (XEP-0377) go to `reports`.
     pub(crate) fn new(
-        settings: &Settings<crate::Config>,
+        settings: &ReloadableSettings<crate::FeaturesConfig>,
         records: &AccountRecords,
-        reports: Reports,
-        parts: &FeatureContext,
+        reports: AbuseReportsFeature,
+        parts: &FeatureDependencies,
     ) -> Self {
         Self {
-            list: ListHandler,
+            list: GetBlockListHandler,
             block: BlockHandler {
                 settings: settings.clone(),
                 records: records.clone(),
@@ -110,31 +114,31 @@ impl Blocking {
             unblock: UnblockHandler {
                 records: records.clone(),
             },
-            filter: Filter::new(&parts.metrics),
+            filter: BlockListFilter::new(&parts.metrics),
         }
     }
 }
 
-// === impl Blocking ===
+// === impl BlockingFeature ===
 
-impl Feature for Blocking {
-    fn spec(&self) -> Spec {
-        Spec {
+impl Feature for BlockingFeature {
+    fn spec(&self) -> FeatureSpec {
+        FeatureSpec {
             name: "blocking",
             source: "crates/features/src/blocking",
-            standards: &[Standard {
+            standards: &[SupportedStandard {
                 document: "XEP-0191",
                 title: "Blocking Command",
                 version: "1.3",
-                status: Status::Complete,
+                status: SupportStatus::Complete,
                 note: "An account cannot block itself or its own server.",
             }],
             host_features: &[NAMESPACE],
-            ..Spec::EMPTY
+            ..FeatureSpec::EMPTY
         }
     }
 
-    fn install(self: Box<Self>, registry: &mut Registry) {
+    fn install(self: Box<Self>, registry: &mut FeatureRegistry) {
         registry.account_data::<BlockList>();
         registry.iq(self.list);
         registry.iq(self.block);
@@ -143,39 +147,43 @@ impl Feature for Blocking {
     }
 }
 
-// === impl ListHandler ===
+// === impl GetBlockListHandler ===
 
-impl IqHandler for ListHandler {
-    type Request = GetList;
-    const SCOPE: Scope = SCOPE;
+impl IqHandler for GetBlockListHandler {
+    type Request = GetBlockListRequest;
+    const SCOPE: IqHandlerScope = SCOPE;
 
     /// Returns the list (§3.2) and subscribes the requesting session to pushes (§3.3).
-    fn handle(&self, GetList: GetList, context: IqContext<'_>) -> Answer {
-        let list = list_element(context.account.kept.get::<BlockList>());
-        let outcome = Outcome {
+    fn handle(&self, GetBlockListRequest: GetBlockListRequest, context: IqContext<'_>) -> IqAnswer {
+        let list = list_element(context.account.feature_state.get::<BlockList>());
+        let outcome = IqOutcome {
             answer: Ok(Some(list)),
-            before: vec![Order::Follow(NAMESPACE)],
+            before: vec![FeatureAction::SubscribeToPushes(NAMESPACE)],
             after: Vec::new(),
         };
-        Answer::Ordered(ready(outcome).boxed())
+        IqAnswer::Ordered(ready(outcome).boxed())
     }
 }
 
 impl IqHandler for BlockHandler {
-    type Request = Block;
-    const SCOPE: Scope = SCOPE;
+    type Request = BlockJidsRequest;
+    const SCOPE: IqHandlerScope = SCOPE;
 
     /// Blocks the addresses, hides the account's presence from them, and pushes the change to its sessions (§3.3).
-    fn handle(&self, Block(items): Block, context: IqContext<'_>) -> Answer {
+    fn handle(
+        &self,
+        BlockJidsRequest(items): BlockJidsRequest,
+        context: IqContext<'_>,
+    ) -> IqAnswer {
         let account = context.account.jid.clone();
-        let before = kept_list(context.account.kept);
+        let before = current_block_list(context.account.feature_state);
         let mut after = before.clone();
         let added: Vec<Jid> = items.iter().map(|item| item.jid.clone()).collect();
         let new = added.iter().filter(|jid| after.insert((*jid).clone()));
-        let writes: Vec<DataWrite> = new.map(put).collect();
+        let writes: Vec<RecordWrite> = new.map(put).collect();
         if after.len() > self.settings.get().blocking.max_items {
             let error = StanzaError::new(Condition::ResourceConstraint);
-            return Answer::Now(Err(error.with_text("the block list is full")));
+            return IqAnswer::Now(Err(error.with_text("the block list is full")));
         }
         let hidden = audience(&account, &added, &before);
         let told = contacts_changed(context.account, &before, &after);
@@ -189,14 +197,14 @@ impl IqHandler for BlockHandler {
             let mut then = vec![push(block_push(&added))];
             then.extend(default_list.map(changed_push));
             then.extend(told);
-            let reported = items.iter().filter_map(request::Item::reported);
+            let reported = items.iter().filter_map(request::BlockRequestItem::reported);
             then.extend(reports.process(&account, reported));
             // Send unavailable presence first, before the new list would block it.
-            Ok(Outcome {
+            Ok(IqOutcome {
                 answer: Ok(None),
                 before: vec![
-                    Order::Hide(hidden),
-                    Order::Keep(StateUpdate::new(Some(after))),
+                    FeatureAction::HidePresence(hidden),
+                    FeatureAction::UpdateState(FeatureStateUpdate::new(Some(after))),
                 ],
                 after: then,
             })
@@ -206,13 +214,17 @@ impl IqHandler for BlockHandler {
 }
 
 impl IqHandler for UnblockHandler {
-    type Request = Unblock;
-    const SCOPE: Scope = SCOPE;
+    type Request = UnblockJidsRequest;
+    const SCOPE: IqHandlerScope = SCOPE;
 
     /// Unblocks the given addresses (§3.4), or all if there are none (§3.5). Unlisted addresses are ignored.
-    fn handle(&self, Unblock(items): Unblock, context: IqContext<'_>) -> Answer {
+    fn handle(
+        &self,
+        UnblockJidsRequest(items): UnblockJidsRequest,
+        context: IqContext<'_>,
+    ) -> IqAnswer {
         let account = context.account.jid.clone();
-        let before = kept_list(context.account.kept);
+        let before = current_block_list(context.account.feature_state);
         let mut after = before.clone();
         let (removed, writes) = if items.is_empty() {
             (after.take_all(), vec![list::clear()])
@@ -235,9 +247,12 @@ impl IqHandler for UnblockHandler {
             let mut then = vec![push(unblock_push(&items))];
             then.extend(default_list.map(changed_push));
             then.extend(told);
-            Ok(Outcome {
+            Ok(IqOutcome {
                 answer: Ok(None),
-                before: vec![Order::Keep(StateUpdate::new(kept)), Order::Show(shown)],
+                before: vec![
+                    FeatureAction::UpdateState(FeatureStateUpdate::new(kept)),
+                    FeatureAction::ShowPresence(shown),
+                ],
                 after: then,
             })
         };
@@ -246,32 +261,38 @@ impl IqHandler for UnblockHandler {
 }
 
 /// Builds the block and unblock pushes for a change made through privacy lists (§5).
-pub(crate) fn changed_pushes(blocked: &[Jid], unblocked: &[Jid]) -> Vec<Order> {
+pub(crate) fn changed_pushes(blocked: &[Jid], unblocked: &[Jid]) -> Vec<FeatureAction> {
     let block = (!blocked.is_empty()).then(|| push(block_push(blocked)));
     let unblock = (!unblocked.is_empty()).then(|| push(unblock_push(unblocked)));
     block.into_iter().chain(unblock).collect()
 }
 
-fn kept_list(kept: &FeatureState) -> BlockList {
+fn current_block_list(kept: &FeatureStateMap) -> BlockList {
     kept.get().cloned().unwrap_or_default()
 }
 
 /// Builds a push to all sessions that requested the list (§3.3).
-fn push(payload: Element) -> Order {
-    Order::Push {
+fn push(payload: Element) -> FeatureAction {
+    FeatureAction::Push {
         topic: NAMESPACE,
         payload,
     }
 }
 
-fn ordered(change: impl Future<Output = Result<Outcome, StanzaError>> + Send + 'static) -> Answer {
-    let outcome = change.map(|done| done.unwrap_or_else(|error| Outcome::from(Err(error))));
-    Answer::Ordered(outcome.boxed())
+fn ordered(
+    change: impl Future<Output = Result<IqOutcome, StanzaError>> + Send + 'static,
+) -> IqAnswer {
+    let outcome = change.map(|done| done.unwrap_or_else(|error| IqOutcome::from(Err(error))));
+    IqAnswer::Ordered(outcome.boxed())
 }
 
 /// Updates the account's available resources: newly blocked contacts become unavailable (XEP-0016 §2.10), and
 /// unblocked contacts are probed.
-fn contacts_changed(account: AccountView<'_>, before: &BlockList, after: &BlockList) -> Vec<Order> {
+fn contacts_changed(
+    account: AccountView<'_>,
+    before: &BlockList,
+    after: &BlockList,
+) -> Vec<FeatureAction> {
     let mut contacts = account.roster.subscriptions();
     contacts.retain(|contact| before.blocks(contact) != after.blocks(contact));
     let mut orders = Vec::new();

@@ -9,23 +9,23 @@ use super::list::BlockList;
 use crate::reports;
 
 /// `<blocklist/>`: requests the block list.
-pub(super) struct GetList;
+pub(super) struct GetBlockListRequest;
 
 /// `<block/>`: the addresses to block.
-pub(super) struct Block(pub(super) Vec<Item>);
+pub(super) struct BlockJidsRequest(pub(super) Vec<BlockRequestItem>);
 
 /// `<unblock/>`: the addresses to unblock. Empty means all.
-pub(super) struct Unblock(pub(super) Vec<Jid>);
+pub(super) struct UnblockJidsRequest(pub(super) Vec<Jid>);
 
 /// An address to be blocked, perhaps with a report (XEP-0377 §6).
-pub(super) struct Item {
+pub(super) struct BlockRequestItem {
     pub(super) jid: Jid,
     pub(super) report: Option<Element>,
 }
 
-// === impl Item ===
+// === impl BlockRequestItem ===
 
-impl Item {
+impl BlockRequestItem {
     fn parse(item: &Element) -> Result<Self, StanzaError> {
         let jid = item.attribute("jid").ok_or(Condition::BadRequest)?;
         let report = item.child("report", reports::NAMESPACE);
@@ -40,16 +40,16 @@ impl Item {
     }
 }
 
-fn items(request: &Element) -> impl Iterator<Item = Result<Item, StanzaError>> {
+fn items(request: &Element) -> impl Iterator<Item = Result<BlockRequestItem, StanzaError>> {
     let items = request
         .children()
         .filter(|child| child.is("item", NAMESPACE));
-    items.map(Item::parse)
+    items.map(BlockRequestItem::parse)
 }
 
-// === impl GetList ===
+// === impl GetBlockListRequest ===
 
-impl IqRequest for GetList {
+impl IqRequest for GetBlockListRequest {
     const NAME: &'static str = "blocklist";
     const NAMESPACE: &'static str = NAMESPACE;
 
@@ -59,7 +59,7 @@ impl IqRequest for GetList {
     }
 }
 
-impl IqRequest for Block {
+impl IqRequest for BlockJidsRequest {
     const NAME: &'static str = "block";
     const NAMESPACE: &'static str = NAMESPACE;
 
@@ -73,7 +73,7 @@ impl IqRequest for Block {
     }
 }
 
-impl IqRequest for Unblock {
+impl IqRequest for UnblockJidsRequest {
     const NAME: &'static str = "unblock";
     const NAMESPACE: &'static str = NAMESPACE;
 

@@ -1,7 +1,7 @@
 //! Tests of blocking, by the sections of XEP-0191.
 
-use rookery_extension::{Order, Relation, Verdict};
-use rookery_stanza::{Condition, ErrorType, Jid, StanzaError};
+use rookery_extension::{FeatureAction, FilterVerdict, SenderRelation};
+use rookery_stanza::{Condition, Jid, StanzaError, StanzaErrorType};
 use rookery_xml::Element;
 
 use super::*;
@@ -20,7 +20,7 @@ fn request(name: &str, jids: &[&str]) -> String {
 }
 
 fn set(fixture: &TestHost, name: &str, jids: &[&str]) {
-    let answer = fixture.set_on_account(&request(name, jids), Relation::Own);
+    let answer = fixture.set_on_account(&request(name, jids), SenderRelation::Own);
     assert_eq!(answer, Some(Ok(None)), "{name} {jids:?}");
 }
 
@@ -33,7 +33,7 @@ fn blocking(jids: &[&str]) -> TestHost {
 }
 
 fn listed(fixture: &TestHost) -> Vec<String> {
-    let list = fixture.account_reply(LIST, Relation::Own);
+    let list = fixture.account_reply(LIST, SenderRelation::Own);
     let jids = list
         .children()
         .map(|item| item.attribute("jid").unwrap().to_owned());
@@ -44,37 +44,37 @@ fn jids(jids: &[&str]) -> Vec<Jid> {
     jids.iter().map(|jid| Jid::parse(jid).unwrap()).collect()
 }
 
-fn hidden(orders: &[Order]) -> Vec<Jid> {
+fn hidden(orders: &[FeatureAction]) -> Vec<Jid> {
     let hidden = orders.iter().find_map(|order| match order {
-        Order::Hide(jids) => Some(jids.clone()),
+        FeatureAction::HidePresence(jids) => Some(jids.clone()),
         _ => None,
     });
     hidden.unwrap()
 }
 
-fn shown(orders: &[Order]) -> Vec<Jid> {
+fn shown(orders: &[FeatureAction]) -> Vec<Jid> {
     let shown = orders.iter().find_map(|order| match order {
-        Order::Show(jids) => Some(jids.clone()),
+        FeatureAction::ShowPresence(jids) => Some(jids.clone()),
         _ => None,
     });
     shown.unwrap()
 }
 
-fn pushed(orders: &[Order]) -> Element {
+fn pushed(orders: &[FeatureAction]) -> Element {
     let payload = orders.iter().find_map(|order| match order {
-        Order::Push { topic, payload } if *topic == NAMESPACE => Some(payload.clone()),
+        FeatureAction::Push { topic, payload } if *topic == NAMESPACE => Some(payload.clone()),
         _ => None,
     });
     payload.unwrap()
 }
 
 /// The filters' verdict on a stanza from this address.
-fn inbound(fixture: &TestHost, from: &str, stanza: &str) -> Verdict {
+fn inbound(fixture: &TestHost, from: &str, stanza: &str) -> FilterVerdict {
     let stanza = stanza.replacen(' ', &format!(" from='{from}' to='juliet@montague.lit' "), 1);
     fixture.inbound(&stanza).0
 }
 
-fn outbound(fixture: &TestHost, to: &str, stanza: &str) -> Verdict {
+fn outbound(fixture: &TestHost, to: &str, stanza: &str) -> FilterVerdict {
     let from = "from='juliet@montague.lit/balcony'";
     let stanza = stanza.replacen(' ', &format!(" {from} to='{to}' "), 1);
     fixture.outbound(&stanza).0
@@ -89,7 +89,7 @@ fn host_announces_blocking_by_s3_1() {
 
 #[test]
 fn list_is_empty_without_blocked_addresses_by_s3_2() {
-    let list = TestHost::new().account_reply(LIST, Relation::Own);
+    let list = TestHost::new().account_reply(LIST, SenderRelation::Own);
     assert_eq!(list, Element::parse_str(LIST).unwrap());
 }
 
@@ -105,8 +105,11 @@ fn list_has_an_item_for_each_blocked_address_by_s3_2() {
 #[test]
 fn requesting_the_list_subscribes_to_its_pushes_by_s3_3() {
     let fixture = TestHost::new();
-    fixture.account_reply(LIST, Relation::Own);
-    assert!(matches!(&fixture.orders()[..], [Order::Follow(NAMESPACE)]));
+    fixture.account_reply(LIST, SenderRelation::Own);
+    assert!(matches!(
+        &fixture.orders()[..],
+        [FeatureAction::SubscribeToPushes(NAMESPACE)]
+    ));
 }
 
 #[test]
@@ -114,7 +117,10 @@ fn block_is_pushed_without_reports_by_s3_3() {
     let fixture = TestHost::new();
     let block = "<block xmlns='urn:xmpp:blocking'><item jid='romeo@montague.net'>\
         <report xmlns='urn:xmpp:reporting:1' reason='urn:xmpp:reporting:spam'/></item></block>";
-    assert_eq!(fixture.set_on_account(block, Relation::Own), Some(Ok(None)));
+    assert_eq!(
+        fixture.set_on_account(block, SenderRelation::Own),
+        Some(Ok(None))
+    );
     let push = request("block", &["romeo@montague.net"]);
     assert_eq!(
         pushed(&fixture.orders()),
@@ -124,7 +130,7 @@ fn block_is_pushed_without_reports_by_s3_3() {
 
 #[test]
 fn block_without_items_is_a_bad_request_by_s3_3() {
-    let answer = TestHost::new().set_on_account(&request("block", &[]), Relation::Own);
+    let answer = TestHost::new().set_on_account(&request("block", &[]), SenderRelation::Own);
     assert_eq!(answer, Some(Err(Condition::BadRequest.into())));
 }
 
@@ -136,7 +142,7 @@ fn items_with_a_missing_or_malformed_jid_change_nothing() {
     ] {
         let fixture = TestHost::new();
         let block = format!("<block xmlns='urn:xmpp:blocking'><item jid='a@b'/>{item}</block>");
-        let answer = fixture.set_on_account(&block, Relation::Own);
+        let answer = fixture.set_on_account(&block, SenderRelation::Own);
         assert_eq!(answer, Some(Err(condition.into())), "{item}");
         assert!(listed(&fixture).is_empty());
     }
@@ -148,7 +154,10 @@ fn a_blocked_contact_gets_unavailable_presence_before_the_block_applies_by_s3_3(
     set(&fixture, "block", &["romeo@montague.net"]);
     let orders = fixture.orders();
     assert_eq!(hidden(&orders), jids(&["romeo@montague.net"]));
-    assert!(matches!(&orders[..], [Order::Hide(_), Order::Push { .. }]));
+    assert!(matches!(
+        &orders[..],
+        [FeatureAction::HidePresence(_), FeatureAction::Push { .. }]
+    ));
 }
 
 #[test]
@@ -166,7 +175,7 @@ fn block_persists_across_sessions_by_s3_3() {
     let fixture = blocking(&["romeo@montague.net"]);
     fixture.reload();
     assert_eq!(listed(&fixture), ["romeo@montague.net"]);
-    assert_ne!(inbound(&fixture, ROMEO, CHAT), Verdict::Pass);
+    assert_ne!(inbound(&fixture, ROMEO, CHAT), FilterVerdict::Pass);
 }
 
 #[test]
@@ -180,14 +189,14 @@ fn presence_from_a_blocked_jid_is_dropped_by_s3_3() {
         "type='error'",
     ] {
         let verdict = inbound(&fixture, ROMEO, &format!("<presence {kind}/>"));
-        assert_eq!(verdict, Verdict::Ignore, "{kind}");
+        assert_eq!(verdict, FilterVerdict::Ignore, "{kind}");
     }
 }
 
 #[test]
 fn messages_from_a_blocked_jid_bounce_with_service_unavailable_by_s3_3() {
     let fixture = blocking(&["romeo@montague.net"]);
-    let refused = Verdict::Refuse(Condition::ServiceUnavailable.into());
+    let refused = FilterVerdict::Refuse(Condition::ServiceUnavailable.into());
     for kind in ["", "type='chat'", "type='normal'"] {
         assert_eq!(
             inbound(&fixture, ROMEO, &format!("<message {kind}/>")),
@@ -196,21 +205,21 @@ fn messages_from_a_blocked_jid_bounce_with_service_unavailable_by_s3_3() {
     }
     for kind in ["type='error'", "type='headline'", "type='groupchat'"] {
         let verdict = inbound(&fixture, ROMEO, &format!("<message {kind}/>"));
-        assert_eq!(verdict, Verdict::Ignore, "{kind}");
+        assert_eq!(verdict, FilterVerdict::Ignore, "{kind}");
     }
 }
 
 #[test]
 fn iq_requests_from_a_blocked_jid_are_refused_and_replies_dropped_by_s3_3() {
     let fixture = blocking(&["romeo@montague.net"]);
-    let refused = Verdict::Refuse(Condition::ServiceUnavailable.into());
+    let refused = FilterVerdict::Refuse(Condition::ServiceUnavailable.into());
     for kind in ["get", "set"] {
         let iq = format!("<iq type='{kind}' id='1'><ping xmlns='urn:xmpp:ping'/></iq>");
         assert_eq!(inbound(&fixture, ROMEO, &iq), refused);
     }
     for kind in ["result", "error"] {
         let verdict = inbound(&fixture, ROMEO, &format!("<iq type='{kind}' id='1'/>"));
-        assert_eq!(verdict, Verdict::Ignore, "{kind}");
+        assert_eq!(verdict, FilterVerdict::Ignore, "{kind}");
     }
 }
 
@@ -219,7 +228,7 @@ fn stanzas_to_a_blocked_jid_bounce_with_an_application_condition_by_s3_3() {
     let fixture = blocking(&["romeo@montague.net"]);
     let ping = "<iq type='get' id='1'><ping xmlns='urn:xmpp:ping'/></iq>";
     for stanza in [CHAT, ping, "<presence />", "<presence type='subscribe'/>"] {
-        let Verdict::Refuse(error) = outbound(&fixture, ROMEO, stanza) else {
+        let FilterVerdict::Refuse(error) = outbound(&fixture, ROMEO, stanza) else {
             panic!("{stanza}")
         };
         let StanzaError {
@@ -230,7 +239,7 @@ fn stanzas_to_a_blocked_jid_bounce_with_an_application_condition_by_s3_3() {
         } = error;
         assert_eq!(
             (error_type, condition),
-            (ErrorType::Cancel, Condition::NotAcceptable)
+            (StanzaErrorType::Cancel, Condition::NotAcceptable)
         );
         assert!(
             application
@@ -241,7 +250,7 @@ fn stanzas_to_a_blocked_jid_bounce_with_an_application_condition_by_s3_3() {
     for stanza in ["<message type='error'/>", "<iq type='result' id='1'/>"] {
         assert_eq!(
             outbound(&fixture, ROMEO, stanza),
-            Verdict::Ignore,
+            FilterVerdict::Ignore,
             "{stanza}"
         );
     }
@@ -254,7 +263,7 @@ fn broadcasts_are_not_refused() {
         fixture
             .outbound("<presence from='juliet@montague.lit/balcony'/>")
             .0,
-        Verdict::Pass
+        FilterVerdict::Pass
     );
 }
 
@@ -266,8 +275,8 @@ fn unblocking_restores_presence_and_delivery_by_s3_4() {
     assert_eq!(shown(&orders), jids(&["romeo@montague.net"]));
     let push = request("unblock", &["romeo@montague.net"]);
     assert_eq!(pushed(&orders), Element::parse_str(&push).unwrap());
-    assert_eq!(inbound(&fixture, ROMEO, CHAT), Verdict::Pass);
-    assert_eq!(outbound(&fixture, ROMEO, CHAT), Verdict::Pass);
+    assert_eq!(inbound(&fixture, ROMEO, CHAT), FilterVerdict::Pass);
+    assert_eq!(outbound(&fixture, ROMEO, CHAT), FilterVerdict::Pass);
     assert_eq!(listed(&fixture), ["iago@shakespeare.lit"]);
     fixture.reload();
     assert_eq!(listed(&fixture), ["iago@shakespeare.lit"]);
@@ -301,7 +310,7 @@ fn a_jid_still_blocked_by_another_item_gets_no_presence_by_s3_4() {
 fn items_match_jids_s6() {
     let covered = |item: &str, jid: &str| {
         let fixture = blocking(&[item]);
-        let kept_out = inbound(&fixture, jid, CHAT) != Verdict::Pass;
+        let kept_out = inbound(&fixture, jid, CHAT) != FilterVerdict::Pass;
         assert_eq!(kept_out, !fixture.shares_presence(jid), "{item} {jid}");
         kept_out
     };
@@ -341,25 +350,26 @@ fn an_account_does_not_lock_itself_out_by_s5() {
         "only other users of the domain"
     );
     for jid in own {
-        assert_eq!(inbound(&fixture, jid, CHAT), Verdict::Pass, "{jid}");
-        assert_eq!(outbound(&fixture, jid, CHAT), Verdict::Pass, "{jid}");
+        assert_eq!(inbound(&fixture, jid, CHAT), FilterVerdict::Pass, "{jid}");
+        assert_eq!(outbound(&fixture, jid, CHAT), FilterVerdict::Pass, "{jid}");
         assert!(fixture.shares_presence(jid), "{jid}");
     }
     assert_ne!(
         inbound(&fixture, "romeo@montague.lit/orchard", CHAT),
-        Verdict::Pass
+        FilterVerdict::Pass
     );
 }
 
 #[test]
 fn list_has_a_limit() {
-    let config = Config { max_items: 2 };
-    let fixture = TestHost::with_config(&crate::Config {
+    let config = BlockingConfig { max_items: 2 };
+    let fixture = TestHost::with_config(&crate::FeaturesConfig {
         blocking: config,
-        ..crate::Config::default()
+        ..crate::FeaturesConfig::default()
     });
     set(&fixture, "block", &["a@b.lit", "c@b.lit"]);
-    let Some(Err(error)) = fixture.set_on_account(&request("block", &["d@b.lit"]), Relation::Own)
+    let Some(Err(error)) =
+        fixture.set_on_account(&request("block", &["d@b.lit"]), SenderRelation::Own)
     else {
         panic!("the list must be full")
     };
@@ -372,17 +382,17 @@ fn list_has_a_limit() {
 fn a_block_that_fails_to_be_stored_is_not_applied() {
     let fixture = TestHost::new();
     let failure = rookery_storage::StoreError::Unavailable("the test says so".to_owned());
-    fixture.store.fail(Some(failure));
-    let answer = fixture.set_on_account(&request("block", &["a@b.lit"]), Relation::Own);
+    fixture.store.inject_failure(Some(failure));
+    let answer = fixture.set_on_account(&request("block", &["a@b.lit"]), SenderRelation::Own);
     assert_eq!(answer, Some(Err(Condition::ResourceConstraint.into())));
     assert!(fixture.orders().is_empty());
-    assert_eq!(inbound(&fixture, "a@b.lit", CHAT), Verdict::Pass);
+    assert_eq!(inbound(&fixture, "a@b.lit", CHAT), FilterVerdict::Pass);
 }
 
 #[test]
 fn other_users_cannot_read_or_change_the_list() {
     let fixture = blocking(&["romeo@montague.net"]);
-    for relation in [Relation::Subscriber, Relation::Stranger] {
+    for relation in [SenderRelation::Subscriber, SenderRelation::Stranger] {
         assert_eq!(fixture.get_on_account(LIST, relation), None);
         assert_eq!(
             fixture.set_on_account(&request("unblock", &[]), relation),
@@ -396,7 +406,7 @@ fn other_users_cannot_read_or_change_the_list() {
 fn requests_with_the_wrong_iq_type_are_refused_s3() {
     let fixture = TestHost::new();
     let bad = Some(Err(Condition::BadRequest.into()));
-    assert_eq!(fixture.set_on_account(LIST, Relation::Own), bad);
+    assert_eq!(fixture.set_on_account(LIST, SenderRelation::Own), bad);
     assert_eq!(fixture.get_on_own(&request("block", &["a@b.lit"])), bad);
     assert_eq!(fixture.get_on_own(&request("unblock", &[])), bad);
 }

@@ -5,14 +5,14 @@ use std::fmt;
 use rookery_stanza::{Stanza, ns};
 use rookery_xml::Element;
 
-use super::verification::Algorithm;
+use super::verification::CapsHashAlgorithm;
 
 /// Maximum attribute length. An announcement with a longer attribute is ignored.
 const MAX_ATTRIBUTE_BYTES: usize = 1024;
 
 /// A valid XEP-0115 `<c/>` element from a client's presence.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Announcement {
+pub(super) struct CapsAnnouncement {
     /// The hash function; without one this is the legacy format (§13).
     pub(super) hash: Option<Box<str>>,
     pub(super) node: Box<str>,
@@ -25,13 +25,13 @@ pub(super) struct Announcement {
 /// features for every client.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct CapsKey {
-    pub(super) algorithm: Algorithm,
+    pub(super) algorithm: CapsHashAlgorithm,
     pub(super) ver: Box<str>,
 }
 
-// === impl Announcement ===
+// === impl CapsAnnouncement ===
 
-impl Announcement {
+impl CapsAnnouncement {
     /// Parses the `<c/>` element in a presence. Returns `None` if it is missing or invalid; the client's earlier
     /// announcement then stays in effect (§8.4).
     pub(super) fn of(presence: &Stanza) -> Option<Self> {
@@ -59,14 +59,14 @@ impl Announcement {
     /// Returns the key for verifying the reply. `None` for unknown hash functions (§5.4, step 2) and for the legacy
     /// format.
     pub(super) fn key(&self) -> Option<CapsKey> {
-        let algorithm = Algorithm::named(self.hash.as_deref()?)?;
+        let algorithm = CapsHashAlgorithm::named(self.hash.as_deref()?)?;
         let ver = self.ver.clone();
         Some(CapsKey { algorithm, ver })
     }
 
     /// Builds the disco#info query for the client (§6.2). A legacy `ver` cannot be verified, so that query has no
     /// node (XEP-0030 §3.1).
-    pub(super) fn question(&self) -> Element {
+    pub(super) fn disco_query(&self) -> Element {
         let query = Element::new("query", ns::DISCO_INFO);
         match self.hash {
             Some(_) => query.with_attribute("node", format!("{}#{}", self.node, self.ver)),
@@ -76,7 +76,7 @@ impl Announcement {
 }
 
 /// Formats the tag that matches a disco#info reply to this announcement.
-impl fmt::Display for Announcement {
+impl fmt::Display for CapsAnnouncement {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self {
             hash,

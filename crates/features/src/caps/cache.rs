@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use rookery_telemetry::{Counter, CounterFamily, Gauge, Registry, label};
+use rookery_telemetry::{Counter, CounterFamily, Gauge, MetricRegistry, label};
 
 use super::announcement::CapsKey;
-use super::capabilities::Capabilities;
+use super::capabilities::ClientCapabilities;
 
 /// Approximate memory overhead of an entry, excluding its strings.
 const ENTRY_BYTES: usize = 256;
@@ -15,10 +15,10 @@ const ENTRY_BYTES: usize = 256;
 /// Node-wide LRU cache of verified capabilities. After an eviction, the next client that announces the hash is
 /// queried again.
 #[derive(Debug)]
-pub(super) struct Cache {
+pub(super) struct CapsCache {
     max_bytes: usize,
-    recent: Mutex<LruEntries>,
-    lookups: CounterFamily<Lookup>,
+    recent: Mutex<CapsLruEntries>,
+    lookups: CounterFamily<CapsLookupResult>,
     entries: Gauge,
     bytes: Gauge,
     evictions: Counter,
@@ -26,7 +26,7 @@ pub(super) struct Cache {
 
 label! {
     /// Result of a cache lookup.
-    enum Lookup("result") {
+    enum CapsLookupResult("result") {
         /// The hash is cached.
         Hit = "hit",
         /// The hash is not cached, so the client is queried.
@@ -36,8 +36,8 @@ label! {
 
 /// Cache entries in least-recently-used order.
 #[derive(Debug, Default)]
-struct LruEntries {
-    entries: HashMap<CapsKey, Entry>,
+struct CapsLruEntries {
+    entries: HashMap<CapsKey, CapsCacheEntry>,
     /// The cache keys, ordered from least to most recently used.
     order: BTreeMap<u64, CapsKey>,
     uses: u64,
@@ -45,16 +45,16 @@ struct LruEntries {
 }
 
 #[derive(Debug)]
-struct Entry {
-    capabilities: Arc<Capabilities>,
+struct CapsCacheEntry {
+    capabilities: Arc<ClientCapabilities>,
     used: u64,
     bytes: usize,
 }
 
-// === impl Cache ===
+// === impl CapsCache ===
 
-impl Cache {
-    pub(super) fn new(max_bytes: usize, metrics: &Registry) -> Self {
+impl CapsCache {
+    pub(super) fn new(max_bytes: usize, metrics: &MetricRegistry) -> Self {
         Self {
             max_bytes,
             recent: Mutex::default(),
@@ -78,15 +78,21 @@ impl Cache {
     }
 
     /// Looks up the capabilities for a hash.
-    pub(super) fn get(&self, key: &CapsKey) -> Option<Arc<Capabilities>> {
+    pub(super) fn get(&self, key: &CapsKey) -> Option<Arc<ClientCapabilities>> {
         let found = self.recent.lock().get(key);
-        let result = found.as_ref().map_or(Lookup::Miss, |_| Lookup::Hit);
+        let result = found
+            .as_ref()
+            .map_or(CapsLookupResult::Miss, |_| CapsLookupResult::Hit);
         self.lookups.of(result).increment();
         found
     }
 
     /// Caches verified capabilities and returns the shared entry, which may already exist.
-    pub(super) fn keep(&self, key: CapsKey, verified: Capabilities) -> Arc<Capabilities> {
+    pub(super) fn insert(
+        &self,
+        key: CapsKey,
+        verified: ClientCapabilities,
+    ) -> Arc<ClientCapabilities> {
         let mut recent = self.recent.lock();
         if let Some(known) = recent.get(&key) {
             return known;
@@ -102,10 +108,10 @@ impl Cache {
     }
 }
 
-// === impl LruEntries ===
+// === impl CapsLruEntries ===
 
-impl LruEntries {
-    fn get(&mut self, key: &CapsKey) -> Option<Arc<Capabilities>> {
+impl CapsLruEntries {
+    fn get(&mut self, key: &CapsKey) -> Option<Arc<ClientCapabilities>> {
         let entry = self.entries.get_mut(key)?;
         self.uses += 1;
         if let Some(key) = self.order.remove(&entry.used) {
@@ -116,13 +122,13 @@ impl LruEntries {
     }
 
     /// Inserts an entry that is not yet cached.
-    fn add(&mut self, key: CapsKey, capabilities: Arc<Capabilities>) {
+    fn add(&mut self, key: CapsKey, capabilities: Arc<ClientCapabilities>) {
         self.uses += 1;
         let used = self.uses;
         let bytes = ENTRY_BYTES + 2 * key.ver.len() + capabilities.size();
         self.bytes += bytes;
         self.order.insert(used, key.clone());
-        let entry = Entry {
+        let entry = CapsCacheEntry {
             capabilities,
             used,
             bytes,
@@ -150,18 +156,18 @@ mod tests {
 
     use proptest::prelude::*;
 
-    use super::super::verification::Algorithm;
+    use super::super::verification::CapsHashAlgorithm;
     use super::*;
 
     fn key(name: u8) -> CapsKey {
         CapsKey {
-            algorithm: Algorithm::Sha1,
+            algorithm: CapsHashAlgorithm::Sha1,
             ver: name.to_string().into(),
         }
     }
 
     /// Test capabilities whose size varies with `name`.
-    fn capabilities(name: u8) -> Capabilities {
+    fn capabilities(name: u8) -> ClientCapabilities {
         let feature = name.to_string().repeat(1 + usize::from(name % 4) * 50);
         [feature.as_str()].into_iter().collect()
     }
@@ -177,7 +183,7 @@ mod tests {
             steps in prop::collection::vec((any::<bool>(), 0_u8..12), 0..200),
             max_bytes in 0_usize..4000,
         ) {
-            let cache = Cache::new(max_bytes, &Registry::new());
+            let cache = CapsCache::new(max_bytes, &MetricRegistry::new());
             let (mut list, mut evicted) = (VecDeque::new(), 0);
             for (keep, name) in steps {
                 let was_there = list.contains(&name);
@@ -190,7 +196,7 @@ mod tests {
                     evicted += 1;
                 }
                 if keep {
-                    prop_assert_eq!(&*cache.keep(key(name), capabilities(name)), &capabilities(name));
+                    prop_assert_eq!(&*cache.insert(key(name), capabilities(name)), &capabilities(name));
                 } else {
                     prop_assert_eq!(cache.get(&key(name)).is_some(), was_there);
                 }

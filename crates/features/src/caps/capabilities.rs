@@ -5,11 +5,11 @@ use std::sync::Arc;
 use rookery_extension::AccountView;
 use rookery_stanza::Jid;
 
-use super::announcement::Announcement;
+use super::announcement::CapsAnnouncement;
 
 /// The disco features that a client reports.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Capabilities {
+pub struct ClientCapabilities {
     /// The feature names, sorted and deduplicated for binary search.
     features: Box<[Box<str>]>,
 }
@@ -24,23 +24,23 @@ pub(super) struct CapsBySession {
 #[derive(Debug)]
 pub(super) struct SessionCaps {
     pub(super) session: Jid,
-    pub(super) announcement: Announcement,
+    pub(super) announcement: CapsAnnouncement,
     /// The client's capabilities. `None` until it answers the disco#info query, or if its reply was invalid.
-    pub(super) capabilities: Option<Arc<Capabilities>>,
+    pub(super) capabilities: Option<Arc<ClientCapabilities>>,
     /// The capabilities of the previous announcement, kept until those of the current one are known.
-    pub(super) earlier: Option<Arc<Capabilities>>,
+    pub(super) earlier: Option<Arc<ClientCapabilities>>,
 }
 
 /// Returns the capabilities of an available session. `None` if the client announced none, has not replied yet, or
 /// sent a reply that does not match its announcement.
-pub fn of_session<'a>(account: AccountView<'a>, session: &Jid) -> Option<&'a Capabilities> {
-    let known = account.kept.get::<CapsBySession>()?.get(session)?;
+pub fn of_session<'a>(account: AccountView<'a>, session: &Jid) -> Option<&'a ClientCapabilities> {
+    let known = account.feature_state.get::<CapsBySession>()?.get(session)?;
     known.capabilities.as_deref()
 }
 
-// === impl Capabilities ===
+// === impl ClientCapabilities ===
 
-impl Capabilities {
+impl ClientCapabilities {
     /// Whether the client supports this feature.
     pub fn has(&self, feature: &str) -> bool {
         let found = self.features.binary_search_by(|have| (**have).cmp(feature));
@@ -69,7 +69,7 @@ impl Capabilities {
     }
 }
 
-impl<'a> FromIterator<&'a str> for Capabilities {
+impl<'a> FromIterator<&'a str> for ClientCapabilities {
     fn from_iter<T: IntoIterator<Item = &'a str>>(features: T) -> Self {
         let mut features: Vec<Box<str>> = features.into_iter().map(Into::into).collect();
         features.sort_unstable();
@@ -83,7 +83,7 @@ impl<'a> FromIterator<&'a str> for Capabilities {
 
 impl SessionCaps {
     /// The most recent capabilities known for the session.
-    pub(super) fn latest(&self) -> Option<&Arc<Capabilities>> {
+    pub(super) fn latest(&self) -> Option<&Arc<ClientCapabilities>> {
         self.capabilities.as_ref().or(self.earlier.as_ref())
     }
 }
@@ -101,8 +101,8 @@ impl CapsBySession {
     pub(super) fn with(
         &self,
         session: &Jid,
-        announcement: Announcement,
-        capabilities: Option<Arc<Capabilities>>,
+        announcement: CapsAnnouncement,
+        capabilities: Option<Arc<ClientCapabilities>>,
     ) -> Self {
         let earlier = self.get(session).and_then(SessionCaps::latest).cloned();
         let mut sessions = self.without(session);
@@ -128,7 +128,7 @@ impl CapsBySession {
     }
 
     /// Returns `None` if there are no entries.
-    pub(super) fn unless_empty(self) -> Option<Self> {
+    pub(super) fn or_none(self) -> Option<Self> {
         (!self.list.is_empty()).then_some(self)
     }
 }

@@ -6,30 +6,30 @@ use std::sync::Arc;
 
 use rookery_extension::{AccountView, SessionData};
 use rookery_stanza::Jid;
-use rookery_storage::record::{Record, RecordError};
+use rookery_storage::record::{RecordError, VersionedRecord};
 
-use super::announcement::Announcement;
+use super::announcement::CapsAnnouncement;
 
 /// Maximum number of remote clients tracked per account. An evicted client is sent the last PEP items again.
 const MAX_CLIENTS: usize = 512;
 
 /// The online clients of an account's remote contacts, with their caps announcements, oldest first.
 #[derive(Clone, Debug, Default)]
-pub(super) struct ContactClients(VecDeque<Arc<(Jid, Announcement)>>);
+pub(super) struct RemoteContactClients(VecDeque<Arc<(Jid, CapsAnnouncement)>>);
 
 /// Whether a client of a contact on another server has announced its capabilities to the account.
 pub(crate) fn knows_contact(account: AccountView<'_>, client: &Jid) -> bool {
-    ContactClients::announcement(account, client).is_some()
+    RemoteContactClients::announcement(account, client).is_some()
 }
 
-// === impl ContactClients ===
+// === impl RemoteContactClients ===
 
-impl ContactClients {
+impl RemoteContactClients {
     pub(super) fn announcement<'a>(
         account: AccountView<'a>,
         client: &Jid,
-    ) -> Option<&'a Announcement> {
-        let Self(clients) = account.kept.get()?;
+    ) -> Option<&'a CapsAnnouncement> {
+        let Self(clients) = account.feature_state.get()?;
         clients.iter().find(|it| it.0 == *client).map(|it| &it.1)
     }
 
@@ -37,9 +37,9 @@ impl ContactClients {
     pub(super) fn updated(
         account: AccountView<'_>,
         client: &Jid,
-        announcement: Option<Announcement>,
+        announcement: Option<CapsAnnouncement>,
     ) -> Option<Self> {
-        let Self(mut clients) = account.kept.get().cloned().unwrap_or_default();
+        let Self(mut clients) = account.feature_state.get().cloned().unwrap_or_default();
         clients.retain(|it| it.0 != *client);
         clients.extend(announcement.map(|it| Arc::new((client.clone(), it))));
         if clients.len() > MAX_CLIENTS {
@@ -49,10 +49,10 @@ impl ContactClients {
     }
 }
 
-impl SessionData for ContactClients {}
+impl SessionData for RemoteContactClients {}
 
 /// Nothing is serialised, so a home that moves to another node forgets the remote clients.
-impl Record for ContactClients {
+impl VersionedRecord for RemoteContactClients {
     const NAME: &'static str = "clients of remote contacts";
     const VERSION: u32 = 1;
 

@@ -15,20 +15,20 @@ mod record;
 mod tests;
 mod verification;
 
-use rookery_extension::{Feature, Registry, Spec, Standard, Status};
+use rookery_extension::{Feature, FeatureRegistry, FeatureSpec, SupportStatus, SupportedStandard};
 use rookery_stanza::ns;
-use rookery_storage::record::Record;
+use rookery_storage::record::VersionedRecord;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use self::capabilities::CapsBySession;
-pub use self::capabilities::{Capabilities, of_session};
-use self::contacts::ContactClients;
+pub use self::capabilities::{ClientCapabilities, of_session};
+use self::contacts::RemoteContactClients;
 pub(crate) use self::contacts::knows_contact;
-use self::discovery::Discovery;
-use self::own::OwnCapabilities;
+use self::discovery::CapsDiscovery;
+use self::own::ServerCapsStreamFeature;
 pub(crate) use self::own::node;
-use crate::{ConfigError, FeatureContext};
+use crate::{FeatureDependencies, FeaturesConfigError};
 
 /// Minimum size of the capabilities cache, chosen so that the largest accepted disco#info reply fits.
 const MIN_CACHE_BYTES: usize = 64 * 1024;
@@ -36,7 +36,7 @@ const MIN_CACHE_BYTES: usize = 64 * 1024;
 /// `[features.caps]`: discovery of client capabilities (XEP-0115).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-pub struct Config {
+pub struct CapsConfig {
     /// Approximate size limit of the capabilities cache, in bytes. Each kind of client takes about 4000. When the
     /// cache is full, the least recently used entry is evicted and the next client of that kind is queried again.
     pub cache_bytes: usize,
@@ -44,13 +44,13 @@ pub struct Config {
 
 /// Learns the capabilities of clients, and announces the server's.
 #[derive(Debug)]
-pub struct Caps {
-    discovery: Discovery,
+pub struct CapsFeature {
+    discovery: CapsDiscovery,
 }
 
-// === impl Config ===
+// === impl CapsConfig ===
 
-impl Default for Config {
+impl Default for CapsConfig {
     fn default() -> Self {
         Self {
             cache_bytes: 8 * 1024 * 1024,
@@ -58,53 +58,53 @@ impl Default for Config {
     }
 }
 
-impl Config {
-    pub(crate) fn validate(&self) -> Result<(), ConfigError> {
+impl CapsConfig {
+    pub(crate) fn validate(&self) -> Result<(), FeaturesConfigError> {
         if self.cache_bytes < MIN_CACHE_BYTES {
             let text =
                 format!("must be at least {MIN_CACHE_BYTES}, so that the largest answer fits");
-            return Err(ConfigError::new("caps.cache_bytes", text));
+            return Err(FeaturesConfigError::new("caps.cache_bytes", text));
         }
         Ok(())
     }
 }
 
-// === impl Caps ===
+// === impl CapsFeature ===
 
-impl Caps {
+impl CapsFeature {
     /// Creates the feature with an empty cache.
-    pub(crate) fn new(config: &Config, parts: &FeatureContext) -> Self {
-        let discovery = Discovery::new(config.cache_bytes, &parts.metrics);
+    pub(crate) fn new(config: &CapsConfig, parts: &FeatureDependencies) -> Self {
+        let discovery = CapsDiscovery::new(config.cache_bytes, &parts.metrics);
         Self { discovery }
     }
 }
 
-// === impl Caps ===
+// === impl CapsFeature ===
 
-impl Feature for Caps {
-    fn spec(&self) -> Spec {
-        Spec {
+impl Feature for CapsFeature {
+    fn spec(&self) -> FeatureSpec {
+        FeatureSpec {
             name: "caps",
             source: "crates/features/src/caps",
-            standards: &[Standard {
+            standards: &[SupportedStandard {
                 document: "XEP-0115",
                 title: "Entity Capabilities",
                 version: "1.6.0",
-                status: Status::Complete,
+                status: SupportStatus::Complete,
                 note: "Without the optional caps optimization (§8.4). A reply whose hash could also stand for other features is trusted for that session only.",
             }],
             host_features: &[ns::CAPS],
-            ..Spec::EMPTY
+            ..FeatureSpec::EMPTY
         }
     }
 
-    fn install(self: Box<Self>, registry: &mut Registry) {
-        registry.stream_feature(OwnCapabilities);
+    fn install(self: Box<Self>, registry: &mut FeatureRegistry) {
+        registry.stream_feature(ServerCapsStreamFeature);
         let cache = self.discovery.cache();
         registry.session_data(move |record| {
             Ok(CapsBySession::from_record(record)?.shared_with(&cache))
         });
-        registry.session_data(ContactClients::from_record);
+        registry.session_data(RemoteContactClients::from_record);
         registry.session_events(self.discovery);
     }
 }

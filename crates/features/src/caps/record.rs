@@ -5,20 +5,20 @@ use std::sync::Arc;
 use prost::Message;
 use rookery_extension::SessionData;
 use rookery_stanza::Jid;
-use rookery_storage::record::{Record, RecordError};
+use rookery_storage::record::{RecordError, VersionedRecord};
 
-use super::announcement::Announcement;
-use super::cache::Cache;
-use super::capabilities::{Capabilities, CapsBySession, SessionCaps};
+use super::announcement::CapsAnnouncement;
+use super::cache::CapsCache;
+use super::capabilities::{CapsBySession, ClientCapabilities, SessionCaps};
 
 #[derive(Clone, PartialEq, Message)]
-struct SessionsMessage {
+struct CapsBySessionProto {
     #[prost(message, repeated, tag = "1")]
-    sessions: Vec<SessionCapsMessage>,
+    sessions: Vec<SessionCapsProto>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct SessionCapsMessage {
+struct SessionCapsProto {
     #[prost(string, tag = "1")]
     session: String,
     #[prost(string, optional, tag = "2")]
@@ -38,17 +38,17 @@ struct SessionCapsMessage {
 
 // === impl CapsBySession ===
 
-impl Record for CapsBySession {
+impl VersionedRecord for CapsBySession {
     const NAME: &'static str = "capabilities of clients";
     const VERSION: u32 = 1;
 
     fn encode_body(&self) -> Vec<u8> {
-        let sessions = self.iter().map(SessionCapsMessage::from).collect();
-        SessionsMessage { sessions }.encode_to_vec()
+        let sessions = self.iter().map(SessionCapsProto::from).collect();
+        CapsBySessionProto { sessions }.encode_to_vec()
     }
 
     fn decode_body(body: &[u8]) -> Result<Self, RecordError> {
-        let sessions = SessionsMessage::decode(body)?.sessions.into_iter();
+        let sessions = CapsBySessionProto::decode(body)?.sessions.into_iter();
         sessions.map(SessionCaps::try_from).collect()
     }
 }
@@ -57,10 +57,11 @@ impl SessionData for CapsBySession {}
 
 impl CapsBySession {
     /// Replaces each entry's capabilities by the cache's equal copy, to save memory.
-    pub(super) fn shared_with(self, cache: &Cache) -> Self {
+    pub(super) fn shared_with(self, cache: &CapsCache) -> Self {
         let known = self.iter().map(|known| {
             let cached = known.announcement.key().and_then(|key| cache.get(&key));
-            let is_same = |cached: &Arc<Capabilities>| known.capabilities.as_ref() == Some(cached);
+            let is_same =
+                |cached: &Arc<ClientCapabilities>| known.capabilities.as_ref() == Some(cached);
             SessionCaps {
                 session: known.session.clone(),
                 announcement: known.announcement.clone(),
@@ -76,9 +77,9 @@ impl CapsBySession {
 
 // === impl From ===
 
-impl From<&SessionCaps> for SessionCapsMessage {
+impl From<&SessionCaps> for SessionCapsProto {
     fn from(known: &SessionCaps) -> Self {
-        let Announcement {
+        let CapsAnnouncement {
             hash,
             node,
             ver,
@@ -97,16 +98,16 @@ impl From<&SessionCaps> for SessionCapsMessage {
     }
 }
 
-impl TryFrom<SessionCapsMessage> for SessionCaps {
+impl TryFrom<SessionCapsProto> for SessionCaps {
     type Error = RecordError;
 
-    fn try_from(message: SessionCapsMessage) -> Result<Self, RecordError> {
+    fn try_from(message: SessionCapsProto) -> Result<Self, RecordError> {
         let features = message.features.iter().map(String::as_str);
         let capabilities = message.is_known.then(|| Arc::new(features.collect()));
         Ok(Self {
             session: Jid::parse(&message.session)
                 .map_err(|_| RecordError::Field("invalid session JID"))?,
-            announcement: Announcement {
+            announcement: CapsAnnouncement {
                 hash: message.hash.map(Into::into),
                 node: message.node.into(),
                 ver: message.ver.into(),
@@ -120,7 +121,7 @@ impl TryFrom<SessionCapsMessage> for SessionCaps {
 
 #[cfg(test)]
 mod tests {
-    use rookery_telemetry::Registry;
+    use rookery_telemetry::MetricRegistry;
 
     use super::*;
 
@@ -129,7 +130,7 @@ mod tests {
         \x0a\x0d\x0a\x05a@b/d\x1a\x01n\x22\x01v";
 
     fn sessions() -> CapsBySession {
-        let announcement = |hash: Option<&str>| Announcement {
+        let announcement = |hash: Option<&str>| CapsAnnouncement {
             hash: hash.map(Into::into),
             node: "n".into(),
             ver: "v".into(),
@@ -156,19 +157,19 @@ mod tests {
 
     #[test]
     fn decoded_capabilities_are_shared_with_the_cache() {
-        let cache = Cache::new(1_000_000, &Registry::default());
+        let cache = CapsCache::new(1_000_000, &MetricRegistry::default());
         let read = || CapsBySession::from_record(GOLDEN).unwrap();
         let capabilities = |sessions: CapsBySession| {
             let known = sessions.get(&Jid::parse("a@b/c").unwrap()).unwrap();
             known.capabilities.clone().unwrap()
         };
         let key = sessions().iter().next().unwrap().announcement.key();
-        let shared = cache.keep(key.unwrap(), ["x", "y"].into_iter().collect());
+        let shared = cache.insert(key.unwrap(), ["x", "y"].into_iter().collect());
         let one = capabilities(read().shared_with(&cache));
         assert!(Arc::ptr_eq(&one, &shared));
         let key = sessions().iter().next().unwrap().announcement.key();
-        let other = Cache::new(1_000_000, &Registry::default());
-        other.keep(key.unwrap(), ["z"].into_iter().collect());
+        let other = CapsCache::new(1_000_000, &MetricRegistry::default());
+        other.insert(key.unwrap(), ["z"].into_iter().collect());
         assert!(capabilities(read().shared_with(&other)).has("y"));
     }
 }

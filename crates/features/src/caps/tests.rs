@@ -3,15 +3,15 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use proptest::prelude::*;
-use rookery_extension::{Host, Stage};
+use rookery_extension::{StreamFeatureStage, VirtualHost};
 use rookery_stanza::ns;
-use rookery_stanza::payload::data_form::{Field, Form, FormType};
+use rookery_stanza::payload::data_form::{DataForm, FormField, FormType};
 use rookery_xml::Element;
 use sha1::{Digest as _, Sha1};
 
 use super::own::{SOFTWARE, verification_string};
-use super::verification::{Algorithm, Info, VerificationError};
-use super::{Config, node};
+use super::verification::{CapsHashAlgorithm, CapsVerificationError, SortedDiscoInfo};
+use super::{CapsConfig, node};
 use crate::disco::info;
 use crate::fixture::{TestHost, host_with_contacts};
 
@@ -41,15 +41,15 @@ fn features(vars: &[impl AsRef<str>]) -> String {
 }
 
 /// Verifies this reply against its correct hash.
-fn verified(inside: &str) -> Result<(), VerificationError> {
+fn verified(inside: &str) -> Result<(), CapsVerificationError> {
     let query = query(inside);
-    let info = Info::of_client(&query)?;
-    info.verify(Algorithm::Sha1, &verification_string(&query))
+    let info = SortedDiscoInfo::of_client(&query)?;
+    info.verify(CapsHashAlgorithm::Sha1, &verification_string(&query))
 }
 
 fn is_unambiguous(inside: &str) -> bool {
     assert_eq!(verified(inside), Ok(()));
-    Info::read(&query(inside)).is_unambiguous()
+    SortedDiscoInfo::read(&query(inside)).is_unambiguous()
 }
 
 // `printf '%s' 'client/pc//Orchard<a<' | openssl dgst -binary -sha1 | base64`, and so on.
@@ -101,11 +101,15 @@ fn hash_functions_use_their_iana_names_by_s9_1() {
         ("sha-384", SHA384),
         ("sha-512", SHA512),
     ] {
-        let algorithm = Algorithm::named(name).unwrap();
-        assert_eq!(Info::read(&query).verify(algorithm, ver), Ok(()), "{name}");
+        let algorithm = CapsHashAlgorithm::named(name).unwrap();
+        assert_eq!(
+            SortedDiscoInfo::read(&query).verify(algorithm, ver),
+            Ok(()),
+            "{name}"
+        );
     }
     for name in ["md5", "SHA-1", "sha1", ""] {
-        assert_eq!(Algorithm::named(name), None, "{name}");
+        assert_eq!(CapsHashAlgorithm::named(name), None, "{name}");
     }
 }
 
@@ -148,25 +152,28 @@ fn escaped_less_than_is_not_unescaped_twice_by_s5_1() {
 fn duplicate_entries_make_an_answer_ill_formed_by_s5_4() {
     let twice = |part: &str| verified(&format!("{CLIENT}<feature var='a'/>{part}{part}"));
     let identity = "<identity category='client' type='pc' xml:lang='en' name='x'/>";
-    assert_eq!(twice(identity), Err(VerificationError::IllFormed));
+    assert_eq!(twice(identity), Err(CapsVerificationError::IllFormed));
     assert_eq!(
         twice("<feature var='b'/>"),
-        Err(VerificationError::IllFormed)
+        Err(CapsVerificationError::IllFormed)
     );
-    assert_eq!(twice(&form("x", "")), Err(VerificationError::IllFormed));
+    assert_eq!(twice(&form("x", "")), Err(CapsVerificationError::IllFormed));
     let other = identity.replace("'en'", "'de'");
     let both = format!("{identity}{other}<feature var='a'/>");
     assert_eq!(verified(&both), Ok(()));
     let other = form("x", "<field var='b'/>");
     let both = form("x", "<field var='a'/>") + &form("w", "") + &other;
-    assert_eq!(verified(&both), Err(VerificationError::IllFormed));
+    assert_eq!(verified(&both), Err(CapsVerificationError::IllFormed));
 }
 
 #[test]
 fn a_form_with_two_form_types_makes_an_answer_ill_formed_by_s5_4() {
     let form = |second: &str| form("x</value><value>", "").replace("<value></value>", second);
     let with = |second: &str| verified(&format!("{CLIENT}{}", form(second)));
-    assert_eq!(with("<value>y</value>"), Err(VerificationError::IllFormed));
+    assert_eq!(
+        with("<value>y</value>"),
+        Err(CapsVerificationError::IllFormed)
+    );
     assert_eq!(with("<value>x</value>"), Ok(()));
 }
 
@@ -180,12 +187,12 @@ fn a_different_hash_fails_verification_by_s5_4() {
         "",
         ver.trim_end_matches('='),
     ] {
-        let verified = Info::read(&query).verify(Algorithm::Sha1, other);
-        assert_eq!(verified, Err(VerificationError::Mismatched), "{other}");
+        let verified = SortedDiscoInfo::read(&query).verify(CapsHashAlgorithm::Sha1, other);
+        assert_eq!(verified, Err(CapsVerificationError::Mismatched), "{other}");
     }
     assert_eq!(
-        Info::read(&query).verify(Algorithm::Sha256, &ver),
-        Err(VerificationError::Mismatched)
+        SortedDiscoInfo::read(&query).verify(CapsHashAlgorithm::Sha256, &ver),
+        Err(CapsVerificationError::Mismatched)
     );
 }
 
@@ -196,12 +203,12 @@ fn oversized_answers_are_rejected() {
         features(&vars)
     };
     assert_eq!(verified(&many(512)), Ok(()));
-    assert_eq!(verified(&many(513)), Err(VerificationError::TooLarge));
+    assert_eq!(verified(&many(513)), Err(CapsVerificationError::TooLarge));
     let long = |count: usize| format!("<feature var='{}'/>", "x".repeat(count - 1));
     assert_eq!(verified(&long(16 * 1024)), Ok(()));
     assert_eq!(
         verified(&long(16 * 1024 + 1)),
-        Err(VerificationError::TooLarge)
+        Err(CapsVerificationError::TooLarge)
     );
 }
 
@@ -258,9 +265,9 @@ fn reading(texts: &[String], identities: usize, features: usize, glued: usize) -
         query.push(Element::new("feature", ns::DISCO_INFO).with_attribute("var", var));
     }
     if let [kind, fields @ ..] = rest {
-        let mut form = Form::of_kind(FormType::Result, kind.clone());
+        let mut form = DataForm::of_kind(FormType::Result, kind.clone());
         if let [var, values @ ..] = fields {
-            form = form.with_field(Field::new(var.clone()).with_values(values.to_vec()));
+            form = form.with_field(FormField::new(var.clone()).with_values(values.to_vec()));
         }
         query.push(form.to_element());
     }
@@ -288,8 +295,8 @@ proptest! {
                     let Some(query) = reading(&texts, identities, features, glued) else {
                         continue;
                     };
-                    let info = Info::read(&query);
-                    if info.verify(Algorithm::Sha1, &ver) == Ok(()) && info.is_unambiguous() {
+                    let info = SortedDiscoInfo::read(&query);
+                    if info.verify(CapsHashAlgorithm::Sha1, &ver) == Ok(()) && info.is_unambiguous() {
                         let features: Vec<String> = info.features().iter().map(ToString::to_string).collect();
                         believed.push(features);
                     }
@@ -310,8 +317,8 @@ fn server_announces_its_capabilities_after_authentication_by_s6_3() {
             .into_iter()
             .find(|feature| feature.is("c", ns::CAPS))
     };
-    assert_eq!(announced(Stage::Authentication), None);
-    let caps = announced(Stage::Binding).unwrap();
+    assert_eq!(announced(StreamFeatureStage::Authentication), None);
+    let caps = announced(StreamFeatureStage::Binding).unwrap();
     assert_eq!(caps.attribute("hash"), Some("sha-1"));
     assert_eq!(caps.attribute("node"), Some(SOFTWARE));
 }
@@ -321,20 +328,24 @@ fn announced_verification_string_matches_disco_info_by_s5_4() {
     for fixture in [TestHost::new(), TestHost::with_host(host_with_contacts())] {
         let features = fixture
             .features
-            .stream_features(Stage::Binding, &fixture.host);
+            .stream_features(StreamFeatureStage::Binding, &fixture.host);
         let caps = features
             .iter()
             .find(|feature| feature.is("c", ns::CAPS))
             .unwrap();
         let ver = caps.attribute("ver").unwrap();
         let answer = fixture.host_reply(INFO);
-        assert_eq!(Info::read(&answer).verify(Algorithm::Sha1, ver), Ok(()));
+        assert_eq!(
+            SortedDiscoInfo::read(&answer).verify(CapsHashAlgorithm::Sha1, ver),
+            Ok(())
+        );
     }
 }
 
 #[test]
 fn contact_addresses_change_the_verification_string() {
-    let of = |host: &Host| verification_string(&info::of_host(host, &TestHost::new().features));
+    let of =
+        |host: &VirtualHost| verification_string(&info::of_host(host, &TestHost::new().features));
     assert_ne!(of(&host_with_contacts()), of(&TestHost::new().host));
 }
 
@@ -350,7 +361,7 @@ fn capabilities_can_be_asked_for_by_their_node_by_s6_2() {
 
 #[test]
 fn a_cache_smaller_than_the_largest_answer_is_refused() {
-    let config = |cache_bytes| Config { cache_bytes };
+    let config = |cache_bytes| CapsConfig { cache_bytes };
     assert_eq!(config(65_536).validate(), Ok(()));
     let error = config(65_535).validate().unwrap_err();
     assert!(

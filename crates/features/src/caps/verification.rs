@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use rookery_stanza::ns;
-use rookery_stanza::payload::data_form::{Field, FieldType, Form};
+use rookery_stanza::payload::data_form::{DataForm, FormField, FormFieldType};
 use rookery_xml::{Element, XML_NAMESPACE};
 use sha1::{Digest as _, Sha1};
 use sha2::{Sha256, Sha384, Sha512};
@@ -27,7 +27,7 @@ const MAX_BYTES: usize = 16 * 1024;
 
 /// The supported hash functions for verification strings (§8.1, §9.1; XEP-0300 §9.3).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) enum Algorithm {
+pub(super) enum CapsHashAlgorithm {
     /// SHA-1, which every implementation must support (§9.1).
     Sha1,
     Sha256,
@@ -37,7 +37,7 @@ pub(super) enum Algorithm {
 
 /// Why a reply fails verification.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum VerificationError {
+pub(super) enum CapsVerificationError {
     /// The reply exceeds the size limits.
     TooLarge,
     /// The reply has a duplicate identity, feature or form (§5.4, steps 3.3 to 3.5).
@@ -48,24 +48,24 @@ pub(super) enum VerificationError {
 
 /// A disco#info reply, sorted as in §5.1.
 #[derive(Debug)]
-pub(super) struct Info<'a> {
+pub(super) struct SortedDiscoInfo<'a> {
     /// Category, type, language and name of each identity.
     identities: Vec<[&'a str; 4]>,
     features: Vec<&'a str>,
     /// The forms that have a `FORM_TYPE`, hidden or not, sorted by its first value.
-    forms: Vec<(Cow<'static, str>, Form)>,
+    forms: Vec<(Cow<'static, str>, DataForm)>,
 }
 
 /// Builder for the string that is hashed.
 #[derive(Debug, Default)]
-struct HashInput {
+struct CapsHashInput {
     text: String,
     count: usize,
 }
 
-// === impl Algorithm ===
+// === impl CapsHashAlgorithm ===
 
-impl Algorithm {
+impl CapsHashAlgorithm {
     /// Looks up a supported hash function by its IANA name.
     pub(super) fn named(name: &str) -> Option<Self> {
         Some(match name {
@@ -88,20 +88,20 @@ impl Algorithm {
     }
 }
 
-// === impl Info ===
+// === impl SortedDiscoInfo ===
 
-impl<'a> Info<'a> {
+impl<'a> SortedDiscoInfo<'a> {
     /// Parses a client's reply.
     ///
     /// # Errors
     /// Fails if the reply exceeds the size limits.
-    pub(super) fn of_client(query: &'a Element) -> Result<Self, VerificationError> {
+    pub(super) fn of_client(query: &'a Element) -> Result<Self, CapsVerificationError> {
         if query.children().count() > MAX_CHILDREN {
-            return Err(VerificationError::TooLarge);
+            return Err(CapsVerificationError::TooLarge);
         }
         let info = Self::read(query);
-        if info.factors().text.len() > MAX_BYTES {
-            return Err(VerificationError::TooLarge);
+        if info.hash_input().text.len() > MAX_BYTES {
+            return Err(CapsVerificationError::TooLarge);
         }
         Ok(info)
     }
@@ -119,7 +119,7 @@ impl<'a> Info<'a> {
                 .collect(),
             forms: query
                 .children()
-                .filter_map(Form::parse)
+                .filter_map(DataForm::parse)
                 .filter_map(with_kind)
                 .collect(),
         };
@@ -138,25 +138,29 @@ impl<'a> Info<'a> {
     ///
     /// # Errors
     /// Fails if the reply is ill-formed or its hash differs.
-    pub(super) fn verify(&self, algorithm: Algorithm, ver: &str) -> Result<(), VerificationError> {
+    pub(super) fn verify(
+        &self,
+        algorithm: CapsHashAlgorithm,
+        ver: &str,
+    ) -> Result<(), CapsVerificationError> {
         if !self.is_well_formed() {
-            return Err(VerificationError::IllFormed);
+            return Err(CapsVerificationError::IllFormed);
         }
         if self.verification_string(algorithm) != ver {
-            return Err(VerificationError::Mismatched);
+            return Err(CapsVerificationError::Mismatched);
         }
         Ok(())
     }
 
     /// The verification string (§5.1).
-    pub(super) fn verification_string(&self, algorithm: Algorithm) -> String {
-        algorithm.hash(&self.factors().text)
+    pub(super) fn verification_string(&self, algorithm: CapsHashAlgorithm) -> String {
+        algorithm.hash(&self.hash_input().text)
     }
 
     /// Whether the reply has no duplicate identities, features or form types (§5.4, steps 3.3 to 3.5).
     fn is_well_formed(&self) -> bool {
         let kinds: Vec<&str> = self.forms.iter().map(|(kind, _)| &**kind).collect();
-        let is_of_one_kind = |(kind, form): &(Cow<'_, str>, Form)| {
+        let is_of_one_kind = |(kind, form): &(Cow<'_, str>, DataForm)| {
             let mut kinds = form_types(form);
             kinds.all(|other| other == kind)
         };
@@ -179,12 +183,13 @@ impl<'a> Info<'a> {
     /// * the item after the features either sorts before the last feature, so that it cannot be another one, or is
     ///   the software info form type, which is never a feature.
     pub(super) fn is_unambiguous(&self) -> bool {
-        let HashInput { text, count } = self.factors();
+        let CapsHashInput { text, count } = self.hash_input();
         let Some(last) = self.features.last() else {
             return false;
         };
         let mut forms = self.forms.iter().filter(|(_, form)| is_hidden(form));
-        let is_end = |(kind, _): &(Cow<'_, str>, Form)| **kind <= **last || kind == SOFTWARE_INFO;
+        let is_end =
+            |(kind, _): &(Cow<'_, str>, DataForm)| **kind <= **last || kind == SOFTWARE_INFO;
         let is_feature = |text: &&str| *text != SOFTWARE_INFO && !is_like_client(text);
         text.matches('<').count() == count
             && self
@@ -196,8 +201,8 @@ impl<'a> Info<'a> {
     }
 
     /// Builds the string that is hashed, from the identities, features and forms (§5.1, steps 1 to 8).
-    fn factors(&self) -> HashInput {
-        let mut factors = HashInput::default();
+    fn hash_input(&self) -> CapsHashInput {
+        let mut factors = CapsHashInput::default();
         for identity in &self.identities {
             factors.push(&identity.join("/"));
         }
@@ -224,24 +229,24 @@ fn identity(identity: &Element) -> [&str; 4] {
     ]
 }
 
-fn with_kind(form: Form) -> Option<(Cow<'static, str>, Form)> {
+fn with_kind(form: DataForm) -> Option<(Cow<'static, str>, DataForm)> {
     let kind = form_types(&form).next().cloned()?;
     Some((kind, form))
 }
 
-fn form_types(form: &Form) -> impl Iterator<Item = &Cow<'static, str>> {
+fn form_types(form: &DataForm) -> impl Iterator<Item = &Cow<'static, str>> {
     let fields = form.fields.iter().filter(|field| is_form_type(field));
     fields.flat_map(|field| &field.values)
 }
 
-fn is_form_type(field: &Field) -> bool {
+fn is_form_type(field: &FormField) -> bool {
     field.var.as_deref() == Some(FORM_TYPE)
 }
 
 /// Whether the form's `FORM_TYPE` is hidden. Other forms are ignored (§5.4, step 3.6).
-fn is_hidden(form: &Form) -> bool {
+fn is_hidden(form: &DataForm) -> bool {
     let mut fields = form.fields.iter().filter(|field| is_form_type(field));
-    fields.all(|field| field.field_type == Some(FieldType::Hidden))
+    fields.all(|field| field.field_type == Some(FormFieldType::Hidden))
 }
 
 /// Whether the text could be a serialised client identity.
@@ -254,9 +259,9 @@ fn has_duplicates<T: PartialEq>(sorted: &[T]) -> bool {
     sorted.windows(2).any(|pair| pair.first() == pair.last())
 }
 
-// === impl HashInput ===
+// === impl CapsHashInput ===
 
-impl HashInput {
+impl CapsHashInput {
     fn push(&mut self, factor: &str) {
         self.text.push_str(factor);
         self.text.push('<');
@@ -264,7 +269,7 @@ impl HashInput {
     }
 
     /// Appends a form's fields other than `FORM_TYPE` and their values, both sorted (§5.1, from step 7.2).
-    fn push_fields(&mut self, fields: &[Field]) {
+    fn push_fields(&mut self, fields: &[FormField]) {
         let others = fields.iter().filter(|field| !is_form_type(field));
         let named = others.filter_map(|field| Some((field.var.as_deref()?, &field.values)));
         let mut fields: Vec<_> = named.collect();

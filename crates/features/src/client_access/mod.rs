@@ -10,47 +10,48 @@ mod tests;
 use std::collections::BTreeSet;
 
 use futures_util::FutureExt;
-use rookery_auth::{Clients, KnownClient, Revocation};
-use rookery_delivery::Close;
+use rookery_auth::{ClientRegistry, KnownClient, RevocationResult};
+use rookery_delivery::SessionCloseReason;
 use rookery_extension::{
-    Answer, Feature, IqContext, IqHandler, IqMethod, IqRequest, Order, Outcome, Registry, Relation,
-    Scope, Spec, Standard, Status,
+    Feature, FeatureAction, FeatureRegistry, FeatureSpec, IqAnswer, IqContext, IqHandler,
+    IqHandlerScope, IqMethod, IqOutcome, IqRequest, SenderRelation, SupportStatus,
+    SupportedStandard,
 };
 use rookery_stanza::{BareJid, ClientId, Condition, StanzaError, date};
 use rookery_xml::Element;
 
-use crate::FeatureContext;
-use rookery_storage::records::refusal;
+use crate::FeatureDependencies;
+use rookery_storage::records::to_stanza_error;
 
 /// The namespace of XEP-0494: Client Access Management.
 const NAMESPACE: &str = "urn:xmpp:cam:0";
 /// Only the account's owner may list or revoke its clients (§"Security Considerations").
-const SCOPE: Scope = Scope {
+const SCOPE: IqHandlerScope = IqHandlerScope {
     host: false,
-    account: Some(Relation::Own),
+    account: Some(SenderRelation::Own),
 };
 
 /// Lists clients and revokes their access.
 #[derive(Debug)]
-pub struct ClientAccess {
-    clients: Option<Clients>,
+pub struct ClientAccessFeature {
+    clients: Option<ClientRegistry>,
 }
 
 /// Requests the list of clients (§"Listing clients").
 #[derive(Debug)]
-pub struct ListRequest;
+pub struct ListClientsRequest;
 
 /// Revokes one client's access (§"Revoking access").
 #[derive(Debug)]
-pub struct RevokeRequest {
+pub struct RevokeClientRequest {
     id: String,
 }
 
 #[derive(Debug)]
-struct ListHandler(Clients);
+struct ListClientsHandler(ClientRegistry);
 
 #[derive(Debug)]
-struct RevokeHandler(Clients);
+struct RevokeClientHandler(ClientRegistry);
 
 /// The sessions of an account at the time of a request.
 #[derive(Debug, Default)]
@@ -61,36 +62,36 @@ struct ConnectedClients {
     resources: Vec<String>,
 }
 
-// === impl ClientAccess ===
+// === impl ClientAccessFeature ===
 
-impl ClientAccess {
-    pub(crate) fn new(parts: &FeatureContext) -> Self {
+impl ClientAccessFeature {
+    pub(crate) fn new(parts: &FeatureDependencies) -> Self {
         Self {
             clients: parts.accounts.clients().cloned(),
         }
     }
 }
 
-impl Feature for ClientAccess {
-    fn spec(&self) -> Spec {
-        Spec {
+impl Feature for ClientAccessFeature {
+    fn spec(&self) -> FeatureSpec {
+        FeatureSpec {
             name: "client_access",
             source: file!(),
-            standards: &[Standard {
+            standards: &[SupportedStandard {
                 document: "XEP-0494",
                 title: "Client Access Management",
                 version: "0.1.0",
-                status: Status::Complete,
+                status: SupportStatus::Complete,
                 note: "Times are accurate to an hour. Clients that do not identify themselves are listed only while connected.",
             }],
-            ..Spec::EMPTY
+            ..FeatureSpec::EMPTY
         }
     }
 
-    fn install(self: Box<Self>, registry: &mut Registry) {
+    fn install(self: Box<Self>, registry: &mut FeatureRegistry) {
         if let Some(clients) = self.clients {
-            registry.iq(ListHandler(clients.clone()));
-            registry.iq(RevokeHandler(clients));
+            registry.iq(ListClientsHandler(clients.clone()));
+            registry.iq(RevokeClientHandler(clients));
         }
     }
 }
@@ -117,19 +118,19 @@ impl ConnectedClients {
         let mut list = Element::new("clients", NAMESPACE);
         for client in known {
             let connected = self.clients.contains(&client.id);
-            list.push(described(&client, connected));
+            list.push(describe_client(&client, connected));
         }
         for resource in &self.resources {
             let id = format!("/{resource}");
             let auth = auth(&["password"]);
-            list.push(with_rights(element(&id, true), auth));
+            list.push(with_permissions(element(&id, true), auth));
         }
         list
     }
 }
 
 /// Builds the `<client/>` element that describes a known client.
-fn described(client: &KnownClient, connected: bool) -> Element {
+fn describe_client(client: &KnownClient, connected: bool) -> Element {
     let id = client.id.to_string();
     let time = |name, seconds: u64| {
         let millis = i64::try_from(seconds.saturating_mul(1000)).unwrap_or(i64::MAX);
@@ -146,7 +147,7 @@ fn described(client: &KnownClient, connected: bool) -> Element {
     let seen = element(&id, connected)
         .with_child(time("first-seen", client.first_seen))
         .with_child(time("last-seen", client.last_seen));
-    let mut described = with_rights(seen, auth(&methods));
+    let mut described = with_permissions(seen, auth(&methods));
     let names = [("software", &client.software), ("device", &client.device)];
     let mut agent = Element::new("user-agent", NAMESPACE);
     for (name, text) in names {
@@ -176,7 +177,7 @@ fn auth(methods: &[&'static str]) -> Element {
 }
 
 /// Adds the permissions, which are unrestricted for every client.
-fn with_rights(client: Element, auth: Element) -> Element {
+fn with_permissions(client: Element, auth: Element) -> Element {
     let permission = Element::new("permission", NAMESPACE).with_attribute("status", "unrestricted");
     client.with_child(auth).with_child(permission)
 }
@@ -187,64 +188,69 @@ fn password_reset_required() -> StanzaError {
     StanzaError::new(Condition::ServiceUnavailable).with_application(reason)
 }
 
-// === impl ListHandler ===
+// === impl ListClientsHandler ===
 
-impl IqHandler for ListHandler {
-    type Request = ListRequest;
-    const SCOPE: Scope = SCOPE;
+impl IqHandler for ListClientsHandler {
+    type Request = ListClientsRequest;
+    const SCOPE: IqHandlerScope = SCOPE;
 
-    fn handle(&self, ListRequest: ListRequest, context: IqContext<'_>) -> Answer {
+    fn handle(&self, ListClientsRequest: ListClientsRequest, context: IqContext<'_>) -> IqAnswer {
         let (clients, account) = (self.0.clone(), context.account.jid.clone());
         let connected = ConnectedClients::of(&context);
         let list = async move {
             let known = clients.list(&account).await;
-            let known = known.map_err(|error| refusal(&error))?;
+            let known = known.map_err(|error| to_stanza_error(&error))?;
             Ok(Some(connected.list(known)))
         };
-        Answer::Later(list.boxed())
+        IqAnswer::Later(list.boxed())
     }
 }
 
-impl IqHandler for RevokeHandler {
-    type Request = RevokeRequest;
-    const SCOPE: Scope = SCOPE;
+impl IqHandler for RevokeClientHandler {
+    type Request = RevokeClientRequest;
+    const SCOPE: IqHandlerScope = SCOPE;
 
-    fn handle(&self, RevokeRequest { id }: RevokeRequest, context: IqContext<'_>) -> Answer {
+    fn handle(
+        &self,
+        RevokeClientRequest { id }: RevokeClientRequest,
+        context: IqContext<'_>,
+    ) -> IqAnswer {
         let connected = ConnectedClients::of(&context);
         if let Some(resource) = id.strip_prefix('/')
             && connected.resources.iter().any(|one| one == resource)
         {
-            return Answer::Now(Err(password_reset_required()));
+            return IqAnswer::Now(Err(password_reset_required()));
         }
         let Ok(id) = id.parse() else {
-            return Answer::Now(Err(Condition::ItemNotFound.into()));
+            return IqAnswer::Now(Err(Condition::ItemNotFound.into()));
         };
         let (clients, account) = (self.0.clone(), context.account.jid.clone());
-        Answer::Ordered(async move { revoked(&clients, &account, id).await }.boxed())
+        IqAnswer::Ordered(async move { revoke(&clients, &account, id).await }.boxed())
     }
 }
 
 /// Revokes access. Ends the client's sessions after the reply, because one of them may be the requester.
-async fn revoked(clients: &Clients, account: &BareJid, id: ClientId) -> Outcome {
+async fn revoke(clients: &ClientRegistry, account: &BareJid, id: ClientId) -> IqOutcome {
     let answer = match clients.revoke(account, id).await {
-        Ok(Revocation::Done) => Ok(None),
-        Ok(Revocation::Unknown) => Err(Condition::ItemNotFound.into()),
-        Ok(Revocation::KnowsPassword) => Err(password_reset_required()),
-        Err(error) => Err(refusal(&error)),
+        Ok(RevocationResult::Done) => Ok(None),
+        Ok(RevocationResult::Unknown) => Err(Condition::ItemNotFound.into()),
+        Ok(RevocationResult::KnowsPassword) => Err(password_reset_required()),
+        Err(error) => Err(to_stanza_error(&error)),
     };
     let ends = answer.is_ok();
-    let mut outcome = Outcome::from(answer);
+    let mut outcome = IqOutcome::from(answer);
     if ends {
-        outcome
-            .after
-            .push(Order::EndClient(id, Close::NotAuthorized));
+        outcome.after.push(FeatureAction::EndClientSessions(
+            id,
+            SessionCloseReason::NotAuthorized,
+        ));
     }
     outcome
 }
 
-// === impl ListRequest ===
+// === impl ListClientsRequest ===
 
-impl IqRequest for ListRequest {
+impl IqRequest for ListClientsRequest {
     const NAME: &'static str = "list";
     const NAMESPACE: &'static str = NAMESPACE;
 
@@ -254,7 +260,7 @@ impl IqRequest for ListRequest {
     }
 }
 
-impl IqRequest for RevokeRequest {
+impl IqRequest for RevokeClientRequest {
     const NAME: &'static str = "revoke";
     const NAMESPACE: &'static str = NAMESPACE;
 

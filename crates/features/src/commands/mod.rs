@@ -7,40 +7,40 @@ mod sessions;
 mod tests;
 
 use rookery_extension::{
-    Addressee, Answer, Feature, HostNodes, IqContext, IqHandler, IqMethod, IqRequest, Registry,
-    Scope, Spec, Standard, Status,
+    Feature, FeatureRegistry, FeatureSpec, HostDiscoNodes, IqAddressee, IqAnswer, IqContext,
+    IqHandler, IqHandlerScope, IqMethod, IqRequest, SupportStatus, SupportedStandard,
 };
-use rookery_stanza::payload::command::{Command, CommandStatus};
+use rookery_stanza::payload::command::{AdHocCommandPayload, AdHocCommandStatus};
 use rookery_stanza::{Condition, StanzaError, ns};
 use rookery_xml::Element;
 
 /// Dispatches ad-hoc commands by node.
 #[derive(Debug)]
-pub struct Commands;
+pub struct AdHocCommandsFeature;
 
 /// A `<command/>` request.
-pub struct CommandRequest(Command);
+pub struct AdHocCommandRequest(AdHocCommandPayload);
 
-impl Feature for Commands {
-    fn spec(&self) -> Spec {
-        Spec {
+impl Feature for AdHocCommandsFeature {
+    fn spec(&self) -> FeatureSpec {
+        FeatureSpec {
             name: "commands",
             source: "crates/features/src/commands",
-            standards: &[Standard {
+            standards: &[SupportedStandard {
                 document: "XEP-0050",
                 title: "Ad-Hoc Commands",
                 version: "1.3.0",
-                status: Status::Complete,
+                status: SupportStatus::Complete,
                 note: "",
             }],
             host_features: &[ns::COMMANDS],
-            ..Spec::EMPTY
+            ..FeatureSpec::EMPTY
         }
     }
 
-    fn install(self: Box<Self>, registry: &mut Registry) {
-        registry.command(sessions::EndSessions);
-        registry.host_nodes(Commands);
+    fn install(self: Box<Self>, registry: &mut FeatureRegistry) {
+        registry.command(sessions::EndSessionsCommand);
+        registry.host_nodes(AdHocCommandsFeature);
         registry.iq(*self);
     }
 }
@@ -51,46 +51,50 @@ fn is_own(context: &IqContext<'_>) -> bool {
     account.domain() == context.host.name() && account.local().is_some()
 }
 
-impl IqHandler for Commands {
-    type Request = CommandRequest;
-    const SCOPE: Scope = Scope {
+impl IqHandler for AdHocCommandsFeature {
+    type Request = AdHocCommandRequest;
+    const SCOPE: IqHandlerScope = IqHandlerScope {
         host: true,
         account: None,
     };
 
-    fn handle(&self, CommandRequest(command): CommandRequest, context: IqContext<'_>) -> Answer {
+    fn handle(
+        &self,
+        AdHocCommandRequest(command): AdHocCommandRequest,
+        context: IqContext<'_>,
+    ) -> IqAnswer {
         let known = context.features.command(&command.node);
         // §3.4: unknown commands and those that the user may not run get the same error.
-        let Some(known) = known.filter(|it| is_own(&context) && it.is_for(&context)) else {
-            return Answer::Now(Err(Condition::ItemNotFound.into()));
+        let Some(known) = known.filter(|it| is_own(&context) && it.is_allowed(&context)) else {
+            return IqAnswer::Now(Err(Condition::ItemNotFound.into()));
         };
         if command.is_canceled {
-            return done(&command, CommandStatus::Canceled, None);
+            return command_reply(&command, AdHocCommandStatus::Canceled, None);
         }
         known.execute(command, &context)
     }
 }
 
 /// Builds the reply to a command.
-pub(crate) fn done(
-    command: &Command,
-    status: CommandStatus,
+pub(crate) fn command_reply(
+    command: &AdHocCommandPayload,
+    status: AdHocCommandStatus,
     payload: impl IntoIterator<Item = Element>,
-) -> Answer {
-    Answer::Now(Ok(Some(command.answer(status, "1", payload))))
+) -> IqAnswer {
+    IqAnswer::Now(Ok(Some(command.answer(status, "1", payload))))
 }
 
-impl IqRequest for CommandRequest {
-    const NAME: &'static str = Command::NAME;
+impl IqRequest for AdHocCommandRequest {
+    const NAME: &'static str = AdHocCommandPayload::NAME;
     const NAMESPACE: &'static str = ns::COMMANDS;
 
     fn parse(method: IqMethod, payload: &Element) -> Result<Self, StanzaError> {
         method.must_be(IqMethod::Set)?;
-        Ok(Self(Command::parse(payload)?))
+        Ok(Self(AdHocCommandPayload::parse(payload)?))
     }
 }
 
-impl HostNodes for Commands {
+impl HostDiscoNodes for AdHocCommandsFeature {
     /// Answers disco#info for the command list node and for the node of each command (§2.2).
     fn info(&self, node: &str, context: &IqContext<'_>) -> Option<Element> {
         let (kind, name) = if node == ns::COMMANDS {
@@ -118,10 +122,13 @@ impl HostNodes for Commands {
         if !is_own(context) {
             return Some(items);
         }
-        let Addressee::Host = context.addressee else {
+        let IqAddressee::Host = context.addressee else {
             return None;
         };
-        let commands = context.features.commands().filter(|it| it.is_for(context));
+        let commands = context
+            .features
+            .commands()
+            .filter(|it| it.is_allowed(context));
         Some(commands.fold(items, |items, command| {
             let item = Element::new("item", ns::DISCO_ITEMS)
                 .with_attribute("jid", context.host.name().to_owned())

@@ -1,19 +1,19 @@
 //! Ad-hoc command that lets users list and end their sessions.
 
-use rookery_delivery::Close;
-use rookery_extension::{AdHocCommand, Answer, IqContext, Order, Outcome};
+use rookery_delivery::SessionCloseReason;
+use rookery_extension::{AdHocCommand, FeatureAction, IqAnswer, IqContext, IqOutcome};
 use rookery_stanza::Jid;
-use rookery_stanza::payload::command::{Command, CommandStatus};
-use rookery_stanza::payload::data_form::{Field, FieldType, Form, FormType};
+use rookery_stanza::payload::command::{AdHocCommandPayload, AdHocCommandStatus};
+use rookery_stanza::payload::data_form::{DataForm, FormField, FormFieldType, FormType};
 
-use super::done;
+use super::command_reply;
 
 const FIELD: &str = "sessions";
 
 /// Ends sessions of the requester's account.
-pub(super) struct EndSessions;
+pub(super) struct EndSessionsCommand;
 
-impl AdHocCommand for EndSessions {
+impl AdHocCommand for EndSessionsCommand {
     fn node(&self) -> &'static str {
         "urn:rookery:command:sessions"
     }
@@ -22,10 +22,10 @@ impl AdHocCommand for EndSessions {
         "See and end your sessions"
     }
 
-    fn execute(&self, command: Command, context: &IqContext<'_>) -> Answer {
+    fn execute(&self, command: AdHocCommandPayload, context: &IqContext<'_>) -> IqAnswer {
         let Some(form) = &command.form else {
             let form = form(context).to_element();
-            return done(&command, CommandStatus::Executing, [form]);
+            return command_reply(&command, AdHocCommandStatus::Executing, [form]);
         };
         let chosen = form.field(FIELD).map_or(&[][..], |field| &field.values);
         let is_chosen = |jid: &Jid| {
@@ -35,27 +35,30 @@ impl AdHocCommand for EndSessions {
         let mut after = Vec::new();
         context.account.sessions.each(&mut |session| {
             if is_chosen(session.jid) {
-                after.push(Order::EndSession(session.jid.clone(), Close::NotAuthorized));
+                after.push(FeatureAction::EndSession(
+                    session.jid.clone(),
+                    SessionCloseReason::NotAuthorized,
+                ));
             }
         });
-        let note = Command::note(match after.len() {
+        let note = AdHocCommandPayload::note(match after.len() {
             0 => "No sessions were ended.".to_owned(),
             1 => "One session has ended.".to_owned(),
             ended => format!("{ended} sessions have ended."),
         });
-        let answer = command.answer(CommandStatus::Completed, "1", [note]);
-        let outcome = Outcome {
+        let answer = command.answer(AdHocCommandStatus::Completed, "1", [note]);
+        let outcome = IqOutcome {
             after,
-            ..Outcome::from(Ok(Some(answer)))
+            ..IqOutcome::from(Ok(Some(answer)))
         };
-        Answer::Ordered(Box::pin(std::future::ready(outcome)))
+        IqAnswer::Ordered(Box::pin(std::future::ready(outcome)))
     }
 }
 
 /// Builds a form that lists all sessions except the requester's.
-fn form(context: &IqContext<'_>) -> Form {
-    let mut field = Field::new(FIELD)
-        .with_type(FieldType::ListMulti)
+fn form(context: &IqContext<'_>) -> DataForm {
+    let mut field = FormField::new(FIELD)
+        .with_type(FormFieldType::ListMulti)
         .with_label("Sessions to end");
     context.account.sessions.each(&mut |session| {
         if session.jid != context.from {
@@ -69,7 +72,7 @@ fn form(context: &IqContext<'_>) -> Form {
             field = std::mem::take(&mut field).with_option(label, resource);
         }
     });
-    Form::new(FormType::Form)
+    DataForm::new(FormType::Form)
         .with_title("Where you are logged in")
         .with_instructions(
             "Anyone who knows your password can log in again. Change it if you think someone else knows it.",

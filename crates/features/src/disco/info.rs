@@ -2,19 +2,19 @@
 
 use std::collections::BTreeSet;
 
-use rookery_extension::{Features, Host, Identity};
+use rookery_extension::{DiscoIdentity, InstalledFeatures, VirtualHost};
 use rookery_stanza::ns;
 use rookery_xml::Element;
 
 /// Builds a host's disco#info reply, including its forms (XEP-0128).
-pub(crate) fn of_host(host: &Host, features: &Features) -> Element {
+pub(crate) fn of_host(host: &VirtualHost, features: &InstalledFeatures) -> Element {
     let specs = features.specs();
     let allowed = specs
         .iter()
-        .flat_map(|spec| (spec.switched_host_features)(host));
+        .flat_map(|spec| (spec.conditional_host_features)(host));
     let mut info = of(
         specs.iter().flat_map(|spec| {
-            let switched = (spec.switched_host_identities)(host);
+            let switched = (spec.conditional_host_identities)(host);
             spec.host_identities.iter().chain(switched)
         }),
         specs
@@ -30,11 +30,11 @@ pub(crate) fn of_host(host: &Host, features: &Features) -> Element {
 }
 
 /// Builds an account's disco#info reply.
-pub(crate) fn of_account(host: &Host, features: &Features) -> Element {
+pub(crate) fn of_account(host: &VirtualHost, features: &InstalledFeatures) -> Element {
     let specs = features.specs();
     let allowed = specs
         .iter()
-        .flat_map(|spec| (spec.switched_account_features)(host));
+        .flat_map(|spec| (spec.conditional_account_features)(host));
     of(
         specs.iter().flat_map(|spec| spec.account_identities),
         specs
@@ -46,7 +46,7 @@ pub(crate) fn of_account(host: &Host, features: &Features) -> Element {
 
 /// Builds a reply without duplicate identities or features, which would make it ill-formed (XEP-0115 §5.4).
 pub(crate) fn of<'a>(
-    identities: impl Iterator<Item = &'a Identity>,
+    identities: impl Iterator<Item = &'a DiscoIdentity>,
     features: impl Iterator<Item = &'a &'static str>,
 ) -> Element {
     let mut info = Element::new("query", ns::DISCO_INFO);
@@ -59,7 +59,7 @@ pub(crate) fn of<'a>(
     info
 }
 
-fn identity_element(identity: &Identity) -> Element {
+fn identity_element(identity: &DiscoIdentity) -> Element {
     let element = Element::new("identity", ns::DISCO_INFO)
         .with_attribute("category", identity.category)
         .with_attribute("type", identity.kind);

@@ -5,8 +5,9 @@ pub(crate) mod info;
 mod tests;
 
 use rookery_extension::{
-    AccountNode, AccountNodes, Addressee, Answer, Feature, Identity, IqContext, IqHandler,
-    IqMethod, IqRequest, Registry, Relation, Scope, Spec, Standard, Status,
+    AccountDiscoNodes, DiscoIdentity, Feature, FeatureRegistry, FeatureSpec, IqAddressee, IqAnswer,
+    IqContext, IqHandler, IqHandlerScope, IqMethod, IqRequest, OwnerOnlyDiscoNode, SenderRelation,
+    SupportStatus, SupportedStandard,
 };
 use rookery_stanza::{Condition, StanzaError, ns};
 use rookery_xml::Element;
@@ -15,106 +16,108 @@ use crate::caps;
 
 /// Service discovery for hosts and accounts.
 #[derive(Debug)]
-pub struct Disco;
+pub struct DiscoFeature;
 
 /// Answers disco#info (§3).
-struct InfoHandler;
+struct DiscoInfoHandler;
 
 /// Answers disco#items (§4).
-struct ItemsHandler;
+struct DiscoItemsHandler;
 
 /// A request for disco#info.
-struct InfoRequest(Node);
+struct DiscoInfoRequest(QueriedDiscoNode);
 
 /// A request for disco#items.
-struct ItemsRequest(Node);
+struct DiscoItemsRequest(QueriedDiscoNode);
 
 /// The queried node (§3.2, §4.2), or `None` for the entity itself.
-struct Node(Option<String>);
+struct QueriedDiscoNode(Option<String>);
 
 /// The disco handlers answer any sender, for hosts and accounts. A sender who may not see an account's presence must
 /// not learn whether it exists (§8), so disco#info gets `service-unavailable` and disco#items is empty either way.
-const SCOPE: Scope = Scope {
+const SCOPE: IqHandlerScope = IqHandlerScope {
     host: true,
-    account: Some(Relation::Stranger),
+    account: Some(SenderRelation::Stranger),
 };
 
-// === impl Disco ===
+// === impl DiscoFeature ===
 
-impl Feature for Disco {
-    fn spec(&self) -> Spec {
-        Spec {
+impl Feature for DiscoFeature {
+    fn spec(&self) -> FeatureSpec {
+        FeatureSpec {
             name: "disco",
             source: "crates/features/src/disco",
             standards: &[
-                Standard {
+                SupportedStandard {
                     document: "XEP-0030",
                     title: "Service Discovery",
                     version: "2.5.0",
-                    status: Status::Partial,
+                    status: SupportStatus::Partial,
                     note: "Resources are not listed among the items of an account.",
                 },
-                Standard {
+                SupportedStandard {
                     document: "XEP-0128",
                     title: "Service Discovery Extensions",
                     version: "1.0.1",
-                    status: Status::Complete,
+                    status: SupportStatus::Complete,
                     note: "",
                 },
             ],
-            host_identities: &[Identity {
+            host_identities: &[DiscoIdentity {
                 category: "server",
                 kind: "im",
                 name: "Rookery",
             }],
             host_features: &[ns::DISCO_INFO, ns::DISCO_ITEMS],
-            account_identities: &[Identity {
+            account_identities: &[DiscoIdentity {
                 category: "account",
                 kind: "registered",
                 name: "",
             }],
             account_features: &[ns::DISCO_INFO, ns::DISCO_ITEMS],
-            ..Spec::EMPTY
+            ..FeatureSpec::EMPTY
         }
     }
 
-    fn install(self: Box<Self>, registry: &mut Registry) {
-        registry.iq(InfoHandler);
-        registry.iq(ItemsHandler);
+    fn install(self: Box<Self>, registry: &mut FeatureRegistry) {
+        registry.iq(DiscoInfoHandler);
+        registry.iq(DiscoItemsHandler);
     }
 }
 
-// === impl InfoHandler ===
+// === impl DiscoInfoHandler ===
 
-impl IqHandler for InfoHandler {
-    type Request = InfoRequest;
-    const SCOPE: Scope = SCOPE;
+impl IqHandler for DiscoInfoHandler {
+    type Request = DiscoInfoRequest;
+    const SCOPE: IqHandlerScope = SCOPE;
 
-    fn handle(&self, InfoRequest(node): InfoRequest, context: IqContext<'_>) -> Answer {
-        if let Some(answer) = node.own(&context, |nodes, node| nodes.info(node, &context)) {
+    fn handle(&self, DiscoInfoRequest(node): DiscoInfoRequest, context: IqContext<'_>) -> IqAnswer {
+        if let Some(answer) =
+            node.answer_account_node(&context, |nodes, node| nodes.info(node, &context))
+        {
             return answer;
         }
         match node.of_account(&context) {
             Ok(None) => {}
             Ok(Some(node)) => return node.info(context),
-            Err(refused) => return Answer::Now(Err(refused.into())),
+            Err(refused) => return IqAnswer::Now(Err(refused.into())),
         }
         let (info, caps_node) = match context.addressee {
-            Addressee::Host => {
+            IqAddressee::Host => {
                 let info = info::of_host(context.host, context.features);
                 let caps_node = node.0.as_ref().map(|_| caps::node(&info));
                 (info, caps_node)
             }
-            Addressee::Account(..) => (info::of_account(context.host, context.features), None),
+            IqAddressee::Account(..) => (info::of_account(context.host, context.features), None),
         };
-        if let (Addressee::Host, Some(node)) = (context.addressee, &node.0)
+        if let (IqAddressee::Host, Some(node)) = (context.addressee, &node.0)
             && let Some(info) =
                 (context.features.nodes_of_hosts()).find_map(|it| it.info(node, &context))
         {
-            return Answer::Now(Ok(Some(info)));
+            return IqAnswer::Now(Ok(Some(info)));
         }
         // No feature provides this node, so it is valid only as the virtual caps node of XEP-0115 §6.2.
-        Answer::Now(match node.0 {
+        IqAnswer::Now(match node.0 {
             None => Ok(Some(info)),
             Some(node) if caps_node.as_ref() == Some(&node) => {
                 Ok(Some(info.with_attribute("node", node)))
@@ -124,12 +127,18 @@ impl IqHandler for InfoHandler {
     }
 }
 
-impl IqHandler for ItemsHandler {
-    type Request = ItemsRequest;
-    const SCOPE: Scope = SCOPE;
+impl IqHandler for DiscoItemsHandler {
+    type Request = DiscoItemsRequest;
+    const SCOPE: IqHandlerScope = SCOPE;
 
-    fn handle(&self, ItemsRequest(node): ItemsRequest, context: IqContext<'_>) -> Answer {
-        if let Some(answer) = node.own(&context, |nodes, node| nodes.items(node, &context)) {
+    fn handle(
+        &self,
+        DiscoItemsRequest(node): DiscoItemsRequest,
+        context: IqContext<'_>,
+    ) -> IqAnswer {
+        if let Some(answer) =
+            node.answer_account_node(&context, |nodes, node| nodes.items(node, &context))
+        {
             return answer;
         }
         match node.of_account(&context) {
@@ -137,17 +146,17 @@ impl IqHandler for ItemsHandler {
             Ok(Some(node)) => return node.items(context),
             // Strangers get an empty list, so that they cannot tell whether the account exists (§8, rule 2).
             Err(Condition::ServiceUnavailable) => {
-                return Answer::Now(Ok(Some(match node.0 {
+                return IqAnswer::Now(Ok(Some(match node.0 {
                     None => items(&context),
                     Some(_) => node.without_items(),
                 })));
             }
-            Err(refused) => return Answer::Now(Err(refused.into())),
+            Err(refused) => return IqAnswer::Now(Err(refused.into())),
         }
-        Answer::Now(match node.0 {
+        IqAnswer::Now(match node.0 {
             // §4.1: without items the answer is empty, not an error.
             None => Ok(Some(items(&context))),
-            Some(node) if matches!(context.addressee, Addressee::Host) => {
+            Some(node) if matches!(context.addressee, IqAddressee::Host) => {
                 let mut nodes = context.features.nodes_of_hosts();
                 let found = nodes.find_map(|nodes| nodes.items(&node, &context));
                 found.map(Some).ok_or(Condition::ItemNotFound.into())
@@ -159,7 +168,7 @@ impl IqHandler for ItemsHandler {
 
 /// Lists a host's components, or the nodes of an account that the sender may see.
 fn items(context: &IqContext<'_>) -> Element {
-    if let Addressee::Account(..) = context.addressee {
+    if let IqAddressee::Account(..) = context.addressee {
         let nodes = context.features.nodes_of_accounts();
         let items = nodes.flat_map(|nodes| nodes.list(context));
         return items.fold(Element::new("query", ns::DISCO_ITEMS), Element::with_child);
@@ -172,31 +181,31 @@ fn items(context: &IqContext<'_>) -> Element {
     items.fold(Element::new("query", ns::DISCO_ITEMS), Element::with_child)
 }
 
-// === impl InfoRequest ===
+// === impl DiscoInfoRequest ===
 
-impl IqRequest for InfoRequest {
+impl IqRequest for DiscoInfoRequest {
     const NAME: &'static str = "query";
     const NAMESPACE: &'static str = ns::DISCO_INFO;
 
     fn parse(method: IqMethod, payload: &Element) -> Result<Self, StanzaError> {
         method.must_be(IqMethod::Get)?;
-        Ok(Self(Node::of(payload)))
+        Ok(Self(QueriedDiscoNode::of(payload)))
     }
 }
 
-impl IqRequest for ItemsRequest {
+impl IqRequest for DiscoItemsRequest {
     const NAME: &'static str = "query";
     const NAMESPACE: &'static str = ns::DISCO_ITEMS;
 
     fn parse(method: IqMethod, payload: &Element) -> Result<Self, StanzaError> {
         method.must_be(IqMethod::Get)?;
-        Ok(Self(Node::of(payload)))
+        Ok(Self(QueriedDiscoNode::of(payload)))
     }
 }
 
-// === impl Node ===
+// === impl QueriedDiscoNode ===
 
-impl Node {
+impl QueriedDiscoNode {
     /// Reads the `node` attribute. COMPAT: some clients send an empty attribute when they mean no node.
     fn of(payload: &Element) -> Self {
         let node = payload.attribute("node").filter(|node| !node.is_empty());
@@ -204,12 +213,12 @@ impl Node {
     }
 
     /// Returns the reply for a node that this account has, such as a PEP node.
-    fn own(
+    fn answer_account_node(
         &self,
         context: &IqContext<'_>,
-        answer: impl Fn(&dyn AccountNodes, &str) -> Option<Answer>,
-    ) -> Option<Answer> {
-        let Addressee::Account(..) = context.addressee else {
+        answer: impl Fn(&dyn AccountDiscoNodes, &str) -> Option<IqAnswer>,
+    ) -> Option<IqAnswer> {
+        let IqAddressee::Account(..) = context.addressee else {
             return None;
         };
         let node = self.0.as_deref()?;
@@ -231,18 +240,18 @@ impl Node {
     fn of_account<'a>(
         &self,
         context: &IqContext<'a>,
-    ) -> Result<Option<&'a dyn AccountNode>, Condition> {
-        let Addressee::Account(_, relation) = context.addressee else {
+    ) -> Result<Option<&'a dyn OwnerOnlyDiscoNode>, Condition> {
+        let IqAddressee::Account(_, relation) = context.addressee else {
             return Ok(None);
         };
         let node = self.0.as_deref();
         let node = node.and_then(|node| context.features.account_node(node));
         match relation {
-            Relation::Own => Ok(node),
+            SenderRelation::Own => Ok(node),
             // Other users may not query an owner-only node, whether or not the account exists (XEP-0013 §2.3).
             _ if node.is_some() => Err(Condition::Forbidden),
-            Relation::Stranger => Err(Condition::ServiceUnavailable),
-            Relation::Subscriber => Ok(None),
+            SenderRelation::Stranger => Err(Condition::ServiceUnavailable),
+            SenderRelation::Subscriber => Ok(None),
         }
     }
 }

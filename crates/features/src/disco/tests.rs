@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use rookery_extension::{Host, Relation};
+use rookery_extension::{SenderRelation, VirtualHost};
 use rookery_stanza::{Condition, StanzaError, ns};
 use rookery_xml::Element;
 
@@ -48,7 +48,7 @@ fn host_is_a_server_with_at_least_disco_info_by_s3_1() {
 
 #[test]
 fn an_account_has_the_registered_identity_by_s3_1() {
-    for relation in [Relation::Own, Relation::Subscriber] {
+    for relation in [SenderRelation::Own, SenderRelation::Subscriber] {
         let info = TestHost::new().account_reply(INFO, relation);
         assert_eq!(
             identities(&info),
@@ -80,20 +80,20 @@ fn host_without_items_gives_an_empty_answer_by_s4_1() {
 
 #[test]
 fn host_lists_its_components_by_s4_1() {
-    let fixture = TestHost::with_host(Host {
+    let fixture = TestHost::with_host(VirtualHost {
         components: vec!["irc.montague.example".to_owned()],
         ..montague()
     });
     let items = fixture.host_reply(ITEMS);
     let listed = items.children().filter_map(|item| item.attribute("jid"));
     assert_eq!(listed.collect::<Vec<_>>(), ["irc.montague.example"]);
-    let own = fixture.account_reply(ITEMS, Relation::Own);
+    let own = fixture.account_reply(ITEMS, SenderRelation::Own);
     assert_eq!(own, Element::new("query", ns::DISCO_ITEMS));
 }
 
 #[test]
 fn account_without_items_gives_an_empty_answer_by_s4_1() {
-    for relation in [Relation::Own, Relation::Subscriber] {
+    for relation in [SenderRelation::Own, SenderRelation::Subscriber] {
         let items = TestHost::new().account_reply(ITEMS, relation);
         assert_eq!(items, Element::new("query", ns::DISCO_ITEMS));
     }
@@ -121,13 +121,19 @@ fn strangers_learn_nothing_of_accounts_by_s8() {
     let fixture = TestHost::new();
     for request in [INFO, INFO_NODE] {
         let refused = Some(Err(Condition::ServiceUnavailable.into()));
-        assert_eq!(fixture.get_on_account(request, Relation::Stranger), refused);
+        assert_eq!(
+            fixture.get_on_account(request, SenderRelation::Stranger),
+            refused
+        );
     }
     let nothing = Element::new("query", ns::DISCO_ITEMS);
-    assert_eq!(fixture.account_reply(ITEMS, Relation::Stranger), nothing);
+    assert_eq!(
+        fixture.account_reply(ITEMS, SenderRelation::Stranger),
+        nothing
+    );
     let nothing = nothing.with_attribute("node", "nowhere");
     assert_eq!(
-        fixture.account_reply(ITEMS_NODE, Relation::Stranger),
+        fixture.account_reply(ITEMS_NODE, SenderRelation::Stranger),
         nothing
     );
 }
@@ -135,7 +141,7 @@ fn strangers_learn_nothing_of_accounts_by_s8() {
 #[test]
 fn owner_only_nodes_are_forbidden_to_other_users_by_xep0013_s2_3() {
     let offline = "<query xmlns='http://jabber.org/protocol/disco#items' node='http://jabber.org/protocol/offline'/>";
-    for relation in [Relation::Subscriber, Relation::Stranger] {
+    for relation in [SenderRelation::Subscriber, SenderRelation::Stranger] {
         let refused = Some(Err(Condition::Forbidden.into()));
         assert_eq!(TestHost::new().get_on_account(offline, relation), refused);
     }

@@ -9,18 +9,18 @@ use std::sync::Arc;
 
 use futures_util::FutureExt;
 use rookery_extension::{
-    Answer, Feature, Host, Identity, IqContext, IqHandler, IqMethod, IqRequest, Registry, Scope,
-    Spec, Standard, Status,
+    DiscoIdentity, Feature, FeatureRegistry, FeatureSpec, IqAnswer, IqContext, IqHandler,
+    IqHandlerScope, IqMethod, IqRequest, SupportStatus, SupportedStandard, VirtualHost,
 };
-use rookery_files::{Files, SlotError, SlotRequest, SlotUrls};
-use rookery_stanza::payload::data_form::{Field, Form, FormType};
-use rookery_stanza::{BareJid, Condition, ErrorType, StanzaError, date};
-use rookery_storage::Store;
-use rookery_storage::records::refusal;
+use rookery_files::{SlotRequest, SlotUrls, UploadManager, UploadSlotError};
+use rookery_stanza::payload::data_form::{DataForm, FormField, FormType};
+use rookery_stanza::{BareJid, Condition, StanzaError, StanzaErrorType, date};
+use rookery_storage::AccountDataStore;
+use rookery_storage::records::to_stanza_error;
 use rookery_xml::Element;
 
-pub use self::service::{UploadContext, UploadService};
-use crate::FeatureContext;
+pub use self::service::{UploadService, UploadServiceContext};
+use crate::FeatureDependencies;
 
 /// The XEP-0363 namespace, which is also the disco feature.
 const NAMESPACE: &str = "urn:xmpp:http:upload:0";
@@ -31,7 +31,7 @@ const PURPOSE: &str = "urn:xmpp:http:upload:purpose:0";
 /// Maximum length of a content type, in bytes.
 const MAX_CONTENT_TYPE_BYTES: usize = 127;
 
-const IDENTITY: Identity = Identity {
+const IDENTITY: DiscoIdentity = DiscoIdentity {
     category: "store",
     kind: "file",
     name: "HTTP File Upload",
@@ -44,19 +44,19 @@ const FEATURES: &[&str] = &[
 ];
 
 /// Issues upload slots.
-pub(crate) struct FileUpload {
+pub(crate) struct FileUploadFeature {
     /// The file store; `None` if uploads are disabled.
-    files: Option<Files>,
-    store: Arc<dyn Store>,
+    files: Option<UploadManager>,
+    store: Arc<dyn AccountDataStore>,
 }
 
 /// A request for an upload slot ("Requesting a slot").
-pub(crate) struct SlotIq(SlotRequest);
+pub(crate) struct UploadSlotIq(SlotRequest);
 
-// === impl FileUpload ===
+// === impl FileUploadFeature ===
 
-impl FileUpload {
-    pub(crate) fn new(parts: &FeatureContext) -> Self {
+impl FileUploadFeature {
+    pub(crate) fn new(parts: &FeatureDependencies) -> Self {
         Self {
             files: parts.files.clone(),
             store: parts.store.clone(),
@@ -64,79 +64,79 @@ impl FileUpload {
     }
 }
 
-impl Feature for FileUpload {
-    fn spec(&self) -> Spec {
-        Spec {
+impl Feature for FileUploadFeature {
+    fn spec(&self) -> FeatureSpec {
+        FeatureSpec {
             name: "file_upload",
             source: "crates/features/src/file_upload",
-            standards: &[Standard {
+            standards: &[SupportedStandard {
                 document: "XEP-0363",
                 title: "HTTP File Upload",
                 version: "1.2.0",
-                status: Status::Complete,
+                status: SupportStatus::Complete,
                 note: "Requires a publicly reachable HTTP listener. Supports the `message` and `ephemeral` purposes.",
             }],
-            switched_host_identities: |host| match host.uploads {
+            conditional_host_identities: |host| match host.uploads {
                 Some(_) => &[IDENTITY],
                 None => &[],
             },
-            switched_host_features: |host| match host.uploads {
+            conditional_host_features: |host| match host.uploads {
                 Some(_) => FEATURES,
                 None => &[],
             },
             host_forms: &[form],
-            ..Spec::EMPTY
+            ..FeatureSpec::EMPTY
         }
     }
 
-    fn install(self: Box<Self>, registry: &mut Registry) {
+    fn install(self: Box<Self>, registry: &mut FeatureRegistry) {
         registry.iq(*self);
     }
 }
 
 /// Builds the form with the maximum file size ("Discovering Support").
-fn form(host: &Host) -> Option<Form> {
+fn form(host: &VirtualHost) -> Option<DataForm> {
     let uploads = host.uploads.as_ref()?;
-    let largest = Field::new("max-file-size").with_value(uploads.max_file_bytes.to_string());
-    Some(Form::of_kind(FormType::Result, NAMESPACE).with_field(largest))
+    let largest = FormField::new("max-file-size").with_value(uploads.max_file_bytes.to_string());
+    Some(DataForm::of_kind(FormType::Result, NAMESPACE).with_field(largest))
 }
 
-impl IqHandler for FileUpload {
-    type Request = SlotIq;
-    const SCOPE: Scope = Scope {
+impl IqHandler for FileUploadFeature {
+    type Request = UploadSlotIq;
+    const SCOPE: IqHandlerScope = IqHandlerScope {
         host: true,
         account: None,
     };
 
-    fn handle(&self, SlotIq(wish): SlotIq, context: IqContext<'_>) -> Answer {
+    fn handle(&self, UploadSlotIq(wish): UploadSlotIq, context: IqContext<'_>) -> IqAnswer {
         let (Some(files), Some(uploads)) = (self.files.clone(), &context.host.uploads) else {
-            return Answer::Now(Err(Condition::ServiceUnavailable.into()));
+            return IqAnswer::Now(Err(Condition::ServiceUnavailable.into()));
         };
         let (url, store, account) = (
             uploads.url.clone(),
             self.store.clone(),
             context.account.jid.clone(),
         );
-        Answer::Later(async move { slot(&files, &*store, &account, &url, wish).await }.boxed())
+        IqAnswer::Later(async move { slot(&files, &*store, &account, &url, wish).await }.boxed())
     }
 }
 
 /// Answers a slot request with URLs below `url`.
 async fn slot(
-    files: &Files,
-    store: &dyn Store,
+    files: &UploadManager,
+    store: &dyn AccountDataStore,
     account: &BareJid,
     url: &str,
     wish: SlotRequest,
 ) -> Result<Option<Element>, StanzaError> {
     let known = store.credentials(account).await;
-    if known.map_err(|error| refusal(&error))?.is_none() {
+    if known.map_err(|error| to_stanza_error(&error))?.is_none() {
         // An anonymous user gets a new JID at each login, so no quota would apply.
         let error = StanzaError::new(Condition::Forbidden);
         return Err(error.with_text("only registered accounts can upload files"));
     }
     let slot = files.slot(account, url, wish).await;
-    slot.map(|slot| Some(element(&slot))).map_err(refused)
+    slot.map(|slot| Some(element(&slot))).map_err(slot_error)
 }
 
 fn element(slot: &SlotUrls) -> Element {
@@ -149,33 +149,33 @@ fn element(slot: &SlotUrls) -> Element {
 }
 
 /// Maps a refused upload to a stanza error ("Error conditions").
-fn refused(refusal: SlotError) -> StanzaError {
+fn slot_error(refusal: UploadSlotError) -> StanzaError {
     match refusal {
-        SlotError::TooLarge(most) => {
+        UploadSlotError::TooLarge(most) => {
             let most = most.to_string();
             let largest = Element::new("max-file-size", NAMESPACE).with_text(&most);
             StanzaError::new(Condition::NotAcceptable)
                 .with_text(format!("a file may have at most {most} bytes"))
                 .with_application(Element::new("file-too-large", NAMESPACE).with_child(largest))
         }
-        SlotError::Full => StanzaError::new(Condition::ResourceConstraint)
-            .with_type(ErrorType::Wait)
+        UploadSlotError::StorageQuotaExceeded => StanzaError::new(Condition::ResourceConstraint)
+            .with_type(StanzaErrorType::Wait)
             .with_text("your file storage quota is full"),
-        SlotError::Until(time) => {
+        UploadSlotError::DailyQuotaExceeded(time) => {
             let stamp = i64::try_from(time.saturating_mul(1000)).unwrap_or(i64::MAX);
             let retry = Element::new("retry", NAMESPACE);
             StanzaError::new(Condition::ResourceConstraint)
-                .with_type(ErrorType::Wait)
+                .with_type(StanzaErrorType::Wait)
                 .with_text("you have reached your daily upload limit")
                 .with_application(retry.with_attribute("stamp", date::format(stamp)))
         }
-        SlotError::Unavailable => StanzaError::new(Condition::ResourceConstraint),
+        UploadSlotError::Unavailable => StanzaError::new(Condition::ResourceConstraint),
     }
 }
 
-// === impl SlotIq ===
+// === impl UploadSlotIq ===
 
-impl IqRequest for SlotIq {
+impl IqRequest for UploadSlotIq {
     const NAME: &'static str = "request";
     const NAMESPACE: &'static str = NAMESPACE;
 

@@ -7,33 +7,34 @@ use std::fmt;
 use std::sync::{Arc, OnceLock};
 
 use rookery_delivery::{
-    Permit, RejectedStanza, Routed, Service, ServiceInlet, ServiceStanza, Stanzas, Unreachable,
+    CreditPermit, DomainService, RejectedStanza, RoutedPayload, RoutedStanzas, ServiceInlet,
+    ServiceStanza, UnreachableReason,
 };
-use rookery_extension::{Hosts, IqMethod, IqRequest};
-use rookery_files::Files;
+use rookery_extension::{IqMethod, IqRequest, VirtualHosts};
+use rookery_files::UploadManager;
 use rookery_lifecycle::TaskScope;
-use rookery_stanza::{Condition, IqType, Kind, Stanza, StanzaError, ns};
-use rookery_storage::Store;
+use rookery_stanza::{Condition, IqType, Stanza, StanzaError, StanzaType, ns};
+use rookery_storage::AccountDataStore;
 use rookery_xml::Element;
 
-use super::{FEATURES, IDENTITY, NAMESPACE, SlotIq, form, slot};
+use super::{FEATURES, IDENTITY, NAMESPACE, UploadSlotIq, form, slot};
 use crate::disco::info;
 
 /// The upload service. Cheap to clone.
 #[derive(Clone)]
 pub struct UploadService {
     domains: Arc<[String]>,
-    context: Arc<OnceLock<Arc<UploadContext>>>,
+    context: Arc<OnceLock<Arc<UploadServiceContext>>>,
 }
 
 /// The dependencies of the upload service, which are available once the node is running.
-pub struct UploadContext {
+pub struct UploadServiceContext {
     /// The file store.
-    pub files: Files,
+    pub files: UploadManager,
     /// The store of accounts.
-    pub store: Arc<dyn Store>,
+    pub store: Arc<dyn AccountDataStore>,
     /// The hosts whose users may upload.
-    pub hosts: Hosts,
+    pub hosts: VirtualHosts,
     /// Passes the service's replies to the homes of the requesters.
     pub inlet: Arc<dyn ServiceInlet>,
     /// The task scope that runs the upload slot requests and limits their number.
@@ -52,22 +53,25 @@ impl UploadService {
     }
 
     /// Starts answering requests.
-    pub fn open(&self, context: UploadContext) {
+    pub fn open(&self, context: UploadServiceContext) {
         if self.context.set(Arc::new(context)).is_err() {
             tracing::error!("bug: the upload service was opened twice; the second call is ignored");
         }
     }
 }
 
-impl Service for UploadService {
+impl DomainService for UploadService {
     fn domains(&self) -> Vec<String> {
         self.domains.to_vec()
     }
 
     fn deliver(&self, outward: ServiceStanza) -> Result<(), Box<RejectedStanza>> {
         let Some(context) = self.context.get() else {
-            let why = Unreachable::Absent;
-            return Err(Box::new(RejectedStanza { outward, why }));
+            let why = UnreachableReason::NotConnected;
+            return Err(Box::new(RejectedStanza {
+                service_stanza: outward,
+                why,
+            }));
         };
         let ServiceStanza { stanza, permit, .. } = outward;
         context.inlet.written(stanza.kind);
@@ -78,7 +82,11 @@ impl Service for UploadService {
         let task = Arc::clone(context).reply(stanza, permit);
         if context.scope.spawn("upload request", task).is_err() {
             // No task could be spawned, so nothing can wait for an overloaded home. The error reply is best effort.
-            drop(context.inlet.pass(routed(overloaded, None)));
+            drop(
+                context
+                    .inlet
+                    .submit_with_backpressure(routed(overloaded, None)),
+            );
         }
         Ok(())
     }
@@ -90,15 +98,15 @@ impl fmt::Debug for UploadService {
     }
 }
 
-// === impl UploadContext ===
+// === impl UploadServiceContext ===
 
-impl UploadContext {
-    async fn reply(self: Arc<Self>, request: Stanza, permit: Option<Permit>) {
+impl UploadServiceContext {
+    async fn reply(self: Arc<Self>, request: Stanza, permit: Option<CreditPermit>) {
         let reply = match self.answer(&request).await {
             Ok(payload) => Some(request.result_reply(payload)),
             Err(error) => request.error_reply(&error),
         };
-        if let Some(passed) = self.inlet.pass(routed(reply, permit)) {
+        if let Some(passed) = self.inlet.submit_with_backpressure(routed(reply, permit)) {
             passed.await;
         }
     }
@@ -108,10 +116,10 @@ impl UploadContext {
         let from = request.from.as_ref().filter(|_| to_domain);
         let from = from.ok_or(Condition::ServiceUnavailable)?;
         let payload = |name, namespace| request.child(name, namespace).ok().flatten();
-        let is_get = request.kind == Kind::Iq(IqType::Get);
+        let is_get = request.kind == StanzaType::Iq(IqType::Get);
         if let Some(payload) = payload("request", NAMESPACE) {
             let method = if is_get { IqMethod::Get } else { IqMethod::Set };
-            let SlotIq(wish) = SlotIq::parse(method, &payload)?;
+            let UploadSlotIq(wish) = UploadSlotIq::parse(method, &payload)?;
             let host = self.hosts.get(from.domain());
             let uploads = host.and_then(|host| host.uploads.as_ref());
             let url = &uploads.ok_or(Condition::Forbidden)?.url;
@@ -140,15 +148,16 @@ impl UploadContext {
     }
 }
 
-impl fmt::Debug for UploadContext {
+impl fmt::Debug for UploadServiceContext {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("UploadContext").finish_non_exhaustive()
+        f.debug_struct("UploadServiceContext")
+            .finish_non_exhaustive()
     }
 }
 
-fn routed(reply: Option<Stanza>, permit: Option<Permit>) -> Vec<Routed> {
-    let routed = reply.map(|reply| Routed {
-        content: Stanzas::One(reply, None),
+fn routed(reply: Option<Stanza>, permit: Option<CreditPermit>) -> Vec<RoutedStanzas> {
+    let routed = reply.map(|reply| RoutedStanzas {
+        content: RoutedPayload::One(reply, None),
         permit,
     });
     routed.into_iter().collect()

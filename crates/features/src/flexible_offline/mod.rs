@@ -15,44 +15,45 @@ use std::sync::Arc;
 
 use futures_util::FutureExt;
 use rookery_extension::{
-    AccountNode, Answer, Feature, IqContext, IqHandler, Order, Outcome, Registry, Relation,
-    ResultStream, Scope, Spec, Standard, Status,
+    Feature, FeatureAction, FeatureRegistry, FeatureSpec, IqAnswer, IqContext, IqHandler,
+    IqHandlerScope, IqOutcome, OwnerOnlyDiscoNode, ResultMessageStream, SenderRelation,
+    SupportStatus, SupportedStandard,
 };
-use rookery_stanza::payload::data_form::{Field, Form, FormType};
+use rookery_stanza::payload::data_form::{DataForm, FormField, FormType};
 use rookery_stanza::{Condition, RowId, StanzaError, ns};
-use rookery_storage::message_log::{Header, MessageLog};
+use rookery_storage::message_log::{MessageLog, MessageRowHeader};
 use rookery_xml::Element;
 
-use crate::FeatureContext;
-use queue::OfflineQueue;
-use request::OfflineRequest;
+use crate::FeatureDependencies;
+use queue::OfflineMessageQueue;
+use request::OfflineRetrievalRequest;
 
 /// Lets clients retrieve their offline messages on demand.
-pub struct FlexibleOffline {
+pub struct FlexibleOfflineFeature {
     log: Arc<dyn MessageLog>,
 }
 
 /// Answers `<offline/>` (§2.4 to §2.7).
-struct OfflineHandler(FlexibleOffline);
+struct OfflineRetrievalHandler(FlexibleOfflineFeature);
 
 /// Answers service discovery (§2.2, §2.3).
-struct OfflineNode;
+struct OfflineDiscoNode;
 
 /// The action that every offline retrieval request performs first. While a session is subscribed to this topic, the
 /// account's offline messages are not delivered automatically (§2.2, §2.6).
-const SUSPEND_DELIVERY: Order = Order::Follow(ns::FLEXIBLE_OFFLINE);
+const SUSPEND_DELIVERY: FeatureAction = FeatureAction::SubscribeToPushes(ns::FLEXIBLE_OFFLINE);
 
-// === impl FlexibleOffline ===
+// === impl FlexibleOfflineFeature ===
 
-impl FlexibleOffline {
-    pub(crate) fn new(parts: &FeatureContext) -> Self {
+impl FlexibleOfflineFeature {
+    pub(crate) fn new(parts: &FeatureDependencies) -> Self {
         Self {
             log: Arc::clone(&parts.log),
         }
     }
 
-    fn queue(&self, context: &IqContext<'_>) -> OfflineQueue {
-        OfflineQueue {
+    fn queue(&self, context: &IqContext<'_>) -> OfflineMessageQueue {
+        OfflineMessageQueue {
             log: Arc::clone(&self.log),
             account: context.account.jid.clone(),
             has_archive: context.host.archive,
@@ -60,45 +61,45 @@ impl FlexibleOffline {
     }
 }
 
-impl Feature for FlexibleOffline {
-    fn spec(&self) -> Spec {
-        Spec {
+impl Feature for FlexibleOfflineFeature {
+    fn spec(&self) -> FeatureSpec {
+        FeatureSpec {
             name: "flexible_offline",
             source: "crates/features/src/flexible_offline",
-            standards: &[Standard {
+            standards: &[SupportedStandard {
                 document: "XEP-0013",
                 title: "Flexible Offline Message Retrieval",
                 version: "1.3",
-                status: Status::Complete,
+                status: SupportStatus::Complete,
                 note: "Delays use the format of XEP-0203.",
             }],
             host_features: &[ns::FLEXIBLE_OFFLINE],
-            ..Spec::EMPTY
+            ..FeatureSpec::EMPTY
         }
     }
 
-    fn install(self: Box<Self>, registry: &mut Registry) {
-        registry.account_node(OfflineNode);
-        registry.iq(OfflineHandler(*self));
+    fn install(self: Box<Self>, registry: &mut FeatureRegistry) {
+        registry.account_node(OfflineDiscoNode);
+        registry.iq(OfflineRetrievalHandler(*self));
     }
 }
 
-// === impl OfflineNode ===
+// === impl OfflineDiscoNode ===
 
-impl AccountNode for OfflineNode {
+impl OwnerOnlyDiscoNode for OfflineDiscoNode {
     fn node(&self) -> &'static str {
         ns::FLEXIBLE_OFFLINE
     }
 
     /// Returns the number of offline messages (§2.2).
-    fn info(&self, _: IqContext<'_>) -> Answer {
-        Answer::Offline(Box::new(|offline| answer(info(offline.len()))))
+    fn info(&self, _: IqContext<'_>) -> IqAnswer {
+        IqAnswer::Offline(Box::new(|offline| answer(info(offline.len()))))
     }
 
     /// Lists the offline messages with their senders (§2.3).
-    fn items(&self, context: IqContext<'_>) -> Answer {
+    fn items(&self, context: IqContext<'_>) -> IqAnswer {
         let jid = context.account.jid.to_string();
-        Answer::Offline(Box::new(move |offline| {
+        IqAnswer::Offline(Box::new(move |offline| {
             let mut items =
                 Element::new("query", ns::DISCO_ITEMS).with_attribute("node", ns::FLEXIBLE_OFFLINE);
             for header in offline {
@@ -115,18 +116,18 @@ impl AccountNode for OfflineNode {
 }
 
 /// Replies with this payload after suspending automatic delivery.
-fn answer(payload: Element) -> Answer {
-    let outcome = Outcome {
+fn answer(payload: Element) -> IqAnswer {
+    let outcome = IqOutcome {
         answer: Ok(Some(payload)),
         before: vec![SUSPEND_DELIVERY],
         after: Vec::new(),
     };
-    Answer::Ordered(ready(outcome).boxed())
+    IqAnswer::Ordered(ready(outcome).boxed())
 }
 
 /// Builds the disco#info reply that reports the number of offline messages (§2.2).
 fn info(messages: usize) -> Element {
-    let number = Field::new("number_of_messages").with_value(messages.to_string());
+    let number = FormField::new("number_of_messages").with_value(messages.to_string());
     Element::new("query", ns::DISCO_INFO)
         .with_attribute("node", ns::FLEXIBLE_OFFLINE)
         .with_child(
@@ -138,39 +139,39 @@ fn info(messages: usize) -> Element {
             Element::new("feature", ns::DISCO_INFO).with_attribute("var", ns::FLEXIBLE_OFFLINE),
         )
         .with_child(
-            Form::of_kind(FormType::Result, ns::FLEXIBLE_OFFLINE)
+            DataForm::of_kind(FormType::Result, ns::FLEXIBLE_OFFLINE)
                 .with_field(number)
                 .to_element(),
         )
 }
 
-// === impl OfflineHandler ===
+// === impl OfflineRetrievalHandler ===
 
-impl IqHandler for OfflineHandler {
-    type Request = OfflineRequest;
+impl IqHandler for OfflineRetrievalHandler {
+    type Request = OfflineRetrievalRequest;
     // Accept any sender, so that other users get `forbidden`, as §2.4 requires.
-    const SCOPE: Scope = Scope {
+    const SCOPE: IqHandlerScope = IqHandlerScope {
         host: false,
-        account: Some(Relation::Stranger),
+        account: Some(SenderRelation::Stranger),
     };
-    const OTHERS: Option<Condition> = Some(Condition::Forbidden);
+    const NON_OWNER_ERROR: Option<Condition> = Some(Condition::Forbidden);
 
-    fn handle(&self, request: OfflineRequest, context: IqContext<'_>) -> Answer {
+    fn handle(&self, request: OfflineRetrievalRequest, context: IqContext<'_>) -> IqAnswer {
         let queue = self.0.queue(&context);
-        Answer::Offline(Box::new(move |offline| match request {
-            OfflineRequest::View(ids) => send(queue, select(offline, &ids)),
-            OfflineRequest::Fetch => send(queue, Ok(offline)),
-            OfflineRequest::Remove(ids) => remove(queue, select(offline, &ids)),
-            OfflineRequest::Purge => remove(queue, Ok(offline)),
+        IqAnswer::Offline(Box::new(move |offline| match request {
+            OfflineRetrievalRequest::View(ids) => send(queue, select(offline, &ids)),
+            OfflineRetrievalRequest::Fetch => send(queue, Ok(offline)),
+            OfflineRetrievalRequest::Remove(ids) => remove(queue, select(offline, &ids)),
+            OfflineRetrievalRequest::Purge => remove(queue, Ok(offline)),
         }))
     }
 }
 
 /// The messages that a request selects, or the error to reply with.
-type SelectedMessages = Result<Vec<Header>, StanzaError>;
+type SelectedOfflineMessages = Result<Vec<MessageRowHeader>, StanzaError>;
 
 /// Selects the messages with these ids. Returns `item-not-found` if one is missing (§2.4, §2.5).
-fn select(mut offline: Vec<Header>, ids: &BTreeSet<RowId>) -> SelectedMessages {
+fn select(mut offline: Vec<MessageRowHeader>, ids: &BTreeSet<RowId>) -> SelectedOfflineMessages {
     offline.retain(|header| ids.contains(&header.id));
     if offline.len() < ids.len() {
         return Err(Condition::ItemNotFound.into());
@@ -178,39 +179,43 @@ fn select(mut offline: Vec<Header>, ids: &BTreeSet<RowId>) -> SelectedMessages {
     Ok(offline)
 }
 
-fn ids(messages: &[Header]) -> Vec<RowId> {
+fn ids(messages: &[MessageRowHeader]) -> Vec<RowId> {
     messages.iter().map(|header| header.id).collect()
 }
 
 /// Sends the messages without removing them (§2.4, §2.6).
-fn send(queue: OfflineQueue, messages: SelectedMessages) -> Answer {
+fn send(queue: OfflineMessageQueue, messages: SelectedOfflineMessages) -> IqAnswer {
     let ids = messages.map(|messages| ids(&messages));
-    let mut results = ResultStream::new(|mut asker| async move {
+    let mut results = ResultMessageStream::new(|mut asker| async move {
         queue.send(&ids?, &mut *asker).await?;
         Ok(None)
     });
-    results.orders.push(SUSPEND_DELIVERY);
-    Answer::Results(results)
+    results.actions.push(SUSPEND_DELIVERY);
+    IqAnswer::Results(results)
 }
 
 /// Removes the messages from the offline queue (§2.5, §2.7).
-fn remove(queue: OfflineQueue, messages: SelectedMessages) -> Answer {
+fn remove(queue: OfflineMessageQueue, messages: SelectedOfflineMessages) -> IqAnswer {
     let removed = async move {
         let messages = messages?;
         queue.remove(ids(&messages)).await?;
         let bytes = messages.iter().map(|header| header.bytes as u64).sum();
-        Ok(Outcome {
+        Ok(IqOutcome {
             answer: Ok(None),
-            before: vec![SUSPEND_DELIVERY, Order::Removed(ids(&messages), bytes)],
+            before: vec![
+                SUSPEND_DELIVERY,
+                FeatureAction::OfflineMessagesRemoved(ids(&messages), bytes),
+            ],
             after: Vec::new(),
         })
     };
     let outcome = removed.map(|removed| removed.unwrap_or_else(|error| Err(error).into()));
-    Answer::Ordered(outcome.boxed())
+    IqAnswer::Ordered(outcome.boxed())
 }
 
-impl fmt::Debug for FlexibleOffline {
+impl fmt::Debug for FlexibleOfflineFeature {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("FlexibleOffline").finish_non_exhaustive()
+        f.debug_struct("FlexibleOfflineFeature")
+            .finish_non_exhaustive()
     }
 }

@@ -2,38 +2,38 @@
 
 use std::sync::Arc;
 
-use rookery_extension::ResultSink;
-use rookery_stanza::payload::delay::Delay;
+use rookery_extension::ResultMessageSink;
+use rookery_stanza::payload::delay::DelayedDelivery;
 use rookery_stanza::payload::stanza_id::StanzaId;
 use rookery_stanza::{BareJid, Jid, RowId, Stanza, StanzaError, ns};
-use rookery_storage::message_log::{LogReads as _, MessageLog, Row};
-use rookery_storage::records::refusal;
+use rookery_storage::message_log::{MessageLog, MessageLogPaging as _, MessageRow};
+use rookery_storage::records::to_stanza_error;
 use rookery_xml::Element;
 
 /// Number of offline messages fetched per store read.
-const PAGE: usize = 100;
+const MESSAGES_PER_READ: usize = 100;
 
 /// Access to the offline messages in one account's message log.
-pub(super) struct OfflineQueue {
+pub(super) struct OfflineMessageQueue {
     pub(super) log: Arc<dyn MessageLog>,
     pub(super) account: BareJid,
     /// Whether messages of the account are archived.
     pub(super) has_archive: bool,
 }
 
-// === impl OfflineQueue ===
+// === impl OfflineMessageQueue ===
 
-impl OfflineQueue {
+impl OfflineMessageQueue {
     /// Sends these messages to the requester. Skips any that another client has removed in the meantime.
     pub(super) async fn send(
         &self,
         mut ids: &[RowId],
-        asker: &mut dyn ResultSink,
+        asker: &mut dyn ResultMessageSink,
     ) -> Result<(), StanzaError> {
         while !ids.is_empty() {
-            let page = ids.iter().take(PAGE).copied().collect();
+            let page = ids.iter().take(MESSAGES_PER_READ).copied().collect();
             let rows = self.log.owed_rows(&self.account, page).await;
-            let rows = rows.map_err(|error| refusal(&error))?;
+            let rows = rows.map_err(|error| to_stanza_error(&error))?;
             ids = ids.get(rows.len().max(1)..).unwrap_or_default();
             let mut messages = rows.into_iter().filter_map(|row| self.message(row?));
             asker.send(&mut messages).await?;
@@ -44,14 +44,14 @@ impl OfflineQueue {
     /// Marks these messages as delivered.
     pub(super) async fn remove(&self, ids: Vec<RowId>) -> Result<(), StanzaError> {
         let removed = self.log.confirm(&self.account, ids).await;
-        removed.map_err(|error| refusal(&error))
+        removed.map_err(|error| to_stanza_error(&error))
     }
 
     /// Builds the copy of a stored message for the requester, with its id in `<offline/>` (§2.4). Returns `None` if
     /// the stored message cannot be parsed.
-    fn message(&self, row: Row) -> Option<Stanza> {
+    fn message(&self, row: MessageRow) -> Option<Stanza> {
         let id = row.id.to_string();
-        let mut message = match Stanza::parse_again(row.payload) {
+        let mut message = match Stanza::parse_trusted(row.payload) {
             Ok(message) => message,
             Err(error) => {
                 tracing::error!(account = %self.account, row = %id, %error, "cannot parse a stored offline message; skipping it");
@@ -66,7 +66,7 @@ impl OfflineQueue {
             };
             message.append(stanza_id.to_element());
         }
-        let delay = Delay {
+        let delay = DelayedDelivery {
             from: Jid::from_parts(None, self.account.domain(), None).ok(),
             stamp: i64::try_from(row.received).unwrap_or(i64::MAX),
             reason: None,

@@ -11,7 +11,7 @@ const MAX_ITEMS: usize = 1000;
 
 /// A XEP-0013 `<offline/>` request.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum OfflineRequest {
+pub(super) enum OfflineRetrievalRequest {
     /// Sends these messages (§2.4).
     View(BTreeSet<RowId>),
     /// Sends all messages (§2.6).
@@ -22,9 +22,9 @@ pub(super) enum OfflineRequest {
     Purge,
 }
 
-// === impl OfflineRequest ===
+// === impl OfflineRetrievalRequest ===
 
-impl IqRequest for OfflineRequest {
+impl IqRequest for OfflineRetrievalRequest {
     const NAME: &'static str = "offline";
     const NAMESPACE: &'static str = ns::FLEXIBLE_OFFLINE;
 

@@ -1,14 +1,16 @@
 //! XEP-0013: flexible offline message retrieval by one of juliet's clients.
 
 use futures_util::FutureExt;
-use rookery_extension::{Order, Relation};
+use rookery_extension::{FeatureAction, SenderRelation};
 use rookery_stanza::{Condition, RowId, Stanza, ns};
 use rookery_storage::StoreError;
-use rookery_storage::message_log::{Appended, IngressId, LogReads as _, Purpose, Row};
+use rookery_storage::message_log::{
+    AppendOutcome, IngressId, MessageLogPaging as _, MessageRow, RetentionReason,
+};
 use rookery_storage_suite::{AppendDrafts as _, Draft};
 use rookery_xml::Element;
 
-use super::request::OfflineRequest;
+use super::request::OfflineRetrievalRequest;
 use crate::fixture::{IqReply, TestHost, juliet};
 use rookery_extension::{IqMethod, IqRequest};
 
@@ -39,12 +41,12 @@ fn fixture(messages: u64) -> (TestHost, Vec<RowId>) {
             .unwrap()
             .unwrap()[..]
         {
-            [Appended::At(id)] => id,
+            [AppendOutcome::Stored(id)] => id,
             ref other => panic!("{other:?}"),
         }
     };
-    append(0, Purpose::Archive);
-    let owed = |count| append(count, Purpose::Both(Vec::new()));
+    append(0, RetentionReason::Archive);
+    let owed = |count| append(count, RetentionReason::Both(Vec::new()));
     let ids = (1..=messages).map(owed).collect();
     (fixture, ids)
 }
@@ -85,14 +87,17 @@ fn texts(ids: &[RowId]) -> Vec<String> {
     ids.iter().map(ToString::to_string).collect()
 }
 
-fn owed(fixture: &TestHost) -> Vec<Row> {
+fn owed(fixture: &TestHost) -> Vec<MessageRow> {
     let account = juliet();
     let owed = fixture.log.read_owed(&account, None, 1000);
     owed.now_or_never().unwrap().unwrap()
 }
 
-fn withholds(order: &Order) -> bool {
-    matches!(order, Order::Follow(ns::FLEXIBLE_OFFLINE))
+fn withholds(order: &FeatureAction) -> bool {
+    matches!(
+        order,
+        FeatureAction::SubscribeToPushes(ns::FLEXIBLE_OFFLINE)
+    )
 }
 
 #[test]
@@ -170,7 +175,7 @@ fn removed(fixture: &TestHost) -> Vec<RowId> {
         .orders()
         .into_iter()
         .filter_map(|order| match order {
-            Order::Removed(rows, _) => Some(rows),
+            FeatureAction::OfflineMessagesRemoved(rows, _) => Some(rows),
             _ => None,
         });
     removed.flatten().collect()
@@ -216,14 +221,14 @@ fn an_unknown_node_is_item_not_found_and_changes_nothing_s2_4_s2_5() {
 #[test]
 fn other_users_are_forbidden_s2_4() {
     let (fixture, ids) = fixture(1);
-    for relation in [Relation::Subscriber, Relation::Stranger] {
+    for relation in [SenderRelation::Subscriber, SenderRelation::Stranger] {
         let view = fixture.get_on_account(&items("view", &ids), relation);
         assert_eq!(condition(view), Condition::Forbidden);
         let purge = fixture.set_on_account(&offline("<purge/>"), relation);
         assert_eq!(condition(purge), Condition::Forbidden);
     }
     for node in [INFO, ITEMS] {
-        let refused = fixture.get_on_account(node, Relation::Stranger);
+        let refused = fixture.get_on_account(node, SenderRelation::Stranger);
         assert_eq!(condition(refused), Condition::Forbidden);
     }
 }
@@ -231,20 +236,28 @@ fn other_users_are_forbidden_s2_4() {
 #[test]
 fn invalid_requests_are_refused() {
     let parse = |method, content: &str| {
-        OfflineRequest::parse(method, &Element::parse_str(&offline(content)).unwrap())
+        OfflineRetrievalRequest::parse(method, &Element::parse_str(&offline(content)).unwrap())
     };
     let (_, ids) = fixture(1);
     let node = format!("<item node='{}'/>", ids[0]);
     assert_eq!(
         parse(IqMethod::Get, &node),
-        Ok(OfflineRequest::View(ids.iter().copied().collect()))
+        Ok(OfflineRetrievalRequest::View(ids.iter().copied().collect()))
     );
     assert_eq!(
         parse(IqMethod::Set, &node),
-        Ok(OfflineRequest::Remove(ids.iter().copied().collect()))
+        Ok(OfflineRetrievalRequest::Remove(
+            ids.iter().copied().collect()
+        ))
     );
-    assert_eq!(parse(IqMethod::Get, "<fetch/>"), Ok(OfflineRequest::Fetch));
-    assert_eq!(parse(IqMethod::Set, "<fetch/>"), Ok(OfflineRequest::Fetch));
+    assert_eq!(
+        parse(IqMethod::Get, "<fetch/>"),
+        Ok(OfflineRetrievalRequest::Fetch)
+    );
+    assert_eq!(
+        parse(IqMethod::Set, "<fetch/>"),
+        Ok(OfflineRetrievalRequest::Fetch)
+    );
     let ids: Vec<RowId> = (0..1001)
         .map(|order| RowId::from_halves(order, 0))
         .collect();
@@ -280,7 +293,7 @@ fn a_log_failure_is_a_resource_constraint() {
     let (fixture, ids) = fixture(1);
     fixture
         .log
-        .fail(Some(StoreError::Unavailable("the test says so".into())));
+        .inject_failure(Some(StoreError::Unavailable("the test says so".into())));
     for asked in [INFO, ITEMS, &items("view", &ids), &offline("<fetch/>")] {
         assert_eq!(
             condition(fixture.get_on_own(asked)),

@@ -10,10 +10,10 @@ mod records;
 mod tests;
 
 use rookery_extension::{
-    AccountView, Feature, Order, PresenceEvent, Registry, SessionEvents, Spec, Standard,
-    StateUpdate, Status,
+    AccountView, Feature, FeatureAction, FeatureRegistry, FeatureSpec, FeatureStateUpdate,
+    PresenceEvent, SessionEventHandler, SupportStatus, SupportedStandard,
 };
-use rookery_lifecycle::Settings;
+use rookery_lifecycle::ReloadableSettings;
 use rookery_stanza::{BareJid, PresenceType, Stanza};
 use rookery_storage::records::AccountRecords;
 use schemars::JsonSchema;
@@ -21,8 +21,8 @@ use serde::{Deserialize, Serialize};
 
 use self::command::InviteCommand;
 pub(crate) use self::records::Invitee;
-use self::records::{Invitations, InvitedBy};
-use crate::ConfigError;
+use self::records::{OpenInvitations, PendingInviterSubscription};
+use crate::FeaturesConfigError;
 
 /// The element that holds a token (XEP-0379 §3.4).
 pub(crate) const PREAUTH: &str = "preauth";
@@ -34,7 +34,7 @@ pub(crate) const NAMESPACE: &str = "urn:xmpp:pars:0";
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 #[schemars(extend("x-reload" = true))]
-pub struct Config {
+pub struct InvitationsConfig {
     /// Days until an invitation expires.
     pub days: u32,
     /// Maximum number of open invitations per account.
@@ -43,17 +43,17 @@ pub struct Config {
 
 /// Creates and redeems invitations.
 #[derive(Debug)]
-pub struct AccountInvitations {
-    settings: Settings<crate::Config>,
+pub struct InvitationsFeature {
+    settings: ReloadableSettings<crate::FeaturesConfig>,
     records: AccountRecords,
 }
 
 /// Approves subscription requests that have a token, and subscribes new accounts to their inviters.
-struct InvitationEvents(AccountRecords);
+struct InvitationEventHandler(AccountRecords);
 
-// === impl Config ===
+// === impl InvitationsConfig ===
 
-impl Default for Config {
+impl Default for InvitationsConfig {
     fn default() -> Self {
         Self {
             days: 7,
@@ -62,20 +62,23 @@ impl Default for Config {
     }
 }
 
-impl Config {
-    pub(crate) fn validate(&self) -> Result<(), ConfigError> {
+impl InvitationsConfig {
+    pub(crate) fn validate(&self) -> Result<(), FeaturesConfigError> {
         if !(1..=3650).contains(&self.days) {
             let text = "must be from 1 to 3650";
-            return Err(ConfigError::new("invitations.days", text));
+            return Err(FeaturesConfigError::new("invitations.days", text));
         }
-        ConfigError::at_least_one("invitations.per_account", self.per_account)
+        FeaturesConfigError::at_least_one("invitations.per_account", self.per_account)
     }
 }
 
-// === impl AccountInvitations ===
+// === impl InvitationsFeature ===
 
-impl AccountInvitations {
-    pub(crate) fn new(settings: &Settings<crate::Config>, records: &AccountRecords) -> Self {
+impl InvitationsFeature {
+    pub(crate) fn new(
+        settings: &ReloadableSettings<crate::FeaturesConfig>,
+        records: &AccountRecords,
+    ) -> Self {
         Self {
             settings: settings.clone(),
             records: records.clone(),
@@ -83,65 +86,77 @@ impl AccountInvitations {
     }
 }
 
-impl Feature for AccountInvitations {
-    fn spec(&self) -> Spec {
-        Spec {
+impl Feature for InvitationsFeature {
+    fn spec(&self) -> FeatureSpec {
+        FeatureSpec {
             name: "invitations",
             source: "crates/features/src/invitations",
             standards: &[
-                Standard {
+                SupportedStandard {
                     document: "XEP-0401",
                     title: "Ad-hoc Account Invitation Generation",
                     version: "0.6.0",
-                    status: Status::Partial,
+                    status: SupportStatus::Partial,
                     note: "Users can invite contacts. There is no command to create accounts for others; operators do that.",
                 },
-                Standard {
+                SupportedStandard {
                     document: "XEP-0379",
                     title: "Pre-Authenticated Roster Subscription",
                     version: "0.3.3",
-                    status: Status::Complete,
+                    status: SupportStatus::Complete,
                     note: "The server redeems the tokens that it issued. Clients can still use their own.",
                 },
             ],
-            ..Spec::EMPTY
+            ..FeatureSpec::EMPTY
         }
     }
 
-    fn install(self: Box<Self>, registry: &mut Registry) {
-        registry.account_data::<Invitations>();
-        registry.account_data::<InvitedBy>();
-        registry.session_events(InvitationEvents(self.records.clone()));
+    fn install(self: Box<Self>, registry: &mut FeatureRegistry) {
+        registry.account_data::<OpenInvitations>();
+        registry.account_data::<PendingInviterSubscription>();
+        registry.session_events(InvitationEventHandler(self.records.clone()));
         registry.command(InviteCommand(*self));
     }
 }
 
-// === impl InvitationEvents ===
+// === impl InvitationEventHandler ===
 
-impl InvitationEvents {
-    fn forget_inviter(&self, account: AccountView<'_>) -> Vec<Order> {
+impl InvitationEventHandler {
+    fn forget_inviter(&self, account: AccountView<'_>) -> Vec<FeatureAction> {
         vec![
-            Order::Keep(StateUpdate::new(None::<InvitedBy>)),
-            Order::Store(self.0.update(account.jid, vec![InvitedBy::removal()])),
+            FeatureAction::UpdateState(FeatureStateUpdate::new(None::<PendingInviterSubscription>)),
+            FeatureAction::Store(
+                self.0
+                    .update(account.jid, vec![PendingInviterSubscription::removal()]),
+            ),
         ]
     }
 }
 
-impl SessionEvents for InvitationEvents {
+impl SessionEventHandler for InvitationEventHandler {
     /// Redeems a token, which is valid for one contact (XEP-0379 §3.5).
-    fn requested(&self, request: &Stanza, account: AccountView<'_>) -> Option<Vec<Order>> {
+    fn on_subscription_request(
+        &self,
+        request: &Stanza,
+        account: AccountView<'_>,
+    ) -> Option<Vec<FeatureAction>> {
         let preauth = request.child(PREAUTH, NAMESPACE).ok()??;
-        let open = account.kept.get::<Invitations>()?;
+        let open = account.feature_state.get::<OpenInvitations>()?;
         let invitation = open.find(preauth.attribute("token")?, account.now)?;
         Some(vec![
-            Order::Keep(StateUpdate::new(open.without(invitation))),
-            Order::Store(self.0.update(account.jid, vec![invitation.removal()])),
+            FeatureAction::UpdateState(FeatureStateUpdate::new(open.without(invitation))),
+            FeatureAction::Store(self.0.update(account.jid, vec![invitation.removal()])),
         ])
     }
 
     /// Sends a new account's subscription request to its inviter at initial presence (XEP-0401 §5.3.2).
-    fn presence(&self, event: PresenceEvent<'_>, account: AccountView<'_>) -> Vec<Order> {
-        let Some(InvitedBy { inviter, token }) = account.kept.get().filter(|_| event.initial)
+    fn on_presence(
+        &self,
+        event: PresenceEvent<'_>,
+        account: AccountView<'_>,
+    ) -> Vec<FeatureAction> {
+        let Some(PendingInviterSubscription { inviter, token }) =
+            account.feature_state.get().filter(|_| event.initial)
         else {
             return Vec::new();
         };
@@ -150,13 +165,19 @@ impl SessionEvents for InvitationEvents {
             .with_to(inviter.to_jid());
         request.append(token.clone());
         let mut orders = self.forget_inviter(account);
-        orders.push(Order::Send(request));
+        orders.push(FeatureAction::Send(request));
         orders
     }
 
-    fn removed(&self, somebody: &BareJid, account: AccountView<'_>) -> Vec<Order> {
-        match account.kept.get() {
-            Some(InvitedBy { inviter, .. }) if inviter == somebody => self.forget_inviter(account),
+    fn on_account_removed(
+        &self,
+        somebody: &BareJid,
+        account: AccountView<'_>,
+    ) -> Vec<FeatureAction> {
+        match account.feature_state.get() {
+            Some(PendingInviterSubscription { inviter, .. }) if inviter == somebody => {
+                self.forget_inviter(account)
+            }
             _ => Vec::new(),
         }
     }

@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use prost::Message;
-use rookery_auth::Accounts;
+use rookery_auth::AccountManager;
 use rookery_extension::AccountData;
 use rookery_stanza::BareJid;
-use rookery_storage::record::{Record, RecordError};
+use rookery_storage::record::{RecordError, VersionedRecord};
 use rookery_storage::records::{AccountRecords, StoredElement};
 use rookery_storage::{
-    DataWrite, Datum, Fence, RosterItem, RosterUpdate, RosterWrite, Store, StoreError,
-    Subscription, Term,
+    AccountDataStore, AccountRecord, RecordWrite, RosterItem, RosterUpdate, RosterWrite,
+    SearchTerm, StoreError, Subscription, WriteFence,
 };
 use rookery_xml::Element;
 
@@ -24,7 +24,7 @@ const TOKEN: &str = "token";
 
 /// An invitation that a user has created for a future contact (XEP-0401).
 #[derive(Clone, PartialEq, Eq)]
-pub(crate) struct Invitation {
+pub(crate) struct ContactInvitation {
     pub(super) token: String,
     /// Expiry time, in unix milliseconds.
     pub(super) expires: u64,
@@ -33,10 +33,10 @@ pub(crate) struct Invitation {
 }
 
 /// An account's invitations that no subscription request has redeemed yet.
-pub(super) struct Invitations(pub(super) Vec<Invitation>);
+pub(super) struct OpenInvitations(pub(super) Vec<ContactInvitation>);
 
 /// The inviter, to whom the account sends a subscription request at its first presence.
-pub(super) struct InvitedBy {
+pub(super) struct PendingInviterSubscription {
     pub(super) inviter: BareJid,
     /// The `<preauth/>` element with the invitation token, to include in the subscription request.
     pub(super) token: Element,
@@ -46,11 +46,11 @@ pub(super) struct InvitedBy {
 #[derive(Clone, Debug)]
 pub(crate) struct Invitee {
     inviter: BareJid,
-    invitation: Invitation,
+    invitation: ContactInvitation,
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct InvitationMessage {
+struct InvitationProto {
     #[prost(uint64, tag = "1")]
     expires: u64,
     #[prost(bool, tag = "2")]
@@ -58,18 +58,18 @@ struct InvitationMessage {
 }
 
 /// An invitation without its token, which is the name of the record.
-struct InvitationRecord(InvitationMessage);
+struct InvitationRecord(InvitationProto);
 
-// === impl Invitation ===
+// === impl ContactInvitation ===
 
-impl Invitation {
+impl ContactInvitation {
     /// Builds the write that stores the invitation.
-    pub(super) fn write(&self) -> DataWrite {
-        let stored = InvitationRecord(InvitationMessage {
+    pub(super) fn write(&self) -> RecordWrite {
+        let stored = InvitationRecord(InvitationProto {
             expires: self.expires,
             has_registered: self.has_registered,
         });
-        DataWrite::Put {
+        RecordWrite::Put {
             kind: INVITATION,
             name: self.token.clone(),
             value: stored.to_record(),
@@ -77,14 +77,14 @@ impl Invitation {
         }
     }
 
-    pub(super) fn removal(&self) -> DataWrite {
-        DataWrite::Remove {
+    pub(super) fn removal(&self) -> RecordWrite {
+        RecordWrite::Remove {
             kind: INVITATION,
             name: self.token.clone(),
         }
     }
 
-    fn read(datum: &Datum) -> Result<Self, StoreError> {
+    fn read(datum: &AccountRecord) -> Result<Self, StoreError> {
         let InvitationRecord(stored) = InvitationRecord::from_record(&datum.value)?;
         Ok(Self {
             token: datum.name.clone(),
@@ -94,17 +94,17 @@ impl Invitation {
     }
 }
 
-impl std::fmt::Debug for Invitation {
+impl std::fmt::Debug for ContactInvitation {
     /// Omits the token, which is a secret.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Invitation")
+        f.debug_struct("ContactInvitation")
             .field("expires", &self.expires)
             .finish_non_exhaustive()
     }
 }
 
-fn term(token: &str) -> Term {
-    Term {
+fn term(token: &str) -> SearchTerm {
+    SearchTerm {
         field: TOKEN,
         text: token.to_owned(),
     }
@@ -112,7 +112,7 @@ fn term(token: &str) -> Term {
 
 // === impl InvitationRecord ===
 
-impl Record for InvitationRecord {
+impl VersionedRecord for InvitationRecord {
     const NAME: &'static str = "invitation";
     const VERSION: u32 = 1;
 
@@ -121,64 +121,64 @@ impl Record for InvitationRecord {
     }
 
     fn decode_body(body: &[u8]) -> Result<Self, RecordError> {
-        Ok(Self(InvitationMessage::decode(body)?))
+        Ok(Self(InvitationProto::decode(body)?))
     }
 }
 
-// === impl Invitations ===
+// === impl OpenInvitations ===
 
-impl Invitations {
+impl OpenInvitations {
     /// Finds the unexpired invitation with this token.
-    pub(super) fn find(&self, token: &str, now: u64) -> Option<&Invitation> {
+    pub(super) fn find(&self, token: &str, now: u64) -> Option<&ContactInvitation> {
         let mut open = self.0.iter();
         open.find(|it| it.token == token && now < it.expires)
     }
 
-    pub(super) fn without(&self, used: &Invitation) -> Option<Self> {
+    pub(super) fn without(&self, used: &ContactInvitation) -> Option<Self> {
         let rest = self.0.iter().filter(|it| *it != used).cloned();
         Self::of(rest.collect())
     }
 
-    pub(super) fn of(invitations: Vec<Invitation>) -> Option<Self> {
+    pub(super) fn of(invitations: Vec<ContactInvitation>) -> Option<Self> {
         (!invitations.is_empty()).then_some(Self(invitations))
     }
 }
 
-impl std::fmt::Debug for Invitations {
+impl std::fmt::Debug for OpenInvitations {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         self.0.fmt(f)
     }
 }
 
-impl AccountData for Invitations {
+impl AccountData for OpenInvitations {
     const KIND: &'static str = INVITATION;
 
-    fn read(records: &[Datum]) -> Result<Option<Self>, StoreError> {
-        let read: Result<_, _> = records.iter().map(Invitation::read).collect();
+    fn read(records: &[AccountRecord]) -> Result<Option<Self>, StoreError> {
+        let read: Result<_, _> = records.iter().map(ContactInvitation::read).collect();
         read.map(Self::of)
     }
 }
 
-// === impl InvitedBy ===
+// === impl PendingInviterSubscription ===
 
-impl InvitedBy {
-    pub(super) fn removal() -> DataWrite {
-        DataWrite::Clear { kind: INVITED_BY }
+impl PendingInviterSubscription {
+    pub(super) fn removal() -> RecordWrite {
+        RecordWrite::Clear { kind: INVITED_BY }
     }
 }
 
-impl std::fmt::Debug for InvitedBy {
+impl std::fmt::Debug for PendingInviterSubscription {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("InvitedBy")
+        f.debug_struct("PendingInviterSubscription")
             .field("inviter", &self.inviter)
             .finish_non_exhaustive()
     }
 }
 
-impl AccountData for InvitedBy {
+impl AccountData for PendingInviterSubscription {
     const KIND: &'static str = INVITED_BY;
 
-    fn read(records: &[Datum]) -> Result<Option<Self>, StoreError> {
+    fn read(records: &[AccountRecord]) -> Result<Option<Self>, StoreError> {
         let Some(datum) = records.first() else {
             return Ok(None);
         };
@@ -194,7 +194,7 @@ impl AccountData for InvitedBy {
 impl Invitee {
     /// Finds the invitation with this token on a host, if it is still valid for registration.
     pub(crate) async fn find(
-        store: &Arc<dyn Store>,
+        store: &Arc<dyn AccountDataStore>,
         host: &str,
         token: &str,
         now: u64,
@@ -209,7 +209,7 @@ impl Invitee {
         let Some((inviter, datum)) = found.into_iter().next() else {
             return Ok(None);
         };
-        let invitation = Invitation::read(&datum)?;
+        let invitation = ContactInvitation::read(&datum)?;
         let is_good =
             invitation.token == token && now < invitation.expires && !invitation.has_registered;
         Ok(is_good.then_some(Self {
@@ -219,39 +219,42 @@ impl Invitee {
     }
 
     /// Whether two invitees presented the same invitation token.
-    pub(crate) fn shares_with(&self, other: &Self) -> bool {
+    pub(crate) fn has_same_token(&self, other: &Self) -> bool {
         self.invitation.token == other.invitation.token
     }
 
     /// Records that the invitee has registered. The invitation allows no further registration, and the inviter
     /// becomes a contact at the invitee's first presence.
-    pub(crate) async fn has_account(
+    pub(crate) async fn record_registration(
         self,
         account: &BareJid,
         records: &AccountRecords,
-        store: &Arc<dyn Store>,
+        store: &Arc<dyn AccountDataStore>,
     ) -> Result<(), StoreError> {
         let token =
             Element::new(PREAUTH, NAMESPACE).with_attribute("token", self.invitation.token.clone());
-        let used = Invitation {
+        let used = ContactInvitation {
             has_registered: true,
             ..self.invitation
         };
         store
             .update_data(
                 records.update(&self.inviter, vec![used.write()]),
-                Fence::NONE,
+                WriteFence::NONE,
             )
             .await?;
-        let invited_by = DataWrite::Put {
+        let invited_by = RecordWrite::Put {
             kind: INVITED_BY,
             name: self.inviter.to_string(),
             value: StoredElement(token).to_record(),
             terms: Vec::new(),
         };
-        let writes = vec![invited_by, Accounts::approval(&self.inviter)];
+        let writes = vec![
+            invited_by,
+            AccountManager::pre_approval_record(&self.inviter),
+        ];
         store
-            .update_data(records.update(account, writes), Fence::NONE)
+            .update_data(records.update(account, writes), WriteFence::NONE)
             .await?;
         // RFC 6121 §3.4: pre-approve the inviter's subscription request.
         let contact = RosterItem {
@@ -271,6 +274,9 @@ impl Invitee {
             floor: 0,
             writes: vec![RosterWrite::Put(contact)],
         };
-        store.update_roster(update, Fence::NONE).await.map(|_| ())
+        store
+            .update_roster(update, WriteFence::NONE)
+            .await
+            .map(|_| ())
     }
 }

@@ -1,8 +1,8 @@
 //! XEP-0401, XEP-0379: invitation links and automatic approval.
 
-use rookery_extension::Order;
+use rookery_extension::FeatureAction;
 use rookery_stanza::Condition;
-use rookery_stanza::payload::data_form::Form;
+use rookery_stanza::payload::data_form::DataForm;
 
 use crate::fixture::{TestHost, montague, stanza};
 
@@ -12,7 +12,7 @@ const INVITE: &str =
 /// The link and its expiry time.
 fn invite(fixture: &TestHost) -> (String, String) {
     let answer = fixture.set_on_host(INVITE).unwrap().unwrap().unwrap();
-    let form = answer.children().find_map(Form::parse).unwrap();
+    let form = answer.children().find_map(DataForm::parse).unwrap();
     let text = |name| form.value(name).unwrap().to_owned();
     (text("uri"), text("expire"))
 }
@@ -22,7 +22,7 @@ fn token(link: &str) -> &str {
     token.split(';').next().unwrap()
 }
 
-fn request(fixture: &TestHost, token: &str) -> Option<Vec<Order>> {
+fn request(fixture: &TestHost, token: &str) -> Option<Vec<FeatureAction>> {
     let request = format!(
         "<presence type='subscribe' from='romeo@montague.lit' to='juliet@montague.lit'>\
          <preauth xmlns='urn:xmpp:pars:0' token='{token}'/></presence>"
@@ -41,7 +41,7 @@ fn a_link_names_the_inviter_and_whether_it_allows_registration_s5_1() {
     );
     assert!(!link.contains("ibr"), "{link}");
     assert_eq!(until, "1970-01-08T00:00:00Z");
-    let fixture = TestHost::with_host(rookery_extension::Host {
+    let fixture = TestHost::with_host(rookery_extension::VirtualHost {
         invitations: true,
         ..montague()
     });
@@ -66,7 +66,7 @@ fn a_token_approves_one_contact_until_it_expires_xep0379_s5_2() {
 
 #[test]
 fn open_invitations_per_account_are_limited() {
-    let mut config = crate::Config::default();
+    let mut config = crate::FeaturesConfig::default();
     config.invitations.per_account = 1;
     let fixture = TestHost::with_config(&config);
     fixture.at(0);

@@ -4,33 +4,34 @@
 //! or in a `storage:bookmarks` node that an older version stored, are imported before the first request.
 
 use futures_util::FutureExt;
-use rookery_extension::{Answer, IqContext, Outcome};
+use rookery_extension::{IqAnswer, IqContext, IqOutcome};
 use rookery_pubsub::{
-    Change, Contacts, OwnerRequest, PUBSUB, Profile, Request, Requester, Service, Work, all_items,
+    OwnerRoster, PUBSUB, ParsedPubsubOwnerRequest, ParsedPubsubRequest, PubsubAction, PubsubEngine,
+    PubsubNodeChange, PubsubRequester, PubsubServiceKind, all_items,
 };
 use rookery_stanza::{BareJid, Condition, Jid, StanzaError};
-use rookery_storage::records::refusal;
+use rookery_storage::records::to_stanza_error;
 use rookery_xml::Element;
 
-use super::{PepState, PersonalEventing, SideEffects, fresh, make};
+use super::{PepFeature, PepSideEffects, PepState, apply_changes, random_id};
 use crate::bookmarks::{self, LEGACY, NODE};
 use crate::private_storage;
 
 /// A bookmark request that is being answered, with the account state that it changes.
 struct BookmarkRequest {
-    eventing: PersonalEventing,
+    eventing: PepFeature,
     account: BareJid,
     session: Jid,
     now: u64,
-    kept: PepState,
+    state: PepState,
     /// The actions that the node changes have produced so far.
-    outcome: Outcome,
+    outcome: IqOutcome,
 }
 
 /// An empty contact list, because only the account itself is notified of bookmarks.
 struct NoContacts<'a>(&'a BareJid);
 
-impl Contacts for NoContacts<'_> {
+impl OwnerRoster for NoContacts<'_> {
     fn sees_presence(&self, jid: &Jid) -> bool {
         jid.bare_str() == self.0.as_str()
     }
@@ -45,8 +46,10 @@ impl Contacts for NoContacts<'_> {
 }
 
 /// Whether a request would create the XEP-0402 node without making it private.
-fn creates_shared_node(request: &Request) -> bool {
-    let (Request::Publish { options, .. } | Request::Create(_, options)) = request else {
+fn creates_shared_node(request: &ParsedPubsubRequest) -> bool {
+    let (ParsedPubsubRequest::Publish { options, .. } | ParsedPubsubRequest::Create(_, options)) =
+        request
+    else {
         return false;
     };
     let access = options
@@ -55,50 +58,57 @@ fn creates_shared_node(request: &Request) -> bool {
     request.node() == Some(NODE) && access != Some("whitelist")
 }
 
-// === impl PersonalEventing ===
+// === impl PepFeature ===
 
-impl PersonalEventing {
+impl PepFeature {
     /// Answers the account's own request to the XEP-0402 or the legacy bookmarks node.
-    pub(super) fn answer_bookmarks(&self, request: Request, context: &IqContext<'_>) -> Answer {
+    pub(super) fn answer_bookmarks(
+        &self,
+        request: ParsedPubsubRequest,
+        context: &IqContext<'_>,
+    ) -> IqAnswer {
         let mut state = BookmarkRequest {
             eventing: self.clone(),
             account: context.account.jid.clone(),
             session: context.from.clone(),
             now: context.account.now,
-            kept: PepState::of(context.account),
-            outcome: Outcome::from(Ok(None)),
+            state: PepState::of(context.account),
+            outcome: IqOutcome::from(Ok(None)),
         };
         let outcome = async move {
             let answer = state.answer(request).await;
-            Outcome {
+            IqOutcome {
                 answer,
                 ..state.outcome
             }
         };
-        Answer::Ordered(outcome.boxed())
+        IqAnswer::Ordered(outcome.boxed())
     }
 }
 
 // === impl BookmarkRequest ===
 
 impl BookmarkRequest {
-    async fn answer(&mut self, request: Request) -> Result<Option<Element>, StanzaError> {
+    async fn answer(
+        &mut self,
+        request: ParsedPubsubRequest,
+    ) -> Result<Option<Element>, StanzaError> {
         self.import().await?;
         // Create the node with the bookmark settings first. The PEP defaults would keep only one bookmark, and show
         // it to contacts.
-        if self.kept.nodes.get(NODE).is_none() && creates_shared_node(&request) {
+        if self.state.nodes.get(NODE).is_none() && creates_shared_node(&request) {
             self.store(self.load().await?, None).await?;
-            if matches!(request, Request::Create(..)) {
+            if matches!(request, ParsedPubsubRequest::Create(..)) {
                 return Ok(None);
             }
         }
         match request {
-            Request::Items { node, .. } if *node == *LEGACY => {
+            ParsedPubsubRequest::Items { node, .. } if *node == *LEGACY => {
                 let items = bookmarks::legacy_items(PUBSUB, self.load().await?);
                 Ok(Some(Element::new("pubsub", PUBSUB).with_child(items)))
             }
             // Publish options are ignored, because bookmarks must stay private whatever the client asks for.
-            Request::Publish { node, item, .. } if *node == *LEGACY => {
+            ParsedPubsubRequest::Publish { node, item, .. } if *node == *LEGACY => {
                 let payloads = item.map(|(_, payloads)| payloads).unwrap_or_default();
                 let storage = payloads.into_iter().find(bookmarks::is_storage);
                 self.store(storage.ok_or(Condition::BadRequest)?, None)
@@ -109,19 +119,21 @@ impl BookmarkRequest {
                     Element::new("pubsub", PUBSUB).with_child(publish.with_child(item)),
                 ))
             }
-            Request::Create(Some(node), _) if *node == *LEGACY => Ok(None),
+            ParsedPubsubRequest::Create(Some(node), _) if *node == *LEGACY => Ok(None),
             request => match self.decide(|service, asker| service.handle(request, asker))? {
-                Work::Answer(payload) => Ok(payload),
-                Work::Read(reading) => reading.perform(&self.eventing.records).await,
-                Work::Change(change) => self.apply(vec![*change], SideEffects::default()).await,
+                PubsubAction::Answer(payload) => Ok(payload),
+                PubsubAction::Read(reading) => reading.perform(&self.eventing.records).await,
+                PubsubAction::Change(change) => {
+                    self.apply(vec![*change], PepSideEffects::default()).await
+                }
             },
         }
     }
 
     /// Moves legacy bookmarks to the XEP-0402 node. If a room has several bookmarks, the XEP-0402 one wins.
     async fn import(&mut self) -> Result<(), StanzaError> {
-        if self.kept.nodes.get(LEGACY).is_none() {
-            if self.kept.nodes.get(NODE).is_some() {
+        if self.state.nodes.get(LEGACY).is_none() {
+            if self.state.nodes.get(NODE).is_some() {
                 return Ok(());
             }
             let storage = self.load().await?;
@@ -131,7 +143,7 @@ impl BookmarkRequest {
             return self.store(storage, None).await;
         }
         let items = all_items(&self.eventing.records, &self.account, LEGACY).await;
-        let newest = items.map_err(|error| refusal(&error))?.pop();
+        let newest = items.map_err(|error| to_stanza_error(&error))?.pop();
         let older = newest
             .and_then(|item| item.payload)
             .filter(bookmarks::is_storage);
@@ -139,11 +151,11 @@ impl BookmarkRequest {
         let mut storage = older.unwrap_or_else(bookmarks::empty_storage);
         storage.retain_children(|child| current.children().all(|other| other != child));
         current.children().for_each(|it| storage.push(it.clone()));
-        let delete = OwnerRequest::Delete(LEGACY.into(), None);
+        let delete = ParsedPubsubOwnerRequest::Delete(LEGACY.into(), None);
         let deletion = match self.decide(|service, asker| service.handle_owner(delete, asker))? {
             // Send no deletion notification: clients would conclude that all bookmarks were removed.
-            Work::Change(change) => Some(change.silently()),
-            Work::Answer(_) | Work::Read(_) => None,
+            PubsubAction::Change(change) => Some(change.silently()),
+            PubsubAction::Answer(_) | PubsubAction::Read(_) => None,
         };
         self.store(storage, deletion).await
     }
@@ -152,21 +164,25 @@ impl BookmarkRequest {
     async fn load(&self) -> Result<Element, StanzaError> {
         let records = &self.eventing.records;
         let storage = private_storage::bookmarks(records, &self.account).await?;
-        match self.kept.nodes.get(NODE) {
+        match self.state.nodes.get(NODE) {
             Some(_) => bookmarks::storage(storage, records, &self.account).await,
             None => Ok(storage),
         }
     }
 
     /// Replaces all bookmarks, and applies `other` in the same write.
-    async fn store(&mut self, storage: Element, other: Option<Change>) -> Result<(), StanzaError> {
+    async fn store(
+        &mut self,
+        storage: Element,
+        other: Option<PubsubNodeChange>,
+    ) -> Result<(), StanzaError> {
         let rooms = bookmarks::of_storage(&storage);
         let node = self.decide(|service, _| bookmarks::node(service, rooms.len()))?;
         let node = bookmarks::replace(node, rooms, &self.eventing.records, &self.account).await?;
-        let besides = SideEffects {
+        let besides = PepSideEffects {
             writes: vec![private_storage::without_rooms(storage)],
-            orders: Vec::new(),
-            is_complete: true,
+            actions: Vec::new(),
+            skip_legacy_sync: true,
         };
         self.apply(other.into_iter().chain([node]).collect(), besides)
             .await
@@ -175,30 +191,31 @@ impl BookmarkRequest {
 
     async fn apply(
         &mut self,
-        changes: Vec<Change>,
-        besides: SideEffects,
+        changes: Vec<PubsubNodeChange>,
+        besides: PepSideEffects,
     ) -> Result<Option<Element>, StanzaError> {
         let records = &self.eventing.records;
-        let outcome = make(&self.account, changes, records, &mut self.kept, besides).await?;
+        let outcome =
+            apply_changes(&self.account, changes, records, &mut self.state, besides).await?;
         self.outcome.before.extend(outcome.before);
         self.outcome.after.extend(outcome.after);
         outcome.answer
     }
 
-    fn decide<T>(&self, decide: impl FnOnce(Service<'_>, &Requester<'_>) -> T) -> T {
-        let service = Service {
+    fn decide<T>(&self, decide: impl FnOnce(PubsubEngine<'_>, &PubsubRequester<'_>) -> T) -> T {
+        let service = PubsubEngine {
             address: &self.account,
-            profile: Profile::Personal,
-            nodes: &self.kept.nodes,
+            profile: PubsubServiceKind::Personal,
+            nodes: &self.state.nodes,
             contacts: &NoContacts(&self.account),
-            most: &self.eventing.most(),
+            limits: &self.eventing.node_limits(),
             now: self.now,
-            fresh: &fresh(),
+            id_prefix: &random_id(),
         };
-        let asker = Requester {
+        let asker = PubsubRequester {
             jid: &self.session,
             is_account: true,
-            creates: true,
+            may_create: true,
         };
         decide(service, &asker)
     }

@@ -1,35 +1,35 @@
 //! Applies PEP node changes and keeps their legacy equivalents (vCard, avatar hash, bookmarks) in sync.
 
-use rookery_extension::{AccountView, Order, Outcome, StateUpdate};
-use rookery_pubsub::{Change, Nodes};
+use rookery_extension::{AccountView, FeatureAction, FeatureStateUpdate, IqOutcome};
+use rookery_pubsub::{PubsubNodeChange, PubsubNodeMap};
 use rookery_stanza::{BareJid, Jid, MessageType, Stanza, StanzaError, ns};
 use rookery_storage::records::AccountRecords;
-use rookery_storage::{DataWrite, Fence};
+use rookery_storage::{RecordWrite, WriteFence};
 
-use super::{OwnNodes, fresh, nodes, send};
-use crate::chat_notifications::ChatSettings;
+use super::{PepNodes, nodes, random_id, send};
+use crate::chat_notifications::ChatPushSettings;
 use crate::{
     avatar_conversion, bookmarks, caps, displayed, private_storage, vcard, vcard_avatar, vcard4,
 };
 
 /// Store writes and actions that accompany a change to a PEP node.
 #[derive(Debug, Default)]
-pub(crate) struct SideEffects {
+pub(crate) struct PepSideEffects {
     /// Store writes made in the same transaction as the node change.
-    pub(crate) writes: Vec<DataWrite>,
+    pub(crate) writes: Vec<RecordWrite>,
     /// Actions that the home performs after the write, before any PEP notification is sent.
-    pub(crate) orders: Vec<Order>,
+    pub(crate) actions: Vec<FeatureAction>,
     /// Whether no legacy copies need updating, because the change came through a legacy protocol.
-    pub(crate) is_complete: bool,
+    pub(crate) skip_legacy_sync: bool,
 }
 
 /// An account's in-memory PEP state.
 #[derive(Debug)]
 pub(super) struct PepState {
     /// The fencing token of the account's home, which store writes must carry.
-    fence: Fence,
-    pub(super) nodes: Nodes,
-    pub(super) chats: ChatSettings,
+    fence: WriteFence,
+    pub(super) nodes: PubsubNodeMap,
+    pub(super) chats: ChatPushSettings,
     /// The sessions that want notifications of the `storage:bookmarks` node.
     legacy_clients: Vec<Jid>,
 }
@@ -49,23 +49,23 @@ impl PepState {
             fence: account.fence,
             legacy_clients,
             nodes: nodes(account),
-            chats: account.kept.get().cloned().unwrap_or_default(),
+            chats: account.feature_state.get().cloned().unwrap_or_default(),
         }
     }
 }
 
 /// Applies changes atomically, together with their legacy equivalents, and updates `kept`.
-pub(super) async fn make(
+pub(super) async fn apply_changes(
     account: &BareJid,
-    changes: Vec<Change>,
+    changes: Vec<PubsubNodeChange>,
     records: &AccountRecords,
     kept: &mut PepState,
-    besides: SideEffects,
-) -> Result<Outcome, StanzaError> {
-    let SideEffects {
+    besides: PepSideEffects,
+) -> Result<IqOutcome, StanzaError> {
+    let PepSideEffects {
         mut writes,
-        orders,
-        is_complete,
+        actions: orders,
+        skip_legacy_sync: is_complete,
     } = besides;
     let (mut answer, mut before, mut after) = (None, orders, Vec::new());
     let changes_bookmarks = changes.iter().any(|change| {
@@ -76,7 +76,7 @@ pub(super) async fn make(
         if !is_complete {
             let legacy_updates = legacy_updates(&change, records, account).await?;
             writes.extend(legacy_updates.writes);
-            before.extend(legacy_updates.orders);
+            before.extend(legacy_updates.actions);
         }
         match change.name() {
             bookmarks::NODE => {
@@ -88,12 +88,15 @@ pub(super) async fn make(
                 for (chat, bookmark) in items.chain(gone.into_iter().map(|id| (id, None))) {
                     writes.extend(kept.chats.change(chat, bookmark));
                 }
-                before.push(Order::Keep(StateUpdate::new(kept.chats.clone().or_none())));
+                before.push(FeatureAction::UpdateState(FeatureStateUpdate::new(
+                    kept.chats.clone().or_none(),
+                )));
             }
             displayed::NODE => {
                 let items = change.items().0.into_iter();
-                let shown = items
-                    .filter_map(|item| displayed::shown(account, &item.id, item.payload.as_ref()?));
+                let shown = items.filter_map(|item| {
+                    displayed::displayed_action(account, &item.id, item.payload.as_ref()?)
+                });
                 after.extend(shown);
             }
             _ => {}
@@ -109,11 +112,13 @@ pub(super) async fn make(
     if changes_bookmarks && !kept.legacy_clients.is_empty() {
         // The change is already stored, so if this read fails, only the legacy notification is lost.
         let notification = legacy_notification(records, account).await.ok();
-        after.extend(notification.map(|it| Order::SendToMany(it, kept.legacy_clients.clone())));
+        after.extend(
+            notification.map(|it| FeatureAction::SendToMany(it, kept.legacy_clients.clone())),
+        );
     }
-    let nodes = (!kept.nodes.is_empty()).then(|| OwnNodes(kept.nodes.clone()));
-    before.push(Order::Keep(StateUpdate::new(nodes)));
-    Ok(Outcome {
+    let nodes = (!kept.nodes.is_empty()).then(|| PepNodes(kept.nodes.clone()));
+    before.push(FeatureAction::UpdateState(FeatureStateUpdate::new(nodes)));
+    Ok(IqOutcome {
         answer: Ok(answer),
         before,
         after,
@@ -129,16 +134,16 @@ async fn legacy_notification(
     let storage = bookmarks::storage(storage, records, account).await?;
     let event = rookery_pubsub::event(bookmarks::legacy_items(ns::PUBSUB_EVENT, storage));
     let message = Stanza::message(MessageType::Headline).with_from(account.to_jid());
-    Ok(message.with_id(fresh()).with_payload(event))
+    Ok(message.with_id(random_id()).with_payload(event))
 }
 
 /// Returns the updates to legacy data that a node change implies.
 async fn legacy_updates(
-    change: &Change,
+    change: &PubsubNodeChange,
     records: &AccountRecords,
     account: &BareJid,
-) -> Result<SideEffects, StanzaError> {
-    let mut besides = SideEffects::default();
+) -> Result<PepSideEffects, StanzaError> {
+    let mut besides = PepSideEffects::default();
     let newest = change
         .items()
         .0
@@ -148,12 +153,14 @@ async fn legacy_updates(
         avatar_conversion::METADATA if newest.is_some() || change.is_removal() => {
             let hash = avatar_conversion::hash(newest);
             besides.writes.push(vcard_avatar::write(hash.as_ref()));
-            besides.orders.push(Order::Keep(StateUpdate::new(hash)));
+            besides
+                .actions
+                .push(FeatureAction::UpdateState(FeatureStateUpdate::new(hash)));
         }
         vcard4::NODE if newest.is_some() || change.is_removal() => {
             besides
                 .writes
-                .push(vcard::renewed(newest, records, account).await?);
+                .push(vcard::replace_from_vcard4(newest, records, account).await?);
         }
         // Also clear the legacy copy in private storage, or the deleted bookmarks would be imported again.
         bookmarks::NODE if change.empties() => {

@@ -1,7 +1,7 @@
 //! PEP nodes that hold encryption keys. They may exceed the account's limits by a reserve, because a device that
 //! cannot publish its keys receives no messages.
 
-use super::PersonalEventing;
+use super::PepFeature;
 
 /// Name prefixes of the PEP nodes that hold keys for legacy OMEMO, XEP-0384 and XEP-0373.
 const PREFIXES: [&str; 3] = [
@@ -16,9 +16,9 @@ const RESERVED_BYTES: u64 = 512 * 1024;
 /// Number of key nodes allowed beyond the account's node limit. Legacy OMEMO needs one node for each device.
 const RESERVED_NODES: usize = 64;
 
-// === impl PersonalEventing ===
+// === impl PepFeature ===
 
-impl PersonalEventing {
+impl PepFeature {
     /// Returns a copy of the feature with the limits that apply to `node`.
     pub(super) fn for_node(&self, node: Option<&str>) -> Self {
         let has_keys = |node: &str| PREFIXES.iter().any(|prefix| node.starts_with(prefix));

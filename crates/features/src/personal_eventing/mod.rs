@@ -17,27 +17,28 @@ use std::future::ready;
 
 use futures_util::FutureExt;
 use rookery_extension::{
-    AccountData, AccountView, Answer, Feature, IqContext, IqHandler, IqMethod, IqRequest, Order,
-    Outcome, Registry, Relation, Scope, Spec,
+    AccountData, AccountView, Feature, FeatureAction, FeatureRegistry, FeatureSpec, IqAnswer,
+    IqContext, IqHandler, IqHandlerScope, IqMethod, IqOutcome, IqRequest, SenderRelation,
 };
-use rookery_lifecycle::Settings;
+use rookery_lifecycle::ReloadableSettings;
 use rookery_pubsub::{
-    Change, Contacts, NodeLimits, Nodes, Notice, OWNER, OwnerRequest, PUBSUB, Profile, Request,
-    Requester, Service, Work,
+    OWNER, OwnerRoster, PUBSUB, ParsedPubsubOwnerRequest, ParsedPubsubRequest, PubsubAction,
+    PubsubEngine, PubsubLimits, PubsubNodeChange, PubsubNodeMap, PubsubNotification,
+    PubsubRequester, PubsubServiceKind,
 };
 use rookery_stanza::{Jid, StanzaError};
 use rookery_storage::records::AccountRecords;
-use rookery_storage::{Datum, StoreError, Subscription};
+use rookery_storage::{AccountRecord, StoreError, Subscription};
 use rookery_xml::Element;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::changes::SideEffects;
-use self::changes::{PepState, make};
-use self::notifications::Notifications;
+pub(crate) use self::changes::PepSideEffects;
+use self::changes::{PepState, apply_changes};
+use self::notifications::PepLastItemSender;
 use self::standards::{FEATURES, PEP, STANDARDS};
-use crate::chat_notifications::ChatSettings;
-use crate::{ConfigError, bookmarks, vcard4};
+use crate::chat_notifications::ChatPushSettings;
+use crate::{FeaturesConfigError, bookmarks, vcard4};
 
 /// Maximum number of affiliated or subscribed addresses per node.
 const MAX_ADDRESSES_PER_NODE: usize = 10_000;
@@ -47,7 +48,7 @@ const MAX_ADDRESSES_PER_NODE: usize = 10_000;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 #[schemars(extend("x-reload" = true))]
-pub struct Config {
+pub struct PepConfig {
     /// Maximum number of nodes per account.
     pub max_nodes: usize,
     /// Maximum number of items per node, and the value that `max` stands for. A further item replaces the oldest.
@@ -58,35 +59,35 @@ pub struct Config {
 
 /// The PEP service of all accounts.
 #[derive(Clone, Debug)]
-pub struct PersonalEventing {
+pub struct PepFeature {
     records: AccountRecords,
-    settings: Settings<crate::Config>,
+    settings: ReloadableSettings<crate::FeaturesConfig>,
     /// Number of PEP nodes that may be created beyond `max_nodes`. Nonzero only for nodes with encryption keys.
     reserved_nodes: usize,
 }
 
 /// The PEP nodes of an account.
 #[derive(Debug, Default)]
-pub(crate) struct OwnNodes(Nodes);
+pub(crate) struct PepNodes(PubsubNodeMap);
 
 /// An account's roster, as the pubsub engine sees it.
 struct RosterContacts<'a>(AccountView<'a>);
 
 /// A request in the `pubsub` namespace.
-struct PubsubRequest(Request);
+struct PepRequest(ParsedPubsubRequest);
 
 /// A request in the `pubsub#owner` namespace.
-struct PubsubOwnerRequest(OwnerRequest);
+struct PepOwnerRequest(ParsedPubsubOwnerRequest);
 
 /// Handles `pubsub` requests.
-struct PubsubHandler(PersonalEventing);
+struct PepRequestHandler(PepFeature);
 
 /// Handles `pubsub#owner` requests.
-struct PubsubOwnerHandler(PersonalEventing);
+struct PepOwnerRequestHandler(PepFeature);
 
-// === impl Config ===
+// === impl PepConfig ===
 
-impl Default for Config {
+impl Default for PepConfig {
     fn default() -> Self {
         Self {
             max_nodes: 500,
@@ -96,40 +97,40 @@ impl Default for Config {
     }
 }
 
-impl Config {
-    pub(crate) fn validate(&self) -> Result<(), ConfigError> {
-        ConfigError::at_least_one("personal_eventing.max_nodes", self.max_nodes)?;
-        ConfigError::at_least_one("personal_eventing.max_items", self.max_items as usize)?;
-        ConfigError::at_least_one(
+impl PepConfig {
+    pub(crate) fn validate(&self) -> Result<(), FeaturesConfigError> {
+        FeaturesConfigError::at_least_one("personal_eventing.max_nodes", self.max_nodes)?;
+        FeaturesConfigError::at_least_one("personal_eventing.max_items", self.max_items as usize)?;
+        FeaturesConfigError::at_least_one(
             "personal_eventing.max_item_bytes",
             self.max_item_bytes as usize,
         )
     }
 }
 
-// === impl OwnNodes ===
+// === impl PepNodes ===
 
-impl AccountData for OwnNodes {
+impl AccountData for PepNodes {
     const KIND: &'static str = rookery_pubsub::NODES;
 
-    fn read(records: &[Datum]) -> Result<Option<Self>, StoreError> {
-        let mut nodes = Nodes::read(records)?;
+    fn read(records: &[AccountRecord]) -> Result<Option<Self>, StoreError> {
+        let mut nodes = PubsubNodeMap::read(records)?;
         bookmarks::keep_private(&mut nodes);
         Ok((!nodes.is_empty()).then_some(Self(nodes)))
     }
 }
 
 /// Returns a copy of an account's PEP nodes.
-fn nodes(account: AccountView<'_>) -> Nodes {
-    let nodes = account.kept.get::<OwnNodes>();
+fn nodes(account: AccountView<'_>) -> PubsubNodeMap {
+    let nodes = account.feature_state.get::<PepNodes>();
     nodes
-        .map(|OwnNodes(nodes)| nodes.clone())
+        .map(|PepNodes(nodes)| nodes.clone())
         .unwrap_or_default()
 }
 
 // === impl RosterContacts ===
 
-impl Contacts for RosterContacts<'_> {
+impl OwnerRoster for RosterContacts<'_> {
     fn sees_presence(&self, jid: &Jid) -> bool {
         let Self(account) = self;
         let subscription = account.roster.subscription(jid);
@@ -148,10 +149,13 @@ impl Contacts for RosterContacts<'_> {
     }
 }
 
-// === impl PersonalEventing ===
+// === impl PepFeature ===
 
-impl PersonalEventing {
-    pub(crate) fn new(settings: &Settings<crate::Config>, records: &AccountRecords) -> Self {
+impl PepFeature {
+    pub(crate) fn new(
+        settings: &ReloadableSettings<crate::FeaturesConfig>,
+        records: &AccountRecords,
+    ) -> Self {
         Self {
             records: records.clone(),
             settings: settings.clone(),
@@ -159,102 +163,103 @@ impl PersonalEventing {
         }
     }
 
-    fn most(&self) -> NodeLimits {
+    fn node_limits(&self) -> PubsubLimits {
         let settings = self.settings.get();
         let config = &settings.personal_eventing;
-        NodeLimits {
+        PubsubLimits {
             items: config.max_items,
             item_bytes: config.max_item_bytes,
             nodes: config.max_nodes.saturating_add(self.reserved_nodes),
-            people: MAX_ADDRESSES_PER_NODE,
+            affiliates_or_subscribers: MAX_ADDRESSES_PER_NODE,
         }
     }
 
     /// Calls the closure with a view of the account's PEP service.
-    pub(crate) fn look<T>(
+    pub(crate) fn with_service<T>(
         &self,
         account: AccountView<'_>,
-        look: impl FnOnce(Service<'_>) -> T,
+        look: impl FnOnce(PubsubEngine<'_>) -> T,
     ) -> T {
-        let fresh = fresh();
-        look(Service {
+        let fresh = random_id();
+        look(PubsubEngine {
             address: account.jid,
-            profile: Profile::Personal,
+            profile: PubsubServiceKind::Personal,
             nodes: &nodes(account),
             contacts: &RosterContacts(account),
-            most: &self.most(),
+            limits: &self.node_limits(),
             now: account.now,
-            fresh: &fresh,
+            id_prefix: &fresh,
         })
     }
 
     fn answer(
         &self,
         context: IqContext<'_>,
-        decide: impl FnOnce(Service<'_>, &Requester<'_>) -> Result<Work, StanzaError>,
-    ) -> Answer {
-        let asker = asker(&context);
-        match self.look(context.account, |service| decide(service, &asker)) {
-            Err(error) => Answer::Now(Err(error)),
-            Ok(Work::Answer(payload)) => Answer::Now(Ok(payload)),
-            Ok(Work::Read(reading)) => {
+        decide: impl FnOnce(PubsubEngine<'_>, &PubsubRequester<'_>) -> Result<PubsubAction, StanzaError>,
+    ) -> IqAnswer {
+        let asker = requester(&context);
+        match self.with_service(context.account, |service| decide(service, &asker)) {
+            Err(error) => IqAnswer::Now(Err(error)),
+            Ok(PubsubAction::Answer(payload)) => IqAnswer::Now(Ok(payload)),
+            Ok(PubsubAction::Read(reading)) => {
                 let records = self.records.clone();
                 let read = async move { reading.perform(&records).await };
                 // Block the account during the read, so that the reply does not include the same client's later
                 // changes (RFC 6120 §10.1).
                 if context.is_own() {
-                    Answer::Ordered(read.map(Outcome::from).boxed())
+                    IqAnswer::Ordered(read.map(IqOutcome::from).boxed())
                 } else {
-                    Answer::Later(read.boxed())
+                    IqAnswer::Later(read.boxed())
                 }
             }
-            Ok(Work::Change(change)) => {
-                self.make(context.account, vec![*change], SideEffects::default())
+            Ok(PubsubAction::Change(change)) => {
+                self.apply_changes(context.account, vec![*change], PepSideEffects::default())
             }
         }
     }
 
     /// Whether an account has the PEP node with this name.
-    pub(crate) fn has(account: AccountView<'_>, node: &str) -> bool {
+    pub(crate) fn has_node(account: AccountView<'_>, node: &str) -> bool {
         nodes(account).get(node).is_some()
     }
 
     /// Whether a node exists and the sender may read it.
-    pub(crate) fn admits(&self, node: &str, context: &IqContext<'_>) -> bool {
-        let asker = asker(context);
-        self.look(context.account, |service| service.admits(node, &asker))
+    pub(crate) fn may_read(&self, node: &str, context: &IqContext<'_>) -> bool {
+        let asker = requester(context);
+        self.with_service(context.account, |service| service.may_read(node, &asker))
     }
 
     /// Whether the sender may read the legacy copy of a node's item, such as the vcard-temp copy of a vCard4. If the
     /// node's items expire, only the owner may, because the copy would outlive them.
-    pub(crate) fn admits_to_copy(&self, node: &str, context: &IqContext<'_>) -> bool {
+    pub(crate) fn may_read_legacy_copy(&self, node: &str, context: &IqContext<'_>) -> bool {
         nodes(context.account).get(node).is_none_or(|it| {
-            context.is_own() || (it.configuration.is_permanent() && self.admits(node, context))
+            context.is_own() || (it.configuration.is_permanent() && self.may_read(node, context))
         })
     }
 
     /// Applies these node changes atomically, and replies with the answer of the last.
-    pub(crate) fn make(
+    pub(crate) fn apply_changes(
         &self,
         account: AccountView<'_>,
-        changes: Vec<Change>,
-        besides: SideEffects,
-    ) -> Answer {
-        self.make_soon(account, ready(Ok(changes)), besides)
+        changes: Vec<PubsubNodeChange>,
+        besides: PepSideEffects,
+    ) -> IqAnswer {
+        self.apply_async_changes(account, ready(Ok(changes)), besides)
     }
 
     /// Applies PEP node changes that a future computes, for changes that depend on a store read.
-    pub(crate) fn make_soon(
+    pub(crate) fn apply_async_changes(
         &self,
         account: AccountView<'_>,
-        changes: impl Future<Output = Result<Vec<Change>, StanzaError>> + Send + 'static,
-        besides: SideEffects,
-    ) -> Answer {
+        changes: impl Future<Output = Result<Vec<PubsubNodeChange>, StanzaError>> + Send + 'static,
+        besides: PepSideEffects,
+    ) -> IqAnswer {
         let (records, mut kept) = (self.records.clone(), PepState::of(account));
         let account = account.jid.clone();
-        let change =
-            async move { make(&account, changes.await?, &records, &mut kept, besides).await };
-        Answer::Ordered(
+        let change = async move {
+            apply_changes(&account, changes.await?, &records, &mut kept, besides).await
+        };
+        IqAnswer::Ordered(
             change
                 .map(|done| done.unwrap_or_else(|it| Err(it).into()))
                 .boxed(),
@@ -262,29 +267,29 @@ impl PersonalEventing {
     }
 }
 
-fn send(Notice { stanza, to }: Notice) -> Order {
-    Order::SendToMany(stanza, to)
+fn send(PubsubNotification { stanza, to }: PubsubNotification) -> FeatureAction {
+    FeatureAction::SendToMany(stanza, to)
 }
 
-fn asker<'a>(context: &IqContext<'a>) -> Requester<'a> {
-    Requester {
+fn requester<'a>(context: &IqContext<'a>) -> PubsubRequester<'a> {
+    PubsubRequester {
         jid: context.from,
         is_account: context.is_own(),
-        creates: context.is_own(),
+        may_create: context.is_own(),
     }
 }
 
 /// Generates a random id.
-fn fresh() -> String {
+fn random_id() -> String {
     let mut bytes = [0; 12];
     // If no random bytes are available, ids repeat. That affects only publishers that supply no item id.
     getrandom::fill(&mut bytes).unwrap_or_default();
     data_encoding::HEXLOWER.encode(&bytes)
 }
 
-impl Feature for PersonalEventing {
-    fn spec(&self) -> Spec {
-        Spec {
+impl Feature for PepFeature {
+    fn spec(&self) -> FeatureSpec {
+        FeatureSpec {
             name: "personal_eventing",
             source: "crates/features/src/personal_eventing",
             standards: STANDARDS,
@@ -293,86 +298,88 @@ impl Feature for PersonalEventing {
             host_features: &["http://jabber.org/protocol/pubsub#publish-options"],
             account_identities: PEP,
             account_features: FEATURES,
-            ..Spec::EMPTY
+            ..FeatureSpec::EMPTY
         }
     }
 
-    fn install(self: Box<Self>, registry: &mut Registry) {
-        registry.account_data::<OwnNodes>();
-        registry.account_data::<ChatSettings>();
+    fn install(self: Box<Self>, registry: &mut FeatureRegistry) {
+        registry.account_data::<PepNodes>();
+        registry.account_data::<ChatPushSettings>();
         registry.account_nodes(self.as_ref().clone());
-        registry.session_events(Notifications(self.as_ref().clone()));
-        registry.filter(notifications::NotifyFilter);
-        registry.iq(PubsubOwnerHandler(self.as_ref().clone()));
-        registry.iq(PubsubHandler(*self));
+        registry.session_events(PepLastItemSender(self.as_ref().clone()));
+        registry.filter(notifications::PepNotifyFilter);
+        registry.iq(PepOwnerRequestHandler(self.as_ref().clone()));
+        registry.iq(PepRequestHandler(*self));
     }
 }
 
 /// Accepts any sender, because each node has its own access model. A missing account looks like one without nodes.
-const SCOPE: Scope = Scope {
+const SCOPE: IqHandlerScope = IqHandlerScope {
     host: false,
-    account: Some(Relation::Stranger),
+    account: Some(SenderRelation::Stranger),
 };
 
-impl IqHandler for PubsubHandler {
-    type Request = PubsubRequest;
-    const SCOPE: Scope = SCOPE;
+impl IqHandler for PepRequestHandler {
+    type Request = PepRequest;
+    const SCOPE: IqHandlerScope = SCOPE;
 
-    fn handle(&self, PubsubRequest(request): PubsubRequest, context: IqContext<'_>) -> Answer {
+    fn handle(&self, PepRequest(request): PepRequest, context: IqContext<'_>) -> IqAnswer {
         let needs_conversion = match request.node() {
             Some(bookmarks::LEGACY) => true,
             Some(bookmarks::NODE) => {
-                !PersonalEventing::has(context.account, bookmarks::NODE)
-                    || PersonalEventing::has(context.account, bookmarks::LEGACY)
+                !PepFeature::has_node(context.account, bookmarks::NODE)
+                    || PepFeature::has_node(context.account, bookmarks::LEGACY)
             }
             _ => false,
         };
         if needs_conversion && context.is_own() {
             return self.0.answer_bookmarks(request, &context);
         }
-        if let Request::Items { node, .. } = &request
+        if let ParsedPubsubRequest::Items { node, .. } = &request
             && **node == *vcard4::NODE
-            && !PersonalEventing::has(context.account, node)
+            && !PepFeature::has_node(context.account, node)
         {
             let (records, account) = (self.0.records.clone(), context.account.jid.clone());
-            return Answer::Later(async move { vcard4::items(&records, &account).await }.boxed());
+            return IqAnswer::Later(async move { vcard4::items(&records, &account).await }.boxed());
         }
         let eventing = self.0.for_node(request.node());
-        let decide = |service: Service<'_>, asker: &Requester<'_>| service.handle(request, asker);
+        let decide =
+            |service: PubsubEngine<'_>, asker: &PubsubRequester<'_>| service.handle(request, asker);
         eventing.answer(context, decide)
     }
 }
 
-impl IqHandler for PubsubOwnerHandler {
-    type Request = PubsubOwnerRequest;
-    const SCOPE: Scope = SCOPE;
+impl IqHandler for PepOwnerRequestHandler {
+    type Request = PepOwnerRequest;
+    const SCOPE: IqHandlerScope = SCOPE;
 
     fn handle(
         &self,
-        PubsubOwnerRequest(request): PubsubOwnerRequest,
+        PepOwnerRequest(request): PepOwnerRequest,
         context: IqContext<'_>,
-    ) -> Answer {
+    ) -> IqAnswer {
         let eventing = self.0.for_node(request.node());
-        let decide =
-            |service: Service<'_>, asker: &Requester<'_>| service.handle_owner(request, asker);
+        let decide = |service: PubsubEngine<'_>, asker: &PubsubRequester<'_>| {
+            service.handle_owner(request, asker)
+        };
         eventing.answer(context, decide)
     }
 }
 
-impl IqRequest for PubsubRequest {
+impl IqRequest for PepRequest {
     const NAME: &'static str = "pubsub";
     const NAMESPACE: &'static str = PUBSUB;
 
     fn parse(method: IqMethod, payload: &Element) -> Result<Self, StanzaError> {
-        Request::parse(method == IqMethod::Get, payload).map(Self)
+        ParsedPubsubRequest::parse(method == IqMethod::Get, payload).map(Self)
     }
 }
 
-impl IqRequest for PubsubOwnerRequest {
+impl IqRequest for PepOwnerRequest {
     const NAME: &'static str = "pubsub";
     const NAMESPACE: &'static str = OWNER;
 
     fn parse(method: IqMethod, payload: &Element) -> Result<Self, StanzaError> {
-        OwnerRequest::parse(method == IqMethod::Get, payload).map(Self)
+        ParsedPubsubOwnerRequest::parse(method == IqMethod::Get, payload).map(Self)
     }
 }

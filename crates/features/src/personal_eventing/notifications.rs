@@ -5,73 +5,75 @@
 //! clients.
 
 use rookery_extension::{
-    AccountView, Order, SessionEvents, SessionView, StanzaFilter, StateUpdate,
+    AccountView, FeatureAction, FeatureStateUpdate, SessionEventHandler, SessionView, StanzaFilter,
 };
 use rookery_pubsub::{IMPLICIT, PERSONAL_EVENTING};
-use rookery_stanza::{BareJid, Jid, Kind, MessageType, PresenceType, Stanza, ns};
+use rookery_stanza::{BareJid, Jid, MessageType, PresenceType, Stanza, StanzaType, ns};
 use rookery_xml::Element;
 
-use super::{OwnNodes, PersonalEventing};
+use super::{PepFeature, PepNodes};
 use crate::caps;
 
 /// Suffix of the disco features that request notifications for a node.
 const NOTIFY: &str = "+notify";
 /// Namespace of the probe payload with which one home asks another for its last published PEP items. Any entity may
 /// send it, but gets only the items that it may read.
-const ASK: &str = PERSONAL_EVENTING;
+const LAST_ITEMS_NAMESPACE: &str = PERSONAL_EVENTING;
 
 /// Sends the last published items to sessions that come online and to newly approved subscribers.
-pub(super) struct Notifications(pub(super) PersonalEventing);
+pub(super) struct PepLastItemSender(pub(super) PepFeature);
 
 /// Delivers notifications only to the clients that asked for them.
-pub(super) struct NotifyFilter;
+pub(super) struct PepNotifyFilter;
 
-// === impl Notifications ===
+// === impl PepLastItemSender ===
 
-impl Notifications {
+impl PepLastItemSender {
     fn last_items(
         &self,
         nodes: impl Iterator<Item = impl AsRef<str>>,
         to: &Jid,
         account: AccountView<'_>,
-    ) -> Vec<Order> {
-        self.0.look(account, |service| {
-            let notices = nodes.filter_map(|node| service.last(node.as_ref(), to));
+    ) -> Vec<FeatureAction> {
+        self.0.with_service(account, |service| {
+            let notices =
+                nodes.filter_map(|node| service.last_item_notification(node.as_ref(), to));
             notices.map(super::send).collect()
         })
     }
 }
 
-impl SessionEvents for Notifications {
+impl SessionEventHandler for PepLastItemSender {
     /// Sends a contact's client the last items of the PEP nodes that it wants (§4.3.4). If the client is the
     /// account's own, asks the homes of the account's contacts for their last items instead.
-    fn learned(
+    fn on_features_discovered(
         &self,
         session: &Jid,
         features: &[Box<str>],
         account: AccountView<'_>,
-    ) -> Vec<Order> {
+    ) -> Vec<FeatureAction> {
         let nodes = features.iter().filter_map(|it| it.strip_suffix(NOTIFY));
         if session.bare_str() != account.jid.as_str() {
             return self.last_items(nodes, session, account);
         }
         let nodes: Vec<Element> = nodes
-            .map(|node| Element::new("node", ASK).with_text(node))
+            .map(|node| Element::new("node", LAST_ITEMS_NAMESPACE).with_text(node))
             .collect();
         if nodes.is_empty() {
             return Vec::new();
         }
-        let ask = nodes
-            .into_iter()
-            .fold(Element::new("last", ASK), Element::with_child);
+        let ask = nodes.into_iter().fold(
+            Element::new("last", LAST_ITEMS_NAMESPACE),
+            Element::with_child,
+        );
         let probe = Stanza::presence(PresenceType::Probe).with_from(session.clone());
         let mut to = account.roster.subscriptions();
         to.push(account.jid.to_jid());
-        vec![Order::SendToMany(probe.with_payload(ask), to)]
+        vec![FeatureAction::SendToMany(probe.with_payload(ask), to)]
     }
 
-    fn probed(&self, probe: &Stanza, account: AccountView<'_>) -> Option<Vec<Order>> {
-        let ask = probe.child("last", ASK).ok()??;
+    fn on_probe(&self, probe: &Stanza, account: AccountView<'_>) -> Option<Vec<FeatureAction>> {
+        let ask = probe.child("last", LAST_ITEMS_NAMESPACE).ok()??;
         let from = probe.from.as_ref()?;
         if caps::knows_contact(account, from) {
             // The client's presence arrived before this probe, and already causes the last items to be sent.
@@ -80,39 +82,45 @@ impl SessionEvents for Notifications {
         Some(self.last_items(ask.children().map(Element::text), from, account))
     }
 
-    fn removed(&self, somebody: &BareJid, account: AccountView<'_>) -> Vec<Order> {
-        let Some(OwnNodes(nodes)) = account.kept.get() else {
+    fn on_account_removed(
+        &self,
+        somebody: &BareJid,
+        account: AccountView<'_>,
+    ) -> Vec<FeatureAction> {
+        let Some(PepNodes(nodes)) = account.feature_state.get() else {
             return Vec::new();
         };
         let mut nodes = nodes.clone();
-        let writes = nodes.forget(somebody);
+        let writes = nodes.remove_account(somebody);
         if writes.is_empty() {
             return Vec::new();
         }
         vec![
-            Order::Keep(StateUpdate::new(Some(OwnNodes(nodes)))),
-            Order::Store(self.0.records.update(account.jid, writes)),
+            FeatureAction::UpdateState(FeatureStateUpdate::new(Some(PepNodes(nodes)))),
+            FeatureAction::Store(self.0.records.update(account.jid, writes)),
         ]
     }
 
-    fn admitted(&self, contact: &Jid, account: AccountView<'_>) -> Vec<Stanza> {
-        self.0.look(account, |service| {
+    fn on_subscriber_approved(&self, contact: &Jid, account: AccountView<'_>) -> Vec<Stanza> {
+        self.0.with_service(account, |service| {
             let nodes = service.nodes.iter();
-            let notices = nodes.filter_map(|(node, _)| service.last(node, contact));
-            let to = |notice: rookery_pubsub::Notice| notice.stanza.with_to(contact.clone());
+            let notices =
+                nodes.filter_map(|(node, _)| service.last_item_notification(node, contact));
+            let to =
+                |notice: rookery_pubsub::PubsubNotification| notice.stanza.with_to(contact.clone());
             notices.map(to).collect()
         })
     }
 }
 
-// === impl NotifyFilter ===
+// === impl PepNotifyFilter ===
 
-impl StanzaFilter for NotifyFilter {
-    fn judges_sessions(&self, stanza: &Stanza, _: AccountView<'_>) -> bool {
+impl StanzaFilter for PepNotifyFilter {
+    fn filters_per_session(&self, stanza: &Stanza, _: AccountView<'_>) -> bool {
         is_implicit(stanza)
     }
 
-    fn reaches(
+    fn allows_delivery(
         &self,
         stanza: &Stanza,
         session: Option<SessionView<'_>>,
@@ -132,7 +140,8 @@ impl StanzaFilter for NotifyFilter {
 /// Whether a PEP notification is due only to a presence subscription, and so is filtered by `+notify`. Notifications
 /// for an explicit pubsub subscription reach all clients.
 fn is_implicit(stanza: &Stanza) -> bool {
-    stanza.kind == Kind::Message(MessageType::Headline) && stanza.has(IMPLICIT, PERSONAL_EVENTING)
+    stanza.kind == StanzaType::Message(MessageType::Headline)
+        && stanza.has(IMPLICIT, PERSONAL_EVENTING)
 }
 
 /// The node that an event is about.

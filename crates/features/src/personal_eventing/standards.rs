@@ -1,91 +1,91 @@
 //! Disco identity, features and supported standards of personal eventing.
 
-use rookery_extension::{Identity, Standard, Status};
+use rookery_extension::{DiscoIdentity, SupportStatus, SupportedStandard};
 
 /// The disco identity of an account's PEP service.
-pub(super) const PEP: &[Identity] = &[Identity {
+pub(super) const PEP: &[DiscoIdentity] = &[DiscoIdentity {
     category: "pubsub",
     kind: "pep",
     name: "",
 }];
 
 /// The standards that PEP supports. Many only define payloads and need no server code.
-pub(super) const STANDARDS: &[Standard] = &[
-    Standard {
+pub(super) const STANDARDS: &[SupportedStandard] = &[
+    SupportedStandard {
         document: "XEP-0163",
         title: "Personal Eventing Protocol",
         version: "1.2.2",
-        status: Status::Complete,
+        status: SupportStatus::Complete,
         note: "",
     },
-    Standard {
+    SupportedStandard {
         document: "XEP-0060",
         title: "Publish-Subscribe",
         version: "1.30.0",
-        status: Status::Partial,
+        status: SupportStatus::Partial,
         note: "Without collections, subscription options, multiple subscriptions per address and temporary subscriptions.",
     },
-    Standard {
+    SupportedStandard {
         document: "XEP-0084",
         title: "User Avatar",
         version: "1.1.4",
-        status: Status::Complete,
+        status: SupportStatus::Complete,
         note: "",
     },
-    Standard {
+    SupportedStandard {
         document: "XEP-0402",
         title: "PEP Native Bookmarks",
         version: "1.2.0",
-        status: Status::Complete,
+        status: SupportStatus::Complete,
         note: "Kept in sync with XEP-0048 bookmarks, in private storage and at the `storage:bookmarks` node.",
     },
-    Standard {
+    SupportedStandard {
         document: "XEP-0048",
         title: "Bookmarks",
         version: "1.2",
-        status: Status::Complete,
+        status: SupportStatus::Complete,
         note: "Converted to and from XEP-0402 bookmarks.",
     },
-    Standard {
+    SupportedStandard {
         document: "XEP-0411",
         title: "Bookmarks Conversion",
         version: "1.1.0",
-        status: Status::Complete,
+        status: SupportStatus::Complete,
         note: "",
     },
-    Standard {
+    SupportedStandard {
         document: "XEP-0384",
         title: "OMEMO Encryption",
         version: "0.9.1",
-        status: Status::Complete,
+        status: SupportStatus::Complete,
         note: "The server's part: keys in PEP, and encrypted messages stored and routed untouched.",
     },
-    Standard {
+    SupportedStandard {
         document: "XEP-0490",
         title: "Message Displayed Synchronization",
         version: "1.0.1",
-        status: Status::Complete,
+        status: SupportStatus::Complete,
         note: "Without the optional server assist.",
     },
-    Standard {
+    SupportedStandard {
         document: "XEP-0492",
         title: "Chat notification settings",
         version: "0.2.0",
-        status: Status::Complete,
+        status: SupportStatus::Complete,
         note: "Push notifications follow the setting for phones.",
     },
-    Standard {
+    SupportedStandard {
         document: "XEP-0222",
         title: "Persistent Storage of Public Data via PubSub",
         version: "1.0",
-        status: Status::Complete,
+        status: SupportStatus::Complete,
         note: "",
     },
-    Standard {
+    SupportedStandard {
         document: "XEP-0223",
         title: "Persistent Storage of Private Data via PubSub",
         version: "1.1.1",
-        status: Status::Complete,
+        status: SupportStatus::Complete,
         note: "",
     },
 ];

@@ -1,6 +1,6 @@
 //! XEP-0163: published items, and their conversion for legacy clients.
 
-use rookery_extension::{Order, Relation};
+use rookery_extension::{FeatureAction, SenderRelation};
 use rookery_stanza::{Condition, RowId};
 use rookery_xml::Element;
 
@@ -27,7 +27,7 @@ fn items(fixture: &TestHost, node: &str) -> String {
     let items = format!(
         "<pubsub xmlns='http://jabber.org/protocol/pubsub'><items node='{node}'/></pubsub>"
     );
-    text(&fixture.account_reply(&items, Relation::Own))
+    text(&fixture.account_reply(&items, SenderRelation::Own))
 }
 
 #[test]
@@ -40,7 +40,7 @@ fn a_published_avatar_is_the_photo_of_the_vcard_xep0398() {
          <info id='{HASH}' type='image/png' bytes='8'/></metadata>"
     );
     publish(&fixture, "urn:xmpp:avatar:metadata", HASH, &metadata);
-    let vcard = text(&fixture.account_reply("<vCard xmlns='vcard-temp'/>", Relation::Own));
+    let vcard = text(&fixture.account_reply("<vCard xmlns='vcard-temp'/>", SenderRelation::Own));
     assert!(
         vcard.contains(IMAGE) && vcard.contains("image/png"),
         "{vcard}"
@@ -94,14 +94,16 @@ fn bookmarks_are_the_same_for_old_and_new_clients_xep0402_s5() {
         "ball@conference.montague.lit",
         ball,
     );
-    let older = text(&fixture.account_reply(&private(""), Relation::Own));
+    let older = text(&fixture.account_reply(&private(""), SenderRelation::Own));
     for room in ["play@conference.montague.lit", "The Ball"] {
         assert!(older.contains(room), "{older}");
     }
     // Other users can read neither.
     let ask = "<pubsub xmlns='http://jabber.org/protocol/pubsub'>\
         <items node='urn:xmpp:bookmarks:1'/></pubsub>";
-    let refused = fixture.get_on_account(ask, Relation::Subscriber).unwrap();
+    let refused = fixture
+        .get_on_account(ask, SenderRelation::Subscriber)
+        .unwrap();
     assert_eq!(refused.unwrap_err().condition, Condition::NotAllowed);
 
     assert_eq!(fixture.set_on_own(&private("")), Some(Ok(None)));
@@ -121,7 +123,7 @@ fn a_muted_chat_sends_no_push_notification_xep0492() {
         );
         let orders = fixture.orders().into_iter();
         orders
-            .filter(|order| matches!(order, Order::Send(_)))
+            .filter(|order| matches!(order, FeatureAction::Send(_)))
             .count()
     };
     assert_eq!(calls(), 1);
@@ -170,7 +172,7 @@ fn a_published_displayed_marker_is_reported_to_the_home_xep0490() {
         &shown,
     );
     let told = fixture.orders().into_iter().find_map(|order| match order {
-        Order::Displayed(chat, row) => Some((chat.to_string(), row)),
+        FeatureAction::Displayed(chat, row) => Some((chat.to_string(), row)),
         _ => None,
     });
     assert_eq!(told, Some(("romeo@montague.lit".to_owned(), row)));
@@ -178,9 +180,9 @@ fn a_published_displayed_marker_is_reported_to_the_home_xep0490() {
 
 #[test]
 fn omemo_bundles_are_published_even_if_the_quota_is_exhausted() {
-    let mut config = crate::Config {
+    let mut config = crate::FeaturesConfig {
         bytes_per_account: 10_000,
-        ..crate::Config::default()
+        ..crate::FeaturesConfig::default()
     };
     config.personal_eventing.max_nodes = 1;
     let fixture = TestHost::with_config(&config);
@@ -215,7 +217,7 @@ fn an_oversized_vcard_is_accepted_if_its_photo_is_the_current_avatar_xep0398() {
         "<metadata xmlns='urn:xmpp:avatar:metadata'><info id='{hash}' type='image/png'/></metadata>"
     );
     publish(&fixture, "urn:xmpp:avatar:metadata", &hash, &metadata);
-    let read = || text(&fixture.account_reply("<vCard xmlns='vcard-temp'/>", Relation::Own));
+    let read = || text(&fixture.account_reply("<vCard xmlns='vcard-temp'/>", SenderRelation::Own));
     let edited = read().replace("<PHOTO>", "<NICKNAME>Jule</NICKNAME><PHOTO>");
     assert_eq!(fixture.set_on_own(&edited), Some(Ok(None)));
     assert_eq!(read(), edited);

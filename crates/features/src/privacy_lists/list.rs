@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use rookery_extension::Roster;
+use rookery_extension::RosterView;
 use rookery_stanza::{Condition, Jid, StanzaError};
 use rookery_storage::Subscription;
 use rookery_xml::Element;
@@ -11,22 +11,22 @@ use super::NAMESPACE;
 
 /// A privacy list: its items, in the order in which they are matched.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct List {
-    items: Vec<Item>,
+pub(super) struct PrivacyList {
+    items: Vec<PrivacyListItem>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Item {
-    matcher: ItemMatcher,
-    action: Action,
+struct PrivacyListItem {
+    matcher: PrivacyItemMatcher,
+    action: PrivacyAction,
     order: u32,
     /// The kinds of traffic that the item applies to. Empty means all.
-    about: BTreeSet<Traffic>,
+    traffic: BTreeSet<PrivacyTrafficKind>,
 }
 
 /// The addresses that an item matches.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum ItemMatcher {
+enum PrivacyItemMatcher {
     /// Matches every address: the fall-through item of a list.
     Everybody,
     Jid(Jid),
@@ -38,7 +38,7 @@ enum ItemMatcher {
 
 /// Whether a privacy list item allows or denies the stanzas that it matches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Action {
+pub(super) enum PrivacyAction {
     /// The stanza passes.
     Allow,
     /// The stanza is blocked.
@@ -47,7 +47,7 @@ pub(super) enum Action {
 
 /// The kinds of traffic that an item can apply to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Traffic {
+pub(super) enum PrivacyTrafficKind {
     /// Inbound messages.
     Message,
     /// Inbound IQ stanzas.
@@ -60,11 +60,11 @@ pub(super) enum Traffic {
     Other,
 }
 
-const ABOUT: [(&str, Traffic); 4] = [
-    ("message", Traffic::Message),
-    ("iq", Traffic::Iq),
-    ("presence-in", Traffic::PresenceIn),
-    ("presence-out", Traffic::PresenceOut),
+const TRAFFIC_ELEMENTS: [(&str, PrivacyTrafficKind); 4] = [
+    ("message", PrivacyTrafficKind::Message),
+    ("iq", PrivacyTrafficKind::Iq),
+    ("presence-in", PrivacyTrafficKind::PresenceIn),
+    ("presence-out", PrivacyTrafficKind::PresenceOut),
 ];
 
 const SUBSCRIPTIONS: [(&str, Subscription); 4] = [
@@ -74,15 +74,15 @@ const SUBSCRIPTIONS: [(&str, Subscription); 4] = [
     ("both", Subscription::Both),
 ];
 
-// === impl List ===
+// === impl PrivacyList ===
 
-impl List {
+impl PrivacyList {
     /// Reads the items of a `<list/>`.
     ///
     /// # Errors
     /// `bad-request` if the list violates §2.1, such as by a duplicate `order`; `jid-malformed` for an invalid JID.
     pub(super) fn parse(list: &Element) -> Result<Self, StanzaError> {
-        let items = list.children().map(Item::parse);
+        let items = list.children().map(PrivacyListItem::parse);
         let mut items = items.collect::<Result<Vec<_>, _>>()?;
         items.sort_by_key(|item| item.order); // §2.2, rule 5
         let mut pairs = items.iter().zip(items.iter().skip(1));
@@ -95,7 +95,7 @@ impl List {
     /// Serialises the list under this name.
     pub(super) fn to_element(&self, name: &str) -> Element {
         let list = Element::new("list", NAMESPACE).with_attribute("name", name.to_owned());
-        (self.items.iter().map(Item::to_element)).fold(list, Element::with_child)
+        (self.items.iter().map(PrivacyListItem::to_element)).fold(list, Element::with_child)
     }
 
     pub(super) fn len(&self) -> usize {
@@ -109,17 +109,23 @@ impl List {
     /// The roster groups that the items refer to.
     pub(super) fn groups(&self) -> impl Iterator<Item = &str> {
         self.items.iter().filter_map(|item| match &item.matcher {
-            ItemMatcher::Group(group) => Some(group.as_str()),
+            PrivacyItemMatcher::Group(group) => Some(group.as_str()),
             _ => None,
         })
     }
 
     /// Returns the action of the first item that matches the traffic and the address (§2.2, rule 6). If none
     /// matches, the stanza is allowed (rule 7).
-    pub(super) fn decide(&self, traffic: Traffic, with: &Jid, roster: &dyn Roster) -> Action {
+    pub(super) fn decide(
+        &self,
+        traffic: PrivacyTrafficKind,
+        with: &Jid,
+        roster: &dyn RosterView,
+    ) -> PrivacyAction {
         let mut deciding = self.items.iter();
-        let first = deciding.find(|item| item.is_about(traffic) && item.matcher.is(with, roster));
-        first.map_or(Action::Allow, |item| item.action)
+        let first =
+            deciding.find(|item| item.applies_to(traffic) && item.matcher.matches(with, roster));
+        first.map_or(PrivacyAction::Allow, |item| item.action)
     }
 
     /// Removes and returns the addresses that are denied everything regardless of other items, which is what a
@@ -128,11 +134,11 @@ impl List {
     /// The block list followed by the remaining items is equivalent to the original list.
     pub(super) fn take_blocked(&mut self) -> Vec<Jid> {
         let mut blocked = Vec::new();
-        let mut left: Vec<Item> = Vec::with_capacity(self.items.len());
+        let mut left: Vec<PrivacyListItem> = Vec::with_capacity(self.items.len());
         for item in self.items.drain(..) {
             match &item.matcher {
-                ItemMatcher::Jid(jid)
-                    if item.denies_all() && left.iter().all(|it| it.yields_to(jid)) =>
+                PrivacyItemMatcher::Jid(jid)
+                    if item.denies_all() && left.iter().all(|it| it.allows_reordering(jid)) =>
                 {
                     blocked.push(jid.clone());
                 }
@@ -144,25 +150,25 @@ impl List {
     }
 
     /// Returns the list with deny items for these addresses in front, and all items renumbered.
-    pub(super) fn behind(&self, blocked: impl Iterator<Item = Jid>) -> Self {
-        let blocked = blocked.map(Item::blocking);
+    pub(super) fn with_blocked_first(&self, blocked: impl Iterator<Item = Jid>) -> Self {
+        let blocked = blocked.map(PrivacyListItem::blocking);
         let items = blocked.chain(self.items.iter().cloned()).zip(1..);
-        let numbered = items.map(|(item, order)| Item { order, ..item });
+        let numbered = items.map(|(item, order)| PrivacyListItem { order, ..item });
         Self {
             items: numbered.collect(),
         }
     }
 }
 
-// === impl Item ===
+// === impl PrivacyListItem ===
 
-impl Item {
+impl PrivacyListItem {
     fn blocking(jid: Jid) -> Self {
         Self {
-            matcher: ItemMatcher::Jid(jid),
-            action: Action::Deny,
+            matcher: PrivacyItemMatcher::Jid(jid),
+            action: PrivacyAction::Deny,
             order: 0,
-            about: BTreeSet::new(),
+            traffic: BTreeSet::new(),
         }
     }
 
@@ -171,21 +177,23 @@ impl Item {
             return Err(Condition::BadRequest.into());
         }
         let action = match item.attribute("action") {
-            Some("allow") => Action::Allow,
-            Some("deny") => Action::Deny,
+            Some("allow") => PrivacyAction::Allow,
+            Some("deny") => PrivacyAction::Deny,
             _ => return Err(Condition::BadRequest.into()),
         };
         let order = item.attribute("order").and_then(|order| order.parse().ok());
         let about = |child: &Element| {
-            let named = ABOUT.iter().find(|(name, _)| child.is(name, NAMESPACE));
+            let named = TRAFFIC_ELEMENTS
+                .iter()
+                .find(|(name, _)| child.is(name, NAMESPACE));
             named.map(|(_, traffic)| *traffic)
         };
         let about = item.children().map(about).collect::<Option<_>>();
         Ok(Self {
-            matcher: ItemMatcher::parse(item)?,
+            matcher: PrivacyItemMatcher::parse(item)?,
             action,
             order: order.ok_or(Condition::BadRequest)?,
-            about: about.ok_or(Condition::BadRequest)?,
+            traffic: about.ok_or(Condition::BadRequest)?,
         })
     }
 
@@ -197,36 +205,38 @@ impl Item {
                 .with_attribute("value", value.to_owned());
         }
         let action = match self.action {
-            Action::Allow => "allow",
-            Action::Deny => "deny",
+            PrivacyAction::Allow => "allow",
+            PrivacyAction::Deny => "deny",
         };
         element = element
             .with_attribute("action", action)
             .with_attribute("order", self.order.to_string());
-        let named = ABOUT.iter().filter(|(_, it)| self.about.contains(it));
+        let named = TRAFFIC_ELEMENTS
+            .iter()
+            .filter(|(_, it)| self.traffic.contains(it));
         named.fold(element, |element, (name, _)| {
             element.with_child(Element::new(*name, NAMESPACE))
         })
     }
 
-    fn is_about(&self, traffic: Traffic) -> bool {
-        self.about.is_empty() || self.about.contains(&traffic)
+    fn applies_to(&self, traffic: PrivacyTrafficKind) -> bool {
+        self.traffic.is_empty() || self.traffic.contains(&traffic)
     }
 
     fn denies_all(&self) -> bool {
-        self.action == Action::Deny && self.about.is_empty()
+        self.action == PrivacyAction::Deny && self.traffic.is_empty()
     }
 
     /// Whether a deny-all item for this address can move in front of this item without changing any result.
-    fn yields_to(&self, denied: &Jid) -> bool {
-        self.action == Action::Deny
-            || matches!(&self.matcher, ItemMatcher::Jid(jid) if !covers(jid, denied) && !covers(denied, jid))
+    fn allows_reordering(&self, denied: &Jid) -> bool {
+        self.action == PrivacyAction::Deny
+            || matches!(&self.matcher, PrivacyItemMatcher::Jid(jid) if !covers(jid, denied) && !covers(denied, jid))
     }
 }
 
-// === impl ItemMatcher ===
+// === impl PrivacyItemMatcher ===
 
-impl ItemMatcher {
+impl PrivacyItemMatcher {
     fn parse(item: &Element) -> Result<Self, StanzaError> {
         let Some(kind) = item.attribute("type") else {
             return Ok(Self::Everybody);
@@ -262,7 +272,7 @@ impl ItemMatcher {
     }
 
     /// Whether the address matches, according to the current roster (§2.2, rule 9).
-    fn is(&self, jid: &Jid, roster: &dyn Roster) -> bool {
+    fn matches(&self, jid: &Jid, roster: &dyn RosterView) -> bool {
         match self {
             Self::Everybody => true,
             Self::Jid(named) => covers(named, jid),

@@ -13,22 +13,23 @@ mod tests;
 
 use futures_util::FutureExt;
 use rookery_extension::{
-    AccountView, Answer, Feature, IqContext, IqHandler, Order, Outcome, Registry, Relation, Scope,
-    SessionView, Spec, Standard, StateUpdate, Status,
+    AccountView, Feature, FeatureAction, FeatureRegistry, FeatureSpec, FeatureStateUpdate,
+    IqAnswer, IqContext, IqHandler, IqHandlerScope, IqOutcome, SenderRelation, SessionView,
+    SupportStatus, SupportedStandard,
 };
-use rookery_lifecycle::Settings;
+use rookery_lifecycle::ReloadableSettings;
 use rookery_stanza::{Condition, Jid, PresenceType, Stanza, StanzaError};
-use rookery_storage::record::Record;
+use rookery_storage::record::VersionedRecord;
 use rookery_xml::Element;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::filter::{is_any_active, is_judged_later};
-use self::list::{List, Traffic};
-use self::request::PrivacyRequest;
-use self::rules::{ActiveList, Lists, Rules};
+pub(crate) use self::filter::{is_any_active, is_filtered_per_session};
+use self::list::{PrivacyList, PrivacyTrafficKind};
+use self::request::PrivacyListRequest;
+use self::rules::{ActivePrivacyList, PrivacyRules, StoredPrivacyLists};
 pub(crate) use self::rules::{active, replaces_block_list};
-use crate::ConfigError;
+use crate::FeaturesConfigError;
 use crate::blocking::{self, BlockList};
 use rookery_storage::records::AccountRecords;
 
@@ -40,7 +41,7 @@ const NAMESPACE: &str = "jabber:iq:privacy";
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 #[schemars(extend("x-reload" = true))]
-pub struct Config {
+pub struct PrivacyListsConfig {
     /// Maximum number of lists per account. A request for more gets `resource-constraint`.
     pub max_lists: usize,
     /// Maximum number of items per list. A larger list gets `resource-constraint`.
@@ -49,20 +50,20 @@ pub struct Config {
 
 /// Stores and enforces privacy lists.
 #[derive(Debug)]
-pub struct PrivacyLists {
-    handler: Handler,
+pub struct PrivacyListsFeature {
+    handler: PrivacyListHandler,
 }
 
 /// Answers requests to read or change privacy lists.
 #[derive(Debug)]
-struct Handler {
-    settings: Settings<crate::Config>,
+struct PrivacyListHandler {
+    settings: ReloadableSettings<crate::FeaturesConfig>,
     records: AccountRecords,
 }
 
-// === impl Config ===
+// === impl PrivacyListsConfig ===
 
-impl Default for Config {
+impl Default for PrivacyListsConfig {
     fn default() -> Self {
         Self {
             max_lists: 20,
@@ -71,19 +72,22 @@ impl Default for Config {
     }
 }
 
-impl Config {
-    pub(crate) fn validate(&self) -> Result<(), ConfigError> {
-        ConfigError::at_least_one("privacy_lists.max_lists", self.max_lists)?;
-        ConfigError::at_least_one("privacy_lists.max_items", self.max_items)
+impl PrivacyListsConfig {
+    pub(crate) fn validate(&self) -> Result<(), FeaturesConfigError> {
+        FeaturesConfigError::at_least_one("privacy_lists.max_lists", self.max_lists)?;
+        FeaturesConfigError::at_least_one("privacy_lists.max_items", self.max_items)
     }
 }
 
-// === impl PrivacyLists ===
+// === impl PrivacyListsFeature ===
 
-impl PrivacyLists {
-    pub(crate) fn new(settings: &Settings<crate::Config>, records: &AccountRecords) -> Self {
+impl PrivacyListsFeature {
+    pub(crate) fn new(
+        settings: &ReloadableSettings<crate::FeaturesConfig>,
+        records: &AccountRecords,
+    ) -> Self {
         Self {
-            handler: Handler {
+            handler: PrivacyListHandler {
                 settings: settings.clone(),
                 records: records.clone(),
             },
@@ -91,28 +95,28 @@ impl PrivacyLists {
     }
 }
 
-// === impl Handler ===
+// === impl PrivacyListHandler ===
 
-impl Handler {
+impl PrivacyListHandler {
     /// Validates a change, and returns the new rules and the requesting session's active list.
-    fn changed(
+    fn rules_after(
         &self,
-        request: PrivacyRequest,
+        request: PrivacyListRequest,
         context: &IqContext<'_>,
-    ) -> Result<(Rules, Option<String>), Condition> {
-        let mut rules = Rules::of(context.account.kept);
+    ) -> Result<(PrivacyRules, Option<String>), Condition> {
+        let mut rules = PrivacyRules::of(context.account.feature_state);
         let mut active = active_of(context).map(str::to_owned);
-        let exists = |rules: &Rules, name: &str| match rules.list(name) {
+        let exists = |rules: &PrivacyRules, name: &str| match rules.list(name) {
             Some(_) => Ok(()),
             None => Err(Condition::ItemNotFound),
         };
         match request {
-            PrivacyRequest::Names | PrivacyRequest::Get(_) => {}
-            PrivacyRequest::Activate(name) => {
+            PrivacyListRequest::Names | PrivacyListRequest::Get(_) => {}
+            PrivacyListRequest::Activate(name) => {
                 name.iter().try_for_each(|name| exists(&rules, name))?;
                 active = name;
             }
-            PrivacyRequest::SetDefault(name) => {
+            PrivacyListRequest::SetDefault(name) => {
                 name.iter().try_for_each(|name| exists(&rules, name))?;
                 if let Some(default) = rules.default_name()
                     && name.as_ref() != Some(&default)
@@ -122,11 +126,11 @@ impl Handler {
                 }
                 rules.set_default(name.as_deref());
             }
-            PrivacyRequest::Put(name, list) => {
+            PrivacyListRequest::Put(name, list) => {
                 self.check(&name, &list, &rules, context)?;
                 rules.put(&name, list);
             }
-            PrivacyRequest::Remove(name) => {
+            PrivacyListRequest::Remove(name) => {
                 exists(&rules, &name)?;
                 if applies_to_others(&name, &rules, context) {
                     return Err(Condition::Conflict); // §2.8
@@ -142,8 +146,8 @@ impl Handler {
     fn check(
         &self,
         name: &str,
-        list: &List,
-        rules: &Rules,
+        list: &PrivacyList,
+        rules: &PrivacyRules,
         context: &IqContext<'_>,
     ) -> Result<(), Condition> {
         let roster = context.account.roster;
@@ -161,16 +165,18 @@ impl Handler {
     }
 
     /// Applies a change, and pushes the name of the list if its definition changed.
-    fn change(&self, request: PrivacyRequest, context: &IqContext<'_>) -> Answer {
+    fn change(&self, request: PrivacyListRequest, context: &IqContext<'_>) -> IqAnswer {
         let pushed = match &request {
-            PrivacyRequest::Put(name, _) | PrivacyRequest::Remove(name) => Some(name.clone()),
+            PrivacyListRequest::Put(name, _) | PrivacyListRequest::Remove(name) => {
+                Some(name.clone())
+            }
             _ => None,
         };
-        let (rules, active) = match self.changed(request, context) {
+        let (rules, active) = match self.rules_after(request, context) {
             Ok(changed) => changed,
-            Err(condition) => return Answer::Now(Err(condition.into())),
+            Err(condition) => return IqAnswer::Now(Err(condition.into())),
         };
-        let before = Rules::of(context.account.kept);
+        let before = PrivacyRules::of(context.account.feature_state);
         let writes = rules.writes(&before);
         let (blocked, unblocked) = rules.blocked_since(&before);
         let shown = presence_changes(&before, &rules, active.as_deref(), context);
@@ -180,23 +186,25 @@ impl Handler {
             if !writes.is_empty() {
                 records.write(account, fence, writes).await?;
             }
-            let (lists, block_list) = rules.into_kept();
+            let (lists, block_list) = rules.into_account_data();
             let mut orders = vec![
-                Order::Keep(StateUpdate::new::<Lists>(lists)),
-                Order::Keep(StateUpdate::new::<BlockList>(block_list)),
-                Order::KeepForSession(StateUpdate::about_sessions(active.map(ActiveList))),
+                FeatureAction::UpdateState(FeatureStateUpdate::new::<StoredPrivacyLists>(lists)),
+                FeatureAction::UpdateState(FeatureStateUpdate::new::<BlockList>(block_list)),
+                FeatureAction::UpdateSessionState(FeatureStateUpdate::for_session_data(
+                    active.map(ActivePrivacyList),
+                )),
             ];
             orders.extend(shown);
-            let mut then: Vec<Order> = pushed.map(changed_push).into_iter().collect();
+            let mut then: Vec<FeatureAction> = pushed.map(changed_push).into_iter().collect();
             then.extend(blocking::changed_pushes(&blocked, &unblocked));
-            Ok(Outcome {
+            Ok(IqOutcome {
                 answer: Ok(None),
                 before: orders,
                 after: then,
             })
         };
-        let failed = |error: StanzaError| Outcome::from(Err(error));
-        Answer::Ordered(change.map(move |done| done.unwrap_or_else(failed)).boxed())
+        let failed = |error: StanzaError| IqOutcome::from(Err(error));
+        IqAnswer::Ordered(change.map(move |done| done.unwrap_or_else(failed)).boxed())
     }
 }
 
@@ -208,7 +216,7 @@ fn active_of<'a>(context: &IqContext<'a>) -> Option<&'a str> {
 
 /// Whether a list applies to a session other than the requester, as its active list or as the default (§2.2, rule
 /// 11).
-fn applies_to_others(name: &str, rules: &Rules, context: &IqContext<'_>) -> bool {
+fn applies_to_others(name: &str, rules: &PrivacyRules, context: &IqContext<'_>) -> bool {
     let is_default = rules.default_name().as_deref() == Some(name);
     let mut applies = false;
     context.account.sessions.each(&mut |session| {
@@ -224,11 +232,11 @@ fn applies_to_others(name: &str, rules: &Rules, context: &IqContext<'_>) -> bool
 /// presence. A session gets unavailable presence from newly hidden contacts (§2.10), and probes those that are
 /// visible again. `active_after` is the requester's active list after the change.
 fn presence_changes(
-    before: &Rules,
-    after: &Rules,
+    before: &PrivacyRules,
+    after: &PrivacyRules,
     active_after: Option<&str>,
     context: &IqContext<'_>,
-) -> Vec<Order> {
+) -> Vec<FeatureAction> {
     let account: AccountView<'_> = context.account;
     let (subscribers, subscriptions) =
         (account.roster.subscribers(), account.roster.subscriptions());
@@ -249,16 +257,16 @@ fn presence_changes(
             (passed, after.passes(traffic, is_active, contact, account))
         };
         for to in &subscribers {
-            let stanza = match change(Traffic::PresenceOut, to) {
+            let stanza = match change(PrivacyTrafficKind::PresenceOut, to) {
                 (true, false) => gone(),
                 (false, true) => presence.clone(),
                 _ => continue,
             };
             let stanza = stanza.with_from(session.jid.clone()).with_to(to.clone());
-            orders.push(Order::Send(stanza));
+            orders.push(FeatureAction::Send(stanza));
         }
         for from in &subscriptions {
-            let (was_shown, is_shown) = change(Traffic::PresenceIn, from);
+            let (was_shown, is_shown) = change(PrivacyTrafficKind::PresenceIn, from);
             if was_shown != is_shown {
                 orders.push(contact_changed(session.jid, from, is_shown));
             }
@@ -269,20 +277,20 @@ fn presence_changes(
 
 /// Sends a session unavailable presence from a newly hidden contact (§2.10), or probes a contact that is visible
 /// again.
-pub(crate) fn contact_changed(own: &Jid, contact: &Jid, is_shown: bool) -> Order {
+pub(crate) fn contact_changed(own: &Jid, contact: &Jid, is_shown: bool) -> FeatureAction {
     let (own, contact) = (own.clone(), contact.clone());
     if is_shown {
         let probe = Stanza::presence(PresenceType::Probe);
-        return Order::Send(probe.with_from(own).with_to(contact));
+        return FeatureAction::Send(probe.with_from(own).with_to(contact));
     }
     let gone = Stanza::presence(PresenceType::Unavailable);
-    Order::Tell(own.clone(), gone.with_from(contact).with_to(own))
+    FeatureAction::DeliverToSession(own.clone(), gone.with_from(contact).with_to(own))
 }
 
 /// Builds the push that announces a changed list (§2.2, rule 10).
-pub(crate) fn changed_push(name: String) -> Order {
+pub(crate) fn changed_push(name: String) -> FeatureAction {
     let list = Element::new("list", NAMESPACE).with_attribute("name", name);
-    Order::PushToAll(Element::new("query", NAMESPACE).with_child(list))
+    FeatureAction::PushToAll(Element::new("query", NAMESPACE).with_child(list))
 }
 
 /// Returns the name of the default privacy list, which a change of the block list to `blocked` also changes.
@@ -290,73 +298,73 @@ pub(crate) fn default_list(context: &IqContext<'_>, blocked: &BlockList) -> Opti
     if !context.host.privacy_lists {
         return None;
     }
-    let before = Rules::of(context.account.kept);
+    let before = PrivacyRules::of(context.account.feature_state);
     let name = before.default_name();
     name.or_else(|| before.with_blocked(blocked.clone()).default_name())
 }
 
-// === impl PrivacyLists ===
+// === impl PrivacyListsFeature ===
 
-impl Feature for PrivacyLists {
-    fn spec(&self) -> Spec {
-        Spec {
+impl Feature for PrivacyListsFeature {
+    fn spec(&self) -> FeatureSpec {
+        FeatureSpec {
             name: "privacy_lists",
             source: "crates/features/src/privacy_lists",
-            standards: &[Standard {
+            standards: &[SupportedStandard {
                 document: "XEP-0016",
                 title: "Privacy Lists",
                 version: "1.7",
-                status: Status::Complete,
+                status: SupportStatus::Complete,
                 note: "Off by default; enabled per host. The default list applies to subscriptions and to requests to the bare JID. Offline messages are delivered regardless of the list that is active at delivery.",
             }],
-            switched_host_features: |host| {
+            conditional_host_features: |host| {
                 if host.privacy_lists {
                     &[NAMESPACE]
                 } else {
                     &[]
                 }
             },
-            ..Spec::EMPTY
+            ..FeatureSpec::EMPTY
         }
     }
 
-    fn install(self: Box<Self>, registry: &mut Registry) {
-        registry.account_data::<Lists>();
-        registry.session_data(ActiveList::from_record);
-        registry.filter(filter::Filter);
+    fn install(self: Box<Self>, registry: &mut FeatureRegistry) {
+        registry.account_data::<StoredPrivacyLists>();
+        registry.session_data(ActivePrivacyList::from_record);
+        registry.filter(filter::PrivacyListFilter);
         registry.iq(self.handler);
     }
 }
 
-// === impl Handler ===
+// === impl PrivacyListHandler ===
 
-impl IqHandler for Handler {
-    type Request = PrivacyRequest;
+impl IqHandler for PrivacyListHandler {
+    type Request = PrivacyListRequest;
     /// Only the account itself manages its lists.
-    const SCOPE: Scope = Scope {
+    const SCOPE: IqHandlerScope = IqHandlerScope {
         host: false,
-        account: Some(Relation::Own),
+        account: Some(SenderRelation::Own),
     };
 
-    fn handle(&self, request: PrivacyRequest, context: IqContext<'_>) -> Answer {
+    fn handle(&self, request: PrivacyListRequest, context: IqContext<'_>) -> IqAnswer {
         if !context.host.privacy_lists {
-            return Answer::Now(Err(Condition::ServiceUnavailable.into()));
+            return IqAnswer::Now(Err(Condition::ServiceUnavailable.into()));
         }
-        let rules = Rules::of(context.account.kept);
+        let rules = PrivacyRules::of(context.account.feature_state);
         let answer = match request {
-            PrivacyRequest::Names => Ok(names(&rules, active_of(&context))),
-            PrivacyRequest::Get(name) => match rules.list(&name) {
+            PrivacyListRequest::Names => Ok(names(&rules, active_of(&context))),
+            PrivacyListRequest::Get(name) => match rules.list(&name) {
                 Some(list) => Ok(query([list.to_element(&name)])),
                 None => Err(Condition::ItemNotFound.into()),
             },
             change => return self.change(change, &context),
         };
-        Answer::Now(answer.map(Some))
+        IqAnswer::Now(answer.map(Some))
     }
 }
 
 /// Lists the active list, the default list and then the names of all lists (§2.3).
-fn names(rules: &Rules, active: Option<&str>) -> Element {
+fn names(rules: &PrivacyRules, active: Option<&str>) -> Element {
     let named = |element: &'static str, name: &str| {
         Element::new(element, NAMESPACE).with_attribute("name", name.to_owned())
     };

@@ -5,10 +5,10 @@ use rookery_stanza::{Condition, StanzaError};
 use rookery_xml::Element;
 
 use super::NAMESPACE;
-use super::list::List;
+use super::list::PrivacyList;
 
 /// A privacy list request. Lists are identified by name.
-pub(super) enum PrivacyRequest {
+pub(super) enum PrivacyListRequest {
     /// Gets the names of all lists (§2.3).
     Names,
     /// Gets one list (§2.3).
@@ -18,14 +18,14 @@ pub(super) enum PrivacyRequest {
     /// Sets or clears the default list (§2.5).
     SetDefault(Option<String>),
     /// Creates or replaces a list (§2.6, §2.7).
-    Put(String, List),
+    Put(String, PrivacyList),
     /// Removes a list (§2.8).
     Remove(String),
 }
 
-// === impl PrivacyRequest ===
+// === impl PrivacyListRequest ===
 
-impl IqRequest for PrivacyRequest {
+impl IqRequest for PrivacyListRequest {
     const NAME: &'static str = "query";
     const NAMESPACE: &'static str = NAMESPACE;
 
@@ -47,7 +47,7 @@ impl IqRequest for PrivacyRequest {
             }
             (IqMethod::Set, Some(element), None) if element.is("list", NAMESPACE) => {
                 let name = named(element).ok_or(Condition::BadRequest)?;
-                let list = List::parse(element)?;
+                let list = PrivacyList::parse(element)?;
                 Ok(if list.is_empty() {
                     Self::Remove(name)
                 } else {

@@ -7,14 +7,14 @@
 use std::collections::BTreeMap;
 
 use prost::Message;
-use rookery_extension::{AccountData, AccountView, FeatureState, SessionData, SessionView};
+use rookery_extension::{AccountData, AccountView, FeatureStateMap, SessionData, SessionView};
 use rookery_stanza::Jid;
-use rookery_storage::record::{Record, RecordError};
-use rookery_storage::{DataWrite, Datum, StoreError};
+use rookery_storage::record::{RecordError, VersionedRecord};
+use rookery_storage::{AccountRecord, RecordWrite, StoreError};
 use rookery_xml::Element;
 
 use super::NAMESPACE;
-use super::list::{Action, List, Traffic};
+use super::list::{PrivacyAction, PrivacyList, PrivacyTrafficKind};
 use crate::blocking::{self, BlockList};
 use rookery_storage::records::StoredElement;
 
@@ -32,78 +32,78 @@ const BLOCKED: &str = "blocked";
 
 /// An account's privacy lists as stored: the default list excludes the block list's entries.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Lists {
-    lists: BTreeMap<String, List>,
+pub(super) struct StoredPrivacyLists {
+    lists: BTreeMap<String, PrivacyList>,
     default: Option<String>,
 }
 
 /// The name of the list that is active in a session.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct ActiveList(pub(super) String);
+pub(super) struct ActivePrivacyList(pub(super) String);
 
 /// The privacy lists and the block list together.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Rules {
-    lists: Lists,
+pub(super) struct PrivacyRules {
+    lists: StoredPrivacyLists,
     blocked: BlockList,
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct ActiveMessage {
+struct ActivePrivacyListProto {
     #[prost(string, tag = "1")]
     list: String,
 }
 
-impl Record for ActiveList {
+impl VersionedRecord for ActivePrivacyList {
     const NAME: &'static str = "active privacy list";
     const VERSION: u32 = 1;
 
     fn encode_body(&self) -> Vec<u8> {
         let list = self.0.clone();
-        ActiveMessage { list }.encode_to_vec()
+        ActivePrivacyListProto { list }.encode_to_vec()
     }
 
     fn decode_body(body: &[u8]) -> Result<Self, RecordError> {
-        let ActiveMessage { list } = ActiveMessage::decode(body)?;
+        let ActivePrivacyListProto { list } = ActivePrivacyListProto::decode(body)?;
         Ok(Self(list))
     }
 }
 
-impl SessionData for ActiveList {
-    const NEEDED: bool = true;
+impl SessionData for ActivePrivacyList {
+    const REQUIRED: bool = true;
 }
 
 /// The list that is active in a session.
 pub(crate) fn active<'a>(session: &SessionView<'a>) -> Option<&'a str> {
-    let active = session.kept.get::<ActiveList>();
-    active.map(|ActiveList(name)| name.as_str())
+    let active = session.feature_state.get::<ActivePrivacyList>();
+    active.map(|ActivePrivacyList(name)| name.as_str())
 }
 
-// === impl Lists ===
+// === impl StoredPrivacyLists ===
 
-impl Lists {
-    pub(super) fn get(&self, name: &str) -> Option<&List> {
+impl StoredPrivacyLists {
+    pub(super) fn get(&self, name: &str) -> Option<&PrivacyList> {
         self.lists.get(name)
     }
 
     /// Returns the active list, or else the default list without the block list's entries (§2.2, rules 1 and 2).
-    pub(super) fn applying(&self, active: Option<&str>) -> Option<&List> {
+    pub(super) fn effective_list(&self, active: Option<&str>) -> Option<&PrivacyList> {
         let active = active.and_then(|name| self.get(name));
         active.or_else(|| self.get(self.default.as_deref()?))
     }
 }
 
-impl AccountData for Lists {
+impl AccountData for StoredPrivacyLists {
     const KIND: &'static str = KIND;
 
-    fn read(records: &[Datum]) -> Result<Option<Self>, StoreError> {
+    fn read(records: &[AccountRecord]) -> Result<Option<Self>, StoreError> {
         let mut read = Self::default();
         for datum in records {
             let corrupt = || StoreError::Corrupt("invalid privacy list".to_owned());
             let StoredElement(element) = StoredElement::from_record(&datum.value)?;
             match datum.name.strip_prefix(LIST) {
                 Some(name) => {
-                    let list = List::parse(&element).map_err(|_| corrupt())?;
+                    let list = PrivacyList::parse(&element).map_err(|_| corrupt())?;
                     read.lists.insert(name.to_owned(), list);
                 }
                 None => read.default = element.attribute("name").map(str::to_owned),
@@ -113,10 +113,10 @@ impl AccountData for Lists {
     }
 }
 
-// === impl Rules ===
+// === impl PrivacyRules ===
 
-impl Rules {
-    pub(super) fn of(kept: &FeatureState) -> Self {
+impl PrivacyRules {
+    pub(super) fn of(kept: &FeatureStateMap) -> Self {
         Self {
             lists: kept.get().cloned().unwrap_or_default(),
             blocked: kept.get().cloned().unwrap_or_default(),
@@ -129,8 +129,8 @@ impl Rules {
     }
 
     /// Splits the rules into the values that the home keeps in memory.
-    pub(super) fn into_kept(self) -> (Option<Lists>, Option<BlockList>) {
-        let lists = (self.lists != Lists::default()).then_some(self.lists);
+    pub(super) fn into_account_data(self) -> (Option<StoredPrivacyLists>, Option<BlockList>) {
+        let lists = (self.lists != StoredPrivacyLists::default()).then_some(self.lists);
         (lists, (!self.blocked.is_empty()).then_some(self.blocked))
     }
 
@@ -158,17 +158,17 @@ impl Rules {
     }
 
     /// Returns a list as clients see it. The default list includes the block list.
-    pub(super) fn list(&self, name: &str) -> Option<List> {
+    pub(super) fn list(&self, name: &str) -> Option<PrivacyList> {
         let kept = self.lists.get(name);
         if self.default_name().as_deref() == Some(name) {
             let rest = kept.cloned().unwrap_or_default();
-            return Some(rest.behind(self.blocked.iter().cloned()));
+            return Some(rest.with_blocked_first(self.blocked.iter().cloned()));
         }
         kept.cloned()
     }
 
     /// Creates or replaces a list.
-    pub(super) fn put(&mut self, name: &str, mut list: List) {
+    pub(super) fn put(&mut self, name: &str, mut list: PrivacyList) {
         if self.default_name().as_deref() == Some(name) {
             self.blocked = list.take_blocked().into_iter().collect();
             self.lists.default = Some(name.to_owned());
@@ -202,7 +202,7 @@ impl Rules {
     /// Whether presence in this direction passes between a contact and a session with this active list.
     pub(super) fn passes(
         &self,
-        presence: Traffic,
+        presence: PrivacyTrafficKind,
         active: Option<&str>,
         contact: &Jid,
         account: AccountView<'_>,
@@ -214,12 +214,14 @@ impl Rules {
         if !is_active && self.blocked.blocks(contact) {
             return false;
         }
-        let list = self.lists.applying(active);
-        list.is_none_or(|list| list.decide(presence, contact, account.roster) == Action::Allow)
+        let list = self.lists.effective_list(active);
+        list.is_none_or(|list| {
+            list.decide(presence, contact, account.roster) == PrivacyAction::Allow
+        })
     }
 
     /// Returns the writes that turn `before` into these rules.
-    pub(super) fn writes(&self, before: &Self) -> Vec<DataWrite> {
+    pub(super) fn writes(&self, before: &Self) -> Vec<RecordWrite> {
         let mut writes = Vec::new();
         for (name, list) in &self.lists.lists {
             if before.lists.get(name) != Some(list) {
@@ -229,7 +231,7 @@ impl Rules {
         for name in before.lists.lists.keys() {
             if self.lists.get(name).is_none() {
                 let (kind, name) = (KIND, format!("{LIST}{name}"));
-                writes.push(DataWrite::Remove { kind, name });
+                writes.push(RecordWrite::Remove { kind, name });
             }
         }
         if self.lists.default != before.lists.default {
@@ -241,7 +243,7 @@ impl Rules {
                         element.with_attribute("name", name.clone()),
                     )
                 }
-                None => DataWrite::Remove {
+                None => RecordWrite::Remove {
                     kind: KIND,
                     name: DEFAULT.to_owned(),
                 },
@@ -266,8 +268,8 @@ impl Rules {
     }
 }
 
-fn put(name: String, element: Element) -> DataWrite {
-    DataWrite::Put {
+fn put(name: String, element: Element) -> RecordWrite {
+    RecordWrite::Put {
         kind: KIND,
         name,
         value: StoredElement(element).to_record(),
@@ -277,7 +279,7 @@ fn put(name: String, element: Element) -> DataWrite {
 
 /// Whether an active privacy list overrides the block list for a session (§2.2, rule 1).
 pub(crate) fn replaces_block_list(account: AccountView<'_>, session: &Jid) -> bool {
-    let lists = account.kept.get::<Lists>();
+    let lists = account.feature_state.get::<StoredPrivacyLists>();
     lists.is_some()
         && account
             .session(session)
@@ -287,20 +289,20 @@ pub(crate) fn replaces_block_list(account: AccountView<'_>, session: &Jid) -> bo
 /// Applies the privacy lists to traffic of a session, or of the account as a whole. The block list is applied
 /// separately.
 pub(super) fn decide(
-    traffic: Traffic,
+    traffic: PrivacyTrafficKind,
     with: &Jid,
     session: Option<&Jid>,
     account: AccountView<'_>,
-) -> Action {
-    let Some(lists) = account.kept.get::<Lists>() else {
-        return Action::Allow;
+) -> PrivacyAction {
+    let Some(lists) = account.feature_state.get::<StoredPrivacyLists>() else {
+        return PrivacyAction::Allow;
     };
     if blocking::is_own(account.jid, with) {
-        return Action::Allow;
+        return PrivacyAction::Allow;
     }
     let session = session.and_then(|jid| account.session(jid));
-    let list = lists.applying(session.as_ref().and_then(active));
-    list.map_or(Action::Allow, |list| {
+    let list = lists.effective_list(session.as_ref().and_then(active));
+    list.map_or(PrivacyAction::Allow, |list| {
         list.decide(traffic, with, account.roster)
     })
 }
@@ -312,10 +314,10 @@ mod tests {
     #[test]
     fn golden_bytes_are_written_and_read() {
         let golden = b"\x08\x01\x12\x06\x0a\x04work";
-        assert_eq!(ActiveList("work".to_owned()).to_record(), golden);
+        assert_eq!(ActivePrivacyList("work".to_owned()).to_record(), golden);
         assert_eq!(
-            ActiveList::from_record(golden),
-            Ok(ActiveList("work".to_owned()))
+            ActivePrivacyList::from_record(golden),
+            Ok(ActivePrivacyList("work".to_owned()))
         );
     }
 }

@@ -6,26 +6,27 @@ mod services;
 mod tests;
 
 use futures_util::FutureExt;
-use rookery_archive::{Push, Side, Treatment};
+use rookery_archive::{ConversationSide, MessageHandling, PushUrgency};
 use rookery_extension::{
-    AccountView, Answer, Feature, FeatureState, IqContext, IqHandler, IqMethod, IqRequest, Order,
-    Outcome, Registry, Relation, Scope, Spec, Standard, StateUpdate, Status, WaitingMessage,
+    AccountView, Feature, FeatureAction, FeatureRegistry, FeatureSpec, FeatureStateMap,
+    FeatureStateUpdate, IqAnswer, IqContext, IqHandler, IqHandlerScope, IqMethod, IqOutcome,
+    IqRequest, SenderRelation, SupportStatus, SupportedStandard, WaitingMessage,
     WaitingMessageHandler,
 };
-use rookery_lifecycle::Settings;
-use rookery_stanza::payload::data_form::{Form, FormType};
-use rookery_stanza::{Condition, ErrorType, Jid, Kind, MessageType, StanzaError};
-use rookery_storage::record::Record;
-use rookery_storage::{DataUpdate, DataWrite};
+use rookery_lifecycle::ReloadableSettings;
+use rookery_stanza::payload::data_form::{DataForm, FormType};
+use rookery_stanza::{Condition, Jid, MessageType, StanzaError, StanzaErrorType, StanzaType};
+use rookery_storage::record::VersionedRecord;
+use rookery_storage::{RecordUpdate, RecordWrite};
 use rookery_telemetry::{CounterFamily, label};
 use rookery_xml::Element;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{ConfigError, chat_notifications};
-use notification::{PendingNotifications, empty_summary, publish, summary};
+use crate::{FeaturesConfigError, chat_notifications};
+use notification::{PendingPushNotifications, empty_summary, publish, summary};
 use rookery_storage::records::AccountRecords;
-use services::{Device, PublishOptions, PushServices, PushTarget};
+use services::{PushDevice, PushPublishOptions, PushServices, PushTarget};
 
 const NAMESPACE: &str = "urn:xmpp:push:0";
 const PUBLISH_OPTIONS: &str = "http://jabber.org/protocol/pubsub#publish-options";
@@ -37,7 +38,7 @@ const ID_PREFIX: &str = "push";
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 #[schemars(extend("x-reload" = true))]
-pub struct Config {
+pub struct PushConfig {
     /// Maximum number of enabled push services per account. A request for more gets `resource-constraint`.
     pub max_services: usize,
     /// Maximum size, in bytes, of the node name and publish options sent with each notification. A larger request
@@ -58,7 +59,7 @@ label! {
         /// Sent to the service.
         Sent = "sent",
         /// The service accepted it.
-        Taken = "taken",
+        Accepted = "taken",
         /// The service is temporarily unavailable.
         Deferred = "deferred",
         /// The service failed permanently and was disabled.
@@ -70,54 +71,54 @@ label! {
 
 /// Sends push notifications to offline devices.
 #[derive(Debug)]
-pub struct PushNotifications {
-    enable: EnableHandler,
-    disable: DisableHandler,
-    notifier: Notifier,
+pub struct PushFeature {
+    enable: EnablePushHandler,
+    disable: DisablePushHandler,
+    notifier: PushNotifier,
 }
 
 /// Answers `<enable/>` (§5).
 #[derive(Debug)]
-struct EnableHandler {
-    settings: Settings<crate::Config>,
+struct EnablePushHandler {
+    settings: ReloadableSettings<crate::FeaturesConfig>,
     records: AccountRecords,
 }
 
 /// Answers `<disable/>` (§6).
 #[derive(Debug)]
-struct DisableHandler {
+struct DisablePushHandler {
     records: AccountRecords,
 }
 
 /// Publishes notifications (§7).
 #[derive(Debug)]
-struct Notifier {
-    settings: Settings<crate::Config>,
+struct PushNotifier {
+    settings: ReloadableSettings<crate::FeaturesConfig>,
     bytes_per_account: u64,
     notified: CounterFamily<PushOutcome>,
 }
 
 /// `<enable/>`.
-struct Enable {
+struct EnablePushRequest {
     target: PushTarget,
-    options: PublishOptions,
+    options: PushPublishOptions,
 }
 
 /// `<disable/>` for a whole service or for one of its nodes.
-struct Disable {
+struct DisablePushRequest {
     jid: Jid,
     node: Option<String>,
 }
 
 /// Only the account itself manages its push services (§5).
-const SCOPE: Scope = Scope {
+const SCOPE: IqHandlerScope = IqHandlerScope {
     host: false,
-    account: Some(Relation::Own),
+    account: Some(SenderRelation::Own),
 };
 
-// === impl Config ===
+// === impl PushConfig ===
 
-impl Default for Config {
+impl Default for PushConfig {
     fn default() -> Self {
         Self {
             max_services: 16,
@@ -129,35 +130,35 @@ impl Default for Config {
     }
 }
 
-impl Config {
-    pub(crate) fn validate(&self) -> Result<(), ConfigError> {
-        ConfigError::at_least_one("push.max_services", self.max_services)?;
-        ConfigError::at_least_one("push.max_options_bytes", self.max_options_bytes)
+impl PushConfig {
+    pub(crate) fn validate(&self) -> Result<(), FeaturesConfigError> {
+        FeaturesConfigError::at_least_one("push.max_services", self.max_services)?;
+        FeaturesConfigError::at_least_one("push.max_options_bytes", self.max_options_bytes)
     }
 }
 
-// === impl PushNotifications ===
+// === impl PushFeature ===
 
-impl PushNotifications {
+impl PushFeature {
     pub(crate) fn new(
-        settings: &Settings<crate::Config>,
+        settings: &ReloadableSettings<crate::FeaturesConfig>,
         records: &AccountRecords,
         bytes_per_account: u64,
-        metrics: &rookery_telemetry::Registry,
+        metrics: &rookery_telemetry::MetricRegistry,
     ) -> Self {
         let notified = metrics.counters(
             "push_notifications_total",
             "Notifications to push services, by outcome.",
         );
         Self {
-            enable: EnableHandler {
+            enable: EnablePushHandler {
                 settings: settings.clone(),
                 records: records.clone(),
             },
-            disable: DisableHandler {
+            disable: DisablePushHandler {
                 records: records.clone(),
             },
-            notifier: Notifier {
+            notifier: PushNotifier {
                 settings: settings.clone(),
                 bytes_per_account,
                 notified,
@@ -166,63 +167,71 @@ impl PushNotifications {
     }
 }
 
-impl Feature for PushNotifications {
-    fn spec(&self) -> Spec {
-        Spec {
+impl Feature for PushFeature {
+    fn spec(&self) -> FeatureSpec {
+        FeatureSpec {
             name: "push",
             source: "crates/features/src/push",
-            standards: &[Standard {
+            standards: &[SupportedStandard {
                 document: "XEP-0357",
                 title: "Push Notifications",
                 version: "0.4.1",
-                status: Status::Complete,
+                status: SupportStatus::Complete,
                 note: "Notifications include the number of unread messages. The sender and start of the last message are included only if the operator allows it.",
             }],
             account_features: &[NAMESPACE],
-            ..Spec::EMPTY
+            ..FeatureSpec::EMPTY
         }
     }
 
-    fn install(self: Box<Self>, registry: &mut Registry) {
+    fn install(self: Box<Self>, registry: &mut FeatureRegistry) {
         registry.account_data::<PushServices>();
-        registry.session_data(PendingNotifications::from_record);
+        registry.session_data(PendingPushNotifications::from_record);
         registry.iq(self.enable);
         registry.iq(self.disable);
-        registry.waiting(self.notifier);
+        registry.waiting_message_handler(self.notifier);
     }
 }
 
-// === impl EnableHandler ===
+// === impl EnablePushHandler ===
 
-impl IqHandler for EnableHandler {
-    type Request = Enable;
-    const SCOPE: Scope = SCOPE;
+impl IqHandler for EnablePushHandler {
+    type Request = EnablePushRequest;
+    const SCOPE: IqHandlerScope = SCOPE;
 
-    fn handle(&self, Enable { target, options }: Enable, context: IqContext<'_>) -> Answer {
+    fn handle(
+        &self,
+        EnablePushRequest { target, options }: EnablePushRequest,
+        context: IqContext<'_>,
+    ) -> IqAnswer {
         let resource = context.from.resource().unwrap_or_default().to_owned();
-        let device = Device { options, resource };
+        let device = PushDevice { options, resource };
         let write = target.enable(&device);
         if size(&write) > self.settings.get().push.max_options_bytes + device.resource.len() {
             let error = StanzaError::new(Condition::NotAcceptable);
-            return Answer::Now(Err(error.with_text("the node or the options are too long")));
+            return IqAnswer::Now(Err(error.with_text("the node or the options are too long")));
         }
-        let mut services = enabled(context.account.kept);
+        let mut services = enabled(context.account.feature_state);
         services.enable(target, device);
         if services.len() > self.settings.get().push.max_services {
             let error = StanzaError::new(Condition::ResourceConstraint);
-            return Answer::Now(Err(error.with_text("too many push services")));
+            return IqAnswer::Now(Err(error.with_text("too many push services")));
         }
         change(&self.records, context, vec![write], services)
     }
 }
 
-impl IqHandler for DisableHandler {
-    type Request = Disable;
-    const SCOPE: Scope = SCOPE;
+impl IqHandler for DisablePushHandler {
+    type Request = DisablePushRequest;
+    const SCOPE: IqHandlerScope = SCOPE;
 
     /// Disabling a service that is not enabled is not an error.
-    fn handle(&self, Disable { jid, node }: Disable, context: IqContext<'_>) -> Answer {
-        let mut services = enabled(context.account.kept);
+    fn handle(
+        &self,
+        DisablePushRequest { jid, node }: DisablePushRequest,
+        context: IqContext<'_>,
+    ) -> IqAnswer {
+        let mut services = enabled(context.account.feature_state);
         let gone = services.of(&jid, node.as_deref());
         for target in &gone {
             services.disable(target);
@@ -236,41 +245,43 @@ impl IqHandler for DisableHandler {
 fn change(
     records: &AccountRecords,
     context: IqContext<'_>,
-    writes: Vec<DataWrite>,
+    writes: Vec<RecordWrite>,
     services: PushServices,
-) -> Answer {
+) -> IqAnswer {
     let (records, account) = (records.clone(), context.account.jid.clone());
     let fence = context.account.fence;
     let change = async move {
         if !writes.is_empty() {
             records.write(account, fence, writes).await?;
         }
-        Ok(Outcome {
+        Ok(IqOutcome {
             answer: Ok(None),
-            before: vec![Order::Keep(StateUpdate::new(services.or_none()))],
+            before: vec![FeatureAction::UpdateState(FeatureStateUpdate::new(
+                services.or_none(),
+            ))],
             after: Vec::new(),
         })
     };
-    let outcome = change.map(|done: Result<Outcome, StanzaError>| {
-        done.unwrap_or_else(|error| Outcome::from(Err(error)))
+    let outcome = change.map(|done: Result<IqOutcome, StanzaError>| {
+        done.unwrap_or_else(|error| IqOutcome::from(Err(error)))
     });
-    Answer::Ordered(outcome.boxed())
+    IqAnswer::Ordered(outcome.boxed())
 }
 
-fn enabled(kept: &FeatureState) -> PushServices {
+fn enabled(kept: &FeatureStateMap) -> PushServices {
     kept.get().cloned().unwrap_or_default()
 }
 
-fn size(write: &DataWrite) -> usize {
+fn size(write: &RecordWrite) -> usize {
     match write {
-        DataWrite::Put { name, value, .. } => name.len() + value.len(),
+        RecordWrite::Put { name, value, .. } => name.len() + value.len(),
         _ => 0,
     }
 }
 
-// === impl Enable ===
+// === impl EnablePushRequest ===
 
-impl IqRequest for Enable {
+impl IqRequest for EnablePushRequest {
     const NAME: &'static str = "enable";
     const NAMESPACE: &'static str = NAMESPACE;
 
@@ -281,12 +292,12 @@ impl IqRequest for Enable {
                 jid: service(payload)?,
                 node: payload.attribute("node").unwrap_or_default().to_owned(),
             },
-            options: Form::child_of(payload)?.map(submitted).transpose()?,
+            options: DataForm::child_of(payload)?.map(submitted).transpose()?,
         })
     }
 }
 
-impl IqRequest for Disable {
+impl IqRequest for DisablePushRequest {
     const NAME: &'static str = "disable";
     const NAMESPACE: &'static str = NAMESPACE;
 
@@ -306,7 +317,7 @@ fn service(payload: &Element) -> Result<Jid, StanzaError> {
 }
 
 /// Checks that the options are a submitted `publish-options` form (§5).
-fn submitted(form: Form) -> Result<Element, StanzaError> {
+fn submitted(form: DataForm) -> Result<Element, StanzaError> {
     let is_submitted = form.form_type == FormType::Submit && form.kind() == Some(PUBLISH_OPTIONS);
     let text = "the form is not a submitted publish-options form";
     let error = || StanzaError::new(Condition::BadRequest).with_text(text);
@@ -320,16 +331,16 @@ fn random_id() -> Result<String, getrandom::Error> {
     Ok(format!("{ID_PREFIX}-{:032x}", u128::from_be_bytes(bytes)))
 }
 
-// === impl Notifier ===
+// === impl PushNotifier ===
 
-impl Notifier {
+impl PushNotifier {
     /// Sends a push notification to each offline device for which `summarize` returns a summary (§7).
     fn notify(
         &self,
         account: AccountView<'_>,
-        summarize: impl Fn(&Device) -> Option<Element>,
-    ) -> Vec<Order> {
-        let services = account.kept.get::<PushServices>();
+        summarize: impl Fn(&PushDevice) -> Option<Element>,
+    ) -> Vec<FeatureAction> {
+        let services = account.feature_state.get::<PushServices>();
         let due: Vec<_> = (services.into_iter().flat_map(PushServices::iter))
             .filter(|(_, device)| !device.is_online(account))
             .filter_map(|(target, device)| Some((target, &device.options, summarize(device)?)))
@@ -344,10 +355,10 @@ impl Notifier {
                 return Vec::new();
             }
         };
-        let (mut pending, mut orders) = (pending(account.kept), Vec::new());
+        let (mut pending, mut orders) = (pending(account.feature_state), Vec::new());
         for (number, (target, options, summary)) in due.into_iter().enumerate() {
             let id = format!("{id}-{number}");
-            orders.push(Order::Send(publish(
+            orders.push(FeatureAction::Send(publish(
                 &id,
                 account.jid,
                 target,
@@ -355,25 +366,32 @@ impl Notifier {
                 &summary,
             )));
             self.notified.of(PushOutcome::Sent).increment();
-            if pending.expect(id, target.clone()) {
+            if pending.track(id, target.clone()) {
                 self.notified.of(PushOutcome::Unanswered).increment();
             }
         }
-        orders.push(Order::Keep(StateUpdate::about_sessions(Some(pending))));
+        orders.push(FeatureAction::UpdateState(
+            FeatureStateUpdate::for_session_data(Some(pending)),
+        ));
         orders
     }
 }
 
-impl WaitingMessageHandler for Notifier {
+impl WaitingMessageHandler for PushNotifier {
     /// Sends each device one notification, about the last message that concerns it. A room message concerns only
     /// the device whose session is in the room.
-    fn waits(&self, messages: &[WaitingMessage<'_>], account: AccountView<'_>) -> Vec<Order> {
+    fn on_messages_waiting(
+        &self,
+        messages: &[WaitingMessage<'_>],
+        account: AccountView<'_>,
+    ) -> Vec<FeatureAction> {
         self.notify(account, |device| {
             let message = messages.iter().rfind(|WaitingMessage { stanza, .. }| {
-                let is_for_device = stanza.kind != Kind::Message(MessageType::Groupchat)
+                let is_for_device = stanza.kind != StanzaType::Message(MessageType::Groupchat)
                     || stanza.to.as_ref().is_some_and(|to| device.has_session(to));
                 is_for_device
-                    && Treatment::of(stanza, Side::Recipient).push != Push::No
+                    && MessageHandling::of(stanza, ConversationSide::Recipient).push
+                        != PushUrgency::No
                     && chat_notifications::allows_push(stanza, account)
             })?;
             Some(summary(*message, &self.settings.get().push))
@@ -381,49 +399,53 @@ impl WaitingMessageHandler for Notifier {
     }
 
     /// Sends a push notification to the device of an expired session, so that it reconnects and rejoins its rooms.
-    fn expired(&self, session: &Jid, account: AccountView<'_>) -> Vec<Order> {
+    fn on_session_expired(&self, session: &Jid, account: AccountView<'_>) -> Vec<FeatureAction> {
         self.notify(account, |device| {
             device.has_session(session).then(empty_summary)
         })
     }
 
     /// Disables a service that replies with a permanent error (§7.1), or that stays unreachable for too long.
-    fn answered(
+    fn on_iq_reply(
         &self,
         from: &Jid,
         id: &str,
         answer: Result<(), &StanzaError>,
         account: AccountView<'_>,
-    ) -> Vec<Order> {
-        let mut pending = pending(account.kept);
-        let Some(target) = pending.answered(from, id) else {
+    ) -> Vec<FeatureAction> {
+        let mut pending = pending(account.feature_state);
+        let Some(target) = pending.take_answered(from, id) else {
             return Vec::new();
         };
         let outcome = match answer {
-            Ok(()) => PushOutcome::Taken,
-            Err(error) if is_transient(error) && !pending.missed(&target, account.now) => {
+            Ok(()) => PushOutcome::Accepted,
+            Err(error) if is_transient(error) && !pending.record_failure(&target, account.now) => {
                 PushOutcome::Deferred
             }
             Err(_) => PushOutcome::Disabled,
         };
-        let mut services = enabled(account.kept);
+        let mut services = enabled(account.feature_state);
         let is_enabled = services.contains(&target);
         if outcome != PushOutcome::Deferred || !is_enabled {
-            pending.reached(&target);
+            pending.reset_failures(&target);
         }
-        let mut orders = vec![Order::Keep(StateUpdate::about_sessions(pending.or_none()))];
+        let mut orders = vec![FeatureAction::UpdateState(
+            FeatureStateUpdate::for_session_data(pending.or_none()),
+        )];
         if let Err(error) = answer
             && outcome == PushOutcome::Disabled
             && is_enabled
         {
             tracing::debug!(account = %account.jid, service = %target.jid, condition = error.condition.as_str(), "push service disabled after an error reply");
             services.disable(&target);
-            orders.push(Order::Store(DataUpdate {
+            orders.push(FeatureAction::Store(RecordUpdate {
                 account: account.jid.clone(),
                 writes: vec![target.disable()],
                 limit: self.bytes_per_account,
             }));
-            orders.push(Order::Keep(StateUpdate::new(services.or_none())));
+            orders.push(FeatureAction::UpdateState(FeatureStateUpdate::new(
+                services.or_none(),
+            )));
         }
         self.notified.of(outcome).increment();
         orders
@@ -435,7 +457,7 @@ impl WaitingMessageHandler for Notifier {
 /// These conditions usually have the type `cancel`, but a DNS outage, a restart or a disconnected component causes
 /// them too.
 fn is_transient(error: &StanzaError) -> bool {
-    error.error_type == ErrorType::Wait
+    error.error_type == StanzaErrorType::Wait
         || matches!(
             error.condition,
             Condition::RemoteServerNotFound
@@ -445,6 +467,6 @@ fn is_transient(error: &StanzaError) -> bool {
         )
 }
 
-fn pending(kept: &FeatureState) -> PendingNotifications {
+fn pending(kept: &FeatureStateMap) -> PendingPushNotifications {
     kept.get().cloned().unwrap_or_default()
 }

@@ -3,15 +3,15 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use prost::Message;
-use rookery_archive::Content;
+use rookery_archive::MessageContentKind;
 use rookery_extension::{SessionData, WaitingMessage};
-use rookery_stanza::payload::data_form::{Field, Form, FormType};
+use rookery_stanza::payload::data_form::{DataForm, FormField, FormType};
 use rookery_stanza::{BareJid, IqType, Jid, Stanza, ns};
-use rookery_storage::record::{Record, RecordError};
+use rookery_storage::record::{RecordError, VersionedRecord};
 use rookery_xml::Element;
 
-use super::services::{PublishOptions, PushTarget};
-use super::{Config, NAMESPACE};
+use super::services::{PushPublishOptions, PushTarget};
+use super::{NAMESPACE, PushConfig};
 
 const PUBSUB: &str = "http://jabber.org/protocol/pubsub";
 const SUMMARY: &str = "urn:xmpp:push:summary";
@@ -26,24 +26,24 @@ const MAX_FAILING_MS: u64 = 7 * 24 * 3_600_000;
 
 /// Notifications that await a reply, oldest first.
 #[derive(Clone, Debug, Default)]
-pub(super) struct PendingNotifications {
-    asked: VecDeque<(String, PushTarget)>,
+pub(super) struct PendingPushNotifications {
+    awaiting_reply: VecDeque<(String, PushTarget)>,
     /// The currently unreachable push services, each with its failure count and the time of its first failure.
     failing: BTreeMap<PushTarget, (u32, u64)>,
 }
 
-// === impl PendingNotifications ===
+// === impl PendingPushNotifications ===
 
 #[derive(Clone, PartialEq, Message)]
-struct PendingMessage {
+struct PendingPushProto {
     #[prost(message, repeated, tag = "1")]
-    asked: Vec<SentMessage>,
+    asked: Vec<SentPushProto>,
     #[prost(message, repeated, tag = "2")]
-    failing: Vec<FailingMessage>,
+    failing: Vec<FailingPushServiceProto>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct FailingMessage {
+struct FailingPushServiceProto {
     #[prost(string, tag = "1")]
     service: String,
     #[prost(string, tag = "2")]
@@ -55,7 +55,7 @@ struct FailingMessage {
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct SentMessage {
+struct SentPushProto {
     #[prost(string, tag = "1")]
     id: String,
     #[prost(string, tag = "2")]
@@ -64,29 +64,32 @@ struct SentMessage {
     node: String,
 }
 
-impl Record for PendingNotifications {
+impl VersionedRecord for PendingPushNotifications {
     const NAME: &'static str = "push notifications";
     const VERSION: u32 = 1;
 
     fn encode_body(&self) -> Vec<u8> {
-        let asked = self.asked.iter().map(|(id, target)| SentMessage {
-            id: id.clone(),
-            service: target.jid.to_string(),
-            node: target.node.clone(),
-        });
+        let asked = self
+            .awaiting_reply
+            .iter()
+            .map(|(id, target)| SentPushProto {
+                id: id.clone(),
+                service: target.jid.to_string(),
+                node: target.node.clone(),
+            });
         let failing = self.failing.iter();
-        let failing = failing.map(|(target, (times, since))| FailingMessage {
+        let failing = failing.map(|(target, (times, since))| FailingPushServiceProto {
             service: target.jid.to_string(),
             node: target.node.clone(),
             times: *times,
             since: *since,
         });
         let (asked, failing) = (asked.collect(), failing.collect());
-        PendingMessage { asked, failing }.encode_to_vec()
+        PendingPushProto { asked, failing }.encode_to_vec()
     }
 
     fn decode_body(body: &[u8]) -> Result<Self, RecordError> {
-        let PendingMessage { asked, failing } = PendingMessage::decode(body)?;
+        let PendingPushProto { asked, failing } = PendingPushProto::decode(body)?;
         let target = |service: &str, node| match Jid::parse(service) {
             Ok(jid) => Ok(PushTarget { jid, node }),
             Err(_) => Err(RecordError::Field("invalid push service JID")),
@@ -96,39 +99,39 @@ impl Record for PendingNotifications {
         let failing = failing.into_iter();
         let failing = failing.map(|it| Ok((target(&it.service, it.node)?, (it.times, it.since))));
         Ok(Self {
-            asked: asked.collect::<Result<_, RecordError>>()?,
+            awaiting_reply: asked.collect::<Result<_, RecordError>>()?,
             failing: failing.collect::<Result<_, RecordError>>()?,
         })
     }
 }
 
-impl SessionData for PendingNotifications {}
+impl SessionData for PendingPushNotifications {}
 
-impl PendingNotifications {
+impl PendingPushNotifications {
     /// Tracks a sent notification. Returns whether the oldest was dropped to make room.
-    pub(super) fn expect(&mut self, id: String, target: PushTarget) -> bool {
-        let is_full = self.asked.len() >= MAX_PENDING;
+    pub(super) fn track(&mut self, id: String, target: PushTarget) -> bool {
+        let is_full = self.awaiting_reply.len() >= MAX_PENDING;
         if is_full {
-            self.asked.pop_front();
+            self.awaiting_reply.pop_front();
         }
-        self.asked.push_back((id, target));
+        self.awaiting_reply.push_back((id, target));
         is_full
     }
 
     /// Removes the notification with this id and returns its target, if `from` is that target.
-    pub(super) fn answered(&mut self, from: &Jid, id: &str) -> Option<PushTarget> {
+    pub(super) fn take_answered(&mut self, from: &Jid, id: &str) -> Option<PushTarget> {
         let is_asked = |(asked, target): &(String, PushTarget)| asked == id && target.jid == *from;
-        let at = self.asked.iter().position(is_asked)?;
-        self.asked.remove(at).map(|(_, target)| target)
+        let at = self.awaiting_reply.iter().position(is_asked)?;
+        self.awaiting_reply.remove(at).map(|(_, target)| target)
     }
 
     /// Resets the failure count of a service that was reached or disabled.
-    pub(super) fn reached(&mut self, target: &PushTarget) {
+    pub(super) fn reset_failures(&mut self, target: &PushTarget) {
         self.failing.remove(target);
     }
 
     /// Counts a failure. Returns whether the service has failed for long enough to be disabled.
-    pub(super) fn missed(&mut self, target: &PushTarget, now: u64) -> bool {
+    pub(super) fn record_failure(&mut self, target: &PushTarget, now: u64) -> bool {
         let (times, since) = self.failing.entry(target.clone()).or_insert((0, now));
         *times = times.saturating_add(1);
         let is_over = *times >= MAX_FAILURES && now.saturating_sub(*since) >= MAX_FAILING_MS;
@@ -139,7 +142,7 @@ impl PendingNotifications {
     }
 
     pub(super) fn or_none(self) -> Option<Self> {
-        (!self.asked.is_empty() || !self.failing.is_empty()).then_some(self)
+        (!self.awaiting_reply.is_empty() || !self.failing.is_empty()).then_some(self)
     }
 }
 
@@ -148,7 +151,7 @@ pub(super) fn publish(
     id: &str,
     account: &BareJid,
     target: &PushTarget,
-    options: &PublishOptions,
+    options: &PushPublishOptions,
     summary: &Element,
 ) -> Stanza {
     let notification = Element::new("notification", NAMESPACE).with_child(summary.clone());
@@ -168,30 +171,30 @@ pub(super) fn publish(
 }
 
 /// Builds the summary: the message count and the details that the operator allows (§9).
-pub(super) fn summary(message: WaitingMessage<'_>, config: &Config) -> Element {
-    let count = Field::new("message-count").with_value(message.count.to_string());
-    let mut form = Form::of_kind(FormType::Submit, SUMMARY).with_field(count);
+pub(super) fn summary(message: WaitingMessage<'_>, config: &PushConfig) -> Element {
+    let count = FormField::new("message-count").with_value(message.count.to_string());
+    let mut form = DataForm::of_kind(FormType::Submit, SUMMARY).with_field(count);
     if config.tell_sender
         && let Some(from) = &message.stanza.from
     {
-        form = form.with_field(Field::new("last-message-sender").with_value(from.to_string()));
+        form = form.with_field(FormField::new("last-message-sender").with_value(from.to_string()));
     }
     if config.tell_body
-        && Content::of(message.stanza.names()) != Content::Encrypted
+        && MessageContentKind::of(message.stanza.names()) != MessageContentKind::Encrypted
         && let Ok(Some(body)) = message.stanza.child("body", ns::CLIENT)
     {
         let body: String = body.text().chars().take(MAX_BODY_CHARS).collect();
-        form = form.with_field(Field::new("last-message-body").with_value(body));
+        form = form.with_field(FormField::new("last-message-body").with_value(body));
     } else if !config.placeholder_body.is_empty() {
         let body = config.placeholder_body.clone();
-        form = form.with_field(Field::new("last-message-body").with_value(body));
+        form = form.with_field(FormField::new("last-message-body").with_value(body));
     }
     form.to_element()
 }
 
 /// The summary of a notification that only asks the client to connect.
 pub(super) fn empty_summary() -> Element {
-    Form::of_kind(FormType::Submit, SUMMARY).to_element()
+    DataForm::of_kind(FormType::Submit, SUMMARY).to_element()
 }
 
 #[cfg(test)]
@@ -207,24 +210,24 @@ mod tests {
 
     #[test]
     fn a_reply_is_accepted_once_and_only_from_the_notified_service() {
-        let mut pending = PendingNotifications::default();
-        assert!(!pending.expect("1".to_owned(), target()));
+        let mut pending = PendingPushNotifications::default();
+        assert!(!pending.track("1".to_owned(), target()));
         let stranger = Jid::parse("push.example.org").unwrap();
-        assert_eq!(pending.answered(&stranger, "1"), None);
-        assert_eq!(pending.answered(&target().jid, "2"), None);
-        assert_eq!(pending.answered(&target().jid, "1"), Some(target()));
-        assert_eq!(pending.answered(&target().jid, "1"), None);
+        assert_eq!(pending.take_answered(&stranger, "1"), None);
+        assert_eq!(pending.take_answered(&target().jid, "2"), None);
+        assert_eq!(pending.take_answered(&target().jid, "1"), Some(target()));
+        assert_eq!(pending.take_answered(&target().jid, "1"), None);
         assert!(pending.or_none().is_none());
     }
 
     #[test]
     fn pending_notifications_are_bounded() {
-        let mut pending = PendingNotifications::default();
+        let mut pending = PendingPushNotifications::default();
         let given_up = (0..1000)
-            .filter(|id| pending.expect(id.to_string(), target()))
+            .filter(|id| pending.track(id.to_string(), target()))
             .count();
         assert_eq!(
-            (pending.asked.len(), given_up),
+            (pending.awaiting_reply.len(), given_up),
             (MAX_PENDING, 1000 - MAX_PENDING)
         );
     }
@@ -232,24 +235,25 @@ mod tests {
     #[test]
     fn golden_bytes_are_written_and_read() {
         let golden = b"\x08\x01\x12\x1a\x0a\x18\x0a\x01\x31\x12\x10push.example.net\x1a\x01n";
-        let mut pending = PendingNotifications::default();
-        pending.expect("1".to_owned(), target());
+        let mut pending = PendingPushNotifications::default();
+        pending.track("1".to_owned(), target());
         assert_eq!(pending.to_record(), golden);
-        let mut read = PendingNotifications::from_record(golden).unwrap();
+        let mut read = PendingPushNotifications::from_record(golden).unwrap();
         assert_eq!(read.to_record(), golden);
-        assert_eq!(read.answered(&target().jid, "1"), Some(target()));
+        assert_eq!(read.take_answered(&target().jid, "1"), Some(target()));
     }
 
     #[test]
     fn an_unreachable_service_is_disabled_after_a_week() {
-        let mut pending = PendingNotifications::default();
-        let missed = |pending: &mut PendingNotifications, now| pending.missed(&target(), now);
+        let mut pending = PendingPushNotifications::default();
+        let missed =
+            |pending: &mut PendingPushNotifications, now| pending.record_failure(&target(), now);
         assert!((0..20).all(|_| !missed(&mut pending, 0)));
         let record = pending.to_record();
-        let mut pending = PendingNotifications::from_record(&record).unwrap();
+        let mut pending = PendingPushNotifications::from_record(&record).unwrap();
         assert!(missed(&mut pending, MAX_FAILING_MS));
         assert!(!missed(&mut pending, 2 * MAX_FAILING_MS), "count restarts");
-        pending.reached(&target());
+        pending.reset_failures(&target());
         assert!(pending.or_none().is_none());
     }
 }

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use prost::Message;
 use rookery_extension::{AccountData, AccountView};
 use rookery_stanza::Jid;
-use rookery_storage::record::{Record, RecordError};
-use rookery_storage::{DataWrite, Datum, StoreError};
-use rookery_xml::{Element, Limits, StreamNamespaces};
+use rookery_storage::record::{RecordError, VersionedRecord};
+use rookery_storage::{AccountRecord, RecordWrite, StoreError};
+use rookery_xml::{Element, StreamNamespaces, XmlLimits};
 
 /// The store's record kind for push services. There is one record per service, named by its address and node.
 const KIND: &str = "push";
@@ -22,24 +22,24 @@ pub(super) struct PushTarget {
 }
 
 /// The options form, if any, that the client wants sent with each notification.
-pub(super) type PublishOptions = Option<Element>;
+pub(super) type PushPublishOptions = Option<Element>;
 
 /// The push services that one account has enabled.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct PushServices {
-    enabled: BTreeMap<PushTarget, Device>,
+    enabled: BTreeMap<PushTarget, PushDevice>,
 }
 
 /// The client device that enabled a push service.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Device {
-    pub(super) options: PublishOptions,
+pub(super) struct PushDevice {
+    pub(super) options: PushPublishOptions,
     /// The resource of the session that enabled the service; empty in records that older versions wrote.
     pub(super) resource: String,
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct EnabledMessage {
+struct PushDeviceProto {
     #[prost(bytes = "vec", optional, tag = "1")]
     options: Option<Vec<u8>>,
     #[prost(string, tag = "2")]
@@ -63,8 +63,8 @@ impl PushTarget {
     }
 
     /// Builds the write that enables the service.
-    pub(super) fn enable(&self, device: &Device) -> DataWrite {
-        DataWrite::Put {
+    pub(super) fn enable(&self, device: &PushDevice) -> RecordWrite {
+        RecordWrite::Put {
             kind: KIND,
             name: self.name(),
             value: device.to_record(),
@@ -73,8 +73,8 @@ impl PushTarget {
     }
 
     /// Builds the write that disables the service.
-    pub(super) fn disable(&self) -> DataWrite {
-        DataWrite::Remove {
+    pub(super) fn disable(&self) -> RecordWrite {
+        RecordWrite::Remove {
             kind: KIND,
             name: self.name(),
         }
@@ -89,7 +89,7 @@ impl PushServices {
     }
 
     /// Iterates over the services and their devices.
-    pub(super) fn iter(&self) -> impl Iterator<Item = (&PushTarget, &Device)> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&PushTarget, &PushDevice)> {
         self.enabled.iter()
     }
 
@@ -98,7 +98,7 @@ impl PushServices {
     }
 
     /// Enables a service, or updates its options (§5).
-    pub(super) fn enable(&mut self, target: PushTarget, device: Device) {
+    pub(super) fn enable(&mut self, target: PushTarget, device: PushDevice) {
         self.enabled.insert(target, device);
     }
 
@@ -124,20 +124,20 @@ impl PushServices {
 impl AccountData for PushServices {
     const KIND: &'static str = KIND;
 
-    fn read(records: &[Datum]) -> Result<Option<Self>, StoreError> {
+    fn read(records: &[AccountRecord]) -> Result<Option<Self>, StoreError> {
         let mut services = Self::default();
         for datum in records {
             let target = PushTarget::read(&datum.name)
                 .ok_or_else(|| StoreError::Corrupt("invalid push service JID".to_owned()))?;
-            services.enable(target, Device::from_record(&datum.value)?);
+            services.enable(target, PushDevice::from_record(&datum.value)?);
         }
         Ok(services.or_none())
     }
 }
 
-// === impl Device ===
+// === impl PushDevice ===
 
-impl Device {
+impl PushDevice {
     /// Whether this JID is the device's session.
     pub(super) fn has_session(&self, session: &Jid) -> bool {
         session.resource() == Some(&self.resource)
@@ -154,20 +154,20 @@ impl Device {
     }
 }
 
-impl Record for Device {
+impl VersionedRecord for PushDevice {
     const NAME: &'static str = "push service";
     const VERSION: u32 = 1;
 
     fn encode_body(&self) -> Vec<u8> {
         let options = self.options.as_ref().map(|form| form.to_bytes("").to_vec());
         let resource = self.resource.clone();
-        EnabledMessage { options, resource }.encode_to_vec()
+        PushDeviceProto { options, resource }.encode_to_vec()
     }
 
     fn decode_body(body: &[u8]) -> Result<Self, RecordError> {
-        let EnabledMessage { options, resource } = EnabledMessage::decode(body)?;
+        let PushDeviceProto { options, resource } = PushDeviceProto::decode(body)?;
         let parse = |xml: Vec<u8>| {
-            Element::parse(&xml, &StreamNamespaces::default(), &Limits::default())
+            Element::parse(&xml, &StreamNamespaces::default(), &XmlLimits::default())
                 .map_err(|_| RecordError::Field("the publish options are not valid XML"))
         };
         let options = options.map(parse).transpose()?;
@@ -186,9 +186,9 @@ mod tests {
         }
     }
 
-    fn device(options: Option<Element>) -> Device {
+    fn device(options: Option<Element>) -> PushDevice {
         let resource = "phone".to_owned();
-        Device { options, resource }
+        PushDevice { options, resource }
     }
 
     #[test]
@@ -196,13 +196,13 @@ mod tests {
         let options = Some(Element::new("x", "jabber:x:data").with_attribute("type", "submit"));
         for (target, options) in [(target("a b"), options), (target(""), None)] {
             let device = device(options);
-            let DataWrite::Put {
+            let RecordWrite::Put {
                 kind, name, value, ..
             } = target.enable(&device)
             else {
                 panic!("a record")
             };
-            let datum = Datum {
+            let datum = AccountRecord {
                 kind: kind.to_owned(),
                 name,
                 value,

@@ -1,10 +1,10 @@
 //! XEP-0357: enabling services, and the contents of notifications.
 
-use rookery_extension::{Order, Relation};
-use rookery_stanza::{Condition, ErrorType, Jid, Stanza, StanzaError};
+use rookery_extension::{FeatureAction, SenderRelation};
+use rookery_stanza::{Condition, Jid, Stanza, StanzaError, StanzaErrorType};
 use rookery_xml::Element;
 
-use crate::Config as FeaturesConfig;
+use crate::FeaturesConfig;
 use crate::fixture::TestHost;
 
 const ENABLE: &str = "<enable xmlns='urn:xmpp:push:0' jid='push.example.net' node='n1'/>";
@@ -19,7 +19,7 @@ fn service() -> Jid {
 /// Takes the notifications sent since the last call.
 fn sent(fixture: &TestHost) -> Vec<Stanza> {
     let sent = |order| match order {
-        Order::Send(stanza) => Some(stanza),
+        FeatureAction::Send(stanza) => Some(stanza),
         _ => None,
     };
     fixture.orders().into_iter().filter_map(sent).collect()
@@ -152,7 +152,10 @@ fn invalid_enable_requests_get_their_error_conditions() {
         submit(&fixture, ENABLE),
         Some(Err(Condition::ResourceConstraint))
     );
-    assert_eq!(fixture.set_on_account(ENABLE, Relation::Stranger), None);
+    assert_eq!(
+        fixture.set_on_account(ENABLE, SenderRelation::Stranger),
+        None
+    );
 }
 
 #[test]
@@ -165,7 +168,7 @@ fn an_error_disables_the_node_unless_it_is_temporary_by_s7_1() {
         .into_iter()
         .map(|it| it.id.unwrap())
         .collect();
-    let busy = StanzaError::new(Condition::ServiceUnavailable).with_type(ErrorType::Wait);
+    let busy = StanzaError::new(Condition::ServiceUnavailable).with_type(StanzaErrorType::Wait);
     let gone = StanzaError::new(Condition::ItemNotFound);
     fixture.answered_from_outside(&service(), &ids[0], Err(&busy));
     let stranger = Jid::parse("push.example.org").unwrap();
@@ -196,7 +199,7 @@ fn an_unreachable_service_stays_enabled_by_s7_1() {
     ] {
         fixture.waits(MESSAGE, 1);
         let id = sent(&fixture).remove(0).id.unwrap();
-        let error = StanzaError::new(condition).with_type(ErrorType::Cancel);
+        let error = StanzaError::new(condition).with_type(StanzaErrorType::Cancel);
         fixture.answered_from_outside(&service(), &id, Err(&error));
         assert_eq!(pushed_nodes(&fixture), ["n1"], "{condition:?}");
     }

@@ -1,7 +1,7 @@
 //! XEP-0077 §3, §4: the registration form, as legacy fields and as a data form.
 
 use rookery_extension::{IqMethod, IqRequest};
-use rookery_stanza::payload::data_form::{Field, FieldType, Form, FormType};
+use rookery_stanza::payload::data_form::{DataForm, FormField, FormFieldType, FormType};
 use rookery_stanza::{BareJid, Condition, StanzaError};
 use rookery_xml::Element;
 
@@ -12,13 +12,13 @@ pub(super) enum RegistrationRequest {
     /// Gets the fields to fill in.
     Fields,
     /// Creates an account, or changes the requester's password.
-    Submit(Submission),
+    Submit(RegistrationFields),
     /// Removes the requester's account.
     Remove,
 }
 
 /// The submitted fields. They include a password, so they must not be logged.
-pub(super) struct Submission {
+pub(super) struct RegistrationFields {
     username: Option<String>,
     password: Option<String>,
 }
@@ -41,16 +41,16 @@ impl IqRequest for RegistrationRequest {
             };
         }
         // §4, rule 5: a form takes precedence.
-        match Form::child_of(payload)? {
-            Some(form) => Submission::of_form(&form).map(Self::Submit),
-            None => Ok(Self::Submit(Submission::of_fields(payload))),
+        match DataForm::child_of(payload)? {
+            Some(form) => RegistrationFields::of_form(&form).map(Self::Submit),
+            None => Ok(Self::Submit(RegistrationFields::of_fields(payload))),
         }
     }
 }
 
-// === impl Submission ===
+// === impl RegistrationFields ===
 
-impl Submission {
+impl RegistrationFields {
     pub(super) fn new(username: &str, password: &str) -> Self {
         Self {
             username: Some(username.to_owned()),
@@ -70,7 +70,7 @@ impl Submission {
     }
 
     /// Parses a registration or password change form. They differ in type but have the same fields (§13.4).
-    fn of_form(form: &Form) -> Result<Self, StanzaError> {
+    fn of_form(form: &DataForm) -> Result<Self, StanzaError> {
         let known = [
             None,
             Some(NAMESPACE),
@@ -120,17 +120,17 @@ fn query(instructions: &'static str) -> Element {
     Element::new("query", NAMESPACE).with_child(instructions)
 }
 
-fn form(instructions: &'static str, name: Option<&str>) -> Form {
-    let username = Field::new("username")
-        .with_type(FieldType::TextSingle)
+fn form(instructions: &'static str, name: Option<&str>) -> DataForm {
+    let username = FormField::new("username")
+        .with_type(FormFieldType::TextSingle)
         .with_label("Name")
         .required()
         .with_values(name.map(str::to_owned));
-    let password = Field::new("password")
-        .with_type(FieldType::TextPrivate)
+    let password = FormField::new("password")
+        .with_type(FormFieldType::TextPrivate)
         .with_label("Password")
         .required();
-    Form::of_kind(FormType::Form, NAMESPACE)
+    DataForm::of_kind(FormType::Form, NAMESPACE)
         .with_title("Account")
         .with_instructions(instructions)
         .with_field(username)

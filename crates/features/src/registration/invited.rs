@@ -10,9 +10,9 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, ready};
 use parking_lot::Mutex;
-use rookery_extension::{BeforeLogin, Host, IqMethod};
+use rookery_extension::{IqMethod, PreLoginIqHandler, VirtualHost};
 use rookery_stanza::{Condition, StanzaError};
-use rookery_storage::records::refusal;
+use rookery_storage::records::to_stanza_error;
 use rookery_xml::Element;
 use tokio::time::Instant;
 
@@ -28,64 +28,67 @@ const TOKEN_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
 /// Accepts invitation tokens before login.
 #[derive(Clone, Debug)]
-pub(super) struct PreauthHandler(pub(super) SignupHandler);
+pub(super) struct InvitationTokenHandler(pub(super) SignupHandler);
 
 /// The unauthenticated connections that presented a valid invitation token.
 #[derive(Debug)]
-pub(super) struct PreauthConnections {
-    guests: Mutex<HashMap<SocketAddr, PreauthConnection>>,
+pub(super) struct InvitedConnections {
+    connections: Mutex<HashMap<SocketAddr, InvitedConnection>>,
     limit: usize,
 }
 
 #[derive(Clone, Debug)]
-struct PreauthConnection {
+struct InvitedConnection {
     contact: Invitee,
     until: Instant,
 }
 
-// === impl PreauthConnections ===
+// === impl InvitedConnections ===
 
-impl PreauthConnections {
+impl InvitedConnections {
     pub(super) fn new(limit: usize) -> Self {
         let guests = Mutex::default();
-        Self { guests, limit }
+        Self {
+            connections: guests,
+            limit,
+        }
     }
 
     /// Records a connection that presented a token. Returns `false` if the list is full.
     pub(super) fn add(&self, peer: SocketAddr, contact: Invitee, now: Instant) -> bool {
-        let mut guests = self.guests.lock();
+        let mut guests = self.connections.lock();
         if guests.len() >= self.limit {
             guests.retain(|_, guest| now < guest.until);
         }
         let has_room = guests.len() < self.limit;
         if has_room {
             let until = now + TOKEN_TIMEOUT;
-            guests.insert(peer, PreauthConnection { contact, until });
+            guests.insert(peer, InvitedConnection { contact, until });
         }
         has_room
     }
 
     /// Takes a connection's invitation for registration. Other connections with the same token lose theirs.
     pub(super) fn take(&self, peer: SocketAddr, now: Instant) -> Option<Invitee> {
-        let mut guests = self.guests.lock();
-        let PreauthConnection { contact, until } = guests.remove(&peer)?;
-        guests.retain(|_, guest| !guest.contact.shares_with(&contact));
+        let mut guests = self.connections.lock();
+        let InvitedConnection { contact, until } = guests.remove(&peer)?;
+        guests.retain(|_, guest| !guest.contact.has_same_token(&contact));
         (now < until).then_some(contact)
     }
 }
 
-// === impl PreauthHandler ===
+// === impl InvitationTokenHandler ===
 
-impl BeforeLogin for PreauthHandler {
+impl PreLoginIqHandler for InvitationTokenHandler {
     fn namespace(&self) -> &'static str {
         NAMESPACE
     }
 
-    fn announcement(&self) -> Element {
+    fn stream_feature(&self) -> Element {
         Element::new("register", STREAM_FEATURE)
     }
 
-    fn is_open(&self, host: &Host, secure: bool) -> bool {
+    fn is_enabled(&self, host: &VirtualHost, secure: bool) -> bool {
         host.invitations && secure
     }
 
@@ -94,7 +97,7 @@ impl BeforeLogin for PreauthHandler {
         &self,
         method: IqMethod,
         payload: Element,
-        host: &Arc<Host>,
+        host: &Arc<VirtualHost>,
         peer: SocketAddr,
     ) -> BoxFuture<'static, Result<Option<Element>, StanzaError>> {
         let token = payload.attribute("token").map(str::to_owned);
@@ -103,14 +106,16 @@ impl BeforeLogin for PreauthHandler {
         };
         let (inner, host) = (self.0.inner.clone(), host.clone());
         let shown = async move {
-            inner.may_try(peer).map_err(|(_, error)| error)?;
+            inner.check_name_limit(peer).map_err(|(_, error)| error)?;
             let now = inner.clock.unix_millis();
             let found = Invitee::find(&inner.store, host.name(), &token, now).await;
-            let Some(contact) = found.map_err(|error| refusal(&error))? else {
+            let Some(contact) = found.map_err(|error| to_stanza_error(&error))? else {
                 let error = StanzaError::new(Condition::ItemNotFound);
                 return Err(error.with_text("this invitation is unknown, was used, or has expired"));
             };
-            let has_room = inner.guests.add(peer, contact, inner.clock.now());
+            let has_room = inner
+                .invited_connections
+                .add(peer, contact, inner.clock.now());
             has_room
                 .then_some(None)
                 .ok_or_else(|| Condition::ResourceConstraint.into())

@@ -15,25 +15,25 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use rookery_auth::{AccountError, Accounts};
-use rookery_delivery::Close;
+use rookery_auth::{AccountError, AccountManager};
+use rookery_delivery::SessionCloseReason;
 use rookery_extension::{
-    Answer, Feature, IqContext, IqHandler, Order, Outcome, Registry, Relation, Scope, Spec,
-    Standard, Status,
+    Feature, FeatureAction, FeatureRegistry, FeatureSpec, IqAnswer, IqContext, IqHandler,
+    IqHandlerScope, IqOutcome, SenderRelation, SupportStatus, SupportedStandard,
 };
-use rookery_lifecycle::Settings;
+use rookery_lifecycle::ReloadableSettings;
 use rookery_stanza::jid::enforce_localpart;
 use rookery_stanza::{BareJid, ClientId, Condition, StanzaError};
-use rookery_storage::{Store, removal};
+use rookery_storage::{AccountDataStore, removal};
 use rookery_telemetry::{CounterFamily2, label};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use self::form::{RegistrationRequest, Submission};
-use self::invited::PreauthHandler;
+use self::form::{RegistrationFields, RegistrationRequest};
+use self::invited::InvitationTokenHandler;
 use self::newcomers::SignupHandler;
-use crate::{ConfigError, FeatureContext};
-use rookery_storage::records::{AccountRecords, refusal};
+use crate::{FeatureDependencies, FeaturesConfigError};
+use rookery_storage::records::{AccountRecords, to_stanza_error};
 
 /// The XEP-0077 namespace, which is also the disco feature.
 pub(crate) const NAMESPACE: &str = "jabber:iq:register";
@@ -63,7 +63,7 @@ const RESERVED: [&str; 16] = [
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 #[schemars(extend("x-reload" = true))]
-pub struct Config {
+pub struct RegistrationConfig {
     /// Whether users may change their password.
     pub change_password: bool,
     /// Whether users may remove their account and all its data.
@@ -85,23 +85,23 @@ pub struct Config {
 
 /// Creates, changes and removes accounts.
 #[derive(Debug)]
-pub struct Registration {
-    changes: AccountHandler,
-    newcomers: SignupHandler,
+pub struct RegistrationFeature {
+    changes: AccountChangeHandler,
+    signup: SignupHandler,
 }
 
 /// Handles password changes and account removal for authenticated users.
 #[derive(Clone, Debug)]
-struct AccountHandler {
-    settings: Settings<crate::Config>,
-    accounts: Accounts,
-    store: Arc<dyn Store>,
-    counted: CounterFamily2<Action, RequestOutcome>,
+struct AccountChangeHandler {
+    settings: ReloadableSettings<crate::FeaturesConfig>,
+    accounts: AccountManager,
+    store: Arc<dyn AccountDataStore>,
+    requests: CounterFamily2<RegistrationAction, RegistrationOutcome>,
 }
 
 label! {
     /// The requested action.
-    enum Action("action") {
+    enum RegistrationAction("action") {
         /// Account creation.
         Register = "register",
         /// Password change.
@@ -113,7 +113,7 @@ label! {
 
 label! {
     /// The result of a request.
-    enum RequestOutcome("result") {
+    enum RegistrationOutcome("result") {
         /// The request succeeded.
         Ok = "ok",
         /// The request was refused, for example for a taken or reserved name or an invalid password.
@@ -125,9 +125,9 @@ label! {
     }
 }
 
-// === impl Config ===
+// === impl RegistrationConfig ===
 
-impl Default for Config {
+impl Default for RegistrationConfig {
     fn default() -> Self {
         Self {
             change_password: true,
@@ -140,18 +140,18 @@ impl Default for Config {
     }
 }
 
-impl Config {
-    pub(crate) fn validate(&self) -> Result<(), ConfigError> {
+impl RegistrationConfig {
+    pub(crate) fn validate(&self) -> Result<(), FeaturesConfigError> {
         let accounts = usize::try_from(self.accounts_per_address).unwrap_or(usize::MAX);
-        ConfigError::at_least_one("registration.accounts_per_address", accounts)?;
-        ConfigError::at_least_one("registration.addresses", self.addresses)?;
+        FeaturesConfigError::at_least_one("registration.accounts_per_address", accounts)?;
+        FeaturesConfigError::at_least_one("registration.addresses", self.addresses)?;
         if !(1..=86_400 * 365).contains(&self.window_seconds) {
             let key = "registration.window_seconds";
-            return Err(ConfigError::new(key, "must be from 1 to 31536000"));
+            return Err(FeaturesConfigError::new(key, "must be from 1 to 31536000"));
         }
         let mut names = self.reserved_names.iter();
         match names.find(|name| enforce_localpart(name).is_err()) {
-            Some(name) => Err(ConfigError::new(
+            Some(name) => Err(FeaturesConfigError::new(
                 "registration.reserved_names",
                 format!(
                     "contains \"{name}\", which is not a valid username (the part before the @)"
@@ -172,32 +172,32 @@ impl Config {
     }
 }
 
-// === impl Registration ===
+// === impl RegistrationFeature ===
 
-impl Registration {
+impl RegistrationFeature {
     pub(crate) fn new(
-        settings: &Settings<crate::Config>,
+        settings: &ReloadableSettings<crate::FeaturesConfig>,
         records: &AccountRecords,
-        parts: &FeatureContext,
+        parts: &FeatureDependencies,
     ) -> Self {
         let counted = parts.metrics.counters2(
             "registration_requests_total",
             "In-band registration, password change and account removal requests, by action and result.",
         );
         Self {
-            newcomers: SignupHandler::new(settings, records, parts, counted.clone()),
-            changes: AccountHandler {
+            signup: SignupHandler::new(settings, records, parts, counted.clone()),
+            changes: AccountChangeHandler {
                 settings: settings.clone(),
                 accounts: parts.accounts.clone(),
                 store: parts.store.clone(),
-                counted,
+                requests: counted,
             },
         }
     }
 }
 
 /// The client id of the requesting session, if it has one.
-fn asking_client(context: &IqContext<'_>) -> Option<ClientId> {
+fn requesting_client(context: &IqContext<'_>) -> Option<ClientId> {
     let mut client = None;
     context.account.sessions.each(&mut |session| {
         if session.jid == context.from {
@@ -207,27 +207,27 @@ fn asking_client(context: &IqContext<'_>) -> Option<ClientId> {
     client
 }
 
-// === impl AccountHandler ===
+// === impl AccountChangeHandler ===
 
-impl AccountHandler {
+impl AccountChangeHandler {
     /// Changes the password (§3.3) and ends all other sessions. An account's requests run one at a time, so one
     /// user cannot fill the password hashing queue.
-    fn change_password(&self, context: &IqContext<'_>, submission: Submission) -> Answer {
+    fn change_password(&self, context: &IqContext<'_>, submission: RegistrationFields) -> IqAnswer {
         if !self.settings.get().registration.change_password {
-            return self.refuse(Action::ChangePassword, Condition::NotAllowed);
+            return self.refuse(RegistrationAction::ChangePassword, Condition::NotAllowed);
         }
         // An empty password does not replace the old one.
         let Some((username, password)) = submission.complete() else {
-            return self.refuse(Action::ChangePassword, Condition::BadRequest);
+            return self.refuse(RegistrationAction::ChangePassword, Condition::BadRequest);
         };
         // §3.1.1: an authenticated user cannot register a second account.
         let account = context.account.jid;
         let named = BareJid::from_parts(Some(&username), account.domain());
         if named.ok().as_ref() != Some(account) {
-            return self.refuse(Action::ChangePassword, Condition::NotAcceptable);
+            return self.refuse(RegistrationAction::ChangePassword, Condition::NotAcceptable);
         }
-        let (accounts, counted) = (self.accounts.clone(), self.counted.clone());
-        let (account, client) = (account.clone(), asking_client(context));
+        let (accounts, counted) = (self.accounts.clone(), self.requests.clone());
+        let (account, client) = (account.clone(), requesting_client(context));
         let change = async move {
             let changed = accounts.set_password(account.as_str(), password).await;
             if let (Ok(()), Some(client), Some(clients)) = (&changed, client, accounts.clients())
@@ -236,60 +236,73 @@ impl AccountHandler {
                 tracing::warn!(%account, %error, "password changed, but cannot record which client knows the new one");
             }
             counted
-                .of(Action::ChangePassword, RequestOutcome::of(&changed))
+                .of(
+                    RegistrationAction::ChangePassword,
+                    RegistrationOutcome::of(&changed),
+                )
                 .increment();
             if let Err(error) = changed {
-                return Outcome::from(Err(stanza_error(&error)));
+                return IqOutcome::from(Err(stanza_error(&error)));
             }
-            Outcome {
-                after: vec![Order::EndOthers(Close::NotAuthorized)],
-                ..Outcome::from(Ok(None))
+            IqOutcome {
+                after: vec![FeatureAction::EndOtherSessions(
+                    SessionCloseReason::NotAuthorized,
+                )],
+                ..IqOutcome::from(Ok(None))
             }
         };
-        Answer::Ordered(change.boxed())
+        IqAnswer::Ordered(change.boxed())
     }
 
     /// Removes the account (§3.2). Sends the result, then notifies the contacts and ends all sessions.
-    fn remove(&self, account: &BareJid) -> Answer {
+    fn remove(&self, account: &BareJid) -> IqAnswer {
         if !self.settings.get().registration.remove_account {
-            return self.refuse(Action::Remove, Condition::NotAllowed);
+            return self.refuse(RegistrationAction::Remove, Condition::NotAllowed);
         }
-        let (accounts, counted) = (self.accounts.clone(), self.counted.clone());
+        let (accounts, counted) = (self.accounts.clone(), self.requests.clone());
         let (store, account) = (self.store.clone(), account.clone());
         let removal = async move {
             let state = match store.load_account(&account, &[]).await {
                 Ok(state) => state.unwrap_or_default(),
                 Err(error) => {
                     counted
-                        .of(Action::Remove, RequestOutcome::Failed)
+                        .of(RegistrationAction::Remove, RegistrationOutcome::Failed)
                         .increment();
-                    return Outcome::from(Err(refusal(&error)));
+                    return IqOutcome::from(Err(to_stanza_error(&error)));
                 }
             };
             let removed = accounts.delete(account.as_str()).await;
             counted
-                .of(Action::Remove, RequestOutcome::of(&removed))
+                .of(
+                    RegistrationAction::Remove,
+                    RegistrationOutcome::of(&removed),
+                )
                 .increment();
             if let Err(error) = removed {
-                return Outcome::from(Err(stanza_error(&error)));
+                return IqOutcome::from(Err(stanza_error(&error)));
             }
             tracing::info!(%account, "account removed by its user");
             let items = state.roster.items.iter();
-            let farewells = items.flat_map(|item| removal::farewells(&account, item));
-            let mut after: Vec<Order> = farewells.map(Order::Send).collect();
-            after.push(Order::End(Close::NotAuthorized));
-            Outcome {
+            let farewells =
+                items.flat_map(|item| removal::subscription_cancellations(&account, item));
+            let mut after: Vec<FeatureAction> = farewells.map(FeatureAction::Send).collect();
+            after.push(FeatureAction::EndAllSessions(
+                SessionCloseReason::NotAuthorized,
+            ));
+            IqOutcome {
                 answer: Ok(None),
                 before: Vec::new(),
                 after,
             }
         };
-        Answer::Ordered(removal.boxed())
+        IqAnswer::Ordered(removal.boxed())
     }
 
-    fn refuse(&self, action: Action, condition: Condition) -> Answer {
-        self.counted.of(action, RequestOutcome::Refused).increment();
-        Answer::Now(Err(condition.into()))
+    fn refuse(&self, action: RegistrationAction, condition: Condition) -> IqAnswer {
+        self.requests
+            .of(action, RegistrationOutcome::Refused)
+            .increment();
+        IqAnswer::Now(Err(condition.into()))
     }
 }
 
@@ -304,7 +317,7 @@ fn stanza_error(error: &AccountError) -> StanzaError {
         | AccountError::Password(_)
         | AccountError::Keys(_) => Condition::NotAcceptable,
         AccountError::Hashing(_) => Condition::ResourceConstraint,
-        AccountError::Store(error) => return refusal(error),
+        AccountError::Store(error) => return to_stanza_error(error),
         AccountError::Randomness(_) => Condition::InternalServerError,
     };
     let told = StanzaError::new(condition);
@@ -314,9 +327,9 @@ fn stanza_error(error: &AccountError) -> StanzaError {
     }
 }
 
-// === impl RequestOutcome ===
+// === impl RegistrationOutcome ===
 
-impl RequestOutcome {
+impl RegistrationOutcome {
     fn of<T>(result: &Result<T, AccountError>) -> Self {
         match result {
             Ok(_) => Self::Ok,
@@ -328,61 +341,61 @@ impl RequestOutcome {
     }
 }
 
-// === impl Registration ===
+// === impl RegistrationFeature ===
 
-impl Feature for Registration {
-    fn spec(&self) -> Spec {
-        Spec {
+impl Feature for RegistrationFeature {
+    fn spec(&self) -> FeatureSpec {
+        FeatureSpec {
             name: "registration",
             source: "crates/features/src/registration",
             standards: &[
-                Standard {
+                SupportedStandard {
                     document: "XEP-0077",
                     title: "In-Band Registration",
                     version: "2.4",
-                    status: Status::Complete,
+                    status: SupportStatus::Complete,
                     note: "Registration is off by default, is enabled per host, and requires TLS.",
                 },
-                Standard {
+                SupportedStandard {
                     document: "XEP-0445",
                     title: "Pre-Authenticated In-Band Registration",
                     version: "0.2.0",
-                    status: Status::Complete,
+                    status: SupportStatus::Complete,
                     note: "Off by default; enabled per host.",
                 },
             ],
             host_features: &[NAMESPACE],
-            ..Spec::EMPTY
+            ..FeatureSpec::EMPTY
         }
     }
 
-    fn install(self: Box<Self>, registry: &mut Registry) {
-        registry.command(command::ChangePassword(self.changes.clone()));
+    fn install(self: Box<Self>, registry: &mut FeatureRegistry) {
+        registry.command(command::ChangePasswordCommand(self.changes.clone()));
         registry.iq(self.changes);
-        registry.before_login(PreauthHandler(self.newcomers.clone()));
-        registry.before_login(self.newcomers);
+        registry.before_login(InvitationTokenHandler(self.signup.clone()));
+        registry.before_login(self.signup);
     }
 }
 
-// === impl AccountHandler ===
+// === impl AccountChangeHandler ===
 
-impl IqHandler for AccountHandler {
+impl IqHandler for AccountChangeHandler {
     type Request = RegistrationRequest;
     // §3.2: addressed to the host, or without `to`, which means the account.
-    const SCOPE: Scope = Scope {
+    const SCOPE: IqHandlerScope = IqHandlerScope {
         host: true,
-        account: Some(Relation::Own),
+        account: Some(SenderRelation::Own),
     };
 
-    fn handle(&self, request: RegistrationRequest, context: IqContext<'_>) -> Answer {
+    fn handle(&self, request: RegistrationRequest, context: IqContext<'_>) -> IqAnswer {
         let account = context.account.jid;
         let is_here = account.domain() == context.host.name() && account.local().is_some();
         if !is_here {
             // A host cannot change another host's account, and a component has no account.
-            return Answer::Now(Err(Condition::NotAllowed.into()));
+            return IqAnswer::Now(Err(Condition::NotAllowed.into()));
         }
         match request {
-            RegistrationRequest::Fields => Answer::Now(Ok(Some(form::registered(account)))),
+            RegistrationRequest::Fields => IqAnswer::Now(Ok(Some(form::registered(account)))),
             RegistrationRequest::Submit(submission) => self.change_password(&context, submission),
             RegistrationRequest::Remove => self.remove(account),
         }

@@ -6,19 +6,19 @@ use std::sync::Arc;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, ready};
 use parking_lot::Mutex;
-use rookery_auth::{AccountError, Accounts};
-use rookery_extension::{BeforeLogin, Host, IqMethod, IqRequest};
-use rookery_lifecycle::{AddressLimiter, Clock, Settings};
+use rookery_auth::{AccountError, AccountManager};
+use rookery_extension::{IqMethod, IqRequest, PreLoginIqHandler, VirtualHost};
+use rookery_lifecycle::{Clock, IpRateLimiter, ReloadableSettings};
 use rookery_stanza::{BareJid, Condition, StanzaError};
-use rookery_storage::Store;
+use rookery_storage::AccountDataStore;
 use rookery_storage::records::AccountRecords;
 use rookery_telemetry::CounterFamily2;
 use rookery_xml::Element;
 
-use super::form::{self, RegistrationRequest, Submission};
-use super::invited::PreauthConnections;
-use super::{Action, NAMESPACE, RequestOutcome, stanza_error};
-use crate::FeatureContext;
+use super::form::{self, RegistrationFields, RegistrationRequest};
+use super::invited::InvitedConnections;
+use super::{NAMESPACE, RegistrationAction, RegistrationOutcome, stanza_error};
+use crate::FeatureDependencies;
 
 /// The stream feature that advertises in-band registration (§8).
 const STREAM_FEATURE: &str = "http://jabber.org/features/iq-register";
@@ -34,46 +34,46 @@ const TOO_MANY_ACCOUNTS: &str = "too many accounts were made from your address; 
 /// Handles registration requests from unauthenticated connections.
 #[derive(Clone, Debug)]
 pub(super) struct SignupHandler {
-    pub(super) inner: Arc<Inner>,
+    pub(super) inner: Arc<SignupState>,
 }
 
 #[derive(Debug)]
-pub(super) struct Inner {
-    accounts: Accounts,
+pub(super) struct SignupState {
+    accounts: AccountManager,
     records: AccountRecords,
-    pub(super) store: Arc<dyn Store>,
+    pub(super) store: Arc<dyn AccountDataStore>,
     pub(super) clock: Clock,
-    pub(super) guests: PreauthConnections,
-    settings: Settings<crate::Config>,
-    made: Mutex<AddressLimiter>,
-    tried: Mutex<AddressLimiter>,
-    counted: CounterFamily2<Action, RequestOutcome>,
+    pub(super) invited_connections: InvitedConnections,
+    settings: ReloadableSettings<crate::FeaturesConfig>,
+    account_limiter: Mutex<IpRateLimiter>,
+    name_limiter: Mutex<IpRateLimiter>,
+    requests: CounterFamily2<RegistrationAction, RegistrationOutcome>,
 }
 
 // === impl SignupHandler ===
 
 impl SignupHandler {
     pub(super) fn new(
-        settings: &Settings<crate::Config>,
+        settings: &ReloadableSettings<crate::FeaturesConfig>,
         records: &AccountRecords,
-        parts: &FeatureContext,
-        counted: CounterFamily2<Action, RequestOutcome>,
+        parts: &FeatureDependencies,
+        counted: CounterFamily2<RegistrationAction, RegistrationOutcome>,
     ) -> Self {
-        let kept = settings.keep();
+        let kept = settings.snapshot();
         let config = &kept.registration;
         // The limit of 1 is a placeholder: the configured limits are set on each use, so that reloads apply.
-        let limiter = || Mutex::new(AddressLimiter::new(1, config.window(), config.addresses));
+        let limiter = || Mutex::new(IpRateLimiter::new(1, config.window(), config.addresses));
         Self {
-            inner: Arc::new(Inner {
+            inner: Arc::new(SignupState {
                 accounts: parts.accounts.clone(),
                 records: records.clone(),
                 store: parts.store.clone(),
-                guests: PreauthConnections::new(config.addresses),
+                invited_connections: InvitedConnections::new(config.addresses),
                 clock: parts.clock.clone(),
                 settings: settings.clone(),
-                made: limiter(),
-                tried: limiter(),
-                counted,
+                account_limiter: limiter(),
+                name_limiter: limiter(),
+                requests: counted,
             }),
         }
     }
@@ -81,17 +81,17 @@ impl SignupHandler {
 
 // === impl SignupHandler ===
 
-impl BeforeLogin for SignupHandler {
+impl PreLoginIqHandler for SignupHandler {
     fn namespace(&self) -> &'static str {
         NAMESPACE
     }
 
-    fn announcement(&self) -> Element {
+    fn stream_feature(&self) -> Element {
         Element::new("register", STREAM_FEATURE)
     }
 
     /// Requires TLS, so that passwords are never sent in clear text (§11).
-    fn is_open(&self, host: &Host, secure: bool) -> bool {
+    fn is_enabled(&self, host: &VirtualHost, secure: bool) -> bool {
         (host.registration || host.invitations) && secure
     }
 
@@ -99,7 +99,7 @@ impl BeforeLogin for SignupHandler {
         &self,
         method: IqMethod,
         payload: Element,
-        host: &Arc<Host>,
+        host: &Arc<VirtualHost>,
         peer: SocketAddr,
     ) -> BoxFuture<'static, Result<Option<Element>, StanzaError>> {
         let submission = match (payload.name(), RegistrationRequest::parse(method, &payload)) {
@@ -120,89 +120,100 @@ impl BeforeLogin for SignupHandler {
             let (done, answer) = match result {
                 Ok(account) => {
                     tracing::info!(%account, peer = %peer.ip(), "account registered");
-                    (RequestOutcome::Ok, Ok(None))
+                    (RegistrationOutcome::Ok, Ok(None))
                 }
                 Err((done, error)) => (done, Err(error)),
             };
-            inner.counted.of(Action::Register, done).increment();
+            inner
+                .requests
+                .of(RegistrationAction::Register, done)
+                .increment();
             answer
         };
         registration.boxed()
     }
 }
 
-// === impl Inner ===
+// === impl SignupState ===
 
-impl Inner {
+impl SignupState {
     /// Registers an account. If an invitation is required, uninvited clients cannot even probe for existing names.
     async fn register(
         &self,
-        submission: Submission,
-        host: &Host,
+        submission: RegistrationFields,
+        host: &VirtualHost,
         peer: SocketAddr,
-    ) -> Result<BareJid, (RequestOutcome, StanzaError)> {
-        let invited = self.guests.take(peer, self.clock.now());
+    ) -> Result<BareJid, (RegistrationOutcome, StanzaError)> {
+        let invited = self.invited_connections.take(peer, self.clock.now());
         if invited.is_none() && !host.registration {
             let error = StanzaError::new(Condition::NotAllowed);
             let text = "registration on this host requires an invitation";
-            return Err((RequestOutcome::Refused, error.with_text(text)));
+            return Err((RegistrationOutcome::Refused, error.with_text(text)));
         }
-        let made = self.make(submission, host, peer, invited.is_some()).await;
+        let made = self
+            .create_account(submission, host, peer, invited.is_some())
+            .await;
         let Some(contact) = invited else { return made };
         match &made {
             Ok(account) => {
-                let noted = contact.has_account(account, &self.records, &self.store);
+                let noted = contact.record_registration(account, &self.records, &self.store);
                 if let Err(error) = noted.await {
                     tracing::warn!(%account, %error, "account registered by invitation, but cannot add the inviter as a contact; the user must do so");
                 }
             }
             // XEP-0445 §4: the invitation stays valid for the next attempt.
-            Err(_) => drop(self.guests.add(peer, contact, self.clock.now())),
+            Err(_) => drop(
+                self.invited_connections
+                    .add(peer, contact, self.clock.now()),
+            ),
         }
         made
     }
 
-    async fn make(
+    async fn create_account(
         &self,
-        submission: Submission,
-        host: &Host,
+        submission: RegistrationFields,
+        host: &VirtualHost,
         peer: SocketAddr,
         is_invited: bool,
-    ) -> Result<BareJid, (RequestOutcome, StanzaError)> {
+    ) -> Result<BareJid, (RegistrationOutcome, StanzaError)> {
         let refused = |error: AccountError| {
             (
-                RequestOutcome::of::<()>(&Err(error)),
+                RegistrationOutcome::of::<()>(&Err(error)),
                 StanzaError::new(Condition::NotAcceptable),
             )
         };
         let failed = |error: AccountError| {
             let told = stanza_error(&error);
-            (RequestOutcome::of::<()>(&Err(error)), told)
+            (RegistrationOutcome::of::<()>(&Err(error)), told)
         };
         let Some((username, password)) = submission.complete() else {
-            return Err((RequestOutcome::Refused, Condition::NotAcceptable.into()));
+            return Err((
+                RegistrationOutcome::Refused,
+                Condition::NotAcceptable.into(),
+            ));
         };
         let address = format!("{username}@{}", host.name());
-        let account = self.accounts.address(&address).map_err(refused)?;
+        let account = self.accounts.parse_account_jid(&address).map_err(refused)?;
         let name = account.local().unwrap_or_default();
         if self.settings.get().registration.is_reserved(name) {
             let error = StanzaError::new(Condition::NotAcceptable);
             return Err((
-                RequestOutcome::Refused,
+                RegistrationOutcome::Refused,
                 error.with_text("this username is reserved"),
             ));
         }
-        self.may_try(peer)?;
+        self.check_name_limit(peer)?;
         if self
             .accounts
             .exists(account.as_str())
             .await
             .map_err(failed)?
         {
-            return Err((RequestOutcome::Refused, Condition::Conflict.into()));
+            return Err((RegistrationOutcome::Refused, Condition::Conflict.into()));
         }
         if !is_invited {
-            self.admit(&self.made, 1, peer, TOO_MANY_ACCOUNTS)?;
+            self.check_rate_limit(&self.account_limiter, 1, peer, TOO_MANY_ACCOUNTS)?;
         }
         self.accounts
             .create(&address, password)
@@ -211,28 +222,36 @@ impl Inner {
     }
 
     /// Counts a username attempt against the IP address's limit.
-    pub(super) fn may_try(&self, peer: SocketAddr) -> Result<(), (RequestOutcome, StanzaError)> {
-        self.admit(&self.tried, NAME_ATTEMPTS_PER_ACCOUNT, peer, TOO_MANY_NAMES)
+    pub(super) fn check_name_limit(
+        &self,
+        peer: SocketAddr,
+    ) -> Result<(), (RegistrationOutcome, StanzaError)> {
+        self.check_rate_limit(
+            &self.name_limiter,
+            NAME_ATTEMPTS_PER_ACCOUNT,
+            peer,
+            TOO_MANY_NAMES,
+        )
     }
 
     /// Counts an attempt by the peer's IP address, and fails if it exceeds `times` × `accounts_per_address` attempts.
-    fn admit(
+    fn check_rate_limit(
         &self,
-        limiter: &Mutex<AddressLimiter>,
+        limiter: &Mutex<IpRateLimiter>,
         times: u32,
         peer: SocketAddr,
         otherwise: &'static str,
-    ) -> Result<(), (RequestOutcome, StanzaError)> {
+    ) -> Result<(), (RegistrationOutcome, StanzaError)> {
         let settings = self.settings.get();
         let config = &settings.registration;
         let most = config.accounts_per_address.saturating_mul(times);
         let mut limiter = limiter.lock();
-        let limiter = limiter.bear(most, config.window());
+        let limiter = limiter.set_limit(most, config.window());
         if limiter.admit(peer.ip(), self.clock.now()) {
             return Ok(());
         }
         tracing::debug!(peer = %peer.ip(), "registration refused: {otherwise}");
         let error = StanzaError::new(Condition::ResourceConstraint);
-        Err((RequestOutcome::Limited, error.with_text(otherwise)))
+        Err((RegistrationOutcome::Limited, error.with_text(otherwise)))
     }
 }

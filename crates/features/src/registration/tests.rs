@@ -4,14 +4,14 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use rookery_extension::{
-    AccountView, Addressee, BeforeLogin as _, EmptyRoster, FeatureState, Features, Host, IqMethod,
-    IqRequest as _, NoSessions, Order, Outcome,
+    AccountView, EmptyRoster, EmptySessionsView, FeatureAction, FeatureStateMap, InstalledFeatures,
+    IqAddressee, IqMethod, IqOutcome, IqRequest as _, PreLoginIqHandler as _, VirtualHost,
 };
-use rookery_stanza::payload::data_form::Form;
-use rookery_stanza::{Jid, Kind};
+use rookery_stanza::payload::data_form::DataForm;
+use rookery_stanza::{Jid, StanzaType};
 use rookery_storage::memory::MemoryStore;
 use rookery_storage::{
-    AccountStore as _, Credentials, Fence, RosterStore as _, RosterUpdate, RosterWrite,
+    AccountStore as _, RosterStore as _, RosterUpdate, RosterWrite, ScramCredentials, WriteFence,
 };
 use rookery_xml::Element;
 
@@ -26,30 +26,30 @@ type IqReply = Result<Option<Element>, StanzaError>;
 
 /// A host that allows new accounts.
 struct RegistrationHost {
-    registration: Registration,
+    registration: RegistrationFeature,
     store: Arc<MemoryStore>,
-    host: Arc<Host>,
+    host: Arc<VirtualHost>,
 }
 
 impl RegistrationHost {
     fn new() -> Self {
-        Self::with(&Config::default())
+        Self::with(&RegistrationConfig::default())
     }
 
-    fn with(config: &Config) -> Self {
+    fn with(config: &RegistrationConfig) -> Self {
         let store = store();
-        let settings = Settings::new(crate::Config {
+        let settings = ReloadableSettings::new(crate::FeaturesConfig {
             registration: config.clone(),
-            ..crate::Config::default()
+            ..crate::FeaturesConfig::default()
         });
         Self {
-            registration: Registration::new(
+            registration: RegistrationFeature::new(
                 &settings,
                 &AccountRecords::new(store.clone(), u64::MAX),
                 &parts_on(store.clone()),
             ),
             store,
-            host: Arc::new(Host {
+            host: Arc::new(VirtualHost {
                 registration: true,
                 ..montague()
             }),
@@ -60,7 +60,7 @@ impl RegistrationHost {
     async fn newcomer(&self, method: IqMethod, query: &str, last: u8) -> IqReply {
         let peer = SocketAddr::from(([192, 0, 2, last], 5000));
         let payload = Element::parse_str(query).unwrap();
-        let newcomers = &self.registration.newcomers;
+        let newcomers = &self.registration.signup;
         newcomers.handle(method, payload, &self.host, peer).await
     }
 
@@ -70,38 +70,38 @@ impl RegistrationHost {
     }
 
     /// Sends a request from juliet.
-    async fn user(&self, method: IqMethod, query: &str) -> Outcome {
+    async fn user(&self, method: IqMethod, query: &str) -> IqOutcome {
         let payload = Element::parse_str(query).unwrap();
         let from = Jid::parse("juliet@montague.lit/balcony").unwrap();
         let context = IqContext {
             method,
             from: &from,
-            addressee: &Addressee::Host,
+            addressee: &IqAddressee::Host,
             host: &self.host,
             account: AccountView {
                 jid: &juliet(),
-                fence: Fence::NONE,
-                kept: FeatureState::NOTHING,
+                fence: WriteFence::NONE,
+                feature_state: FeatureStateMap::EMPTY,
                 roster: &EmptyRoster,
-                sessions: &NoSessions,
+                sessions: &EmptySessionsView,
                 available: true,
                 now: 0,
             },
-            features: &Features::default(),
+            features: &InstalledFeatures::default(),
         };
         let request = match RegistrationRequest::parse(method, &payload) {
             Ok(request) => request,
-            Err(error) => return Outcome::from(Err(error)),
+            Err(error) => return IqOutcome::from(Err(error)),
         };
         match self.registration.changes.handle(request, context) {
-            Answer::Now(answer) => Outcome::from(answer),
-            Answer::Later(answer) => Outcome::from(answer.await),
-            Answer::Ordered(outcome) => outcome.await,
+            IqAnswer::Now(answer) => IqOutcome::from(answer),
+            IqAnswer::Later(answer) => IqOutcome::from(answer.await),
+            IqAnswer::Ordered(outcome) => outcome.await,
             answer => panic!("{answer:?}"),
         }
     }
 
-    async fn credentials(&self) -> Credentials {
+    async fn credentials(&self) -> ScramCredentials {
         let found = self.store.credentials(&juliet()).await;
         found.unwrap().unwrap()
     }
@@ -133,7 +133,7 @@ async fn unauthenticated_clients_get_both_legacy_fields_and_a_form_by_s3_1() {
         .newcomer(IqMethod::Get, GET, 1)
         .await;
     let query = got.unwrap().unwrap();
-    let form = query.children().find_map(Form::parse).unwrap();
+    let form = query.children().find_map(DataForm::parse).unwrap();
     assert_eq!(form.kind(), Some(NAMESPACE));
     for field in ["username", "password"] {
         assert!(query.child(field, NAMESPACE).is_some());
@@ -182,7 +182,7 @@ async fn missing_empty_or_invalid_fields_are_not_acceptable_by_s3_1() {
 #[tokio::test]
 async fn an_uninvited_client_cannot_probe_for_usernames() {
     let mut fixture = RegistrationHost::new();
-    fixture.host = Arc::new(Host {
+    fixture.host = Arc::new(VirtualHost {
         invitations: true,
         ..montague()
     });
@@ -194,14 +194,14 @@ async fn an_uninvited_client_cannot_probe_for_usernames() {
 
 #[tokio::test]
 async fn registrations_are_rate_limited_per_ip_address_s3_1_1() {
-    let fixture = RegistrationHost::with(&Config {
+    let fixture = RegistrationHost::with(&RegistrationConfig {
         accounts_per_address: 1,
-        ..Config::default()
+        ..RegistrationConfig::default()
     });
     assert_eq!(fixture.register("a", "pencil").await, Ok(None));
     let error = fixture.register("b", "pencil").await.unwrap_err();
     assert_eq!(error.condition, Condition::ResourceConstraint);
-    assert_eq!(error.error_type, rookery_stanza::ErrorType::Wait);
+    assert_eq!(error.error_type, rookery_stanza::StanzaErrorType::Wait);
     let query = fields("b", "pencil");
     let other = fixture.newcomer(IqMethod::Set, &query, 2).await;
     assert_eq!(other, Ok(None), "other addresses are unaffected");
@@ -209,9 +209,9 @@ async fn registrations_are_rate_limited_per_ip_address_s3_1_1() {
 
 #[tokio::test]
 async fn username_attempts_are_rate_limited_per_ip_address_s3_1_1() {
-    let fixture = RegistrationHost::with(&Config {
+    let fixture = RegistrationHost::with(&RegistrationConfig {
         accounts_per_address: 1,
-        ..Config::default()
+        ..RegistrationConfig::default()
     });
     for _ in 0..10 {
         let got = fixture.register("juliet", "pencil").await;
@@ -233,29 +233,29 @@ async fn remove_before_authentication_is_an_unexpected_request_by_s3_2() {
 #[tokio::test]
 async fn registration_is_open_only_if_enabled_and_over_tls_by_s11() {
     let fixture = RegistrationHost::new();
-    let newcomers = &fixture.registration.newcomers;
-    assert!(newcomers.is_open(&fixture.host, true));
-    assert!(!newcomers.is_open(&fixture.host, false));
-    assert!(!newcomers.is_open(&montague(), true), "off by default");
+    let newcomers = &fixture.registration.signup;
+    assert!(newcomers.is_enabled(&fixture.host, true));
+    assert!(!newcomers.is_enabled(&fixture.host, false));
+    assert!(!newcomers.is_enabled(&montague(), true), "off by default");
     let closed = TestHost::new();
     assert_eq!(
         closed
             .features
-            .announced_before_login(&fixture.host, true)
+            .pre_login_stream_features(&fixture.host, true)
             .len(),
         1
     );
     assert!(
         closed
             .features
-            .announced_before_login(&closed.host, true)
+            .pre_login_stream_features(&closed.host, true)
             .is_empty()
     );
 }
 
 #[tokio::test]
 async fn an_authenticated_get_returns_registered_by_s3_1() {
-    let Outcome { answer, .. } = RegistrationHost::new().user(IqMethod::Get, GET).await;
+    let IqOutcome { answer, .. } = RegistrationHost::new().user(IqMethod::Get, GET).await;
     let query = answer.unwrap().unwrap();
     assert!(query.child("registered", NAMESPACE).is_some());
     assert_eq!(query.child("username", NAMESPACE).unwrap().text(), "juliet");
@@ -271,7 +271,7 @@ async fn a_password_change_closes_other_sessions_by_s3_3() {
     ] {
         let fixture = RegistrationHost::new();
         let before = fixture.credentials().await;
-        let Outcome {
+        let IqOutcome {
             answer,
             before: _,
             after,
@@ -279,7 +279,9 @@ async fn a_password_change_closes_other_sessions_by_s3_3() {
         assert_eq!(answer, Ok(None), "{query}");
         assert!(matches!(
             after[..],
-            [Order::EndOthers(Close::NotAuthorized)]
+            [FeatureAction::EndOtherSessions(
+                SessionCloseReason::NotAuthorized
+            )]
         ));
         assert_ne!(fixture.credentials().await, before);
     }
@@ -294,10 +296,10 @@ async fn invalid_password_changes_are_refused_by_s3_3() {
         "<query xmlns='jabber:iq:register'><password>new</password></query>".to_owned(),
         submitted("jabber:iq:register:cancel", "juliet", "new"),
     ] {
-        let Outcome { answer, .. } = fixture.user(IqMethod::Set, &query).await;
+        let IqOutcome { answer, .. } = fixture.user(IqMethod::Set, &query).await;
         assert_eq!(refused(answer), Condition::BadRequest, "{query}");
     }
-    let Outcome { answer, .. } = fixture.user(IqMethod::Set, &fields("romeo", "new")).await;
+    let IqOutcome { answer, .. } = fixture.user(IqMethod::Set, &fields("romeo", "new")).await;
     assert_eq!(
         refused(answer),
         Condition::NotAcceptable,
@@ -329,7 +331,7 @@ async fn removal_replies_then_unsubscribes_contacts_then_ends_all_sessions_by_s3
     };
     fixture
         .store
-        .update_roster(update, Fence::NONE)
+        .update_roster(update, WriteFence::NONE)
         .await
         .unwrap();
     let remove = "<query xmlns='jabber:iq:register'><remove/></query>";
@@ -337,9 +339,9 @@ async fn removal_replies_then_unsubscribes_contacts_then_ends_all_sessions_by_s3
     assert_eq!(outcome.answer, Ok(None));
     assert!(outcome.before.is_empty());
     let [
-        Order::Send(first),
-        Order::Send(second),
-        Order::End(Close::NotAuthorized),
+        FeatureAction::Send(first),
+        FeatureAction::Send(second),
+        FeatureAction::EndAllSessions(SessionCloseReason::NotAuthorized),
     ] = &outcome.after[..]
     else {
         panic!("{:?}", outcome.after)
@@ -348,7 +350,7 @@ async fn removal_replies_then_unsubscribes_contacts_then_ends_all_sessions_by_s3
         (first, PresenceType::Unsubscribed),
         (second, PresenceType::Unsubscribe),
     ] {
-        assert_eq!(farewell.kind, Kind::Presence(kind));
+        assert_eq!(farewell.kind, StanzaType::Presence(kind));
         assert_eq!(farewell.to, Some(romeo.to_jid()));
         assert_eq!(farewell.from, Some(juliet().to_jid()));
     }
@@ -360,38 +362,38 @@ async fn removal_replies_then_unsubscribes_contacts_then_ends_all_sessions_by_s3
 #[tokio::test]
 async fn remove_with_other_children_is_a_bad_request_by_s3_2() {
     let query = "<query xmlns='jabber:iq:register'><remove/><username>juliet</username></query>";
-    let Outcome { answer, .. } = RegistrationHost::new().user(IqMethod::Set, query).await;
+    let IqOutcome { answer, .. } = RegistrationHost::new().user(IqMethod::Set, query).await;
     assert_eq!(refused(answer), Condition::BadRequest);
 }
 
 #[tokio::test]
 async fn password_change_and_removal_can_be_disabled_by_s3_2_and_s3_3() {
-    let fixture = RegistrationHost::with(&Config {
+    let fixture = RegistrationHost::with(&RegistrationConfig {
         change_password: false,
         remove_account: false,
-        ..Config::default()
+        ..RegistrationConfig::default()
     });
     let remove = "<query xmlns='jabber:iq:register'><remove/></query>";
     for query in [&fields("juliet", "new"), remove] {
-        let Outcome { answer, .. } = fixture.user(IqMethod::Set, query).await;
+        let IqOutcome { answer, .. } = fixture.user(IqMethod::Set, query).await;
         assert_eq!(refused(answer), Condition::NotAllowed);
     }
 }
 
 #[test]
 fn invalid_limits_and_reserved_names_fail_validation() {
-    assert_eq!(Config::default().validate(), Ok(()));
-    let config = Config {
+    assert_eq!(RegistrationConfig::default().validate(), Ok(()));
+    let config = RegistrationConfig {
         reserved_names: vec!["a@b".to_owned()],
-        ..Config::default()
+        ..RegistrationConfig::default()
     };
     assert_eq!(
         config.validate().unwrap_err().key,
         "registration.reserved_names"
     );
-    let config = Config {
+    let config = RegistrationConfig {
         accounts_per_address: 0,
-        ..Config::default()
+        ..RegistrationConfig::default()
     };
     assert!(config.validate().is_err());
 }

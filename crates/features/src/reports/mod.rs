@@ -11,15 +11,18 @@ mod tests;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use rookery_extension::{Feature, Host, HostHandler, Order, Registry, Spec, Standard, Status};
-use rookery_lifecycle::{Clock, Settings};
-use rookery_stanza::{BareJid, Jid, Kind, MessageType, Stanza, ns};
-use rookery_telemetry::{CounterFamily, Label as _, label};
+use rookery_extension::{
+    Feature, FeatureAction, FeatureRegistry, FeatureSpec, HostStanzaHandler, SupportStatus,
+    SupportedStandard, VirtualHost,
+};
+use rookery_lifecycle::{Clock, ReloadableSettings};
+use rookery_stanza::{BareJid, Jid, MessageType, Stanza, StanzaType, ns};
+use rookery_telemetry::{CounterFamily, MetricLabel as _, label};
 use rookery_xml::{Element, XML_NAMESPACE};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{ConfigError, FeatureContext};
+use crate::{FeatureDependencies, FeaturesConfigError};
 
 /// The XEP-0377 namespace, which is also the disco feature.
 pub(crate) const NAMESPACE: &str = "urn:xmpp:reporting:1";
@@ -38,7 +41,7 @@ const ADDRESS: &str = "urn:xmpp:jid:0";
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 #[schemars(extend("x-reload" = true))]
-pub struct Config {
+pub struct AbuseReportsConfig {
     /// Operator addresses, such as `abuse@example.org`, that get a message for each report. The sender is the
     /// reporting account, or the host if the report comes from another server.
     /// If empty, reports are only counted and logged.
@@ -56,29 +59,29 @@ pub struct Config {
 
 /// Counts, logs and forwards spam and abuse reports.
 #[derive(Clone, Debug)]
-pub struct Reports {
-    inner: Arc<Inner>,
+pub struct AbuseReportsFeature {
+    inner: Arc<AbuseReportsState>,
 }
 
 #[derive(Debug)]
-struct Inner {
-    settings: Settings<crate::Config>,
-    counted: CounterFamily<Reason>,
-    received: CounterFamily<Reason>,
-    forwarded: Mutex<ForwardLimiter>,
+struct AbuseReportsState {
+    settings: ReloadableSettings<crate::FeaturesConfig>,
+    local_reports: CounterFamily<AbuseReportReason>,
+    received: CounterFamily<AbuseReportReason>,
+    forwarded: Mutex<ReportForwardLimiter>,
     clock: Clock,
 }
 
 /// Per-minute limit on forwarding reports from other servers.
 #[derive(Debug, Default)]
-struct ForwardLimiter {
+struct ReportForwardLimiter {
     minute: u64,
     count: u32,
 }
 
 label! {
     /// The reason of a report (§4).
-    enum Reason("reason") {
+    enum AbuseReportReason("reason") {
         /// Unwanted messages.
         Spam = "spam",
         /// Abuse.
@@ -90,9 +93,9 @@ label! {
     }
 }
 
-// === impl Config ===
+// === impl AbuseReportsConfig ===
 
-impl Default for Config {
+impl Default for AbuseReportsConfig {
     fn default() -> Self {
         Self {
             forward_to: Vec::new(),
@@ -104,14 +107,14 @@ impl Default for Config {
     }
 }
 
-impl Config {
-    pub(crate) fn validate(&self) -> Result<(), ConfigError> {
+impl AbuseReportsConfig {
+    pub(crate) fn validate(&self) -> Result<(), FeaturesConfigError> {
         match self
             .forward_to
             .iter()
             .find(|text| Jid::parse(text).is_err())
         {
-            Some(text) => Err(ConfigError::new(
+            Some(text) => Err(FeaturesConfigError::new(
                 "reports.forward_to",
                 format!("has \"{text}\", which is not a JID like abuse@example.org"),
             )),
@@ -120,14 +123,17 @@ impl Config {
     }
 }
 
-// === impl Reports ===
+// === impl AbuseReportsFeature ===
 
-impl Reports {
+impl AbuseReportsFeature {
     /// Creates the feature. Invalid addresses in `forward_to` are skipped.
-    pub fn new(settings: &Settings<crate::Config>, parts: &FeatureContext) -> Self {
-        let inner = Inner {
+    pub fn new(
+        settings: &ReloadableSettings<crate::FeaturesConfig>,
+        parts: &FeatureDependencies,
+    ) -> Self {
+        let inner = AbuseReportsState {
             settings: settings.clone(),
-            counted: parts.metrics.counters(
+            local_reports: parts.metrics.counters(
                 "abuse_reports_total",
                 "Spam and abuse reports from local users, by reason.",
             ),
@@ -148,14 +154,14 @@ impl Reports {
         &self,
         reporter: &BareJid,
         reports: impl Iterator<Item = (&'a Jid, &'a Element)>,
-    ) -> Vec<Order> {
+    ) -> Vec<FeatureAction> {
         let mut orders = Vec::new();
-        let settings = self.inner.settings.keep();
+        let settings = self.inner.settings.snapshot();
         let config = &settings.reports;
         for (reported, report) in reports.take(config.max_reports) {
-            let reason = Reason::of(report);
-            self.inner.counted.of(reason).increment();
-            if reason == Reason::Missing {
+            let reason = AbuseReportReason::of(report);
+            self.inner.local_reports.of(reason).increment();
+            if reason == AbuseReportReason::Missing {
                 continue;
             }
             tracing::info!(%reporter, %reported, reason = reason.value(), "abuse reported");
@@ -164,14 +170,14 @@ impl Reports {
             orders.extend(
                 config
                     .messages(reporter, reported, &report)
-                    .map(Order::Send),
+                    .map(FeatureAction::Send),
             );
             let is_elsewhere = reported.domain() != reporter.domain();
             if allows_origin && is_elsewhere && config.forward_to_origin {
                 let hosts = (Jid::parse(reporter.domain()), Jid::parse(reported.domain()));
                 if let (Ok(host), Ok(origin)) = hosts {
                     let sent = message(&host.bare(), &origin, reported, &report);
-                    orders.push(Order::Send(sent));
+                    orders.push(FeatureAction::Send(sent));
                 }
             }
         }
@@ -179,23 +185,24 @@ impl Reports {
     }
 }
 
-impl HostHandler for Reports {
+impl HostStanzaHandler for AbuseReportsFeature {
     /// Handles another server's report about an account of this host (§5).
-    fn receive(&self, message: &Stanza, host: &Arc<Host>) -> Option<Vec<Stanza>> {
+    fn receive(&self, message: &Stanza, host: &Arc<VirtualHost>) -> Option<Vec<Stanza>> {
         // Only servers may report. Otherwise any user could use reports to get past the operators' block lists.
         let reporter = message
             .from
             .as_ref()
             .filter(|it| it.local().is_none())?
             .bare();
-        let is_message = matches!(message.kind, Kind::Message(kind) if kind != MessageType::Error);
+        let is_message =
+            matches!(message.kind, StanzaType::Message(kind) if kind != MessageType::Error);
         let (reported, report) = report_in(message).filter(|_| is_message)?;
         if reported.domain() != host.name() || reporter.domain() == host.name() {
             return None;
         }
-        let reason = Reason::of(&report);
+        let reason = AbuseReportReason::of(&report);
         self.inner.received.of(reason).increment();
-        if reason == Reason::Missing {
+        if reason == AbuseReportReason::Missing {
             return Some(Vec::new());
         }
         tracing::info!(%reporter, %reported, reason = reason.value(), "abuse reported by another server");
@@ -207,14 +214,17 @@ impl HostHandler for Reports {
         {
             return Some(Vec::new());
         }
-        let (settings, from) = (self.inner.settings.keep(), Jid::parse(host.name()).ok()?);
+        let (settings, from) = (
+            self.inner.settings.snapshot(),
+            Jid::parse(host.name()).ok()?,
+        );
         let report = settings.reports.bounded(&report);
         let messages = settings.reports.messages(&reporter, &reported, &report);
         Some(messages.map(|it| it.with_from(from.clone())).collect())
     }
 }
 
-impl ForwardLimiter {
+impl ReportForwardLimiter {
     /// Counts a report at `now`, in unix milliseconds, and returns whether it may be forwarded.
     fn take(&mut self, now: u64) -> bool {
         let minute = now / 60_000;
@@ -238,9 +248,9 @@ fn report_in(message: &Stanza) -> Option<(Jid, Element)> {
     Some((reported, report))
 }
 
-// === impl Config ===
+// === impl AbuseReportsConfig ===
 
-impl Config {
+impl AbuseReportsConfig {
     /// Builds the messages that forward a report, one for each configured operator address.
     fn messages(
         &self,
@@ -259,12 +269,12 @@ impl Config {
     fn bounded(&self, report: &Element) -> Element {
         let reason = report.attribute("reason").unwrap_or_default();
         let mut bounded = Element::new("report", NAMESPACE)
-            .with_attribute("reason", start_of(reason, MAX_REASON_BYTES).to_owned());
+            .with_attribute("reason", truncate(reason, MAX_REASON_BYTES).to_owned());
         let ids = report
             .children()
             .filter(|child| child.is("stanza-id", ns::STANZA_ID));
         for id in ids.take(self.max_stanza_ids) {
-            let attribute = |name| start_of(id.attribute(name).unwrap_or_default(), MAX_ID_BYTES);
+            let attribute = |name| truncate(id.attribute(name).unwrap_or_default(), MAX_ID_BYTES);
             bounded.push(
                 Element::new("stanza-id", ns::STANZA_ID)
                     .with_attribute("by", attribute("by").to_owned())
@@ -274,9 +284,9 @@ impl Config {
         if let Some(written) = report.child("text", NAMESPACE) {
             let text = written.text();
             let mut text =
-                Element::new("text", NAMESPACE).with_text(start_of(&text, self.max_text_bytes));
+                Element::new("text", NAMESPACE).with_text(truncate(&text, self.max_text_bytes));
             if let Some(lang) = written.attribute_ns("lang", XML_NAMESPACE) {
-                let lang = start_of(lang, MAX_REASON_BYTES).to_owned();
+                let lang = truncate(lang, MAX_REASON_BYTES).to_owned();
                 text.set_attribute_ns("lang", XML_NAMESPACE, lang);
             }
             bounded.push(text);
@@ -292,7 +302,7 @@ const MAX_REASON_BYTES: usize = 256;
 const MAX_ID_BYTES: usize = 3071;
 
 /// Truncates a text to at most `bytes`, at a character boundary.
-fn start_of(text: &str, bytes: usize) -> &str {
+fn truncate(text: &str, bytes: usize) -> &str {
     let end = (0..=bytes.min(text.len())).rev();
     let whole = end.into_iter().find(|at| text.is_char_boundary(*at));
     text.get(..whole.unwrap_or_default()).unwrap_or_default()
@@ -316,9 +326,9 @@ fn message(reporter: &BareJid, to: &Jid, reported: &Jid, report: &Element) -> St
         .with_payload(Element::new("block", BLOCKING).with_child(item))
 }
 
-// === impl Reason ===
+// === impl AbuseReportReason ===
 
-impl Reason {
+impl AbuseReportReason {
     fn of(report: &Element) -> Self {
         match report.attribute("reason") {
             None | Some("") => Self::Missing,
@@ -329,26 +339,26 @@ impl Reason {
     }
 }
 
-// === impl Reports ===
+// === impl AbuseReportsFeature ===
 
-impl Feature for Reports {
-    fn spec(&self) -> Spec {
-        Spec {
+impl Feature for AbuseReportsFeature {
+    fn spec(&self) -> FeatureSpec {
+        FeatureSpec {
             name: "reports",
             source: "crates/features/src/reports",
-            standards: &[Standard {
+            standards: &[SupportedStandard {
                 document: "XEP-0377",
                 title: "Blocking Command Reports",
                 version: "0.4.1",
-                status: Status::Complete,
+                status: SupportStatus::Complete,
                 note: "Reports go to the configured addresses and, if the reporter allows it, to the reported address's server. They never go to third parties.",
             }],
             host_features: &[NAMESPACE],
-            ..Spec::EMPTY
+            ..FeatureSpec::EMPTY
         }
     }
 
-    fn install(self: Box<Self>, registry: &mut Registry) {
+    fn install(self: Box<Self>, registry: &mut FeatureRegistry) {
         registry.host_handler(*self);
     }
 }

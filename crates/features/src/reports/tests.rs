@@ -1,6 +1,6 @@
 //! Tests of reports from local users and from other servers.
 
-use rookery_extension::Relation;
+use rookery_extension::SenderRelation;
 use rookery_stanza::{Condition, StanzaError};
 
 use super::*;
@@ -13,28 +13,31 @@ fn block(report: &str) -> String {
     )
 }
 
-fn fixture(config: Config) -> TestHost {
-    TestHost::with_config(&crate::Config {
+fn fixture(config: AbuseReportsConfig) -> TestHost {
+    TestHost::with_config(&crate::FeaturesConfig {
         reports: config,
-        ..crate::Config::default()
+        ..crate::FeaturesConfig::default()
     })
 }
 
-fn forwarding() -> Config {
-    Config {
+fn forwarding() -> AbuseReportsConfig {
+    AbuseReportsConfig {
         forward_to: vec!["abuse@montague.lit".to_owned()],
-        ..Config::default()
+        ..AbuseReportsConfig::default()
     }
 }
 
 /// Sends a block request and returns the report messages that it triggers.
 fn messages(fixture: &TestHost, block: &str) -> Vec<Stanza> {
-    assert_eq!(fixture.set_on_account(block, Relation::Own), Some(Ok(None)));
+    assert_eq!(
+        fixture.set_on_account(block, SenderRelation::Own),
+        Some(Ok(None))
+    );
     let sent = fixture
         .orders()
         .into_iter()
         .filter_map(|order| match order {
-            Order::Send(stanza) => Some(stanza),
+            FeatureAction::Send(stanza) => Some(stanza),
             _ => None,
         });
     sent.collect()
@@ -93,7 +96,7 @@ fn remote_reports_are_rate_limited_and_accepted_only_from_servers() {
     let of_person =
         format!("<message from='tybalt@example.net' to='montague.lit'>{report}</message>");
     assert!(fixture(forwarding()).received_at_host(&of_person).is_none());
-    let mut forwarded = ForwardLimiter::default();
+    let mut forwarded = ReportForwardLimiter::default();
     assert_eq!((0..100).filter(|now| forwarded.take(*now)).count(), 20);
     assert!(forwarded.take(60_000));
 }
@@ -128,9 +131,9 @@ fn a_report_goes_to_the_server_of_the_reported_address_if_the_reporter_allows_th
         Jid::parse("montague.lit").ok(),
         "the reporter stays anonymous"
     );
-    let config = Config {
+    let config = AbuseReportsConfig {
         forward_to_origin: false,
-        ..Config::default()
+        ..AbuseReportsConfig::default()
     };
     assert!(messages(&fixture(config), &allowed).is_empty());
 }
@@ -171,7 +174,7 @@ fn a_block_applies_even_if_its_report_is_malformed_by_s6() {
         let list = "<blocklist xmlns='urn:xmpp:blocking'/>";
         assert_eq!(
             fixture
-                .account_reply(list, Relation::Own)
+                .account_reply(list, SenderRelation::Own)
                 .children()
                 .count(),
             1
@@ -185,7 +188,7 @@ fn request_that_is_refused_reports_nothing_by_s6() {
     let bad = block("reason='urn:xmpp:reporting:spam'>").replace("romeo@example.net", "@");
     let refused: StanzaError = Condition::JidMalformed.into();
     assert_eq!(
-        fixture.set_on_account(&bad, Relation::Own),
+        fixture.set_on_account(&bad, SenderRelation::Own),
         Some(Err(refused))
     );
     assert!(fixture.orders().is_empty());
@@ -194,7 +197,7 @@ fn request_that_is_refused_reports_nothing_by_s6() {
 
 #[test]
 fn forwarded_text_and_stanza_ids_are_bounded() {
-    let fixture = fixture(Config {
+    let fixture = fixture(AbuseReportsConfig {
         max_text_bytes: 5,
         max_stanza_ids: 2,
         ..forwarding()
@@ -211,7 +214,7 @@ fn forwarded_text_and_stanza_ids_are_bounded() {
 
 #[test]
 fn forwarded_reports_per_request_are_bounded() {
-    let fixture = fixture(Config {
+    let fixture = fixture(AbuseReportsConfig {
         max_reports: 2,
         ..forwarding()
     });
@@ -228,9 +231,9 @@ fn forwarded_reports_per_request_are_bounded() {
 
 #[test]
 fn an_invalid_forward_address_is_reported_with_its_key() {
-    let config = Config {
+    let config = AbuseReportsConfig {
         forward_to: vec!["mailto:@".to_owned()],
-        ..Config::default()
+        ..AbuseReportsConfig::default()
     };
     let error = config.validate().unwrap_err().to_string();
     assert!(
@@ -241,7 +244,7 @@ fn an_invalid_forward_address_is_reported_with_its_key() {
 
 #[test]
 fn text_is_truncated_at_a_character_boundary() {
-    assert_eq!(start_of("é", 1), "");
-    assert_eq!(start_of("éa", 2), "é");
-    assert_eq!(start_of("abc", 5), "abc");
+    assert_eq!(truncate("é", 1), "");
+    assert_eq!(truncate("éa", 2), "é");
+    assert_eq!(truncate("abc", 5), "abc");
 }

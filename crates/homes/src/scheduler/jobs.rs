@@ -5,15 +5,15 @@
 
 use std::collections::VecDeque;
 
-use super::{FinishedJob, Step};
+use super::{FinishedJob, ScheduledStep};
 
 /// Maximum concurrent store jobs of one home. Later inputs wait, and are then batched into one job.
 const MAX_JOBS: usize = 4;
 
 /// The running jobs, oldest first.
 #[derive(Debug)]
-pub(super) struct Jobs<S, A> {
-    running: VecDeque<Job<S, A>>,
+pub(super) struct RunningJobs<S, A> {
+    running: VecDeque<RunningJob<S, A>>,
     /// Steps of finished jobs that need the store again, once all jobs are done.
     retries: Vec<S>,
     /// Later steps that do more than append, and so must wait until all running jobs are done.
@@ -21,7 +21,7 @@ pub(super) struct Jobs<S, A> {
 }
 
 #[derive(Debug)]
-struct Job<S, A> {
+struct RunningJob<S, A> {
     number: u64,
     steps: Vec<S>,
     /// Whether any of the steps sends a stanza.
@@ -32,7 +32,7 @@ struct Job<S, A> {
     answer: Option<A>,
 }
 
-impl<S: Step, A> Jobs<S, A> {
+impl<S: ScheduledStep, A> RunningJobs<S, A> {
     pub(super) fn new() -> Self {
         Self {
             // Usually there is one job. Capacity for four would miss the allocator's fast path.
@@ -51,7 +51,7 @@ impl<S: Step, A> Jobs<S, A> {
     }
 
     pub(super) fn start(&mut self, number: u64, steps: Vec<S>, is_exclusive: bool) {
-        self.running.push_back(Job {
+        self.running.push_back(RunningJob {
             number,
             sends: steps.iter().any(S::sends),
             is_shared: !is_exclusive && steps.iter().all(S::only_appends),

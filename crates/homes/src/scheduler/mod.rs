@@ -2,24 +2,24 @@
 //!
 //! A home is *opening*, *open* with or without running store jobs, or *leaving*. Its shell works in turns:
 //!
-//! 1. [`Scheduler::begin`] a turn.
+//! 1. [`HomeScheduler::begin`] a turn.
 //! 2. While the scheduler [`admits`](Scheduler::admits) an input, let the entity turn it into a step. Perform the
-//!    step at once if it has no writes and nothing [waits](Turn::is_waiting) before it. Otherwise [`Turn::hold`] it.
-//! 3. [`Scheduler::end`] the turn, and do what [`NextAction`] says.
-//! 4. When the store has [`answered`](Scheduler::answered), perform the steps of [`Scheduler::take_done`], and begin
+//!    step at once if it has no writes and nothing [waits](SchedulerTurn::is_waiting) before it. Otherwise [`SchedulerTurn::hold`] it.
+//! 3. [`HomeScheduler::end`] the turn, and do what [`SchedulerAction`] says.
+//! 4. When the store has [`answered`](Scheduler::answered), perform the steps of [`HomeScheduler::take_done`], and begin
 //!    the next turn.
 
 mod jobs;
 #[cfg(test)]
 mod tests;
 
-use jobs::Jobs;
+use jobs::RunningJobs;
 
 /// Maximum steps that one turn may batch into a store job.
 const MAX_BATCH: usize = 256;
 
 /// The store writes, and the actions that follow them, that result from one input of a home.
-pub trait Step {
+pub trait ScheduledStep {
     /// Whether the step reads or writes the store.
     fn has_writes(&self) -> bool;
 
@@ -35,8 +35,8 @@ pub trait Step {
 
 /// Tracks the lifecycle and store jobs of one home. `S` is the type of its steps, `A` the store's result for a job.
 #[derive(Debug)]
-pub struct Scheduler<S, A> {
-    phase: Phase<S, A>,
+pub struct HomeScheduler<S, A> {
+    phase: HomePhase<S, A>,
     /// The account or room must be loaded before the next input: it never was, or memory may differ from the store.
     pub is_stale: bool,
     /// A newer home has opened the account or room in the store, so this home starts no more work.
@@ -46,15 +46,15 @@ pub struct Scheduler<S, A> {
 }
 
 #[derive(Debug)]
-enum Phase<S, A> {
+enum HomePhase<S, A> {
     Idle,
     Opening,
-    Writing(Jobs<S, A>),
+    Writing(RunningJobs<S, A>),
 }
 
 /// A batch of inputs that are handled together.
 #[derive(Debug)]
-pub struct Turn<S> {
+pub struct SchedulerTurn<S> {
     /// The steps that wait for the store.
     pub steps: Vec<S>,
     /// Whether jobs of earlier turns are running.
@@ -67,8 +67,8 @@ pub struct Turn<S> {
 
 /// The shell's next action after a turn.
 #[derive(Debug, PartialEq, Eq)]
-pub enum NextAction<S> {
-    /// Start a store job for these steps, and pass them to [`Scheduler::start_job`].
+pub enum SchedulerAction<S> {
+    /// Start a store job for these steps, and pass them to [`HomeScheduler::start_job`].
     Write(Vec<S>),
     /// Wait for the store.
     Wait,
@@ -77,7 +77,7 @@ pub enum NextAction<S> {
     /// Close the home: no job is running, and the queued inputs belong to the home's new owner.
     Leave,
     /// Do nothing: the home has no pending work.
-    Rest,
+    Idle,
 }
 
 /// A job that the store has finished.
@@ -93,7 +93,7 @@ pub struct FinishedJob<S, A> {
     pub unblocked: Vec<S>,
 }
 
-impl<S: Step, C> Step for (S, C) {
+impl<S: ScheduledStep, C> ScheduledStep for (S, C) {
     fn has_writes(&self) -> bool {
         self.0.has_writes()
     }
@@ -111,12 +111,12 @@ impl<S: Step, C> Step for (S, C) {
     }
 }
 
-// === impl Scheduler ===
+// === impl HomeScheduler ===
 
-impl<S: Step, A> Default for Scheduler<S, A> {
+impl<S: ScheduledStep, A> Default for HomeScheduler<S, A> {
     fn default() -> Self {
         Self {
-            phase: Phase::Idle,
+            phase: HomePhase::Idle,
             is_stale: true,
             is_fenced: false,
             is_leaving: false,
@@ -124,125 +124,125 @@ impl<S: Step, A> Default for Scheduler<S, A> {
     }
 }
 
-impl<S: Step, A> Scheduler<S, A> {
+impl<S: ScheduledStep, A> HomeScheduler<S, A> {
     /// Records that the account or room is being loaded from the store.
     pub fn begin_opening(&mut self) {
-        self.phase = Phase::Opening;
+        self.phase = HomePhase::Opening;
     }
 
     /// Records that loading has succeeded or failed. The caller clears `is_stale` after a success.
     pub fn end_opening(&mut self) {
-        self.phase = Phase::Idle;
+        self.phase = HomePhase::Idle;
     }
 
     /// Begins a turn that continues `steps`, which already wait for the store. Returns `None` if the running jobs must
     /// finish first.
     ///
     /// With `is_paused`, the turn admits no input.
-    pub fn begin(&mut self, steps: Vec<S>, is_paused: bool) -> Option<Turn<S>> {
+    pub fn begin(&mut self, steps: Vec<S>, is_paused: bool) -> Option<SchedulerTurn<S>> {
         let is_closed = is_paused || self.is_fenced || self.is_leaving;
-        let takes_more = steps.is_empty() && !is_paused && self.takes_more();
+        let takes_more = steps.is_empty() && !is_paused && self.admits_concurrent_inputs();
         match &mut self.phase {
-            Phase::Writing(jobs) if takes_more => Some(Turn {
+            HomePhase::Writing(jobs) if takes_more => Some(SchedulerTurn {
                 steps,
                 is_writing: true,
                 sends: jobs.sends(),
                 is_closed,
             }),
-            Phase::Writing(jobs) => {
+            HomePhase::Writing(jobs) => {
                 jobs.retry_later(steps);
                 None
             }
-            Phase::Idle | Phase::Opening => Some(Turn {
+            HomePhase::Idle | HomePhase::Opening => Some(SchedulerTurn {
                 is_closed: is_closed || steps.iter().any(S::ends_batch),
-                ..Turn::closed(steps)
+                ..SchedulerTurn::closed(steps)
             }),
         }
     }
 
     /// Whether the home may handle another input in this turn.
-    pub fn admits(&self, turn: &Turn<S>) -> bool {
+    pub fn admits(&self, turn: &SchedulerTurn<S>) -> bool {
         !turn.is_closed && !self.is_stale && turn.steps.len() < MAX_BATCH
     }
 
     /// Ends a turn, and returns what the caller must do next.
-    pub fn end(&mut self, turn: Turn<S>) -> NextAction<S> {
+    pub fn end(&mut self, turn: SchedulerTurn<S>) -> SchedulerAction<S> {
         if !turn.steps.is_empty() {
             let steps = match &mut self.phase {
-                Phase::Writing(jobs) => jobs.join(turn.steps),
-                Phase::Idle | Phase::Opening => Some(turn.steps),
+                HomePhase::Writing(jobs) => jobs.join(turn.steps),
+                HomePhase::Idle | HomePhase::Opening => Some(turn.steps),
             };
-            return steps.map_or(NextAction::Wait, NextAction::Write);
+            return steps.map_or(SchedulerAction::Wait, SchedulerAction::Write);
         }
         if turn.is_writing {
-            NextAction::Wait
+            SchedulerAction::Wait
         } else if self.is_fenced || self.is_leaving {
-            NextAction::Leave
+            SchedulerAction::Leave
         } else if self.is_stale {
-            NextAction::Open
+            SchedulerAction::Open
         } else {
-            NextAction::Rest
+            SchedulerAction::Idle
         }
     }
 
     /// Records a new store job for these steps. While an exclusive job runs, no other job starts.
     pub fn start_job(&mut self, number: u64, steps: Vec<S>, is_exclusive: bool) {
-        if !matches!(self.phase, Phase::Writing(_)) {
-            self.phase = Phase::Writing(Jobs::new());
+        if !matches!(self.phase, HomePhase::Writing(_)) {
+            self.phase = HomePhase::Writing(RunningJobs::new());
         }
-        if let Phase::Writing(jobs) = &mut self.phase {
+        if let HomePhase::Writing(jobs) = &mut self.phase {
             jobs.start(number, steps, is_exclusive);
         }
     }
 
     /// Records the store's answer to a job.
     pub fn answered(&mut self, number: u64, answer: A) {
-        if let Phase::Writing(jobs) = &mut self.phase {
+        if let HomePhase::Writing(jobs) = &mut self.phase {
             jobs.answered(number, answer);
         }
     }
 
     /// Removes the oldest job if it is done.
     pub fn take_done(&mut self) -> Option<FinishedJob<S, A>> {
-        let Phase::Writing(jobs) = &mut self.phase else {
+        let HomePhase::Writing(jobs) = &mut self.phase else {
             return None;
         };
         let done = jobs.take_done();
         if jobs.is_empty() {
-            self.phase = Phase::Idle;
+            self.phase = HomePhase::Idle;
         }
         done
     }
 
     /// Whether the home may handle more inputs while its store jobs are still running.
-    pub fn takes_more(&self) -> bool {
+    pub fn admits_concurrent_inputs(&self) -> bool {
         let is_serving = !self.is_stale && !self.is_fenced && !self.is_leaving;
-        is_serving && matches!(&self.phase, Phase::Writing(jobs) if jobs.has_room())
+        is_serving && matches!(&self.phase, HomePhase::Writing(jobs) if jobs.has_room())
     }
 
     /// Whether the home is being loaded or has a store job running.
     pub fn is_busy(&self) -> bool {
-        !matches!(self.phase, Phase::Idle)
+        !matches!(self.phase, HomePhase::Idle)
     }
 
     /// Whether the account or room is being loaded from the store.
     pub fn is_opening(&self) -> bool {
-        matches!(self.phase, Phase::Opening)
+        matches!(self.phase, HomePhase::Opening)
     }
 
     /// The steps that wait for the store.
     pub fn steps(&self) -> impl Iterator<Item = &S> {
         let jobs = match &self.phase {
-            Phase::Writing(jobs) => Some(jobs),
-            Phase::Idle | Phase::Opening => None,
+            HomePhase::Writing(jobs) => Some(jobs),
+            HomePhase::Idle | HomePhase::Opening => None,
         };
-        jobs.into_iter().flat_map(Jobs::steps)
+        jobs.into_iter().flat_map(RunningJobs::steps)
     }
 }
 
-// === impl Turn ===
+// === impl SchedulerTurn ===
 
-impl<S: Step> Turn<S> {
+impl<S: ScheduledStep> SchedulerTurn<S> {
     /// Creates a turn that holds `steps` and admits no new input. Used to continue the steps of a finished job.
     pub fn closed(steps: Vec<S>) -> Self {
         Self {

@@ -14,7 +14,7 @@ enum StoreAccess {
     Read,
 }
 
-impl Step for StoreAccess {
+impl ScheduledStep for StoreAccess {
     fn has_writes(&self) -> bool {
         *self != Self::Nothing
     }
@@ -35,7 +35,7 @@ impl Step for StoreAccess {
 /// A shell whose inputs are numbered steps.
 #[derive(Default)]
 struct FakeShell {
-    scheduler: Scheduler<(StoreAccess, usize), ()>,
+    scheduler: HomeScheduler<(StoreAccess, usize), ()>,
     queue: VecDeque<(StoreAccess, usize)>,
     /// The running jobs, each with whether it only appends.
     jobs: Vec<(u64, bool)>,
@@ -54,7 +54,7 @@ impl FakeShell {
         &mut self,
         access: StoreAccess,
         number: usize,
-    ) -> Option<NextAction<(StoreAccess, usize)>> {
+    ) -> Option<SchedulerAction<(StoreAccess, usize)>> {
         self.queue.push_back((access, number));
         self.work(Vec::new())
     }
@@ -63,7 +63,7 @@ impl FakeShell {
     fn work(
         &mut self,
         steps: Vec<(StoreAccess, usize)>,
-    ) -> Option<NextAction<(StoreAccess, usize)>> {
+    ) -> Option<SchedulerAction<(StoreAccess, usize)>> {
         let mut turn = self.scheduler.begin(steps, false)?;
         while self.scheduler.admits(&turn)
             && let Some(step) = self.queue.pop_front()
@@ -71,17 +71,17 @@ impl FakeShell {
             self.take(&mut turn, step);
         }
         let steps = match self.scheduler.end(turn) {
-            NextAction::Write(steps) => steps,
+            SchedulerAction::Write(steps) => steps,
             then => return Some(then),
         };
         self.started += 1;
-        let only_appends = steps.iter().all(Step::only_appends);
+        let only_appends = steps.iter().all(ScheduledStep::only_appends);
         self.jobs.push((self.started, only_appends));
         self.scheduler.start_job(self.started, steps, false);
         None
     }
 
-    fn take(&mut self, turn: &mut Turn<(StoreAccess, usize)>, step: (StoreAccess, usize)) {
+    fn take(&mut self, turn: &mut SchedulerTurn<(StoreAccess, usize)>, step: (StoreAccess, usize)) {
         if step.has_writes() || turn.is_waiting() {
             turn.hold(step);
         } else {
@@ -89,13 +89,13 @@ impl FakeShell {
         }
     }
 
-    fn answer(&mut self, nth: usize) -> Option<NextAction<(StoreAccess, usize)>> {
+    fn answer(&mut self, nth: usize) -> Option<SchedulerAction<(StoreAccess, usize)>> {
         let (number, _) = self.jobs.remove(nth);
         self.scheduler.answered(number, ());
         let mut then = None;
         while let Some(done) = self.scheduler.take_done() {
             self.performed.extend(done.steps.iter().map(|it| it.1));
-            let mut turn = Turn::closed(done.retries);
+            let mut turn = SchedulerTurn::closed(done.retries);
             for step in done.unblocked {
                 self.take(&mut turn, step);
             }
@@ -134,7 +134,7 @@ fn a_new_home_opens_before_its_first_input() {
     let mut shell = FakeShell::default();
     assert_eq!(
         shell.arrive(StoreAccess::Nothing, 0),
-        Some(NextAction::Open)
+        Some(SchedulerAction::Open)
     );
     assert_eq!(shell.queue.len(), 1);
 }
@@ -145,7 +145,7 @@ fn a_leaving_home_finishes_its_jobs_and_starts_nothing() {
     shell.arrive(StoreAccess::Append, 0);
     shell.scheduler.is_leaving = true;
     assert_eq!(shell.arrive(StoreAccess::Append, 1), None);
-    assert_eq!(shell.answer(0), Some(NextAction::Leave));
+    assert_eq!(shell.answer(0), Some(SchedulerAction::Leave));
     assert_eq!((shell.performed, shell.queue.len()), (vec![0], 1));
 }
 
@@ -153,10 +153,10 @@ fn a_leaving_home_finishes_its_jobs_and_starts_nothing() {
 fn no_job_starts_while_an_exclusive_job_runs() {
     let mut scheduler = FakeShell::open().scheduler;
     scheduler.start_job(1, vec![(StoreAccess::Append, 0)], false);
-    assert!(scheduler.takes_more());
+    assert!(scheduler.admits_concurrent_inputs());
     scheduler.start_job(2, vec![(StoreAccess::Append, 1)], true);
     scheduler.answered(1, ());
-    assert!(scheduler.take_done().is_some() && !scheduler.takes_more());
+    assert!(scheduler.take_done().is_some() && !scheduler.admits_concurrent_inputs());
 }
 
 #[test]
@@ -166,7 +166,7 @@ fn a_retry_waits_for_all_running_jobs() {
     shell.arrive(StoreAccess::Append, 1);
     shell.answer(0);
     assert_eq!(shell.work(vec![(StoreAccess::Read, 0)]), None);
-    assert!(shell.jobs.len() == 1 && !shell.scheduler.takes_more());
+    assert!(shell.jobs.len() == 1 && !shell.scheduler.admits_concurrent_inputs());
     shell.answer(0);
     assert_eq!(shell.jobs, [(3, false)]);
 }

@@ -1,4 +1,4 @@
-//! The actor of one home: it runs an [`Entity`] on the [`Scheduler`], and does the I/O.
+//! The actor of one home: it runs an [`ServiceEntity`] on the [`HomeScheduler`], and does the I/O.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -9,12 +9,12 @@ use actix::{
     Actor, ActorContext, ActorFutureExt, AsyncContext, Context, Handler, Message, SpawnHandle,
 };
 use futures_util::FutureExt;
-use rookery_delivery::{ServiceStanza, Source, Unreachable};
+use rookery_delivery::{InputSource, ServiceStanza, UnreachableReason};
 use rookery_stanza::BareJid;
-use rookery_storage::{Fence, Handle, StoreError};
+use rookery_storage::{FencedEntityWriter, StoreError, WriteFence};
 
-use super::{CloseProgress, Entity, OpenedEntity, Output, ServiceHomes, Usage};
-use crate::{NextAction, Scheduler, Step, Turn};
+use super::{CloseProgress, EntityOutput, EntityUsage, OpenedEntity, ServiceEntity, ServiceHomes};
+use crate::{HomeScheduler, ScheduledStep, SchedulerAction, SchedulerTurn};
 
 /// An unused home ends after one to two of these intervals without input.
 const IDLE_INTERVAL: Duration = Duration::from_secs(30);
@@ -39,25 +39,25 @@ pub(super) struct DeliverStanza(pub(super) ServiceStanza);
 #[rtype(result = "()")]
 pub(super) struct NodesChanged;
 
-enum Input<V> {
+enum HomeActorInput<V> {
     Stanza(ServiceStanza),
     Event(V),
     NodesChanged,
 }
 
 /// A step, with the stanza that caused it.
-type StepWithCause<E> = (<E as Entity>::Step, Option<ServiceStanza>);
+type StepWithCause<E> = (<E as ServiceEntity>::Step, Option<ServiceStanza>);
 
-pub(super) struct HomeActor<E: Entity> {
+pub(super) struct ServiceHomeActor<E: ServiceEntity> {
     homes: Arc<ServiceHomes<E>>,
     service: Arc<E::Service>,
     key: BareJid,
     entity: Option<E>,
-    scheduler: Scheduler<StepWithCause<E>, Result<E::Written, StoreError>>,
-    queue: VecDeque<Input<E::Event>>,
+    scheduler: HomeScheduler<StepWithCause<E>, Result<E::Written, StoreError>>,
+    queue: VecDeque<HomeActorInput<E::Event>>,
     /// Stanzas that cannot be refused, and wait until the store works again.
     deferred: Vec<ServiceStanza>,
-    output: Output<E>,
+    output: EntityOutput<E>,
     /// Actor messages received so far; the next field has the count at the last idle check.
     received: u64,
     received_at_check: u64,
@@ -68,17 +68,17 @@ pub(super) struct HomeActor<E: Entity> {
     timer: Option<SpawnHandle>,
 }
 
-impl<E: Entity> HomeActor<E> {
+impl<E: ServiceEntity> ServiceHomeActor<E> {
     pub(super) fn new(homes: Arc<ServiceHomes<E>>, service: Arc<E::Service>, key: BareJid) -> Self {
         Self {
             homes,
             service,
             key,
             entity: None,
-            scheduler: Scheduler::default(),
+            scheduler: HomeScheduler::default(),
             queue: VecDeque::new(),
             deferred: Vec::new(),
-            output: Output::default(),
+            output: EntityOutput::default(),
             received: 0,
             received_at_check: 0,
             is_backing_off: false,
@@ -88,14 +88,14 @@ impl<E: Entity> HomeActor<E> {
     }
 
     /// Performs or holds `steps`, processes as much of the input queue as the store allows, and sends the output.
-    fn work(&mut self, mut steps: Vec<E::Step>, context: &mut Context<Self>) {
+    fn process_queue(&mut self, mut steps: Vec<E::Step>, context: &mut Context<Self>) {
         while !self.scheduler.is_busy() {
             self.scheduler.is_leaving = self.homes.is_elsewhere(&self.key);
             let Some(mut turn) = self.scheduler.begin(Vec::new(), false) else {
                 break;
             };
             for step in steps.drain(..) {
-                self.take(&mut turn, (step, None));
+                self.perform_or_hold(&mut turn, (step, None));
             }
             while self.scheduler.admits(&turn)
                 && let Some(input) = self.queue.pop_front()
@@ -103,11 +103,11 @@ impl<E: Entity> HomeActor<E> {
                 self.handle_input(&mut turn, input);
             }
             match self.scheduler.end(turn) {
-                NextAction::Write(held) => self.write(held, context),
-                NextAction::Open => self.open(context),
-                NextAction::Leave => steps = self.leave(context),
-                NextAction::Rest => steps = self.rest(context),
-                NextAction::Wait => {}
+                SchedulerAction::Write(held) => self.write(held, context),
+                SchedulerAction::Open => self.open(context),
+                SchedulerAction::Leave => steps = self.leave(context),
+                SchedulerAction::Idle => steps = self.handle_idle(context),
+                SchedulerAction::Wait => {}
             }
             if steps.is_empty() {
                 break;
@@ -116,27 +116,35 @@ impl<E: Entity> HomeActor<E> {
         self.flush(context);
     }
 
-    fn handle_input(&mut self, turn: &mut Turn<StepWithCause<E>>, input: Input<E::Event>) {
+    fn handle_input(
+        &mut self,
+        turn: &mut SchedulerTurn<StepWithCause<E>>,
+        input: HomeActorInput<E::Event>,
+    ) {
         let Some(entity) = &mut self.entity else {
             return;
         };
         match input {
-            Input::Stanza(arrived) => {
+            HomeActorInput::Stanza(arrived) => {
                 let step = entity.handle(&arrived);
-                self.take(turn, (step, Some(arrived)));
+                self.perform_or_hold(turn, (step, Some(arrived)));
             }
-            Input::Event(event) => {
+            HomeActorInput::Event(event) => {
                 for step in entity.handle_event(event) {
-                    self.take(turn, (step, None));
+                    self.perform_or_hold(turn, (step, None));
                 }
             }
-            Input::NodesChanged if self.homes.is_stopping() => {}
-            Input::NodesChanged => entity.nodes_changed(&mut self.output),
+            HomeActorInput::NodesChanged if self.homes.is_stopping() => {}
+            HomeActorInput::NodesChanged => entity.nodes_changed(&mut self.output),
         }
         self.scheduler.is_stale |= std::mem::take(&mut self.output.is_stale);
     }
 
-    fn take(&mut self, turn: &mut Turn<StepWithCause<E>>, step: StepWithCause<E>) {
+    fn perform_or_hold(
+        &mut self,
+        turn: &mut SchedulerTurn<StepWithCause<E>>,
+        step: StepWithCause<E>,
+    ) {
         if step.has_writes() || turn.is_waiting() {
             turn.hold(step);
         } else {
@@ -158,14 +166,14 @@ impl<E: Entity> HomeActor<E> {
         for task in self.output.tasks.drain(..) {
             context.spawn(wrap_future(task).map(|event, actor: &mut Self, context| {
                 if let Some(event) = event.filter(|_| actor.entity.is_some()) {
-                    actor.queue.push_back(Input::Event(event));
-                    actor.work(Vec::new(), context);
+                    actor.queue.push_back(HomeActorInput::Event(event));
+                    actor.process_queue(Vec::new(), context);
                 }
             }));
         }
         let batch = std::mem::take(&mut self.output.stanzas);
         if !batch.is_empty()
-            && let Some(mut passed) = self.homes.environment.inlet.pass(batch)
+            && let Some(mut passed) = self.homes.environment.inlet.submit_with_backpressure(batch)
             && (&mut passed).now_or_never().is_none()
         {
             // Backpressure: pause this actor until the recipients' homes have accepted the batch.
@@ -189,7 +197,7 @@ impl<E: Entity> HomeActor<E> {
 
     fn reopen(&mut self, context: &mut Context<Self>) {
         for stanza in self.deferred.drain(..).rev() {
-            self.queue.push_front(Input::Stanza(stanza));
+            self.queue.push_front(HomeActorInput::Stanza(stanza));
         }
         self.scheduler.begin_opening();
         let (service, key) = (Arc::clone(&self.service), self.key.clone());
@@ -199,12 +207,13 @@ impl<E: Entity> HomeActor<E> {
             E::await_former_home(&service, &key).await?;
             let epoch = environment.nodes.map(|nodes| nodes.epoch(&key));
             let fence = match epoch {
-                None => Fence::NONE,
+                None => WriteFence::NONE,
                 // The routing table gives an epoch only to the owner node, so having none means being fenced.
-                Some(epoch) => Fence::at(epoch.ok_or(StoreError::Fenced)?),
+                Some(epoch) => WriteFence::at(epoch.ok_or(StoreError::Fenced)?),
             };
             let (handle, state) =
-                Handle::open(environment.entities, key, E::KIND, fence, E::RECORDS).await?;
+                FencedEntityWriter::open(environment.entities, key, E::KIND, fence, E::RECORDS)
+                    .await?;
             let opened = OpenedEntity {
                 handle,
                 state,
@@ -225,10 +234,10 @@ impl<E: Entity> HomeActor<E> {
             }
             Err(error) => {
                 let stanzas = self.take_stanzas();
-                self.failed(&error, stanzas);
+                self.handle_store_failure(&error, stanzas);
             }
         }
-        self.work(steps, cx);
+        self.process_queue(steps, cx);
     }
 
     fn write(&mut self, mut steps: Vec<StepWithCause<E>>, context: &mut Context<Self>) {
@@ -262,23 +271,23 @@ impl<E: Entity> HomeActor<E> {
             }
             Err(error) => {
                 let causes = done.steps.into_iter().filter_map(|(_, cause)| cause);
-                self.failed(&error, causes.collect());
+                self.handle_store_failure(&error, causes.collect());
                 if !self.homes.is_elsewhere(&self.key) && !self.scheduler.is_fenced {
                     self.reopen(context);
                 }
             }
         }
-        self.work(Vec::new(), context);
+        self.process_queue(Vec::new(), context);
     }
 
     /// Handles a store failure that affects these stanzas. Drops the in-memory room or pubsub service, because its
     /// state may be ahead of the store.
-    fn failed(&mut self, error: &StoreError, stanzas: Vec<ServiceStanza>) {
+    fn handle_store_failure(&mut self, error: &StoreError, stanzas: Vec<ServiceStanza>) {
         (self.entity, self.scheduler.is_stale, self.is_backing_off) = (None, true, true);
         self.scheduler.is_fenced = *error == StoreError::Fenced;
         if self.scheduler.is_fenced || self.homes.is_elsewhere(&self.key) {
             for stanza in stanzas.into_iter().rev() {
-                self.queue.push_front(Input::Stanza(stanza));
+                self.queue.push_front(HomeActorInput::Stanza(stanza));
             }
             return;
         }
@@ -293,7 +302,7 @@ impl<E: Entity> HomeActor<E> {
             };
             let permit = kept.permit.as_ref();
             if permit.is_some_and(|it| it.since() + CREDIT_TIMEOUT < now) {
-                (kept.permit, kept.source) = (None, Source::Here);
+                (kept.permit, kept.source) = (None, InputSource::Here);
             }
             self.deferred.push(kept);
         }
@@ -306,8 +315,10 @@ impl<E: Entity> HomeActor<E> {
         let mut steps = Vec::new();
         for input in std::mem::take(&mut self.queue) {
             match (input, &mut self.entity) {
-                (Input::Stanza(stanza), _) => stanzas.push(stanza),
-                (Input::Event(event), Some(entity)) => steps.extend(entity.handle_event(event)),
+                (HomeActorInput::Stanza(stanza), _) => stanzas.push(stanza),
+                (HomeActorInput::Event(event), Some(entity)) => {
+                    steps.extend(entity.handle_event(event));
+                }
                 _ => {}
             }
         }
@@ -324,11 +335,11 @@ impl<E: Entity> HomeActor<E> {
         steps
     }
 
-    fn rest(&mut self, context: &mut Context<Self>) -> Vec<E::Step> {
+    fn handle_idle(&mut self, context: &mut Context<Self>) -> Vec<E::Step> {
         if self.homes.is_stopping() {
             return self.close(context);
         }
-        if self.usage() == Usage::Missing {
+        if self.usage() == EntityUsage::Missing {
             (self.entity, self.scheduler.is_stale) = (None, true);
             self.is_done = true;
         }
@@ -358,7 +369,7 @@ impl<E: Entity> HomeActor<E> {
             if actor.entity.is_none() && !actor.scheduler.is_busy() {
                 actor.reopen(context);
             }
-            actor.work(Vec::new(), context);
+            actor.process_queue(Vec::new(), context);
         });
         if let Some(earlier) = self.timer.replace(timer) {
             context.cancel_future(earlier);
@@ -368,7 +379,7 @@ impl<E: Entity> HomeActor<E> {
     fn check_idle(&mut self, context: &mut Context<Self>) {
         let is_quiet =
             std::mem::replace(&mut self.received_at_check, self.received) == self.received;
-        let is_needed = self.scheduler.is_busy() || self.usage() == Usage::InUse;
+        let is_needed = self.scheduler.is_busy() || self.usage() == EntityUsage::InUse;
         if is_quiet && !is_needed && self.deferred.is_empty() {
             self.end(context);
         }
@@ -384,25 +395,27 @@ impl<E: Entity> HomeActor<E> {
         }
     }
 
-    fn usage(&self) -> Usage {
-        self.entity.as_ref().map_or(Usage::Missing, E::usage)
+    fn usage(&self) -> EntityUsage {
+        self.entity.as_ref().map_or(EntityUsage::Missing, E::usage)
     }
 
     fn has_stanzas(&self) -> bool {
-        self.queue.iter().any(|it| matches!(it, Input::Stanza(_)))
+        self.queue
+            .iter()
+            .any(|it| matches!(it, HomeActorInput::Stanza(_)))
     }
 
     /// Empties the queue, and returns its stanzas.
     fn take_stanzas(&mut self) -> Vec<ServiceStanza> {
         let stanzas = self.queue.drain(..).filter_map(|input| match input {
-            Input::Stanza(stanza) => Some(stanza),
-            Input::Event(_) | Input::NodesChanged => None,
+            HomeActorInput::Stanza(stanza) => Some(stanza),
+            HomeActorInput::Event(_) | HomeActorInput::NodesChanged => None,
         });
         stanzas.collect()
     }
 }
 
-impl<E: Entity> Actor for HomeActor<E> {
+impl<E: ServiceEntity> Actor for ServiceHomeActor<E> {
     type Context = Context<Self>;
 
     fn started(&mut self, context: &mut Self::Context) {
@@ -410,7 +423,7 @@ impl<E: Entity> Actor for HomeActor<E> {
     }
 }
 
-impl<E: Entity> Handler<DeliverStanza> for HomeActor<E> {
+impl<E: ServiceEntity> Handler<DeliverStanza> for ServiceHomeActor<E> {
     type Result = ();
 
     fn handle(&mut self, DeliverStanza(stanza): DeliverStanza, context: &mut Self::Context) {
@@ -418,23 +431,23 @@ impl<E: Entity> Handler<DeliverStanza> for HomeActor<E> {
         if self.queue.len() >= E::MAX_QUEUED {
             let inlet = &self.homes.environment.inlet;
             context.wait(wrap_future(
-                inlet.returned(vec![stanza], Unreachable::Unread),
+                inlet.returned(vec![stanza], UnreachableReason::NotReading),
             ));
             return;
         }
-        self.queue.push_back(Input::Stanza(stanza));
-        self.work(Vec::new(), context);
+        self.queue.push_back(HomeActorInput::Stanza(stanza));
+        self.process_queue(Vec::new(), context);
     }
 }
 
-impl<E: Entity> Handler<NodesChanged> for HomeActor<E> {
+impl<E: ServiceEntity> Handler<NodesChanged> for ServiceHomeActor<E> {
     type Result = ();
 
     fn handle(&mut self, _: NodesChanged, context: &mut Self::Context) {
         self.received += 1;
-        if !matches!(self.queue.back(), Some(Input::NodesChanged)) {
-            self.queue.push_back(Input::NodesChanged);
+        if !matches!(self.queue.back(), Some(HomeActorInput::NodesChanged)) {
+            self.queue.push_back(HomeActorInput::NodesChanged);
         }
-        self.work(Vec::new(), context);
+        self.process_queue(Vec::new(), context);
     }
 }

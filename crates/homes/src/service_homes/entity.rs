@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, ready};
-use rookery_delivery::{Routed, ServiceStanza};
+use rookery_delivery::{RoutedStanzas, ServiceStanza};
 use rookery_stanza::BareJid;
-use rookery_storage::{AccountState, Handle, StoreError};
+use rookery_storage::{FencedEntityWriter, StoreError, StoredAccountState};
 use tokio::time::{Instant, sleep};
 
-use crate::Step;
+use crate::ScheduledStep;
 
 /// A store operation in progress.
 pub type StoreFuture<T> = BoxFuture<'static, Result<T, StoreError>>;
@@ -19,18 +19,18 @@ pub type StoreFuture<T> = BoxFuture<'static, Result<T, StoreError>>;
 /// store and sends the stanzas.
 ///
 /// An entity may change its memory before the write is durable: after a failed write it is dropped and opened again.
-pub trait Entity: Sized + Unpin + 'static {
+pub trait ServiceEntity: Sized + Unpin + 'static {
     /// State that all rooms or pubsub domains of the service share.
     type Service: Send + Sync + 'static;
     /// The value that one of the entity's timers or background tasks produces.
     type Event: Unpin + 'static;
     /// The store writes, and the actions that follow them, that result from one input.
-    type Step: Step + Unpin + 'static;
+    type Step: ScheduledStep + Unpin + 'static;
     /// The store's result for a successful write.
     type Written: Unpin + 'static;
 
     /// The kind under which the store keeps this entity, such as a room.
-    const KIND: rookery_storage::Entity;
+    const KIND: rookery_storage::StoredEntityKind;
     /// The kinds of records that are loaded when the entity is opened.
     const RECORDS: &'static [&'static str];
     /// Maximum stanzas queued for one room or pubsub service. Further ones bounce with `remote-server-timeout`.
@@ -54,7 +54,7 @@ pub trait Entity: Sized + Unpin + 'static {
     fn handle_event(&mut self, event: Self::Event) -> Vec<Self::Step>;
 
     /// Handles a change of cluster membership after which the home is still on this node.
-    fn nodes_changed(&mut self, output: &mut Output<Self>);
+    fn nodes_changed(&mut self, output: &mut EntityOutput<Self>);
 
     /// Starts the writes of these steps.
     fn write(&mut self, steps: Vec<&mut Self::Step>) -> StoreFuture<Self::Written>;
@@ -67,7 +67,7 @@ pub trait Entity: Sized + Unpin + 'static {
         &mut self,
         step: Self::Step,
         cause: Option<&ServiceStanza>,
-        output: &mut Output<Self>,
+        output: &mut EntityOutput<Self>,
     );
 
     /// Answers a stanza that could not be handled because the store failed. May return a stanza to handle when the
@@ -76,11 +76,11 @@ pub trait Entity: Sized + Unpin + 'static {
         service: &Self::Service,
         arrived: ServiceStanza,
         error: &StoreError,
-        output: &mut Output<Self>,
+        output: &mut EntityOutput<Self>,
     ) -> Option<ServiceStanza>;
 
     /// Whether the home must stay open while it has no queued input.
-    fn usage(&self) -> Usage;
+    fn usage(&self) -> EntityUsage;
 
     /// Closes the entity after its home has moved or when the node stops. No write is pending. Called until it
     /// returns [`CloseProgress::Done`].
@@ -96,16 +96,16 @@ pub trait Entity: Sized + Unpin + 'static {
 #[derive(Debug)]
 pub struct OpenedEntity {
     /// The handle through which the room or pubsub service writes to the store.
-    pub handle: Handle,
+    pub handle: FencedEntityWriter,
     /// The stored state; `None` if the room or pubsub service does not exist in the store.
-    pub state: Option<AccountState>,
+    pub state: Option<StoredAccountState>,
     /// When the home began to load the stored state.
     pub began: Instant,
 }
 
 /// Whether the home of a room or pubsub service is still needed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Usage {
+pub enum EntityUsage {
     /// The home is in use and stays open.
     InUse,
     /// The home is unused, and closes after a while without input.
@@ -114,7 +114,7 @@ pub enum Usage {
     Missing,
 }
 
-/// The progress of [`Entity::close`].
+/// The progress of [`ServiceEntity::close`].
 #[derive(Debug)]
 pub enum CloseProgress<S> {
     /// These steps must run before closing continues.
@@ -126,24 +126,24 @@ pub enum CloseProgress<S> {
 }
 
 /// The outgoing stanzas and background tasks of a room or pubsub service.
-pub struct Output<E: Entity> {
+pub struct EntityOutput<E: ServiceEntity> {
     /// Stanzas to send, in order.
-    pub stanzas: Vec<Routed>,
+    pub stanzas: Vec<RoutedStanzas>,
     /// The room or pubsub service must be reloaded from the store before its next input.
     pub is_stale: bool,
     pub(super) tasks: Vec<BoxFuture<'static, Option<E::Event>>>,
 }
 
-// === impl Output ===
+// === impl EntityOutput ===
 
-impl<E: Entity> Output<E> {
+impl<E: ServiceEntity> EntityOutput<E> {
     /// Runs a background task, which is cancelled if the home stops. The task's result is handled as an event.
     pub fn spawn(&mut self, task: impl Future<Output = Option<E::Event>> + Send + 'static) {
         self.tasks.push(task.boxed());
     }
 
     /// Sets a timer that delivers `event` to the room or pubsub service after `delay`.
-    pub fn after(&mut self, delay: Duration, event: E::Event)
+    pub fn set_timer(&mut self, delay: Duration, event: E::Event)
     where
         E::Event: Send,
     {
@@ -151,7 +151,7 @@ impl<E: Entity> Output<E> {
     }
 }
 
-impl<E: Entity> Default for Output<E> {
+impl<E: ServiceEntity> Default for EntityOutput<E> {
     fn default() -> Self {
         Self {
             stanzas: Vec::new(),
@@ -161,9 +161,9 @@ impl<E: Entity> Default for Output<E> {
     }
 }
 
-impl<E: Entity> std::fmt::Debug for Output<E> {
+impl<E: ServiceEntity> std::fmt::Debug for EntityOutput<E> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Output")
+        f.debug_struct("EntityOutput")
             .field("stanzas", &self.stanzas.len())
             .finish_non_exhaustive()
     }

@@ -14,49 +14,53 @@ use actix::dev::channel::channel;
 use actix::{Addr, ArbiterHandle, Context};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
-use rookery_delivery::{Nodes, RejectedStanza, ServiceInlet, ServiceStanza, Unreachable};
+use rookery_delivery::{
+    ClusterNodes, RejectedStanza, ServiceInlet, ServiceStanza, UnreachableReason,
+};
 use rookery_lifecycle::Clock;
 use rookery_stanza::BareJid;
-use rookery_storage::Entities;
+use rookery_storage::EntityStorage;
 use tokio::time::sleep;
 
-use actor::{DeliverStanza, HomeActor, NodesChanged};
-pub use entity::{CloseProgress, Entity, OpenedEntity, Output, StoreFuture, Usage};
+use actor::{DeliverStanza, NodesChanged, ServiceHomeActor};
+pub use entity::{
+    CloseProgress, EntityOutput, EntityUsage, OpenedEntity, ServiceEntity, StoreFuture,
+};
 
 /// How often a stopping node checks whether its homes have closed.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The store, threads and routing that a running node provides to a service.
 #[derive(Clone, Debug)]
-pub struct Environment {
+pub struct ServiceEnvironment {
     /// The store and message log of rooms and pubsub services.
-    pub entities: Entities,
+    pub entities: EntityStorage,
     /// The worker threads that run the homes' actors. If empty, they run on the caller's thread.
     pub arbiters: Vec<ArbiterHandle>,
     /// The entry point through which the homes send their stanzas.
     pub inlet: Arc<dyn ServiceInlet>,
     /// The other nodes of the cluster; `None` on a single node.
-    pub nodes: Option<Arc<dyn Nodes>>,
+    pub nodes: Option<Arc<dyn ClusterNodes>>,
     /// The source of the current time.
     pub clock: Clock,
 }
 
 /// The homes of one service on this node.
-pub struct ServiceHomes<E: Entity> {
-    environment: Environment,
-    homes: Mutex<BTreeMap<BareJid, Entry<E>>>,
+pub struct ServiceHomes<E: ServiceEntity> {
+    environment: ServiceEnvironment,
+    homes: Mutex<BTreeMap<BareJid, ServiceHomeEntry<E>>>,
     is_stopping: AtomicBool,
 }
 
-struct Entry<E: Entity> {
-    address: Addr<HomeActor<E>>,
+struct ServiceHomeEntry<E: ServiceEntity> {
+    address: Addr<ServiceHomeActor<E>>,
     /// The number of messages sent to the actor, which does not stop before it has received them all.
     sent: u64,
 }
 
-impl<E: Entity> ServiceHomes<E> {
+impl<E: ServiceEntity> ServiceHomes<E> {
     /// Creates an empty set of homes. Each home starts when its first stanza arrives.
-    pub fn new(environment: Environment) -> Arc<Self> {
+    pub fn new(environment: ServiceEnvironment) -> Arc<Self> {
         Arc::new(Self {
             environment,
             homes: Mutex::default(),
@@ -86,14 +90,17 @@ impl<E: Entity> ServiceHomes<E> {
             .address
             .try_send(DeliverStanza(stanza))
             .map_err(|error| {
-                let (outward, why) = (error.into_inner().0, Unreachable::Unread);
-                Box::new(RejectedStanza { outward, why })
+                let (outward, why) = (error.into_inner().0, UnreachableReason::NotReading);
+                Box::new(RejectedStanza {
+                    service_stanza: outward,
+                    why,
+                })
             })?;
         entry.sent += 1;
         Ok(())
     }
 
-    fn start(self: &Arc<Self>, service: &Arc<E::Service>, key: &BareJid) -> Entry<E> {
+    fn start(self: &Arc<Self>, service: &Arc<E::Service>, key: &BareJid) -> ServiceHomeEntry<E> {
         let mut hash = DefaultHasher::new();
         key.hash(&mut hash);
         let arbiters = &self.environment.arbiters;
@@ -102,14 +109,14 @@ impl<E: Entity> ServiceHomes<E> {
         let (address, mailbox) = channel(E::MAX_QUEUED);
         let (homes, service, key) = (Arc::clone(self), Arc::clone(service), key.clone());
         let run = move || {
-            Context::with_receiver(mailbox).run(HomeActor::new(homes, service, key));
+            Context::with_receiver(mailbox).run(ServiceHomeActor::new(homes, service, key));
         };
         match arbiters.get(at) {
             Some(arbiter) => drop(arbiter.spawn_fn(run)),
             None => run(),
         }
         let address = Addr::new(address);
-        Entry { address, sent: 0 }
+        ServiceHomeEntry { address, sent: 0 }
     }
 
     /// Whether the room or pubsub domain `key` has a running home on this node.
@@ -159,7 +166,7 @@ impl<E: Entity> ServiceHomes<E> {
     }
 }
 
-impl<E: Entity> fmt::Debug for ServiceHomes<E> {
+impl<E: ServiceEntity> fmt::Debug for ServiceHomes<E> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_set().entries(self.homes.lock().keys()).finish()
     }

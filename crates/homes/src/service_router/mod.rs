@@ -14,31 +14,32 @@ use std::sync::{Arc, OnceLock};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use rookery_delivery::{
-    Credit, Envelope, InFlight, Load, NodeId, Nodes, PeerMessage, Permit, Placement,
-    RejectedStanza, ServiceStanza, Services, Source, Unreachable,
+    ClusterNodes, CreditPermit, DomainServices, InFlightCounter, InputSource, NodeId, PeerEnvelope,
+    PeerMessage, RejectedStanza, SenderCredit, ServicePlacement, ServiceStanza, TrafficLoad,
+    UnreachableReason,
 };
 use rookery_lifecycle::{Clock, TaskScope};
-use rookery_stanza::{BareJid, Jid, Kind};
+use rookery_stanza::{BareJid, Jid, StanzaType};
 use rookery_telemetry::{Counter, Gauge};
 use tokio::time::Instant;
 
-use crate::{Outbox, Returns};
+use crate::{HomeOutbox, PendingReturns};
 
 /// Idle outboxes are dropped only once the router has at least this many outboxes.
 const MIN_ROUTES: usize = 1024;
 
-const NO_LOAD: Load = Load {
+const NO_LOAD: TrafficLoad = TrafficLoad {
     stanzas: 0,
     bytes: 0,
 };
 
 /// Counts the stanzas that the service router receives and forwards, and bounces those that it cannot deliver.
-pub trait Accounting: Send + Sync + fmt::Debug {
+pub trait RouterAccounting: Send + Sync + fmt::Debug {
     /// Counts a stanza that another node sent or returned to this node.
-    fn received(&self, kind: Kind);
+    fn received(&self, kind: StanzaType);
 
     /// Counts a stanza that was forwarded to another node.
-    fn forwarded(&self, kind: Kind);
+    fn forwarded(&self, kind: StanzaType);
 
     /// Sends an error to the sender of a stanza.
     fn bounce(&self, refused: RejectedStanza) -> BoxFuture<'static, ()>;
@@ -48,9 +49,9 @@ pub trait Accounting: Send + Sync + fmt::Debug {
 #[derive(Debug)]
 pub struct ServiceRouterDeps {
     /// The services of this node.
-    pub services: Services,
+    pub services: DomainServices,
     /// The other nodes of the cluster.
-    pub nodes: Arc<dyn Nodes>,
+    pub nodes: Arc<dyn ClusterNodes>,
     /// Owns the task that watches moving outboxes.
     pub scope: TaskScope,
     /// The source of the current time.
@@ -63,20 +64,20 @@ pub struct ServiceRouterDeps {
 
 /// Routes this node's stanzas to rooms, pubsub services, remote domains and components, with one outbox for each.
 pub struct ServiceRouter {
-    parts: ServiceRouterDeps,
-    accounting: OnceLock<Arc<dyn Accounting>>,
+    deps: ServiceRouterDeps,
+    accounting: OnceLock<Arc<dyn RouterAccounting>>,
     /// Issues permits for stanzas that have none, so that they can be counted as in flight.
-    credit: Arc<Credit>,
+    credit: Arc<SenderCredit>,
     /// Locked while a stanza is sent, which keeps stanzas in order. So services must not call the router from
     /// `deliver`.
-    state: Mutex<State>,
+    state: Mutex<ServiceRouterState>,
 }
 
 #[derive(Debug, Default)]
-struct State {
-    routes: HashMap<BareJid, Route>,
+struct ServiceRouterState {
+    routes: HashMap<BareJid, ServiceRoute>,
     /// The number of routes that remained after idle ones were last dropped.
-    swept: usize,
+    routes_after_sweep: usize,
     /// The addresses whose outboxes are waiting for a home to move.
     moving: BTreeSet<BareJid>,
     /// The number of stanzas that wait in moving outboxes.
@@ -85,16 +86,16 @@ struct State {
     is_watched: bool,
     /// The sequence number of the last stanza that was sent to a home on this node.
     last_local: u64,
-    returns: Returns,
+    returns: PendingReturns,
     /// Rejected stanzas that the polling task has yet to bounce.
     refused: Vec<RejectedStanza>,
 }
 
 #[derive(Debug)]
-struct Route {
-    outbox: Outbox<HeldStanza>,
+struct ServiceRoute {
+    outbox: HomeOutbox<HeldStanza>,
     /// Counts the stanzas that the owner node has neither acknowledged nor returned.
-    in_flight: InFlight,
+    in_flight: InFlightCounter,
 }
 
 #[derive(Debug)]
@@ -103,18 +104,18 @@ struct HeldStanza {
     since: Instant,
 }
 
-// === impl Route ===
+// === impl ServiceRoute ===
 
-impl Route {
+impl ServiceRoute {
     fn new(owner: NodeId) -> Self {
         Self {
-            outbox: Outbox::new(owner),
-            in_flight: InFlight::default(),
+            outbox: HomeOutbox::new(owner),
+            in_flight: InFlightCounter::default(),
         }
     }
 
     fn is_idle(&self) -> bool {
-        !self.outbox.is_moving() && self.in_flight.is_over()
+        !self.outbox.is_moving() && self.in_flight.is_drained()
     }
 }
 
@@ -124,15 +125,15 @@ impl ServiceRouter {
     /// Creates a router, which must be [opened](Self::open) before use.
     pub fn new(parts: ServiceRouterDeps) -> Arc<Self> {
         Arc::new(Self {
-            parts,
+            deps: parts,
             accounting: OnceLock::new(),
-            credit: Credit::new(NO_LOAD),
+            credit: SenderCredit::new(NO_LOAD),
             state: Mutex::default(),
         })
     }
 
     /// Sets the handler that counts and bounces stanzas.
-    pub fn open(&self, accounting: Arc<dyn Accounting>) {
+    pub fn open(&self, accounting: Arc<dyn RouterAccounting>) {
         self.accounting.get_or_init(|| accounting);
     }
 
@@ -142,7 +143,7 @@ impl ServiceRouter {
     /// Returns the stanza if the recipient is unreachable or a queue is full.
     pub fn send(self: &Arc<Self>, stanza: ServiceStanza) -> Result<(), Box<RejectedStanza>> {
         let Some(key) = self.key_of(&stanza) else {
-            return self.parts.services.deliver(stanza);
+            return self.deps.services.deliver(stanza);
         };
         let state = &mut *self.state.lock();
         let sent = self.send_to(state, &key, stanza);
@@ -158,91 +159,95 @@ impl ServiceRouter {
     /// The address under which the routing table lists a stanza's recipient; `None` if any node can handle the stanza.
     fn key_of(&self, stanza: &ServiceStanza) -> Option<BareJid> {
         let to = stanza.stanza.to.as_ref()?;
-        match self.parts.services.placement(to) {
-            Placement::AnyNode => None,
-            Placement::Home(key) => Some(key),
-            Placement::Connection { .. } => BareJid::parse(to.domain()).ok(),
+        match self.deps.services.placement(to) {
+            ServicePlacement::AnyNode => None,
+            ServicePlacement::Home(key) => Some(key),
+            ServicePlacement::Connection { .. } => BareJid::parse(to.domain()).ok(),
         }
     }
 
     /// The node that owns `key`. For a component that is connected nowhere this is the local node, which refuses the
     /// stanza.
     fn owner(&self, key: &BareJid) -> NodeId {
-        let (nodes, jid): (_, &Jid) = (&self.parts.nodes, key.as_jid());
-        let other = match self.parts.services.placement(jid) {
-            Placement::AnyNode | Placement::Connection { is_here: true } => None,
-            Placement::Connection { is_here: false } => nodes.component(key.domain()),
-            Placement::Home(_) => nodes.home(key),
+        let (nodes, jid): (_, &Jid) = (&self.deps.nodes, key.as_jid());
+        let other = match self.deps.services.placement(jid) {
+            ServicePlacement::AnyNode | ServicePlacement::Connection { is_here: true } => None,
+            ServicePlacement::Connection { is_here: false } => nodes.component(key.domain()),
+            ServicePlacement::Home(_) => nodes.home(key),
         };
-        other.unwrap_or_else(|| nodes.own())
+        other.unwrap_or_else(|| nodes.own_id())
     }
 
     fn send_to(
         &self,
-        state: &mut State,
+        state: &mut ServiceRouterState,
         key: &BareJid,
         mut stanza: ServiceStanza,
     ) -> Result<(), Box<RejectedStanza>> {
-        if state.routes.len() >= MIN_ROUTES.max(2 * state.swept) {
+        if state.routes.len() >= MIN_ROUTES.max(2 * state.routes_after_sweep) {
             state.routes.retain(|_, route| !route.is_idle());
-            state.swept = state.routes.len();
+            state.routes_after_sweep = state.routes.len();
         }
         let owner = self.owner(key);
         let route = state.routes.entry(key.clone());
-        let route = route.or_insert_with(|| Route::new(owner));
+        let route = route.or_insert_with(|| ServiceRoute::new(owner));
         if route.outbox.owner() != owner && route.is_idle() {
-            *route = Route::new(owner);
+            *route = ServiceRoute::new(owner);
         }
         if route.outbox.owner() != owner || route.outbox.is_moving() {
             return self.hold(state, key, stanza);
         }
         // A bounce carries the permit of the fan-out that caused it. Holding it would deadlock: the room's former
         // home waits for the fan-out, and the next home waits for the former.
-        let is_bounce = stanza.stanza.is_error() && self.parts.services.has_rooms(key.domain());
+        let is_bounce = stanza.stanza.is_error() && self.deps.services.has_rooms(key.domain());
         let permit = stanza.permit.take().filter(|_| !is_bounce);
-        let now = || self.parts.clock.now().into_std();
+        let now = || self.deps.clock.now().into_std();
         let permit = permit.unwrap_or_else(|| self.credit.take(NO_LOAD, now()));
-        stanza.permit = Some(permit.by(&route.in_flight));
-        let sent = if owner == self.parts.nodes.own() {
+        stanza.permit = Some(permit.counted_on(&route.in_flight));
+        let sent = if owner == self.deps.nodes.own_id() {
             state.last_local += 1;
-            stanza.source = Source::Node {
+            stanza.source = InputSource::Node {
                 node: owner,
                 number: state.last_local,
                 item: 0,
             };
-            self.parts.services.deliver(stanza)
+            self.deps.services.deliver(stanza)
         } else {
             self.post(&mut route.outbox, stanza)
         };
         let Err(mut refused) = sent else {
             return Ok(());
         };
-        refused.outward.permit = refused.outward.permit.map(Permit::back);
+        refused.service_stanza.permit =
+            refused.service_stanza.permit.map(CreditPermit::leave_route);
         if self.owner(key) == owner {
             return Err(refused);
         }
-        self.send_to(state, key, refused.outward)
+        self.send_to(state, key, refused.service_stanza)
     }
 
     fn post(
         &self,
-        outbox: &mut Outbox<HeldStanza>,
+        outbox: &mut HomeOutbox<HeldStanza>,
         stanza: ServiceStanza,
     ) -> Result<(), Box<RejectedStanza>> {
         let kind = stanza.stanza.kind;
-        let envelope = Envelope {
+        let envelope = PeerEnvelope {
             permit: stanza.permit,
             ..PeerMessage::ForService(stanza.stanza, stanza.ingress).into()
         };
-        match self.parts.nodes.post(outbox.owner(), envelope) {
+        match self.deps.nodes.post(outbox.owner(), envelope) {
             Ok(number) => {
                 outbox.posted(number);
                 self.count(|it| it.forwarded(kind));
                 Ok(())
             }
             Err(envelope) => stanza_of(*envelope).map_or(Ok(()), |outward| {
-                let why = Unreachable::Unread;
-                Err(Box::new(RejectedStanza { outward, why }))
+                let why = UnreachableReason::NotReading;
+                Err(Box::new(RejectedStanza {
+                    service_stanza: outward,
+                    why,
+                }))
             }),
         }
     }
@@ -256,15 +261,15 @@ impl ServiceRouter {
         }
     }
 
-    fn count(&self, count: impl FnOnce(&dyn Accounting)) {
+    fn count(&self, count: impl FnOnce(&dyn RouterAccounting)) {
         if let Some(accounting) = self.accounting.get() {
             count(&**accounting);
         }
     }
 
-    fn count_held(&self, state: &mut State, change: i8) {
+    fn count_held(&self, state: &mut ServiceRouterState, change: i8) {
         state.held = state.held.saturating_add_signed(change.into());
-        self.parts.held.add(change.into());
+        self.deps.held.add(change.into());
     }
 }
 
@@ -275,7 +280,7 @@ impl fmt::Debug for ServiceRouter {
 }
 
 /// The stanza of a peer message for a service.
-fn stanza_of(envelope: Envelope) -> Option<ServiceStanza> {
+fn stanza_of(envelope: PeerEnvelope) -> Option<ServiceStanza> {
     match envelope.message {
         PeerMessage::ForService(stanza, ingress) => {
             Some(ServiceStanza::new(stanza, ingress, envelope.permit))

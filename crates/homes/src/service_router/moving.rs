@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rookery_delivery::{PeerMessage, RejectedStanza, ServiceStanza, Unreachable};
+use rookery_delivery::{PeerMessage, RejectedStanza, ServiceStanza, UnreachableReason};
 use rookery_stanza::BareJid;
 use tokio::time::{Instant, sleep};
 
-use super::{HeldStanza, Route, ServiceRouter, State};
+use super::{HeldStanza, ServiceRoute, ServiceRouter, ServiceRouterState};
 
 /// How many stanzas all outboxes together may hold.
 const MAX_HELD_STANZAS: usize = 100_000;
@@ -29,7 +29,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 impl HeldStanza {
     pub(super) fn new(mut stanza: ServiceStanza, since: Instant) -> Self {
-        if stanza.stanza.kind.is_answer() {
+        if stanza.stanza.kind.is_response() {
             // An IQ result or error carries the permit of the stanza that it answers. This outbox may be waiting for
             // that stanza, so holding the permit could deadlock.
             stanza.permit = None;
@@ -43,39 +43,42 @@ impl HeldStanza {
 impl ServiceRouter {
     pub(super) fn hold(
         &self,
-        state: &mut State,
+        state: &mut ServiceRouterState,
         key: &BareJid,
         stanza: ServiceStanza,
     ) -> Result<(), Box<RejectedStanza>> {
         self.recall(state, key);
         let size = stanza.stanza.size();
-        let has_room = |route: &&mut Route| {
+        let has_room = |route: &&mut ServiceRoute| {
             let outbox = &route.outbox;
             state.held < MAX_HELD_STANZAS && outbox.has_room(size, usize::MAX, MAX_HELD_BYTES)
         };
         let Some(route) = state.routes.get_mut(key).filter(has_room) else {
-            self.parts.rejected.increment();
-            let (outward, why) = (stanza, Unreachable::Unread);
-            return Err(Box::new(RejectedStanza { outward, why }));
+            self.deps.rejected.increment();
+            let (outward, why) = (stanza, UnreachableReason::NotReading);
+            return Err(Box::new(RejectedStanza {
+                service_stanza: outward,
+                why,
+            }));
         };
         route
             .outbox
-            .hold(size, HeldStanza::new(stanza, self.parts.clock.now()));
+            .hold(size, HeldStanza::new(stanza, self.deps.clock.now()));
         self.count_held(state, 1);
         Ok(())
     }
 
     /// Asks the former owner of `key` to return its unprocessed stanzas, unless a recall was already sent.
-    pub(super) fn recall(&self, state: &mut State, key: &BareJid) {
-        let Some(Route { outbox, .. }) = state.routes.get_mut(key) else {
+    pub(super) fn recall(&self, state: &mut ServiceRouterState, key: &BareJid) {
+        let Some(ServiceRoute { outbox, .. }) = state.routes.get_mut(key) else {
             return;
         };
         if !outbox.recall() {
             return;
         }
         state.moving.insert(key.clone());
-        let (nodes, recall) = (&self.parts.nodes, PeerMessage::Recall(key.clone()));
-        let former = Some(outbox.owner()).filter(|it| *it != nodes.own());
+        let (nodes, recall) = (&self.deps.nodes, PeerMessage::Recall(key.clone()));
+        let former = Some(outbox.owner()).filter(|it| *it != nodes.own_id());
         match former.and_then(|it| nodes.post(it, recall.into()).ok()) {
             Some(number) => outbox.posted(number),
             None => outbox.skip_recall(),
@@ -83,7 +86,7 @@ impl ServiceRouter {
     }
 
     /// Starts the task that polls moving outboxes and bounces rejected stanzas, if it is needed and not running.
-    pub(super) fn watch(self: &Arc<Self>, state: &mut State) {
+    pub(super) fn watch(self: &Arc<Self>, state: &mut ServiceRouterState) {
         if state.is_watched || state.moving.is_empty() && state.refused.is_empty() {
             return;
         }
@@ -94,7 +97,7 @@ impl ServiceRouter {
                 sleep(POLL_INTERVAL).await;
             }
         };
-        let spawned = self.parts.scope.spawn("service-outboxes", task);
+        let spawned = self.deps.scope.spawn("service-outboxes", task);
         state.is_watched = spawned.is_ok();
         if let Err(error) = spawned {
             tracing::warn!(%error, "cannot start the resend task; stanzas for a moved home are held until the next stanza is sent");
@@ -104,7 +107,7 @@ impl ServiceRouter {
     /// Resends the outboxes whose moves are complete. Returns the stanzas to bounce, or `None` if polling can stop.
     fn advance(&self) -> Option<Vec<RejectedStanza>> {
         let state = &mut *self.state.lock();
-        let now = self.parts.clock.now();
+        let now = self.deps.clock.now();
         for key in std::mem::take(&mut state.moving) {
             let Some(route) = state.routes.get_mut(&key) else {
                 continue;
@@ -116,17 +119,20 @@ impl ServiceRouter {
                     .items()
                     .any(|it| now - it.since >= RESEND_TIMEOUT)
             };
-            if route.outbox.is_recalled() && (route.in_flight.is_over() || is_late()) {
+            if route.outbox.is_recalled() && (route.in_flight.is_drained() || is_late()) {
                 self.resend(state, &key);
                 continue;
             }
             let overdue = route.outbox.take_overdue(|held| {
-                held.stanza.stanza.kind.is_answerable() && now - held.since >= HOLD_TIMEOUT
+                held.stanza.stanza.kind.gets_error_reply() && now - held.since >= HOLD_TIMEOUT
             });
             for HeldStanza { stanza, .. } in overdue {
                 self.count_held(state, -1);
-                let (outward, why) = (stanza, Unreachable::Unread);
-                state.refused.push(RejectedStanza { outward, why });
+                let (outward, why) = (stanza, UnreachableReason::NotReading);
+                state.refused.push(RejectedStanza {
+                    service_stanza: outward,
+                    why,
+                });
             }
             state.moving.insert(key);
         }
@@ -135,9 +141,9 @@ impl ServiceRouter {
     }
 
     /// Sends the contents of an outbox to the current owner.
-    fn resend(&self, state: &mut State, key: &BareJid) {
+    fn resend(&self, state: &mut ServiceRouterState, key: &BareJid) {
         let route = state.routes.remove(key);
-        let now = self.parts.clock.now().into_std();
+        let now = self.deps.clock.now().into_std();
         for HeldStanza { stanza, .. } in route.into_iter().flat_map(|it| it.outbox.into_items()) {
             self.count_held(state, -1);
             if stanza
@@ -145,8 +151,11 @@ impl ServiceRouter {
                 .as_ref()
                 .is_some_and(|it| it.since() + RESEND_TIMEOUT < now)
             {
-                let (outward, why) = (stanza, Unreachable::Unread);
-                state.refused.push(RejectedStanza { outward, why });
+                let (outward, why) = (stanza, UnreachableReason::NotReading);
+                state.refused.push(RejectedStanza {
+                    service_stanza: outward,
+                    why,
+                });
             } else if let Err(refused) = self.send_to(state, key, stanza) {
                 state.refused.push(*refused);
             }

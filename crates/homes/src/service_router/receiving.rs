@@ -3,44 +3,48 @@
 use std::sync::Arc;
 
 use rookery_delivery::{
-    Envelope, NodeId, Notice, PeerMessage, Permit, RejectedStanza, ReturnedMessages, ServiceStanza,
-    Source, Stanzas, Unreachable,
+    CreditPermit, FederationNotice, InputSource, NodeId, PeerEnvelope, PeerMessage, RejectedStanza,
+    ReturnedMessages, RoutedPayload, ServiceStanza, UnreachableReason,
 };
 use rookery_stanza::{BareJid, Jid};
 
-use super::{HeldStanza, Route, ServiceRouter, ServiceRouterDeps, State, stanza_of};
+use super::{
+    HeldStanza, ServiceRoute, ServiceRouter, ServiceRouterDeps, ServiceRouterState, stanza_of,
+};
 
 impl ServiceRouter {
     /// Whether a peer message is for this router, and not for an account shard.
-    pub fn takes(&self, message: &PeerMessage) -> bool {
+    pub fn handles(&self, message: &PeerMessage) -> bool {
         let domain = match message {
             PeerMessage::ForService(..) | PeerMessage::Notice(_) => return true,
-            PeerMessage::Stanzas(Stanzas::One(stanza, _)) => stanza.to.as_ref().map(Jid::domain),
+            PeerMessage::Stanzas(RoutedPayload::One(stanza, _)) => {
+                stanza.to.as_ref().map(Jid::domain)
+            }
             PeerMessage::Recall(key) | PeerMessage::Returned(ReturnedMessages { key, .. }) => {
                 Some(key.domain())
             }
             _ => None,
         };
-        domain.is_some_and(|domain| self.parts.services.serves(domain))
+        domain.is_some_and(|domain| self.deps.services.serves(domain))
     }
 
-    /// Handles, in order, the peer messages from a node that are [for this router](Self::takes).
-    pub async fn receive(self: &Arc<Self>, from: NodeId, messages: Vec<Envelope>) {
+    /// Handles, in order, the peer messages from a node that are [for this router](Self::handles).
+    pub async fn receive(self: &Arc<Self>, from: NodeId, messages: Vec<PeerEnvelope>) {
         let mut refused = Vec::new();
         for envelope in messages {
             refused.extend(self.receive_one(from, envelope).err().map(|it| *it));
         }
-        self.state.lock().returns.post(&*self.parts.nodes);
+        self.state.lock().returns.post(&*self.deps.nodes);
         self.bounce(refused).await;
     }
 
     fn receive_one(
         self: &Arc<Self>,
         node: NodeId,
-        envelope: Envelope,
+        envelope: PeerEnvelope,
     ) -> Result<(), Box<RejectedStanza>> {
         let (number, permit) = (envelope.number, envelope.permit);
-        let source = Source::Node {
+        let source = InputSource::Node {
             node,
             number,
             item: 0,
@@ -50,10 +54,10 @@ impl ServiceRouter {
                 let stanza = ServiceStanza::new(stanza, ingress, permit);
                 return self.deliver_or_return(node, ServiceStanza { source, ..stanza });
             }
-            PeerMessage::Stanzas(Stanzas::One(stanza, ingress)) => {
+            PeerMessage::Stanzas(RoutedPayload::One(stanza, ingress)) => {
                 return self.deliver_or_forward(ServiceStanza::new(stanza, ingress, permit));
             }
-            PeerMessage::Notice(notice) => self.parts.services.notify(&notice),
+            PeerMessage::Notice(notice) => self.deps.services.notify(&notice),
             PeerMessage::Recall(key) => self.state.lock().returns.answer_recall(&key, source),
             PeerMessage::Returned(returned) => self.take_back(node, &returned),
             _ => {}
@@ -68,14 +72,16 @@ impl ServiceRouter {
     ) -> Result<(), Box<RejectedStanza>> {
         let mut state = self.state.lock();
         if let Some(key) = self.key_of(&stanza)
-            && (self.owner(&key) != self.parts.nodes.own()
+            && (self.owner(&key) != self.deps.nodes.own_id()
                 || state.returns.is_returning(from, &key))
         {
-            state.returns.give_back(&key, stanza.source, stanza.permit);
+            state
+                .returns
+                .return_item(&key, stanza.source, stanza.permit);
             return Ok(());
         }
         self.count(|it| it.received(stanza.stanza.kind));
-        self.parts.services.deliver(stanza)
+        self.deps.services.deliver(stanza)
     }
 
     /// Handles a stanza from a node of the previous version. Such a node cannot accept returned stanzas, and sends its
@@ -86,17 +92,17 @@ impl ServiceRouter {
     ) -> Result<(), Box<RejectedStanza>> {
         let ServiceRouterDeps {
             services, nodes, ..
-        } = &self.parts;
+        } = &self.deps;
         let addresses = stanza.stanza.from.as_ref().zip(stanza.stanza.to.as_ref());
         let is_notice = addresses.is_some_and(|(from, to)| {
-            from.domain() == to.domain() && services.is_of_others(to.domain())
+            from.domain() == to.domain() && services.is_remote_domain(to.domain())
         });
         if is_notice {
-            services.notify(&Notice::from_stanza(stanza.stanza));
+            services.notify(&FederationNotice::from_stanza(stanza.stanza));
             return Ok(());
         }
         self.count(|it| it.received(stanza.stanza.kind));
-        let is_elsewhere = |key: BareJid| self.owner(&key) != nodes.own();
+        let is_elsewhere = |key: BareJid| self.owner(&key) != nodes.own_id();
         if self.key_of(&stanza).is_some_and(is_elsewhere) {
             return self.send(stanza);
         }
@@ -106,17 +112,17 @@ impl ServiceRouter {
     /// Handles the stanzas that a former owner node has returned, or its answer to a recall.
     fn take_back(self: &Arc<Self>, from: NodeId, returned: &ReturnedMessages) {
         let (state, key) = (&mut *self.state.lock(), &returned.key);
-        for envelope in self.parts.nodes.take_back(from, &returned.unbegun) {
+        for envelope in self.deps.nodes.take_back(from, &returned.unprocessed) {
             let number = envelope.number;
             if let Some(stanza) = stanza_of(envelope) {
                 self.count(|it| it.received(stanza.stanza.kind));
-                let (route, held) = self.came_back(state, key, from, stanza);
+                let (route, held) = self.prepare_returned(state, key, from, stanza);
                 route.outbox.returned(number, held);
             }
         }
         let route = state.routes.get_mut(key);
         if let Some(route) = route.filter(|it| it.outbox.owner() == from && it.outbox.is_moving()) {
-            route.outbox.answered(returned.upto);
+            route.outbox.recall_answered(returned.last_examined);
             self.recall(state, key);
         }
         self.watch(state);
@@ -124,36 +130,39 @@ impl ServiceRouter {
 
     /// Returns stanzas to their outboxes, because their recipient's home moved before a local service processed them.
     pub fn not_owner(self: &Arc<Self>, batch: Vec<ServiceStanza>) {
-        let (state, own) = (&mut *self.state.lock(), self.parts.nodes.own());
+        let (state, own) = (&mut *self.state.lock(), self.deps.nodes.own_id());
         for mut stanza in batch {
             let Some(key) = self.key_of(&stanza) else {
-                let (outward, why) = (stanza, Unreachable::Unread);
-                state.refused.push(RejectedStanza { outward, why });
+                let (outward, why) = (stanza, UnreachableReason::NotReading);
+                state.refused.push(RejectedStanza {
+                    service_stanza: outward,
+                    why,
+                });
                 continue;
             };
             match std::mem::take(&mut stanza.source) {
-                Source::Node { node, number, .. } if node == own => {
-                    let (route, held) = self.came_back(state, &key, own, stanza);
+                InputSource::Node { node, number, .. } if node == own => {
+                    let (route, held) = self.prepare_returned(state, &key, own, stanza);
                     route.outbox.returned(number, held);
                     self.recall(state, &key);
                 }
-                source @ Source::Node { .. } => {
+                source @ InputSource::Node { .. } => {
                     self.count(|it| it.forwarded(stanza.stanza.kind));
-                    state.returns.give_back(&key, source, stanza.permit);
+                    state.returns.return_item(&key, source, stanza.permit);
                 }
-                Source::Here => {
+                InputSource::Here => {
                     let refused = self.send_to(state, &key, stanza).err();
                     state.refused.extend(refused.map(|it| *it));
                 }
             }
         }
-        state.returns.post(&*self.parts.nodes);
+        state.returns.post(&*self.deps.nodes);
         self.watch(state);
     }
 
     /// Handles the peer messages that a node had not acknowledged when it went down. IQ requests bounce, because they
     /// may have been executed; other stanzas are resent.
-    pub fn node_down(self: &Arc<Self>, node: NodeId, unsettled: Vec<Envelope>) {
+    pub fn node_down(self: &Arc<Self>, node: NodeId, unsettled: Vec<PeerEnvelope>) {
         let state = &mut *self.state.lock();
         state.returns.forget(node);
         for envelope in unsettled {
@@ -163,15 +172,18 @@ impl ServiceRouter {
             };
             self.count(|it| it.received(stanza.stanza.kind));
             if let Some(key) = self.key_of(&stanza).filter(|_| !stanza.stanza.is_request()) {
-                let (route, held) = self.came_back(state, &key, node, stanza);
+                let (route, held) = self.prepare_returned(state, &key, node, stanza);
                 route.outbox.unsettled(number, held);
             } else {
-                stanza.permit = stanza.permit.map(Permit::back);
-                let (outward, why) = (stanza, Unreachable::NodeDown);
-                state.refused.push(RejectedStanza { outward, why });
+                stanza.permit = stanza.permit.map(CreditPermit::leave_route);
+                let (outward, why) = (stanza, UnreachableReason::NodeDown);
+                state.refused.push(RejectedStanza {
+                    service_stanza: outward,
+                    why,
+                });
             }
         }
-        for (key, Route { outbox, .. }) in &mut state.routes {
+        for (key, ServiceRoute { outbox, .. }) in &mut state.routes {
             if outbox.owner() == node && outbox.is_moving() {
                 outbox.skip_recall();
                 state.moving.insert(key.clone());
@@ -181,18 +193,18 @@ impl ServiceRouter {
     }
 
     /// Stops counting a stanza as in flight to `owner`, and returns it with its route, ready to be held for resending.
-    fn came_back<'a>(
+    fn prepare_returned<'a>(
         &self,
-        state: &'a mut State,
+        state: &'a mut ServiceRouterState,
         key: &BareJid,
         owner: NodeId,
         mut stanza: ServiceStanza,
-    ) -> (&'a mut Route, HeldStanza) {
+    ) -> (&'a mut ServiceRoute, HeldStanza) {
         self.count_held(state, 1);
-        stanza.permit = stanza.permit.map(Permit::back);
-        let since = self.parts.clock.now();
+        stanza.permit = stanza.permit.map(CreditPermit::leave_route);
+        let since = self.deps.clock.now();
         let route = state.routes.entry(key.clone());
-        let route = route.or_insert_with(|| Route::new(owner));
+        let route = route.or_insert_with(|| ServiceRoute::new(owner));
         (route, HeldStanza::new(stanza, since))
     }
 }

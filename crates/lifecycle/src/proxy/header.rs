@@ -19,7 +19,7 @@ const CRC32C: u8 = 0x03;
 
 /// The origin of a proxied connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Source {
+pub enum ConnectionOrigin {
     /// A client with this address.
     Client(SocketAddr),
     /// The proxy itself, as for a health check, or an unknown client.
@@ -28,22 +28,22 @@ pub enum Source {
 
 /// Incremental parser for one header.
 #[derive(Debug, Default)]
-pub struct HeaderReader {
+pub struct ProxyHeaderParser {
     seen: Vec<u8>,
 }
 
 /// The result of parsing one chunk of a connection's PROXY header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ParseProgress {
+pub struct ProxyHeaderProgress {
     /// Number of bytes of the chunk that belong to the header.
     pub bytes: usize,
     /// The connection's origin, once the header is complete.
-    pub source: Option<Source>,
+    pub source: Option<ConnectionOrigin>,
 }
 
 /// Why a connection's first bytes are not a valid PROXY header. The connection must be aborted (§2.1).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum HeaderError {
+pub enum ProxyHeaderError {
     /// The input starts with neither version's signature.
     #[error("the connection does not start with a PROXY header")]
     Missing,
@@ -58,9 +58,9 @@ pub enum HeaderError {
     Checksum,
 }
 
-// === impl HeaderReader ===
+// === impl ProxyHeaderParser ===
 
-impl HeaderReader {
+impl ProxyHeaderParser {
     /// Whether a connection that begins with this byte can have a header. XMPP begins with `<`, and TLS
     /// with 22.
     pub fn can_begin_with(byte: u8) -> bool {
@@ -71,44 +71,44 @@ impl HeaderReader {
     ///
     /// # Errors
     /// As soon as the input cannot be a valid header.
-    pub fn read(&mut self, piece: &[u8]) -> Result<ParseProgress, HeaderError> {
+    pub fn read(&mut self, piece: &[u8]) -> Result<ProxyHeaderProgress, ProxyHeaderError> {
         for (before, byte) in piece.iter().enumerate() {
             self.seen.push(*byte);
             let source = self.complete()?;
             if source.is_some() {
                 let bytes = before + 1;
-                return Ok(ParseProgress { bytes, source });
+                return Ok(ProxyHeaderProgress { bytes, source });
             }
         }
-        Ok(ParseProgress {
+        Ok(ProxyHeaderProgress {
             bytes: piece.len(),
             source: None,
         })
     }
 
     /// The parsed origin, if the header is complete.
-    fn complete(&self) -> Result<Option<Source>, HeaderError> {
+    fn complete(&self) -> Result<Option<ConnectionOrigin>, ProxyHeaderError> {
         let begins = |start: &[u8]| start.iter().zip(&self.seen).all(|(a, b)| a == b);
         if begins(V1) {
-            self.line()
+            self.parse_v1()
         } else if begins(V2) {
-            self.block()
+            self.parse_v2()
         } else {
-            Err(HeaderError::Missing)
+            Err(ProxyHeaderError::Missing)
         }
     }
 
     /// Parses the buffered bytes as a version 1 text header (§2.1); `None` if it is incomplete.
-    fn line(&self) -> Result<Option<Source>, HeaderError> {
+    fn parse_v1(&self) -> Result<Option<ConnectionOrigin>, ProxyHeaderError> {
         match self.seen.strip_suffix(b"\r\n") {
-            Some(line) => read_line(line).map(Some).ok_or(HeaderError::Malformed),
-            None if self.seen.len() >= MAX_V1_BYTES => Err(HeaderError::TooLong),
+            Some(line) => read_line(line).map(Some).ok_or(ProxyHeaderError::Malformed),
+            None if self.seen.len() >= MAX_V1_BYTES => Err(ProxyHeaderError::TooLong),
             None => Ok(None),
         }
     }
 
     /// Parses the buffered bytes as a version 2 binary header (§2.2); `None` if it is incomplete.
-    fn block(&self) -> Result<Option<Source>, HeaderError> {
+    fn parse_v2(&self) -> Result<Option<ConnectionOrigin>, ProxyHeaderError> {
         let Some(start) = self.seen.first_chunk::<V2_START>() else {
             return Ok(None);
         };
@@ -116,38 +116,38 @@ impl HeaderReader {
         let length = V2_START + usize::from(u16::from_be_bytes([high, low]));
         // Accept version 2 with LOCAL or PROXY, and only defined families and protocols.
         if !matches!(command, 0x20 | 0x21) || family >> 4 > 3 || family & 0xf > 2 {
-            return Err(HeaderError::Malformed);
+            return Err(ProxyHeaderError::Malformed);
         }
         if length > MAX_V2_BYTES {
-            return Err(HeaderError::TooLong);
+            return Err(ProxyHeaderError::TooLong);
         }
         if self.seen.len() < length {
             return Ok(None);
         }
         if command == 0x20 {
             // The rest of a LOCAL header must be ignored.
-            return Ok(Some(Source::Proxy));
+            return Ok(Some(ConnectionOrigin::Proxy));
         }
         let rest = self.seen.get(V2_START..).unwrap_or_default();
-        let (source, tlvs) = read_addresses(family, rest).ok_or(HeaderError::Malformed)?;
+        let (source, tlvs) = read_addresses(family, rest).ok_or(ProxyHeaderError::Malformed)?;
         self.check(tlvs)?;
         Ok(Some(source))
     }
 
     /// Skips the TLVs after the addresses, and verifies a checksum if there is one (§2.2.3).
-    fn check(&self, mut tlvs: &[u8]) -> Result<(), HeaderError> {
+    fn check(&self, mut tlvs: &[u8]) -> Result<(), ProxyHeaderError> {
         while let Some((&[kind, high, low], rest)) = tlvs.split_first_chunk() {
             let length = usize::from(u16::from_be_bytes([high, low]));
             let (value, rest) = rest
                 .split_at_checked(length)
-                .ok_or(HeaderError::Malformed)?;
+                .ok_or(ProxyHeaderError::Malformed)?;
             if kind == CRC32C {
-                let sum = value.try_into().map_err(|_| HeaderError::Malformed)?;
+                let sum = value.try_into().map_err(|_| ProxyHeaderError::Malformed)?;
                 let (before, after) = (self.seen.len() - rest.len() - length, rest);
                 let before = self.seen.get(..before).unwrap_or_default();
                 let zeroed = before.iter().chain(&[0; 4]).chain(after);
                 if crc32c(zeroed.copied()) != u32::from_be_bytes(sum) {
-                    return Err(HeaderError::Checksum);
+                    return Err(ProxyHeaderError::Checksum);
                 }
             }
             tlvs = rest;
@@ -157,10 +157,10 @@ impl HeaderReader {
 }
 
 /// Parses a version 1 header line without its CRLF.
-fn read_line(line: &[u8]) -> Option<Source> {
+fn read_line(line: &[u8]) -> Option<ConnectionOrigin> {
     let line = std::str::from_utf8(line).ok()?.strip_prefix("PROXY ")?;
     if line == "UNKNOWN" || line.starts_with("UNKNOWN ") {
-        return Some(Source::Proxy);
+        return Some(ConnectionOrigin::Proxy);
     }
     let mut fields = line.split(' ');
     let mut next = || fields.next();
@@ -175,7 +175,10 @@ fn read_line(line: &[u8]) -> Option<Source> {
         _ => None,
     };
     address(destination)?;
-    Some(Source::Client(SocketAddr::new(address(source)?, port)))
+    Some(ConnectionOrigin::Client(SocketAddr::new(
+        address(source)?,
+        port,
+    )))
 }
 
 /// Parses a decimal port without leading zeros (§2.1).
@@ -187,14 +190,14 @@ fn read_port(text: &str) -> Option<u16> {
 
 /// Parses the addresses of version 2, and returns the bytes after them. Anything but TCP over IP counts as unknown
 /// (§2.2).
-fn read_addresses(family: u8, rest: &[u8]) -> Option<(Source, &[u8])> {
+fn read_addresses(family: u8, rest: &[u8]) -> Option<(ConnectionOrigin, &[u8])> {
     match family {
         0x11 => {
             let (addresses, tlvs) = rest.split_first_chunk::<12>()?;
             let [a, b, c, d, _, _, _, _, high, low, _, _] = *addresses;
             let port = u16::from_be_bytes([high, low]);
             let client = SocketAddr::new(Ipv4Addr::new(a, b, c, d).into(), port);
-            Some((Source::Client(client), tlvs))
+            Some((ConnectionOrigin::Client(client), tlvs))
         }
         0x21 => {
             let (addresses, tlvs) = rest.split_first_chunk::<36>()?;
@@ -202,13 +205,13 @@ fn read_addresses(family: u8, rest: &[u8]) -> Option<(Source, &[u8])> {
             let (_destination, ports) = rest.split_first_chunk::<16>()?;
             let port = u16::from_be_bytes(*ports.first_chunk()?);
             let client = SocketAddr::new(Ipv6Addr::from(*source).into(), port);
-            Some((Source::Client(client), tlvs))
+            Some((ConnectionOrigin::Client(client), tlvs))
         }
-        0x12 => Some((Source::Proxy, rest.get(12..)?)),
-        0x22 => Some((Source::Proxy, rest.get(36..)?)),
-        0x31 | 0x32 => Some((Source::Proxy, rest.get(216..)?)),
+        0x12 => Some((ConnectionOrigin::Proxy, rest.get(12..)?)),
+        0x22 => Some((ConnectionOrigin::Proxy, rest.get(36..)?)),
+        0x31 | 0x32 => Some((ConnectionOrigin::Proxy, rest.get(216..)?)),
         // The address length is unknown, so the TLVs cannot be found.
-        _ => Some((Source::Proxy, &[])),
+        _ => Some((ConnectionOrigin::Proxy, &[])),
     }
 }
 
@@ -224,16 +227,16 @@ mod tests {
 
     use super::*;
 
-    fn read(bytes: &[u8]) -> Result<ParseProgress, HeaderError> {
-        HeaderReader::default().read(bytes)
+    fn read(bytes: &[u8]) -> Result<ProxyHeaderProgress, ProxyHeaderError> {
+        ProxyHeaderParser::default().read(bytes)
     }
 
-    fn source(bytes: &[u8]) -> Result<Option<Source>, HeaderError> {
+    fn source(bytes: &[u8]) -> Result<Option<ConnectionOrigin>, ProxyHeaderError> {
         read(bytes).map(|taken| taken.source)
     }
 
-    fn client(address: &str) -> Source {
-        Source::Client(address.parse().unwrap())
+    fn client(address: &str) -> ConnectionOrigin {
+        ConnectionOrigin::Client(address.parse().unwrap())
     }
 
     fn block(command: u8, family: u8, rest: &[u8]) -> Vec<u8> {
@@ -258,7 +261,7 @@ mod tests {
     #[test]
     fn unknown_protocol_falls_back_to_the_peer_address_s2_1() {
         for line in ["PROXY UNKNOWN\r\n", "PROXY UNKNOWN ffff::1 x \t y\r\n"] {
-            assert_eq!(source(line.as_bytes()), Ok(Some(Source::Proxy)));
+            assert_eq!(source(line.as_bytes()), Ok(Some(ConnectionOrigin::Proxy)));
         }
     }
 
@@ -281,11 +284,11 @@ mod tests {
             "PROXY \r\n",
         ] {
             let refused = source(line.as_bytes());
-            assert_eq!(refused, Err(HeaderError::Malformed), "{line:?}");
+            assert_eq!(refused, Err(ProxyHeaderError::Malformed), "{line:?}");
         }
         assert_eq!(
             source(format!("PROXY UNKNOWN {}\r\n", "x".repeat(92)).as_bytes()),
-            Err(HeaderError::TooLong)
+            Err(ProxyHeaderError::TooLong)
         );
         assert_eq!(source(b"PROXY TCP4 192.0.2.1\n"), Ok(None), "not the end");
     }
@@ -294,10 +297,12 @@ mod tests {
     fn missing_header_is_detected_at_the_first_differing_byte_s2() {
         for garbage in ["<", "\u{16}", "GET", "PROXI", "\r\n\r\r", "proxy "] {
             let refused = source(garbage.as_bytes());
-            assert_eq!(refused, Err(HeaderError::Missing), "{garbage:?}");
+            assert_eq!(refused, Err(ProxyHeaderError::Missing), "{garbage:?}");
         }
-        assert!(HeaderReader::can_begin_with(b'P') && HeaderReader::can_begin_with(b'\r'));
-        assert!(!HeaderReader::can_begin_with(b'<') && !HeaderReader::can_begin_with(22));
+        assert!(
+            ProxyHeaderParser::can_begin_with(b'P') && ProxyHeaderParser::can_begin_with(b'\r')
+        );
+        assert!(!ProxyHeaderParser::can_begin_with(b'<') && !ProxyHeaderParser::can_begin_with(22));
     }
 
     #[test]
@@ -327,7 +332,11 @@ mod tests {
             block(0x21, 0x12, V4),
             block(0x21, 0x31, &[0; 216]),
         ] {
-            assert_eq!(source(&header), Ok(Some(Source::Proxy)), "{header:x?}");
+            assert_eq!(
+                source(&header),
+                Ok(Some(ConnectionOrigin::Proxy)),
+                "{header:x?}"
+            );
         }
     }
 
@@ -341,10 +350,14 @@ mod tests {
             block(0x21, 0x11, &[0; 11]),
             block(0x21, 0x11, &[V4, &[4, 0, 9, 1]].concat()),
         ] {
-            assert_eq!(source(&header), Err(HeaderError::Malformed), "{header:x?}");
+            assert_eq!(
+                source(&header),
+                Err(ProxyHeaderError::Malformed),
+                "{header:x?}"
+            );
         }
         let long = block(0x21, 0x11, &[0; MAX_V2_BYTES]);
-        assert_eq!(source(&long), Err(HeaderError::TooLong));
+        assert_eq!(source(&long), Err(ProxyHeaderError::TooLong));
     }
 
     #[test]
@@ -354,11 +367,11 @@ mod tests {
         let mut header = block(0x21, 0x11, &[V4, &alpn, &sum, &alpn].concat());
         let right = crc32c(header.iter().copied()).to_be_bytes();
         let place = header.len() - alpn.len() - 4;
-        assert_eq!(source(&header), Err(HeaderError::Checksum));
+        assert_eq!(source(&header), Err(ProxyHeaderError::Checksum));
         header[place..place + 4].copy_from_slice(&right);
         assert_eq!(source(&header), Ok(Some(client("192.0.2.1:56316"))));
         header[16] ^= 1;
-        assert_eq!(source(&header), Err(HeaderError::Checksum));
+        assert_eq!(source(&header), Err(ProxyHeaderError::Checksum));
     }
 
     #[test]
@@ -380,14 +393,14 @@ mod tests {
                 format!("PROXY TCP4 {} 127.0.0.1 {port} 1\r\n", expected.ip()).into_bytes()
             };
             let all = [&header[..], &rest].concat();
-            let mut reader = HeaderReader::default();
+            let mut reader = ProxyHeaderParser::default();
             let (mut at, mut cuts) = (0, cuts.into_iter());
             loop {
                 let end = cuts.next().map_or(all.len(), |cut| all.len().min(at + cut));
                 let taken = reader.read(&all[at..end]).unwrap();
                 at += taken.bytes;
                 if let Some(source) = taken.source {
-                    prop_assert_eq!(source, Source::Client(expected));
+                    prop_assert_eq!(source, ConnectionOrigin::Client(expected));
                     break;
                 }
             }
@@ -398,7 +411,7 @@ mod tests {
         fn any_bytes_are_read_or_refused(
             start in prop::sample::select(vec![V1, V2, b""]), rest in prop::collection::vec(any::<u8>(), 0..600),
         ) {
-            let mut reader = HeaderReader::default();
+            let mut reader = ProxyHeaderParser::default();
             let all = [start, &rest].concat();
             if let Ok(taken) = reader.read(&all) {
                 prop_assert!(taken.bytes <= all.len());

@@ -12,7 +12,7 @@ use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 
 use crate::AddressRange;
-pub use header::{HeaderError, HeaderReader, ParseProgress, Source};
+pub use header::{ConnectionOrigin, ProxyHeaderError, ProxyHeaderParser, ProxyHeaderProgress};
 
 /// Timeout for the header. A proxy sends it at once, and at least 3 seconds allow for a TCP retransmission
 /// (`proxy-protocol.txt` §2).
@@ -28,20 +28,20 @@ pub const MAX_PENDING: usize = 4096;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 #[schemars(extend("x-reload" = true))]
-pub struct ProxyProtocol {
+pub struct ProxyProtocolConfig {
     /// Addresses of the trusted proxies, such as `10.0.0.0/8` or `2001:db8::7`. A header from any other address is
     /// treated as invalid input.
     #[schemars(with = "Vec<String>")]
     pub trusted: Vec<AddressRange>,
     /// `required`: connections from these proxies must begin with a header. `optional`: they may omit it, which helps
     /// while a proxy is being set up.
-    pub header: ProxyHeader,
+    pub header: ProxyHeaderPolicy,
 }
 
 /// Whether a trusted proxy must send a PROXY header.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
-pub enum ProxyHeader {
+pub enum ProxyHeaderPolicy {
     /// The header is required.
     #[default]
     Required,
@@ -51,30 +51,30 @@ pub enum ProxyHeader {
 
 /// The result of reading a connection's PROXY header.
 #[derive(Debug)]
-pub struct Proxied {
+pub struct ProxiedConnection {
     /// The proxy's address.
     pub proxy: SocketAddr,
     /// The socket, positioned after the header, and the client's address.
-    pub outcome: Result<(TcpStream, SocketAddr), ProxyError>,
+    pub outcome: Result<(TcpStream, SocketAddr), ProxyProtocolError>,
 }
 
 /// Why a proxy's connection was not accepted.
 #[derive(Debug, thiserror::Error)]
-pub enum ProxyError {
+pub enum ProxyProtocolError {
     /// The header is invalid.
     #[error(transparent)]
-    Header(#[from] HeaderError),
+    Header(#[from] ProxyHeaderError),
     /// The header did not come in time.
     #[error("timed out waiting for the PROXY header")]
-    Late,
+    Timeout,
     /// The connection broke.
     #[error(transparent)]
     Socket(#[from] io::Error),
 }
 
-// === impl ProxyProtocol ===
+// === impl ProxyProtocolConfig ===
 
-impl ProxyProtocol {
+impl ProxyProtocolConfig {
     /// Whether `peer` is a trusted proxy.
     pub fn trusts(&self, peer: SocketAddr) -> bool {
         self.trusted.iter().any(|range| range.contains(peer.ip()))
@@ -82,20 +82,27 @@ impl ProxyProtocol {
 }
 
 /// Reads the header of a connection from a trusted proxy.
-pub async fn accept(mut socket: TcpStream, proxy: SocketAddr, header: ProxyHeader) -> Proxied {
+pub async fn accept(
+    mut socket: TcpStream,
+    proxy: SocketAddr,
+    header: ProxyHeaderPolicy,
+) -> ProxiedConnection {
     let read = tokio::time::timeout(HEADER_TIMEOUT, read(&mut socket, header)).await;
     let outcome = match read {
-        Ok(Ok(Source::Client(client))) => Ok((socket, client)),
-        Ok(Ok(Source::Proxy)) => Ok((socket, proxy)),
+        Ok(Ok(ConnectionOrigin::Client(client))) => Ok((socket, client)),
+        Ok(Ok(ConnectionOrigin::Proxy)) => Ok((socket, proxy)),
         Ok(Err(error)) => Err(error),
-        Err(_elapsed) => Err(ProxyError::Late),
+        Err(_elapsed) => Err(ProxyProtocolError::Timeout),
     };
-    Proxied { proxy, outcome }
+    ProxiedConnection { proxy, outcome }
 }
 
 /// Reads exactly the PROXY header from the socket, and leaves the client's data after it unread.
-async fn read(socket: &mut TcpStream, header: ProxyHeader) -> Result<Source, ProxyError> {
-    let mut reader = HeaderReader::default();
+async fn read(
+    socket: &mut TcpStream,
+    header: ProxyHeaderPolicy,
+) -> Result<ConnectionOrigin, ProxyProtocolError> {
+    let mut reader = ProxyHeaderParser::default();
     let mut buffer = [0; PEEK_BYTES];
     let mut is_first = true;
     loop {
@@ -104,9 +111,9 @@ async fn read(socket: &mut TcpStream, header: ProxyHeader) -> Result<Source, Pro
         let Some(first) = piece.first() else {
             return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
         };
-        let optional = is_first && header == ProxyHeader::Optional;
-        if optional && !HeaderReader::can_begin_with(*first) {
-            return Ok(Source::Proxy);
+        let optional = is_first && header == ProxyHeaderPolicy::Optional;
+        if optional && !ProxyHeaderParser::can_begin_with(*first) {
+            return Ok(ConnectionOrigin::Proxy);
         }
         is_first = false;
         let taken = reader.read(piece)?;

@@ -3,15 +3,18 @@
 //!
 //! *Room time* is the timestamp that the room gives each stanza: unix milliseconds, made strictly increasing.
 
-use rookery_delivery::InFlight;
-use rookery_homes::Step as _;
+use rookery_delivery::InFlightCounter;
+use rookery_homes::ScheduledStep as _;
 use rookery_stanza::payload::stanza_id::StanzaId;
 use rookery_stanza::{IngressId, Jid, RowId, Stanza};
-use rookery_storage::DataWrite;
+use rookery_storage::RecordWrite;
 
 use crate::progress::FanOutProgress;
-use crate::room::record::OccupiedRecord;
-use crate::room::{Append, Effect, Erasure, HistoryMessage, Moderation, Retraction, Room, Step};
+use crate::room::record::RoomCheckpointRecord;
+use crate::room::{
+    HistoryMessage, MessageErasureRequest, MessageRetraction, ModerationRequest, Room,
+    RoomArchiveEntry, RoomEffect, RoomTransition,
+};
 
 /// How far the timestamps that a room assigns to stanzas may run ahead of the clock, in milliseconds.
 const MAX_CLOCK_LEAD_MS: u64 = 10_000;
@@ -27,21 +30,21 @@ pub(crate) struct RoomHome {
     is_new: bool,
     /// Timestamp of the last handled stanza. No two stanzas get the same one, so comparing it with join times shows
     /// who was present for each message.
-    last: u64,
+    room_time: u64,
     /// Archive id of the newest message that, like all earlier ones, has been sent to all occupants.
-    newest: Option<RowId>,
+    newest_sent: Option<RowId>,
     /// Archive id of the newest message in the last write to the store.
-    said: Option<RowId>,
+    newest_written: Option<RowId>,
     /// Id of this node process. Checkpoints record it, to show which process is sending for the room.
     holder: u64,
     progress: FanOutProgress,
     /// Messages appended since the last checkpoint.
-    unchecked: usize,
+    messages_since_checkpoint: usize,
 }
 
 /// The store writes that one input to a room causes, and the actions to perform once they are durable.
 #[derive(Debug, Default)]
-pub(crate) struct RoomStep {
+pub(crate) struct RoomHomeStep {
     write: RoomWrite,
     /// Timestamp up to which the room has sent everything, once this step has been performed.
     time: Option<u64>,
@@ -50,8 +53,8 @@ pub(crate) struct RoomStep {
     row: Option<RowId>,
     /// No further input is handled until this step is written.
     ends_batch: bool,
-    pub(crate) ends_room: bool,
-    then: Vec<Effect>,
+    pub(crate) destroys_room: bool,
+    effects: Vec<RoomEffect>,
 }
 
 /// A room loaded from the store.
@@ -61,7 +64,7 @@ pub(crate) struct LoadedRoom {
     /// Timestamp of the last checkpoint. Occupants may have missed stanzas that the room sent after it.
     pub(crate) unsettled_after: u64,
     /// The archived messages since the last checkpoint, which are resent to the occupants.
-    pub(crate) repeated: Vec<HistoryMessage>,
+    pub(crate) messages_to_resend: Vec<HistoryMessage>,
     /// Archive id of the room's newest stored message.
     pub(crate) newest: Option<RowId>,
 }
@@ -72,17 +75,17 @@ pub(crate) struct LoadedRoom {
 pub(crate) struct RoomWrite {
     /// Whether this write must first create the room in the store.
     pub(crate) creates: bool,
-    pub(crate) records: Vec<DataWrite>,
-    pub(crate) messages: Vec<PendingMessage>,
-    pub(crate) retractions: Vec<Retraction>,
+    pub(crate) records: Vec<RecordWrite>,
+    pub(crate) messages: Vec<PendingArchiveMessage>,
+    pub(crate) retractions: Vec<MessageRetraction>,
     /// Whether this write deletes the room from the store.
     pub(crate) destroys: bool,
 }
 
 /// A message that is waiting to be appended to the room's archive.
 #[derive(Debug)]
-pub(crate) struct PendingMessage {
-    pub(crate) append: Append,
+pub(crate) struct PendingArchiveMessage {
+    pub(crate) append: RoomArchiveEntry,
     pub(crate) ingress: Option<IngressId>,
     /// When the room received the message, in unix milliseconds.
     pub(crate) received: u64,
@@ -95,31 +98,31 @@ pub(crate) enum RoomOutput {
     Many(Stanza, Vec<Jid>),
     /// An archive request, and whether the requester may see real JIDs.
     Archive(Stanza, bool),
-    Moderate(Retraction, Box<Moderation>),
-    Erase(Box<Erasure>),
+    Moderate(MessageRetraction, Box<ModerationRequest>),
+    Erase(Box<MessageErasureRequest>),
 }
 
-// === impl RoomStep ===
+// === impl RoomHomeStep ===
 
-impl RoomStep {
+impl RoomHomeStep {
     /// A step that sends this stanza, if there is one, and writes nothing.
     pub(crate) fn reply(stanza: Option<Stanza>) -> Self {
         Self {
-            then: stanza.map(Effect::Send).into_iter().collect(),
+            effects: stanza.map(RoomEffect::Send).into_iter().collect(),
             ..Self::default()
         }
     }
 
     /// Extracts the stanzas of a step built by [`Self::reply`].
     pub(crate) fn into_replies(self) -> impl Iterator<Item = Stanza> {
-        self.then.into_iter().filter_map(|effect| match effect {
-            Effect::Send(stanza) => Some(stanza),
+        self.effects.into_iter().filter_map(|effect| match effect {
+            RoomEffect::Send(stanza) => Some(stanza),
             _ => None,
         })
     }
 }
 
-impl rookery_homes::Step for RoomStep {
+impl rookery_homes::ScheduledStep for RoomHomeStep {
     fn has_writes(&self) -> bool {
         !self.write.messages.is_empty() || !self.only_appends()
     }
@@ -133,7 +136,7 @@ impl rookery_homes::Step for RoomStep {
     }
 
     fn sends(&self) -> bool {
-        !self.then.is_empty()
+        !self.effects.is_empty()
     }
 }
 
@@ -145,58 +148,62 @@ impl RoomHome {
         Self {
             progress: FanOutProgress::new(room.checkpoint.settled_until),
             holder,
-            unchecked: 0,
+            messages_since_checkpoint: 0,
             room,
             is_new,
-            last: 0,
-            newest: None,
-            said: None,
+            room_time: 0,
+            newest_sent: None,
+            newest_written: None,
         }
     }
 
     /// Reopens a room: removes the `gone` clients, and resends what its former home may not have delivered.
-    pub(crate) fn reopened(stored: LoadedRoom, gone: &[Jid], holder: u64) -> (Self, Vec<RoomStep>) {
+    pub(crate) fn reopened(
+        stored: LoadedRoom,
+        gone: &[Jid],
+        holder: u64,
+    ) -> (Self, Vec<RoomHomeStep>) {
         let LoadedRoom {
             room,
             unsettled_after,
-            repeated,
+            messages_to_resend: repeated,
             newest,
         } = stored;
         let said = repeated.last().map_or(0, |past| past.received);
         let mut home = Self {
-            last: room
-                .last_entered()
+            room_time: room
+                .latest_join_time()
                 .max(said)
                 .max(room.checkpoint.settled_until),
-            newest,
+            newest_sent: newest,
             ..Self::new(room, false, holder)
         };
         // Store a checkpoint that names this node before handling any stanza. Otherwise the room's next home could
         // find no holder, skip waiting for this one, and resend the stanza.
-        let mut claim = RoomStep::default();
-        if home.room.occupants() > 0 && !home.is_held() {
+        let mut claim = RoomHomeStep::default();
+        if home.room.occupants() > 0 && !home.holds_checkpoint() {
             home.write_checkpoint(holder, &mut claim);
             claim.ends_batch = true;
         }
-        let forgotten = home.room.forget_removed();
-        let mut steps = vec![claim, home.take(forgotten)];
-        steps.extend(home.lose(gone));
+        let forgotten = home.room.remove_deleted_accounts();
+        let mut steps = vec![claim, home.wrap_step(forgotten)];
+        steps.extend(home.remove_lost_clients(gone));
         let entered = home.room.replay_joins(unsettled_after);
-        steps.push(home.take(entered));
-        let again = home.room.repeat(repeated);
-        let mut replay = home.take(again);
-        replay.time = Some(home.last);
+        steps.push(home.wrap_step(entered));
+        let again = home.room.resend_messages(repeated);
+        let mut replay = home.wrap_step(again);
+        replay.time = Some(home.room_time);
         steps.push(replay);
         (home, steps)
     }
 
     /// Whether the room has sent stanzas that the stored checkpoint does not cover yet.
     pub(crate) fn needs_checkpoint(&self) -> bool {
-        self.is_held() && self.room.checkpoint.settled_until != self.progress.sent_until()
+        self.holds_checkpoint() && self.room.checkpoint.settled_until != self.progress.sent_until()
     }
 
     /// Whether the room is occupied and its checkpoint names this node process as the one that sends for it.
-    pub(crate) fn is_held(&self) -> bool {
+    pub(crate) fn holds_checkpoint(&self) -> bool {
         self.room.occupants() > 0 && self.room.checkpoint.holder == self.holder
     }
 
@@ -207,35 +214,37 @@ impl RoomHome {
 
     /// Builds the step that stores up to which time all stanzas were delivered. `is_last` also releases the room, so
     /// that its next home need not wait for this one.
-    pub(crate) fn checkpoint(&mut self, is_last: bool) -> RoomStep {
-        self.unchecked = 0;
-        let (settled_until, mut step) = (self.progress.settled_until(), RoomStep::default());
-        if self.is_held() && (is_last || settled_until != self.room.checkpoint.settled_until) {
+    pub(crate) fn checkpoint(&mut self, is_last: bool) -> RoomHomeStep {
+        self.messages_since_checkpoint = 0;
+        let (settled_until, mut step) = (self.progress.settled_until(), RoomHomeStep::default());
+        if self.holds_checkpoint()
+            && (is_last || settled_until != self.room.checkpoint.settled_until)
+        {
             self.room.checkpoint.settled_until = settled_until;
             self.write_checkpoint(if is_last { 0 } else { self.holder }, &mut step);
         }
         step
     }
 
-    fn write_checkpoint(&mut self, holder: u64, into: &mut RoomStep) {
+    fn write_checkpoint(&mut self, holder: u64, into: &mut RoomHomeStep) {
         let checkpoint = &mut self.room.checkpoint;
         (checkpoint.occupants, checkpoint.holder) = (1, holder);
-        let mut step = Step::default();
+        let mut step = RoomTransition::default();
         step.put_with(
-            OccupiedRecord::KIND,
+            RoomCheckpointRecord::KIND,
             "",
             checkpoint,
-            vec![OccupiedRecord::term()],
+            vec![RoomCheckpointRecord::term()],
         );
         into.write.records.append(&mut step.records);
     }
 
     /// Removes clients whose sessions have ended from the room.
-    pub(crate) fn lose(&mut self, clients: &[Jid]) -> Vec<RoomStep> {
+    pub(crate) fn remove_lost_clients(&mut self, clients: &[Jid]) -> Vec<RoomHomeStep> {
         let lose = |client| {
-            let mut step = Step::default();
-            self.room.lost(client, &mut step);
-            self.take(step)
+            let mut step = RoomTransition::default();
+            self.room.remove_lost_client(client, &mut step);
+            self.wrap_step(step)
         };
         clients.iter().map(lose).collect()
     }
@@ -246,11 +255,11 @@ impl RoomHome {
         stanza: Stanza,
         ingress: Option<IngressId>,
         now: u64,
-    ) -> RoomStep {
-        let now = self.tick(now);
+    ) -> RoomHomeStep {
+        let now = self.advance_room_time(now);
         let session = ingress.map_or(0, |ingress| ingress.session);
         let decided = self.room.handle(stanza, session, now);
-        let mut step = self.take(decided);
+        let mut step = self.wrap_step(decided);
         step.time = Some(now);
         for message in &mut step.write.messages {
             message.ingress = ingress;
@@ -259,24 +268,24 @@ impl RoomHome {
     }
 
     /// Returns the timestamp for the next stanza. Timestamps increase strictly, unless the clock was set back.
-    fn tick(&mut self, now: u64) -> u64 {
-        let next = self.last + 1;
-        self.last = if next > now + MAX_CLOCK_LEAD_MS {
+    fn advance_room_time(&mut self, now: u64) -> u64 {
+        let next = self.room_time + 1;
+        self.room_time = if next > now + MAX_CLOCK_LEAD_MS {
             now
         } else {
             next.max(now)
         };
-        self.last
+        self.room_time
     }
 
     /// Converts a result of the room's state machine into a step of the home, and adds a checkpoint if one is due.
-    pub(crate) fn take(&mut self, decided: Step) -> RoomStep {
-        let message = decided.append.map(|append| PendingMessage {
+    pub(crate) fn wrap_step(&mut self, decided: RoomTransition) -> RoomHomeStep {
+        let message = decided.append.map(|append| PendingArchiveMessage {
             append,
             ingress: None,
-            received: self.last,
+            received: self.room_time,
         });
-        let mut step = RoomStep {
+        let mut step = RoomHomeStep {
             write: RoomWrite {
                 creates: false,
                 records: decided.records,
@@ -285,17 +294,20 @@ impl RoomHome {
                 destroys: decided.destroys,
             },
             ends_batch: decided.destroys,
-            ends_room: decided.destroys,
-            then: decided.then,
-            ..RoomStep::default()
+            destroys_room: decided.destroys,
+            effects: decided.effects,
+            ..RoomHomeStep::default()
         };
         // Store a checkpoint that names this node before sending anything, so that the room's next home waits for this
         // one to finish.
-        if (step.has_writes() || step.sends()) && self.room.occupants() > 0 && !self.is_held() {
+        if (step.has_writes() || step.sends())
+            && self.room.occupants() > 0
+            && !self.holds_checkpoint()
+        {
             self.write_checkpoint(self.holder, &mut step);
         }
-        self.unchecked += step.write.messages.len();
-        if self.unchecked >= CHECKPOINT_MESSAGES {
+        self.messages_since_checkpoint += step.write.messages.len();
+        if self.messages_since_checkpoint >= CHECKPOINT_MESSAGES {
             let mut checkpoint = self.checkpoint(false);
             step.write.records.append(&mut checkpoint.write.records);
         }
@@ -303,7 +315,7 @@ impl RoomHome {
     }
 
     /// Merges the writes of these steps into one.
-    pub(crate) fn write(&mut self, steps: Vec<&mut RoomStep>) -> RoomWrite {
+    pub(crate) fn write(&mut self, steps: Vec<&mut RoomHomeStep>) -> RoomWrite {
         let mut all = RoomWrite {
             creates: std::mem::take(&mut self.is_new),
             ..RoomWrite::default()
@@ -320,10 +332,10 @@ impl RoomHome {
     }
 
     /// Records that the write of these steps is durable. `rows` are the archive ids assigned to the written messages.
-    pub(crate) fn written(&mut self, steps: Vec<&mut RoomStep>, rows: &[RowId]) {
+    pub(crate) fn written(&mut self, steps: Vec<&mut RoomHomeStep>, rows: &[RowId]) {
         // The messages of the previous write have been sent by now.
-        self.newest = self.newest.max(self.said);
-        self.said = rows.iter().max().copied();
+        self.newest_sent = self.newest_sent.max(self.newest_written);
+        self.newest_written = rows.iter().max().copied();
         for (step, row) in steps.into_iter().filter(|step| step.awaits_row).zip(rows) {
             step.row = Some(*row);
         }
@@ -331,23 +343,27 @@ impl RoomHome {
 
     /// Returns the output of a step whose writes are durable, and a delivery tracker. The caller must attach the
     /// tracker to every stanza that it sends, so that checkpoints wait for their delivery.
-    pub(crate) fn perform(&mut self, step: RoomStep, now: u64) -> (Vec<RoomOutput>, &InFlight) {
+    pub(crate) fn perform(
+        &mut self,
+        step: RoomHomeStep,
+        now: u64,
+    ) -> (Vec<RoomOutput>, &InFlightCounter) {
         let mut out = Vec::new();
-        for effect in step.then {
-            self.carry_out(effect, step.row, now, &mut out);
+        for effect in step.effects {
+            self.apply_effect(effect, step.row, now, &mut out);
         }
-        (out, self.progress.send(step.time))
+        (out, self.progress.track_send(step.time))
     }
 
     /// Writes and performs steps at once, as if the store had assigned these ids to their messages.
     #[cfg(test)]
     pub(crate) fn run(
         &mut self,
-        mut steps: Vec<RoomStep>,
+        mut steps: Vec<RoomHomeStep>,
         rows: &[RowId],
         now: u64,
     ) -> Vec<RoomOutput> {
-        if steps.iter().any(RoomStep::has_writes) {
+        if steps.iter().any(RoomHomeStep::has_writes) {
             self.write(steps.iter_mut().collect());
             self.written(steps.iter_mut().collect(), rows);
         }
@@ -355,22 +371,22 @@ impl RoomHome {
         effects.flatten().collect()
     }
 
-    fn carry_out(
+    fn apply_effect(
         &mut self,
-        effect: Effect,
+        effect: RoomEffect,
         row: Option<RowId>,
         now: u64,
         out: &mut Vec<RoomOutput>,
     ) {
         match effect {
-            Effect::Send(stanza) => out.push(RoomOutput::One(stanza)),
-            Effect::Fan(stanza, to) => out.push(RoomOutput::Many(stanza, to)),
-            Effect::Reflect {
+            RoomEffect::Send(stanza) => out.push(RoomOutput::One(stanza)),
+            RoomEffect::FanOut(stanza, to) => out.push(RoomOutput::Many(stanza, to)),
+            RoomEffect::Reflect {
                 mut stanza,
                 mut to,
                 mut is_history,
             } => {
-                if let Some(row) = row.filter(|row| Some(*row) <= self.newest) {
+                if let Some(row) = row.filter(|row| Some(*row) <= self.newest_sent) {
                     // The sender resent this message after a crash, and the occupants already got it from the replay.
                     // Reflect it only to sender clients that rejoined later, which the replay missed.
                     (to, is_history) = (self.room.rejoined_senders(&stanza, row.time()), false);
@@ -382,27 +398,30 @@ impl RoomHome {
                     StanzaId::add(&mut stanza, row, self.room.jid());
                 }
                 if is_history {
-                    self.room.remember(stanza.clone(), now);
+                    self.room.add_to_history(stanza.clone(), now);
                 }
                 out.push(RoomOutput::Many(stanza, to));
             }
-            Effect::Forward(mut stanza, to) => {
+            RoomEffect::NotifyAbsent(mut stanza, to) => {
                 if let Some(row) = row {
                     StanzaId::add(&mut stanza, row, self.room.jid());
                 }
-                out.push(RoomOutput::Many(self.room.mention(&stanza, now), to));
+                out.push(RoomOutput::Many(
+                    self.room.mention_notification(&stanza, now),
+                    to,
+                ));
             }
-            Effect::History(to, wanted) => {
-                let earlier = self.room.earlier(wanted).into_iter();
+            RoomEffect::History(to, wanted) => {
+                let earlier = self.room.history_for_join(wanted).into_iter();
                 out.extend(earlier.map(|stanza| RoomOutput::One(stanza.with_to(to.clone()))));
             }
-            Effect::Archive { request, sees_jids } => {
+            RoomEffect::Archive { request, sees_jids } => {
                 out.push(RoomOutput::Archive(request, sees_jids));
             }
-            Effect::Moderate(retraction, moderation) => {
+            RoomEffect::Moderate(retraction, moderation) => {
                 out.push(RoomOutput::Moderate(retraction, moderation));
             }
-            Effect::Erase(erasure) => out.push(RoomOutput::Erase(erasure)),
+            RoomEffect::Erase(erasure) => out.push(RoomOutput::Erase(erasure)),
         }
     }
 }

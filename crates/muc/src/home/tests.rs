@@ -2,26 +2,26 @@
 
 use std::sync::Arc;
 
-use rookery_lifecycle::Settings;
-use rookery_stanza::{BareJid, Kind};
-use rookery_xml::{Limits, StreamNamespaces};
+use rookery_lifecycle::ReloadableSettings;
+use rookery_stanza::{BareJid, StanzaType};
+use rookery_xml::{StreamNamespaces, XmlLimits};
 
 use super::*;
-use crate::config::Config;
+use crate::config::MucConfig;
 use crate::room::SharedRoomConfig;
 
 const ROOM: &str = "hall@rooms.example";
 
 fn stanza(from: &str, xml: &str) -> Stanza {
     let namespaces = StreamNamespaces::with_default(rookery_stanza::ns::CLIENT);
-    let stanza = Stanza::parse(xml.to_owned().into(), &namespaces, &Limits::default()).unwrap();
+    let stanza = Stanza::parse(xml.to_owned().into(), &namespaces, &XmlLimits::default()).unwrap();
     stanza.with_from(Jid::parse(from).unwrap())
 }
 
 /// A room with the steps that it has not written yet.
 struct TestRoomHome {
     home: RoomHome,
-    steps: Vec<RoomStep>,
+    steps: Vec<RoomHomeStep>,
 }
 
 fn handle_stanza(home: &mut TestRoomHome, from: &str, xml: &str, now: u64) {
@@ -43,10 +43,10 @@ fn send_message(home: &mut TestRoomHome, name: &str, now: u64) {
 
 fn new_home() -> TestRoomHome {
     let rules = SharedRoomConfig {
-        config: Settings::new(Config {
+        config: ReloadableSettings::new(MucConfig {
             most_occupants: 100,
             most_affiliations: 100,
-            ..Config::default()
+            ..MucConfig::default()
         }),
         secret: vec![7; 32],
     };
@@ -56,7 +56,7 @@ fn new_home() -> TestRoomHome {
 }
 
 /// Writes and performs all pending steps. Returns the kind and recipient of each stanza sent.
-fn flush(home: &mut TestRoomHome, rows: &[RowId]) -> Vec<(Kind, String)> {
+fn flush(home: &mut TestRoomHome, rows: &[RowId]) -> Vec<(StanzaType, String)> {
     let mut sent = Vec::new();
     for out in home.home.run(std::mem::take(&mut home.steps), rows, 2_000) {
         match out {
@@ -83,7 +83,7 @@ fn reopened(
     let stored = LoadedRoom {
         room: home.home.room,
         unsettled_after: after,
-        repeated,
+        messages_to_resend: repeated,
         newest: Some(row_at(newest)),
     };
     let (home, steps) = RoomHome::reopened(stored, &[], 2);
@@ -106,7 +106,7 @@ fn a_replay_skips_an_occupant_who_joined_later_in_the_same_millisecond() {
     let mut next = reopened(home, vec![past], 5, 100_000);
     let sent = flush(&mut next, &[]);
     assert!(
-        matches!(&sent[..], [(Kind::Message(_), to)] if to == "romeo@users.example/x"),
+        matches!(&sent[..], [(StanzaType::Message(_), to)] if to == "romeo@users.example/x"),
         "{sent:?}"
     );
 }
@@ -134,7 +134,7 @@ fn a_resent_message_is_reflected_to_a_sender_whose_join_was_lost_in_the_crash() 
     send_message(&mut next, "juliet", 100_000);
     let sent = flush(&mut next, &[row_at(7_000)]);
     assert!(
-        matches!(&sent[..], [(Kind::Message(_), to)] if to == "juliet@users.example/x"),
+        matches!(&sent[..], [(StanzaType::Message(_), to)] if to == "juliet@users.example/x"),
         "{sent:?}"
     );
 }
@@ -148,9 +148,9 @@ fn the_next_home_completes_a_join_from_just_before_a_crash() {
     let mut home = new_home();
     join_room(&mut home, "romeo", 1_000);
     flush(&mut home, &[]);
-    let of = |sent: Vec<(Kind, String)>| {
+    let of = |sent: Vec<(StanzaType, String)>| {
         sent.into_iter()
-            .filter(|(kind, _)| matches!(kind, Kind::Presence(_)))
+            .filter(|(kind, _)| matches!(kind, StanzaType::Presence(_)))
             .count()
     };
     let mut next = reopened(home, Vec::new(), 1, 999);
@@ -176,5 +176,5 @@ fn a_checkpoint_passes_a_message_only_when_its_fan_out_is_settled() {
     assert!(home.room.checkpoint.settled_until < 2_000 && home.needs_checkpoint());
     drop(in_flight);
     assert!(home.checkpoint(true).has_writes());
-    assert!(home.room.checkpoint.settled_until == 2_000 && !home.is_held());
+    assert!(home.room.checkpoint.settled_until == 2_000 && !home.holds_checkpoint());
 }

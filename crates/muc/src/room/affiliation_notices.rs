@@ -1,12 +1,12 @@
 //! Messages about the affiliation of a user who is not in the room.
 
-use rookery_stanza::payload::hint::Hint;
+use rookery_stanza::payload::hint::ProcessingHint;
 use rookery_stanza::{BareJid, MessageType, Stanza};
 use rookery_xml::Element;
 
 use super::Room;
-use super::presence::{code_of, status, user};
-use super::step::Step;
+use super::presence::{status, status_element, user};
+use super::step::RoomTransition;
 use crate::affiliation::{Affiliation, Role};
 use crate::ns;
 
@@ -15,7 +15,7 @@ use crate::ns;
 impl Room {
     /// Announces an account's affiliation to the occupants who may see real JIDs (XEP-0045 §9.3, §10.3, §10.6). OMEMO
     /// clients update their recipient lists from these messages (XEP-0384 §5.8.1).
-    pub(super) fn announce_affiliation(&self, account: &BareJid, step: &mut Step) {
+    pub(super) fn announce_affiliation(&self, account: &BareJid, step: &mut RoomTransition) {
         let mut item = Element::new("item", ns::USER)
             .with_attribute("affiliation", self.affiliations.of(account).as_str())
             .with_attribute("jid", account.to_string())
@@ -27,16 +27,21 @@ impl Room {
         let notice = Stanza::message(MessageType::Normal)
             .with_from(self.jid.to_jid())
             .with_payload(user(item))
-            .with_payload(Hint::NoStore.to_element())
-            .with_payload(Hint::NoCopy.to_element());
+            .with_payload(ProcessingHint::NoStore.to_element())
+            .with_payload(ProcessingHint::NoCopy.to_element());
         let clients = self.occupants.clients();
         let clients = clients.filter(|(occupant, _)| self.sees_jids(occupant.role));
-        step.fan(notice, clients.map(|(_, it)| it.jid.clone()).collect());
+        step.fan_out(notice, clients.map(|(_, it)| it.jid.clone()).collect());
     }
 
     /// Tells an absent user of the new affiliation (§18.1.1, rule 2), or invites a new member of a members-only room
     /// (§9.5).
-    pub(super) fn notify_absent(&self, account: &BareJid, before: Affiliation, after: &mut Step) {
+    pub(super) fn notify_absent(
+        &self,
+        account: &BareJid,
+        before: Affiliation,
+        after: &mut RoomTransition,
+    ) {
         let now = self.affiliations.of(account);
         if account.local().is_none() {
             return;
@@ -52,7 +57,7 @@ impl Room {
         let item = Element::new("item", ns::USER)
             .with_attribute("affiliation", now.as_str())
             .with_attribute("role", Role::None.as_str());
-        let x = user(item).with_child(code_of(status::AFFILIATION_CHANGED));
+        let x = user(item).with_child(status_element(status::AFFILIATION_CHANGED));
         let notice = Stanza::message(MessageType::Normal);
         let notice = notice.with_from(self.jid.to_jid()).with_payload(x);
         after.send(notice.with_to(account.to_jid()));

@@ -8,7 +8,7 @@ use crate::affiliation::{Affiliation, Role};
 
 /// The affiliations and reserved nicknames of a room.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Affiliations {
+pub(crate) struct RoomAffiliations {
     list: BTreeMap<BareJid, AffiliationEntry>,
     /// The owner of each reserved nickname.
     nicks: HashMap<String, BareJid>,
@@ -30,9 +30,9 @@ pub(crate) struct AffiliationEntry {
     pub(crate) notifies_all: bool,
 }
 
-// === impl Affiliations ===
+// === impl RoomAffiliations ===
 
-impl Affiliations {
+impl RoomAffiliations {
     /// The affiliation of an account. An account without its own affiliation is an outcast if its domain is banned
     /// (§9.2).
     pub(crate) fn of(&self, account: &BareJid) -> Affiliation {
@@ -84,7 +84,7 @@ impl Affiliations {
     }
 
     /// The accounts with this affiliation.
-    pub(crate) fn with(
+    pub(crate) fn with_affiliation(
         &self,
         affiliation: Affiliation,
     ) -> impl Iterator<Item = (&BareJid, &AffiliationEntry)> {
@@ -97,7 +97,7 @@ impl Affiliations {
     }
 
     /// The account that has reserved this nickname.
-    pub(crate) fn owner_of(&self, nick: &str) -> Option<&BareJid> {
+    pub(crate) fn nick_owner(&self, nick: &str) -> Option<&BareJid> {
         self.nicks.get(nick)
     }
 

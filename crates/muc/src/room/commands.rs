@@ -1,11 +1,13 @@
 //! XEP-0050: the ad-hoc commands of a room.
 
-use rookery_stanza::payload::command::{Command, CommandError, CommandStatus};
-use rookery_stanza::payload::data_form::Form;
+use rookery_stanza::payload::command::{
+    AdHocCommandError, AdHocCommandPayload, AdHocCommandStatus,
+};
+use rookery_stanza::payload::data_form::DataForm;
 use rookery_stanza::{Condition, Jid, Stanza, StanzaError, ns as names};
 use rookery_xml::Element;
 
-use super::step::Step;
+use super::step::RoomTransition;
 use super::{Room, StanzaResult, refuse};
 use crate::affiliation::{Affiliation, Role};
 
@@ -24,7 +26,7 @@ pub(super) enum RoomCommand {
 /// The next stage of an ad-hoc command: a form to fill in, or completion.
 pub(super) enum CommandStage {
     /// The requester must fill in this form.
-    Ask(Form),
+    NeedsForm(DataForm),
     /// The command has completed, with an optional result.
     Done(Option<Element>),
 }
@@ -61,7 +63,7 @@ impl RoomCommand {
         }
     }
 
-    fn named(node: &str) -> Option<Self> {
+    fn from_node(node: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|it| it.names().0 == node)
     }
 }
@@ -89,41 +91,41 @@ impl Room {
         request: &Stanza,
         from: &Jid,
         now: u64,
-        step: &mut Step,
+        step: &mut RoomTransition,
     ) -> StanzaResult {
-        let command = Command::parse(command).map_err(StanzaError::from)?;
-        let Some(known) = RoomCommand::named(&command.node) else {
+        let command = AdHocCommandPayload::parse(command).map_err(StanzaError::from)?;
+        let Some(known) = RoomCommand::from_node(&command.node) else {
             return refuse(Condition::ItemNotFound);
         };
         if !self.may_execute(known, from) {
             return refuse(Condition::Forbidden);
         }
         let session = format!("{now:x}-{}", request.id.as_deref().unwrap_or_default());
-        let mut after = Step::default();
+        let mut after = RoomTransition::default();
         let answer = if command.is_canceled {
-            command.answer(CommandStatus::Canceled, &session, None)
+            command.answer(AdHocCommandStatus::Canceled, &session, None)
         } else {
             let stage = match known {
                 RoomCommand::EraseMessages => match &command.form {
-                    None => CommandStage::Ask(super::erasure::form(from)),
+                    None => CommandStage::NeedsForm(super::erasure::form(from)),
                     Some(form) => {
-                        let done = command.answer(CommandStatus::Completed, &session, None);
+                        let done = command.answer(AdHocCommandStatus::Completed, &session, None);
                         return self.erase(form, (request, done), from, now, step);
                     }
                 },
                 _ => self.manage_hats(known, command.form.as_ref(), (step, &mut after))?,
             };
             match stage {
-                CommandStage::Ask(form) => {
-                    command.answer(CommandStatus::Executing, &session, [form.to_element()])
+                CommandStage::NeedsForm(form) => {
+                    command.answer(AdHocCommandStatus::Executing, &session, [form.to_element()])
                 }
                 CommandStage::Done(result) => {
-                    command.answer(CommandStatus::Completed, &session, result)
+                    command.answer(AdHocCommandStatus::Completed, &session, result)
                 }
             }
         };
         step.send(request.result_reply(Some(answer)));
-        step.then.append(&mut after.then);
+        step.effects.append(&mut after.effects);
         Ok(())
     }
 
@@ -144,15 +146,11 @@ impl Room {
     }
 
     /// Answers disco#info for a command node or the command list (§2.2).
-    pub(super) fn about_command(
-        &self,
-        node: &str,
-        from: &Jid,
-    ) -> Result<Element, Box<StanzaError>> {
+    pub(super) fn command_info(&self, node: &str, from: &Jid) -> Result<Element, Box<StanzaError>> {
         let (kind, name) = if node == names::COMMANDS {
             ("command-list", "Commands")
         } else {
-            let Some(command) = RoomCommand::named(node) else {
+            let Some(command) = RoomCommand::from_node(node) else {
                 return refuse(Condition::ItemNotFound);
             };
             if !self.may_execute(command, from) {
@@ -175,5 +173,5 @@ impl Room {
 
 /// The error for a form with a missing or invalid value.
 pub(super) fn bad_payload<T>() -> Result<T, Box<StanzaError>> {
-    Err(Box::new(CommandError::BadPayload.into()))
+    Err(Box::new(AdHocCommandError::BadPayload.into()))
 }

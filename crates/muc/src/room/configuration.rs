@@ -1,15 +1,15 @@
 //! XEP-0045 §10.1, §10.2 and §10.9: owners create, configure and destroy a room.
 
-use rookery_stanza::payload::data_form::{Form, FormType};
+use rookery_stanza::payload::data_form::{DataForm, FormType};
 use rookery_stanza::{Condition, Jid, MessageType, Stanza, StanzaError};
-use rookery_storage::Term;
+use rookery_storage::SearchTerm;
 use rookery_xml::Element;
 
-use super::lists::ChangeOrigin;
-use super::presence::{self, PresenceDetails, code_of, status};
-use super::record::RoomRecord;
-use super::settings::{AdminLists, Settings};
-use super::step::Step;
+use super::lists::ActorAndReason;
+use super::presence::{self, PresenceDetails, status, status_element};
+use super::record::RoomConfigRecord;
+use super::settings::{AdminAndOwnerLists, RoomSettings};
+use super::step::RoomTransition;
 use super::{Room, StanzaResult, refuse};
 use crate::affiliation::{Affiliation, Role};
 use crate::ns;
@@ -21,10 +21,10 @@ impl Room {
             return refuse(Condition::Forbidden);
         }
         let list = |affiliation| {
-            let people = self.affiliations.with(affiliation);
+            let people = self.affiliations.with_affiliation(affiliation);
             Some(people.map(|(account, _)| account.clone()).collect())
         };
-        let people = AdminLists {
+        let people = AdminAndOwnerLists {
             admins: list(Affiliation::Admin),
             owners: list(Affiliation::Owner),
         };
@@ -33,12 +33,12 @@ impl Room {
     }
 
     /// Handles a `muc#owner` set: configures or destroys the room.
-    pub(super) fn own(
+    pub(super) fn handle_owner_set(
         &mut self,
         query: &Element,
         request: &Stanza,
         from: &Jid,
-        step: &mut Step,
+        step: &mut RoomTransition,
     ) -> StanzaResult {
         if self.affiliation(from) != Affiliation::Owner {
             return refuse(Condition::Forbidden);
@@ -48,7 +48,7 @@ impl Room {
             step.send(request.result_reply(None));
             return Ok(());
         }
-        match Form::child_of(query).map_err(StanzaError::from)? {
+        match DataForm::child_of(query).map_err(StanzaError::from)? {
             Some(form) if form.form_type == FormType::Cancel => {
                 // Cancelling destroys a room that is still locked (§10.1.3), and otherwise changes nothing (§10.2).
                 if self.is_locked {
@@ -64,27 +64,32 @@ impl Room {
         }
     }
 
-    fn configure(&mut self, form: &Form, request: &Stanza, step: &mut Step) -> StanzaResult {
+    fn configure(
+        &mut self,
+        form: &DataForm,
+        request: &Stanza,
+        step: &mut RoomTransition,
+    ) -> StanzaResult {
         let mut settings = self.settings.clone();
-        let people = settings.take(form)?;
-        let changes = self.changes(&people)?;
+        let people = settings.apply_form(form)?;
+        let changes = self.affiliation_changes(&people)?;
         let before = std::mem::replace(&mut self.settings, settings);
         let was_locked = std::mem::take(&mut self.is_locked);
         self.write_settings(step);
         step.send(request.result_reply(None));
-        let mut after = Step::default();
+        let mut after = RoomTransition::default();
         for (account, affiliation) in changes {
             let mut entry = self.affiliations.get(&account);
             entry.affiliation = affiliation;
             self.affiliate(
                 &account,
                 entry,
-                &ChangeOrigin::of_room(true),
+                &ActorAndReason::without_actor(true),
                 (step, &mut after),
             );
         }
-        self.follow_settings(&before, (step, &mut after));
-        step.then.append(&mut after.then);
+        self.apply_settings_to_occupants(&before, (step, &mut after));
+        step.effects.append(&mut after.effects);
         if !was_locked {
             self.announce_settings(&before, step);
         }
@@ -92,9 +97,9 @@ impl Room {
     }
 
     /// The affiliation changes implied by the form's admin and owner lists, which are complete (§10.5, §10.8).
-    fn changes(
+    fn affiliation_changes(
         &self,
-        people: &AdminLists,
+        people: &AdminAndOwnerLists,
     ) -> Result<Vec<(rookery_stanza::BareJid, Affiliation)>, Box<StanzaError>> {
         let mut changes = Vec::new();
         let lists = [
@@ -115,7 +120,7 @@ impl Room {
                 }
                 changes.push((account.clone(), affiliation));
             }
-            let former = self.affiliations.with(affiliation);
+            let former = self.affiliations.with_affiliation(affiliation);
             let former = former.filter(|(account, _)| !list.contains(account));
             changes.extend(former.map(|(account, _)| (account.clone(), Affiliation::Member)));
         }
@@ -128,8 +133,12 @@ impl Room {
     }
 
     /// Applies changed settings to the current occupants.
-    fn follow_settings(&mut self, before: &Settings, (step, after): (&mut Step, &mut Step)) {
-        let is_moderated = self.settings.talk.is_moderated;
+    fn apply_settings_to_occupants(
+        &mut self,
+        before: &RoomSettings,
+        (step, after): (&mut RoomTransition, &mut RoomTransition),
+    ) {
+        let is_moderated = self.settings.messaging.is_moderated;
         let is_closed = self.settings.access.is_members_only && !before.access.is_members_only;
         let occupants: Vec<(String, Role, Affiliation)> = self
             .occupants
@@ -149,18 +158,18 @@ impl Room {
                     ..PresenceDetails::default()
                 };
                 self.expel(&nick, &note, (step, after));
-            } else if before.talk.is_moderated && !is_moderated && role == Role::Visitor {
+            } else if before.messaging.is_moderated && !is_moderated && role == Role::Visitor {
                 // Everybody has voice in a room that is not moderated.
-                let mut rest = Step::default();
-                self.give_role(&nick, Role::Participant, None, &mut rest);
+                let mut rest = RoomTransition::default();
+                self.set_role(&nick, Role::Participant, None, &mut rest);
                 step.records.append(&mut rest.records);
-                after.then.append(&mut rest.then);
+                after.effects.append(&mut rest.effects);
             }
         }
     }
 
     /// Notifies the occupants of a configuration change (§10.2.1).
-    fn announce_settings(&self, before: &Settings, step: &mut Step) {
+    fn announce_settings(&self, before: &RoomSettings, step: &mut RoomTransition) {
         let (was, is) = (&before.visibility, &self.settings.visibility);
         let mut codes = Vec::new();
         if was.is_logged != is.is_logged {
@@ -187,18 +196,20 @@ impl Room {
     }
 
     /// Sends status codes to all occupants.
-    pub(super) fn broadcast_codes(&self, codes: &[u16], step: &mut Step) {
+    pub(super) fn broadcast_codes(&self, codes: &[u16], step: &mut RoomTransition) {
         if codes.is_empty() {
             return;
         }
         let x = Element::new("x", ns::USER);
-        let x = codes.iter().fold(x, |x, code| x.with_child(code_of(*code)));
+        let x = codes
+            .iter()
+            .fold(x, |x, code| x.with_child(status_element(*code)));
         let message = Stanza::message(MessageType::Groupchat).with_from(self.jid.to_jid());
-        step.fan(message.with_payload(x), self.occupants.client_jids());
+        step.fan_out(message.with_payload(x), self.occupants.client_jids());
     }
 
     /// Removes all occupants and destroys the room (§10.9).
-    pub fn destroy(&mut self, destroy: Option<&Element>, step: &mut Step) {
+    pub fn destroy(&mut self, destroy: Option<&Element>, step: &mut RoomTransition) {
         let mut told = Element::new("destroy", ns::USER);
         if let Some(destroy) = destroy {
             if let Some(venue) = destroy.attribute("jid") {
@@ -215,7 +226,7 @@ impl Room {
             .with_attribute("role", Role::None.as_str());
         let x = presence::user(item).with_child(told);
         // Clients and sessions recognise their own departure by this code. Prosody sends it too.
-        let x = x.with_child(code_of(status::SELF));
+        let x = x.with_child(status_element(status::SELF));
         for (occupant, client) in self.occupants.clients() {
             let gone = presence::unavailable().with_from(occupant.address.clone());
             step.send(gone.with_to(client.jid.clone()).with_payload(x.clone()));
@@ -225,14 +236,19 @@ impl Room {
     }
 
     /// Stores the room's configuration. Public rooms are indexed by name, so that disco#items can list them.
-    pub(super) fn write_settings(&self, step: &mut Step) {
+    pub(super) fn write_settings(&self, step: &mut RoomTransition) {
         let is_found = self.settings.access.is_public && !self.is_locked;
-        let term = is_found.then(|| Term {
-            field: RoomRecord::PUBLIC,
+        let term = is_found.then(|| SearchTerm {
+            field: RoomConfigRecord::PUBLIC,
             text: self.settings.about.name.to_lowercase(),
         });
-        let mut record = RoomRecord::of(&self.settings, self.is_locked);
+        let mut record = RoomConfigRecord::of(&self.settings, self.is_locked);
         record.created = self.created;
-        step.put_with(RoomRecord::KIND, "", &record, term.into_iter().collect());
+        step.put_with(
+            RoomConfigRecord::KIND,
+            "",
+            &record,
+            term.into_iter().collect(),
+        );
     }
 }

@@ -10,7 +10,7 @@ use crate::affiliation::Affiliation;
 impl Room {
     /// Whether the user may see everything that an occupant sees. In a password-protected room an absent member may
     /// not (XEP-0045 §7.2.5), but an absent admin or owner may.
-    pub(super) fn is_insider(&self, user: &Jid) -> bool {
+    pub(super) fn has_occupant_access(&self, user: &Jid) -> bool {
         let required = match self.settings.access.password {
             Some(_) => Affiliation::Admin,
             None => Affiliation::Member,
@@ -29,12 +29,13 @@ impl Room {
 
     /// Whether the user may read the archive (XEP-0313 §5.1.2).
     pub(super) fn discloses_archive_to(&self, user: &Jid) -> bool {
-        self.is_insider(user) || (self.is_open_to(user) && self.settings.visibility.is_logged)
+        self.has_occupant_access(user)
+            || (self.is_open_to(user) && self.settings.visibility.is_logged)
     }
 
     /// Whether service discovery shows the user the subject, the nicknames and the contact addresses (XEP-0045 §6.4,
     /// §6.5).
     pub(super) fn discloses_details_to(&self, user: &Jid) -> bool {
-        self.is_insider(user) || (self.is_open_to(user) && self.settings.access.is_public)
+        self.has_occupant_access(user) || (self.is_open_to(user) && self.settings.access.is_public)
     }
 }

@@ -252,7 +252,7 @@ fn owners_close_registration_and_members_still_reserve_nicknames_s7_10() {
     );
     fixture.send_as(OWNER, &affiliate(MEMBER, "member"));
     fixture.send_as(MEMBER, &register("b"));
-    assert!(fixture.room().affiliations.owner_of("b").is_some());
+    assert!(fixture.room().affiliations.nick_owner("b").is_some());
 }
 
 #[test]

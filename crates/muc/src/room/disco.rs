@@ -1,6 +1,6 @@
 //! XEP-0045 §6.4, §6.5 and §7.12: service discovery for a room.
 
-use rookery_stanza::payload::data_form::{Field, FieldType, Form, FormType};
+use rookery_stanza::payload::data_form::{DataForm, FormField, FormFieldType, FormType};
 use rookery_stanza::{Condition, Jid, StanzaError, ns as names};
 use rookery_xml::Element;
 
@@ -44,10 +44,10 @@ impl Room {
     pub(super) fn info(&self, query: &Element, from: &Jid) -> Result<Element, Box<StanzaError>> {
         match query.attribute("node") {
             None | Some("") => {}
-            Some(OWN_NICK) => return Ok(self.own_nick(from)),
+            Some(OWN_NICK) => return Ok(self.reserved_nick_info(from)),
             // XEP-0045 §18.1.1: `service-unavailable` tells the client that the room allows all namespaces.
             Some(TRAFFIC) => return refuse(Condition::ServiceUnavailable),
-            Some(node) => return self.about_command(node, from),
+            Some(node) => return self.command_info(node, from),
         }
         if self.is_locked && self.affiliation(from) != Affiliation::Owner {
             return refuse(Condition::ItemNotFound);
@@ -55,7 +55,7 @@ impl Room {
         let about = &self.settings.about;
         let (access, talk, visibility) = (
             &self.settings.access,
-            &self.settings.talk,
+            &self.settings.messaging,
             &self.settings.visibility,
         );
         let name = Some(about.name.as_str()).filter(|name| !name.is_empty());
@@ -86,19 +86,19 @@ impl Room {
         let query = features.fold(query, |query, var| {
             query.with_child(Element::new("feature", names::DISCO_INFO).with_attribute("var", var))
         });
-        Ok(query.with_child(self.about_form(from).to_element()))
+        Ok(query.with_child(self.room_info_form(from).to_element()))
     }
 
     /// Builds the extended room information (§16.5.4). Clients read from it what occupants may do.
-    fn about_form(&self, user: &Jid) -> Form {
-        let (access, talk) = (&self.settings.access, &self.settings.talk);
+    fn room_info_form(&self, user: &Jid) -> DataForm {
+        let (access, talk) = (&self.settings.access, &self.settings.messaging);
         let about = &self.settings.about;
         let line = |name: &'static str, value: String| {
-            let field = Field::new(name).with_type(FieldType::TextSingle);
+            let field = FormField::new(name).with_type(FormFieldType::TextSingle);
             (!value.is_empty()).then(|| field.with_value(value))
         };
         let flag = |name: &'static str, is_on: bool| {
-            let field = Field::new(name).with_type(FieldType::Boolean);
+            let field = FormField::new(name).with_type(FormFieldType::Boolean);
             Some(field.with_value(if is_on { "1" } else { "0" }))
         };
         let has_details = self.discloses_details_to(user);
@@ -107,10 +107,10 @@ impl Room {
         } else {
             String::new()
         };
-        let owners = self.affiliations.with(Affiliation::Owner);
+        let owners = self.affiliations.with_affiliation(Affiliation::Owner);
         let owners = owners.filter(|_| has_details && self.settings.visibility.shows_jids);
         let owners: Vec<String> = owners.map(|(account, _)| account.to_string()).collect();
-        let contacts = Field::new("muc#roominfo_contactjid").with_type(FieldType::JidMulti);
+        let contacts = FormField::new("muc#roominfo_contactjid").with_type(FormFieldType::JidMulti);
         let contacts = (!owners.is_empty()).then(|| contacts.with_values(owners));
         let fields = [
             line("muc#roominfo_description", about.description.clone()),
@@ -133,15 +133,19 @@ impl Room {
             line("hats#hash", self.hats.hash().unwrap_or_default()),
             contacts,
             self.avatar_hash().map(|hash| {
-                let field = Field::new("muc#roominfo_avatarhash").with_type(FieldType::TextMulti);
+                let field =
+                    FormField::new("muc#roominfo_avatarhash").with_type(FormFieldType::TextMulti);
                 field.with_value(hash)
             }),
         ];
-        let form = Form::of_kind(FormType::Result, ns::ROOM_INFO);
-        fields.into_iter().flatten().fold(form, Form::with_field)
+        let form = DataForm::of_kind(FormType::Result, ns::ROOM_INFO);
+        fields
+            .into_iter()
+            .flatten()
+            .fold(form, DataForm::with_field)
     }
 
-    fn own_nick(&self, from: &Jid) -> Element {
+    fn reserved_nick_info(&self, from: &Jid) -> Element {
         let query = Element::new("query", names::DISCO_INFO).with_attribute("node", OWN_NICK);
         match self.affiliations.get(&from.bare()).nick {
             Some(nick) => query.with_child(

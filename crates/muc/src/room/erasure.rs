@@ -1,13 +1,13 @@
 //! The command that erases a user's messages from the archive. Users may erase their own, admins also those of others.
 
-use rookery_stanza::payload::command::Command;
-use rookery_stanza::payload::data_form::{Field, FieldType, Form, FormType};
+use rookery_stanza::payload::command::AdHocCommandPayload;
+use rookery_stanza::payload::data_form::{DataForm, FormField, FormFieldType, FormType};
 use rookery_stanza::{Condition, Jid, RowId, Stanza};
 use rookery_xml::Element;
 
 use super::commands::bad_payload;
 use super::moderation::{moderated_by, notice, tombstone};
-use super::step::{Effect, Erasure, Moderation, Step};
+use super::step::{MessageErasureRequest, ModerationRequest, RoomEffect, RoomTransition};
 use super::{Room, StanzaResult, refuse};
 use crate::affiliation::Affiliation;
 
@@ -20,12 +20,12 @@ const AUTHOR_FIELD: &str = "jid";
 const MAX_ANNOUNCED_RETRACTIONS: usize = 100;
 
 /// Builds the form of the erase command, prefilled with the requester's JID.
-pub(super) fn form(from: &Jid) -> Form {
-    let whose = Field::new(AUTHOR_FIELD)
-        .with_type(FieldType::JidSingle)
+pub(super) fn form(from: &Jid) -> DataForm {
+    let whose = FormField::new(AUTHOR_FIELD)
+        .with_type(FormFieldType::JidSingle)
         .with_label("User whose messages are permanently erased")
         .with_value(from.bare().to_string());
-    let form = Form::of_kind(FormType::Form, NODE).with_title("Erase somebody's messages");
+    let form = DataForm::of_kind(FormType::Form, NODE).with_title("Erase somebody's messages");
     form.with_field(whose.required())
 }
 
@@ -33,11 +33,11 @@ impl Room {
     /// Starts to erase a user's archived messages. On completion, the request is answered with the payload `done`.
     pub(super) fn erase(
         &mut self,
-        form: &Form,
+        form: &DataForm,
         (request, done): (&Stanza, Element),
         from: &Jid,
         now: u64,
-        step: &mut Step,
+        step: &mut RoomTransition,
     ) -> StanzaResult {
         let own = self.affiliation(from);
         let account = form
@@ -46,7 +46,7 @@ impl Room {
         let account = match account {
             Some(account) => account,
             // Answer `forbidden` here too: `bad-payload` would reveal to outsiders which nicknames are in use.
-            None if !self.is_insider(from) => return refuse(Condition::Forbidden),
+            None if !self.has_occupant_access(from) => return refuse(Condition::Forbidden),
             None => return bad_payload(),
         };
         let is_above = own == Affiliation::Owner
@@ -57,42 +57,47 @@ impl Room {
         let by = self.occupants.of(from);
         let by = by.map_or_else(|| self.jid.to_jid(), |it| it.address.clone());
         let moderated = moderated_by(&by, &self.occupant_id(&from.bare()));
-        step.then.push(Effect::Erase(Box::new(Erasure {
-            occupant: self.occupant_id(&account),
-            tombstone: tombstone("", now, Some(moderated.clone())),
-            moderated,
-            by,
-            request: request.clone(),
-            done,
-        })));
+        step.effects
+            .push(RoomEffect::Erase(Box::new(MessageErasureRequest {
+                occupant: self.occupant_id(&account),
+                tombstone: tombstone("", now, Some(moderated.clone())),
+                moderated,
+                by,
+                request: request.clone(),
+                response_payload: done,
+            })));
         Ok(())
     }
 
     /// Notifies the occupants and answers the request, after these messages were erased.
-    pub(crate) fn erased(&mut self, rows: &[RowId], erasure: Erasure) -> Vec<Step> {
+    pub(crate) fn finish_erasure(
+        &mut self,
+        rows: &[RowId],
+        erasure: MessageErasureRequest,
+    ) -> Vec<RoomTransition> {
         for row in rows {
-            self.retracted(*row, None);
+            self.remove_from_history(*row, None);
         }
         let told = rows
             .iter()
             .skip(rows.len().saturating_sub(MAX_ANNOUNCED_RETRACTIONS));
         let told = told.map(|row| {
-            self.moderated(
+            self.finish_moderation(
                 *row,
-                Moderation {
+                ModerationRequest {
                     request: None,
                     notice: notice(&self.jid, *row, &erasure.moderated, None),
                     by: erasure.by.clone(),
                 },
             )
         });
-        let mut steps: Vec<Step> = told.collect();
-        let note = Command::note(format!("{} messages are erased", rows.len()));
-        let mut last = Step::default();
+        let mut steps: Vec<RoomTransition> = told.collect();
+        let note = AdHocCommandPayload::note(format!("{} messages are erased", rows.len()));
+        let mut last = RoomTransition::default();
         last.send(
             erasure
                 .request
-                .result_reply(Some(erasure.done.with_child(note))),
+                .result_reply(Some(erasure.response_payload.with_child(note))),
         );
         steps.push(last);
         steps
@@ -101,9 +106,9 @@ impl Room {
 
 /// Builds the ad-hoc command that erases an account's messages, which the service sends on behalf of an operator.
 pub(crate) fn command(account: &str) -> Element {
-    let whose = Field::new(AUTHOR_FIELD).with_value(account.to_owned());
-    let form = Form::of_kind(FormType::Submit, NODE).with_field(whose);
-    Element::new(Command::NAME, rookery_stanza::ns::COMMANDS)
+    let whose = FormField::new(AUTHOR_FIELD).with_value(account.to_owned());
+    let form = DataForm::of_kind(FormType::Submit, NODE).with_field(whose);
+    Element::new(AdHocCommandPayload::NAME, rookery_stanza::ns::COMMANDS)
         .with_attribute("node", NODE)
         .with_child(form.to_element())
 }

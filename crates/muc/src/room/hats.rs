@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use rookery_stanza::payload::data_form::{Field, FieldType, Form, FormType, table};
+use rookery_stanza::payload::data_form::{DataForm, FormField, FormFieldType, FormType, table};
 use rookery_stanza::{BareJid, Condition, Jid, StanzaError};
 use rookery_storage::removal;
 use rookery_xml::Element;
@@ -11,7 +11,7 @@ use sha1::{Digest, Sha1};
 use super::commands::{CommandStage, RoomCommand, bad_payload};
 use super::presence::{PresenceDetails, status};
 use super::record::HatRecord;
-use super::step::Step;
+use super::step::RoomTransition;
 use super::{Room, refuse};
 use crate::ns;
 
@@ -27,7 +27,7 @@ const JID: &str = "hats#jid";
 
 /// The hats of a room by their URIs.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Hats(BTreeMap<Box<str>, Hat>);
+pub(crate) struct RoomHats(BTreeMap<Box<str>, Hat>);
 
 /// A hat and its wearers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -38,9 +38,9 @@ pub(crate) struct Hat {
     pub(crate) wearers: BTreeSet<BareJid>,
 }
 
-// === impl Hats ===
+// === impl RoomHats ===
 
-impl Hats {
+impl RoomHats {
     pub(crate) fn put(&mut self, uri: &str, hat: Hat) {
         self.0.insert(uri.into(), hat);
     }
@@ -86,7 +86,7 @@ impl Hats {
         table(ns::HATS_COMMANDS, "Hats", &columns, rows)
     }
 
-    fn assigned(&self) -> Element {
+    fn assignment_table(&self) -> Element {
         let rows = self.0.iter().flat_map(|(uri, hat)| {
             let hue = hat.hue.clone().unwrap_or_default();
             let row = move |wearer: &BareJid| {
@@ -109,8 +109,8 @@ impl Hats {
     }
 
     /// Builds the form field that lists the room's hats for selection.
-    fn choice(&self) -> Field {
-        let field = Field::new(URI).with_type(FieldType::ListSingle);
+    fn selection_field(&self) -> FormField {
+        let field = FormField::new(URI).with_type(FormFieldType::ListSingle);
         let field = field.with_label("Hat").required();
         self.0.iter().fold(field, |field, (uri, hat)| {
             field.with_option(hat.title.clone(), uri.to_string())
@@ -125,15 +125,15 @@ impl Room {
     pub(super) fn manage_hats(
         &mut self,
         command: RoomCommand,
-        form: Option<&Form>,
-        (step, after): (&mut Step, &mut Step),
+        form: Option<&DataForm>,
+        (step, after): (&mut RoomTransition, &mut RoomTransition),
     ) -> Result<CommandStage, Box<StanzaError>> {
         let form = match (command, form) {
             (RoomCommand::ListHats, _) => return Ok(CommandStage::Done(Some(self.hats.table()))),
             (RoomCommand::ListAssignedHats, _) => {
-                return Ok(CommandStage::Done(Some(self.hats.assigned())));
+                return Ok(CommandStage::Done(Some(self.hats.assignment_table())));
             }
-            (_, None) => return Ok(CommandStage::Ask(self.hats_form(command))),
+            (_, None) => return Ok(CommandStage::NeedsForm(self.hats_form(command))),
             (_, Some(form)) => form,
         };
         let uri = form.value(URI).map(str::trim).unwrap_or_default();
@@ -146,7 +146,7 @@ impl Room {
             let wearers = hat.wearers.clone();
             self.write_hat(uri, hat, step);
             self.broadcast_codes(&[status::CONFIGURATION_CHANGED], after);
-            self.show_hats(&wearers, after);
+            self.broadcast_hats(&wearers, after);
             return Ok(CommandStage::Done(None));
         }
         let Some(mut hat) = known else {
@@ -156,14 +156,14 @@ impl Room {
             self.hats.0.remove(uri);
             step.remove(HatRecord::KIND, uri);
             self.broadcast_codes(&[status::CONFIGURATION_CHANGED], after);
-            self.show_hats(&hat.wearers, after);
+            self.broadcast_hats(&hat.wearers, after);
             return Ok(CommandStage::Done(None));
         }
         let Some(account) = form.value(JID).and_then(|jid| self.account_of(jid)) else {
             return bad_payload();
         };
         let has_changed = if command == RoomCommand::AssignHat {
-            if hat.wearers.len() >= self.rules.config.get().most_affiliations {
+            if hat.wearers.len() >= self.shared_config.config.get().most_affiliations {
                 return refuse(Condition::ResourceConstraint);
             }
             hat.wearers.insert(account.clone())
@@ -172,20 +172,20 @@ impl Room {
         };
         if has_changed {
             self.write_hat(uri, hat, step);
-            self.show_hats(&BTreeSet::from([account]), after);
+            self.broadcast_hats(&BTreeSet::from([account]), after);
         }
         Ok(CommandStage::Done(None))
     }
 
-    fn hats_form(&self, command: RoomCommand) -> Form {
-        let form = |title| Form::of_kind(FormType::Form, ns::HATS_COMMANDS).with_title(title);
+    fn hats_form(&self, command: RoomCommand) -> DataForm {
+        let form = |title| DataForm::of_kind(FormType::Form, ns::HATS_COMMANDS).with_title(title);
         let line = |name, label| {
-            Field::new(name)
-                .with_type(FieldType::TextSingle)
+            FormField::new(name)
+                .with_type(FormFieldType::TextSingle)
                 .with_label(label)
         };
-        let who = Field::new(JID)
-            .with_type(FieldType::JidSingle)
+        let who = FormField::new(JID)
+            .with_type(FormFieldType::JidSingle)
             .with_label("Address")
             .required();
         match command {
@@ -193,13 +193,15 @@ impl Room {
                 .with_field(line(TITLE, "Title").required())
                 .with_field(line(URI, "URI that no other hat has").required())
                 .with_field(line(HUE, "Hue of its colour, from 0 to 360")),
-            RoomCommand::DestroyHat => form("Destroy a hat").with_field(self.hats.choice()),
+            RoomCommand::DestroyHat => {
+                form("Destroy a hat").with_field(self.hats.selection_field())
+            }
             RoomCommand::AssignHat => form("Give somebody a hat")
                 .with_field(who)
-                .with_field(self.hats.choice()),
+                .with_field(self.hats.selection_field()),
             _ => form("Take a hat from somebody")
                 .with_field(who)
-                .with_field(self.hats.choice()),
+                .with_field(self.hats.selection_field()),
         }
     }
 
@@ -213,7 +215,7 @@ impl Room {
     }
 
     /// Unassigns all hats from a deleted account.
-    pub(super) fn take_hats(&mut self, account: &BareJid, step: &mut Step) {
+    pub(super) fn unassign_all_hats(&mut self, account: &BareJid, step: &mut RoomTransition) {
         let hats = self.hats.0.clone().into_iter();
         for (uri, mut hat) in hats.filter(|(_, hat)| hat.wearers.contains(account)) {
             hat.wearers.remove(account);
@@ -221,17 +223,21 @@ impl Room {
         }
     }
 
-    fn write_hat(&mut self, uri: &str, hat: Hat, step: &mut Step) {
-        let found_by = hat.wearers.iter().map(removal::about).collect();
+    fn write_hat(&mut self, uri: &str, hat: Hat, step: &mut RoomTransition) {
+        let found_by = hat
+            .wearers
+            .iter()
+            .map(removal::account_search_term)
+            .collect();
         step.put_with(HatRecord::KIND, uri, &HatRecord::of(&hat), found_by);
         self.hats.put(uri, hat);
     }
 
     /// Broadcasts the presence of these accounts with their current hats.
-    fn show_hats(&self, accounts: &BTreeSet<BareJid>, after: &mut Step) {
+    fn broadcast_hats(&self, accounts: &BTreeSet<BareJid>, after: &mut RoomTransition) {
         let there = self.occupants.iter();
         for occupant in there.filter(|it| accounts.contains(&it.account)) {
-            if let Some(client) = occupant.shown() {
+            if let Some(client) = occupant.displayed_client() {
                 self.announce(occupant, client, &PresenceDetails::default(), after);
             }
         }
@@ -239,7 +245,7 @@ impl Room {
 }
 
 /// Validates a submitted form and builds the hat that it describes. The wearers are taken from `known`.
-fn new_hat(uri: &str, form: &Form, known: Hat) -> Result<Hat, Box<StanzaError>> {
+fn new_hat(uri: &str, form: &DataForm, known: Hat) -> Result<Hat, Box<StanzaError>> {
     let title = form.value(TITLE).map(str::trim).unwrap_or_default();
     let hue = form.value(HUE).map(str::trim).filter(|hue| !hue.is_empty());
     let is_angle = |hue: &str| {

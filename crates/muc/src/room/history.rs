@@ -2,17 +2,17 @@
 
 use std::collections::VecDeque;
 
-use rookery_stanza::payload::delay::Delay;
+use rookery_stanza::payload::delay::DelayedDelivery;
 use rookery_stanza::{BareJid, Jid, Stanza, date};
 use rookery_xml::Element;
 
 use super::Room;
-use super::step::Step;
+use super::step::RoomTransition;
 use crate::{MAX_ANSWER_BYTES, ns};
 
 /// The most recent messages of a room, in their broadcast form, which are sent to joining users.
 #[derive(Debug, Default)]
-pub(crate) struct History {
+pub(crate) struct DiscussionHistory {
     messages: VecDeque<HistoryMessage>,
 }
 
@@ -34,9 +34,9 @@ pub struct HistoryLimits {
     pub since: Option<u64>,
 }
 
-// === impl History ===
+// === impl DiscussionHistory ===
 
-impl History {
+impl DiscussionHistory {
     /// Appends a message, and drops the oldest ones so that at most `most` remain.
     pub(crate) fn push(&mut self, stanza: Stanza, received: u64, most: usize) {
         self.messages.push_back(HistoryMessage { stanza, received });
@@ -46,7 +46,7 @@ impl History {
     }
 
     /// Removes the matching messages, after a retraction.
-    pub(crate) fn forget(&mut self, is_it: impl Fn(&Stanza) -> bool) {
+    pub(crate) fn remove_matching(&mut self, is_it: impl Fn(&Stanza) -> bool) {
         self.messages.retain(|past| !is_it(&past.stanza));
     }
 
@@ -60,7 +60,7 @@ impl History {
                 break;
             }
             let stamp = i64::try_from(past.received).unwrap_or(i64::MAX);
-            let delay = Delay::new(room.to_jid(), stamp).to_element();
+            let delay = DelayedDelivery::new(room.to_jid(), stamp).to_element();
             let stanza = past.stanza.clone().with_payload(delay);
             let mut written = Vec::new();
             stanza.write(&mut written);
@@ -85,19 +85,19 @@ impl History {
 
 impl Room {
     /// The latest join time of the present clients, in unix milliseconds.
-    pub(crate) fn last_entered(&self) -> u64 {
-        let entered = self.occupants.clients().map(|(_, client)| client.since);
+    pub(crate) fn latest_join_time(&self) -> u64 {
+        let entered = self.occupants.clients().map(|(_, client)| client.joined_at);
         entered.max().unwrap_or_default()
     }
 
     /// Resends messages that a crashed home may not have delivered, to the clients that were present at the time.
     /// Sessions drop the duplicates.
-    pub(crate) fn repeat(&self, last: Vec<HistoryMessage>) -> Step {
-        let mut step = Step::default();
+    pub(crate) fn resend_messages(&self, last: Vec<HistoryMessage>) -> RoomTransition {
+        let mut step = RoomTransition::default();
         for HistoryMessage { stanza, received } in last {
             let clients = self.occupants.clients();
-            let there = clients.filter(|(_, client)| client.since < received);
-            step.fan(
+            let there = clients.filter(|(_, client)| client.joined_at < received);
+            step.fan_out(
                 stanza,
                 there.map(|(_, client)| client.jid.clone()).collect(),
             );
@@ -111,7 +111,7 @@ impl Room {
         let nick = message.from.as_ref().and_then(Jid::resource);
         let clients = self.occupants.clients();
         let own = clients.filter(|(occupant, _)| occupant.address.resource() == nick);
-        let rejoined = own.filter(|(_, client)| client.since >= received);
+        let rejoined = own.filter(|(_, client)| client.joined_at >= received);
         rejoined.map(|(_, client)| client.jid.clone()).collect()
     }
 }

@@ -5,7 +5,7 @@ use rookery_xml::Element;
 
 use super::affiliations::AffiliationEntry;
 use super::presence::user;
-use super::step::Step;
+use super::step::RoomTransition;
 use super::{Room, StanzaResult, refuse};
 use crate::affiliation::{Affiliation, Role};
 use crate::ns;
@@ -19,7 +19,7 @@ impl Room {
         &mut self,
         stanza: &Stanza,
         from: &Jid,
-        step: &mut Step,
+        step: &mut RoomTransition,
     ) -> StanzaResult {
         if let Ok(Some(x)) = stanza.child("x", ns::USER) {
             let invitations: Vec<&Element> = x
@@ -45,7 +45,7 @@ impl Room {
         stanza: &Stanza,
         from: &Jid,
         invitations: &[&Element],
-        step: &mut Step,
+        step: &mut RoomTransition,
     ) -> StanzaResult {
         let inviter = self.occupant(from)?.clone();
         let affiliation = self.affiliations.of(&inviter.account);
@@ -105,7 +105,7 @@ impl Room {
         stanza: &Stanza,
         from: &Jid,
         decline: &Element,
-        step: &mut Step,
+        step: &mut RoomTransition,
     ) -> StanzaResult {
         let Some(Ok(inviter)) = decline.attribute("to").map(Jid::parse) else {
             return refuse(Condition::JidMalformed);
@@ -126,7 +126,7 @@ impl Room {
         };
         // Drop the decline silently if the inviter is absent: an error would reveal whether an account is in the room.
         if let Some(inviter) = inviter {
-            step.fan(message, inviter.jids());
+            step.fan_out(message, inviter.jids());
         }
         Ok(())
     }

@@ -1,10 +1,10 @@
 //! IQs to a room and between its occupants (XEP-0045 §17.4), including self-ping (XEP-0410).
 
-use rookery_stanza::payload::archive::{Metadata, Query};
-use rookery_stanza::payload::command::Command;
-use rookery_stanza::{Condition, IqType, Jid, Kind, Stanza, StanzaError, ns as names};
+use rookery_stanza::payload::archive::{ArchiveMetadata, MamQuery};
+use rookery_stanza::payload::command::AdHocCommandPayload;
+use rookery_stanza::{Condition, IqType, Jid, Stanza, StanzaError, StanzaType, ns as names};
 
-use super::step::{Effect, Step};
+use super::step::{RoomEffect, RoomTransition};
 use super::{Room, StanzaResult, refuse};
 use crate::affiliation::Affiliation;
 use crate::ns;
@@ -15,12 +15,12 @@ impl Room {
         stanza: &Stanza,
         (from, to): (&Jid, &Jid),
         now: u64,
-        step: &mut Step,
+        step: &mut RoomTransition,
     ) -> StanzaResult {
         if to.is_full() {
             return self.iq_to_occupant(stanza, (from, to), step);
         }
-        let Kind::Iq(kind @ (IqType::Get | IqType::Set)) = stanza.kind else {
+        let StanzaType::Iq(kind @ (IqType::Get | IqType::Set)) = stanza.kind else {
             return Ok(()); // The room sends no requests, so this is unsolicited.
         };
         let bad = || StanzaError::from(Condition::BadRequest);
@@ -35,7 +35,9 @@ impl Room {
                 return self.change_lists(&payload, stanza, from, step);
             }
             ("query", ns::ADMIN) => Some(self.list(&payload, from)?),
-            ("query", ns::OWNER) if is_set => return self.own(&payload, stanza, from, step),
+            ("query", ns::OWNER) if is_set => {
+                return self.handle_owner_set(&payload, stanza, from, step);
+            }
             ("query", ns::OWNER) => Some(self.configuration(from)?),
             ("query", ns::REGISTER) if is_set => {
                 return self.register(&payload, stanza, from, step);
@@ -46,14 +48,14 @@ impl Room {
             ("moderate", ns::MODERATION) | ("apply-to", ns::FASTENING) if is_set => {
                 return self.moderate(&payload, stanza, from, now, step);
             }
-            (Command::NAME, names::COMMANDS) if is_set => {
+            (AdHocCommandPayload::NAME, names::COMMANDS) if is_set => {
                 return self.execute(&payload, stanza, from, now, step);
             }
             ("vCard", ns::VCARD) if is_set => return self.set_card(&payload, stanza, from, step),
             ("vCard", ns::VCARD) => Some(self.card()),
             ("ping", names::PING) if !is_set => None,
-            (Query::NAME | Metadata::NAME, names::ARCHIVE) => {
-                return self.ask_archive(stanza, from, step);
+            (MamQuery::NAME | ArchiveMetadata::NAME, names::ARCHIVE) => {
+                return self.query_archive(stanza, from, step);
             }
             _ => return refuse(Condition::ServiceUnavailable),
         };
@@ -62,14 +64,20 @@ impl Room {
     }
 
     /// Checks the requester's access to the archive, and queues the query for the service to answer (XEP-0313 §5.1.2).
-    fn ask_archive(&self, stanza: &Stanza, from: &Jid, step: &mut Step) -> StanzaResult {
+    fn query_archive(
+        &self,
+        stanza: &Stanza,
+        from: &Jid,
+        step: &mut RoomTransition,
+    ) -> StanzaResult {
         if !self.discloses_archive_to(from) {
             return refuse(Condition::Forbidden);
         }
         let sees_jids =
             self.affiliation(from) >= Affiliation::Admin || self.sees_jids(self.role(from));
         let request = stanza.clone();
-        step.then.push(Effect::Archive { request, sees_jids });
+        step.effects
+            .push(RoomEffect::Archive { request, sees_jids });
         Ok(())
     }
 
@@ -78,14 +86,14 @@ impl Room {
         &self,
         stanza: &Stanza,
         (from, to): (&Jid, &Jid),
-        step: &mut Step,
+        step: &mut RoomTransition,
     ) -> StanzaResult {
         let is_request = stanza.kind.is_request();
         let nick = to.resource().unwrap_or_default();
         let Some(asker) = self.occupants.of(from) else {
             let is_answer = !is_request;
             if is_answer {
-                self.answer_of_account(stanza, (from, to), step);
+                self.forward_bare_jid_response(stanza, (from, to), step);
                 return Ok(());
             }
             // A non-occupant gets `bad-request` for disco (§6.6), and otherwise `not-acceptable`, which tells a
@@ -101,7 +109,7 @@ impl Room {
             });
         };
         if !is_request {
-            self.pass_answer(stanza, &asker.address, to, step);
+            self.forward_response(stanza, &asker.address, to, step);
             return Ok(());
         }
         let Some(asked) = self.occupants.named(nick) else {
@@ -111,7 +119,7 @@ impl Room {
             step.send(stanza.result_reply(None));
             return Ok(());
         }
-        let Some(client) = asked.shown() else {
+        let Some(client) = asked.displayed_client() else {
             return refuse(Condition::ItemNotFound);
         };
         // vCard and PEP requests go to the account rather than to a client.
@@ -134,16 +142,21 @@ impl Room {
     }
 
     /// Forwards a response that came from an occupant's bare JID.
-    fn answer_of_account(&self, stanza: &Stanza, (from, to): (&Jid, &Jid), step: &mut Step) {
+    fn forward_bare_jid_response(
+        &self,
+        stanza: &Stanza,
+        (from, to): (&Jid, &Jid),
+        step: &mut RoomTransition,
+    ) {
         if let Some(occupant) = self.occupants.of_account(&from.bare()).next()
             && from.is_bare()
         {
-            self.pass_answer(stanza, &occupant.address, to, step);
+            self.forward_response(stanza, &occupant.address, to, step);
         }
     }
 
     /// Forwards a response to the client that sent the request.
-    fn pass_answer(&self, stanza: &Stanza, from: &Jid, to: &Jid, step: &mut Step) {
+    fn forward_response(&self, stanza: &Stanza, from: &Jid, to: &Jid, step: &mut RoomTransition) {
         let Some((marked, id)) = stanza.id.as_deref().and_then(|id| id.split_once('-')) else {
             return;
         };

@@ -1,14 +1,14 @@
 //! XEP-0045 §7.2: joining a room.
 
-use rookery_stanza::{Condition, ErrorType, Jid, Stanza, StanzaError};
+use rookery_stanza::{Condition, Jid, Stanza, StanzaError, StanzaErrorType};
 use rookery_xml::Element;
 
 use super::affiliations::AffiliationEntry;
 use super::history::HistoryLimits;
-use super::occupants::{Client, Occupant};
+use super::occupants::{Occupant, OccupantClient};
 use super::presence::{self, PresenceDetails, status};
-use super::record::{OccupantRecord, OccupiedRecord};
-use super::step::{Effect, Step};
+use super::record::{OccupantRecord, RoomCheckpointRecord};
+use super::step::{RoomEffect, RoomTransition};
 use super::{Room, StanzaResult, refuse};
 use crate::affiliation::{Affiliation, Role};
 use crate::ns;
@@ -21,12 +21,12 @@ const EXTRA_ADMIN_SLOTS: usize = 100;
 
 impl Room {
     /// Handles available presence: a join, a nickname change or a presence update.
-    pub(super) fn available(
+    pub(super) fn handle_available_presence(
         &mut self,
         stanza: &Stanza,
         (from, to): (&Jid, &Jid),
         (session, now): (u64, u64),
-        step: &mut Step,
+        step: &mut RoomTransition,
     ) -> StanzaResult {
         let x = stanza.child("x", ns::MUC).ok().flatten();
         let nick = to.resource().unwrap_or_default();
@@ -43,30 +43,30 @@ impl Room {
             }
             // §7.2.2: the client has lost its state and needs the full join sequence.
             if let Some(x) = x {
-                self.welcome(from, &x, &[], now, step);
+                self.send_join_sequence(from, &x, &[], now, step);
             }
             return Ok(());
         }
         let Some(x) = x else {
             // §7.2.17: presence without `<x/>` from a non-occupant is not a join, so answer it with a kick.
-            step.then
-                .extend(presence::not_in_the_room(stanza).map(Effect::Send));
+            step.effects
+                .extend(presence::not_in_the_room(stanza).map(RoomEffect::Send));
             return Ok(());
         };
-        self.admit(from, nick, &x)?;
-        let is_created = self.enter(stanza, (from, to), (session, now), step);
+        self.check_may_join(from, nick, &x)?;
+        let is_created = self.add_client(stanza, (from, to), (session, now), step);
         let codes = is_created.then_some(status::CREATED);
-        self.welcome(from, &x, codes.as_slice(), now, step);
+        self.send_join_sequence(from, &x, codes.as_slice(), now, step);
         Ok(())
     }
 
     /// Adds the client to the room. Returns whether this join created the room.
-    fn enter(
+    fn add_client(
         &mut self,
         stanza: &Stanza,
         (from, to): (&Jid, &Jid),
         (session, now): (u64, u64),
-        step: &mut Step,
+        step: &mut RoomTransition,
     ) -> bool {
         let nick = to.resource().unwrap_or_default();
         let is_new = std::mem::take(&mut self.is_new);
@@ -83,7 +83,7 @@ impl Room {
             Some(occupant) => occupant.clone(),
             None => Occupant {
                 address: to.clone(),
-                role: self.role_on_entering(&account),
+                role: self.role_on_join(&account),
                 id: self.occupant_id(&account),
                 account,
                 clients: Vec::new(),
@@ -92,24 +92,24 @@ impl Room {
         // A repeated join from the same session keeps the original join time.
         let there = occupant.clients.iter().find(|it| it.jid == *from);
         let there = there.filter(|it| it.session == session);
-        let client = Client {
+        let client = OccupantClient {
             jid: from.clone(),
-            presence: presence::cleaned(stanza.clone(), &self.jid),
-            since: there.map_or(now, |it| it.since),
+            presence: presence::sanitized(stanza.clone(), &self.jid),
+            joined_at: there.map_or(now, |it| it.joined_at),
             session,
             has_private_messages: false,
         };
         write_occupant(&occupant, &client, step);
         if self.occupants.is_empty() {
             // Reset the checkpoint for the first occupant. The room's home stores it, so no write is needed here.
-            self.checkpoint = OccupiedRecord {
+            self.checkpoint = RoomCheckpointRecord {
                 settled_until: now.saturating_sub(1),
-                ..OccupiedRecord::default()
+                ..RoomCheckpointRecord::default()
             };
         }
         self.occupants.put(occupant, client);
         if let Some(occupant) = self.occupants.of(from)
-            && let Some(client) = occupant.shown()
+            && let Some(client) = occupant.displayed_client()
         {
             self.announce_to_others(occupant, client, &PresenceDetails::default(), step);
         }
@@ -117,7 +117,7 @@ impl Room {
     }
 
     /// Checks whether the user may join with this nickname.
-    fn admit(&self, from: &Jid, nick: &str, x: &Element) -> StanzaResult {
+    fn check_may_join(&self, from: &Jid, nick: &str, x: &Element) -> StanzaResult {
         let account = from.bare();
         let affiliation = self.affiliations.of(&account);
         if affiliation == Affiliation::Outcast {
@@ -136,9 +136,9 @@ impl Room {
                 return refuse(Condition::NotAuthorized); // §7.2.5
             }
         }
-        self.claim(&account, nick)?;
-        let most = self.rules.config.get().most_occupants;
-        let most = access.most_occupants.map_or(most, |it| it.min(most));
+        self.check_nick_available(&account, nick)?;
+        let most = self.shared_config.config.get().most_occupants;
+        let most = access.max_occupants.map_or(most, |it| it.min(most));
         let more = if affiliation >= Affiliation::Admin {
             EXTRA_ADMIN_SLOTS
         } else {
@@ -146,14 +146,14 @@ impl Room {
         };
         if self.occupants.len() >= most + more && self.occupants.named(nick).is_none() {
             let error = StanzaError::new(Condition::ServiceUnavailable);
-            return Err(Box::new(error.with_type(ErrorType::Wait))); // §7.2.9
+            return Err(Box::new(error.with_type(StanzaErrorType::Wait))); // §7.2.9
         }
         Ok(())
     }
 
     /// The role on joining. In a moderated room, a role granted earlier by a moderator applies again (§5.1).
-    fn role_on_entering(&self, account: &rookery_stanza::BareJid) -> Role {
-        let is_moderated = self.settings.talk.is_moderated;
+    fn role_on_join(&self, account: &rookery_stanza::BareJid) -> Role {
+        let is_moderated = self.settings.messaging.is_moderated;
         let usual = self.affiliations.of(account).initial_role(is_moderated);
         let given = self.affiliations.get(account).role;
         given
@@ -162,36 +162,43 @@ impl Room {
     }
 
     /// Sends the join sequence in order: the others' presence, self-presence, history and subject (§7.1).
-    fn welcome(&self, to: &Jid, x: &Element, codes: &[u16], now: u64, step: &mut Step) {
-        self.introduce(to, codes, step);
-        step.then
-            .push(Effect::History(to.clone(), HistoryLimits::of(x, now)));
+    fn send_join_sequence(
+        &self,
+        to: &Jid,
+        x: &Element,
+        codes: &[u16],
+        now: u64,
+        step: &mut RoomTransition,
+    ) {
+        self.send_occupant_list(to, codes, step);
+        step.effects
+            .push(RoomEffect::History(to.clone(), HistoryLimits::of(x, now)));
         step.send(self.subject_message().with_to(to.clone()));
     }
 
     /// Announces again the joins after this timestamp, because the room's previous home may have crashed before
     /// announcing them.
-    pub(crate) fn replay_joins(&self, after: u64) -> Step {
-        let mut step = Step::default();
+    pub(crate) fn replay_joins(&self, after: u64) -> RoomTransition {
+        let mut step = RoomTransition::default();
         let mut recent: Vec<_> = self.occupants.clients().collect();
-        recent.retain(|(_, client)| client.since > after);
-        recent.sort_by_key(|(_, client)| client.since);
+        recent.retain(|(_, client)| client.joined_at > after);
+        recent.sort_by_key(|(_, client)| client.joined_at);
         let first = recent.len().saturating_sub(MAX_REPEATED_JOINS);
         for (occupant, client) in recent.into_iter().skip(first) {
             self.announce_to_others(occupant, client, &PresenceDetails::default(), &mut step);
-            self.introduce(&client.jid, &[], &mut step);
+            self.send_occupant_list(&client.jid, &[], &mut step);
             step.send(self.subject_message().with_to(client.jid.clone()));
         }
         step
     }
 
-    fn introduce(&self, to: &Jid, codes: &[u16], step: &mut Step) {
+    fn send_occupant_list(&self, to: &Jid, codes: &[u16], step: &mut RoomTransition) {
         let Some(own) = self.occupants.of(to) else {
             return;
         };
         let sees_jids = self.sees_jids(own.role);
         for other in self.occupants.iter() {
-            if let Some(client) = other.shown()
+            if let Some(client) = other.displayed_client()
                 && other.address != own.address
                 && self.is_announced(other.role)
             {
@@ -225,13 +232,13 @@ impl Room {
         occupant: &Occupant,
         (from, session): (&Jid, u64),
         stanza: &Stanza,
-        step: &mut Step,
+        step: &mut RoomTransition,
     ) {
         let Some(before) = occupant.clients.iter().find(|it| it.jid == *from) else {
             return;
         };
-        let client = Client {
-            presence: presence::cleaned(stanza.clone(), &self.jid),
+        let client = OccupantClient {
+            presence: presence::sanitized(stanza.clone(), &self.jid),
             session,
             ..before.clone()
         };
@@ -241,7 +248,7 @@ impl Room {
         write_occupant(occupant, &client, step);
         self.occupants.put(occupant.clone(), client);
         if let Some(occupant) = self.occupants.of(from)
-            && let Some(client) = occupant.shown()
+            && let Some(client) = occupant.displayed_client()
         {
             self.announce(occupant, client, &PresenceDetails::default(), step);
         }
@@ -249,7 +256,11 @@ impl Room {
 }
 
 /// Stores the record of a client in the room.
-pub(super) fn write_occupant(occupant: &Occupant, client: &Client, step: &mut Step) {
+pub(super) fn write_occupant(
+    occupant: &Occupant,
+    client: &OccupantClient,
+    step: &mut RoomTransition,
+) {
     let record = OccupantRecord::of(occupant, client);
     step.put(OccupantRecord::KIND, client.jid.as_str(), &record);
 }

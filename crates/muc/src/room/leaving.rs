@@ -3,25 +3,30 @@
 use rookery_stanza::{Condition, Jid, MessageType, Stanza, StanzaError, ns as names};
 
 use super::Room;
-use super::occupants::Client;
+use super::occupants::OccupantClient;
 use super::presence::{self, PresenceDetails, status};
-use super::record::{OccupantRecord, OccupiedRecord};
-use super::step::Step;
+use super::record::{OccupantRecord, RoomCheckpointRecord};
+use super::step::RoomTransition;
 use crate::affiliation::Affiliation;
 
 impl Room {
     /// Handles unavailable presence from a client, or from its server on its behalf.
-    pub(super) fn leaves(&mut self, from: &Jid, goodbye: Stanza, step: &mut Step) {
-        self.gone(
+    pub(super) fn handle_leave(&mut self, from: &Jid, goodbye: Stanza, step: &mut RoomTransition) {
+        self.remove_client(
             from,
-            presence::cleaned(goodbye, &self.jid),
+            presence::sanitized(goodbye, &self.jid),
             &PresenceDetails::default(),
             step,
         );
     }
 
     /// Handles an error from a client, and removes the client if the error means that it is unreachable.
-    pub(super) fn handle_client_error(&mut self, from: &Jid, stanza: &Stanza, step: &mut Step) {
+    pub(super) fn handle_client_error(
+        &mut self,
+        from: &Jid,
+        stanza: &Stanza,
+        step: &mut RoomTransition,
+    ) {
         let error = stanza.child("error", names::CLIENT).ok().flatten();
         match error.map(|error| StanzaError::parse(&error).condition) {
             // `service-unavailable` may only mean that the user blocks private messages (XEP-0191 §3.3). Probe with a
@@ -33,7 +38,7 @@ impl Room {
                 step.send(probe.with_to(from.clone()));
             }
             Some(condition) if !is_unreachable(condition) => {}
-            _ => self.lost(from, step),
+            _ => self.remove_lost_client(from, step),
         }
     }
 
@@ -45,49 +50,55 @@ impl Room {
     }
 
     /// Removes a client that has disappeared without sending unavailable presence.
-    pub fn lost(&mut self, client: &Jid, step: &mut Step) {
+    pub fn remove_lost_client(&mut self, client: &Jid, step: &mut RoomTransition) {
         let note = PresenceDetails {
-            codes: vec![status::TECHNICAL],
+            codes: vec![status::REMOVED_BY_ERROR],
             ..PresenceDetails::default()
         };
-        self.gone(client, presence::unavailable(), &note, step);
+        self.remove_client(client, presence::unavailable(), &note, step);
     }
 
-    fn gone(&mut self, from: &Jid, goodbye: Stanza, note: &PresenceDetails, step: &mut Step) {
+    fn remove_client(
+        &mut self,
+        from: &Jid,
+        goodbye: Stanza,
+        note: &PresenceDetails,
+        step: &mut RoomTransition,
+    ) {
         let Some((left, client)) = self.occupants.remove(from) else {
             return; // §17.2, rule 5
         };
         step.remove(OccupantRecord::KIND, from.as_str());
-        let last = Client {
+        let last = OccupantClient {
             presence: goodbye.clone(),
             ..client.clone()
         };
         if left.clients.is_empty() {
             let mut occupant = left;
             occupant.clients.push(last);
-            let mut rest = Step::default();
+            let mut rest = RoomTransition::default();
             self.announce_leaving(&occupant, &goodbye, note, (step, &mut rest));
-            step.then.append(&mut rest.then);
+            step.effects.append(&mut rest.effects);
         } else {
             // The occupant's other clients stay under the same nickname.
             let role = crate::affiliation::Role::None;
             let own = self.presence(&left, (&last, role), note, (true, true));
             step.send(own.with_to(from.clone()));
-            if let Some(shown) = left.shown()
+            if let Some(shown) = left.displayed_client()
                 && !presence::is_same(&shown.presence, &client.presence)
             {
                 self.announce(&left, shown, &PresenceDetails::default(), step);
             }
         }
-        self.end_if_empty(from, step);
+        self.destroy_if_empty(from, step);
     }
 
     /// Destroys an empty room if it is temporary (§7.14), or if its owner left without configuring it (§10.1.3).
-    pub(super) fn end_if_empty(&self, from: &Jid, step: &mut Step) {
+    pub(super) fn destroy_if_empty(&self, from: &Jid, step: &mut RoomTransition) {
         if !self.occupants.is_empty() {
             return;
         }
-        step.remove(OccupiedRecord::KIND, "");
+        step.remove(RoomCheckpointRecord::KIND, "");
         let is_abandoned = self.is_locked && self.affiliation(from) == Affiliation::Owner;
         if self.is_temporary() || is_abandoned {
             step.destroys = true;

@@ -9,7 +9,7 @@ use super::join::write_occupant;
 use super::occupants::Occupant;
 use super::presence::{PresenceDetails, status};
 use super::record::AffiliationRecord;
-use super::step::Step;
+use super::step::RoomTransition;
 use super::{Room, StanzaResult, refuse};
 use crate::affiliation::{Affiliation, Role};
 use crate::ns;
@@ -19,7 +19,7 @@ const MAX_ITEMS: usize = 500;
 
 /// The actor and reason of a role or affiliation change.
 #[derive(Clone, Debug)]
-pub(super) struct ChangeOrigin {
+pub(super) struct ActorAndReason {
     /// The actor's nickname.
     actor: Option<String>,
     pub(super) reason: Option<String>,
@@ -29,7 +29,7 @@ pub(super) struct ChangeOrigin {
 
 /// The change that one `<item/>` requests.
 #[derive(Clone, Debug)]
-enum ItemChange {
+enum AdminItemChange {
     Role(String, Role),
     Affiliation(BareJid, Affiliation, Option<String>),
 }
@@ -41,7 +41,7 @@ impl Room {
             return refuse(Condition::BadRequest);
         };
         if let Some(role) = item.attribute("role").and_then(Role::from_name) {
-            return self.with_role(role, from);
+            return self.list_by_role(role, from);
         }
         let affiliation = item
             .attribute("affiliation")
@@ -49,34 +49,38 @@ impl Room {
         let Some(affiliation) = affiliation else {
             return refuse(Condition::BadRequest);
         };
-        if !self.may_see(affiliation, from) {
+        if !self.may_see_list(affiliation, from) {
             return refuse(Condition::Forbidden);
         }
-        let items = self.affiliations.with(affiliation).map(|(account, entry)| {
-            let mut item = Element::new("item", ns::ADMIN)
-                .with_attribute("affiliation", affiliation.as_str())
-                .with_attribute("jid", account.to_string());
-            let present = self.occupants.of_account(account).next();
-            let nick = entry.nick.as_deref().or(present.map(Occupant::nick));
-            if let Some(nick) = nick.filter(|_| affiliation != Affiliation::Outcast) {
-                item.set_attribute("nick", nick.to_owned());
-            }
-            if let Some(reason) = &entry.reason {
-                item.push(Element::new("reason", ns::ADMIN).with_text(reason));
-            }
-            item
-        });
+        let items = self
+            .affiliations
+            .with_affiliation(affiliation)
+            .map(|(account, entry)| {
+                let mut item = Element::new("item", ns::ADMIN)
+                    .with_attribute("affiliation", affiliation.as_str())
+                    .with_attribute("jid", account.to_string());
+                let present = self.occupants.of_account(account).next();
+                let nick = entry.nick.as_deref().or(present.map(Occupant::nick));
+                if let Some(nick) = nick.filter(|_| affiliation != Affiliation::Outcast) {
+                    item.set_attribute("nick", nick.to_owned());
+                }
+                if let Some(reason) = &entry.reason {
+                    item.push(Element::new("reason", ns::ADMIN).with_text(reason));
+                }
+                item
+            });
         let query = Element::new("query", ns::ADMIN);
         Ok(items.fold(query, Element::with_child))
     }
 
     /// Whether the user may see the list for this affiliation (§9.5, §10.5, §10.8).
-    fn may_see(&self, affiliation: Affiliation, from: &Jid) -> bool {
+    fn may_see_list(&self, affiliation: Affiliation, from: &Jid) -> bool {
         let own = self.affiliation(from);
         let visibility = &self.settings.visibility;
         let is_shown = visibility.shows_jids
-            && self.is_insider(from)
-            && (own >= Affiliation::Member || visibility.see_members.contains(&self.role(from)));
+            && self.has_occupant_access(from)
+            && (own >= Affiliation::Member
+                || visibility.member_list_roles.contains(&self.role(from)));
         match affiliation {
             Affiliation::Outcast | Affiliation::None => own >= Affiliation::Admin,
             Affiliation::Member => own >= Affiliation::Admin || is_shown,
@@ -90,13 +94,13 @@ impl Room {
         query: &Element,
         request: &Stanza,
         from: &Jid,
-        step: &mut Step,
+        step: &mut RoomTransition,
     ) -> StanzaResult {
         let actor = self.occupants.of(from).map(|it| it.nick().to_owned());
         let items = query.children().filter(|it| it.is("item", ns::ADMIN));
         let changes = items.map(|item| {
-            let decision = ChangeOrigin::of(item, actor.clone());
-            Ok::<_, Box<StanzaError>>((ItemChange::parse(item, self)?, decision))
+            let decision = ActorAndReason::of(item, actor.clone());
+            Ok::<_, Box<StanzaError>>((AdminItemChange::parse(item, self)?, decision))
         });
         let changes = changes.collect::<Result<Vec<_>, _>>()?;
         if changes.is_empty() || changes.len() > MAX_ITEMS {
@@ -104,22 +108,22 @@ impl Room {
         }
         for (change, _) in &changes {
             match change {
-                ItemChange::Role(nick, role) => self.may_give_role(from, nick, *role)?,
-                ItemChange::Affiliation(account, affiliation, nick) => {
+                AdminItemChange::Role(nick, role) => self.may_set_role(from, nick, *role)?,
+                AdminItemChange::Affiliation(account, affiliation, nick) => {
                     self.may_affiliate(&from.bare(), account, *affiliation)?;
                     if let Some(nick) = nick.as_deref().filter(|it| !it.is_empty()) {
-                        self.claim(account, nick)?;
+                        self.check_nick_available(account, nick)?;
                     }
                 }
             }
         }
-        let mut after = Step::default();
+        let mut after = RoomTransition::default();
         for (change, decision) in &changes {
             match change {
-                ItemChange::Role(nick, role) => {
-                    self.decide_role((nick, *role), decision, (step, &mut after));
+                AdminItemChange::Role(nick, role) => {
+                    self.apply_role_change((nick, *role), decision, (step, &mut after));
                 }
-                ItemChange::Affiliation(account, affiliation, nick) => {
+                AdminItemChange::Affiliation(account, affiliation, nick) => {
                     let mut entry = self.affiliations.get(account);
                     if let Some(nick) = nick {
                         entry.nick = Some(nick.clone()).filter(|it| !it.is_empty());
@@ -130,8 +134,8 @@ impl Room {
             }
         }
         step.send(request.result_reply(None));
-        step.then.append(&mut after.then);
-        self.end_if_empty(from, step);
+        step.effects.append(&mut after.effects);
+        self.destroy_if_empty(from, step);
         Ok(())
     }
 
@@ -160,11 +164,15 @@ impl Room {
         if own != Affiliation::Owner && affiliation.max(other) >= Affiliation::Admin {
             return refuse(Condition::Forbidden); // §10.5, §10.8
         }
-        let is_last = self.affiliations.with(Affiliation::Owner).count() == 1;
+        let is_last = self
+            .affiliations
+            .with_affiliation(Affiliation::Owner)
+            .count()
+            == 1;
         if other == Affiliation::Owner && affiliation != Affiliation::Owner && is_last {
             return refuse(Condition::Conflict); // §10.4
         }
-        if self.affiliations.len() >= self.rules.config.get().most_affiliations
+        if self.affiliations.len() >= self.shared_config.config.get().most_affiliations
             && other == Affiliation::None
         {
             return refuse(Condition::ResourceConstraint);
@@ -177,8 +185,8 @@ impl Room {
         &mut self,
         account: &BareJid,
         mut entry: AffiliationEntry,
-        decision: &ChangeOrigin,
-        (step, after): (&mut Step, &mut Step),
+        decision: &ActorAndReason,
+        (step, after): (&mut RoomTransition, &mut RoomTransition),
     ) {
         let before = self.affiliations.of(account);
         entry.reason = None;
@@ -204,17 +212,17 @@ impl Room {
             }
         }
         for nick in present {
-            self.follow(&nick, before, decision, (step, after));
+            self.apply_affiliation_to_occupant(&nick, before, decision, (step, after));
         }
     }
 
     /// Updates or removes an occupant whose affiliation has changed.
-    fn follow(
+    fn apply_affiliation_to_occupant(
         &mut self,
         nick: &str,
         before: Affiliation,
-        decision: &ChangeOrigin,
-        (step, after): (&mut Step, &mut Step),
+        decision: &ActorAndReason,
+        (step, after): (&mut RoomTransition, &mut RoomTransition),
     ) {
         let Some(occupant) = self.occupants.named(nick) else {
             return;
@@ -222,18 +230,20 @@ impl Room {
         let now = self.affiliations.of(&occupant.account);
         let code = match now {
             Affiliation::Outcast => Some(status::BANNED),
-            Affiliation::None if self.settings.access.is_members_only => Some(status::NO_MEMBER),
+            Affiliation::None if self.settings.access.is_members_only => {
+                Some(status::MEMBERSHIP_REVOKED)
+            }
             _ => None,
         };
         if let Some(code) = code {
             let note = PresenceDetails {
                 codes: vec![code],
-                ..decision.note()
+                ..decision.presence_details()
             };
             self.expel(nick, &note, (step, after));
             return;
         }
-        let usual = now.initial_role(self.settings.talk.is_moderated);
+        let usual = now.initial_role(self.settings.messaging.is_moderated);
         let is_demoted = before >= Affiliation::Admin && now < Affiliation::Admin;
         let role = if is_demoted {
             usual
@@ -244,7 +254,7 @@ impl Room {
         } else {
             occupant.role.max(usual)
         };
-        let mut rest = Step::default();
+        let mut rest = RoomTransition::default();
         self.occupants.set_role(nick, role);
         if let Some(occupant) = self.occupants.named(nick) {
             for client in &occupant.clients {
@@ -254,25 +264,25 @@ impl Room {
                 reason: decision.reason.clone(),
                 ..PresenceDetails::default()
             };
-            if let Some(client) = occupant.shown() {
+            if let Some(client) = occupant.displayed_client() {
                 self.announce(occupant, client, &note, &mut rest);
             }
         }
         step.records.append(&mut rest.records);
-        after.then.append(&mut rest.then);
+        after.effects.append(&mut rest.effects);
     }
 
     pub(super) fn write_affiliation(
         &mut self,
         account: &BareJid,
         entry: AffiliationEntry,
-        step: &mut Step,
+        step: &mut RoomTransition,
     ) {
         let kind = AffiliationRecord::KIND;
         if entry == AffiliationEntry::default() {
             step.remove(kind, account.as_str());
         } else {
-            let found_by = vec![removal::about(account)];
+            let found_by = vec![removal::account_search_term(account)];
             step.put_with(
                 kind,
                 account.as_str(),
@@ -284,9 +294,9 @@ impl Room {
     }
 }
 
-// === impl ItemChange ===
+// === impl AdminItemChange ===
 
-impl ItemChange {
+impl AdminItemChange {
     fn parse(item: &Element, room: &Room) -> Result<Self, Box<StanzaError>> {
         let nick = item.attribute("nick").map(str::to_owned);
         Ok(
@@ -295,7 +305,7 @@ impl ItemChange {
                     let (Some(role), Some(nick)) = (Role::from_name(role), nick) else {
                         return refuse(Condition::BadRequest);
                     };
-                    ItemChange::Role(nick, role)
+                    AdminItemChange::Role(nick, role)
                 }
                 (None, Some(affiliation)) => {
                     let Some(affiliation) = Affiliation::from_name(affiliation) else {
@@ -313,7 +323,7 @@ impl ItemChange {
                         },
                     };
                     let nick = nick.filter(|_| item.attribute("jid").is_some());
-                    ItemChange::Affiliation(account, affiliation, nick)
+                    AdminItemChange::Affiliation(account, affiliation, nick)
                 }
                 // §17.4, rule 4: an item must have either a role or an affiliation, but not both.
                 _ => return refuse(Condition::BadRequest),
@@ -322,11 +332,11 @@ impl ItemChange {
     }
 }
 
-// === impl ChangeOrigin ===
+// === impl ActorAndReason ===
 
-impl ChangeOrigin {
+impl ActorAndReason {
     /// A change without a named actor.
-    pub(super) fn of_room(is_by_others: bool) -> Self {
+    pub(super) fn without_actor(is_by_others: bool) -> Self {
         Self {
             actor: None,
             reason: None,
@@ -345,7 +355,7 @@ impl ChangeOrigin {
     }
 
     /// The actor and reason, for the resulting presence.
-    pub(super) fn note(&self) -> PresenceDetails {
+    pub(super) fn presence_details(&self) -> PresenceDetails {
         PresenceDetails {
             actor: self.actor.clone(),
             reason: self.reason.clone(),

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use rookery_stanza::payload::delay::Delay;
-use rookery_stanza::payload::forwarded::Forwarded;
+use rookery_stanza::payload::delay::DelayedDelivery;
+use rookery_stanza::payload::forwarded::ForwardedStanza;
 use rookery_stanza::{BareJid, Jid, MessageType, Stanza, ns as names};
 use rookery_xml::Element;
 
 use super::Room;
 use super::occupants::Occupant;
-use super::step::{Effect, Step};
+use super::step::{RoomEffect, RoomTransition};
 
 const MENTIONS: &str = "urn:xmpp:mmn:0";
 /// The namespace of references (XEP-0372), with which clients mark mentions.
@@ -23,20 +23,20 @@ impl Room {
         &self,
         message: &Stanza,
         sender: &Occupant,
-        step: &mut Step,
+        step: &mut RoomTransition,
     ) {
-        if !self.settings.talk.forwards_mentions || !message.has("body", names::CLIENT) {
+        if !self.settings.messaging.forwards_mentions || !message.has("body", names::CLIENT) {
             return;
         }
         let mut members: BTreeSet<BareJid> = self
-            .mentioned(message)
+            .mentioned_accounts(message)
             .into_iter()
             .take(MAX_MENTIONS)
             .collect();
         members.extend(self.affiliations.notified_of_all().cloned());
         let is_away = |account: &&BareJid| {
             **account != sender.account
-                && self.is_insider(account.as_jid())
+                && self.has_occupant_access(account.as_jid())
                 && self.occupants.of_account(account).next().is_none()
         };
         let away: Vec<Jid> = members
@@ -45,12 +45,13 @@ impl Room {
             .map(BareJid::to_jid)
             .collect();
         if !away.is_empty() {
-            step.then.push(Effect::Forward(message.clone(), away));
+            step.effects
+                .push(RoomEffect::NotifyAbsent(message.clone(), away));
         }
     }
 
     /// The accounts that a message mentions, by a reference or by a reserved nickname.
-    fn mentioned(&self, message: &Stanza) -> Vec<BareJid> {
+    fn mentioned_accounts(&self, message: &Stanza) -> Vec<BareJid> {
         let mut found = Vec::new();
         for child in message.children().unwrap_or_default() {
             if child.is("reference", REFERENCE) && child.attribute("type") == Some("mention") {
@@ -58,7 +59,7 @@ impl Room {
                 let Some(jid) = jid else { continue };
                 let nick = jid.resource().filter(|_| jid.bare() == self.jid);
                 match nick {
-                    Some(nick) => found.extend(self.affiliations.owner_of(nick).cloned()),
+                    Some(nick) => found.extend(self.affiliations.nick_owner(nick).cloned()),
                     None => found.push(jid.bare()),
                 }
             } else if child.is("body", names::CLIENT) {
@@ -68,7 +69,7 @@ impl Room {
                 let words = words.filter(|word| !word.is_empty());
                 found.extend(
                     words
-                        .filter_map(|word| self.affiliations.owner_of(word))
+                        .filter_map(|word| self.affiliations.nick_owner(word))
                         .cloned(),
                 );
             }
@@ -77,10 +78,10 @@ impl Room {
     }
 
     /// Wraps a message in a mention notification. `received` is when the room received it.
-    pub(crate) fn mention(&self, message: &Stanza, received: u64) -> Stanza {
+    pub(crate) fn mention_notification(&self, message: &Stanza, received: u64) -> Stanza {
         let stamp = i64::try_from(received).unwrap_or(i64::MAX);
-        let delay = Delay::new(self.jid.to_jid(), stamp).to_element();
-        let mut forwarded = Element::new(Forwarded::NAME, names::FORWARD).with_child(delay);
+        let delay = DelayedDelivery::new(self.jid.to_jid(), stamp).to_element();
+        let mut forwarded = Element::new(ForwardedStanza::NAME, names::FORWARD).with_child(delay);
         if let Ok(message) = message.to_element() {
             forwarded.push(message);
         }

@@ -2,16 +2,16 @@
 
 use std::collections::HashMap;
 
-use rookery_stanza::payload::delay::Delay;
-use rookery_stanza::payload::retraction::Retract;
+use rookery_stanza::payload::delay::DelayedDelivery;
+use rookery_stanza::payload::retraction::RetractionRequest;
 use rookery_stanza::payload::stanza_id::{OriginId, StanzaId};
 use rookery_stanza::{
-    Condition, ErrorType, Jid, Kind, MessageType, Stanza, StanzaError, ns as names,
+    Condition, Jid, MessageType, Stanza, StanzaError, StanzaErrorType, StanzaType, ns as names,
 };
 
 use super::occupants::Occupant;
-use super::presence::{is_of_room, occupant_id, user};
-use super::step::{Append, Effect, Retraction, Step};
+use super::presence::{is_reserved_namespace, occupant_id, user};
+use super::step::{MessageRetraction, RoomArchiveEntry, RoomEffect, RoomTransition};
 use super::{Room, StanzaResult, refuse};
 use crate::affiliation::Role;
 
@@ -29,16 +29,16 @@ impl Room {
         stanza: &Stanza,
         (from, to): (&Jid, &Jid),
         now: u64,
-        step: &mut Step,
+        step: &mut RoomTransition,
     ) -> StanzaResult {
         match stanza.kind {
-            Kind::Message(MessageType::Error) => {
+            StanzaType::Message(MessageType::Error) => {
                 self.handle_client_error(from, stanza, step);
                 Ok(())
             }
             _ if self.is_locked && self.role(from) == Role::None => refuse(Condition::ItemNotFound),
             _ if to.is_full() => self.private_message(stanza, (from, to), step),
-            Kind::Message(MessageType::Groupchat) => self.groupchat(stanza, from, now, step),
+            StanzaType::Message(MessageType::Groupchat) => self.groupchat(stanza, from, now, step),
             _ => self.handle_room_message(stanza, from, step),
         }
     }
@@ -48,7 +48,7 @@ impl Room {
         stanza: &Stanza,
         from: &Jid,
         now: u64,
-        step: &mut Step,
+        step: &mut RoomTransition,
     ) -> StanzaResult {
         let sender = self.occupant(from)?.clone();
         let is_subject = stanza.has("subject", names::CLIENT)
@@ -64,7 +64,7 @@ impl Room {
         let message = self.reflected(stanza, &sender);
         step.retraction = own_retraction(&message, &sender, now);
         if let Some(retraction) = &step.retraction {
-            self.retracted(retraction.row, retraction.sender.as_deref());
+            self.remove_from_history(retraction.row, retraction.sender.as_deref());
         }
         let is_archived = is_archived(stanza);
         if is_archived {
@@ -80,12 +80,12 @@ impl Room {
         message: Stanza,
         sender: &Occupant,
         is_archived: bool,
-        step: &mut Step,
+        step: &mut RoomTransition,
     ) {
         if is_archived {
             step.append = Some(self.archived(&message, sender));
         }
-        step.then.push(Effect::Reflect {
+        step.effects.push(RoomEffect::Reflect {
             stanza: message,
             to: self.occupants.client_jids(),
             is_history: is_archived,
@@ -93,7 +93,7 @@ impl Room {
     }
 
     /// The archived form of a message, which includes the sender's real JID (XEP-0313 §5.1.2).
-    pub(super) fn archived(&self, message: &Stanza, sender: &Occupant) -> Append {
+    pub(super) fn archived(&self, message: &Stanza, sender: &Occupant) -> RoomArchiveEntry {
         let item = rookery_xml::Element::new("item", crate::ns::USER)
             .with_attribute(
                 "affiliation",
@@ -101,7 +101,7 @@ impl Room {
             )
             .with_attribute("jid", sender.account.to_string())
             .with_attribute("role", sender.role.as_str());
-        Append {
+        RoomArchiveEntry {
             stanza: message.clone().with_payload(user(item)),
             with: sender.address.clone(),
         }
@@ -113,7 +113,10 @@ impl Room {
         let mut message = stanza.clone().with_from(sender.address.clone());
         message.to = None;
         StanzaId::remove_forged(&mut message, &self.jid);
-        let delays = message.child(Delay::NAME, names::DELAY).ok().flatten();
+        let delays = message
+            .child(DelayedDelivery::NAME, names::DELAY)
+            .ok()
+            .flatten();
         let is_forged = delays.is_some_and(|delay| {
             let from = delay.attribute("from");
             from.is_none_or(|from| {
@@ -121,8 +124,8 @@ impl Room {
             })
         });
         message.retain(|child| {
-            let is_forged = is_forged && child.is(Delay::NAME, names::DELAY);
-            !is_forged && !is_of_room(child.namespace())
+            let is_forged = is_forged && child.is(DelayedDelivery::NAME, names::DELAY);
+            !is_forged && !is_reserved_namespace(child.namespace())
         });
         message.append(occupant_id(&sender.id));
         message
@@ -130,15 +133,16 @@ impl Room {
 
     /// Enforces `muc.messages_per_second`.
     fn check_message_rate(&mut self, sender: &Occupant, now: u64) -> StanzaResult {
-        let most = self.rules.config.get().messages_per_second;
+        let most = self.shared_config.config.get().messages_per_second;
         let Some(cost) = 1000_u64.checked_div(most.into()) else {
             return Ok(());
         };
-        self.pace.0.retain(|_, next| *next > now);
-        let next = self.pace.0.entry(sender.id.clone()).or_insert(now);
+        self.rate_limiter.0.retain(|_, next| *next > now);
+        let next = self.rate_limiter.0.entry(sender.id.clone()).or_insert(now);
         if *next > now + BURST_SECONDS * 1000 {
             let text = format!("more than {most} messages a second");
-            let error = StanzaError::new(Condition::PolicyViolation).with_type(ErrorType::Wait);
+            let error =
+                StanzaError::new(Condition::PolicyViolation).with_type(StanzaErrorType::Wait);
             return Err(Box::new(error.with_text(text)));
         }
         *next += cost;
@@ -147,10 +151,12 @@ impl Room {
 }
 
 /// Parses a request by the sender to retract one of their own messages, if the message is one (XEP-0424 §5.1).
-fn own_retraction(message: &Stanza, sender: &Occupant, now: u64) -> Option<Retraction> {
-    let retract = message.child(Retract::NAME, names::RETRACTION).ok()??;
+fn own_retraction(message: &Stanza, sender: &Occupant, now: u64) -> Option<MessageRetraction> {
+    let retract = message
+        .child(RetractionRequest::NAME, names::RETRACTION)
+        .ok()??;
     let id = message.id.as_deref().unwrap_or_default();
-    Some(Retraction {
+    Some(MessageRetraction {
         row: retract.attribute("id")?.parse().ok()?,
         sender: Some(sender.id.to_string()),
         tombstone: super::moderation::tombstone(id, now, None),

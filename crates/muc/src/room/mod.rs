@@ -1,4 +1,4 @@
-//! A room as a pure state machine: each stanza yields a [`Step`] with writes and effects. One file for each concern.
+//! A room as a pure state machine: each stanza yields a [`RoomTransition`] with writes and effects. One file for each concern.
 //!
 //! * `join`, `nickname`, `leaving`: occupancy; `presence`: its broadcasts;
 //! * `message`, `subject`, `private_message`, `history`: messages;
@@ -52,27 +52,30 @@ use std::sync::Arc;
 
 use hmac::{Hmac, KeyInit, Mac};
 use rookery_delivery::{BindStatus, SessionId};
-use rookery_stanza::{BareJid, Condition, Jid, Kind, PresenceType, Stanza, StanzaError};
+use rookery_stanza::{BareJid, Condition, Jid, PresenceType, Stanza, StanzaError, StanzaType};
 use rookery_xml::Element;
 use sha2::Sha256;
 
 use crate::affiliation::{Affiliation, Role};
-use crate::config::Config;
+use crate::config::MucConfig;
 use crate::ns;
-use affiliations::Affiliations;
+use affiliations::RoomAffiliations;
 pub(crate) use history::HistoryMessage;
-use history::{History, HistoryLimits};
-pub(crate) use moderation::is_by;
+use history::{DiscussionHistory, HistoryLimits};
+pub(crate) use moderation::is_sent_by;
 use occupants::{Occupant, Occupants};
-pub use settings::Settings;
-pub use step::{Append, Effect, Erasure, Moderation, Retraction, Step};
-use subject::Subject;
+pub use settings::RoomSettings;
+pub use step::{
+    MessageErasureRequest, MessageRetraction, ModerationRequest, RoomArchiveEntry, RoomEffect,
+    RoomTransition,
+};
+use subject::RoomSubject;
 
 /// The configuration that all rooms of a service share.
 #[derive(Clone, Debug)]
 pub struct SharedRoomConfig {
     /// The reloadable `[muc]` settings.
-    pub config: rookery_lifecycle::Settings<Config>,
+    pub config: rookery_lifecycle::ReloadableSettings<MucConfig>,
     /// The secret, stable key from which occupant ids are derived (XEP-0421).
     pub secret: Vec<u8>,
 }
@@ -81,27 +84,27 @@ pub struct SharedRoomConfig {
 #[derive(Debug)]
 pub struct Room {
     jid: BareJid,
-    rules: Arc<SharedRoomConfig>,
-    settings: Settings,
-    affiliations: Affiliations,
-    subject: Option<Subject>,
+    shared_config: Arc<SharedRoomConfig>,
+    settings: RoomSettings,
+    affiliations: RoomAffiliations,
+    subject: Option<RoomSubject>,
     occupants: Occupants,
-    history: History,
+    history: DiscussionHistory,
     /// Only the owner may join until the room is configured (§10.1).
     is_locked: bool,
     /// The vCard and the hash of its avatar (XEP-0486).
-    vcard: Option<vcard::VCard>,
-    hats: hats::Hats,
+    vcard: Option<vcard::RoomVCard>,
+    hats: hats::RoomHats,
     /// Whether the room has just been created and nobody has joined it yet.
     is_new: bool,
     /// When a join created the room, in unix milliseconds; 0 if unknown. Distinguishes the room from an earlier one of
     /// the same name.
     pub(crate) created: u64,
     /// Deleted accounts whose affiliations and hats are still to be removed.
-    removed: Vec<BareJid>,
-    pace: message::MessageRateLimiter,
+    deleted_accounts: Vec<BareJid>,
+    rate_limiter: message::MessageRateLimiter,
     /// The room's delivery checkpoint, as stored or about to be stored.
-    pub(crate) checkpoint: record::OccupiedRecord,
+    pub(crate) checkpoint: record::RoomCheckpointRecord,
 }
 
 // === impl Room ===
@@ -111,20 +114,20 @@ impl Room {
     pub fn new(jid: BareJid, rules: Arc<SharedRoomConfig>) -> Self {
         Self {
             jid,
-            rules,
-            settings: Settings::default(),
-            affiliations: Affiliations::default(),
+            shared_config: rules,
+            settings: RoomSettings::default(),
+            affiliations: RoomAffiliations::default(),
             subject: None,
             occupants: Occupants::default(),
-            history: History::default(),
+            history: DiscussionHistory::default(),
             is_locked: true,
             vcard: None,
-            hats: hats::Hats::default(),
+            hats: hats::RoomHats::default(),
             is_new: true,
             created: 0,
-            removed: Vec::new(),
-            pace: message::MessageRateLimiter::default(),
-            checkpoint: record::OccupiedRecord::default(),
+            deleted_accounts: Vec::new(),
+            rate_limiter: message::MessageRateLimiter::default(),
+            checkpoint: record::RoomCheckpointRecord::default(),
         }
     }
 
@@ -144,7 +147,7 @@ impl Room {
     }
 
     /// Whether the session with which a client joined has ended or been replaced.
-    pub(crate) fn is_former(&self, client: &Jid, now: BindStatus) -> bool {
+    pub(crate) fn is_stale_session(&self, client: &Jid, now: BindStatus) -> bool {
         let mut clients = self
             .occupants
             .of(client)
@@ -152,7 +155,7 @@ impl Room {
             .flat_map(|it| &it.clients);
         let session = clients.find(|it| it.jid == *client).map(|it| it.session);
         match now {
-            BindStatus::Nobody => true,
+            BindStatus::Unbound => true,
             BindStatus::Session(id) => {
                 session.is_some_and(|session| session > 0 && session != id.0)
             }
@@ -166,7 +169,12 @@ impl Room {
     }
 
     /// Sets up a persistent, unlocked room on behalf of an operator.
-    pub fn found(&mut self, owner: &BareJid, name: Option<String>, step: &mut Step) {
+    pub fn create_persistent(
+        &mut self,
+        owner: &BareJid,
+        name: Option<String>,
+        step: &mut RoomTransition,
+    ) {
         let owned = affiliations::AffiliationEntry {
             affiliation: Affiliation::Owner,
             ..affiliations::AffiliationEntry::default()
@@ -185,13 +193,13 @@ impl Room {
     }
 
     /// A summary of the room for operators.
-    pub fn overview(&self) -> Overview {
+    pub fn overview(&self) -> RoomOverview {
         let access = &self.settings.access;
         let settings = [
             (access.is_public, "public"),
             (access.is_persistent, "persistent"),
             (access.is_members_only, "members_only"),
-            (self.settings.talk.is_moderated, "moderated"),
+            (self.settings.messaging.is_moderated, "moderated"),
             (access.password.is_some(), "password"),
             (self.settings.visibility.shows_jids, "non_anonymous"),
         ];
@@ -199,7 +207,7 @@ impl Room {
             .into_iter()
             .filter_map(|(is, name)| is.then_some(name));
         let clients = self.occupants.clients();
-        Overview {
+        RoomOverview {
             name: self.settings.about.name.clone(),
             description: self.settings.about.description.clone(),
             settings: is.collect(),
@@ -211,35 +219,35 @@ impl Room {
     }
 
     /// Adds a message to the discussion history.
-    pub(crate) fn remember(&mut self, message: Stanza, received: u64) {
-        let most = self.settings.talk.history;
+    pub(crate) fn add_to_history(&mut self, message: Stanza, received: u64) {
+        let most = self.settings.messaging.history;
         self.history.push(message, received, most);
     }
 
     /// The configured length of the history.
     pub(crate) fn history_length(&self) -> usize {
-        self.settings.talk.history
+        self.settings.messaging.history
     }
 
     /// The discussion history to send to a joining user, within the requested limits.
-    pub(crate) fn earlier(&self, wanted: HistoryLimits) -> Vec<Stanza> {
-        let most = self.settings.talk.history;
+    pub(crate) fn history_for_join(&self, wanted: HistoryLimits) -> Vec<Stanza> {
+        let most = self.settings.messaging.history;
         self.history.select(&self.jid, wanted, most)
     }
 
     /// Handles a stanza addressed to the room or to an occupant. `session` is the sender's session id, and `now` is in
     /// unix milliseconds.
-    pub fn handle(&mut self, stanza: Stanza, session: u64, now: u64) -> Step {
-        let mut step = Step::default();
+    pub fn handle(&mut self, stanza: Stanza, session: u64, now: u64) -> RoomTransition {
+        let mut step = RoomTransition::default();
         let (Some(from), Some(to)) = (stanza.from.clone(), stanza.to.clone()) else {
             return step;
         };
         let refused = match stanza.kind {
-            Kind::Presence(kind) => {
+            StanzaType::Presence(kind) => {
                 self.handle_presence(kind, &stanza, (&from, &to), (session, now), &mut step)
             }
-            Kind::Message(_) => self.handle_message(&stanza, (&from, &to), now, &mut step),
-            Kind::Iq(_) => self.handle_iq(&stanza, (&from, &to), now, &mut step),
+            StanzaType::Message(_) => self.handle_message(&stanza, (&from, &to), now, &mut step),
+            StanzaType::Iq(_) => self.handle_iq(&stanza, (&from, &to), now, &mut step),
         };
         if let Err(error) = refused {
             self.refuse(&stanza, *error, &mut step);
@@ -253,20 +261,21 @@ impl Room {
         stanza: &Stanza,
         (from, to): (&Jid, &Jid),
         by: (u64, u64),
-        step: &mut Step,
+        step: &mut RoomTransition,
     ) -> StanzaResult {
         match kind {
             PresenceType::Available if to.is_bare() => refuse(Condition::JidMalformed), // §7.2.1
-            PresenceType::Available => self.available(stanza, (from, to), by, step),
+            PresenceType::Available => self.handle_available_presence(stanza, (from, to), by, step),
             // Ignore a late unavailable presence from an earlier session: the same JID has already rejoined with a new
             // session.
             PresenceType::Unavailable
-                if by.0 > 0 && self.is_former(from, BindStatus::Session(SessionId(by.0))) =>
+                if by.0 > 0
+                    && self.is_stale_session(from, BindStatus::Session(SessionId(by.0))) =>
             {
                 Ok(())
             }
             PresenceType::Unavailable => {
-                self.leaves(from, stanza.clone(), step);
+                self.handle_leave(from, stanza.clone(), step);
                 Ok(())
             }
             PresenceType::Error => {
@@ -283,15 +292,15 @@ impl Room {
     }
 
     /// Answers a stanza with an error.
-    fn refuse(&self, stanza: &Stanza, error: StanzaError, step: &mut Step) {
+    fn refuse(&self, stanza: &Stanza, error: StanzaError, step: &mut RoomTransition) {
         let error = match stanza.kind {
-            Kind::Iq(_) => error,
+            StanzaType::Iq(_) => error,
             _ => error.with_by(self.jid.to_jid()),
         };
         let Some(mut reply) = stanza.error_reply(&error) else {
             return;
         };
-        if let Kind::Presence(_) = stanza.kind {
+        if let StanzaType::Presence(_) = stanza.kind {
             reply.append(Element::new("x", ns::MUC));
         }
         step.send(reply);
@@ -326,7 +335,7 @@ impl Room {
 
     /// A keyed hash of an address, specific to this room. It cannot be linked to the address without the secret.
     fn pseudonym(&self, address: &str) -> Box<str> {
-        let Ok(mut hash) = Hmac::<Sha256>::new_from_slice(&self.rules.secret) else {
+        let Ok(mut hash) = Hmac::<Sha256>::new_from_slice(&self.shared_config.secret) else {
             return "".into();
         };
         hash.update(self.jid.as_str().as_bytes());
@@ -339,7 +348,7 @@ impl Room {
 
 /// A summary of a room for operators.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Overview {
+pub struct RoomOverview {
     /// The room's display name.
     pub name: String,
     /// The room's description.

@@ -1,11 +1,11 @@
 //! XEP-0425: moderators retract the messages of others.
 
-use rookery_stanza::payload::retraction::Retracted;
+use rookery_stanza::payload::retraction::RetractionTombstone;
 use rookery_stanza::{BareJid, Condition, Jid, MessageType, RowId, Stanza, ns as names};
 use rookery_xml::Element;
 
 use super::presence::occupant_id;
-use super::step::{Effect, Moderation, Retraction, Step};
+use super::step::{MessageRetraction, ModerationRequest, RoomEffect, RoomTransition};
 use super::{Room, StanzaResult, refuse};
 use crate::affiliation::Role;
 use crate::ns;
@@ -17,7 +17,7 @@ impl Room {
         request: &Stanza,
         from: &Jid,
         now: u64,
-        step: &mut Step,
+        step: &mut RoomTransition,
     ) -> StanzaResult {
         let moderator = self.occupant(from)?;
         if moderator.role != Role::Moderator {
@@ -48,51 +48,56 @@ impl Room {
         if let Some(reason) = reason {
             tombstone.push(reason);
         }
-        let retraction = Retraction {
+        let retraction = MessageRetraction {
             row,
             sender: None,
             tombstone,
         };
-        let moderation = Box::new(Moderation {
+        let moderation = Box::new(ModerationRequest {
             request: Some(request.clone()),
             notice,
             by: moderator.address.clone(),
         });
-        step.then.push(Effect::Moderate(retraction, moderation));
+        step.effects
+            .push(RoomEffect::Moderate(retraction, moderation));
         Ok(())
     }
 
     /// Announces a completed moderation to the occupants, and answers the moderator.
-    pub(crate) fn moderated(&mut self, row: RowId, moderation: Moderation) -> Step {
-        let mut step = Step::default();
-        self.retracted(row, None);
-        step.append = Some(super::Append {
+    pub(crate) fn finish_moderation(
+        &mut self,
+        row: RowId,
+        moderation: ModerationRequest,
+    ) -> RoomTransition {
+        let mut step = RoomTransition::default();
+        self.remove_from_history(row, None);
+        step.append = Some(super::RoomArchiveEntry {
             stanza: moderation.notice.clone(),
             with: moderation.by,
         });
-        step.then.push(Effect::Reflect {
+        step.effects.push(RoomEffect::Reflect {
             stanza: moderation.notice,
             to: self.occupants.client_jids(),
             is_history: true,
         });
         let reply = moderation.request.map(|it| it.result_reply(None));
-        step.then.extend(reply.map(Effect::Send));
+        step.effects.extend(reply.map(RoomEffect::Send));
         step
     }
 
     /// Removes a retracted message from the discussion history. With `sender`, only if it has that occupant id.
-    pub(super) fn retracted(&mut self, row: RowId, sender: Option<&str>) {
+    pub(super) fn remove_from_history(&mut self, row: RowId, sender: Option<&str>) {
         let id = row.to_string();
-        self.history.forget(|message| {
+        self.history.remove_matching(|message| {
             let own = message.child("stanza-id", names::STANZA_ID).ok().flatten();
             own.is_some_and(|own| own.attribute("id") == Some(&id))
-                && sender.is_none_or(|sender| is_by(message, sender))
+                && sender.is_none_or(|sender| is_sent_by(message, sender))
         });
     }
 }
 
 /// Whether a message was sent by the occupant with this id.
-pub(crate) fn is_by(message: &Stanza, sender: &str) -> bool {
+pub(crate) fn is_sent_by(message: &Stanza, sender: &str) -> bool {
     let id = message.child("occupant-id", ns::OCCUPANT_ID).ok().flatten();
     id.is_some_and(|id| id.attribute("id") == Some(sender))
 }
@@ -139,7 +144,7 @@ fn legacy_notice(row: RowId, moderated: &Element, reason: Option<&Element>) -> E
 
 /// Builds the `<retracted/>` tombstone that replaces a message in the archive (XEP-0424 §4).
 pub(super) fn tombstone(id: &str, now: u64, moderated: Option<Element>) -> Element {
-    let retracted = Retracted {
+    let retracted = RetractionTombstone {
         id: id.into(),
         by: None,
         stamp: i64::try_from(now).ok(),

@@ -3,16 +3,16 @@
 use rookery_stanza::{BareJid, Condition, Jid, Stanza};
 
 use super::join::write_occupant;
-use super::occupants::{Client, Occupant};
+use super::occupants::{Occupant, OccupantClient};
 use super::presence::{self, PresenceDetails, status};
-use super::step::Step;
+use super::step::RoomTransition;
 use super::{Room, StanzaResult, refuse};
 
 impl Room {
     /// Checks that no other account uses or has reserved the nickname.
-    pub(super) fn claim(&self, account: &BareJid, nick: &str) -> StanzaResult {
+    pub(super) fn check_nick_available(&self, account: &BareJid, nick: &str) -> StanzaResult {
         let present = self.occupants.named(nick).map(|it| &it.account);
-        let reserved = self.affiliations.owner_of(nick);
+        let reserved = self.affiliations.nick_owner(nick);
         if present.into_iter().chain(reserved).any(|it| it != account) {
             return refuse(Condition::Conflict);
         }
@@ -26,10 +26,10 @@ impl Room {
         stanza: &Stanza,
         (from, to, session): (&Jid, &Jid, u64),
         is_joining: bool,
-        step: &mut Step,
+        step: &mut RoomTransition,
     ) -> StanzaResult {
         let nick = to.resource().unwrap_or_default();
-        self.claim(&from.bare(), nick)?;
+        self.check_nick_available(&from.bare(), nick)?;
         let Some(former) = self.occupants.of(from).map(|it| it.nick().to_owned()) else {
             return Ok(());
         };
@@ -49,7 +49,7 @@ impl Room {
         };
         for mut client in before.clients {
             if client.jid == *from {
-                client.presence = presence::cleaned(stanza.clone(), &self.jid);
+                client.presence = presence::sanitized(stanza.clone(), &self.jid);
                 client.session = session;
             }
             write_occupant(&after, &client, step);
@@ -63,17 +63,22 @@ impl Room {
             let mut own = occupant.jids();
             own.retain(|jid| !is_joining || jid != from);
             let presence = self.presence(occupant, (client, occupant.role), &note, (true, true));
-            step.fan(presence, own);
+            step.fan_out(presence, own);
         }
         Ok(())
     }
 
     /// Broadcasts unavailable presence for the old nickname, with the role unchanged (§7.6).
-    fn announce_former_nick(&self, before: &Occupant, note: &PresenceDetails, step: &mut Step) {
-        let Some(client) = before.shown() else {
+    fn announce_former_nick(
+        &self,
+        before: &Occupant,
+        note: &PresenceDetails,
+        step: &mut RoomTransition,
+    ) {
+        let Some(client) = before.displayed_client() else {
             return;
         };
-        let client = Client {
+        let client = OccupantClient {
             presence: presence::unavailable(),
             ..client.clone()
         };

@@ -25,17 +25,17 @@ pub(crate) struct Occupant {
     /// The occupant id (XEP-0421).
     pub(crate) id: Box<str>,
     /// The clients, ordered by their last presence update.
-    pub(crate) clients: Vec<Client>,
+    pub(crate) clients: Vec<OccupantClient>,
 }
 
 /// A client of an occupant.
 #[derive(Clone, Debug)]
-pub(crate) struct Client {
+pub(crate) struct OccupantClient {
     pub(crate) jid: Jid,
     /// The client's last presence, without the elements that only the room may add.
     pub(crate) presence: Stanza,
     /// When the client joined, in unix milliseconds.
-    pub(crate) since: u64,
+    pub(crate) joined_at: u64,
     /// The id of the client's session; 0 if unknown.
     pub(crate) session: u64,
     /// Whether the client was sent a private message. If so, a bounce may concern only that message and does not prove
@@ -59,7 +59,7 @@ impl Occupants {
     }
 
     /// All clients in the room, each with its occupant.
-    pub(crate) fn clients(&self) -> impl Iterator<Item = (&Occupant, &Client)> {
+    pub(crate) fn clients(&self) -> impl Iterator<Item = (&Occupant, &OccupantClient)> {
         let clients = |occupant: &'_ Occupant| occupant.clients.len();
         debug_assert_eq!(self.nicks.len(), self.iter().map(clients).sum::<usize>());
         self.iter().flat_map(|occupant| {
@@ -108,7 +108,7 @@ impl Occupants {
     }
 
     /// Adds a client, or updates its presence.
-    pub(crate) fn put(&mut self, occupant: Occupant, client: Client) {
+    pub(crate) fn put(&mut self, occupant: Occupant, client: OccupantClient) {
         let nick: Box<str> = occupant.nick().into();
         self.nicks.insert(client.jid.clone(), nick.clone());
         let occupant = self.by_nick.entry(nick).or_insert(occupant);
@@ -117,7 +117,7 @@ impl Occupants {
     }
 
     /// Removes a client. Returns it, and its occupant with the remaining clients.
-    pub(crate) fn remove(&mut self, client: &Jid) -> Option<(Occupant, Client)> {
+    pub(crate) fn remove(&mut self, client: &Jid) -> Option<(Occupant, OccupantClient)> {
         let nick = self.nicks.remove(client)?;
         let occupant = self.by_nick.get_mut(&nick)?;
         let at = occupant.clients.iter().position(|it| it.jid == *client)?;
@@ -152,7 +152,7 @@ impl Occupant {
     }
 
     /// The client whose presence is shown: the one that updated it last.
-    pub(crate) fn shown(&self) -> Option<&Client> {
+    pub(crate) fn displayed_client(&self) -> Option<&OccupantClient> {
         self.clients.last()
     }
 }

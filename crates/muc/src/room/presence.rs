@@ -1,12 +1,12 @@
 //! Builds and broadcasts occupant presence (XEP-0045 §7.2.3 to §7.2.5, §17.3).
 
 use rookery_stanza::payload::stanza_id::StanzaId;
-use rookery_stanza::{BareJid, Jid, Kind, PresenceType, Stanza};
+use rookery_stanza::{BareJid, Jid, PresenceType, Stanza, StanzaType};
 use rookery_xml::Element;
 
 use super::Room;
-use super::occupants::{Client, Occupant};
-use super::step::Step;
+use super::occupants::{Occupant, OccupantClient};
+use super::step::RoomTransition;
 use crate::affiliation::{Affiliation, Role};
 use crate::ns;
 
@@ -24,9 +24,9 @@ pub(crate) mod status {
     pub(crate) const BANNED: u16 = 301;
     pub(crate) const NICK_CHANGED: u16 = 303;
     pub(crate) const KICKED: u16 = 307;
-    pub(crate) const NO_MEMBER: u16 = 321;
+    pub(crate) const MEMBERSHIP_REVOKED: u16 = 321;
     pub(crate) const MEMBERS_ONLY: u16 = 322;
-    pub(crate) const TECHNICAL: u16 = 333;
+    pub(crate) const REMOVED_BY_ERROR: u16 = 333;
 }
 
 /// Status codes and item details to add to an occupant's presence.
@@ -53,14 +53,14 @@ impl Room {
 
     /// Whether the presence of this role is broadcast.
     pub(crate) fn is_announced(&self, role: Role) -> bool {
-        self.settings.visibility.announced.contains(&role)
+        self.settings.visibility.broadcast_roles.contains(&role)
     }
 
     /// Builds an occupant's presence, with the real JID if the recipient may see it.
     pub(crate) fn presence(
         &self,
         occupant: &Occupant,
-        (client, role): (&Client, Role),
+        (client, role): (&OccupantClient, Role),
         note: &PresenceDetails,
         (sees_jids, is_own): (bool, bool),
     ) -> Stanza {
@@ -84,7 +84,7 @@ impl Room {
         let x = Element::new("x", ns::USER).with_child(item);
         let x = codes
             .into_iter()
-            .fold(x, |x, code| x.with_child(code_of(code)));
+            .fold(x, |x, code| x.with_child(status_element(code)));
         let mut presence = client.presence.clone().with_from(occupant.address.clone());
         presence.append(x);
         presence.append(occupant_id(&occupant.id));
@@ -105,9 +105,9 @@ impl Room {
     pub(crate) fn announce(
         &self,
         occupant: &Occupant,
-        client: &Client,
+        client: &OccupantClient,
         note: &PresenceDetails,
-        step: &mut Step,
+        step: &mut RoomTransition,
     ) {
         self.announce_to_others(occupant, client, note, step);
         self.announce_to_self(occupant, client, note, step);
@@ -116,20 +116,20 @@ impl Room {
     pub(crate) fn announce_to_self(
         &self,
         occupant: &Occupant,
-        client: &Client,
+        client: &OccupantClient,
         note: &PresenceDetails,
-        step: &mut Step,
+        step: &mut RoomTransition,
     ) {
         let own = self.presence(occupant, (client, occupant.role), note, (true, true));
-        step.fan(own, occupant.jids());
+        step.fan_out(own, occupant.jids());
     }
 
     pub(crate) fn announce_to_others(
         &self,
         occupant: &Occupant,
-        client: &Client,
+        client: &OccupantClient,
         note: &PresenceDetails,
-        step: &mut Step,
+        step: &mut RoomTransition,
     ) {
         if !self.is_announced(occupant.role) {
             return;
@@ -141,9 +141,9 @@ impl Room {
     fn send_to_others(
         &self,
         occupant: &Occupant,
-        (client, role): (&Client, Role),
+        (client, role): (&OccupantClient, Role),
         note: &PresenceDetails,
-        step: &mut Step,
+        step: &mut RoomTransition,
     ) {
         let others = self.occupants.clients();
         let others = others.filter(|(it, _)| it.address != occupant.address);
@@ -155,7 +155,7 @@ impl Room {
             }
             let presence = self.presence(occupant, (client, role), note, (sees_jids, false));
             let list = list.into_iter().map(|(_, client)| client.jid.clone());
-            step.fan(presence, list.collect());
+            step.fan_out(presence, list.collect());
         }
     }
 
@@ -166,20 +166,20 @@ impl Room {
         occupant: &Occupant,
         goodbye: &Stanza,
         note: &PresenceDetails,
-        (before, after): (&mut Step, &mut Step),
+        (before, after): (&mut RoomTransition, &mut RoomTransition),
     ) {
         for client in &occupant.clients {
-            let last = Client {
+            let last = OccupantClient {
                 presence: goodbye.clone(),
                 ..client.clone()
             };
             let own = self.presence(occupant, (&last, Role::None), note, (true, true));
             before.send(own.with_to(client.jid.clone()));
         }
-        if let Some(client) = occupant.shown()
+        if let Some(client) = occupant.displayed_client()
             && self.is_announced(occupant.role)
         {
-            let last = Client {
+            let last = OccupantClient {
                 presence: goodbye.clone(),
                 ..client.clone()
             };
@@ -194,21 +194,21 @@ pub(crate) fn unavailable() -> Stanza {
 }
 
 /// Strips the addresses and the elements reserved to the room from a presence (§17.3, rule 6).
-pub(crate) fn cleaned(mut presence: Stanza, room: &BareJid) -> Stanza {
+pub(crate) fn sanitized(mut presence: Stanza, room: &BareJid) -> Stanza {
     StanzaId::remove_forged(&mut presence, room);
-    presence.retain(|child| !is_of_room(child.namespace()));
+    presence.retain(|child| !is_reserved_namespace(child.namespace()));
     presence.from = None;
     presence.to = None;
     presence
 }
 
 /// Whether only the room may add elements in this namespace.
-pub(crate) fn is_of_room(namespace: &str) -> bool {
+pub(crate) fn is_reserved_namespace(namespace: &str) -> bool {
     matches!(namespace, ns::MUC | ns::USER | ns::OCCUPANT_ID | ns::HATS)
 }
 
 /// Builds a `<status/>` element with this MUC status code.
-pub(crate) fn code_of(code: u16) -> Element {
+pub(crate) fn status_element(code: u16) -> Element {
     Element::new("status", ns::USER).with_attribute("code", code.to_string())
 }
 
@@ -230,15 +230,15 @@ pub(crate) fn is_same(one: &Stanza, other: &Stanza) -> bool {
 /// The kick presence that tells a client that it is not in the room.
 pub(crate) fn not_in_the_room(presence: &Stanza) -> Option<Stanza> {
     let (room, client): (&Jid, &Jid) = (presence.to.as_ref()?, presence.from.as_ref()?);
-    debug_assert!(matches!(presence.kind, Kind::Presence(_)));
+    debug_assert!(matches!(presence.kind, StanzaType::Presence(_)));
     let item = Element::new("item", ns::USER)
         .with_attribute("affiliation", Affiliation::None.as_str())
         .with_attribute("role", Role::None.as_str())
         .with_child(Element::new("reason", ns::USER).with_text("You are not in the room."));
-    let codes = [status::SELF, status::KICKED, status::TECHNICAL];
+    let codes = [status::SELF, status::KICKED, status::REMOVED_BY_ERROR];
     let x = codes
         .into_iter()
-        .fold(user(item), |x, code| x.with_child(code_of(code)));
+        .fold(user(item), |x, code| x.with_child(status_element(code)));
     Some(
         unavailable()
             .with_from(room.clone())

@@ -1,9 +1,9 @@
 //! XEP-0045 §7.5: messages to single occupants.
 
-use rookery_stanza::{Condition, Jid, Kind, MessageType, Stanza};
+use rookery_stanza::{Condition, Jid, MessageType, Stanza, StanzaType};
 use rookery_xml::Element;
 
-use super::step::Step;
+use super::step::RoomTransition;
 use super::{Room, StanzaResult, refuse};
 use crate::ns;
 
@@ -12,9 +12,9 @@ impl Room {
         &mut self,
         stanza: &Stanza,
         (from, to): (&Jid, &Jid),
-        step: &mut Step,
+        step: &mut RoomTransition,
     ) -> StanzaResult {
-        if stanza.kind == Kind::Message(MessageType::Groupchat) {
+        if stanza.kind == StanzaType::Message(MessageType::Groupchat) {
             return refuse(Condition::BadRequest);
         }
         let sender = self.occupant(from)?;
@@ -22,12 +22,12 @@ impl Room {
         let Some(recipient) = self.occupants.named(nick) else {
             return refuse(Condition::ItemNotFound);
         };
-        if !self.settings.talk.private_messages.allow(sender.role) {
+        if !self.settings.messaging.private_messages.allow(sender.role) {
             return refuse(Condition::Forbidden);
         }
         let mut message = self.reflected(stanza, sender);
         message.append(Element::new("x", ns::USER));
-        step.fan(message, recipient.jids());
+        step.fan_out(message, recipient.jids());
         self.occupants.note_private_message(nick);
         Ok(())
     }

@@ -4,29 +4,29 @@ use std::sync::Arc;
 
 use prost::Message;
 use rookery_stanza::{BareJid, Jid, Stanza};
-use rookery_storage::record::Record;
-use rookery_storage::{Datum, StoreError, Term, removal};
+use rookery_storage::record::VersionedRecord;
+use rookery_storage::{AccountRecord, SearchTerm, StoreError, removal};
 use rookery_xml::Element;
 
 use super::affiliations::AffiliationEntry;
 use super::hats::Hat;
-use super::occupants::{Client, Occupant};
-pub(crate) use super::settings::RoomRecord;
-use super::subject::Subject;
-use super::vcard::VCard;
+use super::occupants::{Occupant, OccupantClient};
+pub(crate) use super::settings::RoomConfigRecord;
+use super::subject::RoomSubject;
+use super::vcard::RoomVCard;
 use super::{Room, SharedRoomConfig};
 use crate::affiliation::{Affiliation, Role};
 
 /// All kinds of records that a room stores.
 pub(crate) const KINDS: &[&str] = &[
-    RoomRecord::KIND,
+    RoomConfigRecord::KIND,
     AffiliationRecord::KIND,
     OccupantRecord::KIND,
-    OccupiedRecord::KIND,
+    RoomCheckpointRecord::KIND,
     SubjectRecord::KIND,
-    CardRecord::KIND,
+    RoomVCardRecord::KIND,
     HatRecord::KIND,
-    removal::REMOVED,
+    removal::REMOVED_CONTACT_KIND,
 ];
 
 /// The kinds of room records that refer to accounts, and must be updated when an account is deleted.
@@ -35,7 +35,7 @@ pub(crate) const LISTS: &[&str] = &[AffiliationRecord::KIND, HatRecord::KIND];
 /// Implements the storage `Record` trait for a protobuf message type.
 macro_rules! record {
     ($name:ident, $what:literal) => {
-        impl rookery_storage::record::Record for $name {
+        impl rookery_storage::record::VersionedRecord for $name {
             const NAME: &'static str = $what;
             const VERSION: u32 = 1;
 
@@ -63,7 +63,7 @@ pub(crate) struct AffiliationRecord {
     #[prost(string, optional, tag = "4")]
     role: Option<String>,
     #[prost(bool, tag = "5")]
-    hears_all: bool,
+    notifies_all: bool,
 }
 
 /// A client in the room, stored so that it stays joined if the room's node fails.
@@ -84,7 +84,7 @@ pub(crate) struct OccupantRecord {
 /// The delivery checkpoint of an occupied room. The record also lets other nodes find and reopen the room if its node
 /// fails.
 #[derive(Clone, PartialEq, Message)]
-pub(crate) struct OccupiedRecord {
+pub(crate) struct RoomCheckpointRecord {
     /// The number of occupants when the checkpoint was written. Currently always written as 1.
     #[prost(uint32, tag = "1")]
     pub(crate) occupants: u32,
@@ -107,7 +107,7 @@ pub(crate) struct SubjectRecord {
 
 /// The stored vCard of a room.
 #[derive(Clone, PartialEq, Message)]
-pub(crate) struct CardRecord {
+pub(crate) struct RoomVCardRecord {
     #[prost(string, tag = "1")]
     card: String,
 }
@@ -125,9 +125,9 @@ pub(crate) struct HatRecord {
 
 record!(AffiliationRecord, "affiliation");
 record!(OccupantRecord, "occupant");
-record!(OccupiedRecord, "mark of an occupied room");
+record!(RoomCheckpointRecord, "mark of an occupied room");
 record!(SubjectRecord, "subject");
-record!(CardRecord, "vcard of a room");
+record!(RoomVCardRecord, "vcard of a room");
 record!(HatRecord, "hat");
 
 // === impl Room ===
@@ -140,14 +140,14 @@ impl Room {
     pub fn load(
         jid: BareJid,
         rules: Arc<SharedRoomConfig>,
-        records: &[Datum],
+        records: &[AccountRecord],
     ) -> Result<Self, StoreError> {
         let mut room = Self::new(jid, rules);
         let mut clients = Vec::new();
         for datum in records {
             match datum.kind.as_str() {
-                RoomRecord::KIND => {
-                    let record = RoomRecord::from_record(&datum.value)?;
+                RoomConfigRecord::KIND => {
+                    let record = RoomConfigRecord::from_record(&datum.value)?;
                     room.is_new = false;
                     room.is_locked = record.is_locked;
                     room.created = record.created;
@@ -166,34 +166,36 @@ impl Room {
                     let record = SubjectRecord::from_record(&datum.value)?;
                     room.subject = record.into_subject();
                 }
-                CardRecord::KIND => {
-                    let record = CardRecord::from_record(&datum.value)?;
-                    room.vcard = Element::parse_str(&record.card).ok().map(VCard::new);
+                RoomVCardRecord::KIND => {
+                    let record = RoomVCardRecord::from_record(&datum.value)?;
+                    room.vcard = Element::parse_str(&record.card).ok().map(RoomVCard::new);
                 }
                 HatRecord::KIND => {
                     let record = HatRecord::from_record(&datum.value)?;
                     room.hats.put(&datum.name, record.into_hat());
                 }
-                OccupiedRecord::KIND => {
-                    room.checkpoint = OccupiedRecord::from_record(&datum.value)?;
+                RoomCheckpointRecord::KIND => {
+                    room.checkpoint = RoomCheckpointRecord::from_record(&datum.value)?;
                 }
-                removal::REMOVED => room.removed.push(BareJid::from_prepared(&datum.name)),
+                removal::REMOVED_CONTACT_KIND => room
+                    .deleted_accounts
+                    .push(BareJid::from_prepared(&datum.name)),
                 _ => {}
             }
         }
         for (client, record) in clients {
-            room.seat(&client, record);
+            room.restore_client(&client, record);
         }
         Ok(room)
     }
 
     /// Restores a client from its record.
-    fn seat(&mut self, client: &str, record: OccupantRecord) {
+    fn restore_client(&mut self, client: &str, record: OccupantRecord) {
         let (Ok(client), Ok(address)) = (Jid::parse(client), self.jid.with_resource(&record.nick))
         else {
             return;
         };
-        let Ok(presence) = Stanza::parse_again(record.presence.into()) else {
+        let Ok(presence) = Stanza::parse_trusted(record.presence.into()) else {
             return;
         };
         let account = client.bare();
@@ -206,10 +208,10 @@ impl Room {
         };
         self.occupants.put(
             occupant,
-            Client {
+            OccupantClient {
                 jid: client,
                 presence,
-                since: record.since,
+                joined_at: record.since,
                 session: record.session,
                 has_private_messages: false,
             },
@@ -228,7 +230,7 @@ impl AffiliationRecord {
             nick: entry.nick.clone(),
             reason: entry.reason.clone(),
             role: entry.role.map(|it| it.as_str().to_owned()),
-            hears_all: entry.notifies_all,
+            notifies_all: entry.notifies_all,
         }
     }
 
@@ -239,7 +241,7 @@ impl AffiliationRecord {
             nick: self.nick,
             reason: self.reason,
             role: self.role.and_then(|it| Role::from_name(&it)),
-            notifies_all: self.hears_all,
+            notifies_all: self.notifies_all,
         }
     }
 }
@@ -249,27 +251,27 @@ impl AffiliationRecord {
 impl OccupantRecord {
     pub(crate) const KIND: &'static str = "muc.occupant";
 
-    pub(crate) fn of(occupant: &Occupant, client: &Client) -> Self {
+    pub(crate) fn of(occupant: &Occupant, client: &OccupantClient) -> Self {
         let mut presence = Vec::new();
         client.presence.write(&mut presence);
         Self {
             nick: occupant.nick().to_owned(),
             role: occupant.role.as_str().to_owned(),
             presence,
-            since: client.since,
+            since: client.joined_at,
             session: client.session,
         }
     }
 }
 
-// === impl OccupiedRecord ===
+// === impl RoomCheckpointRecord ===
 
-impl OccupiedRecord {
+impl RoomCheckpointRecord {
     pub(crate) const KIND: &'static str = "muc.occupied";
 
     /// The search term by which occupied rooms are found.
-    pub(crate) fn term() -> Term {
-        Term {
+    pub(crate) fn term() -> SearchTerm {
+        SearchTerm {
             field: "occupied",
             text: "1".to_owned(),
         }
@@ -281,29 +283,29 @@ impl OccupiedRecord {
 impl SubjectRecord {
     pub(crate) const KIND: &'static str = "muc.subject";
 
-    pub(crate) fn of(subject: &Subject) -> Self {
+    pub(crate) fn of(subject: &RoomSubject) -> Self {
         let mut message = Vec::new();
         subject.message.write(&mut message);
         Self {
             message,
-            since: subject.since,
+            since: subject.set_at,
         }
     }
 
-    fn into_subject(self) -> Option<Subject> {
-        Some(Subject {
-            message: Stanza::parse_again(self.message.into()).ok()?,
-            since: self.since,
+    fn into_subject(self) -> Option<RoomSubject> {
+        Some(RoomSubject {
+            message: Stanza::parse_trusted(self.message.into()).ok()?,
+            set_at: self.since,
         })
     }
 }
 
-// === impl CardRecord ===
+// === impl RoomVCardRecord ===
 
-impl CardRecord {
+impl RoomVCardRecord {
     pub(crate) const KIND: &'static str = "muc.vcard";
 
-    pub(crate) fn of(card: &VCard) -> Self {
+    pub(crate) fn of(card: &RoomVCard) -> Self {
         let bytes = card.element.to_bytes("");
         Self {
             card: String::from_utf8_lossy(&bytes).into_owned(),

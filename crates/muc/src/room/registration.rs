@@ -1,12 +1,12 @@
 //! XEP-0045 §7.10 and §9.9: registering as a member, with a reserved nickname.
 
-use rookery_stanza::payload::data_form::{Field, FieldType, Form, FormType};
+use rookery_stanza::payload::data_form::{DataForm, FormField, FormFieldType, FormType};
 use rookery_stanza::{BareJid, Condition, Jid, Stanza, StanzaError};
 use rookery_xml::Element;
 
 use super::affiliations::AffiliationEntry;
-use super::lists::ChangeOrigin;
-use super::step::Step;
+use super::lists::ActorAndReason;
+use super::step::RoomTransition;
 use super::{Room, StanzaResult, refuse};
 use crate::affiliation::Affiliation;
 use crate::ns;
@@ -28,7 +28,7 @@ impl Room {
         let known = entry
             .nick
             .filter(|_| entry.affiliation >= Affiliation::Member);
-        let nick = Field::new(NICK).with_type(FieldType::TextSingle);
+        let nick = FormField::new(NICK).with_type(FormFieldType::TextSingle);
         let (query, nick) = match known {
             Some(known) => (
                 query
@@ -38,12 +38,12 @@ impl Room {
             ),
             None => (query, nick),
         };
-        let form = Form::of_kind(FormType::Form, ns::REGISTER_FORM)
+        let form = DataForm::of_kind(FormType::Form, ns::REGISTER_FORM)
             .with_title(format!("Registration with {}", self.jid))
             .with_field(nick.with_label("Nickname").required())
             .with_field(
-                Field::new(NOTIFY_FIELD)
-                    .with_type(FieldType::ListSingle)
+                FormField::new(NOTIFY_FIELD)
+                    .with_type(FormFieldType::ListSingle)
                     .with_label("Notifications while you are not in the room")
                     .with_value(if entry.notifies_all { ALL } else { "mentions" })
                     .with_option("Messages that mention you", "mentions")
@@ -59,7 +59,7 @@ impl Room {
         query: &Element,
         request: &Stanza,
         from: &Jid,
-        step: &mut Step,
+        step: &mut RoomTransition,
     ) -> StanzaResult {
         let account = from.bare();
         let affiliation = self.affiliations.of(&account);
@@ -67,7 +67,7 @@ impl Room {
         if query.child("remove", ns::REGISTER).is_some() {
             return self.unregister(&account, request, step);
         }
-        let form = Form::child_of(query).map_err(StanzaError::from)?;
+        let form = DataForm::child_of(query).map_err(StanzaError::from)?;
         let form = form.filter(|form| form.form_type == FormType::Submit);
         let form = form.filter(|form| form.kind() == Some(ns::REGISTER_FORM));
         let value = |name| form.as_ref().and_then(|form| form.value(name));
@@ -81,14 +81,14 @@ impl Room {
         let nick = address.resource().unwrap_or_default();
         // In members-only and moderated rooms, membership grants entry or voice, so an admin must approve it.
         let needs_approval =
-            self.settings.access.is_members_only || self.settings.talk.is_moderated;
+            self.settings.access.is_members_only || self.settings.messaging.is_moderated;
         if needs_approval && affiliation < Affiliation::Member {
-            self.ask_administrators(&account, (nick, notifies_all), step);
+            self.request_registration_approval(&account, (nick, notifies_all), step);
             step.send(request.result_reply(None));
             return Ok(());
         }
-        self.claim(&account, nick)?;
-        let is_full = self.affiliations.len() >= self.rules.config.get().most_affiliations;
+        self.check_nick_available(&account, nick)?;
+        let is_full = self.affiliations.len() >= self.shared_config.config.get().most_affiliations;
         if is_full && affiliation < Affiliation::Member {
             return refuse(Condition::ResourceConstraint);
         }
@@ -115,7 +115,7 @@ impl Room {
         account: &BareJid,
         (nick, notifies_all): (&str, bool),
         is_by_others: bool,
-        step: &mut Step,
+        step: &mut RoomTransition,
     ) {
         let entry = self.affiliations.get(account);
         let entry = AffiliationEntry {
@@ -124,17 +124,22 @@ impl Room {
             notifies_all,
             ..entry
         };
-        let mut after = Step::default();
+        let mut after = RoomTransition::default();
         self.affiliate(
             account,
             entry,
-            &ChangeOrigin::of_room(is_by_others),
+            &ActorAndReason::without_actor(is_by_others),
             (step, &mut after),
         );
-        step.then.append(&mut after.then);
+        step.effects.append(&mut after.effects);
     }
 
-    fn unregister(&mut self, account: &BareJid, request: &Stanza, step: &mut Step) -> StanzaResult {
+    fn unregister(
+        &mut self,
+        account: &BareJid,
+        request: &Stanza,
+        step: &mut RoomTransition,
+    ) -> StanzaResult {
         let entry = self.affiliations.get(account);
         if entry.affiliation < Affiliation::Member {
             return refuse(Condition::RegistrationRequired);
@@ -150,39 +155,41 @@ impl Room {
             notifies_all: false,
             ..entry
         };
-        let mut after = Step::default();
+        let mut after = RoomTransition::default();
         self.affiliate(
             account,
             entry,
-            &ChangeOrigin::of_room(false),
+            &ActorAndReason::without_actor(false),
             (step, &mut after),
         );
-        step.then.append(&mut after.then);
+        step.effects.append(&mut after.effects);
         Ok(())
     }
 
     /// Asks the administrators in the room to approve a registration (§9.9).
-    fn ask_administrators(
+    fn request_registration_approval(
         &self,
         account: &BareJid,
         (nick, notifies_all): (&str, bool),
-        step: &mut Step,
+        step: &mut RoomTransition,
     ) {
-        let field = |name, kind, label| Field::new(name).with_type(kind).with_label(label);
-        let form = Form::of_kind(FormType::Form, ns::REGISTER_FORM)
+        let field = |name, kind, label| FormField::new(name).with_type(kind).with_label(label);
+        let form = DataForm::of_kind(FormType::Form, ns::REGISTER_FORM)
             .with_title("Registration request")
             .with_instructions("To make this person a member, submit the form with a yes.")
-            .with_field(field(NICK, FieldType::TextSingle, "Nickname").with_value(nick.to_owned()))
             .with_field(
-                field(REQUESTER_FIELD, FieldType::JidSingle, "Address")
+                field(NICK, FormFieldType::TextSingle, "Nickname").with_value(nick.to_owned()),
+            )
+            .with_field(
+                field(REQUESTER_FIELD, FormFieldType::JidSingle, "Address")
                     .with_value(account.to_string()),
             )
             .with_field(
-                Field::new(NOTIFY_FIELD)
-                    .with_type(FieldType::Hidden)
+                FormField::new(NOTIFY_FIELD)
+                    .with_type(FormFieldType::Hidden)
                     .with_value(if notifies_all { ALL } else { "mentions" }),
             )
-            .with_field(field(ALLOW, FieldType::Boolean, "Make a member?").with_value("0"));
+            .with_field(field(ALLOW, FormFieldType::Boolean, "Make a member?").with_value("0"));
         self.send_approval_form(
             form,
             |_, affiliation| affiliation >= Affiliation::Admin,
@@ -192,14 +199,14 @@ impl Room {
 
     pub(super) fn decide_registration(
         &mut self,
-        form: &Form,
+        form: &DataForm,
         from: &Jid,
-        step: &mut Step,
+        step: &mut RoomTransition,
     ) -> StanzaResult {
         if self.affiliation(from) < Affiliation::Admin {
             return refuse(Condition::Forbidden);
         }
-        if form.field(ALLOW).and_then(Field::boolean) != Some(true) {
+        if form.field(ALLOW).and_then(FormField::boolean) != Some(true) {
             return Ok(());
         }
         let account = form
@@ -209,7 +216,7 @@ impl Room {
             return refuse(Condition::BadRequest);
         };
         self.may_affiliate(&from.bare(), &account, Affiliation::Member)?;
-        self.claim(&account, nick)?;
+        self.check_nick_available(&account, nick)?;
         let notifies_all = form.value(NOTIFY_FIELD) == Some(ALL);
         self.enroll(&account, (nick, notifies_all), true, step);
         Ok(())

@@ -5,29 +5,34 @@ use rookery_storage::removal;
 
 use super::Room;
 use super::affiliations::AffiliationEntry;
-use super::step::Step;
+use super::step::RoomTransition;
 
 impl Room {
     /// Handles a host's notice that one of its accounts was deleted.
-    pub(super) fn account_removed(&mut self, from: &Jid, notice: &Stanza, step: &mut Step) {
+    pub(super) fn account_removed(
+        &mut self,
+        from: &Jid,
+        notice: &Stanza,
+        step: &mut RoomTransition,
+    ) {
         let item = notice.child("item", names::ROSTER).ok().flatten();
         let account = item.and_then(|item| BareJid::parse(item.attribute("jid")?).ok());
         let is_host = |it: &BareJid| it.domain() == from.as_str() && it.local().is_some();
         if let Some(account) = account.filter(is_host) {
-            self.forget(&account, step);
+            self.remove_account(&account, step);
         }
     }
 
     /// Removes the accounts that were deleted while the room was not loaded.
-    pub(crate) fn forget_removed(&mut self) -> Step {
-        let mut step = Step::default();
-        for account in std::mem::take(&mut self.removed) {
-            self.forget(&account, &mut step);
+    pub(crate) fn remove_deleted_accounts(&mut self) -> RoomTransition {
+        let mut step = RoomTransition::default();
+        for account in std::mem::take(&mut self.deleted_accounts) {
+            self.remove_account(&account, &mut step);
         }
         step
     }
 
-    fn forget(&mut self, account: &BareJid, step: &mut Step) {
+    fn remove_account(&mut self, account: &BareJid, step: &mut RoomTransition) {
         if self.affiliations.get(account) != AffiliationEntry::default() {
             let before = self.affiliations.of(account);
             self.write_affiliation(account, AffiliationEntry::default(), step);
@@ -35,7 +40,7 @@ impl Room {
                 self.announce_affiliation(account, step);
             }
         }
-        self.take_hats(account, step);
-        step.remove(removal::REMOVED, account.as_str());
+        self.unassign_all_hats(account, step);
+        step.remove(removal::REMOVED_CONTACT_KIND, account.as_str());
     }
 }

@@ -4,18 +4,22 @@ use rookery_stanza::{Condition, Jid, StanzaError};
 use rookery_xml::Element;
 
 use super::join::write_occupant;
-use super::lists::ChangeOrigin;
+use super::lists::ActorAndReason;
 use super::occupants::Occupant;
 use super::presence::{self, PresenceDetails, status};
 use super::record::OccupantRecord;
-use super::step::Step;
+use super::step::RoomTransition;
 use super::{Room, StanzaResult, refuse};
 use crate::affiliation::{Affiliation, Role};
 use crate::ns;
 
 impl Room {
     /// Lists the occupants with this role, for a moderator (§8.5, §9.8).
-    pub(super) fn with_role(&self, role: Role, asker: &Jid) -> Result<Element, Box<StanzaError>> {
+    pub(super) fn list_by_role(
+        &self,
+        role: Role,
+        asker: &Jid,
+    ) -> Result<Element, Box<StanzaError>> {
         if self.role(asker) != Role::Moderator {
             return refuse(Condition::Forbidden);
         }
@@ -33,7 +37,7 @@ impl Room {
     }
 
     /// Checks whether `from` may give an occupant this role.
-    pub(super) fn may_give_role(&self, from: &Jid, nick: &str, role: Role) -> StanzaResult {
+    pub(super) fn may_set_role(&self, from: &Jid, nick: &str, role: Role) -> StanzaResult {
         if self.role(from) != Role::Moderator {
             return refuse(Condition::Forbidden);
         }
@@ -65,18 +69,18 @@ impl Room {
     }
 
     /// Sets an occupant's role and broadcasts it.
-    pub(super) fn give_role(
+    pub(super) fn set_role(
         &mut self,
         nick: &str,
         role: Role,
         reason: Option<String>,
-        step: &mut Step,
+        step: &mut RoomTransition,
     ) {
         self.occupants.set_role(nick, role);
         let Some(occupant) = self.occupants.named(nick).cloned() else {
             return;
         };
-        if self.settings.talk.is_moderated && role < Role::Moderator {
+        if self.settings.messaging.is_moderated && role < Role::Moderator {
             let mut entry = self.affiliations.get(&occupant.account);
             let usual = entry.affiliation.initial_role(true);
             entry.role = Some(role).filter(|role| *role != usual);
@@ -89,7 +93,7 @@ impl Room {
             reason,
             ..PresenceDetails::default()
         };
-        if let Some(client) = occupant.shown() {
+        if let Some(client) = occupant.displayed_client() {
             self.announce(&occupant, client, &note, step);
         }
     }
@@ -99,7 +103,7 @@ impl Room {
         &mut self,
         nick: &str,
         note: &PresenceDetails,
-        (step, after): (&mut Step, &mut Step),
+        (step, after): (&mut RoomTransition, &mut RoomTransition),
     ) -> Option<Occupant> {
         let occupant = self.occupants.remove_all(nick)?;
         for client in &occupant.clients {
@@ -111,23 +115,23 @@ impl Room {
     }
 
     /// Applies a moderator's role change. The role `None` kicks the occupant.
-    pub(super) fn decide_role(
+    pub(super) fn apply_role_change(
         &mut self,
         (nick, role): (&str, Role),
-        decision: &ChangeOrigin,
-        (step, after): (&mut Step, &mut Step),
+        decision: &ActorAndReason,
+        (step, after): (&mut RoomTransition, &mut RoomTransition),
     ) {
         if role == Role::None {
             let note = PresenceDetails {
                 codes: vec![status::KICKED],
-                ..decision.note()
+                ..decision.presence_details()
             };
             self.expel(nick, &note, (step, after));
             return;
         }
-        let mut rest = Step::default();
-        self.give_role(nick, role, decision.reason.clone(), &mut rest);
+        let mut rest = RoomTransition::default();
+        self.set_role(nick, role, decision.reason.clone(), &mut rest);
         step.records.append(&mut rest.records);
-        after.then.append(&mut rest.then);
+        after.effects.append(&mut rest.effects);
     }
 }

@@ -1,29 +1,29 @@
 //! The result of one input to a room: store writes, and the actions to perform after them.
 
 use rookery_stanza::{Jid, RowId, Stanza};
-use rookery_storage::record::Record;
-use rookery_storage::{DataWrite, Term};
+use rookery_storage::record::VersionedRecord;
+use rookery_storage::{RecordWrite, SearchTerm};
 
 use super::history::HistoryLimits;
 
-/// The result of one input to a room. The actions in `then` are performed only after the writes are durable.
+/// The result of one input to a room. The actions in `effects` are performed only after the writes are durable.
 #[derive(Debug, Default)]
-pub struct Step {
+pub struct RoomTransition {
     /// Changes to the room's records.
-    pub records: Vec<DataWrite>,
+    pub records: Vec<RecordWrite>,
     /// A message to append to the room's archive.
-    pub append: Option<Append>,
+    pub append: Option<RoomArchiveEntry>,
     /// An author's retraction of an archived message.
-    pub retraction: Option<Retraction>,
+    pub retraction: Option<MessageRetraction>,
     /// The actions to perform, in order, once the writes are durable.
-    pub then: Vec<Effect>,
+    pub effects: Vec<RoomEffect>,
     /// The room is destroyed, and all its data deleted.
     pub destroys: bool,
 }
 
 /// A message to append to the room's archive, with its sender.
 #[derive(Clone, Debug)]
-pub struct Append {
+pub struct RoomArchiveEntry {
     /// The message in its archived form.
     pub stanza: Stanza,
     /// The sender's occupant JID.
@@ -32,11 +32,11 @@ pub struct Append {
 
 /// An action that a room asks its home to perform, such as sending a stanza.
 #[derive(Debug)]
-pub enum Effect {
+pub enum RoomEffect {
     /// Sends a stanza.
     Send(Stanza),
     /// Sends a stanza to each of these JIDs.
-    Fan(Stanza, Vec<Jid>),
+    FanOut(Stanza, Vec<Jid>),
     /// Broadcasts the step's message, with its stanza id if it was archived.
     Reflect {
         /// The message to broadcast.
@@ -47,7 +47,7 @@ pub enum Effect {
         is_history: bool,
     },
     /// Notifies these absent members of the step's message.
-    Forward(Stanza, Vec<Jid>),
+    NotifyAbsent(Stanza, Vec<Jid>),
     /// Sends the discussion history to a joining client.
     History(Jid, HistoryLimits),
     /// Answers a request to the room's archive.
@@ -58,14 +58,14 @@ pub enum Effect {
         sees_jids: bool,
     },
     /// Removes a message from the archive for a moderator, who is answered afterwards.
-    Moderate(Retraction, Box<Moderation>),
+    Moderate(MessageRetraction, Box<ModerationRequest>),
     /// Removes all messages of one user from the archive.
-    Erase(Box<Erasure>),
+    Erase(Box<MessageErasureRequest>),
 }
 
 /// The retraction of a message (XEP-0424, XEP-0425).
 #[derive(Debug)]
-pub struct Retraction {
+pub struct MessageRetraction {
     /// The message's id in the archive.
     pub row: RowId,
     /// If set, the message is retracted only if its sender has this occupant id.
@@ -76,7 +76,7 @@ pub struct Retraction {
 
 /// The request and notice of a retraction by a moderator.
 #[derive(Debug)]
-pub struct Moderation {
+pub struct ModerationRequest {
     /// The moderator's request, if it needs a response.
     pub request: Option<Stanza>,
     /// The notice for the occupants.
@@ -87,7 +87,7 @@ pub struct Moderation {
 
 /// A request to erase all archived messages of one user.
 #[derive(Debug)]
-pub struct Erasure {
+pub struct MessageErasureRequest {
     /// The author's occupant id.
     pub occupant: Box<str>,
     /// The tombstone that replaces each message.
@@ -99,35 +99,35 @@ pub struct Erasure {
     /// The request to answer on completion.
     pub request: Stanza,
     /// The payload of the response.
-    pub done: rookery_xml::Element,
+    pub response_payload: rookery_xml::Element,
 }
 
-// === impl Step ===
+// === impl RoomTransition ===
 
-impl Step {
+impl RoomTransition {
     pub(crate) fn send(&mut self, stanza: Stanza) {
-        self.then.push(Effect::Send(stanza));
+        self.effects.push(RoomEffect::Send(stanza));
     }
 
-    pub(crate) fn fan(&mut self, stanza: Stanza, to: Vec<Jid>) {
+    pub(crate) fn fan_out(&mut self, stanza: Stanza, to: Vec<Jid>) {
         if !to.is_empty() {
-            self.then.push(Effect::Fan(stanza, to));
+            self.effects.push(RoomEffect::FanOut(stanza, to));
         }
     }
 
     /// Adds a write that stores a record of the room.
-    pub(crate) fn put<R: Record>(&mut self, kind: &'static str, name: &str, record: &R) {
+    pub(crate) fn put<R: VersionedRecord>(&mut self, kind: &'static str, name: &str, record: &R) {
         self.put_with(kind, name, record, Vec::new());
     }
 
-    pub(crate) fn put_with<R: Record>(
+    pub(crate) fn put_with<R: VersionedRecord>(
         &mut self,
         kind: &'static str,
         name: &str,
         record: &R,
-        terms: Vec<Term>,
+        terms: Vec<SearchTerm>,
     ) {
-        self.records.push(DataWrite::Put {
+        self.records.push(RecordWrite::Put {
             kind,
             name: name.to_owned(),
             value: record.to_record(),
@@ -137,6 +137,6 @@ impl Step {
 
     pub(crate) fn remove(&mut self, kind: &'static str, name: &str) {
         let name = name.to_owned();
-        self.records.push(DataWrite::Remove { kind, name });
+        self.records.push(RecordWrite::Remove { kind, name });
     }
 }

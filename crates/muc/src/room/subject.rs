@@ -1,22 +1,22 @@
 //! XEP-0045 §7.2.15 and §8.1: the room subject.
 
-use rookery_stanza::payload::delay::Delay;
+use rookery_stanza::payload::delay::DelayedDelivery;
 use rookery_stanza::{Condition, MessageType, Stanza, ns as names};
 use rookery_xml::Element;
 
 use super::occupants::Occupant;
 use super::record::SubjectRecord;
-use super::step::{Effect, Step};
+use super::step::{RoomEffect, RoomTransition};
 use super::{Room, StanzaResult, refuse};
 use crate::affiliation::Role;
 
 /// The subject of a room.
 #[derive(Clone, Debug)]
-pub(crate) struct Subject {
+pub(crate) struct RoomSubject {
     /// The message that set the subject, as it was broadcast.
     pub(crate) message: Stanza,
     /// When the subject was set, in unix milliseconds.
-    pub(crate) since: u64,
+    pub(crate) set_at: u64,
 }
 
 impl Room {
@@ -25,9 +25,9 @@ impl Room {
         stanza: &Stanza,
         sender: &Occupant,
         now: u64,
-        step: &mut Step,
+        step: &mut RoomTransition,
     ) -> StanzaResult {
-        let is_free = self.settings.talk.anybody_changes_subject;
+        let is_free = self.settings.messaging.anybody_changes_subject;
         let needed = if is_free {
             Role::Participant
         } else {
@@ -37,15 +37,15 @@ impl Room {
             return refuse(Condition::Forbidden);
         }
         let message = self.reflected(stanza, sender);
-        let subject = Subject {
+        let subject = RoomSubject {
             message: message.clone(),
-            since: now,
+            set_at: now,
         };
         step.put(SubjectRecord::KIND, "", &SubjectRecord::of(&subject));
         self.subject = Some(subject);
         // A subject change is archived (XEP-0313 §5.1.2), but is not part of the discussion history.
         step.append = Some(self.archived(&message, sender));
-        step.then.push(Effect::Reflect {
+        step.effects.push(RoomEffect::Reflect {
             stanza: message,
             to: self.occupants.client_jids(),
             is_history: false,
@@ -61,8 +61,8 @@ impl Room {
                 .with_from(self.jid.to_jid())
                 .with_payload(none);
         };
-        let stamp = i64::try_from(subject.since).unwrap_or(i64::MAX);
-        let delay = Delay::new(self.jid.to_jid(), stamp).to_element();
+        let stamp = i64::try_from(subject.set_at).unwrap_or(i64::MAX);
+        let delay = DelayedDelivery::new(self.jid.to_jid(), stamp).to_element();
         subject.message.clone().with_payload(delay)
     }
 

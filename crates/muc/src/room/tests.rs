@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::prelude::*;
-use rookery_xml::{Limits, StreamNamespaces};
+use rookery_xml::{StreamNamespaces, XmlLimits};
 
 use super::join::write_occupant;
 use super::*;
@@ -24,9 +24,9 @@ fn outsiders_read_the_archive_only_if_logging_is_enabled_xep0313_s5_1_2() {
 fn the_id_of_a_relayed_iq_does_not_reveal_a_real_jid_s17_4() {
     let id = |secret: u8| {
         let mut fixture = open_room("enablelogging=0");
-        let mut rules = (*fixture.home.room.rules).clone();
+        let mut rules = (*fixture.home.room.shared_config).clone();
         rules.secret = vec![secret; 32];
-        fixture.home.room.rules = Arc::new(rules);
+        fixture.home.room.shared_config = Arc::new(rules);
         fixture.send_as(1, &action((1, 0, 0)));
         let owner = fixture
             .home
@@ -53,10 +53,10 @@ pub(super) struct TestRoom {
 impl TestRoom {
     fn new() -> Self {
         let rules = SharedRoomConfig {
-            config: rookery_lifecycle::Settings::new(Config {
+            config: rookery_lifecycle::ReloadableSettings::new(MucConfig {
                 most_occupants: 100,
                 most_affiliations: 100,
-                ..Config::default()
+                ..MucConfig::default()
             }),
             secret: vec![7; 32],
         };
@@ -86,10 +86,11 @@ impl TestRoom {
     /// Sends a stanza from this address and returns the room's output.
     pub(super) fn send_from(&mut self, from: &str, xml: &str) -> Vec<Stanza> {
         let namespaces = StreamNamespaces::with_default(rookery_stanza::ns::CLIENT);
-        let stanza = Stanza::parse(xml.to_owned().into(), &namespaces, &Limits::default()).unwrap();
+        let stanza =
+            Stanza::parse(xml.to_owned().into(), &namespaces, &XmlLimits::default()).unwrap();
         let stanza = stanza.with_from(Jid::parse(from).unwrap());
         let step = self.home.handle(stanza, None, 1_000);
-        self.is_destroyed |= step.ends_room;
+        self.is_destroyed |= step.destroys_room;
         self.rows += 1;
         let row = rookery_stanza::RowId::from_halves(self.rows, 1);
         let mut sent = Vec::new();
@@ -110,7 +111,8 @@ impl TestRoom {
 
     /// Updates the recipient's occupant list from a presence.
     fn track_presence(&mut self, stanza: &Stanza) {
-        let (Kind::Presence(kind), Some(to), Some(from)) = (stanza.kind, &stanza.to, &stanza.from)
+        let (StanzaType::Presence(kind), Some(to), Some(from)) =
+            (stanza.kind, &stanza.to, &stanza.from)
         else {
             return;
         };
@@ -242,9 +244,9 @@ fn occupant_ids_are_stable_within_a_room_and_differ_between_rooms_xep_0421() {
 #[test]
 fn occupant_messages_are_rate_limited() {
     let mut fixture = TestRoom::new();
-    fixture.home.room.rules.config.set(Config {
+    fixture.home.room.shared_config.config.set(MucConfig {
         messages_per_second: 2,
-        ..Config::default()
+        ..MucConfig::default()
     });
     fixture.send_as(0, &action((0, 0, 0)));
     let refused = (0..40).filter(|_| {
@@ -259,14 +261,14 @@ fn a_room_round_trips_through_its_records() {
     let mut fixture = TestRoom::new();
     fixture.send_as(0, &action((0, 0, 0)));
     let room = &fixture.home.room;
-    let mut step = Step::default();
+    let mut step = RoomTransition::default();
     room.write_settings(&mut step);
     let (occupant, client) = room.occupants.clients().next().unwrap();
     write_occupant(occupant, client, &mut step);
     let datum = |write| match write {
-        rookery_storage::DataWrite::Put {
+        rookery_storage::RecordWrite::Put {
             kind, name, value, ..
-        } => rookery_storage::Datum {
+        } => rookery_storage::AccountRecord {
             kind: kind.to_owned(),
             name,
             value,
@@ -274,7 +276,7 @@ fn a_room_round_trips_through_its_records() {
         _ => panic!("only records are put"),
     };
     let records: Vec<_> = step.records.into_iter().map(datum).collect();
-    let read = Room::load(room.jid.clone(), Arc::clone(&room.rules), &records).unwrap();
+    let read = Room::load(room.jid.clone(), Arc::clone(&room.shared_config), &records).unwrap();
     assert_eq!(read.settings, room.settings);
     assert_eq!(read.clients(), room.clients());
     assert!(read.is_locked);

@@ -6,8 +6,8 @@ use rookery_xml::Element;
 use sha1::{Digest, Sha1};
 
 use super::presence::status;
-use super::record::CardRecord;
-use super::step::Step;
+use super::record::RoomVCardRecord;
+use super::step::RoomTransition;
 use super::{Room, StanzaResult, refuse};
 use crate::affiliation::Affiliation;
 use crate::ns;
@@ -17,7 +17,7 @@ const MAX_VCARD_BYTES: usize = 192 * 1024;
 
 /// The vCard of a room.
 #[derive(Clone, Debug)]
-pub(crate) struct VCard {
+pub(crate) struct RoomVCard {
     pub(crate) element: Element,
     /// The hash of the avatar (XEP-0153).
     hash: Option<String>,
@@ -38,7 +38,7 @@ impl Room {
         card: &Element,
         request: &Stanza,
         from: &Jid,
-        step: &mut Step,
+        step: &mut RoomTransition,
     ) -> StanzaResult {
         if self.affiliation(from) != Affiliation::Owner {
             return refuse(Condition::Forbidden);
@@ -48,10 +48,10 @@ impl Room {
         }
         if card.children().next().is_none() {
             self.vcard = None;
-            step.remove(CardRecord::KIND, "");
+            step.remove(RoomVCardRecord::KIND, "");
         } else {
-            let card = VCard::new(card.clone());
-            step.put(CardRecord::KIND, "", &CardRecord::of(&card));
+            let card = RoomVCard::new(card.clone());
+            step.put(RoomVCardRecord::KIND, "", &RoomVCardRecord::of(&card));
             self.vcard = Some(card);
         }
         step.send(request.result_reply(None));
@@ -60,9 +60,9 @@ impl Room {
     }
 }
 
-// === impl VCard ===
+// === impl RoomVCard ===
 
-impl VCard {
+impl RoomVCard {
     pub(crate) fn new(element: Element) -> Self {
         let photo = element.child("PHOTO", ns::VCARD);
         let value = photo.and_then(|photo| photo.child("BINVAL", ns::VCARD));

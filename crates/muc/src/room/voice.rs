@@ -1,9 +1,9 @@
 //! XEP-0045 §7.13 and §8.6: voice requests, and the approval forms of moderators and admins.
 
-use rookery_stanza::payload::data_form::{Field, FieldType, Form, FormType};
+use rookery_stanza::payload::data_form::{DataForm, FormField, FormFieldType, FormType};
 use rookery_stanza::{Condition, Jid, MessageType, Stanza, StanzaError, ns as names};
 
-use super::step::Step;
+use super::step::RoomTransition;
 use super::{Room, StanzaResult, refuse};
 use crate::affiliation::Role;
 use crate::ns;
@@ -19,24 +19,29 @@ impl Room {
         &mut self,
         stanza: &Stanza,
         from: &Jid,
-        step: &mut Step,
+        step: &mut RoomTransition,
     ) -> Result<bool, Box<StanzaError>> {
         let form = stanza.child("x", names::DATA_FORMS).ok().flatten();
-        let Some(form) = form.as_ref().and_then(Form::parse) else {
+        let Some(form) = form.as_ref().and_then(DataForm::parse) else {
             return Ok(false);
         };
         match form.kind() {
             Some(ns::REQUEST) if form.value(ALLOW).is_some() => {
                 self.decide_voice(&form, from, step)
             }
-            Some(ns::REQUEST) => self.ask_for_voice(&form, from, step),
+            Some(ns::REQUEST) => self.handle_voice_request(&form, from, step),
             Some(ns::REGISTER_FORM) => self.decide_registration(&form, from, step),
             _ => return Ok(false),
         }?;
         Ok(true)
     }
 
-    fn ask_for_voice(&self, form: &Form, from: &Jid, step: &mut Step) -> StanzaResult {
+    fn handle_voice_request(
+        &self,
+        form: &DataForm,
+        from: &Jid,
+        step: &mut RoomTransition,
+    ) -> StanzaResult {
         let asker = self.occupant(from)?;
         if form.value(ROLE) != Some(Role::Participant.as_str()) {
             return refuse(Condition::BadRequest);
@@ -44,19 +49,20 @@ impl Room {
         if asker.role != Role::Visitor {
             return Ok(()); // The occupant already has voice.
         }
-        let field = |name, kind, label| Field::new(name).with_type(kind).with_label(label);
-        let role = field(ROLE, FieldType::ListSingle, "Requested role");
-        let form = Form::of_kind(FormType::Form, ns::REQUEST)
+        let field = |name, kind, label| FormField::new(name).with_type(kind).with_label(label);
+        let role = field(ROLE, FormFieldType::ListSingle, "Requested role");
+        let form = DataForm::of_kind(FormType::Form, ns::REQUEST)
             .with_title("Voice request")
             .with_instructions("To give voice to this occupant, submit the form with a yes.")
             .with_field(role.with_value(Role::Participant.as_str()))
             .with_field(
-                field("muc#jid", FieldType::JidSingle, "Address").with_value(from.to_string()),
+                field("muc#jid", FormFieldType::JidSingle, "Address").with_value(from.to_string()),
             )
             .with_field(
-                field(NICK, FieldType::TextSingle, "Nickname").with_value(asker.nick().to_owned()),
+                field(NICK, FormFieldType::TextSingle, "Nickname")
+                    .with_value(asker.nick().to_owned()),
             )
-            .with_field(field(ALLOW, FieldType::Boolean, "Give voice?").with_value("0"));
+            .with_field(field(ALLOW, FormFieldType::Boolean, "Give voice?").with_value("0"));
         self.send_approval_form(form, |role, _| role == Role::Moderator, step);
         Ok(())
     }
@@ -64,22 +70,27 @@ impl Room {
     /// Sends an approval form to the occupants who can decide on it.
     pub(super) fn send_approval_form(
         &self,
-        form: Form,
+        form: DataForm,
         can_decide: impl Fn(Role, crate::Affiliation) -> bool,
-        step: &mut Step,
+        step: &mut RoomTransition,
     ) {
         let message = Stanza::message(MessageType::Normal).with_from(self.jid.to_jid());
         let message = message.with_payload(form.to_element());
         let who = self.occupants.clients();
         let who = who.filter(|(it, _)| can_decide(it.role, self.affiliations.of(&it.account)));
-        step.fan(message, who.map(|(_, client)| client.jid.clone()).collect());
+        step.fan_out(message, who.map(|(_, client)| client.jid.clone()).collect());
     }
 
-    fn decide_voice(&mut self, form: &Form, from: &Jid, step: &mut Step) -> StanzaResult {
+    fn decide_voice(
+        &mut self,
+        form: &DataForm,
+        from: &Jid,
+        step: &mut RoomTransition,
+    ) -> StanzaResult {
         if self.role(from) != Role::Moderator {
             return refuse(Condition::Forbidden);
         }
-        if form.field(ALLOW).and_then(Field::boolean) != Some(true) {
+        if form.field(ALLOW).and_then(FormField::boolean) != Some(true) {
             return Ok(());
         }
         let Some(occupant) = self.occupants.named(form.value(NICK).unwrap_or_default()) else {
@@ -87,7 +98,7 @@ impl Room {
         };
         if occupant.role == Role::Visitor {
             let nick = occupant.nick().to_owned();
-            self.give_role(&nick, Role::Participant, None, step);
+            self.set_role(&nick, Role::Participant, None, step);
         }
         Ok(())
     }

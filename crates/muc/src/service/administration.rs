@@ -4,16 +4,19 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rookery_delivery::{Routed, Stanzas};
+use rookery_delivery::{RoutedPayload, RoutedStanzas};
 use rookery_stanza::{BareJid, IqType, Jid, Stanza};
-use rookery_storage::{Created, DataUpdate, DataWritten, Entity, Fence, Store, StoreError};
+use rookery_storage::{
+    AccountDataStore, CreateOutcome, RecordUpdate, RecordUpdateOutcome, StoreError,
+    StoredEntityKind, WriteFence,
+};
 use rookery_xml::Element;
 use tokio::time::{sleep, timeout};
 
-use super::{RoomContext, Rooms};
+use super::{MucService, RoomContext};
 use crate::affiliation::Affiliation;
 use crate::ns;
-use crate::room::{Room, Step, erasure, record};
+use crate::room::{Room, RoomTransition, erasure, record};
 
 /// How often to check the store for the result of a request.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -42,12 +45,12 @@ pub enum RoomAdminError {
     #[error(
         "timed out waiting for the room; the change may still happen, so check again or see the nodes' logs"
     )]
-    TooLate,
+    TimedOut,
 }
 
-// === impl Rooms ===
+// === impl MucService ===
 
-impl Rooms {
+impl MucService {
     fn context(&self) -> Result<&RoomContext, RoomAdminError> {
         let running = self.running.get().ok_or(RoomAdminError::Closed)?;
         Ok(&running.context)
@@ -98,7 +101,7 @@ impl Rooms {
         let state = state.ok_or_else(|| RoomAdminError::NoRoom(room.clone()))?;
         Ok(Room::load(
             room.clone(),
-            Arc::clone(&context.rules),
+            Arc::clone(&context.shared_config),
             &state.data,
         )?)
     }
@@ -117,21 +120,21 @@ impl Rooms {
         if !self.shared.domains.iter().any(|it| it == room.domain()) || room.local().is_none() {
             return Err(RoomAdminError::NoDomain(room.domain().to_owned()));
         }
-        let mut new = Room::new(room.clone(), Arc::clone(&context.rules));
-        let mut step = Step::default();
-        new.found(owner, name, &mut step);
-        let store: &dyn Store = &*context.store.store;
-        let created = store.create_entities(vec![(room.clone(), Entity::Room)]);
-        if created.await?.first() == Some(&Created::Exists) {
+        let mut new = Room::new(room.clone(), Arc::clone(&context.shared_config));
+        let mut step = RoomTransition::default();
+        new.create_persistent(owner, name, &mut step);
+        let store: &dyn AccountDataStore = &*context.store.store;
+        let created = store.create_entities(vec![(room.clone(), StoredEntityKind::Room)]);
+        if created.await?.first() == Some(&CreateOutcome::Exists) {
             return Err(RoomAdminError::Exists(room.clone()));
         }
-        let update = DataUpdate {
+        let update = RecordUpdate {
             account: room.clone(),
             writes: step.records,
             limit: u64::MAX,
         };
-        match store.update_data(update, Fence::NONE).await? {
-            DataWritten::Done => Ok(()),
+        match store.update_data(update, WriteFence::NONE).await? {
+            RecordUpdateOutcome::Done => Ok(()),
             _ => Err(RoomAdminError::NoRoom(room.clone())),
         }
     }
@@ -151,7 +154,7 @@ impl Rooms {
             destroy.push(Element::new("reason", ns::OWNER).with_text(reason));
         }
         let query = Element::new("query", ns::OWNER).with_child(destroy);
-        self.ask(room, query)?;
+        self.send_request(room, query)?;
         // Compare creation times, because a former occupant may recreate the room immediately after it is destroyed.
         let is_gone = async || match self.read(room).await {
             Ok(now) => now.created != created,
@@ -164,7 +167,7 @@ impl Rooms {
         };
         timeout(REQUEST_TIMEOUT, gone)
             .await
-            .map_err(|_| RoomAdminError::TooLate)
+            .map_err(|_| RoomAdminError::TimedOut)
     }
 
     /// Gives an account an affiliation with a room.
@@ -181,7 +184,7 @@ impl Rooms {
         let item = Element::new("item", ns::ADMIN)
             .with_attribute("jid", user.to_string())
             .with_attribute("affiliation", affiliation.as_str());
-        self.ask(room, Element::new("query", ns::ADMIN).with_child(item))?;
+        self.send_request(room, Element::new("query", ns::ADMIN).with_child(item))?;
         let is_set = async {
             while self.read(room).await?.affiliation_of(user) != affiliation {
                 sleep(POLL_INTERVAL).await;
@@ -190,7 +193,7 @@ impl Rooms {
         };
         timeout(REQUEST_TIMEOUT, is_set)
             .await
-            .map_err(|_| RoomAdminError::TooLate)?
+            .map_err(|_| RoomAdminError::TimedOut)?
     }
 
     /// Erases all messages of an account in a room, and returns their number.
@@ -204,7 +207,7 @@ impl Rooms {
         if said == 0 {
             return Ok(0);
         }
-        self.ask(room, erasure::command(user.as_str()))?;
+        self.send_request(room, erasure::command(user.as_str()))?;
         let is_done = async {
             while !store.messages_by(room, &id).await?.is_empty() {
                 sleep(POLL_INTERVAL).await;
@@ -213,23 +216,23 @@ impl Rooms {
         };
         timeout(REQUEST_TIMEOUT, is_done)
             .await
-            .map_err(|_| RoomAdminError::TooLate)?
+            .map_err(|_| RoomAdminError::TimedOut)?
     }
 
     /// Sends an IQ from the service's JID to a room. The response may reach any node and is ignored, so callers poll
     /// the store for the result.
-    fn ask(&self, room: &BareJid, query: Element) -> Result<(), RoomAdminError> {
+    fn send_request(&self, room: &BareJid, query: Element) -> Result<(), RoomAdminError> {
         let context = self.context()?;
         let service = Jid::from_parts(None, room.domain(), None);
         let service = service.map_err(|_| RoomAdminError::NoDomain(room.domain().to_owned()))?;
         let request = Stanza::iq(IqType::Set, "operator").with_payload(query);
         let request = request.with_from(service).with_to(room.to_jid());
-        let routed = Routed {
-            content: Stanzas::One(request, None),
+        let routed = RoutedStanzas {
+            content: RoutedPayload::One(request, None),
             permit: None,
         };
-        if let Some(passed) = context.inlet.pass(vec![routed]) {
-            context.run("request of an operator", passed);
+        if let Some(passed) = context.inlet.submit_with_backpressure(vec![routed]) {
+            context.spawn("request of an operator", passed);
         }
         Ok(())
     }

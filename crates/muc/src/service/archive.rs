@@ -2,13 +2,16 @@
 
 use rookery_archive::ArchiveQuery;
 use rookery_archive::query::{
-    Limits, LogRead, LogReadResult, QueryParties, QueryStep, Results, metadata,
+    ArchiveQueryLimits, ArchiveQueryParties, ArchiveQueryStep, ArchiveRead, ArchiveReadResult,
+    ArchiveResults, metadata,
 };
-use rookery_delivery::{Routed, Stanzas};
-use rookery_stanza::payload::archive::{Query, form};
-use rookery_stanza::{BareJid, Condition, IqType, Kind, Stanza, StanzaError, ns as names};
+use rookery_delivery::{RoutedPayload, RoutedStanzas};
+use rookery_stanza::payload::archive::{MamQuery, form};
+use rookery_stanza::{BareJid, Condition, IqType, Stanza, StanzaError, StanzaType, ns as names};
 use rookery_storage::StoreError;
-use rookery_storage::message_log::{End, LogReads as _, Page, PageResult, Row};
+use rookery_storage::message_log::{
+    ArchivePageResult, ArchiveRowPage, MessageLogPaging as _, MessageRow, PageStart,
+};
 use rookery_xml::Element;
 
 use super::RoomContext;
@@ -16,19 +19,19 @@ use crate::{MAX_ANSWER_BYTES, ns};
 
 impl RoomContext {
     /// Answers an archive request: the result messages, then the IQ response.
-    pub(super) async fn ask_archive(
+    pub(super) async fn answer_archive_query(
         &self,
         room: &BareJid,
         request: Stanza,
         sees_jids: bool,
-    ) -> Vec<Routed> {
+    ) -> Vec<RoutedStanzas> {
         let answered = answer(self, room, &request, sees_jids).await;
         let (messages, reply) = match answered {
             Ok((messages, finish)) => (messages, Some(request.result_reply(finish))),
             Err(error) => (Vec::new(), request.error_reply(&error)),
         };
-        let one = |stanza| Routed {
-            content: Stanzas::One(stanza, None),
+        let one = |stanza| RoutedStanzas {
+            content: RoutedPayload::One(stanza, None),
             permit: None,
         };
         messages.into_iter().chain(reply).map(one).collect()
@@ -46,26 +49,27 @@ async fn answer(
         let span = context.store.log.span(room).await.map_err(refusal)?;
         return Ok((Vec::new(), Some(metadata(span).to_element())));
     }
-    if request.kind == Kind::Iq(IqType::Get) {
+    if request.kind == StanzaType::Iq(IqType::Get) {
         return Ok((Vec::new(), Some(form())));
     }
     let bad = || StanzaError::new(Condition::BadRequest);
-    let query = request.child(Query::NAME, names::ARCHIVE).ok().flatten();
-    let query = Query::parse(&query.ok_or_else(bad)?);
+    let query = request.child(MamQuery::NAME, names::ARCHIVE).ok().flatten();
+    let query = MamQuery::parse(&query.ok_or_else(bad)?);
     let query = query.map_err(|error| StanzaError::new(error.condition()))?;
     // The room has already checked the requester's access.
-    let parties = QueryParties {
+    let parties = ArchiveQueryParties {
         archive: room,
-        asker: room.as_jid(),
+        requester: room.as_jid(),
     };
-    let (mut query, mut question) = ArchiveQuery::new(query, parties, &Limits::default())?;
-    let mut found: Results = loop {
-        let answer = put(context, room, question, sees_jids)
+    let (mut query, mut question) =
+        ArchiveQuery::new(query, parties, &ArchiveQueryLimits::default())?;
+    let mut found: ArchiveResults = loop {
+        let answer = read_log(context, room, question, sees_jids)
             .await
             .map_err(refusal)?;
-        match query.answered(answer)? {
-            QueryStep::Ask(next, another) => (query, question) = (next, another),
-            QueryStep::Send(found) => break found,
+        match query.on_read_result(answer)? {
+            ArchiveQueryStep::Read(next, another) => (query, question) = (next, another),
+            ArchiveQueryStep::Send(found) => break found,
         }
     };
     let asker = request.from.clone().ok_or_else(bad)?;
@@ -74,59 +78,59 @@ async fn answer(
 }
 
 /// Runs one query on the message log.
-async fn put(
+async fn read_log(
     context: &RoomContext,
     room: &BareJid,
-    question: LogRead,
+    question: ArchiveRead,
     sees_jids: bool,
-) -> Result<LogReadResult, StoreError> {
+) -> Result<ArchiveReadResult, StoreError> {
     let log = &context.store.log;
-    let shown = |row: Row| if sees_jids { row } else { anonymous(row) };
+    let shown = |row: MessageRow| if sees_jids { row } else { anonymous(row) };
     Ok(match question {
-        LogRead::Rows(ids) => {
+        ArchiveRead::Rows(ids) => {
             let rows = log.rows(room, ids).await?.into_iter();
-            LogReadResult::Rows(rows.map(|row| row.map(shown)).collect())
+            ArchiveReadResult::Rows(rows.map(|row| row.map(shown)).collect())
         }
-        LogRead::Page(query) => {
+        ArchiveRead::Page(query) => {
             let end = query.end;
-            LogReadResult::Page(match log.page(room, query).await? {
-                PageResult::Page(mut page) => {
-                    shorten(&mut page, end);
+            ArchiveReadResult::Page(match log.page(room, query).await? {
+                ArchivePageResult::Page(mut page) => {
+                    truncate_to_fit(&mut page, end);
                     page.rows = page.rows.into_iter().map(shown).collect();
-                    PageResult::Page(page)
+                    ArchivePageResult::Page(page)
                 }
-                none @ PageResult::NoSuchRow(_) => none,
+                none @ ArchivePageResult::NoSuchRow(_) => none,
             })
         }
-        LogRead::Count(filter, limit) => {
-            LogReadResult::Count(log.count(room, filter, limit).await?)
+        ArchiveRead::Count(filter, limit) => {
+            ArchiveReadResult::Count(log.count(room, filter, limit).await?)
         }
     })
 }
 
 /// Truncates an archive page to the byte limit of a response. Keeps the messages at the requested end, and at least
 /// one (XEP-0313 §4.3.1).
-fn shorten(page: &mut Page, end: End) {
+fn truncate_to_fit(page: &mut ArchiveRowPage, end: PageStart) {
     let mut bytes = 0;
-    let fits = |row: &&Row| {
+    let fits = |row: &&MessageRow| {
         bytes += row.payload.len();
         bytes <= MAX_ANSWER_BYTES
     };
     let fitting = match end {
-        End::Oldest => page.rows.iter().take_while(fits).count(),
-        End::Newest => page.rows.iter().rev().take_while(fits).count(),
+        PageStart::Oldest => page.rows.iter().take_while(fits).count(),
+        PageStart::Newest => page.rows.iter().rev().take_while(fits).count(),
     };
     let excess = page.rows.len().saturating_sub(fitting.max(1));
     page.complete &= excess == 0;
     match end {
-        End::Oldest => page.rows.truncate(page.rows.len() - excess),
-        End::Newest => drop(page.rows.drain(..excess)),
+        PageStart::Oldest => page.rows.truncate(page.rows.len() - excess),
+        PageStart::Newest => drop(page.rows.drain(..excess)),
     }
 }
 
 /// Removes the sender's real JID from an archived message.
-fn anonymous(mut row: Row) -> Row {
-    if let Ok(mut message) = Stanza::parse_again(row.payload.clone()) {
+fn anonymous(mut row: MessageRow) -> MessageRow {
+    if let Ok(mut message) = Stanza::parse_trusted(row.payload.clone()) {
         message.retain(|child| !child.is("x", ns::USER));
         let mut payload = Vec::with_capacity(row.payload.len());
         message.write(&mut payload);

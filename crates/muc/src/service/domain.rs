@@ -3,18 +3,20 @@
 use std::sync::Arc;
 
 use futures_util::FutureExt;
-use rookery_delivery::{Routed, ServiceStanza, Stanzas};
-use rookery_stanza::payload::result_set::{Ends, PagePosition, SetRequest, SetResult};
-use rookery_stanza::{
-    BareJid, Condition, IqType, Jid, Kind, PresenceType, Stanza, StanzaError, ns as names,
+use rookery_delivery::{RoutedPayload, RoutedStanzas, ServiceStanza};
+use rookery_stanza::payload::result_set::{
+    PageBounds, PagePosition, ResultSetReply, ResultSetRequest,
 };
-use rookery_storage::Term;
-use rookery_storage::record::Record;
+use rookery_stanza::{
+    BareJid, Condition, IqType, Jid, PresenceType, Stanza, StanzaError, StanzaType, ns as names,
+};
+use rookery_storage::SearchTerm;
+use rookery_storage::record::VersionedRecord;
 use rookery_xml::Element;
 
-use super::{OpenedService, RoomContext};
+use super::{RoomContext, RunningMucService};
 use crate::ns;
-use crate::room::record::{OccupiedRecord, RoomRecord};
+use crate::room::record::{RoomCheckpointRecord, RoomConfigRecord};
 
 /// Maximum number of rooms listed.
 const MAX_LISTED_ROOMS: usize = 10_000;
@@ -22,7 +24,7 @@ const MAX_LISTED_ROOMS: usize = 10_000;
 const PAGE_SIZE: usize = 500;
 
 /// A room's JID and display name.
-type NamedRoom = (BareJid, String);
+type RoomListEntry = (BareJid, String);
 
 /// The disco features of the service.
 const FEATURES: [&str; 8] = [
@@ -36,7 +38,7 @@ const FEATURES: [&str; 8] = [
     names::PING,
 ];
 
-impl OpenedService {
+impl RunningMucService {
     /// Loads the occupied rooms that this node is now responsible for, so that they remove and announce the occupants
     /// whose sessions have ended.
     pub(super) fn wake_rooms(&self) {
@@ -44,7 +46,7 @@ impl OpenedService {
         let wake = async move {
             let RoomContext { store, nodes, .. } = &*context;
             for domain in &context.shared.domains {
-                let kind = OccupiedRecord::KIND;
+                let kind = RoomCheckpointRecord::KIND;
                 let found = store.store.find_data(domain, kind, Vec::new(), usize::MAX);
                 let found = match found.await {
                     Ok(found) => found,
@@ -61,7 +63,7 @@ impl OpenedService {
                 }
             }
         };
-        self.context.run("wake rooms", wake.boxed());
+        self.context.spawn("wake rooms", wake.boxed());
     }
 }
 
@@ -70,12 +72,15 @@ impl RoomContext {
     pub(super) fn wake(&self, room: &BareJid) {
         let wake = Stanza::presence(PresenceType::Probe).with_to(room.to_jid());
         let domain = Jid::from_parts(None, room.domain(), None).ok();
-        let routed = domain.map(|domain| Routed {
-            content: Stanzas::One(wake.with_from(domain), None),
+        let routed = domain.map(|domain| RoutedStanzas {
+            content: RoutedPayload::One(wake.with_from(domain), None),
             permit: None,
         });
-        if let Some(passed) = self.inlet.pass(routed.into_iter().collect()) {
-            self.run("wake a room", passed);
+        if let Some(passed) = self
+            .inlet
+            .submit_with_backpressure(routed.into_iter().collect())
+        {
+            self.spawn("wake a room", passed);
         }
     }
 
@@ -88,16 +93,19 @@ impl RoomContext {
                 Ok(payload) => payload.map(|payload| stanza.result_reply(payload)),
                 Err(error) => stanza.error_reply(&error),
             };
-            let routed = reply.map(|reply| Routed {
-                content: Stanzas::One(reply, None),
+            let routed = reply.map(|reply| RoutedStanzas {
+                content: RoutedPayload::One(reply, None),
                 permit,
             });
-            if let Some(passed) = context.inlet.pass(routed.into_iter().collect()) {
+            if let Some(passed) = context
+                .inlet
+                .submit_with_backpressure(routed.into_iter().collect())
+            {
                 passed.await;
             }
             context.inlet.written(stanza.kind);
         };
-        self.run("answer of rooms", answer.boxed());
+        self.spawn("answer of rooms", answer.boxed());
     }
 }
 
@@ -107,9 +115,9 @@ async fn answer(
     stanza: &Stanza,
 ) -> Result<Option<Option<Element>>, StanzaError> {
     let refused = |condition| Err(StanzaError::new(condition));
-    let Kind::Iq(kind) = stanza.kind else {
+    let StanzaType::Iq(kind) = stanza.kind else {
         return match stanza.kind {
-            Kind::Message(_) => refused(Condition::ServiceUnavailable),
+            StanzaType::Message(_) => refused(Condition::ServiceUnavailable),
             _ => Ok(None),
         };
     };
@@ -160,21 +168,26 @@ async fn items(
     domain: &str,
     query: &Element,
 ) -> Result<Element, StanzaError> {
-    let request = SetRequest::of(query);
+    let request = ResultSetRequest::of(query);
     let request = request.map_err(|_| StanzaError::new(Condition::BadRequest))?;
-    let public = Term {
-        field: RoomRecord::PUBLIC,
+    let public = SearchTerm {
+        field: RoomConfigRecord::PUBLIC,
         text: String::new(),
     };
     let store = &context.store.store;
     let found = store
-        .find_data(domain, RoomRecord::KIND, vec![public], MAX_LISTED_ROOMS)
+        .find_data(
+            domain,
+            RoomConfigRecord::KIND,
+            vec![public],
+            MAX_LISTED_ROOMS,
+        )
         .await;
     let found = found.map_err(|_| StanzaError::new(Condition::ResourceConstraint))?;
-    let rooms: Vec<NamedRoom> = found
+    let rooms: Vec<RoomListEntry> = found
         .into_iter()
         .filter_map(|(room, datum)| {
-            let record = RoomRecord::from_record(&datum.value).ok()?;
+            let record = RoomConfigRecord::from_record(&datum.value).ok()?;
             Some((room, record.name))
         })
         .collect();
@@ -196,9 +209,9 @@ async fn items(
 
 /// Selects the page of the room list that a result set request (XEP-0059) asks for.
 fn page<'a>(
-    rooms: &'a [NamedRoom],
-    request: &SetRequest,
-) -> Result<(&'a [NamedRoom], SetResult), StanzaError> {
+    rooms: &'a [RoomListEntry],
+    request: &ResultSetRequest,
+) -> Result<(&'a [RoomListEntry], ResultSetReply), StanzaError> {
     let most = request.max.map_or(PAGE_SIZE, |max| {
         usize::try_from(max).unwrap_or(PAGE_SIZE).min(PAGE_SIZE)
     });
@@ -206,14 +219,14 @@ fn page<'a>(
         let found = rooms.iter().position(|(room, _)| room.as_str() == id);
         found.ok_or_else(|| StanzaError::new(Condition::ItemNotFound))
     };
-    let start = match &request.place {
+    let start = match &request.position {
         PagePosition::First => 0,
         PagePosition::After(id) => at(id)? + 1,
         PagePosition::Before(id) => at(id)?.saturating_sub(most),
         PagePosition::Last => rooms.len().saturating_sub(most),
         PagePosition::Index(index) => usize::try_from(*index).unwrap_or(usize::MAX),
     };
-    let end = match &request.place {
+    let end = match &request.position {
         PagePosition::Before(id) => at(id)?,
         _ => start.saturating_add(most),
     };
@@ -222,11 +235,17 @@ fn page<'a>(
     let ends = page
         .first()
         .zip(page.last())
-        .map(|((first, _), (last, _))| Ends {
+        .map(|((first, _), (last, _))| PageBounds {
             first: first.as_str().into(),
             index: Some(start as u64),
             last: last.as_str().into(),
         });
     let count = Some(rooms.len() as u64);
-    Ok((page, SetResult { ends, count }))
+    Ok((
+        page,
+        ResultSetReply {
+            bounds: ends,
+            count,
+        },
+    ))
 }

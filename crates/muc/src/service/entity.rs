@@ -6,20 +6,23 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use rookery_delivery::{BindStatus, Routed, ServiceStanza, Stanzas};
-use rookery_homes::{CloseProgress, Entity, OpenedEntity, Output, StoreFuture, Usage};
-use rookery_stanza::{
-    BareJid, Condition, IngressId, Jid, Kind, MessageType, PresenceType, RowId, Stanza, StanzaError,
+use rookery_delivery::{BindStatus, RoutedPayload, RoutedStanzas, ServiceStanza};
+use rookery_homes::{
+    CloseProgress, EntityOutput, EntityUsage, OpenedEntity, ServiceEntity, StoreFuture,
 };
-use rookery_storage::{Handle, StoreError};
+use rookery_stanza::{
+    BareJid, Condition, IngressId, Jid, MessageType, PresenceType, RowId, Stanza, StanzaError,
+    StanzaType,
+};
+use rookery_storage::{FencedEntityWriter, StoreError};
 use rookery_xml::Element;
 use tokio::time::Instant;
 
 use super::{RoomContext, erasure, opening};
-use crate::home::{RoomHome, RoomOutput, RoomStep};
-use crate::metrics::GaugeShare;
+use crate::home::{RoomHome, RoomHomeStep, RoomOutput};
+use crate::metrics::RoomGaugeContribution;
 use crate::ns;
-use crate::room::{Erasure, Moderation, Room, record};
+use crate::room::{MessageErasureRequest, ModerationRequest, Room, record};
 
 /// Delay between a broadcast and the checkpoint that records its delivery. After a crash, about this much of the
 /// room's traffic is resent.
@@ -32,7 +35,7 @@ const SETTLE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The actor state of a room JID whose home is on this node.
 pub(super) struct RoomEntity {
     context: Arc<RoomContext>,
-    handle: Handle,
+    handle: FencedEntityWriter,
     /// The loaded room; `None` while the room does not exist.
     home: Option<Box<RoomHome>>,
     /// When the closing room began to wait for its stanzas to be delivered.
@@ -40,7 +43,7 @@ pub(super) struct RoomEntity {
     has_checkpoint_timer: bool,
     /// The next deduplication id for messages that arrive without one.
     ingress: IngressId,
-    share: GaugeShare,
+    gauge_contribution: RoomGaugeContribution,
 }
 
 pub(super) enum RoomEvent {
@@ -48,14 +51,14 @@ pub(super) enum RoomEvent {
     /// The result of a session lookup: the clients in the room, and the session now bound to each of their JIDs.
     Sessions(Vec<Jid>, Vec<BindStatus>),
     /// A moderator's retraction has finished; false if the message was not found.
-    Moderated(RowId, Result<bool, StoreError>, Box<Moderation>),
-    Erased(Result<Vec<RowId>, StoreError>, Box<Erasure>),
+    Moderated(RowId, Result<bool, StoreError>, Box<ModerationRequest>),
+    Erased(Result<Vec<RowId>, StoreError>, Box<MessageErasureRequest>),
 }
 
 impl RoomEntity {
     /// Creates the room if the stanza is a join from a user who may create rooms.
     fn create(&self, stanza: &Stanza) -> Result<Box<RoomHome>, Condition> {
-        if !is_entering(stanza) {
+        if !is_join(stanza) {
             return Err(Condition::ItemNotFound);
         }
         let from = stanza.from.as_ref();
@@ -64,28 +67,30 @@ impl RoomEntity {
         }
         let mut room = Room::new(
             self.handle.entity().clone(),
-            Arc::clone(&self.context.rules),
+            Arc::clone(&self.context.shared_config),
         );
         room.created = self.context.shared.clock.unix_millis();
         Ok(Box::new(RoomHome::new(room, true, self.context.holder())))
     }
 
     /// Returns the stanzas of a room output, or spawns a task for an output that needs the store.
-    fn start(&self, out: RoomOutput, output: &mut Output<Self>) -> Option<Stanzas> {
+    fn start(&self, out: RoomOutput, output: &mut EntityOutput<Self>) -> Option<RoutedPayload> {
         let task = || (Arc::clone(&self.context), self.handle.entity().clone());
         match out {
-            RoomOutput::One(stanza) => return Some(Stanzas::One(stanza, None)),
+            RoomOutput::One(stanza) => return Some(RoutedPayload::One(stanza, None)),
             RoomOutput::Many(stanza, to) => {
-                if stanza.kind == Kind::Message(MessageType::Groupchat) {
+                if stanza.kind == StanzaType::Message(MessageType::Groupchat) {
                     self.context.shared.metrics.recipients.observe(to.len());
                 }
-                return Some(Stanzas::Many(stanza, to));
+                return Some(RoutedPayload::Many(stanza, to));
             }
             RoomOutput::Archive(request, sees_jids) => {
                 let (context, room) = task();
                 output.spawn(async move {
-                    let batch = context.ask_archive(&room, request, sees_jids).await;
-                    context.inlet.pass(batch)?.await;
+                    let batch = context
+                        .answer_archive_query(&room, request, sees_jids)
+                        .await;
+                    context.inlet.submit_with_backpressure(batch)?.await;
                     None
                 });
             }
@@ -110,13 +115,13 @@ impl RoomEntity {
     }
 }
 
-impl Entity for RoomEntity {
+impl ServiceEntity for RoomEntity {
     type Service = RoomContext;
     type Event = RoomEvent;
-    type Step = RoomStep;
+    type Step = RoomHomeStep;
     type Written = Vec<RowId>;
 
-    const KIND: rookery_storage::Entity = rookery_storage::Entity::Room;
+    const KIND: rookery_storage::StoredEntityKind = rookery_storage::StoredEntityKind::Room;
     const RECORDS: &'static [&'static str] = record::KINDS;
     /// Maximum number of stanzas queued for a room. Each sender's limit of in-flight stanzas also bounds the queue.
     const MAX_QUEUED: usize = 65_536;
@@ -125,11 +130,14 @@ impl Entity for RoomEntity {
         opening::await_former_home(Arc::clone(context), room.clone()).boxed()
     }
 
-    fn open(context: Arc<RoomContext>, opened: OpenedEntity) -> StoreFuture<(Self, Vec<RoomStep>)> {
+    fn open(
+        context: Arc<RoomContext>,
+        opened: OpenedEntity,
+    ) -> StoreFuture<(Self, Vec<RoomHomeStep>)> {
         Box::pin(async move {
             let (home, steps) = opening::reopen(&context, &opened).await?.unzip();
             let entity = Self {
-                share: context.shared.metrics.share(),
+                gauge_contribution: context.shared.metrics.gauge_contribution(),
                 context,
                 handle: opened.handle,
                 home: home.map(Box::new),
@@ -144,7 +152,7 @@ impl Entity for RoomEntity {
         })
     }
 
-    fn handle(&mut self, arrived: &ServiceStanza) -> RoomStep {
+    fn handle(&mut self, arrived: &ServiceStanza) -> RoomHomeStep {
         let home = self.home.take();
         match home.map_or_else(|| self.create(&arrived.stanza), Ok) {
             Ok(home) => {
@@ -152,11 +160,11 @@ impl Entity for RoomEntity {
                 let home = self.home.insert(home);
                 home.handle(arrived.stanza.clone(), arrived.ingress, now)
             }
-            Err(condition) => RoomStep::reply(refusal(&arrived.stanza, condition)),
+            Err(condition) => RoomHomeStep::reply(refusal(&arrived.stanza, condition)),
         }
     }
 
-    fn handle_event(&mut self, event: RoomEvent) -> Vec<RoomStep> {
+    fn handle_event(&mut self, event: RoomEvent) -> Vec<RoomHomeStep> {
         if let RoomEvent::CheckpointDue = event {
             self.has_checkpoint_timer = false;
         }
@@ -166,8 +174,8 @@ impl Entity for RoomEntity {
         match event {
             RoomEvent::CheckpointDue => vec![home.checkpoint(false)],
             RoomEvent::Sessions(clients, bound) => {
-                let lost = opening::lost(&home.room, clients, bound);
-                home.lose(&lost)
+                let lost = opening::lost_clients(&home.room, clients, bound);
+                home.remove_lost_clients(&lost)
             }
             RoomEvent::Moderated(row, found, moderation) => {
                 vec![erasure::moderated(home, row, &found, *moderation)]
@@ -178,27 +186,27 @@ impl Entity for RoomEntity {
 
     /// Looks up the occupants' sessions after a cluster membership change, because some may have ended with their
     /// nodes.
-    fn nodes_changed(&mut self, output: &mut Output<Self>) {
+    fn nodes_changed(&mut self, output: &mut EntityOutput<Self>) {
         self.closing_since = None;
         if let Some(home) = &self.home {
             let clients = home.room.clients();
-            let bound = self.context.inlet.bound(clients.clone());
+            let bound = self.context.inlet.bind_statuses(clients.clone());
             output.spawn(bound.map(|bound| Some(RoomEvent::Sessions(clients, bound))));
         }
     }
 
-    fn write(&mut self, steps: Vec<&mut RoomStep>) -> StoreFuture<Vec<RowId>> {
+    fn write(&mut self, steps: Vec<&mut RoomHomeStep>) -> StoreFuture<Vec<RowId>> {
         let write = self.home.as_mut().map(|home| home.write(steps));
         let (write, ingress) = (write.unwrap_or_default(), self.ingress);
         self.ingress.count += write.messages.len() as u64;
         let (context, handle) = (Arc::clone(&self.context), self.handle.clone());
         Box::pin(async move {
             let written = context.store.write(&handle, write, ingress).await;
-            written.inspect_err(|_| context.shared.metrics.failed.increment())
+            written.inspect_err(|_| context.shared.metrics.failed_writes.increment())
         })
     }
 
-    fn written(&mut self, steps: Vec<&mut RoomStep>, rows: Vec<RowId>) {
+    fn written(&mut self, steps: Vec<&mut RoomHomeStep>, rows: Vec<RowId>) {
         if let Some(home) = &mut self.home {
             home.written(steps, &rows);
         }
@@ -206,40 +214,40 @@ impl Entity for RoomEntity {
 
     fn perform(
         &mut self,
-        step: RoomStep,
+        step: RoomHomeStep,
         cause: Option<&ServiceStanza>,
-        output: &mut Output<Self>,
+        output: &mut EntityOutput<Self>,
     ) {
         let permit = cause.and_then(|cause| cause.permit.clone());
         let Some(home) = &mut self.home else {
-            let replies = step.into_replies().map(|reply| Routed {
-                content: Stanzas::One(reply, None),
+            let replies = step.into_replies().map(|reply| RoutedStanzas {
+                content: RoutedPayload::One(reply, None),
                 permit: permit.clone(),
             });
             return output.stanzas.extend(replies);
         };
-        let ends_room = step.ends_room;
+        let ends_room = step.destroys_room;
         let (out, in_flight) = home.perform(step, self.context.shared.clock.unix_millis());
         let in_flight = in_flight.clone();
         if home.needs_checkpoint() && !std::mem::replace(&mut self.has_checkpoint_timer, true) {
-            output.after(CHECKPOINT_INTERVAL, RoomEvent::CheckpointDue);
+            output.set_timer(CHECKPOINT_INTERVAL, RoomEvent::CheckpointDue);
         }
         self.home.take_if(|_| ends_room);
         let occupants = self.home.as_ref().map(|home| home.room.occupants());
-        self.share.set(occupants);
+        self.gauge_contribution.set(occupants);
         let stanzas = out.into_iter().filter_map(|out| self.start(out, output));
-        let permitless = stanzas.map(|content| Routed {
+        let permitless = stanzas.map(|content| RoutedStanzas {
             content,
             permit: None,
         });
-        let mut batch: Vec<Routed> = permitless.collect();
-        let recipients = || batch.iter().map(Routed::recipients).sum();
+        let mut batch: Vec<RoutedStanzas> = permitless.collect();
+        let recipients = || batch.iter().map(RoutedStanzas::recipients).sum();
         let traced = permit.as_ref();
         let traced = traced.and_then(|it| it.fan_out("muc.fan_out", recipients));
         let permit = traced
             .or(permit)
             .unwrap_or_else(|| self.context.shared.permit());
-        let permit = Some(permit.by(&in_flight));
+        let permit = Some(permit.counted_on(&in_flight));
         for routed in &mut batch {
             routed.permit.clone_from(&permit);
         }
@@ -252,18 +260,18 @@ impl Entity for RoomEntity {
         _: &RoomContext,
         mut arrived: ServiceStanza,
         _: &StoreError,
-        output: &mut Output<Self>,
+        output: &mut EntityOutput<Self>,
     ) -> Option<ServiceStanza> {
         let kind = arrived.stanza.kind;
-        if kind.is_error() || kind == Kind::Presence(PresenceType::Unavailable) {
+        if kind.is_error() || kind == StanzaType::Presence(PresenceType::Unavailable) {
             return Some(arrived);
         }
         let reply = refusal(&arrived.stanza, Condition::ResourceConstraint);
-        output.stanzas.extend(reply.map(|reply| Routed {
-            content: Stanzas::One(reply, None),
+        output.stanzas.extend(reply.map(|reply| RoutedStanzas {
+            content: RoutedPayload::One(reply, None),
             permit: arrived.permit.clone(),
         }));
-        if !is_entering(&arrived.stanza) {
+        if !is_join(&arrived.stanza) {
             return None;
         }
         // The failed write may still have stored the join, so queue an unavailable presence to undo it.
@@ -273,18 +281,18 @@ impl Entity for RoomEntity {
         Some(arrived)
     }
 
-    fn usage(&self) -> Usage {
+    fn usage(&self) -> EntityUsage {
         match &self.home {
-            None => Usage::Missing,
-            Some(home) if home.room.occupants() == 0 => Usage::Idle,
-            Some(_) => Usage::InUse,
+            None => EntityUsage::Missing,
+            Some(home) if home.room.occupants() == 0 => EntityUsage::Idle,
+            Some(_) => EntityUsage::InUse,
         }
     }
 
     /// Waits until the room's stanzas are delivered and stores a final checkpoint, so that the next home resends
     /// nothing.
-    fn close(&mut self) -> CloseProgress<RoomStep> {
-        let Some(home) = self.home.as_mut().filter(|home| home.is_held()) else {
+    fn close(&mut self) -> CloseProgress<RoomHomeStep> {
+        let Some(home) = self.home.as_mut().filter(|home| home.holds_checkpoint()) else {
             return CloseProgress::Done;
         };
         let now = self.context.shared.clock.now();
@@ -296,7 +304,7 @@ impl Entity for RoomEntity {
     }
 
     fn moved(self) {
-        if self.usage() == Usage::InUse {
+        if self.usage() == EntityUsage::InUse {
             self.context.wake(self.handle.entity());
         }
     }
@@ -304,19 +312,19 @@ impl Entity for RoomEntity {
 
 /// Builds the error reply to a stanza that a room did not handle. `None` for stanzas that must not be answered.
 fn refusal(stanza: &Stanza, condition: Condition) -> Option<Stanza> {
-    if matches!(stanza.kind, Kind::Presence(kind) if kind != PresenceType::Available) {
+    if matches!(stanza.kind, StanzaType::Presence(kind) if kind != PresenceType::Available) {
         return None;
     }
     let room = stanza.to.as_ref()?.bare().to_jid();
     let mut reply = stanza.error_reply(&StanzaError::from(condition).with_by(room))?;
-    if let Kind::Presence(_) = reply.kind {
+    if let StanzaType::Presence(_) = reply.kind {
         reply.append(Element::new("x", ns::MUC));
     }
     Some(reply)
 }
 
-fn is_entering(stanza: &Stanza) -> bool {
-    stanza.kind == Kind::Presence(PresenceType::Available)
+fn is_join(stanza: &Stanza) -> bool {
+    stanza.kind == StanzaType::Presence(PresenceType::Available)
         && stanza.has("x", ns::MUC)
         && stanza.to.as_ref().is_some_and(Jid::is_full)
 }

@@ -2,13 +2,13 @@
 
 use rookery_stanza::{BareJid, Condition, MessageType, RowId, Stanza, ns as names};
 use rookery_storage::StoreError;
-use rookery_storage::message_log::{LogReads as _, PageQuery, PageResult};
+use rookery_storage::message_log::{ArchivePageQuery, ArchivePageResult, MessageLogPaging as _};
 use rookery_xml::Element;
 
 use super::store::RoomStore;
-use crate::home::{RoomHome, RoomStep};
+use crate::home::{RoomHome, RoomHomeStep};
 use crate::ns;
-use crate::room::{Erasure, Moderation, Retraction, is_by};
+use crate::room::{MessageErasureRequest, MessageRetraction, ModerationRequest, is_sent_by};
 
 /// Number of archived messages read per page when searching for a user's messages.
 const PAGE_SIZE: usize = 500;
@@ -18,35 +18,35 @@ pub(super) fn moderated(
     home: &mut RoomHome,
     row: RowId,
     found: &Result<bool, StoreError>,
-    moderation: Moderation,
-) -> RoomStep {
+    moderation: ModerationRequest,
+) -> RoomHomeStep {
     let condition = match found {
         Ok(true) => {
-            let step = home.room.moderated(row, moderation);
-            return home.take(step);
+            let step = home.room.finish_moderation(row, moderation);
+            return home.wrap_step(step);
         }
         Ok(false) => Condition::ItemNotFound,
         Err(_) => Condition::ResourceConstraint,
     };
     let request = moderation.request;
-    RoomStep::reply(request.and_then(|it| it.error_reply(&condition.into())))
+    RoomHomeStep::reply(request.and_then(|it| it.error_reply(&condition.into())))
 }
 
 /// Handles the result of erasing a user's messages.
 pub(super) fn erased(
     home: &mut RoomHome,
     rows: Result<Vec<RowId>, StoreError>,
-    erasure: Erasure,
-) -> Vec<RoomStep> {
+    erasure: MessageErasureRequest,
+) -> Vec<RoomHomeStep> {
     match rows {
         Ok(rows) => {
-            let steps = home.room.erased(&rows, erasure).into_iter();
-            steps.map(|step| home.take(step)).collect()
+            let steps = home.room.finish_erasure(&rows, erasure).into_iter();
+            steps.map(|step| home.wrap_step(step)).collect()
         }
         Err(error) => {
             tracing::warn!(room = %home.room.jid(), %error, "cannot erase a user's messages from the room archive; the requester gets an error");
             let refusal = Condition::ResourceConstraint.into();
-            vec![RoomStep::reply(erasure.request.error_reply(&refusal))]
+            vec![RoomHomeStep::reply(erasure.request.error_reply(&refusal))]
         }
     }
 }
@@ -58,9 +58,9 @@ impl RoomStore {
     pub(super) async fn retract(
         &self,
         room: &BareJid,
-        retraction: Retraction,
+        retraction: MessageRetraction,
     ) -> Result<bool, StoreError> {
-        let Retraction {
+        let MessageRetraction {
             row,
             sender,
             tombstone,
@@ -73,8 +73,9 @@ impl RoomStore {
             .into_iter()
             .flatten()
             .next();
-        let original = found.and_then(|row| Stanza::parse_again(row.payload).ok());
-        let Some(original) = original.filter(|it| sender.is_none_or(|id| is_by(it, id))) else {
+        let original = found.and_then(|row| Stanza::parse_trusted(row.payload).ok());
+        let Some(original) = original.filter(|it| sender.is_none_or(|id| is_sent_by(it, id)))
+        else {
             return Ok(false);
         };
         let mut stone = Stanza::message(MessageType::Groupchat);
@@ -98,18 +99,19 @@ impl RoomStore {
         let mut said = Vec::new();
         let mut after = None;
         loop {
-            let query = PageQuery {
+            let query = ArchivePageQuery {
                 after,
                 limit: PAGE_SIZE,
-                ..PageQuery::default()
+                ..ArchivePageQuery::default()
             };
-            let PageResult::Page(page) = self.log.page(room, query).await? else {
+            let ArchivePageResult::Page(page) = self.log.page(room, query).await? else {
                 return Ok(said);
             };
             after = page.rows.last().map(|row| row.id);
             for row in page.rows {
-                let message = Stanza::parse_again(row.payload);
-                if message.is_ok_and(|it| is_by(&it, id) && !it.has("retracted", names::RETRACTION))
+                let message = Stanza::parse_trusted(row.payload);
+                if message
+                    .is_ok_and(|it| is_sent_by(&it, id) && !it.has("retracted", names::RETRACTION))
                 {
                     said.push(row.id);
                 }
@@ -129,7 +131,7 @@ impl RoomStore {
     ) -> Result<Vec<RowId>, StoreError> {
         let said = self.messages_by(room, id).await?;
         for row in &said {
-            let retraction = Retraction {
+            let retraction = MessageRetraction {
                 row: *row,
                 sender: Some(id.to_owned()),
                 tombstone: tombstone.clone(),

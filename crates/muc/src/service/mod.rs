@@ -14,32 +14,32 @@ use std::sync::{Arc, OnceLock};
 
 use futures_util::future::BoxFuture;
 use rookery_delivery::{
-    Credit, Load, Nodes, Permit, Placement, RejectedStanza, Service, ServiceInlet, ServiceStanza,
-    Unreachable,
+    ClusterNodes, CreditPermit, DomainService, RejectedStanza, SenderCredit, ServiceInlet,
+    ServicePlacement, ServiceStanza, TrafficLoad, UnreachableReason,
 };
-use rookery_homes::{Environment, ServiceHomes};
-use rookery_lifecycle::{Clock, Settings, TaskScope};
+use rookery_homes::{ServiceEnvironment, ServiceHomes};
+use rookery_lifecycle::{Clock, ReloadableSettings, TaskScope};
 use rookery_stanza::Jid;
-use rookery_storage::Entities;
-use rookery_telemetry::Registry;
+use rookery_storage::EntityStorage;
+use rookery_telemetry::MetricRegistry;
 
-use crate::config::{Config, Create};
-use crate::metrics::Metrics;
+use crate::config::{MucConfig, RoomCreationPolicy};
+use crate::metrics::MucMetrics;
 use crate::room::{SharedRoomConfig, record};
 pub use administration::RoomAdminError;
 use entity::RoomEntity;
 use store::RoomStore;
 
-const NO_LOAD: Load = Load {
+const NO_LOAD: TrafficLoad = TrafficLoad {
     stanzas: 0,
     bytes: 0,
 };
 
-/// The dependencies of [`Rooms`] that are available at startup.
+/// The dependencies of [`MucService`] that are available at startup.
 #[derive(Debug)]
-pub struct RoomsDependencies {
+pub struct MucDependencies {
     /// The `[muc]` settings.
-    pub config: Config,
+    pub config: MucConfig,
     /// The domains that serve rooms, normalised.
     pub domains: Vec<String>,
     /// The local hosts, whose users may create rooms.
@@ -47,52 +47,52 @@ pub struct RoomsDependencies {
     /// The clock for timestamps and timeouts.
     pub clock: Clock,
     /// The metrics registry.
-    pub registry: Registry,
+    pub registry: MetricRegistry,
 }
 
 /// The MUC service, which manages all rooms on this node. Cheap to clone.
 #[derive(Clone)]
-pub struct Rooms {
-    shared: Arc<SharedState>,
-    running: Arc<OnceLock<OpenedService>>,
+pub struct MucService {
+    shared: Arc<MucSharedState>,
+    running: Arc<OnceLock<RunningMucService>>,
 }
 
 /// The state that all rooms share, available before the service is opened.
-struct SharedState {
-    config: Settings<Config>,
+struct MucSharedState {
+    config: ReloadableSettings<MucConfig>,
     domains: Vec<String>,
     hosts: BTreeSet<String>,
     clock: Clock,
-    metrics: Metrics,
+    metrics: MucMetrics,
     /// Flow-control account for stanzas that rooms send on their own initiative, which no client is charged for.
-    credit: Arc<Credit>,
+    credit: Arc<SenderCredit>,
 }
 
 /// The state of the MUC service that exists only once it accepts stanzas.
-struct OpenedService {
+struct RunningMucService {
     context: Arc<RoomContext>,
     homes: Arc<ServiceHomes<RoomEntity>>,
 }
 
 /// The dependencies that all rooms of a running node share.
 struct RoomContext {
-    shared: Arc<SharedState>,
+    shared: Arc<MucSharedState>,
     store: RoomStore,
     inlet: Arc<dyn ServiceInlet>,
-    nodes: Option<Arc<dyn Nodes>>,
+    nodes: Option<Arc<dyn ClusterNodes>>,
     scope: TaskScope,
-    rules: Arc<SharedRoomConfig>,
+    shared_config: Arc<SharedRoomConfig>,
 }
 
-// === impl Rooms ===
+// === impl MucService ===
 
-impl Rooms {
+impl MucService {
     /// The kinds of room records that refer to accounts, and must be updated when an account is deleted.
     pub const LISTS: &'static [&'static str] = record::LISTS;
 
     /// Creates the service. It accepts no stanzas until it is opened.
-    pub fn new(parts: RoomsDependencies) -> Self {
-        let RoomsDependencies {
+    pub fn new(parts: MucDependencies) -> Self {
+        let MucDependencies {
             config,
             domains,
             hosts,
@@ -100,27 +100,27 @@ impl Rooms {
             registry,
         } = parts;
         Self {
-            shared: Arc::new(SharedState {
-                config: Settings::new(config),
+            shared: Arc::new(MucSharedState {
+                config: ReloadableSettings::new(config),
                 domains,
                 hosts: hosts.into_iter().collect(),
                 clock,
-                metrics: Metrics::register(&registry),
-                credit: Credit::new(NO_LOAD),
+                metrics: MucMetrics::register(&registry),
+                credit: SenderCredit::new(NO_LOAD),
             }),
             running: Arc::default(),
         }
     }
 
     /// Applies reloaded settings, except the domains.
-    pub fn configure(&self, config: Config) {
+    pub fn configure(&self, config: MucConfig) {
         self.shared.config.set(config);
     }
 
     /// Starts to accept stanzas. `scope` runs the tasks that answer requests to the MUC domain. `secret` is the
     /// cluster-wide key from which occupant ids are derived.
-    pub fn open(&self, environment: Environment, scope: TaskScope, secret: Vec<u8>) {
-        let Entities { store, log } = environment.entities.clone();
+    pub fn open(&self, environment: ServiceEnvironment, scope: TaskScope, secret: Vec<u8>) {
+        let EntityStorage { store, log } = environment.entities.clone();
         let config = self.shared.config.clone();
         let context = Arc::new(RoomContext {
             shared: Arc::clone(&self.shared),
@@ -128,12 +128,12 @@ impl Rooms {
             inlet: Arc::clone(&environment.inlet),
             nodes: environment.nodes.clone(),
             scope,
-            rules: Arc::new(SharedRoomConfig { config, secret }),
+            shared_config: Arc::new(SharedRoomConfig { config, secret }),
         });
         let homes = ServiceHomes::new(environment);
         let running = self
             .running
-            .get_or_init(|| OpenedService { context, homes });
+            .get_or_init(|| RunningMucService { context, homes });
         if running.context.nodes.is_none() {
             // Load the occupied rooms to remove occupants left over from a crash. In a cluster, a membership change
             // triggers this instead.
@@ -142,19 +142,19 @@ impl Rooms {
     }
 }
 
-// === impl SharedState ===
+// === impl MucSharedState ===
 
-impl SharedState {
+impl MucSharedState {
     /// Whether the user may create a room by joining it.
     fn may_create(&self, jid: &Jid) -> bool {
         match self.config.get().create {
-            Create::Accounts => self.hosts.contains(jid.domain()),
-            Create::Nobody => false,
+            RoomCreationPolicy::Accounts => self.hosts.contains(jid.domain()),
+            RoomCreationPolicy::Nobody => false,
         }
     }
 
     /// Creates a flow-control permit for a stanza that no client is charged for.
-    fn permit(&self) -> Permit {
+    fn permit(&self) -> CreditPermit {
         self.credit.take(NO_LOAD, self.clock.now().into_std())
     }
 }
@@ -164,26 +164,31 @@ impl SharedState {
 impl RoomContext {
     /// The id by which room checkpoints identify this node process.
     fn holder(&self) -> u64 {
-        self.nodes.as_ref().map_or(u64::MAX, |nodes| nodes.own().0)
+        self.nodes
+            .as_ref()
+            .map_or(u64::MAX, |nodes| nodes.own_id().0)
     }
 
     /// Spawns a background task.
-    fn run(&self, name: &'static str, work: BoxFuture<'static, ()>) {
+    fn spawn(&self, name: &'static str, work: BoxFuture<'static, ()>) {
         if self.scope.spawn(name, work).is_err() {
             tracing::debug!(name, "MUC task not started: the node is stopping");
         }
     }
 }
 
-impl Service for Rooms {
+impl DomainService for MucService {
     fn domains(&self) -> Vec<String> {
         self.shared.domains.clone()
     }
 
     fn deliver(&self, outward: ServiceStanza) -> Result<(), Box<RejectedStanza>> {
         let (Some(running), Some(to)) = (self.running.get(), &outward.stanza.to) else {
-            let why = Unreachable::Absent;
-            return Err(Box::new(RejectedStanza { outward, why }));
+            let why = UnreachableReason::NotConnected;
+            return Err(Box::new(RejectedStanza {
+                service_stanza: outward,
+                why,
+            }));
         };
         if to.local().is_none() {
             running.context.answer_for_domain(outward);
@@ -192,10 +197,10 @@ impl Service for Rooms {
         running.homes.deliver(&running.context, to.bare(), outward)
     }
 
-    fn placement(&self, to: &Jid) -> Placement {
+    fn placement(&self, to: &Jid) -> ServicePlacement {
         match to.local() {
-            Some(_) => Placement::Home(to.bare()),
-            None => Placement::AnyNode,
+            Some(_) => ServicePlacement::Home(to.bare()),
+            None => ServicePlacement::AnyNode,
         }
     }
 
@@ -220,7 +225,7 @@ impl Service for Rooms {
     }
 }
 
-impl fmt::Debug for Rooms {
+impl fmt::Debug for MucService {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_set().entries(&self.shared.domains).finish()
     }

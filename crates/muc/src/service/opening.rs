@@ -10,7 +10,7 @@ use rookery_storage::StoreError;
 use tokio::time::sleep;
 
 use super::RoomContext;
-use crate::home::{RoomHome, RoomStep};
+use crate::home::{RoomHome, RoomHomeStep};
 use crate::room::Room;
 
 /// How long to wait for a room's previous home on a live node to close. After that, the store rejects the previous
@@ -31,7 +31,7 @@ pub(super) async fn await_former_home(
     let deadline = context.shared.clock.now() + HANDOVER_TIMEOUT;
     while context.shared.clock.now() < deadline {
         let holder = NodeId(context.store.holder(&room).await?);
-        if holder == nodes.own() || !nodes.is_alive(holder) || nodes.home(&room).is_some() {
+        if holder == nodes.own_id() || !nodes.is_alive(holder) || nodes.home(&room).is_some() {
             break;
         }
         sleep(POLL_INTERVAL).await;
@@ -44,27 +44,27 @@ pub(super) async fn await_former_home(
 pub(super) async fn reopen(
     context: &RoomContext,
     opened: &OpenedEntity,
-) -> Result<Option<(RoomHome, Vec<RoomStep>)>, StoreError> {
+) -> Result<Option<(RoomHome, Vec<RoomHomeStep>)>, StoreError> {
     let Some(state) = &opened.state else {
         return Ok(None);
     };
     let (jid, clock) = (opened.handle.entity().clone(), &context.shared.clock);
-    let room = Room::load(jid, Arc::clone(&context.rules), &state.data)?;
+    let room = Room::load(jid, Arc::clone(&context.shared_config), &state.data)?;
     let stored = context
         .store
         .load_history(room, clock.unix_millis())
         .await?;
     let clients = stored.room.clients();
-    let bound = context.inlet.bound(clients.clone()).await;
-    let lost = lost(&stored.room, clients, bound);
+    let bound = context.inlet.bind_statuses(clients.clone()).await;
+    let lost = lost_clients(&stored.room, clients, bound);
     let metrics = &context.shared.metrics;
-    metrics.loading.observe(clock.now() - opened.began);
+    metrics.load_duration.observe(clock.now() - opened.began);
     Ok(Some(RoomHome::reopened(stored, &lost, context.holder())))
 }
 
 /// The clients whose sessions have ended, given the sessions that their addresses have now.
-pub(super) fn lost(room: &Room, clients: Vec<Jid>, bound: Vec<BindStatus>) -> Vec<Jid> {
+pub(super) fn lost_clients(room: &Room, clients: Vec<Jid>, bound: Vec<BindStatus>) -> Vec<Jid> {
     let clients = clients.into_iter().zip(bound);
-    let lost = clients.filter(|(client, now)| room.is_former(client, *now));
+    let lost = clients.filter(|(client, now)| room.is_stale_session(client, *now));
     lost.map(|(client, _)| client).collect()
 }

@@ -5,14 +5,15 @@ use std::sync::Arc;
 use rookery_stanza::payload::stanza_id::StanzaId;
 use rookery_stanza::{BareJid, IngressId, RowId, Stanza, ns as names};
 use rookery_storage::message_log::{
-    End, LogReads as _, MessageLog, NewMessage, PageQuery, PageResult, Purpose, Row,
+    ArchivePageQuery, ArchivePageResult, MessageLog, MessageLogPaging as _, MessageRow,
+    MessageToStore, PageStart, RetentionReason,
 };
-use rookery_storage::record::Record as _;
-use rookery_storage::{DataWritten, Handle, Store, StoreError};
+use rookery_storage::record::VersionedRecord as _;
+use rookery_storage::{AccountDataStore, FencedEntityWriter, RecordUpdateOutcome, StoreError};
 
-use crate::home::{LoadedRoom, PendingMessage, RoomWrite};
+use crate::home::{LoadedRoom, PendingArchiveMessage, RoomWrite};
 use crate::ns;
-use crate::room::record::OccupiedRecord;
+use crate::room::record::RoomCheckpointRecord;
 use crate::room::{HistoryMessage, Room};
 
 /// Maximum total size of a room's records.
@@ -23,12 +24,12 @@ const MAX_REPLAY: usize = 1000;
 
 /// Limits for resending when the checkpoint names no node: at most this many messages, from at most this many
 /// milliseconds. An older version that writes no checkpoints may have hosted the room.
-const UNCHECKED_REPLAY: usize = 50;
-const UNCHECKED_TIME: u64 = 60_000;
+const MAX_REPLAY_WITHOUT_CHECKPOINT: usize = 50;
+const REPLAY_WINDOW_WITHOUT_CHECKPOINT_MS: u64 = 60_000;
 
 /// The store for room records, and the message log for room archives.
 pub(super) struct RoomStore {
-    pub(super) store: Arc<dyn Store>,
+    pub(super) store: Arc<dyn AccountDataStore>,
     pub(super) log: Arc<dyn MessageLog>,
 }
 
@@ -39,24 +40,24 @@ impl RoomStore {
     pub(super) async fn holder(&self, room: &BareJid) -> Result<u64, StoreError> {
         let found = self
             .store
-            .read_data(room, OccupiedRecord::KIND, Some(""))
+            .read_data(room, RoomCheckpointRecord::KIND, Some(""))
             .await?;
         let record = found
             .first()
-            .map(|it| OccupiedRecord::from_record(&it.value));
+            .map(|it| RoomCheckpointRecord::from_record(&it.value));
         Ok(record.transpose()?.map_or(0, |it| it.holder))
     }
 
     /// Reads the newest archived messages of a room, oldest first.
-    async fn newest(&self, room: &BareJid, limit: usize) -> Result<Vec<Row>, StoreError> {
-        let query = PageQuery {
-            end: End::Newest,
+    async fn newest(&self, room: &BareJid, limit: usize) -> Result<Vec<MessageRow>, StoreError> {
+        let query = ArchivePageQuery {
+            end: PageStart::Newest,
             limit,
-            ..PageQuery::default()
+            ..ArchivePageQuery::default()
         };
         Ok(match self.log.page(room, query).await? {
-            PageResult::Page(page) => page.rows,
-            PageResult::NoSuchRow(_) => Vec::new(),
+            ArchivePageResult::Page(page) => page.rows,
+            ArchivePageResult::NoSuchRow(_) => Vec::new(),
         })
     }
 
@@ -72,13 +73,13 @@ impl RoomStore {
             (
                 checkpoint
                     .settled_until
-                    .max(now.saturating_sub(UNCHECKED_TIME)),
-                UNCHECKED_REPLAY,
+                    .max(now.saturating_sub(REPLAY_WINDOW_WITHOUT_CHECKPOINT_MS)),
+                MAX_REPLAY_WITHOUT_CHECKPOINT,
             )
         } else {
             (checkpoint.settled_until, MAX_REPLAY)
         };
-        let limit = loaded.history_length().max(UNCHECKED_REPLAY);
+        let limit = loaded.history_length().max(MAX_REPLAY_WITHOUT_CHECKPOINT);
         let mut rows = self.newest(&room, limit).await?;
         if rows.len() == limit
             && limit < max_replay
@@ -92,14 +93,14 @@ impl RoomStore {
         );
         let mut repeated = Vec::new();
         for (at, row) in rows.into_iter().enumerate() {
-            let Ok(mut stanza) = Stanza::parse_again(row.payload) else {
+            let Ok(mut stanza) = Stanza::parse_trusted(row.payload) else {
                 continue;
             };
             stanza.retain(|child| !child.is("x", ns::USER));
             StanzaId::add(&mut stanza, row.id, &room);
             let received = row.received;
             if !is_subject(&stanza) {
-                loaded.remember(stanza.clone(), received);
+                loaded.add_to_history(stanza.clone(), received);
             }
             if at >= first && received > unsettled_after {
                 repeated.push(HistoryMessage { stanza, received });
@@ -108,7 +109,7 @@ impl RoomStore {
         Ok(LoadedRoom {
             room: loaded,
             unsettled_after,
-            repeated,
+            messages_to_resend: repeated,
             newest,
         })
     }
@@ -119,7 +120,7 @@ impl RoomStore {
     /// Messages without a deduplication id get consecutive ids, starting at `ingress`.
     pub(super) async fn write(
         &self,
-        handle: &Handle,
+        handle: &FencedEntityWriter,
         write: RoomWrite,
         ingress: IngressId,
     ) -> Result<Vec<RowId>, StoreError> {
@@ -139,11 +140,11 @@ impl RoomStore {
             return Ok(rows);
         }
         match handle.update(write.records, MAX_RECORD_BYTES).await? {
-            DataWritten::Done => Ok(rows),
-            DataWritten::NoSuchAccount => {
+            RecordUpdateOutcome::Done => Ok(rows),
+            RecordUpdateOutcome::NoSuchAccount => {
                 Err(StoreError::Unavailable("the room was removed".to_owned()))
             }
-            DataWritten::Full => Err(StoreError::Unavailable(
+            RecordUpdateOutcome::QuotaExceeded => Err(StoreError::Unavailable(
                 "the room's storage is full".to_owned(),
             )),
         }
@@ -151,8 +152,8 @@ impl RoomStore {
 }
 
 async fn append(
-    handle: &Handle,
-    messages: Vec<PendingMessage>,
+    handle: &FencedEntityWriter,
+    messages: Vec<PendingArchiveMessage>,
     first: IngressId,
 ) -> Result<Vec<RowId>, StoreError> {
     if messages.is_empty() {
@@ -160,7 +161,7 @@ async fn append(
     }
     let own_ids = (first.count..).map(|count| IngressId { count, ..first });
     let messages = messages.into_iter().zip(own_ids.clone());
-    let messages: Vec<NewMessage> = messages
+    let messages: Vec<MessageToStore> = messages
         .map(|(said, own)| new_message(said.ingress.unwrap_or(own), said))
         .collect();
     // Messages from other servers are deduplicated by content, but a user may really send the same content twice. If a
@@ -171,8 +172,8 @@ async fn append(
     let mut rows = Vec::with_capacity(messages.len());
     let appended = handle.append(messages).await?.into_iter();
     for ((mut row, is_duplicate), (message, ingress)) in appended.zip(by_content) {
-        if let Some(message) = message.filter(|it| is_duplicate && !it.is_repeat_of(row)) {
-            let anew = handle.append(vec![NewMessage { ingress, ..message }]);
+        if let Some(message) = message.filter(|it| is_duplicate && !it.is_duplicate_of(row)) {
+            let anew = handle.append(vec![MessageToStore { ingress, ..message }]);
             row = anew.await?.first().map_or(row, |(row, _)| *row);
         }
         rows.push(row);
@@ -180,19 +181,19 @@ async fn append(
     Ok(rows)
 }
 
-fn new_message(ingress: IngressId, said: PendingMessage) -> NewMessage {
-    let PendingMessage {
+fn new_message(ingress: IngressId, said: PendingArchiveMessage) -> MessageToStore {
+    let PendingArchiveMessage {
         append, received, ..
     } = said;
     let mut payload = Vec::with_capacity(append.stanza.size());
     append.stanza.write(&mut payload);
-    NewMessage {
+    MessageToStore {
         ingress,
         received,
         origin: None,
         payload: payload.into(),
         with: append.with,
-        purpose: Purpose::Archive,
+        purpose: RetentionReason::Archive,
     }
 }
 

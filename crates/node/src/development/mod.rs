@@ -6,22 +6,22 @@ use std::fmt::Write as _;
 use std::io::{self, Write as _};
 use std::net::SocketAddr;
 
-use rookery_admin::{Actor, NewUser, Request, Response, Secret};
+use rookery_admin::{AdminCaller, NewUser, Request, Response, Secret};
 
 use crate::directory::write_private;
-use crate::error::StartError;
-use crate::node::Node;
-use rookery_config::Loaded;
+use crate::error::NodeError;
+use crate::node::ServerNode;
+use rookery_config::LoadedConfig;
 
 const HOST: &str = "localhost";
-const NAMES: [&str; 2] = ["alice", "bob"];
+const USER_NAMES: [&str; 2] = ["alice", "bob"];
 /// Length of a generated password; 16 characters hold 80 random bits.
-const LENGTH: usize = 16;
+const PASSWORD_LENGTH: usize = 16;
 /// The password alphabet, without easily confused characters.
-const LETTERS: &[u8; 32] = b"abcdefghjkmnpqrstuvwxyz023456789";
+const PASSWORD_ALPHABET: &[u8; 32] = b"abcdefghjkmnpqrstuvwxyz023456789";
 
 /// Whether this is a development server: it has no configuration file, serves `localhost`, and listens on loopback.
-pub(crate) fn is_meant(loaded: &Loaded) -> bool {
+pub(crate) fn is_development_server(loaded: &LoadedConfig) -> bool {
     let listener = &loaded.config.listener;
     let mut addresses = listener.c2s.address.iter().chain(&listener.c2s_tls.address);
     let hosts = &loaded.config.host;
@@ -31,36 +31,40 @@ pub(crate) fn is_meant(loaded: &Loaded) -> bool {
 }
 
 /// Creates the accounts at the first start, and prints connection instructions.
-pub(crate) async fn welcome(node: &Node) -> Result<(), StartError> {
+pub(crate) async fn welcome(node: &ServerNode) -> Result<(), NodeError> {
     let path = node.directory().development_accounts();
     let accounts = match std::fs::read_to_string(&path) {
         Ok(accounts) => accounts,
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            let accounts = make_accounts(node).await?;
+            let accounts = create_accounts(node).await?;
             write_private(&path, accounts.as_bytes())?;
             Box::pin(sample_data::create(node, &accounts)).await;
             accounts
         }
-        Err(source) => return Err(StartError::File { path, source }),
+        Err(source) => return Err(NodeError::File { path, source }),
     };
-    let text = text(node, &accounts);
+    let text = instructions(node, &accounts);
     let mut out = io::stdout().lock();
     out.write_all(text.as_bytes())
         .and_then(|()| out.flush())
-        .map_err(StartError::Output)
+        .map_err(NodeError::Output)
 }
 
 /// Creates the missing development accounts, and returns one `JID password` line for each.
-async fn make_accounts(node: &Node) -> Result<String, StartError> {
+async fn create_accounts(node: &ServerNode) -> Result<String, NodeError> {
     let mut accounts = String::new();
-    for name in NAMES {
+    for name in USER_NAMES {
         let (jid, password) = (format!("{name}@{HOST}"), password()?);
         let user = NewUser {
             jid: jid.clone(),
             password: Secret(password.clone()),
         };
         let request = Request::AddUser(user);
-        match node.operations().perform(&Actor::local(), request).await {
+        match node
+            .operations()
+            .perform(&AdminCaller::local(), request)
+            .await
+        {
             Response::Done => writeln!(accounts, "{jid} {password}").unwrap_or_default(),
             other => tracing::warn!(jid, ?other, "cannot create a development account"),
         }
@@ -68,10 +72,10 @@ async fn make_accounts(node: &Node) -> Result<String, StartError> {
     Ok(accounts)
 }
 
-fn password() -> Result<String, StartError> {
-    let mut random = [0; LENGTH];
-    getrandom::fill(&mut random).map_err(StartError::Randomness)?;
-    let letter = |byte: &u8| LETTERS.get(usize::from(*byte) % LETTERS.len());
+fn password() -> Result<String, NodeError> {
+    let mut random = [0; PASSWORD_LENGTH];
+    getrandom::fill(&mut random).map_err(NodeError::Randomness)?;
+    let letter = |byte: &u8| PASSWORD_ALPHABET.get(usize::from(*byte) % PASSWORD_ALPHABET.len());
     Ok(random
         .iter()
         .filter_map(letter)
@@ -80,7 +84,7 @@ fn password() -> Result<String, StartError> {
         .collect())
 }
 
-fn text(node: &Node, accounts: &str) -> String {
+fn instructions(node: &ServerNode, accounts: &str) -> String {
     let config = node.config();
     let mut text = String::from("\nRookery is ready: a development server on this machine.\n\n");
     let mut line = |name: &str, value: &str| {
@@ -109,7 +113,7 @@ fn text(node: &Node, accounts: &str) -> String {
             authority.display()
         ),
     );
-    if let Some(address) = node.operators().first() {
+    if let Some(address) = node.ops_addresses().first() {
         line("metrics", &format!("http://{address}/metrics"));
     }
     line("data", &config.data_dir.display().to_string());

@@ -1,25 +1,25 @@
 //! Gives the development accounts contacts and a room, by sending the stanzas that their clients would send.
 
-use rookery_bench::check::{Account, Security, run_script};
+use rookery_bench::check::{CheckAccount, CheckTlsOptions, run_script};
 
-use super::{HOST, NAMES};
-use crate::node::Node;
+use super::{HOST, USER_NAMES};
+use crate::node::ServerNode;
 
 const ROOM: &str = "lobby@conference.localhost";
 
 /// Makes the accounts each other's contacts, and bookmarks a room for them. `accounts` has one `JID password` a line.
-pub(super) async fn create(node: &Node, accounts: &str) {
+pub(super) async fn create(node: &ServerNode, accounts: &str) {
     let Some(&server) = node.listening().starttls.first() else {
         return;
     };
-    let security = Security {
+    let security = CheckTlsOptions {
         direct_tls: false,
         ca: Some(node.directory().tls().join("ca.pem").display().to_string()),
     };
     let accounts = accounts.lines().filter_map(|line| line.split_once(' '));
     for (index, (jid, password)) in accounts.enumerate() {
         let user = jid.split('@').next().unwrap_or_default();
-        let contacts = NAMES.iter().filter(|name| **name != user);
+        let contacts = USER_NAMES.iter().filter(|name| **name != user);
         let mut stanzas: Vec<String> = contacts.flat_map(|name| add_contact(name)).collect();
         if node.config().muc.domains.is_none() {
             if index == 0 {
@@ -27,7 +27,7 @@ pub(super) async fn create(node: &Node, accounts: &str) {
             }
             stanzas.push(bookmark_room(user));
         }
-        let account = Account {
+        let account = CheckAccount {
             user: user.to_owned(),
             domain: HOST.to_owned(),
             password: password.to_owned(),

@@ -6,99 +6,99 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use rookery_admin::{Operations, Sessions};
-use rookery_c2s::Listening;
-use rookery_cluster::PeerSessions;
-use rookery_delivery::{Homes, Peers};
-use rookery_lifecycle::{Drain, WaitStatus};
-use rookery_shards::{Router, SavedSessions};
+use rookery_admin::{AdminOperations, SessionControl};
+use rookery_c2s::RunningClientListeners;
+use rookery_cluster::ClusterSessionTransfer;
+use rookery_delivery::{AccountHomes, SessionRestorePeers};
+use rookery_lifecycle::{DrainTrigger, NodeWaitStatus};
+use rookery_shards::{AccountRouter, SavedSessions};
 use rookery_stanza::{BareJid, Stanza};
-use rookery_telemetry::Registry;
+use rookery_telemetry::MetricRegistry;
 use rookery_tls::CertificateStore;
-use rookery_web::{Administration, Ops, Phase, WebListener};
+use rookery_web::{AdminApi, OpsServer, StartupPhase, WebListener};
 use tokio::runtime::Handle;
 
 use crate::administration::ClusterAdmin;
 use crate::build;
 use crate::clients::SessionDependencies;
-use crate::cluster::{Cluster, Events};
+use crate::cluster::{AppliedEntryReceiver, ClusterMembership};
 use crate::context::NodeContext;
 use crate::directory::DataDirectory;
-use crate::error::StartError;
-use crate::federation::StreamAdmin;
-use crate::handover::Handover;
+use crate::error::NodeError;
+use crate::federation::FederationAdmin;
+use crate::handover::NodeHandover;
 use crate::rooms::RoomAdmin;
-use crate::stopwatch::Stopwatch;
-use crate::stores::Stores;
-use crate::threads::Arbiters;
+use crate::stopwatch::StartupStopwatch;
+use crate::stores::OpenedStores;
+use crate::threads::WorkerThreads;
 use crate::{saved_sessions, systemd, web};
-use rookery_config::{Config, Loaded};
+use rookery_config::{LoadedConfig, RookeryConfig};
 
 /// A running node.
 #[derive(Debug)]
-pub(crate) struct Node {
+pub(crate) struct ServerNode {
     context: NodeContext,
-    drain: Drain,
-    arbiters: Arbiters,
-    stores: Stores,
+    drain: DrainTrigger,
+    arbiters: WorkerThreads,
+    stores: OpenedStores,
     certificates: Arc<CertificateStore>,
-    router: Router,
-    operations: Operations,
-    listening: Listening,
-    component: rookery_component::ListenerHandle,
+    router: AccountRouter,
+    operations: AdminOperations,
+    listening: RunningClientListeners,
+    component: rookery_component::ComponentListenerHandle,
     web: Option<WebListener>,
-    ops: Option<Ops>,
-    cluster: Option<Cluster>,
-    handover: Option<Handover>,
+    ops: Option<OpsServer>,
+    cluster: Option<ClusterMembership>,
+    handover: Option<NodeHandover>,
     saved_sessions: SavedSessions,
 }
 
 /// The subsystems that are started before a node joins its cluster.
-struct Base {
+struct PreJoinSubsystems {
     context: NodeContext,
-    drain: Drain,
-    watch: Stopwatch,
+    drain: DrainTrigger,
+    stopwatch: StartupStopwatch,
     certificates: Arc<CertificateStore>,
-    stores: Stores,
-    arbiters: Arbiters,
-    administration: Administration,
-    ops: Ops,
+    stores: OpenedStores,
+    arbiters: WorkerThreads,
+    administration: AdminApi,
+    ops: OpsServer,
 }
 
 /// Lets administration operations end an account's sessions and send stanzas, through the router.
 #[derive(Debug)]
-struct SessionAdmin(Router);
+struct SessionAdmin(AccountRouter);
 
-// === impl Node ===
+// === impl ServerNode ===
 
-impl Node {
+impl ServerNode {
     /// Starts a node: configuration, certificates, store, homes, then listeners, so that no client is accepted
     /// early. Must be called within an actix system.
     pub(crate) async fn start(
-        loaded: Loaded,
+        loaded: LoadedConfig,
         control: Handle,
-        registry: Registry,
-    ) -> Result<Self, StartError> {
-        let (drain, signal) = Drain::new();
+        registry: MetricRegistry,
+    ) -> Result<Self, NodeError> {
+        let (drain, signal) = DrainTrigger::new();
         let context = NodeContext::new(loaded, control, registry, signal)?;
-        super::log_limit::start(&context.registry, &context.scopes.own)?;
-        let mut watch = Stopwatch::new(context.clock.clone(), context.health.clone());
+        super::log_limit::start(&context.registry, &context.scopes.node)?;
+        let mut watch = StartupStopwatch::new(context.clock.clone(), context.health.clone());
         let certificates = context.certificates()?;
-        watch.lap(Phase::Certificate);
+        watch.lap(StartupPhase::Certificate);
         let stores = context.stores().await?;
-        watch.lap(Phase::Store);
+        watch.lap(StartupPhase::Store);
         let arbiters = context.threads()?;
         // Start the operations listener before joining the cluster, so that liveness probes are answered during the
         // join.
         let administration = context.administration()?;
-        let ops = context.operators(administration.clone())?;
-        let joined = Cluster::join(&context, &stores, &certificates).await?;
+        let ops = context.start_ops_listener(administration.clone())?;
+        let joined = ClusterMembership::join(&context, &stores, &certificates).await?;
         let (cluster, events) = joined.unzip();
-        watch.lap(Phase::Cluster);
-        let base = Base {
+        watch.lap(StartupPhase::Cluster);
+        let base = PreJoinSubsystems {
             context,
             drain,
-            watch,
+            stopwatch: watch,
             certificates,
             stores,
             arbiters,
@@ -111,26 +111,26 @@ impl Node {
         };
         tokio::select! {
             node = opening => node,
-            () = cluster.node.given_up() => Err(StartError::GivenUp),
+            () = cluster.node.until_declared_dead() => Err(NodeError::DeclaredDead),
         }
     }
 
     /// Starts the homes, the services and the listeners of a node that has joined its cluster or is standalone.
     async fn open(
-        mut base: Base,
-        cluster: Option<Cluster>,
-        events: Option<Events>,
-    ) -> Result<Self, StartError> {
-        let Base {
+        mut base: PreJoinSubsystems,
+        cluster: Option<ClusterMembership>,
+        events: Option<AppliedEntryReceiver>,
+    ) -> Result<Self, NodeError> {
+        let PreJoinSubsystems {
             context,
-            watch,
+            stopwatch: watch,
             certificates,
             stores,
             arbiters,
             administration,
             ..
         } = &mut base;
-        let wait = context.health.wait();
+        let wait = context.health.wait_status();
         wait.begin("the listeners to open");
         let files = context.files()?;
         let accounts = context.accounts(stores, files.clone())?;
@@ -139,27 +139,28 @@ impl Node {
             context.features(stores, accounts.accounts(&authenticator), files.clone())?;
         let router = context.router(&features, stores, cluster.as_ref(), arbiters);
         let homes = homes(&router, cluster.as_ref().zip(events), context)?;
-        let others = cluster.as_ref().map(Cluster::peer_sessions);
+        let others = cluster.as_ref().map(ClusterMembership::peer_sessions);
         let saved_sessions = SavedSessions::new(others.clone().map(peers));
-        watch.lap(Phase::Runtime);
+        watch.lap(StartupPhase::Runtime);
         let sessions = SessionAdmin(router.clone());
         let operations = accounts.operations(&authenticator, Some(Arc::new(sessions)));
-        let operations = administered(operations, cluster.as_ref(), context);
-        let lease = Cluster::lease(cluster.as_ref());
+        let operations = with_node_operations(operations, cluster.as_ref(), context);
+        let lease = ClusterMembership::lease(cluster.as_ref());
         let shared: SessionDependencies = (homes, Some(Arc::new(saved_sessions.clone())), lease);
         let clients = context.clients(arbiters, authenticator, certificates, features, shared)?;
-        router.admit(clients.local_sessions());
+        router.set_local_sessions(clients.local_sessions());
         let expected = router.expect_saved_sessions().await;
         let parts = (&*stores, &*arbiters);
         context.open_services(parts, certificates, &router, cluster.as_ref())?;
         context.open_upload(files.clone(), stores, &router);
         let component = context.components(arbiters, &router, cluster.as_ref())?;
         saved_sessions::restore(&saved_sessions, expected, &router, context).await?;
-        let listening = clients.let_in()?;
+        let listening = clients.start_accepting()?;
         let web = web::listen(context, listening.web(), certificates, files, others)?;
         administration.open(operations.clone());
-        watch.lap(Phase::Listeners);
-        let handover = Cluster::serve(cluster.as_ref(), context, &router, &listening).await?;
+        watch.lap(StartupPhase::Listeners);
+        let handover =
+            ClusterMembership::serve(cluster.as_ref(), context, &router, &listening).await?;
         context.serve(stores, cluster.as_ref(), certificates, &listening)?;
         Ok(Self {
             context: base.context,
@@ -181,52 +182,52 @@ impl Node {
     }
 
     fn ready(self) -> Self {
-        let Listening {
+        let RunningClientListeners {
             starttls, direct, ..
         } = &self.listening;
         let component = &self.component.addresses;
         let web = self.web.as_ref().map(|web| (&web.plain, &web.tls));
-        tracing::info!(?starttls, ?direct, ?component, ?web, ops = ?self.operators(), version = build::VERSION, "ready");
+        tracing::info!(?starttls, ?direct, ?component, ?web, ops = ?self.ops_addresses(), version = build::VERSION, "ready");
         systemd::ready(&self.context);
         self
     }
 
     /// The current settings.
-    pub(crate) fn config(&self) -> Arc<Config> {
+    pub(crate) fn config(&self) -> Arc<RookeryConfig> {
         self.context.settings.get()
     }
 
     /// The step that the node is waiting for while it starts, drains or stops.
-    pub(crate) fn wait(&self) -> &WaitStatus {
-        self.context.health.wait()
+    pub(crate) fn wait_status(&self) -> &NodeWaitStatus {
+        self.context.health.wait_status()
     }
 
     pub(crate) fn directory(&self) -> &DataDirectory {
         &self.context.directory
     }
 
-    pub(crate) fn operations(&self) -> &Operations {
+    pub(crate) fn operations(&self) -> &AdminOperations {
         &self.operations
     }
 
     /// Returns when the other nodes have declared this process dead.
-    pub(crate) async fn given_up(&self) {
+    pub(crate) async fn declared_dead(&self) {
         match &self.cluster {
-            Some(cluster) => cluster.node.given_up().await,
+            Some(cluster) => cluster.node.until_declared_dead().await,
             None => std::future::pending().await,
         }
     }
 
     /// Returns when a new cluster has replaced this node's cluster.
-    pub(crate) async fn cluster_over(&self) {
+    pub(crate) async fn cluster_replaced(&self) {
         match &self.cluster {
-            Some(cluster) => cluster.node.over().await,
+            Some(cluster) => cluster.node.until_replaced().await,
             None => std::future::pending().await,
         }
     }
 
     /// The client listeners.
-    pub(crate) fn listening(&self) -> &Listening {
+    pub(crate) fn listening(&self) -> &RunningClientListeners {
         &self.listening
     }
 
@@ -236,15 +237,18 @@ impl Node {
     }
 
     /// The addresses of the operations listener.
-    pub(crate) fn operators(&self) -> &[SocketAddr] {
-        self.ops.as_ref().map(Ops::addresses).unwrap_or_default()
+    pub(crate) fn ops_addresses(&self) -> &[SocketAddr] {
+        self.ops
+            .as_ref()
+            .map(OpsServer::addresses)
+            .unwrap_or_default()
     }
 
     /// Reloads settings and certificates now, without waiting for the file watcher.
     pub(crate) async fn reload(&self) {
         let (settings, certificates) = (self.context.settings.clone(), self.certificates.clone());
-        let reload = self.context.control.spawn_blocking(move || {
-            settings.read_again();
+        let reload = self.context.control_runtime.spawn_blocking(move || {
+            settings.reload();
             certificates.reload()
         });
         match reload.await {
@@ -254,22 +258,22 @@ impl Node {
                 "certificates reloaded"
             ),
             Err(error) => {
-                tracing::error!(%error, "reload failed: the configuration reload task did not finish")
+                tracing::error!(%error, "reload failed: the configuration reload task did not finish");
             }
         }
     }
 }
 
-fn peers(others: PeerSessions) -> Arc<dyn Peers> {
+fn peers(others: ClusterSessionTransfer) -> Arc<dyn SessionRestorePeers> {
     Arc::new(others)
 }
 
-/// The `Homes` for sessions: cluster-wide, or local on a standalone server.
+/// The `AccountHomes` for sessions: cluster-wide, or local on a standalone server.
 fn homes(
-    router: &Router,
-    joined: Option<(&Cluster, Events)>,
+    router: &AccountRouter,
+    joined: Option<(&ClusterMembership, AppliedEntryReceiver)>,
     context: &NodeContext,
-) -> Result<Arc<dyn Homes>, StartError> {
+) -> Result<Arc<dyn AccountHomes>, NodeError> {
     match joined {
         Some((cluster, events)) => cluster.open(router, events, context),
         None => Ok(Arc::new(router.clone())),
@@ -277,16 +281,16 @@ fn homes(
 }
 
 /// Adds the room, settings, federation and cluster operations, where they apply.
-fn administered(
-    operations: Operations,
-    cluster: Option<&Cluster>,
+fn with_node_operations(
+    operations: AdminOperations,
+    cluster: Option<&ClusterMembership>,
     context: &NodeContext,
-) -> Operations {
+) -> AdminOperations {
     let operations = operations
         .with_rooms(Arc::new(RoomAdmin(context.rooms.clone())))
         .with_settings(Arc::new(context.settings.clone()));
-    let operations = if context.config.federation.is_on() {
-        operations.with_streams(Arc::new(StreamAdmin(context.servers.clone())))
+    let operations = if context.config.federation.is_enabled() {
+        operations.with_streams(Arc::new(FederationAdmin(context.federation.clone())))
     } else {
         operations
     };
@@ -303,7 +307,7 @@ fn administered(
 // === impl SessionAdmin ===
 
 #[async_trait]
-impl Sessions for SessionAdmin {
+impl SessionControl for SessionAdmin {
     async fn end(&self, account: &BareJid) {
         self.0.close_account(account).await;
     }

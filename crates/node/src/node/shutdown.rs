@@ -2,16 +2,16 @@
 
 use std::time::Duration;
 
-use rookery_c2s::Listener;
-use rookery_delivery::Close;
+use rookery_c2s::ClientListenerKind;
+use rookery_delivery::SessionCloseReason;
 use rookery_shards::SessionsToSave;
-use rookery_web::State;
+use rookery_web::NodeLifecycleState;
 use tokio::time::timeout;
 
-use super::Node;
+use super::ServerNode;
 use crate::context::NodeContext;
 use crate::drain_metrics::DrainMetrics;
-use crate::quiet::until_quiet;
+use crate::quiet::until_idle;
 use crate::saved_sessions;
 
 /// How often the remaining sessions and connections are counted.
@@ -20,19 +20,19 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// How long background tasks get to finish at shutdown before they are cancelled.
 const TASK_GRACE: Duration = Duration::from_secs(1);
 
-// === impl Node ===
+// === impl ServerNode ===
 
-impl Node {
+impl ServerNode {
     /// Marks the node as not ready. Returns the grace period during which it still accepts clients from load
     /// balancers that have not noticed yet.
-    pub(crate) fn retire(&self) -> Duration {
+    pub(crate) fn mark_not_ready(&self) -> Duration {
         let NodeContext { health, clock, .. } = &self.context;
-        health.enter(State::Draining);
+        health.enter(NodeLifecycleState::Draining);
         if let Some(cluster) = &self.cluster {
             cluster.node.report_stopping();
         }
         let grace = Duration::from_secs(self.config().shutdown.grace_seconds);
-        if health.is_watched(clock.now()) {
+        if health.was_recently_probed(clock.now()) {
             grace
         } else {
             Duration::ZERO
@@ -46,12 +46,12 @@ impl Node {
         let NodeContext {
             health,
             scopes,
-            control,
+            control_runtime: control,
             ..
         } = &self.context;
-        let wait = health.wait();
-        // In case `retire` was not called.
-        health.enter(State::Draining);
+        let wait = health.wait_status();
+        // In case `mark_not_ready` was not called.
+        health.enter(NodeLifecycleState::Draining);
         self.drain.start();
         let are_elsewhere = match &self.handover {
             Some(handover) => handover.leave().await,
@@ -59,7 +59,7 @@ impl Node {
         };
         let share = Duration::from_secs(self.config().shutdown.timeout_seconds) / 5;
         let to_save = self.close_streams(are_elsewhere, share).await;
-        self.settle(to_save, share).await;
+        self.flush_and_save(to_save, share).await;
         if let Some(cluster) = &self.cluster {
             wait.begin("the cluster to record that this node stops");
             cluster.leave().await;
@@ -71,42 +71,46 @@ impl Node {
         }
         wait.begin("the store to finish its writes");
         self.stores.close().await;
-        health.enter(State::Stopped);
+        health.enter(NodeLifecycleState::Stopped);
         wait.begin("the operations listener to close");
         if let Some(ops) = self.ops.take() {
             ops.stop().await;
         }
         wait.end();
-        scopes.own.close(Duration::ZERO).await;
+        scopes.node.close(Duration::ZERO).await;
         tracing::info!("ended");
     }
 
     /// Closes the streams of clients, components and other servers. Returns the sessions to save, unless other nodes
     /// have them.
     async fn close_streams(&self, are_elsewhere: bool, within: Duration) -> Option<SessionsToSave> {
-        self.wait().begin("the client streams to close");
+        self.wait_status().begin("the client streams to close");
         let local_sessions = self.listening.local_sessions();
         let mut to_save = (!are_elsewhere).then(|| self.saved_sessions.begin(local_sessions));
-        self.router.close_all(Close::SystemShutdown).await;
+        self.router
+            .close_all(SessionCloseReason::SystemShutdown)
+            .await;
         if let Some(to_save) = &mut to_save {
-            to_save.gather(&self.router, within).await;
+            to_save.wait_until_ready(&self.router, within).await;
         }
-        self.clients_gone(to_save.is_some()).await;
-        self.wait().begin("the component and s2s streams to close");
+        self.wait_for_clients_to_close(to_save.is_some()).await;
+        self.wait_status()
+            .begin("the component and s2s streams to close");
         // Close components after the clients, so that components receive the clients' unavailable presence.
         self.component.stop(self.close_timeout()).await;
         // Close federation while the homes still run, so that they can handle stanzas that cannot be delivered.
-        self.context.servers.stop(self.close_timeout()).await;
+        self.context.federation.stop(self.close_timeout()).await;
         let scopes = &self.context.scopes;
         scopes.listeners.close(TASK_GRACE).await;
-        scopes.servers.close(TASK_GRACE).await;
+        scopes.federation.close(TASK_GRACE).await;
         scopes.admin.close(TASK_GRACE).await;
         to_save
     }
 
     /// Waits until the stanzas in flight are stored or forwarded, and saves the sessions.
-    async fn settle(&self, to_save: Option<SessionsToSave>, within: Duration) {
-        self.wait().begin("the rooms and pubsub services to close");
+    async fn flush_and_save(&self, to_save: Option<SessionsToSave>, within: Duration) {
+        self.wait_status()
+            .begin("the rooms and pubsub services to close");
         if timeout(within, self.context.services.close())
             .await
             .is_err()
@@ -114,11 +118,12 @@ impl Node {
             tracing::info!("some rooms did not close in time, and will resend their last messages");
         }
         if let Some(handover) = &self.handover {
-            self.wait()
+            self.wait_status()
                 .begin("the other nodes to acknowledge forwarded stanzas");
-            handover.finish().await;
+            handover.flush().await;
         }
-        self.wait().begin("the stanzas in flight to be stored");
+        self.wait_status()
+            .begin("the stanzas in flight to be stored");
         // Limit this wait only if sessions must still be saved afterwards. Otherwise the overall shutdown timeout
         // applies.
         let limit = if to_save.is_some() {
@@ -126,26 +131,28 @@ impl Node {
         } else {
             Duration::MAX
         };
-        if timeout(limit, self.homes_quiet()).await.is_err() {
+        if timeout(limit, self.wait_for_idle_homes()).await.is_err() {
             tracing::info!("timed out waiting for stanzas in flight to be stored");
         }
         if let Some(handover) = &self.handover {
-            handover.end();
+            handover.stop_accepting_stanzas();
         }
         if let Some(to_save) = to_save {
-            self.wait().begin("the sessions to be saved");
-            self.hibernate(to_save, within).await;
+            self.wait_status().begin("the sessions to be saved");
+            self.save_sessions(to_save, within).await;
         }
         self.context.scopes.accounts.close(TASK_GRACE).await;
     }
 
     /// Waits until all sessions that are not being saved have ended and their streams are closed. A client that
     /// has not logged in, or does not close its side, gets at most the stream close timeout.
-    async fn clients_gone(&self, are_saving: bool) {
+    async fn wait_for_clients_to_close(&self, are_saving: bool) {
         while !are_saving && self.router.sessions().await > 0 {
             tokio::time::sleep(POLL_INTERVAL).await;
             // A session may have been binding meanwhile.
-            self.router.close_all(Close::SystemShutdown).await;
+            self.router
+                .close_all(SessionCloseReason::SystemShutdown)
+                .await;
         }
         let close_timeout = self.close_timeout();
         let closed = async {
@@ -162,22 +169,22 @@ impl Node {
         if let Some(web) = &self.web {
             web.stop().await;
             let clients = self.listening.web();
-            clients.bound(Listener::Websocket, false);
-            clients.bound(Listener::Bosh, false);
+            clients.set_listener_up(ClientListenerKind::Websocket, false);
+            clients.set_listener_up(ClientListenerKind::Bosh, false);
         }
     }
 
     /// Saves the resumable sessions for the next start.
-    async fn hibernate(&self, to_save: SessionsToSave, within: Duration) {
+    async fn save_sessions(&self, to_save: SessionsToSave, within: Duration) {
         let (contents, count) = to_save.finish(within).await;
         if count == 0 {
             return;
         }
         let directory = self.context.directory.clone();
-        let keep = move || saved_sessions::keep(&directory, &contents);
-        match self.context.control.spawn_blocking(keep).await {
+        let keep = move || saved_sessions::save(&directory, &contents);
+        match self.context.control_runtime.spawn_blocking(keep).await {
             Ok(Ok(())) => {
-                DrainMetrics::of(&self.context.registry).kept(count);
+                DrainMetrics::of(&self.context.registry).record_saved(count);
                 tracing::info!(count, "sessions saved for the next start");
             }
             Ok(Err(error)) => {
@@ -196,8 +203,8 @@ impl Node {
 
     /// Waits until the homes have stored the undelivered stanzas of closed sessions. That is so when no account task
     /// runs after a round trip through every home's queue.
-    async fn homes_quiet(&self) {
-        until_quiet(async || {
+    async fn wait_for_idle_homes(&self) {
+        until_idle(async || {
             self.router.sessions().await;
             self.context.scopes.accounts.running() > 0
         })

@@ -3,39 +3,39 @@
 use std::sync::Arc;
 
 use rookery_stanza::{BareJid, Jid, StanzaError};
-use rookery_storage::DataWrite;
-use rookery_storage::records::{AccountRecords, refusal};
+use rookery_storage::RecordWrite;
+use rookery_storage::records::{AccountRecords, to_stanza_error};
 use rookery_xml::Element;
 
-use super::editing::{EditOutcome, ItemEditor};
-use crate::configuration::Configuration;
-use crate::event::{self, Audience, Notice};
-use crate::item::Item;
-use crate::node::Node;
+use super::editing::{ItemEditOutcome, PubsubItemEditor};
+use crate::configuration::PubsubNodeConfig;
+use crate::event::{self, NotificationRecipients, PubsubNotification};
+use crate::item::PubsubItem;
+use crate::node::PubsubNode;
 use crate::store::{self, INDEX, NODES};
 
 /// An authorised change to a node that is not yet stored.
 #[derive(Debug)]
-pub struct Change {
+pub struct PubsubNodeChange {
     pub(crate) address: BareJid,
     pub(crate) name: Box<str>,
     /// The node after the change; `None` deletes it.
-    pub(crate) node: Option<Node>,
+    pub(crate) node: Option<PubsubNode>,
     /// Whether the node's own record must be rewritten, for example because its configuration or subscriptions
     /// changed.
     pub(crate) is_reconfigured: bool,
     pub(crate) items: ItemsChange,
     pub(crate) answer: Option<Element>,
     /// The recipients of item notifications.
-    pub(crate) audience: Audience,
+    pub(crate) audience: NotificationRecipients,
     /// Notifications to send in addition to those for published and retracted items.
-    pub(crate) notices: Vec<Notice>,
+    pub(crate) notices: Vec<PubsubNotification>,
     /// A unique prefix for message ids.
-    pub(crate) fresh: Box<str>,
+    pub(crate) id_prefix: Box<str>,
     /// The time of the request, in unix milliseconds.
     pub(crate) now: u64,
     /// The node's item limit.
-    pub(crate) most: usize,
+    pub(crate) max_items: usize,
 }
 
 /// The change to a node's items.
@@ -44,7 +44,7 @@ pub(crate) enum ItemsChange {
     /// The node's items do not change.
     Untouched,
     /// Publishes an item. With `None`, only an empty notification is sent.
-    Publish(Option<Item>),
+    Publish(Option<PubsubItem>),
     Retract {
         id: Box<str>,
         /// If set, the item is retracted only if this JID published it.
@@ -52,7 +52,7 @@ pub(crate) enum ItemsChange {
         notify: bool,
     },
     /// Publishes the given items and removes those with the given ids.
-    Replace(Vec<Item>, Vec<Box<str>>),
+    Replace(Vec<PubsubItem>, Vec<Box<str>>),
     /// Removes all items.
     Clear,
     /// Removes excess and expired items.
@@ -61,20 +61,20 @@ pub(crate) enum ItemsChange {
 
 /// The result of a change, valid once its writes are stored.
 #[derive(Debug)]
-pub struct ChangeResult {
+pub struct PubsubChangeResult {
     /// The payload of the response.
     pub answer: Option<Element>,
     /// The node's name.
     pub name: Box<str>,
     /// The node after the change; `None` if it was deleted.
-    pub node: Option<Arc<Node>>,
+    pub node: Option<Arc<PubsubNode>>,
     /// The notifications to send.
-    pub notices: Vec<Notice>,
+    pub notices: Vec<PubsubNotification>,
 }
 
-// === impl Change ===
+// === impl PubsubNodeChange ===
 
-impl Change {
+impl PubsubNodeChange {
     /// Computes the store writes and the result of this change. A caller with several changes stores all their writes
     /// together.
     ///
@@ -83,8 +83,8 @@ impl Change {
     pub async fn prepare(
         mut self,
         records: &AccountRecords,
-    ) -> Result<(Vec<DataWrite>, ChangeResult), StanzaError> {
-        let EditOutcome { mut writes, events } = self.change_items(records).await?;
+    ) -> Result<(Vec<RecordWrite>, PubsubChangeResult), StanzaError> {
+        let ItemEditOutcome { mut writes, events } = self.change_items(records).await?;
         match &self.node {
             Some(node) if self.is_reconfigured => writes.push(store::put_node(&self.name, node)),
             Some(_) => {}
@@ -92,13 +92,13 @@ impl Change {
         }
         let headline = self
             .configuration()
-            .is_none_or(Configuration::are_headlines);
+            .is_none_or(PubsubNodeConfig::are_headlines);
         for (number, content) in events.into_iter().enumerate() {
-            let id = format!("{}-{number}", self.fresh);
+            let id = format!("{}-{number}", self.id_prefix);
             let message = event::message(&self.address, &id, headline, event::event(content));
             self.notices.extend(self.audience.notices(&message));
         }
-        let changed = ChangeResult {
+        let changed = PubsubChangeResult {
             answer: self.answer,
             name: self.name,
             node: self.node.map(Arc::new),
@@ -110,7 +110,7 @@ impl Change {
     /// Makes the change publish `items` and remove the items with the ids in `gone`.
     #[must_use]
     pub fn replacing(mut self, items: Vec<(Box<str>, Element)>, gone: Vec<Box<str>>) -> Self {
-        let item = |(id, payload)| Item {
+        let item = |(id, payload)| PubsubItem {
             id,
             payload: Some(payload),
             publisher: self.address.clone(),
@@ -124,7 +124,7 @@ impl Change {
     /// Suppresses all notifications.
     #[must_use]
     pub fn silently(mut self) -> Self {
-        self.audience = Audience::default();
+        self.audience = NotificationRecipients::default();
         self.notices.clear();
         self
     }
@@ -135,7 +135,7 @@ impl Change {
     }
 
     /// The published items and the ids of the removed ones. A purge lists none: see [`Self::empties`].
-    pub fn items(&self) -> (Vec<&Item>, Vec<&str>) {
+    pub fn items(&self) -> (Vec<&PubsubItem>, Vec<&str>) {
         match &self.items {
             ItemsChange::Publish(item) => (item.iter().collect(), Vec::new()),
             ItemsChange::Replace(items, gone) => (
@@ -159,32 +159,35 @@ impl Change {
         self.empties() || matches!(self.items, ItemsChange::Retract { .. })
     }
 
-    fn configuration(&self) -> Option<&Configuration> {
+    fn configuration(&self) -> Option<&PubsubNodeConfig> {
         self.node.as_ref().map(|node| &node.configuration)
     }
 
     /// Applies the change to the items and to the node's last item.
-    async fn change_items(&mut self, records: &AccountRecords) -> Result<EditOutcome, StanzaError> {
+    async fn change_items(
+        &mut self,
+        records: &AccountRecords,
+    ) -> Result<ItemEditOutcome, StanzaError> {
         let items = std::mem::replace(&mut self.items, ItemsChange::Untouched);
         if self.node.is_some() && matches!(items, ItemsChange::Untouched) {
-            return Ok(EditOutcome::default());
+            return Ok(ItemEditOutcome::default());
         }
         let index = store::index(records, &self.address, &self.name).await;
-        let index = index.map_err(|error| refusal(&error))?;
+        let index = index.map_err(|error| to_stanza_error(&error))?;
         let Some(node) = &mut self.node else {
-            let mut outcome = EditOutcome::default();
-            outcome.forget(&self.name, index.entries, false);
+            let mut outcome = ItemEditOutcome::default();
+            outcome.delete_items(&self.name, index.entries, false);
             outcome.writes.push(store::remove(INDEX, &self.name));
             return Ok(outcome);
         };
         let before = node.last.clone();
-        let mut editing = ItemEditor {
+        let mut editing = PubsubItemEditor {
             name: &self.name,
-            most: self.most,
-            expired: node.configuration.expired(self.now),
+            max_items: self.max_items,
+            expiry_cutoff: node.configuration.expiry_cutoff(self.now),
             node,
             index,
-            outcome: EditOutcome::default(),
+            outcome: ItemEditOutcome::default(),
         };
         match items {
             ItemsChange::Untouched => {}
@@ -203,14 +206,14 @@ impl Change {
                 editing.retract(&id, by.as_ref(), notify)?;
             }
         }
-        if let Some(newest) = editing.outdated_last() {
+        if let Some(newest) = editing.drop_outdated_last_item() {
             let newest = [&*newest];
             let found = store::items(records, &self.address, &self.name, &newest).await;
-            for item in &found.map_err(|error| refusal(&error))? {
-                editing.node.remember(item);
+            for item in &found.map_err(|error| to_stanza_error(&error))? {
+                editing.node.cache_last_item(item);
             }
         }
-        let ItemEditor {
+        let PubsubItemEditor {
             index,
             mut outcome,
             node,
@@ -222,11 +225,11 @@ impl Change {
     }
 }
 
-// === impl Configuration ===
+// === impl PubsubNodeConfig ===
 
-impl Configuration {
+impl PubsubNodeConfig {
     /// The expiry cutoff in unix milliseconds: items published earlier have expired.
-    pub(crate) fn expired(&self, now: u64) -> u64 {
+    pub(crate) fn expiry_cutoff(&self, now: u64) -> u64 {
         let seconds = self.number("item_expire");
         seconds.map_or(0, |seconds| {
             now.saturating_sub(seconds.saturating_mul(1000))

@@ -1,29 +1,29 @@
 //! §8.1: creating nodes.
 
-use rookery_stanza::payload::data_form::Form;
+use rookery_stanza::payload::data_form::DataForm;
 use rookery_stanza::{Condition, StanzaError};
 use rookery_xml::Element;
 
-use super::{Service, Work};
+use super::{PubsubAction, PubsubEngine};
 use crate::PUBSUB;
-use crate::access::Requester;
+use crate::access::PubsubRequester;
 use crate::error::specific;
-use crate::node::Node;
+use crate::node::PubsubNode;
 
-// === impl Service ===
+// === impl PubsubEngine ===
 
-impl Service<'_> {
+impl PubsubEngine<'_> {
     pub(super) fn create(
         &self,
         name: Option<Box<str>>,
-        form: Option<&Form>,
-        requester: &Requester<'_>,
-    ) -> Result<Work, StanzaError> {
-        if !requester.creates {
+        form: Option<&DataForm>,
+        requester: &PubsubRequester<'_>,
+    ) -> Result<PubsubAction, StanzaError> {
+        if !requester.may_create {
             return Err(Condition::Forbidden.into());
         }
         let is_named = name.is_some();
-        let name = name.unwrap_or_else(|| self.fresh.into());
+        let name = name.unwrap_or_else(|| self.id_prefix.into());
         if self.nodes.get(&name).is_some() {
             return Err(Condition::Conflict.into());
         }
@@ -37,24 +37,35 @@ impl Service<'_> {
             let create = Element::new("create", PUBSUB).with_attribute("node", name.to_string());
             change.answer = Some(Element::new("pubsub", PUBSUB).with_child(create));
         }
-        Ok(Work::Change(Box::new(change)))
+        Ok(PubsubAction::Change(Box::new(change)))
     }
 
     /// Creates a node with the default configuration, unless the node limit is reached.
-    pub(super) fn new_node(&self, requester: &Requester<'_>) -> Result<Node, StanzaError> {
-        if self.nodes.len() >= self.most.nodes {
+    pub(super) fn new_node(
+        &self,
+        requester: &PubsubRequester<'_>,
+    ) -> Result<PubsubNode, StanzaError> {
+        if self.nodes.len() >= self.limits.nodes {
             return Err(specific(Condition::Conflict, "max-nodes-exceeded"));
         }
-        Ok(Node::new(self.profile, requester.jid.bare(), self.now))
+        Ok(PubsubNode::new(
+            self.profile,
+            requester.jid.bare(),
+            self.now,
+        ))
     }
 
     /// Applies a configuration form to a node.
-    pub(super) fn configure_node(&self, node: &mut Node, form: &Form) -> Result<(), StanzaError> {
+    pub(super) fn configure_node(
+        &self,
+        node: &mut PubsubNode,
+        form: &DataForm,
+    ) -> Result<(), StanzaError> {
         let refused = |field: String| {
             let error = StanzaError::new(Condition::NotAcceptable);
             error.with_text(format!("{field} cannot have this value"))
         };
-        node.configuration.set(form, self.most).map_err(refused)?;
+        node.configuration.set(form, self.limits).map_err(refused)?;
         self.check_access(&node.configuration)
     }
 }

@@ -1,13 +1,13 @@
 //! §5.2 to §5.4: discovery of nodes and their metadata.
 
-use rookery_stanza::payload::data_form::{Field, Form, FormType};
+use rookery_stanza::payload::data_form::{DataForm, FormField, FormType};
 use rookery_stanza::{StanzaError, date, ns};
 use rookery_xml::Element;
 
-use super::Service;
+use super::PubsubEngine;
 use crate::PUBSUB;
-use crate::access::Requester;
-use crate::affiliation::Affiliation;
+use crate::access::PubsubRequester;
+use crate::affiliation::PubsubAffiliation;
 
 /// The settings shown as public metadata.
 const PUBLIC_SETTINGS: [&str; 7] = [
@@ -20,13 +20,16 @@ const PUBLIC_SETTINGS: [&str; 7] = [
     "max_items",
 ];
 
-// === impl Service ===
+// === impl PubsubEngine ===
 
-impl Service<'_> {
+impl PubsubEngine<'_> {
     /// The disco items for the nodes that the requester may read (§5.2; XEP-0163 §6.2).
-    pub fn node_items(&self, requester: &Requester<'_>) -> Vec<Element> {
+    pub fn node_items(&self, requester: &PubsubRequester<'_>) -> Vec<Element> {
         let nodes = self.nodes.iter();
-        let seen = nodes.filter(|(_, node)| node.admits(requester, self.contacts, true).is_ok());
+        let seen = nodes.filter(|(_, node)| {
+            node.check_read_access(requester, self.contacts, true)
+                .is_ok()
+        });
         let items = seen.map(|(name, node)| {
             let item = Element::new("item", ns::DISCO_ITEMS)
                 .with_attribute("jid", self.address.to_string())
@@ -43,9 +46,13 @@ impl Service<'_> {
     ///
     /// # Errors
     /// The node does not exist, or the requester may not access it.
-    pub fn node_info(&self, name: &str, requester: &Requester<'_>) -> Result<Element, StanzaError> {
+    pub fn node_info(
+        &self,
+        name: &str,
+        requester: &PubsubRequester<'_>,
+    ) -> Result<Element, StanzaError> {
         let node = self.node(name)?;
-        node.admits(requester, self.contacts, true)?;
+        node.check_read_access(requester, self.contacts, true)?;
         let identity = Element::new("identity", ns::DISCO_INFO)
             .with_attribute("category", "pubsub")
             .with_attribute("type", "leaf");
@@ -55,7 +62,7 @@ impl Service<'_> {
         };
         let feature = Element::new("feature", ns::DISCO_INFO).with_attribute("var", PUBSUB);
         let kind = "http://jabber.org/protocol/pubsub#meta-data";
-        let mut form = Form::of_kind(FormType::Result, kind);
+        let mut form = DataForm::of_kind(FormType::Result, kind);
         form.fields.extend(
             node.configuration
                 .fields(|it| PUBLIC_SETTINGS.contains(&it)),
@@ -63,7 +70,7 @@ impl Service<'_> {
         let created = i64::try_from(node.created).unwrap_or(i64::MAX);
         let subscribers = node.subscriptions.iter().filter(|it| !it.pending).count();
         let publishers = node.affiliations.iter();
-        let publishers = publishers.filter(|(_, it)| *it == Affiliation::Publisher);
+        let publishers = publishers.filter(|(_, it)| *it == PubsubAffiliation::Publisher);
         for (name, values) in [
             ("pubsub#creator", vec![node.creator.to_string()]),
             ("pubsub#creation_date", vec![date::format(created)]),
@@ -77,7 +84,7 @@ impl Service<'_> {
                 publishers.map(|(jid, _)| jid.to_string()).collect(),
             ),
         ] {
-            form.fields.push(Field::new(name).with_values(values));
+            form.fields.push(FormField::new(name).with_values(values));
         }
         let info = Element::new("query", ns::DISCO_INFO).with_attribute("node", name.to_owned());
         let info = info.with_child(identity).with_child(feature);

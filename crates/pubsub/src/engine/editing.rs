@@ -1,45 +1,45 @@
 //! §7.1.2, §7.2.2: adds and removes a node's items according to its configuration.
 
 use rookery_stanza::{Condition, Jid, StanzaError};
-use rookery_storage::DataWrite;
+use rookery_storage::RecordWrite;
 use rookery_xml::Element;
 
 use crate::EVENT;
-use crate::configuration::SendLast;
+use crate::configuration::SendLastItemPolicy;
 use crate::error::{not_found, specific};
 use crate::event;
-use crate::item::Item;
-use crate::node::Node;
-use crate::store::{self, Index, IndexEntry};
+use crate::item::PubsubItem;
+use crate::node::PubsubNode;
+use crate::store::{self, ItemIndexEntry, PubsubItemIndex};
 
 /// Maximum payload size of a node's cached last item. A larger item is cached without its payload, so subscribers that
 /// come online get only its id and must fetch it.
 const MAX_CACHED_PAYLOAD_BYTES: usize = 4096;
 
 /// Edits the items of one pubsub node, and collects the resulting writes and notifications.
-pub(super) struct ItemEditor<'a> {
+pub(super) struct PubsubItemEditor<'a> {
     pub(super) name: &'a str,
-    pub(super) node: &'a mut Node,
-    pub(super) index: Index,
+    pub(super) node: &'a mut PubsubNode,
+    pub(super) index: PubsubItemIndex,
     /// The node's item limit.
-    pub(super) most: usize,
+    pub(super) max_items: usize,
     /// Items published before this time have expired, in unix milliseconds.
-    pub(super) expired: u64,
-    pub(super) outcome: EditOutcome,
+    pub(super) expiry_cutoff: u64,
+    pub(super) outcome: ItemEditOutcome,
 }
 
 /// The writes and events that an edit produces.
 #[derive(Default)]
-pub(super) struct EditOutcome {
-    pub(super) writes: Vec<DataWrite>,
+pub(super) struct ItemEditOutcome {
+    pub(super) writes: Vec<RecordWrite>,
     pub(super) events: Vec<Element>,
 }
 
-// === impl ItemEditor ===
+// === impl PubsubItemEditor ===
 
-impl ItemEditor<'_> {
+impl PubsubItemEditor<'_> {
     /// Appends an item and removes the oldest ones over the limit (§7.1.2.5). Without an item, only the event is sent.
-    pub(super) fn publish(&mut self, item: Option<&Item>) -> Result<(), StanzaError> {
+    pub(super) fn publish(&mut self, item: Option<&PubsubItem>) -> Result<(), StanzaError> {
         let configuration = &self.node.configuration;
         let Some(item) = item else {
             let empty = Element::new("items", EVENT).with_attribute("node", self.name.to_owned());
@@ -48,25 +48,26 @@ impl ItemEditor<'_> {
         };
         let event = event::published(self.name, item, configuration);
         self.outcome.events.push(event);
-        if configuration.is("persist_items") {
+        if configuration.is_enabled("persist_items") {
             let is_known = self.index.take(&item.id).is_some();
-            let gone = self.index.expire(self.expired);
-            self.outcome.forget(self.name, gone, false);
-            let excess = (self.index.entries.len() + 1).saturating_sub(self.most);
+            let gone = self.index.expire(self.expiry_cutoff);
+            self.outcome.delete_items(self.name, gone, false);
+            let excess = (self.index.entries.len() + 1).saturating_sub(self.max_items);
             if excess > 0 && !is_known && configuration.refuses_when_full() {
                 return Err(specific(Condition::Conflict, "node-full"));
             }
-            let notify = configuration.is("notify_retract") && !configuration.discards_oldest();
+            let notify =
+                configuration.is_enabled("notify_retract") && !configuration.discards_oldest();
             let oldest = self.index.entries.drain(..excess).collect();
-            self.outcome.forget(self.name, oldest, notify);
-            self.index.entries.push(IndexEntry {
+            self.outcome.delete_items(self.name, oldest, notify);
+            self.index.entries.push(ItemIndexEntry {
                 id: item.id.clone(),
                 published: item.published,
                 publisher: item.publisher.clone(),
             });
             self.outcome.writes.push(store::put_item(self.name, item));
         }
-        self.node.remember(item);
+        self.node.cache_last_item(item);
         Ok(())
     }
 
@@ -82,21 +83,26 @@ impl ItemEditor<'_> {
         if by.is_some_and(|by| by.bare_str() != entry.publisher.as_str()) {
             return Err(Condition::Forbidden.into());
         }
-        self.remove(id, notify || self.node.configuration.is("notify_retract"));
+        self.remove(
+            id,
+            notify || self.node.configuration.is_enabled("notify_retract"),
+        );
         Ok(())
     }
 
     /// Removes the item with this id, if it exists.
     pub(super) fn remove(&mut self, id: &str, notify: bool) {
         let gone = self.index.take(id).into_iter().collect();
-        self.outcome.forget(self.name, gone, notify);
+        self.outcome.delete_items(self.name, gone, notify);
     }
 
     /// Drops the cached last item if it is not the newest stored item. Returns the id of the item to load into the
     /// cache, if one is needed.
-    pub(super) fn outdated_last(&mut self) -> Option<Box<str>> {
+    pub(super) fn drop_outdated_last_item(&mut self) -> Option<Box<str>> {
         let configuration = &self.node.configuration;
-        if !configuration.is("persist_items") || configuration.send_last() == SendLast::Never {
+        if !configuration.is_enabled("persist_items")
+            || configuration.send_last() == SendLastItemPolicy::Never
+        {
             return None;
         }
         let newest = self.index.entries.last().map(|entry| &entry.id);
@@ -108,29 +114,29 @@ impl ItemEditor<'_> {
     pub(super) fn clear(&mut self) {
         self.node.last = None;
         let gone = std::mem::take(&mut self.index.entries);
-        self.outcome.forget(self.name, gone, false);
+        self.outcome.delete_items(self.name, gone, false);
     }
 
     /// Removes the items that a new configuration no longer allows.
     pub(super) fn trim(&mut self) {
-        let most = if self.node.configuration.is("persist_items") {
-            self.most
+        let most = if self.node.configuration.is_enabled("persist_items") {
+            self.max_items
         } else {
             0
         };
-        let mut gone = self.index.expire(self.expired);
+        let mut gone = self.index.expire(self.expiry_cutoff);
         let excess = self.index.entries.len().saturating_sub(most);
         gone.extend(self.index.entries.drain(..excess));
-        self.outcome.forget(self.name, gone, false);
+        self.outcome.delete_items(self.name, gone, false);
     }
 }
 
-// === impl EditOutcome ===
+// === impl ItemEditOutcome ===
 
-impl EditOutcome {
+impl ItemEditOutcome {
     /// Removes these items from the store.
-    pub(super) fn forget(&mut self, node: &str, entries: Vec<IndexEntry>, notify: bool) {
-        for IndexEntry { id, .. } in entries {
+    pub(super) fn delete_items(&mut self, node: &str, entries: Vec<ItemIndexEntry>, notify: bool) {
+        for ItemIndexEntry { id, .. } in entries {
             self.writes.push(store::remove_item(node, &id));
             if notify {
                 self.events.push(event::retracted(node, &id));
@@ -139,16 +145,16 @@ impl EditOutcome {
     }
 }
 
-// === impl Node ===
+// === impl PubsubNode ===
 
-impl Node {
+impl PubsubNode {
     /// Caches an item as the last published one, if the node is configured to resend its last item.
-    pub(super) fn remember(&mut self, item: &Item) {
-        self.last = (self.configuration.send_last() != SendLast::Never).then(|| {
+    pub(super) fn cache_last_item(&mut self, item: &PubsubItem) {
+        self.last = (self.configuration.send_last() != SendLastItemPolicy::Never).then(|| {
             let payload = item.payload.as_ref();
             let is_small =
                 payload.is_some_and(|it| it.to_bytes("").len() <= MAX_CACHED_PAYLOAD_BYTES);
-            Item {
+            PubsubItem {
                 payload: payload.filter(|_| is_small).cloned(),
                 ..item.clone()
             }

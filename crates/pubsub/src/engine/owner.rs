@@ -1,48 +1,52 @@
 //! §8: owner use cases.
 
-use rookery_stanza::payload::data_form::{Form, FormType};
+use rookery_stanza::payload::data_form::{DataForm, FormType};
 use rookery_stanza::{BareJid, Condition, Jid, StanzaError};
 use rookery_xml::Element;
 
-use super::change::{Change, ItemsChange};
+use super::change::{ItemsChange, PubsubNodeChange};
 use super::subscribe::AUTHORIZATION;
-use super::{Service, Work};
-use crate::access::Requester;
-use crate::affiliation::Affiliation;
-use crate::configuration::Configuration;
+use super::{PubsubAction, PubsubEngine};
+use crate::access::PubsubRequester;
+use crate::affiliation::PubsubAffiliation;
+use crate::configuration::PubsubNodeConfig;
 use crate::error::{specific, unsupported};
-use crate::node::Node;
-use crate::request::OwnerRequest;
-use crate::subscription::Subscription;
+use crate::node::PubsubNode;
+use crate::request::ParsedPubsubOwnerRequest;
+use crate::subscription::PubsubSubscription;
 use crate::{EVENT, OWNER};
 
-// === impl Service ===
+// === impl PubsubEngine ===
 
-impl Service<'_> {
+impl PubsubEngine<'_> {
     pub(super) fn owner_request(
         &self,
-        request: OwnerRequest,
-        requester: &Requester<'_>,
-    ) -> Result<Work, StanzaError> {
+        request: ParsedPubsubOwnerRequest,
+        requester: &PubsubRequester<'_>,
+    ) -> Result<PubsubAction, StanzaError> {
         match request {
-            OwnerRequest::Defaults => {
-                let form = Configuration::new(self.profile).form(FormType::Form);
+            ParsedPubsubOwnerRequest::Defaults => {
+                let form = PubsubNodeConfig::new(self.profile).form(FormType::Form);
                 let default = Element::new("default", OWNER).with_child(form.to_element());
                 Ok(answer(default))
             }
-            OwnerRequest::Configuration(name) => {
+            ParsedPubsubOwnerRequest::Configuration(name) => {
                 let node = self.owned(&name, requester)?;
                 let form = node.configuration.form(FormType::Form).to_element();
                 Ok(answer(list("configure", &name).with_child(form)))
             }
-            OwnerRequest::Configure(name, form) => self.configure(&name, &form, requester),
-            OwnerRequest::Delete(name, redirect) => self.delete(&name, redirect, requester),
-            OwnerRequest::Purge(name) => self.purge(&name, requester),
-            OwnerRequest::Affiliations(name) => {
+            ParsedPubsubOwnerRequest::Configure(name, form) => {
+                self.configure(&name, &form, requester)
+            }
+            ParsedPubsubOwnerRequest::Delete(name, redirect) => {
+                self.delete(&name, redirect, requester)
+            }
+            ParsedPubsubOwnerRequest::Purge(name) => self.purge(&name, requester),
+            ParsedPubsubOwnerRequest::Affiliations(name) => {
                 let node = self.owned(&name, requester)?;
-                let mut people: Vec<(String, Affiliation)> = Vec::new();
-                if self.profile == crate::Profile::Personal {
-                    people.push((self.address.to_string(), Affiliation::Owner));
+                let mut people: Vec<(String, PubsubAffiliation)> = Vec::new();
+                if self.profile == crate::PubsubServiceKind::Personal {
+                    people.push((self.address.to_string(), PubsubAffiliation::Owner));
                 }
                 let others = node.affiliations.iter();
                 people.extend(others.map(|(jid, it)| (jid.to_string(), *it)));
@@ -55,7 +59,7 @@ impl Service<'_> {
                     people.fold(list("affiliations", &name), Element::with_child),
                 ))
             }
-            OwnerRequest::Subscriptions(name) => {
+            ParsedPubsubOwnerRequest::Subscriptions(name) => {
                 let node = self.owned(&name, requester)?;
                 let people = node.subscriptions.iter().filter(|it| !it.pending);
                 let people = people.map(|it| {
@@ -67,23 +71,27 @@ impl Service<'_> {
                     people.fold(list("subscriptions", &name), Element::with_child),
                 ))
             }
-            OwnerRequest::SetAffiliations(name, people) => {
+            ParsedPubsubOwnerRequest::SetAffiliations(name, people) => {
                 self.set_affiliations(&name, people, requester)
             }
-            OwnerRequest::SetSubscriptions(name, people) => {
+            ParsedPubsubOwnerRequest::SetSubscriptions(name, people) => {
                 self.set_subscriptions(&name, people, requester)
             }
         }
     }
 
-    fn owned(&self, name: &str, requester: &Requester<'_>) -> Result<&Node, StanzaError> {
+    fn owned(
+        &self,
+        name: &str,
+        requester: &PubsubRequester<'_>,
+    ) -> Result<&PubsubNode, StanzaError> {
         let node = self.node(name)?;
         requester.must_own(node)?;
         Ok(node)
     }
 
     /// A change that rewrites the node's record.
-    fn reconfigure(&self, name: &str, node: Node) -> Change {
+    fn reconfigure(&self, name: &str, node: PubsubNode) -> PubsubNodeChange {
         let mut change = self.change(name, node);
         change.is_reconfigured = true;
         change
@@ -93,23 +101,23 @@ impl Service<'_> {
     fn configure(
         &self,
         name: &str,
-        form: &Form,
-        requester: &Requester<'_>,
-    ) -> Result<Work, StanzaError> {
+        form: &DataForm,
+        requester: &PubsubRequester<'_>,
+    ) -> Result<PubsubAction, StanzaError> {
         let node = self.owned(name, requester)?;
         if form.form_type == FormType::Cancel {
-            return Ok(Work::Answer(None));
+            return Ok(PubsubAction::Answer(None));
         }
         let mut node = node.clone();
         self.configure_node(&mut node, form)?;
-        if node.configuration.send_last() == crate::SendLast::Never {
+        if node.configuration.send_last() == crate::SendLastItemPolicy::Never {
             node.last = None;
         }
         let mut notices = Vec::new();
-        if node.configuration.is("notify_config") {
+        if node.configuration.is_enabled("notify_config") {
             let mut changed =
                 Element::new("configuration", EVENT).with_attribute("node", name.to_owned());
-            if node.configuration.is("deliver_payloads") {
+            if node.configuration.is_enabled("deliver_payloads") {
                 changed.push(node.configuration.form(FormType::Result).to_element());
             }
             notices = self.broadcast(changed, &node);
@@ -117,7 +125,7 @@ impl Service<'_> {
         let mut change = self.reconfigure(name, node);
         change.items = ItemsChange::Trim;
         change.notices = notices;
-        Ok(Work::Change(Box::new(change)))
+        Ok(PubsubAction::Change(Box::new(change)))
     }
 
     /// Deletes a node (§8.4).
@@ -125,8 +133,8 @@ impl Service<'_> {
         &self,
         name: &str,
         redirect: Option<Box<str>>,
-        requester: &Requester<'_>,
-    ) -> Result<Work, StanzaError> {
+        requester: &PubsubRequester<'_>,
+    ) -> Result<PubsubAction, StanzaError> {
         let node = self.owned(name, requester)?;
         let mut deleted = Element::new("delete", EVENT).with_attribute("node", name.to_owned());
         if let Some(uri) = redirect {
@@ -135,23 +143,27 @@ impl Service<'_> {
         }
         let mut change = self.change(name, node.clone());
         change.node = None;
-        if node.configuration.is("notify_delete") {
+        if node.configuration.is_enabled("notify_delete") {
             change.notices = self.broadcast(deleted, node);
         }
-        Ok(Work::Change(Box::new(change)))
+        Ok(PubsubAction::Change(Box::new(change)))
     }
 
     /// Purges all items of a node (§8.5).
-    fn purge(&self, name: &str, requester: &Requester<'_>) -> Result<Work, StanzaError> {
+    fn purge(
+        &self,
+        name: &str,
+        requester: &PubsubRequester<'_>,
+    ) -> Result<PubsubAction, StanzaError> {
         let node = self.owned(name, requester)?;
-        if !node.configuration.is("persist_items") {
+        if !node.configuration.is_enabled("persist_items") {
             return Err(unsupported("persistent-items"));
         }
         let purged = Element::new("purge", EVENT).with_attribute("node", name.to_owned());
         let mut change = self.change(name, node.clone());
         change.items = ItemsChange::Clear;
         change.notices = self.broadcast(purged, node);
-        Ok(Work::Change(Box::new(change)))
+        Ok(PubsubAction::Change(Box::new(change)))
     }
 
     /// Modifies affiliations (§8.9.2).
@@ -159,24 +171,24 @@ impl Service<'_> {
         &self,
         name: &str,
         people: Vec<(Jid, Box<str>)>,
-        requester: &Requester<'_>,
-    ) -> Result<Work, StanzaError> {
+        requester: &PubsubRequester<'_>,
+    ) -> Result<PubsubAction, StanzaError> {
         let mut node = self.owned(name, requester)?.clone();
         for (jid, wanted) in people {
-            let affiliation = Affiliation::from_name(&wanted);
+            let affiliation = PubsubAffiliation::from_name(&wanted);
             if affiliation.is_none() && *wanted != *"none" {
                 return Err(Condition::BadRequest.into());
             }
             node.set_affiliation(jid.bare(), affiliation);
         }
         // §8.9.2.4: a node must keep an owner.
-        if self.profile == crate::Profile::Shared && node.owners().next().is_none() {
+        if self.profile == crate::PubsubServiceKind::Shared && node.owners().next().is_none() {
             return Err(Condition::NotAcceptable.into());
         }
-        if node.affiliations.len() > self.most.people {
+        if node.affiliations.len() > self.limits.affiliates_or_subscribers {
             return Err(Condition::PolicyViolation.into());
         }
-        let is_outcast = |jid: &Jid| node.affiliation(jid) == Some(Affiliation::Outcast);
+        let is_outcast = |jid: &Jid| node.affiliation(jid) == Some(PubsubAffiliation::Outcast);
         let (gone, left): (Vec<_>, Vec<_>) =
             (node.subscriptions.iter().cloned()).partition(|it| is_outcast(&it.jid));
         let told = gone
@@ -186,7 +198,7 @@ impl Service<'_> {
         node.subscriptions = left;
         let mut change = self.reconfigure(name, node);
         change.notices = notices;
-        Ok(Work::Change(Box::new(change)))
+        Ok(PubsubAction::Change(Box::new(change)))
     }
 
     /// Modifies subscriptions (§8.8.2).
@@ -194,8 +206,8 @@ impl Service<'_> {
         &self,
         name: &str,
         people: Vec<(Jid, Box<str>)>,
-        requester: &Requester<'_>,
-    ) -> Result<Work, StanzaError> {
+        requester: &PubsubRequester<'_>,
+    ) -> Result<PubsubAction, StanzaError> {
         let mut node = self.owned(name, requester)?.clone();
         let mut notices = Vec::new();
         for (jid, state) in people {
@@ -205,7 +217,7 @@ impl Service<'_> {
                 _ => return Err(Condition::NotAcceptable.into()),
             };
             let earlier = node.subscription(&jid).map(|it| !it.pending);
-            if is_subscribed && node.affiliation(&jid) == Some(Affiliation::Outcast) {
+            if is_subscribed && node.affiliation(&jid) == Some(PubsubAffiliation::Outcast) {
                 return Err(Condition::NotAcceptable.into());
             }
             if earlier == Some(is_subscribed) || (earlier.is_none() && !is_subscribed) {
@@ -215,11 +227,11 @@ impl Service<'_> {
             notices.extend(self.notify_state(name, &jid, &state));
             if is_subscribed {
                 let (subscribed, pending) = (jid.clone(), false);
-                node.subscriptions.push(Subscription { jid, pending });
-                notices.extend(self.last_for(name, &node, &subscribed));
+                node.subscriptions.push(PubsubSubscription { jid, pending });
+                notices.extend(self.last_item_for_subscriber(name, &node, &subscribed));
             }
         }
-        if node.subscriptions.len() > self.most.people {
+        if node.subscriptions.len() > self.limits.affiliates_or_subscribers {
             return Err(specific(
                 Condition::PolicyViolation,
                 "too-many-subscriptions",
@@ -227,12 +239,16 @@ impl Service<'_> {
         }
         let mut change = self.reconfigure(name, node);
         change.notices = notices;
-        Ok(Work::Change(Box::new(change)))
+        Ok(PubsubAction::Change(Box::new(change)))
     }
 
     /// Handles an owner's decision on a pending subscription (§8.6). Returns `None` if the form is not such a
     /// decision, or changes nothing.
-    pub fn approval(&self, form: &Form, requester: &Requester<'_>) -> Option<Work> {
+    pub fn approval(
+        &self,
+        form: &DataForm,
+        requester: &PubsubRequester<'_>,
+    ) -> Option<PubsubAction> {
         if form.form_type != FormType::Submit || form.kind() != Some(AUTHORIZATION) {
             return None;
         }
@@ -249,19 +265,19 @@ impl Service<'_> {
     }
 }
 
-fn answer(content: Element) -> Work {
-    Work::Answer(Some(Element::new("pubsub", OWNER).with_child(content)))
+fn answer(content: Element) -> PubsubAction {
+    PubsubAction::Answer(Some(Element::new("pubsub", OWNER).with_child(content)))
 }
 
 fn list(what: &'static str, node: &str) -> Element {
     Element::new(what, OWNER).with_attribute("node", node.to_owned())
 }
 
-// === impl Node ===
+// === impl PubsubNode ===
 
-impl Node {
+impl PubsubNode {
     /// Sets or removes an affiliation.
-    fn set_affiliation(&mut self, jid: BareJid, affiliation: Option<Affiliation>) {
+    fn set_affiliation(&mut self, jid: BareJid, affiliation: Option<PubsubAffiliation>) {
         self.affiliations.retain(|(other, _)| *other != jid);
         self.affiliations.extend(affiliation.map(|it| (jid, it)));
     }

@@ -1,17 +1,17 @@
 //! §7: publishing and retracting items.
 
-use rookery_stanza::payload::data_form::Form;
+use rookery_stanza::payload::data_form::DataForm;
 use rookery_stanza::{Condition, StanzaError};
 use rookery_xml::Element;
 
-use super::change::{Change, ItemsChange};
-use super::{Service, Work};
-use crate::access::Requester;
-use crate::affiliation::Affiliation;
-use crate::configuration::Configuration;
+use super::change::{ItemsChange, PubsubNodeChange};
+use super::{PubsubAction, PubsubEngine};
+use crate::access::PubsubRequester;
+use crate::affiliation::PubsubAffiliation;
+use crate::configuration::PubsubNodeConfig;
 use crate::error::{specific, unsupported};
-use crate::item::Item;
-use crate::node::Node;
+use crate::item::PubsubItem;
+use crate::node::PubsubNode;
 use crate::{PUBSUB, configuration};
 
 /// The default item id on a singleton node (§12.20).
@@ -20,27 +20,28 @@ const CURRENT: &str = "current";
 /// An item as a publisher sends it: its id, and its payloads.
 type SubmittedItem = (Option<Box<str>>, Vec<Element>);
 
-// === impl Service ===
+// === impl PubsubEngine ===
 
-impl Service<'_> {
+impl PubsubEngine<'_> {
     /// Publishes an item (§7.1). Auto-creates the node if the requester may create nodes (§7.1.4).
     pub(super) fn publish(
         &self,
         name: &str,
         item: Option<SubmittedItem>,
-        options: Option<&Form>,
-        requester: &Requester<'_>,
-    ) -> Result<Work, StanzaError> {
+        options: Option<&DataForm>,
+        requester: &PubsubRequester<'_>,
+    ) -> Result<PubsubAction, StanzaError> {
         let (node, is_new) = match self.nodes.get(name) {
             Some(node) => {
                 if !requester.may_publish(node) {
                     return Err(Condition::Forbidden.into());
                 }
-                let is_met = options.is_none_or(|it| node.configuration.meets(it, self.most));
+                let is_met = options
+                    .is_none_or(|it| node.configuration.meets_preconditions(it, self.limits));
                 if !is_met {
                     return Err(specific(Condition::Conflict, "precondition-not-met"));
                 }
-                (Node::clone(node), false)
+                (PubsubNode::clone(node), false)
             }
             None => (self.auto_create(options, requester)?, true),
         };
@@ -57,23 +58,23 @@ impl Service<'_> {
         change.items = ItemsChange::Publish(item);
         change.audience = audience;
         change.answer = Some(Element::new("pubsub", PUBSUB).with_child(publish));
-        Ok(Work::Change(Box::new(change)))
+        Ok(PubsubAction::Change(Box::new(change)))
     }
 
     /// Auto-creates a node, configured by the publish options.
     fn auto_create(
         &self,
-        options: Option<&Form>,
-        requester: &Requester<'_>,
-    ) -> Result<Node, StanzaError> {
-        if !requester.creates {
+        options: Option<&DataForm>,
+        requester: &PubsubRequester<'_>,
+    ) -> Result<PubsubNode, StanzaError> {
+        if !requester.may_create {
             return Err(crate::error::not_found());
         }
         let mut node = self.new_node(requester)?;
         if let Some(options) = options {
-            let set = node.configuration.set(options, self.most);
+            let set = node.configuration.set(options, self.limits);
             // XEP-0060 §7.1.5: fail if the publish options contain an unknown or invalid field.
-            if set.is_err() || !node.configuration.meets(options, self.most) {
+            if set.is_err() || !node.configuration.meets_preconditions(options, self.limits) {
                 return Err(specific(Condition::Conflict, "precondition-not-met"));
             }
             self.check_access(&node.configuration)?;
@@ -85,12 +86,12 @@ impl Service<'_> {
     fn item(
         &self,
         sent: Option<SubmittedItem>,
-        configuration: &Configuration,
-        requester: &Requester<'_>,
-    ) -> Result<Option<Item>, StanzaError> {
+        configuration: &PubsubNodeConfig,
+        requester: &PubsubRequester<'_>,
+    ) -> Result<Option<PubsubItem>, StanzaError> {
         let bad = |name| specific(Condition::BadRequest, name);
-        let persists = configuration.is("persist_items");
-        let has_payloads = configuration.is("deliver_payloads");
+        let persists = configuration.is_enabled("persist_items");
+        let has_payloads = configuration.is_enabled("deliver_payloads");
         let Some((id, mut payloads)) = sent else {
             return if persists || has_payloads {
                 Err(bad("item-required"))
@@ -110,7 +111,7 @@ impl Service<'_> {
             None => {}
             Some(payload) => {
                 let most = configuration.number("max_payload_size");
-                let most = most.unwrap_or(self.most.item_bytes.into());
+                let most = most.unwrap_or(self.limits.item_bytes.into());
                 if payload.to_bytes("").len() as u64 > most {
                     return Err(specific(Condition::NotAcceptable, "payload-too-big"));
                 }
@@ -118,9 +119,9 @@ impl Service<'_> {
         }
         let made = || match configuration.number("max_items") {
             Some(1) => CURRENT.into(),
-            _ => self.fresh.into(),
+            _ => self.id_prefix.into(),
         };
-        Ok(Some(Item {
+        Ok(Some(PubsubItem {
             id: id.unwrap_or_else(made),
             payload,
             publisher: requester.jid.bare(),
@@ -134,40 +135,44 @@ impl Service<'_> {
         name: &str,
         id: Box<str>,
         notify: bool,
-        requester: &Requester<'_>,
-    ) -> Result<Work, StanzaError> {
+        requester: &PubsubRequester<'_>,
+    ) -> Result<PubsubAction, StanzaError> {
         let node = self.node(name)?;
         let by = match requester.affiliation(node) {
-            Some(Affiliation::Owner) => None,
+            Some(PubsubAffiliation::Owner) => None,
             _ if requester.may_publish(node) => Some(requester.jid.clone()),
             _ => return Err(Condition::Forbidden.into()),
         };
-        if !node.configuration.is("persist_items") {
+        if !node.configuration.is_enabled("persist_items") {
             return Err(unsupported("persistent-items"));
         }
         let audience = self.audience(node, None);
-        let mut change = self.change(name, Node::clone(node));
+        let mut change = self.change(name, PubsubNode::clone(node));
         change.items = ItemsChange::Retract { id, by, notify };
         change.audience = audience;
-        Ok(Work::Change(Box::new(change)))
+        Ok(PubsubAction::Change(Box::new(change)))
     }
 
     /// Raises the node's `max_items` if it cannot hold this many items.
     ///
     /// # Errors
     /// The number exceeds the server's limit.
-    pub fn with_room_for(&self, mut change: Change, items: usize) -> Result<Change, StanzaError> {
-        let limit = self.most.items as usize;
+    pub fn ensure_capacity(
+        &self,
+        mut change: PubsubNodeChange,
+        items: usize,
+    ) -> Result<PubsubNodeChange, StanzaError> {
+        let limit = self.limits.items as usize;
         if items > limit {
             let text = format!("a node holds at most {limit} items");
             return Err(StanzaError::new(Condition::PolicyViolation).with_text(text));
         }
-        if items > change.most
+        if items > change.max_items
             && let Some(node) = &mut change.node
         {
             node.configuration
                 .set_stored("max_items", vec!["max".into()]);
-            change.most = limit;
+            change.max_items = limit;
             change.is_reconfigured = true;
         }
         Ok(change)
@@ -180,18 +185,18 @@ impl Service<'_> {
     ///
     /// # Errors
     /// The account has reached its node limit.
-    pub fn on_behalf(
+    pub fn change_as_account(
         &self,
         name: &str,
         settings: &[(&'static str, &'static str)],
-    ) -> Result<Change, StanzaError> {
-        let requester = Requester {
+    ) -> Result<PubsubNodeChange, StanzaError> {
+        let requester = PubsubRequester {
             jid: self.address.as_jid(),
             is_account: true,
-            creates: true,
+            may_create: true,
         };
         let (node, is_new) = if let Some(node) = self.nodes.get(name) {
-            (Node::clone(node), false)
+            (PubsubNode::clone(node), false)
         } else {
             let mut node = self.new_node(&requester)?;
             for (setting, value) in settings {
@@ -208,31 +213,30 @@ impl Service<'_> {
     }
 
     /// Creates an empty change for a node.
-    pub(super) fn change(&self, name: &str, node: Node) -> Change {
+    pub(super) fn change(&self, name: &str, node: PubsubNode) -> PubsubNodeChange {
         let most = node.configuration.number("max_items");
-        let most = most.map_or(self.most.items, |it| it.try_into().unwrap_or(u32::MAX));
-        Change {
+        let most = most.map_or(self.limits.items, |it| it.try_into().unwrap_or(u32::MAX));
+        PubsubNodeChange {
             address: self.address.clone(),
             name: name.into(),
             node: Some(node),
             is_reconfigured: false,
             items: ItemsChange::Untouched,
             answer: None,
-            audience: crate::event::Audience::default(),
+            audience: crate::event::NotificationRecipients::default(),
             notices: Vec::new(),
-            fresh: self.fresh.into(),
+            id_prefix: self.id_prefix.into(),
             now: self.now,
-            most: most.min(self.most.items) as usize,
+            max_items: most.min(self.limits.items) as usize,
         }
     }
 
     /// Rejects an access model that the service does not support (§8.1.2).
-    pub(super) fn check_access(&self, configuration: &Configuration) -> Result<(), StanzaError> {
+    pub(super) fn check_access(&self, configuration: &PubsubNodeConfig) -> Result<(), StanzaError> {
         match self.profile {
-            configuration::Profile::Shared if configuration.needs_roster() => Err(specific(
-                Condition::NotAcceptable,
-                "unsupported-access-model",
-            )),
+            configuration::PubsubServiceKind::Shared if configuration.needs_roster() => Err(
+                specific(Condition::NotAcceptable, "unsupported-access-model"),
+            ),
             _ => Ok(()),
         }
     }

@@ -1,16 +1,18 @@
 //! §6.5: retrieving items.
 
-use rookery_stanza::payload::result_set::{Ends, PagePosition, SetRequest, SetResult};
+use rookery_stanza::payload::result_set::{
+    PageBounds, PagePosition, ResultSetReply, ResultSetRequest,
+};
 use rookery_stanza::{BareJid, StanzaError, ns};
-use rookery_storage::records::{AccountRecords, refusal};
+use rookery_storage::records::{AccountRecords, to_stanza_error};
 use rookery_xml::Element;
 
-use super::{Service, Work};
+use super::{PubsubAction, PubsubEngine};
 use crate::PUBSUB;
-use crate::access::Requester;
+use crate::access::PubsubRequester;
 use crate::error::{not_found, unsupported};
-use crate::item::Item;
-use crate::store::{self, Index};
+use crate::item::PubsubItem;
+use crate::store::{self, PubsubItemIndex};
 
 /// Maximum payload bytes in one response, unless a single item is larger. The requester fetches the remaining items by
 /// paging (§6.5.4).
@@ -20,13 +22,13 @@ const READ_BATCH_SIZE: usize = 50;
 
 /// An authorised read of a node's items.
 #[derive(Debug)]
-pub struct ItemRead {
+pub struct PubsubItemQuery {
     address: BareJid,
     node: Box<str>,
-    what: ItemSelection,
+    selection: ItemSelection,
     with_publisher: bool,
     /// Items published before this time have expired, in unix milliseconds.
-    expired: u64,
+    expiry_cutoff: u64,
 }
 
 /// Which items are requested.
@@ -35,32 +37,32 @@ enum ItemSelection {
     /// The items with these ids.
     Ids(Vec<Box<str>>),
     /// A page, optionally of only the newest `max_items`.
-    Page(SetRequest, Option<u32>),
+    Page(ResultSetRequest, Option<u32>),
     /// Only the ids, for service discovery (§5.5).
     Names,
 }
 
-// === impl Service ===
+// === impl PubsubEngine ===
 
-impl Service<'_> {
+impl PubsubEngine<'_> {
     pub(super) fn items(
         &self,
         name: &str,
         ids: Vec<Box<str>>,
         newest: Option<u32>,
-        page: SetRequest,
-        requester: &Requester<'_>,
-    ) -> Result<Work, StanzaError> {
+        page: ResultSetRequest,
+        requester: &PubsubRequester<'_>,
+    ) -> Result<PubsubAction, StanzaError> {
         let node = self.node(name)?;
-        node.admits(requester, self.contacts, false)?;
-        if !node.configuration.is("persist_items") {
+        node.check_read_access(requester, self.contacts, false)?;
+        if !node.configuration.is_enabled("persist_items") {
             // §6.5.5: a node that stores no items returns only its cached last item, if it has one.
             let last = node
                 .last
                 .as_ref()
                 .ok_or_else(|| unsupported("persistent-items"))?;
             let names_publisher = node.configuration.names_publisher();
-            return Ok(Work::Answer(Some(answer(
+            return Ok(PubsubAction::Answer(Some(answer(
                 name,
                 std::slice::from_ref(last),
                 names_publisher,
@@ -71,28 +73,41 @@ impl Service<'_> {
         } else {
             ItemSelection::Ids(ids)
         };
-        Ok(Work::Read(self.reading(name, what, node)))
+        Ok(PubsubAction::Read(self.item_query(name, what, node)))
     }
 
     /// Lists the ids of a node's items (§5.5).
-    pub fn item_names(&self, name: &str, requester: &Requester<'_>) -> Result<Work, StanzaError> {
+    pub fn item_names(
+        &self,
+        name: &str,
+        requester: &PubsubRequester<'_>,
+    ) -> Result<PubsubAction, StanzaError> {
         let node = self.node(name)?;
-        node.admits(requester, self.contacts, false)?;
-        Ok(Work::Read(self.reading(name, ItemSelection::Names, node)))
+        node.check_read_access(requester, self.contacts, false)?;
+        Ok(PubsubAction::Read(self.item_query(
+            name,
+            ItemSelection::Names,
+            node,
+        )))
     }
 
-    fn reading(&self, name: &str, what: ItemSelection, node: &crate::Node) -> ItemRead {
-        ItemRead {
+    fn item_query(
+        &self,
+        name: &str,
+        what: ItemSelection,
+        node: &crate::PubsubNode,
+    ) -> PubsubItemQuery {
+        PubsubItemQuery {
             address: self.address.clone(),
             node: name.into(),
-            what,
+            selection: what,
             with_publisher: node.configuration.names_publisher(),
-            expired: node.configuration.expired(self.now),
+            expiry_cutoff: node.configuration.expiry_cutoff(self.now),
         }
     }
 }
 
-fn answer(node: &str, items: &[Item], with_publisher: bool) -> Element {
+fn answer(node: &str, items: &[PubsubItem], with_publisher: bool) -> Element {
     let list = Element::new("items", PUBSUB).with_attribute("node", node.to_owned());
     let list = items.iter().fold(list, |list, item| {
         list.with_child(item.to_element(PUBSUB, with_publisher))
@@ -100,24 +115,24 @@ fn answer(node: &str, items: &[Item], with_publisher: bool) -> Element {
     Element::new("pubsub", PUBSUB).with_child(list)
 }
 
-// === impl ItemRead ===
+// === impl PubsubItemQuery ===
 
-impl ItemRead {
+impl PubsubItemQuery {
     /// Reads the items and builds the payload of the response.
     ///
     /// # Errors
     /// The store fails, or there is no such page.
     pub async fn perform(self, records: &AccountRecords) -> Result<Option<Element>, StanzaError> {
-        let failed = |error| refusal(&error);
+        let failed = |error| to_stanza_error(&error);
         let (address, node) = (&self.address, &*self.node);
-        if let ItemSelection::Ids(ids) = &self.what {
+        if let ItemSelection::Ids(ids) = &self.selection {
             let ids: Vec<&str> = ids.iter().map(|id| &**id).collect();
             let items = self.read_fitting(records, &ids).await?;
             return Ok(Some(answer(node, &items, self.with_publisher)));
         }
         let mut index = store::index(records, address, node).await.map_err(failed)?;
-        index.expire(self.expired);
-        let ItemSelection::Page(page, newest) = &self.what else {
+        index.expire(self.expiry_cutoff);
+        let ItemSelection::Page(page, newest) = &self.selection else {
             return Ok(Some(self.names(&index)));
         };
         if let Some(newest) = newest {
@@ -127,7 +142,7 @@ impl ItemRead {
         let ids: Vec<&str> = index.entries.iter().map(|entry| &*entry.id).collect();
         let asked = page.select(&ids, usize::MAX).ok_or_else(not_found)?;
         let mut wanted = ids.get(asked.clone()).unwrap_or_default().to_vec();
-        let from_newest = match page.place {
+        let from_newest = match page.position {
             PagePosition::Before(_) | PagePosition::Last => true,
             PagePosition::First => newest.is_some(),
             PagePosition::After(_) | PagePosition::Index(_) => false,
@@ -143,17 +158,26 @@ impl ItemRead {
         }
         let answer = answer(node, &items, self.with_publisher);
         let is_whole = items.len() == ids.len();
-        if is_whole && *page == SetRequest::default() {
+        if is_whole && *page == ResultSetRequest::default() {
             return Ok(Some(answer));
         }
-        let ends = items.first().zip(items.last()).map(|(first, last)| Ends {
-            first: first.id.clone(),
-            index: Some(start as u64),
-            last: last.id.clone(),
-        });
+        let ends = items
+            .first()
+            .zip(items.last())
+            .map(|(first, last)| PageBounds {
+                first: first.id.clone(),
+                index: Some(start as u64),
+                last: last.id.clone(),
+            });
         let count = Some(ids.len() as u64);
         Ok(Some(
-            answer.with_child(SetResult { ends, count }.to_element()),
+            answer.with_child(
+                ResultSetReply {
+                    bounds: ends,
+                    count,
+                }
+                .to_element(),
+            ),
         ))
     }
 
@@ -162,12 +186,15 @@ impl ItemRead {
         &self,
         records: &AccountRecords,
         ids: &[&str],
-    ) -> Result<Vec<Item>, StanzaError> {
+    ) -> Result<Vec<PubsubItem>, StanzaError> {
         let (mut items, mut bytes) = (Vec::new(), 0);
         for ids in ids.chunks(READ_BATCH_SIZE) {
             let found = store::items(records, &self.address, &self.node, ids).await;
-            let found = found.map_err(|error| refusal(&error))?;
-            for item in found.into_iter().filter(|it| it.published >= self.expired) {
+            let found = found.map_err(|error| to_stanza_error(&error))?;
+            for item in found
+                .into_iter()
+                .filter(|it| it.published >= self.expiry_cutoff)
+            {
                 bytes += item.payload.as_ref().map_or(0, |it| it.to_bytes("").len());
                 if bytes > PAGE_BYTES && !items.is_empty() {
                     return Ok(items);
@@ -178,7 +205,7 @@ impl ItemRead {
         Ok(items)
     }
 
-    fn names(&self, index: &Index) -> Element {
+    fn names(&self, index: &PubsubItemIndex) -> Element {
         let query = Element::new("query", ns::DISCO_ITEMS);
         let query = query.with_attribute("node", self.node.to_string());
         index.entries.iter().fold(query, |query, entry| {

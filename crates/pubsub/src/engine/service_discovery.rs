@@ -1,11 +1,11 @@
 //! §5.1, §5.2: discovery of the service's features and nodes.
 
-use rookery_stanza::payload::result_set::{Ends, SetRequest, SetResult};
+use rookery_stanza::payload::result_set::{PageBounds, ResultSetReply, ResultSetRequest};
 use rookery_stanza::{Condition, StanzaError, ns};
 use rookery_xml::Element;
 
-use crate::access::Requester;
-use crate::engine::{Service, Work};
+use crate::access::PubsubRequester;
+use crate::engine::{PubsubAction, PubsubEngine};
 use crate::{OWNER, PUBSUB};
 
 /// Maximum number of nodes per response.
@@ -46,9 +46,9 @@ const FEATURES: &[&str] = &[
     "subscription-notifications",
 ];
 
-// === impl Service ===
+// === impl PubsubEngine ===
 
-impl Service<'_> {
+impl PubsubEngine<'_> {
     /// Answers disco#info for the service or one of its nodes.
     ///
     /// # Errors
@@ -56,10 +56,10 @@ impl Service<'_> {
     pub fn describe(
         &self,
         node: Option<&str>,
-        requester: &Requester<'_>,
-    ) -> Result<Work, StanzaError> {
+        requester: &PubsubRequester<'_>,
+    ) -> Result<PubsubAction, StanzaError> {
         if let Some(node) = node.filter(|node| !node.is_empty()) {
-            return Ok(Work::Answer(Some(self.node_info(node, requester)?)));
+            return Ok(PubsubAction::Answer(Some(self.node_info(node, requester)?)));
         }
         let identity = Element::new("identity", ns::DISCO_INFO)
             .with_attribute("category", "pubsub")
@@ -79,7 +79,7 @@ impl Service<'_> {
         let info = features.fold(query, |query, var| {
             query.with_child(Element::new("feature", ns::DISCO_INFO).with_attribute("var", var))
         });
-        Ok(Work::Answer(Some(info)))
+        Ok(PubsubAction::Answer(Some(info)))
     }
 
     /// Answers disco#items with the service's nodes, paged (XEP-0059) if there are many, or with the items of one
@@ -87,11 +87,15 @@ impl Service<'_> {
     ///
     /// # Errors
     /// The request is malformed, or names a node that the requester may not see.
-    pub fn list(&self, query: &Element, requester: &Requester<'_>) -> Result<Work, StanzaError> {
+    pub fn list(
+        &self,
+        query: &Element,
+        requester: &PubsubRequester<'_>,
+    ) -> Result<PubsubAction, StanzaError> {
         if let Some(node) = query.attribute("node").filter(|node| !node.is_empty()) {
             return self.item_names(node, requester);
         }
-        let request = SetRequest::of(query).map_err(|_| Condition::BadRequest)?;
+        let request = ResultSetRequest::of(query).map_err(|_| Condition::BadRequest)?;
         let nodes = self.node_items(requester);
         let names: Vec<&str> = nodes.iter().filter_map(|it| it.attribute("node")).collect();
         let page = request
@@ -99,7 +103,7 @@ impl Service<'_> {
             .ok_or(Condition::ItemNotFound)?;
         let shown = names.get(page.clone()).unwrap_or_default();
         let ends = shown.first().zip(shown.last());
-        let ends = ends.map(|(first, last)| Ends {
+        let ends = ends.map(|(first, last)| PageBounds {
             first: (*first).into(),
             index: Some(page.start as u64),
             last: (*last).into(),
@@ -113,10 +117,16 @@ impl Service<'_> {
             .take(page.len())
             .cloned()
             .fold(answer, Element::with_child);
-        Ok(Work::Answer(Some(if is_whole {
+        Ok(PubsubAction::Answer(Some(if is_whole {
             answer
         } else {
-            answer.with_child(SetResult { ends, count }.to_element())
+            answer.with_child(
+                ResultSetReply {
+                    bounds: ends,
+                    count,
+                }
+                .to_element(),
+            )
         })))
     }
 }

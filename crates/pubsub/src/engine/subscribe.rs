@@ -1,17 +1,17 @@
 //! §5.6, §5.7, §6.1, §6.2: subscribing, and retrieving one's own subscriptions and affiliations.
 
-use rookery_stanza::payload::data_form::{Field, FieldType, Form, FormType};
-use rookery_stanza::{BareJid, Condition, ErrorType, Jid, Stanza, StanzaError};
+use rookery_stanza::payload::data_form::{DataForm, FormField, FormFieldType, FormType};
+use rookery_stanza::{BareJid, Condition, Jid, Stanza, StanzaError, StanzaErrorType};
 use rookery_xml::Element;
 
-use super::{Service, Work};
-use crate::access::Requester;
-use crate::affiliation::Affiliation;
-use crate::configuration::{AccessModel, SendLast};
+use super::{PubsubAction, PubsubEngine};
+use crate::access::PubsubRequester;
+use crate::affiliation::PubsubAffiliation;
+use crate::configuration::{AccessModel, SendLastItemPolicy};
 use crate::error::{no_such_subscriber, specific, unsupported};
-use crate::event::{self, Notice};
-use crate::node::Node;
-use crate::subscription::Subscription;
+use crate::event::{self, PubsubNotification};
+use crate::node::PubsubNode;
+use crate::subscription::PubsubSubscription;
 use crate::{EVENT, PUBSUB};
 
 /// The `FORM_TYPE` of requests for approval (§8.6).
@@ -29,23 +29,23 @@ fn answer(content: Element) -> Element {
     Element::new("pubsub", PUBSUB).with_child(content)
 }
 
-// === impl Service ===
+// === impl PubsubEngine ===
 
-impl Service<'_> {
+impl PubsubEngine<'_> {
     pub(super) fn subscribe(
         &self,
         name: &str,
         jid: Jid,
-        requester: &Requester<'_>,
-    ) -> Result<Work, StanzaError> {
+        requester: &PubsubRequester<'_>,
+    ) -> Result<PubsubAction, StanzaError> {
         if jid.bare_str() != requester.jid.bare_str() {
             return Err(specific(Condition::BadRequest, "invalid-jid"));
         }
         let node = self.node(name)?;
-        if !node.configuration.is("subscribe") {
+        if !node.configuration.is_enabled("subscribe") {
             return Err(unsupported("subscribe"));
         }
-        node.admits(requester, self.contacts, true)?;
+        node.check_read_access(requester, self.contacts, true)?;
         match node.subscription(&jid) {
             // §6.1.3.7: a second request is an error while the first awaits approval.
             Some(it) if it.pending => {
@@ -54,56 +54,66 @@ impl Service<'_> {
             // §6.1.6: a repeated request returns the current state.
             Some(it) => {
                 let state = subscription(PUBSUB, name, &jid, it.state());
-                return Ok(Work::Answer(Some(answer(state))));
+                return Ok(PubsubAction::Answer(Some(answer(state))));
             }
             None => {}
         }
-        if node.subscriptions.len() >= self.most.people {
+        if node.subscriptions.len() >= self.limits.affiliates_or_subscribers {
             let error = specific(Condition::PolicyViolation, "too-many-subscriptions");
-            return Err(error.with_type(ErrorType::Wait));
+            return Err(error.with_type(StanzaErrorType::Wait));
         }
         let belongs = requester.affiliation(node).is_some();
         let pending = node.configuration.access() == AccessModel::Authorize && !belongs;
-        let new = Subscription { jid, pending };
+        let new = PubsubSubscription { jid, pending };
         let state = subscription(PUBSUB, name, &new.jid, new.state());
         let notices = if pending {
-            self.ask_owners(name, node, &new.jid)
+            self.request_approval(name, node, &new.jid)
         } else {
-            let last = self.last_for(name, node, &new.jid);
+            let last = self.last_item_for_subscriber(name, node, &new.jid);
             let owners = self.notify_owners(name, node, &new.jid, new.state());
             last.into_iter().chain(owners).collect()
         };
-        let mut changed = Node::clone(node);
+        let mut changed = PubsubNode::clone(node);
         changed.subscriptions.push(new);
         let mut change = self.change(name, changed);
         change.is_reconfigured = true;
         change.answer = Some(answer(state));
         change.notices = notices;
-        Ok(Work::Change(Box::new(change)))
+        Ok(PubsubAction::Change(Box::new(change)))
     }
 
     /// The last published item for a new subscriber who may see it (§6.1.7).
-    pub(super) fn last_for(&self, name: &str, node: &Node, to: &Jid) -> Option<Notice> {
+    pub(super) fn last_item_for_subscriber(
+        &self,
+        name: &str,
+        node: &PubsubNode,
+        to: &Jid,
+    ) -> Option<PubsubNotification> {
         let configuration = &node.configuration;
-        let sends =
-            configuration.send_last() != SendLast::Never && node.may_notify(to, self.contacts);
+        let sends = configuration.send_last() != SendLastItemPolicy::Never
+            && node.may_notify(to, self.contacts);
         let item = node.current_last(self.now).filter(|_| sends)?;
-        let id = format!("{}-last", self.fresh);
-        Some(Notice {
+        let id = format!("{}-last", self.id_prefix);
+        Some(PubsubNotification {
             stanza: event::last(self.address, &id, name, item, configuration),
             to: vec![to.clone()],
         })
     }
 
     /// Asks the owners to approve a subscription (§8.6).
-    pub(super) fn ask_owners(&self, name: &str, node: &Node, jid: &Jid) -> Vec<Notice> {
+    pub(super) fn request_approval(
+        &self,
+        name: &str,
+        node: &PubsubNode,
+        jid: &Jid,
+    ) -> Vec<PubsubNotification> {
         let field = |name, label, value: String| {
-            let field = Field::new(name).with_type(FieldType::TextSingle);
+            let field = FormField::new(name).with_type(FormFieldType::TextSingle);
             field.with_label(label).with_value(value)
         };
-        let allow = Field::new("pubsub#allow").with_type(FieldType::Boolean);
+        let allow = FormField::new("pubsub#allow").with_type(FormFieldType::Boolean);
         let allow = allow.with_label("Allow this subscription?").with_value("0");
-        let form = Form::of_kind(FormType::Form, AUTHORIZATION)
+        let form = DataForm::of_kind(FormType::Form, AUTHORIZATION)
             .with_title("Subscription request")
             .with_field(field("pubsub#node", "Node", name.to_owned()))
             .with_field(field(
@@ -113,21 +123,29 @@ impl Service<'_> {
             ))
             .with_field(allow);
         let message = Stanza::message(rookery_stanza::MessageType::Normal);
-        let message = message.with_from(self.address.to_jid()).with_id(self.fresh);
-        vec![Notice {
+        let message = message
+            .with_from(self.address.to_jid())
+            .with_id(self.id_prefix);
+        vec![PubsubNotification {
             stanza: message.with_payload(form.to_element()),
             to: self.owners(node),
         }]
     }
 
     /// Notifies the owners of a subscription change, if `pubsub#notify_sub` is on (§16.4.4).
-    fn notify_owners(&self, name: &str, node: &Node, jid: &Jid, state: &str) -> Option<Notice> {
-        let is_wanted = node.configuration.is("notify_sub");
+    fn notify_owners(
+        &self,
+        name: &str,
+        node: &PubsubNode,
+        jid: &Jid,
+        state: &str,
+    ) -> Option<PubsubNotification> {
+        let is_wanted = node.configuration.is_enabled("notify_sub");
         is_wanted.then(|| self.notice(subscription(EVENT, name, jid, state), self.owners(node)))?
     }
 
-    fn owners(&self, node: &Node) -> Vec<Jid> {
-        let account = (self.profile == crate::Profile::Personal).then_some(self.address);
+    fn owners(&self, node: &PubsubNode) -> Vec<Jid> {
+        let account = (self.profile == crate::PubsubServiceKind::Personal).then_some(self.address);
         node.owners().chain(account).map(BareJid::to_jid).collect()
     }
 
@@ -135,8 +153,8 @@ impl Service<'_> {
         &self,
         name: &str,
         jid: &Jid,
-        requester: &Requester<'_>,
-    ) -> Result<Work, StanzaError> {
+        requester: &PubsubRequester<'_>,
+    ) -> Result<PubsubAction, StanzaError> {
         let node = self.node(name)?;
         if jid.bare_str() != requester.jid.bare_str() {
             return Err(Condition::Forbidden.into());
@@ -144,7 +162,7 @@ impl Service<'_> {
         if node.subscription(jid).is_none() {
             return Err(no_such_subscriber());
         }
-        let mut changed = Node::clone(node);
+        let mut changed = PubsubNode::clone(node);
         changed.subscriptions.retain(|it| it.jid != *jid);
         let mut change = self.change(name, changed);
         change.is_reconfigured = true;
@@ -152,15 +170,15 @@ impl Service<'_> {
         change
             .notices
             .extend(self.notify_owners(name, node, jid, "none"));
-        Ok(Work::Change(Box::new(change)))
+        Ok(PubsubAction::Change(Box::new(change)))
     }
 
     /// Lists the requester's subscriptions (§5.6).
     pub(super) fn subscriptions(
         &self,
         only: Option<&str>,
-        requester: &Requester<'_>,
-    ) -> Result<Work, StanzaError> {
+        requester: &PubsubRequester<'_>,
+    ) -> Result<PubsubAction, StanzaError> {
         let mut list = Element::new("subscriptions", PUBSUB);
         for (name, node) in self.selected_nodes(only)? {
             let own = node.subscriptions.iter();
@@ -168,32 +186,32 @@ impl Service<'_> {
                 list.push(subscription(PUBSUB, name, &it.jid, it.state()));
             }
         }
-        Ok(Work::Answer(Some(answer(with_node(list, only)))))
+        Ok(PubsubAction::Answer(Some(answer(with_node(list, only)))))
     }
 
     /// Lists the requester's affiliations (§5.7).
     pub(super) fn affiliations(
         &self,
         only: Option<&str>,
-        requester: &Requester<'_>,
-    ) -> Result<Work, StanzaError> {
+        requester: &PubsubRequester<'_>,
+    ) -> Result<PubsubAction, StanzaError> {
         let mut list = Element::new("affiliations", PUBSUB);
         for (name, node) in self.selected_nodes(only)? {
             if let Some(affiliation) = requester.affiliation(node) {
                 let affiliation = Element::new("affiliation", PUBSUB)
                     .with_attribute("node", name.to_owned())
-                    .with_attribute("affiliation", Affiliation::as_str(affiliation));
+                    .with_attribute("affiliation", PubsubAffiliation::as_str(affiliation));
                 list.push(affiliation);
             }
         }
-        Ok(Work::Answer(Some(answer(with_node(list, only)))))
+        Ok(PubsubAction::Answer(Some(answer(with_node(list, only)))))
     }
 
     /// The named node, or all nodes.
     fn selected_nodes<'a>(
         &'a self,
         only: Option<&'a str>,
-    ) -> Result<Vec<(&'a str, &'a Node)>, StanzaError> {
+    ) -> Result<Vec<(&'a str, &'a PubsubNode)>, StanzaError> {
         match only {
             Some(name) => Ok(vec![(name, self.node(name)?)]),
             None => Ok(self
@@ -205,7 +223,12 @@ impl Service<'_> {
     }
 
     /// Notifies a subscriber that the subscription state has changed (§12.13).
-    pub(super) fn notify_state(&self, name: &str, jid: &Jid, state: &str) -> Option<Notice> {
+    pub(super) fn notify_state(
+        &self,
+        name: &str,
+        jid: &Jid,
+        state: &str,
+    ) -> Option<PubsubNotification> {
         self.notice(subscription(EVENT, name, jid, state), vec![jid.clone()])
     }
 }

@@ -9,12 +9,13 @@ use proptest::prelude::*;
 use rookery_stanza::{BareJid, Jid, ns};
 use rookery_storage::memory::MemoryStore;
 use rookery_storage::records::AccountRecords;
-use rookery_storage::{AccountStore as _, Credentials, Fence};
+use rookery_storage::{AccountStore as _, ScramCredentials, WriteFence};
 use rookery_xml::Element;
 
 use crate::{
-    Contacts, NodeLimits, Nodes, Notice, OWNER, OwnerRequest, PUBSUB, Profile, Request, Requester,
-    Service, Work,
+    OWNER, OwnerRoster, PUBSUB, ParsedPubsubOwnerRequest, ParsedPubsubRequest, PubsubAction,
+    PubsubEngine, PubsubLimits, PubsubNodeMap, PubsubNotification, PubsubRequester,
+    PubsubServiceKind,
 };
 
 const USERS: [&str; 3] = [
@@ -64,9 +65,9 @@ struct ModelRoster {
 
 /// An account or a service with one node.
 struct TestNode {
-    profile: Profile,
+    profile: PubsubServiceKind,
     address: BareJid,
-    nodes: Nodes,
+    nodes: PubsubNodeMap,
     records: AccountRecords,
     roster: ModelRoster,
     model: Model,
@@ -83,7 +84,7 @@ fn number(jid: &Jid) -> Option<usize> {
 
 // === impl ModelRoster ===
 
-impl Contacts for ModelRoster {
+impl OwnerRoster for ModelRoster {
     fn sees_presence(&self, jid: &Jid) -> bool {
         number(jid).is_some_and(|it| self.see_presence.contains(&it))
     }
@@ -120,14 +121,14 @@ impl Model {
 // === impl TestNode ===
 
 impl TestNode {
-    fn new(profile: Profile) -> Self {
+    fn new(profile: PubsubServiceKind) -> Self {
         let address = match profile {
-            Profile::Personal => "juliet@capulet.lit",
-            Profile::Shared => "pubsub.capulet.lit",
+            PubsubServiceKind::Personal => "juliet@capulet.lit",
+            PubsubServiceKind::Shared => "pubsub.capulet.lit",
         };
         let address = BareJid::parse(address).unwrap();
         let store = MemoryStore::new();
-        let account = vec![(address.clone(), Credentials::default())];
+        let account = vec![(address.clone(), ScramCredentials::default())];
         store
             .create_accounts(account)
             .now_or_never()
@@ -136,7 +137,7 @@ impl TestNode {
         let mut fixture = Self {
             profile,
             address,
-            nodes: Nodes::default(),
+            nodes: PubsubNodeMap::default(),
             records: AccountRecords::new(Arc::new(store), u64::MAX),
             roster: ModelRoster::default(),
             model: Model {
@@ -154,12 +155,12 @@ impl TestNode {
     /// The node's owner: the account for PEP, otherwise another user.
     fn owner(&self) -> Jid {
         match self.profile {
-            Profile::Personal => self.address.to_jid(),
-            Profile::Shared => Jid::parse("juliet@capulet.lit").unwrap(),
+            PubsubServiceKind::Personal => self.address.to_jid(),
+            PubsubServiceKind::Shared => Jid::parse("juliet@capulet.lit").unwrap(),
         }
     }
 
-    fn own(&mut self, is_owners: bool, content: &str) -> Option<Vec<Notice>> {
+    fn own(&mut self, is_owners: bool, content: &str) -> Option<Vec<PubsubNotification>> {
         let owner = self.owner();
         self.ask(&owner, false, is_owners, content)
     }
@@ -171,44 +172,50 @@ impl TestNode {
         gets: bool,
         is_owners: bool,
         content: &str,
-    ) -> Option<Vec<Notice>> {
+    ) -> Option<Vec<PubsubNotification>> {
         self.steps += 1;
         let namespace = if is_owners { OWNER } else { PUBSUB };
         let pubsub = format!("<pubsub xmlns='{namespace}'>{content}</pubsub>");
         let pubsub = Element::parse_str(&pubsub).unwrap();
         let fresh = self.steps.to_string();
-        let service = Service {
+        let service = PubsubEngine {
             address: &self.address,
             profile: self.profile,
             nodes: &self.nodes,
             contacts: &self.roster,
-            most: &NodeLimits {
+            limits: &PubsubLimits {
                 nodes: 10,
                 items: 3,
                 item_bytes: 1000,
-                people: 10,
+                affiliates_or_subscribers: 10,
             },
             now: self.steps,
-            fresh: &fresh,
+            id_prefix: &fresh,
         };
-        let requester = Requester {
+        let requester = PubsubRequester {
             jid: who,
             is_account: *who == self.address.to_jid(),
-            creates: true,
+            may_create: true,
         };
         let work = if is_owners {
-            service.handle_owner(OwnerRequest::parse(gets, &pubsub).unwrap(), &requester)
+            service.handle_owner(
+                ParsedPubsubOwnerRequest::parse(gets, &pubsub).unwrap(),
+                &requester,
+            )
         } else {
-            service.handle(Request::parse(gets, &pubsub).unwrap(), &requester)
+            service.handle(
+                ParsedPubsubRequest::parse(gets, &pubsub).unwrap(),
+                &requester,
+            )
         };
         match work.ok()? {
-            Work::Answer(_) | Work::Read(_) => Some(Vec::new()),
-            Work::Change(change) => {
+            PubsubAction::Answer(_) | PubsubAction::Read(_) => Some(Vec::new()),
+            PubsubAction::Change(change) => {
                 let prepared = change.prepare(&self.records).now_or_never().unwrap();
                 let (writes, changed) = prepared.ok()?;
                 let written = self
                     .records
-                    .write(self.address.clone(), Fence::NONE, writes);
+                    .write(self.address.clone(), WriteFence::NONE, writes);
                 written.now_or_never().unwrap().unwrap();
                 self.nodes.put(&changed.name, changed.node);
                 Some(changed.notices)
@@ -216,7 +223,7 @@ impl TestNode {
         }
     }
 
-    fn access(&mut self, access: &'static str) -> Vec<Notice> {
+    fn access(&mut self, access: &'static str) -> Vec<PubsubNotification> {
         let form = format!(
             "<configure node='news'><x xmlns='{}' type='submit'>\
              <field var='pubsub#access_model'><value>{access}</value></field>\
@@ -228,7 +235,7 @@ impl TestNode {
         // A shared service has no presence information.
         assert_eq!(
             done.is_none(),
-            self.profile == Profile::Shared && matches!(access, "presence" | "roster")
+            self.profile == PubsubServiceKind::Shared && matches!(access, "presence" | "roster")
         );
         if done.is_some() {
             self.model.access = access;
@@ -236,7 +243,7 @@ impl TestNode {
         done.unwrap_or_default()
     }
 
-    fn approve(&mut self, who: usize, yes: bool) -> Vec<Notice> {
+    fn approve(&mut self, who: usize, yes: bool) -> Vec<PubsubNotification> {
         let state = if yes { "subscribed" } else { "none" };
         let is_outcast = self.model.affiliations.get(&who) == Some(&"outcast");
         if !yes {
@@ -254,7 +261,7 @@ impl TestNode {
         done.unwrap_or_default()
     }
 
-    fn perform(&mut self, step: &NodeAction) -> Vec<Notice> {
+    fn perform(&mut self, step: &NodeAction) -> Vec<PubsubNotification> {
         match *step {
             NodeAction::Access(which) => self.access(ACCESS[which]),
             NodeAction::Affiliation(who, what) => {
@@ -311,7 +318,7 @@ impl TestNode {
     }
 
     /// The users to whom these notifications send items.
-    fn notified(notices: &[Notice]) -> BTreeSet<usize> {
+    fn notified(notices: &[PubsubNotification]) -> BTreeSet<usize> {
         let items = notices.iter().filter(|notice| {
             let event = notice.stanza.child("event", crate::EVENT).unwrap();
             event.is_some_and(|event| event.child("items", crate::EVENT).is_some())
@@ -321,7 +328,7 @@ impl TestNode {
             .collect()
     }
 
-    fn check(&mut self, step: &NodeAction, notices: &[Notice]) {
+    fn check(&mut self, step: &NodeAction, notices: &[PubsubNotification]) {
         let allowed: BTreeSet<usize> = (0..USERS.len())
             .filter(|who| self.model.may_see(*who, &self.roster))
             .collect();
@@ -333,8 +340,8 @@ impl TestNode {
         );
         if let NodeAction::Publish = step {
             let wants = |who: &&usize| {
-                let hears =
-                    self.profile == Profile::Personal && self.roster.see_presence.contains(who);
+                let hears = self.profile == PubsubServiceKind::Personal
+                    && self.roster.see_presence.contains(who);
                 hears || self.model.subscribed.get(who) == Some(&true)
             };
             let expected: BTreeSet<usize> = allowed.iter().filter(wants).copied().collect();
@@ -379,7 +386,7 @@ proptest! {
         is_personal: bool,
         history in prop::collection::vec(steps(), 1..40),
     ) {
-        let profile = if is_personal { Profile::Personal } else { Profile::Shared };
+        let profile = if is_personal { PubsubServiceKind::Personal } else { PubsubServiceKind::Shared };
         let mut fixture = TestNode::new(profile);
         for step in &history {
             let notices = fixture.perform(step);

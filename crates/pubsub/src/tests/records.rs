@@ -1,21 +1,21 @@
 //! Stored records must stay readable: these bytes were written by the first version of each format.
 
 use rookery_stanza::{BareJid, Jid};
-use rookery_storage::record::Record;
+use rookery_storage::record::VersionedRecord;
 use rookery_xml::Element;
 
-use crate::affiliation::Affiliation;
-use crate::node::Node;
-use crate::store::{Index, IndexEntry};
-use crate::subscription::Subscription;
-use crate::{Item, Profile};
+use crate::affiliation::PubsubAffiliation;
+use crate::node::PubsubNode;
+use crate::store::{ItemIndexEntry, PubsubItemIndex};
+use crate::subscription::PubsubSubscription;
+use crate::{PubsubItem, PubsubServiceKind};
 
 fn juliet() -> BareJid {
     BareJid::parse("juliet@capulet.lit").unwrap()
 }
 
-fn item() -> Item {
-    Item {
+fn item() -> PubsubItem {
+    PubsubItem {
         id: "current".into(),
         payload: Some(
             Element::parse_str("<tune xmlns='http://jabber.org/protocol/tune'/>").unwrap(),
@@ -29,7 +29,7 @@ fn hex(bytes: &[u8]) -> String {
     data_encoding::HEXLOWER.encode(bytes)
 }
 
-fn assert_golden<T: Record + PartialEq + std::fmt::Debug>(value: &T, written: &str) {
+fn assert_golden<T: VersionedRecord + PartialEq + std::fmt::Debug>(value: &T, written: &str) {
     assert_eq!(hex(&value.to_record()), written);
     let bytes = data_encoding::HEXLOWER.decode(written.as_bytes()).unwrap();
     assert_eq!(&T::from_record(&bytes).unwrap(), value);
@@ -47,14 +47,14 @@ fn items_are_read_as_version_1_wrote_them() {
 
 #[test]
 fn indexes_are_read_as_version_1_wrote_them() {
-    let entry = |id: &str, published| IndexEntry {
+    let entry = |id: &str, published| ItemIndexEntry {
         id: id.into(),
         published,
         publisher: juliet(),
     };
     let entries = vec![entry("a", 1), entry("b", 2)];
     assert_golden(
-        &Index { entries },
+        &PubsubItemIndex { entries },
         "080112360a190a016110011a126a756c69657440636170756c65742e6c69740a190a016210021a126a75\
          6c69657440636170756c65742e6c6974",
     );
@@ -62,17 +62,17 @@ fn indexes_are_read_as_version_1_wrote_them() {
 
 #[test]
 fn nodes_are_read_as_version_1_wrote_them() {
-    let mut node = Node::new(Profile::Shared, juliet(), 1_700_000_000_000);
+    let mut node = PubsubNode::new(PubsubServiceKind::Shared, juliet(), 1_700_000_000_000);
     node.configuration
         .set_stored("access_model", vec!["authorize".into()]);
     let romeo = BareJid::parse("romeo@montague.lit").unwrap();
-    node.affiliations.push((romeo, Affiliation::Member));
+    node.affiliations.push((romeo, PubsubAffiliation::Member));
     for (jid, pending) in [
         ("nurse@capulet.lit/kitchen", false),
         ("tybalt@capulet.lit", true),
     ] {
         let jid = Jid::parse(jid).unwrap();
-        node.subscriptions.push(Subscription { jid, pending });
+        node.subscriptions.push(PubsubSubscription { jid, pending });
     }
     node.last = Some(item());
     assert_golden(

@@ -9,12 +9,12 @@ use std::hash::Hash;
 use rookery_delivery::SessionId;
 use rookery_stanza::BareJid;
 
-use super::{Route, SessionRef};
+use super::{SessionRef, SessionRoute};
 use crate::members::RunId;
 
 /// An account as host number and localpart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Key<'a> {
+pub(crate) struct AccountRecordKey<'a> {
     domain: u32,
     /// Empty for a bare domain. A real localpart is never empty.
     local: &'a str,
@@ -22,22 +22,22 @@ pub(crate) struct Key<'a> {
 
 /// The routes in a record, in the order in which they were bound.
 #[derive(Clone, Debug)]
-pub(crate) struct Routes<'a> {
+pub(crate) struct EncodedRoutes<'a> {
     left: u64,
-    reader: Reader<'a>,
+    reader: AccountRecordReader<'a>,
 }
 
 /// Cursor over a record. Past the end it yields zeros and empty strings, as only this module writes records.
 #[derive(Clone, Copy, Debug)]
-struct Reader<'a>(&'a [u8]);
+struct AccountRecordReader<'a>(&'a [u8]);
 
 /// Flags in the byte before the priority.
 const AVAILABLE: u8 = 1;
-const ENTRUSTED: u8 = 2;
+const MOVED: u8 = 2;
 
-// === impl Key ===
+// === impl AccountRecordKey ===
 
-impl<'a> Key<'a> {
+impl<'a> AccountRecordKey<'a> {
     pub(crate) fn new(domain: u32, local: Option<&'a str>) -> Self {
         let local = local.unwrap_or_default();
         Self { domain, local }
@@ -60,30 +60,30 @@ impl<'a> Key<'a> {
 }
 
 /// Writes the record of an account at the end of `arena`.
-pub(crate) fn write(arena: &mut Vec<u8>, key: Key<'_>, routes: &[Route]) {
+pub(crate) fn write(arena: &mut Vec<u8>, key: AccountRecordKey<'_>, routes: &[SessionRoute]) {
     put_varint(arena, u64::from(key.domain));
     put_text(arena, key.local);
     put_varint(arena, routes.len() as u64);
     for route in routes {
         put_text(arena, &route.resource);
-        put_varint(arena, u64::from(route.place.run.0));
-        put_varint(arena, route.place.session.0);
+        put_varint(arena, u64::from(route.session_ref.run.0));
+        put_varint(arena, route.session_ref.session.0);
         let available = route.priority.map_or(0, |_| AVAILABLE);
-        let entrusted = route.custodian.map_or(0, |_| ENTRUSTED);
+        let entrusted = route.moved_to.map_or(0, |_| MOVED);
         arena.push(available | entrusted);
         arena.extend(route.priority.unwrap_or_default().to_le_bytes());
-        if let Some(custodian) = route.custodian {
+        if let Some(custodian) = route.moved_to {
             put_varint(arena, u64::from(custodian.0));
         }
     }
 }
 
 /// Decodes the account and routes of the first record in `bytes`.
-pub(crate) fn read(bytes: &[u8]) -> (Key<'_>, Routes<'_>) {
-    let mut reader = Reader(bytes);
+pub(crate) fn read(bytes: &[u8]) -> (AccountRecordKey<'_>, EncodedRoutes<'_>) {
+    let mut reader = AccountRecordReader(bytes);
     let key = reader.key();
     let left = reader.varint();
-    (key, Routes { left, reader })
+    (key, EncodedRoutes { left, reader })
 }
 
 /// The length of the record at the front of `bytes`.
@@ -109,22 +109,22 @@ fn put_text(arena: &mut Vec<u8>, text: &str) {
     arena.extend_from_slice(text.as_bytes());
 }
 
-// === impl Routes ===
+// === impl EncodedRoutes ===
 
-impl Iterator for Routes<'_> {
-    type Item = Route;
+impl Iterator for EncodedRoutes<'_> {
+    type Item = SessionRoute;
 
-    fn next(&mut self) -> Option<Route> {
-        self.next_route().map(|(resource, route)| Route {
+    fn next(&mut self) -> Option<SessionRoute> {
+        self.next_route().map(|(resource, route)| SessionRoute {
             resource: resource.into(),
             ..route
         })
     }
 }
 
-impl<'a> Routes<'a> {
+impl<'a> EncodedRoutes<'a> {
     /// Returns the next route with its resource as a separate borrowed string, without allocating.
-    pub(crate) fn next_route(&mut self) -> Option<(&'a str, Route)> {
+    pub(crate) fn next_route(&mut self) -> Option<(&'a str, SessionRoute)> {
         self.left = self.left.checked_sub(1)?;
         let reader = &mut self.reader;
         let resource = reader.text();
@@ -134,23 +134,23 @@ impl<'a> Routes<'a> {
         };
         let flags = reader.byte();
         let priority = i8::from_le_bytes([reader.byte()]);
-        let route = Route {
+        let route = SessionRoute {
             resource: Box::default(),
-            place,
+            session_ref: place,
             priority: (flags & AVAILABLE != 0).then_some(priority),
-            custodian: (flags & ENTRUSTED != 0).then(|| reader.run()),
+            moved_to: (flags & MOVED != 0).then(|| reader.run()),
         };
         Some((resource, route))
     }
 }
 
-// === impl Reader ===
+// === impl AccountRecordReader ===
 
-impl<'a> Reader<'a> {
-    fn key(&mut self) -> Key<'a> {
+impl<'a> AccountRecordReader<'a> {
+    fn key(&mut self) -> AccountRecordKey<'a> {
         let domain = u32::try_from(self.varint()).unwrap_or(u32::MAX);
         let local = self.text();
-        Key { domain, local }
+        AccountRecordKey { domain, local }
     }
 
     fn run(&mut self) -> RunId {
@@ -193,14 +193,14 @@ mod tests {
 
     #[test]
     fn an_account_record_round_trips() {
-        let route = |resource: &str, session, priority, custodian| Route {
+        let route = |resource: &str, session, priority, custodian| SessionRoute {
             resource: resource.into(),
-            place: SessionRef {
+            session_ref: SessionRef {
                 run: RunId(300),
                 session: SessionId(session),
             },
             priority,
-            custodian,
+            moved_to: custodian,
         };
         let routes = [
             route("orchard", 0, None, None),
@@ -208,11 +208,15 @@ mod tests {
             route(&"x".repeat(1023), 128, Some(127), None),
         ];
         let mut arena = Vec::new();
-        write(&mut arena, Key::new(7, Some("juliet")), &routes);
+        write(
+            &mut arena,
+            AccountRecordKey::new(7, Some("juliet")),
+            &routes,
+        );
         let end = arena.len();
         arena.extend([0xff; 3]);
         let (key, read) = read(&arena);
-        assert_eq!(key, Key::new(7, Some("juliet")));
+        assert_eq!(key, AccountRecordKey::new(7, Some("juliet")));
         assert_eq!(read.collect::<Vec<_>>(), routes);
         assert_eq!(length(&arena), end);
     }
@@ -220,16 +224,20 @@ mod tests {
     #[test]
     fn an_ordinary_session_takes_few_bytes() {
         let mut arena = Vec::new();
-        let route = Route {
+        let route = SessionRoute {
             resource: "Conversations.3kQx".into(),
-            place: SessionRef {
+            session_ref: SessionRef {
                 run: RunId(90),
                 session: SessionId(5_000_000),
             },
             priority: Some(0),
-            custodian: None,
+            moved_to: None,
         };
-        write(&mut arena, Key::new(0, Some("juliet.capulet")), &[route]);
+        write(
+            &mut arena,
+            AccountRecordKey::new(0, Some("juliet.capulet")),
+            &[route],
+        );
         assert_eq!(arena.len(), 1 + 15 + 1 + 19 + 1 + 4 + 2);
     }
 }

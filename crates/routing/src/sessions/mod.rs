@@ -15,11 +15,11 @@ use rookery_delivery::SessionId;
 use rookery_stanza::BareJid;
 use smallvec::SmallVec;
 
-use account::Key;
-pub(crate) use account::Routes;
-pub(crate) use shard::Shard;
+use account::AccountRecordKey;
+pub(crate) use account::EncodedRoutes;
+pub(crate) use shard::SessionTablePartition;
 
-use crate::members::{Members, RunId};
+use crate::members::{ClusterMembers, RunId};
 
 /// Number of shards. No stored or wire format depends on it.
 pub(crate) const SHARDS: usize = 1024;
@@ -38,15 +38,15 @@ pub struct SessionRef {
 
 /// The routing table's entry for a session that holds a resource, or waits for it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Route {
+pub struct SessionRoute {
     /// The resourcepart of the session's full JID.
     pub resource: Box<str>,
     /// The session's id, and the node process on which it was bound.
-    pub place: SessionRef,
+    pub session_ref: SessionRef,
     /// The session's presence priority; `None` while it is unavailable.
     pub priority: Option<i8>,
     /// The node process that now hosts the session, if the session has moved.
-    pub custodian: Option<RunId>,
+    pub moved_to: Option<RunId>,
 }
 
 /// A session that was removed from the routing table because its node process has ended.
@@ -55,31 +55,31 @@ pub struct SweptSession {
     /// The account that the session belonged to.
     pub account: BareJid,
     /// The session's removed entry in the routing table.
-    pub route: Route,
+    pub route: SessionRoute,
     /// Whether the account's home was on a dead node too, so that no home knows the session.
-    pub with_home: bool,
+    pub lost_home: bool,
 }
 
 /// The routes of all sessions in the cluster, by account.
 #[derive(Debug)]
 pub(crate) struct SessionTable {
-    shards: Box<[RwLock<Arc<Shard>>]>,
-    domains: RwLock<Domains>,
+    shards: Box<[RwLock<Arc<SessionTablePartition>>]>,
+    domains: RwLock<DomainNames>,
     hasher: RandomState,
 }
 
 /// Host names, indexed by the numbers in the records. There are few, and none is ever removed.
-pub(crate) type Domains = Arc<[Box<str>]>;
+pub(crate) type DomainNames = Arc<[Box<str>]>;
 
 /// The decoded routes of one account.
-pub(crate) type RouteList = SmallVec<[Route; 4]>;
+pub(crate) type RouteList = SmallVec<[SessionRoute; 4]>;
 
-// === impl Route ===
+// === impl SessionRoute ===
 
-impl Route {
+impl SessionRoute {
     /// The node process that hosts the session now.
-    pub fn acting(&self) -> RunId {
-        self.custodian.unwrap_or(self.place.run)
+    pub fn hosting_run(&self) -> RunId {
+        self.moved_to.unwrap_or(self.session_ref.run)
     }
 }
 
@@ -98,10 +98,10 @@ impl SessionTable {
     pub(crate) fn read<T>(
         &self,
         account: &BareJid,
-        read: impl FnOnce(Routes<'_>) -> T,
+        read: impl FnOnce(EncodedRoutes<'_>) -> T,
     ) -> Option<T> {
         let domain = number(&self.domains.read(), account.domain())?;
-        let key = Key::new(domain, account.local());
+        let key = AccountRecordKey::new(domain, account.local());
         let hash = self.hasher.hash_one(key);
         let shard = self.shard(key).read();
         Some(read(shard.get(hash, key)?))
@@ -111,14 +111,14 @@ impl SessionTable {
     pub(crate) fn change<T>(
         &self,
         account: &BareJid,
-        members: &Members,
+        members: &ClusterMembers,
         change: impl FnOnce(&mut RouteList) -> T,
     ) -> T {
-        let key = Key::new(self.number(account.domain()), account.local());
+        let key = AccountRecordKey::new(self.number(account.domain()), account.local());
         let hash = self.hasher.hash_one(key);
         let shard = self.shard(key);
         let before: RouteList = shard.read().get(hash, key).into_iter().flatten().collect();
-        let is_alive = |route: &Route| members.is_alive(route.acting());
+        let is_alive = |route: &SessionRoute| members.is_alive(route.hosting_run());
         let (mut live, mut dead): (RouteList, RouteList) =
             before.iter().cloned().partition(is_alive);
         let answer = change(&mut live);
@@ -137,12 +137,12 @@ impl SessionTable {
     }
 
     /// Removes and returns the routes of dead nodes in one partition.
-    pub(crate) fn sweep(&self, part: usize, members: &Members) -> Vec<SweptSession> {
+    pub(crate) fn sweep(&self, part: usize, members: &ClusterMembers) -> Vec<SweptSession> {
         let Some(shard) = self.shards.get(part) else {
             return Vec::new();
         };
         let frozen = Arc::clone(&shard.read());
-        let is_dead = |route: &Route| !members.is_alive(route.acting());
+        let is_dead = |route: &SessionRoute| !members.is_alive(route.hosting_run());
         let mut swept = Vec::new();
         for (key, routes) in frozen.iter() {
             let all: RouteList = routes.collect();
@@ -157,7 +157,7 @@ impl SessionTable {
                 swept.extend(dead.into_iter().map(|route| SweptSession {
                     account: account.clone(),
                     route,
-                    with_home,
+                    lost_home: with_home,
                 }));
             }
         }
@@ -166,15 +166,15 @@ impl SessionTable {
     }
 
     /// Adds an account and its routes from a snapshot. The account must not be in the table yet.
-    pub(crate) fn restore(&self, account: &BareJid, routes: &[Route]) {
-        let key = Key::new(self.number(account.domain()), account.local());
+    pub(crate) fn restore(&self, account: &BareJid, routes: &[SessionRoute]) {
+        let key = AccountRecordKey::new(self.number(account.domain()), account.local());
         let hash = self.hasher.hash_one(key);
         Arc::make_mut(&mut self.shard(key).write()).put(hash, key, routes, &self.hasher);
     }
 
     /// Returns shared references to the current partitions and host names, for a snapshot.
-    pub(crate) fn freeze(&self) -> (Vec<Arc<Shard>>, Domains) {
-        let freeze = |shard: &RwLock<Arc<Shard>>| Arc::clone(&shard.read());
+    pub(crate) fn freeze(&self) -> (Vec<Arc<SessionTablePartition>>, DomainNames) {
+        let freeze = |shard: &RwLock<Arc<SessionTablePartition>>| Arc::clone(&shard.read());
         let shards = self.shards.iter().map(freeze).collect();
         (shards, Arc::clone(&self.domains.read()))
     }
@@ -185,7 +185,7 @@ impl SessionTable {
         for shard in self.freeze().0 {
             for (_, mut routes) in shard.iter() {
                 while let Some((_, route)) = routes.next_route() {
-                    *counts.entry(route.acting()).or_default() += 1;
+                    *counts.entry(route.hosting_run()).or_default() += 1;
                 }
             }
         }
@@ -206,7 +206,7 @@ impl SessionTable {
         clippy::indexing_slicing,
         reason = "there are SHARDS of them, and the remainder is below that"
     )]
-    fn shard(&self, key: Key<'_>) -> &RwLock<Arc<Shard>> {
+    fn shard(&self, key: AccountRecordKey<'_>) -> &RwLock<Arc<SessionTablePartition>> {
         // Use a fixed hash, not the random one: partitions are swept in order, and simulations must be repeatable.
         let (domain, local) = key.parts();
         let fnv = |hash: u32, byte: u8| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
@@ -225,7 +225,7 @@ impl SessionTable {
     }
 }
 
-fn number(domains: &Domains, name: &str) -> Option<u32> {
+fn number(domains: &DomainNames, name: &str) -> Option<u32> {
     let at = domains.iter().position(|domain| **domain == *name)?;
     u32::try_from(at).ok()
 }

@@ -7,12 +7,12 @@ use std::hash::BuildHasher;
 
 use hashbrown::HashTable;
 
-use super::Route;
-use super::account::{self, Key, Routes};
+use super::SessionRoute;
+use super::account::{self, AccountRecordKey, EncodedRoutes};
 
 /// One partition of the session table: a subset of the accounts, with their routes.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Shard {
+pub(crate) struct SessionTablePartition {
     /// Where in the arena the record of each account begins.
     index: HashTable<u32>,
     arena: Vec<u8>,
@@ -22,11 +22,11 @@ pub(crate) struct Shard {
 /// The arena is not compacted while it holds fewer bytes of stale records than this.
 const MIN_GARBAGE_BYTES: usize = 4096;
 
-// === impl Shard ===
+// === impl SessionTablePartition ===
 
-impl Shard {
+impl SessionTablePartition {
     /// The routes of an account.
-    pub(crate) fn get(&self, hash: u64, key: Key<'_>) -> Option<Routes<'_>> {
+    pub(crate) fn get(&self, hash: u64, key: AccountRecordKey<'_>) -> Option<EncodedRoutes<'_>> {
         let at = self.index.find(hash, |at| self.record(*at).0 == key)?;
         Some(self.record(*at).1)
     }
@@ -35,8 +35,8 @@ impl Shard {
     pub(crate) fn put(
         &mut self,
         hash: u64,
-        key: Key<'_>,
-        routes: &[Route],
+        key: AccountRecordKey<'_>,
+        routes: &[SessionRoute],
         hasher: &impl BuildHasher,
     ) {
         self.remove(hash, key);
@@ -49,12 +49,12 @@ impl Shard {
         account::write(&mut record, key, routes);
         self.append(&record);
         let arena = &self.arena;
-        let rehash = |at: &u32| hasher.hash_one(account::read(from(arena, *at)).0);
+        let rehash = |at: &u32| hasher.hash_one(account::read(bytes_from(arena, *at)).0);
         self.index.insert_unique(hash, at, rehash);
     }
 
     /// All accounts and their routes.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (Key<'_>, Routes<'_>)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (AccountRecordKey<'_>, EncodedRoutes<'_>)> {
         self.index.iter().map(|at| self.record(*at))
     }
 
@@ -68,16 +68,16 @@ impl Shard {
         self.arena.capacity() + self.index.allocation_size()
     }
 
-    fn record(&self, at: u32) -> (Key<'_>, Routes<'_>) {
-        account::read(from(&self.arena, at))
+    fn record(&self, at: u32) -> (AccountRecordKey<'_>, EncodedRoutes<'_>) {
+        account::read(bytes_from(&self.arena, at))
     }
 
-    fn remove(&mut self, hash: u64, key: Key<'_>) {
+    fn remove(&mut self, hash: u64, key: AccountRecordKey<'_>) {
         let arena = &self.arena;
-        let is_key = |at: &u32| account::read(from(arena, *at)).0 == key;
+        let is_key = |at: &u32| account::read(bytes_from(arena, *at)).0 == key;
         if let Ok(entry) = self.index.find_entry(hash, is_key) {
             let (at, _) = entry.remove();
-            self.garbage += account::length(from(arena, at));
+            self.garbage += account::length(bytes_from(arena, at));
         }
     }
 
@@ -87,7 +87,7 @@ impl Shard {
         }
         let mut arena = Vec::with_capacity(self.arena.len() - self.garbage);
         for at in &mut self.index {
-            let record = from(&self.arena, *at);
+            let record = bytes_from(&self.arena, *at);
             let record = record.get(..account::length(record)).unwrap_or(record);
             *at = u32::try_from(arena.len()).unwrap_or(u32::MAX);
             arena.extend_from_slice(record);
@@ -106,7 +106,7 @@ impl Shard {
     }
 }
 
-fn from(arena: &[u8], at: u32) -> &[u8] {
+fn bytes_from(arena: &[u8], at: u32) -> &[u8] {
     let at = usize::try_from(at).unwrap_or(usize::MAX);
     arena.get(at..).unwrap_or_default()
 }

@@ -3,49 +3,51 @@
 use prost::Message;
 use rookery_delivery::SessionId;
 
-use super::{SnapshotError, VERSION};
-use crate::claims::{Components, Room};
-use crate::members::{Member, MemberId, MemberState, Members, Run, RunId, VersionRange};
-use crate::sessions::{Route, SessionRef};
+use super::{SnapshotDecodeError, VERSION};
+use crate::claims::{ComponentRoutes, RoomOwnership};
+use crate::members::{
+    ClusterMember, ClusterMembers, LiveNodeRun, MemberId, MemberState, ProtocolVersionRange, RunId,
+};
+use crate::sessions::{SessionRef, SessionRoute};
 
 /// The content of a routing table snapshot's first frame.
 #[derive(Debug)]
-pub(super) struct Header {
+pub(super) struct TableSnapshotHeader {
     pub(super) applied: u64,
-    pub(super) members: Members,
-    pub(super) components: Components,
+    pub(super) members: ClusterMembers,
+    pub(super) components: ComponentRoutes,
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct FrameMessage {
+pub(super) struct SnapshotFrameMessage {
     #[prost(message, optional, tag = "1")]
-    pub(super) header: Option<HeaderMessage>,
+    pub(super) header: Option<SnapshotHeaderMessage>,
     #[prost(string, repeated, tag = "2")]
     pub(super) domains: Vec<String>,
     #[prost(message, repeated, tag = "3")]
-    pub(super) accounts: Vec<AccountMessage>,
+    pub(super) accounts: Vec<SnapshotAccountMessage>,
     #[prost(message, repeated, tag = "4")]
-    pub(super) rooms: Vec<RoomMessage>,
+    pub(super) rooms: Vec<SnapshotRoomMessage>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct HeaderMessage {
+pub(super) struct SnapshotHeaderMessage {
     #[prost(uint32, tag = "1")]
     pub(super) version: u32,
     #[prost(uint64, tag = "2")]
     pub(super) applied: u64,
     #[prost(message, repeated, tag = "3")]
-    pub(super) members: Vec<MemberMessage>,
+    pub(super) members: Vec<SnapshotMemberMessage>,
     #[prost(uint32, tag = "4")]
     pub(super) last_run: u32,
     #[prost(uint32, tag = "5")]
     pub(super) active_version: u32,
     #[prost(message, repeated, tag = "6")]
-    pub(super) components: Vec<ComponentMessage>,
+    pub(super) components: Vec<SnapshotComponentMessage>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct MemberMessage {
+pub(super) struct SnapshotMemberMessage {
     #[prost(uint64, tag = "1")]
     pub(super) id: u64,
     #[prost(fixed64, tag = "2")]
@@ -74,7 +76,7 @@ pub(super) enum MemberStateMessage {
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct ComponentMessage {
+pub(super) struct SnapshotComponentMessage {
     #[prost(string, tag = "1")]
     pub(super) domain: String,
     #[prost(uint32, tag = "2")]
@@ -84,7 +86,7 @@ pub(super) struct ComponentMessage {
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct AccountMessage {
+pub(super) struct SnapshotAccountMessage {
     /// Index into the frame's domains.
     #[prost(uint32, tag = "1")]
     pub(super) domain: u32,
@@ -92,11 +94,11 @@ pub(super) struct AccountMessage {
     #[prost(string, tag = "2")]
     pub(super) local: String,
     #[prost(message, repeated, tag = "3")]
-    pub(super) routes: Vec<RouteMessage>,
+    pub(super) routes: Vec<SnapshotRouteMessage>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct RouteMessage {
+pub(super) struct SnapshotRouteMessage {
     #[prost(string, tag = "1")]
     pub(super) resource: String,
     #[prost(uint32, tag = "2")]
@@ -110,7 +112,7 @@ pub(super) struct RouteMessage {
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct RoomMessage {
+pub(super) struct SnapshotRoomMessage {
     #[prost(string, tag = "1")]
     pub(super) room: String,
     #[prost(uint32, tag = "2")]
@@ -121,25 +123,25 @@ pub(super) struct RoomMessage {
     pub(super) epoch: u64,
 }
 
-impl TryFrom<RouteMessage> for Route {
-    type Error = SnapshotError;
+impl TryFrom<SnapshotRouteMessage> for SessionRoute {
+    type Error = SnapshotDecodeError;
 
-    fn try_from(message: RouteMessage) -> Result<Self, SnapshotError> {
+    fn try_from(message: SnapshotRouteMessage) -> Result<Self, SnapshotDecodeError> {
         let priority = message.priority.map(i8::try_from).transpose();
         Ok(Self {
             resource: message.resource.into(),
-            place: SessionRef {
+            session_ref: SessionRef {
                 run: RunId(message.run),
                 session: SessionId(message.session),
             },
-            priority: priority.map_err(|_| SnapshotError::Field("priority"))?,
-            custodian: message.custodian.map(RunId),
+            priority: priority.map_err(|_| SnapshotDecodeError::Field("priority"))?,
+            moved_to: message.custodian.map(RunId),
         })
     }
 }
 
-impl RoomMessage {
-    pub(super) fn of(name: &str, room: Room) -> Self {
+impl SnapshotRoomMessage {
+    pub(super) fn of(name: &str, room: RoomOwnership) -> Self {
         Self {
             room: name.to_owned(),
             owner: room.owner.0,
@@ -149,9 +151,9 @@ impl RoomMessage {
     }
 }
 
-impl MemberMessage {
-    pub(super) fn of(id: MemberId, member: &Member) -> Self {
-        let standing = match member.standing {
+impl SnapshotMemberMessage {
+    pub(super) fn of(id: MemberId, member: &ClusterMember) -> Self {
+        let standing = match member.state {
             MemberState::Joining => MemberStateMessage::Joining,
             MemberState::Serving => MemberStateMessage::Serving,
             MemberState::Draining => MemberStateMessage::Draining,
@@ -169,41 +171,41 @@ impl MemberMessage {
     }
 }
 
-impl TryFrom<HeaderMessage> for Header {
-    type Error = SnapshotError;
+impl TryFrom<SnapshotHeaderMessage> for TableSnapshotHeader {
+    type Error = SnapshotDecodeError;
 
-    fn try_from(message: HeaderMessage) -> Result<Self, SnapshotError> {
+    fn try_from(message: SnapshotHeaderMessage) -> Result<Self, SnapshotDecodeError> {
         if message.version > VERSION {
-            return Err(SnapshotError::Newer(message.version));
+            return Err(SnapshotDecodeError::Newer(message.version));
         }
-        let mut members = Members {
-            last: message.last_run,
+        let mut members = ClusterMembers {
+            last_run_id: message.last_run,
             version: message.active_version,
-            ..Members::default()
+            ..ClusterMembers::default()
         };
         for member in message.members {
             let id = MemberId(member.id);
             let standing = MemberStateMessage::try_from(member.standing)
-                .map_err(|_| SnapshotError::Field("standing"))?;
-            let run = (member.run != 0).then_some(Run {
+                .map_err(|_| SnapshotDecodeError::Field("standing"))?;
+            let run = (member.run != 0).then_some(LiveNodeRun {
                 run_id: RunId(member.run),
                 nonce: member.nonce,
             });
             members.runs.extend(run.map(|run| (run.run_id, id)));
-            let member = Member {
+            let member = ClusterMember {
                 admission: member.admission,
                 address: member.address.into(),
-                versions: VersionRange {
+                versions: ProtocolVersionRange {
                     min: member.min,
                     max: member.max,
                 },
-                standing: standing.into(),
+                state: standing.into(),
                 run,
             };
             members.all.insert(id, member);
         }
-        let mut components = Components::new();
-        for ComponentMessage {
+        let mut components = ComponentRoutes::new();
+        for SnapshotComponentMessage {
             domain,
             run,
             stream,

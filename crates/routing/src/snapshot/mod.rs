@@ -11,13 +11,13 @@ use std::sync::atomic::Ordering;
 use prost::{DecodeError, Message};
 use rookery_stanza::BareJid;
 
-use crate::claims::{Components, Part, Room, Rooms};
-use crate::members::{Members, RunId};
-use crate::sessions::{Domains, Route, SessionRef, SessionTable, Shard};
-use crate::table::Table;
+use crate::claims::{ComponentRoutes, RoomOwnership, RoomOwnershipTable, RoomPartition};
+use crate::members::{ClusterMembers, RunId};
+use crate::sessions::{DomainNames, SessionRef, SessionRoute, SessionTable, SessionTablePartition};
+use crate::table::ClusterRoutingTable;
 use message::{
-    AccountMessage, ComponentMessage, FrameMessage, Header, HeaderMessage, MemberMessage,
-    RoomMessage, RouteMessage,
+    SnapshotAccountMessage, SnapshotComponentMessage, SnapshotFrameMessage, SnapshotHeaderMessage,
+    SnapshotMemberMessage, SnapshotRoomMessage, SnapshotRouteMessage, TableSnapshotHeader,
 };
 
 /// The version of snapshots that this node writes, and the newest that it reads.
@@ -25,26 +25,26 @@ pub const VERSION: u32 = 1;
 
 /// A point-in-time copy of the routing table.
 #[derive(Debug)]
-pub struct Snapshot {
+pub struct RoutingTableSnapshot {
     applied: u64,
-    members: Arc<Members>,
-    components: Arc<Components>,
-    shards: Vec<Arc<Shard>>,
-    domains: Domains,
-    rooms: Vec<Arc<Part>>,
+    members: Arc<ClusterMembers>,
+    components: Arc<ComponentRoutes>,
+    shards: Vec<Arc<SessionTablePartition>>,
+    domains: DomainNames,
+    rooms: Vec<Arc<RoomPartition>>,
 }
 
 /// Rebuilds a routing table from the frames of a snapshot.
 #[derive(Debug)]
 pub struct SnapshotDecoder {
-    header: Option<Header>,
+    header: Option<TableSnapshotHeader>,
     sessions: SessionTable,
-    rooms: Rooms,
+    rooms: RoomOwnershipTable,
 }
 
 /// Why a snapshot cannot be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum SnapshotError {
+pub enum SnapshotDecodeError {
     /// A frame is not the expected protobuf message.
     #[error("the snapshot is damaged: {0}")]
     Damaged(#[from] DecodeError),
@@ -56,14 +56,14 @@ pub enum SnapshotError {
     Newer(u32),
 }
 
-// === impl Table ===
+// === impl ClusterRoutingTable ===
 
-impl Table {
+impl ClusterRoutingTable {
     /// Takes a point-in-time copy of the routing table.
-    pub fn snapshot(&self) -> Snapshot {
+    pub fn snapshot(&self) -> RoutingTableSnapshot {
         let _writing = self.writing.lock();
         let (shards, domains) = self.sessions.read().freeze();
-        Snapshot {
+        RoutingTableSnapshot {
             applied: self.applied(),
             members: self.members(),
             components: Arc::clone(&self.components.read()),
@@ -77,10 +77,10 @@ impl Table {
     ///
     /// # Errors
     /// When the header frame is missing. The table is then unchanged.
-    pub fn install(&self, restoring: SnapshotDecoder) -> Result<(), SnapshotError> {
+    pub fn install(&self, restoring: SnapshotDecoder) -> Result<(), SnapshotDecodeError> {
         let header = restoring
             .header
-            .ok_or(SnapshotError::Field("the first frame is missing"))?;
+            .ok_or(SnapshotDecodeError::Field("the first frame is missing"))?;
         let _writing = self.writing.lock();
         // Replace the members last. Readers ignore routes of nodes that are not yet members, so meanwhile they may see
         // fewer routes but no wrong ones.
@@ -93,9 +93,9 @@ impl Table {
     }
 }
 
-// === impl Snapshot ===
+// === impl RoutingTableSnapshot ===
 
-impl Snapshot {
+impl RoutingTableSnapshot {
     /// Index of the last Raft log entry that the snapshot includes.
     pub fn applied(&self) -> u64 {
         self.applied
@@ -103,27 +103,27 @@ impl Snapshot {
 
     /// Encodes the snapshot as frames, which must be decoded in this order.
     pub fn frames(&self) -> impl Iterator<Item = Vec<u8>> {
-        let header = FrameMessage {
+        let header = SnapshotFrameMessage {
             header: Some(self.header()),
-            ..FrameMessage::default()
+            ..SnapshotFrameMessage::default()
         };
         let accounts = self.shards.iter().filter(|shard| shard.len() > 0);
-        let accounts = accounts.map(|shard| FrameMessage {
+        let accounts = accounts.map(|shard| SnapshotFrameMessage {
             domains: self.domains.iter().map(ToString::to_string).collect(),
             accounts: shard
                 .iter()
                 .filter_map(|(key, routes)| self.account(key.parts(), routes))
                 .collect(),
-            ..FrameMessage::default()
+            ..SnapshotFrameMessage::default()
         });
         let rooms = self.rooms.iter().filter(|part| !part.is_empty());
-        let rooms = rooms.map(|part| FrameMessage {
+        let rooms = rooms.map(|part| SnapshotFrameMessage {
             rooms: part
                 .iter()
                 .filter(|(_, room)| self.members.is_alive(room.owner))
-                .map(|(name, room)| RoomMessage::of(name, *room))
+                .map(|(name, room)| SnapshotRoomMessage::of(name, *room))
                 .collect(),
-            ..FrameMessage::default()
+            ..SnapshotFrameMessage::default()
         });
         std::iter::once(header)
             .chain(accounts)
@@ -131,23 +131,23 @@ impl Snapshot {
             .map(|frame| frame.encode_to_vec())
     }
 
-    fn header(&self) -> HeaderMessage {
+    fn header(&self) -> SnapshotHeaderMessage {
         let members = &self.members;
         let alive = |place: &&SessionRef| members.is_alive(place.run);
-        HeaderMessage {
+        SnapshotHeaderMessage {
             version: VERSION,
             applied: self.applied,
             members: members
                 .iter()
-                .map(|(id, member)| MemberMessage::of(id, member))
+                .map(|(id, member)| SnapshotMemberMessage::of(id, member))
                 .collect(),
-            last_run: members.last,
+            last_run: members.last_run_id,
             active_version: members.version,
             components: self
                 .components
                 .iter()
                 .flat_map(|(domain, places)| {
-                    let of = |place: &SessionRef| ComponentMessage {
+                    let of = |place: &SessionRef| SnapshotComponentMessage {
                         domain: domain.to_string(),
                         run: place.run.0,
                         stream: place.session.0,
@@ -161,20 +161,20 @@ impl Snapshot {
     fn account(
         &self,
         (domain, local): (u32, &str),
-        routes: impl Iterator<Item = Route>,
-    ) -> Option<AccountMessage> {
+        routes: impl Iterator<Item = SessionRoute>,
+    ) -> Option<SnapshotAccountMessage> {
         let routes: Vec<_> = routes
-            .filter(|route| self.members.is_alive(route.acting()))
-            .map(|route| RouteMessage {
+            .filter(|route| self.members.is_alive(route.hosting_run()))
+            .map(|route| SnapshotRouteMessage {
                 resource: route.resource.into(),
-                run: route.place.run.0,
-                session: route.place.session.0,
+                run: route.session_ref.run.0,
+                session: route.session_ref.session.0,
                 priority: route.priority.map(i32::from),
-                custodian: route.custodian.map(|run| run.0),
+                custodian: route.moved_to.map(|run| run.0),
             })
             .collect();
         let local = local.to_owned();
-        (!routes.is_empty()).then_some(AccountMessage {
+        (!routes.is_empty()).then_some(SnapshotAccountMessage {
             domain,
             local,
             routes,
@@ -196,7 +196,7 @@ impl SnapshotDecoder {
         Self {
             header: None,
             sessions: SessionTable::new(),
-            rooms: Rooms::new(),
+            rooms: RoomOwnershipTable::new(),
         }
     }
 
@@ -204,31 +204,34 @@ impl SnapshotDecoder {
     ///
     /// # Errors
     /// When the frame is invalid, of a newer version, or out of order.
-    pub fn frame(&mut self, bytes: &[u8]) -> Result<(), SnapshotError> {
-        let frame = FrameMessage::decode(bytes)?;
+    pub fn frame(&mut self, bytes: &[u8]) -> Result<(), SnapshotDecodeError> {
+        let frame = SnapshotFrameMessage::decode(bytes)?;
         match (&self.header, frame.header) {
             (None, Some(header)) => self.header = Some(header.try_into()?),
             (Some(_), None) => {}
-            (None, None) => return Err(SnapshotError::Field("the first frame is missing")),
-            (Some(_), Some(_)) => return Err(SnapshotError::Field("duplicate header frame")),
+            (None, None) => return Err(SnapshotDecodeError::Field("the first frame is missing")),
+            (Some(_), Some(_)) => return Err(SnapshotDecodeError::Field("duplicate header frame")),
         }
         for account in frame.accounts {
             let domain = usize::try_from(account.domain).ok();
             let domain = domain
                 .and_then(|at| frame.domains.get(at))
-                .ok_or(SnapshotError::Field("domain"))?;
+                .ok_or(SnapshotDecodeError::Field("domain"))?;
             let address = match account.local.as_str() {
                 "" => BareJid::from_prepared(domain),
                 local => BareJid::from_prepared(&format!("{local}@{domain}")),
             };
-            let routes: Result<Vec<Route>, _> =
-                account.routes.into_iter().map(Route::try_from).collect();
+            let routes: Result<Vec<SessionRoute>, _> = account
+                .routes
+                .into_iter()
+                .map(SessionRoute::try_from)
+                .collect();
             self.sessions.restore(&address, &routes?);
         }
         for room in frame.rooms {
             self.rooms.put(
                 &BareJid::from_prepared(&room.room),
-                Room {
+                RoomOwnership {
                     owner: RunId(room.owner),
                     standby: room.standby.map(RunId),
                     epoch: room.epoch,

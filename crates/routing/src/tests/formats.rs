@@ -7,72 +7,75 @@ use proptest::prelude::*;
 use rookery_delivery::SessionId;
 
 use super::{TestCluster, VERSIONS, named, parts};
-use crate::command::{Answer, Change, Command, CommandRefusal, OnConflict, Outcome};
-use crate::entry::EntryError;
+use crate::command::{
+    CommandAnswer, CommandRefusal, OnResourceConflict, RouteChange, RouteChangeOutcome,
+    RoutingCommand,
+};
+use crate::entry::CommandDecodeError;
 use crate::members::{MemberId, RunId};
 use crate::sessions::SessionRef;
-use crate::snapshot::{SnapshotDecoder, SnapshotError};
+use crate::snapshot::{SnapshotDecodeError, SnapshotDecoder};
 
 /// One of each change.
-fn changes() -> Vec<Change> {
+fn changes() -> Vec<RouteChange> {
     let room = parts("balcony@rooms.example.com").0;
     let (standby, to) = (Some(RunId(4)), Some(RunId(4)));
     let juliet = || named("juliet@example.com/balcony", 300);
     let (domain, stream) = (Box::<str>::from("push.example.com"), SessionId(300));
     vec![
-        Change::Bind(juliet(), OnConflict::Displace),
-        Change::Bind(juliet(), OnConflict::Yield),
-        Change::Unbind(juliet()),
-        Change::Presence(juliet(), Some(-5)),
-        Change::Presence(juliet(), None),
-        Change::Entrust(juliet(), RunId(4)),
-        Change::ClaimRoom { room: room.clone() },
-        Change::SetStandby {
+        RouteChange::Bind(juliet(), OnResourceConflict::Displace),
+        RouteChange::Bind(juliet(), OnResourceConflict::Yield),
+        RouteChange::Unbind(juliet()),
+        RouteChange::Presence(juliet(), Some(-5)),
+        RouteChange::Presence(juliet(), None),
+        RouteChange::MoveSession(juliet(), RunId(4)),
+        RouteChange::ClaimRoom { room: room.clone() },
+        RouteChange::SetStandby {
             room: room.clone(),
             standby,
         },
-        Change::SetStandby {
+        RouteChange::SetStandby {
             room: room.clone(),
             standby: None,
         },
-        Change::ReleaseRoom {
+        RouteChange::ReleaseRoom {
             room,
             epoch: 1000,
             to,
         },
-        Change::Attach {
+        RouteChange::Attach {
             domain: domain.clone(),
             stream,
         },
-        Change::Detach { domain, stream },
+        RouteChange::Detach { domain, stream },
     ]
 }
 
 /// One of each command.
-fn commands() -> Vec<Command> {
+fn commands() -> Vec<RoutingCommand> {
     let address: Arc<str> = "node-1:7000".into();
     vec![
-        Command::Admit {
+        RoutingCommand::Admit {
             admission: 0x0123_4567,
             address: Arc::clone(&address),
             versions: VERSIONS,
         },
-        Command::Register {
+        RoutingCommand::Register {
             member: MemberId(7),
             nonce: 0x89ab,
             address,
             versions: VERSIONS,
         },
-        Command::Serve(MemberId(7)),
-        Command::Drain(MemberId(7)),
-        Command::Down(RunId(3)),
-        Command::Remove(MemberId(7)),
-        Command::Finalize(2),
-        Command::Batch {
+        RoutingCommand::Serve(MemberId(7)),
+        RoutingCommand::Drain(MemberId(7)),
+        RoutingCommand::Down(RunId(3)),
+        RoutingCommand::Remove(MemberId(7)),
+        RoutingCommand::Finalize(2),
+        RoutingCommand::Batch {
             by: RunId(3),
             changes: changes(),
         },
-        Command::Found {
+        RoutingCommand::Found {
             admission: 1,
             address: "node-1:7000".into(),
             versions: VERSIONS,
@@ -98,9 +101,9 @@ fn version_1_entries_encode_to_the_golden_bytes() {
 
 #[test]
 fn entries_of_version_1_are_read() {
-    let read: Vec<Command> = include_str!("entries-1.hex")
+    let read: Vec<RoutingCommand> = include_str!("entries-1.hex")
         .lines()
-        .map(|line| Command::decode(&bytes(line)).unwrap())
+        .map(|line| RoutingCommand::decode(&bytes(line)).unwrap())
         .collect();
     assert_eq!(read, commands());
 }
@@ -141,52 +144,55 @@ fn answers_round_trip() {
         session: SessionId(5),
     };
     let answers = [
-        Answer::Admitted(MemberId(4)),
-        Answer::Registered(owner),
-        Answer::Done,
-        Answer::Changed(vec![
-            Outcome::Done,
-            Outcome::Pending(place),
-            Outcome::Conflict(place),
-            Outcome::Full,
-            Outcome::Unknown,
-            Outcome::Claimed { epoch },
-            Outcome::Elsewhere { owner, epoch },
+        CommandAnswer::Admitted(MemberId(4)),
+        CommandAnswer::Registered(owner),
+        CommandAnswer::Done,
+        CommandAnswer::Changed(vec![
+            RouteChangeOutcome::Done,
+            RouteChangeOutcome::Pending(place),
+            RouteChangeOutcome::Conflict(place),
+            RouteChangeOutcome::Full,
+            RouteChangeOutcome::Unknown,
+            RouteChangeOutcome::Claimed { epoch },
+            RouteChangeOutcome::Elsewhere { owner, epoch },
         ]),
-        Answer::Refused(CommandRefusal::NoMember),
-        Answer::Refused(CommandRefusal::NoRun),
-        Answer::Refused(CommandRefusal::Version {
+        CommandAnswer::Refused(CommandRefusal::NoMember),
+        CommandAnswer::Refused(CommandRefusal::NoRun),
+        CommandAnswer::Refused(CommandRefusal::Version {
             active: 3,
             min: 1,
             max: 2,
         }),
-        Answer::Refused(CommandRefusal::Founded),
-        Answer::Refused(CommandRefusal::Running),
+        CommandAnswer::Refused(CommandRefusal::Founded),
+        CommandAnswer::Refused(CommandRefusal::Running),
     ];
     for answer in answers {
-        assert_eq!(Answer::decode(&answer.encode()), Ok(answer));
+        assert_eq!(CommandAnswer::decode(&answer.encode()), Ok(answer));
     }
-    assert!(Answer::decode(&[]).is_err());
+    assert!(CommandAnswer::decode(&[]).is_err());
 }
 
 #[test]
 fn an_entry_that_is_newer_or_unknown_is_refused_and_never_skipped() {
-    assert_eq!(Command::decode(&[0x08, 0x02]), Err(EntryError::Newer(2)));
-    let unknown = EntryError::Field("unknown kind of command");
     assert_eq!(
-        Command::decode(&[0x08, 0x01, 0xfa, 0x01, 0x00]),
+        RoutingCommand::decode(&[0x08, 0x02]),
+        Err(CommandDecodeError::Newer(2))
+    );
+    let unknown = CommandDecodeError::Field("unknown kind of command");
+    assert_eq!(
+        RoutingCommand::decode(&[0x08, 0x01, 0xfa, 0x01, 0x00]),
         Err(unknown)
     );
-    let unknown = EntryError::Field("unknown kind of change");
+    let unknown = CommandDecodeError::Field("unknown kind of change");
     let change = [
         0x08, 0x01, 0x4a, 0x07, 0x08, 0x03, 0x12, 0x03, 0xfa, 0x01, 0x00,
     ];
-    assert_eq!(Command::decode(&change), Err(unknown));
+    assert_eq!(RoutingCommand::decode(&change), Err(unknown));
 }
 
 #[test]
 fn snapshots_without_a_first_frame_or_of_a_newer_version_are_refused() {
-    let missing = SnapshotError::Field("the first frame is missing");
+    let missing = SnapshotDecodeError::Field("the first frame is missing");
     assert_eq!(SnapshotDecoder::new().frame(&[]), Err(missing.clone()));
     assert_eq!(
         TestCluster::default().table.install(SnapshotDecoder::new()),
@@ -195,7 +201,7 @@ fn snapshots_without_a_first_frame_or_of_a_newer_version_are_refused() {
     let newer = [0x0a, 0x02, 0x08, 0x02];
     assert_eq!(
         SnapshotDecoder::new().frame(&newer),
-        Err(SnapshotError::Newer(2))
+        Err(SnapshotDecodeError::Newer(2))
     );
 }
 
@@ -208,7 +214,7 @@ fn bytes(hex: &str) -> Vec<u8> {
 proptest! {
     #[test]
     fn decoding_arbitrary_bytes_never_panics(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
-        let _read = Command::decode(&bytes);
+        let _read = RoutingCommand::decode(&bytes);
         let mut restoring = SnapshotDecoder::new();
         let _read = restoring.frame(&bytes);
     }

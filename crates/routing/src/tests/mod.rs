@@ -10,18 +10,18 @@ use rookery_delivery::SessionId;
 use rookery_stanza::BareJid;
 
 use crate::{
-    Answer, Change, Command, Event, MemberId, OnConflict, Outcome, RunId, SessionName, Table,
-    VersionRange,
+    ClusterRoutingTable, CommandAnswer, MemberId, OnResourceConflict, ProtocolVersionRange,
+    RouteChange, RouteChangeOutcome, RoutingCommand, RoutingEvent, RunId, SessionName,
 };
 
-const VERSIONS: VersionRange = VersionRange { min: 1, max: 2 };
+const VERSIONS: ProtocolVersionRange = ProtocolVersionRange { min: 1, max: 2 };
 
 /// A routing table with the commands applied to it and the resulting events.
 #[derive(Debug, Default)]
 struct TestCluster {
-    table: Table,
-    log: Vec<Command>,
-    events: Vec<Event>,
+    table: ClusterRoutingTable,
+    log: Vec<RoutingCommand>,
+    events: Vec<RoutingEvent>,
 }
 
 impl TestCluster {
@@ -38,55 +38,55 @@ impl TestCluster {
     /// Admits and registers a node, and marks it as serving.
     fn start(&mut self, admission: u64) -> (MemberId, RunId) {
         let address: Arc<str> = format!("node-{admission}:7000").into();
-        let admit = Command::Admit {
+        let admit = RoutingCommand::Admit {
             admission,
             address: Arc::clone(&address),
             versions: VERSIONS,
         };
-        let Answer::Admitted(member) = self.apply(admit) else {
+        let CommandAnswer::Admitted(member) = self.apply(admit) else {
             panic!("not admitted");
         };
         let nonce = self.log.len() as u64;
-        let register = Command::Register {
+        let register = RoutingCommand::Register {
             member,
             nonce,
             address,
             versions: VERSIONS,
         };
-        let Answer::Registered(run) = self.apply(register) else {
+        let CommandAnswer::Registered(run) = self.apply(register) else {
             panic!("not registered");
         };
-        self.apply(Command::Serve(member));
+        self.apply(RoutingCommand::Serve(member));
         (member, run)
     }
 
-    fn apply(&mut self, command: Command) -> Answer {
+    fn apply(&mut self, command: RoutingCommand) -> CommandAnswer {
         self.log.push(command.clone());
         let index = self.log.len() as u64;
         self.table.apply(index, command, &mut self.events)
     }
 
     /// Applies one change proposed by the run `by`.
-    fn change(&mut self, by: u32, change: Change) -> Outcome {
+    fn change(&mut self, by: u32, change: RouteChange) -> RouteChangeOutcome {
         let by = RunId(by);
-        match self.apply(Command::Batch {
+        match self.apply(RoutingCommand::Batch {
             by,
             changes: vec![change],
         }) {
-            Answer::Changed(mut outcomes) => outcomes.remove(0),
+            CommandAnswer::Changed(mut outcomes) => outcomes.remove(0),
             other => panic!("{other:?}"),
         }
     }
 
-    fn bind(&mut self, by: u32, jid: &str, session: u64) -> Outcome {
-        self.change(by, bind(jid, session, OnConflict::Displace))
+    fn bind(&mut self, by: u32, jid: &str, session: u64) -> RouteChangeOutcome {
+        self.change(by, bind(jid, session, OnResourceConflict::Displace))
     }
 
-    fn unbind(&mut self, by: u32, jid: &str, session: u64) -> Outcome {
-        self.change(by, Change::Unbind(named(jid, session)))
+    fn unbind(&mut self, by: u32, jid: &str, session: u64) -> RouteChangeOutcome {
+        self.change(by, RouteChange::Unbind(named(jid, session)))
     }
 
-    fn events(&mut self) -> Vec<Event> {
+    fn events(&mut self) -> Vec<RoutingEvent> {
         std::mem::take(&mut self.events)
     }
 
@@ -98,8 +98,8 @@ impl TestCluster {
     }
 }
 
-fn bind(jid: &str, session: u64, conflict: OnConflict) -> Change {
-    Change::Bind(named(jid, session), conflict)
+fn bind(jid: &str, session: u64, conflict: OnResourceConflict) -> RouteChange {
+    RouteChange::Bind(named(jid, session), conflict)
 }
 
 fn named(jid: &str, session: u64) -> SessionName {

@@ -5,10 +5,10 @@ use proptest::prelude::*;
 use rookery_delivery::SessionId;
 
 use super::TestCluster;
-use crate::snapshot::{Snapshot, SnapshotDecoder};
+use crate::snapshot::{RoutingTableSnapshot, SnapshotDecoder};
 use crate::{
-    Answer, Change, Command, CommandRefusal, MemberId, OnConflict, Outcome, Route, RunId,
-    SessionName, SessionRef, Table,
+    ClusterRoutingTable, CommandAnswer, CommandRefusal, MemberId, OnResourceConflict, RouteChange,
+    RouteChangeOutcome, RoutingCommand, RunId, SessionName, SessionRef, SessionRoute,
 };
 
 const ACCOUNTS: [&str; 4] = [
@@ -22,7 +22,7 @@ const RESOURCES: [&str; 3] = ["balcony", "orchard", ""];
 /// The model: all routes as one list in bind order.
 #[derive(Clone, Debug, Default)]
 struct Model {
-    routes: Vec<(usize, Route)>,
+    routes: Vec<(usize, SessionRoute)>,
     alive: Vec<u32>,
 }
 
@@ -37,7 +37,7 @@ struct ChangeTarget {
 
 #[derive(Clone, Debug)]
 enum TableStep {
-    Bind(ChangeTarget, OnConflict),
+    Bind(ChangeTarget, OnResourceConflict),
     Unbind(ChangeTarget),
     Presence(ChangeTarget, Option<i8>),
     Entrust(ChangeTarget, u32),
@@ -74,40 +74,44 @@ impl Model {
         self.alive.contains(&run.0)
     }
 
-    fn of(&self, account: usize) -> Vec<Route> {
+    fn of(&self, account: usize) -> Vec<SessionRoute> {
         let routes = self.routes.iter().filter(|(of, _)| *of == account);
-        let live = routes.filter(|(_, route)| self.is_alive(route.acting()));
+        let live = routes.filter(|(_, route)| self.is_alive(route.hosting_run()));
         live.map(|(_, route)| route.clone()).collect()
     }
 
-    fn bind(&mut self, target: ChangeTarget, conflict: OnConflict) -> Outcome {
+    fn bind(&mut self, target: ChangeTarget, conflict: OnResourceConflict) -> RouteChangeOutcome {
         let (resource, place) = (RESOURCES[target.resource], target.place());
         let same: Vec<SessionRef> = self
             .of(target.account)
             .into_iter()
             .filter(|route| &*route.resource == resource)
-            .map(|route| route.place)
+            .map(|route| route.session_ref)
             .collect();
         let owner = same.first().copied();
         let outcome = match (owner, same.contains(&place), conflict) {
-            (None, _, _) => Outcome::Done,
-            (Some(owner), true, _) if owner == place => return Outcome::Done,
-            (Some(owner), true, _) => return Outcome::Pending(owner),
-            (Some(owner), false, OnConflict::Yield) => return Outcome::Conflict(owner),
-            (Some(owner), false, OnConflict::Displace) => Outcome::Pending(owner),
+            (None, _, _) => RouteChangeOutcome::Done,
+            (Some(owner), true, _) if owner == place => return RouteChangeOutcome::Done,
+            (Some(owner), true, _) => return RouteChangeOutcome::Pending(owner),
+            (Some(owner), false, OnResourceConflict::Yield) => {
+                return RouteChangeOutcome::Conflict(owner);
+            }
+            (Some(owner), false, OnResourceConflict::Displace) => {
+                RouteChangeOutcome::Pending(owner)
+            }
         };
         let alive = self.alive.clone();
         self.routes.retain(|(of, route)| {
             *of != target.account
                 || &*route.resource != resource
-                || Some(route.place) == owner
-                || !alive.contains(&route.acting().0)
+                || Some(route.session_ref) == owner
+                || !alive.contains(&route.hosting_run().0)
         });
-        let route = Route {
+        let route = SessionRoute {
             resource: resource.into(),
-            place,
+            session_ref: place,
             priority: None,
-            custodian: None,
+            moved_to: None,
         };
         self.routes.push((target.account, route));
         outcome
@@ -118,54 +122,62 @@ impl Model {
         self.routes.iter().position(|(of, route)| {
             *of == target.account
                 && &*route.resource == RESOURCES[target.resource]
-                && route.place.session.0 == target.session
-                && (route.place.run == by || route.custodian == Some(by))
-                && self.is_alive(route.acting())
+                && route.session_ref.session.0 == target.session
+                && (route.session_ref.run == by || route.moved_to == Some(by))
+                && self.is_alive(route.hosting_run())
         })
     }
 
-    fn alter(&mut self, target: ChangeTarget, alter: impl FnOnce(&mut Route)) -> Outcome {
+    fn alter(
+        &mut self,
+        target: ChangeTarget,
+        alter: impl FnOnce(&mut SessionRoute),
+    ) -> RouteChangeOutcome {
         match self.find(target) {
             Some(at) => {
                 alter(&mut self.routes[at].1);
-                Outcome::Done
+                RouteChangeOutcome::Done
             }
-            None => Outcome::Unknown,
+            None => RouteChangeOutcome::Unknown,
         }
     }
 
-    fn entrust(&mut self, target: ChangeTarget, custodian: RunId) -> Outcome {
+    fn entrust(&mut self, target: ChangeTarget, custodian: RunId) -> RouteChangeOutcome {
         self.alter(target, |route| {
-            if route.acting() == RunId(target.by) {
-                route.custodian = Some(custodian);
+            if route.hosting_run() == RunId(target.by) {
+                route.moved_to = Some(custodian);
             }
         })
     }
 
     /// Applies a change to the model, and returns its outcome.
-    fn change(&mut self, step: &TableStep) -> Option<(ChangeTarget, Change, Outcome)> {
+    fn change(
+        &mut self,
+        step: &TableStep,
+    ) -> Option<(ChangeTarget, RouteChange, RouteChangeOutcome)> {
         match *step {
             TableStep::Bind(target, conflict) => {
-                let change = Change::Bind(target.named(), conflict);
+                let change = RouteChange::Bind(target.named(), conflict);
                 Some((target, change, self.bind(target, conflict)))
             }
             TableStep::Unbind(target) => {
                 let found = self.find(target).map(|at| self.routes.remove(at));
-                let outcome = found.map_or(Outcome::Unknown, |_| Outcome::Done);
-                Some((target, Change::Unbind(target.named()), outcome))
+                let outcome =
+                    found.map_or(RouteChangeOutcome::Unknown, |_| RouteChangeOutcome::Done);
+                Some((target, RouteChange::Unbind(target.named()), outcome))
             }
             TableStep::Presence(target, priority) => {
-                let change = Change::Presence(target.named(), priority);
+                let change = RouteChange::Presence(target.named(), priority);
                 let outcome = self.alter(target, |route| route.priority = priority);
                 Some((target, change, outcome))
             }
             TableStep::Entrust(target, custodian) => {
                 let custodian = RunId(custodian);
-                let change = Change::Entrust(target.named(), custodian);
+                let change = RouteChange::MoveSession(target.named(), custodian);
                 let outcome = if self.is_alive(custodian) {
                     self.entrust(target, custodian)
                 } else {
-                    Outcome::Unknown
+                    RouteChangeOutcome::Unknown
                 };
                 Some((target, change, outcome))
             }
@@ -176,7 +188,7 @@ impl Model {
     fn forget_dead(&mut self) {
         let alive = self.alive.clone();
         self.routes
-            .retain(|(_, route)| alive.contains(&route.acting().0));
+            .retain(|(_, route)| alive.contains(&route.hosting_run().0));
     }
 }
 
@@ -190,7 +202,10 @@ fn step() -> impl Strategy<Value = TableStep> {
             session,
         })
     };
-    let conflict = prop_oneof![Just(OnConflict::Displace), Just(OnConflict::Yield)];
+    let conflict = prop_oneof![
+        Just(OnResourceConflict::Displace),
+        Just(OnResourceConflict::Yield)
+    ];
     prop_oneof![
         8 => (target(), conflict).prop_map(|(target, conflict)| TableStep::Bind(target, conflict)),
         6 => target().prop_map(TableStep::Unbind),
@@ -207,12 +222,12 @@ fn take(cluster: &mut TestCluster, model: &mut Model, step: &TableStep) {
     match *step {
         TableStep::Down(run) => {
             model.alive.retain(|alive| *alive != run);
-            cluster.apply(Command::Down(RunId(run)));
+            cluster.apply(RoutingCommand::Down(RunId(run)));
         }
         TableStep::Sweep => {
             let before = model.routes.len();
             model.forget_dead();
-            let swept = (0..Table::PARTS).map(|part| cluster.table.sweep(part).len());
+            let swept = (0..ClusterRoutingTable::PARTS).map(|part| cluster.table.sweep(part).len());
             assert_eq!(swept.sum::<usize>(), before - model.routes.len());
         }
         TableStep::Snapshot => {
@@ -228,8 +243,8 @@ fn take(cluster: &mut TestCluster, model: &mut Model, step: &TableStep) {
         {
             let by = RunId(target.by);
             let changes = Vec::new();
-            let answer = cluster.apply(Command::Batch { by, changes });
-            assert_eq!(answer, Answer::Refused(CommandRefusal::NoRun));
+            let answer = cluster.apply(RoutingCommand::Batch { by, changes });
+            assert_eq!(answer, CommandAnswer::Refused(CommandRefusal::NoRun));
         }
         _ => {
             let (target, change, outcome) = model.change(step).unwrap();
@@ -238,7 +253,7 @@ fn take(cluster: &mut TestCluster, model: &mut Model, step: &TableStep) {
     }
 }
 
-fn frames(snapshot: &Snapshot) -> SnapshotDecoder {
+fn frames(snapshot: &RoutingTableSnapshot) -> SnapshotDecoder {
     let mut restoring = SnapshotDecoder::new();
     for frame in snapshot.frames() {
         restoring.frame(&frame).unwrap();
@@ -253,11 +268,11 @@ fn check(cluster: &TestCluster, model: &Model) {
         assert_eq!(cluster.table.routes(&account), routes, "{name}");
         for resource in RESOURCES {
             let owner = routes.iter().find(|route| &*route.resource == resource);
-            let owner = owner.map(|route| (route.place, route.acting()));
+            let owner = owner.map(|route| (route.session_ref, route.hosting_run()));
             assert_eq!(cluster.table.session(&account, resource), owner);
         }
         if let Some(oldest) = routes.first() {
-            let member = MemberId(u64::from(oldest.acting().0 - 1) * 3 + 1);
+            let member = MemberId(u64::from(oldest.hosting_run().0 - 1) * 3 + 1);
             assert_eq!(cluster.table.home(&account), Some(member));
         }
     }
@@ -307,7 +322,7 @@ proptest! {
         let mut again = TestCluster::default();
         for command in cluster.log {
             let bytes = command.encode();
-            again.apply(Command::decode(&bytes).unwrap());
+            again.apply(RoutingCommand::decode(&bytes).unwrap());
         }
         check(&again, &model);
     }

@@ -5,66 +5,73 @@ use std::time::Duration;
 use rookery_stanza::StreamCondition;
 use tokio::time::Instant;
 
-use super::Connection;
-use crate::metrics::Attempt;
-use crate::outbound::{End, OutboundHalf, RESPONSE_TIMEOUT};
+use super::S2sConnection;
+use crate::metrics::S2sAttemptOutcome;
+use crate::outbound::{OutboundStreamEnd, RESPONSE_TIMEOUT, StreamSendHalf};
 use crate::received::SETTLE_POLL_INTERVAL;
-use crate::stream::Effect;
+use crate::stream::S2sStreamEffect;
 
 /// When closing: how long the peer has to acknowledge our stanzas, and then to close its side.
 const FINAL_ACK_TIMEOUT: Duration = Duration::from_secs(5);
 const PEER_CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long a closing stream waits for all received stanzas to be delivered, stored or bounced.
-const FINAL_SETTLE_WAIT: Duration = Duration::from_millis(500);
+const FINAL_PROCESSING_WAIT: Duration = Duration::from_millis(500);
 
-// === impl Connection ===
+// === impl S2sConnection ===
 
-impl Connection {
+impl S2sConnection {
     /// Schedules the stream to close once the peer has acknowledged everything sent to it.
-    pub(super) fn leave_soon(&mut self) {
-        self.withdraw();
-        self.leaves = Some(self.context.clock.now() + FINAL_ACK_TIMEOUT);
+    pub(super) fn schedule_close(&mut self) {
+        self.withdraw_offer();
+        self.close_by = Some(self.context.clock.now() + FINAL_ACK_TIMEOUT);
     }
 
     /// Closes the stream when its closing time has come, or stops sending if its outbound queue no longer needs it.
     /// Returns true if it did either.
-    pub(super) fn leave_if_due(&mut self, effects: &mut Vec<Effect>) -> bool {
-        if let Some(outbound) = self.outbound.take_if(|it| it.is_dismissed(&self.stream)) {
-            self.read = outbound.read();
-            outbound.finish(End::Over);
-            if self.stream.is_ours() {
-                self.leave(effects);
+    pub(super) fn close_if_due(&mut self, effects: &mut Vec<S2sStreamEffect>) -> bool {
+        if let Some(outbound) = self
+            .outbound
+            .take_if(|it| it.should_release_route(&self.stream))
+        {
+            self.peer_acked_count = outbound.acknowledged_count();
+            outbound.finish(OutboundStreamEnd::Closed);
+            if self.stream.is_outbound() {
+                self.close_gracefully(effects);
             }
             return true;
         }
-        let is_read = self.outbound.as_ref().is_none_or(OutboundHalf::is_read);
+        let is_read = self
+            .outbound
+            .as_ref()
+            .is_none_or(StreamSendHalf::is_all_acknowledged);
         // Acknowledge all received stanzas before closing, if possible. Prosody bounces unacknowledged stanzas when a
         // stream ends, and its rooms then remove the recipients.
         let now = self.context.clock.now();
         let is_acknowledged =
-            |by| by + FINAL_SETTLE_WAIT <= now + FINAL_ACK_TIMEOUT || self.inbound.is_settled();
+            |by| by + FINAL_PROCESSING_WAIT <= now + FINAL_ACK_TIMEOUT || self.inbound.is_settled();
         let is_due = |by: Instant| is_read && is_acknowledged(by) || by <= now;
-        let leaves = !self.has_left && self.leaves.is_some_and(is_due);
+        let leaves = !self.is_closing && self.close_by.is_some_and(is_due);
         if leaves {
-            self.leave(effects);
+            self.close_gracefully(effects);
         }
         leaves
     }
 
     /// Closes the stream gracefully. Without stream management, stanzas that the peer has already sent are still read.
-    pub(super) fn leave(&mut self, effects: &mut Vec<Effect>) {
+    pub(super) fn close_gracefully(&mut self, effects: &mut Vec<S2sStreamEffect>) {
         let now = self.context.clock.now();
-        (self.has_left, self.leaves) = (true, Some(now));
+        (self.is_closing, self.close_by) = (true, Some(now));
         if let Some(outbound) = self.outbound.take() {
-            outbound.finish(End::Over);
+            outbound.finish(OutboundStreamEnd::Closed);
         }
-        let hears_more = self.takes_stanzas() && self.stream.is_open() && !self.inbound.is_managed;
+        let hears_more =
+            self.receives_stanzas() && self.stream.is_open() && !self.inbound.has_stream_management;
         if hears_more {
             if self.stream.close(effects) {
                 self.deadline = Some(now + PEER_CLOSE_TIMEOUT);
             }
-        } else if self.stream.is_ours() {
+        } else if self.stream.is_outbound() {
             self.stream.finish(effects);
         } else {
             let shutdown = StreamCondition::SystemShutdown.into();
@@ -75,10 +82,15 @@ impl Connection {
     /// When the idle timeout expires.
     pub(super) fn idle_at(&self) -> Instant {
         let idle = Duration::from_secs(self.context.settings.get().idle_seconds);
-        let wrote = self.outbound.as_ref().map(|outbound| outbound.wrote);
-        let last = wrote.map_or(self.inbound.heard, |wrote| wrote.max(self.inbound.heard));
+        let wrote = self
+            .outbound
+            .as_ref()
+            .map(|outbound| outbound.last_write_at);
+        let last = wrote.map_or(self.inbound.last_stanza_at, |wrote| {
+            wrote.max(self.inbound.last_stanza_at)
+        });
         // Inbound streams wait twice as long, so that the server that opened a stream is the one to close it.
-        last + if self.stream.is_ours() {
+        last + if self.stream.is_outbound() {
             idle
         } else {
             idle * 2
@@ -88,16 +100,22 @@ impl Connection {
     /// The earliest time at which a timeout, a keepalive or a poll of this connection is due.
     pub(super) fn next_timer(&self) -> Instant {
         let now = self.context.clock.now();
-        if self.inbound.is_asked() || self.leaves.is_some() && !self.inbound.is_settled() {
+        if self.inbound.has_ack_request() || self.close_by.is_some() && !self.inbound.is_settled() {
             return now + SETTLE_POLL_INTERVAL;
         }
         let keepalive = Duration::from_secs(self.config.keepalive_seconds.max(1));
-        let outbound = self.outbound.as_ref().and_then(OutboundHalf::due);
-        let hold = self.outbound.as_ref().filter(|_| self.socket.is_quiet());
+        let outbound = self
+            .outbound
+            .as_ref()
+            .and_then(StreamSendHalf::response_deadline);
+        let hold = self
+            .outbound
+            .as_ref()
+            .filter(|_| self.socket.is_fully_flushed());
         let due = [
-            hold.and_then(OutboundHalf::held_until),
+            hold.and_then(StreamSendHalf::held_until),
             self.deadline,
-            self.leaves.filter(|_| !self.has_left),
+            self.close_by.filter(|_| !self.is_closing),
             outbound,
         ];
         let due = due.into_iter().flatten().min();
@@ -106,64 +124,77 @@ impl Connection {
         next.min(now + keepalive)
     }
 
-    pub(super) fn handle_timer(&mut self, effects: &mut Vec<Effect>) {
+    pub(super) fn handle_timer(&mut self, effects: &mut Vec<S2sStreamEffect>) {
         let now = self.context.clock.now();
-        let is_stuck = !self.socket.is_quiet() && self.took + RESPONSE_TIMEOUT <= now;
-        let is_read = self.outbound.as_ref().is_none_or(OutboundHalf::is_read);
-        if let Some(outbound) = self.outbound.as_mut().filter(|it| it.is_doubted(now)) {
-            outbound.give_up(&mut self.stream);
+        let is_stuck =
+            !self.socket.is_fully_flushed() && self.last_write_progress + RESPONSE_TIMEOUT <= now;
+        let is_read = self
+            .outbound
+            .as_ref()
+            .is_none_or(StreamSendHalf::is_all_acknowledged);
+        if let Some(outbound) = self
+            .outbound
+            .as_mut()
+            .filter(|it| it.is_dialback_overdue(now))
+        {
+            outbound.abandon_dialback(&mut self.stream);
         }
-        if is_stuck || self.outbound.as_ref().is_some_and(|it| it.is_late(now)) {
+        if is_stuck
+            || self
+                .outbound
+                .as_ref()
+                .is_some_and(|it| it.is_response_overdue(now))
+        {
             self.log_failure("the peer stopped reading or acknowledging");
             self.has_ended = true;
         } else if self.deadline.is_some_and(|deadline| deadline <= now) {
             let late = StreamCondition::ConnectionTimeout.into();
             self.stream.fail(&late, effects);
-        } else if self.inbound.is_asked()
-            || self.deadline.or(self.leaves).is_some()
-            || !self.socket.is_quiet()
+        } else if self.inbound.has_ack_request()
+            || self.deadline.or(self.close_by).is_some()
+            || !self.socket.is_fully_flushed()
         {
             // The connection is about to send an ack, to close or to write anyway, so it needs no keepalive.
-        } else if self.idle_at() <= now && is_read && self.leaves.is_none() {
-            self.leave_soon();
+        } else if self.idle_at() <= now && is_read && self.close_by.is_none() {
+            self.schedule_close();
         } else {
             // RFC 6120 §4.6.1: a whitespace keepalive detects a dead peer.
-            effects.push(Effect::Send(b" ".to_vec()));
+            effects.push(S2sStreamEffect::Send(b" ".to_vec()));
         }
     }
 
     /// Cleans up after the stream has closed or its connection has broken.
-    pub(super) async fn end(mut self) -> Attempt {
-        self.withdraw();
+    pub(super) async fn end(mut self) -> S2sAttemptOutcome {
+        self.withdraw_offer();
         // Close the request channel, so that a route task that has just picked this stream looks for another at once.
-        self.orders = None;
-        let is_over = self.last.is_some();
+        self.send_requests = None;
+        let is_over = self.final_bytes.is_some();
         if let Some(mut outbound) = self.outbound.take() {
-            outbound.give_up(&mut self.stream);
-            let is_missed = self.stream.is_ours() && self.stream.is_bidirectional() && !is_over;
-            outbound.broken(is_over, is_missed && self.inbound.expects());
+            outbound.abandon_dialback(&mut self.stream);
+            let is_missed = self.stream.is_outbound() && self.stream.is_bidirectional() && !is_over;
+            outbound.record_stream_end(is_over, is_missed && self.inbound.expects_more_stanzas());
             if let Some(error) = self.stream.peer_error() {
-                outbound.rejected(error);
+                outbound.handle_stream_error(error);
             }
-            outbound.finish(End::Nothing);
+            outbound.finish(OutboundStreamEnd::NoProgress);
         }
-        if self.stream.is_abandoned() && !self.has_left {
+        if self.stream.is_abandoned() && !self.is_closing {
             self.log_failure("the peer disconnected without authenticating");
         }
         let outcome = if self.stream.is_open() {
-            Attempt::Open
+            S2sAttemptOutcome::Open
         } else {
-            Attempt::Refused
+            S2sAttemptOutcome::Refused
         };
-        if let Some(last) = self.last.take() {
+        if let Some(last) = self.final_bytes.take() {
             let acknowledgement = self.inbound.finish().await.unwrap_or_default();
             self.socket.queue_write(acknowledgement.as_bytes());
             self.socket.queue_write(&last);
-        } else if !self.inbound.is_managed {
+        } else if !self.inbound.has_stream_management {
             // Without stream management, the peer will not resend the stanzas already read, so dispatch them now.
             self.inbound.finish().await;
         }
-        self.inbound.left(&self.stream, is_over);
+        self.inbound.record_stream_end(&self.stream, is_over);
         if is_over {
             self.socket.end().await;
         }

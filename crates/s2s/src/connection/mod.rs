@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rookery_stanza::{Condition, StreamCondition, StreamError, ns};
-use rookery_tls::ServerIdentity;
+use rookery_tls::PeerCertificateChain;
 use rookery_xml::Element;
 use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, sleep_until};
@@ -17,65 +17,65 @@ use crate::admission::ConnectionSlot;
 use crate::bidi::BidiStream;
 use crate::connect;
 use crate::context::S2sContext;
-use crate::dialback::Verdict;
+use crate::dialback::DialbackVerdict;
 use crate::failure_log;
-use crate::inbound::InboundHalf;
-use crate::metrics::Attempt;
-use crate::outbound::{OutboundHalf, SendOrder};
-use crate::socket::{BufferedSocket, SocketEvent};
-use crate::stream::{Claim, Effect, Stream, StreamManagement};
+use crate::inbound::StreamReceiveHalf;
+use crate::metrics::S2sAttemptOutcome;
+use crate::outbound::{SendQueueRequest, StreamSendHalf};
+use crate::socket::{BufferedTlsSocket, S2sSocketEvent};
+use crate::stream::{DialbackClaim, S2sStream, S2sStreamEffect, StreamManagementElement};
 
 /// A channel to the connection, created on demand because it is large and most connections need none.
-type Channel<T> = Option<(mpsc::Sender<T>, mpsc::Receiver<T>)>;
+type LazyChannel<T> = Option<(mpsc::Sender<T>, mpsc::Receiver<T>)>;
 
 /// An established s2s connection, inbound or outbound.
-pub(crate) struct Connection {
+pub(crate) struct S2sConnection {
     context: Arc<S2sContext>,
-    config: Arc<rookery_stream::Config>,
-    socket: BufferedSocket,
-    stream: Stream,
-    inbound: InboundHalf,
-    outbound: Option<OutboundHalf>,
+    config: Arc<rookery_stream::ClientStreamConfig>,
+    socket: BufferedTlsSocket,
+    stream: S2sStream,
+    inbound: StreamReceiveHalf,
+    outbound: Option<StreamSendHalf>,
     /// A signal that never fires. The I/O loop waits on it while the connection serves no outbound queue.
-    nothing: Arc<Notify>,
+    idle_signal: Arc<Notify>,
     /// Counts an inbound connection against the connection limits; `None` for an outbound one.
-    place: Option<ConnectionSlot>,
+    slot: Option<ConnectionSlot>,
     /// The certificate of an incoming peer until it has authenticated, to explain a failure.
-    identity: Option<ServerIdentity>,
+    identity: Option<PeerCertificateChain>,
     /// Requests to send our stanzas on this inbound stream. `read` counts those that the peer has acknowledged.
-    orders: Channel<SendOrder>,
+    send_requests: LazyChannel<SendQueueRequest>,
     is_offered: bool,
-    read: u32,
+    peer_acked_count: u32,
     /// A pending `<resume/>`: the stream id, and how many of our stanzas the peer has handled on it.
-    resumes: Option<(String, u32)>,
-    verdicts: Channel<(Claim, Verdict)>,
+    pending_resume: Option<(String, u32)>,
+    verdicts: LazyChannel<(DialbackClaim, DialbackVerdict)>,
     /// The time by which the peer must have authenticated, or have closed its side of a closing stream.
     deadline: Option<Instant>,
     /// When a write last made progress, or the write buffer was last empty.
-    took: Instant,
+    last_write_progress: Instant,
     /// Set if the stream is to close gracefully: the latest time to do so.
-    leaves: Option<Instant>,
-    has_left: bool,
+    close_by: Option<Instant>,
+    is_closing: bool,
     /// Reading has stopped. After a graceful close, `last` holds the final bytes to send.
     has_ended: bool,
-    last: Option<Vec<u8>>,
+    final_bytes: Option<Vec<u8>>,
 }
 
-// === impl Connection ===
+// === impl S2sConnection ===
 
-impl Connection {
+impl S2sConnection {
     /// Creates an inbound connection.
     pub(crate) fn accepted(
         context: &Arc<S2sContext>,
-        socket: BufferedSocket,
-        stream: Stream,
+        socket: BufferedTlsSocket,
+        stream: S2sStream,
         place: ConnectionSlot,
-        identity: ServerIdentity,
+        identity: PeerCertificateChain,
     ) -> Self {
         let mut connection = Self::new(context, socket, stream);
         let time_limit = Duration::from_secs(connection.config.negotiation_timeout_seconds);
-        connection.deadline = Some(connection.took + time_limit);
-        connection.place = Some(place);
+        connection.deadline = Some(connection.last_write_progress + time_limit);
+        connection.slot = Some(place);
         connection.identity = Some(identity);
         connection
     }
@@ -83,13 +83,13 @@ impl Connection {
     /// Creates an outbound connection that sends the queued stanzas of the route named in `order`.
     pub(crate) fn opened(
         context: &Arc<S2sContext>,
-        socket: BufferedSocket,
-        stream: Stream,
-        order: SendOrder,
+        socket: BufferedTlsSocket,
+        stream: S2sStream,
+        order: SendQueueRequest,
     ) -> Self {
         let mut connection = Self::new(context, socket, stream);
         let mut outbound =
-            OutboundHalf::new(context, order, &connection.socket, &connection.stream);
+            StreamSendHalf::new(context, order, &connection.socket, &connection.stream);
         let Self {
             inbound,
             socket,
@@ -101,121 +101,127 @@ impl Connection {
         connection
     }
 
-    fn new(context: &Arc<S2sContext>, socket: BufferedSocket, stream: Stream) -> Self {
+    fn new(context: &Arc<S2sContext>, socket: BufferedTlsSocket, stream: S2sStream) -> Self {
         Self {
             context: Arc::clone(context),
-            config: context.connector.stream.keep(),
+            config: context.connector.stream.snapshot(),
             socket,
             stream,
-            inbound: InboundHalf::new(context),
+            inbound: StreamReceiveHalf::new(context),
             outbound: None,
-            nothing: Arc::default(),
-            place: None,
+            idle_signal: Arc::default(),
+            slot: None,
             identity: None,
-            orders: None,
+            send_requests: None,
             is_offered: false,
-            read: 0,
-            resumes: None,
+            peer_acked_count: 0,
+            pending_resume: None,
             verdicts: None,
             deadline: None,
-            took: context.clock.now(),
-            leaves: None,
-            has_left: false,
+            last_write_progress: context.clock.now(),
+            close_by: None,
+            is_closing: false,
             has_ended: false,
-            last: None,
+            final_bytes: None,
         }
     }
 
     /// Runs the connection until it ends, and returns the outcome for the metrics.
-    pub(crate) async fn run(mut self) -> Attempt {
+    pub(crate) async fn run(mut self) -> S2sAttemptOutcome {
         let mut drain = self.context.drain.clone();
         let leave = self
-            .place
+            .slot
             .as_ref()
-            .map(ConnectionSlot::leave)
+            .map(ConnectionSlot::close_signal)
             .unwrap_or_default();
         let mut effects = Vec::new();
         // Process bytes that arrived together with the end of the negotiation.
         self.stream.receive(&[], &mut effects);
         loop {
-            self.carry_out(effects);
+            self.apply_effects(effects);
             self.resume().await;
             self.exchange();
             if self.has_ended {
                 return self.end().await;
             }
             effects = Vec::new();
-            if self.leave_if_due(&mut effects) {
+            if self.close_if_due(&mut effects) {
                 continue;
             }
-            let (next, wake, taken) = (self.next_timer(), self.wake(), self.inbound.taken());
-            let is_staying = self.leaves.is_none() && self.takes_stanzas();
+            let (next, wake, taken) = (
+                self.next_timer(),
+                self.wake(),
+                self.inbound.resumed_elsewhere_signal(),
+            );
+            let is_staying = self.close_by.is_none() && self.receives_stanzas();
             let may_read = self.inbound.may_read(self.stream.is_bidirectional());
             tokio::select! {
                 moved = self.socket.next(may_read) => match moved {
-                    Ok(moved) => self.moved(moved, &mut effects),
+                    Ok(moved) => self.handle_socket_event(moved, &mut effects),
                     Err(_) => self.has_ended = true,
                 },
                 () = self.inbound.may_dispatch() => {}
                 () = wake.notified() => {}
                 () = taken.notified() => self.has_ended = true,
-                Some(order) = next_of(&mut self.orders), if self.outbound.is_none() && !self.has_left => self.join(order),
+                Some(order) = next_of(&mut self.send_requests), if self.outbound.is_none() && !self.is_closing => self.start_sending(order),
                 Some((claim, verdict)) = next_of(&mut self.verdicts) => {
-                    self.stream.verified(&claim, verdict, &mut effects);
+                    self.stream.apply_verdict(&claim, verdict, &mut effects);
                 }
                 () = sleep_until(next) => self.handle_timer(&mut effects),
-                () = drain.draining(), if is_staying => self.leave_soon(),
-                () = leave.notified(), if is_staying => self.leave_soon(),
+                () = drain.draining(), if is_staying => self.schedule_close(),
+                () = leave.notified(), if is_staying => self.schedule_close(),
             }
         }
     }
 
     /// Whether the other server may send stanzas.
-    fn takes_stanzas(&self) -> bool {
-        self.place.is_some() || self.stream.is_bidirectional()
+    fn receives_stanzas(&self) -> bool {
+        self.slot.is_some() || self.stream.is_bidirectional()
     }
 
     fn wake(&self) -> Arc<Notify> {
-        let outbound = self.outbound.as_ref().map(OutboundHalf::wake);
-        outbound.unwrap_or_else(|| Arc::clone(&self.nothing))
+        let outbound = self.outbound.as_ref().map(StreamSendHalf::wake);
+        outbound.unwrap_or_else(|| Arc::clone(&self.idle_signal))
     }
 
-    fn moved(&mut self, moved: SocketEvent, effects: &mut Vec<Effect>) {
+    fn handle_socket_event(&mut self, moved: S2sSocketEvent, effects: &mut Vec<S2sStreamEffect>) {
         match moved {
-            SocketEvent::Read(received) if received.is_empty() => self.has_ended = true,
-            SocketEvent::Read(received) => {
+            S2sSocketEvent::Read(received) if received.is_empty() => self.has_ended = true,
+            S2sSocketEvent::Read(received) => {
                 self.stream.receive(&received, effects);
-                let is_stanza = |it: &&Effect| matches!(it, Effect::Stanza(_) | Effect::Fault(_));
+                let is_stanza = |it: &&S2sStreamEffect| {
+                    matches!(it, S2sStreamEffect::Stanza(_) | S2sStreamEffect::Fault(_))
+                };
                 let stanzas = effects.iter().filter(is_stanza).count();
-                self.inbound.spend(received.len(), stanzas);
+                self.inbound.charge_rate_limits(received.len(), stanzas);
             }
-            SocketEvent::Written => self.took = self.context.clock.now(),
+            S2sSocketEvent::Written => self.last_write_progress = self.context.clock.now(),
         }
     }
 
-    fn carry_out(&mut self, effects: Vec<Effect>) {
-        if self.socket.is_quiet() {
-            self.took = self.context.clock.now();
+    fn apply_effects(&mut self, effects: Vec<S2sStreamEffect>) {
+        if self.socket.is_fully_flushed() {
+            self.last_write_progress = self.context.clock.now();
         }
         for effect in effects {
             match effect {
-                Effect::Send(bytes) => self.socket.queue_write(&bytes),
-                Effect::Stanza(stanza) => self.inbound.take(Ok(stanza)),
-                Effect::Fault(fault) => self.inbound.take(Err(fault)),
-                Effect::Verify(claim) => self.verify(claim),
-                Effect::Failed(cause) => self.log_failure(&cause),
-                Effect::Rejected(cause) => {
+                S2sStreamEffect::Send(bytes) => self.socket.queue_write(&bytes),
+                S2sStreamEffect::Stanza(stanza) => self.inbound.enqueue(Ok(stanza)),
+                S2sStreamEffect::Fault(fault) => self.inbound.enqueue(Err(fault)),
+                S2sStreamEffect::Verify(claim) => self.verify(claim),
+                S2sStreamEffect::Failed(cause) => self.log_failure(&cause),
+                S2sStreamEffect::Rejected(cause) => {
                     self.context.metrics.rejected.increment();
                     tracing::info!(domain = self.stream.peer(), cause, "s2s stanza rejected");
                 }
-                Effect::Proved(pair) => {
+                S2sStreamEffect::Authenticated(pair) => {
                     (self.deadline, self.identity) = (None, None);
-                    self.withdraw();
-                    if let Some(place) = &self.place {
-                        place.proved(pair);
+                    self.withdraw_offer();
+                    if let Some(place) = &self.slot {
+                        place.record_authenticated(pair);
                     }
                 }
-                Effect::AuthRefused(pair, verdict) => {
+                S2sStreamEffect::AuthRefused(pair, verdict) => {
                     tracing::debug!(
                         domain = pair.remote,
                         ?verdict,
@@ -225,21 +231,23 @@ impl Connection {
                         outbound.move_to_own_route(&pair);
                     }
                 }
-                Effect::StreamManagement(management) => {
-                    if let Err(error) = self.manage(management) {
+                S2sStreamEffect::StreamManagement(management) => {
+                    if let Err(error) = self.handle_stream_management(management) {
                         let mut last = Vec::new();
                         self.stream.fail(&error, &mut last);
-                        return self.carry_out(last);
+                        return self.apply_effects(last);
                     }
                 }
-                Effect::End(last) => (self.has_ended, self.last) = (true, Some(last)),
-                Effect::StartTls => {}
+                S2sStreamEffect::End(last) => {
+                    (self.has_ended, self.final_bytes) = (true, Some(last));
+                }
+                S2sStreamEffect::StartTls => {}
             }
         }
     }
 
     fn peer_address(&self) -> Option<SocketAddr> {
-        self.place
+        self.slot
             .as_ref()
             .map(ConnectionSlot::peer)
             .or(self.socket.peer)
@@ -249,37 +257,46 @@ impl Connection {
     fn log_failure(&self, cause: &str) {
         let domain = self.stream.peer();
         let unproven = self.identity.as_ref().zip(domain);
-        let unproven = unproven.and_then(|(identity, domain)| identity.proves(domain).err());
+        let unproven = unproven.and_then(|(identity, domain)| identity.verify_domain(domain).err());
         let detail = unproven.map(|reason| format!("; peer certificate not accepted: {reason}"));
         let cause = format_args!("{cause}{}", detail.as_deref().unwrap_or_default());
         failure_log::log(self.peer_address(), domain, cause);
     }
 
     /// Handles a stream management element (XEP-0198).
-    fn manage(&mut self, management: StreamManagement) -> Result<(), StreamError> {
+    fn handle_stream_management(
+        &mut self,
+        management: StreamManagementElement,
+    ) -> Result<(), StreamError> {
         let (socket, inbound, stream) = (&mut self.socket, &mut self.inbound, &self.stream);
         match (management, &mut self.outbound) {
-            (StreamManagement::Ask, _) => inbound.ask(),
-            (StreamManagement::Enable { .. }, _) if inbound.is_managed => {
-                socket.queue_write(&failed(Condition::UnexpectedRequest));
+            (StreamManagementElement::AckRequest, _) => inbound.record_ack_request(),
+            (StreamManagementElement::Enable { .. }, _) if inbound.has_stream_management => {
+                socket.queue_write(&failed_element(Condition::UnexpectedRequest));
             }
-            (StreamManagement::Enable { can_resume }, outbound) => {
+            (StreamManagementElement::Enable { can_resume }, outbound) => {
                 socket.queue_write(&inbound.enable(stream, can_resume));
                 if let Some(outbound) = outbound {
-                    outbound.managed(inbound.resumable());
+                    outbound.handle_peer_enable(inbound.resumable());
                 }
             }
-            (StreamManagement::Resume(id, read), _) => self.resumes = Some((id, read)),
-            (StreamManagement::Acknowledged(count), Some(outbound)) => {
-                if !outbound.acknowledged(count) {
-                    return Err(too_high(count, outbound.written()));
+            (StreamManagementElement::Resume(id, read), _) => {
+                self.pending_resume = Some((id, read));
+            }
+            (StreamManagementElement::Acknowledged(count), Some(outbound)) => {
+                if !outbound.handle_ack(count) {
+                    return Err(handled_count_too_high(count, outbound.written()));
                 }
             }
-            (StreamManagement::Enabled(id), Some(outbound)) => outbound.enabled(id, inbound),
-            (StreamManagement::Resumed(count), Some(outbound)) => outbound.resumed(count),
-            (StreamManagement::Failed(count), Some(outbound)) => {
-                inbound.begin();
-                outbound.failed(count, socket);
+            (StreamManagementElement::Enabled(id), Some(outbound)) => {
+                outbound.handle_enabled(id, inbound);
+            }
+            (StreamManagementElement::Resumed(count), Some(outbound)) => {
+                outbound.handle_resumed(count);
+            }
+            (StreamManagementElement::Failed(count), Some(outbound)) => {
+                inbound.reset_after_failed_resume();
+                outbound.handle_failed(count, socket);
             }
             // The peer's response is unsolicited, because this server sends no stanzas on this stream.
             (_, None) => {}
@@ -289,14 +306,14 @@ impl Connection {
 
     /// Answers the peer's request to resume an earlier stream (XEP-0198 §5).
     async fn resume(&mut self) {
-        let Some((id, read)) = self.resumes.take() else {
+        let Some((id, read)) = self.pending_resume.take() else {
             return;
         };
         let resumed = self.inbound.resume(&self.stream, &id).await;
         if resumed.is_some() {
-            self.read = read;
+            self.peer_acked_count = read;
         }
-        let answer = resumed.unwrap_or_else(|| failed(Condition::ItemNotFound));
+        let answer = resumed.unwrap_or_else(|| failed_element(Condition::ItemNotFound));
         self.socket.queue_write(&answer);
     }
 
@@ -309,56 +326,61 @@ impl Connection {
         if let Some(acknowledgement) = self.inbound.acknowledgement() {
             self.socket.queue_write(acknowledgement.as_bytes());
         }
-        self.offer();
+        self.offer_for_sending();
         if let Some(outbound) = &mut self.outbound {
-            outbound.write(&mut self.stream, &mut self.socket, self.leaves.is_some());
+            outbound.write(&mut self.stream, &mut self.socket, self.close_by.is_some());
         }
     }
 
     /// Offers an inbound bidirectional stream for our stanzas, once the peer has begun to use it (XEP-0288).
-    fn offer(&mut self) {
-        let is_free = !self.is_offered && self.outbound.is_none() && self.leaves.is_none();
+    fn offer_for_sending(&mut self) {
+        let is_free = !self.is_offered && self.outbound.is_none() && self.close_by.is_none();
         if !is_free || !self.stream.is_bidirectional() || !self.inbound.has_begun() {
             return;
         }
-        let Some(peer) = self.stream.proven_peer().filter(|_| self.place.is_some()) else {
+        let Some(peer) = self
+            .stream
+            .authenticated_peer()
+            .filter(|_| self.slot.is_some())
+        else {
             return;
         };
-        let (orders, _) = self.orders.get_or_insert_with(|| mpsc::channel(1));
+        let (orders, _) = self.send_requests.get_or_insert_with(|| mpsc::channel(1));
         let pairs = self.stream.pairs().iter();
         let pairs = pairs.filter(|(_, remote)| *remote == peer);
         let carrier = BidiStream {
             id: self.inbound.resumable().map(str::to_owned),
-            locals: pairs.map(|(local, _)| local.to_owned()).collect(),
-            orders: orders.clone(),
+            local_domains: pairs.map(|(local, _)| local.to_owned()).collect(),
+            send_requests: orders.clone(),
         };
         self.context.bidi_streams.add(peer, carrier);
         self.is_offered = true;
     }
 
-    fn withdraw(&mut self) {
+    fn withdraw_offer(&mut self) {
         if std::mem::take(&mut self.is_offered)
-            && let (Some(peer), Some((orders, _))) = (self.stream.proven_peer(), &self.orders)
+            && let (Some(peer), Some((orders, _))) =
+                (self.stream.authenticated_peer(), &self.send_requests)
         {
             self.context.bidi_streams.remove(peer, orders);
         }
     }
 
-    fn join(&mut self, order: SendOrder) {
-        let mut outbound = OutboundHalf::new(&self.context, order, &self.socket, &self.stream);
-        outbound.join(&self.inbound, self.read);
+    fn start_sending(&mut self, order: SendQueueRequest) {
+        let mut outbound = StreamSendHalf::new(&self.context, order, &self.socket, &self.stream);
+        outbound.start_on_inbound_stream(&self.inbound, self.peer_acked_count);
         self.outbound = Some(outbound);
         self.is_offered = false;
     }
 
     /// Starts to verify a dialback key with the authoritative server of the claimed domain.
-    fn verify(&mut self, claim: Claim) {
+    fn verify(&mut self, claim: DialbackClaim) {
         let (verdicts, _) = self.verdicts.get_or_insert_with(|| mpsc::channel(16));
         let (context, verdicts) = (Arc::clone(&self.context), verdicts.clone());
         let peer = self.socket.peer.map(|peer| peer.ip());
         let (id, turn) = (
             self.stream.id(),
-            peer.and_then(|it| context.admission.verification(it)),
+            peer.and_then(|it| context.admission.reserve_verification(it)),
         );
         let address = self.peer_address();
         let verifying = async move {
@@ -367,10 +389,10 @@ impl Connection {
                 verified.unwrap_or_else(|failure| {
                     let cause = format_args!("dialback key cannot be verified: {failure}");
                     failure_log::log(address, Some(&claim.remote), cause);
-                    Verdict::Error(failure.condition())
+                    DialbackVerdict::Error(failure.condition())
                 })
             } else {
-                Verdict::Error(Condition::ResourceConstraint)
+                DialbackVerdict::Error(Condition::ResourceConstraint)
             };
             drop(turn);
             // Sending the result fails only if the connection has ended meanwhile.
@@ -383,7 +405,7 @@ impl Connection {
 }
 
 /// Receives from the channel; never completes if there is none.
-async fn next_of<T>(channel: &mut Channel<T>) -> Option<T> {
+async fn next_of<T>(channel: &mut LazyChannel<T>) -> Option<T> {
     match channel {
         Some((_, receiver)) => receiver.recv().await,
         None => pending().await,
@@ -391,7 +413,7 @@ async fn next_of<T>(channel: &mut Channel<T>) -> Option<T> {
 }
 
 /// The stream error for a peer that acknowledges more stanzas than were sent (XEP-0198 §6).
-fn too_high(read: u32, sent: u32) -> StreamError {
+fn handled_count_too_high(read: u32, sent: u32) -> StreamError {
     let too_high = Element::new("handled-count-too-high", ns::STREAM_MANAGEMENT)
         .with_attribute("h", read.to_string())
         .with_attribute("send-count", sent.to_string());
@@ -399,7 +421,7 @@ fn too_high(read: u32, sent: u32) -> StreamError {
 }
 
 /// Serialises the `<failed/>` element of XEP-0198.
-fn failed(condition: Condition) -> Vec<u8> {
+fn failed_element(condition: Condition) -> Vec<u8> {
     let (namespace, conditions) = (ns::STREAM_MANAGEMENT, ns::STANZA_ERRORS);
     let condition = condition.as_str();
     format!("<failed xmlns='{namespace}'><{condition} xmlns='{conditions}'/></failed>").into()

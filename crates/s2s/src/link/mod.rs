@@ -6,20 +6,20 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use parking_lot::Mutex;
-use rookery_delivery::{ServiceStanza, Unreachable};
-use rookery_stanza::{IqType, Jid, Kind, MessageType, Stanza};
+use rookery_delivery::{ServiceStanza, UnreachableReason};
+use rookery_stanza::{IqType, Jid, MessageType, Stanza, StanzaType};
 use tokio::sync::Notify;
 use tokio::time::Instant as Moment;
 
 use crate::header;
-use crate::large_stanzas::{ALWAYS_ACCEPTED_BYTES, LargeStanzas};
-use crate::received::ReceivedStanzas;
+use crate::large_stanzas::{ALWAYS_ACCEPTED_BYTES, LargeStanzaTracker};
+use crate::received::ReceivedStanzaCounts;
 
 /// Approximate size of one write.
 const BATCH_BYTES: usize = 64 * 1024;
 
 /// A stanza bounces after the peer has closed the stream over it this many times.
-const MAX_OBJECTIONS: u32 = 2;
+const MAX_STREAM_ERRORS_PER_STANZA: u32 = 2;
 
 /// Stanzas written after a large one are kept in case the peer refuses it, but only up to this many stanzas and bytes.
 const MAX_HELD_STANZAS: usize = 256;
@@ -30,12 +30,12 @@ pub(crate) const ACK_REQUEST: &[u8] = b"<r xmlns='urn:xmpp:sm:3'/>";
 
 /// The id of a resumable stream, and which side would resume it.
 #[derive(Clone, Debug)]
-pub(crate) enum Resumable {
+pub(crate) enum ResumptionState {
     /// This server opened the stream for the domain `local`; `received` counts the stanzas received on it.
     ByUs {
         id: String,
         local: String,
-        received: Arc<Mutex<ReceivedStanzas>>,
+        received: Arc<Mutex<ReceivedStanzaCounts>>,
     },
     /// The peer opened the stream.
     ByThem(String),
@@ -43,16 +43,16 @@ pub(crate) enum Resumable {
 
 /// The next batch of stanzas to write.
 #[derive(Debug, Default)]
-pub(crate) struct WriteBatch {
+pub(crate) struct StanzaWriteBatch {
     pub(crate) bytes: Vec<u8>,
     /// Local domains that are not yet authenticated on the stream. Their stanzas stay queued.
     pub(crate) unauthenticated: BTreeSet<String>,
     /// Stanzas that are too large for the peer.
-    pub(crate) refused: Vec<ServiceStanza>,
+    pub(crate) too_large: Vec<ServiceStanza>,
 }
 
 /// The stanzas queued for one remote server, and the state of the stream that sends them.
-pub(crate) struct Link {
+pub(crate) struct OutboundLink {
     waiting: VecDeque<ServiceStanza>,
     /// Stanzas that were written but that the peer has not yet acknowledged.
     sent: VecDeque<ServiceStanza>,
@@ -60,43 +60,43 @@ pub(crate) struct Link {
     acknowledged: u32,
     /// Total size of `waiting` and `sent`.
     bytes: usize,
-    pub(crate) resumable: Option<Resumable>,
+    pub(crate) resumable: Option<ResumptionState>,
     /// The connection broke and the peer may have stanzas for us, so the stream should be resumed.
-    pub(crate) is_missed: bool,
+    pub(crate) needs_resume: bool,
     pub(crate) wake: Arc<Notify>,
     /// Whether the peer was reachable recently.
-    pub(crate) is_there: bool,
+    pub(crate) was_reachable: bool,
     /// Why the last connection attempt failed. Set during the back-off, when new stanzas bounce with this reason.
-    pub(crate) refused: Option<Unreachable>,
+    pub(crate) backoff_reason: Option<UnreachableReason>,
     /// The local domains that have sent stanzas on this route.
     local_domains: BTreeSet<String>,
     /// Whether the queue needs an outbound stream, because the peer's bidirectional streams are not authenticated for
     /// all local domains that send to it.
-    pub(crate) is_separate: bool,
+    pub(crate) needs_own_stream: bool,
     /// The stream is bidirectional.
     pub(crate) is_bidirectional: bool,
     /// The peer's address, while there is a stream.
     pub(crate) peer: Option<SocketAddr>,
     /// When a stanza was last queued.
-    used: Moment,
+    last_used: Moment,
     /// The stream is to close once the queue is empty.
-    pub(crate) is_dismissed: bool,
+    pub(crate) close_when_empty: bool,
     /// How often the peer has closed the stream over the first unacknowledged stanza.
-    objections: u32,
+    stream_error_count: u32,
     /// How many of the next stanzas get an ack request each, to find the one that caused a stream error.
-    suspects: usize,
+    suspect_count: usize,
     /// Whether the current stream has stream management.
-    pub(crate) is_managed: bool,
+    pub(crate) has_stream_management: bool,
     /// How many stanzas of `sent` were flushed to the socket but are kept, in case the peer refuses a large one.
     flushed: usize,
-    large: LargeStanzas,
+    large: LargeStanzaTracker,
     /// The peer's domain with A-labels, if it names itself that way.
     pub(crate) ascii_domain: Option<String>,
 }
 
-// === impl Link ===
+// === impl OutboundLink ===
 
-impl Link {
+impl OutboundLink {
     pub(crate) fn new(now: Moment) -> Self {
         Self {
             waiting: VecDeque::new(),
@@ -104,33 +104,33 @@ impl Link {
             acknowledged: 0,
             bytes: 0,
             resumable: None,
-            is_missed: false,
+            needs_resume: false,
             wake: Arc::default(),
-            is_there: false,
-            refused: None,
+            was_reachable: false,
+            backoff_reason: None,
             local_domains: BTreeSet::new(),
-            is_separate: false,
+            needs_own_stream: false,
             is_bidirectional: false,
             peer: None,
-            used: now,
-            is_dismissed: false,
-            objections: 0,
-            suspects: 0,
-            is_managed: false,
+            last_used: now,
+            close_when_empty: false,
+            stream_error_count: 0,
+            suspect_count: 0,
+            has_stream_management: false,
             flushed: 0,
-            large: LargeStanzas::default(),
+            large: LargeStanzaTracker::default(),
             ascii_domain: None,
         }
     }
 
     /// When a stanza was last queued, if the queue is empty and its stream is not closing.
     pub(crate) fn idle_since(&self) -> Option<Moment> {
-        (self.stanzas() == 0 && !self.is_dismissed).then_some(self.used)
+        (self.stanzas() == 0 && !self.close_when_empty).then_some(self.last_used)
     }
 
     /// Closes the stream once the queue is empty.
-    pub(crate) fn dismiss(&mut self) {
-        self.is_dismissed = true;
+    pub(crate) fn request_close(&mut self) {
+        self.close_when_empty = true;
         self.wake.notify_one();
     }
 
@@ -144,7 +144,7 @@ impl Link {
     }
 
     pub(crate) fn push(&mut self, outward: ServiceStanza, now: Moment) {
-        self.used = now;
+        self.last_used = now;
         let local_domain = sender(&outward);
         if !self.local_domains.contains(local_domain) {
             self.local_domains.insert(local_domain.to_owned());
@@ -159,8 +159,8 @@ impl Link {
         &mut self,
         is_authenticated: impl Fn(&str) -> bool,
         takes: impl Fn(usize) -> bool,
-    ) -> WriteBatch {
-        let (mut piece, mut left) = (WriteBatch::default(), Vec::new());
+    ) -> StanzaWriteBatch {
+        let (mut piece, mut left) = (StanzaWriteBatch::default(), Vec::new());
         while piece.bytes.len() < BATCH_BYTES
             && let Some(mut outward) = self.waiting.pop_front()
         {
@@ -177,22 +177,22 @@ impl Link {
                 break;
             }
             let start = piece.bytes.len();
-            let is_suspect = size > ALWAYS_ACCEPTED_BYTES || self.suspects > 0;
-            if self.is_managed && is_suspect && start > 0 {
+            let is_suspect = size > ALWAYS_ACCEPTED_BYTES || self.suspect_count > 0;
+            if self.has_stream_management && is_suspect && start > 0 {
                 piece.bytes.extend_from_slice(ACK_REQUEST);
             }
             let before = piece.bytes.len();
             let to_domain = self.ascii_domain.as_deref();
             header::write_stanza(&outward.stanza, to_domain, &mut piece.bytes);
-            if !takes(piece.bytes.len() - before) || self.large.is_refused(size, self.used) {
+            if !takes(piece.bytes.len() - before) || self.large.is_refused(size, self.last_used) {
                 piece.bytes.truncate(start);
-                piece.refused.push(outward);
+                piece.too_large.push(outward);
                 continue;
             }
-            if !self.is_managed {
-                self.large.written(size);
+            if !self.has_stream_management {
+                self.large.record_written(size);
             }
-            if is_answer(&outward.stanza) {
+            if is_response(&outward.stanza) {
                 // Stop counting a written response against its sender's in-flight limit. Otherwise two servers that
                 // send each other many requests could deadlock, each waiting for the other's acks.
                 outward.permit = None;
@@ -202,7 +202,7 @@ impl Link {
         for outward in left.into_iter().rev() {
             self.waiting.push_front(outward);
         }
-        self.forget(&piece.refused);
+        self.subtract_bytes(&piece.too_large);
         piece
     }
 
@@ -225,32 +225,32 @@ impl Link {
     }
 
     /// Whether the queue is idle: it has no stanzas, no stream to resume and no request to close.
-    pub(crate) fn is_quiet(&self) -> bool {
-        self.stanzas() == 0 && !self.is_dismissed && !self.is_missed
+    pub(crate) fn is_idle(&self) -> bool {
+        self.stanzas() == 0 && !self.close_when_empty && !self.needs_resume
     }
 
     /// Removes the unwritten stanzas of one local domain.
-    pub(crate) fn take_of(&mut self, domain: &str) -> Vec<ServiceStanza> {
+    pub(crate) fn take_from_domain(&mut self, domain: &str) -> Vec<ServiceStanza> {
         let waiting = std::mem::take(&mut self.waiting).into_iter();
         let (taken, left): (Vec<_>, Vec<_>) = waiting.partition(|it| sender(it) == domain);
         self.waiting = left.into();
         self.local_domains.remove(domain);
-        self.forget(&taken);
+        self.subtract_bytes(&taken);
         taken
     }
 
     /// The broken stream, if it should be resumed because either side has stanzas outstanding.
-    pub(crate) fn earlier(&mut self) -> Option<Resumable> {
+    pub(crate) fn stream_to_resume(&mut self) -> Option<ResumptionState> {
         let resumable = self.resumable.clone()?;
         let is_needed = match resumable {
-            Resumable::ByUs { .. } => self.stanzas() > 0 || self.is_missed,
-            Resumable::ByThem(_) => self.has_unread(),
+            ResumptionState::ByUs { .. } => self.stanzas() > 0 || self.needs_resume,
+            ResumptionState::ByThem(_) => self.has_unacknowledged(),
         };
         is_needed.then_some(resumable)
     }
 
     /// Whether any written stanza is unacknowledged.
-    pub(crate) fn has_unread(&self) -> bool {
+    pub(crate) fn has_unacknowledged(&self) -> bool {
         !self.sent.is_empty()
     }
 
@@ -272,17 +272,17 @@ impl Link {
             return None;
         }
         self.acknowledged = count;
-        self.suspects = self.suspects.saturating_sub(new);
+        self.suspect_count = self.suspect_count.saturating_sub(new);
         if new > 0 {
-            self.objections = 0;
+            self.stream_error_count = 0;
         }
         let through: Vec<_> = self.sent.drain(..new).collect();
-        self.forget(&through);
+        self.subtract_bytes(&through);
         Some(through)
     }
 
     /// Counts all written stanzas as delivered, on a stream without acks.
-    pub(crate) fn all_written(&mut self) -> Vec<ServiceStanza> {
+    pub(crate) fn mark_all_delivered(&mut self) -> Vec<ServiceStanza> {
         self.flushed = self.sent.len();
         self.release_flushed()
     }
@@ -291,8 +291,8 @@ impl Link {
     /// now count as delivered: none while the peer may still refuse a large one.
     pub(crate) fn flush(&mut self, now: Moment) -> Vec<ServiceStanza> {
         let has_room = self.sent.len() <= MAX_HELD_STANZAS && self.bytes <= MAX_HELD_BYTES;
-        if !has_room || self.is_dismissed || !self.large.holds(now) {
-            return self.all_written();
+        if !has_room || self.close_when_empty || !self.large.is_holding(now) {
+            return self.mark_all_delivered();
         }
         for outward in self.sent.iter_mut().skip(self.flushed) {
             // Release the sender's in-flight allowance, so that keeping the stanza does not slow the sender down.
@@ -307,7 +307,7 @@ impl Link {
         self.large.end_hold();
         let flushed = std::mem::take(&mut self.flushed).min(self.sent.len());
         let through: Vec<_> = self.sent.drain(..flushed).collect();
-        self.forget(&through);
+        self.subtract_bytes(&through);
         through
     }
 
@@ -316,9 +316,9 @@ impl Link {
     }
 
     /// Attaches a stream on which the peer has already handled `read` stanzas. Unacknowledged stanzas are sent again.
-    pub(crate) fn begin(&mut self, resumable: Option<Resumable>, read: u32) {
+    pub(crate) fn attach_stream(&mut self, resumable: Option<ResumptionState>, read: u32) {
         self.acknowledged = read;
-        self.is_dismissed = false;
+        self.close_when_empty = false;
         self.resumable = resumable;
         self.send_again();
     }
@@ -342,10 +342,10 @@ impl Link {
         let sizes = self.sent.iter().map(|outward| outward.stanza.size());
         let (at, size) = sizes.enumerate().rev().max_by_key(|(_, size)| *size)?;
         // With stream management, an ack request precedes each large stanza, so the refused one must be the first.
-        if size <= ALWAYS_ACCEPTED_BYTES || self.is_managed && at > 0 {
+        if size <= ALWAYS_ACCEPTED_BYTES || self.has_stream_management && at > 0 {
             return None;
         }
-        self.large.refuse(size, now);
+        self.large.record_refusal(size, now);
         self.flushed = at;
         let through = self.release_flushed();
         Some((self.take_first()?, through))
@@ -353,10 +353,10 @@ impl Link {
 
     /// The peer has closed the stream with an error that the first unacknowledged stanza may have caused. Returns that
     /// stanza if it happens again, because no later one would ever get through.
-    pub(crate) fn objected(&mut self) -> Option<ServiceStanza> {
-        self.suspects = self.sent.len();
-        self.objections += 1;
-        if self.objections < MAX_OBJECTIONS {
+    pub(crate) fn record_stream_error(&mut self) -> Option<ServiceStanza> {
+        self.suspect_count = self.sent.len();
+        self.stream_error_count += 1;
+        if self.stream_error_count < MAX_STREAM_ERRORS_PER_STANZA {
             return None;
         }
         self.take_first()
@@ -365,18 +365,18 @@ impl Link {
     /// Removes the first unacknowledged stanza. The stream cannot be resumed then, because its count no longer fits.
     fn take_first(&mut self) -> Option<ServiceStanza> {
         self.send_again();
-        (self.objections, self.resumable) = (0, None);
+        (self.stream_error_count, self.resumable) = (0, None);
         let first = self.waiting.pop_front();
-        self.forget(first.as_slice());
+        self.subtract_bytes(first.as_slice());
         first
     }
 
     /// Removes all stanzas, so that they can be bounced.
-    pub(crate) fn abandon(&mut self) -> Vec<ServiceStanza> {
+    pub(crate) fn take_all(&mut self) -> Vec<ServiceStanza> {
         self.send_again();
         self.bytes = 0;
         self.resumable = None;
-        (self.is_missed, self.is_there) = (false, false);
+        (self.needs_resume, self.was_reachable) = (false, false);
         std::mem::take(&mut self.waiting).into()
     }
 
@@ -398,21 +398,21 @@ impl Link {
     /// counting against their senders' in-flight limits.
     pub(crate) fn take_overdue(&mut self, before: Instant) -> Vec<ServiceStanza> {
         let overdue = ServiceStanza::take_overdue(&mut self.waiting, self.sent.iter_mut(), before);
-        self.forget(&overdue);
+        self.subtract_bytes(&overdue);
         overdue
     }
 
-    fn forget(&mut self, gone: &[ServiceStanza]) {
+    fn subtract_bytes(&mut self, gone: &[ServiceStanza]) {
         let bytes: usize = gone.iter().map(|outward| outward.stanza.size()).sum();
         self.bytes = self.bytes.saturating_sub(bytes);
     }
 }
 
 /// Whether the stanza is a response or an error, which is never answered.
-fn is_answer(stanza: &Stanza) -> bool {
+fn is_response(stanza: &Stanza) -> bool {
     matches!(
         stanza.kind,
-        Kind::Iq(IqType::Result | IqType::Error) | Kind::Message(MessageType::Error)
+        StanzaType::Iq(IqType::Result | IqType::Error) | StanzaType::Message(MessageType::Error)
     )
 }
 

@@ -2,9 +2,9 @@
 
 use super::*;
 
-fn link(ids: &[&str]) -> Link {
+fn link(ids: &[&str]) -> OutboundLink {
     let now = Moment::now();
-    let mut link = Link::new(now);
+    let mut link = OutboundLink::new(now);
     for id in ids {
         let stanza = Stanza::message(MessageType::Chat).with_id(*id);
         link.push(ServiceStanza::new(stanza, None, None), now);
@@ -40,18 +40,18 @@ fn new_stream_resets_the_ack_count_and_keeps_unacknowledged_stanzas() {
     let mut link = link(&["1", "2"]);
     link.write(|_| true, |_| true);
     link.acknowledge(1);
-    link.begin(None, 0);
+    link.attach_stream(None, 0);
     link.write(|_| true, |_| true);
     assert_eq!(ids(&link.acknowledge(1).unwrap()), ["2"]);
     let mut link = self::link(&["1", "2"]);
     link.write(|_| true, |_| true);
-    assert_eq!(ids(&link.abandon()), ["1", "2"]);
+    assert_eq!(ids(&link.take_all()), ["1", "2"]);
 }
 
 #[test]
 fn ack_count_continues_when_a_link_reuses_a_stream_xep0198_s4() {
     let mut link = link(&["1", "2"]);
-    link.begin(None, 5);
+    link.attach_stream(None, 5);
     link.write(|_| true, |_| true);
     assert_eq!(ids(&link.acknowledge(6).unwrap()), ["1"]);
     assert_eq!((link.acknowledged(), link.written()), (6, 7));
@@ -64,22 +64,22 @@ fn stanza_that_repeatedly_causes_stream_errors_bounces_alone() {
     link.write(|_| true, |_| true);
     link.acknowledge(1);
     assert!(
-        link.objected().is_none(),
+        link.record_stream_error().is_none(),
         "one error does not blame the stanza"
     );
-    link.begin(None, 0);
+    link.attach_stream(None, 0);
     link.write(|_| true, |_| true);
-    assert_eq!(ids(link.objected().as_slice()), ["2"]);
-    link.begin(None, 0);
+    assert_eq!(ids(link.record_stream_error().as_slice()), ["2"]);
+    link.attach_stream(None, 0);
     link.write(|_| true, |_| true);
     assert_eq!(ids(&link.acknowledge(1).unwrap()), ["3"]);
     assert_eq!((link.stanzas(), link.bytes()), (0, 0));
 }
 
 /// A link with messages whose bodies have these sizes. Their ids are their positions.
-fn link_with_sizes(sizes: &[usize], is_managed: bool) -> Link {
+fn link_with_sizes(sizes: &[usize], is_managed: bool) -> OutboundLink {
     let mut link = link(&[]);
-    link.is_managed = is_managed;
+    link.has_stream_management = is_managed;
     for (id, size) in sizes.iter().enumerate() {
         let body = rookery_xml::Element::new("body", "jabber:client").with_text("x".repeat(*size));
         let stanza = Stanza::message(MessageType::Chat).with_id(id.to_string());
@@ -90,11 +90,11 @@ fn link_with_sizes(sizes: &[usize], is_managed: bool) -> Link {
 }
 
 /// Writes all that may be written. Returns the number of ack requests in it, and the ids of the refused stanzas.
-fn write_all(link: &mut Link) -> (usize, Vec<String>) {
+fn write_all(link: &mut OutboundLink) -> (usize, Vec<String>) {
     let pieces: Vec<_> = (0..8).map(|_| link.write(|_| true, |_| true)).collect();
     let bytes = pieces.iter().flat_map(|piece| piece.bytes.clone());
     let text = String::from_utf8(bytes.collect()).unwrap();
-    let refused = pieces.iter().flat_map(|piece| ids(&piece.refused));
+    let refused = pieces.iter().flat_map(|piece| ids(&piece.too_large));
     (text.matches("<r ").count(), refused.collect())
 }
 
@@ -106,7 +106,7 @@ fn an_ack_before_a_large_stanza_identifies_it_and_its_size_is_remembered() {
     link.acknowledge(2);
     let (refused, through) = link.take_too_large(Moment::now()).unwrap();
     assert_eq!((ids(&[refused]), through.len()), (vec!["2".to_owned()], 0));
-    link.begin(None, 0);
+    link.attach_stream(None, 0);
     assert_eq!(write_all(&mut link).1, ["4"]);
     assert_eq!(ids(&link.acknowledge(2).unwrap()), ["3", "5"]);
     assert_eq!((link.stanzas(), link.bytes()), (0, 0));
@@ -144,14 +144,14 @@ fn held_stanzas_are_released_on_timeout_or_at_the_limit() {
 fn after_a_stream_error_each_unacknowledged_stanza_gets_an_ack_request() {
     let mut link = link_with_sizes(&[1, 1, 1, 1], true);
     assert_eq!(write_all(&mut link).0, 0);
-    assert!(link.objected().is_none());
-    link.begin(None, 0);
+    assert!(link.record_stream_error().is_none());
+    link.attach_stream(None, 0);
     assert_eq!(write_all(&mut link).0, 3);
 }
 
 #[test]
 fn unauthenticated_domain_does_not_block_other_domains_xep0220_s2_6() {
-    let mut link = Link::new(Moment::now());
+    let mut link = OutboundLink::new(Moment::now());
     for (id, from) in [("1", "a.example"), ("2", "b.example"), ("3", "a.example")] {
         let stanza = Stanza::message(MessageType::Chat).with_id(id);
         let stanza = stanza.with_from(Jid::parse(from).unwrap());
@@ -161,15 +161,15 @@ fn unauthenticated_domain_does_not_block_other_domains_xep0220_s2_6() {
     let piece = link.write(|domain| domain == "a.example", |_| true);
     assert!(piece.unauthenticated.into_iter().eq(["b.example"]));
     assert_eq!(ids(&link.acknowledge(2).unwrap()), ["1", "3"]);
-    assert_eq!(ids(&link.take_of("b.example")), ["2"]);
+    assert_eq!(ids(&link.take_from_domain("b.example")), ["2"]);
     assert_eq!((link.stanzas(), link.bytes()), (0, 0));
 }
 
 #[test]
 fn only_a_link_that_has_written_nothing_gives_its_stanzas_to_the_next_owner() {
     let with_permit = || {
-        let (mut link, load) = (link(&[]), rookery_delivery::Load::default());
-        let permit = rookery_delivery::Credit::new(load).take(load, Moment::now().into_std());
+        let (mut link, load) = (link(&[]), rookery_delivery::TrafficLoad::default());
+        let permit = rookery_delivery::SenderCredit::new(load).take(load, Moment::now().into_std());
         let stanza = Stanza::message(MessageType::Chat).with_id("1");
         link.push(
             ServiceStanza::new(stanza, None, Some(permit)),

@@ -5,10 +5,10 @@ use base64::engine::general_purpose::STANDARD;
 use rookery_stanza::{Condition, StreamCondition, StreamError, ns};
 use rookery_xml::Element;
 
-use super::{END, Effect, Stream};
-use crate::dialback::{self, Addresses, Verdict};
+use super::{END, S2sStream, S2sStreamEffect};
+use crate::dialback::{self, DialbackAddresses, DialbackVerdict};
 use crate::header;
-use crate::pair::Pair;
+use crate::pair::DomainPair;
 
 /// Per stream: maximum concurrent verifications, and maximum authenticated pairs.
 const MAX_VERIFICATIONS: usize = 8;
@@ -16,41 +16,45 @@ const MAX_PAIRS: usize = 1000;
 
 /// A peer's dialback request to send as the domain `remote`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Claim {
+pub(crate) struct DialbackClaim {
     pub(crate) remote: String,
     pub(crate) local: String,
     pub(crate) key: String,
     /// Both domains as the peer spells them (Unicode or punycode). The peer computes its dialback key over these.
-    pub(crate) spelled: Pair,
+    pub(crate) wire_domains: DomainPair,
 }
 
-// === impl Stream ===
+// === impl S2sStream ===
 
-impl Stream {
+impl S2sStream {
     /// SASL EXTERNAL: the certificate proves the domain (XEP-0178 §3).
-    pub(super) fn authenticate(&mut self, auth: &Element, effects: &mut Vec<Effect>) {
+    pub(super) fn authenticate(&mut self, auth: &Element, effects: &mut Vec<S2sStreamEffect>) {
         let from = self.peer().map(str::to_owned);
-        let to = self.greeting.as_ref().and_then(|it| it.to.clone());
+        let to = self.peer_header.as_ref().and_then(|it| it.to.clone());
         let named = match auth.text().trim() {
             "" | "=" => from.clone(),
             text => STANDARD
                 .decode(text)
                 .ok()
                 .and_then(|name| String::from_utf8(name).ok())
-                .and_then(|name| header::prepared(&name).ok()),
+                .and_then(|name| header::normalise_domain(&name).ok()),
         };
         let is_external = auth.attribute("mechanism") == Some("EXTERNAL");
         let failure = match (from, to, named) {
             _ if !is_external => "invalid-mechanism",
             (Some(from), Some(to), Some(named)) if from == named => {
-                if self.proof.as_ref().is_some_and(|proves| proves(&from)) {
-                    effects.push(Effect::Send(
+                if self
+                    .certificate_check
+                    .as_ref()
+                    .is_some_and(|proves| proves(&from))
+                {
+                    effects.push(S2sStreamEffect::Send(
                         format!("<success xmlns='{}'/>", ns::SASL).into(),
                     ));
                     self.has_authenticated = true;
-                    self.take_from(from, to, effects);
-                    self.greeting = None;
-                    self.begun += 1;
+                    self.mark_authenticated(from, to, effects);
+                    self.peer_header = None;
+                    self.restart_count += 1;
                     self.framing.restart(&self.config.limits(true));
                     return;
                 }
@@ -60,97 +64,113 @@ impl Stream {
         };
         self.report(format!("SASL EXTERNAL refused: {failure}"), effects);
         let failure = format!("<failure xmlns='{}'><{failure}/></failure>", ns::SASL);
-        effects.push(Effect::Send(failure.into()));
+        effects.push(S2sStreamEffect::Send(failure.into()));
     }
 
     /// Marks the pair as authenticated.
-    fn take_from(&mut self, remote: String, local: String, effects: &mut Vec<Effect>) {
-        let pair = Pair { local, remote };
+    fn mark_authenticated(
+        &mut self,
+        remote: String,
+        local: String,
+        effects: &mut Vec<S2sStreamEffect>,
+    ) {
+        let pair = DomainPair { local, remote };
         if self.pairs.insert(pair.clone()) {
-            effects.push(Effect::Proved(pair));
+            effects.push(S2sStreamEffect::Authenticated(pair));
         }
         self.framing.set_limits(&self.config.limits(true));
     }
 
     /// Handles the peer's `<db:result/>` (XEP-0220 §2.2.1).
-    pub(super) fn claimed(
+    pub(super) fn handle_dialback_request(
         &mut self,
         result: &Element,
-        effects: &mut Vec<Effect>,
+        effects: &mut Vec<S2sStreamEffect>,
     ) -> Result<(), StreamError> {
         let (remote, local) = addresses(result)?;
         let refusal = if !self.policy.is_local(&local) {
             Some(Condition::ItemNotFound)
-        } else if self.proof.is_none() || !self.policy.federates_with(&remote) {
+        } else if self.certificate_check.is_none() || !self.policy.federates_with(&remote) {
             Some(Condition::PolicyViolation)
         } else if self.verifying >= MAX_VERIFICATIONS || self.pairs.len() >= MAX_PAIRS {
             Some(Condition::ResourceConstraint)
         } else {
             None
         };
-        let claim = Claim {
+        let claim = DialbackClaim {
             remote,
             local,
             key: result.text().trim().to_owned(),
-            spelled: spelled_addresses(result),
+            wire_domains: wire_addresses(result),
         };
         self.verifying += 1;
         match refusal {
-            Some(condition) => self.verified(&claim, Verdict::Error(condition), effects),
+            Some(condition) => {
+                self.apply_verdict(&claim, DialbackVerdict::Error(condition), effects);
+            }
             // The peer's certificate is valid for the claimed domain, so the dialback key need not be verified.
-            None if self.proof.as_ref().is_some_and(|it| it(&claim.remote)) => {
-                self.verified(&claim, Verdict::Valid, effects);
+            None if self
+                .certificate_check
+                .as_ref()
+                .is_some_and(|it| it(&claim.remote)) =>
+            {
+                self.apply_verdict(&claim, DialbackVerdict::Valid, effects);
             }
-            None if !self.policy.trusts_dns_for(&claim.remote) => {
-                let verdict = Verdict::Error(Condition::NotAuthorized);
-                self.verified(&claim, verdict, effects);
+            None if !self.policy.allows_dialback_for(&claim.remote) => {
+                let verdict = DialbackVerdict::Error(Condition::NotAuthorized);
+                self.apply_verdict(&claim, verdict, effects);
             }
-            None => effects.push(Effect::Verify(claim)),
+            None => effects.push(S2sStreamEffect::Verify(claim)),
         }
         Ok(())
     }
 
     /// Applies the result of verifying the peer's dialback key, and sends that result to the peer.
-    pub(crate) fn verified(&mut self, claim: &Claim, verdict: Verdict, effects: &mut Vec<Effect>) {
+    pub(crate) fn apply_verdict(
+        &mut self,
+        claim: &DialbackClaim,
+        verdict: DialbackVerdict,
+        effects: &mut Vec<S2sStreamEffect>,
+    ) {
         self.verifying = self.verifying.saturating_sub(1);
         if self.is_closing {
             return;
         }
         let is_alone = self.pairs.is_empty();
-        if verdict != Verdict::Valid {
-            let Claim { remote, local, .. } = claim;
+        if verdict != DialbackVerdict::Valid {
+            let DialbackClaim { remote, local, .. } = claim;
             let reason = self.dialback_refusal(claim, verdict);
             let cause = format!("dialback from {remote} to {local} refused: {reason}");
             self.report(cause, effects);
         }
         let verdict = match verdict {
             // XEP-0220 §2.2.1: send an error, since `invalid` would close the stream for its other domains too.
-            Verdict::Invalid if !is_alone => Verdict::Error(Condition::Forbidden),
+            DialbackVerdict::Invalid if !is_alone => DialbackVerdict::Error(Condition::Forbidden),
             other => other,
         };
-        if verdict == Verdict::Valid {
-            self.take_from(claim.remote.clone(), claim.local.clone(), effects);
+        if verdict == DialbackVerdict::Valid {
+            self.mark_authenticated(claim.remote.clone(), claim.local.clone(), effects);
         }
-        let addresses = Addresses {
-            from: &claim.spelled.local,
-            to: &claim.spelled.remote,
+        let addresses = DialbackAddresses {
+            from: &claim.wire_domains.local,
+            to: &claim.wire_domains.remote,
             id: None,
         };
-        let answer = dialback::answer("result", addresses, verdict);
-        effects.push(Effect::Send(answer));
-        if verdict == Verdict::Invalid {
+        let answer = dialback::write_response("result", addresses, verdict);
+        effects.push(S2sStreamEffect::Send(answer));
+        if verdict == DialbackVerdict::Invalid {
             self.end(END.to_vec(), effects);
         }
     }
 
-    fn dialback_refusal(&self, claim: &Claim, verdict: Verdict) -> String {
+    fn dialback_refusal(&self, claim: &DialbackClaim, verdict: DialbackVerdict) -> String {
         if !self.policy.is_local(&claim.local) {
             "the domain is not served here".to_owned()
-        } else if self.proof.is_none() {
+        } else if self.certificate_check.is_none() {
             "TLS is required".to_owned()
         } else if !self.policy.federates_with(&claim.remote) {
             super::not_allowed(&claim.remote)
-        } else if verdict == Verdict::Error(Condition::NotAuthorized) {
+        } else if verdict == DialbackVerdict::Error(Condition::NotAuthorized) {
             "a valid certificate is required".to_owned()
         } else {
             verdict.to_string()
@@ -161,38 +181,38 @@ impl Stream {
     pub(super) fn verify(
         &mut self,
         verify: &Element,
-        effects: &mut Vec<Effect>,
+        effects: &mut Vec<S2sStreamEffect>,
     ) -> Result<(), StreamError> {
         let (remote, local) = addresses(verify)?;
         let Some(id) = verify.attribute("id") else {
             return Err(StreamCondition::BadFormat.into());
         };
         let verdict = if self.policy.is_local(&local) {
-            self.policy.keys.judge(&verify.text(), &remote, &local, id)
+            self.policy.keys.verify(&verify.text(), &remote, &local, id)
         } else {
-            Verdict::Error(Condition::ItemNotFound)
+            DialbackVerdict::Error(Condition::ItemNotFound)
         };
         self.is_end_explained = true;
-        if verdict != Verdict::Valid {
+        if verdict != DialbackVerdict::Valid {
             let cause = format!("{remote} asked to verify a dialback key of {local}: {verdict}");
             self.report(cause, effects);
         }
-        let spelled = spelled_addresses(verify);
-        let addresses = Addresses {
+        let spelled = wire_addresses(verify);
+        let addresses = DialbackAddresses {
             from: &spelled.local,
             to: &spelled.remote,
             id: Some(id),
         };
-        let answer = dialback::answer("verify", addresses, verdict);
-        effects.push(Effect::Send(answer));
+        let answer = dialback::write_response("verify", addresses, verdict);
+        effects.push(S2sStreamEffect::Send(answer));
         Ok(())
     }
 }
 
 /// The domains of a dialback request as the peer spells them.
-fn spelled_addresses(request: &Element) -> Pair {
-    let domain = |name| request.attribute(name).and_then(header::spelled);
-    Pair {
+fn wire_addresses(request: &Element) -> DomainPair {
+    let domain = |name| request.attribute(name).and_then(header::wire_spelling);
+    DomainPair {
         local: domain("to").unwrap_or_default(),
         remote: domain("from").unwrap_or_default(),
     }
@@ -200,7 +220,7 @@ fn spelled_addresses(request: &Element) -> Pair {
 
 /// The normalised `from` and `to` of a dialback element.
 pub(crate) fn addresses(element: &Element) -> Result<(String, String), StreamError> {
-    let domain = |name| element.attribute(name).map(header::prepared);
+    let domain = |name| element.attribute(name).map(header::normalise_domain);
     match (domain("from"), domain("to")) {
         (Some(Ok(from)), Some(Ok(to))) => Ok((from, to)),
         _ => Err(StreamCondition::ImproperAddressing.into()),

@@ -4,7 +4,7 @@ use rookery_xml::Element;
 
 /// A stream management element from the peer. The initiating side enables the feature.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum StreamManagement {
+pub(crate) enum StreamManagementElement {
     /// `<enable/>` (§3), optionally with resumption.
     Enable {
         can_resume: bool,
@@ -17,21 +17,21 @@ pub(crate) enum StreamManagement {
     Resumed(u32),
     Failed(Option<u32>),
     /// `<r/>`: an ack request (XEP-0198 §4).
-    Ask,
+    AckRequest,
     /// `<a/>`, with the peer's handled count (§4).
     Acknowledged(u32),
 }
 
-// === impl StreamManagement ===
+// === impl StreamManagementElement ===
 
-impl StreamManagement {
+impl StreamManagementElement {
     /// Parses an element; `None` if it is malformed or not allowed in this direction.
     pub(super) fn read(element: &Element, is_ours: bool) -> Option<Self> {
         let is_true = |name| matches!(element.attribute(name), Some("true" | "1"));
         let count = element.attribute("h").and_then(|count| count.parse().ok());
         let id = || element.attribute("id").map(str::to_owned);
         match (element.name(), is_ours) {
-            ("r", _) => Some(Self::Ask),
+            ("r", _) => Some(Self::AckRequest),
             ("a", _) => count.map(Self::Acknowledged),
             ("enable", false) => Some(Self::Enable {
                 can_resume: is_true("resume"),

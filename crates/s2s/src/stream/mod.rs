@@ -12,17 +12,19 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
-use rookery_stanza::{Stanza, StanzaFault, StreamCondition, StreamError, ns};
-use rookery_stream::{Config, Frame, Framing, Scanned, limits, stream_error};
+use rookery_stanza::{InvalidStanza, Stanza, StreamCondition, StreamError, ns};
+use rookery_stream::{
+    ClientStreamConfig, FrameOrSkipped, StreamFrame, StreamFramer, limits, stream_error,
+};
 
 use crate::bidi;
-use crate::dialback::{self, Verdict};
-use crate::header::{self, PeerHeader};
-use crate::pair::{Pair, Pairs};
-use crate::policy::Policy;
+use crate::dialback::{self, DialbackVerdict};
+use crate::header::{self, PeerStreamHeader};
+use crate::pair::{DomainPair, DomainPairSet};
+use crate::policy::FederationPolicy;
 
-pub(crate) use authentication::{Claim, addresses};
-pub(crate) use management::StreamManagement;
+pub(crate) use authentication::{DialbackClaim, addresses};
+pub(crate) use management::StreamManagementElement;
 pub(crate) use piggybacking::verdict;
 
 const END: &[u8] = b"</stream:stream>";
@@ -32,70 +34,70 @@ pub(crate) type CertificateCheck = Box<dyn Fn(&str) -> bool + Send + Sync>;
 
 /// An action that the s2s stream asks the I/O layer to perform.
 #[derive(Debug)]
-pub(crate) enum Effect {
+pub(crate) enum S2sStreamEffect {
     Send(Vec<u8>),
     /// Start TLS after the pending bytes are sent.
     StartTls,
     /// Verify this dialback key with the authoritative server.
-    Verify(Claim),
+    Verify(DialbackClaim),
     Stanza(Stanza),
     /// A stanza that is rejected without closing the stream.
-    Fault(Box<StanzaFault>),
+    Fault(Box<InvalidStanza>),
     /// Log that a received stanza was rejected for this reason. The next action carries its error or replacement.
     Rejected(String),
     /// The stream or an authentication attempt failed for this reason, which the operator should see.
     Failed(String),
     /// The peer has authenticated this pair, so its stanzas are accepted.
-    Proved(Pair),
+    Authenticated(DomainPair),
     /// The peer refused to authenticate a local domain.
-    AuthRefused(Pair, Verdict),
+    AuthRefused(DomainPair, DialbackVerdict),
     /// Handle this stream management element from the peer.
-    StreamManagement(StreamManagement),
+    StreamManagement(StreamManagementElement),
     /// Send these final bytes and close the connection.
     End(Vec<u8>),
 }
 
 /// The negotiated state of an outbound stream.
 pub(crate) struct NegotiatedStream {
-    pub(crate) config: Arc<Config>,
-    pub(crate) policy: Arc<Policy>,
-    pub(crate) framing: Framing,
-    pub(crate) greeting: PeerHeader,
+    pub(crate) config: Arc<ClientStreamConfig>,
+    pub(crate) policy: Arc<FederationPolicy>,
+    pub(crate) framing: StreamFramer,
+    pub(crate) peer_header: PeerStreamHeader,
     /// The authenticated domain pair.
-    pub(crate) pair: Pair,
+    pub(crate) pair: DomainPair,
     /// The remote domain as the peer spells it.
-    pub(crate) spelled_remote: String,
+    pub(crate) wire_remote: String,
     pub(crate) is_bidirectional: bool,
-    pub(crate) takes_keys: bool,
-    pub(crate) acknowledges: bool,
+    pub(crate) supports_piggybacking: bool,
+    pub(crate) supports_stream_management: bool,
     pub(crate) max_stanza_size: Option<usize>,
 }
 
 /// The protocol state of an s2s stream.
-pub(crate) struct Stream {
-    config: Arc<Config>,
-    policy: Arc<Policy>,
-    framing: Framing,
+pub(crate) struct S2sStream {
+    config: Arc<ClientStreamConfig>,
+    policy: Arc<FederationPolicy>,
+    framing: StreamFramer,
     /// A random value and the number of stream restarts, which together form the stream id (§4.7.3).
     secret: String,
-    begun: u32,
-    greeting: Option<PeerHeader>,
+    restart_count: u32,
+    peer_header: Option<PeerStreamHeader>,
     /// Checks the peer's certificate against a domain; `None` before TLS.
-    proof: Option<CertificateCheck>,
+    certificate_check: Option<CertificateCheck>,
     has_authenticated: bool,
     /// Whether this server opened the stream.
-    is_ours: bool,
+    is_outbound: bool,
     /// Both servers may send stanzas (XEP-0288).
     is_bidirectional: bool,
     /// The pairs that the peer has authenticated.
-    pairs: Pairs,
+    pairs: DomainPairSet,
     verifying: usize,
     /// The pairs that the peer has accepted from us, and those that await its dialback result.
-    accepted_pairs: Pairs,
-    claimed: BTreeSet<Pair>,
+    accepted_pairs: DomainPairSet,
+    pending_dialback: BTreeSet<DomainPair>,
     /// Whether the peer supports dialback on an established stream, and whether it supports stream management.
-    takes_keys: bool,
-    acknowledges: bool,
+    supports_piggybacking: bool,
+    supports_stream_management: bool,
     /// The peer's stanza size limit (XEP-0478).
     max_stanza_size: Option<usize>,
     /// This side has sent its closing tag, and still reads what the peer had sent.
@@ -109,28 +111,32 @@ pub(crate) struct Stream {
     is_end_explained: bool,
 }
 
-// === impl Stream ===
+// === impl S2sStream ===
 
-impl Stream {
+impl S2sStream {
     /// Creates an inbound stream. `secret` must be unguessable.
-    pub(crate) fn new(config: Arc<Config>, policy: Arc<Policy>, secret: String) -> Self {
+    pub(crate) fn new(
+        config: Arc<ClientStreamConfig>,
+        policy: Arc<FederationPolicy>,
+        secret: String,
+    ) -> Self {
         Self {
-            framing: Framing::new(&config.limits(false)),
+            framing: StreamFramer::new(&config.limits(false)),
             config,
             policy,
             secret,
-            begun: 0,
-            greeting: None,
-            proof: None,
+            restart_count: 0,
+            peer_header: None,
+            certificate_check: None,
             has_authenticated: false,
-            is_ours: false,
+            is_outbound: false,
             is_bidirectional: false,
-            pairs: Pairs::default(),
+            pairs: DomainPairSet::default(),
             verifying: 0,
-            accepted_pairs: Pairs::default(),
-            claimed: BTreeSet::new(),
-            takes_keys: false,
-            acknowledges: false,
+            accepted_pairs: DomainPairSet::default(),
+            pending_dialback: BTreeSet::new(),
+            supports_piggybacking: false,
+            supports_stream_management: false,
             max_stanza_size: None,
             is_closing: false,
             has_ended: false,
@@ -144,12 +150,18 @@ impl Stream {
     pub(crate) fn opened(opened: NegotiatedStream, proof: CertificateCheck) -> Self {
         let mut stream = Self::new(opened.config, opened.policy, String::new());
         stream.framing = opened.framing;
-        stream.greeting = Some(opened.greeting);
-        stream.proof = Some(proof);
-        (stream.is_ours, stream.is_bidirectional) = (true, opened.is_bidirectional);
-        (stream.takes_keys, stream.acknowledges) = (opened.takes_keys, opened.acknowledges);
+        stream.peer_header = Some(opened.peer_header);
+        stream.certificate_check = Some(proof);
+        (stream.is_outbound, stream.is_bidirectional) = (true, opened.is_bidirectional);
+        (
+            stream.supports_piggybacking,
+            stream.supports_stream_management,
+        ) = (
+            opened.supports_piggybacking,
+            opened.supports_stream_management,
+        );
         stream.max_stanza_size = opened.max_stanza_size;
-        stream.ascii_peer = Some(opened.spelled_remote).filter(|it| *it != opened.pair.remote);
+        stream.ascii_peer = Some(opened.wire_remote).filter(|it| *it != opened.pair.remote);
         if opened.is_bidirectional {
             // XEP-0288 §2.2: the server that we connected to counts as authenticated for its domain.
             stream.pairs.insert(opened.pair.clone());
@@ -160,38 +172,38 @@ impl Stream {
 
     /// Restarts the stream after the TLS handshake (§5.4.3.3).
     pub(crate) fn secured(&mut self, proof: CertificateCheck) {
-        self.proof = Some(proof);
-        self.greeting = None;
-        self.begun += 1;
-        self.framing = Framing::new(&self.config.limits(false));
+        self.certificate_check = Some(proof);
+        self.peer_header = None;
+        self.restart_count += 1;
+        self.framing = StreamFramer::new(&self.config.limits(false));
     }
 
     /// The stream id, which the receiving server assigns (§4.7.3).
     pub(crate) fn id(&self) -> String {
-        let given = self.greeting.as_ref().filter(|_| self.is_ours);
+        let given = self.peer_header.as_ref().filter(|_| self.is_outbound);
         let given = given.and_then(|greeting| greeting.id.clone());
-        given.unwrap_or_else(|| format!("{}-{}", self.secret, self.begun))
+        given.unwrap_or_else(|| format!("{}-{}", self.secret, self.restart_count))
     }
 
     /// Whether stanzas may be sent.
     pub(crate) fn is_open(&self) -> bool {
-        self.is_ours || !self.pairs.is_empty()
+        self.is_outbound || !self.pairs.is_empty()
     }
 
-    pub(crate) fn is_ours(&self) -> bool {
-        self.is_ours
+    pub(crate) fn is_outbound(&self) -> bool {
+        self.is_outbound
     }
 
     pub(crate) fn is_bidirectional(&self) -> bool {
         self.is_bidirectional
     }
 
-    pub(crate) fn acknowledges(&self) -> bool {
-        self.acknowledges
+    pub(crate) fn supports_stream_management(&self) -> bool {
+        self.supports_stream_management
     }
 
     /// Whether the peer accepts a stanza of this size.
-    pub(crate) fn takes(&self, bytes: usize) -> bool {
+    pub(crate) fn accepts_size(&self, bytes: usize) -> bool {
         self.max_stanza_size.is_none_or(|most| bytes <= most)
     }
 
@@ -215,45 +227,47 @@ impl Stream {
 
     /// The local domain that the peer's header names.
     pub(crate) fn local(&self) -> Option<&str> {
-        self.greeting.as_ref()?.to.as_deref()
+        self.peer_header.as_ref()?.to.as_deref()
     }
 
     /// The pairs that the peer has authenticated.
-    pub(crate) fn pairs(&self) -> &Pairs {
+    pub(crate) fn pairs(&self) -> &DomainPairSet {
         &self.pairs
     }
 
     /// The domain that the peer's header claims.
     pub(crate) fn peer(&self) -> Option<&str> {
-        self.greeting.as_ref()?.from.as_deref()
+        self.peer_header.as_ref()?.from.as_deref()
     }
 
     /// The domain in the peer's header, if it is authenticated.
-    pub(crate) fn proven_peer(&self) -> Option<&str> {
+    pub(crate) fn authenticated_peer(&self) -> Option<&str> {
         let peer = self.peer()?;
         let mut pairs = self.pairs.iter();
         pairs.any(|(_, remote)| remote == peer).then_some(peer)
     }
 
-    pub(crate) fn receive(&mut self, bytes: &[u8], effects: &mut Vec<Effect>) {
+    pub(crate) fn receive(&mut self, bytes: &[u8], effects: &mut Vec<S2sStreamEffect>) {
         self.framing.push(bytes);
         while !self.has_ended {
             let next = if self.receives_stanzas() {
                 self.framing.next_or_skip()
             } else {
                 let frame = self.framing.next_frame();
-                frame.map(|frame| frame.map(Scanned::Frame))
+                frame.map(|frame| frame.map(FrameOrSkipped::Frame))
             };
             match next {
                 Ok(Some(scanned)) => {
                     let handled = match scanned {
-                        Scanned::Frame(frame) => self.frame(frame, effects),
-                        Scanned::Skipped { head, cause } => self.reject_xml(&head, cause, effects),
+                        FrameOrSkipped::Frame(frame) => self.frame(frame, effects),
+                        FrameOrSkipped::Skipped { head, cause } => {
+                            self.reject_xml(&head, cause, effects)
+                        }
                     };
                     if let Err(error) = handled {
                         self.fail(&error, effects);
                     }
-                    if let Some(Effect::StartTls) = effects.last() {
+                    if let Some(S2sStreamEffect::StartTls) = effects.last() {
                         return; // Bytes after `<starttls/>` were sent without TLS and are discarded.
                     }
                 }
@@ -263,7 +277,7 @@ impl Stream {
         }
         if self.is_closing {
             // This server has sent its closing tag, so it must not send anything more.
-            effects.retain(|effect| !matches!(effect, Effect::Send(_)));
+            effects.retain(|effect| !matches!(effect, S2sStreamEffect::Send(_)));
         }
         let bytes = self.framing.taken().saturating_add(self.framing.buffered());
         if !self.is_open() && !self.has_ended && bytes > self.config.max_bytes_before_auth {
@@ -276,7 +290,7 @@ impl Stream {
     }
 
     /// Ends the stream with an error (§4.9).
-    pub(crate) fn fail(&mut self, error: &StreamError, effects: &mut Vec<Effect>) {
+    pub(crate) fn fail(&mut self, error: &StreamError, effects: &mut Vec<S2sStreamEffect>) {
         if self.has_ended {
             return;
         }
@@ -284,7 +298,7 @@ impl Stream {
             self.report(format!("sent stream error {error}"), effects);
         }
         let mut out = Vec::new();
-        if self.greeting.is_none() {
+        if self.peer_header.is_none() {
             let name = self.policy.name();
             out.extend_from_slice(&header::write(Some(name), None, Some(&self.id()), true));
         }
@@ -294,71 +308,79 @@ impl Stream {
     }
 
     /// Closes the stream gracefully (§4.4) and keeps reading what the peer has sent. False if it was already closing.
-    pub(crate) fn close(&mut self, effects: &mut Vec<Effect>) -> bool {
+    pub(crate) fn close(&mut self, effects: &mut Vec<S2sStreamEffect>) -> bool {
         let is_new = !self.is_closing && !self.has_ended;
         if is_new {
             self.is_closing = true;
-            effects.push(Effect::Send(END.to_vec()));
+            effects.push(S2sStreamEffect::Send(END.to_vec()));
         }
         is_new
     }
 
     /// Closes the stream gracefully and stops reading.
-    pub(crate) fn finish(&mut self, effects: &mut Vec<Effect>) {
+    pub(crate) fn finish(&mut self, effects: &mut Vec<S2sStreamEffect>) {
         if !self.has_ended {
             self.end(END.to_vec(), effects);
         }
     }
 
-    fn report(&mut self, cause: String, effects: &mut Vec<Effect>) {
+    fn report(&mut self, cause: String, effects: &mut Vec<S2sStreamEffect>) {
         self.is_end_explained = true;
-        effects.push(Effect::Failed(cause));
+        effects.push(S2sStreamEffect::Failed(cause));
     }
 
-    fn end(&mut self, last: Vec<u8>, effects: &mut Vec<Effect>) {
+    fn end(&mut self, last: Vec<u8>, effects: &mut Vec<S2sStreamEffect>) {
         self.has_ended = true;
         // If the closing tag was already sent, no further bytes may follow it.
         let last = if self.is_closing { Vec::new() } else { last };
-        effects.push(Effect::End(last));
+        effects.push(S2sStreamEffect::End(last));
     }
 
-    fn frame(&mut self, frame: Frame, effects: &mut Vec<Effect>) -> Result<(), StreamError> {
+    fn frame(
+        &mut self,
+        frame: StreamFrame,
+        effects: &mut Vec<S2sStreamEffect>,
+    ) -> Result<(), StreamError> {
         match frame {
-            Frame::Whitespace => Ok(()),
-            Frame::End => {
+            StreamFrame::Whitespace => Ok(()),
+            StreamFrame::End => {
                 self.end(END.to_vec(), effects);
                 Ok(())
             }
-            Frame::Header(bytes) => self.open(&bytes, effects),
-            Frame::Element(bytes) if self.is_open() && is_stanza(&bytes) => {
+            StreamFrame::Header(bytes) => self.open(&bytes, effects),
+            StreamFrame::Element(bytes) if self.is_open() && is_stanza(&bytes) => {
                 self.stanza(bytes, effects)
             }
-            Frame::Element(bytes) => self.element(&bytes, effects),
+            StreamFrame::Element(bytes) => self.element(&bytes, effects),
         }
     }
 
     /// Answers the peer's stream header with our header and stream features (RFC 6120 §4.7).
-    fn open(&mut self, bytes: &[u8], effects: &mut Vec<Effect>) -> Result<(), StreamError> {
-        let greeting = PeerHeader::read(bytes, self.framing.limits())?;
+    fn open(
+        &mut self,
+        bytes: &[u8],
+        effects: &mut Vec<S2sStreamEffect>,
+    ) -> Result<(), StreamError> {
+        let greeting = PeerStreamHeader::read(bytes, self.framing.limits())?;
         let (from, to) = (greeting.from.clone(), greeting.to.clone());
         let has_features = greeting.has_features;
         let is_known = to.as_ref().is_none_or(|to| self.policy.is_local(to));
         // §4.9.1.3: never answer in the name of a domain that is not served here.
-        let name = greeting.spelled_to.as_deref().filter(|_| is_known);
+        let name = greeting.wire_to.as_deref().filter(|_| is_known);
         let name = name.unwrap_or(self.policy.name());
-        let peer = greeting.spelled_from.as_deref();
+        let peer = greeting.wire_from.as_deref();
         let out = header::write(Some(name), peer, Some(&self.id()), has_features);
-        effects.push(Effect::Send(out));
+        effects.push(S2sStreamEffect::Send(out));
         self.ascii_peer = greeting
-            .spelled_from
+            .wire_from
             .clone()
             .filter(|_| peer != from.as_deref());
-        self.greeting = Some(greeting);
+        self.peer_header = Some(greeting);
         if !is_known {
             let text = format!("{} is not served here", to.unwrap_or_default());
             return Err(StreamError::new(StreamCondition::HostUnknown).with_text(text));
         }
-        if !has_features && self.proof.is_none() {
+        if !has_features && self.certificate_check.is_none() {
             // §4.7.5: a peer without stream features cannot start TLS.
             return Err(StreamCondition::UnsupportedVersion.into());
         }
@@ -370,7 +392,7 @@ impl Stream {
             return Err(error.with_text(not_allowed(from)));
         }
         if has_features {
-            effects.push(Effect::Send(self.features(from.as_deref())));
+            effects.push(S2sStreamEffect::Send(self.features(from.as_deref())));
         }
         Ok(())
     }
@@ -387,15 +409,21 @@ impl Stream {
             "<dialback xmlns='{}'><errors/></dialback>",
             dialback::FEATURE
         );
-        let limits = limits(&self.config, self.proof.is_some()).to_bytes(ns::SERVER);
+        let limits = limits(&self.config, self.certificate_check.is_some()).to_bytes(ns::SERVER);
         let limits = String::from_utf8_lossy(&limits);
         let is_proven =
             |proof: &CertificateCheck| !self.has_authenticated && from.is_some_and(proof);
         let offered = [
-            (self.proof.is_none(), tls),
-            (self.proof.as_ref().is_some_and(is_proven), external),
-            (self.proof.is_some() && self.policy.has_dialback(), dialback),
-            (self.proof.is_some(), management),
+            (self.certificate_check.is_none(), tls),
+            (
+                self.certificate_check.as_ref().is_some_and(is_proven),
+                external,
+            ),
+            (
+                self.certificate_check.is_some() && self.policy.has_dialback(),
+                dialback,
+            ),
+            (self.certificate_check.is_some(), management),
             (!self.is_open(), bidi_feature),
         ];
         let offered = offered.into_iter().filter(|(is_offered, _)| *is_offered);
@@ -403,32 +431,37 @@ impl Stream {
         format!("<stream:features>{offered}{limits}</stream:features>").into()
     }
 
-    fn element(&mut self, bytes: &[u8], effects: &mut Vec<Effect>) -> Result<(), StreamError> {
-        let Some(greeting) = &self.greeting else {
+    fn element(
+        &mut self,
+        bytes: &[u8],
+        effects: &mut Vec<S2sStreamEffect>,
+    ) -> Result<(), StreamError> {
+        let Some(greeting) = &self.peer_header else {
             return Err(StreamCondition::BadFormat.into());
         };
         let element = greeting.element(bytes, self.framing.limits())?;
         match (element.name(), element.namespace()) {
-            ("starttls", ns::TLS) if self.proof.is_none() => {
-                effects.push(Effect::Send(
+            ("starttls", ns::TLS) if self.certificate_check.is_none() => {
+                effects.push(S2sStreamEffect::Send(
                     format!("<proceed xmlns='{}'/>", ns::TLS).into(),
                 ));
-                effects.push(Effect::StartTls);
+                effects.push(S2sStreamEffect::StartTls);
             }
             // XEP-0288 §2.1: a request for a bidirectional stream counts only after TLS.
             ("bidi", bidi::NAMESPACE) if !self.is_open() => {
                 // A peer that has authenticated our domain in punycode would refuse our stanzas, whose `from` is in
                 // Unicode.
-                self.is_bidirectional = self.proof.is_some() && greeting.spelled_to == greeting.to;
+                self.is_bidirectional =
+                    self.certificate_check.is_some() && greeting.wire_to == greeting.to;
                 self.max_stanza_size = header::max_stanza_size(&element);
             }
-            ("auth", ns::SASL) if !self.is_ours && !self.has_authenticated => {
+            ("auth", ns::SASL) if !self.is_outbound && !self.has_authenticated => {
                 self.authenticate(&element, effects);
             }
             ("result" | "verify", dialback::NAMESPACE) if element.attribute("type").is_some() => {
-                self.answered(&element, effects)?;
+                self.handle_dialback_response(&element, effects)?;
             }
-            ("result", dialback::NAMESPACE) => self.claimed(&element, effects)?,
+            ("result", dialback::NAMESPACE) => self.handle_dialback_request(&element, effects)?,
             ("verify", dialback::NAMESPACE) => self.verify(&element, effects)?,
             ("error", ns::STREAM) => {
                 let error = StreamError::parse(&element);
@@ -440,12 +473,12 @@ impl Stream {
             }
             _ if !self.is_open() => return Err(StreamCondition::NotAuthorized.into()),
             (_, ns::STREAM_MANAGEMENT) => {
-                let management = StreamManagement::read(&element, self.is_ours);
+                let management = StreamManagementElement::read(&element, self.is_outbound);
                 let management = management.ok_or(StreamCondition::UnsupportedStanzaType)?;
-                effects.push(Effect::StreamManagement(management));
+                effects.push(S2sStreamEffect::StreamManagement(management));
             }
             // Some servers send elements that were not negotiated.
-            (name, _) if self.is_ours => {
+            (name, _) if self.is_outbound => {
                 tracing::debug!(name, "unexpected element on an outbound s2s stream ignored");
             }
             _ => return Err(StreamCondition::UnsupportedStanzaType.into()),
@@ -466,9 +499,9 @@ fn is_stanza(bytes: &[u8]) -> bool {
     matches!(name, Some(b"message" | b"presence" | b"iq"))
 }
 
-impl fmt::Debug for Stream {
+impl fmt::Debug for S2sStream {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Stream")
+        f.debug_struct("S2sStream")
             .field("id", &self.id())
             .field("pairs", &self.pairs)
             .finish_non_exhaustive()

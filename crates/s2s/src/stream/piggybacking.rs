@@ -3,13 +3,13 @@
 use rookery_stanza::{Condition, StreamError, ns};
 use rookery_xml::Element;
 
-use super::{Effect, Stream, addresses};
-use crate::dialback::{self, Addresses, Verdict};
-use crate::pair::Pair;
+use super::{S2sStream, S2sStreamEffect, addresses};
+use crate::dialback::{self, DialbackAddresses, DialbackVerdict};
+use crate::pair::DomainPair;
 
-// === impl Stream ===
+// === impl S2sStream ===
 
-impl Stream {
+impl S2sStream {
     /// Whether stanzas of this pair may be sent.
     pub(crate) fn may_send_as(&self, local: &str, remote: &str) -> bool {
         // XEP-0288 §2.2: on an inbound bidirectional stream, we may send for each pair the peer authenticated.
@@ -21,48 +21,56 @@ impl Stream {
     ///
     /// Only bidirectional streams are shared. Otherwise Prosody sends all replies to the domain that opened the
     /// stream, and they are lost if that one has no DNS records.
-    pub(crate) fn claim(&mut self, pair: &Pair, effects: &mut Vec<Effect>) -> bool {
-        if !self.is_bidirectional || !self.takes_keys || !self.policy.has_dialback() {
+    pub(crate) fn request_piggyback(
+        &mut self,
+        pair: &DomainPair,
+        effects: &mut Vec<S2sStreamEffect>,
+    ) -> bool {
+        if !self.is_bidirectional || !self.supports_piggybacking || !self.policy.has_dialback() {
             return false;
         }
-        if self.claimed.insert(pair.clone()) {
-            let Pair { local, remote } = pair;
+        if self.pending_dialback.insert(pair.clone()) {
+            let DomainPair { local, remote } = pair;
             let key = self.policy.keys.key(remote, local, &self.id());
-            let addresses = Addresses {
+            let addresses = DialbackAddresses {
                 from: local,
                 to: self.ascii_peer.as_ref().unwrap_or(remote),
                 id: None,
             };
-            effects.push(Effect::Send(dialback::ask("result", addresses, &key)));
+            effects.push(S2sStreamEffect::Send(dialback::write_request(
+                "result", addresses, &key,
+            )));
         }
         true
     }
 
     /// Whether a dialback result is outstanding.
-    pub(crate) fn is_asked(&self) -> bool {
-        !self.claimed.is_empty()
+    pub(crate) fn is_dialback_pending(&self) -> bool {
+        !self.pending_dialback.is_empty()
     }
 
     /// Disables piggybacking because the peer does not answer. Returns the unanswered pairs.
-    pub(crate) fn give_up(&mut self) -> Vec<Pair> {
-        self.takes_keys = false;
-        std::mem::take(&mut self.claimed).into_iter().collect()
+    pub(crate) fn disable_piggybacking(&mut self) -> Vec<DomainPair> {
+        self.supports_piggybacking = false;
+        std::mem::take(&mut self.pending_dialback)
+            .into_iter()
+            .collect()
     }
 
     /// Handles a dialback result. Unsolicited results are ignored (XEP-0220 §3.1).
-    pub(super) fn answered(
+    pub(super) fn handle_dialback_response(
         &mut self,
         answer: &Element,
-        effects: &mut Vec<Effect>,
+        effects: &mut Vec<S2sStreamEffect>,
     ) -> Result<(), StreamError> {
         let (remote, local) = addresses(answer)?;
-        let pair = Pair { local, remote };
-        if answer.name() == "result" && self.claimed.remove(&pair) {
+        let pair = DomainPair { local, remote };
+        if answer.name() == "result" && self.pending_dialback.remove(&pair) {
             match verdict(answer) {
-                Verdict::Valid => {
+                DialbackVerdict::Valid => {
                     self.accepted_pairs.insert(pair);
                 }
-                verdict => effects.push(Effect::AuthRefused(pair, verdict)),
+                verdict => effects.push(S2sStreamEffect::AuthRefused(pair, verdict)),
             }
         }
         Ok(())
@@ -70,16 +78,16 @@ impl Stream {
 }
 
 /// Parses the verdict of a dialback response.
-pub(crate) fn verdict(answer: &Element) -> Verdict {
+pub(crate) fn verdict(answer: &Element) -> DialbackVerdict {
     match answer.attribute("type") {
-        Some("valid") => Verdict::Valid,
-        Some("invalid") => Verdict::Invalid,
+        Some("valid") => DialbackVerdict::Valid,
+        Some("invalid") => DialbackVerdict::Invalid,
         _ => {
             let mut children = answer.children();
             let error = children.find(|child| child.name() == "error");
             let mut conditions = error.into_iter().flat_map(Element::children);
             let named = conditions.find(|it| it.namespace() == ns::STANZA_ERRORS);
-            Verdict::Error(named.map_or(Condition::UndefinedCondition, |it| {
+            DialbackVerdict::Error(named.map_or(Condition::UndefinedCondition, |it| {
                 Condition::from_name(it.name())
             }))
         }

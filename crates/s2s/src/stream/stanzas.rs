@@ -6,24 +6,24 @@
 
 use bytes::Bytes;
 use rookery_stanza::{
-    Condition, MessageType, ParseError, Stanza, StanzaError, StanzaFault, StreamCondition,
+    Condition, InvalidStanza, MessageType, Stanza, StanzaError, StanzaParseError, StreamCondition,
     StreamError,
 };
 use rookery_stream::stream_error;
 use rookery_xml::XmlError;
 
-use super::{Effect, Stream, is_stanza};
-use crate::envelope::{Envelope, error_in_place_of};
+use super::{S2sStream, S2sStreamEffect, is_stanza};
+use crate::envelope::{StanzaEnvelope, error_in_place_of};
 
-// === impl Stream ===
+// === impl S2sStream ===
 
-impl Stream {
+impl S2sStream {
     pub(super) fn stanza(
         &mut self,
         bytes: Bytes,
-        effects: &mut Vec<Effect>,
+        effects: &mut Vec<S2sStreamEffect>,
     ) -> Result<(), StreamError> {
-        let Some(greeting) = &self.greeting else {
+        let Some(greeting) = &self.peer_header else {
             return Err(StreamCondition::BadFormat.into());
         };
         if !self.receives_stanzas() {
@@ -36,18 +36,20 @@ impl Stream {
                 effects.push(self.unless_blocked(stanza));
                 Ok(())
             }
-            Err(ParseError::Stanza(fault)) if fault.stanza.to.is_some() => {
+            Err(StanzaParseError::Stanza(fault)) if fault.stanza.to.is_some() => {
                 self.check(&fault.stanza)?;
-                effects.push(Effect::Fault(fault));
+                effects.push(S2sStreamEffect::Fault(fault));
                 Ok(())
             }
-            Err(ParseError::Stanza(_) | ParseError::InvalidFrom) => {
+            Err(StanzaParseError::Stanza(_) | StanzaParseError::InvalidFrom) => {
                 let error = StanzaError::new(Condition::JidMalformed);
                 self.reject(&bytes, error, effects)
             }
-            Err(ParseError::Xml(cause)) => self.reject_xml(&bytes, cause, effects),
-            Err(ParseError::InvalidNamespace) => Err(StreamCondition::InvalidNamespace.into()),
-            Err(ParseError::UnsupportedStanzaType) => {
+            Err(StanzaParseError::Xml(cause)) => self.reject_xml(&bytes, cause, effects),
+            Err(StanzaParseError::InvalidNamespace) => {
+                Err(StreamCondition::InvalidNamespace.into())
+            }
+            Err(StanzaParseError::UnsupportedStanzaType) => {
                 Err(StreamCondition::UnsupportedStanzaType.into())
             }
         }
@@ -55,7 +57,7 @@ impl Stream {
 
     /// Whether the peer may send stanzas on this stream.
     pub(super) fn receives_stanzas(&self) -> bool {
-        self.greeting.is_some() && !self.pairs.is_empty()
+        self.peer_header.is_some() && !self.pairs.is_empty()
     }
 
     /// Rejects the stanza that begins with `head` and continues, where RFC 6120 allows that.
@@ -63,7 +65,7 @@ impl Stream {
         &self,
         head: &[u8],
         cause: XmlError,
-        effects: &mut Vec<Effect>,
+        effects: &mut Vec<S2sStreamEffect>,
     ) -> Result<(), StreamError> {
         let condition = match cause {
             _ if !is_stanza(head) => return Err(stream_error(cause)),
@@ -85,37 +87,37 @@ impl Stream {
         &self,
         head: &[u8],
         error: StanzaError,
-        effects: &mut Vec<Effect>,
+        effects: &mut Vec<S2sStreamEffect>,
     ) -> Result<(), StreamError> {
-        let envelope = Envelope::read(head).ok_or(StreamCondition::BadFormat)?;
+        let envelope = StanzaEnvelope::read(head).ok_or(StreamCondition::BadFormat)?;
         // A huge attribute may have pushed the addresses out of the head of a skipped stanza.
         let is_cut_off = head.len() >= self.framing.limits().max_stanza_bytes
             && (envelope.stanza.from.is_none() || envelope.stanza.to.is_none());
         if !is_cut_off {
             self.check(&envelope.stanza)?;
         }
-        effects.push(Effect::Rejected(error.to_string()));
-        effects.push(if !is_cut_off && envelope.is_awaited() {
+        effects.push(S2sStreamEffect::Rejected(error.to_string()));
+        effects.push(if !is_cut_off && envelope.is_awaited_response() {
             self.unless_blocked(error_in_place_of(&envelope.stanza, error.condition))
         } else {
-            let stanza = if !is_cut_off && envelope.is_answered() {
+            let stanza = if !is_cut_off && envelope.gets_error_reply() {
                 envelope.stanza
             } else {
                 // Use an error stanza as a placeholder, so that the stanza is counted but gets no reply.
                 Stanza::message(MessageType::Error)
             };
-            Effect::Fault(Box::new(StanzaFault { stanza, error }))
+            S2sStreamEffect::Fault(Box::new(InvalidStanza { stanza, error }))
         });
         Ok(())
     }
 
-    fn unless_blocked(&self, stanza: Stanza) -> Effect {
+    fn unless_blocked(&self, stanza: Stanza) -> S2sStreamEffect {
         let from = stanza.from.as_ref();
         if from.is_some_and(|from| self.policy.blocks(from)) {
             let error = StanzaError::new(Condition::PolicyViolation);
-            Effect::Fault(Box::new(StanzaFault { stanza, error }))
+            S2sStreamEffect::Fault(Box::new(InvalidStanza { stanza, error }))
         } else {
-            Effect::Stanza(stanza)
+            S2sStreamEffect::Stanza(stanza)
         }
     }
 

@@ -7,11 +7,11 @@ use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
-use rookery_backup::{Backup, RestoreScope, Target, restore};
-use rookery_storage::backup::{AccountCopy, ExportAccounts};
+use rookery_backup::{BackupReader, RestoreScope, RestoreTarget, restore};
+use rookery_storage::backup::{AccountBackup, ExportAccounts};
 use rookery_storage::kinds;
 use rookery_storage::memory::MemoryStore;
-use rookery_storage::message_log::MemoryLog;
+use rookery_storage::message_log::MemoryMessageLog;
 use rookery_testkit::{Options, Redis, Server, hex_files};
 
 #[track_caller]
@@ -30,16 +30,16 @@ fn back_up(server: &Server) -> PathBuf {
 }
 
 /// The accounts, rooms and services in a backup.
-async fn contents(file: &Path) -> Vec<AccountCopy> {
-    let (store, log) = (MemoryStore::new(), MemoryLog::new());
-    let target = Target {
+async fn contents(file: &Path) -> Vec<AccountBackup> {
+    let (store, log) = (MemoryStore::new(), MemoryMessageLog::new());
+    let target = RestoreTarget {
         accounts: &store,
         logs: &log,
         put_accounts: &store,
         put_logs: &log,
         files: None,
     };
-    let backup = Backup::open(File::open(file).unwrap()).unwrap();
+    let backup = BackupReader::open(File::open(file).unwrap()).unwrap();
     restore(backup, target, &RestoreScope::All, |_| ())
         .await
         .unwrap();
@@ -67,7 +67,7 @@ async fn every_kind_of_record_is_in_the_fixture_and_survives_a_backup_through_bo
     let backup = back_up(&first);
     let expected = contents(&backup).await;
     let records = expected.iter().flat_map(|account| &account.data);
-    let stored: BTreeSet<&str> = records.map(|it| it.datum.kind.as_str()).collect();
+    let stored: BTreeSet<&str> = records.map(|it| it.record.kind.as_str()).collect();
     assert_eq!(stored, kinds::ALL.iter().copied().collect());
 
     let redis = Redis::start().unwrap();
@@ -136,7 +136,7 @@ async fn delete_alice(store: &str) {
     for account in contents(&back_up(&server)).await {
         for record in &account.data {
             let is_own = account.account.as_str() == "alice@localhost";
-            let names_her = record.datum.name.contains("alice@")
+            let names_her = record.record.name.contains("alice@")
                 || record.terms.iter().any(|(_, it)| it.contains("alice@"));
             assert!(!is_own && !names_her, "{}: {record:?}", account.account);
         }

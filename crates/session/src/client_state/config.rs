@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 /// becomes active, or ahead of the next important stanza.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-pub struct Config {
+pub struct ClientStateConfig {
     /// Whether presence is held back. Only the latest of each sender is sent, but all presence from rooms.
     pub hold_presence: bool,
     /// Whether chat states (typing notifications) are held back. Only the latest of each sender is sent.
@@ -25,9 +25,9 @@ pub struct Config {
     pub acknowledge_timeout_seconds: u32,
 }
 
-// === impl Config ===
+// === impl ClientStateConfig ===
 
-impl Default for Config {
+impl Default for ClientStateConfig {
     fn default() -> Self {
         Self {
             hold_presence: true,

@@ -1,41 +1,41 @@
 //! Decides which stanzas can be held back (XEP-0352 §3.2).
 
-use rookery_archive::Content;
-use rookery_delivery::Delivery;
-use rookery_stanza::payload::carbon::{Carbon, Direction};
+use rookery_archive::MessageContentKind;
+use rookery_delivery::SessionDelivery;
+use rookery_stanza::payload::carbon::{CarbonDirection, CarbonPayload};
 use rookery_stanza::payload::room_status;
-use rookery_stanza::{Jid, Kind, MessageType, PayloadName, PresenceType, Stanza, ns};
+use rookery_stanza::{Jid, MessageType, PayloadName, PresenceType, Stanza, StanzaType, ns};
 
-use super::config::Config;
+use super::config::ClientStateConfig;
 
 /// Namespace of occupant information in room presence (XEP-0045).
 const ROOM_USER: &str = "http://jabber.org/protocol/muc#user";
 
 /// How urgently an inactive client needs a stanza.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Importance {
+pub(super) enum StanzaImportance {
     /// The stanza must be sent at once.
     High,
     /// The stanza may be held back, but must be delivered eventually.
     Low,
     /// The stanza may be held back, and a later one with the same replacement key supersedes it.
-    Latest(Topic),
+    Latest(ReplacementKey),
 }
 
 /// Identifies a sender's presence or chat state, of which an inactive client needs only the latest stanza.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) enum Topic {
+pub(super) enum ReplacementKey {
     /// The sender's presence.
     Presence(Jid),
     /// The sender's chat state, in a room or in a one-to-one chat.
     ChatState(Jid, MessageType),
 }
 
-// === impl Importance ===
+// === impl StanzaImportance ===
 
-impl Importance {
+impl StanzaImportance {
     /// Classifies a stanza for an inactive client. Stored messages and unrecognised stanzas are always important.
-    pub(super) fn of(delivery: &Delivery, config: &Config) -> Self {
+    pub(super) fn of(delivery: &SessionDelivery, config: &ClientStateConfig) -> Self {
         let stanza = &delivery.stanza;
         let Some(from) = &stanza.from else {
             return Self::High;
@@ -44,14 +44,16 @@ impl Importance {
             return Self::High;
         }
         match stanza.kind {
-            Kind::Presence(PresenceType::Available | PresenceType::Unavailable)
+            StanzaType::Presence(PresenceType::Available | PresenceType::Unavailable)
                 if config.hold_presence =>
             {
                 Self::of_presence(stanza, from)
             }
-            Kind::Message(MessageType::Error) => Self::High,
-            Kind::Message(kind) if config.hold_chat_states => Self::of_message(stanza, from, kind),
-            Kind::Presence(_) | Kind::Message(_) | Kind::Iq(_) => Self::High,
+            StanzaType::Message(MessageType::Error) => Self::High,
+            StanzaType::Message(kind) if config.hold_chat_states => {
+                Self::of_message(stanza, from, kind)
+            }
+            StanzaType::Presence(_) | StanzaType::Message(_) | StanzaType::Iq(_) => Self::High,
         }
     }
 
@@ -59,7 +61,7 @@ impl Importance {
     /// urgent, because the client may be waiting for it.
     fn of_presence(stanza: &Stanza, from: &Jid) -> Self {
         if !stanza.has("x", ROOM_USER) {
-            Self::Latest(Topic::Presence(from.clone()))
+            Self::Latest(ReplacementKey::Presence(from.clone()))
         } else if room_status::has(stanza, room_status::SELF) {
             Self::High
         } else {
@@ -69,10 +71,10 @@ impl Importance {
 
     fn of_message(stanza: &Stanza, from: &Jid, kind: MessageType) -> Self {
         if is_chat_state(stanza.names()) {
-            return Self::Latest(Topic::ChatState(from.clone(), kind));
+            return Self::Latest(ReplacementKey::ChatState(from.clone(), kind));
         }
-        let momentary =
-            Content::of(stanza.names()) == Content::Momentary || is_momentary_copy(stanza);
+        let momentary = MessageContentKind::of(stanza.names()) == MessageContentKind::Ephemeral
+            || is_transient_carbon(stanza);
         if momentary { Self::Low } else { Self::High }
     }
 }
@@ -80,17 +82,18 @@ impl Importance {
 /// Whether a message carries a chat state (XEP-0085) and no content that must be delivered.
 fn is_chat_state(names: &[PayloadName]) -> bool {
     let real_time_text = |name: &PayloadName| name.is("rtt", "urn:xmpp:rtt:0");
-    Content::of(names) == Content::Momentary && !names.iter().any(real_time_text)
+    MessageContentKind::of(names) == MessageContentKind::Ephemeral
+        && !names.iter().any(real_time_text)
 }
 
 /// Whether the stanza is a carbon (XEP-0280) of a transient message, such as a chat state.
-fn is_momentary_copy(stanza: &Stanza) -> bool {
-    let copy = [Direction::Sent, Direction::Received]
+fn is_transient_carbon(stanza: &Stanza) -> bool {
+    let copy = [CarbonDirection::Sent, CarbonDirection::Received]
         .into_iter()
         .find_map(|direction| stanza.child(direction.as_str(), ns::CARBONS).ok()?);
-    let original = copy.and_then(|copy| Carbon::parse(&copy).ok()?.message.stanza().ok());
+    let original = copy.and_then(|copy| CarbonPayload::parse(&copy).ok()?.message.stanza().ok());
     original.is_some_and(|original| {
-        original.kind != Kind::Message(MessageType::Error)
-            && Content::of(original.names()) == Content::Momentary
+        original.kind != StanzaType::Message(MessageType::Error)
+            && MessageContentKind::of(original.names()) == MessageContentKind::Ephemeral
     })
 }

@@ -1,12 +1,12 @@
 //! Metrics of inactive clients.
 
-use rookery_telemetry::{CounterFamily, Registry, label};
+use rookery_telemetry::{CounterFamily, MetricRegistry, label};
 
-use super::GateOutput;
+use super::InactiveClientGateOutput;
 
 label! {
     /// The outcome of a stanza for an inactive client.
-    pub(crate) enum StanzaOutcome("fate") {
+    pub(crate) enum InactiveStanzaOutcome("fate") {
         /// A later stanza replaced the held one.
         Replaced = "replaced",
         /// The stanza was important, or was sent ahead of an important one.
@@ -18,15 +18,15 @@ label! {
 
 /// Metrics of the stanzas for inactive clients (XEP-0352).
 #[derive(Debug)]
-pub struct Metrics {
-    stanzas: CounterFamily<StanzaOutcome>,
+pub struct ClientStateMetrics {
+    stanzas: CounterFamily<InactiveStanzaOutcome>,
 }
 
-// === impl Metrics ===
+// === impl ClientStateMetrics ===
 
-impl Metrics {
+impl ClientStateMetrics {
     /// Registers the metrics of inactive clients.
-    pub fn register(registry: &Registry) -> Self {
+    pub fn register(registry: &MetricRegistry) -> Self {
         Self {
             stanzas: registry.counters(
                 "inactive_stanzas_total",
@@ -36,15 +36,15 @@ impl Metrics {
     }
 
     /// Counts the stanzas that were sent or replaced when a batch was filtered for an inactive client.
-    pub fn passed(&self, passed: &GateOutput) {
+    pub fn record_output(&self, passed: &InactiveClientGateOutput) {
         let sent = if passed.overflowed {
-            StanzaOutcome::Overflowed
+            InactiveStanzaOutcome::Overflowed
         } else {
-            StanzaOutcome::Sent
+            InactiveStanzaOutcome::Sent
         };
         self.stanzas.of(sent).add(passed.send.len() as u64);
         self.stanzas
-            .of(StanzaOutcome::Replaced)
+            .of(InactiveStanzaOutcome::Replaced)
             .add(passed.replaced as u64);
     }
 }

@@ -1,6 +1,6 @@
 //! XEP-0352 Client State Indication: holds back stanzas from inactive clients.
 //!
-//! A [`Gate`] filters the home's deliveries before stream management (XEP-0198) numbers them, so held stanzas do not
+//! A [`InactiveClientGate`] filters the home's deliveries before stream management (XEP-0198) numbers them, so held stanzas do not
 //! count as sent. It is open while the client is active. Otherwise it holds back presence and chat states
 //! (`importance.rs`), and keeps only the latest of each sender (`queue.rs`). An important stanza flushes everything
 //! before it, so the order is preserved.
@@ -8,7 +8,7 @@
 //! The gate keeps its state when the connection is lost, and continues to filter. A client that resumes counts as
 //! active (§5.2), which opens the gate.
 //!
-//! The gate has no timer. [`Config`] bounds the queue, and a full queue is flushed.
+//! The gate has no timer. [`ClientStateConfig`] bounds the queue, and a full queue is flushed.
 
 mod config;
 mod importance;
@@ -17,28 +17,28 @@ mod queue;
 #[cfg(test)]
 mod tests;
 
-use rookery_delivery::Delivery;
+use rookery_delivery::SessionDelivery;
 use rookery_stanza::payload::client_state::ClientState;
 
-pub use config::Config;
-pub use metrics::Metrics;
+pub use config::ClientStateConfig;
+pub use metrics::ClientStateMetrics;
 
-use self::importance::Importance;
-use self::queue::Queue;
+use self::importance::StanzaImportance;
+use self::queue::HeldStanzaQueue;
 
 /// Filter that holds back unimportant stanzas while a client is inactive (XEP-0352). While the client is active, the
 /// gate is open and costs one pointer.
 #[derive(Debug, Default)]
-pub struct Gate {
+pub struct InactiveClientGate {
     /// The stanzas held back from the inactive client; `None` while the client is active.
-    waiting: Option<Box<Queue>>,
+    waiting: Option<Box<HeldStanzaQueue>>,
 }
 
 /// The result of filtering a batch of stanzas for an inactive client.
 #[derive(Debug, Default)]
-pub struct GateOutput {
+pub struct InactiveClientGateOutput {
     /// The stanzas to send now, in order.
-    pub send: Vec<Delivery>,
+    pub send: Vec<SessionDelivery>,
     /// Number of stanzas that later ones replaced. The client never gets them.
     pub replaced: usize,
     /// Total [size](rookery_stanza::Stanza::size) of the replaced stanzas, to be freed in the session's output limit.
@@ -47,17 +47,20 @@ pub struct GateOutput {
     pub overflowed: bool,
 }
 
-// === impl Gate ===
+// === impl InactiveClientGate ===
 
-impl Gate {
+impl InactiveClientGate {
     /// Restores the gate of an inactive client, with the stanzas that were held back on another node.
-    pub(crate) fn shut(waiting: Vec<Delivery>, config: &Config) -> Self {
-        let mut queue = Queue::default();
+    pub(crate) fn restore_closed(
+        waiting: Vec<SessionDelivery>,
+        config: &ClientStateConfig,
+    ) -> Self {
+        let mut queue = HeldStanzaQueue::default();
         for delivery in waiting {
-            match Importance::of(&delivery, config) {
+            match StanzaImportance::of(&delivery, config) {
                 // The previous node already dropped superseded stanzas, so nothing is replaced here.
-                Importance::Latest(topic) => drop(queue.replace(topic, delivery)),
-                Importance::High | Importance::Low => queue.push(delivery),
+                StanzaImportance::Latest(topic) => drop(queue.replace(topic, delivery)),
+                StanzaImportance::High | StanzaImportance::Low => queue.push(delivery),
             }
         }
         Self {
@@ -82,11 +85,15 @@ impl Gate {
     /// Filters a batch of stanzas from the home into those to send now and those to hold back.
     ///
     /// Held stanzas still count against the session's output limit; replaced ones do not.
-    pub fn deliver(&mut self, batch: Vec<Delivery>, config: &Config) -> GateOutput {
+    pub fn deliver(
+        &mut self,
+        batch: Vec<SessionDelivery>,
+        config: &ClientStateConfig,
+    ) -> InactiveClientGateOutput {
         let Some(waiting) = &mut self.waiting else {
-            return GateOutput::all(batch);
+            return InactiveClientGateOutput::all(batch);
         };
-        let mut passed = GateOutput::default();
+        let mut passed = InactiveClientGateOutput::default();
         for delivery in batch {
             deliver(waiting, delivery, config, &mut passed);
         }
@@ -95,7 +102,7 @@ impl Gate {
 
     /// Applies the client's `<active/>` or `<inactive/>` (XEP-0352 §4.2). Returns the held stanzas to send now, before
     /// any reply to the client's later input (§5.1).
-    pub fn indicate(&mut self, state: ClientState) -> Vec<Delivery> {
+    pub fn indicate(&mut self, state: ClientState) -> Vec<SessionDelivery> {
         match state {
             ClientState::Active => self.open(),
             ClientState::Inactive => {
@@ -106,7 +113,7 @@ impl Gate {
     }
 
     /// Marks the client as active, and returns the held stanzas in order.
-    pub fn open(&mut self) -> Vec<Delivery> {
+    pub fn open(&mut self) -> Vec<SessionDelivery> {
         let waiting = self.waiting.take().unwrap_or_default();
         waiting.into_deliveries().collect()
     }
@@ -117,25 +124,30 @@ impl Gate {
     }
 
     /// The held stanzas, in order.
-    pub fn waiting(&self) -> impl Iterator<Item = &Delivery> {
+    pub fn waiting(&self) -> impl Iterator<Item = &SessionDelivery> {
         self.waiting.iter().flat_map(|waiting| waiting.iter())
     }
 }
 
 /// Sends, holds back or replaces one stanza for an inactive client.
-fn deliver(waiting: &mut Queue, mut delivery: Delivery, config: &Config, passed: &mut GateOutput) {
-    let importance = Importance::of(&delivery, config);
-    if importance != Importance::High {
+fn deliver(
+    waiting: &mut HeldStanzaQueue,
+    mut delivery: SessionDelivery,
+    config: &ClientStateConfig,
+    passed: &mut InactiveClientGateOutput,
+) {
+    let importance = StanzaImportance::of(&delivery, config);
+    if importance != StanzaImportance::High {
         // Exclude held stanzas from the latency metric.
         delivery.since = None;
     }
     match importance {
-        Importance::High => {
+        StanzaImportance::High => {
             passed.send.extend(waiting.take());
             passed.send.push(delivery);
         }
-        Importance::Low => waiting.push(delivery),
-        Importance::Latest(topic) => {
+        StanzaImportance::Low => waiting.push(delivery),
+        StanzaImportance::Latest(topic) => {
             if let Some(earlier) = waiting.replace(topic, delivery) {
                 passed.replaced += 1;
                 passed.replaced_bytes += earlier.stanza.size();
@@ -148,11 +160,11 @@ fn deliver(waiting: &mut Queue, mut delivery: Delivery, config: &Config, passed:
     }
 }
 
-// === impl GateOutput ===
+// === impl InactiveClientGateOutput ===
 
-impl GateOutput {
+impl InactiveClientGateOutput {
     /// Builds the output for an active client, which is sent the whole batch.
-    fn all(send: Vec<Delivery>) -> Self {
+    fn all(send: Vec<SessionDelivery>) -> Self {
         Self {
             send,
             ..Self::default()

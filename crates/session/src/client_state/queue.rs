@@ -2,29 +2,29 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use rookery_delivery::Delivery;
+use rookery_delivery::SessionDelivery;
 
-use super::config::Config;
-use super::importance::Topic;
+use super::config::ClientStateConfig;
+use super::importance::ReplacementKey;
 
 /// The stanzas held back from one inactive client.
 #[derive(Debug, Default)]
-pub(super) struct Queue {
+pub(super) struct HeldStanzaQueue {
     /// The held stanzas, keyed by arrival number.
-    deliveries: BTreeMap<u64, Delivery>,
+    deliveries: BTreeMap<u64, SessionDelivery>,
     /// Arrival number of the latest held stanza with each replacement key.
-    latest: HashMap<Topic, u64>,
+    latest: HashMap<ReplacementKey, u64>,
     /// The arrival number that the next held stanza gets.
-    came: u64,
+    next_number: u64,
     /// Total size of the held stanzas.
     bytes: usize,
 }
 
-// === impl Queue ===
+// === impl HeldStanzaQueue ===
 
-impl Queue {
+impl HeldStanzaQueue {
     /// Whether the queue is within the configured limits on stanzas and bytes.
-    pub(super) fn fits(&self, config: &Config) -> bool {
+    pub(super) fn fits(&self, config: &ClientStateConfig) -> bool {
         self.deliveries.len() <= config.max_stanzas && self.bytes <= config.max_bytes
     }
 
@@ -34,15 +34,19 @@ impl Queue {
     }
 
     /// Appends a stanza to the queue.
-    pub(super) fn push(&mut self, delivery: Delivery) {
+    pub(super) fn push(&mut self, delivery: SessionDelivery) {
         self.bytes += delivery.stanza.size();
-        self.deliveries.insert(self.came, delivery);
-        self.came += 1;
+        self.deliveries.insert(self.next_number, delivery);
+        self.next_number += 1;
     }
 
     /// Appends a stanza, and removes and returns the earlier one with the same replacement key.
-    pub(super) fn replace(&mut self, topic: Topic, delivery: Delivery) -> Option<Delivery> {
-        let earlier = self.latest.insert(topic, self.came);
+    pub(super) fn replace(
+        &mut self,
+        topic: ReplacementKey,
+        delivery: SessionDelivery,
+    ) -> Option<SessionDelivery> {
+        let earlier = self.latest.insert(topic, self.next_number);
         self.push(delivery);
         let earlier = self.deliveries.remove(&earlier?)?;
         self.bytes -= earlier.stanza.size();
@@ -50,16 +54,16 @@ impl Queue {
     }
 
     /// Iterates over the held stanzas in arrival order.
-    pub(super) fn iter(&self) -> impl Iterator<Item = &Delivery> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = &SessionDelivery> {
         self.deliveries.values()
     }
 
     /// Drains the queue in arrival order.
-    pub(super) fn take(&mut self) -> impl Iterator<Item = Delivery> {
+    pub(super) fn take(&mut self) -> impl Iterator<Item = SessionDelivery> {
         std::mem::take(self).into_deliveries()
     }
 
-    pub(super) fn into_deliveries(self) -> impl Iterator<Item = Delivery> {
+    pub(super) fn into_deliveries(self) -> impl Iterator<Item = SessionDelivery> {
         self.deliveries.into_values()
     }
 }

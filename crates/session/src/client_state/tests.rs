@@ -1,14 +1,14 @@
-//! Tests of the XEP-0352 buffer (`Gate`), with realistic stanzas and random event sequences.
+//! Tests of the XEP-0352 buffer (`InactiveClientGate`), with realistic stanzas and random event sequences.
 
 use std::collections::BTreeMap;
 
 use proptest::prelude::*;
-use rookery_delivery::{Custody, Delivery};
-use rookery_stanza::payload::carbon::{Carbon, Direction};
+use rookery_delivery::{SessionDelivery, StanzaCustody};
+use rookery_stanza::payload::carbon::{CarbonDirection, CarbonPayload};
 use rookery_stanza::payload::client_state::ClientState;
-use rookery_stanza::{BareJid, Jid, Kind, MessageType, PresenceType, RowId, Stanza};
+use rookery_stanza::{BareJid, Jid, MessageType, PresenceType, RowId, Stanza, StanzaType};
 
-use super::{Config, Gate, GateOutput};
+use super::{ClientStateConfig, InactiveClientGate, InactiveClientGateOutput};
 
 const AVAILABLE: &str = "<presence from='romeo@montague.lit/orchard' id='available'/>";
 const AWAY: &str =
@@ -22,24 +22,24 @@ const PAUSED: &str = "<message from='romeo@montague.lit/orchard' type='chat' id=
 const BODY: &str = "<message from='romeo@montague.lit/orchard' type='chat' id='body'><body>Soft!</body>\
      <active xmlns='http://jabber.org/protocol/chatstates'/></message>";
 
-fn delivery(xml: &str) -> Delivery {
-    Delivery::from(Stanza::parse_again(xml.to_owned().into()).unwrap())
+fn delivery(xml: &str) -> SessionDelivery {
+    SessionDelivery::from(Stanza::parse_trusted(xml.to_owned().into()).unwrap())
 }
 
-fn inactive() -> Gate {
-    let mut gate = Gate::default();
+fn inactive() -> InactiveClientGate {
+    let mut gate = InactiveClientGate::default();
     assert!(gate.indicate(ClientState::Inactive).is_empty());
     gate
 }
 
-fn ids(deliveries: &[Delivery]) -> Vec<&str> {
+fn ids(deliveries: &[SessionDelivery]) -> Vec<&str> {
     let ids = deliveries.iter().map(|delivery| &delivery.stanza.id);
     ids.map(|id| id.as_deref().unwrap()).collect()
 }
 
-fn deliver(gate: &mut Gate, stanzas: &[&str]) -> GateOutput {
+fn deliver(gate: &mut InactiveClientGate, stanzas: &[&str]) -> InactiveClientGateOutput {
     let batch = stanzas.iter().map(|xml| delivery(xml)).collect();
-    gate.deliver(batch, &Config::default())
+    gate.deliver(batch, &ClientStateConfig::default())
 }
 
 /// Whether a stanza is sent to an inactive client at once.
@@ -49,7 +49,7 @@ fn passes(xml: &str) -> bool {
 
 #[test]
 fn each_stream_begins_active_s5() {
-    let mut gate = Gate::default();
+    let mut gate = InactiveClientGate::default();
     assert!(gate.is_open());
     let passed = deliver(&mut gate, &[AVAILABLE, COMPOSING, BODY]);
     assert_eq!(ids(&passed.send), ["available", "composing", "body"]);
@@ -124,8 +124,8 @@ fn stanzas_are_important_unless_known_to_be_deferrable() {
 #[test]
 fn owed_messages_are_never_buffered() {
     let mut chat_state = delivery(COMPOSING);
-    chat_state.custody = Custody::Log(RowId::from_halves(7, 7));
-    let passed = inactive().deliver(vec![chat_state], &Config::default());
+    chat_state.custody = StanzaCustody::Log(RowId::from_halves(7, 7));
+    let passed = inactive().deliver(vec![chat_state], &ClientStateConfig::default());
     assert_eq!(passed.send.len(), 1);
 }
 
@@ -165,15 +165,15 @@ fn real_time_text_is_buffered_without_being_replaced_xep0301_s4_2() {
 
 #[test]
 fn carbons_are_buffered_if_their_originals_would_be_xep0280() {
-    let copied = |xml: &str, direction: Direction| {
+    let copied = |xml: &str, direction: CarbonDirection| {
         let account = BareJid::parse("juliet@capulet.lit").unwrap();
-        let copy = Carbon::new(direction, &delivery(xml).stanza);
+        let copy = CarbonPayload::new(direction, &delivery(xml).stanza);
         let copy = copy.into_message(&account, MessageType::Chat);
         let mut gate = inactive();
-        let passed = gate.deliver(vec![copy.into()], &Config::default());
+        let passed = gate.deliver(vec![copy.into()], &ClientStateConfig::default());
         passed.send.len()
     };
-    for direction in [Direction::Sent, Direction::Received] {
+    for direction in [CarbonDirection::Sent, CarbonDirection::Received] {
         assert_eq!(copied(COMPOSING, direction), 0);
         assert_eq!(copied(BODY, direction), 1);
     }
@@ -181,9 +181,9 @@ fn carbons_are_buffered_if_their_originals_would_be_xep0280() {
 
 #[test]
 fn an_overflow_flushes_the_whole_buffer() {
-    let small = Config {
+    let small = ClientStateConfig {
         max_stanzas: 2,
-        ..Config::default()
+        ..ClientStateConfig::default()
     };
     let mut gate = inactive();
     let batch = || [AVAILABLE, NURSE].map(delivery).to_vec();
@@ -196,19 +196,19 @@ fn an_overflow_flushes_the_whole_buffer() {
     assert!(passed.overflowed);
     assert_eq!(ids(&gate.open()), ["paused"]);
 
-    let no_bytes = Config {
+    let no_bytes = ClientStateConfig {
         max_bytes: 0,
-        ..Config::default()
+        ..ClientStateConfig::default()
     };
     assert_eq!(inactive().deliver(batch(), &no_bytes).send.len(), 2);
 }
 
 #[test]
 fn buffering_can_be_disabled_by_configuration_s3_2() {
-    let config = Config {
+    let config = ClientStateConfig {
         hold_presence: false,
         hold_chat_states: false,
-        ..Config::default()
+        ..ClientStateConfig::default()
     };
     for xml in [AVAILABLE, COMPOSING] {
         assert_eq!(
@@ -222,7 +222,7 @@ fn buffering_can_be_disabled_by_configuration_s3_2() {
 fn the_buffer_survives_a_disconnect_and_a_resumed_client_is_active_s5_2() {
     let mut gate = inactive();
     deliver(&mut gate, &[AVAILABLE, COMPOSING]);
-    let waiting: Vec<Delivery> = gate.waiting().cloned().collect();
+    let waiting: Vec<SessionDelivery> = gate.waiting().cloned().collect();
     assert_eq!(ids(&waiting), ["available", "composing"]);
     assert_eq!(ids(&gate.open()), ["available", "composing"]);
     assert!(gate.is_open() && gate.open().is_empty());
@@ -249,7 +249,7 @@ enum StanzaShape {
     Iq,
 }
 
-fn written(sender: u8, shape: StanzaShape, id: usize) -> Delivery {
+fn written(sender: u8, shape: StanzaShape, id: usize) -> SessionDelivery {
     let (name, kind, payload) = match shape {
         StanzaShape::Presence(kind) => ("presence", kind.as_str(), ""),
         StanzaShape::Room => (
@@ -271,12 +271,12 @@ fn written(sender: u8, shape: StanzaShape, id: usize) -> Delivery {
     let xml = format!("<{name} from='{sender}@capulet.lit/x' id='{id}'{kind}>{payload}</{name}>");
     let mut delivery = delivery(&xml);
     if shape == StanzaShape::Owed {
-        delivery.custody = Custody::Log(RowId::from_halves(id as u64, 0));
+        delivery.custody = StanzaCustody::Log(RowId::from_halves(id as u64, 0));
     }
     delivery
 }
 
-fn number(delivery: &Delivery) -> usize {
+fn number(delivery: &SessionDelivery) -> usize {
     delivery.stanza.id.as_deref().unwrap().parse().unwrap()
 }
 
@@ -301,10 +301,10 @@ fn event() -> impl Strategy<Value = Event> {
 }
 
 /// The last presence of each sender.
-fn presence(deliveries: &[Delivery]) -> BTreeMap<Jid, usize> {
+fn presence(deliveries: &[SessionDelivery]) -> BTreeMap<Jid, usize> {
     let presence = deliveries
         .iter()
-        .filter(|delivery| matches!(delivery.stanza.kind, Kind::Presence(_)));
+        .filter(|delivery| matches!(delivery.stanza.kind, StanzaType::Presence(_)));
     presence
         .map(|delivery| (delivery.stanza.from.clone().unwrap(), number(delivery)))
         .collect()
@@ -318,15 +318,15 @@ proptest! {
         events in prop::collection::vec(event(), 1..30),
         max_stanzas in 0..8_usize,
     ) {
-        let config = Config { max_stanzas, ..Config::default() };
-        let mut gate = Gate::default();
+        let config = ClientStateConfig { max_stanzas, ..ClientStateConfig::default() };
+        let mut gate = InactiveClientGate::default();
         let (mut delivered, mut arrived) = (Vec::new(), Vec::new());
         let mut replaced = 0;
         for event in events {
             match event {
                 Event::Deliver(stanzas) => {
                     let numbered = stanzas.into_iter().enumerate();
-                    let batch: Vec<Delivery> = numbered
+                    let batch: Vec<SessionDelivery> = numbered
                         .map(|(at, (sender, shape))| written(sender, shape, delivered.len() + at))
                         .collect();
                     delivered.extend(batch.iter().cloned());
@@ -346,7 +346,7 @@ proptest! {
         prop_assert!(numbers.is_sorted(), "{numbers:?}");
         prop_assert_eq!(presence(&arrived), presence(&delivered));
         for missing in delivered.iter().filter(|it| numbers.binary_search(&number(it)).is_err()) {
-            let same = |later: &&Delivery| {
+            let same = |later: &&SessionDelivery| {
                 later.stanza.from == missing.stanza.from
                     && std::mem::discriminant(&later.stanza.kind) == std::mem::discriminant(&missing.stanza.kind)
                     && number(later) > number(missing)

@@ -3,24 +3,24 @@
 use rookery_stanza::{Condition, ns};
 use rookery_xml::Element;
 
-use super::resumption::SmId;
+use super::resumption::ResumptionId;
 
 /// A stream management element from the client.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Command {
+pub enum SmClientElement {
     /// `<enable/>`: the client turns stream management on (§3).
-    Enable(Enable),
+    Enable(SmEnableRequest),
     /// `<resume/>`: the client asks to resume an earlier stream (§5).
-    Resume(Resume),
+    Resume(SmResumeRequest),
     /// `<r/>`: asks how many stanzas were handled (§4).
-    Request,
+    AckRequest,
     /// `<a/>`: says how many stanzas the client has handled, modulo 2^32 (§4).
-    Answer(u32),
+    Ack(u32),
 }
 
 /// The attributes of a client's `<enable/>` (XEP-0198 §3).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Enable {
+pub struct SmEnableRequest {
     /// The client wants to be able to resume the stream.
     pub resume: bool,
     /// The longest resumption timeout that the client wants, in seconds.
@@ -29,38 +29,38 @@ pub struct Enable {
 
 /// The attributes of a client's `<resume/>` (XEP-0198 §5).
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Resume {
+pub struct SmResumeRequest {
     /// The stream to resume.
-    pub previous: SmId,
+    pub previous: ResumptionId,
     /// How many stanzas of the earlier stream the client has handled, modulo 2^32.
     pub handled: u32,
 }
 
 /// A stream management element from the server.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Reply {
+pub enum SmServerElement {
     /// `<enabled/>`, with the resumption attributes if the stream is resumable (§3).
-    Enabled(Option<Resumable>),
+    Enabled(Option<SmResumptionOffer>),
     /// `<resumed/>`: the earlier stream continues on this connection (§5).
     Resumed {
         /// The stream that was resumed.
-        previous: SmId,
+        previous: ResumptionId,
         /// How many stanzas of the client were handled, modulo 2^32.
         handled: u32,
     },
     /// `<failed/>`: enabling or resuming was refused (§6).
-    Failed(Failed),
+    Failed(SmFailure),
     /// `<r/>`: asks the client for an acknowledgement (§4).
-    Request,
+    AckRequest,
     /// `<a/>`: how many stanzas of the client were handled, modulo 2^32 (§4).
-    Answer(u32),
+    Ack(u32),
 }
 
 /// The resumption attributes of `<enabled/>` (§3, §5).
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Resumable {
+pub struct SmResumptionOffer {
     /// The id with which the client can resume the stream.
-    pub id: SmId,
+    pub id: ResumptionId,
     /// Seconds for which the stream can be resumed after its connection is lost.
     pub max: u32,
     /// Where the client should connect to resume, as `host:port` or `host` (RFC 6120 §4.9.3.19).
@@ -69,7 +69,7 @@ pub struct Resumable {
 
 /// `<failed/>`: why enabling or resuming failed (§6). The stream stays open.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Failed {
+pub struct SmFailure {
     /// The stanza error condition inside `<failed/>`.
     pub condition: Condition,
     /// For a session that has ended, how many of the client's stanzas the server handled, modulo 2^32 (§5).
@@ -78,7 +78,7 @@ pub struct Failed {
 
 /// A stream management element that violates its schema (XEP-0198 §13).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ElementError {
+pub enum SmElementError {
     /// A malformed `<enable/>`, which is answered with `<failed/>`.
     #[error("stream management <enable/> has an invalid 'resume' or 'max' attribute")]
     Enable,
@@ -87,32 +87,36 @@ pub enum ElementError {
     Resume,
     /// An `<a/>` without a valid count.
     #[error("a stream management acknowledgement needs a numeric 'h' attribute")]
-    Answer,
+    Ack,
 }
 
-// === impl Command ===
+// === impl SmClientElement ===
 
-impl Command {
+impl SmClientElement {
     /// Parses an element; `None` if it is not a stream management element that clients send.
     ///
     /// # Errors
-    /// See [`ElementError`].
-    pub fn parse(element: &Element) -> Result<Option<Self>, ElementError> {
+    /// See [`SmElementError`].
+    pub fn parse(element: &Element) -> Result<Option<Self>, SmElementError> {
         if element.namespace() != ns::STREAM_MANAGEMENT {
             return Ok(None);
         }
         let command = match element.name() {
-            "enable" => Self::Enable(Enable::parse(element).ok_or(ElementError::Enable)?),
-            "resume" => Self::Resume(Resume::parse(element).ok_or(ElementError::Resume)?),
-            "r" => Self::Request,
-            "a" => Self::Answer(handled(element).ok_or(ElementError::Answer)?),
+            "enable" => {
+                Self::Enable(SmEnableRequest::parse(element).ok_or(SmElementError::Enable)?)
+            }
+            "resume" => {
+                Self::Resume(SmResumeRequest::parse(element).ok_or(SmElementError::Resume)?)
+            }
+            "r" => Self::AckRequest,
+            "a" => Self::Ack(handled(element).ok_or(SmElementError::Ack)?),
             _ => return Ok(None),
         };
         Ok(Some(command))
     }
 }
 
-impl Enable {
+impl SmEnableRequest {
     fn parse(element: &Element) -> Option<Self> {
         let resume = match element.attribute("resume") {
             None | Some("false" | "0") => false,
@@ -127,18 +131,18 @@ impl Enable {
     }
 }
 
-impl Resume {
+impl SmResumeRequest {
     fn parse(element: &Element) -> Option<Self> {
         Some(Self {
-            previous: SmId::new(element.attribute("previd")?),
+            previous: ResumptionId::new(element.attribute("previd")?),
             handled: handled(element)?,
         })
     }
 }
 
-// === impl Reply ===
+// === impl SmServerElement ===
 
-impl Reply {
+impl SmServerElement {
     /// Builds the XML element to send to the client.
     pub fn to_element(&self) -> Element {
         let named = |name: &'static str| Element::new(name, ns::STREAM_MANAGEMENT);
@@ -158,15 +162,15 @@ impl Reply {
                 .with_attribute("h", handled.to_string())
                 .with_attribute("previd", previous.as_str().to_owned()),
             Self::Failed(failed) => failed.to_element(),
-            Self::Request => named("r"),
-            Self::Answer(handled) => named("a").with_attribute("h", handled.to_string()),
+            Self::AckRequest => named("r"),
+            Self::Ack(handled) => named("a").with_attribute("h", handled.to_string()),
         }
     }
 }
 
-// === impl Failed ===
+// === impl SmFailure ===
 
-impl Failed {
+impl SmFailure {
     /// The failure for a request that comes at the wrong time, such as before binding or a second time (§3).
     pub const OUT_OF_ORDER: Self = Self::new(Condition::UnexpectedRequest);
 
@@ -210,18 +214,23 @@ fn digits(text: &str) -> Option<&str> {
 mod tests {
     use super::*;
 
-    fn parse(xml: &str) -> Result<Option<Command>, ElementError> {
+    fn parse(xml: &str) -> Result<Option<SmClientElement>, SmElementError> {
         let with_namespace = xml.replacen(' ', " xmlns='urn:xmpp:sm:3' ", 1);
-        Command::parse(&Element::parse_str(&with_namespace).unwrap())
+        SmClientElement::parse(&Element::parse_str(&with_namespace).unwrap())
     }
 
-    fn written(reply: &Reply) -> String {
+    fn written(reply: &SmServerElement) -> String {
         String::from_utf8(reply.to_element().to_bytes("").to_vec()).unwrap()
     }
 
     #[test]
     fn client_enables_with_or_without_resumption_s3() {
-        let enable = |resume, max| Ok(Some(Command::Enable(Enable { resume, max })));
+        let enable = |resume, max| {
+            Ok(Some(SmClientElement::Enable(SmEnableRequest {
+                resume,
+                max,
+            })))
+        };
         assert_eq!(parse("<enable />"), enable(false, None));
         assert_eq!(parse("<enable resume='true'/>"), enable(true, None));
         assert_eq!(
@@ -236,7 +245,7 @@ mod tests {
         for bad in ["resume='yes'", "max='0'", "max='-1'", "max=''", "max='1.5'"] {
             assert_eq!(
                 parse(&format!("<enable {bad}/>")),
-                Err(ElementError::Enable)
+                Err(SmElementError::Enable)
             );
         }
     }
@@ -245,8 +254,8 @@ mod tests {
     fn client_resumes_by_id_and_count_s5() {
         assert_eq!(
             parse("<resume h='4294967295' previd='some-long-sm-id'/>"),
-            Ok(Some(Command::Resume(Resume {
-                previous: SmId::new("some-long-sm-id"),
+            Ok(Some(SmClientElement::Resume(SmResumeRequest {
+                previous: ResumptionId::new("some-long-sm-id"),
                 handled: u32::MAX,
             })))
         );
@@ -258,31 +267,34 @@ mod tests {
         ] {
             assert_eq!(
                 parse(&format!("<resume {bad}/>")),
-                Err(ElementError::Resume)
+                Err(SmElementError::Resume)
             );
         }
     }
 
     #[test]
     fn acknowledgements_have_a_count_s4() {
-        assert_eq!(parse("<r />"), Ok(Some(Command::Request)));
-        assert_eq!(parse("<a h='0'/>"), Ok(Some(Command::Answer(0))));
-        assert_eq!(parse("<a h=' 7 '/>"), Ok(Some(Command::Answer(7))));
+        assert_eq!(parse("<r />"), Ok(Some(SmClientElement::AckRequest)));
+        assert_eq!(parse("<a h='0'/>"), Ok(Some(SmClientElement::Ack(0))));
+        assert_eq!(parse("<a h=' 7 '/>"), Ok(Some(SmClientElement::Ack(7))));
         for bad in ["", "h=''", "h='-1'", "h='+1'", "h='4294967296'", "h='1e3'"] {
-            assert_eq!(parse(&format!("<a {bad}/>")), Err(ElementError::Answer));
+            assert_eq!(parse(&format!("<a {bad}/>")), Err(SmElementError::Ack));
         }
         assert_eq!(parse("<enabled />"), Ok(None));
         let other = Element::parse_str("<r xmlns='urn:xmpp:sm:2'/>").unwrap();
-        assert_eq!(Command::parse(&other), Ok(None));
+        assert_eq!(SmClientElement::parse(&other), Ok(None));
     }
 
     #[test]
     fn server_writes_the_examples_of_s3_to_s6() {
-        let id = SmId::new("some-long-sm-id");
+        let id = ResumptionId::new("some-long-sm-id");
         let rows = [
-            (Reply::Enabled(None), "<enabled xmlns='urn:xmpp:sm:3'/>"),
             (
-                Reply::Enabled(Some(Resumable {
+                SmServerElement::Enabled(None),
+                "<enabled xmlns='urn:xmpp:sm:3'/>",
+            ),
+            (
+                SmServerElement::Enabled(Some(SmResumptionOffer {
                     id: id.clone(),
                     max: 600,
                     location: Some("[2001:41D0:1:A49b::1]:9222".into()),
@@ -291,27 +303,30 @@ mod tests {
                  location='[2001:41D0:1:A49b::1]:9222'/>",
             ),
             (
-                Reply::Resumed {
+                SmServerElement::Resumed {
                     previous: id,
                     handled: 7,
                 },
                 "<resumed xmlns='urn:xmpp:sm:3' h='7' previd='some-long-sm-id'/>",
             ),
             (
-                Reply::Failed(Failed::OUT_OF_ORDER),
+                SmServerElement::Failed(SmFailure::OUT_OF_ORDER),
                 "<failed xmlns='urn:xmpp:sm:3'>\
                  <unexpected-request xmlns='urn:ietf:params:xml:ns:xmpp-stanzas'/></failed>",
             ),
             (
-                Reply::Failed(Failed {
+                SmServerElement::Failed(SmFailure {
                     handled: Some(9),
-                    ..Failed::new(Condition::ItemNotFound)
+                    ..SmFailure::new(Condition::ItemNotFound)
                 }),
                 "<failed xmlns='urn:xmpp:sm:3' h='9'>\
                  <item-not-found xmlns='urn:ietf:params:xml:ns:xmpp-stanzas'/></failed>",
             ),
-            (Reply::Request, "<r xmlns='urn:xmpp:sm:3'/>"),
-            (Reply::Answer(10), "<a xmlns='urn:xmpp:sm:3' h='10'/>"),
+            (SmServerElement::AckRequest, "<r xmlns='urn:xmpp:sm:3'/>"),
+            (
+                SmServerElement::Ack(10),
+                "<a xmlns='urn:xmpp:sm:3' h='10'/>",
+            ),
         ];
         for (reply, expected) in rows {
             assert_eq!(written(&reply), expected);

@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 
 /// Counts the stanzas that a client has sent since it enabled stream management. Counts wrap at 2^32 only on the wire.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Inbound {
+pub struct InboundStanzaCounter {
     /// Number of stanzas received.
     pub(super) received: u64,
     /// Number of stanzas, from the first and without a gap, that are delivered, stored or bounced.
@@ -27,9 +27,9 @@ const MAX_UNSETTLED: u64 = 1 << 20;
 /// Sanity limit on a saved session's stanza count.
 const MAX_COUNT: u64 = 1 << 62;
 
-// === impl Inbound ===
+// === impl InboundStanzaCounter ===
 
-impl Inbound {
+impl InboundStanzaCounter {
     /// Counts a received stanza, and returns its number, starting at 1.
     pub fn received(&mut self) -> u64 {
         self.received += 1;
@@ -71,24 +71,24 @@ impl Inbound {
     pub fn asked(&mut self) -> Option<u32> {
         let waits = self.answered < self.asked;
         self.asked = self.received;
-        (waits || self.unsettled() == 0).then(|| self.told())
+        (waits || self.unsettled() == 0).then(|| self.report_count())
     }
 
     /// The count for a deferred `<a/>` that can wait no longer. Another `<a/>` follows once the remaining stanzas are
     /// handled.
     pub fn overdue(&mut self) -> Option<u32> {
-        (self.answered < self.asked).then(|| self.told())
+        (self.answered < self.asked).then(|| self.report_count())
     }
 
     /// Returns the handled count, and records it as reported to the client.
-    pub fn told(&mut self) -> u32 {
+    pub fn report_count(&mut self) -> u32 {
         self.answered = self.settled;
         self.handled()
     }
 
     /// The `h` of an acknowledgement: how many stanzas are delivered, stored or bounced without a gap, modulo 2^32.
     pub fn handled(&self) -> u32 {
-        wire(self.settled)
+        wire_count(self.settled)
     }
 
     /// Number of received stanzas that the handled count does not cover yet.
@@ -143,7 +143,7 @@ impl Inbound {
     clippy::cast_possible_truncation,
     reason = "counts are taken modulo 2^32 by XEP-0198 §4"
 )]
-pub(super) const fn wire(count: u64) -> u32 {
+pub(super) const fn wire_count(count: u64) -> u32 {
     count as u32
 }
 
@@ -157,7 +157,7 @@ mod tests {
 
     #[test]
     fn a_stanza_counts_as_handled_when_all_earlier_ones_are_settled_s4() {
-        let mut inbound = Inbound::default();
+        let mut inbound = InboundStanzaCounter::default();
         assert_eq!(
             [inbound.received(), inbound.received(), inbound.received()],
             [1, 2, 3]
@@ -171,7 +171,7 @@ mod tests {
 
     #[test]
     fn an_ack_request_is_answered_when_all_earlier_stanzas_are_settled_s4() {
-        let mut inbound = Inbound::default();
+        let mut inbound = InboundStanzaCounter::default();
         inbound.received();
         inbound.received();
         inbound.settle(1);
@@ -186,7 +186,7 @@ mod tests {
 
     #[test]
     fn an_overdue_ack_request_gets_the_current_count_and_a_later_update_s4() {
-        let mut inbound = Inbound::default();
+        let mut inbound = InboundStanzaCounter::default();
         inbound.received();
         inbound.received();
         inbound.settle(1);
@@ -202,7 +202,7 @@ mod tests {
 
     #[test]
     fn settling_an_unknown_or_settled_number_changes_nothing() {
-        let mut inbound = Inbound::default();
+        let mut inbound = InboundStanzaCounter::default();
         inbound.received();
         for number in [0, 2, u64::MAX] {
             assert!(!inbound.settle(number));
@@ -216,7 +216,7 @@ mod tests {
     #[test]
     fn count_wraps_at_2_to_the_32_s4() {
         let near = u64::from(u32::MAX) - 1;
-        let mut inbound = Inbound::restore((near, near), &[], (near, near)).unwrap();
+        let mut inbound = InboundStanzaCounter::restore((near, near), &[], (near, near)).unwrap();
         let mut heard = Vec::new();
         for _ in 0..3 {
             let number = inbound.received();
@@ -228,36 +228,36 @@ mod tests {
 
     #[test]
     fn counts_that_contradict_each_other_are_refused() {
-        assert!(Inbound::restore((5, 3), &[5], (5, 3)).is_some());
+        assert!(InboundStanzaCounter::restore((5, 3), &[5], (5, 3)).is_some());
         assert!(
-            Inbound::restore((3, 5), &[], (0, 0)).is_none(),
+            InboundStanzaCounter::restore((3, 5), &[], (0, 0)).is_none(),
             "more settled than received"
         );
         assert!(
-            Inbound::restore((5, 3), &[4], (0, 0)).is_none(),
+            InboundStanzaCounter::restore((5, 3), &[4], (0, 0)).is_none(),
             "no gap before a number settled ahead"
         );
         assert!(
-            Inbound::restore((5, 3), &[6], (0, 0)).is_none(),
+            InboundStanzaCounter::restore((5, 3), &[6], (0, 0)).is_none(),
             "settled but never received"
         );
         assert!(
-            Inbound::restore((5, 0), &[4, 3], (0, 0)).is_none(),
+            InboundStanzaCounter::restore((5, 0), &[4, 3], (0, 0)).is_none(),
             "out of order"
         );
         assert!(
-            Inbound::restore((u64::MAX, 0), &[u64::MAX], (0, 0)).is_none(),
+            InboundStanzaCounter::restore((u64::MAX, 0), &[u64::MAX], (0, 0)).is_none(),
             "too far ahead"
         );
-        assert!(Inbound::restore((u64::MAX, u64::MAX), &[], (0, 0)).is_none());
-        assert!(Inbound::restore((5, 3), &[], (6, 0)).is_none());
-        assert!(Inbound::restore((5, 3), &[], (0, 4)).is_none());
+        assert!(InboundStanzaCounter::restore((u64::MAX, u64::MAX), &[], (0, 0)).is_none());
+        assert!(InboundStanzaCounter::restore((5, 3), &[], (6, 0)).is_none());
+        assert!(InboundStanzaCounter::restore((5, 3), &[], (0, 4)).is_none());
     }
 
     proptest! {
         #[test]
         fn handled_count_matches_a_set_based_model(settled in prop::collection::vec(0_u64..40, 0..60), received in 0_u64..30) {
-            let mut inbound = Inbound::default();
+            let mut inbound = InboundStanzaCounter::default();
             for _ in 0..received {
                 inbound.received();
             }
@@ -271,7 +271,7 @@ mod tests {
                 prop_assert_eq!(u64::from(inbound.handled()), count as u64);
                 let beyond: Vec<u64> = model.iter().copied().filter(|number| *number > count as u64).collect();
                 prop_assert_eq!(inbound.ahead().collect::<Vec<_>>(), beyond.clone());
-                let again = Inbound::restore((inbound.received, inbound.settled), &beyond, (inbound.asked, inbound.answered));
+                let again = InboundStanzaCounter::restore((inbound.received, inbound.settled), &beyond, (inbound.asked, inbound.answered));
                 prop_assert_eq!(again, Some(inbound.clone()));
             }
         }

@@ -2,14 +2,14 @@
 
 use rookery_telemetry::{
     Counter, CounterFamily, CounterFamily2, Gauge, GaugeFamily, Histogram, HistogramFamily,
-    MaxGauge, Registry, label,
+    MaxGauge, MetricRegistry, label,
 };
 
-use super::resumption::{PreviousStream, Requester};
+use super::resumption::{PreviousStream, ResumeRequester};
 
 label! {
     /// What stream management is used for.
-    pub enum Mode("mode") {
+    pub enum StreamManagementMode("mode") {
         /// The stream uses acknowledgements only, and cannot be resumed.
         Acknowledging = "ack_only",
         /// The stream uses acknowledgements and can be resumed.
@@ -19,7 +19,7 @@ label! {
 
 label! {
     /// Where a session was when its client asked to resume it.
-    pub enum Origin("origin") {
+    pub enum ResumedSessionOrigin("origin") {
         /// The session was on the node that the client connected to.
         SameNode = "same_node",
         /// The session was on another node.
@@ -51,7 +51,7 @@ label! {
 
 label! {
     /// Why a session that had lost its connection ended.
-    pub enum DetachedEnd("reason") {
+    pub enum DetachedSessionEndReason("reason") {
         /// The client did not resume the session in time.
         Expired = "expired",
         /// The session's queue exceeded a limit.
@@ -67,39 +67,39 @@ label! {
 
 /// Metrics of stream management (XEP-0198) on all streams.
 #[derive(Clone, Debug)]
-pub struct Metrics {
+pub struct StreamManagementMetrics {
     /// Streams with stream management.
-    pub streams: GaugeFamily<Mode>,
+    pub streams: GaugeFamily<StreamManagementMode>,
     /// Sessions without a connection.
     pub detached: Gauge,
     /// Resume requests that wait until the old connection's stanzas are delivered, stored or bounced.
     pub waiting: Gauge,
     unacknowledged: Gauge,
-    worst: MaxGauge,
+    max_unacknowledged: MaxGauge,
     /// Time that clients take to answer `<r/>`.
-    pub answer_seconds: Histogram,
+    pub ack_seconds: Histogram,
     /// How long it takes to resume a stream.
-    pub resume_seconds: HistogramFamily<Origin>,
+    pub resume_seconds: HistogramFamily<ResumedSessionOrigin>,
     /// Stanzas that were sent again when a stream was resumed.
     pub replayed: Counter,
     /// Sessions that became detached.
     pub lost: Counter,
     /// Clients that did not answer `<r/>` in time.
-    pub silent: Counter,
+    pub ack_timeouts: Counter,
     /// Detached sessions that ended without being resumed.
-    pub ended: CounterFamily<DetachedEnd>,
+    pub ended: CounterFamily<DetachedSessionEndReason>,
     /// Sessions that ended with their connection because a limit on detached sessions was reached.
-    pub no_place: Counter,
+    pub detach_refused: Counter,
     /// Streams that ended because the client did not acknowledge.
     pub queue_limit: Counter,
-    resumptions: CounterFamily2<Origin, ResumeResult>,
+    resumptions: CounterFamily2<ResumedSessionOrigin, ResumeResult>,
 }
 
-// === impl Metrics ===
+// === impl StreamManagementMetrics ===
 
-impl Metrics {
+impl StreamManagementMetrics {
     /// Registers the stream management metrics.
-    pub fn register(registry: &Registry) -> Self {
+    pub fn register(registry: &MetricRegistry) -> Self {
         Self {
             streams: registry.gauges("sm_streams", "Streams with stream management (XEP-0198), by mode."),
             detached: registry.gauge(
@@ -114,14 +114,14 @@ impl Metrics {
                 "sm_unacked_stanzas",
                 "Stanzas that clients have not acknowledged.",
             ),
-            worst: registry
+            max_unacknowledged: registry
                 .family::<MaxGauge, ()>(
                     "sm_unacked_stanzas_max",
                     "Most stanzas that any one client has not acknowledged, rounded up to a power of two.",
                 )
                 .get(())
                 .clone(),
-            answer_seconds: registry.histogram(
+            ack_seconds: registry.histogram(
                 "sm_ack_duration_seconds",
                 "Time that clients take to answer an acknowledgement request.",
             ),
@@ -137,7 +137,7 @@ impl Metrics {
                 "sm_detached_total",
                 "Sessions that lost their connection and stayed resumable.",
             ),
-            silent: registry.counter(
+            ack_timeouts: registry.counter(
                 "sm_silent_clients_total",
                 "Connections closed because an acknowledgement request timed out.",
             ),
@@ -145,7 +145,7 @@ impl Metrics {
                 "sm_detached_ended_total",
                 "Detached sessions that ended without being resumed, by reason.",
             ),
-            no_place: registry.counter(
+            detach_refused: registry.counter(
                 "sm_detached_refused_total",
                 "Sessions that ended with their connection because a limit on detached sessions was reached.",
             ),
@@ -161,15 +161,15 @@ impl Metrics {
     }
 
     /// Counts an attempt to resume a stream.
-    pub fn resumed(&self, origin: Origin, how: ResumeResult) {
+    pub fn resumed(&self, origin: ResumedSessionOrigin, how: ResumeResult) {
         self.resumptions.of(origin, how).increment();
     }
 
     /// Records a change in one client's number of unacknowledged stanzas.
-    pub(crate) fn waiting_changed(&self, before: usize, now: usize) {
+    pub(crate) fn unacknowledged_changed(&self, before: usize, now: usize) {
         let signed = |count| i64::try_from(count).unwrap_or(i64::MAX);
         self.unacknowledged.add(signed(now) - signed(before));
-        self.worst.change(before, now);
+        self.max_unacknowledged.change(before, now);
     }
 }
 
@@ -177,7 +177,7 @@ impl Metrics {
 
 impl ResumeResult {
     /// The reason why [`may_resume`](super::may_resume) refused.
-    pub(crate) fn refused(asker: Requester<'_>, former: PreviousStream<'_>) -> Self {
+    pub(crate) fn refused(asker: ResumeRequester<'_>, former: PreviousStream<'_>) -> Self {
         match former {
             _ if asker.bound || asker.account.is_none() => Self::OutOfOrder,
             PreviousStream::Unknown => Self::NotFound,

@@ -1,7 +1,7 @@
 //! XEP-0198: Stream Management.
 //!
-//! [`StreamManagement`] holds one session's state: the handled stanzas of the client ([`Inbound`]), the unacknowledged
-//! stanzas for it ([`Outbound`]), and whether the stream can be resumed ([`may_resume`]). It outlives the connection,
+//! [`StreamManagement`] holds one session's state: the handled stanzas of the client ([`InboundStanzaCounter`]), the unacknowledged
+//! stanzas for it ([`UnacknowledgedQueue`]), and whether the stream can be resumed ([`may_resume`]). It outlives the connection,
 //! and is serialised as one record.
 //!
 //! It has no clock, connection or store: the session feeds it events and executes the actions that it returns. The
@@ -18,36 +18,45 @@ mod tests;
 
 use std::time::Duration;
 
-use rookery_delivery::Delivery;
+use rookery_delivery::SessionDelivery;
 use rookery_stanza::{Condition, Stanza, StreamCondition, StreamError};
 use tokio::time::Instant;
 
-pub use element::{Command, ElementError, Enable, Failed, Reply, Resumable, Resume};
-pub use inbound::Inbound;
-pub use metrics::{DetachedEnd, Metrics, Mode, Origin, ResumeResult};
-pub use outbound::{Limits, Outbound, TimerAction, TooHigh, Unacknowledged};
+pub use element::{
+    SmClientElement, SmElementError, SmEnableRequest, SmFailure, SmResumeRequest,
+    SmResumptionOffer, SmServerElement,
+};
+pub use inbound::InboundStanzaCounter;
+pub use metrics::{
+    DetachedSessionEndReason, ResumeResult, ResumedSessionOrigin, StreamManagementMetrics,
+    StreamManagementMode,
+};
+pub use outbound::{
+    AckTimerAction, HandledCountTooHigh, StreamManagementLimits, UnacknowledgedQueue,
+    UnacknowledgedStanza,
+};
 pub(crate) use record::UnacknowledgedMessage;
-pub use resumption::{PreviousStream, Requester, SmId, may_resume};
+pub use resumption::{PreviousStream, ResumeRequester, ResumptionId, may_resume};
 
 /// The stream management of one session.
 #[derive(Clone, Debug, Default)]
 pub struct StreamManagement {
-    limits: Limits,
-    managed: Option<Managed>,
+    limits: StreamManagementLimits,
+    managed: Option<EnabledSmState>,
 }
 
 /// The state once stream management is enabled.
 #[derive(Clone, Debug)]
-struct Managed {
-    inbound: Inbound,
-    outbound: Outbound,
-    resumption: Option<Resumption>,
+struct EnabledSmState {
+    inbound: InboundStanzaCounter,
+    outbound: UnacknowledgedQueue,
+    resumption: Option<SmResumptionState>,
 }
 
 /// The id and timeout of a resumable stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Resumption {
-    id: SmId,
+struct SmResumptionState {
+    id: ResumptionId,
     /// Seconds for which the stream can be resumed after its connection is lost.
     max: u32,
     /// When the connection was lost, in Unix milliseconds; `None` while the client is connected.
@@ -56,29 +65,29 @@ struct Resumption {
 
 /// An action for the session to carry out.
 #[derive(Debug)]
-pub enum Effect {
+pub enum StreamManagementEffect {
     /// Write this element to the client, after all earlier output.
-    Reply(Reply),
+    Reply(SmServerElement),
     /// The client has acknowledged these stanzas.
-    Confirmed(Vec<Unacknowledged>),
+    Confirmed(Vec<UnacknowledgedStanza>),
     /// End the stream, and with it the session.
     Fail(Box<StreamError>),
 }
 
 /// The result of a successful stream resumption (XEP-0198 §5).
 #[derive(Debug)]
-pub struct Resumed {
+pub struct SmResumeOutput {
     /// The `<resumed/>` element, to be sent before the resent stanzas.
-    pub reply: Reply,
+    pub reply: SmServerElement,
     /// The stanzas that the client has just acknowledged.
-    pub confirmed: Vec<Unacknowledged>,
+    pub confirmed: Vec<UnacknowledgedStanza>,
     /// The stanzas to resend, in order. They stay unacknowledged.
-    pub again: Vec<Delivery>,
+    pub to_resend: Vec<SessionDelivery>,
 }
 
 /// Why an authorised resume request did not succeed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ResumeError {
+pub enum SmResumeError {
     /// The client did not enable resumption for this stream.
     #[error("resumption was not enabled for this stream")]
     NotResumable,
@@ -89,14 +98,14 @@ pub enum ResumeError {
     /// The client acknowledged more stanzas than it was sent (§6). The new stream ends with this error, and the old one
     /// is unaffected.
     #[error(transparent)]
-    TooHigh(#[from] TooHigh),
+    TooHigh(#[from] HandledCountTooHigh),
 }
 
 // === impl StreamManagement ===
 
 impl StreamManagement {
     /// Creates the state of a session whose client has not enabled stream management yet.
-    pub fn new(limits: Limits) -> Self {
+    pub fn new(limits: StreamManagementLimits) -> Self {
         Self {
             limits,
             managed: None,
@@ -104,13 +113,13 @@ impl StreamManagement {
     }
 
     /// Applies this server's limits to a state that was read from a record.
-    pub fn with_limits(self, limits: Limits) -> Self {
+    pub fn with_limits(self, limits: StreamManagementLimits) -> Self {
         Self { limits, ..self }
     }
 
     /// Sets the timeout for the client's answer to `<r/>`.
-    pub fn expect_answers_within(&mut self, time: Duration) {
-        self.limits.answer_within = time;
+    pub fn set_ack_timeout(&mut self, time: Duration) {
+        self.limits.ack_timeout = time;
     }
 
     /// Whether the client has enabled stream management.
@@ -119,28 +128,39 @@ impl StreamManagement {
     }
 
     /// Handles `<enable/>` (§3). `offer` holds the resumption parameters, or `None` if resumption is unavailable.
-    pub fn enable(&mut self, enable: Enable, bound: bool, offer: Option<Resumable>) -> Vec<Effect> {
+    pub fn enable(
+        &mut self,
+        enable: SmEnableRequest,
+        bound: bool,
+        offer: Option<SmResumptionOffer>,
+    ) -> Vec<StreamManagementEffect> {
         if self.is_enabled() {
             let error = StreamError::new(StreamCondition::PolicyViolation)
                 .with_text("stream management is enabled already");
             return vec![
-                Effect::Reply(Reply::Failed(Failed::OUT_OF_ORDER)),
-                Effect::Fail(Box::new(error)),
+                StreamManagementEffect::Reply(SmServerElement::Failed(SmFailure::OUT_OF_ORDER)),
+                StreamManagementEffect::Fail(Box::new(error)),
             ];
         }
         if !bound {
-            return vec![Effect::Reply(Reply::Failed(Failed::OUT_OF_ORDER))];
+            return vec![StreamManagementEffect::Reply(SmServerElement::Failed(
+                SmFailure::OUT_OF_ORDER,
+            ))];
         }
-        let offer = offer.filter(|_| enable.resume).map(|offer| Resumable {
-            max: offer.max.min(enable.max.unwrap_or(u32::MAX)),
-            ..offer
+        let offer = offer
+            .filter(|_| enable.resume)
+            .map(|offer| SmResumptionOffer {
+                max: offer.max.min(enable.max.unwrap_or(u32::MAX)),
+                ..offer
+            });
+        self.managed = Some(EnabledSmState {
+            inbound: InboundStanzaCounter::default(),
+            outbound: UnacknowledgedQueue::default(),
+            resumption: offer.as_ref().map(SmResumptionState::new),
         });
-        self.managed = Some(Managed {
-            inbound: Inbound::default(),
-            outbound: Outbound::default(),
-            resumption: offer.as_ref().map(Resumption::new),
-        });
-        vec![Effect::Reply(Reply::Enabled(offer))]
+        vec![StreamManagementEffect::Reply(SmServerElement::Enabled(
+            offer,
+        ))]
     }
 
     /// Counts a stanza from the client, and returns its sequence number; `None` if stream management is off.
@@ -149,53 +169,55 @@ impl StreamManagement {
     }
 
     /// Marks a client's stanza as delivered, stored or bounced. Returns an `<a/>` if the client waits for one (§4).
-    pub fn settled(&mut self, number: u64) -> Option<Reply> {
+    pub fn settled(&mut self, number: u64) -> Option<SmServerElement> {
         let inbound = &mut self.managed.as_mut()?.inbound;
         inbound
             .settle(number)
-            .then(|| Reply::Answer(inbound.handled()))
+            .then(|| SmServerElement::Ack(inbound.handled()))
     }
 
     /// Handles `<r/>` (§4). `None` defers the reply until the client's stanzas are delivered, stored or bounced, or
     /// until it is [overdue](Self::overdue).
-    pub fn requested(&mut self) -> Option<Reply> {
+    pub fn on_ack_request(&mut self) -> Option<SmServerElement> {
         match &mut self.managed {
-            Some(managed) => managed.inbound.asked().map(Reply::Answer),
-            None => Some(Reply::Failed(Failed::OUT_OF_ORDER)),
+            Some(managed) => managed.inbound.asked().map(SmServerElement::Ack),
+            None => Some(SmServerElement::Failed(SmFailure::OUT_OF_ORDER)),
         }
     }
 
     /// Returns a deferred `<a/>` with the current count, if the client still waits for one.
-    pub fn overdue(&mut self) -> Option<Reply> {
+    pub fn overdue(&mut self) -> Option<SmServerElement> {
         let inbound = &mut self.managed.as_mut()?.inbound;
-        inbound.overdue().map(Reply::Answer)
+        inbound.overdue().map(SmServerElement::Ack)
     }
 
     /// Returns an unrequested `<a/>` with the current count; `None` if stream management is off.
-    pub fn tell(&mut self) -> Option<Reply> {
+    pub fn current_ack(&mut self) -> Option<SmServerElement> {
         let inbound = &mut self.managed.as_mut()?.inbound;
-        Some(Reply::Answer(inbound.told()))
+        Some(SmServerElement::Ack(inbound.report_count()))
     }
 
     /// When the unanswered `<r/>` was sent, if there is one.
-    pub fn asked(&self) -> Option<Instant> {
-        self.managed.as_ref()?.outbound.open_question()
+    pub fn ack_requested_at(&self) -> Option<Instant> {
+        self.managed.as_ref()?.outbound.ack_requested_at()
     }
 
     /// Handles `<a/>` with the count `handled` (§4, §6).
-    pub fn answered(&mut self, handled: u32, now: Instant) -> Vec<Effect> {
+    pub fn on_ack(&mut self, handled: u32, now: Instant) -> Vec<StreamManagementEffect> {
         let Some(managed) = &mut self.managed else {
-            return vec![Effect::Reply(Reply::Failed(Failed::OUT_OF_ORDER))];
+            return vec![StreamManagementEffect::Reply(SmServerElement::Failed(
+                SmFailure::OUT_OF_ORDER,
+            ))];
         };
         match managed.outbound.acknowledge(handled) {
-            Err(too_high) => vec![Effect::Fail(Box::new(too_high.into()))],
+            Err(too_high) => vec![StreamManagementEffect::Fail(Box::new(too_high.into()))],
             Ok(confirmed) => {
                 let mut effects = Vec::with_capacity(2);
                 if !confirmed.is_empty() {
-                    effects.push(Effect::Confirmed(confirmed));
+                    effects.push(StreamManagementEffect::Confirmed(confirmed));
                 }
-                if managed.outbound.ask_on(now, &self.limits) {
-                    effects.push(Effect::Reply(Reply::Request));
+                if managed.outbound.try_request_next_ack(now, &self.limits) {
+                    effects.push(StreamManagementEffect::Reply(SmServerElement::AckRequest));
                 }
                 effects
             }
@@ -203,25 +225,25 @@ impl StreamManagement {
     }
 
     /// Returns the reaction to a malformed stream management element: `<failed/>` or a stream error (§6).
-    pub fn malformed(error: ElementError) -> Effect {
+    pub fn malformed(error: SmElementError) -> StreamManagementEffect {
         match error {
-            ElementError::Enable | ElementError::Resume => {
-                Effect::Reply(Reply::Failed(Failed::new(Condition::BadRequest)))
-            }
-            ElementError::Answer => Effect::Fail(Box::new(
+            SmElementError::Enable | SmElementError::Resume => StreamManagementEffect::Reply(
+                SmServerElement::Failed(SmFailure::new(Condition::BadRequest)),
+            ),
+            SmElementError::Ack => StreamManagementEffect::Fail(Box::new(
                 StreamError::new(StreamCondition::InvalidXml).with_text(error.to_string()),
             )),
         }
     }
 
     /// Whether a batch fits into the queue of unacknowledged stanzas. Always true while stream management is off.
-    pub fn has_room(&self, batch: &[Delivery]) -> bool {
+    pub fn has_room(&self, batch: &[SessionDelivery]) -> bool {
         let managed = self.managed.as_ref();
         managed.is_none_or(|managed| managed.outbound.has_room(batch, &self.limits))
     }
 
     /// Queues a stanza that is about to be sent, until the client acknowledges it. `now` is in Unix milliseconds.
-    pub fn sent(&mut self, delivery: &Delivery, now: u64) {
+    pub fn sent(&mut self, delivery: &SessionDelivery, now: u64) {
         if let Some(managed) = &mut self.managed {
             managed.outbound.sent(delivery.clone(), now);
         }
@@ -236,16 +258,18 @@ impl StreamManagement {
     }
 
     /// Notes the client's response to an IQ request, which then needs no error reply when the session ends.
-    pub fn answers(&mut self, answer: &Stanza) {
+    pub fn on_iq_response(&mut self, answer: &Stanza) {
         if let Some(managed) = &mut self.managed {
-            managed.outbound.answered(answer);
+            managed.outbound.on_iq_response(answer);
         }
     }
 
     /// Returns an `<r/>` to send after a batch of stanzas, if an acknowledgement request is due (§4).
-    pub fn flushed(&mut self, now: Instant) -> Option<Reply> {
+    pub fn flushed(&mut self, now: Instant) -> Option<SmServerElement> {
         let outbound = &mut self.managed.as_mut()?.outbound;
-        outbound.ask(now, &self.limits).then_some(Reply::Request)
+        outbound
+            .try_request_ack(now, &self.limits)
+            .then_some(SmServerElement::AckRequest)
     }
 
     /// When to call [`due`](Self::due) next.
@@ -254,10 +278,10 @@ impl StreamManagement {
     }
 
     /// Returns the timer action that is due at `now`: request an acknowledgement, time out, or nothing.
-    pub fn due(&mut self, now: Instant) -> TimerAction {
+    pub fn due(&mut self, now: Instant) -> AckTimerAction {
         self.managed
             .as_mut()
-            .map_or(TimerAction::Nothing, |managed| {
+            .map_or(AckTimerAction::Nothing, |managed| {
                 managed.outbound.due(now, &self.limits)
             })
     }
@@ -299,7 +323,7 @@ impl StreamManagement {
     }
 
     /// The stream id, if the stream is resumable.
-    pub fn id(&self) -> Option<&SmId> {
+    pub fn id(&self) -> Option<&ResumptionId> {
         let resumption = self.managed.as_ref()?.resumption.as_ref()?;
         Some(&resumption.id)
     }
@@ -308,30 +332,30 @@ impl StreamManagement {
     /// old connection with `conflict`.
     ///
     /// # Errors
-    /// See [`ResumeError`]. The state is unchanged after an error.
-    pub fn resume(&mut self, handled: u32) -> Result<Resumed, ResumeError> {
-        let managed = self.managed.as_mut().ok_or(ResumeError::NotResumable)?;
+    /// See [`SmResumeError`]. The state is unchanged after an error.
+    pub fn resume(&mut self, handled: u32) -> Result<SmResumeOutput, SmResumeError> {
+        let managed = self.managed.as_mut().ok_or(SmResumeError::NotResumable)?;
         let resumption = managed
             .resumption
             .as_mut()
-            .ok_or(ResumeError::NotResumable)?;
+            .ok_or(SmResumeError::NotResumable)?;
         match managed.inbound.unsettled() {
             0 => {}
-            unsettled => return Err(ResumeError::Unsettled(unsettled)),
+            unsettled => return Err(SmResumeError::Unsettled(unsettled)),
         }
         let confirmed = managed.outbound.acknowledge(handled)?;
         managed.outbound.detach();
         resumption.detached = None;
-        Ok(Resumed {
-            reply: Reply::Resumed {
+        Ok(SmResumeOutput {
+            reply: SmServerElement::Resumed {
                 previous: resumption.id.clone(),
-                handled: managed.inbound.told(),
+                handled: managed.inbound.report_count(),
             },
             confirmed,
-            again: managed
+            to_resend: managed
                 .outbound
                 .unacknowledged()
-                .map(Unacknowledged::again)
+                .map(UnacknowledgedStanza::for_resend)
                 .collect(),
         })
     }
@@ -348,28 +372,28 @@ impl StreamManagement {
     }
 
     /// Number and total size of the unacknowledged stanzas.
-    pub fn waiting(&self) -> (usize, usize) {
+    pub fn unacknowledged_size(&self) -> (usize, usize) {
         let outbound = self.managed.as_ref().map(|managed| &managed.outbound);
         outbound.map_or((0, 0), |outbound| (outbound.len(), outbound.bytes()))
     }
 
     /// The unacknowledged stanzas, in order.
-    pub fn unacknowledged(&self) -> impl Iterator<Item = &Unacknowledged> {
+    pub fn unacknowledged(&self) -> impl Iterator<Item = &UnacknowledgedStanza> {
         let managed = self.managed.iter();
         managed.flat_map(|managed| managed.outbound.unacknowledged())
     }
 
     /// Returns the unacknowledged stanzas in order, for rerouting when the session ends (§4).
-    pub fn into_unacknowledged(self) -> Vec<Unacknowledged> {
+    pub fn into_unacknowledged(self) -> Vec<UnacknowledgedStanza> {
         let managed = self.managed;
         managed.map_or_else(Vec::new, |managed| managed.outbound.into_unacknowledged())
     }
 }
 
-// === impl Resumption ===
+// === impl SmResumptionState ===
 
-impl Resumption {
-    fn new(offer: &Resumable) -> Self {
+impl SmResumptionState {
+    fn new(offer: &SmResumptionOffer) -> Self {
         Self {
             id: offer.id.clone(),
             max: offer.max,

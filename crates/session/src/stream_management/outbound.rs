@@ -4,46 +4,46 @@ use std::collections::VecDeque;
 use std::mem;
 use std::time::Duration;
 
-use rookery_delivery::{Custody, Delivery};
-use rookery_stanza::payload::delay::Delay;
-use rookery_stanza::{Jid, Kind, Stanza, StreamCondition, StreamError, ns};
+use rookery_delivery::{SessionDelivery, StanzaCustody};
+use rookery_stanza::payload::delay::DelayedDelivery;
+use rookery_stanza::{Jid, Stanza, StanzaType, StreamCondition, StreamError, ns};
 use rookery_xml::Element;
 use tokio::time::Instant;
 
-use super::inbound::wire;
+use super::inbound::wire_count;
 
 /// Limits on the queue of unacknowledged stanzas, and thresholds for requesting an acknowledgement.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Limits {
+pub struct StreamManagementLimits {
     /// Maximum number of unacknowledged stanzas.
     pub stanzas: usize,
     /// Maximum total size of the unacknowledged stanzas, in bytes.
     pub bytes: usize,
     /// Queue length that triggers `<r/>` even if the queue holds no stored message that needs confirmation.
-    pub ask_after_stanzas: usize,
+    pub request_ack_after_stanzas: usize,
     /// Queue size in bytes that triggers `<r/>`. Large outputs, such as query results, continue only once an
     /// acknowledgement has freed room.
-    pub ask_after_bytes: usize,
+    pub request_ack_after_bytes: usize,
     /// Timeout for the answer to `<r/>`, after which the connection counts as lost.
-    pub answer_within: Duration,
+    pub ack_timeout: Duration,
     /// Delay before repeating `<r/>` when the client's `<a/>` left stanzas unacknowledged that need confirmation.
-    pub ask_again_after: Duration,
+    pub ack_request_interval: Duration,
 }
 
 /// A stanza that the client has not acknowledged.
 #[derive(Clone, Debug)]
-pub struct Unacknowledged {
+pub struct UnacknowledgedStanza {
     /// The stanza, with its id in the account's message log if it is stored.
-    pub delivery: Delivery,
+    pub delivery: SessionDelivery,
     /// When the stanza was first sent, in Unix milliseconds. Used for its delay stamp (§4).
     pub sent: u64,
 }
 
 /// Queue of the stanzas that were sent to a client and not acknowledged yet. Counts wrap at 2^32 only on the wire.
 #[derive(Clone, Debug, Default)]
-pub struct Outbound {
+pub struct UnacknowledgedQueue {
     /// The unacknowledged stanzas, in the order in which they were sent.
-    queue: VecDeque<Unacknowledged>,
+    queue: VecDeque<UnacknowledgedStanza>,
     /// Total size of the queued stanzas.
     bytes: usize,
     /// Number of queued stanzas that are stored messages, whose delivery must be confirmed to the store.
@@ -51,12 +51,12 @@ pub struct Outbound {
     /// Number of stanzas that the client has acknowledged so far.
     acknowledged: u64,
     /// The last `<r/>` that was sent to the client.
-    asked: Option<AckRequest>,
+    last_ack_request: Option<SentAckRequest>,
 }
 
 /// An `<r/>` that was sent to the client.
 #[derive(Clone, Copy, Debug)]
-struct AckRequest {
+struct SentAckRequest {
     at: Instant,
     /// Number of stanzas that had been sent before this `<r/>`.
     sent: u64,
@@ -66,35 +66,37 @@ struct AckRequest {
 
 /// The action to take when stream management's timer fires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum TimerAction {
+pub enum AckTimerAction {
     /// No action is due yet.
     Nothing,
     /// Send `<r/>` to the client.
-    Ask,
+    RequestAck,
     /// The client did not answer `<r/>` in time. Close its connection but not its stream, so that it may resume.
-    Silent,
+    TimedOut,
 }
 
 /// The client acknowledged more than it was sent (§6). The stream must end, since the client's state is unknown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the client acknowledged {handled} stanzas, but only {sent} were sent (modulo 2^32)")]
-pub struct TooHigh {
+pub struct HandledCountTooHigh {
     /// The number of stanzas that the client acknowledged, modulo 2^32.
     pub handled: u32,
     /// The number of stanzas that the server sent, modulo 2^32.
     pub sent: u32,
 }
 
-// === impl Unacknowledged ===
+// === impl UnacknowledgedStanza ===
 
-impl Unacknowledged {
+impl UnacknowledgedStanza {
     /// The stanza to resend. A message gets a delay stamp with its first send time, which clients rely on (XEP-0203).
-    pub(super) fn again(&self) -> Delivery {
+    pub(super) fn for_resend(&self) -> SessionDelivery {
         let mut delivery = self.delivery.clone();
         let stanza = &mut delivery.stanza;
-        if matches!(stanza.kind, Kind::Message(_)) && !stanza.has(Delay::NAME, ns::DELAY) {
+        if matches!(stanza.kind, StanzaType::Message(_))
+            && !stanza.has(DelayedDelivery::NAME, ns::DELAY)
+        {
             let to = stanza.to.as_ref();
-            let delay = Delay {
+            let delay = DelayedDelivery {
                 from: to.and_then(|to| Jid::from_parts(None, to.domain(), None).ok()),
                 stamp: i64::try_from(self.sent).unwrap_or(i64::MAX),
                 reason: None,
@@ -105,11 +107,11 @@ impl Unacknowledged {
     }
 }
 
-// === impl Outbound ===
+// === impl UnacknowledgedQueue ===
 
-impl Outbound {
+impl UnacknowledgedQueue {
     /// Whether a batch fits into the queue. An empty queue accepts any batch, so that a large one is never stuck.
-    pub fn has_room(&self, batch: &[Delivery], limits: &Limits) -> bool {
+    pub fn has_room(&self, batch: &[SessionDelivery], limits: &StreamManagementLimits) -> bool {
         let bytes: usize = batch.iter().map(size).sum();
         self.queue.is_empty()
             || (self.queue.len() + batch.len() <= limits.stanzas
@@ -117,8 +119,8 @@ impl Outbound {
     }
 
     /// Queues a stanza that is about to be sent. `now` is in Unix milliseconds.
-    pub fn sent(&mut self, delivery: Delivery, now: u64) {
-        self.push(Unacknowledged {
+    pub fn sent(&mut self, delivery: SessionDelivery, now: u64) {
+        self.push(UnacknowledgedStanza {
             delivery,
             sent: now,
         });
@@ -129,7 +131,7 @@ impl Outbound {
         self.queue.rotate_right(count.min(self.queue.len()));
     }
 
-    fn push(&mut self, stanza: Unacknowledged) {
+    fn push(&mut self, stanza: UnacknowledgedStanza) {
         self.bytes += size(&stanza.delivery);
         self.awaited += usize::from(stanza.is_awaited());
         self.queue.push_back(stanza);
@@ -139,20 +141,23 @@ impl Outbound {
     /// count is ignored (§4).
     ///
     /// # Errors
-    /// Returns [`TooHigh`] if the client acknowledges more stanzas than it was sent.
-    pub fn acknowledge(&mut self, handled: u32) -> Result<Vec<Unacknowledged>, TooHigh> {
-        let news = handled.wrapping_sub(wire(self.acknowledged));
+    /// Returns [`HandledCountTooHigh`] if the client acknowledges more stanzas than it was sent.
+    pub fn acknowledge(
+        &mut self,
+        handled: u32,
+    ) -> Result<Vec<UnacknowledgedStanza>, HandledCountTooHigh> {
+        let news = handled.wrapping_sub(wire_count(self.acknowledged));
         let news = match usize::try_from(news) {
             Ok(news) if news <= self.queue.len() => news,
             _ if self.is_old(handled) => 0,
             _ => {
-                return Err(TooHigh {
+                return Err(HandledCountTooHigh {
                     handled,
-                    sent: wire(self.total()),
+                    sent: wire_count(self.total()),
                 });
             }
         };
-        if let Some(asked) = &mut self.asked {
+        if let Some(asked) = &mut self.last_ack_request {
             asked.answered = true;
         }
         self.acknowledged = self.acknowledged.wrapping_add(news as u64);
@@ -165,7 +170,7 @@ impl Outbound {
     }
 
     /// Removes the first `count` stanzas from the queue. Frees the queue's memory if that empties it.
-    fn take(&mut self, count: usize) -> Vec<Unacknowledged> {
+    fn take(&mut self, count: usize) -> Vec<UnacknowledgedStanza> {
         if count == self.queue.len() {
             mem::take(&mut self.queue).into()
         } else {
@@ -176,19 +181,20 @@ impl Outbound {
     /// Whether the count is older than the last acknowledged one, modulo 2^32.
     fn is_old(&self, handled: u32) -> bool {
         const HALF: u64 = 1 << 31;
-        let behind = u64::from(wire(self.acknowledged).wrapping_sub(handled));
+        let behind = u64::from(wire_count(self.acknowledged).wrapping_sub(handled));
         behind <= self.acknowledged.min(HALF)
     }
 
     /// Whether to send `<r/>` after a batch: none is pending, and the queue is long or needs an acknowledgement. Sent
     /// along with stanzas, it causes no extra wake-up of a sleeping client (§8.2).
-    pub fn ask(&mut self, now: Instant, limits: &Limits) -> bool {
-        let open = self.asked.is_some_and(|asked| !asked.answered);
-        let reason = self.is_waited_for(limits) || self.queue.len() >= limits.ask_after_stanzas;
+    pub fn try_request_ack(&mut self, now: Instant, limits: &StreamManagementLimits) -> bool {
+        let open = self.last_ack_request.is_some_and(|asked| !asked.answered);
+        let reason =
+            self.is_ack_needed(limits) || self.queue.len() >= limits.request_ack_after_stanzas;
         if open || !reason {
             return false;
         }
-        self.asked = Some(AckRequest {
+        self.last_ack_request = Some(SentAckRequest {
             at: now,
             sent: self.total(),
             answered: false,
@@ -197,74 +203,74 @@ impl Outbound {
     }
 
     /// Whether an acknowledgement is needed: to confirm a stored message, or to free room for more output.
-    fn is_waited_for(&self, limits: &Limits) -> bool {
-        self.awaited > 0 || self.bytes >= limits.ask_after_bytes.min(limits.bytes / 2)
+    fn is_ack_needed(&self, limits: &StreamManagementLimits) -> bool {
+        self.awaited > 0 || self.bytes >= limits.request_ack_after_bytes.min(limits.bytes / 2)
     }
 
     /// Whether to send another `<r/>` right after an answer: the client keeps up, and more was sent since. A client
     /// that lags is given time.
-    pub fn ask_on(&mut self, now: Instant, limits: &Limits) -> bool {
+    pub fn try_request_next_ack(&mut self, now: Instant, limits: &StreamManagementLimits) -> bool {
         let keeps_up = self
-            .asked
+            .last_ack_request
             .is_some_and(|asked| asked.answered && asked.sent <= self.acknowledged);
-        keeps_up && self.ask(now, limits)
+        keeps_up && self.try_request_ack(now, limits)
     }
 
     /// When the unanswered `<r/>` was sent, if there is one.
-    pub fn open_question(&self) -> Option<Instant> {
-        let open = self.asked.filter(|asked| !asked.answered);
+    pub fn ack_requested_at(&self) -> Option<Instant> {
+        let open = self.last_ack_request.filter(|asked| !asked.answered);
         open.map(|asked| asked.at)
     }
 
     /// When to call [`due`](Self::due) next.
-    pub fn deadline(&self, limits: &Limits) -> Option<Instant> {
-        let asked = self.asked?;
+    pub fn deadline(&self, limits: &StreamManagementLimits) -> Option<Instant> {
+        let asked = self.last_ack_request?;
         if !asked.answered {
-            Some(asked.at + limits.answer_within)
-        } else if self.is_waited_for(limits) {
-            Some(asked.at + limits.ask_again_after)
+            Some(asked.at + limits.ack_timeout)
+        } else if self.is_ack_needed(limits) {
+            Some(asked.at + limits.ack_request_interval)
         } else {
             None
         }
     }
 
     /// Returns the timer action that is due at `now`: request an acknowledgement, time out, or nothing.
-    pub fn due(&mut self, now: Instant, limits: &Limits) -> TimerAction {
+    pub fn due(&mut self, now: Instant, limits: &StreamManagementLimits) -> AckTimerAction {
         if self.deadline(limits).is_none_or(|deadline| now < deadline) {
-            TimerAction::Nothing
-        } else if self.ask(now, limits) {
-            TimerAction::Ask
+            AckTimerAction::Nothing
+        } else if self.try_request_ack(now, limits) {
+            AckTimerAction::RequestAck
         } else {
-            TimerAction::Silent
+            AckTimerAction::TimedOut
         }
     }
 
     /// Marks an IQ request as answered by the client, so that it needs no error reply even if it stays unacknowledged
     /// (RFC 6120 §8.2.3).
-    pub fn answered(&mut self, answer: &Stanza) {
-        let asked = |one: &&mut Unacknowledged| {
+    pub fn on_iq_response(&mut self, answer: &Stanza) {
+        let asked = |one: &&mut UnacknowledgedStanza| {
             let (stanza, custody) = (&one.delivery.stanza, one.delivery.custody);
-            let is_request = matches!(stanza.kind, Kind::Iq(kind) if kind.is_request());
+            let is_request = matches!(stanza.kind, StanzaType::Iq(kind) if kind.is_request());
             is_request && !custody.is_copy() && stanza.id == answer.id && stanza.from == answer.to
         };
         if let Some(request) = self.queue.iter_mut().find(asked) {
-            request.delivery.custody = Custody::Copy(None);
+            request.delivery.custody = StanzaCustody::Copy(None);
         }
     }
 
     /// Forgets the pending `<r/>` of a lost connection.
     pub fn detach(&mut self) {
-        self.asked = None;
+        self.last_ack_request = None;
         self.queue.shrink_to_fit();
     }
 
     /// The unacknowledged stanzas in order, which are resent on resumption (§5).
-    pub fn unacknowledged(&self) -> impl ExactSizeIterator<Item = &Unacknowledged> {
+    pub fn unacknowledged(&self) -> impl ExactSizeIterator<Item = &UnacknowledgedStanza> {
         self.queue.iter()
     }
 
     /// Returns the unacknowledged stanzas for rerouting, when the stream will not be resumed (§4).
-    pub fn into_unacknowledged(self) -> Vec<Unacknowledged> {
+    pub fn into_unacknowledged(self) -> Vec<UnacknowledgedStanza> {
         self.queue.into()
     }
 
@@ -294,7 +300,7 @@ impl Outbound {
     }
 
     /// Restores the queue of a saved session.
-    pub(super) fn restore(acknowledged: u64, queue: Vec<Unacknowledged>) -> Self {
+    pub(super) fn restore(acknowledged: u64, queue: Vec<UnacknowledgedStanza>) -> Self {
         let mut outbound = Self {
             acknowledged,
             ..Self::default()
@@ -306,38 +312,38 @@ impl Outbound {
     }
 }
 
-// === impl Unacknowledged ===
+// === impl UnacknowledgedStanza ===
 
-impl Unacknowledged {
+impl UnacknowledgedStanza {
     /// Whether the stanza is a stored message, whose delivery must be confirmed to the store.
     fn is_awaited(&self) -> bool {
         self.delivery.custody.row().is_some()
     }
 }
 
-fn size(delivery: &Delivery) -> usize {
+fn size(delivery: &SessionDelivery) -> usize {
     delivery.stanza.size()
 }
 
-// === impl Limits ===
+// === impl StreamManagementLimits ===
 
-impl Default for Limits {
+impl Default for StreamManagementLimits {
     fn default() -> Self {
         Self {
             stanzas: 2048,
             bytes: 4 * 1024 * 1024,
-            ask_after_stanzas: 32,
-            ask_after_bytes: 16 * 1024,
-            answer_within: Duration::from_secs(60),
-            ask_again_after: Duration::from_secs(10),
+            request_ack_after_stanzas: 32,
+            request_ack_after_bytes: 16 * 1024,
+            ack_timeout: Duration::from_secs(60),
+            ack_request_interval: Duration::from_secs(10),
         }
     }
 }
 
 // === impl StreamError ===
 
-impl From<TooHigh> for StreamError {
-    fn from(TooHigh { handled, sent }: TooHigh) -> Self {
+impl From<HandledCountTooHigh> for StreamError {
+    fn from(HandledCountTooHigh { handled, sent }: HandledCountTooHigh) -> Self {
         let condition = Element::new("handled-count-too-high", ns::STREAM_MANAGEMENT)
             .with_attribute("h", handled.to_string())
             .with_attribute("send-count", sent.to_string());

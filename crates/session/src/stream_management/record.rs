@@ -1,22 +1,25 @@
 //! Serialisation of a session's stream management state.
 
 use prost::Message;
-use rookery_delivery::{Custody, Delivery};
+use rookery_delivery::{SessionDelivery, StanzaCustody};
 use rookery_stanza::{RowId, Stanza};
-use rookery_storage::record::{Record, RecordError};
+use rookery_storage::record::{RecordError, VersionedRecord};
 
-use super::outbound::Outbound;
-use super::{Inbound, Limits, Managed, Resumption, SmId, StreamManagement, Unacknowledged};
+use super::outbound::UnacknowledgedQueue;
+use super::{
+    EnabledSmState, InboundStanzaCounter, ResumptionId, SmResumptionState, StreamManagement,
+    StreamManagementLimits, UnacknowledgedStanza,
+};
 
 #[derive(Clone, PartialEq, Message)]
 struct StreamManagementMessage {
     /// `None` while stream management is off.
     #[prost(message, optional, tag = "1")]
-    managed: Option<ManagedMessage>,
+    managed: Option<EnabledSmStateMessage>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct ManagedMessage {
+struct EnabledSmStateMessage {
     #[prost(message, optional, tag = "1")]
     resumption: Option<ResumptionMessage>,
     #[prost(uint64, tag = "2")]
@@ -65,13 +68,13 @@ pub(crate) struct UnacknowledgedMessage {
 
 /// The record omits the limits, which the reading server supplies ([`StreamManagement::with_limits`]), and any pending
 /// `<r/>`.
-impl Record for StreamManagement {
+impl VersionedRecord for StreamManagement {
     const NAME: &'static str = "stream management";
     const VERSION: u32 = 1;
 
     fn encode_body(&self) -> Vec<u8> {
         StreamManagementMessage {
-            managed: self.managed.as_ref().map(Managed::to_message),
+            managed: self.managed.as_ref().map(EnabledSmState::to_message),
         }
         .encode_to_vec()
     }
@@ -79,17 +82,17 @@ impl Record for StreamManagement {
     fn decode_body(body: &[u8]) -> Result<Self, RecordError> {
         let StreamManagementMessage { managed } = StreamManagementMessage::decode(body)?;
         Ok(Self {
-            limits: Limits::default(),
-            managed: managed.map(Managed::from_message).transpose()?,
+            limits: StreamManagementLimits::default(),
+            managed: managed.map(EnabledSmState::from_message).transpose()?,
         })
     }
 }
 
-impl Managed {
-    fn to_message(&self) -> ManagedMessage {
+impl EnabledSmState {
+    fn to_message(&self) -> EnabledSmStateMessage {
         let inbound = &self.inbound;
-        ManagedMessage {
-            resumption: self.resumption.as_ref().map(Resumption::to_message),
+        EnabledSmStateMessage {
+            resumption: self.resumption.as_ref().map(SmResumptionState::to_message),
             received: inbound.received,
             settled: inbound.settled,
             ahead: inbound.ahead().collect(),
@@ -104,24 +107,24 @@ impl Managed {
         }
     }
 
-    fn from_message(message: ManagedMessage) -> Result<Self, RecordError> {
+    fn from_message(message: EnabledSmStateMessage) -> Result<Self, RecordError> {
         let counts = (message.received, message.settled);
         let told = (message.asked, message.answered);
-        let inbound = Inbound::restore(counts, &message.ahead, told);
+        let inbound = InboundStanzaCounter::restore(counts, &message.ahead, told);
         let queue = message
             .queue
             .into_iter()
-            .map(Unacknowledged::try_from)
+            .map(UnacknowledgedStanza::try_from)
             .collect::<Result<Vec<_>, _>>()?;
         Ok(Self {
             inbound: inbound.ok_or(RecordError::Field("inconsistent stanza counts"))?,
-            outbound: Outbound::restore(message.acknowledged, queue),
-            resumption: message.resumption.map(Resumption::from_message),
+            outbound: UnacknowledgedQueue::restore(message.acknowledged, queue),
+            resumption: message.resumption.map(SmResumptionState::from_message),
         })
     }
 }
 
-impl Resumption {
+impl SmResumptionState {
     fn to_message(&self) -> ResumptionMessage {
         ResumptionMessage {
             id: self.id.as_str().to_owned(),
@@ -132,7 +135,7 @@ impl Resumption {
 
     fn from_message(message: ResumptionMessage) -> Self {
         Self {
-            id: SmId::new(message.id),
+            id: ResumptionId::new(message.id),
             max: message.max,
             detached: message.detached,
         }
@@ -141,7 +144,7 @@ impl Resumption {
 
 impl UnacknowledgedMessage {
     /// Serialises a stanza that was sent at `sent`, in Unix milliseconds.
-    pub(crate) fn of(delivery: &Delivery, sent: u64) -> Self {
+    pub(crate) fn of(delivery: &SessionDelivery, sent: u64) -> Self {
         let mut xml = Vec::with_capacity(delivery.stanza.size());
         delivery.stanza.write(&mut xml);
         let row = delivery.custody.row();
@@ -155,17 +158,17 @@ impl UnacknowledgedMessage {
     }
 }
 
-impl TryFrom<UnacknowledgedMessage> for Unacknowledged {
+impl TryFrom<UnacknowledgedMessage> for UnacknowledgedStanza {
     type Error = RecordError;
 
     fn try_from(message: UnacknowledgedMessage) -> Result<Self, RecordError> {
-        let stanza = Stanza::parse_again(message.xml.into())
+        let stanza = Stanza::parse_trusted(message.xml.into())
             .map_err(|_| RecordError::Field("cannot parse a queued stanza"))?;
-        let mut delivery = Delivery::from(stanza);
+        let mut delivery = SessionDelivery::from(stanza);
         delivery.custody = match message.order {
-            Some(order) => Custody::Log(RowId::from_halves(order, message.salt)),
-            None if message.copy => Custody::Copy(None),
-            None => Custody::Session,
+            Some(order) => StanzaCustody::Log(RowId::from_halves(order, message.salt)),
+            None if message.copy => StanzaCustody::Copy(None),
+            None => StanzaCustody::Session,
         };
         Ok(Self {
             delivery,

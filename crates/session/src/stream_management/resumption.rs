@@ -4,15 +4,15 @@ use std::fmt;
 
 use rookery_stanza::{BareJid, Condition};
 
-use super::element::Failed;
+use super::element::SmFailure;
 
 /// The id of a resumable stream. With the account's credentials it gives access to the session, so it is never logged.
 #[derive(Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct SmId(Box<str>);
+pub struct ResumptionId(Box<str>);
 
 /// The new stream on which a client asks to resume.
 #[derive(Clone, Copy, Debug)]
-pub struct Requester<'a> {
+pub struct ResumeRequester<'a> {
     /// The account that the new stream is authenticated as; `None` before authentication.
     pub account: Option<&'a BareJid>,
     /// Whether the new stream has already bound a resource.
@@ -38,9 +38,9 @@ pub enum PreviousStream<'a> {
     },
 }
 
-// === impl SmId ===
+// === impl ResumptionId ===
 
-impl SmId {
+impl ResumptionId {
     /// Wraps an id that a client sent.
     pub fn new(text: impl Into<Box<str>>) -> Self {
         Self(text.into())
@@ -57,7 +57,7 @@ impl SmId {
     }
 }
 
-impl fmt::Debug for SmId {
+impl fmt::Debug for ResumptionId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("SmId(..)")
     }
@@ -68,17 +68,19 @@ impl fmt::Debug for SmId {
 /// # Errors
 /// `unexpected-request` before authentication, and when a resource is bound; `item-not-found` when there is
 /// no such stream of the account, with the last count if there was one.
-pub fn may_resume(asker: Requester<'_>, former: PreviousStream<'_>) -> Result<(), Failed> {
+pub fn may_resume(asker: ResumeRequester<'_>, former: PreviousStream<'_>) -> Result<(), SmFailure> {
     let Some(asker_account) = asker.account.filter(|_| !asker.bound) else {
-        return Err(Failed::OUT_OF_ORDER);
+        return Err(SmFailure::OUT_OF_ORDER);
     };
-    let not_found = Failed::new(Condition::ItemNotFound);
+    let not_found = SmFailure::new(Condition::ItemNotFound);
     match former {
         PreviousStream::Resumable { account } if account == asker_account => Ok(()),
-        PreviousStream::Expired { account, handled } if account == asker_account => Err(Failed {
-            handled: Some(handled),
-            ..not_found
-        }),
+        PreviousStream::Expired { account, handled } if account == asker_account => {
+            Err(SmFailure {
+                handled: Some(handled),
+                ..not_found
+            })
+        }
         PreviousStream::Resumable { .. }
         | PreviousStream::Expired { .. }
         | PreviousStream::Unknown => Err(not_found),
@@ -96,15 +98,15 @@ mod tests {
     #[test]
     fn only_the_account_itself_resumes_and_only_before_binding_s5() {
         let (romeo, juliet) = (jid("romeo@montague.lit"), jid("juliet@capulet.lit"));
-        let unbound = Requester {
+        let unbound = ResumeRequester {
             account: Some(&romeo),
             bound: false,
         };
-        let bound = Requester {
+        let bound = ResumeRequester {
             account: Some(&romeo),
             bound: true,
         };
-        let nobody = Requester {
+        let nobody = ResumeRequester {
             account: None,
             bound: false,
         };
@@ -113,14 +115,14 @@ mod tests {
             account: &romeo,
             handled: 7,
         };
-        let not_found = Failed::new(Condition::ItemNotFound);
+        let not_found = SmFailure::new(Condition::ItemNotFound);
         let rows = [
             ("own", unbound, own, Ok(())),
             (
                 "own, over",
                 unbound,
                 expired,
-                Err(Failed {
+                Err(SmFailure {
                     handled: Some(7),
                     ..not_found
                 }),
@@ -141,13 +143,13 @@ mod tests {
                 },
                 Err(not_found),
             ),
-            ("bound", bound, own, Err(Failed::OUT_OF_ORDER)),
-            ("bound, over", bound, expired, Err(Failed::OUT_OF_ORDER)),
+            ("bound", bound, own, Err(SmFailure::OUT_OF_ORDER)),
+            ("bound, over", bound, expired, Err(SmFailure::OUT_OF_ORDER)),
             (
                 "not authenticated (§10)",
                 nobody,
                 own,
-                Err(Failed::OUT_OF_ORDER),
+                Err(SmFailure::OUT_OF_ORDER),
             ),
         ];
         for (what, asker, former, expected) in rows {
@@ -157,7 +159,7 @@ mod tests {
 
     #[test]
     fn the_id_uses_all_random_bytes_and_is_redacted_in_debug_output_s5() {
-        let id = SmId::from_random([0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 255]);
+        let id = ResumptionId::from_random([0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 255]);
         assert_eq!(id.as_str(), "000102030405060708090a0b0c0d0eff");
         assert_eq!(format!("{id:?}"), "SmId(..)");
     }

@@ -9,11 +9,11 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use rookery_accounts::AccountEnv;
-use rookery_delivery::{Routed, Stanzas};
+use rookery_delivery::{RoutedPayload, RoutedStanzas};
 use rookery_lifecycle::Clock;
 use rookery_stanza::{BareJid, Jid, PresenceType, Stanza};
 
-use super::Hop;
+use super::ShardBatch;
 use super::store_jobs::StoreJobs;
 use crate::removal::RemovalNotifier;
 
@@ -24,7 +24,7 @@ const MAX_CACHED_ACCOUNTS: usize = 65_536;
 #[derive(Debug, Default)]
 pub(super) struct ExistenceChecks {
     /// The accounts to check, each with the sender of the probe.
-    asked: Vec<(BareJid, Jid)>,
+    queued: Vec<(BareJid, Jid)>,
     known: Arc<ExistingAccounts>,
 }
 
@@ -63,22 +63,22 @@ impl StoreJobs {
         rules: &AccountEnv,
     ) {
         let is_here = rules.hosts.get(account.domain()).is_some();
-        if is_here && account.local().is_some() && !self.absent.known.has(account) {
-            self.absent.asked.push((account.clone(), from));
+        if is_here && account.local().is_some() && !self.existence_checks.known.has(account) {
+            self.existence_checks.queued.push((account.clone(), from));
         }
     }
 
     /// Queries the store for the queued accounts.
     pub(super) fn run_existence_checks(&mut self) {
-        if self.absent.asked.is_empty() {
+        if self.existence_checks.queued.is_empty() {
             return;
         }
-        let asked = std::mem::take(&mut self.absent.asked);
+        let asked = std::mem::take(&mut self.existence_checks.queued);
         let (store, shards) = (
             Arc::clone(&self.entities.store),
             Arc::clone(&self.tasks.shards),
         );
-        let known = Arc::clone(&self.absent.known);
+        let known = Arc::clone(&self.existence_checks.known);
         let task = async move {
             for (account, from) in asked {
                 match store.account_exists(&account).await {
@@ -86,7 +86,7 @@ impl StoreJobs {
                     Ok(false) => {
                         let home = shards.index_of(&from);
                         shards
-                            .tell(home, unsubscribe_stanzas(&account, &from))
+                            .send_to_shard(home, unsubscribe_stanzas(&account, &from))
                             .await;
                     }
                     // The store failed. The next probe repeats the check.
@@ -98,7 +98,12 @@ impl StoreJobs {
     }
 
     /// Notifies the contacts of an account whose sessions were closed, if it was removed.
-    pub(super) fn tell_contacts(&self, account: BareJid, rules: &AccountEnv, clock: &Clock) {
+    pub(super) fn notify_contacts_if_removed(
+        &self,
+        account: BareJid,
+        rules: &AccountEnv,
+        clock: &Clock,
+    ) {
         let removal = RemovalNotifier {
             shards: Arc::clone(&self.tasks.shards),
             store: Arc::clone(&self.entities.store),
@@ -108,7 +113,7 @@ impl StoreJobs {
         };
         let task = async move {
             if removal.is_removed(&account).await {
-                removal.tell_contacts(&account).await;
+                removal.notify_contacts(&account).await;
             }
         };
         self.tasks.spawn_here("account-removed", task);
@@ -116,12 +121,12 @@ impl StoreJobs {
 }
 
 /// The stanzas that end the subscriptions between `to` and a nonexistent account.
-fn unsubscribe_stanzas(account: &BareJid, to: &Jid) -> Hop {
+fn unsubscribe_stanzas(account: &BareJid, to: &Jid) -> ShardBatch {
     let ends = [PresenceType::Unsubscribed, PresenceType::Unsubscribe];
     let ends = ends.map(|kind| Stanza::presence(kind).with_from(account.to_jid()));
-    let routed = ends.map(|end| Routed {
-        content: Stanzas::One(end.with_to(to.bare().to_jid()), None),
+    let routed = ends.map(|end| RoutedStanzas {
+        content: RoutedPayload::One(end.with_to(to.bare().to_jid()), None),
         permit: None,
     });
-    Hop(routed.into())
+    ShardBatch(routed.into())
 }

@@ -8,12 +8,12 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use rookery_accounts::JobResults;
-use rookery_storage::message_log::{Appended, NewRow};
-use rookery_telemetry::Span;
+use rookery_storage::message_log::{AppendOutcome, NewMessageRow};
+use rookery_telemetry::TraceSpan;
 use tokio::time::timeout;
 
 use super::message::{JobFinished, JobsFinished};
-use super::slots::SlotIndex;
+use super::slots::HomeSlotIndex;
 use super::store_jobs::{STORE_TIMEOUT, StoreJobs};
 
 /// The size in bytes at which a batch of appends is closed. Kept small, because all its messages are delivered at once
@@ -22,24 +22,24 @@ const MAX_BATCH_BYTES: usize = 64 * 1024;
 
 /// The collected appends: one batch for each task that has not started.
 #[derive(Debug, Default)]
-pub(super) struct Appends(Mutex<VecDeque<Batch>>);
+pub(super) struct PendingAppendBatches(Mutex<VecDeque<AppendBatch>>);
 
 #[derive(Debug, Default)]
-struct Batch {
-    messages: Vec<NewRow>,
+struct AppendBatch {
+    messages: Vec<NewMessageRow>,
     bytes: usize,
     /// The jobs that the messages belong to, in order.
-    parts: Vec<BatchPart>,
+    parts: Vec<AppendBatchPart>,
 }
 
 /// The share of one account's store job in a batch of appends.
 #[derive(Debug)]
-struct BatchPart {
-    place: SlotIndex,
+struct AppendBatchPart {
+    slot_index: HomeSlotIndex,
     number: u64,
     count: usize,
     /// The tracing span of the job, which ends when its messages are durable.
-    _span: Option<Span>,
+    _span: Option<TraceSpan>,
 }
 
 impl StoreJobs {
@@ -47,13 +47,13 @@ impl StoreJobs {
     /// if the task cannot be started.
     pub(super) fn append(
         &self,
-        place: SlotIndex,
+        place: HomeSlotIndex,
         number: u64,
-        messages: Vec<NewRow>,
-        span: Option<Span>,
+        messages: Vec<NewMessageRow>,
+        span: Option<TraceSpan>,
     ) -> Option<JobsFinished> {
-        let part = BatchPart {
-            place,
+        let part = AppendBatchPart {
+            slot_index: place,
             number,
             count: messages.len(),
             _span: span,
@@ -64,7 +64,7 @@ impl StoreJobs {
         let (log, (shards, index)) = (Arc::clone(&self.entities.log), self.tasks.address());
         let appends = Arc::clone(&self.appends);
         let task = async move {
-            let Some(Batch {
+            let Some(AppendBatch {
                 messages, parts, ..
             }) = appends.first()
             else {
@@ -72,21 +72,23 @@ impl StoreJobs {
             };
             let appended = timeout(STORE_TIMEOUT, log.append(messages)).await;
             let appended = appended.ok().and_then(Result::ok);
-            shards.tell(index, written(parts, appended)).await;
+            shards
+                .send_to_shard(index, split_results(parts, appended))
+                .await;
         };
         if self.tasks.spawn_here("account-append", task) {
             return None;
         }
         let parts = self.appends.last().map(|batch| batch.parts);
-        Some(written(parts.unwrap_or_default(), None))
+        Some(split_results(parts.unwrap_or_default(), None))
     }
 }
 
-// === impl Appends ===
+// === impl PendingAppendBatches ===
 
-impl Appends {
+impl PendingAppendBatches {
     /// Adds the messages of a job. Returns false if they start a new batch, which needs a task.
-    fn add(&self, part: BatchPart, mut messages: Vec<NewRow>) -> bool {
+    fn add(&self, part: AppendBatchPart, mut messages: Vec<NewMessageRow>) -> bool {
         let mut batches = self.0.lock();
         let bytes = size(&messages);
         if let Some(batch) = batches.back_mut()
@@ -98,7 +100,7 @@ impl Appends {
             return true;
         }
         let parts = vec![part];
-        batches.push_back(Batch {
+        batches.push_back(AppendBatch {
             messages,
             bytes,
             parts,
@@ -107,30 +109,33 @@ impl Appends {
     }
 
     /// Takes the oldest batch, because tasks start in order.
-    fn first(&self) -> Option<Batch> {
+    fn first(&self) -> Option<AppendBatch> {
         self.0.lock().pop_front()
     }
 
     /// Removes the newest batch, whose task could not be started.
-    fn last(&self) -> Option<Batch> {
+    fn last(&self) -> Option<AppendBatch> {
         self.0.lock().pop_back()
     }
 }
 
-fn size(rows: &[NewRow]) -> usize {
+fn size(rows: &[NewMessageRow]) -> usize {
     rows.iter().map(|row| row.message.payload.len()).sum()
 }
 
 /// Splits the result of a batch among its jobs. If `appended` is `None`, every job's outcome is unknown.
-fn written(parts: Vec<BatchPart>, appended: Option<Vec<Appended>>) -> JobsFinished {
+fn split_results(
+    parts: Vec<AppendBatchPart>,
+    appended: Option<Vec<AppendOutcome>>,
+) -> JobsFinished {
     let mut appended = appended.map(Vec::into_iter);
     let answered = parts.into_iter().map(|part| {
         let answers = match &mut appended {
             Some(rows) => JobResults::appended(rows.take(part.count).collect()),
-            None => JobResults::none(),
+            None => JobResults::unknown(),
         };
         JobFinished {
-            place: part.place,
+            slot_index: part.slot_index,
             number: part.number,
             answers,
         }

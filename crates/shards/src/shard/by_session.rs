@@ -6,7 +6,7 @@ use std::hash::{BuildHasherDefault, Hasher};
 use rookery_delivery::SessionId;
 
 /// A map keyed by session id. The ids are random and chosen by this server, so they serve as their own hashes.
-pub(super) type BySession<V> = HashMap<SessionId, V, BuildHasherDefault<IdentityHasher>>;
+pub(super) type SessionIdMap<V> = HashMap<SessionId, V, BuildHasherDefault<IdentityHasher>>;
 
 /// A hasher that returns a `u64` key unchanged.
 #[derive(Debug, Default)]
@@ -34,7 +34,7 @@ mod tests {
 
     #[test]
     fn inserted_sessions_are_found_by_id() {
-        let mut map = BySession::default();
+        let mut map = SessionIdMap::default();
         for id in 0..1000 {
             map.insert(SessionId(id), id);
         }

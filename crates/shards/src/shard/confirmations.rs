@@ -16,9 +16,9 @@ use tokio::sync::{Notify, OwnedRwLockReadGuard};
 
 use super::LocalHomes;
 use super::message::ConfirmationResult;
-use super::slot::Slot;
+use super::slot::HomeSlot;
 use super::store_jobs::StoreJobs;
-use super::todo::{FollowUp, FollowUps};
+use super::todo::{FollowUpQueue, ShardFollowUp};
 
 /// How long confirmations are batched. After a crash, clients get the messages confirmed in this window again.
 const BATCH_DELAY: Duration = Duration::from_millis(20);
@@ -35,7 +35,7 @@ pub(super) struct ConfirmationBatch {
 struct PendingConfirmation {
     rows: Vec<RowId>,
     /// Whether this is a retry of a failed write.
-    again: bool,
+    is_retry: bool,
     /// Blocks reads of the account's unconfirmed messages until the write is done.
     _confirming: Option<OwnedRwLockReadGuard<()>>,
 }
@@ -62,11 +62,11 @@ impl ConfirmationBatch {
 
 impl StoreJobs {
     /// Persists delivery confirmations: batched on a single node, and immediately in a cluster.
-    pub(super) fn confirm(&self, slot: &mut Slot, rows: Vec<RowId>, todo: &mut FollowUps) {
+    pub(super) fn confirm(&self, slot: &mut HomeSlot, rows: Vec<RowId>, todo: &mut FollowUpQueue) {
         if self.is_clustered {
-            return self.note(slot, rows, false);
+            return self.persist_now(slot, rows, false);
         }
-        let mut accounts = self.gathered.accounts.lock();
+        let mut accounts = self.confirmations.accounts.lock();
         if let Some(pending) = accounts.get_mut(slot.home.account.jid()) {
             return pending.rows.extend(rows);
         }
@@ -78,32 +78,32 @@ impl StoreJobs {
             return;
         }
         let (log, (shards, index)) = (Arc::clone(&self.entities.log), self.tasks.address());
-        let gathered = Arc::clone(&self.gathered);
+        let gathered = Arc::clone(&self.confirmations);
         let task = async move {
             let accounts = gathered.next().await.into_iter();
-            let tell = |noted| shards.tell(index, noted);
-            join_all(accounts.map(|(account, pending)| pending.note(account, &*log, tell))).await;
+            let tell = |noted| shards.send_to_shard(index, noted);
+            join_all(accounts.map(|(account, pending)| pending.persist(account, &*log, tell)))
+                .await;
         };
         if !self.tasks.spawn_here("log-confirm", task) {
-            for (account, pending) in std::mem::take(&mut *self.gathered.accounts.lock()) {
-                todo.push_back(FollowUp::Noted(Box::new(ConfirmationResult::not(
-                    account,
-                    pending.rows,
-                ))));
+            for (account, pending) in std::mem::take(&mut *self.confirmations.accounts.lock()) {
+                todo.push_back(ShardFollowUp::ConfirmationFailed(Box::new(
+                    ConfirmationResult::failed(account, pending.rows),
+                )));
             }
         }
     }
 
     /// Persists the delivery confirmations of one account immediately.
-    fn note(&self, slot: &mut Slot, rows: Vec<RowId>, again: bool) {
+    fn persist_now(&self, slot: &mut HomeSlot, rows: Vec<RowId>, again: bool) {
         let (log, (shards, index)) = (Arc::clone(&self.entities.log), self.tasks.address());
         let (account, pending) = (
             slot.home.account.jid().clone(),
             PendingConfirmation::new(slot, rows, again),
         );
         self.tasks.spawn_here("log-confirm", async move {
-            let tell = |noted| shards.tell(index, noted);
-            pending.note(account, &*log, tell).await;
+            let tell = |noted| shards.send_to_shard(index, noted);
+            pending.persist(account, &*log, tell).await;
         });
     }
 }
@@ -113,38 +113,39 @@ impl StoreJobs {
 impl LocalHomes {
     pub(super) fn confirm(&mut self, account: &BareJid, rows: Vec<RowId>) {
         if let Some(slot) = self.slots.of(account) {
-            self.store.confirm(slot, rows, &mut self.dispatcher.todo);
+            self.store
+                .confirm(slot, rows, &mut self.dispatcher.follow_ups);
         }
     }
 
     /// Handles a confirmation write that failed, or that succeeded on retry.
-    pub(super) fn noted(&mut self, noted: ConfirmationResult) {
+    pub(super) fn handle_confirmation_result(&mut self, noted: ConfirmationResult) {
         let Some(slot) = self.slots.of(&noted.account) else {
             return;
         };
-        if noted.is_noted {
-            return slot.home.account.noted(&noted.rows);
+        if noted.is_persisted {
+            return slot.home.account.confirmations_persisted(&noted.rows);
         }
-        slot.home.account.not_noted(noted.rows);
-        self.unnoted.insert(noted.account);
+        slot.home.account.confirmations_failed(noted.rows);
+        self.unpersisted.insert(noted.account);
     }
 
     /// Retries the confirmations that could not be persisted.
-    pub(super) fn confirm_again(&mut self) {
-        for account in std::mem::take(&mut self.unnoted) {
+    pub(super) fn retry_confirmations(&mut self) {
+        for account in std::mem::take(&mut self.unpersisted) {
             let Some(slot) = self.slots.of(&account) else {
                 continue;
             };
-            let rows = slot.home.account.unnoted();
+            let rows = slot.home.account.unpersisted_confirmations();
             if rows.is_empty() {
                 continue;
             }
             // Do not retry during another write or a read: a message whose confirmation is persisted in between would
             // be delivered again.
-            if !slot.home.scheduler.is_busy() && !slot.confirms() {
-                self.store.note(slot, rows, true);
+            if !slot.home.scheduler.is_busy() && !slot.is_persisting_confirmations() {
+                self.store.persist_now(slot, rows, true);
             }
-            self.unnoted.insert(account);
+            self.unpersisted.insert(account);
         }
     }
 }
@@ -152,17 +153,17 @@ impl LocalHomes {
 // === impl PendingConfirmation ===
 
 impl PendingConfirmation {
-    fn new(slot: &mut Slot, rows: Vec<RowId>, again: bool) -> Self {
+    fn new(slot: &mut HomeSlot, rows: Vec<RowId>, again: bool) -> Self {
         Self {
             rows,
-            again,
+            is_retry: again,
             _confirming: slot.confirming().try_read_owned().ok(),
         }
     }
 
     /// Writes the confirmations to the message log. A first failure or a successful retry is reported to the account
     /// before it can read unconfirmed messages again.
-    async fn note<T: Future<Output = ()>>(
+    async fn persist<T: Future<Output = ()>>(
         self,
         account: BareJid,
         log: &dyn MessageLog,
@@ -173,12 +174,12 @@ impl PendingConfirmation {
             tracing::warn!(%account, %error, "cannot persist delivery confirmations in the message log; will retry");
         }
         let is_noted = noted.is_ok();
-        if is_noted == self.again {
+        if is_noted == self.is_retry {
             let rows = self.rows;
             tell(ConfirmationResult {
                 account,
                 rows,
-                is_noted,
+                is_persisted: is_noted,
             })
             .await;
         }
@@ -188,11 +189,11 @@ impl PendingConfirmation {
 // === impl ConfirmationResult ===
 
 impl ConfirmationResult {
-    fn not(account: BareJid, rows: Vec<RowId>) -> Self {
+    fn failed(account: BareJid, rows: Vec<RowId>) -> Self {
         Self {
             account,
             rows,
-            is_noted: false,
+            is_persisted: false,
         }
     }
 }

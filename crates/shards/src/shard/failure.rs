@@ -1,27 +1,29 @@
 //! Recovers from a panic in an account's state machine. Only that account's sessions end, and their contacts get
 //! unavailable presence.
 
-use rookery_accounts::{Account, Cause, Effect, Effects, Input, PendingSteps, Write};
-use rookery_delivery::{Close, Permit, SessionId};
+use rookery_accounts::{
+    Account, AccountEffect, AccountEffects, AccountInput, AccountWrite, InputCause, PendingSteps,
+};
+use rookery_delivery::{CreditPermit, SessionCloseReason, SessionId};
 use rookery_stanza::{BareJid, Condition, StanzaError};
 
 use super::LocalHomes;
-use super::slots::SlotIndex;
-use crate::metrics::{Actor, Fault};
+use super::slots::HomeSlotIndex;
+use crate::metrics::{RestartCause, StateMachineLabel};
 
 impl LocalHomes {
     /// Resets an account that panicked: closes its sessions and reloads it from the store. Refuses `input` and the
     /// steps that had not reached the store.
     pub(super) fn recover_from_panic(
         &mut self,
-        place: SlotIndex,
-        input: Option<Input>,
-        permit: Option<Permit>,
+        place: HomeSlotIndex,
+        input: Option<AccountInput>,
+        permit: Option<CreditPermit>,
         steps: PendingSteps,
     ) {
         self.metrics
             .restarts
-            .of(Actor::Account, Fault::Panic)
+            .of(StateMachineLabel::Account, RestartCause::Panic)
             .increment();
         let ingress = self.numbers.next();
         let Some(slot) = self.slots.get_mut(place) else {
@@ -31,18 +33,19 @@ impl LocalHomes {
         let (sessions, binding) = slot.home.account.session_ids();
         let mut anew = Account::new(account.clone(), ingress);
         anew.keep_log_position(&slot.home.account);
-        let fallen = std::mem::replace(&mut slot.home.account, anew).fall();
+        let fallen = std::mem::replace(&mut slot.home.account, anew).into_lost_sessions();
         slot.home.scheduler.is_stale = true;
         if !fallen.is_empty() {
             slot.home
-                .waiting
-                .push_front((Input::Fallen(fallen), Cause::default()));
+                .queue
+                .push_front((AccountInput::SessionsLost(fallen), InputCause::default()));
         }
         tracing::error!(%account, sessions = sessions.len(), "account state machine panicked; closing its sessions");
         self.end_sessions(account, sessions, binding);
         for (step, cause) in steps {
-            let failed =
-                |(write, after): (Write, Effects)| write.into_failed().0.into_iter().chain(after.0);
+            let failed = |(write, after): (AccountWrite, AccountEffects)| {
+                write.into_failed().0.into_iter().chain(after.0)
+            };
             let writes = step.writes.into_iter().flat_map(failed);
             for effect in step.effects.0.into_iter().chain(writes) {
                 self.perform(account, effect, cause.permit.as_ref());
@@ -51,7 +54,7 @@ impl LocalHomes {
         if let Some(input) = input {
             self.refuse(input, Condition::InternalServerError, permit.as_ref());
         }
-        self.work(place, None, PendingSteps::new());
+        self.process_queue(place, None, PendingSteps::new());
     }
 
     fn end_sessions(
@@ -61,16 +64,24 @@ impl LocalHomes {
         binding: Vec<SessionId>,
     ) {
         if !sessions.is_empty() {
-            self.perform(account, Effect::Online(false), None);
+            self.perform(account, AccountEffect::Online(false), None);
         }
         for session in &sessions {
-            self.perform(account, Effect::Close(*session, Close::Internal), None);
-            self.perform(account, Effect::Forget(*session), None);
+            self.perform(
+                account,
+                AccountEffect::Close(*session, SessionCloseReason::Internal),
+                None,
+            );
+            self.perform(account, AccountEffect::Forget(*session), None);
         }
         // A bound session may not have received its bind result yet.
         for session in sessions.into_iter().chain(binding) {
             let error = StanzaError::new(Condition::InternalServerError);
-            self.perform(account, Effect::Bound(session, Err(Box::new(error))), None);
+            self.perform(
+                account,
+                AccountEffect::Bound(session, Err(Box::new(error))),
+                None,
+            );
         }
     }
 }

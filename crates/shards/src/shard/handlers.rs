@@ -5,7 +5,7 @@ use std::time::Duration;
 use actix::fut::wrap_future;
 use actix::{Actor, AsyncContext, Context, Handler};
 use bytes::Bytes;
-use rookery_accounts::{self as account, Cause, Input};
+use rookery_accounts::{self as account, AccountInput, InputCause};
 use rookery_delivery::{ClientStanza, SessionId};
 use rookery_stanza::Condition;
 use tokio::task::yield_now;
@@ -13,11 +13,13 @@ use tokio::task::yield_now;
 use super::message::{AccountLoaded, ConfirmationResult, FeatureReply, JobsFinished};
 use super::sessions::{BindReply, BindingSession};
 use super::{
-    Bind, CloseAccount, CloseAll, Confirmed, Connected, CountSessions, Detached, FromNode,
-    HomeMoved, HomeShard, Hop, NodeDown, NodesChanged, RestoreSession, SessionArrived, SessionAt,
-    SessionLeft, SessionLost, Submit, Suspend, TICK_INTERVAL, Unbind, WaitsForNodes,
+    BindSession, CheckPendingPeerWork, CloseAccount, CloseAllSessions, CountSessions,
+    FindSessionByJid, HomeMoved, HomeShard, MessagesConfirmed, NodeDown, NodesChanged,
+    PeerMessageBatch, RestoreSession, SessionArrived, SessionConnected, SessionDetached,
+    SessionLeft, SessionLost, ShardBatch, SubmitStanzas, SuspendSession, TICK_INTERVAL,
+    UnbindSession,
 };
-use crate::metrics::Mailbox;
+use crate::metrics::MeasuredQueue;
 
 /// The delay before a batch is resent to a shard whose mailbox was full.
 const RETRY_DELAY: Duration = Duration::from_millis(5);
@@ -28,7 +30,7 @@ const MIN_MESSAGES_PER_TURN: usize = 64;
 
 /// The number of messages to handle before yielding: a quarter of the queue. Senders thus run out of credit before
 /// the mailbox fills.
-fn turn(waiting: i64) -> usize {
+fn messages_per_turn(waiting: i64) -> usize {
     usize::try_from(waiting / 4).map_or(MIN_MESSAGES_PER_TURN, |part| {
         part.max(MIN_MESSAGES_PER_TURN)
     })
@@ -48,8 +50,12 @@ impl Actor for HomeShard {
 
 impl HomeShard {
     /// Counts an actor message as dequeued from the mailbox, and handles it by running `work`.
-    pub(super) fn take(&mut self, context: &mut Context<Self>, work: impl FnOnce(&mut Self)) {
-        self.local.metrics.waiting.of(Mailbox::Shard).add(-1);
+    pub(super) fn handle_dequeued(
+        &mut self,
+        context: &mut Context<Self>,
+        work: impl FnOnce(&mut Self),
+    ) {
+        self.local.metrics.waiting.of(MeasuredQueue::Shard).add(-1);
         self.handle_with(context, work);
     }
 
@@ -67,21 +73,23 @@ impl HomeShard {
             .metrics
             .handling
             .observe(self.local.clock.now() - began);
-        self.try_again(context);
+        self.schedule_retry(context);
         self.yield_if_busy(context);
     }
 
     /// Yields to the thread's other actors after many messages. Otherwise actix drains the mailbox in one go.
     fn yield_if_busy(&mut self, context: &mut Context<Self>) {
         self.handled += 1;
-        if self.handled >= turn(self.local.metrics.waiting.of(Mailbox::Shard).get()) {
+        if self.handled
+            >= messages_per_turn(self.local.metrics.waiting.of(MeasuredQueue::Shard).get())
+        {
             self.handled = 0;
             context.wait(wrap_future(yield_now()));
         }
     }
 
     /// Sets the retry timer if stanzas wait for another shard or node.
-    fn try_again(&mut self, context: &mut Context<Self>) {
+    fn schedule_retry(&mut self, context: &mut Context<Self>) {
         let is_waiting = || self.local.remote.as_ref().is_some_and(|it| it.is_waiting());
         if self.has_timer || !(self.local.dispatcher.is_waiting || is_waiting()) {
             return;
@@ -94,12 +102,12 @@ impl HomeShard {
     }
 }
 
-impl Handler<Submit> for HomeShard {
+impl Handler<SubmitStanzas> for HomeShard {
     type Result = ();
 
-    fn handle(&mut self, submit: Submit, context: &mut Self::Context) {
-        self.take(context, |shard| {
-            let Submit {
+    fn handle(&mut self, submit: SubmitStanzas, context: &mut Self::Context) {
+        self.handle_dequeued(context, |shard| {
+            let SubmitStanzas {
                 session,
                 batch,
                 permit,
@@ -114,11 +122,11 @@ impl Handler<Submit> for HomeShard {
     }
 }
 
-impl Handler<Hop> for HomeShard {
+impl Handler<ShardBatch> for HomeShard {
     type Result = ();
 
-    fn handle(&mut self, hop: Hop, context: &mut Self::Context) {
-        self.take(context, |shard| {
+    fn handle(&mut self, hop: ShardBatch, context: &mut Self::Context) {
+        self.handle_dequeued(context, |shard| {
             shard.local.metrics.in_flight.add(-hop.messages());
             for routed in hop.0 {
                 shard.receive(routed);
@@ -127,25 +135,25 @@ impl Handler<Hop> for HomeShard {
     }
 }
 
-impl Handler<Bind> for HomeShard {
+impl Handler<BindSession> for HomeShard {
     type Result = ();
 
-    fn handle(&mut self, bind: Bind, context: &mut Self::Context) {
-        self.take(context, |shard| {
-            let Bind { request, answer } = bind;
+    fn handle(&mut self, bind: BindSession, context: &mut Self::Context) {
+        self.handle_dequeued(context, |shard| {
+            let BindSession { request, answer } = bind;
             let Some(random) = random_resource() else {
                 let error = Condition::InternalServerError.into();
                 return drop(answer.send(Err(rookery_delivery::BindRefused(error))));
             };
-            let bind = account::Bind {
+            let bind = account::ResourceBind {
                 session: request.session,
                 resource: request.resource,
                 random,
-                terms: request.terms,
+                params: request.params,
             };
             let binding = BindingSession {
                 port: request.port,
-                answer: BindReply::Here(answer),
+                answer: BindReply::Local(answer),
                 early: Vec::new(),
                 state: Bytes::new(),
             };
@@ -156,24 +164,24 @@ impl Handler<Bind> for HomeShard {
                 .insert(request.session, binding);
             shard
                 .protocol()
-                .input(&request.account, Input::Bind(bind), None);
+                .input(&request.account, AccountInput::Bind(bind), None);
         });
     }
 }
 
-impl Handler<Unbind> for HomeShard {
+impl Handler<UnbindSession> for HomeShard {
     type Result = ();
 
-    fn handle(&mut self, unbind: Unbind, context: &mut Self::Context) {
-        self.take(context, |shard| {
-            let Unbind {
+    fn handle(&mut self, unbind: UnbindSession, context: &mut Self::Context) {
+        self.handle_dequeued(context, |shard| {
+            let UnbindSession {
                 session,
                 undelivered,
             } = unbind;
             let account = session.jid.bare();
             shard.protocol().input(
                 &account,
-                Input::Unbound {
+                AccountInput::Unbound {
                     session,
                     undelivered,
                 },
@@ -183,42 +191,42 @@ impl Handler<Unbind> for HomeShard {
     }
 }
 
-impl Handler<Detached> for HomeShard {
+impl Handler<SessionDetached> for HomeShard {
     type Result = ();
 
-    fn handle(&mut self, detached: Detached, context: &mut Self::Context) {
-        self.take(context, |shard| {
-            let Detached { session, waiting } = detached;
+    fn handle(&mut self, detached: SessionDetached, context: &mut Self::Context) {
+        self.handle_dequeued(context, |shard| {
+            let SessionDetached { session, waiting } = detached;
             let account = session.jid.bare();
             let session = session.id;
             shard.local.sessions.wants_suspension(session, false);
             shard
                 .protocol()
-                .input(&account, Input::Detached { session, waiting }, None);
+                .input(&account, AccountInput::Detached { session, waiting }, None);
         });
     }
 }
 
-impl Handler<Connected> for HomeShard {
+impl Handler<SessionConnected> for HomeShard {
     type Result = ();
 
-    fn handle(&mut self, connected: Connected, context: &mut Self::Context) {
-        self.take(context, |shard| {
-            let Connected(session, state) = connected;
+    fn handle(&mut self, connected: SessionConnected, context: &mut Self::Context) {
+        self.handle_dequeued(context, |shard| {
+            let SessionConnected(session, state) = connected;
             shard.local.sessions.wants_suspension(session.id, false);
-            let input = Input::Connected(session.id, state);
+            let input = AccountInput::Connected(session.id, state);
             shard.protocol().input(&session.jid.bare(), input, None);
         });
     }
 }
 
-impl Handler<Confirmed> for HomeShard {
+impl Handler<MessagesConfirmed> for HomeShard {
     type Result = ();
 
-    fn handle(&mut self, confirmed: Confirmed, context: &mut Self::Context) {
-        self.take(context, |shard| {
-            let Confirmed { session, rows } = confirmed;
-            let input = Input::Confirmed {
+    fn handle(&mut self, confirmed: MessagesConfirmed, context: &mut Self::Context) {
+        self.handle_dequeued(context, |shard| {
+            let MessagesConfirmed { session, rows } = confirmed;
+            let input = AccountInput::Confirmed {
                 session: session.id,
                 rows,
             };
@@ -231,7 +239,9 @@ impl Handler<ConfirmationResult> for HomeShard {
     type Result = ();
 
     fn handle(&mut self, noted: ConfirmationResult, context: &mut Self::Context) {
-        self.take(context, |shard| shard.local.noted(noted));
+        self.handle_dequeued(context, |shard| {
+            shard.local.handle_confirmation_result(noted);
+        });
     }
 }
 
@@ -239,7 +249,7 @@ impl Handler<AccountLoaded> for HomeShard {
     type Result = ();
 
     fn handle(&mut self, loaded: AccountLoaded, context: &mut Self::Context) {
-        self.take(context, |shard| shard.local.loaded(loaded));
+        self.handle_dequeued(context, |shard| shard.local.loaded(loaded));
     }
 }
 
@@ -247,7 +257,7 @@ impl Handler<JobsFinished> for HomeShard {
     type Result = ();
 
     fn handle(&mut self, written: JobsFinished, context: &mut Self::Context) {
-        self.take(context, |shard| shard.local.written(written));
+        self.handle_dequeued(context, |shard| shard.local.written(written));
     }
 }
 
@@ -255,14 +265,14 @@ impl Handler<FeatureReply> for HomeShard {
     type Result = ();
 
     fn handle(&mut self, replied: FeatureReply, context: &mut Self::Context) {
-        self.take(context, |shard| shard.local.dispatcher.replied(replied));
+        self.handle_dequeued(context, |shard| shard.local.dispatcher.replied(replied));
     }
 }
 
-impl Handler<CloseAll> for HomeShard {
+impl Handler<CloseAllSessions> for HomeShard {
     type Result = ();
 
-    fn handle(&mut self, close: CloseAll, _: &mut Self::Context) {
+    fn handle(&mut self, close: CloseAllSessions, _: &mut Self::Context) {
         for session in self.local.sessions.local() {
             self.local.close(session, close.0);
         }
@@ -273,22 +283,24 @@ impl Handler<CloseAccount> for HomeShard {
     type Result = ();
 
     fn handle(&mut self, close: CloseAccount, context: &mut Self::Context) {
-        self.take(context, |shard| {
+        self.handle_dequeued(context, |shard| {
             let CloseAccount(account, reason) = close;
             shard
                 .protocol()
-                .close_by(&account, reason, Cause::default());
+                .close_account_anywhere(&account, reason, InputCause::default());
         });
     }
 }
 
-impl Handler<FromNode> for HomeShard {
+impl Handler<PeerMessageBatch> for HomeShard {
     type Result = ();
 
-    fn handle(&mut self, from_node: FromNode, context: &mut Self::Context) {
-        self.take(context, |shard| {
+    fn handle(&mut self, from_node: PeerMessageBatch, context: &mut Self::Context) {
+        self.handle_dequeued(context, |shard| {
             for envelope in from_node.messages {
-                shard.protocol().message(from_node.from, envelope);
+                shard
+                    .protocol()
+                    .handle_peer_message(from_node.from, envelope);
             }
         });
     }
@@ -298,7 +310,7 @@ impl Handler<HomeMoved> for HomeShard {
     type Result = ();
 
     fn handle(&mut self, moved: HomeMoved, context: &mut Self::Context) {
-        self.take(context, |shard| {
+        self.handle_dequeued(context, |shard| {
             shard.protocol().moved(&moved.0);
         });
     }
@@ -308,7 +320,7 @@ impl Handler<NodesChanged> for HomeShard {
     type Result = ();
 
     fn handle(&mut self, _: NodesChanged, context: &mut Self::Context) {
-        self.take(context, |shard| {
+        self.handle_dequeued(context, |shard| {
             if let Some(remote) = &mut shard.local.remote {
                 remote.nodes_changed(&mut shard.local.slots);
             }
@@ -321,24 +333,24 @@ impl Handler<NodeDown> for HomeShard {
     type Result = ();
 
     fn handle(&mut self, fell: NodeDown, context: &mut Self::Context) {
-        self.take(context, |shard| {
+        self.handle_dequeued(context, |shard| {
             let NodeDown { node, unsettled } = fell;
-            shard.protocol().fell(node, unsettled);
+            shard.protocol().node_down(node, unsettled);
         });
     }
 }
 
-impl Handler<Suspend> for HomeShard {
+impl Handler<SuspendSession> for HomeShard {
     type Result = ();
 
-    fn handle(&mut self, suspend: Suspend, context: &mut Self::Context) {
-        self.take(context, |shard| {
-            let Suspend(session) = suspend;
+    fn handle(&mut self, suspend: SuspendSession, context: &mut Self::Context) {
+        self.handle_dequeued(context, |shard| {
+            let SuspendSession(session) = suspend;
             let account = session.jid.bare();
             shard.local.sessions.wants_suspension(session.id, true);
             shard
                 .protocol()
-                .input(&account, Input::Suspend(session.id), None);
+                .input(&account, AccountInput::Suspend(session.id), None);
         });
     }
 }
@@ -347,8 +359,11 @@ impl Handler<SessionArrived> for HomeShard {
     type Result = ();
 
     fn handle(&mut self, arrives: SessionArrived, context: &mut Self::Context) {
-        self.take(context, |shard| {
-            let SessionArrived { session, written } = arrives;
+        self.handle_dequeued(context, |shard| {
+            let SessionArrived {
+                session,
+                serialized: written,
+            } = arrives;
             shard.protocol().arrived(session, &written);
         });
     }
@@ -358,7 +373,7 @@ impl Handler<SessionLeft> for HomeShard {
     type Result = ();
 
     fn handle(&mut self, leaves: SessionLeft, context: &mut Self::Context) {
-        self.take(context, |shard| shard.protocol().has_left(&leaves.0));
+        self.handle_dequeued(context, |shard| shard.protocol().session_left(&leaves.0));
     }
 }
 
@@ -366,13 +381,13 @@ impl Handler<RestoreSession> for HomeShard {
     type Result = ();
 
     fn handle(&mut self, wake: RestoreSession, context: &mut Self::Context) {
-        self.take(context, |shard| {
+        self.handle_dequeued(context, |shard| {
             let RestoreSession {
                 session,
-                written,
-                known,
+                serialized: written,
+                legacy_state: known,
             } = wake;
-            shard.protocol().wake(session, &written, known);
+            shard.protocol().restore_saved(session, &written, known);
         });
     }
 }
@@ -381,7 +396,9 @@ impl Handler<SessionLost> for HomeShard {
     type Result = ();
 
     fn handle(&mut self, departed: SessionLost, context: &mut Self::Context) {
-        self.take(context, |shard| shard.local.dispatcher.departed(departed.0));
+        self.handle_dequeued(context, |shard| {
+            shard.local.dispatcher.report_lost_session(departed.0);
+        });
     }
 }
 
@@ -399,12 +416,16 @@ impl Handler<CountSessions> for HomeShard {
     }
 }
 
-impl Handler<SessionAt> for HomeShard {
+impl Handler<FindSessionByJid> for HomeShard {
     type Result = Option<SessionId>;
 
-    fn handle(&mut self, SessionAt(client): SessionAt, _: &mut Self::Context) -> Self::Result {
+    fn handle(
+        &mut self,
+        FindSessionByJid(client): FindSessionByJid,
+        _: &mut Self::Context,
+    ) -> Self::Result {
         let account = self.local.slots.of(&client.bare())?;
-        let registering = || account.home.waiting.registration(&client);
+        let registering = || account.home.queue.registration(&client);
         account
             .home
             .account
@@ -413,10 +434,10 @@ impl Handler<SessionAt> for HomeShard {
     }
 }
 
-impl Handler<WaitsForNodes> for HomeShard {
+impl Handler<CheckPendingPeerWork> for HomeShard {
     type Result = bool;
 
-    fn handle(&mut self, _: WaitsForNodes, _: &mut Self::Context) -> bool {
+    fn handle(&mut self, _: CheckPendingPeerWork, _: &mut Self::Context) -> bool {
         let remote = self.local.remote.as_ref();
         remote.is_some_and(|remote| remote.is_sending())
     }
@@ -431,12 +452,12 @@ fn random_resource() -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::{MIN_MESSAGES_PER_TURN, turn};
+    use super::{MIN_MESSAGES_PER_TURN, messages_per_turn};
 
     #[test]
     fn turn_length_grows_with_the_number_of_queued_messages() {
-        assert_eq!(turn(0), MIN_MESSAGES_PER_TURN);
-        assert_eq!(turn(-1), MIN_MESSAGES_PER_TURN);
-        assert_eq!(turn(4_000), 1_000);
+        assert_eq!(messages_per_turn(0), MIN_MESSAGES_PER_TURN);
+        assert_eq!(messages_per_turn(-1), MIN_MESSAGES_PER_TURN);
+        assert_eq!(messages_per_turn(4_000), 1_000);
     }
 }

@@ -1,13 +1,13 @@
 //! Handles the result of loading an account from the store.
 
-use rookery_accounts::{Context, Input, PendingSteps};
+use rookery_accounts::{AccountContext, AccountInput, PendingSteps};
 use rookery_stanza::BareJid;
 use rookery_stanza::Condition;
-use rookery_storage::Opening;
+use rookery_storage::EntityOpenOutcome;
 
 use super::LocalHomes;
 use super::message::AccountLoaded;
-use super::slots::SlotIndex;
+use super::slots::HomeSlotIndex;
 
 impl LocalHomes {
     /// Continues with a loaded account, or handles the failure.
@@ -21,12 +21,12 @@ impl LocalHomes {
         };
         slot.home.scheduler.end_opening();
         let kept = |(opening, debt)| match opening {
-            Opening::Found(state, tail) => {
-                let kept = self.rules.features.keep(&state.data)?;
+            EntityOpenOutcome::Found(state, tail) => {
+                let kept = self.env.features.load_account_data(&state.data)?;
                 Ok(Ok((Some((state, kept, tail)), debt)))
             }
-            Opening::Missing => Ok(Ok((None, debt))),
-            Opening::Fenced { epoch } => Ok(Err(epoch)),
+            EntityOpenOutcome::Missing => Ok(Ok((None, debt))),
+            EntityOpenOutcome::Fenced { epoch } => Ok(Err(epoch)),
         };
         match state.and_then(kept) {
             Ok(Err(epoch)) => {
@@ -37,7 +37,7 @@ impl LocalHomes {
             }
             Ok(Ok((stored, debt))) => {
                 slot.home.loaded(stored, debt);
-                self.work(place, None, PendingSteps::new());
+                self.process_queue(place, None, PendingSteps::new());
             }
             Err(error) => {
                 tracing::warn!(%account, %error, "cannot load an account from the store");
@@ -48,14 +48,14 @@ impl LocalHomes {
 
     /// Handles a failed load of an account: refuses the queued inputs, and handles the unrefusable ones with the state
     /// in memory. The next input retries the load.
-    fn load_failed(&mut self, account: &BareJid, place: SlotIndex) {
+    fn load_failed(&mut self, account: &BareJid, place: HomeSlotIndex) {
         let Some(slot) = self.slots.get_mut(place) else {
             return;
         };
-        let cx = Context {
-            rules: &self.rules,
+        let cx = AccountContext {
+            env: &self.env,
             now: self.now,
-            promised: true,
+            must_be_durable: true,
             is_only_home: self.remote.is_none(),
         };
         if slot.is_leaving() {
@@ -63,17 +63,17 @@ impl LocalHomes {
             return;
         }
         if self.remote.is_some() && !slot.home.account.is_loaded() {
-            self.unread.insert(account.clone());
+            self.failed_loads.insert(account.clone());
         }
-        let (refused, handled) = slot.home.not_loaded(&cx);
+        let (refused, handled) = slot.home.load_failed(&cx);
         if slot.home.account.is_idle()
-            && slot.home.waiting.is_empty()
+            && slot.home.queue.is_empty()
             && !slot.home.account.is_loaded()
         {
             self.slots.remove(place);
         }
         for (input, cause) in refused {
-            if let (Input::Recall, Some(remote)) = (&input, &mut self.remote) {
+            if let (AccountInput::Recall, Some(remote)) = (&input, &mut self.remote) {
                 remote.returns.answer_recall(account, cause.source);
             }
             self.refuse(input, Condition::ResourceConstraint, cause.permit.as_ref());

@@ -5,59 +5,59 @@ use std::collections::BTreeSet;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 
-use rookery_accounts::{AccountEnv, Step};
-use rookery_delivery::Close;
+use rookery_accounts::{AccountEnv, AccountStep};
+use rookery_delivery::SessionCloseReason;
 use rookery_lifecycle::Clock;
 use rookery_stanza::BareJid;
 use tokio::runtime::Handle;
 
 use super::ShardDeps;
-use super::dispatcher::Dispatcher;
-use super::remote::ClusterState;
+use super::dispatcher::StanzaDispatcher;
+use super::remote::ShardClusterState;
 use super::revoked::RevokedLogins;
-use super::sessions::Sessions;
-use super::slots::Slots;
+use super::sessions::ShardSessions;
+use super::slots::HomeSlots;
 use super::store_jobs::StoreJobs;
-use super::tasks::Tasks;
-use crate::homes::Shards;
-use crate::metrics::Metrics;
+use super::tasks::ShardTasks;
+use crate::homes::ShardDirectory;
+use crate::metrics::RouterMetrics;
 
 /// The accounts of one shard whose home is on this node, with their dependencies.
 pub(super) struct LocalHomes {
-    pub(super) rules: Arc<AccountEnv>,
-    pub(super) shards: Arc<Shards>,
+    pub(super) env: Arc<AccountEnv>,
+    pub(super) shards: Arc<ShardDirectory>,
     pub(super) clock: Clock,
-    pub(super) metrics: Metrics,
-    pub(super) numbers: UniqueNumbers,
-    pub(super) slots: Slots,
-    pub(super) sessions: Sessions,
-    pub(super) dispatcher: Dispatcher,
+    pub(super) metrics: RouterMetrics,
+    pub(super) numbers: UniqueNumberGenerator,
+    pub(super) slots: HomeSlots,
+    pub(super) sessions: ShardSessions,
+    pub(super) dispatcher: StanzaDispatcher,
     pub(super) store: StoreJobs,
     pub(super) revoked: RevokedLogins,
     /// Accounts whose sessions are closed once all pending deliveries are sent.
-    pub(super) ending: Vec<(BareJid, Close)>,
+    pub(super) ending: Vec<(BareJid, SessionCloseReason)>,
     /// Accounts with delivery confirmations that could not be persisted.
-    pub(super) unnoted: BTreeSet<BareJid>,
+    pub(super) unpersisted: BTreeSet<BareJid>,
     /// Accounts that failed to load and have queued inputs.
-    pub(super) unread: BTreeSet<BareJid>,
+    pub(super) failed_loads: BTreeSet<BareJid>,
     /// Wall time at which the current actor message began, in unix milliseconds.
     pub(super) now: u64,
     /// An empty step, kept to reuse its allocation.
-    pub(super) scratch: Step,
+    pub(super) scratch: AccountStep,
     /// The cluster state; `None` on a single node.
-    pub(super) remote: Option<Box<ClusterState>>,
+    pub(super) remote: Option<Box<ShardClusterState>>,
 }
 
 /// Generates random, practically unique numbers.
 #[derive(Debug, Default)]
-pub(super) struct UniqueNumbers {
+pub(super) struct UniqueNumberGenerator {
     hasher: RandomState,
     count: u64,
 }
 
-// === impl UniqueNumbers ===
+// === impl UniqueNumberGenerator ===
 
-impl UniqueNumbers {
+impl UniqueNumberGenerator {
     pub(super) fn next(&mut self) -> u64 {
         self.count += 1;
         self.hasher.hash_one(self.count)
@@ -70,7 +70,7 @@ impl LocalHomes {
     pub(super) fn new(parts: ShardDeps) -> Self {
         let ShardDeps {
             index,
-            rules,
+            env: rules,
             entities,
             shards,
             scope,
@@ -78,10 +78,10 @@ impl LocalHomes {
             metrics,
             nodes,
         } = parts;
-        let mut numbers = UniqueNumbers::default();
+        let mut numbers = UniqueNumberGenerator::default();
         let (services, is_clustered) = (shards.services.clone(), nodes.is_some());
         let remote = nodes.map(|nodes| {
-            ClusterState::new(
+            ShardClusterState::new(
                 nodes,
                 services,
                 clock.clone(),
@@ -89,7 +89,7 @@ impl LocalHomes {
                 numbers.next(),
             )
         });
-        let tasks = Tasks {
+        let tasks = ShardTasks {
             // The store's answers are handled on this thread.
             scope: scope.on(Handle::current()),
             shards: Arc::clone(&shards),
@@ -97,21 +97,21 @@ impl LocalHomes {
             metrics: metrics.clone(),
         };
         Self {
-            slots: Slots::default(),
-            sessions: Sessions::new(metrics.clone()),
-            dispatcher: Dispatcher::new(Arc::clone(&rules), tasks.clone(), clock.clone()),
+            slots: HomeSlots::default(),
+            sessions: ShardSessions::new(metrics.clone()),
+            dispatcher: StanzaDispatcher::new(Arc::clone(&rules), tasks.clone(), clock.clone()),
             store: StoreJobs::new(entities, tasks, is_clustered),
-            rules,
+            env: rules,
             shards,
             clock,
             metrics,
             numbers,
             revoked: RevokedLogins::default(),
             ending: Vec::new(),
-            unnoted: BTreeSet::new(),
-            unread: BTreeSet::new(),
+            unpersisted: BTreeSet::new(),
+            failed_loads: BTreeSet::new(),
             now: 0,
-            scratch: Step::default(),
+            scratch: AccountStep::default(),
             remote: remote.map(Box::new),
         }
     }

@@ -4,29 +4,29 @@ use actix::Message;
 use bytes::Bytes;
 use rookery_accounts::{IqResult, JobResults, OwedSummary};
 use rookery_delivery::{
-    BindRefused, BindRequest, BoundResource, Close, Delivery, Envelope, NodeId, Permit,
-    Registration, Routed, SessionId, SessionKey,
+    BindRefused, BindRequest, BoundResource, CreditPermit, NodeId, PeerEnvelope, RoutedStanzas,
+    SessionCloseReason, SessionDelivery, SessionId, SessionKey, SessionRegistration,
 };
 use rookery_stanza::payload::client_state::ClientState;
 use rookery_stanza::{BareJid, Jid, RowId, Stanza};
-use rookery_storage::{Opening, StoreError};
+use rookery_storage::{EntityOpenOutcome, StoreError};
 use tokio::sync::oneshot;
 
-use super::slots::SlotIndex;
+use super::slots::HomeSlotIndex;
 
 /// A batch of stanzas that a client has sent.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-pub(crate) struct Submit {
+pub(crate) struct SubmitStanzas {
     pub(crate) session: SessionKey,
     pub(crate) batch: Vec<Stanza>,
-    pub(crate) permit: Permit,
+    pub(crate) permit: CreditPermit,
 }
 
 /// A client asks for a resource.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-pub(crate) struct Bind {
+pub(crate) struct BindSession {
     pub(crate) request: BindRequest,
     pub(crate) answer: oneshot::Sender<Result<BoundResource, BindRefused>>,
 }
@@ -34,28 +34,28 @@ pub(crate) struct Bind {
 /// A session has ended.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-pub(crate) struct Unbind {
+pub(crate) struct UnbindSession {
     pub(crate) session: SessionKey,
-    pub(crate) undelivered: Vec<Delivery>,
+    pub(crate) undelivered: Vec<SessionDelivery>,
 }
 
 /// A session has lost its connection, or has received messages while detached.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-pub(crate) struct Detached {
+pub(crate) struct SessionDetached {
     pub(crate) session: SessionKey,
-    pub(crate) waiting: Vec<Delivery>,
+    pub(crate) waiting: Vec<SessionDelivery>,
 }
 
 /// The client of a session is connected, and is active or inactive (XEP-0352).
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-pub(crate) struct Connected(pub(crate) SessionKey, pub(crate) ClientState);
+pub(crate) struct SessionConnected(pub(crate) SessionKey, pub(crate) ClientState);
 
 /// A client has confirmed that it received these stored messages.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-pub(crate) struct Confirmed {
+pub(crate) struct MessagesConfirmed {
     pub(crate) session: SessionKey,
     pub(crate) rows: Vec<RowId>,
 }
@@ -67,25 +67,25 @@ pub(super) struct ConfirmationResult {
     pub(super) account: BareJid,
     pub(super) rows: Vec<RowId>,
     /// Whether the write succeeded.
-    pub(super) is_noted: bool,
+    pub(super) is_persisted: bool,
 }
 
 /// A batch of routed stanzas for accounts of the receiving shard, in order.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-pub(crate) struct Hop(pub(crate) Vec<Routed>);
+pub(crate) struct ShardBatch(pub(crate) Vec<RoutedStanzas>);
 
 /// Looks up the session that is bound to a full JID.
 #[derive(Debug, Message)]
 #[rtype(result = "Option<SessionId>")]
-pub(crate) struct SessionAt(pub(crate) Jid);
+pub(crate) struct FindSessionByJid(pub(crate) Jid);
 
 /// The result of loading an account: its data, the tail of its message log, and a summary of its unconfirmed messages.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(crate) struct AccountLoaded {
     pub(crate) account: BareJid,
-    pub(super) state: Result<(Opening, OwedSummary), StoreError>,
+    pub(super) state: Result<(EntityOpenOutcome, OwedSummary), StoreError>,
 }
 
 /// The results of finished store jobs.
@@ -97,7 +97,7 @@ pub(crate) struct JobsFinished(pub(super) Vec<JobFinished>);
 #[derive(Debug)]
 pub(super) struct JobFinished {
     /// The slot of the job's account.
-    pub(super) place: SlotIndex,
+    pub(super) slot_index: HomeSlotIndex,
     /// The job's unique number, so that another account that has since reused the slot ignores the result.
     pub(super) number: u64,
     pub(super) answers: JobResults,
@@ -109,38 +109,38 @@ pub(super) struct JobFinished {
 pub(crate) struct FeatureReply {
     pub(crate) request: Stanza,
     pub(crate) answer: IqResult,
-    pub(crate) permit: Option<Permit>,
+    pub(crate) permit: Option<CreditPermit>,
 }
 
 /// Closes all sessions.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-pub(crate) struct CloseAll(pub(crate) Close);
+pub(crate) struct CloseAllSessions(pub(crate) SessionCloseReason);
 
 /// Closes the sessions of an account and reloads its data.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-pub(crate) struct CloseAccount(pub(crate) BareJid, pub(crate) Close);
+pub(crate) struct CloseAccount(pub(crate) BareJid, pub(crate) SessionCloseReason);
 
 /// Peer messages from another node.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-pub(crate) struct FromNode {
+pub(crate) struct PeerMessageBatch {
     pub(crate) from: NodeId,
-    pub(crate) messages: Vec<Envelope>,
+    pub(crate) messages: Vec<PeerEnvelope>,
 }
 
 /// A session is about to move to another node, so deliveries to it must stop.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-pub(crate) struct Suspend(pub(crate) SessionKey);
+pub(crate) struct SuspendSession(pub(crate) SessionKey);
 
 /// A session has moved to this node.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(crate) struct SessionArrived {
     pub(crate) session: SessionKey,
-    pub(crate) written: Bytes,
+    pub(crate) serialized: Bytes,
 }
 
 /// A session has moved to another node.
@@ -153,9 +153,9 @@ pub(crate) struct SessionLeft(pub(crate) SessionKey);
 #[rtype(result = "()")]
 pub(crate) struct RestoreSession {
     pub(crate) session: SessionKey,
-    pub(crate) written: Bytes,
+    pub(crate) serialized: Bytes,
     /// The session's state, if an earlier version saved it in the account's legacy record.
-    pub(crate) known: Option<Registration>,
+    pub(crate) legacy_state: Option<SessionRegistration>,
 }
 
 /// The home of an account has left this node.
@@ -173,7 +173,7 @@ pub(crate) struct NodesChanged;
 #[rtype(result = "()")]
 pub(crate) struct NodeDown {
     pub(crate) node: NodeId,
-    pub(crate) unsettled: Vec<Envelope>,
+    pub(crate) unsettled: Vec<PeerEnvelope>,
 }
 
 /// A session crashed with its node. The current home of its account must be informed.
@@ -189,20 +189,20 @@ pub(crate) struct CountSessions;
 /// Asks a shard whether it has stanzas or home moves that wait for other nodes.
 #[derive(Debug, Message)]
 #[rtype(result = "bool")]
-pub(crate) struct WaitsForNodes;
+pub(crate) struct CheckPendingPeerWork;
 
-impl Hop {
+impl ShardBatch {
     /// The number of `<message/>` stanzas in the batch.
     pub(crate) fn messages(&self) -> i64 {
-        self.0.iter().map(Routed::messages).sum()
+        self.0.iter().map(RoutedStanzas::messages).sum()
     }
 }
 
 impl JobsFinished {
     /// The result of a single job.
-    pub(super) fn one(place: SlotIndex, number: u64, answers: JobResults) -> Self {
+    pub(super) fn one(place: HomeSlotIndex, number: u64, answers: JobResults) -> Self {
         Self(vec![JobFinished {
-            place,
+            slot_index: place,
             number,
             answers,
         }])

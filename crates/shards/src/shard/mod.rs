@@ -4,13 +4,13 @@
 //! Calls go downwards:
 //!
 //! * [`HomeShard`]: the mailbox, timers and metrics;
-//! * `NodeProtocol`: finds the home of an input, and moves homes between nodes;
+//! * `HomeRoutingProtocol`: finds the home of an input, and moves homes between nodes;
 //! * `LocalHomes`: runs the accounts whose home is here, with
-//!   * `Slots`: the accounts in memory;
-//!   * `Sessions`: the ports and batches of sessions;
-//!   * `Dispatcher`: routing to other accounts, shards and services;
+//!   * `HomeSlots`: the accounts in memory;
+//!   * `ShardSessions`: the ports and batches of sessions;
+//!   * `StanzaDispatcher`: routing to other accounts, shards and services;
 //!   * `StoreJobs`: reads and writes in the background;
-//!   * `ClusterState`: remote homes, moves and failed nodes.
+//!   * `ShardClusterState`: remote homes, moves and failed nodes.
 
 mod absent;
 mod appends;
@@ -43,21 +43,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rookery_accounts::AccountEnv;
-use rookery_delivery::{Nodes, Routed};
+use rookery_delivery::{ClusterNodes, RoutedStanzas};
 use rookery_lifecycle::{Clock, TaskScope};
-use rookery_storage::Entities;
+use rookery_storage::EntityStorage;
 
-use crate::homes::Shards;
-use crate::metrics::{Actor, Mailbox, Metrics};
+use crate::homes::ShardDirectory;
+use crate::metrics::{MeasuredQueue, RouterMetrics, StateMachineLabel};
 
 use local_homes::LocalHomes;
 pub(crate) use message::{
-    Bind, CloseAccount, CloseAll, Confirmed, Connected, CountSessions, Detached, FromNode,
-    HomeMoved, Hop, NodeDown, NodesChanged, RestoreSession, SessionArrived, SessionAt, SessionLeft,
-    SessionLost, Submit, Suspend, Unbind, WaitsForNodes,
+    BindSession, CheckPendingPeerWork, CloseAccount, CloseAllSessions, CountSessions,
+    FindSessionByJid, HomeMoved, MessagesConfirmed, NodeDown, NodesChanged, PeerMessageBatch,
+    RestoreSession, SessionArrived, SessionConnected, SessionDetached, SessionLeft, SessionLost,
+    ShardBatch, SubmitStanzas, SuspendSession, UnbindSession,
 };
-use remote::NodeProtocol;
-use todo::FollowUp;
+use remote::HomeRoutingProtocol;
+use todo::ShardFollowUp;
 
 /// How often the shard checks for sessions that do not unbind, and for idle accounts.
 const TICK_INTERVAL: Duration = Duration::from_secs(1);
@@ -79,13 +80,13 @@ pub(crate) struct HomeShard {
 /// The dependencies of a shard.
 pub(crate) struct ShardDeps {
     pub(crate) index: usize,
-    pub(crate) rules: Arc<AccountEnv>,
-    pub(crate) entities: Entities,
-    pub(crate) shards: Arc<Shards>,
+    pub(crate) env: Arc<AccountEnv>,
+    pub(crate) entities: EntityStorage,
+    pub(crate) shards: Arc<ShardDirectory>,
     pub(crate) scope: TaskScope,
     pub(crate) clock: Clock,
-    pub(crate) metrics: Metrics,
-    pub(crate) nodes: Option<Arc<dyn Nodes>>,
+    pub(crate) metrics: RouterMetrics,
+    pub(crate) nodes: Option<Arc<dyn ClusterNodes>>,
 }
 
 /// A sample of a shard's gauges.
@@ -94,7 +95,7 @@ struct GaugeSample {
     accounts: usize,
     waiting: usize,
     /// The longest input queue of any account.
-    most_waiting: usize,
+    longest_queue: usize,
     messages: i64,
 }
 
@@ -110,9 +111,9 @@ impl HomeShard {
         }
     }
 
-    fn protocol(&mut self) -> NodeProtocol<'_> {
+    fn protocol(&mut self) -> HomeRoutingProtocol<'_> {
         let local = &mut self.local;
-        NodeProtocol { local }
+        HomeRoutingProtocol { local }
     }
 
     /// Runs periodic maintenance: expires sessions that did not unbind, repeats close requests and unloads idle
@@ -121,10 +122,13 @@ impl HomeShard {
         for (session, reason) in self.local.sessions.take_closing() {
             self.local.close(session, reason);
         }
-        (self.local.sessions).sweep(self.local.clock.now(), &mut self.local.dispatcher.todo);
+        (self.local.sessions).sweep(
+            self.local.clock.now(),
+            &mut self.local.dispatcher.follow_ups,
+        );
         self.local.revoked.forget(self.local.now);
-        self.local.confirm_again();
-        for account in std::mem::take(&mut self.local.unread) {
+        self.local.retry_confirmations();
+        for account in std::mem::take(&mut self.local.failed_loads) {
             self.local.resume_account(&account);
         }
         self.protocol().sweep_remote();
@@ -136,16 +140,11 @@ impl HomeShard {
 
     /// Updates the gauges.
     fn measure(&mut self) {
-        let waiting = || {
-            self.local
-                .slots
-                .watched()
-                .map(|slot| slot.home.waiting.len())
-        };
+        let waiting = || self.local.slots.watched().map(|slot| slot.home.queue.len());
         let now = GaugeSample {
             accounts: self.local.slots.len(),
             waiting: waiting().sum(),
-            most_waiting: waiting().max().unwrap_or_default(),
+            longest_queue: waiting().max().unwrap_or_default(),
             messages: self.messages(),
         };
         let before = std::mem::replace(&mut self.measured, now);
@@ -154,11 +153,19 @@ impl HomeShard {
             signed(now).saturating_sub(signed(before))
         };
         let accounts = change(now.accounts, before.accounts);
-        self.local.metrics.actors.of(Actor::Account).add(accounts);
+        self.local
+            .metrics
+            .actors
+            .of(StateMachineLabel::Account)
+            .add(accounts);
         let waiting = change(now.waiting, before.waiting);
-        self.local.metrics.waiting.of(Mailbox::Account).add(waiting);
-        let most = &self.local.metrics.most_waiting;
-        most.change(before.most_waiting, now.most_waiting);
+        self.local
+            .metrics
+            .waiting
+            .of(MeasuredQueue::Account)
+            .add(waiting);
+        let most = &self.local.metrics.longest_queue;
+        most.change(before.longest_queue, now.longest_queue);
         self.local
             .metrics
             .in_flight
@@ -180,26 +187,32 @@ impl HomeShard {
     /// Runs all follow-up work, and sends the resulting batches.
     fn finish(&mut self) {
         loop {
-            while let Some(todo) = self.local.dispatcher.todo.pop_front() {
+            while let Some(todo) = self.local.dispatcher.follow_ups.pop_front() {
                 match todo {
-                    FollowUp::Receive(routed) => self.receive(routed),
-                    FollowUp::Input(account, input, permit) => {
+                    ShardFollowUp::Receive(routed) => self.receive(routed),
+                    ShardFollowUp::Input(account, input, permit) => {
                         self.protocol().input(&account, input, permit);
                     }
-                    FollowUp::Resend(account, batch) => self.protocol().send_again(&account, batch),
-                    FollowUp::Loaded(loaded) => self.local.loaded(*loaded),
-                    FollowUp::Written(written) => self.local.written(written),
-                    FollowUp::Noted(noted) => self.local.noted(*noted),
-                    FollowUp::Replied(replied) => self.local.dispatcher.replied(*replied),
+                    ShardFollowUp::Resend(account, batch) => {
+                        self.protocol().reroute_deliveries(&account, batch);
+                    }
+                    ShardFollowUp::Loaded(loaded) => self.local.loaded(*loaded),
+                    ShardFollowUp::Written(written) => self.local.written(written),
+                    ShardFollowUp::ConfirmationFailed(noted) => {
+                        self.local.handle_confirmation_result(*noted);
+                    }
+                    ShardFollowUp::Replied(replied) => self.local.dispatcher.replied(*replied),
                 }
             }
-            self.local.hand_over();
-            self.local.dispatcher.send_hops();
+            self.local.flush_sessions();
+            self.local.dispatcher.send_batches();
             if let Some(remote) = &mut self.local.remote {
-                remote.send_back();
+                remote.send_returns();
             }
             // Finish pending deliveries before any session is closed.
-            if !self.local.dispatcher.todo.is_empty() || !self.local.sessions.touched.is_empty() {
+            if !self.local.dispatcher.follow_ups.is_empty()
+                || !self.local.sessions.unflushed.is_empty()
+            {
                 continue;
             }
             self.local.store.run_existence_checks();
@@ -211,22 +224,24 @@ impl HomeShard {
             }
             for (account, reason) in std::mem::take(&mut self.local.ending) {
                 self.local.close_account(&account, reason);
-                self.local
-                    .store
-                    .tell_contacts(account, &self.local.rules, &self.local.clock);
+                self.local.store.notify_contacts_if_removed(
+                    account,
+                    &self.local.env,
+                    &self.local.clock,
+                );
             }
         }
     }
 
     /// Routes stanzas that this shard or another one has addressed to this shard's accounts.
-    fn receive(&mut self, routed: Routed) {
+    fn receive(&mut self, routed: RoutedStanzas) {
         self.protocol()
-            .receive_by(routed.content, routed.permit.into());
+            .route_stanzas(routed.content, routed.permit.into());
     }
 }
 
 /// Shrinks a map that is less than a quarter full.
-fn give_back<K: Eq + Hash, V, S: BuildHasher>(map: &mut HashMap<K, V, S>) {
+fn shrink_if_sparse<K: Eq + Hash, V, S: BuildHasher>(map: &mut HashMap<K, V, S>) {
     if map.len() < map.capacity() / 4 {
         map.shrink_to(map.len() * 2);
     }

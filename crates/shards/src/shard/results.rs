@@ -8,14 +8,16 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use rookery_delivery::{Custody, Delivery, Limit, Permit, RejectReason, SessionPort};
-use rookery_extension::{ResultSink, ResultStream};
+use rookery_delivery::{
+    BatchRejectReason, CreditPermit, ExceededLimit, SessionDelivery, SessionPort, StanzaCustody,
+};
+use rookery_extension::{ResultMessageSink, ResultMessageStream};
 use rookery_stanza::{BareJid, Condition, Stanza, StanzaError};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 
 use super::message::FeatureReply;
-use super::{FollowUp, LocalHomes};
+use super::{LocalHomes, ShardFollowUp};
 
 /// Maximum bytes of query results queued for a client. About one page of chat messages, and far below the limit that
 /// closes a session.
@@ -47,7 +49,7 @@ const MAX_QUEUED_QUERIES: usize = 64;
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Sends query results to one session.
-pub(super) struct ResultSender {
+pub(super) struct QueryResultSender {
     /// Weak, so that a query does not keep the session alive.
     port: Weak<dyn SessionPort>,
 }
@@ -58,8 +60,8 @@ impl LocalHomes {
         &mut self,
         account: &BareJid,
         request: Stanza,
-        results: ResultStream,
-        permit: Option<&Permit>,
+        results: ResultMessageStream,
+        permit: Option<&CreditPermit>,
     ) {
         let slot = self.slots.of(account);
         let asker = slot
@@ -74,11 +76,11 @@ impl LocalHomes {
             .get_or_insert_with(|| Arc::new(Semaphore::new(1)));
         // Each queued query holds a clone of the semaphore, so its reference count is the number of queries.
         if Arc::strong_count(turn) > MAX_QUEUED_QUERIES {
-            self.metrics.shared.exceeded(Limit::Tasks);
+            self.metrics.shared.count_exceeded(ExceededLimit::Tasks);
             let error = Condition::ResourceConstraint.into();
             return self.dispatcher.bounce(&request, &error, permit);
         }
-        let (turn, reader) = (Arc::clone(turn), ResultSender::new(&port.port));
+        let (turn, reader) = (Arc::clone(turn), QueryResultSender::new(&port.port));
         let (shards, index) = self.store.tasks.address();
         let (asked, permit) = (request.clone(), permit.cloned());
         let task = async move {
@@ -90,12 +92,12 @@ impl LocalHomes {
                 answer,
                 permit,
             };
-            shards.tell(index, replied).await;
+            shards.send_to_shard(index, replied).await;
         };
         if !self.store.tasks.spawn("results", task) {
             self.dispatcher
-                .todo
-                .push_back(FollowUp::Replied(Box::new(FeatureReply {
+                .follow_ups
+                .push_back(ShardFollowUp::Replied(Box::new(FeatureReply {
                     request,
                     answer: Err(Condition::ResourceConstraint.into()),
                     permit: None,
@@ -104,9 +106,9 @@ impl LocalHomes {
     }
 }
 
-// === impl ResultSender ===
+// === impl QueryResultSender ===
 
-impl ResultSender {
+impl QueryResultSender {
     pub(super) fn new(port: &Arc<dyn SessionPort>) -> Self {
         Self {
             port: Arc::downgrade(port),
@@ -114,12 +116,16 @@ impl ResultSender {
     }
 
     /// Sends a batch of results to the session as soon as its queue has room.
-    async fn hand_over(&self, mut batch: Vec<Delivery>, bytes: usize) -> Result<(), StanzaError> {
+    async fn send_batch(
+        &self,
+        mut batch: Vec<SessionDelivery>,
+        bytes: usize,
+    ) -> Result<(), StanzaError> {
         let (mut least, mut since) = (usize::MAX, Instant::now());
         let mut pause = MIN_POLL_DELAY;
         loop {
             let port = self.port.upgrade().ok_or_else(gone)?;
-            let (queued, is_away) = (port.queued(), port.is_away());
+            let (queued, is_away) = (port.queued(), port.is_detached());
             let mark = if is_away {
                 DETACHED_HIGH_WATER_BYTES
             } else {
@@ -128,7 +134,7 @@ impl ResultSender {
             if queued < LOW_WATER_BYTES || queued.saturating_add(bytes) <= mark {
                 match port.deliver(batch) {
                     Ok(()) => return Ok(()),
-                    Err(refused) if refused.why == RejectReason::Busy => batch = refused.batch,
+                    Err(refused) if refused.why == BatchRejectReason::Busy => batch = refused.batch,
                     Err(_) => return Err(gone()),
                 }
             } else if is_away {
@@ -147,7 +153,7 @@ impl ResultSender {
     }
 }
 
-impl ResultSink for ResultSender {
+impl ResultMessageSink for QueryResultSender {
     fn send<'a>(
         &'a mut self,
         results: &'a mut (dyn Iterator<Item = Stanza> + Send),
@@ -162,7 +168,7 @@ impl ResultSink for ResultSender {
                     bytes = bytes.saturating_add(next.size());
                     batch.push(copy(next));
                 }
-                self.hand_over(batch, bytes).await?;
+                self.send_batch(batch, bytes).await?;
             }
             Ok(())
         }
@@ -171,10 +177,10 @@ impl ResultSink for ResultSender {
 }
 
 /// Wraps a result as a delivery that may be lost.
-fn copy(stanza: Stanza) -> Delivery {
-    Delivery {
+fn copy(stanza: Stanza) -> SessionDelivery {
+    SessionDelivery {
         stanza,
-        custody: Custody::Copy(None),
+        custody: StanzaCustody::Copy(None),
         since: None,
     }
 }

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use rookery_accounts::{Account, Home, PendingSteps, Turn};
-use rookery_delivery::{InFlight, NodeId, Permit, SessionId};
+use rookery_accounts::{Account, AccountHome, AccountTurn, PendingSteps};
+use rookery_delivery::{CreditPermit, InFlightCounter, NodeId, SessionId};
 use rookery_stanza::BareJid;
 use tokio::sync::RwLock;
 
@@ -14,13 +14,13 @@ pub(super) struct HomeClusterState {
     /// The epoch of a newer home that has opened the account's message log; 0 if none was seen.
     pub(super) fenced_by: u64,
     /// The registrations that the home waits for; `None` once all sessions of the account have registered.
-    pub(super) gathering: Option<PendingRegistrations>,
+    pub(super) pending_registrations: Option<PendingRegistrations>,
     /// Counts the stanzas in flight from local sessions.
-    pub(super) sent: InFlight,
+    pub(super) sent: InFlightCounter,
     /// Whether session state has changed and must be sent to the sessions' nodes.
     pub(super) is_changed: bool,
     /// The senders' credit for the inputs that changed session state, held until that state has been sent.
-    pub(super) changed: Vec<Permit>,
+    pub(super) changed: Vec<CreditPermit>,
 }
 
 /// The session registrations that a new home waits for.
@@ -29,15 +29,15 @@ pub(super) struct PendingRegistrations {
     /// The nodes that have yet to register their sessions of the account.
     pub(super) nodes: BTreeSet<NodeId>,
     /// The sessions that have registered, or have ended.
-    pub(super) known: BTreeSet<SessionId>,
+    pub(super) registered: BTreeSet<SessionId>,
     /// When the home began to wait, in unix milliseconds.
     pub(super) since: u64,
 }
 
 /// The home of an account on this node.
 #[derive(Debug)]
-pub(super) struct Slot {
-    pub(super) home: Home,
+pub(super) struct HomeSlot {
+    pub(super) home: AccountHome,
     /// Since when the home has been idle, in unix milliseconds.
     pub(super) idle_since: u64,
     /// Whether the home is on the list that the idle sweep checks.
@@ -48,10 +48,10 @@ pub(super) struct Slot {
     shared: Option<Box<HomeClusterState>>,
 }
 
-impl Slot {
+impl HomeSlot {
     pub(super) fn new(jid: BareJid, ingress: u64) -> Self {
         Self {
-            home: Home::new(Account::new(jid, ingress)),
+            home: AccountHome::new(Account::new(jid, ingress)),
             idle_since: 0,
             watched: false,
             confirming: None,
@@ -61,8 +61,8 @@ impl Slot {
 
     /// Begins a batch of inputs, unless running store jobs must finish first. The batch admits no input while sessions
     /// are registering.
-    pub(super) fn begin(&mut self, steps: PendingSteps) -> Option<Turn> {
-        let is_gathering = self.is_gathering();
+    pub(super) fn begin(&mut self, steps: PendingSteps) -> Option<AccountTurn> {
+        let is_gathering = self.awaits_registrations();
         self.home.scheduler.begin(steps, is_gathering)
     }
 
@@ -77,24 +77,24 @@ impl Slot {
     }
 
     /// Whether the home may handle more inputs while its store jobs are still running.
-    pub(super) fn takes_more(&self) -> bool {
-        self.may_begin() && self.home.scheduler.takes_more()
+    pub(super) fn admits_concurrent_inputs(&self) -> bool {
+        self.may_begin() && self.home.scheduler.admits_concurrent_inputs()
     }
 
     /// Whether the cluster lets the home handle inputs: it is neither leaving nor waiting for session registrations.
     pub(super) fn may_begin(&self) -> bool {
-        !self.is_leaving() && !self.is_gathering()
+        !self.is_leaving() && !self.awaits_registrations()
     }
 
     /// Whether the home waits for other nodes to register their sessions of the account.
-    pub(super) fn is_gathering(&self) -> bool {
+    pub(super) fn awaits_registrations(&self) -> bool {
         let shared = self.shared.as_ref();
-        shared.is_some_and(|shared| shared.gathering.is_some())
+        shared.is_some_and(|shared| shared.pending_registrations.is_some())
     }
 
     /// Whether the home's inputs wait for sessions to register or to move.
     pub(super) fn waits_for_nodes(&self) -> bool {
-        self.is_gathering() || self.home.account.has_suspended()
+        self.awaits_registrations() || self.home.account.has_suspended()
     }
 
     /// Whether all sessions of the account are known.
@@ -109,17 +109,21 @@ impl Slot {
 
     /// Whether the account can be unloaded: it has no session, no queued input and no pending store work.
     pub(super) fn is_idle(&self) -> bool {
-        self.is_done() && !self.home.account.has_unnoted() && self.home.account.is_idle()
+        self.is_done()
+            && !self.home.account.has_unpersisted_confirmations()
+            && self.home.account.is_idle()
     }
 
     /// Whether the home has no pending store work, and so can move to another node.
     pub(super) fn may_leave(&self) -> bool {
-        !self.home.scheduler.is_busy() && !self.confirms()
+        !self.home.scheduler.is_busy() && !self.is_persisting_confirmations()
     }
 
     /// Whether the home has no queued input and no pending store work.
     pub(super) fn is_done(&self) -> bool {
-        !self.home.scheduler.is_busy() && self.home.waiting.is_empty() && !self.confirms()
+        !self.home.scheduler.is_busy()
+            && self.home.queue.is_empty()
+            && !self.is_persisting_confirmations()
     }
 
     /// The lock that makes reads of unconfirmed messages wait for pending confirmation writes.
@@ -128,15 +132,15 @@ impl Slot {
     }
 
     /// Whether a write of delivery confirmations is pending.
-    pub(super) fn confirms(&self) -> bool {
+    pub(super) fn is_persisting_confirmations(&self) -> bool {
         let confirming = self.confirming.as_ref();
         confirming.is_some_and(|lock| lock.try_write().is_err())
     }
 
     /// Marks the home as idle, and frees spare memory.
-    pub(super) fn rest(&mut self, now: u64) {
+    pub(super) fn mark_idle(&mut self, now: u64) {
         self.idle_since = now;
-        self.home.waiting.shrink();
+        self.home.queue.shrink();
         // Drop the lock if no task holds it.
         self.confirming.take_if(|lock| Arc::strong_count(lock) == 1);
     }

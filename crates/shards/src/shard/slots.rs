@@ -4,40 +4,40 @@ use std::collections::HashMap;
 use std::time::Instant;
 
 use rookery_accounts::QueuedInput;
-use rookery_delivery::Source;
+use rookery_delivery::InputSource;
 use rookery_stanza::BareJid;
 
-use super::slot::Slot;
+use super::slot::HomeSlot;
 
 /// The index of an account's slot. Valid while one input is handled; the slot of an unloaded account may be reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct SlotIndex(u32);
+pub(super) struct HomeSlotIndex(u32);
 
 /// The accounts of a shard.
 #[derive(Debug, Default)]
-pub(super) struct Slots {
-    places: HashMap<BareJid, SlotIndex>,
+pub(super) struct HomeSlots {
+    indices: HashMap<BareJid, HomeSlotIndex>,
     /// The slots by index. Each is boxed, so that empty slots are small.
-    list: Vec<Option<Box<Slot>>>,
-    free: Vec<SlotIndex>,
+    list: Vec<Option<Box<HomeSlot>>>,
+    free: Vec<HomeSlotIndex>,
     /// Caches the last two lookups. A batch is mostly for one account, and an IQ request goes to a second one and
     /// back.
-    last: [Option<SlotIndex>; 2],
+    last: [Option<HomeSlotIndex>; 2],
     /// Accounts that were active since the last [`sweep`](Self::sweep), wait for the store, or have no session. The
     /// others hold no messages and cannot be unloaded, so sweeps skip them.
-    watched: Vec<SlotIndex>,
+    watched: Vec<HomeSlotIndex>,
 }
 
-impl Slots {
+impl HomeSlots {
     /// Looks up the index of an account.
-    pub(super) fn find(&mut self, account: &BareJid) -> Option<SlotIndex> {
-        let is_it = |slot: &Slot| slot.home.account.jid() == account;
+    pub(super) fn find(&mut self, account: &BareJid) -> Option<HomeSlotIndex> {
+        let is_it = |slot: &HomeSlot| slot.home.account.jid() == account;
         for place in self.last.into_iter().flatten() {
             if self.get(place).is_some_and(is_it) {
                 return Some(place);
             }
         }
-        let found = self.places.get(account).copied();
+        let found = self.indices.get(account).copied();
         if found.is_some() {
             self.last = [found, self.last[0]];
         }
@@ -45,27 +45,27 @@ impl Slots {
     }
 
     /// The account at an index.
-    pub(super) fn get(&self, place: SlotIndex) -> Option<&Slot> {
+    pub(super) fn get(&self, place: HomeSlotIndex) -> Option<&HomeSlot> {
         self.list.get(place.0 as usize)?.as_deref()
     }
 
     /// The account at an index.
-    pub(super) fn get_mut(&mut self, place: SlotIndex) -> Option<&mut Slot> {
+    pub(super) fn get_mut(&mut self, place: HomeSlotIndex) -> Option<&mut HomeSlot> {
         self.list.get_mut(place.0 as usize)?.as_deref_mut()
     }
 
     /// Looks up the slot of the account with this JID.
-    pub(super) fn of(&mut self, account: &BareJid) -> Option<&mut Slot> {
+    pub(super) fn of(&mut self, account: &BareJid) -> Option<&mut HomeSlot> {
         let place = self.find(account)?;
         self.get_mut(place)
     }
 
     pub(super) fn len(&self) -> usize {
-        self.places.len()
+        self.indices.len()
     }
 
     /// The accounts that may hold messages.
-    pub(super) fn watched(&self) -> impl Iterator<Item = &Slot> {
+    pub(super) fn watched(&self) -> impl Iterator<Item = &HomeSlot> {
         self.watched.iter().filter_map(|place| self.get(*place))
     }
 
@@ -73,21 +73,21 @@ impl Slots {
     /// whether the home waits for other nodes, and from the stanza's source.
     pub(super) fn take_overdue(
         &mut self,
-        before: impl Fn(bool, Source) -> Instant,
+        before: impl Fn(bool, InputSource) -> Instant,
     ) -> Vec<QueuedInput> {
         let mut overdue = Vec::new();
         for place in &self.watched {
             let slot = self.list.get_mut(place.0 as usize);
             if let Some(slot) = slot.and_then(Option::as_deref_mut) {
                 let waits = slot.waits_for_nodes();
-                overdue.extend(slot.home.waiting.take_overdue(|it| before(waits, it)));
+                overdue.extend(slot.home.queue.take_overdue(|it| before(waits, it)));
             }
         }
         overdue
     }
 
     /// Marks an account as active.
-    pub(super) fn watch(&mut self, place: SlotIndex) {
+    pub(super) fn watch(&mut self, place: HomeSlotIndex) {
         let slot = self.list.get_mut(place.0 as usize);
         if let Some(slot) = slot.and_then(Option::as_deref_mut)
             && !std::mem::replace(&mut slot.watched, true)
@@ -114,28 +114,28 @@ impl Slots {
         });
         watched.shrink_to(watched.len() * 2);
         self.watched = watched;
-        super::give_back(&mut self.places);
+        super::shrink_if_sparse(&mut self.indices);
     }
 
     /// Adds an account that is not in memory.
-    pub(super) fn add(&mut self, slot: Slot) -> SlotIndex {
+    pub(super) fn add(&mut self, slot: HomeSlot) -> HomeSlotIndex {
         let account = slot.home.account.jid().clone();
         let slot = Some(Box::new(slot));
         let place = self.free.pop().unwrap_or_else(|| {
             self.list.push(None);
-            SlotIndex(u32::try_from(self.list.len() - 1).unwrap_or(u32::MAX))
+            HomeSlotIndex(u32::try_from(self.list.len() - 1).unwrap_or(u32::MAX))
         });
         if let Some(free) = self.list.get_mut(place.0 as usize) {
             *free = slot;
         }
-        self.places.insert(account, place);
+        self.indices.insert(account, place);
         place
     }
 
     /// Unloads an account.
-    pub(super) fn remove(&mut self, place: SlotIndex) {
+    pub(super) fn remove(&mut self, place: HomeSlotIndex) {
         if let Some(slot) = self.list.get_mut(place.0 as usize).and_then(Option::take) {
-            self.places.remove(slot.home.account.jid());
+            self.indices.remove(slot.home.account.jid());
             // The next sweep frees a watched slot.
             if !slot.watched {
                 self.free.push(place);
@@ -152,13 +152,13 @@ mod tests {
         BareJid::parse(name).unwrap()
     }
 
-    fn slot(name: &str) -> Slot {
-        Slot::new(account(name), 1)
+    fn slot(name: &str) -> HomeSlot {
+        HomeSlot::new(account(name), 1)
     }
 
     #[test]
     fn an_account_keeps_its_slot_until_it_is_removed() {
-        let mut slots = Slots::default();
+        let mut slots = HomeSlots::default();
         let juliet = slots.add(slot("juliet@example.com"));
         let romeo = slots.add(slot("romeo@example.com"));
         for _ in 0..2 {
@@ -175,7 +175,7 @@ mod tests {
 
     #[test]
     fn idle_accounts_are_swept_after_their_deadline() {
-        let mut slots = Slots::default();
+        let mut slots = HomeSlots::default();
         let place = slots.add(slot("juliet@example.com"));
         slots.watch(place);
         slots.get_mut(place).unwrap().idle_since = 100;
@@ -187,7 +187,7 @@ mod tests {
 
     #[test]
     fn a_watched_slot_is_not_reused_before_the_sweep() {
-        let mut slots = Slots::default();
+        let mut slots = HomeSlots::default();
         let place = slots.add(slot("juliet@example.com"));
         slots.watch(place);
         slots.remove(place);

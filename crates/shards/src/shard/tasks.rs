@@ -2,22 +2,22 @@
 
 use std::sync::Arc;
 
-use rookery_delivery::Limit;
+use rookery_delivery::ExceededLimit;
 use rookery_lifecycle::TaskScope;
 
-use crate::homes::Shards;
-use crate::metrics::Metrics;
+use crate::homes::ShardDirectory;
+use crate::metrics::RouterMetrics;
 
 /// Starts the background tasks of one shard, and holds the address that they report to.
 #[derive(Clone)]
-pub(super) struct Tasks {
+pub(super) struct ShardTasks {
     pub(super) scope: TaskScope,
-    pub(super) shards: Arc<Shards>,
+    pub(super) shards: Arc<ShardDirectory>,
     pub(super) index: usize,
-    pub(super) metrics: Metrics,
+    pub(super) metrics: RouterMetrics,
 }
 
-impl Tasks {
+impl ShardTasks {
     /// Starts a background task. If too many are running, counts the refusal and returns false.
     pub(super) fn spawn(
         &self,
@@ -37,13 +37,13 @@ impl Tasks {
     }
 
     /// All shards, and the index of this one.
-    pub(super) fn address(&self) -> (Arc<Shards>, usize) {
+    pub(super) fn address(&self) -> (Arc<ShardDirectory>, usize) {
         (Arc::clone(&self.shards), self.index)
     }
 
     fn count(&self, is_started: bool) -> bool {
         if !is_started {
-            self.metrics.shared.exceeded(Limit::Tasks);
+            self.metrics.shared.count_exceeded(ExceededLimit::Tasks);
         }
         is_started
     }

@@ -2,8 +2,10 @@
 
 use std::collections::VecDeque;
 
-use rookery_accounts::Input;
-use rookery_delivery::{Delivery, Permit, RejectReason, Routed, SessionId, SessionKey};
+use rookery_accounts::AccountInput;
+use rookery_delivery::{
+    BatchRejectReason, CreditPermit, RoutedStanzas, SessionDelivery, SessionId, SessionKey,
+};
 use rookery_stanza::BareJid;
 
 use super::message::{AccountLoaded, ConfirmationResult, FeatureReply, JobsFinished};
@@ -11,33 +13,33 @@ use super::message::{AccountLoaded, ConfirmationResult, FeatureReply, JobsFinish
 /// An item of follow-up work. Rare variants are boxed, because every locally routed stanza is moved through this
 /// type.
 #[derive(Debug)]
-pub(super) enum FollowUp {
+pub(super) enum ShardFollowUp {
     /// Route stanzas to accounts of this shard.
-    Receive(Routed),
+    Receive(RoutedStanzas),
     /// Pass an input to an account.
-    Input(BareJid, Input, Option<Permit>),
+    Input(BareJid, AccountInput, Option<CreditPermit>),
     /// Reroute the unsent deliveries of a session that has moved to another node.
-    Resend(BareJid, Vec<Delivery>),
+    Resend(BareJid, Vec<SessionDelivery>),
     /// Report the failure of an account load that could not be started.
     Loaded(Box<AccountLoaded>),
     /// Report the failure of store jobs that could not be started.
     Written(JobsFinished),
     /// Report the failure of a confirmation write that could not be started.
-    Noted(Box<ConfirmationResult>),
+    ConfirmationFailed(Box<ConfirmationResult>),
     /// Route a feature's answer to an IQ request.
     Replied(Box<FeatureReply>),
 }
 
 /// The queue of a shard's follow-up work.
 #[derive(Debug, Default)]
-pub(super) struct FollowUps(VecDeque<FollowUp>);
+pub(super) struct FollowUpQueue(VecDeque<ShardFollowUp>);
 
-impl FollowUps {
-    pub(super) fn push_back(&mut self, todo: FollowUp) {
+impl FollowUpQueue {
+    pub(super) fn push_back(&mut self, todo: ShardFollowUp) {
         self.0.push_back(todo);
     }
 
-    pub(super) fn pop_front(&mut self) -> Option<FollowUp> {
+    pub(super) fn pop_front(&mut self) -> Option<ShardFollowUp> {
         self.0.pop_front()
     }
 
@@ -50,23 +52,23 @@ impl FollowUps {
         &mut self,
         account: &BareJid,
         session: SessionId,
-        batch: Vec<Delivery>,
+        batch: Vec<SessionDelivery>,
     ) {
-        let refused = Input::Refused {
+        let refused = AccountInput::Refused {
             session,
-            why: RejectReason::Gone,
+            why: BatchRejectReason::Gone,
             batch,
         };
-        self.push_back(FollowUp::Input(account.clone(), refused, None));
+        self.push_back(ShardFollowUp::Input(account.clone(), refused, None));
     }
 
     /// Reports the end of a session that cannot report it itself.
     pub(super) fn unbound(&mut self, session: SessionKey) {
         let account = session.jid.bare();
-        let unbound = Input::Unbound {
+        let unbound = AccountInput::Unbound {
             session,
             undelivered: Vec::new(),
         };
-        self.push_back(FollowUp::Input(account, unbound, None));
+        self.push_back(ShardFollowUp::Input(account, unbound, None));
     }
 }

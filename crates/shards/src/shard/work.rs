@@ -3,17 +3,17 @@
 use std::time::Duration;
 
 use rookery_accounts::{
-    AccountPanic, Cause, Context, Continuation, Effect, FinishedJob, Input, NextAction,
-    PendingSteps, QueuedInput, Step,
+    AccountContext, AccountEffect, AccountInput, AccountNextAction, AccountPanic, AccountStep,
+    FinishedAccountJob, InputCause, JobContinuation, PendingSteps, QueuedInput,
 };
-use rookery_delivery::{Limit, Permit, Source};
-use rookery_stanza::{BareJid, Condition, Kind};
+use rookery_delivery::{CreditPermit, ExceededLimit, InputSource};
+use rookery_stanza::{BareJid, Condition, StanzaType};
 
 use super::LocalHomes;
 use super::message::{JobFinished, JobsFinished};
-use super::slot::Slot;
-use super::slots::SlotIndex;
-use crate::metrics::{Outcome, Queue};
+use super::slot::HomeSlot;
+use super::slots::HomeSlotIndex;
+use crate::metrics::{FullQueueLabel, RoutingOutcome};
 
 /// How long a stanza may be queued before it bounces. Together with the store's timeout, this means that a home
 /// delivers, stores or bounces every stanza within 30 seconds.
@@ -24,70 +24,83 @@ const FAILOVER_TIMEOUT: Duration = Duration::from_secs(25);
 
 impl LocalHomes {
     /// Handles or queues an input for an account whose home is on this node.
-    pub(super) fn enter(&mut self, account: &BareJid, input: Input, cause: Cause) {
-        if let Input::Bind(bind) = &input
-            && self.revoked.includes(account, bind.terms.connected)
+    pub(super) fn submit_input(
+        &mut self,
+        account: &BareJid,
+        input: AccountInput,
+        cause: InputCause,
+    ) {
+        if let AccountInput::Bind(bind) = &input
+            && self.revoked.includes(account, bind.params.connected_at)
         {
             return self.refuse(input, Condition::NotAuthorized, cause.permit.as_ref());
         }
         if (self.remote.as_ref()).is_some_and(|it| !it.admits(account, &input, cause.source)) {
             return;
         }
-        if let Input::Bind(_) = input {
+        if let AccountInput::Bind(_) = input {
             let slot = self.remote.as_ref().zip(self.slots.of(account));
             let former = slot.map(|(remote, slot)| remote.former_sessions(slot, &self.sessions));
             for session in former.unwrap_or_default() {
                 let undelivered = Vec::new();
-                let unbound = Input::Unbound {
+                let unbound = AccountInput::Unbound {
                     session,
                     undelivered,
                 };
-                self.enter(account, unbound, Cause::default());
+                self.submit_input(account, unbound, InputCause::default());
             }
         }
         let Some(place) = self.slots.find(account) else {
-            if !input.concerns_absent() && !self.concerns_elsewhere(account, &input) {
+            if !input.needs_offline_account() && !self.concerns_elsewhere(account, &input) {
                 return self.drop_for_absent(account, input, cause.permit.as_ref());
             }
             let place = self.open(account);
-            return self.work(place, Some((input, cause)), PendingSteps::new());
+            return self.process_queue(place, Some((input, cause)), PendingSteps::new());
         };
         let Some(slot) = self.slots.get_mut(place) else {
             return;
         };
-        if !slot.home.scheduler.is_busy() && slot.home.waiting.is_empty() {
-            return self.work(place, Some((input, cause)), PendingSteps::new());
+        if !slot.home.scheduler.is_busy() && slot.home.queue.is_empty() {
+            return self.process_queue(place, Some((input, cause)), PendingSteps::new());
         }
-        let config = self.rules.config.get();
+        let config = self.env.config.get();
         let (stanzas, bytes) = (config.waiting_stanzas, config.waiting_bytes);
-        if input.may_be_refused() && !slot.home.waiting.has_room(&input, stanzas, bytes) {
-            self.metrics.rejected.of(Queue::Account).increment();
-            self.metrics.shared.exceeded(Limit::Waiting);
+        if input.may_be_refused() && !slot.home.queue.has_room(&input, stanzas, bytes) {
+            self.metrics
+                .rejected
+                .of(FullQueueLabel::Account)
+                .increment();
+            self.metrics
+                .shared
+                .count_exceeded(ExceededLimit::QueuedStanzas);
             let permit = cause.permit.as_ref();
             return self.refuse(input, Condition::ResourceConstraint, permit);
         }
-        if let Input::Unbound { session, .. } = &input {
+        if let AccountInput::Unbound { session, .. } = &input {
             slot.home.account.expect_end(session.id);
         }
-        slot.home.waiting.push_back((input, cause));
-        if !slot.home.scheduler.is_busy() || slot.takes_more() {
-            self.work(place, None, PendingSteps::new());
+        slot.home.queue.push_back((input, cause));
+        if !slot.home.scheduler.is_busy() || slot.admits_concurrent_inputs() {
+            self.process_queue(place, None, PendingSteps::new());
         }
     }
 
     /// Whether the input may concern remote sessions that have yet to register with a home here.
-    fn concerns_elsewhere(&self, account: &BareJid, input: &Input) -> bool {
-        let is_over = matches!(input, Input::Unbound { .. } | Input::Expired(_));
+    fn concerns_elsewhere(&self, account: &BareJid, input: &AccountInput) -> bool {
+        let is_over = matches!(
+            input,
+            AccountInput::Unbound { .. } | AccountInput::Expired(_)
+        );
         let remote = self.remote.as_ref().filter(|_| !is_over);
         remote.is_some_and(|remote| remote.has_sessions(account))
     }
 
     /// Creates the home of an account on this node.
-    pub(super) fn open(&mut self, account: &BareJid) -> SlotIndex {
-        let mut slot = Slot::new(account.clone(), self.numbers.next());
+    pub(super) fn open(&mut self, account: &BareJid) -> HomeSlotIndex {
+        let mut slot = HomeSlot::new(account.clone(), self.numbers.next());
         if let Some(remote) = &mut self.remote {
             slot.home.account.begin_epoch(remote.epoch(account));
-            remote.gather(&mut slot, self.now);
+            remote.await_registrations(&mut slot, self.now);
         }
         let place = self.slots.add(slot);
         self.make_room();
@@ -101,7 +114,7 @@ impl LocalHomes {
                 .sessions
                 .ports
                 .len()
-                .saturating_add(self.rules.config.get().idle_accounts)
+                .saturating_add(self.env.config.get().idle_accounts)
         {
             self.slots.sweep(u64::MAX);
         }
@@ -109,9 +122,9 @@ impl LocalHomes {
 
     /// Handles the input `first` and then the account's queue, as far as running store jobs allow. `steps` are earlier
     /// steps that already wait for the store.
-    pub(super) fn work(
+    pub(super) fn process_queue(
         &mut self,
-        place: SlotIndex,
+        place: HomeSlotIndex,
         mut first: Option<QueuedInput>,
         steps: PendingSteps,
     ) {
@@ -125,13 +138,13 @@ impl LocalHomes {
             && let Some((mut input, cause)) = slot.home.next(&turn, &mut first)
         {
             match &mut input {
-                Input::Recall => {
+                AccountInput::Recall => {
                     if let Some(remote) = &mut self.remote {
                         remote.answer_recall(slot, cause.source, &mut self.sessions);
                     }
                     continue;
                 }
-                Input::Unbound {
+                AccountInput::Unbound {
                     session,
                     undelivered,
                 } => {
@@ -139,18 +152,18 @@ impl LocalHomes {
                         undelivered.append(&mut port.outgoing);
                     }
                 }
-                _ if self.remote.is_some() => note_change(slot, &input, &cause),
+                _ if self.remote.is_some() => mark_state_change(slot, &input, &cause),
                 _ => {}
             }
-            let cx = Context {
-                rules: &self.rules,
+            let cx = AccountContext {
+                env: &self.env,
                 now: self.now,
-                promised: cause.is_awaited(),
+                must_be_durable: cause.is_awaited(),
                 is_only_home: self.remote.is_none(),
             };
             // Keep a copy of the stanza, to bounce it if the account panics. Inbound presence is skipped, because it
             // is most of the traffic and needs no error.
-            let spare = input.owed_an_error();
+            let spare = input.clone_if_error_expected();
             #[cfg(test)]
             if super::tests::breaks_account(&input) {
                 return self.recover_from_panic(place, spare, cause.permit, turn.steps);
@@ -166,12 +179,12 @@ impl LocalHomes {
         let Some(slot) = self.slots.get_mut(place) else {
             return;
         };
-        let todo = &mut self.dispatcher.todo;
+        let todo = &mut self.dispatcher.follow_ups;
         match slot.home.end(turn, first) {
-            NextAction::Write(steps) => self.store.write(place, slot, steps, todo),
-            NextAction::Open => self.store.open(slot, self.rules.features.clone(), todo),
-            NextAction::Rest => self.rest(place),
-            NextAction::Wait | NextAction::Leave => {}
+            AccountNextAction::Write(steps) => self.store.write(place, slot, steps, todo),
+            AccountNextAction::Open => self.store.open(slot, self.env.features.clone(), todo),
+            AccountNextAction::Idle => self.handle_idle(place),
+            AccountNextAction::Wait | AccountNextAction::Leave => {}
         }
     }
 
@@ -183,19 +196,19 @@ impl LocalHomes {
                 .get(place)
                 .is_some_and(|slot| !slot.home.scheduler.is_busy())
         {
-            self.work(place, None, PendingSteps::new());
+            self.process_queue(place, None, PendingSteps::new());
         }
     }
 
     /// Performs the actions of a step that do not wait for the store.
-    fn perform_all(&mut self, account: &BareJid, step: &mut Step, cause: &Cause) {
+    fn perform_all(&mut self, account: &BareJid, step: &mut AccountStep, cause: &InputCause) {
         for effect in step.effects.0.drain(..) {
             self.perform(account, effect, cause.permit.as_ref());
         }
     }
 
     /// Handles an account that has run out of work.
-    fn rest(&mut self, place: SlotIndex) {
+    fn handle_idle(&mut self, place: HomeSlotIndex) {
         let Some(slot) = self.slots.get_mut(place) else {
             return;
         };
@@ -207,7 +220,7 @@ impl LocalHomes {
             // The account may be created before its next input.
             slot.home.scheduler.is_stale |= account.jid().local().is_some();
         }
-        slot.rest(self.now);
+        slot.mark_idle(self.now);
         if slot.has_changed() {
             self.sessions.send_states(slot);
         }
@@ -223,7 +236,7 @@ impl LocalHomes {
     /// Handles the result of one store job.
     fn answered(&mut self, answered: JobFinished) {
         let JobFinished {
-            place,
+            slot_index: place,
             number,
             answers,
         } = answered;
@@ -239,23 +252,23 @@ impl LocalHomes {
     }
 
     /// Continues the steps of a finished store job.
-    fn finish_job(&mut self, place: SlotIndex, done: FinishedJob) {
+    fn finish_job(&mut self, place: HomeSlotIndex, done: FinishedAccountJob) {
         let Some(slot) = self.slots.get_mut(place) else {
             return;
         };
         let account = slot.home.account.jid().clone();
         let fenced = done.answer.fenced;
-        let cx = Context {
-            rules: &self.rules,
+        let cx = AccountContext {
+            env: &self.env,
             now: self.now,
-            promised: true,
+            must_be_durable: true,
             is_only_home: self.remote.is_none(),
         };
-        let Continuation {
+        let JobContinuation {
             steps,
             mut turn,
-            is_broken,
-        } = slot.home.go_on(done, &cx);
+            has_panicked: is_broken,
+        } = slot.home.continue_after_job(done, &cx);
         if is_broken {
             turn.steps.extend(steps);
             return self.recover_from_panic(place, None, None, turn.steps);
@@ -272,7 +285,7 @@ impl LocalHomes {
         {
             remote.fenced(slot, epoch);
         }
-        self.work(place, None, turn.steps);
+        self.process_queue(place, None, turn.steps);
     }
 
     /// Refuses the stanzas that have waited too long.
@@ -289,13 +302,13 @@ impl LocalHomes {
         let has_failed_over =
             failover.is_some_and(|at| at + FAILOVER_TIMEOUT > now + QUEUE_TIMEOUT);
         let before = if has_failed_over { long_before } else { before };
-        self.dispatcher.take_back(before);
+        self.dispatcher.bounce_overdue(before);
         let remote = self.remote.as_mut().map(|it| it.take_overdue(long_before));
         let remote = remote.unwrap_or_default();
         // Stanzas from other nodes get the longer timeout, because those nodes may resend after a failover that this
         // node has not noticed yet.
-        let limit = |waits_for_nodes: bool, source: Source| {
-            if waits_for_nodes || source != Source::Here {
+        let limit = |waits_for_nodes: bool, source: InputSource| {
+            if waits_for_nodes || source != InputSource::Here {
                 long_before
             } else {
                 before
@@ -307,37 +320,53 @@ impl LocalHomes {
     }
 
     /// Refuses an input with an error to its sender.
-    pub(super) fn refuse(&mut self, input: Input, condition: Condition, permit: Option<&Permit>) {
+    pub(super) fn refuse(
+        &mut self,
+        input: AccountInput,
+        condition: Condition,
+        permit: Option<&CreditPermit>,
+    ) {
         let error = || condition.into();
         match input {
-            Input::Sent {
+            AccountInput::Sent {
                 session, stanza, ..
             } => {
-                if let Kind::Message(_) = stanza.kind {
-                    self.metrics.accept();
+                if let StanzaType::Message(_) = stanza.kind {
+                    self.metrics.count_accepted();
                 }
                 // Send the error straight to the session, bypassing the account's queue, which is full.
                 let (account, stanza) = (session.jid.bare(), stanza.with_from(session.jid));
-                let returned = Effect::Return(session.id, stanza, Box::new(error()));
+                let returned = AccountEffect::Return(session.id, stanza, Box::new(error()));
                 self.perform(&account, returned, permit);
             }
-            Input::Received(stanza, _) => self.dispatcher.bounce(&stanza, &error(), permit),
-            Input::Bind(bind) => self.bound(None, bind.session, Err(Box::new(error())), permit),
+            AccountInput::Received(stanza, _) => self.dispatcher.bounce(&stanza, &error(), permit),
+            AccountInput::Bind(bind) => {
+                self.bound(None, bind.session, Err(Box::new(error())), permit);
+            }
             _ => {}
         }
     }
 
     /// Drops an input that means nothing to an account without sessions (RFC 6121 §8.5.2.2).
-    fn drop_for_absent(&mut self, account: &BareJid, input: Input, permit: Option<&Permit>) {
+    fn drop_for_absent(
+        &mut self,
+        account: &BareJid,
+        input: AccountInput,
+        permit: Option<&CreditPermit>,
+    ) {
         match input {
-            Input::Received(stanza, _) => {
-                self.dispatcher
-                    .send(Effect::Settled(stanza.kind, Outcome::Dropped), None);
+            AccountInput::Received(stanza, _) => {
+                self.dispatcher.send(
+                    AccountEffect::Settled(stanza.kind, RoutingOutcome::Dropped),
+                    None,
+                );
             }
-            Input::Probed { from } => self.store.queue_existence_check(account, from, &self.rules),
+            AccountInput::Probed { from } => {
+                self.store.queue_existence_check(account, from, &self.env);
+            }
             // The session's home may have crashed with another node, but its resource must still be freed.
-            Input::Unbound { session, .. } => {
-                self.perform(account, Effect::Forget(session.id), permit);
+            AccountInput::Unbound { session, .. } => {
+                self.perform(account, AccountEffect::Forget(session.id), permit);
             }
             _ => {}
         }
@@ -345,10 +374,10 @@ impl LocalHomes {
 }
 
 /// Marks session state as changed if the input may change it, so that it is sent to the sessions' nodes.
-fn note_change(slot: &mut Slot, input: &Input, cause: &Cause) {
+fn mark_state_change(slot: &mut HomeSlot, input: &AccountInput, cause: &InputCause) {
     let is_change = match input {
-        Input::Sent { stanza, .. } => !matches!(stanza.kind, Kind::Message(_)),
-        Input::Connected(..) | Input::Detached { .. } => true,
+        AccountInput::Sent { stanza, .. } => !matches!(stanza.kind, StanzaType::Message(_)),
+        AccountInput::Connected(..) | AccountInput::Detached { .. } => true,
         _ => false,
     };
     if is_change {

@@ -5,7 +5,7 @@ mod stream;
 #[cfg(test)]
 mod tests;
 
-pub use stanza::{Condition, ErrorType, StanzaError};
+pub use stanza::{Condition, StanzaError, StanzaErrorType};
 pub use stream::{StreamCondition, StreamError};
 
 use crate::ns;

@@ -8,7 +8,7 @@ use std::fmt;
 
 /// What the sender of a stanza can do about its error (RFC 6120 §8.3.2).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum ErrorType {
+pub enum StanzaErrorType {
     /// Retry after providing credentials.
     Auth,
     /// Do not retry: the error cannot be remedied.
@@ -21,7 +21,7 @@ pub enum ErrorType {
     Wait,
 }
 
-impl ErrorType {
+impl StanzaErrorType {
     /// The error type as written in the `type` attribute.
     pub fn as_str(self) -> &'static str {
         match self {
@@ -69,9 +69,9 @@ macro_rules! conditions {
             }
 
             /// The type that RFC 6120 recommends for this condition; where it names two, the first.
-            pub fn default_type(self) -> ErrorType {
+            pub fn default_type(self) -> StanzaErrorType {
                 match self {
-                    $(Self::$variant => ErrorType::$error_type,)+
+                    $(Self::$variant => StanzaErrorType::$error_type,)+
                 }
             }
         }
@@ -142,7 +142,7 @@ impl Condition {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StanzaError {
     /// The error type, which tells the sender whether and how to retry.
-    pub error_type: ErrorType,
+    pub error_type: StanzaErrorType,
     /// The defined condition.
     pub condition: Condition,
     /// The new address, as a URI, with `gone` and `redirect` (RFC 6120 §8.3.3.5, §8.3.3.14).
@@ -169,7 +169,7 @@ impl StanzaError {
     }
 
     /// Overrides the error type that the condition has by default.
-    pub fn with_type(mut self, error_type: ErrorType) -> Self {
+    pub fn with_type(mut self, error_type: StanzaErrorType) -> Self {
         self.error_type = error_type;
         self
     }
@@ -231,7 +231,7 @@ impl StanzaError {
         Self {
             error_type: error
                 .attribute("type")
-                .and_then(ErrorType::from_name)
+                .and_then(StanzaErrorType::from_name)
                 .unwrap_or(condition.default_type()),
             condition,
             address: address.map(|text| text.trim().into()),

@@ -45,7 +45,7 @@ fn unknown_condition_is_undefined_by_s8_3_2() {
     let error = StanzaError::parse(&Element::parse_str(xml).unwrap());
     assert_eq!(
         error,
-        StanzaError::new(Condition::UndefinedCondition).with_type(ErrorType::Wait)
+        StanzaError::new(Condition::UndefinedCondition).with_type(StanzaErrorType::Wait)
     );
 }
 

@@ -112,7 +112,7 @@ impl Jid {
             Some((local, domain)) => (Some(local), domain),
             None => (None, bare),
         };
-        if !prepare::is_plain(local, domain, resource) {
+        if !prepare::is_already_prepared(local, domain, resource) {
             return Self::from_parts(local, domain, resource);
         }
         let domain_at = local.map_or(0, |local| local.len() + 1);

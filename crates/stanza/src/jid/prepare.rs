@@ -25,7 +25,11 @@ const MAX_LABEL: usize = 63;
 
 /// Fast path: true if the parts are already prepared, being ASCII and, except for the resourcepart, lower case.
 /// False means that full preparation is needed, not that they are invalid.
-pub(super) fn is_plain(local: Option<&str>, domain: &str, resource: Option<&str>) -> bool {
+pub(super) fn is_already_prepared(
+    local: Option<&str>,
+    domain: &str,
+    resource: Option<&str>,
+) -> bool {
     let has_length = |part: &str| matches!(part.len(), 1..=MAX_PART);
     let is_local = |byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'.' | b'-' | b'_' | b'+' | b'=' | b'%' | b'\\');
     is_plain_domain(domain)
@@ -57,7 +61,7 @@ pub(super) fn localpart(text: &str) -> Result<Cow<'_, str>, JidError> {
     } else {
         check_length(text, JidPart::Local)?;
         precis::<UsernameCaseMapped>(text)
-            .or_else(|| nodeprep(text).map(older::<UsernameCaseMapped>))
+            .or_else(|| nodeprep(text).map(reapply_precis::<UsernameCaseMapped>))
             .map(Cow::Owned)
             .ok_or(JidPart::Local.fault(JidFault::NotAllowed))?
     };
@@ -72,7 +76,7 @@ pub(super) fn resourcepart(text: &str) -> Result<Cow<'_, str>, JidError> {
         return Ok(Cow::Borrowed(text));
     }
     let prepared = precis::<OpaqueString>(text)
-        .or_else(|| resourceprep(text).map(older::<OpaqueString>))
+        .or_else(|| resourceprep(text).map(reapply_precis::<OpaqueString>))
         .ok_or(JidPart::Resource.fault(JidFault::NotAllowed))?;
     check_length(&prepared, JidPart::Resource)?;
     Ok(Cow::Owned(prepared))
@@ -152,7 +156,7 @@ fn precis<Profile: PrecisFastInvocation>(text: &str) -> Option<String> {
 
 /// Runs the output of an RFC 6122 stringprep profile through the PRECIS profile, if PRECIS accepts it, so that
 /// preparing the result again does not change it.
-fn older<Profile: PrecisFastInvocation>(prepared: String) -> String {
+fn reapply_precis<Profile: PrecisFastInvocation>(prepared: String) -> String {
     precis::<Profile>(&prepared).unwrap_or(prepared)
 }
 

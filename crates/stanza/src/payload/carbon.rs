@@ -1,12 +1,12 @@
 //! XEP-0280: Message Carbons.
 
-use super::forwarded::{Forwarded, ForwardedError};
+use super::forwarded::{ForwardedStanza, ForwardedStanzaError};
 use crate::{BareJid, MessageType, Stanza, ns};
 use rookery_xml::Element;
 
 /// A client's request to enable or disable carbons (§4, §5).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Switch {
+pub enum CarbonsToggle {
     /// `<enable/>`: start sending carbon copies to this client.
     Enable,
     /// `<disable/>`: stop sending carbon copies to this client.
@@ -15,7 +15,7 @@ pub enum Switch {
 
 /// Whether the copied message was sent or received.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Direction {
+pub enum CarbonDirection {
     /// Another client of the account sent the message (§8).
     Sent,
     /// Another client of the account received the message (§7).
@@ -24,11 +24,11 @@ pub enum Direction {
 
 /// A copy of a message for another client of the same account.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Carbon {
+pub struct CarbonPayload {
     /// Whether the message was sent or received.
-    pub direction: Direction,
+    pub direction: CarbonDirection,
     /// The message that is copied.
-    pub message: Forwarded,
+    pub message: ForwardedStanza,
 }
 
 /// Why a carbon element is invalid.
@@ -42,13 +42,13 @@ pub enum CarbonError {
     NothingForwarded,
     /// The `<forwarded/>` child of the carbon is invalid.
     #[error(transparent)]
-    Forwarded(#[from] ForwardedError),
+    Forwarded(#[from] ForwardedStanzaError),
 }
 
 /// `<private/>`: the message is not to be copied (§9).
 pub const PRIVATE: &str = "private";
 
-impl Switch {
+impl CarbonsToggle {
     /// The element name: `enable` or `disable`.
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -70,7 +70,7 @@ impl Switch {
     }
 }
 
-impl Direction {
+impl CarbonDirection {
     /// The element name: `sent` or `received`.
     pub fn as_str(self) -> &'static str {
         match self {
@@ -80,12 +80,12 @@ impl Direction {
     }
 }
 
-impl Carbon {
+impl CarbonPayload {
     /// Creates a carbon copy of a message.
-    pub fn new(direction: Direction, message: &Stanza) -> Self {
+    pub fn new(direction: CarbonDirection, message: &Stanza) -> Self {
         Self {
             direction,
-            message: Forwarded::new(message),
+            message: ForwardedStanza::new(message),
         }
     }
 
@@ -114,16 +114,16 @@ impl Carbon {
     /// # Errors
     /// See [`CarbonError`].
     pub fn parse(element: &Element) -> Result<Self, CarbonError> {
-        let direction = [Direction::Sent, Direction::Received]
+        let direction = [CarbonDirection::Sent, CarbonDirection::Received]
             .into_iter()
             .find(|direction| element.is(direction.as_str(), ns::CARBONS))
             .ok_or(CarbonError::OtherElement)?;
         let forwarded = element
-            .child(Forwarded::NAME, ns::FORWARD)
+            .child(ForwardedStanza::NAME, ns::FORWARD)
             .ok_or(CarbonError::NothingForwarded)?;
         Ok(Self {
             direction,
-            message: Forwarded::parse(forwarded)?,
+            message: ForwardedStanza::parse(forwarded)?,
         })
     }
 }
@@ -147,25 +147,31 @@ mod tests {
     #[test]
     fn requests_of_s4_and_s5_read_and_write() {
         for (xml, switch) in [
-            ("<enable xmlns='urn:xmpp:carbons:2'/>", Switch::Enable),
-            ("<disable xmlns='urn:xmpp:carbons:2'/>", Switch::Disable),
+            (
+                "<enable xmlns='urn:xmpp:carbons:2'/>",
+                CarbonsToggle::Enable,
+            ),
+            (
+                "<disable xmlns='urn:xmpp:carbons:2'/>",
+                CarbonsToggle::Disable,
+            ),
         ] {
             assert_eq!(
-                Switch::parse(&Element::parse_str(xml).unwrap()),
+                CarbonsToggle::parse(&Element::parse_str(xml).unwrap()),
                 Some(switch)
             );
             assert_eq!(switch.to_element().to_bytes(""), xml.as_bytes());
         }
         let sm = Element::parse_str("<enable xmlns='urn:xmpp:sm:3'/>").unwrap();
-        assert_eq!(Switch::parse(&sm), None);
+        assert_eq!(CarbonsToggle::parse(&sm), None);
     }
 
     #[test]
     fn received_message_of_s7_is_copied() {
         let original = "<message from='juliet@capulet.example/balcony' to='romeo@montague.example/garden' type='chat'>\
             <body>What man art thou</body><thread>0e3141cd80894871a68e6fe6b1ec56fa</thread></message>";
-        let original = Stanza::parse_again(original.into()).unwrap();
-        let carbon = Carbon::new(Direction::Received, &original);
+        let original = Stanza::parse_trusted(original.into()).unwrap();
+        let carbon = CarbonPayload::new(CarbonDirection::Received, &original);
         let home = Jid::parse("romeo@montague.example/home").unwrap();
         let copy = carbon
             .clone()
@@ -181,15 +187,15 @@ mod tests {
              </forwarded></received></message>"
         );
         let element = copy.child("received", ns::CARBONS).unwrap().unwrap();
-        assert_eq!(Carbon::parse(&element).unwrap(), carbon);
+        assert_eq!(CarbonPayload::parse(&element).unwrap(), carbon);
     }
 
     #[test]
     fn copies_for_several_clients_share_their_payload() {
         let original =
             Stanza::message(MessageType::Chat).with_payload(Element::new("body", ns::CLIENT));
-        let copy =
-            Carbon::new(Direction::Sent, &original).into_message(&romeo(), MessageType::Chat);
+        let copy = CarbonPayload::new(CarbonDirection::Sent, &original)
+            .into_message(&romeo(), MessageType::Chat);
         let other = copy
             .clone()
             .with_to(Jid::parse("romeo@montague.example/garden").unwrap());
@@ -198,7 +204,7 @@ mod tests {
 
     #[test]
     fn invalid_carbons_are_rejected() {
-        let parse = |xml: &str| Carbon::parse(&Element::parse_str(xml).unwrap());
+        let parse = |xml: &str| CarbonPayload::parse(&Element::parse_str(xml).unwrap());
         assert!(matches!(
             parse("<sent xmlns='urn:example:x'/>"),
             Err(CarbonError::OtherElement)
@@ -219,13 +225,13 @@ mod tests {
     proptest! {
         #[test]
         fn carbons_round_trip(id in "[ -~]{0,20}", body in "[ -~äé€]{0,40}", sent: bool) {
-            let direction = if sent { Direction::Sent } else { Direction::Received };
+            let direction = if sent { CarbonDirection::Sent } else { CarbonDirection::Received };
             let body = Element::new("body", ns::CLIENT).with_text(body);
             let original = Stanza::message(MessageType::Normal).with_id(id).with_payload(body);
-            let carbon = Carbon::new(direction, &original);
+            let carbon = CarbonPayload::new(direction, &original);
             let copy = carbon.clone().into_message(&romeo(), MessageType::Normal);
             let element = copy.child(direction.as_str(), ns::CARBONS).unwrap().unwrap();
-            prop_assert_eq!(Carbon::parse(&element).unwrap(), carbon);
+            prop_assert_eq!(CarbonPayload::parse(&element).unwrap(), carbon);
         }
     }
 }

@@ -5,12 +5,12 @@
 use rookery_xml::Element;
 
 use crate::ns;
-use crate::payload::data_form::Form;
+use crate::payload::data_form::DataForm;
 use crate::{Condition, StanzaError};
 
 /// A request to execute a command (§2.4).
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Command {
+pub struct AdHocCommandPayload {
     /// The node that identifies the command.
     pub node: Box<str>,
     /// The id of the command session; `None` in the first request of a session.
@@ -18,12 +18,12 @@ pub struct Command {
     /// Whether the requester cancels the command.
     pub is_canceled: bool,
     /// The submitted form.
-    pub form: Option<Form>,
+    pub form: Option<DataForm>,
 }
 
 /// The status of a command (§3.1).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum CommandStatus {
+pub enum AdHocCommandStatus {
     /// The requester must submit a form.
     Executing,
     /// The command has finished.
@@ -34,7 +34,7 @@ pub enum CommandStatus {
 
 /// Why a command request is invalid (§3.4).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum CommandError {
+pub enum AdHocCommandError {
     /// The request has no `node`, so it names no command.
     #[error("the command has no node")]
     NoNode,
@@ -52,38 +52,38 @@ pub enum CommandError {
     BadPayload,
 }
 
-impl Command {
+impl AdHocCommandPayload {
     /// The name of the `<command/>` element.
     pub const NAME: &'static str = "command";
 
     /// Parses a `<command/>`.
     ///
     /// # Errors
-    /// See [`CommandError`].
-    pub fn parse(command: &Element) -> Result<Self, CommandError> {
-        let node = command.attribute("node").ok_or(CommandError::NoNode)?;
+    /// See [`AdHocCommandError`].
+    pub fn parse(command: &Element) -> Result<Self, AdHocCommandError> {
+        let node = command.attribute("node").ok_or(AdHocCommandError::NoNode)?;
         let is_canceled = match command.attribute("action") {
             None | Some("execute" | "next" | "complete") => false,
             Some("cancel") => true,
-            Some("prev") => return Err(CommandError::BadAction),
-            Some(_) => return Err(CommandError::MalformedAction),
+            Some("prev") => return Err(AdHocCommandError::BadAction),
+            Some(_) => return Err(AdHocCommandError::MalformedAction),
         };
         let session = command.attribute("sessionid");
         if session == Some("") {
-            return Err(CommandError::BadSession);
+            return Err(AdHocCommandError::BadSession);
         }
         Ok(Self {
             node: node.into(),
             session: session.map(Into::into),
             is_canceled,
-            form: Form::child_of(command).map_err(|_| CommandError::BadPayload)?,
+            form: DataForm::child_of(command).map_err(|_| AdHocCommandError::BadPayload)?,
         })
     }
 
     /// Builds the reply with this payload. Uses `new_session` as the session id if the request had none.
     pub fn answer(
         &self,
-        status: CommandStatus,
+        status: AdHocCommandStatus,
         new_session: &str,
         payload: impl IntoIterator<Item = Element>,
     ) -> Element {
@@ -96,7 +96,7 @@ impl Command {
         let actions = Element::new("actions", ns::COMMANDS)
             .with_attribute("execute", "complete")
             .with_child(complete);
-        let actions = (status == CommandStatus::Executing).then_some(actions);
+        let actions = (status == AdHocCommandStatus::Executing).then_some(actions);
         let payload = actions.into_iter().chain(payload);
         payload.fold(answer, Element::with_child)
     }
@@ -108,7 +108,7 @@ impl Command {
     }
 }
 
-impl CommandStatus {
+impl AdHocCommandStatus {
     /// The status as written in the `status` attribute.
     pub fn as_str(self) -> &'static str {
         match self {
@@ -119,14 +119,14 @@ impl CommandStatus {
     }
 }
 
-impl From<CommandError> for StanzaError {
-    fn from(error: CommandError) -> Self {
+impl From<AdHocCommandError> for StanzaError {
+    fn from(error: AdHocCommandError) -> Self {
         let specific = match error {
-            CommandError::NoNode => None,
-            CommandError::MalformedAction => Some("malformed-action"),
-            CommandError::BadAction => Some("bad-action"),
-            CommandError::BadSession => Some("bad-sessionid"),
-            CommandError::BadPayload => Some("bad-payload"),
+            AdHocCommandError::NoNode => None,
+            AdHocCommandError::MalformedAction => Some("malformed-action"),
+            AdHocCommandError::BadAction => Some("bad-action"),
+            AdHocCommandError::BadSession => Some("bad-sessionid"),
+            AdHocCommandError::BadPayload => Some("bad-payload"),
         };
         let general = Self::new(Condition::BadRequest).with_text(error.to_string());
         match specific {
@@ -140,20 +140,24 @@ impl From<CommandError> for StanzaError {
 mod tests {
     use super::*;
 
-    fn parse(attributes: &str) -> Result<Command, CommandError> {
+    fn parse(attributes: &str) -> Result<AdHocCommandPayload, AdHocCommandError> {
         let xml = format!("<command xmlns='http://jabber.org/protocol/commands' {attributes}/>");
-        Command::parse(&Element::parse_str(&xml).unwrap())
+        AdHocCommandPayload::parse(&Element::parse_str(&xml).unwrap())
     }
 
     #[test]
     fn command_session_keeps_its_id_and_lists_its_actions_s3_1() {
         let first = parse("node='list' action='execute'").unwrap();
-        let answer = first.answer(CommandStatus::Executing, "s1", None);
+        let answer = first.answer(AdHocCommandStatus::Executing, "s1", None);
         let expected = "<command xmlns='http://jabber.org/protocol/commands' node='list' sessionid='s1' \
             status='executing'><actions execute='complete'><complete/></actions></command>";
         assert_eq!(answer.to_bytes(ns::CLIENT), expected.as_bytes());
         let second = parse("node='list' sessionid='s1' action='complete'").unwrap();
-        let answer = second.answer(CommandStatus::Completed, "s2", [Command::note("a < b")]);
+        let answer = second.answer(
+            AdHocCommandStatus::Completed,
+            "s2",
+            [AdHocCommandPayload::note("a < b")],
+        );
         let expected = "<command xmlns='http://jabber.org/protocol/commands' node='list' sessionid='s1' \
             status='completed'><note type='info'>a &lt; b</note></command>";
         assert_eq!(answer.to_bytes(ns::CLIENT), expected.as_bytes());

@@ -5,7 +5,7 @@ use rookery_xml::Element;
 
 /// A note that a stanza was not delivered when it was sent.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Delay {
+pub struct DelayedDelivery {
     /// The entity that delayed the stanza.
     pub from: Option<Jid>,
     /// When the stanza was originally sent, in unix milliseconds.
@@ -14,7 +14,7 @@ pub struct Delay {
     pub reason: Option<Box<str>>,
 }
 
-impl Delay {
+impl DelayedDelivery {
     /// The name of the `<delay/>` element.
     pub const NAME: &'static str = "delay";
 
@@ -68,15 +68,16 @@ impl Delay {
 mod tests {
     use super::*;
 
-    fn parse(xml: &str) -> Option<Delay> {
-        Delay::parse(&Element::parse_str(xml).unwrap())
+    fn parse(xml: &str) -> Option<DelayedDelivery> {
+        DelayedDelivery::parse(&Element::parse_str(xml).unwrap())
     }
 
     #[test]
     fn offline_example_of_s3_reads_and_writes() {
         let xml = "<delay xmlns='urn:xmpp:delay' from='capulet.com' stamp='2002-09-10T23:08:25Z'>\n    Offline Storage\n  </delay>";
         let capulet = Jid::parse("capulet.com").unwrap();
-        let expected = Delay::new(capulet, 1_031_699_305_000).with_reason("Offline Storage");
+        let expected =
+            DelayedDelivery::new(capulet, 1_031_699_305_000).with_reason("Offline Storage");
         assert_eq!(parse(xml), Some(expected.clone()));
         assert_eq!(
             expected.to_element().to_bytes(ns::CLIENT),
@@ -98,7 +99,7 @@ mod tests {
         let anonymous = parse("<delay xmlns='urn:xmpp:delay' stamp='1970-01-01T00:00:00Z'/>");
         assert_eq!(
             anonymous,
-            Some(Delay {
+            Some(DelayedDelivery {
                 from: None,
                 stamp: 0,
                 reason: None

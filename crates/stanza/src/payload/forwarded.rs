@@ -1,15 +1,15 @@
 //! XEP-0297: Stanza Forwarding.
 
-use super::delay::Delay;
-use crate::{ParseError, Stanza, ns};
+use super::delay::DelayedDelivery;
+use crate::{Stanza, StanzaParseError, ns};
 use bytes::Bytes;
 use rookery_xml::Element;
 
 /// A stanza that is forwarded inside another stanza (XEP-0297).
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Forwarded {
+pub struct ForwardedStanza {
     /// When the forwarding entity received the stanza.
-    pub delay: Option<Delay>,
+    pub delay: Option<DelayedDelivery>,
     /// The stanza as serialised by [`Stanza::write`]; it is copied without parsing. Empty if it was removed from an
     /// archive (XEP-0313 §3.2).
     pub stanza: Bytes,
@@ -17,7 +17,7 @@ pub struct Forwarded {
 
 /// Why a `<forwarded/>` element is invalid.
 #[derive(Debug, thiserror::Error)]
-pub enum ForwardedError {
+pub enum ForwardedStanzaError {
     /// The element has the wrong name or namespace.
     #[error("expected a <forwarded/> element")]
     OtherElement,
@@ -26,10 +26,10 @@ pub enum ForwardedError {
     NotOneStanza,
     /// The child of `<forwarded/>` is not a valid `jabber:client` stanza.
     #[error(transparent)]
-    Stanza(#[from] ParseError),
+    Stanza(#[from] StanzaParseError),
 }
 
-impl Forwarded {
+impl ForwardedStanza {
     /// The name of the `<forwarded/>` element.
     pub const NAME: &'static str = "forwarded";
 
@@ -44,7 +44,7 @@ impl Forwarded {
     }
 
     /// Sets the time at which the stanza was received (§3.2, rule 2).
-    pub fn with_delay(mut self, delay: Delay) -> Self {
+    pub fn with_delay(mut self, delay: DelayedDelivery) -> Self {
         self.delay = Some(delay);
         self
     }
@@ -52,9 +52,9 @@ impl Forwarded {
     /// Parses the forwarded stanza.
     ///
     /// # Errors
-    /// See [`ParseError`].
-    pub fn stanza(&self) -> Result<Stanza, ParseError> {
-        Stanza::parse_again(self.stanza.clone())
+    /// See [`StanzaParseError`].
+    pub fn stanza(&self) -> Result<Stanza, StanzaParseError> {
+        Stanza::parse_trusted(self.stanza.clone())
     }
 
     /// Appends the `<forwarded/>` element. The inner stanza declares the namespace `jabber:client` (§3.2, rule 3).
@@ -64,7 +64,7 @@ impl Forwarded {
 
     /// Like `write`, but first normalises an archived stanza: older versions stored XML that some clients reject.
     pub(crate) fn write_archived(&self, out: &mut Vec<u8>) {
-        self.write_around(&Stanza::renewed(&self.stanza), out);
+        self.write_around(&Stanza::normalise_stored(&self.stanza), out);
     }
 
     fn write_around(&self, stanza: &Bytes, out: &mut Vec<u8>) {
@@ -86,20 +86,22 @@ impl Forwarded {
     /// Parses a `<forwarded/>` element.
     ///
     /// # Errors
-    /// See [`ForwardedError`].
-    pub fn parse(element: &Element) -> Result<Self, ForwardedError> {
+    /// See [`ForwardedStanzaError`].
+    pub fn parse(element: &Element) -> Result<Self, ForwardedStanzaError> {
         if !element.is(Self::NAME, ns::FORWARD) {
-            return Err(ForwardedError::OtherElement);
+            return Err(ForwardedStanzaError::OtherElement);
         }
         let mut stanzas = element
             .children()
-            .filter(|child| !child.is(Delay::NAME, ns::DELAY));
+            .filter(|child| !child.is(DelayedDelivery::NAME, ns::DELAY));
         let (Some(stanza), None) = (stanzas.next(), stanzas.next()) else {
-            return Err(ForwardedError::NotOneStanza);
+            return Err(ForwardedStanzaError::NotOneStanza);
         };
-        let stanza = Stanza::parse_again(stanza.to_bytes(ns::CLIENT))?;
+        let stanza = Stanza::parse_trusted(stanza.to_bytes(ns::CLIENT))?;
         Ok(Self {
-            delay: element.child(Delay::NAME, ns::DELAY).and_then(Delay::parse),
+            delay: element
+                .child(DelayedDelivery::NAME, ns::DELAY)
+                .and_then(DelayedDelivery::parse),
             ..Self::new(&stanza)
         })
     }
@@ -111,14 +113,14 @@ mod tests {
     use crate::MessageType;
     use proptest::prelude::*;
 
-    fn written(forwarded: &Forwarded) -> String {
+    fn written(forwarded: &ForwardedStanza) -> String {
         let mut out = Vec::new();
         forwarded.write(&mut out);
         String::from_utf8(out).unwrap()
     }
 
-    fn parse(xml: &str) -> Result<Forwarded, ForwardedError> {
-        Forwarded::parse(&Element::parse_str(xml).unwrap())
+    fn parse(xml: &str) -> Result<ForwardedStanza, ForwardedStanzaError> {
+        ForwardedStanza::parse(&Element::parse_str(xml).unwrap())
     }
 
     const EXAMPLE: &str = "<forwarded xmlns='urn:xmpp:forward:0'>\
@@ -139,13 +141,13 @@ mod tests {
 
     #[test]
     fn forwarded_stanza_always_declares_its_namespace_s3_2() {
-        let empty = Forwarded::new(&Stanza::message(MessageType::Normal));
+        let empty = ForwardedStanza::new(&Stanza::message(MessageType::Normal));
         let xml =
             "<forwarded xmlns='urn:xmpp:forward:0'><message xmlns='jabber:client'/></forwarded>";
         assert_eq!(written(&empty), xml);
         let prefixed = "<message xmlns:x='urn:example:x' x:y='1'><x:z/></message>";
-        let stanza = Stanza::parse_again(prefixed.into()).unwrap();
-        let element = Element::parse_str(&written(&Forwarded::new(&stanza))).unwrap();
+        let stanza = Stanza::parse_trusted(prefixed.into()).unwrap();
+        let element = Element::parse_str(&written(&ForwardedStanza::new(&stanza))).unwrap();
         let message = element.child("message", ns::CLIENT).unwrap();
         assert_eq!(message.attribute_ns("y", "urn:example:x"), Some("1"));
         assert!(message.child("z", "urn:example:x").is_some());
@@ -153,7 +155,7 @@ mod tests {
 
     #[test]
     fn removed_message_is_forwarded_as_an_empty_element_xep0313_s3_2() {
-        let removed = Forwarded {
+        let removed = ForwardedStanza {
             delay: None,
             stanza: Bytes::new(),
         };
@@ -167,17 +169,20 @@ mod tests {
     fn forwarded_element_without_exactly_one_stanza_is_rejected() {
         assert!(matches!(
             parse("<forwarded xmlns='urn:xmpp:forward:0'/>"),
-            Err(ForwardedError::NotOneStanza)
+            Err(ForwardedStanzaError::NotOneStanza)
         ));
         assert!(matches!(
             parse("<forwarded xmlns='urn:example:f'/>"),
-            Err(ForwardedError::OtherElement)
+            Err(ForwardedStanzaError::OtherElement)
         ));
         let wrong = "<forwarded xmlns='urn:xmpp:forward:0'><message/></forwarded>";
-        assert!(matches!(parse(wrong), Err(ForwardedError::Stanza(_))));
+        assert!(matches!(parse(wrong), Err(ForwardedStanzaError::Stanza(_))));
         let two = "<forwarded xmlns='urn:xmpp:forward:0'><message xmlns='jabber:client'/>\
             <message xmlns='jabber:client'/></forwarded>";
-        assert!(matches!(parse(two), Err(ForwardedError::NotOneStanza)));
+        assert!(matches!(
+            parse(two),
+            Err(ForwardedStanzaError::NotOneStanza)
+        ));
     }
 
     proptest! {
@@ -185,8 +190,8 @@ mod tests {
         fn forwarded_stanzas_round_trip(id in "[ -~]{0,20}", body in "[ -~äé€]{0,40}", stamp in prop::option::of(0_i64..4_000_000_000_000)) {
             let body = Element::new("body", ns::CLIENT).with_text(body);
             let stanza = Stanza::message(MessageType::Chat).with_id(id).with_payload(body);
-            let delay = stamp.map(|stamp| Delay { from: None, stamp, reason: None });
-            let forwarded = Forwarded { delay, ..Forwarded::new(&stanza) };
+            let delay = stamp.map(|stamp| DelayedDelivery { from: None, stamp, reason: None });
+            let forwarded = ForwardedStanza { delay, ..ForwardedStanza::new(&stanza) };
             prop_assert_eq!(parse(&written(&forwarded)).unwrap(), forwarded);
         }
     }

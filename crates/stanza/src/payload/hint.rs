@@ -5,7 +5,7 @@ use rookery_xml::Element;
 
 /// A sender's hint on how to process a message. Hints in an error are ignored (§5).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Hint {
+pub enum ProcessingHint {
     /// Do not archive the message (§4.1).
     NoPermanentStore,
     /// Do not store the message, not even for offline delivery (§4.2).
@@ -16,7 +16,7 @@ pub enum Hint {
     Store,
 }
 
-impl Hint {
+impl ProcessingHint {
     /// All hints, in the order of the standard.
     pub const ALL: [Self; 4] = [
         Self::NoPermanentStore,
@@ -64,20 +64,23 @@ mod tests {
         let xml = "<message from='romeo@montague.lit/laptop' to='juliet@capulet.lit/laptop'>\
             <body>V unir avtug'f pybnx</body><no-copy xmlns='urn:xmpp:hints'/>\
             <no-store xmlns='urn:xmpp:hints'/></message>";
-        let stanza = Stanza::parse_again(xml.into()).unwrap();
+        let stanza = Stanza::parse_trusted(xml.into()).unwrap();
         let hints = stanza
             .names()
             .iter()
-            .filter_map(|payload| Hint::of(payload.namespace(), payload.name()));
-        assert_eq!(hints.collect::<Vec<_>>(), [Hint::NoCopy, Hint::NoStore]);
+            .filter_map(|payload| ProcessingHint::of(payload.namespace(), payload.name()));
+        assert_eq!(
+            hints.collect::<Vec<_>>(),
+            [ProcessingHint::NoCopy, ProcessingHint::NoStore]
+        );
     }
 
     #[test]
     fn hints_round_trip_and_other_elements_are_not_hints_s4() {
-        for hint in Hint::ALL {
-            assert_eq!(Hint::parse(&hint.to_element()), Some(hint));
+        for hint in ProcessingHint::ALL {
+            assert_eq!(ProcessingHint::parse(&hint.to_element()), Some(hint));
         }
-        assert_eq!(Hint::of(ns::HINTS, "no-storage"), None);
-        assert_eq!(Hint::of(ns::CLIENT, "store"), None);
+        assert_eq!(ProcessingHint::of(ns::HINTS, "no-storage"), None);
+        assert_eq!(ProcessingHint::of(ns::CLIENT, "store"), None);
     }
 }

@@ -9,11 +9,11 @@ const NAME: &str = "set";
 
 /// A request for one page of a result set (§2).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct SetRequest {
+pub struct ResultSetRequest {
     /// Maximum number of items; 0 requests only the count (§2.7).
     pub max: Option<u32>,
     /// Where in the result set the requested page lies.
-    pub place: PagePosition,
+    pub position: PagePosition,
 }
 
 /// The position of a page in a result set.
@@ -34,16 +34,16 @@ pub enum PagePosition {
 
 /// Describes the page of a result set that a reply holds (§2.2).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct SetResult {
+pub struct ResultSetReply {
     /// The ids of the first and the last item; `None` for an empty page.
-    pub ends: Option<Ends>,
+    pub bounds: Option<PageBounds>,
     /// The total number of items.
     pub count: Option<u64>,
 }
 
 /// The first and last item of a page.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Ends {
+pub struct PageBounds {
     /// The id of the first item.
     pub first: Box<str>,
     /// The index of the first item in the whole set.
@@ -54,7 +54,7 @@ pub struct Ends {
 
 /// Why a `<set/>` element is invalid. A request with such an element gets `bad-request`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum SetError {
+pub enum ResultSetError {
     /// A value is not a non-negative number.
     #[error("{0} in the result set element is not a number")]
     NotANumber(&'static str),
@@ -63,18 +63,18 @@ pub enum SetError {
     Repeated(&'static str),
     /// The request has more than one of `after`, `before` and `index`, which XEP-0059 leaves undefined.
     #[error("only one of after, before and index is allowed")]
-    SeveralPlaces,
+    SeveralPositions,
     /// Only one of `<first/>` and `<last/>` is present.
     #[error("in a result set, <first/> and <last/> must both be present")]
     OneEnd,
 }
 
-impl SetRequest {
+impl ResultSetRequest {
     /// Parses the `<set/>` child of a request. Without one, the request is for all items.
     ///
     /// # Errors
-    /// See [`SetError`].
-    pub fn of(request: &Element) -> Result<Self, SetError> {
+    /// See [`ResultSetError`].
+    pub fn of(request: &Element) -> Result<Self, ResultSetError> {
         match request.child(NAME, ns::RESULT_SET) {
             Some(set) => Self::parse(set),
             None => Ok(Self::default()),
@@ -84,8 +84,8 @@ impl SetRequest {
     /// Parses a `<set/>`.
     ///
     /// # Errors
-    /// See [`SetError`].
-    pub fn parse(set: &Element) -> Result<Self, SetError> {
+    /// See [`ResultSetError`].
+    pub fn parse(set: &Element) -> Result<Self, ResultSetError> {
         // An empty `<after/>` means the first page (§2.2), and an empty `<before/>` the last (§2.5).
         let after = text(set, "after")?.map(|id| {
             if id.is_empty() {
@@ -105,11 +105,11 @@ impl SetRequest {
         let mut places = [after, before, index].into_iter().flatten();
         let place = places.next().unwrap_or_default();
         if places.next().is_some() {
-            return Err(SetError::SeveralPlaces);
+            return Err(ResultSetError::SeveralPositions);
         }
         Ok(Self {
             max: number(set, "max")?,
-            place,
+            position: place,
         })
     }
 
@@ -118,7 +118,7 @@ impl SetRequest {
     pub fn select(&self, ids: &[impl AsRef<str>], most: usize) -> Option<Range<usize>> {
         let max = self.max.map_or(most, |max| most.min(max as usize));
         let place = |id: &str| ids.iter().position(|other| other.as_ref() == id);
-        let start = match &self.place {
+        let start = match &self.position {
             PagePosition::First => 0,
             PagePosition::After(id) => place(id)? + 1,
             PagePosition::Index(index) => (*index as usize).min(ids.len()),
@@ -137,7 +137,7 @@ impl SetRequest {
         if let Some(max) = self.max {
             set.push(child("max", &max.to_string()));
         }
-        match &self.place {
+        match &self.position {
             PagePosition::First => {}
             PagePosition::After(id) => set.push(child("after", id)),
             PagePosition::Before(id) => set.push(child("before", id)),
@@ -148,12 +148,12 @@ impl SetRequest {
     }
 }
 
-impl SetResult {
+impl ResultSetReply {
     /// Parses a `<set/>`.
     ///
     /// # Errors
-    /// See [`SetError`].
-    pub fn parse(set: &Element) -> Result<Self, SetError> {
+    /// See [`ResultSetError`].
+    pub fn parse(set: &Element) -> Result<Self, ResultSetError> {
         let index = match set.child("first", ns::RESULT_SET) {
             Some(first) => match first.attribute("index") {
                 Some(index) => Some(digits(index, "index")?),
@@ -162,21 +162,24 @@ impl SetResult {
             None => None,
         };
         let ends = match (text(set, "first")?, text(set, "last")?) {
-            (Some(first), Some(last)) => Some(Ends { first, index, last }),
+            (Some(first), Some(last)) => Some(PageBounds { first, index, last }),
             (None, None) => None,
-            (Some(_), None) | (None, Some(_)) => return Err(SetError::OneEnd),
+            (Some(_), None) | (None, Some(_)) => return Err(ResultSetError::OneEnd),
         };
         let count = match text(set, "count")? {
             Some(count) => Some(digits(&count, "count")?),
             None => None,
         };
-        Ok(Self { ends, count })
+        Ok(Self {
+            bounds: ends,
+            count,
+        })
     }
 
     /// The `<set/>` element.
     pub fn to_element(&self) -> Element {
         let mut set = Element::new(NAME, ns::RESULT_SET);
-        if let Some(Ends { first, index, last }) = &self.ends {
+        if let Some(PageBounds { first, index, last }) = &self.bounds {
             let mut first = child("first", first);
             if let Some(index) = index {
                 first.set_attribute("index", index.to_string());
@@ -196,19 +199,19 @@ fn child(name: &'static str, text: &str) -> Element {
 }
 
 /// The text of the only child of this name.
-fn text(set: &Element, name: &'static str) -> Result<Option<Box<str>>, SetError> {
+fn text(set: &Element, name: &'static str) -> Result<Option<Box<str>>, ResultSetError> {
     let mut named = set
         .children()
         .filter(|child| child.is(name, ns::RESULT_SET));
     let first = named.next();
     if named.next().is_some() {
-        return Err(SetError::Repeated(name));
+        return Err(ResultSetError::Repeated(name));
     }
     Ok(first.map(|child| child.text().trim().into()))
 }
 
 /// Parses the number in the only child of this name, saturating on overflow.
-fn number(set: &Element, name: &'static str) -> Result<Option<u32>, SetError> {
+fn number(set: &Element, name: &'static str) -> Result<Option<u32>, ResultSetError> {
     let Some(text) = text(set, name)? else {
         return Ok(None);
     };
@@ -217,9 +220,9 @@ fn number(set: &Element, name: &'static str) -> Result<Option<u32>, SetError> {
 }
 
 /// Parses a non-negative number.
-fn digits(text: &str, name: &'static str) -> Result<u64, SetError> {
+fn digits(text: &str, name: &'static str) -> Result<u64, ResultSetError> {
     if text.is_empty() || !text.bytes().all(|byte| byte.is_ascii_digit()) {
-        return Err(SetError::NotANumber(name));
+        return Err(ResultSetError::NotANumber(name));
     }
     Ok(text.parse().unwrap_or(u64::MAX))
 }
@@ -229,14 +232,19 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    fn parse(content: &str) -> Result<SetRequest, SetError> {
+    fn parse(content: &str) -> Result<ResultSetRequest, ResultSetError> {
         let xml = format!("<set xmlns='http://jabber.org/protocol/rsm'>{content}</set>");
-        SetRequest::parse(&Element::parse_str(&xml).unwrap())
+        ResultSetRequest::parse(&Element::parse_str(&xml).unwrap())
     }
 
     #[test]
     fn requests_of_s2_are_read() {
-        let request = |max, place| Ok(SetRequest { max, place });
+        let request = |max, place| {
+            Ok(ResultSetRequest {
+                max,
+                position: place,
+            })
+        };
         let rows = [
             ("<max>10</max>", request(Some(10), PagePosition::First)),
             (
@@ -274,20 +282,23 @@ mod tests {
     #[test]
     fn invalid_paging_requests_are_rejected() {
         let rows = [
-            ("<max>ten</max>", SetError::NotANumber("max")),
-            ("<max/>", SetError::NotANumber("max")),
-            ("<max>-1</max>", SetError::NotANumber("max")),
-            ("<index>+1</index>", SetError::NotANumber("index")),
-            ("<max>1</max><max>1</max>", SetError::Repeated("max")),
+            ("<max>ten</max>", ResultSetError::NotANumber("max")),
+            ("<max/>", ResultSetError::NotANumber("max")),
+            ("<max>-1</max>", ResultSetError::NotANumber("max")),
+            ("<index>+1</index>", ResultSetError::NotANumber("index")),
+            ("<max>1</max><max>1</max>", ResultSetError::Repeated("max")),
             (
                 "<after>a</after><after>a</after>",
-                SetError::Repeated("after"),
+                ResultSetError::Repeated("after"),
             ),
             (
                 "<after>a</after><before>b</before>",
-                SetError::SeveralPlaces,
+                ResultSetError::SeveralPositions,
             ),
-            ("<index>0</index><before/>", SetError::SeveralPlaces),
+            (
+                "<index>0</index><before/>",
+                ResultSetError::SeveralPositions,
+            ),
         ];
         for (content, expected) in rows {
             assert_eq!(parse(content), Err(expected), "{content}");
@@ -297,13 +308,16 @@ mod tests {
     #[test]
     fn a_request_without_a_set_asks_for_everything() {
         let query = Element::parse_str("<query xmlns='jabber:iq:search'/>").unwrap();
-        assert_eq!(SetRequest::of(&query), Ok(SetRequest::default()));
+        assert_eq!(
+            ResultSetRequest::of(&query),
+            Ok(ResultSetRequest::default())
+        );
     }
 
     #[test]
     fn results_of_s2_2_read_and_write() {
-        let page = SetResult {
-            ends: Some(Ends {
+        let page = ResultSetReply {
+            bounds: Some(PageBounds {
                 first: "stpeter@jabber.org".into(),
                 index: Some(0),
                 last: "peterpan@neverland.lit".into(),
@@ -314,18 +328,18 @@ mod tests {
             <last>peterpan@neverland.lit</last><count>800</count></set>";
         assert_eq!(page.to_element().to_bytes(""), xml.as_bytes());
         assert_eq!(
-            SetResult::parse(&Element::parse_str(xml).unwrap()),
+            ResultSetReply::parse(&Element::parse_str(xml).unwrap()),
             Ok(page)
         );
-        let empty = SetResult {
-            ends: None,
+        let empty = ResultSetReply {
+            bounds: None,
             count: Some(790),
         };
-        assert_eq!(SetResult::parse(&empty.to_element()), Ok(empty));
+        assert_eq!(ResultSetReply::parse(&empty.to_element()), Ok(empty));
         let half = "<set xmlns='http://jabber.org/protocol/rsm'><first>a</first></set>";
         assert_eq!(
-            SetResult::parse(&Element::parse_str(half).unwrap()),
-            Err(SetError::OneEnd)
+            ResultSetReply::parse(&Element::parse_str(half).unwrap()),
+            Err(ResultSetError::OneEnd)
         );
     }
 
@@ -339,15 +353,15 @@ mod tests {
             Just(PagePosition::First), Just(PagePosition::Last), id().prop_map(PagePosition::After), id().prop_map(PagePosition::Before),
             any::<u32>().prop_map(PagePosition::Index),
         ]) {
-            let request = SetRequest { max, place };
-            prop_assert_eq!(SetRequest::parse(&request.to_element()), Ok(request));
+            let request = ResultSetRequest { max, position: place };
+            prop_assert_eq!(ResultSetRequest::parse(&request.to_element()), Ok(request));
         }
 
         #[test]
         fn results_round_trip(ends in prop::option::of((id(), any::<Option<u64>>(), id())), count: Option<u64>) {
-            let ends = ends.map(|(first, index, last)| Ends { first, index, last });
-            let result = SetResult { ends, count };
-            prop_assert_eq!(SetResult::parse(&result.to_element()), Ok(result));
+            let ends = ends.map(|(first, index, last)| PageBounds { first, index, last });
+            let result = ResultSetReply { bounds: ends, count };
+            prop_assert_eq!(ResultSetReply::parse(&result.to_element()), Ok(result));
         }
     }
 }

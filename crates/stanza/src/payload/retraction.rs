@@ -5,14 +5,14 @@ use rookery_xml::Element;
 
 /// `<retract/>`: retracts an earlier message (§3).
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Retract {
+pub struct RetractionRequest {
     /// The `id` of the message; in a room, the id that the room assigned to it (§5.1).
     pub id: Box<str>,
 }
 
 /// `<retracted/>`: the tombstone of a retracted message in an archive (§4).
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Retracted {
+pub struct RetractionTombstone {
     /// The `id` of the retraction.
     pub id: Box<str>,
     /// Who retracted the message, if not its sender.
@@ -38,7 +38,7 @@ pub enum RetractionError {
     BadStamp,
 }
 
-impl Retract {
+impl RetractionRequest {
     /// The name of the `<retract/>` element.
     pub const NAME: &'static str = "retract";
 
@@ -58,7 +58,7 @@ impl Retract {
     }
 }
 
-impl Retracted {
+impl RetractionTombstone {
     /// The name of the `<retracted/>` element.
     pub const NAME: &'static str = "retracted";
 
@@ -113,25 +113,31 @@ mod tests {
     #[test]
     fn retraction_of_s3_and_tombstone_of_s4_read_and_write() {
         let retract = "<retract xmlns='urn:xmpp:message-retract:1' id='wrong-recipient-1'/>";
-        let read = Retract {
+        let read = RetractionRequest {
             id: "wrong-recipient-1".into(),
         };
-        assert_eq!(Retract::parse(&element(retract)), Ok(read.clone()));
+        assert_eq!(
+            RetractionRequest::parse(&element(retract)),
+            Ok(read.clone())
+        );
         assert_eq!(read.to_element().to_bytes(""), retract.as_bytes());
         let retracted = "<retracted xmlns='urn:xmpp:message-retract:1' stamp='2019-09-20T23:09:32Z' \
             id='retract-message-1'/>";
-        let read = Retracted {
+        let read = RetractionTombstone {
             id: "retract-message-1".into(),
             by: None,
             stamp: Some(1_569_020_972_000),
         };
-        assert_eq!(Retracted::parse(&element(retracted)), Ok(read.clone()));
+        assert_eq!(
+            RetractionTombstone::parse(&element(retracted)),
+            Ok(read.clone())
+        );
         assert_eq!(read.to_element().to_bytes(""), retracted.as_bytes());
     }
 
     #[test]
     fn invalid_retractions_are_rejected() {
-        let retract = |xml: &str| Retract::parse(&element(xml)).unwrap_err();
+        let retract = |xml: &str| RetractionRequest::parse(&element(xml)).unwrap_err();
         assert_eq!(
             retract("<retract xmlns='urn:xmpp:message-retract:1'/>"),
             RetractionError::NoId
@@ -143,7 +149,7 @@ mod tests {
         let retracted = |attributes: &str| {
             let xml =
                 format!("<retracted xmlns='urn:xmpp:message-retract:1' id='1' {attributes}/>");
-            Retracted::parse(&element(&xml)).unwrap_err()
+            RetractionTombstone::parse(&element(&xml)).unwrap_err()
         };
         assert_eq!(retracted("by='@'"), RetractionError::BadBy);
         assert_eq!(retracted("stamp='now'"), RetractionError::BadStamp);
@@ -153,8 +159,8 @@ mod tests {
         #[test]
         fn tombstones_round_trip(id in "[ -~]{0,20}", by: bool, stamp in prop::option::of(0_i64..4_000_000_000_000)) {
             let by = by.then(|| Jid::parse("a@b/c").unwrap());
-            let retracted = Retracted { id: id.into(), by, stamp };
-            prop_assert_eq!(Retracted::parse(&retracted.to_element()), Ok(retracted));
+            let retracted = RetractionTombstone { id: id.into(), by, stamp };
+            prop_assert_eq!(RetractionTombstone::parse(&retracted.to_element()), Ok(retracted));
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::io::Write as _;
 
-use crate::{BareJid, Jid, Kind, MessageType, RowId, Stanza, ns};
+use crate::{BareJid, Jid, MessageType, RowId, Stanza, StanzaType, ns};
 use rookery_xml::Element;
 
 /// The id that an account or a room has assigned to a stanza (§2.1).
@@ -63,7 +63,7 @@ impl StanzaId {
     /// Returns the `<stanza-id/>` that a room appended as the last child of a message. History messages end in a
     /// `<delay/>` instead, and yield `None`.
     pub fn of_room(stanza: &Stanza) -> Option<&[u8]> {
-        if stanza.kind != Kind::Message(MessageType::Groupchat) {
+        if stanza.kind != StanzaType::Message(MessageType::Groupchat) {
             return None;
         }
         let last = stanza.names().last()?;
@@ -86,7 +86,7 @@ impl StanzaId {
     pub fn parse(element: &Element) -> Result<Self, StanzaIdError> {
         Ok(Self {
             id: id(element, Self::NAME)?,
-            by: given_by(element).ok_or(StanzaIdError::BadBy)?,
+            by: assigned_by(element).ok_or(StanzaIdError::BadBy)?,
         })
     }
 
@@ -99,7 +99,7 @@ impl StanzaId {
         let Ok(ids) = stanza.children_named(Self::NAME, ns::STANZA_ID) else {
             return;
         };
-        let by = ids.iter().map(|id| id.as_ref().and_then(given_by));
+        let by = ids.iter().map(|id| id.as_ref().and_then(assigned_by));
         let mut forged = by.map(|by| by.is_some_and(|by| by.is_bare() && by.bare() == *owner));
         stanza.retain(|_| !forged.next().unwrap_or(false));
     }
@@ -136,7 +136,7 @@ fn id(element: &Element, name: &str) -> Result<Box<str>, StanzaIdError> {
 }
 
 /// Returns the `by` address, prepared so that different spellings compare equal (§3, rule 7).
-fn given_by(element: &Element) -> Option<Jid> {
+fn assigned_by(element: &Element) -> Option<Jid> {
     Jid::parse(element.attribute("by")?).ok()
 }
 
@@ -154,7 +154,7 @@ mod tests {
 
     fn without_forged(payload: &str) -> String {
         let xml = format!("<message>{payload}</message>");
-        let mut stanza = Stanza::parse_again(xml.into()).unwrap();
+        let mut stanza = Stanza::parse_trusted(xml.into()).unwrap();
         StanzaId::remove_forged(&mut stanza, &juliet());
         // The remaining children can still be parsed one by one.
         assert_eq!(stanza.children().unwrap().len(), stanza.names().len());
@@ -185,7 +185,7 @@ mod tests {
     fn adding_a_row_id_equals_appending_a_stanza_id_element() {
         let row = RowId::from_halves(7, u64::MAX);
         let body = "<message><body>Call me but love</body></message>";
-        let mut added = Stanza::parse_again(body.into()).unwrap();
+        let mut added = Stanza::parse_trusted(body.into()).unwrap();
         let mut appended = added.clone();
         StanzaId::add(&mut added, row, &juliet());
         let id = StanzaId {

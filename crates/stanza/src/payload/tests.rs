@@ -4,13 +4,13 @@ use proptest::prelude::*;
 use rookery_xml::Element;
 use std::fmt::Debug;
 
-use super::archive::{Finish, Metadata, Preferences, Query, QueryResult};
-use super::carbon::{Carbon, Switch};
+use super::archive::{ArchiveMetadata, MamFin, MamPreferences, MamQuery, MamResult};
+use super::carbon::{CarbonPayload, CarbonsToggle};
 use super::client_state::ClientState;
-use super::forwarded::Forwarded;
-use super::hint::Hint;
-use super::result_set::{SetRequest, SetResult};
-use super::retraction::{Retract, Retracted};
+use super::forwarded::ForwardedStanza;
+use super::hint::ProcessingHint;
+use super::result_set::{ResultSetReply, ResultSetRequest};
+use super::retraction::{RetractionRequest, RetractionTombstone};
 use super::stanza_id::{OriginId, StanzaId};
 use crate::{BareJid, MessageType, Stanza, ns};
 
@@ -181,27 +181,27 @@ proptest! {
     #[test]
     fn parsed_payloads_round_trip(element in element()) {
         let account = BareJid::parse("a@b").unwrap();
-        assert_round_trip(&element, SetRequest::parse, SetRequest::to_element);
-        assert_round_trip(&element, SetResult::parse, SetResult::to_element);
+        assert_round_trip(&element, ResultSetRequest::parse, ResultSetRequest::to_element);
+        assert_round_trip(&element, ResultSetReply::parse, ResultSetReply::to_element);
         assert_round_trip(&element, StanzaId::parse, StanzaId::to_element);
         assert_round_trip(&element, OriginId::parse, OriginId::to_element);
-        assert_round_trip(&element, Retract::parse, Retract::to_element);
-        assert_round_trip(&element, Retracted::parse, Retracted::to_element);
-        assert_round_trip(&element, Query::parse, Query::to_element);
-        assert_round_trip(&element, Finish::parse, Finish::to_element);
-        assert_round_trip(&element, Metadata::parse, Metadata::to_element);
-        assert_round_trip(&element, Preferences::parse, Preferences::to_element);
-        assert_round_trip(&element, QueryResult::parse, |result| payload_of(&result.to_message()));
-        assert_round_trip(&element, Carbon::parse, |carbon| {
+        assert_round_trip(&element, RetractionRequest::parse, RetractionRequest::to_element);
+        assert_round_trip(&element, RetractionTombstone::parse, RetractionTombstone::to_element);
+        assert_round_trip(&element, MamQuery::parse, MamQuery::to_element);
+        assert_round_trip(&element, MamFin::parse, MamFin::to_element);
+        assert_round_trip(&element, ArchiveMetadata::parse, ArchiveMetadata::to_element);
+        assert_round_trip(&element, MamPreferences::parse, MamPreferences::to_element);
+        assert_round_trip(&element, MamResult::parse, |result| payload_of(&result.to_message()));
+        assert_round_trip(&element, CarbonPayload::parse, |carbon| {
             payload_of(&carbon.clone().into_message(&account, MessageType::Chat))
         });
-        assert_round_trip(&element, Forwarded::parse, |forwarded| {
+        assert_round_trip(&element, ForwardedStanza::parse, |forwarded| {
             let mut written = Vec::new();
             forwarded.write(&mut written);
             Element::parse_str(std::str::from_utf8(&written).unwrap()).unwrap()
         });
-        assert_round_trip_opt(&element, Hint::parse, |hint| hint.to_element());
-        assert_round_trip_opt(&element, Switch::parse, |switch| switch.to_element());
+        assert_round_trip_opt(&element, ProcessingHint::parse, |hint| hint.to_element());
+        assert_round_trip_opt(&element, CarbonsToggle::parse, |switch| switch.to_element());
         assert_round_trip_opt(&element, ClientState::parse, |state| state.to_element());
     }
 }

@@ -8,34 +8,34 @@ use smallvec::SmallVec;
 use super::PayloadName;
 
 /// The names of the first-level children. Most stanzas have few.
-pub(super) type Names = SmallVec<[PayloadName; 3]>;
+pub(super) type PayloadNames = SmallVec<[PayloadName; 3]>;
 
 /// The immutable content of a stanza; a change replaces it. Empty content needs no allocation.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Content(Option<Arc<SharedContent>>);
+pub(super) struct StanzaContent(Option<Arc<SharedStanzaContent>>);
 
 #[derive(Debug)]
-struct SharedContent {
+struct SharedStanzaContent {
     /// Non-standard attributes and namespace declarations of the stanza's own tag, as received, each preceded by a
     /// space.
     attributes: Bytes,
     /// The bytes between the tags, valid under `xmlns='jabber:client'` and the declarations in `attributes`.
     payload: Bytes,
     /// The first-level children of the payload.
-    names: Names,
+    names: PayloadNames,
 }
 
 /// Empty bytes to borrow when there is no content.
 static EMPTY: Bytes = Bytes::new();
 
-// === impl Content ===
+// === impl StanzaContent ===
 
-impl Content {
-    pub(super) fn new(attributes: Bytes, payload: Bytes, names: Names) -> Self {
+impl StanzaContent {
+    pub(super) fn new(attributes: Bytes, payload: Bytes, names: PayloadNames) -> Self {
         if attributes.is_empty() && payload.is_empty() {
             return Self(None);
         }
-        Self(Some(Arc::new(SharedContent {
+        Self(Some(Arc::new(SharedStanzaContent {
             attributes,
             payload,
             names,
@@ -43,7 +43,7 @@ impl Content {
     }
 
     /// Returns content with the same attributes and another payload.
-    pub(super) fn with_payload(&self, payload: Bytes, names: Names) -> Self {
+    pub(super) fn with_payload(&self, payload: Bytes, names: PayloadNames) -> Self {
         Self::new(self.attributes().clone(), payload, names)
     }
 

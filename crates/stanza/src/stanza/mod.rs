@@ -14,11 +14,11 @@ mod tests;
 mod write;
 
 pub use name::PayloadName;
-pub use parse::{ParseError, StanzaFault};
+pub use parse::{InvalidStanza, StanzaParseError};
 
 use crate::Jid;
 use bytes::Bytes;
-use content::Content;
+use content::StanzaContent;
 use rookery_xml::Element;
 use std::sync::Arc;
 
@@ -75,7 +75,7 @@ pub enum IqType {
 
 /// The kind of a stanza with its type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Kind {
+pub enum StanzaType {
     /// `<message/>`: pushed to a recipient.
     Message(MessageType),
     /// `<presence/>`: broadcast to subscribers, or directed.
@@ -88,7 +88,7 @@ pub enum Kind {
 #[derive(Clone, Debug)]
 pub struct Stanza {
     /// Whether the stanza is a message, presence or IQ, and its `type`.
-    pub kind: Kind,
+    pub kind: StanzaType,
     /// The recipient's address.
     pub to: Option<Jid>,
     /// The sender's address.
@@ -99,7 +99,7 @@ pub struct Stanza {
     /// §8.1.5).
     pub lang: Option<Arc<str>>,
     /// The payload and other attributes, parsed on demand.
-    content: Content,
+    content: StanzaContent,
 }
 
 impl MessageType {
@@ -182,7 +182,7 @@ impl IqType {
     }
 }
 
-impl Kind {
+impl StanzaType {
     /// All stanza kinds. Cluster nodes send each other the index in this list, so only append to it.
     pub const ALL: [Self; 17] = [
         Self::Message(MessageType::Normal),
@@ -239,12 +239,12 @@ impl Kind {
     }
 
     /// Whether the stanza is a response: an error or an IQ result.
-    pub fn is_answer(self) -> bool {
+    pub fn is_response(self) -> bool {
         self.is_error() || self == Self::Iq(IqType::Result)
     }
 
     /// Whether the sender gets an error if the stanza cannot be delivered.
-    pub fn is_answerable(self) -> bool {
+    pub fn gets_error_reply(self) -> bool {
         match self {
             Self::Message(_) => !self.is_error(),
             Self::Iq(_) => self.is_request(),
@@ -255,44 +255,44 @@ impl Kind {
 
 impl Stanza {
     /// Creates an empty stanza of this kind.
-    fn new(kind: Kind) -> Self {
+    fn new(kind: StanzaType) -> Self {
         Self {
             kind,
             to: None,
             from: None,
             id: None,
             lang: None,
-            content: Content::default(),
+            content: StanzaContent::default(),
         }
     }
 
     /// Reassembles a stanza that was parsed elsewhere from its extra [attributes](Self::attributes), its
     /// [payload](Self::payload) and the [names](Self::names) of its children.
     pub fn of_parts(
-        kind: Kind,
+        kind: StanzaType,
         attributes: Bytes,
         payload: Bytes,
         names: impl IntoIterator<Item = PayloadName>,
     ) -> Self {
         Self {
-            content: Content::new(attributes, payload, names.into_iter().collect()),
+            content: StanzaContent::new(attributes, payload, names.into_iter().collect()),
             ..Self::new(kind)
         }
     }
 
     /// An empty message.
     pub fn message(message_type: MessageType) -> Self {
-        Self::new(Kind::Message(message_type))
+        Self::new(StanzaType::Message(message_type))
     }
 
     /// An empty presence.
     pub fn presence(presence_type: PresenceType) -> Self {
-        Self::new(Kind::Presence(presence_type))
+        Self::new(StanzaType::Presence(presence_type))
     }
 
     /// An empty IQ; `id` is required for this kind (RFC 6120 §8.2.3).
     pub fn iq(iq_type: IqType, id: impl Into<Arc<str>>) -> Self {
-        Self::new(Kind::Iq(iq_type)).with_id(id)
+        Self::new(StanzaType::Iq(iq_type)).with_id(id)
     }
 
     /// Sets the recipient.

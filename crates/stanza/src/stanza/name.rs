@@ -49,7 +49,7 @@ impl PayloadName {
     /// Creates the name of the child that occupies this range of the payload.
     pub fn new(namespace: &str, name: &str, range: Range<usize>) -> Self {
         Self {
-            namespace: intern(namespace, ns::OF_PAYLOADS),
+            namespace: intern(namespace, ns::PAYLOAD_NAMESPACES),
             name: intern(name, KNOWN_NAMES),
             start: u32::try_from(range.start).unwrap_or(u32::MAX),
             end: u32::try_from(range.end).unwrap_or(u32::MAX),

@@ -1,19 +1,19 @@
 //! Parses a stanza from the bytes of a stream.
 
-use super::content::Content;
-use super::payload::TRUSTED;
-use super::{IqType, Kind, MessageType, PayloadName, PresenceType, Stanza};
+use super::content::StanzaContent;
+use super::payload::NO_LIMITS;
+use super::{IqType, MessageType, PayloadName, PresenceType, Stanza, StanzaType};
 use crate::{Condition, Jid, StanzaError, ns};
 use bytes::Bytes;
 use rookery_xml::{
-    Element, Limits, StreamNamespaces, Top, TopAttribute, XmlError, mend_names, read_top,
-    write_plainly,
+    Element, ResolvedAttribute, StanzaOutline, StreamNamespaces, XmlError, XmlLimits, read_outline,
+    repair_names, write_normalised,
 };
 use std::ops::Range;
 
 /// Why bytes are not a stanza. All but [`Stanza`](Self::Stanza) end the stream.
 #[derive(Debug, thiserror::Error)]
-pub enum ParseError {
+pub enum StanzaParseError {
     /// The XML is not well-formed, or is restricted in XMPP.
     #[error(transparent)]
     Xml(#[from] XmlError),
@@ -28,12 +28,12 @@ pub enum ParseError {
     InvalidFrom,
     /// The stanza is invalid. The sender gets a stanza error, and the stream continues.
     #[error("invalid stanza: {}", .0.error)]
-    Stanza(Box<StanzaFault>),
+    Stanza(Box<InvalidStanza>),
 }
 
 /// An invalid stanza, as far as it could be parsed, and its error.
 #[derive(Debug)]
-pub struct StanzaFault {
+pub struct InvalidStanza {
     /// The kind, id and valid addresses, without payload. An unknown type is replaced by one that may be answered
     /// with an error.
     pub stanza: Stanza,
@@ -41,7 +41,7 @@ pub struct StanzaFault {
     pub error: StanzaError,
 }
 
-impl StanzaFault {
+impl InvalidStanza {
     /// Builds the error reply, or `None` if the stanza must not be answered (RFC 6120 §8.3.1, rule 8).
     ///
     /// A malformed recipient address is not echoed as the sender (rule 2); the caller then sets `from`.
@@ -55,18 +55,18 @@ impl Stanza {
     ///
     /// The payload keeps the bytes of `frame`, unless they depend on namespaces from the stream header. In that
     /// case they are rewritten with the namespaces declared where they are used. Unusual XML syntax is normalised:
-    /// see [`write_plainly`].
+    /// see [`write_normalised`].
     ///
     /// # Errors
-    /// See [`ParseError`].
+    /// See [`StanzaParseError`].
     pub fn parse(
         frame: Bytes,
         namespaces: &StreamNamespaces,
-        limits: &Limits,
-    ) -> Result<Self, ParseError> {
-        let top = read_top(&frame, namespaces, limits)?;
-        if top.plain && top.borrowed_prefixes.is_empty() {
-            return read_plainly(&frame, &top, namespaces);
+        limits: &XmlLimits,
+    ) -> Result<Self, StanzaParseError> {
+        let top = read_outline(&frame, namespaces, limits)?;
+        if top.is_self_contained && top.borrowed_prefixes.is_empty() {
+            return read_normalised(&frame, &top, namespaces);
         }
         let written = Element::parse(&frame, namespaces, limits)?.to_bytes(ns::CLIENT);
         if written.len() > limits.max_stanza_bytes {
@@ -74,7 +74,7 @@ impl Stanza {
             return Err(XmlError::TooLarge.into());
         }
         // Only declarations were added; the rest has already passed the stream's limits.
-        Self::parse_again(written)
+        Self::parse_trusted(written)
     }
 
     /// Parses the output of [`write`](Self::write), without limits.
@@ -83,31 +83,33 @@ impl Stanza {
     /// must not make it unreadable. Names that only an earlier version accepted are replaced.
     ///
     /// # Errors
-    /// See [`ParseError`].
-    pub fn parse_again(written: Bytes) -> Result<Self, ParseError> {
+    /// See [`StanzaParseError`].
+    pub fn parse_trusted(written: Bytes) -> Result<Self, StanzaParseError> {
         let namespaces = StreamNamespaces::with_default(ns::CLIENT);
         let again = |written: &Bytes| {
-            read_plainly(
+            read_normalised(
                 written,
-                &read_top(written, &namespaces, &TRUSTED)?,
+                &read_outline(written, &namespaces, &NO_LIMITS)?,
                 &namespaces,
             )
         };
         match again(&written) {
-            Err(ParseError::Xml(error)) => again(&mend_names(&written).ok_or(error)?.into()),
+            Err(StanzaParseError::Xml(error)) => {
+                again(&repair_names(&written).ok_or(error)?.into())
+            }
             read => read,
         }
     }
 
     /// Rewrites the output of [`write`](Self::write), possibly from an earlier version, in the current form.
     /// Returns empty bytes if it cannot be parsed.
-    pub(crate) fn renewed(written: &Bytes) -> Bytes {
+    pub(crate) fn normalise_stored(written: &Bytes) -> Bytes {
         let namespaces = StreamNamespaces::with_default(ns::CLIENT);
-        if read_top(written, &namespaces, &TRUSTED).is_ok_and(|top| !top.is_unusual) {
+        if read_outline(written, &namespaces, &NO_LIMITS).is_ok_and(|top| !top.is_unusual) {
             return written.clone();
         }
         let mut again = Vec::new();
-        if let Ok(stanza) = Self::parse_again(written.clone()) {
+        if let Ok(stanza) = Self::parse_trusted(written.clone()) {
             stanza.write(&mut again);
         }
         again.into()
@@ -116,7 +118,7 @@ impl Stanza {
 
 /// The raw attributes of a stanza.
 #[derive(Default)]
-struct Attributes<'a> {
+struct RawStanzaAttributes<'a> {
     to: Option<&'a str>,
     from: Option<&'a str>,
     id: Option<&'a str>,
@@ -126,8 +128,8 @@ struct Attributes<'a> {
     others: Vec<Range<usize>>,
 }
 
-impl<'a> Attributes<'a> {
-    fn of(top: &'a Top<'_>) -> Self {
+impl<'a> RawStanzaAttributes<'a> {
+    fn of(top: &'a StanzaOutline<'_>) -> Self {
         let mut all = Self::default();
         for attribute in &top.attributes {
             match all.field(attribute) {
@@ -146,7 +148,7 @@ impl<'a> Attributes<'a> {
     }
 
     /// Returns the field for an attribute that is common to all stanzas (RFC 6120 §8.1).
-    fn field(&mut self, attribute: &TopAttribute<'_>) -> Option<&mut Option<&'a str>> {
+    fn field(&mut self, attribute: &ResolvedAttribute<'_>) -> Option<&mut Option<&'a str>> {
         match (&*attribute.namespace, attribute.name) {
             ("", "to") => Some(&mut self.to),
             ("", "from") => Some(&mut self.from),
@@ -159,32 +161,32 @@ impl<'a> Attributes<'a> {
 }
 
 /// Builds a stanza from a self-contained top element, after normalising any unusual syntax.
-fn read_plainly(
+fn read_normalised(
     frame: &Bytes,
-    top: &Top<'_>,
+    top: &StanzaOutline<'_>,
     namespaces: &StreamNamespaces,
-) -> Result<Stanza, ParseError> {
+) -> Result<Stanza, StanzaParseError> {
     if !top.is_unusual {
         return read(frame, top);
     }
-    let again = write_plainly(frame, namespaces, &TRUSTED)?.into();
-    read(&again, &read_top(&again, namespaces, &TRUSTED)?)
+    let again = write_normalised(frame, namespaces, &NO_LIMITS)?.into();
+    read(&again, &read_outline(&again, namespaces, &NO_LIMITS)?)
 }
 
 /// Builds a stanza from a self-contained top element.
-fn read(frame: &Bytes, top: &Top<'_>) -> Result<Stanza, ParseError> {
-    let attributes = Attributes::of(top);
+fn read(frame: &Bytes, top: &StanzaOutline<'_>) -> Result<Stanza, StanzaParseError> {
+    let attributes = RawStanzaAttributes::of(top);
     let (kind, known_type) = kind(top, attributes.type_name)?;
     let mut stanza = Stanza::new(kind);
     stanza.id = attributes.id.map(Into::into);
-    let lacks_id = matches!(kind, Kind::Iq(_)) && stanza.id.is_none();
+    let lacks_id = matches!(kind, StanzaType::Iq(_)) && stanza.id.is_none();
     if lacks_id {
         // RFC 6120 §8.2.3, rule 3: the error reply needs an id, so use an empty one.
         stanza.id = Some("".into());
     }
     stanza.lang = attributes.lang.map(Into::into);
     let from = attributes.from.map(Jid::parse).transpose();
-    stanza.from = from.map_err(|_| ParseError::InvalidFrom)?;
+    stanza.from = from.map_err(|_| StanzaParseError::InvalidFrom)?;
     match attributes.to.map(Jid::parse).transpose() {
         Ok(to) => stanza.to = to,
         Err(error) => return Err(fault(stanza, Condition::JidMalformed, error.to_string())),
@@ -196,7 +198,7 @@ fn read(frame: &Bytes, top: &Top<'_>) -> Result<Stanza, ParseError> {
             "the type is missing or unknown",
         ));
     }
-    if let Kind::Iq(iq_type) = kind {
+    if let StanzaType::Iq(iq_type) = kind {
         check_iq(&mut stanza, iq_type, lacks_id, top)?;
     }
     let payload = if top.content.is_empty() {
@@ -213,30 +215,33 @@ fn read(frame: &Bytes, top: &Top<'_>) -> Result<Stanza, ParseError> {
             PayloadName::new(&child.namespace, child.name, range)
         })
         .collect();
-    stanza.content = Content::new(verbatim(frame, &attributes.others), payload, names);
+    stanza.content = StanzaContent::new(verbatim(frame, &attributes.others), payload, names);
     Ok(stanza)
 }
 
 /// Returns the kind for a stanza's name and type, and whether the type is a standard one.
-fn kind(top: &Top<'_>, type_name: Option<&str>) -> Result<(Kind, bool), ParseError> {
+fn kind(
+    top: &StanzaOutline<'_>,
+    type_name: Option<&str>,
+) -> Result<(StanzaType, bool), StanzaParseError> {
     let kind = match top.name {
-        "message" => Some(Kind::Message(
+        "message" => Some(StanzaType::Message(
             type_name.map(MessageType::from_name).unwrap_or_default(),
         )),
         "presence" => match type_name {
-            None => Some(Kind::Presence(PresenceType::Available)),
-            Some(name) => PresenceType::from_name(name).map(Kind::Presence),
+            None => Some(StanzaType::Presence(PresenceType::Available)),
+            Some(name) => PresenceType::from_name(name).map(StanzaType::Presence),
         },
-        "iq" => type_name.and_then(IqType::from_name).map(Kind::Iq),
-        _ => return Err(ParseError::UnsupportedStanzaType),
+        "iq" => type_name.and_then(IqType::from_name).map(StanzaType::Iq),
+        _ => return Err(StanzaParseError::UnsupportedStanzaType),
     };
     if top.namespace != ns::CLIENT {
-        return Err(ParseError::InvalidNamespace);
+        return Err(StanzaParseError::InvalidNamespace);
     }
     let to_be_answered = if top.name == "iq" {
-        Kind::Iq(IqType::Get)
+        StanzaType::Iq(IqType::Get)
     } else {
-        Kind::Presence(PresenceType::Available)
+        StanzaType::Presence(PresenceType::Available)
     };
     Ok((kind.unwrap_or(to_be_answered), kind.is_some()))
 }
@@ -246,8 +251,8 @@ fn check_iq(
     stanza: &mut Stanza,
     iq_type: IqType,
     lacks_id: bool,
-    top: &Top<'_>,
-) -> Result<(), ParseError> {
+    top: &StanzaOutline<'_>,
+) -> Result<(), StanzaParseError> {
     let text = if lacks_id {
         "an iq must have an id"
     } else if iq_type.is_request() && top.children.len() != 1 {
@@ -276,7 +281,7 @@ fn fault(
     stanza: Stanza,
     condition: Condition,
     text: impl Into<std::borrow::Cow<'static, str>>,
-) -> ParseError {
+) -> StanzaParseError {
     let error = StanzaError::new(condition).with_text(text);
-    ParseError::Stanza(Box::new(StanzaFault { stanza, error }))
+    StanzaParseError::Stanza(Box::new(InvalidStanza { stanza, error }))
 }

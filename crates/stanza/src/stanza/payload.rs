@@ -1,12 +1,12 @@
 //! Access to a stanza's payload: parsing, adding and removing children.
 
-use super::content::Names;
+use super::content::PayloadNames;
 use super::{PayloadName, Stanza};
 use crate::ns;
-use rookery_xml::{Element, Limits, StreamNamespaces, XmlError};
+use rookery_xml::{Element, StreamNamespaces, XmlError, XmlLimits};
 
 /// Limits for XML that has passed the limits of its stream before, or that this server wrote.
-pub(super) const TRUSTED: Limits = Limits {
+pub(super) const NO_LIMITS: XmlLimits = XmlLimits {
     max_stanza_bytes: usize::MAX,
     max_depth: usize::MAX,
     max_attributes: usize::MAX,
@@ -66,7 +66,7 @@ impl Stanza {
     /// Parses a child that uses no declarations from the stanza's own tag.
     fn read(&self, child: &PayloadName) -> Result<Element, XmlError> {
         let bytes = self.payload().get(child.range()).unwrap_or_default();
-        Element::parse(bytes, &content_namespaces(), &TRUSTED)
+        Element::parse(bytes, &content_namespaces(), &NO_LIMITS)
     }
 
     /// The whole stanza as a tree, for instance to wrap it into another one.
@@ -76,7 +76,7 @@ impl Stanza {
     pub fn to_element(&self) -> Result<Element, XmlError> {
         let mut bytes = Vec::with_capacity(self.size());
         self.write(&mut bytes);
-        Element::parse(&bytes, &content_namespaces(), &TRUSTED)
+        Element::parse(&bytes, &content_namespaces(), &NO_LIMITS)
     }
 
     /// Adds a child at the end. Copies the payload, which other stanzas may share.
@@ -109,7 +109,7 @@ impl Stanza {
 
     /// Keeps only the children for which `keep` returns true. Copies the payload only if one is removed.
     pub fn retain(&mut self, mut keep: impl FnMut(&PayloadName) -> bool) {
-        let mut kept = Names::new();
+        let mut kept = PayloadNames::new();
         let mut payload = Vec::new();
         let mut copied = 0;
         let mut removed = 0;

@@ -1,7 +1,7 @@
 //! Replies to a stanza: results and errors.
 
-use super::{IqType, Kind, MessageType, PayloadName, PresenceType, Stanza};
-use crate::payload::delay::Delay;
+use super::{IqType, MessageType, PayloadName, PresenceType, Stanza, StanzaType};
+use crate::payload::delay::DelayedDelivery;
 use crate::payload::stanza_id::StanzaId;
 use crate::{Condition, StanzaError, ns};
 use rookery_xml::Element;
@@ -17,13 +17,13 @@ impl Stanza {
     pub fn error_reply(&self, error: &StanzaError) -> Option<Self> {
         let kind = match self.kind {
             kind if kind.is_error() => return None,
-            Kind::Iq(IqType::Result) => return None,
-            Kind::Iq(_) => Kind::Iq(IqType::Error),
-            Kind::Message(_) => Kind::Message(MessageType::Error),
-            Kind::Presence(_) => Kind::Presence(PresenceType::Error),
+            StanzaType::Iq(IqType::Result) => return None,
+            StanzaType::Iq(_) => StanzaType::Iq(IqType::Error),
+            StanzaType::Message(_) => StanzaType::Message(MessageType::Error),
+            StanzaType::Presence(_) => StanzaType::Presence(PresenceType::Error),
         };
         let reply = match kind {
-            Kind::Message(_) if self.echoes_payload(error) => self.with_original(kind),
+            StanzaType::Message(_) if self.echoes_payload(error) => self.with_original(kind),
             _ => self.reply(kind),
         };
         Some(reply.with_payload(error.to_element()))
@@ -36,7 +36,7 @@ impl Stanza {
     }
 
     /// Builds a reply of this kind that echoes the sender's payload.
-    fn with_original(&self, kind: Kind) -> Self {
+    fn with_original(&self, kind: StanzaType) -> Self {
         let mut reply = Self {
             lang: self.lang.clone(),
             content: self.content.clone(),
@@ -49,12 +49,12 @@ impl Stanza {
     /// The result to send back for an IQ request (RFC 6120 §8.2.3): addresses swapped, the same id, and at
     /// most one child.
     pub fn result_reply(&self, child: Option<Element>) -> Self {
-        self.reply(Kind::Iq(IqType::Result))
+        self.reply(StanzaType::Iq(IqType::Result))
             .with_payloads(child.as_slice())
     }
 
     /// Builds an empty reply of this kind.
-    fn reply(&self, kind: Kind) -> Self {
+    fn reply(&self, kind: StanzaType) -> Self {
         Self {
             to: self.from.clone(),
             from: self.to.clone(),
@@ -66,5 +66,5 @@ impl Stanza {
 
 /// Whether a server may have added this child. The sender must not learn when and where a message was stored.
 fn is_added_by_server(child: &PayloadName) -> bool {
-    child.is(Delay::NAME, ns::DELAY) || child.is(StanzaId::NAME, ns::STANZA_ID)
+    child.is(DelayedDelivery::NAME, ns::DELAY) || child.is(StanzaId::NAME, ns::STANZA_ID)
 }

@@ -21,9 +21,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rookery_stanza::BareJid;
-use rookery_storage::message_log::{Appended, End, LogReads as _, MessageLog, PageQuery, RowId};
-use rookery_storage_embedded::{EmbeddedLog, LogConfig};
-use rookery_telemetry::Registry;
+use rookery_storage::message_log::{
+    AppendOutcome, ArchivePageQuery, MessageLog, MessageLogPaging as _, PageStart, RowId,
+};
+use rookery_storage_embedded::{EmbeddedMessageLog, MessageLogConfig};
+use rookery_telemetry::MetricRegistry;
 use tempfile::TempDir;
 use tokio::runtime::Builder;
 
@@ -65,15 +67,15 @@ fn folder() -> TempDir {
     tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory")
 }
 
-fn open_log(path: &Path) -> Arc<EmbeddedLog> {
-    open_with_metrics(path, &Registry::new())
+fn open_log(path: &Path) -> Arc<EmbeddedMessageLog> {
+    open_with_metrics(path, &MetricRegistry::new())
 }
 
 /// Opens a log with metrics in `registry`. The argument `delay=SECONDS` sets the indexing delay.
-fn open_with_metrics(path: &Path, registry: &Registry) -> Arc<EmbeddedLog> {
-    let mut config = LogConfig::default();
+fn open_with_metrics(path: &Path, registry: &MetricRegistry) -> Arc<EmbeddedMessageLog> {
+    let mut config = MessageLogConfig::default();
     config.index_delay_seconds = argument("delay").unwrap_or(config.index_delay_seconds);
-    EmbeddedLog::open(path, &config, registry).expect("a log")
+    EmbeddedMessageLog::open(path, &config, registry).expect("a log")
 }
 
 /// The value of the command-line argument `name=VALUE`.
@@ -81,16 +83,16 @@ fn argument<T: std::str::FromStr>(name: &str) -> Option<T> {
     std::env::args().find_map(|word| word.strip_prefix(name)?.strip_prefix('=')?.parse().ok())
 }
 
-async fn append(log: &EmbeddedLog, traffic: &MessageGenerator) -> Option<(BareJid, RowId)> {
+async fn append(log: &EmbeddedMessageLog, traffic: &MessageGenerator) -> Option<(BareJid, RowId)> {
     let (to, rows) = traffic.message();
     let appended = log.append(rows).await.expect("space");
     match appended.last() {
-        Some(Appended::At(id)) => Some((to, *id)),
+        Some(AppendOutcome::Stored(id)) => Some((to, *id)),
         _ => None,
     }
 }
 
-async fn confirm(log: &EmbeddedLog, row: Option<(BareJid, RowId)>) {
+async fn confirm(log: &EmbeddedMessageLog, row: Option<(BareJid, RowId)>) {
     if let Some((to, id)) = row {
         log.confirm(&to, vec![id]).await.expect("space");
     }
@@ -116,7 +118,7 @@ async fn appending(time: Duration) {
 // === steady rates ===
 
 /// Number of syncs of the log so far.
-fn syncs(registry: &Registry) -> u64 {
+fn syncs(registry: &MetricRegistry) -> u64 {
     let text = registry.render();
     let count = text
         .lines()
@@ -135,7 +137,7 @@ async fn fixed_rates(time: Duration) {
     let rates = argument("rate").map_or(vec![2500, 5000, 10_000], |rate| vec![rate]);
     for rate in rates {
         let alone = disk(Duration::from_secs(2)).await.delays;
-        let (folder, registry) = (folder(), Registry::new());
+        let (folder, registry) = (folder(), MetricRegistry::new());
         let log = open_with_metrics(folder.path(), &registry);
         let traffic = MessageGenerator::new();
         let (appending, confirming) = (Arc::clone(&log), Arc::clone(&log));
@@ -195,10 +197,10 @@ async fn reading(time: Duration) {
             drop(log.read_owed(&recent(), None, 50).await.expect("rows"));
         });
         print("log: read_owed, at 5000 messages/s", "1", &run.await);
-        let page = PageQuery {
-            end: End::Newest,
+        let page = ArchivePageQuery {
+            end: PageStart::Newest,
             limit: 50,
-            ..PageQuery::default()
+            ..ArchivePageQuery::default()
         };
         let run = closed_loop(1, time, async || {
             drop(log.page(&recent(), page.clone()).await.expect("a page"));

@@ -3,10 +3,10 @@
 use bytes::Bytes;
 use rookery_stanza::Jid;
 use rookery_storage::message_log::{
-    Appended, End, Filter, IngressId, LogReads as _, MessageLog, PageQuery, PageResult, Purpose,
-    RowId,
+    AppendOutcome, ArchiveFilter, ArchivePageQuery, ArchivePageResult, IngressId, MessageLog,
+    MessageLogPaging as _, PageStart, RetentionReason, RowId,
 };
-use rookery_storage_embedded::EmbeddedLog;
+use rookery_storage_embedded::EmbeddedMessageLog;
 use rookery_storage_suite::{AppendDrafts as _, Draft};
 use tokio::time::Instant;
 
@@ -17,7 +17,7 @@ use crate::{folder, open_log};
 /// A correspondent with only three messages in the archive.
 const RARE_CONTACT: &str = "rare@capulet.example";
 
-async fn fill(log: &EmbeddedLog, rows: u64) -> Vec<RowId> {
+async fn fill(log: &EmbeddedMessageLog, rows: u64) -> Vec<RowId> {
     let payload = Bytes::from(vec![b'x'; PAYLOAD_BYTES]);
     let message = |number: u64| {
         let with = match number {
@@ -35,7 +35,7 @@ async fn fill(log: &EmbeddedLog, rows: u64) -> Vec<RowId> {
             account: account(0),
             epoch: 0,
             with: Jid::parse(&with).expect("a valid address"),
-            purpose: Purpose::Archive,
+            purpose: RetentionReason::Archive,
         }
     };
     let mut ids = Vec::new();
@@ -45,7 +45,7 @@ async fn fill(log: &EmbeddedLog, rows: u64) -> Vec<RowId> {
         let appended = log.append_drafts(batch.collect()).await.expect("space");
         number += appended.len() as u64;
         ids.extend(appended.iter().filter_map(|appended| match appended {
-            Appended::At(id) => Some(*id),
+            AppendOutcome::Stored(id) => Some(*id),
             _ => None,
         }));
     }
@@ -70,44 +70,53 @@ pub(crate) async fn paging(rows: u64) {
     log.close().await;
 }
 
-fn queries(rows: u64, middle: Option<RowId>) -> [(&'static str, PageQuery); 9] {
-    let page = |with: &str, after, end| PageQuery {
-        filter: Filter {
+fn queries(rows: u64, middle: Option<RowId>) -> [(&'static str, ArchivePageQuery); 9] {
+    let page = |with: &str, after, end| ArchivePageQuery {
+        filter: ArchiveFilter {
             with: Jid::parse(with).ok(),
-            ..Filter::default()
+            ..ArchiveFilter::default()
         },
         after,
         before: None,
         end,
         limit: 50,
     };
-    let mut by_time = page("", None, End::Oldest);
+    let mut by_time = page("", None, PageStart::Oldest);
     by_time.filter.start = Some(START + rows * 500);
     let rare = format!("{RARE_CONTACT}/balcony");
     let friend = "friend7@capulet.example";
     [
-        ("the last", page("", None, End::Newest)),
-        ("the first", page("", None, End::Oldest)),
-        ("in the middle, after an id", page("", middle, End::Oldest)),
+        ("the last", page("", None, PageStart::Newest)),
+        ("the first", page("", None, PageStart::Oldest)),
+        (
+            "in the middle, after an id",
+            page("", middle, PageStart::Oldest),
+        ),
         ("from a time on", by_time),
-        ("with somebody rare", page(RARE_CONTACT, None, End::Oldest)),
+        (
+            "with somebody rare",
+            page(RARE_CONTACT, None, PageStart::Oldest),
+        ),
         (
             "with somebody rare, full address",
-            page(&rare, None, End::Newest),
+            page(&rare, None, PageStart::Newest),
         ),
-        ("with a friend, the last", page(friend, None, End::Newest)),
+        (
+            "with a friend, the last",
+            page(friend, None, PageStart::Newest),
+        ),
         (
             "with a friend, full address, after an id",
-            page(&format!("{friend}/1"), middle, End::Oldest),
+            page(&format!("{friend}/1"), middle, PageStart::Oldest),
         ),
         (
             "with a stranger",
-            page("stranger@capulet.example", None, End::Oldest),
+            page("stranger@capulet.example", None, PageStart::Oldest),
         ),
     ]
 }
 
-async fn measure_page(log: &EmbeddedLog, what: &str, query: PageQuery) {
+async fn measure_page(log: &EmbeddedMessageLog, what: &str, query: ArchivePageQuery) {
     let mut delays = delays();
     let mut found = 0;
     for _ in 0..500 {
@@ -115,8 +124,8 @@ async fn measure_page(log: &EmbeddedLog, what: &str, query: PageQuery) {
         let page = log.page(&account(0), query.clone()).await.expect("a page");
         delays.saturating_record(micros(asked));
         found = match page {
-            PageResult::Page(page) => page.rows.len(),
-            PageResult::NoSuchRow(_) => 0,
+            ArchivePageResult::Page(page) => page.rows.len(),
+            ArchivePageResult::NoSuchRow(_) => 0,
         };
     }
     println!(

@@ -4,7 +4,9 @@ use std::cell::{Cell, RefCell};
 
 use bytes::Bytes;
 use rookery_stanza::{BareJid, Jid};
-use rookery_storage::message_log::{IngressId, LogWriter, NewMessage, NewRow, Purpose};
+use rookery_storage::message_log::{
+    IngressId, MessageToStore, NewMessageRow, RetentionReason, RowIdAssigner,
+};
 use tokio::time::Instant;
 
 /// Number of accounts that exchange messages.
@@ -19,7 +21,7 @@ pub(crate) struct MessageGenerator {
     accounts: Vec<BareJid>,
     addresses: Vec<Jid>,
     next: Cell<u64>,
-    writer: RefCell<LogWriter>,
+    writer: RefCell<RowIdAssigner>,
     payload: Bytes,
     begun: Instant,
 }
@@ -50,11 +52,11 @@ impl MessageGenerator {
     }
 
     /// The next message: an archive row for the sender and an owed row for the recipient.
-    pub(crate) fn message(&self) -> (BareJid, Vec<NewRow>) {
+    pub(crate) fn message(&self) -> (BareJid, Vec<NewMessageRow>) {
         let (number, from, to) = self.pair();
         let received = self.begun.elapsed().as_millis();
         let row = |of: usize, with: usize, purpose| {
-            let message = NewMessage {
+            let message = MessageToStore {
                 ingress: IngressId {
                     session: from as u64,
                     count: number,
@@ -67,11 +69,11 @@ impl MessageGenerator {
             };
             let account = self.accounts.get(of).expect("an account").clone();
             // One writer serves all logs, so ids increase within each log.
-            self.writer.borrow_mut().row(account, message)
+            self.writer.borrow_mut().next_row(account, message)
         };
         let rows = vec![
-            row(from, to, Purpose::Archive),
-            row(to, from, Purpose::Both(vec!["phone".to_owned()])),
+            row(from, to, RetentionReason::Archive),
+            row(to, from, RetentionReason::Both(vec!["phone".to_owned()])),
         ];
         (self.accounts.get(to).expect("an account").clone(), rows)
     }

@@ -8,22 +8,24 @@ use std::time::Duration;
 use async_trait::async_trait;
 use rookery_stanza::BareJid;
 use rookery_storage::StoreError;
-use rookery_storage::backup::{ImportLogs, LogPart, RowCopy};
-use rookery_storage::message_log::{IngressId, MessageLog, Origin, PAGE_BYTES, PageQuery, RowId};
+use rookery_storage::backup::{ImportMessageLogs, MessageLogExportPage, MessageRowBackup};
+use rookery_storage::message_log::{
+    ArchivePageQuery, IngressId, MessageIdDigest, MessageLog, PAGE_BYTES, RowId,
+};
 use rusqlite::Connection;
 use tokio::sync::oneshot;
 
-use super::disk::Folder;
-use super::entry::{Entry, Event, MessageEntry, RowEntry};
-use super::group::Job;
-use super::index::{self, Change, FoundRow};
-use super::journal::{JournalError, Position, Segments};
-use super::reading::ReadError;
-use super::tail::{End, Tail};
-use super::view::{self, View};
-use super::{EmbeddedLog, INDEX, failure};
-use crate::failure::Failure;
-use crate::queue::SubmitError;
+use super::disk::FileSystemDirectory;
+use super::entry::{MessageEntry, MessageLogEntry, MessageLogEvent, MessageRowEntry};
+use super::group::LogWriteJob;
+use super::index::{self, JournalChange, RowLocation};
+use super::journal::{JournalError, JournalPosition, SegmentFiles};
+use super::reading::LogReadError;
+use super::tail::{CommittedLogEnd, UnindexedChanges};
+use super::view::{self, AccountLogSnapshot};
+use super::{EmbeddedMessageLog, INDEX_FILE_NAME, failure};
+use crate::failure::EmbeddedStoreError;
+use crate::queue::JobSubmitError;
 
 /// Maximum messages per exported page.
 const ROWS_PER_READ: usize = 1000;
@@ -35,25 +37,25 @@ const RETRY_DELAY: Duration = Duration::from_millis(10);
 
 /// Reads the message log from another process for a backup: the index, plus the unindexed records in the segments.
 #[derive(Debug)]
-pub(crate) struct LogFiles {
+pub(crate) struct MessageLogExporter {
     connection: Connection,
-    segments: Arc<Segments>,
+    segments: Arc<SegmentFiles>,
     /// Buffer of the changes that were read from the segments but are not in the index.
-    tail: Arc<Tail>,
+    tail: Arc<UnindexedChanges>,
     /// Start and end of the journal range that `tail` has buffered; `None` while there is no message log.
-    read: Option<(Position, Position)>,
+    buffered_range: Option<(JournalPosition, JournalPosition)>,
 }
 
-// === impl LogFiles ===
+// === impl MessageLogExporter ===
 
-impl LogFiles {
+impl MessageLogExporter {
     /// Opens the message log in the directory `path` and reads up to its end.
-    pub(crate) fn open(path: &Path) -> Result<Self, crate::FilesError> {
+    pub(crate) fn open(path: &Path) -> Result<Self, crate::BackupSourceError> {
         let mut files = Self {
-            connection: index::open_to_read(&path.join(INDEX))?,
-            segments: Segments::new(Arc::new(Folder::new(path.to_owned()))),
-            tail: Tail::new(Duration::MAX),
-            read: None,
+            connection: index::open_to_read(&path.join(INDEX_FILE_NAME))?,
+            segments: SegmentFiles::new(Arc::new(FileSystemDirectory::new(path.to_owned()))),
+            tail: UnindexedChanges::new(Duration::MAX),
+            buffered_range: None,
         };
         files.check_end()?;
         Ok(files)
@@ -62,16 +64,19 @@ impl LogFiles {
     /// Fails if acknowledged messages follow a damaged record. With a running server, apparent damage may be a write
     /// in progress, so this retries to see whether the message log advances.
     fn check_end(&mut self) -> Result<(), StoreError> {
-        self.follow()?;
-        let Some((_, end)) = self.read else {
+        self.read_new_records()?;
+        let Some((_, end)) = self.buffered_range else {
             return Ok(());
         };
         let Err(damage) = self.segments.check_end(end) else {
             return Ok(());
         };
         for _ in 0..MAX_ATTEMPTS {
-            self.follow()?;
-            if self.read.is_some_and(|(_, now)| now.place > end.place) {
+            self.read_new_records()?;
+            if self
+                .buffered_range
+                .is_some_and(|(_, now)| now.place > end.place)
+            {
                 return Ok(());
             }
             std::thread::park_timeout(RETRY_DELAY);
@@ -80,14 +85,14 @@ impl LogFiles {
     }
 
     /// Reads the records appended since the last call.
-    fn follow(&mut self) -> Result<(), StoreError> {
+    fn read_new_records(&mut self) -> Result<(), StoreError> {
         loop {
             let indexed = index::position(&self.connection).map_err(failure::of_sqlite)?;
-            let Some((begin, from)) = self.begin(indexed)? else {
+            let Some((begin, from)) = self.resume_position(indexed)? else {
                 return Ok(());
             };
-            let end = self.read_on(from)?;
-            self.read = Some((begin, end));
+            let end = self.buffer_records(from)?;
+            self.buffered_range = Some((begin, end));
             // The server may have indexed and then overwritten records before we read them, which looks like the end
             // of the message log. So repeat until the index is no longer ahead of us.
             let indexed = index::position(&self.connection).map_err(failure::of_sqlite)?;
@@ -101,11 +106,11 @@ impl LogFiles {
     ///
     /// Reading resumes at the end of the last read. It skips to the index position instead if that is later, or if
     /// skipping frees many buffered changes.
-    fn begin(
+    fn resume_position(
         &mut self,
-        indexed: Option<Position>,
-    ) -> Result<Option<(Position, Position)>, StoreError> {
-        if let Some((begin, end)) = self.read {
+        indexed: Option<JournalPosition>,
+    ) -> Result<Option<(JournalPosition, JournalPosition)>, StoreError> {
+        if let Some((begin, end)) = self.buffered_range {
             let is_behind = indexed.is_some_and(|indexed| {
                 let saves = self.tail.len() >= MAX_BUFFERED_CHANGES && indexed.place > begin.place;
                 indexed.place > end.place || saves
@@ -114,7 +119,7 @@ impl LogFiles {
                 return Ok(Some((begin, end)));
             }
         }
-        self.tail = Tail::new(Duration::MAX);
+        self.tail = UnindexedChanges::new(Duration::MAX);
         if indexed.is_some() {
             return Ok(indexed.map(|indexed| (indexed, indexed)));
         }
@@ -123,20 +128,23 @@ impl LogFiles {
         let Some(first) = first.first() else {
             return Ok(None);
         };
-        let first = self.segments.beginning(*first).map_err(failure::of_io)?;
+        let first = self
+            .segments
+            .first_record_position(*first)
+            .map_err(failure::of_io)?;
         Ok(first.map(|first| (first, first)))
     }
 
     /// Buffers the records from a position on, and returns where they end.
-    fn read_on(&self, from: Position) -> Result<Position, StoreError> {
+    fn buffer_records(&self, from: JournalPosition) -> Result<JournalPosition, StoreError> {
         let mut records = self.segments.records(from);
         while let Some(record) = records.next().map_err(failure::of_journal)? {
-            let event = Entry::read(record.body)?.without_payload();
-            let change = Change {
+            let event = MessageLogEntry::read(record.body)?.without_payload();
+            let change = JournalChange {
                 place: record.place,
                 event,
             };
-            let end = End {
+            let end = CommittedLogEnd {
                 position: record.next,
                 unsynced: None,
             };
@@ -146,10 +154,10 @@ impl LogFiles {
     }
 
     /// The id of the last message that was ever appended to an account's message log.
-    pub(crate) fn end(&mut self, account: &BareJid) -> Result<Option<RowId>, StoreError> {
-        self.follow()?;
-        let end = self.look(account, |view| Ok(view.tail()?.last));
-        end.map_err(|error| Failure::from(error).to_store_error())
+    pub(crate) fn last_row_id(&mut self, account: &BareJid) -> Result<Option<RowId>, StoreError> {
+        self.read_new_records()?;
+        let end = self.with_snapshot(account, |view| Ok(view.tail()?.last));
+        end.map_err(|error| EmbeddedStoreError::from(error).to_store_error())
     }
 
     /// Exports the next page of an account's messages after the id `after`.
@@ -157,8 +165,8 @@ impl LogFiles {
         &self,
         account: &BareJid,
         after: Option<RowId>,
-    ) -> Result<LogPart, StoreError> {
-        let read = || self.look(account, |view| self.part(view, account, after));
+    ) -> Result<MessageLogExportPage, StoreError> {
+        let read = || self.with_snapshot(account, |view| self.read_page(view, account, after));
         let mut part = read();
         for _ in 0..MAX_ATTEMPTS {
             if !part.as_ref().is_err_and(is_segment_removed) {
@@ -166,34 +174,34 @@ impl LogFiles {
             }
             part = read();
         }
-        part.map_err(|error| Failure::from(error).to_store_error())
+        part.map_err(|error| EmbeddedStoreError::from(error).to_store_error())
     }
 
-    fn look<T>(
+    fn with_snapshot<T>(
         &self,
         account: &BareJid,
-        work: impl FnOnce(&View<'_>) -> Result<T, ReadError>,
-    ) -> Result<T, ReadError> {
-        view::look(&self.connection, &self.tail, account.as_str(), work)
+        work: impl FnOnce(&AccountLogSnapshot<'_>) -> Result<T, LogReadError>,
+    ) -> Result<T, LogReadError> {
+        view::with_snapshot(&self.connection, &self.tail, account.as_str(), work)
     }
 
     /// Reads one page of archived or undelivered messages.
-    fn part(
+    fn read_page(
         &self,
-        view: &View<'_>,
+        view: &AccountLogSnapshot<'_>,
         account: &BareJid,
         after: Option<RowId>,
-    ) -> Result<LogPart, ReadError> {
-        let archive = PageQuery {
+    ) -> Result<MessageLogExportPage, LogReadError> {
+        let archive = ArchivePageQuery {
             after,
             limit: ROWS_PER_READ,
-            ..PageQuery::default()
+            ..ArchivePageQuery::default()
         };
         let mut found = view.page(&archive)?;
         found.extend(view.owed(after, ROWS_PER_READ)?);
         found.sort_unstable_by_key(|found| found.id);
         found.dedup_by_key(|found| found.id);
-        let (mut part, mut bytes) = (LogPart::default(), 0);
+        let (mut part, mut bytes) = (MessageLogExportPage::default(), 0);
         for found in found.into_iter().take(ROWS_PER_READ) {
             match self.row(account, found) {
                 Ok(copy) => {
@@ -201,8 +209,8 @@ impl LogFiles {
                     part.rows.push(copy);
                 }
                 Err(
-                    ReadError::Journal(JournalError::Damaged(_))
-                    | ReadError::Store(StoreError::Corrupt(_)),
+                    LogReadError::Journal(JournalError::Damaged(_))
+                    | LogReadError::Store(StoreError::Corrupt(_)),
                 ) => part.damaged.push(found.id),
                 Err(error) => return Err(error),
             }
@@ -213,28 +221,30 @@ impl LogFiles {
         Ok(part)
     }
 
-    fn row(&self, account: &BareJid, found: FoundRow) -> Result<RowCopy, ReadError> {
-        let Event::Message(message) = Entry::read(self.segments.read(found.place)?)? else {
+    fn row(&self, account: &BareJid, found: RowLocation) -> Result<MessageRowBackup, LogReadError> {
+        let MessageLogEvent::Message(message) =
+            MessageLogEntry::read(self.segments.read(found.place)?)?
+        else {
             return Err(JournalError::Damaged(found.place).into());
         };
         let origin = message.origin.filter(|_| found.archived);
-        Ok(RowCopy {
+        Ok(MessageRowBackup {
             row: message.row(account.as_str(), found.id, found.archived, found.owed)?,
-            origin: origin.map(Origin::from_bits),
+            origin: origin.map(MessageIdDigest::from_bits),
         })
     }
 }
 
 /// Whether the read failed because compaction removed the segment. A retry then finds the messages in their new place.
-fn is_segment_removed(error: &ReadError) -> bool {
-    matches!(error, ReadError::Journal(JournalError::Io(error)) if error.kind() == io::ErrorKind::NotFound)
+fn is_segment_removed(error: &LogReadError) -> bool {
+    matches!(error, LogReadError::Journal(JournalError::Io(error)) if error.kind() == io::ErrorKind::NotFound)
 }
 
-// === impl EmbeddedLog ===
+// === impl EmbeddedMessageLog ===
 
-impl EmbeddedLog {
+impl EmbeddedMessageLog {
     /// Appends message entries unchanged, keeping the ids that they had in the backup.
-    async fn keep(
+    async fn append_verbatim(
         &self,
         entries: impl Iterator<Item = MessageEntry> + Send,
     ) -> Result<(), StoreError> {
@@ -242,29 +252,29 @@ impl EmbeddedLog {
         for entry in entries {
             let (caller, answer) = oneshot::channel();
             let bytes = entry.payload.len();
-            let event = Event::Message(entry);
-            let job = Job::Keep { event, caller };
-            self.write_queue.enter(job, bytes).await?;
+            let event = MessageLogEvent::Message(entry);
+            let job = LogWriteJob::AppendVerbatim { event, caller };
+            self.write_queue.enqueue(job, bytes).await?;
             answers.push(answer);
         }
         for answer in answers {
             answer
                 .await
-                .unwrap_or_else(|_| Err(SubmitError::Closed.into()))?;
+                .unwrap_or_else(|_| Err(JobSubmitError::Closed.into()))?;
         }
         Ok(())
     }
 }
 
 #[async_trait]
-impl ImportLogs for EmbeddedLog {
-    async fn put_rows(
+impl ImportMessageLogs for EmbeddedMessageLog {
+    async fn import_rows(
         &self,
         account: &BareJid,
-        rows: Vec<RowCopy>,
+        rows: Vec<MessageRowBackup>,
         end: Option<RowId>,
     ) -> Result<(), StoreError> {
-        self.keep(rows.into_iter().map(|copy| entry(account, copy)))
+        self.append_verbatim(rows.into_iter().map(|copy| entry(account, copy)))
             .await?;
         let Some(end) = end else {
             return Ok(());
@@ -274,30 +284,30 @@ impl ImportLogs for EmbeddedLog {
         }
         // Append a placeholder that is neither archived nor awaiting delivery, to preserve the account's last message
         // id.
-        let row = RowEntry {
+        let row = MessageRowEntry {
             account: account.as_str().to_owned(),
             order: end.order(),
             salt: end.salt(),
             with: account.as_str().to_owned(),
-            ..RowEntry::default()
+            ..MessageRowEntry::default()
         };
         let entry = MessageEntry {
             rows: vec![row],
             ..MessageEntry::default()
         };
-        self.keep(std::iter::once(entry)).await
+        self.append_verbatim(std::iter::once(entry)).await
     }
 }
 
 /// Builds the journal entry for a message from a backup, which keeps its id.
-fn entry(account: &BareJid, RowCopy { row, origin }: RowCopy) -> MessageEntry {
+fn entry(account: &BareJid, MessageRowBackup { row, origin }: MessageRowBackup) -> MessageEntry {
     let IngressId { session, count } = row.ingress;
     MessageEntry {
         session,
         count,
         received: row.received,
         payload: row.payload,
-        rows: vec![RowEntry {
+        rows: vec![MessageRowEntry {
             account: account.as_str().to_owned(),
             order: row.id.order(),
             salt: row.id.salt(),
@@ -306,7 +316,7 @@ fn entry(account: &BareJid, RowCopy { row, origin }: RowCopy) -> MessageEntry {
             owed: row.purpose.is_owed(),
             routed: row.purpose.routed().unwrap_or_default().to_vec(),
         }],
-        instead: None,
-        origin: origin.map(Origin::bits),
+        supersedes: None,
+        origin: origin.map(MessageIdDigest::bits),
     }
 }

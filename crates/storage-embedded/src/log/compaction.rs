@@ -8,27 +8,29 @@ use rookery_storage::StoreError;
 use rusqlite::Connection;
 use tokio::sync::oneshot;
 
-use super::entry::{Entry, Erased, Event, MessageEntry, RowEntry};
+use super::entry::{
+    LogErasedEvent, MessageEntry, MessageLogEntry, MessageLogEvent, MessageRowEntry,
+};
 use super::failure;
 use super::frame::RecordPosition;
-use super::group::Job;
-use super::index::{FoundRow, IndexedAccount};
-use super::journal::{JournalError, Position, Record, Segments};
-use super::write_queue::WriteQueue;
+use super::group::LogWriteJob;
+use super::index::{IndexedAccount, RowLocation};
+use super::journal::{JournalError, JournalPosition, JournalRecord, SegmentFiles};
+use super::write_queue::LogWriteQueue;
 
 /// Messages copied per step. Limited because the writer looks each one up while appends wait.
 const MESSAGES_PER_STEP: usize = 256;
 
 /// Receives the writer's result for an event that compaction copies to the end of the message log.
-pub(crate) type PendingWrite = oneshot::Receiver<Result<(), StoreError>>;
+pub(crate) type CarryForwardReceiver = oneshot::Receiver<Result<(), StoreError>>;
 
 /// Queues copies of the next live messages of a segment. Returns the position to resume at, or `None` at its end.
-pub(crate) fn submit(
+pub(crate) fn queue_live_messages(
     connection: &Connection,
-    segments: &Segments,
-    write_queue: &WriteQueue,
-    from: Position,
-) -> Result<Option<Position>, StoreError> {
+    segments: &SegmentFiles,
+    write_queue: &LogWriteQueue,
+    from: JournalPosition,
+) -> Result<Option<JournalPosition>, StoreError> {
     let number = from.place.segment;
     let mut records = segments.records(from);
     for _ in 0..MESSAGES_PER_STEP {
@@ -38,12 +40,12 @@ pub(crate) fn submit(
             let Some(record) = record.filter(|record| record.place.segment == number) else {
                 return Ok(None);
             };
-            if let Some(message) = survivors(connection, record)? {
+            if let Some(message) = live_rows(connection, record)? {
                 break message;
             }
         };
         let bytes = found.payload.len();
-        if !write_queue.try_enter(Job::Move(found), bytes) {
+        if !write_queue.try_enqueue(LogWriteJob::Move(found), bytes) {
             return Ok(Some(before));
         }
     }
@@ -52,28 +54,31 @@ pub(crate) fn submit(
 
 /// Decodes a message record and keeps only its live rows: the per-account entries for which the index still points to
 /// this record. `None` if no row is live.
-fn survivors(connection: &Connection, record: Record) -> Result<Option<MessageEntry>, StoreError> {
+fn live_rows(
+    connection: &Connection,
+    record: JournalRecord,
+) -> Result<Option<MessageEntry>, StoreError> {
     let place = record.place;
-    let Event::Message(mut message) = Entry::read(record.body)? else {
+    let MessageLogEvent::Message(mut message) = MessageLogEntry::read(record.body)? else {
         return Ok(None);
     };
     let mut rows = Vec::new();
     for row in message.rows {
-        if referring(connection, &row, place)?.is_some() {
+        if row_pointing_to(connection, &row, place)?.is_some() {
             rows.push(row);
         }
     }
     message.rows = rows;
-    message.instead = Some(place.into());
+    message.supersedes = Some(place.into());
     Ok(Some(message).filter(|message| !message.rows.is_empty()))
 }
 
 /// Looks up an account's copy of a message in the index; `None` unless it still points to the record at `place`.
-pub(crate) fn referring(
+pub(crate) fn row_pointing_to(
     connection: &Connection,
-    row: &RowEntry,
+    row: &MessageRowEntry,
     place: RecordPosition,
-) -> Result<Option<FoundRow>, StoreError> {
+) -> Result<Option<RowLocation>, StoreError> {
     let indexed_account = IndexedAccount::read(connection, &row.account);
     let found =
         indexed_account.and_then(|indexed_account| indexed_account.by_id(connection, row.id()));
@@ -83,13 +88,15 @@ pub(crate) fn referring(
 
 /// Queues copies of a segment's "log opened" events, and of its "log erased" events whose erased records may still
 /// exist. Returns the pending replies, or `None` if the write queue is full.
-pub(crate) fn keep(
-    segments: &Segments,
-    write_queue: &WriteQueue,
+pub(crate) fn carry_events_forward(
+    segments: &SegmentFiles,
+    write_queue: &LogWriteQueue,
     number: u32,
     oldest: u32,
-) -> Result<Option<Vec<PendingWrite>>, StoreError> {
-    let beginning = segments.beginning(number).map_err(JournalError::from);
+) -> Result<Option<Vec<CarryForwardReceiver>>, StoreError> {
+    let beginning = segments
+        .first_record_position(number)
+        .map_err(JournalError::from);
     let mut answers = Vec::new();
     let Some(beginning) = beginning.map_err(failure::of_journal)? else {
         return Ok(Some(answers));
@@ -99,14 +106,14 @@ pub(crate) fn keep(
         if record.place.segment != number {
             break;
         }
-        let event = match Entry::read(record.body)? {
-            Event::Opened(opened) => Event::Opened(opened),
-            Event::Erased(Erased { account, before }) => {
+        let event = match MessageLogEntry::read(record.body)? {
+            MessageLogEvent::Opened(opened) => MessageLogEvent::Opened(opened),
+            MessageLogEvent::Erased(LogErasedEvent { account, before }) => {
                 let before = before.map_or(record.place, RecordPosition::from);
                 if before.segment <= oldest {
                     continue;
                 }
-                Event::Erased(Erased {
+                MessageLogEvent::Erased(LogErasedEvent {
                     account,
                     before: Some(before.into()),
                 })
@@ -114,7 +121,7 @@ pub(crate) fn keep(
             _ => continue,
         };
         let (caller, answer) = oneshot::channel();
-        if !write_queue.try_enter(Job::Keep { event, caller }, 0) {
+        if !write_queue.try_enqueue(LogWriteJob::AppendVerbatim { event, caller }, 0) {
             return Ok(None);
         }
         answers.push(answer);

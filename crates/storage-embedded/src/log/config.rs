@@ -6,12 +6,12 @@ use std::time::Duration;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::config::Durability;
+use crate::config::EmbeddedDurability;
 
 /// `[store.log]`: the message log, which consists of append-only files in `data_dir` and an index.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-pub struct LogConfig {
+pub struct MessageLogConfig {
     /// Number of reader threads, each with its own index connection. At most 64.
     pub readers: NonZeroUsize,
     /// Maximum queued operations for the writer, and separately for the readers. At the limit, messages wait and the
@@ -38,32 +38,32 @@ pub struct LogConfig {
     pub checkpoint_pages: usize,
     /// Durability of acknowledged appends. For tests only: a server always syncs.
     #[serde(skip)]
-    pub durability: Durability,
+    pub durability: EmbeddedDurability,
 }
 
 /// An invalid setting in `[store.log]`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{key} must be {allowed}")]
-pub struct LogConfigError {
+pub struct MessageLogConfigError {
     /// Name of the setting.
     pub key: &'static str,
     /// The allowed values.
     pub allowed: &'static str,
 }
 
-// === impl LogConfig ===
+// === impl MessageLogConfig ===
 
-impl LogConfig {
+impl MessageLogConfig {
     /// Checks the constraints that the types cannot express.
     ///
     /// # Errors
     /// The first value that is out of bounds.
-    pub fn validate(&self) -> Result<(), LogConfigError> {
+    pub fn validate(&self) -> Result<(), MessageLogConfigError> {
         let check = |holds: bool, key, allowed| {
             if holds {
                 Ok(())
             } else {
-                Err(LogConfigError { key, allowed })
+                Err(MessageLogConfigError { key, allowed })
             }
         };
         check(self.readers.get() <= 64, "readers", "1 to 64")?;
@@ -95,7 +95,7 @@ impl LogConfig {
     }
 }
 
-impl Default for LogConfig {
+impl Default for MessageLogConfig {
     fn default() -> Self {
         Self {
             readers: NonZeroUsize::MIN.saturating_add(1),
@@ -107,7 +107,7 @@ impl Default for LogConfig {
             index_delay_seconds: 10,
             clearing: Duration::from_secs(1),
             checkpoint_pages: 64,
-            durability: Durability::Synced,
+            durability: EmbeddedDurability::Synced,
         }
     }
 }
@@ -118,10 +118,10 @@ mod tests {
 
     #[test]
     fn validation_errors_name_the_invalid_setting() {
-        assert_eq!(LogConfig::default().validate(), Ok(()));
-        let small = LogConfig {
+        assert_eq!(MessageLogConfig::default().validate(), Ok(()));
+        let small = MessageLogConfig {
             segment_bytes: NonZeroU32::MIN,
-            ..LogConfig::default()
+            ..MessageLogConfig::default()
         };
         let error = small.validate().map_err(|error| error.to_string());
         assert_eq!(

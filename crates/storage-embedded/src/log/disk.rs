@@ -8,31 +8,31 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// A directory of numbered segment files.
-pub(crate) trait Disk: Send + Sync + fmt::Debug {
+pub(crate) trait SegmentDirectory: Send + Sync + fmt::Debug {
     /// Lists the segment numbers in ascending order.
     fn list(&self) -> io::Result<Vec<u32>>;
 
     /// Creates or truncates a segment. Its directory entry is durable on return.
-    fn create(&self, number: u32) -> io::Result<Arc<dyn Segment>>;
+    fn create(&self, number: u32) -> io::Result<Arc<dyn SegmentFile>>;
 
     /// Creates or truncates the spare file, which has no segment number yet.
-    fn spare(&self) -> io::Result<Arc<dyn Segment>>;
+    fn create_spare(&self) -> io::Result<Arc<dyn SegmentFile>>;
 
     /// Renames the spare (preallocated) file to an unused segment number. The rename is durable on return.
-    fn adopt(&self, number: u32) -> io::Result<()>;
+    fn rename_spare(&self, number: u32) -> io::Result<()>;
 
     /// Syncs the directory, which makes the file names of all segments durable.
-    fn settle(&self) -> io::Result<()>;
+    fn sync_directory(&self) -> io::Result<()>;
 
     /// Opens an existing segment.
-    fn open(&self, number: u32) -> io::Result<Arc<dyn Segment>>;
+    fn open(&self, number: u32) -> io::Result<Arc<dyn SegmentFile>>;
 
     /// Removes a segment.
     fn remove(&self, number: u32) -> io::Result<()>;
 }
 
 /// A segment file.
-pub(crate) trait Segment: Send + Sync + fmt::Debug {
+pub(crate) trait SegmentFile: Send + Sync + fmt::Debug {
     /// Writes all bytes at an offset. They are durable after the next [`sync`](Self::sync).
     fn write_at(&self, bytes: &[u8], place: u64) -> io::Result<()>;
 
@@ -46,9 +46,9 @@ pub(crate) trait Segment: Send + Sync + fmt::Debug {
     fn size(&self) -> io::Result<u64>;
 }
 
-/// A [`Disk`] in a real directory.
+/// A [`SegmentDirectory`] in a real directory.
 #[derive(Debug)]
-pub(crate) struct Folder {
+pub(crate) struct FileSystemDirectory {
     path: PathBuf,
 }
 
@@ -65,15 +65,15 @@ pub(crate) fn file_name(number: u32) -> String {
 }
 
 /// Creates or truncates a file that only this user can read.
-fn make(path: &Path) -> io::Result<Arc<dyn Segment>> {
+fn create_empty_file(path: &Path) -> io::Result<Arc<dyn SegmentFile>> {
     let mut options = File::options();
     options.read(true).write(true).create(true).truncate(true);
     Ok(Arc::new(options.mode(0o600).open(path)?))
 }
 
-// === impl Folder ===
+// === impl FileSystemDirectory ===
 
-impl Folder {
+impl FileSystemDirectory {
     /// Uses the existing directory at `path`.
     pub(crate) fn new(path: PathBuf) -> Self {
         Self { path }
@@ -91,7 +91,7 @@ impl Folder {
     pub(crate) fn replace(&self, number: u32, bytes: &[u8]) -> io::Result<()> {
         let segment = self.segment(number);
         let repaired = self.path.join(format!("{PREFIX}repaired{SUFFIX}"));
-        make(&repaired)?.write_at(bytes, 0)?;
+        create_empty_file(&repaired)?.write_at(bytes, 0)?;
         File::open(&repaired)?.sync_all()?;
         let name = file_name(number);
         let kept = (0..).find_map(|count| {
@@ -114,7 +114,7 @@ impl Folder {
     }
 }
 
-impl Disk for Folder {
+impl SegmentDirectory for FileSystemDirectory {
     fn list(&self) -> io::Result<Vec<u32>> {
         let mut numbers = Vec::new();
         for entry in fs::read_dir(&self.path)? {
@@ -128,26 +128,26 @@ impl Disk for Folder {
         Ok(numbers)
     }
 
-    fn create(&self, number: u32) -> io::Result<Arc<dyn Segment>> {
-        let file = make(&self.segment(number))?;
+    fn create(&self, number: u32) -> io::Result<Arc<dyn SegmentFile>> {
+        let file = create_empty_file(&self.segment(number))?;
         self.sync()?;
         Ok(file)
     }
 
-    fn spare(&self) -> io::Result<Arc<dyn Segment>> {
-        make(&self.spare_path())
+    fn create_spare(&self) -> io::Result<Arc<dyn SegmentFile>> {
+        create_empty_file(&self.spare_path())
     }
 
-    fn adopt(&self, number: u32) -> io::Result<()> {
+    fn rename_spare(&self, number: u32) -> io::Result<()> {
         fs::rename(self.spare_path(), self.segment(number))?;
         self.sync()
     }
 
-    fn settle(&self) -> io::Result<()> {
+    fn sync_directory(&self) -> io::Result<()> {
         self.sync()
     }
 
-    fn open(&self, number: u32) -> io::Result<Arc<dyn Segment>> {
+    fn open(&self, number: u32) -> io::Result<Arc<dyn SegmentFile>> {
         let mut options = File::options();
         options.read(true).write(true);
         Ok(Arc::new(options.open(self.segment(number))?))
@@ -160,7 +160,7 @@ impl Disk for Folder {
 
 // === impl File ===
 
-impl Segment for File {
+impl SegmentFile for File {
     fn write_at(&self, bytes: &[u8], place: u64) -> io::Result<()> {
         self.write_all_at(bytes, place)
     }

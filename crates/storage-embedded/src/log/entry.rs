@@ -4,36 +4,38 @@ use bytes::Bytes;
 use prost::{Message, Oneof};
 use rookery_stanza::Jid;
 use rookery_storage::StoreError;
-use rookery_storage::message_log::{IngressId, NewMessage, NewRow, Origin, Purpose, Row, RowId};
+use rookery_storage::message_log::{
+    IngressId, MessageIdDigest, MessageRow, MessageToStore, NewMessageRow, RetentionReason, RowId,
+};
 
 use super::frame::RecordPosition;
-use super::index::FoundRow;
+use super::index::RowLocation;
 
 /// The body of one record in the message log.
 #[derive(Clone, PartialEq, Message)]
-pub(crate) struct Entry {
-    #[prost(oneof = "Event", tags = "1, 2, 3, 4, 5")]
-    pub(crate) event: Option<Event>,
+pub(crate) struct MessageLogEntry {
+    #[prost(oneof = "MessageLogEvent", tags = "1, 2, 3, 4, 5")]
+    pub(crate) event: Option<MessageLogEvent>,
 }
 
 /// The change to the message log that a record describes.
 #[derive(Clone, PartialEq, Oneof)]
-pub(crate) enum Event {
+pub(crate) enum MessageLogEvent {
     /// A stored message, with one entry for each account whose message log contains it.
     #[prost(message, tag = "1")]
     Message(MessageEntry),
     /// Clients have confirmed stored messages, which therefore no longer await delivery.
     #[prost(message, tag = "2")]
-    Confirmed(Confirmed),
+    Confirmed(RowsConfirmedEvent),
     /// A home has opened an account's message log with its epoch.
     #[prost(message, tag = "3")]
-    Opened(OpenedBy),
+    Opened(LogOpenedEvent),
     /// An account's message log was erased.
     #[prost(message, tag = "4")]
-    Erased(Erased),
+    Erased(LogErasedEvent),
     /// Filler in place of a damaged or erased record.
     #[prost(message, tag = "5")]
-    Lost(Lost),
+    Filler(FillerEvent),
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -47,18 +49,18 @@ pub(crate) struct MessageEntry {
     #[prost(bytes = "bytes", tag = "4")]
     pub(crate) payload: Bytes,
     #[prost(message, repeated, tag = "5")]
-    pub(crate) rows: Vec<RowEntry>,
+    pub(crate) rows: Vec<MessageRowEntry>,
     /// Position of the earlier record that this one supersedes, if any. The messages are then already indexed, and the
     /// index is pointed to this record.
     #[prost(message, optional, tag = "6")]
-    pub(crate) instead: Option<RecordRef>,
+    pub(crate) supersedes: Option<RecordPositionProto>,
     /// Hash of the id that the sender gave the message.
     #[prost(fixed32, optional, tag = "7")]
     pub(crate) origin: Option<u32>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(crate) struct RowEntry {
+pub(crate) struct MessageRowEntry {
     #[prost(string, tag = "1")]
     pub(crate) account: String,
     #[prost(fixed64, tag = "2")]
@@ -77,7 +79,7 @@ pub(crate) struct RowEntry {
 
 /// Stored position of a superseded record. Index entries that no longer point to that position are left unchanged.
 #[derive(Clone, Copy, PartialEq, Message)]
-pub(crate) struct RecordRef {
+pub(crate) struct RecordPositionProto {
     #[prost(uint32, tag = "1")]
     pub(crate) segment: u32,
     #[prost(uint32, tag = "2")]
@@ -85,7 +87,7 @@ pub(crate) struct RecordRef {
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(crate) struct Confirmed {
+pub(crate) struct RowsConfirmedEvent {
     #[prost(string, tag = "1")]
     pub(crate) account: String,
     #[prost(fixed64, repeated, tag = "2")]
@@ -95,7 +97,7 @@ pub(crate) struct Confirmed {
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(crate) struct OpenedBy {
+pub(crate) struct LogOpenedEvent {
     #[prost(string, tag = "1")]
     pub(crate) account: String,
     #[prost(uint64, tag = "2")]
@@ -103,47 +105,49 @@ pub(crate) struct OpenedBy {
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(crate) struct Erased {
+pub(crate) struct LogErasedEvent {
     #[prost(string, tag = "1")]
     pub(crate) account: String,
     /// Set when compaction copies this event to a later segment because older segments remain. The erasure then
     /// applies only to records before this position.
     #[prost(message, optional, tag = "2")]
-    pub(crate) before: Option<RecordRef>,
+    pub(crate) before: Option<RecordPositionProto>,
 }
 
 /// Filler record. Its fields reproduce the length and checksum of the record that it replaces.
 #[derive(Clone, PartialEq, Message)]
-pub(crate) struct Lost {
+pub(crate) struct FillerEvent {
     #[prost(bytes = "bytes", tag = "1")]
     pub(crate) padding: Bytes,
     #[prost(uint64, tag = "2")]
-    pub(crate) more: u64,
+    pub(crate) length_adjustment: u64,
     #[prost(fixed32, optional, tag = "3")]
     pub(crate) patch: Option<u32>,
 }
 
-// === impl Entry ===
+// === impl MessageLogEntry ===
 
-impl Entry {
-    pub(crate) fn read(body: Bytes) -> Result<Event, StoreError> {
+impl MessageLogEntry {
+    pub(crate) fn read(body: Bytes) -> Result<MessageLogEvent, StoreError> {
         let corrupt = |what: &str| StoreError::Corrupt(format!("invalid log record: {what}"));
         let entry = Self::decode(body).map_err(|error| corrupt(&error.to_string()))?;
         entry.event.ok_or_else(|| corrupt("unknown record type"))
     }
 }
 
-// === impl Event ===
+// === impl MessageLogEvent ===
 
-impl Event {
+impl MessageLogEvent {
     /// Encodes the record into the buffer, replacing its contents.
     pub(crate) fn write(self, into: &mut Vec<u8>) -> Self {
         into.clear();
-        let entry = Entry { event: Some(self) };
+        let entry = MessageLogEntry { event: Some(self) };
         into.reserve(entry.encoded_len());
         entry.encode_raw(into);
         // `event` was set to `Some` above.
-        entry.event.unwrap_or(Self::Erased(Erased::default()))
+        entry
+            .event
+            .unwrap_or(Self::Erased(LogErasedEvent::default()))
     }
 
     /// Drops the payload, which the index does not need.
@@ -159,12 +163,12 @@ impl Event {
 
     /// The accounts whose message logs this event changes.
     pub(crate) fn accounts(&self) -> impl Iterator<Item = &str> {
-        let (rows, one): (&[RowEntry], Option<&str>) = match self {
+        let (rows, one): (&[MessageRowEntry], Option<&str>) = match self {
             Self::Message(message) => (&message.rows, None),
-            Self::Confirmed(Confirmed { account, .. })
-            | Self::Opened(OpenedBy { account, .. })
-            | Self::Erased(Erased { account, .. }) => (&[], Some(account)),
-            Self::Lost(_) => (&[], None),
+            Self::Confirmed(RowsConfirmedEvent { account, .. })
+            | Self::Opened(LogOpenedEvent { account, .. })
+            | Self::Erased(LogErasedEvent { account, .. }) => (&[], Some(account)),
+            Self::Filler(_) => (&[], None),
         };
         rows.iter().map(|row| row.account.as_str()).chain(one)
     }
@@ -174,16 +178,16 @@ impl Event {
 
 impl MessageEntry {
     /// Builds the journal entry for a message that is being appended.
-    pub(crate) fn of(row: NewRow) -> Self {
-        let (rows, message) = (vec![RowEntry::of(&row)], row.message);
+    pub(crate) fn of(row: NewMessageRow) -> Self {
+        let (rows, message) = (vec![MessageRowEntry::of(&row)], row.message);
         Self {
             session: message.ingress.session,
             count: message.ingress.count,
             received: message.received,
             payload: message.payload,
             rows,
-            instead: None,
-            origin: message.origin.map(Origin::bits),
+            supersedes: None,
+            origin: message.origin.map(MessageIdDigest::bits),
         }
     }
 
@@ -201,7 +205,7 @@ impl MessageEntry {
         Self {
             rows,
             payload,
-            instead: Some(place.into()),
+            supersedes: Some(place.into()),
             ..self
         }
     }
@@ -213,14 +217,14 @@ impl MessageEntry {
         id: RowId,
         archived: bool,
         owed: bool,
-    ) -> Result<Row, StoreError> {
+    ) -> Result<MessageRow, StoreError> {
         let corrupt = |what: &str| StoreError::Corrupt(format!("stored message {id}: {what}"));
         let mut rows = self.rows.into_iter();
         let row = rows.find(|row| row.is(account, id));
         let row = row.ok_or_else(|| corrupt("its indexed record does not contain it"))?;
         let with = Jid::parse(&row.with).map_err(|error| corrupt(&error.to_string()))?;
-        let purpose = Purpose::of(archived, owed.then_some(row.routed));
-        Ok(Row {
+        let purpose = RetentionReason::of(archived, owed.then_some(row.routed));
+        Ok(MessageRow {
             id,
             ingress: IngressId {
                 session: self.session,
@@ -234,11 +238,11 @@ impl MessageEntry {
     }
 }
 
-// === impl RowEntry ===
+// === impl MessageRowEntry ===
 
-impl RowEntry {
-    fn of(row: &NewRow) -> Self {
-        let NewMessage { with, purpose, .. } = &row.message;
+impl MessageRowEntry {
+    fn of(row: &NewMessageRow) -> Self {
+        let MessageToStore { with, purpose, .. } = &row.message;
         Self {
             account: row.account.as_str().to_owned(),
             order: row.id.order(),
@@ -251,7 +255,7 @@ impl RowEntry {
     }
 
     /// Copies the message's current archived and owed (undelivered) flags from the index entry `found`.
-    pub(crate) fn copy_flags(&mut self, found: FoundRow) {
+    pub(crate) fn copy_flags(&mut self, found: RowLocation) {
         self.archived = found.archived;
         self.owed = found.owed;
     }
@@ -265,9 +269,9 @@ impl RowEntry {
     }
 }
 
-// === impl Confirmed ===
+// === impl RowsConfirmedEvent ===
 
-impl Confirmed {
+impl RowsConfirmedEvent {
     pub(crate) fn of(account: &str, rows: &[RowId]) -> Self {
         Self {
             account: account.to_owned(),
@@ -282,16 +286,16 @@ impl Confirmed {
     }
 }
 
-// === impl RecordRef ===
+// === impl RecordPositionProto ===
 
-impl From<RecordPosition> for RecordRef {
+impl From<RecordPosition> for RecordPositionProto {
     fn from(RecordPosition { segment, offset }: RecordPosition) -> Self {
         Self { segment, offset }
     }
 }
 
-impl From<RecordRef> for RecordPosition {
-    fn from(RecordRef { segment, offset }: RecordRef) -> Self {
+impl From<RecordPositionProto> for RecordPosition {
+    fn from(RecordPositionProto { segment, offset }: RecordPositionProto) -> Self {
         Self { segment, offset }
     }
 }

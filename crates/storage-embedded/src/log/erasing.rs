@@ -9,12 +9,12 @@ use bytes::Bytes;
 use rookery_storage::StoreError;
 use rusqlite::Connection;
 
-use super::compaction::referring;
-use super::entry::{Entry, Event};
+use super::compaction::row_pointing_to;
+use super::entry::{MessageLogEntry, MessageLogEvent};
 use super::failure;
 use super::frame::RecordPosition;
 use super::index::{self, ErasedRows};
-use super::journal::{JournalError, Segments};
+use super::journal::{JournalError, SegmentFiles};
 
 /// Maximum messages removed from the index per erasure step.
 const ROWS_PER_STEP: usize = 2000;
@@ -25,7 +25,7 @@ const SEGMENTS_PER_STEP: usize = 32;
 /// loss.
 pub(crate) fn step(
     connection: &mut Connection,
-    segments: &Segments,
+    segments: &SegmentFiles,
     durable: &mut Option<RecordPosition>,
 ) -> Result<(), StoreError> {
     let some =
@@ -35,19 +35,19 @@ pub(crate) fn step(
     if some.places.iter().max() >= durable.as_ref() {
         let position = index::position(connection).map_err(failure::of_sqlite)?;
         let moved = index::checkpoint(connection).map_err(failure::of_sqlite)?;
-        if !moved.all {
+        if !moved.is_complete {
             return Ok(());
         }
         *durable = position.map(|position| position.place);
     }
     overwrite(connection, segments, &some)?;
-    index::forget_erased(connection, &some).map_err(failure::of_sqlite)
+    index::delete_erased_rows(connection, &some).map_err(failure::of_sqlite)
 }
 
 /// Overwrites the records of erased messages with fillers, unless another account still needs them.
 fn overwrite(
     connection: &Connection,
-    segments: &Segments,
+    segments: &SegmentFiles,
     some: &ErasedRows,
 ) -> Result<(), StoreError> {
     let mut written = BTreeSet::new();
@@ -61,7 +61,11 @@ fn overwrite(
             }
             Err(error) => return Err(failure::of_journal(error)),
         };
-        if !is_needed && segments.blank(*place).map_err(failure::of_io)? {
+        if !is_needed
+            && segments
+                .overwrite_with_filler(*place)
+                .map_err(failure::of_io)?
+        {
             written.insert(place.segment);
         }
     }
@@ -78,11 +82,13 @@ fn is_needed(
     record: Bytes,
     place: RecordPosition,
 ) -> Result<bool, StoreError> {
-    let Event::Message(message) = Entry::read(record)? else {
+    let MessageLogEvent::Message(message) = MessageLogEntry::read(record)? else {
         return Ok(true);
     };
     for row in &message.rows {
-        if referring(connection, row, place)?.is_some_and(|found| found.archived || found.owed) {
+        if row_pointing_to(connection, row, place)?
+            .is_some_and(|found| found.archived || found.owed)
+        {
             return Ok(true);
         }
     }

@@ -5,11 +5,11 @@ use std::io;
 use rookery_storage::StoreError;
 
 use super::journal::JournalError;
-use crate::failure::Failure;
+use crate::failure::EmbeddedStoreError;
 
 /// Converts an index error.
 pub(crate) fn of_sqlite(error: rusqlite::Error) -> StoreError {
-    Failure::Sqlite(error).to_store_error()
+    EmbeddedStoreError::Sqlite(error).to_store_error()
 }
 
 /// Converts a journal error.

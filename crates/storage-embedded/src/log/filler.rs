@@ -4,9 +4,9 @@
 
 use std::io;
 
-use super::entry::{Event, Lost};
-use super::frame::{HEADER, Header, RecordPosition};
-use super::journal::Segments;
+use super::entry::{FillerEvent, MessageLogEvent};
+use super::frame::{HEADER_LEN, RecordHeader, RecordPosition};
+use super::journal::SegmentFiles;
 
 /// The CRC-32 polynomial, in reflected (least significant bit first) form.
 const POLYNOMIAL: u32 = 0xedb8_8320;
@@ -14,26 +14,32 @@ const POLYNOMIAL: u32 = 0xedb8_8320;
 /// Encoded length of a filler event that has only its `patch` field. The next possible length is two bytes more.
 const MIN_EVENT_LEN: usize = 7;
 
-impl Segments {
+impl SegmentFiles {
     /// Overwrites a record with a filler, and returns whether one fits. Durable after the segment's next sync.
-    pub(crate) fn blank(&self, place: RecordPosition) -> io::Result<bool> {
+    pub(crate) fn overwrite_with_filler(&self, place: RecordPosition) -> io::Result<bool> {
         let header = self.header(place)?;
         let Some(body) = header.and_then(|header| body(header, place)) else {
             return Ok(false);
         };
-        let begin = u64::from(place.offset) + HEADER as u64;
+        let begin = u64::from(place.offset) + HEADER_LEN as u64;
         self.get(place.segment)?.write_at(&body, begin)?;
         Ok(true)
     }
 }
 
 /// Builds a filler body that matches this header and position. Returns `None` for very short lengths.
-pub(crate) fn body(header: Header, place: RecordPosition) -> Option<Vec<u8>> {
+pub(crate) fn body(header: RecordHeader, place: RecordPosition) -> Option<Vec<u8>> {
     let mut body = unpatched(header.length)?;
     let patched = body.len().checked_sub(4)?;
     // Choose the last four bytes so that the checksum equals the one in the header.
-    let plain = Header::of(&body, place, header.chain, header.synced).checksum;
-    let patch = unwind(!plain) ^ unwind(!header.checksum);
+    let plain = RecordHeader::of(
+        &body,
+        place,
+        header.previous_checksum,
+        header.durable_offset,
+    )
+    .checksum;
+    let patch = rewind_crc(!plain) ^ rewind_crc(!header.checksum);
     body.get_mut(patched..)?
         .copy_from_slice(&patch.to_le_bytes());
     header.belongs_to(&body, place).then_some(body)
@@ -58,12 +64,12 @@ fn event(length: usize, patch: Option<u32>) -> Option<Vec<u8>> {
     for more in [0, 1, 1 << 7, 1 << 14] {
         for padding in (0..=length).rev().take(24) {
             let padding = vec![0; padding].into();
-            let lost = Lost {
+            let lost = FillerEvent {
                 padding,
-                more,
+                length_adjustment: more,
                 patch,
             };
-            drop(Event::Lost(lost).write(&mut body));
+            drop(MessageLogEvent::Filler(lost).write(&mut body));
             if body.len() == length {
                 return Some(body);
             }
@@ -73,7 +79,7 @@ fn event(length: usize, patch: Option<u32>) -> Option<Vec<u8>> {
 }
 
 /// Rewinds the CRC state over four zero bytes.
-fn unwind(mut state: u32) -> u32 {
+fn rewind_crc(mut state: u32) -> u32 {
     for _ in 0..32 {
         state = if state & 0x8000_0000 == 0 {
             state << 1
@@ -89,7 +95,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::log::entry::Entry;
+    use crate::log::entry::MessageLogEntry;
 
     proptest! {
         #[test]
@@ -98,11 +104,11 @@ mod tests {
             chain: u32, synced: u32, checksum: u32,
         ) {
             let place = RecordPosition { segment: 7, offset: 1000 };
-            let header = Header { length, chain, synced, checksum };
+            let header = RecordHeader { length, previous_checksum: chain, durable_offset: synced, checksum };
             let body = body(header, place).unwrap();
             prop_assert!(header.belongs_to(&body, place));
-            let event = Entry::read(body.into());
-            prop_assert!(matches!(event, Ok(Event::Lost(_))));
+            let event = MessageLogEntry::read(body.into());
+            prop_assert!(matches!(event, Ok(MessageLogEvent::Filler(_))));
         }
     }
 }

@@ -11,11 +11,11 @@
 //! would differ. All numbers are little-endian.
 
 /// Length of a record header.
-pub(crate) const HEADER: usize = 16;
+pub(crate) const HEADER_LEN: usize = 16;
 /// Maximum body length, enforced on both write and read.
 pub(crate) const MAX_BODY_LEN: usize = 64 << 20;
 /// Length of the preamble that starts each segment.
-pub(crate) const PREAMBLE: u32 = 16;
+pub(crate) const PREAMBLE_LEN: u32 = 16;
 /// First bytes of a segment, followed by the format version.
 const MAGIC: &[u8] = b"RookLog";
 /// The format version; the only one so far.
@@ -30,20 +30,20 @@ pub(crate) struct RecordPosition {
 
 /// A record's header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Header {
+pub(crate) struct RecordHeader {
     /// Length of the body.
     pub(crate) length: usize,
     /// The checksum of the previous record, which chains the records together.
-    pub(crate) chain: u32,
+    pub(crate) previous_checksum: u32,
     /// Offset up to which the segment was durable when this record was written.
-    pub(crate) synced: u32,
+    pub(crate) durable_offset: u32,
     /// The checksum of this record.
     pub(crate) checksum: u32,
 }
 
-// === impl Header ===
+// === impl RecordHeader ===
 
-impl Header {
+impl RecordHeader {
     /// Computes the header for a record with this body at this position.
     pub(crate) fn of(body: &[u8], place: RecordPosition, chain: u32, synced: u32) -> Self {
         let length = u32::try_from(body.len()).unwrap_or(u32::MAX);
@@ -54,16 +54,21 @@ impl Header {
         hasher.update(body);
         Self {
             length: body.len(),
-            chain,
-            synced,
+            previous_checksum: chain,
+            durable_offset: synced,
             checksum: hasher.finalize(),
         }
     }
 
-    pub(crate) fn to_bytes(self) -> [u8; HEADER] {
+    pub(crate) fn to_bytes(self) -> [u8; HEADER_LEN] {
         let length = u32::try_from(self.length).unwrap_or(u32::MAX);
-        let mut bytes = [0; HEADER];
-        let numbers = [length, self.chain, self.synced, self.checksum];
+        let mut bytes = [0; HEADER_LEN];
+        let numbers = [
+            length,
+            self.previous_checksum,
+            self.durable_offset,
+            self.checksum,
+        ];
         for (into, number) in bytes.chunks_exact_mut(4).zip(numbers) {
             into.copy_from_slice(&number.to_le_bytes());
         }
@@ -75,15 +80,15 @@ impl Header {
         let length = usize::try_from(number(bytes, 0)?).ok()?;
         (1..=MAX_BODY_LEN).contains(&length).then_some(Self {
             length,
-            chain: number(bytes, 4)?,
-            synced: number(bytes, 8)?,
+            previous_checksum: number(bytes, 4)?,
+            durable_offset: number(bytes, 8)?,
             checksum: number(bytes, 12)?,
         })
     }
 
     /// Whether this header is valid for `body` at position `place`.
     pub(crate) fn belongs_to(self, body: &[u8], place: RecordPosition) -> bool {
-        self == Self::of(body, place, self.chain, self.synced)
+        self == Self::of(body, place, self.previous_checksum, self.durable_offset)
     }
 }
 

@@ -3,78 +3,80 @@
 use bytes::Bytes;
 use rookery_stanza::BareJid;
 use rookery_storage::StoreError;
-use rookery_storage::message_log::{Appended, IngressId, NewRow, Opened, RowId};
+use rookery_storage::message_log::{
+    AppendOutcome, IngressId, MessageLogOpenOutcome, NewMessageRow, RowId,
+};
 use tokio::sync::oneshot;
 
-use super::entry::{Event, MessageEntry, RowEntry};
-use super::index::Change;
-use super::write_queue::QueuePermit;
+use super::entry::{MessageEntry, MessageLogEvent, MessageRowEntry};
+use super::index::JournalChange;
+use super::write_queue::WriteQueuePermit;
 
 /// Reply channel of a job.
-pub(crate) type ReplySender<T> = oneshot::Sender<Result<T, StoreError>>;
+pub(crate) type JobReplySender<T> = oneshot::Sender<Result<T, StoreError>>;
 
 /// An operation queued for the message log writer.
-pub(crate) enum Job {
+pub(crate) enum LogWriteJob {
     Append {
-        rows: Vec<NewRow>,
-        caller: ReplySender<Vec<Appended>>,
+        rows: Vec<NewMessageRow>,
+        caller: JobReplySender<Vec<AppendOutcome>>,
     },
     Confirm {
         account: BareJid,
         rows: Vec<RowId>,
-        caller: ReplySender<()>,
+        caller: JobReplySender<()>,
     },
     Open {
         account: BareJid,
         epoch: u64,
-        caller: ReplySender<Opened>,
+        caller: JobReplySender<MessageLogOpenOutcome>,
     },
     Replace {
         account: BareJid,
         row: RowId,
         payload: Bytes,
-        caller: ReplySender<bool>,
+        caller: JobReplySender<bool>,
     },
     Erase {
         account: BareJid,
-        caller: ReplySender<()>,
+        caller: JobReplySender<()>,
     },
     /// Copies a record to the end of the message log, for compaction.
     Move(MessageEntry),
     /// Appends an event verbatim: one that compaction copies from an old segment, or a message from a backup.
-    Keep {
-        event: Event,
-        caller: ReplySender<()>,
+    AppendVerbatim {
+        event: MessageLogEvent,
+        caller: JobReplySender<()>,
     },
 }
 
 /// A job's reply, held back until the job's commit group is durable.
-pub(crate) enum Reply {
-    Appended(ReplySender<Vec<Appended>>, Vec<Appended>),
-    Opened(ReplySender<Opened>, Opened),
-    Replaced(ReplySender<bool>, bool),
-    Done(ReplySender<()>),
+pub(crate) enum PendingJobReply {
+    Appended(JobReplySender<Vec<AppendOutcome>>, Vec<AppendOutcome>),
+    Opened(JobReplySender<MessageLogOpenOutcome>, MessageLogOpenOutcome),
+    Replaced(JobReplySender<bool>, bool),
+    Done(JobReplySender<()>),
 }
 
 /// Jobs that are written and synced together.
 #[derive(Default)]
 pub(crate) struct CommitGroup {
-    pub(crate) changes: Vec<Change>,
-    pub(crate) answers: Vec<Reply>,
+    pub(crate) changes: Vec<JournalChange>,
+    pub(crate) replies: Vec<PendingJobReply>,
     /// The jobs' shares of the write queue's capacity, released after the write.
-    pub(crate) room: Vec<QueuePermit>,
+    pub(crate) permits: Vec<WriteQueuePermit>,
     /// Whether the group needs a sync, because a caller waits until its job is durable.
-    pub(crate) durable: bool,
+    pub(crate) needs_sync: bool,
     /// Whether the sync must not be delayed, for example because a message is waiting to be delivered.
     pub(crate) urgent: bool,
     pub(crate) rows: u64,
 }
 
-// === impl Job ===
+// === impl LogWriteJob ===
 
-impl Job {
+impl LogWriteJob {
     /// Whether the job reads the current index state, so that earlier jobs must be committed first.
-    pub(crate) fn is_solitary(&self) -> bool {
+    pub(crate) fn needs_prior_commit(&self) -> bool {
         matches!(
             self,
             Self::Open { .. } | Self::Replace { .. } | Self::Erase { .. }
@@ -87,27 +89,28 @@ impl Job {
 impl CommitGroup {
     /// Whether to wait briefly for more jobs to share the sync.
     pub(crate) fn may_wait(&self) -> bool {
-        self.durable && !self.urgent
+        self.needs_sync && !self.urgent
     }
 
     /// Finds a duplicate within this group: the id of the account's message with this deduplication id.
-    pub(crate) fn arrived(&self, account: &str, ingress: IngressId) -> Option<RowId> {
+    pub(crate) fn find_duplicate(&self, account: &str, ingress: IngressId) -> Option<RowId> {
         let changes = self
             .changes
             .iter()
             .filter_map(|change| match &change.event {
-                Event::Message(message) => Some(message),
+                MessageLogEvent::Message(message) => Some(message),
                 _ => None,
             });
         let same = |message: &&MessageEntry| {
             (message.session, message.count) == (ingress.session, ingress.count)
         };
         let mut rows = changes.filter(same).flat_map(|message| &message.rows);
-        rows.find(|row| row.account == account).map(RowEntry::id)
+        rows.find(|row| row.account == account)
+            .map(MessageRowEntry::id)
     }
 
     /// Whether the group changes the message log of any account that has this message.
-    pub(crate) fn concerns(&self, message: &MessageEntry) -> bool {
+    pub(crate) fn touches_accounts_of(&self, message: &MessageEntry) -> bool {
         let mut accounts = self
             .changes
             .iter()
@@ -119,30 +122,30 @@ impl CommitGroup {
     pub(crate) fn finish<T, U>(
         &mut self,
         result: Result<U, StoreError>,
-        caller: ReplySender<T>,
-        answer_with: impl FnOnce(ReplySender<T>, U) -> Reply,
+        caller: JobReplySender<T>,
+        answer_with: impl FnOnce(JobReplySender<T>, U) -> PendingJobReply,
     ) {
         match result {
-            Ok(value) => self.answers.push(answer_with(caller, value)),
-            Err(error) => answer(caller, Err(error)),
+            Ok(value) => self.replies.push(answer_with(caller, value)),
+            Err(error) => send_reply(caller, Err(error)),
         }
     }
 }
 
-// === impl Reply ===
+// === impl PendingJobReply ===
 
-impl Reply {
-    pub(crate) fn give(self, result: Result<(), StoreError>) {
+impl PendingJobReply {
+    pub(crate) fn send(self, result: Result<(), StoreError>) {
         match self {
-            Self::Appended(caller, appended) => answer(caller, result.map(|()| appended)),
-            Self::Opened(caller, opened) => answer(caller, result.map(|()| opened)),
-            Self::Replaced(caller, replaced) => answer(caller, result.map(|()| replaced)),
-            Self::Done(caller) => answer(caller, result),
+            Self::Appended(caller, appended) => send_reply(caller, result.map(|()| appended)),
+            Self::Opened(caller, opened) => send_reply(caller, result.map(|()| opened)),
+            Self::Replaced(caller, replaced) => send_reply(caller, result.map(|()| replaced)),
+            Self::Done(caller) => send_reply(caller, result),
         }
     }
 }
 
-fn answer<T>(caller: ReplySender<T>, result: Result<T, StoreError>) {
+fn send_reply<T>(caller: JobReplySender<T>, result: Result<T, StoreError>) {
     // The caller may have dropped the receiver.
     drop(caller.send(result));
 }

@@ -9,40 +9,40 @@ use tokio::time::Instant;
 
 use super::failure;
 use super::journal::JournalError;
-use super::metrics::{LogComponent, Metrics, Reason};
+use super::metrics::{MessageLogMetrics, MessageLogPartLabel, WriteFailureReason};
 
 /// A write that takes longer than this fails the health check.
 const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Tracks whether the message log can be written.
 #[derive(Debug)]
-pub(crate) struct Health {
-    state: Mutex<State>,
-    metrics: Metrics,
+pub(crate) struct MessageLogHealth {
+    state: Mutex<LogHealthState>,
+    metrics: MessageLogMetrics,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct LogHealthState {
     failure: Option<StoreError>,
     /// Start time of the write in progress.
-    writing: Option<Instant>,
+    write_started: Option<Instant>,
     /// Whether the current stall has been logged.
     stalled: bool,
 }
 
 /// A failed write, with the reason for its metric label.
 #[derive(Debug)]
-pub(crate) struct WriteError {
-    reason: Reason,
+pub(crate) struct LogWriteError {
+    reason: WriteFailureReason,
     pub(crate) error: StoreError,
 }
 
-// === impl Health ===
+// === impl MessageLogHealth ===
 
-impl Health {
+impl MessageLogHealth {
     /// Starts in the healthy state.
-    pub(crate) fn new(metrics: Metrics) -> Self {
-        for part in [LogComponent::Log, LogComponent::Index] {
+    pub(crate) fn new(metrics: MessageLogMetrics) -> Self {
+        for part in [MessageLogPartLabel::Log, MessageLogPartLabel::Index] {
             metrics.up.of(part).set(1);
         }
         Self {
@@ -57,10 +57,10 @@ impl Health {
         if let Some(failure) = &state.failure {
             return Err(failure.clone());
         }
-        let time = state.writing.map(|since| since.elapsed());
+        let time = state.write_started.map(|since| since.elapsed());
         let seconds = time.unwrap_or_default().as_secs();
         let writing = i64::try_from(seconds).unwrap_or(i64::MAX);
-        self.metrics.writing.set(writing);
+        self.metrics.write_seconds.set(writing);
         if seconds < STALL_TIMEOUT.as_secs() {
             return Ok(());
         }
@@ -69,7 +69,7 @@ impl Health {
                 seconds,
                 "the message log cannot write: the disk is not responding"
             );
-            self.metrics.up.of(LogComponent::Log).set(0);
+            self.metrics.up.of(MessageLogPartLabel::Log).set(0);
             state.stalled = true;
         }
         Err(StoreError::Unavailable(format!(
@@ -78,14 +78,14 @@ impl Health {
     }
 
     /// Records the start of a write.
-    pub(crate) fn begin(&self) {
-        self.state.lock().writing = Some(Instant::now());
+    pub(crate) fn record_write_start(&self) {
+        self.state.lock().write_started = Some(Instant::now());
     }
 
     /// Records the result of writing a commit group or of probing the disk.
-    pub(crate) fn set(&self, result: Result<(), &WriteError>) {
+    pub(crate) fn record_result(&self, result: Result<(), &LogWriteError>) {
         let mut state = self.state.lock();
-        state.writing = None;
+        state.write_started = None;
         let was_well = state.failure.is_none() && !std::mem::take(&mut state.stalled);
         match result {
             Ok(()) => {
@@ -94,7 +94,7 @@ impl Health {
                     tracing::info!("the message log is writable again");
                 }
             }
-            Err(WriteError { reason, error }) => {
+            Err(LogWriteError { reason, error }) => {
                 if state.failure.is_none() {
                     tracing::error!(
                         %error,
@@ -108,24 +108,24 @@ impl Health {
         if was_well != result.is_ok() {
             self.metrics
                 .up
-                .of(LogComponent::Log)
+                .of(MessageLogPartLabel::Log)
                 .set(i64::from(result.is_ok()));
         }
     }
 
     /// Counts a sync.
-    pub(crate) fn synced(&self) {
+    pub(crate) fn count_sync(&self) {
         self.metrics.syncs.increment();
     }
 }
 
-// === impl WriteError ===
+// === impl LogWriteError ===
 
-impl WriteError {
+impl LogWriteError {
     /// Wraps a disk error.
     pub(crate) fn of_io(error: io::Error) -> Self {
         Self {
-            reason: Reason::of(error.kind()),
+            reason: WriteFailureReason::of(error.kind()),
             error: failure::of_io(error),
         }
     }
@@ -133,7 +133,7 @@ impl WriteError {
     /// Wraps an index failure that blocks appends, because the buffer of unindexed changes is full.
     pub(crate) fn of_index(error: StoreError) -> Self {
         Self {
-            reason: Reason::Index,
+            reason: WriteFailureReason::Index,
             error,
         }
     }
@@ -142,7 +142,7 @@ impl WriteError {
     pub(crate) fn of_journal(error: &JournalError) -> Option<Self> {
         match error {
             JournalError::Io(io) if io.kind() != io::ErrorKind::FileTooLarge => Some(Self {
-                reason: Reason::of(io.kind()),
+                reason: WriteFailureReason::of(io.kind()),
                 error: StoreError::Unavailable(io.to_string()),
             }),
             _ => None,
@@ -150,7 +150,7 @@ impl WriteError {
     }
 }
 
-impl Reason {
+impl WriteFailureReason {
     fn of(kind: io::ErrorKind) -> Self {
         match kind {
             io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => Self::Full,
@@ -162,11 +162,11 @@ impl Reason {
 
 #[cfg(test)]
 mod tests {
-    use rookery_telemetry::Registry;
+    use rookery_telemetry::MetricRegistry;
 
     use super::*;
 
-    fn assert_metric(registry: &Registry, line: &str) {
+    fn assert_metric(registry: &MetricRegistry, line: &str) {
         let text = registry.render();
         assert!(
             text.lines().any(|one| one == line),
@@ -176,33 +176,33 @@ mod tests {
 
     #[test]
     fn a_full_disk_is_reported_until_a_write_succeeds() {
-        let registry = Registry::new();
-        let health = Health::new(Metrics::register(&registry));
-        let full = WriteError::of_io(io::ErrorKind::StorageFull.into());
-        health.set(Err(&full));
-        health.set(Err(&full));
+        let registry = MetricRegistry::new();
+        let health = MessageLogHealth::new(MessageLogMetrics::register(&registry));
+        let full = LogWriteError::of_io(io::ErrorKind::StorageFull.into());
+        health.record_result(Err(&full));
+        health.record_result(Err(&full));
         assert_eq!(health.check(), Err(full.error));
         assert_metric(&registry, "rookery_message_log_up{part=\"log\"} 0");
         assert_metric(
             &registry,
             "rookery_message_log_failures_total{reason=\"full\"} 2",
         );
-        health.set(Ok(()));
+        health.record_result(Ok(()));
         assert_eq!(health.check(), Ok(()));
         assert_metric(&registry, "rookery_message_log_up{part=\"log\"} 1");
     }
 
     #[test]
     fn a_stalled_disk_is_reported_while_the_write_is_pending() {
-        let registry = Registry::new();
-        let health = Health::new(Metrics::register(&registry));
-        health.begin();
+        let registry = MetricRegistry::new();
+        let health = MessageLogHealth::new(MessageLogMetrics::register(&registry));
+        health.record_write_start();
         assert_eq!(health.check(), Ok(()));
-        health.state.lock().writing = Instant::now().checked_sub(STALL_TIMEOUT);
+        health.state.lock().write_started = Instant::now().checked_sub(STALL_TIMEOUT);
         assert!(health.check().is_err());
         assert_metric(&registry, "rookery_message_log_writing_seconds 10");
         assert_metric(&registry, "rookery_message_log_up{part=\"log\"} 0");
-        health.set(Ok(()));
+        health.record_result(Ok(()));
         assert_eq!(health.check(), Ok(()));
         assert_metric(&registry, "rookery_message_log_up{part=\"log\"} 1");
     }

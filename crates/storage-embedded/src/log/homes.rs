@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use rookery_stanza::BareJid;
 use rookery_storage::StoreError;
-use rookery_storage::message_log::{IngressId, RowId, Tail as LogTail};
+use rookery_storage::message_log::{IngressId, MessageLogTail as LogTail, RowId};
 use rusqlite::Connection;
 
 use super::failure;
-use super::index::FoundRow;
-use super::tail::Tail;
-use super::view::{self, Home, View};
+use super::index::RowLocation;
+use super::tail::UnindexedChanges;
+use super::view::{self, AccountAppendState, AccountLogSnapshot};
 
 /// Maximum cached accounts.
 const MAX_CACHED_ACCOUNTS: usize = 1 << 16;
@@ -20,72 +20,76 @@ const MAX_NEW_SESSIONS: usize = 256;
 
 /// Cache of per-account write state, backed by the index.
 #[derive(Debug)]
-pub(crate) struct HomeCache {
-    tail: Arc<Tail>,
+pub(crate) struct AppendStateCache {
+    tail: Arc<UnindexedChanges>,
     connection: Connection,
-    kept: HashMap<BareJid, CachedHome>,
+    entries: HashMap<BareJid, CachedAppendState>,
     /// Accounts to evict because they have accumulated too many sessions.
     stale: Vec<BareJid>,
 }
 
 #[derive(Debug)]
-struct CachedHome {
-    home: Home,
+struct CachedAppendState {
+    state: AccountAppendState,
     /// Whether this cache entry was used since the last sweep.
     used: bool,
     /// Number of remembered sending sessions at which this cache entry is reloaded.
-    sessions: usize,
+    reload_at_sessions: usize,
 }
 
-// === impl HomeCache ===
+// === impl AppendStateCache ===
 
-impl HomeCache {
-    pub(crate) fn new(tail: Arc<Tail>, connection: Connection) -> Self {
+impl AppendStateCache {
+    pub(crate) fn new(tail: Arc<UnindexedChanges>, connection: Connection) -> Self {
         Self {
             tail,
             connection,
-            kept: HashMap::new(),
+            entries: HashMap::new(),
             stale: Vec::new(),
         }
     }
 
     /// Returns an account's state, loading it as of `now` if it is not cached.
-    pub(crate) fn get(&mut self, account: &BareJid, now: u64) -> Result<&mut Home, StoreError> {
-        if !self.kept.contains_key(account) {
+    pub(crate) fn get(
+        &mut self,
+        account: &BareJid,
+        now: u64,
+    ) -> Result<&mut AccountAppendState, StoreError> {
+        if !self.entries.contains_key(account) {
             self.load(account, now)?;
         }
-        let kept = self.kept.get_mut(account);
+        let kept = self.entries.get_mut(account);
         let kept = kept.ok_or_else(|| {
             StoreError::Unavailable(
                 "account missing from the log writer's cache; this is a bug".to_owned(),
             )
         })?;
         kept.used = true;
-        if kept.home.arrivals.len() == kept.sessions {
+        if kept.state.highest_counts.len() == kept.reload_at_sessions {
             self.stale.push(account.clone());
         }
-        Ok(&mut kept.home)
+        Ok(&mut kept.state)
     }
 
     fn load(&mut self, account: &BareJid, now: u64) -> Result<(), StoreError> {
-        let home = self.look(account, |view| view.home(now))?;
-        let kept = CachedHome {
+        let home = self.with_snapshot(account, |view| view.append_state(now))?;
+        let kept = CachedAppendState {
             used: true,
-            sessions: MAX_NEW_SESSIONS + 2 * home.arrivals.len(),
-            home,
+            reload_at_sessions: MAX_NEW_SESSIONS + 2 * home.highest_counts.len(),
+            state: home,
         };
-        self.kept.insert(account.clone(), kept);
+        self.entries.insert(account.clone(), kept);
         Ok(())
     }
 
     /// Finds a duplicate: the id of a committed message with this deduplication id from the hour before `now`.
-    pub(crate) fn arrived(
+    pub(crate) fn find_duplicate(
         &self,
         account: &BareJid,
         ingress: IngressId,
         now: u64,
     ) -> Result<Option<RowId>, StoreError> {
-        self.look(account, |view| view.arrived(ingress, now))
+        self.with_snapshot(account, |view| view.find_duplicate(ingress, now))
     }
 
     /// Reads an account's last message id and its number of undelivered messages.
@@ -94,47 +98,49 @@ impl HomeCache {
             clippy::redundant_closure_for_method_calls,
             reason = "the method is of one lifetime"
         )]
-        self.look(account, |view| view.tail())
+        self.with_snapshot(account, |view| view.tail())
     }
 
     /// Finds a stored message that is archived or awaiting delivery.
-    pub(crate) fn find(&self, account: &str, id: RowId) -> Result<Option<FoundRow>, StoreError> {
-        let found = view::look(&self.connection, &self.tail, account, |view| view.by_id(id));
+    pub(crate) fn find(&self, account: &str, id: RowId) -> Result<Option<RowLocation>, StoreError> {
+        let found =
+            view::with_snapshot(&self.connection, &self.tail, account, |view| view.by_id(id));
         let found = found.map_err(failure::of_sqlite)?;
         Ok(found.filter(|found| found.archived || found.owed))
     }
 
-    fn look<T>(
+    fn with_snapshot<T>(
         &self,
         account: &BareJid,
-        work: impl FnOnce(&View<'_>) -> rusqlite::Result<T>,
+        work: impl FnOnce(&AccountLogSnapshot<'_>) -> rusqlite::Result<T>,
     ) -> Result<T, StoreError> {
-        view::look(&self.connection, &self.tail, account.as_str(), work).map_err(failure::of_sqlite)
+        view::with_snapshot(&self.connection, &self.tail, account.as_str(), work)
+            .map_err(failure::of_sqlite)
     }
 
     /// Evicts an account from the cache.
-    pub(crate) fn forget(&mut self, account: &BareJid) {
-        self.kept.remove(account);
+    pub(crate) fn evict(&mut self, account: &BareJid) {
+        self.entries.remove(account);
     }
 
     /// Evicts all accounts from the cache.
-    pub(crate) fn forget_all(&mut self) {
-        self.kept.clear();
+    pub(crate) fn evict_all(&mut self) {
+        self.entries.clear();
     }
 
     /// Evicts unused accounts if the cache is too large. Must not run while a commit group is being built: only the
     /// cache knows that group's changes.
     pub(crate) fn sweep(&mut self) {
         for account in self.stale.drain(..) {
-            self.kept.remove(&account);
+            self.entries.remove(&account);
         }
-        if self.kept.len() <= MAX_CACHED_ACCOUNTS {
+        if self.entries.len() <= MAX_CACHED_ACCOUNTS {
             return;
         }
-        self.kept
+        self.entries
             .retain(|_, kept| std::mem::replace(&mut kept.used, false));
-        if self.kept.len() > MAX_CACHED_ACCOUNTS / 2 {
-            self.kept.clear();
+        if self.entries.len() > MAX_CACHED_ACCOUNTS / 2 {
+            self.entries.clear();
         }
     }
 }

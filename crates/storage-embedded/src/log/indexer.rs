@@ -9,58 +9,58 @@ use rusqlite::Connection;
 use tokio::sync::oneshot::error::TryRecvError;
 use tokio::time::Instant;
 
-use super::compaction::{self, PendingWrite};
+use super::compaction::{self, CarryForwardReceiver};
 use super::erasing;
 use super::failure;
 use super::frame::RecordPosition;
-use super::index::{self, IndexFileState, IndexUpdater, Throttle};
-use super::journal::{PendingSync, Position, Segments};
-use super::metrics::{LogComponent, Metrics};
-use super::pace::Pacer;
-use super::tail::{IndexBatch, Tail};
-use super::write_queue::WriteQueue;
+use super::index::{self, IndexFileState, IndexThrottle, IndexUpdater};
+use super::journal::{JournalPosition, PendingSegmentSync, SegmentFiles};
+use super::metrics::{MessageLogMetrics, MessageLogPartLabel};
+use super::pace::IndexerPacer;
+use super::tail::{IndexBatch, UnindexedChanges};
+use super::write_queue::LogWriteQueue;
 use crate::lock::StoreLock;
 
 /// State of the indexer thread, which exits last. Fields drop in declaration order, so the lock is released last.
-pub(crate) struct Indexer {
+pub(crate) struct MessageLogIndexer {
     pub(crate) connection: Connection,
     /// Target number of index pages written per transaction and checkpoint.
     pub(crate) pages: usize,
-    pub(crate) tail: Arc<Tail>,
-    pub(crate) segments: Arc<Segments>,
+    pub(crate) tail: Arc<UnindexedChanges>,
+    pub(crate) segments: Arc<SegmentFiles>,
     /// The writer's queue, which receives the live records of segments under compaction.
-    pub(crate) write_queue: Arc<WriteQueue>,
-    pub(crate) metrics: Metrics,
+    pub(crate) write_queue: Arc<LogWriteQueue>,
+    pub(crate) metrics: MessageLogMetrics,
     /// Interval between cleanup steps.
-    pub(crate) clearing: Duration,
-    pub(crate) clearance: CleanupState,
+    pub(crate) cleanup_interval: Duration,
+    pub(crate) cleanup: SegmentCleanupState,
     pub(crate) lock: StoreLock,
 }
 
 /// Progress of erasure and compaction.
 #[derive(Debug, Default)]
-pub(crate) struct CleanupState {
+pub(crate) struct SegmentCleanupState {
     /// Next position to read in the segment under compaction.
-    emptying: Option<Position>,
+    compaction_position: Option<JournalPosition>,
     /// Per segment to be removed: the writer's pending replies for the "log opened" and "log erased" events that are
     /// being copied out of it.
-    keeping: HashMap<u32, Vec<PendingWrite>>,
+    carry_forward_replies: HashMap<u32, Vec<CarryForwardReceiver>>,
     /// The position up to which the index is known to survive a power loss.
     durable: Option<RecordPosition>,
 }
 
 /// Marks the indexer as stopped on drop, including after a panic.
-struct IndexerExitGuard(Arc<Tail>);
+struct IndexerExitGuard(Arc<UnindexedChanges>);
 
-// === impl Indexer ===
+// === impl MessageLogIndexer ===
 
-impl Indexer {
+impl MessageLogIndexer {
     /// Indexes batches until the buffer of unindexed changes is closed and empty.
     pub(crate) fn run(mut self) {
         let ending = IndexerExitGuard(Arc::clone(&self.tail));
         let mut applier = IndexUpdater::default();
-        applier.throttle = Some(Throttle::new(
-            Pacer::new(Arc::clone(&self.tail)),
+        applier.throttle = Some(IndexThrottle::new(
+            IndexerPacer::new(Arc::clone(&self.tail)),
             self.pages,
         ));
         let mut cleared = Instant::now();
@@ -70,15 +70,15 @@ impl Indexer {
                 break;
             }
             if load.end.is_some() {
-                self.tail.done();
+                self.tail.finish_batch();
             }
             for task in load.tasks.drain(..) {
                 task(&mut self.connection);
             }
-            if load.last {
+            if load.is_last {
                 break;
             }
-            if cleared.elapsed() >= self.clearing {
+            if cleared.elapsed() >= self.cleanup_interval {
                 cleared = Instant::now();
                 self.clean_up();
             }
@@ -91,7 +91,7 @@ impl Indexer {
         let Self {
             connection, lock, ..
         } = self;
-        let ended = IndexFileState::end(&connection);
+        let ended = IndexFileState::mark_closed(&connection);
         let closed = connection.close().map_err(|(_, error)| error);
         if let Err(error) = ended.and(closed) {
             tracing::warn!(%error, "cannot close the message log index cleanly; it will be recovered at the next start");
@@ -102,9 +102,12 @@ impl Indexer {
     /// Applies a batch to the index, retrying until it succeeds. Returns false if the message log is closed first.
     fn apply_batch(&mut self, applier: &mut IndexUpdater, load: &IndexBatch) -> bool {
         let Some(end) = &load.end else { return true };
-        let up = self.metrics.up.of(LogComponent::Index);
+        let up = self.metrics.up.of(MessageLogPartLabel::Index);
         loop {
-            let synced = end.unsynced.as_ref().map_or(Ok(()), PendingSync::sync);
+            let synced = end
+                .unsynced
+                .as_ref()
+                .map_or(Ok(()), PendingSegmentSync::sync);
             let result = synced.map_err(failure::of_io);
             let result = result.and_then(|()| {
                 applier
@@ -115,26 +118,26 @@ impl Indexer {
                 up.set(1);
                 return true;
             };
-            if !self.failed(error) {
+            if !self.report_failure(error) {
                 return false;
             }
         }
     }
 
     /// Reports a failed index write and sleeps. Returns whether to retry.
-    fn failed(&self, error: StoreError) -> bool {
+    fn report_failure(&self, error: StoreError) -> bool {
         tracing::error!(
             %error,
             "the index of the message log cannot be written; will retry, check the disk"
         );
-        self.metrics.up.of(LogComponent::Index).set(0);
+        self.metrics.up.of(MessageLogPartLabel::Index).set(0);
         self.metrics.index_failures.increment();
-        self.tail.failed(error)
+        self.tail.record_failure(error)
     }
 
     /// Runs one step of erasure and one of compaction. Failures are retried at the next interval.
     fn clean_up(&mut self) {
-        let durable = &mut self.clearance.durable;
+        let durable = &mut self.cleanup.durable;
         let erased = erasing::step(&mut self.connection, &self.segments, durable);
         for done in [erased, self.reclaim_segments()] {
             if let Err(error) = done {
@@ -152,7 +155,7 @@ impl Indexer {
         let list = self.segments.list().map_err(failure::of_io)?;
         let before = list.into_iter().take_while(|number| *number < end);
         let before: Vec<u32> = before.collect();
-        let spare = index::spare(&self.connection, before.iter().copied());
+        let spare = index::reclaimable_segments(&self.connection, before.iter().copied());
         let spare = spare.map_err(failure::of_sqlite)?;
         let mut left = before.iter().filter(|number| !spare.empty.contains(number));
         let oldest = left.next().copied().unwrap_or(end);
@@ -165,16 +168,20 @@ impl Indexer {
         if !gone.is_empty() {
             self.remove(gone)?;
         }
-        self.empty(spare.sparse)
+        self.compact(spare.sparse)
     }
 
     /// Whether a segment's "log opened" and "log erased" events are durable in a later segment. Starts copying them if
     /// not.
     fn is_carried_forward(&mut self, number: u32, oldest: u32) -> Result<bool, StoreError> {
-        let keeping = &mut self.clearance.keeping;
+        let keeping = &mut self.cleanup.carry_forward_replies;
         let Some(answers) = keeping.get_mut(&number) else {
-            let Some(answers) =
-                compaction::keep(&self.segments, &self.write_queue, number, oldest)?
+            let Some(answers) = compaction::carry_events_forward(
+                &self.segments,
+                &self.write_queue,
+                number,
+                oldest,
+            )?
             else {
                 return Ok(false);
             };
@@ -199,18 +206,26 @@ impl Indexer {
     }
 
     /// Compacts a sparse segment by one step: copies the next batch of its records that are still needed.
-    fn empty(&mut self, sparse: Option<u32>) -> Result<(), StoreError> {
-        let from = match (self.clearance.emptying.take(), sparse) {
+    fn compact(&mut self, sparse: Option<u32>) -> Result<(), StoreError> {
+        let from = match (self.cleanup.compaction_position.take(), sparse) {
             (Some(from), _) => Some(from),
-            (None, Some(number)) => self.segments.beginning(number).map_err(failure::of_io)?,
+            (None, Some(number)) => self
+                .segments
+                .first_record_position(number)
+                .map_err(failure::of_io)?,
             (None, None) => None,
         };
         let Some(from) = from else { return Ok(()) };
-        let rest = compaction::submit(&self.connection, &self.segments, &self.write_queue, from)?;
-        self.clearance.emptying = rest;
+        let rest = compaction::queue_live_messages(
+            &self.connection,
+            &self.segments,
+            &self.write_queue,
+            from,
+        )?;
+        self.cleanup.compaction_position = rest;
         if rest.is_none() {
             // Make the index catch up, so that the next step finds the segment empty instead of compacting it again.
-            self.tail.ask(None, Box::new(|_| ()))?;
+            self.tail.queue_task(None, Box::new(|_| ()))?;
         }
         Ok(())
     }
@@ -218,13 +233,13 @@ impl Indexer {
     fn remove(&mut self, segments: Vec<u32>) -> Result<(), StoreError> {
         // The index must be durable before the segments are removed.
         let moved = index::checkpoint(&self.connection).map_err(failure::of_sqlite)?;
-        if !moved.all {
+        if !moved.is_complete {
             return Ok(());
         }
         for number in segments {
             self.segments.remove(number).map_err(failure::of_io)?;
-            index::forget_segment(&self.connection, number).map_err(failure::of_sqlite)?;
-            self.clearance.keeping.remove(&number);
+            index::delete_segment_counts(&self.connection, number).map_err(failure::of_sqlite)?;
+            self.cleanup.carry_forward_replies.remove(&number);
         }
         Ok(())
     }
@@ -234,6 +249,6 @@ impl Indexer {
 
 impl Drop for IndexerExitGuard {
     fn drop(&mut self) {
-        self.0.end();
+        self.0.mark_indexer_stopped();
     }
 }

@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
-use rookery_telemetry::{Counter, CounterFamily, Gauge, GaugeFamily, Histogram, Registry, label};
+use rookery_telemetry::{
+    Counter, CounterFamily, Gauge, GaugeFamily, Histogram, MetricRegistry, label,
+};
 
 label! {
     /// Metric label for a part of the message log: its segment files or its index.
-    pub(crate) enum LogComponent("part") {
+    pub(crate) enum MessageLogPartLabel("part") {
         /// The segment files, which hold the messages.
         Log = "log",
         /// The SQLite index of the segment files.
@@ -16,7 +18,7 @@ label! {
 
 label! {
     /// Why a write to the message log failed, as a metric label.
-    pub(crate) enum Reason("reason") {
+    pub(crate) enum WriteFailureReason("reason") {
         /// The disk is full.
         Full = "full",
         /// The file system is read-only, or permission was denied.
@@ -30,26 +32,26 @@ label! {
 
 /// Handles to the message log's metrics.
 #[derive(Clone, Debug)]
-pub(crate) struct Metrics {
+pub(crate) struct MessageLogMetrics {
     rows: Counter,
     commits: Histogram,
     unindexed: Gauge,
-    pub(crate) up: GaugeFamily<LogComponent>,
-    pub(crate) failures: CounterFamily<Reason>,
+    pub(crate) up: GaugeFamily<MessageLogPartLabel>,
+    pub(crate) failures: CounterFamily<WriteFailureReason>,
     pub(crate) index_failures: Counter,
     pub(crate) syncs: Counter,
     /// Duration of the write in progress, in seconds, as of the last health check.
-    pub(crate) writing: Gauge,
+    pub(crate) write_seconds: Gauge,
     /// Length of the writer's queue.
-    pub(crate) writes: Gauge,
+    pub(crate) queued_writes: Gauge,
     /// Length of the readers' queue.
-    pub(crate) reads: Gauge,
+    pub(crate) queued_reads: Gauge,
 }
 
-// === impl Metrics ===
+// === impl MessageLogMetrics ===
 
-impl Metrics {
-    pub(crate) fn register(registry: &Registry) -> Self {
+impl MessageLogMetrics {
+    pub(crate) fn register(registry: &MetricRegistry) -> Self {
         Self {
             rows: registry.counter(
                 "message_log_rows_total",
@@ -79,15 +81,15 @@ impl Metrics {
                 "message_log_syncs_total",
                 "Syncs of the message log to disk.",
             ),
-            writing: registry.gauge(
+            write_seconds: registry.gauge(
                 "message_log_writing_seconds",
                 "Time that the current message log write has been waiting for the disk.",
             ),
-            writes: registry.gauge(
+            queued_writes: registry.gauge(
                 "message_log_queue_writes",
                 "Operations queued for the message log writer.",
             ),
-            reads: registry.gauge(
+            queued_reads: registry.gauge(
                 "message_log_queue_reads",
                 "Operations queued for the message log readers.",
             ),

@@ -45,80 +45,82 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use rookery_storage::StoreError;
-use rookery_telemetry::Registry;
+use rookery_telemetry::MetricRegistry;
 use rusqlite::Connection;
 use tokio::sync::oneshot;
 
-pub(crate) use backup::LogFiles;
-pub use config::{LogConfig, LogConfigError};
-pub use repair::{LogReport, Loss, LostRow, check_log, repair_log};
+pub(crate) use backup::MessageLogExporter;
+pub use config::{MessageLogConfig, MessageLogConfigError};
+pub use repair::{LostMessage, MessageLogReport, UnreadableLogRange, check_log, repair_log};
 
-use crate::failure::Failure;
+use crate::failure::EmbeddedStoreError;
 use crate::lock::StoreLock;
-use crate::open::{self, OpenError};
-use crate::queue::{Queue, SubmitError};
-use crate::readers::{self, Read, Reader};
-use crate::store::Thread;
-use disk::Folder;
-use group::{Job, ReplySender};
-use health::Health;
-use homes::HomeCache;
-use indexer::{CleanupState, Indexer};
-use journal::Segments;
-use metrics::Metrics;
-use preallocator::Preallocator;
-use tail::Tail;
-use write_queue::WriteQueue;
-use writer::Writer;
+use crate::open::{self, EmbeddedOpenError};
+use crate::queue::{BlockingJobQueue, JobSubmitError};
+use crate::readers::{self, SqliteReadJob, SqliteReader};
+use crate::store::StoreThread;
+use disk::FileSystemDirectory;
+use group::{JobReplySender, LogWriteJob};
+use health::MessageLogHealth;
+use homes::AppendStateCache;
+use indexer::{MessageLogIndexer, SegmentCleanupState};
+use journal::SegmentFiles;
+use metrics::MessageLogMetrics;
+use preallocator::SegmentPreallocator;
+use tail::UnindexedChanges;
+use write_queue::LogWriteQueue;
+use writer::MessageLogWriter;
 
 /// File name of the index, in the same directory as the segments.
-const INDEX: &str = "messages.db";
+const INDEX_FILE_NAME: &str = "messages.db";
 
 /// The message logs of all accounts, stored as segment files and an index in one directory.
 ///
 /// An append returns `Ok` after its group is synced. Once the append is queued, dropping the future does not cancel
 /// it.
-pub struct EmbeddedLog {
+pub struct EmbeddedMessageLog {
     path: PathBuf,
-    write_queue: Arc<WriteQueue>,
-    reads: Arc<Queue<Read>>,
-    segments: Arc<Segments>,
-    tail: Arc<Tail>,
-    health: Arc<Health>,
-    readers: Mutex<Vec<Thread>>,
-    workers: Mutex<Vec<Thread>>,
+    write_queue: Arc<LogWriteQueue>,
+    reads: Arc<BlockingJobQueue<SqliteReadJob>>,
+    segments: Arc<SegmentFiles>,
+    tail: Arc<UnindexedChanges>,
+    health: Arc<MessageLogHealth>,
+    readers: Mutex<Vec<StoreThread>>,
+    workers: Mutex<Vec<StoreThread>>,
 }
 
-// === impl EmbeddedLog ===
+// === impl EmbeddedMessageLog ===
 
-impl EmbeddedLog {
+impl EmbeddedMessageLog {
     /// Opens or creates the message log in the existing directory `path`, locks it, and replays it into the index.
     ///
     /// Blocks, usually for less than a second. An unusable index is rebuilt from the segment files, which takes a few
     /// seconds per million messages.
     pub fn open(
         path: &Path,
-        config: &LogConfig,
-        registry: &Registry,
-    ) -> Result<Arc<Self>, OpenError> {
-        let file = path.join(INDEX);
-        let lock = StoreLock::take(&file).map_err(|error| OpenError::from_lock(&file, error))?;
-        let segments = Segments::new(Arc::new(Folder::new(path.to_owned())));
+        config: &MessageLogConfig,
+        registry: &MetricRegistry,
+    ) -> Result<Arc<Self>, EmbeddedOpenError> {
+        let file = path.join(INDEX_FILE_NAME);
+        let lock =
+            StoreLock::take(&file).map_err(|error| EmbeddedOpenError::from_lock(&file, error))?;
+        let segments = SegmentFiles::new(Arc::new(FileSystemDirectory::new(path.to_owned())));
         let segment_bytes = config.segment_bytes.get();
         let (connection, journal) = recover::recover(&file, &segments, segment_bytes)
             .map_err(|error| error.into_open_error(&file))?;
-        let metrics = Metrics::register(registry);
+        let metrics = MessageLogMetrics::register(registry);
         let (reads, readers) = start_readers(&file, config, &metrics)?;
-        let tail = Tail::new(config.index_delay());
-        let (waiting, indexing) = (metrics.writes.clone(), metrics.clone());
+        let tail = UnindexedChanges::new(config.index_delay());
+        let (waiting, indexing) = (metrics.queued_writes.clone(), metrics.clone());
         let (write_queue, jobs) =
-            WriteQueue::new(config.queue.get(), config.queue_bytes.get(), waiting);
-        let health = Arc::new(Health::new(metrics.clone()));
-        let (preallocator, preparing) = Preallocator::start(Arc::clone(&segments), segment_bytes)?;
-        let writer = Writer {
+            LogWriteQueue::new(config.queue.get(), config.queue_bytes.get(), waiting);
+        let health = Arc::new(MessageLogHealth::new(metrics.clone()));
+        let (preallocator, preparing) =
+            SegmentPreallocator::start(Arc::clone(&segments), segment_bytes)?;
+        let writer = MessageLogWriter {
             journal,
             segments: Arc::clone(&segments),
-            homes: HomeCache::new(Arc::clone(&tail), open::open_reader(&file)?),
+            append_states: AppendStateCache::new(Arc::clone(&tail), open::open_reader(&file)?),
             tail: Arc::clone(&tail),
             jobs,
             batch: config.batch.get(),
@@ -129,21 +131,21 @@ impl EmbeddedLog {
             metrics,
             buffer: Vec::new(),
         };
-        let indexer = Indexer {
+        let indexer = MessageLogIndexer {
             connection,
             pages: config.checkpoint_pages,
             tail: Arc::clone(&tail),
             segments: Arc::clone(&segments),
             write_queue: Arc::clone(&write_queue),
             metrics: indexing,
-            clearing: config.clearing,
-            clearance: CleanupState::default(),
+            cleanup_interval: config.clearing,
+            cleanup: SegmentCleanupState::default(),
             lock,
         };
         let workers = vec![
-            Thread::start("log-writer", move || writer.run())?,
+            StoreThread::start("log-writer", move || writer.run())?,
             preparing,
-            Thread::start("log-indexer", move || indexer.run())?,
+            StoreThread::start("log-indexer", move || indexer.run())?,
         ];
         Ok(Arc::new(Self {
             path: path.to_owned(),
@@ -170,7 +172,7 @@ impl EmbeddedLog {
         // Stop the writer first, then the preallocator, then the indexer, which closes the index.
         let workers = std::mem::take(&mut *self.workers.lock());
         for thread in readers.into_iter().chain(workers) {
-            thread.end().await;
+            thread.join().await;
         }
     }
 
@@ -178,31 +180,31 @@ impl EmbeddedLog {
     async fn write<T>(
         &self,
         bytes: usize,
-        job: impl FnOnce(ReplySender<T>) -> Job,
+        job: impl FnOnce(JobReplySender<T>) -> LogWriteJob,
     ) -> Result<T, StoreError> {
         let (caller, answer) = oneshot::channel();
-        self.write_queue.enter(job(caller), bytes).await?;
+        self.write_queue.enqueue(job(caller), bytes).await?;
         answer
             .await
-            .unwrap_or_else(|_| Err(SubmitError::Closed.into()))
+            .unwrap_or_else(|_| Err(JobSubmitError::Closed.into()))
     }
 
     /// Runs `work` on a reader thread.
     async fn read<T: Send + 'static>(
         &self,
-        work: impl FnOnce(&Connection, &Segments) -> Result<T, Failure> + Send + 'static,
+        work: impl FnOnce(&Connection, &SegmentFiles) -> Result<T, EmbeddedStoreError> + Send + 'static,
     ) -> Result<T, StoreError> {
         let segments = Arc::clone(&self.segments);
         let (read, answer) = readers::read(move |connection| work(connection, &segments));
         self.reads.submit(read)?;
         answer
             .await
-            .unwrap_or_else(|_| Err(SubmitError::Closed.into()))
+            .unwrap_or_else(|_| Err(JobSubmitError::Closed.into()))
     }
 
     /// Runs `work` on the indexer thread once the account's changes are indexed, or all changes if `account` is
     /// `None`.
-    async fn maintain<T: Send + 'static>(
+    async fn run_on_indexer<T: Send + 'static>(
         &self,
         account: Option<&str>,
         work: impl FnOnce(&mut Connection) -> rusqlite::Result<T> + Send + 'static,
@@ -212,36 +214,37 @@ impl EmbeddedLog {
             // The caller may have dropped the receiver.
             drop(caller.send(work(connection).map_err(failure::of_sqlite)));
         });
-        self.tail.ask(account, task)?;
+        self.tail.queue_task(account, task)?;
         answer
             .await
-            .unwrap_or_else(|_| Err(SubmitError::Closed.into()))
+            .unwrap_or_else(|_| Err(JobSubmitError::Closed.into()))
     }
 }
 
 /// Starts the reader threads and returns their queue.
 fn start_readers(
     file: &Path,
-    config: &LogConfig,
-    metrics: &Metrics,
-) -> Result<(Arc<Queue<Read>>, Vec<Thread>), OpenError> {
-    let waiting = &metrics.reads;
-    let (reads, jobs) = Queue::new("message log's readers", config.queue.get(), waiting.clone());
+    config: &MessageLogConfig,
+    metrics: &MessageLogMetrics,
+) -> Result<(Arc<BlockingJobQueue<SqliteReadJob>>, Vec<StoreThread>), EmbeddedOpenError> {
+    let waiting = &metrics.queued_reads;
+    let (reads, jobs) =
+        BlockingJobQueue::new("message log's readers", config.queue.get(), waiting.clone());
     let mut readers = Vec::with_capacity(config.readers.get());
     for _ in 0..config.readers.get() {
-        let reader = Reader {
+        let reader = SqliteReader {
             connection: open::open_reader(file)?,
             jobs: jobs.clone(),
-            waiting: waiting.clone(),
+            queue_length: waiting.clone(),
         };
-        readers.push(Thread::start("log-reader", move || reader.run())?);
+        readers.push(StoreThread::start("log-reader", move || reader.run())?);
     }
     Ok((Arc::new(reads), readers))
 }
 
-impl fmt::Debug for EmbeddedLog {
+impl fmt::Debug for EmbeddedMessageLog {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("EmbeddedLog")
+        f.debug_struct("EmbeddedMessageLog")
             .field("path", &self.path)
             .finish_non_exhaustive()
     }

@@ -3,15 +3,15 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
-use rookery_storage::message_log::{Filter, IngressId, Origin, RowId};
+use rookery_storage::message_log::{ArchiveFilter, IngressId, MessageIdDigest, RowId};
 
-use super::entry::{Confirmed, Event, MessageEntry, RowEntry};
+use super::entry::{MessageEntry, MessageLogEvent, MessageRowEntry, RowsConfirmedEvent};
 use super::frame::RecordPosition;
-use super::index::{Change, FoundRow};
+use super::index::{JournalChange, RowLocation};
 
 /// The changes to one account's message log that the index does not contain yet.
 #[derive(Debug, Default)]
-pub(crate) struct Overlay {
+pub(crate) struct UnindexedOverlay {
     /// Whether the account's message log was erased, which invalidates its rows in the index.
     pub(crate) erased: bool,
     /// The new epoch, if a home has opened the account's message log since the last indexing.
@@ -26,34 +26,37 @@ pub(crate) struct Overlay {
 /// A stored message that the index does not contain yet.
 #[derive(Debug)]
 pub(crate) struct UnindexedRow {
-    pub(crate) found: FoundRow,
+    pub(crate) location: RowLocation,
     pub(crate) ingress: IngressId,
     received: u64,
     with: String,
     origin: Option<u32>,
 }
 
-// === impl Overlay ===
+// === impl UnindexedOverlay ===
 
-impl Overlay {
+impl UnindexedOverlay {
     /// Builds an account's overlay from `changes`, skipping those before `indexed`, which the index already contains.
     pub(crate) fn of(
         account: &str,
-        changes: &[Arc<Change>],
+        changes: &[Arc<JournalChange>],
         indexed: Option<RecordPosition>,
     ) -> Self {
         let mut fresh = Self::default();
-        let new = |change: &&Arc<Change>| indexed.is_none_or(|indexed| change.place >= indexed);
+        let new =
+            |change: &&Arc<JournalChange>| indexed.is_none_or(|indexed| change.place >= indexed);
         for change in changes.iter().filter(new) {
             match &change.event {
-                Event::Message(message) => fresh.message(account, change.place, message),
-                Event::Confirmed(confirmed) if confirmed.account == account => {
+                MessageLogEvent::Message(message) => fresh.message(account, change.place, message),
+                MessageLogEvent::Confirmed(confirmed) if confirmed.account == account => {
                     fresh.confirm(confirmed);
                 }
-                Event::Opened(opened) if opened.account == account => {
+                MessageLogEvent::Opened(opened) if opened.account == account => {
                     fresh.epoch = Some(opened.epoch);
                 }
-                Event::Erased(erased) if erased.account == account && erased.before.is_none() => {
+                MessageLogEvent::Erased(erased)
+                    if erased.account == account && erased.before.is_none() =>
+                {
                     fresh = Self {
                         erased: true,
                         ..Self::default()
@@ -68,21 +71,21 @@ impl Overlay {
     fn message(&mut self, account: &str, place: RecordPosition, message: &MessageEntry) {
         for row in message.rows.iter().filter(|row| row.account == account) {
             let id = row.id();
-            let Some(from) = message.instead.map(RecordPosition::from) else {
+            let Some(from) = message.supersedes.map(RecordPosition::from) else {
                 self.rows.insert(id, UnindexedRow::of(place, message, row));
                 continue;
             };
             match self.rows.get_mut(&id) {
-                Some(row) => row.found.relocate(from, place),
+                Some(row) => row.location.relocate(from, place),
                 None => self.moved.entry(id).or_default().push((from, place)),
             }
         }
     }
 
-    fn confirm(&mut self, confirmed: &Confirmed) {
+    fn confirm(&mut self, confirmed: &RowsConfirmedEvent) {
         for id in confirmed.ids() {
             match self.rows.get_mut(&id) {
-                Some(row) => row.found.owed = false,
+                Some(row) => row.location.owed = false,
                 None => drop(self.confirmed.insert(id)),
             }
         }
@@ -94,8 +97,8 @@ impl Overlay {
     }
 
     /// Finds the message with this id among the unindexed ones.
-    pub(crate) fn row(&self, id: RowId) -> Option<FoundRow> {
-        self.rows.get(&id).map(|row| row.found)
+    pub(crate) fn row(&self, id: RowId) -> Option<RowLocation> {
+        self.rows.get(&id).map(|row| row.location)
     }
 
     /// The id of the newest unindexed message.
@@ -109,7 +112,7 @@ impl Overlay {
     }
 
     /// Applies unindexed confirmations and relocations to a message found in the index.
-    pub(crate) fn amend(&self, mut found: FoundRow) -> FoundRow {
+    pub(crate) fn apply_to(&self, mut found: RowLocation) -> RowLocation {
         found.owed &= !self.confirmed.contains(&found.id);
         for (from, to) in self.moved.get(&found.id).into_iter().flatten() {
             found.relocate(*from, *to);
@@ -121,9 +124,9 @@ impl Overlay {
 // === impl UnindexedRow ===
 
 impl UnindexedRow {
-    fn of(place: RecordPosition, message: &MessageEntry, row: &RowEntry) -> Self {
+    fn of(place: RecordPosition, message: &MessageEntry, row: &MessageRowEntry) -> Self {
         Self {
-            found: FoundRow {
+            location: RowLocation {
                 id: row.id(),
                 place,
                 archived: row.archived,
@@ -140,7 +143,7 @@ impl UnindexedRow {
     }
 
     /// Whether the message is archived and matches `filter`.
-    pub(crate) fn matches(&self, filter: &Filter) -> bool {
+    pub(crate) fn matches(&self, filter: &ArchiveFilter) -> bool {
         let with = filter.with.as_ref().is_none_or(|with| {
             if with.is_full() {
                 self.with == with.as_str()
@@ -148,7 +151,7 @@ impl UnindexedRow {
                 self.is_with(with.as_str())
             }
         });
-        self.found.archived && with && filter.contains(self.received)
+        self.location.archived && with && filter.contains(self.received)
     }
 
     /// Whether the correspondent is this bare JID, with any resource.
@@ -158,7 +161,7 @@ impl UnindexedRow {
     }
 
     /// Whether the message's `id` attribute has the digest `origin`.
-    pub(crate) fn comes_from(&self, origin: Origin) -> bool {
+    pub(crate) fn has_origin(&self, origin: MessageIdDigest) -> bool {
         self.origin == Some(origin.bits())
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::tail::Tail;
+use super::tail::UnindexedChanges;
 
 /// Longest time that the indexer works without sleeping.
 const WORK_SLICE: Duration = Duration::from_millis(1);
@@ -19,22 +19,22 @@ const CHANGES_PER_CLOCK_CHECK: u32 = 16;
 
 /// Makes the indexer sleep periodically, unless a caller is waiting for it.
 #[derive(Debug)]
-pub(crate) struct Pacer {
-    tail: Arc<Tail>,
+pub(crate) struct IndexerPacer {
+    tail: Arc<UnindexedChanges>,
     /// Changes applied since the clock was last read.
     changes: u32,
     /// When the current slice of work started.
-    began: Instant,
+    slice_started: Instant,
 }
 
-// === impl Pacer ===
+// === impl IndexerPacer ===
 
-impl Pacer {
-    pub(crate) fn new(tail: Arc<Tail>) -> Self {
+impl IndexerPacer {
+    pub(crate) fn new(tail: Arc<UnindexedChanges>) -> Self {
         Self {
             tail,
             changes: 0,
-            began: Instant::now(),
+            slice_started: Instant::now(),
         }
     }
 
@@ -45,20 +45,20 @@ impl Pacer {
             return;
         }
         self.changes = 0;
-        if self.began.elapsed() >= WORK_SLICE {
-            self.tail.rest(SLEEP_BETWEEN_SLICES);
-            self.began = Instant::now();
+        if self.slice_started.elapsed() >= WORK_SLICE {
+            self.tail.sleep_between_slices(SLEEP_BETWEEN_SLICES);
+            self.slice_started = Instant::now();
         }
     }
 
     /// Sleeps after an index sync, to leave the disk to the message log writer.
     pub(crate) fn pause(&mut self) {
-        self.tail.pause(SLEEP_AFTER_SYNC);
-        self.began = Instant::now();
+        self.tail.sleep_after_sync(SLEEP_AFTER_SYNC);
+        self.slice_started = Instant::now();
     }
 
     /// Whether the backlog is so large that throttling should stop.
-    pub(crate) fn is_late(&self) -> bool {
-        self.tail.is_long()
+    pub(crate) fn has_large_backlog(&self) -> bool {
+        self.tail.has_large_backlog()
     }
 }

@@ -7,25 +7,26 @@ use bytes::Bytes;
 use rookery_stanza::BareJid;
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
-    Appended, Batch, Filter, MessageLog, NewRow, Opened, Retention, Row, RowId, RowSet, Scan, Span,
-    Tail, Trimmed,
+    AppendOutcome, ArchiveFilter, ArchiveIdRange, MessageLog, MessageLogOpenOutcome,
+    MessageLogScan, MessageLogTail, MessageRetention, MessageRow, MessageRowSet, NewMessageRow,
+    RetentionOutcome, RowId, ScannedRows,
 };
 use tokio::sync::oneshot;
 
-use super::group::Job;
-use super::reading::{self, AccountReader, ReadError};
-use super::{EmbeddedLog, index};
-use crate::queue::SubmitError;
+use super::group::LogWriteJob;
+use super::reading::{self, AccountLogReader, LogReadError};
+use super::{EmbeddedMessageLog, index};
+use crate::queue::JobSubmitError;
 
 /// Approximate queue memory per message, excluding its payload.
-const OVERHEAD: usize = 256;
+const JOB_OVERHEAD_BYTES: usize = 256;
 
-impl EmbeddedLog {
+impl EmbeddedMessageLog {
     /// Runs `work` on a reader thread, with a snapshot of the account's message log.
     async fn read_from<T: Send + 'static>(
         &self,
         account: &BareJid,
-        work: impl Fn(&AccountReader<'_>) -> Result<T, ReadError> + Send + 'static,
+        work: impl Fn(&AccountLogReader<'_>) -> Result<T, LogReadError> + Send + 'static,
     ) -> Result<T, StoreError> {
         let (account, tail) = (account.clone(), Arc::clone(&self.tail));
         self.read(move |connection, segments| {
@@ -36,9 +37,13 @@ impl EmbeddedLog {
 }
 
 #[async_trait]
-impl MessageLog for EmbeddedLog {
-    async fn open(&self, account: &BareJid, epoch: u64) -> Result<Opened, StoreError> {
-        self.write(OVERHEAD, |caller| Job::Open {
+impl MessageLog for EmbeddedMessageLog {
+    async fn open(
+        &self,
+        account: &BareJid,
+        epoch: u64,
+    ) -> Result<MessageLogOpenOutcome, StoreError> {
+        self.write(JOB_OVERHEAD_BYTES, |caller| LogWriteJob::Open {
             account: account.clone(),
             epoch,
             caller,
@@ -46,44 +51,46 @@ impl MessageLog for EmbeddedLog {
         .await
     }
 
-    async fn tail(&self, account: &BareJid) -> Result<Tail, StoreError> {
+    async fn tail(&self, account: &BareJid) -> Result<MessageLogTail, StoreError> {
         self.read_from(account, |reading| Ok(reading.tail()?)).await
     }
 
-    async fn append(&self, rows: Vec<NewRow>) -> Result<Vec<Appended>, StoreError> {
+    async fn append(&self, rows: Vec<NewMessageRow>) -> Result<Vec<AppendOutcome>, StoreError> {
         if rows.is_empty() {
             return Ok(Vec::new());
         }
-        let sizes = rows.iter().map(|row| row.message.payload.len() + OVERHEAD);
-        self.write(sizes.sum(), |caller| Job::Append { rows, caller })
+        let sizes = rows
+            .iter()
+            .map(|row| row.message.payload.len() + JOB_OVERHEAD_BYTES);
+        self.write(sizes.sum(), |caller| LogWriteJob::Append { rows, caller })
             .await
     }
 
-    fn syncs_together(&self) -> bool {
+    fn commits_across_entities(&self) -> bool {
         true
     }
 
     async fn confirm(&self, account: &BareJid, rows: Vec<RowId>) -> Result<(), StoreError> {
         let (caller, answer) = oneshot::channel();
         let count = rows.len();
-        let job = Job::Confirm {
+        let job = LogWriteJob::Confirm {
             account: account.clone(),
             rows,
             caller,
         };
-        self.write_queue.enter_confirmation(job, count).await?;
+        self.write_queue.enqueue_confirmation(job, count).await?;
         answer
             .await
-            .unwrap_or_else(|_| Err(SubmitError::Closed.into()))
+            .unwrap_or_else(|_| Err(JobSubmitError::Closed.into()))
     }
 
     async fn scan(
         &self,
         account: &BareJid,
-        scan: Scan,
+        scan: MessageLogScan,
         limit: usize,
         bytes: usize,
-    ) -> Result<Batch, StoreError> {
+    ) -> Result<ScannedRows, StoreError> {
         self.read_from(account, move |reading| reading.scan(&scan, limit, bytes))
             .await
     }
@@ -91,10 +98,10 @@ impl MessageLog for EmbeddedLog {
     async fn get(
         &self,
         account: &BareJid,
-        set: RowSet,
+        set: MessageRowSet,
         ids: &[RowId],
         bytes: usize,
-    ) -> Result<Vec<Option<Row>>, StoreError> {
+    ) -> Result<Vec<Option<MessageRow>>, StoreError> {
         let ids = ids.to_vec();
         self.read_from(account, move |reading| reading.get(set, &ids, bytes))
             .await
@@ -108,14 +115,14 @@ impl MessageLog for EmbeddedLog {
     async fn count(
         &self,
         account: &BareJid,
-        filter: Filter,
+        filter: ArchiveFilter,
         limit: usize,
     ) -> Result<usize, StoreError> {
         self.read_from(account, move |reading| reading.count(&filter, limit))
             .await
     }
 
-    async fn span(&self, account: &BareJid) -> Result<Option<Span>, StoreError> {
+    async fn span(&self, account: &BareJid) -> Result<Option<ArchiveIdRange>, StoreError> {
         self.read_from(account, |reading| Ok(reading.span()?)).await
     }
 
@@ -125,11 +132,13 @@ impl MessageLog for EmbeddedLog {
         row: RowId,
         payload: Bytes,
     ) -> Result<bool, StoreError> {
-        self.write(payload.len() + OVERHEAD, |caller| Job::Replace {
-            account: account.clone(),
-            row,
-            payload,
-            caller,
+        self.write(payload.len() + JOB_OVERHEAD_BYTES, |caller| {
+            LogWriteJob::Replace {
+                account: account.clone(),
+                row,
+                payload,
+                caller,
+            }
         })
         .await
     }
@@ -137,25 +146,25 @@ impl MessageLog for EmbeddedLog {
     async fn trim(
         &self,
         account: &BareJid,
-        retention: Retention,
+        retention: MessageRetention,
         limit: usize,
-    ) -> Result<Trimmed, StoreError> {
+    ) -> Result<RetentionOutcome, StoreError> {
         let account = account.clone();
         let of = account.clone();
-        self.maintain(Some(of.as_str()), move |connection| {
+        self.run_on_indexer(Some(of.as_str()), move |connection| {
             index::trim(connection, account.as_str(), &retention, limit)
         })
         .await
     }
 
-    async fn logs(
+    async fn list_logs(
         &self,
         host: &str,
         after: Option<&str>,
         limit: usize,
     ) -> Result<Vec<BareJid>, StoreError> {
         // Wait for the indexer, so that new message logs are listed too.
-        self.maintain(None, |_| Ok(())).await?;
+        self.run_on_indexer(None, |_| Ok(())).await?;
         let (host, after) = (host.to_owned(), after.map(str::to_owned));
         self.read(move |connection, _| {
             Ok(index::accounts(connection, &host, after.as_deref(), limit)?)
@@ -164,7 +173,7 @@ impl MessageLog for EmbeddedLog {
     }
 
     async fn erase(&self, account: &BareJid) -> Result<(), StoreError> {
-        self.write(OVERHEAD, |caller| Job::Erase {
+        self.write(JOB_OVERHEAD_BYTES, |caller| LogWriteJob::Erase {
             account: account.clone(),
             caller,
         })

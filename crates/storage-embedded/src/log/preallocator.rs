@@ -6,9 +6,9 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::Duration;
 
 use super::frame::RecordPosition;
-use super::journal::Segments;
-use crate::open::OpenError;
-use crate::store::Thread;
+use super::journal::SegmentFiles;
+use crate::open::EmbeddedOpenError;
+use crate::store::StoreThread;
 
 /// When a segment that was not preallocated reaches this size, the next one is preallocated. A nearly idle server
 /// never gets that far, and so never preallocates.
@@ -17,32 +17,32 @@ const EARLY_PREALLOCATION_OFFSET: u32 = 256 << 10;
 const SLEEP_BETWEEN_CHUNKS: Duration = Duration::from_millis(10);
 
 /// Has a background thread preallocate the next segment when the current one is filling up.
-pub(crate) struct Preallocator {
+pub(crate) struct SegmentPreallocator {
     segment_bytes: u32,
     /// Sends segment numbers to the preallocation thread.
     numbers: SyncSender<u32>,
     /// The number of the last segment whose preallocation was requested.
-    asked: u32,
+    last_requested: u32,
     ended: Arc<AtomicBool>,
 }
 
-// === impl Preallocator ===
+// === impl SegmentPreallocator ===
 
-impl Preallocator {
+impl SegmentPreallocator {
     /// Starts the preallocation thread, which exits soon after the returned preallocator is dropped.
     pub(crate) fn start(
-        segments: Arc<Segments>,
+        segments: Arc<SegmentFiles>,
         segment_bytes: u32,
-    ) -> Result<(Self, Thread), OpenError> {
+    ) -> Result<(Self, StoreThread), EmbeddedOpenError> {
         let (numbers, asked) = sync_channel(1);
         let ended = Arc::new(AtomicBool::new(false));
         let stop = Arc::clone(&ended);
         let work = move || prepare(&segments, segment_bytes, &asked, &stop);
-        let thread = Thread::start("log-preparer", work)?;
+        let thread = StoreThread::start("log-preparer", work)?;
         let preallocator = Self {
             segment_bytes,
             numbers,
-            asked: 0,
+            last_requested: 0,
             ended,
         };
         Ok((preallocator, thread))
@@ -50,7 +50,7 @@ impl Preallocator {
 
     /// Requests the next segment when this one is half full, or earlier if it was not preallocated. If it is not
     /// ready in time, the writer continues in a segment that grows.
-    pub(crate) fn look(&mut self, end: RecordPosition, grows: bool) {
+    pub(crate) fn request_if_due(&mut self, end: RecordPosition, grows: bool) {
         let next = end.segment.saturating_add(1);
         let half = self.segment_bytes / 2;
         let due = if grows {
@@ -58,25 +58,25 @@ impl Preallocator {
         } else {
             half
         };
-        if self.asked < next && end.offset >= due && self.numbers.try_send(next).is_ok() {
-            self.asked = next;
+        if self.last_requested < next && end.offset >= due && self.numbers.try_send(next).is_ok() {
+            self.last_requested = next;
         }
     }
 }
 
-impl Drop for Preallocator {
+impl Drop for SegmentPreallocator {
     fn drop(&mut self) {
         self.ended.store(true, Ordering::Release);
     }
 }
 
-fn prepare(segments: &Segments, bytes: u32, numbers: &Receiver<u32>, stop: &AtomicBool) {
+fn prepare(segments: &SegmentFiles, bytes: u32, numbers: &Receiver<u32>, stop: &AtomicBool) {
     for number in numbers {
         let go_on = || {
             std::thread::park_timeout(SLEEP_BETWEEN_CHUNKS);
             !stop.load(Ordering::Acquire)
         };
-        if let Err(error) = segments.prepare(number, bytes, go_on) {
+        if let Err(error) = segments.preallocate(number, bytes, go_on) {
             tracing::warn!(
                 %error,
                 "cannot preallocate the next message log segment; syncs will be slower"

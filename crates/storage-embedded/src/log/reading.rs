@@ -6,32 +6,33 @@ use bytes::Bytes;
 use rookery_stanza::BareJid;
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
-    Batch, Filter, IngressId, PageQuery, Purpose, Row, RowId, RowSet, Scan, Span, Tail as LogTail,
+    ArchiveFilter, ArchiveIdRange, ArchivePageQuery, IngressId, MessageLogScan,
+    MessageLogTail as LogTail, MessageRow, MessageRowSet, RetentionReason, RowId, ScannedRows,
 };
 use rusqlite::Connection;
 
-use super::entry::{Entry, Event};
+use super::entry::{MessageLogEntry, MessageLogEvent};
 use super::failure;
-use super::index::FoundRow;
-use super::journal::{JournalError, Segments};
-use super::tail::Tail;
-use super::view::{self, View};
-use crate::failure::Failure;
+use super::index::RowLocation;
+use super::journal::{JournalError, SegmentFiles};
+use super::tail::UnindexedChanges;
+use super::view::{self, AccountLogSnapshot};
+use crate::failure::EmbeddedStoreError;
 
 /// Maximum attempts of a read that fails because compaction has just removed a segment.
 const MAX_ATTEMPTS: usize = 3;
 
 /// Reads the message log of one account.
 #[derive(Debug)]
-pub(crate) struct AccountReader<'a> {
-    view: &'a View<'a>,
-    segments: &'a Segments,
+pub(crate) struct AccountLogReader<'a> {
+    view: &'a AccountLogSnapshot<'a>,
+    segments: &'a SegmentFiles,
     account: &'a str,
 }
 
 /// Why a read from the message log failed.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum ReadError {
+pub(crate) enum LogReadError {
     #[error(transparent)]
     Sqlite(#[from] rusqlite::Error),
     #[error(transparent)]
@@ -42,13 +43,13 @@ pub(crate) enum ReadError {
 
 /// Runs `work` on a snapshot of an account's message log, and retries if compaction removed a segment meanwhile.
 pub(crate) fn read<T>(
-    (connection, tail, segments): (&Connection, &Tail, &Segments),
+    (connection, tail, segments): (&Connection, &UnindexedChanges, &SegmentFiles),
     account: &str,
-    work: impl Fn(&AccountReader<'_>) -> Result<T, ReadError>,
-) -> Result<T, Failure> {
+    work: impl Fn(&AccountLogReader<'_>) -> Result<T, LogReadError>,
+) -> Result<T, EmbeddedStoreError> {
     let attempt = || {
-        view::look(connection, tail, account, |view| {
-            work(&AccountReader {
+        view::with_snapshot(connection, tail, account, |view| {
+            work(&AccountLogReader {
                 view,
                 segments,
                 account,
@@ -58,99 +59,110 @@ pub(crate) fn read<T>(
     let mut result = attempt();
     for _ in 1..MAX_ATTEMPTS {
         // Retry only if compaction removed the segment: the index then has the new positions of its messages.
-        if !result.as_ref().is_err_and(ReadError::is_segment_removed) {
+        if !result.as_ref().is_err_and(LogReadError::is_segment_removed) {
             break;
         }
         result = attempt();
     }
-    result.map_err(Failure::from)
+    result.map_err(EmbeddedStoreError::from)
 }
 
-// === impl AccountReader ===
+// === impl AccountLogReader ===
 
-impl AccountReader<'_> {
+impl AccountLogReader<'_> {
     pub(crate) fn tail(&self) -> rusqlite::Result<LogTail> {
         self.view.tail()
     }
 
-    pub(crate) fn scan(&self, scan: &Scan, limit: usize, bytes: usize) -> Result<Batch, ReadError> {
+    pub(crate) fn scan(
+        &self,
+        scan: &MessageLogScan,
+        limit: usize,
+        bytes: usize,
+    ) -> Result<ScannedRows, LogReadError> {
         // Ask for one extra message to find out whether more follow.
         let wanted = limit.saturating_add(1);
         let (set, found) = match scan {
-            Scan::Owed { after } => (RowSet::Owed, self.view.owed(*after, wanted)?),
-            Scan::Archive {
+            MessageLogScan::Owed { after } => {
+                (MessageRowSet::Owed, self.view.owed(*after, wanted)?)
+            }
+            MessageLogScan::Archive {
                 filter,
                 after,
                 before,
                 end,
             } => {
-                let query = PageQuery {
+                let query = ArchivePageQuery {
                     filter: filter.clone(),
                     after: *after,
                     before: *before,
                     end: *end,
                     limit: wanted,
                 };
-                (RowSet::Archived, self.view.page(&query)?)
+                (MessageRowSet::Archived, self.view.page(&query)?)
             }
-            Scan::Origin { with, origin } => {
+            MessageLogScan::Origin { with, origin } => {
                 let found = self.view.by_origin(with, *origin, wanted)?;
-                (RowSet::Archived, found)
+                (MessageRowSet::Archived, found)
             }
         };
         let all = found.len();
         let found = found.into_iter().take(limit).map(|it| Ok(Some(it)));
-        let rows: Vec<Row> = self
+        let rows: Vec<MessageRow> = self
             .read_rows(set, found, bytes)?
             .into_iter()
             .flatten()
             .collect();
         let is_last = rows.len() == all;
-        Ok(Batch { rows, is_last })
+        Ok(ScannedRows { rows, is_last })
     }
 
     pub(crate) fn get(
         &self,
-        set: RowSet,
+        set: MessageRowSet,
         ids: &[RowId],
         bytes: usize,
-    ) -> Result<Vec<Option<Row>>, ReadError> {
-        let is_in_set = |found: &FoundRow| match set {
-            RowSet::Archived => found.archived,
-            RowSet::Owed => found.owed,
+    ) -> Result<Vec<Option<MessageRow>>, LogReadError> {
+        let is_in_set = |found: &RowLocation| match set {
+            MessageRowSet::Archived => found.archived,
+            MessageRowSet::Owed => found.owed,
         };
         let find = |id: &RowId| Ok(self.view.by_id(*id)?.filter(is_in_set));
         self.read_rows(set, ids.iter().map(find), bytes)
     }
 
-    pub(crate) fn count(&self, filter: &Filter, limit: usize) -> Result<usize, ReadError> {
+    pub(crate) fn count(
+        &self,
+        filter: &ArchiveFilter,
+        limit: usize,
+    ) -> Result<usize, LogReadError> {
         Ok(self.view.count(filter, limit)?)
     }
 
     /// Total size in bytes of the records of the messages that no client has confirmed.
-    pub(crate) fn owed_bytes(&self) -> Result<usize, ReadError> {
+    pub(crate) fn owed_bytes(&self) -> Result<usize, LogReadError> {
         let owed = self.view.owed(None, usize::MAX)?.into_iter();
-        let size = |found: FoundRow| match self.segments.size(found.place) {
+        let size = |found: RowLocation| match self.segments.size(found.place) {
             Err(JournalError::Damaged(_)) => Ok(0),
             size => Ok(size?),
         };
         owed.map(size).sum()
     }
 
-    pub(crate) fn span(&self) -> rusqlite::Result<Option<Span>> {
+    pub(crate) fn span(&self) -> rusqlite::Result<Option<ArchiveIdRange>> {
         self.view.span()
     }
 
     /// Loads the found messages from the segments until their payloads reach `bytes`.
     fn read_rows(
         &self,
-        set: RowSet,
-        found: impl Iterator<Item = rusqlite::Result<Option<FoundRow>>>,
+        set: MessageRowSet,
+        found: impl Iterator<Item = rusqlite::Result<Option<RowLocation>>>,
         bytes: usize,
-    ) -> Result<Vec<Option<Row>>, ReadError> {
+    ) -> Result<Vec<Option<MessageRow>>, LogReadError> {
         let read = |found| match set {
-            RowSet::Archived => self.row(found),
-            RowSet::Owed => self.owed_row(found),
+            MessageRowSet::Archived => self.row(found),
+            MessageRowSet::Owed => self.owed_row(found),
         };
         let (mut rows, mut size) = (Vec::new(), 0);
         for found in found {
@@ -166,9 +178,9 @@ impl AccountReader<'_> {
 
     /// Reads an undelivered message. A damaged record yields an empty payload, so that delivery drops it and the
     /// account's other messages are not blocked.
-    fn owed_row(&self, found: FoundRow) -> Result<Row, ReadError> {
+    fn owed_row(&self, found: RowLocation) -> Result<MessageRow, LogReadError> {
         let place = match self.row(found) {
-            Err(ReadError::Journal(JournalError::Damaged(place))) => place,
+            Err(LogReadError::Journal(JournalError::Damaged(place))) => place,
             row => return row,
         };
         tracing::error!(
@@ -179,8 +191,8 @@ impl AccountReader<'_> {
         );
         let account = BareJid::parse(self.account).map_err(|_| JournalError::Damaged(place))?;
         let routed = found.owed.then(Vec::new);
-        let purpose = Purpose::of(found.archived, routed);
-        Ok(Row {
+        let purpose = RetentionReason::of(found.archived, routed);
+        Ok(MessageRow {
             id: found.id,
             ingress: IngressId {
                 session: 0,
@@ -193,11 +205,11 @@ impl AccountReader<'_> {
         })
     }
 
-    fn row(&self, found: FoundRow) -> Result<Row, ReadError> {
+    fn row(&self, found: RowLocation) -> Result<MessageRow, LogReadError> {
         let record = self.segments.read(found.place)?;
-        match Entry::read(record)? {
-            Event::Message(message) => {
-                let FoundRow { archived, owed, .. } = found;
+        match MessageLogEntry::read(record)? {
+            MessageLogEvent::Message(message) => {
+                let RowLocation { archived, owed, .. } = found;
                 Ok(message.row(self.account, found.id, archived, owed)?)
             }
             _ => Err(JournalError::Damaged(found.place).into()),
@@ -205,20 +217,20 @@ impl AccountReader<'_> {
     }
 }
 
-// === impl ReadError ===
+// === impl LogReadError ===
 
-impl ReadError {
+impl LogReadError {
     fn is_segment_removed(&self) -> bool {
         matches!(self, Self::Journal(JournalError::Io(error)) if error.kind() == io::ErrorKind::NotFound)
     }
 }
 
-impl From<ReadError> for Failure {
-    fn from(error: ReadError) -> Self {
+impl From<LogReadError> for EmbeddedStoreError {
+    fn from(error: LogReadError) -> Self {
         match error {
-            ReadError::Sqlite(error) => Self::Sqlite(error),
-            ReadError::Journal(error) => Self::Record(failure::of_journal(error)),
-            ReadError::Store(error) => Self::Record(error),
+            LogReadError::Sqlite(error) => Self::Sqlite(error),
+            LogReadError::Journal(error) => Self::Record(failure::of_journal(error)),
+            LogReadError::Store(error) => Self::Record(error),
         }
     }
 }

@@ -8,19 +8,21 @@ use rookery_storage::StoreError;
 use rusqlite::{Connection, ErrorCode};
 
 use super::disk;
-use super::entry::Entry;
+use super::entry::MessageLogEntry;
 use super::failure;
 use super::frame::{self, RecordPosition};
-use super::index::{self, Change, IndexFileState, IndexUpdater};
-use super::journal::{Journal, JournalError, Position, PositionCheck, Segments};
-use crate::open::OpenError;
+use super::index::{self, IndexFileState, IndexUpdater, JournalChange};
+use super::journal::{
+    JournalError, JournalPosition, JournalPositionCheck, JournalWriter, SegmentFiles,
+};
+use crate::open::EmbeddedOpenError;
 
 /// Records applied to the index per batch.
 const REPLAY_BATCH: usize = 1 << 13;
 
 /// Why the message log could not be recovered at startup.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum RecoveryError {
+pub(crate) enum LogRecoveryError {
     #[error(transparent)]
     Journal(#[from] JournalError),
     #[error(transparent)]
@@ -28,78 +30,90 @@ pub(crate) enum RecoveryError {
     #[error(transparent)]
     Store(#[from] StoreError),
     #[error(transparent)]
-    Open(OpenError),
+    Open(EmbeddedOpenError),
     /// The index refers to a segment that is not there.
     #[error("the file {} is missing; without a backup, `rookery log repair` discards the messages that were in it", disk::file_name(*.0))]
-    Missing(u32),
+    MissingSegment(u32),
     /// The index is damaged, or belongs to another message log.
     #[error("{0}")]
-    Unfit(String),
+    UnusableIndex(String),
 }
 
 /// Returns the up-to-date index and the journal, ready for writing.
 pub(crate) fn recover(
     file: &Path,
-    segments: &Arc<Segments>,
+    segments: &Arc<SegmentFiles>,
     segment_bytes: u32,
-) -> Result<(Connection, Journal), RecoveryError> {
+) -> Result<(Connection, JournalWriter), LogRecoveryError> {
     segments.check_versions()?;
     let as_it_is = || {
         let connection = index::open(file)?;
         check(&connection, file, segments)?;
-        follow(connection, segments, segment_bytes)
+        replay(connection, segments, segment_bytes)
     };
     let (connection, journal) = match as_it_is() {
-        Err(error) if error.is_of_index() => {
+        Err(error) if error.is_fixed_by_rebuild() => {
             tracing::warn!(
                 reason = %error,
                 "the index of the message log cannot be used and will be rebuilt"
             );
             index::remove(file).map_err(JournalError::from)?;
-            follow(index::open(file)?, segments, segment_bytes)?
+            replay(index::open(file)?, segments, segment_bytes)?
         }
         other => other?,
     };
-    IndexFileState::begin(&connection, file)?;
+    IndexFileState::mark_in_use(&connection, file)?;
     Ok((connection, journal))
 }
 
 /// Checks that the index is intact and matches the segment files.
-fn check(connection: &Connection, file: &Path, segments: &Segments) -> Result<(), RecoveryError> {
+fn check(
+    connection: &Connection,
+    file: &Path,
+    segments: &SegmentFiles,
+) -> Result<(), LogRecoveryError> {
     let Some(position) = index::position(connection)? else {
         return Ok(());
     };
-    let (list, found) = (segments.list()?, IndexFileState::found(connection, file)?);
+    let (list, found) = (segments.list()?, IndexFileState::detect(connection, file)?);
     // Only referenced segments must exist: the others may have been removed by compaction.
-    if let Some(missing) = index::missing(connection, &list)?.first() {
+    if let Some(missing) = index::missing_segments(connection, &list)?.first() {
         if found == IndexFileState::Original || list.is_empty() {
-            return Err(RecoveryError::Missing(*missing));
+            return Err(LogRecoveryError::MissingSegment(*missing));
         }
         let begin = RecordPosition {
             segment: *missing,
             offset: 0,
         };
         log_missing_end(connection, begin);
-        return Err(RecoveryError::unfit("the index is newer than the log"));
+        return Err(LogRecoveryError::unusable_index(
+            "the index is newer than the log",
+        ));
     }
     if !list.contains(&position.place.segment) {
-        return Err(RecoveryError::unfit("the index belongs to another log"));
+        return Err(LogRecoveryError::unusable_index(
+            "the index belongs to another log",
+        ));
     }
     match segments.check_position(position)? {
-        PositionCheck::Reached => index::check(file, found)?,
-        PositionCheck::EndsEarly(end) => {
+        JournalPositionCheck::Reached => index::check(file, found)?,
+        JournalPositionCheck::EndsEarly(end) => {
             log_missing_end(connection, end);
-            return Err(RecoveryError::unfit("the index is ahead of the log"));
+            return Err(LogRecoveryError::unusable_index(
+                "the index is ahead of the log",
+            ));
         }
-        PositionCheck::Diverged => {
-            return Err(RecoveryError::unfit("the index belongs to another log"));
+        JournalPositionCheck::Diverged => {
+            return Err(LogRecoveryError::unusable_index(
+                "the index belongs to another log",
+            ));
         }
     }
     if found == IndexFileState::Copied {
         // The segments were also copied one by one, so one may be truncated even though a later one exists.
-        for last in index::last_places(connection)? {
+        for last in index::last_record_positions(connection)? {
             if segments.header(last)?.is_none() {
-                return Err(RecoveryError::unfit(
+                return Err(LogRecoveryError::unusable_index(
                     "the index is newer than a part of the log",
                 ));
             }
@@ -120,16 +134,19 @@ fn log_missing_end(connection: &Connection, from: RecordPosition) {
 }
 
 /// Replays the unindexed records into the index, up to the end of the message log.
-fn follow(
+fn replay(
     mut connection: Connection,
-    segments: &Arc<Segments>,
+    segments: &Arc<SegmentFiles>,
     segment_bytes: u32,
-) -> Result<(Connection, Journal), RecoveryError> {
+) -> Result<(Connection, JournalWriter), LogRecoveryError> {
     let mut applier = IndexUpdater::default();
     let indexed = index::position(&connection)?;
-    let Some(from) = indexed.map_or_else(|| beginning(segments), |indexed| Ok(Some(indexed)))?
+    let Some(from) = indexed.map_or_else(
+        || first_record_position(segments),
+        |indexed| Ok(Some(indexed)),
+    )?
     else {
-        let journal = Journal::begin(Arc::clone(segments), segment_bytes)?;
+        let journal = JournalWriter::create(Arc::clone(segments), segment_bytes)?;
         applier.apply(&mut connection, &[], journal.end())?;
         return Ok((connection, journal));
     };
@@ -137,14 +154,14 @@ fn follow(
         tracing::warn!("rebuilding the message log index; this may take a while");
     }
     // The records may not be durable yet, and later writes depend on them.
-    segments.settle(from)?;
+    segments.make_durable(from)?;
     applier.rebuilding = indexed.is_none();
     let mut changes = Vec::new();
     let mut replayed = 0;
     let mut records = segments.records(from);
     while let Some(record) = records.next()? {
-        let event = Entry::read(record.body)?.without_payload();
-        changes.push(Arc::new(Change {
+        let event = MessageLogEntry::read(record.body)?.without_payload();
+        changes.push(Arc::new(JournalChange {
             place: record.place,
             event,
         }));
@@ -164,14 +181,16 @@ fn follow(
             "replayed the end of the message log into its index"
         );
     }
-    let journal = Journal::resume(Arc::clone(segments), segment_bytes, end)?;
+    let journal = JournalWriter::resume(Arc::clone(segments), segment_bytes, end)?;
     Ok((connection, journal))
 }
 
 /// The position of the first record; `None` if the message log is empty.
-fn beginning(segments: &Segments) -> Result<Option<Position>, RecoveryError> {
+fn first_record_position(
+    segments: &SegmentFiles,
+) -> Result<Option<JournalPosition>, LogRecoveryError> {
     for number in segments.list()? {
-        let beginning = segments.beginning(number)?;
+        let beginning = segments.first_record_position(number)?;
         if beginning.is_some() {
             return Ok(beginning);
         }
@@ -186,17 +205,17 @@ fn beginning(segments: &Segments) -> Result<Option<Position>, RecoveryError> {
     Ok(None)
 }
 
-// === impl RecoveryError ===
+// === impl LogRecoveryError ===
 
-impl RecoveryError {
-    fn unfit(reason: &str) -> Self {
-        Self::Unfit(reason.to_owned())
+impl LogRecoveryError {
+    fn unusable_index(reason: &str) -> Self {
+        Self::UnusableIndex(reason.to_owned())
     }
 
     /// Whether rebuilding the index fixes this error.
-    fn is_of_index(&self) -> bool {
+    fn is_fixed_by_rebuild(&self) -> bool {
         match self {
-            Self::Unfit(_) => true,
+            Self::UnusableIndex(_) => true,
             Self::Sqlite(error) => matches!(
                 error.sqlite_error_code(),
                 Some(ErrorCode::DatabaseCorrupt | ErrorCode::NotADatabase)
@@ -206,28 +225,30 @@ impl RecoveryError {
     }
 
     /// Converts to the error that the operator sees at startup.
-    pub(crate) fn into_open_error(self, path: &Path) -> OpenError {
+    pub(crate) fn into_open_error(self, path: &Path) -> EmbeddedOpenError {
         let path = path.to_owned();
         match self {
             Self::Open(error) => error,
-            Self::Sqlite(source) => OpenError::from_sqlite(&path, "replaying the log", source),
+            Self::Sqlite(source) => {
+                EmbeddedOpenError::from_sqlite(&path, "replaying the log", source)
+            }
             Self::Journal(JournalError::Io(error)) if error.kind() != io::ErrorKind::NotFound => {
                 let reason = failure::of_journal(JournalError::Io(error)).to_string();
-                OpenError::NotWritable { path, reason }
+                EmbeddedOpenError::NotWritable { path, reason }
             }
-            Self::Journal(JournalError::Damaged(place)) => OpenError::Corrupt {
+            Self::Journal(JournalError::Damaged(place)) => EmbeddedOpenError::Corrupt {
                 path: path.with_file_name(disk::file_name(place.segment)),
                 finding: format!(
                     "there is damage at byte {}, followed by acknowledged messages; without a backup, `rookery log repair` discards the unreadable records",
                     place.offset
                 ),
             },
-            Self::Journal(JournalError::Newer { segment, version }) => OpenError::Newer {
+            Self::Journal(JournalError::Newer { segment, version }) => EmbeddedOpenError::Newer {
                 path: path.with_file_name(disk::file_name(segment)),
                 found: version.into(),
                 known: frame::VERSION.into(),
             },
-            other => OpenError::Corrupt {
+            other => EmbeddedOpenError::Corrupt {
                 path,
                 finding: other.to_string(),
             },
@@ -235,16 +256,16 @@ impl RecoveryError {
     }
 }
 
-impl From<io::Error> for RecoveryError {
+impl From<io::Error> for LogRecoveryError {
     fn from(error: io::Error) -> Self {
         Self::Journal(error.into())
     }
 }
 
-impl From<OpenError> for RecoveryError {
-    fn from(error: OpenError) -> Self {
+impl From<EmbeddedOpenError> for LogRecoveryError {
+    fn from(error: EmbeddedOpenError) -> Self {
         match error {
-            OpenError::Corrupt { finding, .. } => Self::Unfit(finding),
+            EmbeddedOpenError::Corrupt { finding, .. } => Self::UnusableIndex(finding),
             other => Self::Open(other),
         }
     }

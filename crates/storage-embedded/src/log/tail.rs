@@ -11,8 +11,8 @@ use rookery_storage::StoreError;
 use rusqlite::Connection;
 use tokio::time::Instant;
 
-use super::index::Change;
-use super::journal::{PendingSync, Position};
+use super::index::JournalChange;
+use super::journal::{JournalPosition, PendingSegmentSync};
 
 /// Maximum buffered changes. At the limit the writer waits for the indexer.
 const MAX_BUFFERED_CHANGES: usize = 1 << 17;
@@ -26,58 +26,58 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_TASKS: usize = 64;
 
 /// A maintenance task that runs on the indexer's connection.
-pub(crate) type Task = Box<dyn FnOnce(&mut Connection) + Send>;
+pub(crate) type IndexerTask = Box<dyn FnOnce(&mut Connection) + Send>;
 
 /// Buffer of the message log's changes that are not yet indexed, shared by the writer, the indexer and the readers.
 #[derive(Debug)]
-pub(crate) struct Tail {
-    state: Mutex<State>,
+pub(crate) struct UnindexedChanges {
+    state: Mutex<UnindexedChangesState>,
     /// Notified when the indexer has work.
-    filled: Condvar,
+    work_available: Condvar,
     /// Notified when the indexer has made progress or has failed.
-    emptied: Condvar,
+    progress_made: Condvar,
     /// How long a small batch waits before it is indexed. A longer delay lets more changes share index pages.
     index_delay: Duration,
 }
 
 #[derive(Default)]
-struct State {
-    changes: Vec<Arc<Change>>,
+struct UnindexedChangesState {
+    changes: Vec<Arc<JournalChange>>,
     /// End of the message log after the last buffered change.
-    end: Option<End>,
+    end: Option<CommittedLogEnd>,
     /// Arrival time of the oldest buffered change.
     since: Option<Instant>,
     /// The buffered changes, by account hash.
-    waiting: HashMap<u64, Vec<Arc<Change>>>,
+    buffered_by_account: HashMap<u64, Vec<Arc<JournalChange>>>,
     /// The changes that the indexer is applying, by account hash.
-    taken: HashMap<u64, Vec<Arc<Change>>>,
-    tasks: Vec<Task>,
-    hurry: bool,
+    indexing_by_account: HashMap<u64, Vec<Arc<JournalChange>>>,
+    tasks: Vec<IndexerTask>,
+    is_urgent: bool,
     closed: bool,
     failure: Option<StoreError>,
 }
 
 /// End of the message log after a commit.
 #[derive(Clone, Debug)]
-pub(crate) struct End {
-    pub(crate) position: Position,
+pub(crate) struct CommittedLogEnd {
+    pub(crate) position: JournalPosition,
     /// Writes that must be synced before the index may refer to them.
-    pub(crate) unsynced: Option<PendingSync>,
+    pub(crate) unsynced: Option<PendingSegmentSync>,
 }
 
 /// A batch of work for the indexer.
 #[derive(Default)]
 pub(crate) struct IndexBatch {
-    pub(crate) changes: Vec<Arc<Change>>,
-    pub(crate) end: Option<End>,
-    pub(crate) tasks: Vec<Task>,
+    pub(crate) changes: Vec<Arc<JournalChange>>,
+    pub(crate) end: Option<CommittedLogEnd>,
+    pub(crate) tasks: Vec<IndexerTask>,
     /// Whether the writer has stopped, so that no batch follows this one.
-    pub(crate) last: bool,
+    pub(crate) is_last: bool,
 }
 
-impl std::fmt::Debug for State {
+impl std::fmt::Debug for UnindexedChangesState {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("State")
+        f.debug_struct("UnindexedChangesState")
             .field("changes", &self.changes.len())
             .finish_non_exhaustive()
     }
@@ -90,15 +90,15 @@ fn hash(account: &str) -> u64 {
     hasher.finish()
 }
 
-// === impl Tail ===
+// === impl UnindexedChanges ===
 
-impl Tail {
+impl UnindexedChanges {
     /// Creates an empty buffer with this indexing delay.
     pub(crate) fn new(index_delay: Duration) -> Arc<Self> {
         Arc::new(Self {
-            state: Mutex::new(State::default()),
-            filled: Condvar::new(),
-            emptied: Condvar::new(),
+            state: Mutex::new(UnindexedChangesState::default()),
+            work_available: Condvar::new(),
+            progress_made: Condvar::new(),
             index_delay,
         })
     }
@@ -114,51 +114,51 @@ impl Tail {
     }
 
     /// Whether the backlog is large enough to be indexed without delay.
-    pub(crate) fn is_long(&self) -> bool {
+    pub(crate) fn has_large_backlog(&self) -> bool {
         self.len() >= INDEXING_THRESHOLD
     }
 
     /// Waits until the buffer has capacity for more changes. Fails if it is full and the index cannot be written.
-    pub(crate) fn room(&self) -> Result<(), StoreError> {
+    pub(crate) fn wait_for_capacity(&self) -> Result<(), StoreError> {
         let mut state = self.state.lock();
         while state.changes.len() >= MAX_BUFFERED_CHANGES {
             if let Some(failure) = &state.failure {
                 return Err(failure.clone());
             }
-            self.hurry(&mut state);
-            self.emptied.wait(&mut state);
+            self.request_indexing(&mut state);
+            self.progress_made.wait(&mut state);
         }
         Ok(())
     }
 
-    fn hurry(&self, state: &mut MutexGuard<'_, State>) {
-        if !state.hurry {
-            state.hurry = true;
-            self.filled.notify_one();
+    fn request_indexing(&self, state: &mut MutexGuard<'_, UnindexedChangesState>) {
+        if !state.is_urgent {
+            state.is_urgent = true;
+            self.work_available.notify_one();
         }
     }
 
     /// The unindexed changes of an account. May include those of accounts with the same hash.
-    pub(crate) fn fresh(&self, account: &str) -> Vec<Arc<Change>> {
+    pub(crate) fn changes_of(&self, account: &str) -> Vec<Arc<JournalChange>> {
         let account = hash(account);
         let mut state = self.state.lock();
-        let changes = [&state.taken, &state.waiting];
+        let changes = [&state.indexing_by_account, &state.buffered_by_account];
         let changes = changes.into_iter().filter_map(|some| some.get(&account));
-        let fresh: Vec<Arc<Change>> = changes.flatten().cloned().collect();
+        let fresh: Vec<Arc<JournalChange>> = changes.flatten().cloned().collect();
         if fresh.len() >= ACCOUNT_INDEXING_THRESHOLD {
-            self.hurry(&mut state);
+            self.request_indexing(&mut state);
         }
         fresh
     }
 
     /// Buffers the changes of a commit, which ends at `end`.
-    pub(crate) fn push(&self, changes: Vec<Change>, end: End) {
+    pub(crate) fn push(&self, changes: Vec<JournalChange>, end: CommittedLogEnd) {
         let mut state = self.state.lock();
         let before = state.changes.len();
         for change in changes {
             let change = Arc::new(change);
             for account in change.event.accounts() {
-                let waiting = state.waiting.entry(hash(account)).or_default();
+                let waiting = state.buffered_by_account.entry(hash(account)).or_default();
                 waiting.push(Arc::clone(&change));
             }
             state.changes.push(change);
@@ -169,13 +169,17 @@ impl Tail {
             state.since = Some(Instant::now());
         }
         if before == 0 || (before < INDEXING_THRESHOLD && now >= INDEXING_THRESHOLD) {
-            self.filled.notify_one();
+            self.work_available.notify_one();
         }
     }
 
     /// Queues a task to run once the account's changes are indexed, or all changes if `account` is `None`. Fails if
     /// the task queue is full.
-    pub(crate) fn ask(&self, account: Option<&str>, task: Task) -> Result<(), StoreError> {
+    pub(crate) fn queue_task(
+        &self,
+        account: Option<&str>,
+        task: IndexerTask,
+    ) -> Result<(), StoreError> {
         let mut state = self.state.lock();
         if state.closed || state.tasks.len() >= MAX_TASKS {
             return Err(StoreError::Unavailable(format!(
@@ -183,10 +187,10 @@ impl Tail {
             )));
         }
         state.tasks.push(task);
-        if account.is_none_or(|account| state.waiting.contains_key(&hash(account))) {
-            self.hurry(&mut state);
+        if account.is_none_or(|account| state.buffered_by_account.contains_key(&hash(account))) {
+            self.request_indexing(&mut state);
         }
-        self.filled.notify_one();
+        self.work_available.notify_one();
         Ok(())
     }
 
@@ -202,60 +206,60 @@ impl Tail {
             if until.is_zero() {
                 break;
             }
-            self.filled.wait_for(&mut state, until);
+            self.work_available.wait_for(&mut state, until);
         }
         let mut load = IndexBatch {
             tasks: std::mem::take(&mut state.tasks),
-            last: state.closed,
+            is_last: state.closed,
             ..IndexBatch::default()
         };
         if self.is_due(&state) {
-            state.hurry = false;
+            state.is_urgent = false;
             state.since = None;
-            state.taken = std::mem::take(&mut state.waiting);
+            state.indexing_by_account = std::mem::take(&mut state.buffered_by_account);
             load.changes = std::mem::take(&mut state.changes);
             load.end = state.end.take();
             // Wake the writer, which may be waiting for buffer capacity.
-            self.emptied.notify_all();
+            self.progress_made.notify_all();
         }
         load
     }
 
     /// Sleeps between slices of indexing work, unless a caller waits for the indexer or the backlog is large.
-    pub(crate) fn rest(&self, time: Duration) {
+    pub(crate) fn sleep_between_slices(&self, time: Duration) {
         let mut state = self.state.lock();
-        let is_awaited = state.hurry || state.closed || !state.tasks.is_empty();
+        let is_awaited = state.is_urgent || state.closed || !state.tasks.is_empty();
         if !is_awaited && state.changes.len() < INDEXING_THRESHOLD {
-            self.filled.wait_for(&mut state, time);
+            self.work_available.wait_for(&mut state, time);
         }
     }
 
     /// Sleeps after a sync, unless the buffer is half full.
-    pub(crate) fn pause(&self, time: Duration) {
+    pub(crate) fn sleep_after_sync(&self, time: Duration) {
         let mut state = self.state.lock();
         if !state.closed && state.changes.len() < MAX_BUFFERED_CHANGES / 2 {
-            self.filled.wait_for(&mut state, time);
+            self.work_available.wait_for(&mut state, time);
         }
     }
 
     /// Marks the batch as indexed.
-    pub(crate) fn done(&self) {
+    pub(crate) fn finish_batch(&self) {
         let mut state = self.state.lock();
-        let taken = std::mem::take(&mut state.taken);
+        let taken = std::mem::take(&mut state.indexing_by_account);
         state.failure = None;
-        self.emptied.notify_all();
+        self.progress_made.notify_all();
         drop(state);
         // Drop the indexed changes outside the lock, because there may be many.
         drop(taken);
     }
 
     /// Records an index failure and sleeps. Returns whether to retry the batch.
-    pub(crate) fn failed(&self, failure: StoreError) -> bool {
+    pub(crate) fn record_failure(&self, failure: StoreError) -> bool {
         let mut state = self.state.lock();
         state.failure = Some(failure);
-        self.emptied.notify_all();
+        self.progress_made.notify_all();
         if !state.closed {
-            self.filled.wait_for(&mut state, IDLE_INTERVAL);
+            self.work_available.wait_for(&mut state, IDLE_INTERVAL);
         }
         !state.closed
     }
@@ -263,23 +267,23 @@ impl Tail {
     /// Signals that the writer has stopped.
     pub(crate) fn close(&self) {
         self.state.lock().closed = true;
-        self.filled.notify_one();
+        self.work_available.notify_one();
     }
 
     /// Signals that the indexer has stopped, and wakes all threads that wait for it.
-    pub(crate) fn end(&self) {
+    pub(crate) fn mark_indexer_stopped(&self) {
         let mut state = self.state.lock();
         state.closed = true;
         state.failure = Some(StoreError::Unavailable(
             "the message log indexer has stopped".to_owned(),
         ));
-        self.emptied.notify_all();
+        self.progress_made.notify_all();
     }
 
     /// Whether the buffered changes are due for indexing.
-    fn is_due(&self, state: &State) -> bool {
+    fn is_due(&self, state: &UnindexedChangesState) -> bool {
         let late = |since: Instant| since.elapsed() >= self.index_delay;
-        state.hurry
+        state.is_urgent
             || state.closed
             || state.changes.len() >= INDEXING_THRESHOLD
             || state.since.is_some_and(late)

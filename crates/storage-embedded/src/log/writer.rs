@@ -6,23 +6,28 @@ use std::time::Duration;
 use bytes::Bytes;
 use rookery_stanza::BareJid;
 use rookery_storage::StoreError;
-use rookery_storage::message_log::{Appended, IngressId, NewRow, Opened, RowId};
+use rookery_storage::message_log::{
+    AppendOutcome, IngressId, MessageLogOpenOutcome, NewMessageRow, RowId,
+};
 use tokio::time::Instant;
 
-use super::entry::{Confirmed, Entry, Erased, Event, MessageEntry, OpenedBy};
+use super::entry::{
+    LogErasedEvent, LogOpenedEvent, MessageEntry, MessageLogEntry, MessageLogEvent,
+    RowsConfirmedEvent,
+};
 use super::failure;
 use super::frame::RecordPosition;
-use super::group::{CommitGroup, Job, Reply};
-use super::health::{Health, WriteError};
-use super::homes::HomeCache;
-use super::index::Change;
-use super::journal::{Journal, JournalError, Segments};
-use super::metrics::Metrics;
-use super::preallocator::Preallocator;
-use super::tail::{End, Tail};
-use super::write_queue::QueuePermit;
-use crate::config::Durability;
-use crate::queue::{JobReceiver, NextJob};
+use super::group::{CommitGroup, LogWriteJob, PendingJobReply};
+use super::health::{LogWriteError, MessageLogHealth};
+use super::homes::AppendStateCache;
+use super::index::JournalChange;
+use super::journal::{JournalError, JournalWriter, SegmentFiles};
+use super::metrics::MessageLogMetrics;
+use super::preallocator::SegmentPreallocator;
+use super::tail::{CommittedLogEnd, UnindexedChanges};
+use super::write_queue::WriteQueuePermit;
+use crate::config::EmbeddedDurability;
+use crate::queue::{JobReceiver, JobWaitOutcome};
 
 /// How long a commit with only senders' archive copies waits for the recipients' copies of the same messages, so that
 /// one sync covers both.
@@ -38,32 +43,32 @@ const BUSY_GROUP_ROWS: u64 = 8;
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Closes the indexer's buffer on drop, including after a panic.
-struct WriterExitGuard(Arc<Tail>);
+struct LogWriterExitGuard(Arc<UnindexedChanges>);
 
 /// State of the writer thread.
-pub(crate) struct Writer {
-    pub(crate) journal: Journal,
-    pub(crate) segments: Arc<Segments>,
-    pub(crate) homes: HomeCache,
-    pub(crate) tail: Arc<Tail>,
-    pub(crate) jobs: JobReceiver<(Job, QueuePermit)>,
+pub(crate) struct MessageLogWriter {
+    pub(crate) journal: JournalWriter,
+    pub(crate) segments: Arc<SegmentFiles>,
+    pub(crate) append_states: AppendStateCache,
+    pub(crate) tail: Arc<UnindexedChanges>,
+    pub(crate) jobs: JobReceiver<(LogWriteJob, WriteQueuePermit)>,
     /// Maximum jobs per commit group.
     pub(crate) batch: usize,
     /// Approximate maximum bytes per commit group.
     pub(crate) batch_bytes: usize,
-    pub(crate) durability: Durability,
-    pub(crate) preallocator: Preallocator,
-    pub(crate) health: Arc<Health>,
-    pub(crate) metrics: Metrics,
+    pub(crate) durability: EmbeddedDurability,
+    pub(crate) preallocator: SegmentPreallocator,
+    pub(crate) health: Arc<MessageLogHealth>,
+    pub(crate) metrics: MessageLogMetrics,
     pub(crate) buffer: Vec<u8>,
 }
 
-// === impl Writer ===
+// === impl MessageLogWriter ===
 
-impl Writer {
+impl MessageLogWriter {
     /// Commits jobs until the write queue is closed and empty.
     pub(crate) fn run(mut self) {
-        let _ending = WriterExitGuard(Arc::clone(&self.tail));
+        let _ending = LogWriterExitGuard(Arc::clone(&self.tail));
         let mut rest: Option<Instant> = None;
         while let Some(first) = self.next() {
             if let Some(until) = rest {
@@ -72,14 +77,14 @@ impl Writer {
             let mut group = CommitGroup::default();
             let began = Instant::now();
             self.add(&mut group, first);
-            while group.room.len() < self.batch && self.journal.staged() < self.batch_bytes {
+            while group.permits.len() < self.batch && self.journal.staged() < self.batch_bytes {
                 let next = match self.jobs.next_now() {
                     None if group.may_wait() => match self
                         .jobs
                         .next_within(GROUP_COMMIT_DELAY.saturating_sub(began.elapsed()))
                     {
-                        NextJob::Job(job) => Some(job),
-                        NextJob::TimedOut | NextJob::Closed => None,
+                        JobWaitOutcome::Job(job) => Some(job),
+                        JobWaitOutcome::TimedOut | JobWaitOutcome::Closed => None,
                     },
                     next => next,
                 };
@@ -90,9 +95,9 @@ impl Writer {
             }
             rest = (group.rows >= BUSY_GROUP_ROWS).then(|| began + MIN_GROUP_INTERVAL);
             self.commit(group);
-            self.homes.sweep();
+            self.append_states.sweep();
             self.preallocator
-                .look(self.journal.end().place, self.journal.grows());
+                .request_if_due(self.journal.end().place, self.journal.grows());
         }
         if let Err(error) = self.journal.sync() {
             tracing::error!(
@@ -104,85 +109,87 @@ impl Writer {
 
     /// Waits for a job. While idle, probes a failed disk and syncs unsynced data: if the indexer's sync failed, only
     /// the writer can rewrite that data.
-    fn next(&mut self) -> Option<(Job, QueuePermit)> {
+    fn next(&mut self) -> Option<(LogWriteJob, WriteQueuePermit)> {
         loop {
             let is_well = self.health.check().is_ok();
-            let is_synced = self.durability != Durability::Synced || self.journal.is_synced();
+            let is_synced =
+                self.durability != EmbeddedDurability::Synced || self.journal.is_synced();
             if is_well && is_synced {
                 return self.jobs.next();
             }
             match self.jobs.next_within(PROBE_INTERVAL) {
-                NextJob::Job(job) => return Some(job),
-                NextJob::Closed => return None,
-                NextJob::TimedOut => {
-                    self.health.begin();
+                JobWaitOutcome::Job(job) => return Some(job),
+                JobWaitOutcome::Closed => return None,
+                JobWaitOutcome::TimedOut => {
+                    self.health.record_write_start();
                     let probed = if is_well {
                         self.journal.sync()
                     } else {
                         self.journal.probe()
                     };
-                    let probed = probed.map_err(WriteError::of_io);
-                    self.health.set(probed.as_ref().map(drop));
+                    let probed = probed.map_err(LogWriteError::of_io);
+                    self.health.record_result(probed.as_ref().map(drop));
                 }
             }
         }
     }
 
     /// Adds a job to the commit group. Commits the group first if the job depends on its changes.
-    fn add(&mut self, group: &mut CommitGroup, (job, ticket): (Job, QueuePermit)) {
-        self.metrics.writes.add(-1);
-        if job.is_solitary() {
+    fn add(&mut self, group: &mut CommitGroup, (job, ticket): (LogWriteJob, WriteQueuePermit)) {
+        self.metrics.queued_writes.add(-1);
+        if job.needs_prior_commit() {
             self.commit(std::mem::take(group));
         }
-        group.room.push(ticket);
+        group.permits.push(ticket);
         match job {
-            Job::Append { rows, caller } => {
+            LogWriteJob::Append { rows, caller } => {
                 let appended = self.append(group, rows);
-                group.finish(appended, caller, Reply::Appended);
+                group.finish(appended, caller, PendingJobReply::Appended);
             }
-            Job::Confirm {
+            LogWriteJob::Confirm {
                 account,
                 rows,
                 caller,
             } => {
-                let event = Event::Confirmed(Confirmed::of(account.as_str(), &rows));
+                let event =
+                    MessageLogEvent::Confirmed(RowsConfirmedEvent::of(account.as_str(), &rows));
                 let staged = self.stage(group, event);
-                group.finish(staged, caller, |caller, ()| Reply::Done(caller));
+                group.finish(staged, caller, |caller, ()| PendingJobReply::Done(caller));
             }
-            Job::Move(message) => {
-                if group.concerns(&message) {
-                    let room = std::mem::take(&mut group.room);
+            LogWriteJob::Move(message) => {
+                if group.touches_accounts_of(&message) {
+                    let room = std::mem::take(&mut group.permits);
                     self.commit(std::mem::take(group));
-                    group.room = room;
+                    group.permits = room;
                 }
                 if let Err(error) = self.relocate(group, message) {
                     tracing::warn!(%error, "cannot move a message during log compaction");
                 }
             }
-            Job::Keep { event, caller } => {
-                let kept = self.keep(group, event);
-                group.finish(kept, caller, |caller, ()| Reply::Done(caller));
+            LogWriteJob::AppendVerbatim { event, caller } => {
+                let kept = self.append_verbatim(group, event);
+                group.finish(kept, caller, |caller, ()| PendingJobReply::Done(caller));
             }
-            Job::Open {
+            LogWriteJob::Open {
                 account,
                 epoch,
                 caller,
             } => {
                 let opened = self.open(group, &account, epoch);
-                group.finish(opened, caller, Reply::Opened);
+                group.finish(opened, caller, PendingJobReply::Opened);
             }
-            Job::Replace {
+            LogWriteJob::Replace {
                 account,
                 row,
                 payload,
                 caller,
             } => {
                 let replaced = self.replace(group, &account, row, payload);
-                group.finish(replaced, caller, Reply::Replaced);
+                group.finish(replaced, caller, PendingJobReply::Replaced);
             }
-            Job::Erase { account, caller } => {
+            LogWriteJob::Erase { account, caller } => {
                 let erased = self.erase(group, &account);
-                group.finish(erased, caller, |caller, ()| Reply::Done(caller));
+                group.finish(erased, caller, |caller, ()| PendingJobReply::Done(caller));
             }
         }
     }
@@ -191,17 +198,17 @@ impl Writer {
     fn append(
         &mut self,
         group: &mut CommitGroup,
-        rows: Vec<NewRow>,
-    ) -> Result<Vec<Appended>, StoreError> {
+        rows: Vec<NewMessageRow>,
+    ) -> Result<Vec<AppendOutcome>, StoreError> {
         // A duplicate also needs the sync, because its original may not be durable yet.
-        group.durable = true;
+        group.needs_sync = true;
         let mut appended = Vec::with_capacity(rows.len());
         for row in rows {
             group.urgent |= row.message.purpose.is_owed();
             let result = self.admit(group, &row)?;
-            if let Appended::At(_) = result {
+            if let AppendOutcome::Stored(_) = result {
                 group.rows += 1;
-                self.stage(group, Event::Message(MessageEntry::of(row)))?;
+                self.stage(group, MessageLogEvent::Message(MessageEntry::of(row)))?;
             }
             appended.push(result);
         }
@@ -210,36 +217,42 @@ impl Writer {
 
     /// Decides whether to append a message: its epoch must be current, it must not be a duplicate, and its id must be
     /// above the last one.
-    fn admit(&mut self, group: &CommitGroup, row: &NewRow) -> Result<Appended, StoreError> {
+    fn admit(
+        &mut self,
+        group: &CommitGroup,
+        row: &NewMessageRow,
+    ) -> Result<AppendOutcome, StoreError> {
         let (id, message) = (row.id, &row.message);
         let now = message.received;
         let IngressId { session, count } = message.ingress;
-        let home = self.homes.get(&row.account, now)?;
+        let home = self.append_states.get(&row.account, now)?;
         if home.epoch != row.epoch {
-            return Ok(Appended::Fenced { epoch: home.epoch });
+            return Ok(AppendOutcome::Fenced { epoch: home.epoch });
         }
         if home
-            .arrivals
+            .highest_counts
             .get(&session)
             .is_some_and(|highest| count <= *highest)
         {
-            let here = group.arrived(row.account.as_str(), message.ingress);
+            let here = group.find_duplicate(row.account.as_str(), message.ingress);
             let repeat = match here {
                 Some(id) => Some(id),
-                None => self.homes.arrived(&row.account, message.ingress, now)?,
+                None => self
+                    .append_states
+                    .find_duplicate(&row.account, message.ingress, now)?,
             };
             if let Some(id) = repeat {
-                return Ok(Appended::Repeat(id));
+                return Ok(AppendOutcome::Duplicate(id));
             }
         }
-        let home = self.homes.get(&row.account, now)?;
+        let home = self.append_states.get(&row.account, now)?;
         if let Some(last) = home.last.filter(|last| last.order() >= id.order()) {
-            return Ok(Appended::OutOfOrder { last });
+            return Ok(AppendOutcome::OutOfOrder { last });
         }
         home.last = Some(id);
-        let highest = home.arrivals.entry(session).or_default();
+        let highest = home.highest_counts.entry(session).or_default();
         *highest = count.max(*highest);
-        Ok(Appended::At(id))
+        Ok(AppendOutcome::Stored(id))
     }
 
     fn open(
@@ -247,18 +260,21 @@ impl Writer {
         group: &mut CommitGroup,
         account: &BareJid,
         epoch: u64,
-    ) -> Result<Opened, StoreError> {
-        let tail = self.homes.tail(account)?;
-        let home = self.homes.get(account, 0)?;
+    ) -> Result<MessageLogOpenOutcome, StoreError> {
+        let tail = self.append_states.tail(account)?;
+        let home = self.append_states.get(account, 0)?;
         if epoch < home.epoch {
-            return Ok(Opened::Fenced { epoch: home.epoch });
+            return Ok(MessageLogOpenOutcome::Fenced { epoch: home.epoch });
         }
         home.epoch = epoch;
         let account = account.as_str().to_owned();
-        self.stage(group, Event::Opened(OpenedBy { account, epoch }))?;
-        group.durable = true;
+        self.stage(
+            group,
+            MessageLogEvent::Opened(LogOpenedEvent { account, epoch }),
+        )?;
+        group.needs_sync = true;
         group.urgent = true;
-        Ok(Opened::Home(tail))
+        Ok(MessageLogOpenOutcome::Home(tail))
     }
 
     fn replace(
@@ -268,22 +284,22 @@ impl Writer {
         row: RowId,
         payload: Bytes,
     ) -> Result<bool, StoreError> {
-        let Some(found) = self.homes.find(account.as_str(), row)? else {
+        let Some(found) = self.append_states.find(account.as_str(), row)? else {
             return Ok(false);
         };
         let record = self
             .segments
             .read(found.place)
             .map_err(failure::of_journal)?;
-        let Event::Message(message) = Entry::read(record)? else {
+        let MessageLogEvent::Message(message) = MessageLogEntry::read(record)? else {
             return Err(failure::of_journal(JournalError::Damaged(found.place)));
         };
         let mut message = message.replaced(row, account.as_str(), payload, found.place);
         for row in &mut message.rows {
             row.copy_flags(found);
         }
-        self.stage(group, Event::Message(message))?;
-        group.durable = true;
+        self.stage(group, MessageLogEvent::Message(message))?;
+        group.needs_sync = true;
         group.urgent = true;
         Ok(true)
     }
@@ -295,10 +311,10 @@ impl Writer {
         group: &mut CommitGroup,
         mut message: MessageEntry,
     ) -> Result<(), StoreError> {
-        let from = message.instead.map(RecordPosition::from);
+        let from = message.supersedes.map(RecordPosition::from);
         let mut rows = Vec::new();
         for mut row in message.rows {
-            let found = self.homes.find(&row.account, row.id())?;
+            let found = self.append_states.find(&row.account, row.id())?;
             if let Some(found) = found.filter(|found| Some(found.place) == from) {
                 row.copy_flags(found);
                 rows.push(row);
@@ -308,47 +324,54 @@ impl Writer {
         if message.rows.is_empty() {
             return Ok(());
         }
-        self.stage(group, Event::Message(message))
+        self.stage(group, MessageLogEvent::Message(message))
     }
 
     /// Appends an event verbatim, except that a "log opened" event gets the account's current epoch.
-    fn keep(&mut self, group: &mut CommitGroup, event: Event) -> Result<(), StoreError> {
-        group.durable = true;
-        let Event::Opened(OpenedBy { account, .. }) = event else {
+    fn append_verbatim(
+        &mut self,
+        group: &mut CommitGroup,
+        event: MessageLogEvent,
+    ) -> Result<(), StoreError> {
+        group.needs_sync = true;
+        let MessageLogEvent::Opened(LogOpenedEvent { account, .. }) = event else {
             return self.stage(group, event);
         };
         let Ok(of) = BareJid::parse(&account) else {
             return Ok(());
         };
-        let epoch = self.homes.get(&of, 0)?.epoch;
+        let epoch = self.append_states.get(&of, 0)?.epoch;
         if epoch == 0 {
             return Ok(());
         }
-        self.stage(group, Event::Opened(OpenedBy { account, epoch }))
+        self.stage(
+            group,
+            MessageLogEvent::Opened(LogOpenedEvent { account, epoch }),
+        )
     }
 
     fn erase(&mut self, group: &mut CommitGroup, account: &BareJid) -> Result<(), StoreError> {
-        self.homes.forget(account);
+        self.append_states.evict(account);
         let account = account.as_str().to_owned();
         self.stage(
             group,
-            Event::Erased(Erased {
+            MessageLogEvent::Erased(LogErasedEvent {
                 account,
                 before: None,
             }),
         )?;
-        group.durable = true;
+        group.needs_sync = true;
         Ok(())
     }
 
-    fn stage(&mut self, group: &mut CommitGroup, event: Event) -> Result<(), StoreError> {
+    fn stage(&mut self, group: &mut CommitGroup, event: MessageLogEvent) -> Result<(), StoreError> {
         let event = event.write(&mut self.buffer);
         let staged = self.journal.stage(&self.buffer);
-        if let Some(error) = staged.as_ref().err().and_then(WriteError::of_journal) {
-            self.health.set(Err(&error));
+        if let Some(error) = staged.as_ref().err().and_then(LogWriteError::of_journal) {
+            self.health.record_result(Err(&error));
         }
         let place = staged.map_err(failure::of_journal)?;
-        group.changes.push(Change {
+        group.changes.push(JournalChange {
             place,
             event: event.without_payload(),
         });
@@ -359,57 +382,60 @@ impl Writer {
     fn commit(&mut self, group: CommitGroup) {
         let CommitGroup {
             changes,
-            answers,
-            room,
-            durable,
+            replies: answers,
+            permits: room,
+            needs_sync: durable,
             rows,
             ..
         } = group;
         if changes.is_empty() && !durable {
             for answer in answers {
-                answer.give(Ok(()));
+                answer.send(Ok(()));
             }
             return;
         }
         let started = Instant::now();
-        self.health.begin();
+        self.health.record_write_start();
         let result = self.write(durable);
-        self.health.set(result.as_ref().map(drop));
+        self.health.record_result(result.as_ref().map(drop));
         let result = result.map_err(|failed| failed.error);
         if result.is_ok() {
-            self.journal.accept();
-            let synced = durable && self.durability == Durability::Synced;
-            let unsynced = (!synced && self.durability == Durability::Synced)
-                .then(|| self.journal.file().written());
+            self.journal.commit_staged();
+            let synced = durable && self.durability == EmbeddedDurability::Synced;
+            let unsynced = (!synced && self.durability == EmbeddedDurability::Synced)
+                .then(|| self.journal.file().pending_sync());
             let position = self.journal.end();
-            self.tail.push(changes, End { position, unsynced });
+            self.tail
+                .push(changes, CommittedLogEnd { position, unsynced });
             self.metrics
                 .committed(rows, started.elapsed(), self.tail.len());
         } else {
-            self.journal.abandon();
+            self.journal.discard_staged();
             // Clear the cache, because it includes messages of the failed commit.
-            self.homes.forget_all();
+            self.append_states.evict_all();
         }
         drop(room);
         for answer in answers {
-            answer.give(result.clone());
+            answer.send(result.clone());
         }
     }
 
-    fn write(&mut self, durable: bool) -> Result<(), WriteError> {
-        self.tail.room().map_err(WriteError::of_index)?;
-        self.journal.write().map_err(WriteError::of_io)?;
-        if durable && self.durability == Durability::Synced {
-            self.journal.sync().map_err(WriteError::of_io)?;
-            self.health.synced();
+    fn write(&mut self, durable: bool) -> Result<(), LogWriteError> {
+        self.tail
+            .wait_for_capacity()
+            .map_err(LogWriteError::of_index)?;
+        self.journal.write().map_err(LogWriteError::of_io)?;
+        if durable && self.durability == EmbeddedDurability::Synced {
+            self.journal.sync().map_err(LogWriteError::of_io)?;
+            self.health.count_sync();
         }
         Ok(())
     }
 }
 
-// === impl WriterExitGuard ===
+// === impl LogWriterExitGuard ===
 
-impl Drop for WriterExitGuard {
+impl Drop for LogWriterExitGuard {
     fn drop(&mut self) {
         self.0.close();
     }

@@ -5,7 +5,7 @@ use std::io::{BufRead, BufReader};
 use std::path::PathBuf;
 use std::process::{Child, ChildStdout, Command, Stdio};
 
-use rookery_storage_embedded::{Config, Durability};
+use rookery_storage_embedded::{EmbeddedDurability, EmbeddedStoreConfig};
 
 /// Environment variable with the path of the child's store.
 const STORE_VAR: &str = "ROOKERY_TEST_STORE";
@@ -32,16 +32,16 @@ pub(crate) fn store() -> Option<PathBuf> {
 }
 
 /// In the child: the configuration of the store.
-pub(crate) fn config() -> Config {
+pub(crate) fn config() -> EmbeddedStoreConfig {
     let unsynced = std::env::var_os(UNSYNCED_VAR).is_some();
     let durability = if unsynced {
-        Durability::Unsynced
+        EmbeddedDurability::Unsynced
     } else {
-        Durability::Synced
+        EmbeddedDurability::Synced
     };
-    Config {
+    EmbeddedStoreConfig {
         durability,
-        ..Config::default()
+        ..EmbeddedStoreConfig::default()
     }
 }
 

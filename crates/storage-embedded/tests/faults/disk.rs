@@ -10,11 +10,15 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use rookery_stanza::BareJid;
-use rookery_storage::message_log::{IngressId, LogReads as _, PageQuery, PageResult, Purpose};
+use rookery_storage::message_log::{
+    ArchivePageQuery, ArchivePageResult, IngressId, MessageLogPaging as _, RetentionReason,
+};
 use rookery_storage::{AccountStore, StoreError};
-use rookery_storage_embedded::{Config, EmbeddedLog, EmbeddedStore, LogConfig};
+use rookery_storage_embedded::{
+    EmbeddedMessageLog, EmbeddedStore, EmbeddedStoreConfig, MessageLogConfig,
+};
 use rookery_storage_suite::{AppendDrafts as _, Draft};
-use rookery_telemetry::Registry;
+use rookery_telemetry::MetricRegistry;
 
 use crate::child;
 use crate::workload::{check_file, credentials, notes, text, write};
@@ -51,8 +55,8 @@ fn romeo() -> BareJid {
     BareJid::parse("romeo@montague.example").unwrap()
 }
 
-async fn open(path: &Path, registry: &Registry) -> std::sync::Arc<EmbeddedStore> {
-    let store = EmbeddedStore::open(path, &Config::default(), registry).unwrap();
+async fn open(path: &Path, registry: &MetricRegistry) -> std::sync::Arc<EmbeddedStore> {
+    let store = EmbeddedStore::open(path, &EmbeddedStoreConfig::default(), registry).unwrap();
     store
         .create_accounts(vec![(romeo(), credentials())])
         .await
@@ -79,7 +83,7 @@ fn a_read_only_disk_is_reported_at_startup() {
 #[ignore = "run by another test, which provides its disk"]
 async fn fills_the_disk() {
     let Some(path) = child::store() else { return };
-    let registry = Registry::new();
+    let registry = MetricRegistry::new();
     let (store, romeo) = (open(&path, &registry).await, romeo());
     let ballast = path.with_file_name("ballast");
     fs::write(&ballast, vec![1; 1 << 20]).unwrap();
@@ -120,7 +124,7 @@ async fn fills_the_disk() {
     stored.insert(mark);
     store.close().await;
 
-    let store = open(&path, &Registry::new()).await;
+    let store = open(&path, &MetricRegistry::new()).await;
     let read = notes(&store, &romeo).await;
     assert!(read == stored, "only the confirmed writes exist");
     store.close().await;
@@ -131,7 +135,7 @@ async fn fills_the_disk() {
 #[ignore = "run by another test, which provides its disk"]
 async fn finds_the_disk_read_only() {
     let Some(path) = child::store() else { return };
-    open(&path, &Registry::new()).await.close().await;
+    open(&path, &MetricRegistry::new()).await.close().await;
     let directory = path.parent().unwrap();
     let mounted = Command::new("mount")
         .args(["-o", "remount,ro"])
@@ -139,7 +143,12 @@ async fn finds_the_disk_read_only() {
         .status()
         .unwrap();
     assert!(mounted.success());
-    let error = EmbeddedStore::open(&path, &Config::default(), &Registry::new()).unwrap_err();
+    let error = EmbeddedStore::open(
+        &path,
+        &EmbeddedStoreConfig::default(),
+        &MetricRegistry::new(),
+    )
+    .unwrap_err();
     let words = error.to_string();
     assert!(
         words.contains("cannot be written") && words.contains("Read-only"),
@@ -153,8 +162,8 @@ async fn finds_the_disk_read_only() {
 async fn fills_the_disk_with_messages() {
     let Some(path) = child::store() else { return };
     let folder = path.parent().unwrap();
-    let (config, registry) = (LogConfig::default(), Registry::new());
-    let log = EmbeddedLog::open(folder, &config, &registry).unwrap();
+    let (config, registry) = (MessageLogConfig::default(), MetricRegistry::new());
+    let log = EmbeddedMessageLog::open(folder, &config, &registry).unwrap();
     let ballast = folder.join("ballast");
     fs::write(&ballast, vec![1; 1 << 20]).unwrap();
 
@@ -200,7 +209,7 @@ async fn fills_the_disk_with_messages() {
         "only the confirmed writes exist"
     );
     log.close().await;
-    let log = EmbeddedLog::open(folder, &config, &Registry::new()).unwrap();
+    let log = EmbeddedMessageLog::open(folder, &config, &MetricRegistry::new()).unwrap();
     assert!(
         marks(&log).await == appended,
         "only the confirmed writes exist"
@@ -221,16 +230,16 @@ fn archived(mark: u64) -> Draft {
         account: romeo(),
         epoch: 0,
         with: romeo().to_jid(),
-        purpose: Purpose::Archive,
+        purpose: RetentionReason::Archive,
     }
 }
 
 /// The marks of all archived messages.
-async fn marks(log: &EmbeddedLog) -> Vec<u64> {
-    let (mut marks, mut query) = (Vec::new(), PageQuery::default());
+async fn marks(log: &EmbeddedMessageLog) -> Vec<u64> {
+    let (mut marks, mut query) = (Vec::new(), ArchivePageQuery::default());
     query.limit = 1000;
     loop {
-        let PageResult::Page(page) = log.page(&romeo(), query.clone()).await.unwrap() else {
+        let ArchivePageResult::Page(page) = log.page(&romeo(), query.clone()).await.unwrap() else {
             panic!("unknown page cursor");
         };
         for row in &page.rows {

@@ -1,7 +1,7 @@
 //! Tests that after `kill -9` at any moment the store opens and has every confirmed write.
 
-use rookery_storage_embedded::{Config, EmbeddedStore};
-use rookery_telemetry::Registry;
+use rookery_storage_embedded::{EmbeddedStore, EmbeddedStoreConfig};
+use rookery_telemetry::MetricRegistry;
 
 use crate::child::{self, KillableChild};
 use crate::workload::{self, ConfirmedWrites};
@@ -18,7 +18,12 @@ async fn confirmed_writes_survive_kill_9_at_any_moment() {
         let child = KillableChild::start(&mut child::command(workload::CHILD_TEST, &path));
         // The moment of the kill varies with the round and with the machine's load.
         confirmed.add(&child.kill_after(5 + round * 37 % 500));
-        let store = EmbeddedStore::open(&path, &Config::default(), &Registry::new()).unwrap();
+        let store = EmbeddedStore::open(
+            &path,
+            &EmbeddedStoreConfig::default(),
+            &MetricRegistry::new(),
+        )
+        .unwrap();
         let missing = confirmed.missing_from(&store).await;
         assert!(missing.is_empty(), "round {round}: {missing:#?}");
         store.close().await;

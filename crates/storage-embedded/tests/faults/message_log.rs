@@ -14,12 +14,13 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use rookery_stanza::{BareJid, Jid};
 use rookery_storage::message_log::{
-    Appended, End, IngressId, LogReads as _, MessageLog, Opened, Page, PageQuery, PageResult,
-    Purpose, Retention, Row, RowId,
+    AppendOutcome, ArchivePageQuery, ArchivePageResult, ArchiveRowPage, IngressId, MessageLog,
+    MessageLogOpenOutcome, MessageLogPaging as _, MessageRetention, MessageRow, PageStart,
+    RetentionReason, RowId,
 };
-use rookery_storage_embedded::{EmbeddedLog, LogConfig, OpenError};
+use rookery_storage_embedded::{EmbeddedMessageLog, EmbeddedOpenError, MessageLogConfig};
 use rookery_storage_suite::{AppendDrafts as _, Draft};
-use rookery_telemetry::Registry;
+use rookery_telemetry::MetricRegistry;
 use rookery_testkit::{Disk, Survivors};
 
 use crate::child::{self, KillableChild};
@@ -47,17 +48,17 @@ fn full_jid(number: u64) -> Jid {
     account(number).with_resource("orchard").unwrap()
 }
 
-fn open(path: &Path) -> Result<std::sync::Arc<EmbeddedLog>, OpenError> {
+fn open(path: &Path) -> Result<std::sync::Arc<EmbeddedMessageLog>, EmbeddedOpenError> {
     // Small segments force rotation, deletion and compaction.
-    let config = LogConfig {
+    let config = MessageLogConfig {
         segment_bytes: NonZeroU32::new(512 << 10).unwrap(),
         index_delay_seconds: 1,
         clearing: Duration::from_millis(20),
         checkpoint_pages: 50,
         durability: child::config().durability,
-        ..LogConfig::default()
+        ..MessageLogConfig::default()
     };
-    EmbeddedLog::open(path, &config, &Registry::new())
+    EmbeddedMessageLog::open(path, &config, &MetricRegistry::new())
 }
 
 /// A payload of varying size that identifies its sender and mark.
@@ -83,16 +84,16 @@ fn message(sender: u64, mark: u64, epochs: &[u64]) -> [Draft; 2] {
         with: full_jid(with),
         purpose,
     };
-    let owed = Purpose::Both(vec!["orchard".to_owned()]);
+    let owed = RetentionReason::Both(vec!["orchard".to_owned()]);
     [
-        row(sender, sender + 1, Purpose::Archive),
+        row(sender, sender + 1, RetentionReason::Archive),
         row(sender + 1, sender, owed),
     ]
 }
 
 /// All owed rows of an account.
-async fn all_owed(log: &EmbeddedLog, account: &BareJid) -> Vec<Row> {
-    let mut owed: Vec<Row> = Vec::new();
+async fn all_owed(log: &EmbeddedMessageLog, account: &BareJid) -> Vec<MessageRow> {
+    let mut owed: Vec<MessageRow> = Vec::new();
     loop {
         let after = owed.last().map(|row| row.id);
         let some = log.read_owed(account, after, 1000).await.unwrap();
@@ -103,10 +104,14 @@ async fn all_owed(log: &EmbeddedLog, account: &BareJid) -> Vec<Row> {
     }
 }
 
-async fn page(log: &EmbeddedLog, account: &BareJid, query: PageQuery) -> Page {
+async fn page(
+    log: &EmbeddedMessageLog,
+    account: &BareJid,
+    query: ArchivePageQuery,
+) -> ArchiveRowPage {
     match log.page(account, query).await.unwrap() {
-        PageResult::Page(page) => page,
-        PageResult::NoSuchRow(id) => panic!("{id} is not in the archive of {account}"),
+        ArchivePageResult::Page(page) => page,
+        ArchivePageResult::NoSuchRow(id) => panic!("{id} is not in the archive of {account}"),
     }
 }
 
@@ -126,10 +131,10 @@ async fn appends_and_confirms_until_it_is_killed() {
 }
 
 /// Takes over an account's log with the next epoch.
-async fn take_over(log: &EmbeddedLog, number: u64) -> u64 {
+async fn take_over(log: &EmbeddedMessageLog, number: u64) -> u64 {
     let epoch = match log.open(&account(number), 0).await.unwrap() {
-        Opened::Fenced { epoch } => epoch + 1,
-        Opened::Home(_) => 1,
+        MessageLogOpenOutcome::Fenced { epoch } => epoch + 1,
+        MessageLogOpenOutcome::Home(_) => 1,
     };
     log.open(&account(number), epoch).await.unwrap();
     println!("\nopened {number} {epoch}");
@@ -137,14 +142,14 @@ async fn take_over(log: &EmbeddedLog, number: u64) -> u64 {
 }
 
 /// Runs one account's workload until the process is killed.
-async fn run_account(log: &EmbeddedLog, number: u64, epochs: &[u64]) {
+async fn run_account(log: &EmbeddedMessageLog, number: u64, epochs: &[u64]) {
     let own = account(number);
     // The previous child may have died before the last stored message was acknowledged, or while appending the
     // next one.
-    let query = PageQuery {
-        end: End::Newest,
+    let query = ArchivePageQuery {
+        end: PageStart::Newest,
         limit: RETAINED_ROWS,
-        ..PageQuery::default()
+        ..ArchivePageQuery::default()
     };
     let newest = page(log, &own, query).await.rows;
     let sent = newest.iter().filter(|row| row.ingress.session == number);
@@ -167,18 +172,18 @@ async fn run_account(log: &EmbeddedLog, number: u64, epochs: &[u64]) {
             confirm(log, number).await;
         }
         if mark.is_multiple_of(40) {
-            let retention = Retention {
-                rows: RETAINED_ROWS,
-                ..Retention::forever(START + mark + TWO_HOURS)
+            let retention = MessageRetention {
+                max_archived_rows: RETAINED_ROWS,
+                ..MessageRetention::forever(START + mark + TWO_HOURS)
             };
-            while log.trim(&own, retention, 50).await.unwrap().more {}
+            while log.trim(&own, retention, 50).await.unwrap().has_more {}
             fill_and_erase_guest(log, number, epochs).await;
         }
     }
 }
 
 /// Fills and erases a guest account's log, so that its records are overwritten among those of other accounts.
-async fn fill_and_erase_guest(log: &EmbeddedLog, number: u64, epochs: &[u64]) {
+async fn fill_and_erase_guest(log: &EmbeddedMessageLog, number: u64, epochs: &[u64]) {
     let guest = BareJid::parse(&format!("guest{number}@montague.example")).unwrap();
     let messages = (1..20).map(|mark| {
         let [mut message, _] = message(number, mark, epochs);
@@ -190,16 +195,16 @@ async fn fill_and_erase_guest(log: &EmbeddedLog, number: u64, epochs: &[u64]) {
     log.erase(&guest).await.unwrap();
 }
 
-fn id(appended: &Appended) -> RowId {
+fn id(appended: &AppendOutcome) -> RowId {
     match appended {
-        Appended::At(id) | Appended::Repeat(id) => *id,
-        Appended::Fenced { epoch } => panic!("there is another home, of epoch {epoch}"),
-        Appended::OutOfOrder { last } => panic!("the row is not above {last}"),
+        AppendOutcome::Stored(id) | AppendOutcome::Duplicate(id) => *id,
+        AppendOutcome::Fenced { epoch } => panic!("there is another home, of epoch {epoch}"),
+        AppendOutcome::OutOfOrder { last } => panic!("the row is not above {last}"),
     }
 }
 
 /// Confirms an account's owed rows, except the last few.
-async fn confirm(log: &EmbeddedLog, number: u64) {
+async fn confirm(log: &EmbeddedMessageLog, number: u64) {
     let owed = log.read_owed(&account(number), None, 20).await.unwrap();
     let rows: Vec<RowId> = owed.iter().rev().skip(3).map(|row| row.id).collect();
     for row in &rows {
@@ -251,21 +256,21 @@ impl AckedOperations {
     }
 
     /// Checks the log against the acknowledged operations. Returns one line per violation.
-    async fn violations(&self, log: &EmbeddedLog) -> Vec<String> {
+    async fn violations(&self, log: &EmbeddedMessageLog) -> Vec<String> {
         let mut broken = Vec::new();
         for (number, epoch) in &self.epochs {
             let opened = log.open(&account(*number), epoch - 1).await.unwrap();
             // The last child may have been killed before it reported a later epoch.
-            if !matches!(opened, Opened::Fenced { epoch: now } if now >= *epoch) {
+            if !matches!(opened, MessageLogOpenOutcome::Fenced { epoch: now } if now >= *epoch) {
                 broken.push(format!(
                     "account {number} was opened with {epoch}: {opened:?}"
                 ));
             }
         }
         for (number, rows) in &self.appended {
-            let query = PageQuery {
+            let query = ArchivePageQuery {
                 limit: usize::MAX - 1,
-                ..PageQuery::default()
+                ..ArchivePageQuery::default()
             };
             let archive = page(log, &account(*number), query).await.rows;
             let owed = all_owed(log, &account(*number)).await;
@@ -290,7 +295,7 @@ impl AckedOperations {
     }
 
     /// Reports messages that are stored under an id other than the acknowledged one.
-    fn under_two_ids(&self, number: u64, archive: &[Row]) -> Vec<String> {
+    fn under_two_ids(&self, number: u64, archive: &[MessageRow]) -> Vec<String> {
         let rows = &self.appended[&number];
         let ids: BTreeMap<(u64, u64), RowId> =
             rows.iter().map(|(id, message)| (*message, *id)).collect();
@@ -299,13 +304,13 @@ impl AckedOperations {
             acked.is_some_and(|id| *id != row.id)
         });
         let describe =
-            |row: &Row| format!("{:?} of {number} is at {} as well", row.ingress, row.id);
+            |row: &MessageRow| format!("{:?} of {number} is at {} as well", row.ingress, row.id);
         other.map(describe).collect()
     }
 }
 
 /// Checks that rows are sorted, unique and intact, and that each sender's messages are in sending order.
-fn check_rows(number: u64, rows: &[Row]) -> Vec<String> {
+fn check_rows(number: u64, rows: &[MessageRow]) -> Vec<String> {
     let mut broken = Vec::new();
     if !rows.is_sorted_by(|one, next| one.id < next.id) {
         broken.push(format!("the rows of {number} are not in order"));

@@ -4,8 +4,8 @@ use std::hash::{BuildHasher, RandomState};
 use std::path::PathBuf;
 use std::process::Command;
 
-use rookery_storage_embedded::{Config, EmbeddedStore};
-use rookery_telemetry::Registry;
+use rookery_storage_embedded::{EmbeddedStore, EmbeddedStoreConfig};
+use rookery_telemetry::MetricRegistry;
 use rookery_testkit::{Disk, Survivors};
 
 use crate::child::{self, KillableChild};
@@ -39,7 +39,11 @@ async fn confirmed_writes_survive_a_power_loss() {
             },
         };
         disk.lose_power(survivors).unwrap();
-        let store = EmbeddedStore::open(&path(&disk), &Config::default(), &Registry::new());
+        let store = EmbeddedStore::open(
+            &path(&disk),
+            &EmbeddedStoreConfig::default(),
+            &MetricRegistry::new(),
+        );
         let store = store.unwrap_or_else(|error| panic!("round {round}, {survivors:?}: {error}"));
         let missing = confirmed.missing_from(&store).await;
         assert!(
@@ -61,7 +65,12 @@ async fn confirmed_writes_survive_a_power_loss() {
 #[tokio::test]
 async fn without_syncs_a_loss_of_power_is_noticed() {
     let disk = Disk::new().unwrap();
-    let store = EmbeddedStore::open(&path(&disk), &Config::default(), &Registry::new()).unwrap();
+    let store = EmbeddedStore::open(
+        &path(&disk),
+        &EmbeddedStoreConfig::default(),
+        &MetricRegistry::new(),
+    )
+    .unwrap();
     store.close().await;
     disk.sync().unwrap();
 
@@ -69,7 +78,12 @@ async fn without_syncs_a_loss_of_power_is_noticed() {
     let mut confirmed = ConfirmedWrites::default();
     confirmed.add(&child.kill_after(500));
     disk.lose_power(Survivors::None).unwrap();
-    let store = EmbeddedStore::open(&path(&disk), &Config::default(), &Registry::new()).unwrap();
+    let store = EmbeddedStore::open(
+        &path(&disk),
+        &EmbeddedStoreConfig::default(),
+        &MetricRegistry::new(),
+    )
+    .unwrap();
     let missing = confirmed.missing_from(&store).await;
     assert!(
         !missing.is_empty(),

@@ -6,11 +6,12 @@ use std::path::Path;
 use futures_util::future::join_all;
 use rookery_stanza::BareJid;
 use rookery_storage::{
-    AccountStore, Created, Credentials, DataStore, DataUpdate, DataWrite, DataWritten, Fence,
-    RosterItem, RosterStore, RosterUpdate, RosterWrite, ScramKeys, StoreError, Subscription,
+    AccountStore, CreateOutcome, RecordStore, RecordUpdate, RecordUpdateOutcome, RecordWrite,
+    RosterItem, RosterStore, RosterUpdate, RosterWrite, ScramCredentials, ScramKeys, StoreError,
+    Subscription, WriteFence,
 };
 use rookery_storage_embedded::EmbeddedStore;
-use rookery_telemetry::Registry;
+use rookery_telemetry::MetricRegistry;
 
 use crate::child;
 
@@ -39,14 +40,14 @@ fn jid(text: &str) -> BareJid {
     BareJid::parse(text).unwrap()
 }
 
-pub(crate) fn credentials() -> Credentials {
+pub(crate) fn credentials() -> ScramCredentials {
     let keys = ScramKeys {
         salt: vec![1; 16],
         iterations: 10_000,
         stored_key: vec![2; 32],
         server_key: vec![3; 32],
     };
-    Credentials {
+    ScramCredentials {
         sha1: keys.clone(),
         sha256: keys.clone(),
         sha512: keys,
@@ -69,15 +70,15 @@ fn name(mark: u64) -> String {
 async fn change(
     store: &EmbeddedStore,
     account: &BareJid,
-    writes: Vec<DataWrite>,
+    writes: Vec<RecordWrite>,
 ) -> Result<(), StoreError> {
-    let update = DataUpdate {
+    let update = RecordUpdate {
         account: account.clone(),
         writes,
         limit: u64::MAX,
     };
-    let written = store.update_data(update, Fence::NONE).await?;
-    assert_eq!(written, DataWritten::Done);
+    let written = store.update_data(update, WriteFence::NONE).await?;
+    assert_eq!(written, RecordUpdateOutcome::Done);
     Ok(())
 }
 
@@ -87,7 +88,7 @@ pub(crate) async fn write(
     account: &BareJid,
     mark: u64,
 ) -> Result<(), StoreError> {
-    let note = DataWrite::Put {
+    let note = RecordWrite::Put {
         kind: NOTE,
         name: name(mark),
         value: text(mark),
@@ -99,7 +100,7 @@ pub(crate) async fn write(
 /// Returns the marks of an account's notes, and asserts that each note is intact.
 pub(crate) async fn notes(store: &EmbeddedStore, account: &BareJid) -> BTreeSet<u64> {
     let notes = store.read_data(account, NOTE, None).await.unwrap();
-    let mark = |note: rookery_storage::Datum| {
+    let mark = |note: rookery_storage::AccountRecord| {
         let mark = note.name.parse().unwrap();
         assert!(note.value == text(mark), "note {mark} is corrupt");
         mark
@@ -113,7 +114,7 @@ pub(crate) async fn notes(store: &EmbeddedStore, account: &BareJid) -> BTreeSet<
 #[ignore = "child process that other tests start and kill"]
 async fn writes_and_confirms_until_it_is_killed() {
     let Some(path) = child::store() else { return };
-    let store = EmbeddedStore::open(&path, &child::config(), &Registry::new()).unwrap();
+    let store = EmbeddedStore::open(&path, &child::config(), &MetricRegistry::new()).unwrap();
     println!();
     join_all((0..ACCOUNTS).map(|number| run_account(&store, number))).await;
 }
@@ -137,7 +138,7 @@ async fn run_account(store: &EmbeddedStore, number: usize) {
         if mark.is_multiple_of(20) {
             let up_to = mark - 10;
             println!("removing {account} {up_to}");
-            let remove = |mark| DataWrite::Remove {
+            let remove = |mark| RecordWrite::Remove {
                 kind: NOTE,
                 name: name(mark),
             };
@@ -150,7 +151,7 @@ async fn run_account(store: &EmbeddedStore, number: usize) {
             let created = store
                 .create_accounts(vec![(another.clone(), credentials())])
                 .await;
-            if created.unwrap() == [Created::New] {
+            if created.unwrap() == [CreateOutcome::New] {
                 println!("created {another}");
             }
         }
@@ -179,7 +180,7 @@ async fn update_roster(store: &EmbeddedStore, account: &BareJid) {
         floor: 0,
         writes,
     };
-    assert!(store.update_roster(update, Fence::NONE).await.unwrap());
+    assert!(store.update_roster(update, WriteFence::NONE).await.unwrap());
     println!("roster {account} {version}");
 }
 

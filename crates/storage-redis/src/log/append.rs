@@ -6,15 +6,17 @@ use futures_util::future::try_join_all;
 use redis::{Cmd, Value};
 use rookery_stanza::BareJid;
 use rookery_storage::StoreError;
-use rookery_storage::message_log::{Appended, IngressId, NewRow, Opened, RowId, Tail};
-use rookery_storage::record::Record;
+use rookery_storage::message_log::{
+    AppendOutcome, IngressId, MessageLogOpenOutcome, MessageLogTail, NewMessageRow, RowId,
+};
+use rookery_storage::record::VersionedRecord;
 
 use super::place;
-use super::record::StoredRow;
-use crate::directory::{self, HostList};
-use crate::fence::digits;
-use crate::keys::Keys;
-use crate::queue::WhenFull;
+use super::record::RedisMessageRow;
+use crate::directory::{self, HostListKind};
+use crate::fence::hex_digits;
+use crate::keys::HashTagKeys;
+use crate::queue::FullQueuePolicy;
 use crate::reply;
 use crate::store::RedisStore;
 
@@ -24,23 +26,23 @@ impl RedisStore {
         &self,
         account: &BareJid,
         epoch: u64,
-    ) -> Result<Opened, StoreError> {
-        let keys = self.wire.keys(account);
+    ) -> Result<MessageLogOpenOutcome, StoreError> {
+        let keys = self.dispatcher.keys(account);
         let mut command = self
-            .wire
+            .dispatcher
             .scripts
             .open
             .call(&[keys.key("home"), keys.key("owed")]);
-        command.arg(digits(epoch));
+        command.arg(hex_digits(epoch));
         let answer = reply::one(
-            self.wire
-                .write(&keys, vec![command], WhenFull::Wait)
+            self.dispatcher
+                .write(&keys, vec![command], FullQueuePolicy::Overfill)
                 .await?,
         )?;
         let mut answer = reply::list(answer)?.into_iter();
         let mut next = || answer.next().unwrap_or_default();
         if reply::text(next())? == "f" {
-            return Ok(Opened::Fenced {
+            return Ok(MessageLogOpenOutcome::Fenced {
                 epoch: number(&reply::text(next())?)?,
             });
         }
@@ -49,25 +51,28 @@ impl RedisStore {
         if next() == Value::Nil {
             self.list_log(account, &keys).await?;
         }
-        Ok(Opened::Home(Tail { last, owed }))
+        Ok(MessageLogOpenOutcome::Home(MessageLogTail { last, owed }))
     }
 
     /// Reads an account's last message id and its number of undelivered messages.
-    pub(super) async fn log_tail(&self, account: &BareJid) -> Result<Tail, StoreError> {
-        let keys = self.wire.keys(account);
+    pub(super) async fn log_tail(&self, account: &BareJid) -> Result<MessageLogTail, StoreError> {
+        let keys = self.dispatcher.keys(account);
         let (mut end, mut owed) = (redis::cmd("HGET"), redis::cmd("ZCARD"));
         end.arg(keys.key("home")).arg("last");
         owed.arg(keys.key("owed"));
-        let [end, owed] = reply::exactly(self.wire.read(&keys, vec![end, owed]).await?)?;
-        Ok(Tail {
+        let [end, owed] = reply::exactly(self.dispatcher.read(&keys, vec![end, owed]).await?)?;
+        Ok(MessageLogTail {
             last: last(end)?,
             owed: reply::int(&owed)?,
         })
     }
 
     /// Appends messages. Those of one account are sent as one request, in order.
-    pub(super) async fn append_all(&self, rows: &[NewRow]) -> Result<Vec<Appended>, StoreError> {
-        let mut by_account: BTreeMap<&BareJid, Vec<(usize, &NewRow)>> = BTreeMap::new();
+    pub(super) async fn append_all(
+        &self,
+        rows: &[NewMessageRow],
+    ) -> Result<Vec<AppendOutcome>, StoreError> {
+        let mut by_account: BTreeMap<&BareJid, Vec<(usize, &NewMessageRow)>> = BTreeMap::new();
         for (place, row) in rows.iter().enumerate() {
             by_account
                 .entry(&row.account)
@@ -82,8 +87,8 @@ impl RedisStore {
         results.sort_unstable_by_key(|(place, _)| *place);
         let new = results
             .iter()
-            .filter(|(_, it)| matches!(it, Appended::At(_)));
-        self.wire.metrics.appended(new.count() as u64);
+            .filter(|(_, it)| matches!(it, AppendOutcome::Stored(_)));
+        self.dispatcher.metrics.appended(new.count() as u64);
         Ok(results.into_iter().map(|(_, result)| result).collect())
     }
 
@@ -92,17 +97,20 @@ impl RedisStore {
     async fn append_to(
         &self,
         account: &BareJid,
-        rows: Vec<(usize, &NewRow)>,
-    ) -> Result<Vec<(usize, Appended)>, StoreError> {
-        let keys = self.wire.keys(account);
+        rows: Vec<(usize, &NewMessageRow)>,
+    ) -> Result<Vec<(usize, AppendOutcome)>, StoreError> {
+        let keys = self.dispatcher.keys(account);
         let commands = rows
             .iter()
-            .map(|(_, row)| self.appending(row, &keys))
+            .map(|(_, row)| self.append_command(row, &keys))
             .collect();
-        let values = self.wire.write(&keys, commands, WhenFull::Wait).await?;
+        let values = self
+            .dispatcher
+            .write(&keys, commands, FullQueuePolicy::Overfill)
+            .await?;
         let (mut results, mut listed) = (Vec::with_capacity(rows.len()), true);
         for (value, (place, _)) in values.into_iter().zip(rows) {
-            let answer = AppendReply::read(&reply::text(value)?)?;
+            let answer = AppendScriptReply::read(&reply::text(value)?)?;
             listed &= answer.listed;
             results.push((place, answer.appended));
         }
@@ -114,23 +122,23 @@ impl RedisStore {
 
     /// Adds an account to its host's list of message logs. An append is acknowledged only after this, so that every
     /// log with messages is listed.
-    async fn list_log(&self, account: &BareJid, keys: &Keys) -> Result<(), StoreError> {
-        directory::enter(&self.wire, HostList::Logs, account).await?;
+    async fn list_log(&self, account: &BareJid, keys: &HashTagKeys) -> Result<(), StoreError> {
+        directory::add(&self.dispatcher, HostListKind::Logs, account).await?;
         let mut command = redis::cmd("HSET");
         command.arg(keys.key("home")).arg("listed").arg(1);
-        self.wire
-            .write(keys, vec![command], WhenFull::Wait)
+        self.dispatcher
+            .write(keys, vec![command], FullQueuePolicy::Overfill)
             .await
             .map(drop)
     }
 
-    fn appending(&self, row: &NewRow, keys: &Keys) -> Cmd {
+    fn append_command(&self, row: &NewMessageRow, keys: &HashTagKeys) -> Cmd {
         let (id, message) = (row.id, &row.message);
         let mut names = vec!["home", "seen:0", "seen:1"];
         let mut index = String::new();
         if message.purpose.is_archived() {
             names.push("rows");
-            index = place::in_index(&message.with, id.order(), message.origin);
+            index = place::index_entry(&message.with, id.order(), message.origin);
         } else {
             names.push("waiting");
         }
@@ -138,32 +146,32 @@ impl RedisStore {
             names.push("owed");
         }
         let names: Vec<String> = names.into_iter().map(|name| keys.key(name)).collect();
-        let mut command = self.wire.scripts.append.call(&names);
+        let mut command = self.dispatcher.scripts.append.call(&names);
         let IngressId { session, count } = message.ingress;
         command
-            .arg(digits(row.epoch))
-            .arg(digits(session) + &digits(count))
+            .arg(hex_digits(row.epoch))
+            .arg(hex_digits(session) + &hex_digits(count))
             .arg(id.to_string())
-            .arg(place::in_stream(id.order()))
+            .arg(place::stream_id(id.order()))
             .arg(index)
-            .arg(StoredRow::of(row).to_record())
+            .arg(RedisMessageRow::of(row).to_record())
             .arg(id.time().saturating_sub(message.received));
         command
     }
 }
 
 /// Parsed reply of the append script.
-struct AppendReply {
-    appended: Appended,
+struct AppendScriptReply {
+    appended: AppendOutcome,
     listed: bool,
 }
 
-// === impl AppendReply ===
+// === impl AppendScriptReply ===
 
-impl AppendReply {
+impl AppendScriptReply {
     fn read(text: &str) -> Result<Self, StoreError> {
         if let Some(epoch) = text.strip_prefix('f') {
-            let appended = Appended::Fenced {
+            let appended = AppendOutcome::Fenced {
                 epoch: number(epoch)?,
             };
             return Ok(Self {
@@ -174,9 +182,9 @@ impl AppendReply {
         let odd = || StoreError::Corrupt(format!("unexpected reply to an append: {text:?}"));
         let id = place::id(text.get(2..).ok_or_else(odd)?)?;
         let appended = match text.get(..1) {
-            Some("a") => Appended::At(id),
-            Some("r") => Appended::Repeat(id),
-            Some("o") => Appended::OutOfOrder { last: id },
+            Some("a") => AppendOutcome::Stored(id),
+            Some("r") => AppendOutcome::Duplicate(id),
+            Some("o") => AppendOutcome::OutOfOrder { last: id },
             _ => return Err(odd()),
         };
         Ok(Self {

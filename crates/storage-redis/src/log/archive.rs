@@ -4,12 +4,13 @@ use redis::{Cmd, Value, cmd};
 use rookery_stanza::{BareJid, Jid};
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
-    Batch, End, Filter, MAX_ORIGIN_SCAN, Origin, PAGE_BYTES, PageQuery, Row, RowId, Span,
+    ArchiveFilter, ArchiveIdRange, ArchivePageQuery, MAX_ORIGIN_SCAN, MessageIdDigest, MessageRow,
+    PAGE_BYTES, PageStart, RowId, ScannedRows,
 };
 
-use super::place::{self, IndexEntry};
-use super::record::StoredRow;
-use crate::keys::Keys;
+use super::place::{self, CorrespondentIndexEntry};
+use super::record::RedisMessageRow;
+use crate::keys::HashTagKeys;
 use crate::reply;
 use crate::store::RedisStore;
 
@@ -18,7 +19,7 @@ pub(super) const INDEX_PAGE_SIZE: usize = 512;
 
 /// Inclusive range of message id orders. An order is the sortable half of an id, derived from the time of the append.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct OrderRange {
+pub(super) struct RowOrderRange {
     pub(super) from: u64,
     pub(super) to: u64,
 }
@@ -28,7 +29,7 @@ pub(super) struct OrderRange {
 #[derive(Debug)]
 pub(super) struct ArchivedRow {
     pub(super) order: u64,
-    pub(super) stored: StoredRow,
+    pub(super) stored: RedisMessageRow,
 }
 
 // === impl ArchivedRow ===
@@ -45,26 +46,26 @@ impl ArchivedRow {
             let record = reply::list(fields)?.into_iter().nth(1).unwrap_or_default();
             Ok(Self {
                 order: place::order(&reply::text(place)?)?,
-                stored: StoredRow::read(&reply::bytes(record)?)?,
+                stored: RedisMessageRow::read(&reply::bytes(record)?)?,
             })
         };
         reply::list(answer)?.into_iter().map(entry).collect()
     }
 }
 
-// === impl OrderRange ===
+// === impl RowOrderRange ===
 
-impl OrderRange {
+impl RowOrderRange {
     /// The id range of all messages that match `filter`, assuming that each id contains its message's receive time.
-    pub(super) fn of(filter: &Filter) -> Self {
+    pub(super) fn of(filter: &ArchiveFilter) -> Self {
         Self::with_lead(filter, 0)
     }
 
     /// Like [`Self::of`], for ids that are up to `ahead` milliseconds later than the receive time.
-    pub(super) fn with_lead(filter: &Filter, ahead: u64) -> Self {
-        let until = Filter {
+    pub(super) fn with_lead(filter: &ArchiveFilter, ahead: u64) -> Self {
+        let until = ArchiveFilter {
             end: filter.end.map(|end| end.saturating_add(ahead)),
-            ..Filter::default()
+            ..ArchiveFilter::default()
         };
         Self {
             from: filter.first_order(),
@@ -73,13 +74,13 @@ impl OrderRange {
     }
 
     /// The part of the range that is still unread after the message with sort key `order`, when reading from `end`.
-    pub(super) fn beyond(self, order: u64, end: End) -> Self {
+    pub(super) fn beyond(self, order: u64, end: PageStart) -> Self {
         match end {
-            End::Oldest => Self {
+            PageStart::Oldest => Self {
                 from: self.from.max(order.saturating_add(1)),
                 ..self
             },
-            End::Newest => match order.checked_sub(1) {
+            PageStart::Newest => match order.checked_sub(1) {
                 Some(to) => Self {
                     to: self.to.min(to),
                     ..self
@@ -94,7 +95,7 @@ impl OrderRange {
     }
 
     /// Builds the command that reads only the oldest or the newest message in the range.
-    fn end_of_stream(self, keys: &Keys, end: End) -> Cmd {
+    fn end_of_stream(self, keys: &HashTagKeys, end: PageStart) -> Cmd {
         let (command, from, to) = self.of_stream(end);
         let mut command = cmd(command);
         command.arg(keys.key("rows")).arg(from).arg(to);
@@ -103,17 +104,17 @@ impl OrderRange {
     }
 
     /// The name of the command that reads this range of a stream from `end`, with its start and stop stream ids.
-    fn of_stream(self, end: End) -> (&'static str, String, String) {
-        let (from, to) = (place::in_stream(self.from), place::in_stream(self.to));
+    fn of_stream(self, end: PageStart) -> (&'static str, String, String) {
+        let (from, to) = (place::stream_id(self.from), place::stream_id(self.to));
         match end {
-            End::Oldest => ("XRANGE", from, to),
-            End::Newest => ("XREVRANGE", to, from),
+            PageStart::Oldest => ("XRANGE", from, to),
+            PageStart::Newest => ("XREVRANGE", to, from),
         }
     }
 
     /// The `ZRANGEBYLEX` bounds that select this range in the correspondent index, for the correspondent `with`.
     pub(super) fn of_index(self, with: &BareJid) -> (String, String) {
-        let digest = place::of_correspondent(with);
+        let digest = place::bare_jid_digest(with);
         // `g` sorts after every hex digit.
         (
             format!("[{digest}{:016x}", self.from),
@@ -127,52 +128,53 @@ impl RedisStore {
     pub(super) async fn scan_archive(
         &self,
         account: &BareJid,
-        query: &PageQuery,
-    ) -> Result<Batch, StoreError> {
-        let keys = self.wire.keys(account);
-        let ahead = self.ahead(&keys, &query.filter).await?;
-        let mut range = OrderRange::with_lead(&query.filter, ahead);
+        query: &ArchivePageQuery,
+    ) -> Result<ScannedRows, StoreError> {
+        let keys = self.dispatcher.keys(account);
+        let ahead = self.max_id_lead(&keys, &query.filter).await?;
+        let mut range = RowOrderRange::with_lead(&query.filter, ahead);
         if let Some(after) = query.after {
-            range = range.beyond(after.order(), End::Oldest);
+            range = range.beyond(after.order(), PageStart::Oldest);
         }
         if let Some(before) = query.before {
-            range = range.beyond(before.order(), End::Newest);
+            range = range.beyond(before.order(), PageStart::Newest);
         }
         if range.is_empty() {
             let rows = Vec::new();
-            return Ok(Batch {
+            return Ok(ScannedRows {
                 rows,
                 is_last: true,
             });
         }
-        let PageQuery {
+        let ArchivePageQuery {
             filter, end, limit, ..
         } = query;
         let (found, is_last) = if ahead == 0 {
-            self.between(&keys, filter.with.as_ref(), range, *end, *limit)
+            self.read_range(&keys, filter.with.as_ref(), range, *end, *limit)
                 .await?
         } else {
-            self.matching(&keys, filter, range, *end, *limit).await?
+            self.read_matching(&keys, filter, range, *end, *limit)
+                .await?
         };
-        let rows = self.rows_of(&keys, found).await?;
-        Ok(Batch { rows, is_last })
+        let rows = self.complete_rows(&keys, found).await?;
+        Ok(ScannedRows { rows, is_last })
     }
 
     /// Reads the archived messages in an id range, starting at `end` and optionally only those exchanged with `with`.
     /// Also returns whether the result is complete.
-    pub(super) async fn between(
+    pub(super) async fn read_range(
         &self,
-        keys: &Keys,
+        keys: &HashTagKeys,
         with: Option<&Jid>,
-        range: OrderRange,
-        end: End,
+        range: RowOrderRange,
+        end: PageStart,
         limit: usize,
     ) -> Result<(Vec<ArchivedRow>, bool), StoreError> {
         if let Some(with) = with {
             return self.by_index(keys, with, range, end, limit).await;
         }
-        let some = self.reading(keys, range, end, limit);
-        let (found, more) = some_of(reply::one(self.wire.read(keys, vec![some]).await?)?)?;
+        let some = self.range_command(keys, range, end, limit);
+        let (found, more) = parse_rows(reply::one(self.dispatcher.read(keys, vec![some]).await?)?)?;
         Ok((found, more == 0))
     }
 
@@ -180,10 +182,10 @@ impl RedisStore {
     /// whether the result is complete.
     async fn by_index(
         &self,
-        keys: &Keys,
+        keys: &HashTagKeys,
         with: &Jid,
-        range: OrderRange,
-        end: End,
+        range: RowOrderRange,
+        end: PageStart,
         limit: usize,
     ) -> Result<(Vec<ArchivedRow>, bool), StoreError> {
         let mut orders = Vec::new();
@@ -194,20 +196,26 @@ impl RedisStore {
         .await?;
         let complete = orders.len() <= limit;
         orders.truncate(limit);
-        let (mut found, left) = self.at(keys, &orders, PAGE_BYTES).await?;
+        let (mut found, left) = self.read_by_orders(keys, &orders, PAGE_BYTES).await?;
         // Filter by JID again, because the digests of two correspondents may collide.
-        let filter = Filter {
+        let filter = ArchiveFilter {
             with: Some(with.clone()),
-            ..Filter::default()
+            ..ArchiveFilter::default()
         };
         found.retain(|row| filter.matches(&row.stored.with));
         Ok((found, complete && left == 0))
     }
 
     /// Builds the script call that reads an id range from `end`, up to `limit` messages and the page size in bytes.
-    pub(super) fn reading(&self, keys: &Keys, range: OrderRange, end: End, limit: usize) -> Cmd {
+    pub(super) fn range_command(
+        &self,
+        keys: &HashTagKeys,
+        range: RowOrderRange,
+        end: PageStart,
+        limit: usize,
+    ) -> Cmd {
         let (name, from, to) = range.of_stream(end);
-        let mut command = self.wire.scripts.range.call(&[keys.key("rows")]);
+        let mut command = self.dispatcher.scripts.range.call(&[keys.key("rows")]);
         command.arg(name).arg(from).arg(to);
         command.arg(limit).arg(PAGE_BYTES);
         command
@@ -215,50 +223,52 @@ impl RedisStore {
 
     /// Reads the archived messages whose ids have these sort keys, up to `bytes`. Also returns how many were left
     /// unread.
-    async fn at(
+    async fn read_by_orders(
         &self,
-        keys: &Keys,
+        keys: &HashTagKeys,
         orders: &[u64],
         bytes: usize,
     ) -> Result<(Vec<ArchivedRow>, usize), StoreError> {
         if orders.is_empty() {
             return Ok((Vec::new(), 0));
         }
-        let mut command = self.wire.scripts.rows.call(&[keys.key("rows")]);
+        let mut command = self.dispatcher.scripts.rows.call(&[keys.key("rows")]);
         command.arg(bytes);
         for order in orders {
-            command.arg(place::in_stream(*order));
+            command.arg(place::stream_id(*order));
         }
-        some_of(reply::one(self.wire.read(keys, vec![command]).await?)?)
+        parse_rows(reply::one(
+            self.dispatcher.read(keys, vec![command]).await?,
+        )?)
     }
 
     /// Visits a correspondent's index entries from one end until `look` returns false.
     pub(super) async fn visit_index(
         &self,
-        keys: &Keys,
+        keys: &HashTagKeys,
         with: &Jid,
-        mut range: OrderRange,
-        end: End,
-        mut look: impl FnMut(IndexEntry<'_>) -> bool,
+        mut range: RowOrderRange,
+        end: PageStart,
+        mut look: impl FnMut(CorrespondentIndexEntry<'_>) -> bool,
     ) -> Result<(), StoreError> {
-        let resource = with.is_full().then(|| place::of_resource(with));
+        let resource = with.is_full().then(|| place::full_jid_digest(with));
         while !range.is_empty() {
             let (from, to) = range.of_index(&with.bare());
             let mut command = match end {
-                End::Oldest => cmd("ZRANGEBYLEX"),
-                End::Newest => cmd("ZREVRANGEBYLEX"),
+                PageStart::Oldest => cmd("ZRANGEBYLEX"),
+                PageStart::Newest => cmd("ZREVRANGEBYLEX"),
             };
             command.arg(keys.key("index"));
             match end {
-                End::Oldest => command.arg(from).arg(to),
-                End::Newest => command.arg(to).arg(from),
+                PageStart::Oldest => command.arg(from).arg(to),
+                PageStart::Newest => command.arg(to).arg(from),
             };
             command.arg("LIMIT").arg(0).arg(INDEX_PAGE_SIZE);
-            let entries = reply::list(self.ask_index(keys, command).await?)?;
+            let entries = reply::list(self.query_index(keys, command).await?)?;
             let full = entries.len() == INDEX_PAGE_SIZE;
             for entry in entries {
                 let entry = reply::text(entry)?;
-                let entry = IndexEntry::read(&entry)?;
+                let entry = CorrespondentIndexEntry::read(&entry)?;
                 range = range.beyond(entry.order, end);
                 let wanted = resource
                     .as_ref()
@@ -278,12 +288,16 @@ impl RedisStore {
     ///
     /// Indexing does not wait for replicas: a failover that loses index entries also loses the indexing position, so
     /// those messages are indexed again.
-    pub(super) async fn ask_index(&self, keys: &Keys, question: Cmd) -> Result<Value, StoreError> {
+    pub(super) async fn query_index(
+        &self,
+        keys: &HashTagKeys,
+        question: Cmd,
+    ) -> Result<Value, StoreError> {
         let names = ["home", "rows", "index"].map(|name| keys.key(name));
-        let entering = self.wire.scripts.index.call(&names);
+        let entering = self.dispatcher.scripts.index.call(&names);
         loop {
             let both = vec![entering.clone(), question.clone()];
-            let answers = Box::pin(self.wire.read(keys, both)).await?;
+            let answers = Box::pin(self.dispatcher.read(keys, both)).await?;
             let [more, answer] = reply::exactly(answers)?;
             if reply::int(&more)? == 0 {
                 return Ok(answer);
@@ -297,11 +311,11 @@ impl RedisStore {
         account: &BareJid,
         ids: &[RowId],
         bytes: usize,
-    ) -> Result<Vec<Option<Row>>, StoreError> {
-        let keys = self.wire.keys(account);
+    ) -> Result<Vec<Option<MessageRow>>, StoreError> {
+        let keys = self.dispatcher.keys(account);
         let orders: Vec<u64> = ids.iter().map(|id| id.order()).collect();
-        let (found, left) = self.at(&keys, &orders, bytes).await?;
-        let rows = self.rows_of(&keys, found).await?;
+        let (found, left) = self.read_by_orders(&keys, &orders, bytes).await?;
+        let rows = self.complete_rows(&keys, found).await?;
         // Compare the whole id, including its random half, so that a client cannot fetch a message by guessing its
         // time.
         let row = |id: &RowId| rows.iter().find(|row| row.id == *id).cloned();
@@ -315,20 +329,23 @@ impl RedisStore {
     /// For each id, whether that message is in the archive.
     pub(super) async fn are_archived(
         &self,
-        keys: &Keys,
+        keys: &HashTagKeys,
         ids: &[RowId],
     ) -> Result<Vec<bool>, StoreError> {
         if ids.is_empty() {
             return Ok(Vec::new());
         }
         let at = |id: &RowId| {
-            let only = OrderRange {
+            let only = RowOrderRange {
                 from: id.order(),
                 to: id.order(),
             };
-            only.end_of_stream(keys, End::Oldest)
+            only.end_of_stream(keys, PageStart::Oldest)
         };
-        let answers = self.wire.read(keys, ids.iter().map(at).collect()).await?;
+        let answers = self
+            .dispatcher
+            .read(keys, ids.iter().map(at).collect())
+            .await?;
         let are_archived = answers.into_iter().zip(ids).map(|(answer, id)| {
             let found = ArchivedRow::read(answer)?;
             Ok(found.first().is_some_and(|found| found.id() == *id))
@@ -337,7 +354,11 @@ impl RedisStore {
     }
 
     /// Completes archived messages with their delivery state and replacement payload, which are in other keys.
-    async fn rows_of(&self, keys: &Keys, found: Vec<ArchivedRow>) -> Result<Vec<Row>, StoreError> {
+    async fn complete_rows(
+        &self,
+        keys: &HashTagKeys,
+        found: Vec<ArchivedRow>,
+    ) -> Result<Vec<MessageRow>, StoreError> {
         if found.is_empty() {
             return Ok(Vec::new());
         }
@@ -349,7 +370,8 @@ impl RedisStore {
             owed.arg(&id);
             instead.arg(id);
         }
-        let [owed, instead] = reply::exactly(self.wire.read(keys, vec![owed, instead]).await?)?;
+        let [owed, instead] =
+            reply::exactly(self.dispatcher.read(keys, vec![owed, instead]).await?)?;
         let facts = reply::list(owed)?.into_iter().zip(reply::list(instead)?);
         let rows = found
             .into_iter()
@@ -367,13 +389,16 @@ impl RedisStore {
         &self,
         account: &BareJid,
         with: &BareJid,
-        origin: Origin,
+        origin: MessageIdDigest,
         limit: usize,
-    ) -> Result<Vec<Row>, StoreError> {
-        let (keys, everything) = (self.wire.keys(account), OrderRange::of(&Filter::default()));
+    ) -> Result<Vec<MessageRow>, StoreError> {
+        let (keys, everything) = (
+            self.dispatcher.keys(account),
+            RowOrderRange::of(&ArchiveFilter::default()),
+        );
         let (mut orders, mut looked) = (Vec::new(), 0);
         let with = Jid::from(with.clone());
-        self.visit_index(&keys, &with, everything, End::Newest, |entry| {
+        self.visit_index(&keys, &with, everything, PageStart::Newest, |entry| {
             looked += 1;
             if entry.origin == Some(origin) {
                 orders.push(entry.order);
@@ -384,32 +409,41 @@ impl RedisStore {
         orders.truncate(limit);
         let mut found = Vec::new();
         while !orders.is_empty() {
-            let (some, left) = self.at(&keys, &orders, PAGE_BYTES).await?;
+            let (some, left) = self.read_by_orders(&keys, &orders, PAGE_BYTES).await?;
             found.extend(some);
             orders.drain(..orders.len().saturating_sub(left).max(1));
         }
-        let filter = Filter {
+        let filter = ArchiveFilter {
             with: Some(with),
-            ..Filter::default()
+            ..ArchiveFilter::default()
         };
         found.retain(|row| filter.matches(&row.stored.with));
-        self.rows_of(&keys, found).await
+        self.complete_rows(&keys, found).await
     }
 
     /// The ids of the oldest and the newest archived message.
-    pub(super) async fn archive_span(&self, account: &BareJid) -> Result<Option<Span>, StoreError> {
-        let (keys, everything) = (self.wire.keys(account), OrderRange::of(&Filter::default()));
-        let ends = [End::Oldest, End::Newest].map(|end| everything.end_of_stream(&keys, end));
-        let [first, last] = reply::exactly(self.wire.read(&keys, ends.into()).await?)?;
+    pub(super) async fn archive_span(
+        &self,
+        account: &BareJid,
+    ) -> Result<Option<ArchiveIdRange>, StoreError> {
+        let (keys, everything) = (
+            self.dispatcher.keys(account),
+            RowOrderRange::of(&ArchiveFilter::default()),
+        );
+        let ends =
+            [PageStart::Oldest, PageStart::Newest].map(|end| everything.end_of_stream(&keys, end));
+        let [first, last] = reply::exactly(self.dispatcher.read(&keys, ends.into()).await?)?;
         let id =
             |answer| Ok::<_, StoreError>(ArchivedRow::read(answer)?.first().map(ArchivedRow::id));
         let (first, last) = (id(first)?, id(last)?);
-        Ok(first.zip(last).map(|(first, last)| Span { first, last }))
+        Ok(first
+            .zip(last)
+            .map(|(first, last)| ArchiveIdRange { first, last }))
     }
 }
 
 /// Parses a script's reply: the archived messages, and a lower bound on the number that remain.
-pub(super) fn some_of(answer: Value) -> Result<(Vec<ArchivedRow>, usize), StoreError> {
+pub(super) fn parse_rows(answer: Value) -> Result<(Vec<ArchivedRow>, usize), StoreError> {
     let [rows, more] = reply::exactly(reply::list(answer)?)?;
     let more = usize::try_from(reply::int(&more)?).unwrap_or(usize::MAX);
     Ok((ArchivedRow::read(rows)?, more))

@@ -4,16 +4,20 @@ use async_trait::async_trait;
 use redis::{Value, cmd};
 use rookery_stanza::BareJid;
 use rookery_storage::StoreError;
-use rookery_storage::backup::{ExportLogs, ImportLogs, LogPart, RowCopy};
-use rookery_storage::message_log::{End, Filter, LogReads as _, PAGE_BYTES, Row, RowId};
-use rookery_storage::record::Record;
+use rookery_storage::backup::{
+    ExportMessageLogs, ImportMessageLogs, MessageLogExportPage, MessageRowBackup,
+};
+use rookery_storage::message_log::{
+    ArchiveFilter, MessageLogPaging as _, MessageRow, PAGE_BYTES, PageStart, RowId,
+};
+use rookery_storage::record::VersionedRecord;
 
-use super::archive::{ArchivedRow, OrderRange, some_of};
+use super::archive::{ArchivedRow, RowOrderRange, parse_rows};
 use super::place;
-use super::record::StoredRow;
-use crate::directory::{self, HostList};
-use crate::keys::Keys;
-use crate::queue::WhenFull;
+use super::record::RedisMessageRow;
+use crate::directory::{self, HostListKind};
+use crate::keys::HashTagKeys;
+use crate::queue::FullQueuePolicy;
 use crate::reply;
 use crate::store::RedisStore;
 
@@ -21,26 +25,26 @@ use crate::store::RedisStore;
 const ROWS_PER_READ: usize = 512;
 
 #[async_trait]
-impl ExportLogs for RedisStore {
-    async fn log_end(&self, account: &BareJid) -> Result<Option<RowId>, StoreError> {
+impl ExportMessageLogs for RedisStore {
+    async fn last_row_id(&self, account: &BareJid) -> Result<Option<RowId>, StoreError> {
         Ok(self.log_tail(account).await?.last)
     }
 
-    async fn log_part(
+    async fn export_page(
         &self,
         account: &BareJid,
         after: Option<RowId>,
-    ) -> Result<LogPart, StoreError> {
-        let keys = self.wire.keys(account);
-        let range = OrderRange {
+    ) -> Result<MessageLogExportPage, StoreError> {
+        let keys = self.dispatcher.keys(account);
+        let range = RowOrderRange {
             from: after.map_or(0, |after| after.order().saturating_add(1)),
-            ..OrderRange::of(&Filter::default())
+            ..RowOrderRange::of(&ArchiveFilter::default())
         };
-        let archived = self.reading(&keys, range, End::Oldest, ROWS_PER_READ);
-        let answer = reply::one(self.wire.read(&keys, vec![archived]).await?)?;
-        let (archived, more) = some_of(answer)?;
+        let archived = self.range_command(&keys, range, PageStart::Oldest, ROWS_PER_READ);
+        let answer = reply::one(self.dispatcher.read(&keys, vec![archived]).await?)?;
+        let (archived, more) = parse_rows(answer)?;
         let archived_to = archived.last().filter(|_| more > 0).map(ArchivedRow::id);
-        let mut rows = self.copies(&keys, archived).await?;
+        let mut rows = self.to_backup_rows(&keys, archived).await?;
         // Read undelivered messages after archived ones, so that a message that leaves the archive in between is not
         // missed.
         let owed = self.read_owed(account, after, ROWS_PER_READ).await?;
@@ -48,7 +52,7 @@ impl ExportLogs for RedisStore {
         let is_part = owed.len() >= ROWS_PER_READ || bytes >= PAGE_BYTES;
         let owed_to = owed.last().filter(|_| is_part).map(|row| row.id);
         let waiting = owed.into_iter().filter(|row| !row.purpose.is_archived());
-        rows.extend(waiting.map(|row| RowCopy { row, origin: None }));
+        rows.extend(waiting.map(|row| MessageRowBackup { row, origin: None }));
         rows.sort_by_key(|copy| copy.row.id);
         rows.dedup_by_key(|copy| copy.row.id);
         // Keep only the range that both reads covered.
@@ -57,12 +61,12 @@ impl ExportLogs for RedisStore {
             rows.retain(|copy| copy.row.id <= end);
         }
         let mut bytes = 0;
-        let within = |copy: &RowCopy| {
+        let within = |copy: &MessageRowBackup| {
             let before = bytes;
             bytes += copy.row.payload.len();
             before < PAGE_BYTES
         };
-        Ok(LogPart {
+        Ok(MessageLogExportPage {
             rows: rows.into_iter().take_while(within).collect(),
             damaged: Vec::new(),
         })
@@ -70,37 +74,37 @@ impl ExportLogs for RedisStore {
 }
 
 #[async_trait]
-impl ImportLogs for RedisStore {
-    async fn put_rows(
+impl ImportMessageLogs for RedisStore {
+    async fn import_rows(
         &self,
         account: &BareJid,
-        rows: Vec<RowCopy>,
+        rows: Vec<MessageRowBackup>,
         end: Option<RowId>,
     ) -> Result<(), StoreError> {
         if rows.is_empty() && end.is_none() {
             return Ok(());
         }
-        let keys = self.wire.keys(account);
+        let keys = self.dispatcher.keys(account);
         let names = ["home", "rows", "waiting", "owed"].map(|name| keys.key(name));
         let mut command = cmd("EVAL");
         command.arg(include_str!("../scripts/backup_rows.lua"));
         command.arg(names.len()).arg(&names);
         command.arg(end.map(|end| end.to_string()).unwrap_or_default());
         // Record how far ids are ahead of receive times: queries filter by receive time.
-        let ahead = rows.iter().map(|RowCopy { row, .. }| row);
+        let ahead = rows.iter().map(|MessageRowBackup { row, .. }| row);
         let ahead = ahead.map(|row| row.id.time().saturating_sub(row.received));
         command.arg(ahead.max().unwrap_or_default());
-        for RowCopy { row, origin } in rows {
-            let Row { id, purpose, .. } = &row;
+        for MessageRowBackup { row, origin } in rows {
+            let MessageRow { id, purpose, .. } = &row;
             let (id, is_owed) = (*id, purpose.is_owed());
             command.arg(id.to_string());
             if purpose.is_archived() {
-                command.arg(place::in_stream(id.order()));
-                command.arg(place::in_index(&row.with, id.order(), origin));
+                command.arg(place::stream_id(id.order()));
+                command.arg(place::index_entry(&row.with, id.order(), origin));
             } else {
                 command.arg("").arg("");
             }
-            let stored = StoredRow {
+            let stored = RedisMessageRow {
                 salt: id.salt(),
                 ingress: row.ingress,
                 received: row.received,
@@ -112,19 +116,21 @@ impl ImportLogs for RedisStore {
             command.arg(u8::from(is_owed)).arg(stored.to_record());
         }
         // Add the account to its host's list first, so that every message log with messages is listed.
-        directory::enter(&self.wire, HostList::Logs, account).await?;
-        let put = self.wire.write(&keys, vec![command], WhenFull::Wait);
+        directory::add(&self.dispatcher, HostListKind::Logs, account).await?;
+        let put = self
+            .dispatcher
+            .write(&keys, vec![command], FullQueuePolicy::Overfill);
         put.await.map(drop)
     }
 }
 
 impl RedisStore {
     /// Converts archived messages to their backup form, with their delivery state and replacement payload.
-    async fn copies(
+    async fn to_backup_rows(
         &self,
-        keys: &Keys,
+        keys: &HashTagKeys,
         found: Vec<ArchivedRow>,
-    ) -> Result<Vec<RowCopy>, StoreError> {
+    ) -> Result<Vec<MessageRowBackup>, StoreError> {
         if found.is_empty() {
             return Ok(Vec::new());
         }
@@ -136,13 +142,14 @@ impl RedisStore {
             owed.arg(&id);
             instead.arg(id);
         }
-        let [owed, instead] = reply::exactly(self.wire.read(keys, vec![owed, instead]).await?)?;
+        let [owed, instead] =
+            reply::exactly(self.dispatcher.read(keys, vec![owed, instead]).await?)?;
         let facts = reply::list(owed)?.into_iter().zip(reply::list(instead)?);
         let mut copies = Vec::with_capacity(found.len());
         for (ArchivedRow { order, stored }, (owed, instead)) in found.into_iter().zip(facts) {
             let (origin, instead) = (stored.origin, reply::maybe_bytes(instead)?);
             let row = stored.row(order, true, owed != Value::Nil, instead);
-            copies.extend(row.map(|row| RowCopy { row, origin }));
+            copies.extend(row.map(|row| MessageRowBackup { row, origin }));
         }
         Ok(copies)
     }

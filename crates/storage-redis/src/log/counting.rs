@@ -3,11 +3,11 @@
 use redis::cmd;
 use rookery_stanza::BareJid;
 use rookery_storage::StoreError;
-use rookery_storage::message_log::{End, Filter};
+use rookery_storage::message_log::{ArchiveFilter, PageStart};
 
-use super::archive::{INDEX_PAGE_SIZE, OrderRange};
+use super::archive::{INDEX_PAGE_SIZE, RowOrderRange};
 use super::place;
-use crate::keys::Keys;
+use crate::keys::HashTagKeys;
 use crate::reply;
 use crate::store::RedisStore;
 
@@ -16,18 +16,18 @@ impl RedisStore {
     pub(super) async fn archive_count(
         &self,
         account: &BareJid,
-        filter: &Filter,
+        filter: &ArchiveFilter,
         limit: usize,
     ) -> Result<usize, StoreError> {
-        let keys = self.wire.keys(account);
-        let ahead = self.ahead(&keys, filter).await?;
-        let range = OrderRange::with_lead(filter, ahead);
+        let keys = self.dispatcher.keys(account);
+        let ahead = self.max_id_lead(&keys, filter).await?;
+        let range = RowOrderRange::with_lead(filter, ahead);
         if ahead == 0 {
             return self.count_in(&keys, filter, range, limit).await;
         }
         // Messages in this id range certainly match the time filter. Those at the edges must be checked one by one.
         let start = filter.start.map(|start| start.saturating_add(ahead));
-        let sure = OrderRange::of(&Filter {
+        let sure = RowOrderRange::of(&ArchiveFilter {
             start,
             ..filter.clone()
         });
@@ -36,8 +36,8 @@ impl RedisStore {
         }
         let mut count = self.count_in(&keys, filter, sure, limit).await?;
         let beside = [
-            range.beyond(sure.from, End::Newest),
-            range.beyond(sure.to, End::Oldest),
+            range.beyond(sure.from, PageStart::Newest),
+            range.beyond(sure.to, PageStart::Oldest),
         ];
         for range in beside {
             let left = limit - count;
@@ -49,9 +49,9 @@ impl RedisStore {
     /// Counts the archived messages in an id range, optionally by correspondent, up to `limit`.
     async fn count_in(
         &self,
-        keys: &Keys,
-        filter: &Filter,
-        range: OrderRange,
+        keys: &HashTagKeys,
+        filter: &ArchiveFilter,
+        range: RowOrderRange,
         limit: usize,
     ) -> Result<usize, StoreError> {
         if range.is_empty() {
@@ -61,7 +61,7 @@ impl RedisStore {
         let command = match &filter.with {
             Some(with) if with.is_full() => {
                 let mut count = 0;
-                self.visit_index(keys, with, range, End::Oldest, |_| {
+                self.visit_index(keys, with, range, PageStart::Oldest, |_| {
                     count += 1;
                     count < limit
                 })
@@ -72,7 +72,7 @@ impl RedisStore {
                 let (from, to) = range.of_index(&with.bare());
                 let mut command = cmd("ZLEXCOUNT");
                 command.arg(keys.key("index")).arg(from).arg(to);
-                let count = reply::int(&self.ask_index(keys, command).await?)?;
+                let count = reply::int(&self.query_index(keys, command).await?)?;
                 return Ok(usize::try_from(count).unwrap_or(usize::MAX).min(limit));
             }
             None if everything => {
@@ -82,24 +82,26 @@ impl RedisStore {
             }
             None => return self.count_between(keys, range, limit).await,
         };
-        let count = reply::int(&reply::one(self.wire.read(keys, vec![command]).await?)?)?;
+        let count = reply::int(&reply::one(
+            self.dispatcher.read(keys, vec![command]).await?,
+        )?)?;
         Ok(usize::try_from(count).unwrap_or(usize::MAX).min(limit))
     }
 
     /// Counts the archived messages in an id range by scanning them: Redis cannot count a range of a stream.
     async fn count_between(
         &self,
-        keys: &Keys,
-        mut range: OrderRange,
+        keys: &HashTagKeys,
+        mut range: RowOrderRange,
         limit: usize,
     ) -> Result<usize, StoreError> {
         let mut count = 0;
         while count < limit && !range.is_empty() {
             let some = INDEX_PAGE_SIZE.min(limit - count);
-            let mut command = self.wire.scripts.count.call(&[keys.key("rows")]);
-            command.arg(place::in_stream(range.from));
-            command.arg(place::in_stream(range.to)).arg(some);
-            let answer = reply::one(self.wire.read(keys, vec![command]).await?)?;
+            let mut command = self.dispatcher.scripts.count.call(&[keys.key("rows")]);
+            command.arg(place::stream_id(range.from));
+            command.arg(place::stream_id(range.to)).arg(some);
+            let answer = reply::one(self.dispatcher.read(keys, vec![command]).await?)?;
             let [found, last] = reply::exactly(reply::list(answer)?)?;
             let found = usize::try_from(reply::int(&found)?).unwrap_or(usize::MAX);
             count += found;

@@ -3,12 +3,12 @@
 use redis::{Cmd, Value};
 use rookery_stanza::BareJid;
 use rookery_storage::StoreError;
-use rookery_storage::message_log::{Batch, Row, RowId};
+use rookery_storage::message_log::{MessageRow, RowId, ScannedRows};
 
 use super::place;
-use super::record::StoredRow;
-use crate::keys::Keys;
-use crate::queue::WhenFull;
+use super::record::RedisMessageRow;
+use crate::keys::HashTagKeys;
+use crate::queue::FullQueuePolicy;
 use crate::reply;
 use crate::store::RedisStore;
 
@@ -25,17 +25,17 @@ impl RedisStore {
         if rows.is_empty() {
             return Ok(());
         }
-        let keys = self.wire.keys(account);
+        let keys = self.dispatcher.keys(account);
         let mut command = self
-            .wire
+            .dispatcher
             .scripts
             .confirm
             .call(&["owed", "waiting", "replaced"].map(|name| keys.key(name)));
         for row in rows {
             command.arg(row.to_string());
         }
-        self.wire
-            .write(&keys, vec![command], WhenFull::Wait)
+        self.dispatcher
+            .write(&keys, vec![command], FullQueuePolicy::Overfill)
             .await
             .map(drop)
     }
@@ -47,56 +47,60 @@ impl RedisStore {
         after: Option<RowId>,
         limit: usize,
         bytes: usize,
-    ) -> Result<Batch, StoreError> {
+    ) -> Result<ScannedRows, StoreError> {
         // Ask for one extra message to find out whether more follow.
         let wanted = limit.saturating_add(1).min(MAX_SCAN);
-        let (mut rows, left) = self.some_owed(account, after, wanted, bytes).await?;
+        let (mut rows, left) = self.read_owed_page(account, after, wanted, bytes).await?;
         let is_last = left == 0 && rows.len() < wanted;
         rows.truncate(limit);
-        Ok(Batch { rows, is_last })
+        Ok(ScannedRows { rows, is_last })
     }
 
     /// Reads undelivered messages in order, up to `bytes`. Also returns how many of `limit` were left unread.
-    pub(super) async fn some_owed(
+    pub(super) async fn read_owed_page(
         &self,
         account: &BareJid,
         after: Option<RowId>,
         limit: usize,
         bytes: usize,
-    ) -> Result<(Vec<Row>, usize), StoreError> {
-        let keys = self.wire.keys(account);
-        let mut command = self.reading_owed(&keys);
+    ) -> Result<(Vec<MessageRow>, usize), StoreError> {
+        let keys = self.dispatcher.keys(account);
+        let mut command = self.owed_command(&keys);
         // Compare only the sortable first half of the ids: `g` sorts after every hex digit of the second half.
         let from = after.map_or_else(
             || "-".to_owned(),
             |after| format!("({:016x}g", after.order()),
         );
         command.arg("page").arg(bytes).arg(from).arg(limit);
-        read(reply::one(self.wire.read(&keys, vec![command]).await?)?)
+        read(reply::one(
+            self.dispatcher.read(&keys, vec![command]).await?,
+        )?)
     }
 
     /// Total size of the undelivered messages' records, in bytes.
     pub(super) async fn owed_size(&self, account: &BareJid) -> Result<u64, StoreError> {
-        let keys = self.wire.keys(account);
-        let mut command = self.reading_owed(&keys);
+        let keys = self.dispatcher.keys(account);
+        let mut command = self.owed_command(&keys);
         command.arg("size");
-        reply::int(&reply::one(self.wire.read(&keys, vec![command]).await?)?)
+        reply::int(&reply::one(
+            self.dispatcher.read(&keys, vec![command]).await?,
+        )?)
     }
 
     /// Reads the undelivered messages with these ids, in the given order, up to `bytes`.
-    pub(super) async fn owed_with(
+    pub(super) async fn read_owed_by_ids(
         &self,
         account: &BareJid,
         ids: &[RowId],
         bytes: usize,
-    ) -> Result<Vec<Option<Row>>, StoreError> {
-        let keys = self.wire.keys(account);
-        let mut command = self.reading_owed(&keys);
+    ) -> Result<Vec<Option<MessageRow>>, StoreError> {
+        let keys = self.dispatcher.keys(account);
+        let mut command = self.owed_command(&keys);
         command.arg("ids").arg(bytes);
         for id in ids {
             command.arg(id.to_string());
         }
-        let answer = reply::one(self.wire.read(&keys, vec![command]).await?)?;
+        let answer = reply::one(self.dispatcher.read(&keys, vec![command]).await?)?;
         let (rows, left) = read(answer)?;
         let found = |id: &RowId| rows.iter().find(|row| row.id == *id).cloned();
         Ok(ids
@@ -106,14 +110,14 @@ impl RedisStore {
             .collect())
     }
 
-    fn reading_owed(&self, keys: &Keys) -> Cmd {
+    fn owed_command(&self, keys: &HashTagKeys) -> Cmd {
         let names = ["owed", "rows", "waiting", "replaced"].map(|name| keys.key(name));
-        self.wire.scripts.owed.call(&names)
+        self.dispatcher.scripts.owed.call(&names)
     }
 }
 
 /// Parses a script's reply: the undelivered messages that it read, and how many it left unread.
-fn read(answer: Value) -> Result<(Vec<Row>, usize), StoreError> {
+fn read(answer: Value) -> Result<(Vec<MessageRow>, usize), StoreError> {
     let [rows, left] = reply::exactly(reply::list(answer)?)?;
     let rows = reply::list(rows)?.into_iter();
     let rows = rows.filter_map(|row| read_row(row).transpose());
@@ -121,7 +125,7 @@ fn read(answer: Value) -> Result<(Vec<Row>, usize), StoreError> {
     Ok((rows.collect::<Result<_, _>>()?, left))
 }
 
-fn read_row(row: Value) -> Result<Option<Row>, StoreError> {
+fn read_row(row: Value) -> Result<Option<MessageRow>, StoreError> {
     let [id, record, instead, archived] = reply::exactly(reply::list(row)?)?;
     let id = place::id(&reply::text(id)?)?;
     let Some(record) = reply::maybe_bytes(record)? else {
@@ -129,5 +133,5 @@ fn read_row(row: Value) -> Result<Option<Row>, StoreError> {
         return Ok(None);
     };
     let (instead, archived) = (reply::maybe_bytes(instead)?, reply::int(&archived)? == 1);
-    Ok(StoredRow::read(&record)?.row(id.order(), archived, true, instead))
+    Ok(RedisMessageRow::read(&record)?.row(id.order(), archived, true, instead))
 }

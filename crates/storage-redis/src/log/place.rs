@@ -3,7 +3,7 @@
 use data_encoding::HEXLOWER;
 use rookery_stanza::{BareJid, Jid};
 use rookery_storage::StoreError;
-use rookery_storage::message_log::{Origin, RowId};
+use rookery_storage::message_log::{MessageIdDigest, RowId};
 use sha2::{Digest, Sha256};
 
 /// Number of low bits in a message id's sort key that count the messages within one millisecond.
@@ -13,7 +13,7 @@ const SEQUENCE_MASK: u64 = (1 << SEQUENCE_BITS) - 1;
 
 /// Converts a message id's sort key to a Redis stream id. The sequence part is offset by one, because Redis does not
 /// allow the id 0-0.
-pub(crate) fn in_stream(order: u64) -> String {
+pub(crate) fn stream_id(order: u64) -> String {
     format!("{}-{}", order >> SEQUENCE_BITS, (order & SEQUENCE_MASK) + 1)
 }
 
@@ -28,48 +28,50 @@ pub(crate) fn order(place: &str) -> Result<u64, StoreError> {
 }
 
 /// Prefix of an index entry: a digest of the correspondent's bare JID.
-pub(crate) fn of_correspondent(with: &BareJid) -> String {
+pub(crate) fn bare_jid_digest(with: &BareJid) -> String {
     digest::<8>(with.as_str())
 }
 
 /// A digest of the correspondent's full JID.
-pub(crate) fn of_resource(with: &Jid) -> String {
+pub(crate) fn full_jid_digest(with: &Jid) -> String {
     digest::<4>(with.as_str())
 }
 
 /// Suffix of an index entry: the digest of the full JID, then that of the sender's message id.
-pub(crate) fn ending(with: &Jid, origin: Option<Origin>) -> String {
+pub(crate) fn index_entry_suffix(with: &Jid, origin: Option<MessageIdDigest>) -> String {
     let origin = origin.map_or_else(|| "-".to_owned(), |origin| format!("{:08x}", origin.bits()));
-    format!("{}{origin}", of_resource(with))
+    format!("{}{origin}", full_jid_digest(with))
 }
 
 /// Encodes a message's entry in the correspondent index.
-pub(crate) fn in_index(with: &Jid, order: u64, origin: Option<Origin>) -> String {
+pub(crate) fn index_entry(with: &Jid, order: u64, origin: Option<MessageIdDigest>) -> String {
     format!(
         "{}{order:016x}{}",
-        of_correspondent(&with.bare()),
-        ending(with, origin)
+        bare_jid_digest(&with.bare()),
+        index_entry_suffix(with, origin)
     )
 }
 
 /// A parsed entry of the correspondent index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct IndexEntry<'a> {
+pub(crate) struct CorrespondentIndexEntry<'a> {
     pub(crate) order: u64,
     pub(crate) resource: &'a str,
-    pub(crate) origin: Option<Origin>,
+    pub(crate) origin: Option<MessageIdDigest>,
 }
 
-// === impl IndexEntry ===
+// === impl CorrespondentIndexEntry ===
 
-impl<'a> IndexEntry<'a> {
+impl<'a> CorrespondentIndexEntry<'a> {
     /// Parses an entry of the correspondent index.
     pub(crate) fn read(entry: &'a str) -> Result<Self, StoreError> {
         let read = || {
             let order = u64::from_str_radix(entry.get(16..32)?, 16).ok()?;
             let origin = match entry.get(40..)? {
                 "-" => None,
-                bits => Some(Origin::from_bits(u32::from_str_radix(bits, 16).ok()?)),
+                bits => Some(MessageIdDigest::from_bits(
+                    u32::from_str_radix(bits, 16).ok()?,
+                )),
             };
             Some(Self {
                 order,
@@ -107,9 +109,9 @@ mod tests {
             1_700_000_000_000 << SEQUENCE_BITS,
             (1 << 62) + SEQUENCE_MASK,
         ] {
-            assert_eq!(order(&in_stream(number)), Ok(number));
+            assert_eq!(order(&stream_id(number)), Ok(number));
         }
-        assert_eq!(in_stream(0), "0-1");
+        assert_eq!(stream_id(0), "0-1");
         for text in ["", "1", "1-0", "a-1", "1-a"] {
             assert!(order(text).is_err(), "{text:?}");
         }
@@ -118,18 +120,18 @@ mod tests {
     #[test]
     fn index_entries_round_trip() {
         let with = Jid::parse("juliet@capulet.example/balcony").unwrap();
-        for origin in [None, Some(Origin::of("1"))] {
-            let entry = in_index(&with, 7, origin);
-            let resource = of_resource(&with);
+        for origin in [None, Some(MessageIdDigest::of("1"))] {
+            let entry = index_entry(&with, 7, origin);
+            let resource = full_jid_digest(&with);
             assert_eq!(
-                IndexEntry::read(&entry),
-                Ok(IndexEntry {
+                CorrespondentIndexEntry::read(&entry),
+                Ok(CorrespondentIndexEntry {
                     order: 7,
                     resource: &resource,
                     origin
                 })
             );
         }
-        assert!(IndexEntry::read("short").is_err());
+        assert!(CorrespondentIndexEntry::read("short").is_err());
     }
 }

@@ -5,11 +5,12 @@ use bytes::Bytes;
 use rookery_stanza::BareJid;
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
-    Appended, Batch, Filter, MessageLog, NewRow, Opened, PageQuery, Retention, Row, RowId, RowSet,
-    Scan, Span, Tail, Trimmed,
+    AppendOutcome, ArchiveFilter, ArchiveIdRange, ArchivePageQuery, MessageLog,
+    MessageLogOpenOutcome, MessageLogScan, MessageLogTail, MessageRetention, MessageRow,
+    MessageRowSet, NewMessageRow, RetentionOutcome, RowId, ScannedRows,
 };
 
-use crate::directory::{self, HostList};
+use crate::directory::{self, HostListKind};
 use crate::store::RedisStore;
 
 /// Maximum rows fetched by id in one call.
@@ -17,15 +18,19 @@ const MAX_IDS_PER_READ: usize = 32;
 
 #[async_trait]
 impl MessageLog for RedisStore {
-    async fn open(&self, account: &BareJid, epoch: u64) -> Result<Opened, StoreError> {
+    async fn open(
+        &self,
+        account: &BareJid,
+        epoch: u64,
+    ) -> Result<MessageLogOpenOutcome, StoreError> {
         self.open_log(account, epoch).await
     }
 
-    async fn tail(&self, account: &BareJid) -> Result<Tail, StoreError> {
+    async fn tail(&self, account: &BareJid) -> Result<MessageLogTail, StoreError> {
         self.log_tail(account).await
     }
 
-    async fn append(&self, rows: Vec<NewRow>) -> Result<Vec<Appended>, StoreError> {
+    async fn append(&self, rows: Vec<NewMessageRow>) -> Result<Vec<AppendOutcome>, StoreError> {
         self.append_all(&rows).await
     }
 
@@ -36,19 +41,19 @@ impl MessageLog for RedisStore {
     async fn scan(
         &self,
         account: &BareJid,
-        scan: Scan,
+        scan: MessageLogScan,
         limit: usize,
         bytes: usize,
-    ) -> Result<Batch, StoreError> {
+    ) -> Result<ScannedRows, StoreError> {
         match scan {
-            Scan::Owed { after } => self.scan_owed(account, after, limit, bytes).await,
-            Scan::Archive {
+            MessageLogScan::Owed { after } => self.scan_owed(account, after, limit, bytes).await,
+            MessageLogScan::Archive {
                 filter,
                 after,
                 before,
                 end,
             } => {
-                let query = PageQuery {
+                let query = ArchivePageQuery {
                     filter,
                     after,
                     before,
@@ -57,12 +62,12 @@ impl MessageLog for RedisStore {
                 };
                 self.scan_archive(account, &query).await
             }
-            Scan::Origin { with, origin } => {
+            MessageLogScan::Origin { with, origin } => {
                 let rows = self
                     .archive_by_origin(account, &with, origin, limit)
                     .await?;
                 let is_last = rows.len() < limit;
-                Ok(Batch { rows, is_last })
+                Ok(ScannedRows { rows, is_last })
             }
         }
     }
@@ -70,14 +75,14 @@ impl MessageLog for RedisStore {
     async fn get(
         &self,
         account: &BareJid,
-        set: RowSet,
+        set: MessageRowSet,
         ids: &[RowId],
         bytes: usize,
-    ) -> Result<Vec<Option<Row>>, StoreError> {
+    ) -> Result<Vec<Option<MessageRow>>, StoreError> {
         let ids = ids.get(..MAX_IDS_PER_READ).unwrap_or(ids);
         match set {
-            RowSet::Owed => self.owed_with(account, ids, bytes).await,
-            RowSet::Archived => self.archive_rows(account, ids, bytes).await,
+            MessageRowSet::Owed => self.read_owed_by_ids(account, ids, bytes).await,
+            MessageRowSet::Archived => self.archive_rows(account, ids, bytes).await,
         }
     }
 
@@ -88,13 +93,13 @@ impl MessageLog for RedisStore {
     async fn count(
         &self,
         account: &BareJid,
-        filter: Filter,
+        filter: ArchiveFilter,
         limit: usize,
     ) -> Result<usize, StoreError> {
         self.archive_count(account, &filter, limit).await
     }
 
-    async fn span(&self, account: &BareJid) -> Result<Option<Span>, StoreError> {
+    async fn span(&self, account: &BareJid) -> Result<Option<ArchiveIdRange>, StoreError> {
         self.archive_span(account).await
     }
 
@@ -110,19 +115,19 @@ impl MessageLog for RedisStore {
     async fn trim(
         &self,
         account: &BareJid,
-        retention: Retention,
+        retention: MessageRetention,
         limit: usize,
-    ) -> Result<Trimmed, StoreError> {
+    ) -> Result<RetentionOutcome, StoreError> {
         self.trim_log(account, retention, limit).await
     }
 
-    async fn logs(
+    async fn list_logs(
         &self,
         host: &str,
         after: Option<&str>,
         limit: usize,
     ) -> Result<Vec<BareJid>, StoreError> {
-        directory::page(&self.wire, HostList::Logs, host, after, limit).await
+        directory::page(&self.dispatcher, HostListKind::Logs, host, after, limit).await
     }
 
     async fn erase(&self, account: &BareJid) -> Result<(), StoreError> {

@@ -4,25 +4,27 @@ use bytes::Bytes;
 use prost::Message;
 use rookery_stanza::Jid;
 use rookery_storage::StoreError;
-use rookery_storage::message_log::{IngressId, NewRow, Origin, Purpose, Row, RowId};
-use rookery_storage::record::{Record, RecordError};
+use rookery_storage::message_log::{
+    IngressId, MessageIdDigest, MessageRow, NewMessageRow, RetentionReason, RowId,
+};
+use rookery_storage::record::{RecordError, VersionedRecord};
 
 /// Stored form of a message. The Redis keys that hold it determine whether it is archived and whether it awaits
 /// delivery.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct StoredRow {
+pub(crate) struct RedisMessageRow {
     pub(crate) salt: u64,
     pub(crate) ingress: IngressId,
     pub(crate) received: u64,
     pub(crate) with: Jid,
-    pub(crate) origin: Option<Origin>,
+    pub(crate) origin: Option<MessageIdDigest>,
     /// The resources that the message was routed to, if it was stored for delivery.
     pub(crate) routed: Option<Vec<String>>,
     pub(crate) payload: Bytes,
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct StoredMessage {
+struct MessageRowProto {
     #[prost(fixed64, tag = "1")]
     salt: u64,
     #[prost(fixed64, tag = "2")]
@@ -43,11 +45,11 @@ struct StoredMessage {
     payload: Bytes,
 }
 
-// === impl StoredRow ===
+// === impl RedisMessageRow ===
 
-impl StoredRow {
+impl RedisMessageRow {
     /// Builds the stored form of a message that is about to be appended.
-    pub(crate) fn of(row: &NewRow) -> Self {
+    pub(crate) fn of(row: &NewMessageRow) -> Self {
         let message = &row.message;
         Self {
             salt: row.id.salt(),
@@ -60,21 +62,21 @@ impl StoredRow {
         }
     }
 
-    /// Converts to a `Row`; `None` if the message is neither archived nor awaiting delivery.
+    /// Converts to a `MessageRow`; `None` if the message is neither archived nor awaiting delivery.
     pub(crate) fn row(
         self,
         order: u64,
         archived: bool,
         owed: bool,
         instead: Option<Vec<u8>>,
-    ) -> Option<Row> {
+    ) -> Option<MessageRow> {
         let routed = owed.then(|| self.routed.unwrap_or_default());
-        Some(Row {
+        Some(MessageRow {
             id: RowId::from_halves(order, self.salt),
             ingress: self.ingress,
             received: self.received,
             with: self.with,
-            purpose: Purpose::of(archived, routed)?,
+            purpose: RetentionReason::of(archived, routed)?,
             payload: instead.map_or(self.payload, Bytes::from),
         })
     }
@@ -85,18 +87,18 @@ impl StoredRow {
     }
 }
 
-impl Record for StoredRow {
+impl VersionedRecord for RedisMessageRow {
     const NAME: &'static str = "row of a message log";
     const VERSION: u32 = 1;
 
     fn encode_body(&self) -> Vec<u8> {
-        let message = StoredMessage {
+        let message = MessageRowProto {
             salt: self.salt,
             session: self.ingress.session,
             count: self.ingress.count,
             received: self.received,
             with: self.with.as_str().to_owned(),
-            origin: self.origin.map(Origin::bits),
+            origin: self.origin.map(MessageIdDigest::bits),
             owed: self.routed.is_some(),
             routed: self.routed.clone().unwrap_or_default(),
             payload: self.payload.clone(),
@@ -105,7 +107,7 @@ impl Record for StoredRow {
     }
 
     fn decode_body(body: &[u8]) -> Result<Self, RecordError> {
-        let message = StoredMessage::decode(body)?;
+        let message = MessageRowProto::decode(body)?;
         Ok(Self {
             salt: message.salt,
             ingress: IngressId {
@@ -115,7 +117,7 @@ impl Record for StoredRow {
             received: message.received,
             with: Jid::parse(&message.with)
                 .map_err(|_| RecordError::Field("the correspondent is not a JID"))?,
-            origin: message.origin.map(Origin::from_bits),
+            origin: message.origin.map(MessageIdDigest::from_bits),
             routed: message.owed.then_some(message.routed),
             payload: message.payload,
         })
@@ -128,7 +130,7 @@ mod tests {
 
     #[test]
     fn records_of_the_first_version_are_read() {
-        let stored = StoredRow {
+        let stored = RedisMessageRow {
             salt: 1,
             ingress: IngressId {
                 session: 2,
@@ -136,15 +138,15 @@ mod tests {
             },
             received: 4,
             with: Jid::parse("a@b/c").unwrap(),
-            origin: Some(Origin::from_bits(5)),
+            origin: Some(MessageIdDigest::from_bits(5)),
             routed: Some(vec!["d".to_owned()]),
             payload: Bytes::from_static(b"e"),
         };
         let golden = b"\x08\x01\x12\x2a\x09\x01\0\0\0\0\0\0\0\x11\x02\0\0\0\0\0\0\0\x18\x03\x20\x04\x2a\x05a@b/c\x35\x05\0\0\0\x38\x01\x42\x01d\x4a\x01e";
-        assert_eq!(StoredRow::read(golden), Ok(stored.clone()));
+        assert_eq!(RedisMessageRow::read(golden), Ok(stored.clone()));
         assert_eq!(stored.to_record(), golden);
         assert!(matches!(
-            StoredRow::read(b"\x08\x02"),
+            RedisMessageRow::read(b"\x08\x02"),
             Err(StoreError::Corrupt(_))
         ));
     }

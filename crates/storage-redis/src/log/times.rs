@@ -7,40 +7,46 @@
 use redis::cmd;
 use rookery_stanza::BareJid;
 use rookery_storage::StoreError;
-use rookery_storage::message_log::{End, Filter, PAGE_BYTES, Retention, RowId};
+use rookery_storage::message_log::{ArchiveFilter, MessageRetention, PAGE_BYTES, PageStart, RowId};
 
-use super::archive::{ArchivedRow, OrderRange};
-use crate::keys::Keys;
+use super::archive::{ArchivedRow, RowOrderRange};
+use crate::keys::HashTagKeys;
 use crate::reply;
 use crate::store::RedisStore;
 
 impl RedisStore {
     /// The most by which the time in a message id is ahead of that message's receive time, in milliseconds; 0 if the
     /// filter has no time bounds.
-    pub(super) async fn ahead(&self, keys: &Keys, filter: &Filter) -> Result<u64, StoreError> {
+    pub(super) async fn max_id_lead(
+        &self,
+        keys: &HashTagKeys,
+        filter: &ArchiveFilter,
+    ) -> Result<u64, StoreError> {
         if filter.start.is_none() && filter.end.is_none() {
             return Ok(0);
         }
         let mut command = cmd("HGET");
         command.arg(keys.key("home")).arg("ahead");
-        reply::stored(reply::one(self.wire.read(keys, vec![command]).await?)?)
+        reply::stored_number(reply::one(
+            self.dispatcher.read(keys, vec![command]).await?,
+        )?)
     }
 
     /// Reads the archived messages that match `filter`, starting at `end`, up to `limit` and the page size. Also
     /// returns whether the result is complete.
-    pub(super) async fn matching(
+    pub(super) async fn read_matching(
         &self,
-        keys: &Keys,
-        filter: &Filter,
-        mut range: OrderRange,
-        end: End,
+        keys: &HashTagKeys,
+        filter: &ArchiveFilter,
+        mut range: RowOrderRange,
+        end: PageStart,
         limit: usize,
     ) -> Result<(Vec<ArchivedRow>, bool), StoreError> {
         let (mut page, mut bytes) = (Vec::new(), 0);
         while !range.is_empty() {
             // Read one extra message to find out whether there are more.
             let most = limit.saturating_sub(page.len()).saturating_add(1);
-            let some = Box::pin(self.between(keys, filter.with.as_ref(), range, end, most));
+            let some = Box::pin(self.read_range(keys, filter.with.as_ref(), range, end, most));
             let (some, complete) = some.await?;
             let Some(last) = some.last() else {
                 return Ok((page, complete));
@@ -66,18 +72,18 @@ impl RedisStore {
     /// Counts the matching messages in an id range, up to `limit`, by reading each one.
     pub(super) async fn count_matching(
         &self,
-        keys: &Keys,
-        filter: &Filter,
-        mut range: OrderRange,
+        keys: &HashTagKeys,
+        filter: &ArchiveFilter,
+        mut range: RowOrderRange,
         limit: usize,
     ) -> Result<usize, StoreError> {
         let mut count = 0;
         while count < limit {
-            let some = self.matching(keys, filter, range, End::Oldest, limit - count);
+            let some = self.read_matching(keys, filter, range, PageStart::Oldest, limit - count);
             let (some, complete) = some.await?;
             count += some.len();
             match some.last() {
-                Some(last) if !complete => range = range.beyond(last.order, End::Oldest),
+                Some(last) if !complete => range = range.beyond(last.order, PageStart::Oldest),
                 _ => break,
             }
         }
@@ -85,40 +91,42 @@ impl RedisStore {
     }
 
     /// Finds up to `limit` archived messages that have expired, and returns whether there are more.
-    pub(super) async fn too_old(
+    pub(super) async fn expired_archive_rows(
         &self,
-        keys: &Keys,
-        retention: Retention,
+        keys: &HashTagKeys,
+        retention: MessageRetention,
         ahead: u64,
         limit: usize,
     ) -> Result<(Vec<ArchivedRow>, bool), StoreError> {
-        let Some(end) = before(retention.now, retention.age) else {
+        let Some(end) = expiry_cutoff(retention.now, retention.max_archived_age) else {
             return Ok((Vec::new(), false));
         };
-        let filter = Filter {
+        let filter = ArchiveFilter {
             end: Some(end),
-            ..Filter::default()
+            ..ArchiveFilter::default()
         };
-        let range = OrderRange::with_lead(&filter, ahead);
-        let old = self.matching(keys, &filter, range, End::Oldest, limit);
+        let range = RowOrderRange::with_lead(&filter, ahead);
+        let old = self.read_matching(keys, &filter, range, PageStart::Oldest, limit);
         let (old, complete) = old.await?;
         Ok((old, !complete))
     }
 
     /// Finds the ids of up to `limit` undelivered messages that have expired.
-    pub(super) async fn owed_for_too_long(
+    pub(super) async fn expired_owed_rows(
         &self,
         account: &BareJid,
-        retention: Retention,
+        retention: MessageRetention,
         ahead: u64,
         limit: usize,
     ) -> Result<Vec<RowId>, StoreError> {
         let (mut found, mut after) = (Vec::new(), None);
-        let Some(end) = before(retention.now, retention.owed) else {
+        let Some(end) = expiry_cutoff(retention.now, retention.max_owed_age) else {
             return Ok(found);
         };
         while found.len() < limit {
-            let (some, _) = self.some_owed(account, after, limit, PAGE_BYTES).await?;
+            let (some, _) = self
+                .read_owed_page(account, after, limit, PAGE_BYTES)
+                .await?;
             let old = some.iter().filter(|row| row.received <= end);
             found.extend(old.map(|row| row.id));
             after = some.last().map(|row| row.id);
@@ -131,11 +139,11 @@ impl RedisStore {
 }
 
 /// The latest receive time at which a message is older than `age` at time `now`.
-fn before(now: u64, age: u64) -> Option<u64> {
+fn expiry_cutoff(now: u64, age: u64) -> Option<u64> {
     now.saturating_sub(age).checked_sub(1)
 }
 
 /// Whether a receive time is within the filter's bounds.
-fn was_received(filter: &Filter, then: u64) -> bool {
+fn was_received(filter: &ArchiveFilter, then: u64) -> bool {
     filter.start.is_none_or(|start| start <= then) && filter.end.is_none_or(|end| then <= end)
 }

@@ -1,7 +1,7 @@
 //! Tests of backup export from Redis and import into it.
 
 use rookery_storage::StoreError;
-use rookery_storage_redis::{Config, Durability, Mode};
+use rookery_storage_redis::{RedisConfig, RedisDurability, RedisTopology};
 use rookery_storage_suite::backup::{self, BackupPorts};
 
 use crate::servers::{RedisFixture, cluster};
@@ -25,12 +25,12 @@ async fn backup_and_restore_work_on_redis_cluster() -> Result<(), StoreError> {
     let servers = cluster(&[]).await;
     let urls = vec![servers[1].url()];
     let open = async |prefix: &str| {
-        let config = Config {
-            mode: Mode::Cluster,
+        let config = RedisConfig {
+            mode: RedisTopology::Cluster,
             urls: urls.clone(),
-            durability: Durability::Reply,
+            durability: RedisDurability::Reply,
             prefix: prefix.to_owned(),
-            ..Config::default()
+            ..RedisConfig::default()
         };
         RedisFixture::open(&config, Vec::new()).await
     };

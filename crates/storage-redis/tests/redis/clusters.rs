@@ -5,21 +5,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use redis::Value;
-use rookery_storage::message_log::LogReads as _;
+use rookery_storage::message_log::MessageLogPaging as _;
 use rookery_storage::{AccountStore, StoreError};
-use rookery_storage_redis::{Config, Durability, Mode};
+use rookery_storage_redis::{RedisConfig, RedisDurability, RedisTopology};
 use rookery_storage_suite as suite;
 use tokio::runtime::Handle;
 
 use crate::messages::{account, append, credentials, message, owed};
 use crate::servers::{RedisFixture, RedisProcess, cluster, replicated_cluster};
 
-fn config(servers: &[RedisProcess]) -> Config {
-    Config {
-        mode: Mode::Cluster,
+fn config(servers: &[RedisProcess]) -> RedisConfig {
+    RedisConfig {
+        mode: RedisTopology::Cluster,
         urls: vec![servers[2].url()],
-        durability: Durability::Reply,
-        ..Config::default()
+        durability: RedisDurability::Reply,
+        ..RedisConfig::default()
     }
 }
 
@@ -33,7 +33,7 @@ async fn conformance_cases_pass_on_redis_cluster() -> Result<(), StoreError> {
         ($($rule:path)+) => {$(
             // Each test case gets its own key prefix.
             let prefix = stringify!($rule).replace([':', ' '], "_");
-            let own = RedisFixture::open(&Config { prefix, ..config.clone() }, Vec::new()).await;
+            let own = RedisFixture::open(&RedisConfig { prefix, ..config.clone() }, Vec::new()).await;
             $rule(&*own).await?;
         )+};
     }
@@ -98,8 +98,8 @@ async fn appends_continue_during_a_slot_migration() {
 #[tokio::test(flavor = "multi_thread")]
 async fn appends_to_a_migrated_slot_wait_for_the_new_replica() {
     let servers = replicated_cluster().await;
-    let config = Config {
-        durability: Durability::Wait,
+    let config = RedisConfig {
+        durability: RedisDurability::Wait,
         wait_ms: NonZeroU32::new(300).unwrap(),
         patience_ms: NonZeroU32::new(60_000).unwrap(),
         ..config(&servers)
@@ -133,8 +133,8 @@ async fn appends_to_a_migrated_slot_wait_for_the_new_replica() {
 #[tokio::test(flavor = "multi_thread")]
 async fn writes_continue_when_the_slot_of_a_marker_key_migrates() {
     let servers = replicated_cluster().await;
-    let config = Config {
-        durability: Durability::Wait,
+    let config = RedisConfig {
+        durability: RedisDurability::Wait,
         ..config(&servers)
     };
     let fixture = RedisFixture::open(&config, servers).await;

@@ -1,20 +1,22 @@
 //! Tests that an operation on one record does not read the other records.
 
 use redis::Value;
-use rookery_storage::{AccountStore, DataStore, DataUpdate, DataWrite, Fence, Term};
+use rookery_storage::{
+    AccountStore, RecordStore, RecordUpdate, RecordWrite, SearchTerm, WriteFence,
+};
 
 use crate::messages::{account, credentials};
 use crate::servers::{RedisFixture, RedisProcess};
 
 const ROOM: &str = "cave@rooms.example";
 
-fn term(text: &str) -> Term {
+fn term(text: &str) -> SearchTerm {
     let text = format!("{text}.");
-    Term { field: "jid", text }
+    SearchTerm { field: "jid", text }
 }
 
-fn put(name: &str, text: &str) -> DataWrite {
-    DataWrite::Put {
+fn put(name: &str, text: &str) -> RecordWrite {
+    RecordWrite::Put {
         kind: "note",
         name: name.to_owned(),
         value: vec![0; 100],
@@ -42,12 +44,12 @@ async fn cost(records: usize) -> [u64; 2] {
         .unwrap();
     let update = |writes| {
         fixture.update_data(
-            DataUpdate {
+            RecordUpdate {
                 account: room.clone(),
                 writes,
                 limit: u64::MAX,
             },
-            Fence::NONE,
+            WriteFence::NONE,
         )
     };
     let names = (0..records).map(|number| number.to_string());
@@ -68,7 +70,7 @@ async fn cost(records: usize) -> [u64; 2] {
         );
         let found = fixture.find_data("rooms.example", "note", vec![term("changed")], 9);
         assert_eq!(found.await.unwrap().len(), 1);
-        update(vec![DataWrite::Remove { kind: "note", name }])
+        update(vec![RecordWrite::Remove { kind: "note", name }])
             .await
             .unwrap();
     }

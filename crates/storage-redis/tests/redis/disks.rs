@@ -1,9 +1,9 @@
-//! Tests that with `Durability::WaitAof` confirmed writes are on disk. They need a server that supports `WAITAOF`.
+//! Tests that with `RedisDurability::WaitAof` confirmed writes are on disk. They need a server that supports `WAITAOF`.
 
 use std::path::{Path, PathBuf};
 
 use redis::Value;
-use rookery_storage_redis::{Config, Durability};
+use rookery_storage_redis::{RedisConfig, RedisDurability};
 use rookery_testkit::Redis;
 
 use crate::messages::{account, append, message, owed};
@@ -29,10 +29,10 @@ async fn pair() -> Option<RedisFixture> {
     };
     let replica = RedisProcess::replica_of(&primary).await;
     replica.ask("CONFIG SET appendfsync always");
-    let config = Config {
+    let config = RedisConfig {
         urls: vec![primary.url()],
-        durability: Durability::WaitAof,
-        ..Config::default()
+        durability: RedisDurability::WaitAof,
+        ..RedisConfig::default()
     };
     let fixture = RedisFixture::open(&config, vec![primary, replica]).await;
     assert_eq!(fixture.health(), Ok(()));

@@ -2,19 +2,22 @@
 
 use redis::Value;
 use rookery_storage::message_log::MessageLog;
-use rookery_storage::{AccountStore, DataStore, DataUpdate, DataWrite, DataWritten, Fence, Term};
+use rookery_storage::{
+    AccountStore, RecordStore, RecordUpdate, RecordUpdateOutcome, RecordWrite, SearchTerm,
+    WriteFence,
+};
 
 use crate::messages::{account, append, credentials, message};
 use crate::servers::{RedisFixture, RedisProcess};
 
-fn update(text: &str, limit: u64) -> DataUpdate {
-    DataUpdate {
+fn update(text: &str, limit: u64) -> RecordUpdate {
+    RecordUpdate {
         account: account("romeo@montague.example"),
-        writes: vec![DataWrite::Put {
+        writes: vec![RecordWrite::Put {
             kind: "card",
             name: String::new(),
             value: text.as_bytes().to_vec(),
-            terms: vec![Term {
+            terms: vec![SearchTerm {
                 field: "first",
                 text: text.to_owned(),
             }],
@@ -56,14 +59,14 @@ async fn a_deleted_account_leaves_no_data_in_any_key() {
     fixture.create_accounts(new(romeo.clone())).await.unwrap();
     append(&*fixture.store, message(&romeo, 1)).await.unwrap();
     let written = fixture
-        .update_data(update("montecchi", u64::MAX), Fence::NONE)
+        .update_data(update("montecchi", u64::MAX), WriteFence::NONE)
         .await;
-    assert_eq!(written, Ok(DataWritten::Done));
+    assert_eq!(written, Ok(RecordUpdateOutcome::Done));
     // An update over the quota must not leave its search terms behind.
     let refused = fixture
-        .update_data(update("montecchi-verona", 1), Fence::NONE)
+        .update_data(update("montecchi-verona", 1), WriteFence::NONE)
         .await;
-    assert_eq!(refused, Ok(DataWritten::Full));
+    assert_eq!(refused, Ok(RecordUpdateOutcome::QuotaExceeded));
     let server = &fixture.servers[0];
     assert!(!dump(server).contains("verona"));
     assert!(dump(server).contains("montecchi"));
@@ -84,9 +87,9 @@ async fn an_interrupted_deletion_is_finished_by_a_retry() {
     let new = vec![(romeo.clone(), credentials())];
     fixture.create_accounts(new).await.unwrap();
     let written = fixture
-        .update_data(update("montecchi", u64::MAX), Fence::NONE)
+        .update_data(update("montecchi", u64::MAX), WriteFence::NONE)
         .await;
-    assert_eq!(written, Ok(DataWritten::Done));
+    assert_eq!(written, Ok(RecordUpdateOutcome::Done));
     // Simulate a deletion that stopped after its first step.
     let server = &fixture.servers[0];
     for name in ["account", "kinds", "data:card", "terms:card"] {

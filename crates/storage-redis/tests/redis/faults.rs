@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use rookery_storage::message_log::LogReads as _;
+use rookery_storage::message_log::MessageLogPaging as _;
 use rookery_storage::{AccountStore, StoreError};
-use rookery_storage_redis::{Config, Durability};
+use rookery_storage_redis::{RedisConfig, RedisDurability};
 use tokio::runtime::Handle;
 
 use crate::messages::{account, append, credentials, message, owed};
@@ -18,13 +18,13 @@ fn millis(count: u32) -> NonZeroU32 {
 }
 
 /// A primary with a replica, and a store that waits for it.
-async fn pair(change: impl FnOnce(&mut Config)) -> RedisFixture {
+async fn pair(change: impl FnOnce(&mut RedisConfig)) -> RedisFixture {
     let primary = RedisProcess::durable(&[]);
     let replica = RedisProcess::replica_of(&primary).await;
-    let mut config = Config {
+    let mut config = RedisConfig {
         urls: vec![primary.url()],
         wait_ms: millis(200),
-        ..Config::default()
+        ..RedisConfig::default()
     };
     change(&mut config);
     let fixture = RedisFixture::open(&config, vec![primary, replica]).await;
@@ -45,10 +45,10 @@ fn metric(fixture: &RedisFixture, name: &str) -> u64 {
 #[tokio::test(flavor = "multi_thread")]
 async fn killing_redis_during_appends_loses_and_duplicates_nothing() {
     let server = RedisProcess::durable(&[]);
-    let config = Config {
+    let config = RedisConfig {
         urls: vec![server.url()],
-        durability: Durability::Reply,
-        ..Config::default()
+        durability: RedisDurability::Reply,
+        ..RedisConfig::default()
     };
     let mut fixture = RedisFixture::open(&config, vec![server]).await;
     let romeo = account("romeo@montague.example");
@@ -162,12 +162,12 @@ async fn a_retry_on_a_new_connection_still_waits_for_replicas() {
 #[tokio::test(flavor = "multi_thread")]
 async fn commands_resent_after_a_timeout_take_effect_once() {
     let server = RedisProcess::start(&[]);
-    let config = Config {
+    let config = RedisConfig {
         urls: vec![server.url()],
-        durability: Durability::Reply,
+        durability: RedisDurability::Reply,
         response_timeout_ms: millis(200),
         connect_timeout_ms: millis(200),
-        ..Config::default()
+        ..RedisConfig::default()
     };
     let fixture = RedisFixture::open(&config, vec![server]).await;
     let (romeo, juliet) = (
@@ -191,7 +191,7 @@ async fn commands_resent_after_a_timeout_take_effect_once() {
     fixture.servers[0].signal("-CONT");
     let (appended, created) = work.await.unwrap();
     appended.unwrap();
-    assert_eq!(created, Ok(vec![rookery_storage::Created::New]));
+    assert_eq!(created, Ok(vec![rookery_storage::CreateOutcome::New]));
     assert_eq!(owed(&*fixture.store, &romeo).await, 2);
     assert!(fixture.delete_account(&juliet).await.unwrap());
 }
@@ -215,12 +215,12 @@ async fn a_reply_may_exceed_the_client_librarys_default_timeout() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_full_queue_delays_appends_and_rejects_other_writes() {
     let server = RedisProcess::start(&[]);
-    let config = Config {
+    let config = RedisConfig {
         urls: vec![server.url()],
-        durability: Durability::Reply,
+        durability: RedisDurability::Reply,
         queue: NonZeroUsize::new(4).unwrap(),
         batch: NonZeroUsize::new(1).unwrap(),
-        ..Config::default()
+        ..RedisConfig::default()
     };
     let fixture = RedisFixture::open(&config, vec![server]).await;
     let romeo = account("romeo@montague.example");

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use rookery_storage::message_log::{MessageLog, Opened};
+use rookery_storage::message_log::{MessageLog, MessageLogOpenOutcome};
 use rookery_storage::records::AccountRecords;
 use rookery_storage::{
-    AccountStore, DataStore, DataUpdate, DataWrite, DataWritten, Fence, RosterStore, RosterUpdate,
-    StoreError,
+    AccountStore, RecordStore, RecordUpdate, RecordUpdateOutcome, RecordWrite, RosterStore,
+    RosterUpdate, StoreError, WriteFence,
 };
 
 use rookery_storage_redis::RedisStore;
@@ -24,11 +24,11 @@ async fn a_fenced_home_changes_neither_records_nor_the_roster() {
         .unwrap();
     assert!(matches!(
         store.open(&romeo, 20).await.unwrap(),
-        Opened::Home(_)
+        MessageLogOpenOutcome::Home(_)
     ));
-    let records = || DataUpdate {
+    let records = || RecordUpdate {
         account: romeo.clone(),
-        writes: vec![DataWrite::Clear { kind: "card" }],
+        writes: vec![RecordWrite::Clear { kind: "card" }],
         limit: 1000,
     };
     let roster = || RosterUpdate {
@@ -37,20 +37,20 @@ async fn a_fenced_home_changes_neither_records_nor_the_roster() {
         floor: 0,
         writes: Vec::new(),
     };
-    for fence in [Fence::NONE, Fence::at(20), Fence::at(21)] {
+    for fence in [WriteFence::NONE, WriteFence::at(20), WriteFence::at(21)] {
         assert_eq!(
             store.update_data(records(), fence).await,
-            Ok(DataWritten::Done)
+            Ok(RecordUpdateOutcome::Done)
         );
         assert_eq!(store.update_roster(roster(), fence).await, Ok(true));
     }
-    let earlier = Fence::at(19);
+    let earlier = WriteFence::at(19);
     let refused = store.update_data(records(), earlier).await;
     assert_eq!(refused, Err(StoreError::Fenced));
     let refused = store.update_roster(roster(), earlier).await;
     assert_eq!(refused, Err(StoreError::Fenced));
     let kept = AccountRecords::new(Arc::<RedisStore>::clone(&store.store), 1000);
     let clear = |fence| kept.write(romeo.clone(), fence, records().writes);
-    assert_eq!(clear(Fence::at(20)).await, Ok(()));
+    assert_eq!(clear(WriteFence::at(20)).await, Ok(()));
     assert!(clear(earlier).await.is_err(), "a feature's write");
 }

@@ -2,7 +2,8 @@
 
 use redis::Value;
 use rookery_storage::message_log::{
-    End, Filter, LogReads as _, MessageLog, PageQuery, PageResult, Retention, Row, Trimmed,
+    ArchiveFilter, ArchivePageQuery, ArchivePageResult, MessageLog, MessageLogPaging as _,
+    MessageRetention, MessageRow, PageStart, RetentionOutcome,
 };
 use rookery_storage_suite::{AppendDrafts as _, Draft};
 
@@ -25,29 +26,29 @@ fn correspondent(count: u64) -> Draft {
     message(&account(names[usize::from(count % 2 == 1)]), count)
 }
 
-fn filter(count: u64) -> Filter {
-    Filter {
+fn filter(count: u64) -> ArchiveFilter {
+    ArchiveFilter {
         with: Some(correspondent(count).with),
-        ..Filter::default()
+        ..ArchiveFilter::default()
     }
 }
 
 /// The newest rows with the correspondent of message `count`.
-async fn newest(fixture: &RedisFixture, count: u64) -> Vec<Row> {
-    let query = PageQuery {
+async fn newest(fixture: &RedisFixture, count: u64) -> Vec<MessageRow> {
+    let query = ArchivePageQuery {
         filter: filter(count),
-        end: End::Newest,
+        end: PageStart::Newest,
         limit: 3,
-        ..PageQuery::default()
+        ..ArchivePageQuery::default()
     };
     let romeo = account("romeo@montague.example");
     match fixture.page(&romeo, query).await.unwrap() {
-        PageResult::Page(page) => page.rows,
-        PageResult::NoSuchRow(id) => panic!("{id}"),
+        ArchivePageResult::Page(page) => page.rows,
+        ArchivePageResult::NoSuchRow(id) => panic!("{id}"),
     }
 }
 
-fn received(rows: &[Row]) -> Vec<u64> {
+fn received(rows: &[MessageRow]) -> Vec<u64> {
     rows.iter().map(|row| row.received - START).collect()
 }
 
@@ -79,13 +80,13 @@ async fn rows_trimmed_before_indexing_never_enter_the_index() {
     }
     let replaced = fixture.replace(&romeo, ids[2], "<gone/>".into()).await;
     assert_eq!(replaced, Ok(true));
-    let retention = Retention {
-        rows: 2,
-        ..Retention::forever(START)
+    let retention = MessageRetention {
+        max_archived_rows: 2,
+        ..MessageRetention::forever(START)
     };
-    let trimmed = Trimmed {
+    let trimmed = RetentionOutcome {
         removed: 1,
-        ..Trimmed::default()
+        ..RetentionOutcome::default()
     };
     assert_eq!(fixture.trim(&romeo, retention, 250).await, Ok(trimmed));
     assert_eq!(fixture.count(&romeo, filter(0), 250).await, Ok(2));
@@ -93,9 +94,9 @@ async fn rows_trimmed_before_indexing_never_enter_the_index() {
     assert_eq!(received(&left), [2, 4]);
     assert_eq!(left[1].payload, "<gone/>");
     // A row that is trimmed after indexing leaves the index too.
-    let retention = Retention {
-        rows: 0,
-        ..Retention::forever(START)
+    let retention = MessageRetention {
+        max_archived_rows: 0,
+        ..MessageRetention::forever(START)
     };
     fixture.trim(&romeo, retention, 250).await.unwrap();
     assert_eq!(fixture.count(&romeo, filter(0), 250).await, Ok(0));

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::sync::OnceLock;
 
-use rookery_storage::message_log::{MessageLog, Opened};
+use rookery_storage::message_log::{MessageLog, MessageLogOpenOutcome};
 use rookery_testkit::Redis;
 
 use crate::messages::{START, account, append, message, owed};
@@ -69,10 +69,17 @@ async fn epochs_compare_correctly_in_a_danish_locale() {
     for epoch in epochs {
         for home in [epoch, epoch] {
             let opened = fixture.open(&romeo, home).await.unwrap();
-            assert!(matches!(opened, Opened::Home(_)), "{home:x}: {opened:?}");
+            assert!(
+                matches!(opened, MessageLogOpenOutcome::Home(_)),
+                "{home:x}: {opened:?}"
+            );
         }
         let opened = fixture.open(&romeo, before).await.unwrap();
-        assert_eq!(opened, Opened::Fenced { epoch }, "{before:x}");
+        assert_eq!(
+            opened,
+            MessageLogOpenOutcome::Fenced { epoch },
+            "{before:x}"
+        );
         before = epoch;
     }
 }

@@ -2,18 +2,18 @@
 
 use redis::Value;
 use rookery_storage::message_log::MessageLog;
-use rookery_storage_redis::{Config, Durability};
+use rookery_storage_redis::{RedisConfig, RedisDurability};
 
 use crate::messages::{account, append, message, owed};
 use crate::servers::{RedisFixture, RedisProcess};
 
-async fn open(server: RedisProcess, durability: Durability) -> RedisFixture {
-    let config = Config {
+async fn open(server: RedisProcess, durability: RedisDurability) -> RedisFixture {
+    let config = RedisConfig {
         urls: vec![server.url()],
         durability,
         patience_ms: std::num::NonZeroU32::new(1000).unwrap(),
         wait_ms: std::num::NonZeroU32::new(200).unwrap(),
-        ..Config::default()
+        ..RedisConfig::default()
     };
     RedisFixture::open(&config, vec![server]).await
 }
@@ -28,7 +28,7 @@ async fn a_server_without_role_and_wait_supports_only_reply_durability() {
         "WAIT",
         "",
     ];
-    let fixture = open(RedisProcess::start(&arguments), Durability::Reply).await;
+    let fixture = open(RedisProcess::start(&arguments), RedisDurability::Reply).await;
     assert_eq!(fixture.health(), Ok(()));
     let romeo = account("romeo@montague.example");
     append(&*fixture.store, message(&romeo, 1)).await.unwrap();
@@ -36,7 +36,7 @@ async fn a_server_without_role_and_wait_supports_only_reply_durability() {
 
     let server = RedisProcess::durable(&arguments);
     let replica = RedisProcess::replica_of(&server).await;
-    let fixture = open(server, Durability::Wait).await;
+    let fixture = open(server, RedisDurability::Wait).await;
     let error_text = fixture.health().unwrap_err().to_string();
     assert!(error_text.contains("Redis refuses WAIT"), "{error_text}");
     assert!(
@@ -54,7 +54,7 @@ async fn waitmemory_accepts_replica_confirmation_without_aof() {
     let server = RedisProcess::start(&[]);
     let mut replica = RedisProcess::replica_of(&server).await;
     let url = server.url();
-    let fixture = open(server, Durability::WaitMemory).await;
+    let fixture = open(server, RedisDurability::WaitMemory).await;
     assert_eq!(fixture.health(), Ok(()));
     let romeo = account("romeo@montague.example");
     append(&*fixture.store, message(&romeo, 1)).await.unwrap();
@@ -62,9 +62,9 @@ async fn waitmemory_accepts_replica_confirmation_without_aof() {
         replica.ask("XLEN rookery:{romeo@montague.example}:rows"),
         Value::Int(1)
     );
-    let config = Config {
+    let config = RedisConfig {
         urls: vec![url],
-        ..Config::default()
+        ..RedisConfig::default()
     };
     let strict = RedisFixture::open(&config, Vec::new()).await;
     let error_text = strict.health().unwrap_err().to_string();

@@ -2,9 +2,9 @@
 
 use rookery_stanza::BareJid;
 use rookery_storage::message_log::{
-    Appended, IngressId, LogReads as _, MessageLog, Purpose, RowId,
+    AppendOutcome, IngressId, MessageLog, MessageLogPaging as _, RetentionReason, RowId,
 };
-use rookery_storage::{Credentials, ScramKeys, StoreError};
+use rookery_storage::{ScramCredentials, ScramKeys, StoreError};
 use rookery_storage_suite::{AppendDrafts as _, Draft};
 
 /// Receive time of the first message, in milliseconds since the Unix epoch.
@@ -24,13 +24,13 @@ pub(crate) fn message(account: &BareJid, count: u64) -> Draft {
         account: account.clone(),
         epoch: 0,
         with: account.clone().into(),
-        purpose: Purpose::Both(Vec::new()),
+        purpose: RetentionReason::Both(Vec::new()),
     }
 }
 
 pub(crate) async fn append(log: &impl MessageLog, message: Draft) -> Result<RowId, StoreError> {
     match log.append_drafts(vec![message]).await?.as_slice() {
-        [Appended::At(id) | Appended::Repeat(id)] => Ok(*id),
+        [AppendOutcome::Stored(id) | AppendOutcome::Duplicate(id)] => Ok(*id),
         other => panic!("{other:?}"),
     }
 }
@@ -40,14 +40,14 @@ pub(crate) async fn owed(log: &impl MessageLog, account: &BareJid) -> usize {
     log.read_owed(account, None, 100_000).await.unwrap().len()
 }
 
-pub(crate) fn credentials() -> Credentials {
+pub(crate) fn credentials() -> ScramCredentials {
     let keys = ScramKeys {
         salt: vec![1],
         iterations: 1,
         stored_key: vec![2],
         server_key: vec![3],
     };
-    Credentials {
+    ScramCredentials {
         sha1: keys.clone(),
         sha256: keys.clone(),
         sha512: keys,

@@ -3,18 +3,18 @@
 use std::num::NonZeroU32;
 use std::time::Duration;
 
-use rookery_storage_redis::{Config, Durability, RedisStore};
-use rookery_telemetry::Registry;
+use rookery_storage_redis::{RedisConfig, RedisDurability, RedisStore};
+use rookery_telemetry::MetricRegistry;
 use tokio::runtime::Handle;
 
 use crate::servers::{RedisFixture, RedisProcess};
 
 /// The store's health error for a server started with `arguments`, after `change` to the configuration.
-async fn error_text(arguments: &[&str], change: impl FnOnce(&mut Config)) -> String {
+async fn error_text(arguments: &[&str], change: impl FnOnce(&mut RedisConfig)) -> String {
     let server = RedisProcess::start(arguments);
-    let mut config = Config {
+    let mut config = RedisConfig {
         urls: vec![server.url()],
-        ..Config::default()
+        ..RedisConfig::default()
     };
     change(&mut config);
     let fixture = RedisFixture::open(&config, vec![server]).await;
@@ -24,7 +24,10 @@ async fn error_text(arguments: &[&str], change: impl FnOnce(&mut Config)) -> Str
 #[tokio::test(flavor = "multi_thread")]
 async fn a_server_that_evicts_data_is_refused() {
     let arguments = ["--maxmemory", "100mb", "--maxmemory-policy", "allkeys-lru"];
-    let error_text = error_text(&arguments, |config| config.durability = Durability::Reply).await;
+    let error_text = error_text(&arguments, |config| {
+        config.durability = RedisDurability::Reply;
+    })
+    .await;
     assert!(
         error_text.contains("set maxmemory-policy noeviction"),
         "{error_text}"
@@ -45,7 +48,7 @@ async fn wait_durability_rejects_a_server_without_replicas_or_aof() {
 async fn waitaof_durability_rejects_appendfsync_everysec() {
     let arguments = ["--appendonly", "yes", "--appendfsync", "everysec"];
     let error_text = error_text(&arguments, |config| {
-        config.durability = Durability::WaitAof;
+        config.durability = RedisDurability::WaitAof;
         config.replicas = 0;
     });
     let error_text = error_text.await;
@@ -59,10 +62,10 @@ async fn waitaof_durability_rejects_appendfsync_everysec() {
 async fn redis_may_start_after_the_store_opens() {
     let mut server = RedisProcess::start(&[]);
     server.kill();
-    let config = Config {
+    let config = RedisConfig {
         urls: vec![server.url()],
-        durability: Durability::Reply,
-        ..Config::default()
+        durability: RedisDurability::Reply,
+        ..RedisConfig::default()
     };
     let mut fixture = RedisFixture::open(&config, vec![server]).await;
     let error_text = fixture.health().unwrap_err().to_string();
@@ -80,11 +83,11 @@ async fn redis_may_start_after_the_store_opens() {
 async fn a_replica_is_rejected_as_the_primary() {
     let primary = RedisProcess::durable(&[]);
     let replica = RedisProcess::replica_of(&primary).await;
-    let config = Config {
+    let config = RedisConfig {
         urls: vec![replica.url()],
-        durability: Durability::Reply,
+        durability: RedisDurability::Reply,
         connect_timeout_ms: NonZeroU32::new(5000).unwrap(),
-        ..Config::default()
+        ..RedisConfig::default()
     };
     let fixture = RedisFixture::open(&config, vec![primary, replica]).await;
     let error_text = fixture.health().unwrap_err().to_string();
@@ -93,10 +96,10 @@ async fn a_replica_is_rejected_as_the_primary() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn unusable_files_and_settings_fail_the_startup() {
-    let open = async |change: fn(&mut Config)| {
-        let mut config = Config::default();
+    let open = async |change: fn(&mut RedisConfig)| {
+        let mut config = RedisConfig::default();
         change(&mut config);
-        let opened = RedisStore::open(&config, Handle::current(), &Registry::new()).await;
+        let opened = RedisStore::open(&config, Handle::current(), &MetricRegistry::new()).await;
         opened.unwrap_err().to_string()
     };
     let error_text = open(|config| config.password_file = Some("/nowhere".into())).await;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
 
-use rookery_storage_redis::{Config, Durability};
+use rookery_storage_redis::{RedisConfig, RedisDurability};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
 
@@ -52,10 +52,10 @@ async fn after_failover(replicated: bool) -> (RedisFixture, FailoverProxy) {
     let former = RedisProcess::start(&[]);
     let next = RedisProcess::replica_of(&former).await;
     let proxy = FailoverProxy::start(&former).await;
-    let config = Config {
+    let config = RedisConfig {
         urls: vec![format!("redis://127.0.0.1:{}", proxy.port)],
-        durability: Durability::Reply,
-        ..Config::default()
+        durability: RedisDurability::Reply,
+        ..RedisConfig::default()
     };
     let fixture = RedisFixture::open(&config, vec![former, next]).await;
     assert_eq!(fixture.health(), Ok(()));
@@ -115,10 +115,10 @@ async fn unreplicated_rows_of_a_former_primary_are_written_again() {
 async fn a_read_only_client_notices_a_failover() {
     let (fixture, _proxy) = after_failover(true).await;
     let romeo = account("romeo@montague.example");
-    let config = Config {
+    let config = RedisConfig {
         urls: vec![fixture.servers[1].url()],
-        durability: Durability::Reply,
-        ..Config::default()
+        durability: RedisDurability::Reply,
+        ..RedisConfig::default()
     };
     let other = RedisFixture::open(&config, Vec::new()).await;
     append(&*other.store, message(&romeo, ROWS)).await.unwrap();

@@ -1,7 +1,8 @@
 //! Tests that queries read no more large rows from Redis than they need.
 
 use rookery_storage::message_log::{
-    Filter, LogReads as _, MessageLog, PAGE_BYTES, PageQuery, PageResult, Retention, Trimmed,
+    ArchiveFilter, ArchivePageQuery, ArchivePageResult, MessageLog, MessageLogPaging as _,
+    MessageRetention, PAGE_BYTES, RetentionOutcome,
 };
 
 use crate::messages::{START, account, append, message};
@@ -35,16 +36,16 @@ async fn paging_reads_one_page_and_count_and_trim_read_no_payloads() {
         assert!(grown < most, "{grown}");
     };
     for with in [None, Some(romeo.clone().into())] {
-        let filter = Filter {
+        let filter = ArchiveFilter {
             with,
-            ..Filter::default()
+            ..ArchiveFilter::default()
         };
-        let query = PageQuery {
+        let query = ArchivePageQuery {
             filter,
             limit: 250,
-            ..PageQuery::default()
+            ..ArchivePageQuery::default()
         };
-        let PageResult::Page(page) = fixture.page(&romeo, query).await.unwrap() else {
+        let ArchivePageResult::Page(page) = fixture.page(&romeo, query).await.unwrap() else {
             panic!()
         };
         assert_eq!((page.rows.len(), page.complete), (8, false));
@@ -52,13 +53,15 @@ async fn paging_reads_one_page_and_count_and_trim_read_no_payloads() {
     }
     assert_eq!(fixture.read_owed(&romeo, None, 250).await.unwrap().len(), 8);
     grew(PAGE_BYTES + little);
-    let some = Filter {
+    let some = ArchiveFilter {
         start: Some(START + 1),
-        ..Filter::default()
+        ..ArchiveFilter::default()
     };
     assert_eq!(fixture.count(&romeo, some, 250).await, Ok(39));
     grew(little);
-    let trimmed = fixture.trim(&romeo, Retention::forever(START), 250).await;
-    assert_eq!(trimmed, Ok(Trimmed::default()));
+    let trimmed = fixture
+        .trim(&romeo, MessageRetention::forever(START), 250)
+        .await;
+    assert_eq!(trimmed, Ok(RetentionOutcome::default()));
     grew(little);
 }

@@ -8,8 +8,10 @@ use std::time::Duration;
 
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use redis::Value;
-use rookery_storage_redis::{Config, Durability, Mode, RedisStore, Tls};
-use rookery_telemetry::Registry;
+use rookery_storage_redis::{
+    RedisConfig, RedisDurability, RedisStore, RedisTlsConfig, RedisTopology,
+};
+use rookery_telemetry::MetricRegistry;
 use tempfile::TempDir;
 use tokio::runtime::Handle;
 
@@ -20,15 +22,15 @@ use crate::servers::{RedisFixture, RedisProcess, free_port};
 const MINIMAL_ACL: &str = "ACL SETUSER rookery on >swordfish ~rookery:* resetchannels -@all +@read +@write +@scripting \
                       +@connection +@transaction -@dangerous +info +wait +select +asking";
 
-fn config(url: String, directory: &TempDir, password: &str) -> Config {
+fn config(url: String, directory: &TempDir, password: &str) -> RedisConfig {
     let file = directory.path().join("password");
     fs::write(&file, format!("{password}\n")).unwrap();
-    Config {
+    RedisConfig {
         urls: vec![url],
-        durability: Durability::Reply,
+        durability: RedisDurability::Reply,
         user: Some("rookery".to_owned()),
         password_file: Some(file),
-        ..Config::default()
+        ..RedisConfig::default()
     }
 }
 
@@ -43,7 +45,7 @@ async fn the_minimal_acl_is_sufficient() {
     for rights in [MINIMAL_ACL, &former] {
         let (server, directory) = (RedisProcess::start(&[]), tempfile::tempdir().unwrap());
         allow(&server, rights);
-        let config = Config {
+        let config = RedisConfig {
             database: 1,
             ..config(server.url(), &directory, "swordfish")
         };
@@ -132,7 +134,7 @@ async fn a_connection_refused_by_maxclients_is_retried() {
 }
 
 /// Creates a certificate authority and a certificate for `localhost`.
-fn certificates(directory: &TempDir) -> Tls {
+fn certificates(directory: &TempDir) -> RedisTlsConfig {
     let mut authority = CertificateParams::new(Vec::new()).unwrap();
     // Use a name other than the leaf's, or the leaf would look self-signed.
     authority
@@ -151,7 +153,7 @@ fn certificates(directory: &TempDir) -> Tls {
         fs::write(&path, text).unwrap();
         Some(path)
     };
-    Tls {
+    RedisTlsConfig {
         ca: file("ca.pem", issuer.pem()),
         certificate: file("certificate.pem", certificate.pem()),
         key: file("key.pem", key.serialize_pem()),
@@ -159,7 +161,7 @@ fn certificates(directory: &TempDir) -> Tls {
 }
 
 /// A TLS-only server with these certificates.
-fn server(tls: &Tls) -> (RedisProcess, String) {
+fn server(tls: &RedisTlsConfig) -> (RedisProcess, String) {
     let file = |path: &Option<std::path::PathBuf>| path.as_ref().unwrap().display().to_string();
     let port = free_port();
     let server = RedisProcess::start(&[
@@ -182,11 +184,11 @@ async fn the_store_connects_with_mutual_tls() {
     let directory = tempfile::tempdir().unwrap();
     let tls = certificates(&directory);
     let (server, url) = server(&tls);
-    let config = Config {
+    let config = RedisConfig {
         urls: vec![url],
-        durability: Durability::Reply,
+        durability: RedisDurability::Reply,
         tls,
-        ..Config::default()
+        ..RedisConfig::default()
     };
     let fixture = RedisFixture::open(&config, vec![server]).await;
     assert_eq!(fixture.health(), Ok(()));
@@ -199,12 +201,12 @@ async fn the_store_connects_with_mutual_tls() {
 async fn a_certificate_of_another_authority_is_refused() {
     let (directory, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let (server, url) = server(&certificates(&directory));
-    let config = Config {
-        mode: Mode::Standalone,
+    let config = RedisConfig {
+        mode: RedisTopology::Standalone,
         urls: vec![url],
-        durability: Durability::Reply,
+        durability: RedisDurability::Reply,
         tls: certificates(&other),
-        ..Config::default()
+        ..RedisConfig::default()
     };
     let fixture = RedisFixture::open(&config, vec![server]).await;
     let error_text = fixture.health().unwrap_err().to_string();
@@ -221,32 +223,32 @@ async fn an_invalid_pem_file_is_named_without_quoting_its_content() {
     for (key, tls) in [
         (
             "tls.key",
-            Tls {
+            RedisTlsConfig {
                 key: broken(),
                 ..good.clone()
             },
         ),
         (
             "tls.certificate",
-            Tls {
+            RedisTlsConfig {
                 certificate: broken(),
                 ..good.clone()
             },
         ),
         (
             "tls.ca",
-            Tls {
+            RedisTlsConfig {
                 ca: broken(),
                 ..good.clone()
             },
         ),
     ] {
-        let config = Config {
+        let config = RedisConfig {
             urls: vec!["rediss://localhost".to_owned()],
             tls,
-            ..Config::default()
+            ..RedisConfig::default()
         };
-        let opened = RedisStore::open(&config, Handle::current(), &Registry::new()).await;
+        let opened = RedisStore::open(&config, Handle::current(), &MetricRegistry::new()).await;
         let error_text = opened.unwrap_err().to_string();
         let (named, what) = error_text.split_once(" must have ").unwrap();
         assert!(

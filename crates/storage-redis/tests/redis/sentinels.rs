@@ -2,8 +2,8 @@
 
 use std::num::NonZeroU32;
 
-use rookery_storage::message_log::LogReads as _;
-use rookery_storage_redis::{Config, Mode};
+use rookery_storage::message_log::MessageLogPaging as _;
+use rookery_storage_redis::{RedisConfig, RedisTopology};
 
 use crate::messages::{account, append, message};
 use crate::servers::{RedisFixture, RedisProcess};
@@ -28,13 +28,13 @@ async fn confirmed_rows_survive_a_sentinel_failover() {
         .await;
     let mut gone = RedisProcess::start(&[]);
     gone.kill();
-    let config = Config {
-        mode: Mode::Sentinel,
+    let config = RedisConfig {
+        mode: RedisTopology::Sentinel,
         urls: vec![gone.url(), sentinel.url()],
         sentinel_master: "rookery".to_owned(),
         wait_ms: NonZeroU32::new(300).unwrap(),
         patience_ms: NonZeroU32::new(60_000).unwrap(),
-        ..Config::default()
+        ..RedisConfig::default()
     };
     let [first, second] = replicas;
     let mut fixture = RedisFixture::open(&config, vec![primary, first, second, sentinel]).await;
@@ -64,11 +64,11 @@ async fn confirmed_rows_survive_a_sentinel_failover() {
 async fn an_unknown_sentinel_master_name_is_reported() {
     let primary = RedisProcess::durable(&[]);
     let sentinel = RedisProcess::sentinel_of(&primary);
-    let config = Config {
-        mode: Mode::Sentinel,
+    let config = RedisConfig {
+        mode: RedisTopology::Sentinel,
         urls: vec![sentinel.url()],
         sentinel_master: "raven".to_owned(),
-        ..Config::default()
+        ..RedisConfig::default()
     };
     let fixture = RedisFixture::open(&config, vec![primary, sentinel]).await;
     let error_text = fixture.health().unwrap_err().to_string();

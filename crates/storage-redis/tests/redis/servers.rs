@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use redis::{Cmd, Value};
-use rookery_storage_redis::{Config, Durability, RedisStore};
-use rookery_telemetry::Registry;
+use rookery_storage_redis::{RedisConfig, RedisDurability, RedisStore};
+use rookery_telemetry::MetricRegistry;
 use rookery_testkit::Redis;
 use tempfile::TempDir;
 use tokio::runtime::Handle;
@@ -32,7 +32,7 @@ pub(crate) struct RedisProcess {
 /// A store and the Redis processes that it uses.
 pub(crate) struct RedisFixture {
     pub(crate) store: Arc<RedisStore>,
-    pub(crate) registry: Registry,
+    pub(crate) registry: MetricRegistry,
     pub(crate) servers: Vec<RedisProcess>,
 }
 
@@ -236,8 +236,8 @@ impl Drop for RedisProcess {
 
 impl RedisFixture {
     /// A store on these servers.
-    pub(crate) async fn open(config: &Config, servers: Vec<RedisProcess>) -> Self {
-        let registry = Registry::new();
+    pub(crate) async fn open(config: &RedisConfig, servers: Vec<RedisProcess>) -> Self {
+        let registry = MetricRegistry::new();
         let store = RedisStore::open(config, Handle::current(), &registry)
             .await
             .unwrap();
@@ -255,10 +255,10 @@ impl RedisFixture {
 
     /// A store on `server`, without waiting for replicas.
     pub(crate) async fn on(server: RedisProcess) -> Self {
-        let config = Config {
+        let config = RedisConfig {
             urls: vec![server.url()],
-            durability: Durability::Reply,
-            ..Config::default()
+            durability: RedisDurability::Reply,
+            ..RedisConfig::default()
         };
         Self::open(&config, vec![server]).await
     }

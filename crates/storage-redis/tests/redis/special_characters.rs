@@ -2,10 +2,12 @@
 
 use rookery_stanza::Jid;
 use rookery_storage::message_log::{
-    Filter, LogReads as _, MessageLog, PageQuery, PageResult, Purpose,
+    ArchiveFilter, ArchivePageQuery, ArchivePageResult, MessageLog, MessageLogPaging as _,
+    RetentionReason,
 };
 use rookery_storage::{
-    AccountStore, DataStore, DataUpdate, DataWrite, DataWritten, Datum, Fence, Term,
+    AccountRecord, AccountStore, RecordStore, RecordUpdate, RecordUpdateOutcome, RecordWrite,
+    SearchTerm, WriteFence,
 };
 
 use crate::messages::{account, append, credentials, message};
@@ -46,7 +48,7 @@ async fn accounts_with_special_characters_are_isolated_and_listed() {
     expected.sort();
     for list in [
         fixture.list_accounts("a.example", None, 100).await.unwrap(),
-        fixture.logs("a.example", None, 100).await.unwrap(),
+        fixture.list_logs("a.example", None, 100).await.unwrap(),
     ] {
         let listed: Vec<_> = list
             .iter()
@@ -55,7 +57,10 @@ async fn accounts_with_special_characters_are_isolated_and_listed() {
         assert_eq!(listed, expected);
     }
     for (before, after) in expected.iter().zip(&expected[1..]) {
-        let next = fixture.logs("a.example", Some(before), 1).await.unwrap();
+        let next = fixture
+            .list_logs("a.example", Some(before), 1)
+            .await
+            .unwrap();
         assert_eq!(next[0].local(), Some(after.as_str()));
     }
 }
@@ -76,18 +81,18 @@ async fn every_byte_of_a_row_survives() {
         let mut message = message(&romeo, nth);
         message.payload = payload.to_vec().into();
         message.with = Jid::parse("juliet@capulet.example/}{ \u{1F409} *").unwrap();
-        message.purpose = Purpose::Both(vec!["}{ \u{1F409}".to_owned(), String::new()]);
+        message.purpose = RetentionReason::Both(vec!["}{ \u{1F409}".to_owned(), String::new()]);
         append(&*fixture.store, message.clone()).await.unwrap();
         let with = Some(message.with.clone());
-        let query = PageQuery {
-            filter: Filter {
+        let query = ArchivePageQuery {
+            filter: ArchiveFilter {
                 with,
-                ..Filter::default()
+                ..ArchiveFilter::default()
             },
             limit: 100,
-            ..PageQuery::default()
+            ..ArchivePageQuery::default()
         };
-        let PageResult::Page(page) = fixture.page(&romeo, query).await.unwrap() else {
+        let ArchivePageResult::Page(page) = fixture.page(&romeo, query).await.unwrap() else {
             panic!()
         };
         let row = page.rows.last().unwrap();
@@ -109,13 +114,13 @@ async fn record_names_and_terms_may_contain_special_characters() {
     let odd = ["", "1 2", "\0", "a\0b\0c\0d", "\u{ffff}"];
     for name in odd.into_iter().chain(["(", "[", "-", "+"]) {
         let text = format!("{name}text");
-        let update = DataUpdate {
+        let update = RecordUpdate {
             account: romeo.clone(),
-            writes: vec![DataWrite::Put {
+            writes: vec![RecordWrite::Put {
                 kind: "note",
                 name: name.to_owned(),
                 value: name.as_bytes().to_vec(),
-                terms: vec![Term {
+                terms: vec![SearchTerm {
                     field: "first",
                     text: text.replace('\0', ""),
                 }],
@@ -123,10 +128,10 @@ async fn record_names_and_terms_may_contain_special_characters() {
             limit: u64::MAX,
         };
         assert_eq!(
-            fixture.update_data(update, Fence::NONE).await,
-            Ok(DataWritten::Done)
+            fixture.update_data(update, WriteFence::NONE).await,
+            Ok(RecordUpdateOutcome::Done)
         );
-        let datum = Datum {
+        let datum = AccountRecord {
             kind: "note".to_owned(),
             name: name.to_owned(),
             value: name.as_bytes().to_vec(),
@@ -135,7 +140,7 @@ async fn record_names_and_terms_may_contain_special_characters() {
             fixture.read_data(&romeo, "note", Some(name)).await,
             Ok(vec![datum.clone()])
         );
-        let terms = vec![Term {
+        let terms = vec![SearchTerm {
             field: "first",
             text: text.replace('\0', ""),
         }];

@@ -2,7 +2,8 @@
 
 use rookery_stanza::Jid;
 use rookery_storage::message_log::{
-    End, Filter, LogReads as _, MessageLog, Page, PageQuery, PageResult, Retention, Row,
+    ArchiveFilter, ArchivePageQuery, ArchivePageResult, ArchiveRowPage, MessageLog,
+    MessageLogPaging as _, MessageRetention, MessageRow, PageStart,
 };
 
 use crate::messages::{START, account, append, message, owed};
@@ -29,7 +30,7 @@ const TIMES: [u64; 14] = [
 ];
 
 /// Fills Romeo's archive with messages that alternate between Juliet and the Nurse.
-async fn fill(fixture: &RedisFixture) -> Vec<Row> {
+async fn fill(fixture: &RedisFixture) -> Vec<MessageRow> {
     let romeo = account("romeo@montague.example");
     let names = ["juliet@capulet.example", "nurse@capulet.example"];
     for (count, (time, with)) in (0..).zip(TIMES.into_iter().zip(names.into_iter().cycle())) {
@@ -38,27 +39,32 @@ async fn fill(fixture: &RedisFixture) -> Vec<Row> {
         message.with = Jid::parse(with).unwrap();
         append(&*fixture.store, message).await.unwrap();
     }
-    page(fixture, Filter::default(), End::Oldest, 100)
+    page(fixture, ArchiveFilter::default(), PageStart::Oldest, 100)
         .await
         .rows
 }
 
-async fn page(fixture: &RedisFixture, filter: Filter, end: End, limit: usize) -> Page {
-    let query = PageQuery {
+async fn page(
+    fixture: &RedisFixture,
+    filter: ArchiveFilter,
+    end: PageStart,
+    limit: usize,
+) -> ArchiveRowPage {
+    let query = ArchivePageQuery {
         filter,
         end,
         limit,
-        ..PageQuery::default()
+        ..ArchivePageQuery::default()
     };
     let romeo = account("romeo@montague.example");
     match fixture.page(&romeo, query).await.unwrap() {
-        PageResult::Page(page) => page,
-        PageResult::NoSuchRow(id) => panic!("{id}"),
+        ArchivePageResult::Page(page) => page,
+        ArchivePageResult::NoSuchRow(id) => panic!("{id}"),
     }
 }
 
 /// All combinations of several start and end times, with and without a correspondent.
-fn filters() -> impl Iterator<Item = Filter> {
+fn filters() -> impl Iterator<Item = ArchiveFilter> {
     let times = [
         None,
         Some(0),
@@ -70,7 +76,7 @@ fn filters() -> impl Iterator<Item = Filter> {
     let times = times.map(|time| time.map(|time| START + time));
     let withs = [None, Some(Jid::parse("nurse@capulet.example").unwrap())];
     let filters = withs.into_iter().flat_map(move |with| {
-        let with = move |start, end| Filter {
+        let with = move |start, end| ArchiveFilter {
             with: with.clone(),
             start,
             end,
@@ -81,7 +87,7 @@ fn filters() -> impl Iterator<Item = Filter> {
     filters.collect::<Vec<_>>().into_iter()
 }
 
-fn matches(filter: &Filter, row: &Row) -> bool {
+fn matches(filter: &ArchiveFilter, row: &MessageRow) -> bool {
     filter.matches(&row.with)
         && filter.start.is_none_or(|start| start <= row.received)
         && filter.end.is_none_or(|end| row.received <= end)
@@ -93,16 +99,16 @@ async fn pages_and_counts_filter_by_receive_time() {
     let (romeo, all) = (account("romeo@montague.example"), fill(&fixture).await);
     assert!(all.is_sorted_by_key(|row| row.id));
     for filter in filters() {
-        let expected: Vec<Row> = all
+        let expected: Vec<MessageRow> = all
             .iter()
             .filter(|row| matches(&filter, row))
             .cloned()
             .collect();
         for limit in [0, 1, 3, expected.len(), 100] {
             let some = limit.min(expected.len());
-            let oldest = page(&fixture, filter.clone(), End::Oldest, limit).await;
+            let oldest = page(&fixture, filter.clone(), PageStart::Oldest, limit).await;
             assert_eq!(oldest.rows, expected[..some], "{filter:?}");
-            let newest = page(&fixture, filter.clone(), End::Newest, limit).await;
+            let newest = page(&fixture, filter.clone(), PageStart::Newest, limit).await;
             assert_eq!(newest.rows, expected[expected.len() - some..], "{filter:?}");
             let complete = some == expected.len();
             assert_eq!(
@@ -120,22 +126,22 @@ async fn pages_and_counts_filter_by_receive_time() {
 async fn retention_uses_the_receive_time() {
     let fixture = RedisFixture::standalone().await;
     let (romeo, all) = (account("romeo@montague.example"), fill(&fixture).await);
-    let retention = Retention {
+    let retention = MessageRetention {
         now: START + 2 * HOUR,
-        age: HOUR,
-        owed: HOUR + HOUR / 2,
-        ..Retention::forever(0)
+        max_archived_age: HOUR,
+        max_owed_age: HOUR + HOUR / 2,
+        ..MessageRetention::forever(0)
     };
     let (mut removed, mut more) = (0, true);
     while more {
         let trimmed = fixture.trim(&romeo, retention, 3).await.unwrap();
-        (removed, more) = (removed + trimmed.removed, trimmed.more);
+        (removed, more) = (removed + trimmed.removed, trimmed.has_more);
     }
     let stay = |after: u64| {
         let stay = all.iter().filter(move |row| row.received >= START + after);
         stay.map(|row| row.id).collect::<Vec<_>>()
     };
-    let left = page(&fixture, Filter::default(), End::Oldest, 100)
+    let left = page(&fixture, ArchiveFilter::default(), PageStart::Oldest, 100)
         .await
         .rows;
     let left: Vec<_> = left.iter().map(|row| row.id).collect();

@@ -9,8 +9,8 @@ use super::{
 use crate::{AppendDrafts as _, Draft};
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
-    Appended, LogReads as _, LogWriter, MessageLog, NewRow, Opened, PageQuery, Purpose, Retention,
-    RowId, Tail,
+    AppendOutcome, ArchivePageQuery, MessageLog, MessageLogOpenOutcome, MessageLogPaging as _,
+    MessageLogTail, MessageRetention, NewMessageRow, RetentionReason, RowId, RowIdAssigner,
 };
 
 /// Every field and every payload byte is read back unchanged.
@@ -21,7 +21,10 @@ pub async fn appended_rows_are_read_back_unchanged(
     let routed = vec!["balcony".to_owned(), "ċhamber".to_owned()];
     let mut expected = Vec::new();
     for (mark, bytes) in (0..).zip([Vec::new(), vec![0], all]) {
-        for (nth, purpose) in (0..).zip([Purpose::Archive, Purpose::Both(routed.clone())]) {
+        for (nth, purpose) in (0..).zip([
+            RetentionReason::Archive,
+            RetentionReason::Both(routed.clone()),
+        ]) {
             let mut message = with_purpose(message(2 * mark + nth), &purpose);
             message.payload = Bytes::from(bytes.clone());
             message.ingress.session = u64::MAX;
@@ -29,9 +32,9 @@ pub async fn appended_rows_are_read_back_unchanged(
             expected.extend(row(&message, id));
         }
     }
-    let query = PageQuery {
+    let query = ArchivePageQuery {
         limit: 10,
-        ..PageQuery::default()
+        ..ArchivePageQuery::default()
     };
     assert_eq!(page(log, query).await?.rows, expected);
     Ok(())
@@ -62,16 +65,16 @@ pub async fn a_duplicate_append_returns_the_first_row_id(
         let mut again = message(mark);
         again.received += HOUR - 1000;
         let answer = log.append_drafts(vec![again]).await?;
-        assert_eq!(answer, [Appended::Repeat(*id)], "message {mark}");
+        assert_eq!(answer, [AppendOutcome::Duplicate(*id)], "message {mark}");
     }
     assert_eq!(archive(log).await?, ids);
     // Also within one batch. A message that fills a gap in the counts is not a duplicate.
     let (new, gap) = (message(4), message(3));
     let answers = log.append_drafts(vec![new.clone(), new, gap]).await?;
     let [
-        Appended::At(first),
-        Appended::Repeat(second),
-        Appended::At(_),
+        AppendOutcome::Stored(first),
+        AppendOutcome::Duplicate(second),
+        AppendOutcome::Stored(_),
     ] = answers.as_slice()
     else {
         return Err(StoreError::Corrupt(format!("{answers:?}")));
@@ -88,9 +91,10 @@ pub async fn a_duplicate_is_detected_after_its_row_is_removed(
     let id = add(log, message.clone()).await?;
     log.confirm(&romeo(), vec![id]).await?;
     let now = START + HOUR - 1000;
-    log.trim(&romeo(), Retention::forever(now), 100).await?;
+    log.trim(&romeo(), MessageRetention::forever(now), 100)
+        .await?;
     let answer = log.append_drafts(vec![message]).await?;
-    assert_eq!(answer, [Appended::Repeat(id)]);
+    assert_eq!(answer, [AppendOutcome::Duplicate(id)]);
     assert_eq!(all_owed(log).await?, [], "nothing is owed again");
     Ok(())
 }
@@ -131,9 +135,9 @@ pub async fn rows_of_one_request_go_to_several_logs(
         .append_drafts(vec![message(0), other.clone(), message(1)])
         .await?;
     let [
-        Appended::At(romeos),
-        Appended::At(juliets),
-        Appended::At(next),
+        AppendOutcome::Stored(romeos),
+        AppendOutcome::Stored(juliets),
+        AppendOutcome::Stored(next),
     ] = results[..]
     else {
         return Err(StoreError::Corrupt(format!("{results:?}")));
@@ -155,15 +159,15 @@ pub async fn append_results_are_in_row_order(log: &impl MessageLog) -> Result<()
         .await?;
     let [
         first,
-        Appended::Repeat(repeat),
-        Appended::Fenced { epoch: 0 },
+        AppendOutcome::Duplicate(repeat),
+        AppendOutcome::Fenced { epoch: 0 },
         last,
     ] = answers.as_slice()
     else {
         return Err(StoreError::Corrupt(format!("{answers:?}")));
     };
     assert_eq!(*repeat, id);
-    assert!(matches!((first, last), (Appended::At(a), Appended::At(b)) if a < b));
+    assert!(matches!((first, last), (AppendOutcome::Stored(a), AppendOutcome::Stored(b)) if a < b));
     Ok(())
 }
 
@@ -175,7 +179,11 @@ pub async fn appends_of_another_epoch_are_refused(log: &impl MessageLog) -> Resu
         let mut message = message(1);
         message.epoch = epoch;
         let answer = log.append_drafts(vec![message]).await?;
-        assert_eq!(answer, [Appended::Fenced { epoch: 5 }], "epoch {epoch}");
+        assert_eq!(
+            answer,
+            [AppendOutcome::Fenced { epoch: 5 }],
+            "epoch {epoch}"
+        );
     }
     assert_eq!(archive(log).await?, [first]);
     let mut message = message(1);
@@ -187,9 +195,12 @@ pub async fn appends_of_another_epoch_are_refused(log: &impl MessageLog) -> Resu
 
 /// The epoch of a log never decreases.
 pub async fn an_older_home_cannot_open_a_log(log: &impl MessageLog) -> Result<(), StoreError> {
-    let home = Opened::Home(Tail::default());
+    let home = MessageLogOpenOutcome::Home(MessageLogTail::default());
     assert_eq!(open(log, 5).await?, home);
-    assert_eq!(open(log, 4).await?, Opened::Fenced { epoch: 5 });
+    assert_eq!(
+        open(log, 4).await?,
+        MessageLogOpenOutcome::Fenced { epoch: 5 }
+    );
     assert_eq!(open(log, 5).await?, home, "the same home may reopen");
     assert_eq!(open(log, u64::MAX >> 1).await?, home);
     Ok(())
@@ -201,9 +212,15 @@ pub async fn opening_a_log_returns_its_tail(log: &impl MessageLog) -> Result<(),
     for mark in 0..4 {
         last = Some(add(log, with_purpose(message(mark), &owed())).await?);
     }
-    assert_eq!(open(log, 1).await?, Opened::Home(Tail { last, owed: 4 }));
+    assert_eq!(
+        open(log, 1).await?,
+        MessageLogOpenOutcome::Home(MessageLogTail { last, owed: 4 })
+    );
     log.confirm(&romeo(), last.into_iter().collect()).await?;
-    assert_eq!(open(log, 2).await?, Opened::Home(Tail { last, owed: 3 }));
+    assert_eq!(
+        open(log, 2).await?,
+        MessageLogOpenOutcome::Home(MessageLogTail { last, owed: 3 })
+    );
     Ok(())
 }
 
@@ -211,25 +228,25 @@ pub async fn opening_a_log_returns_its_tail(log: &impl MessageLog) -> Result<(),
 pub async fn the_tail_is_readable_without_opening_the_log(
     log: &impl MessageLog,
 ) -> Result<(), StoreError> {
-    assert_eq!(log.tail(&romeo()).await?, Tail::default());
-    assert_eq!(log.logs("montague.example", None, 10).await?, []);
+    assert_eq!(log.tail(&romeo()).await?, MessageLogTail::default());
+    assert_eq!(log.list_logs("montague.example", None, 10).await?, []);
     add(log, message(0)).await?;
     let first = add(log, with_purpose(message(1), &owed())).await?;
     let last = add(log, with_purpose(message(2), &owed())).await?;
-    let tail = |owed| Tail {
+    let tail = |owed| MessageLogTail {
         last: Some(last),
         owed,
     };
     assert_eq!(log.tail(&romeo()).await?, tail(2));
-    assert_eq!(log.tail(&juliet()).await?, Tail::default());
+    assert_eq!(log.tail(&juliet()).await?, MessageLogTail::default());
     log.confirm(&romeo(), vec![last]).await?;
     assert_eq!(log.tail(&romeo()).await?, tail(1));
     log.confirm(&romeo(), vec![first]).await?;
-    log.trim(&romeo(), Retention::forever(START + 2 * HOUR), 100)
+    log.trim(&romeo(), MessageRetention::forever(START + 2 * HOUR), 100)
         .await?;
     assert_eq!(log.tail(&romeo()).await?, tail(0));
     log.erase(&romeo()).await?;
-    assert_eq!(log.tail(&romeo()).await?, Tail::default());
+    assert_eq!(log.tail(&romeo()).await?, MessageLogTail::default());
     Ok(())
 }
 
@@ -239,7 +256,7 @@ pub async fn a_duplicate_changes_nothing(log: &impl MessageLog) -> Result<(), St
     let answer = log
         .append_drafts(vec![with_purpose(message(1), &owed())])
         .await?;
-    assert_eq!(answer, [Appended::Repeat(first)]);
+    assert_eq!(answer, [AppendOutcome::Duplicate(first)]);
     assert_eq!(all_owed(log).await?, []);
     Ok(())
 }
@@ -258,13 +275,16 @@ pub async fn a_row_is_refused_unless_its_id_is_above_the_last(
         (0, 0),
         (1, first + 1),
     ];
-    let rows = rows.map(|(mark, order)| NewRow {
+    let rows = rows.map(|(mark, order)| NewMessageRow {
         id: id(order),
-        ..message(mark).into_row(&mut LogWriter::default())
+        ..message(mark).into_row(&mut RowIdAssigner::default())
     });
-    let refused = Appended::OutOfOrder { last: id(first) };
-    let (at, repeat) = (Appended::At(id(first)), Appended::Repeat(id(first)));
-    let next = Appended::At(id(first + 1));
+    let refused = AppendOutcome::OutOfOrder { last: id(first) };
+    let (at, repeat) = (
+        AppendOutcome::Stored(id(first)),
+        AppendOutcome::Duplicate(id(first)),
+    );
+    let next = AppendOutcome::Stored(id(first + 1));
     let results = MessageLog::append(log, rows.into()).await?;
     assert_eq!(results, [at, refused, refused, refused, repeat, next]);
     assert_eq!(archive(log).await?, [id(first), id(first + 1)]);

@@ -4,7 +4,9 @@ use super::{
     add, all_owed, archive, fill, ids, message, owed, romeo, row, with_correspondent, with_purpose,
 };
 use rookery_storage::StoreError;
-use rookery_storage::message_log::{LogReads as _, MessageLog, PAGE_BYTES, Purpose, Row, RowId};
+use rookery_storage::message_log::{
+    MessageLog, MessageLogPaging as _, MessageRow, PAGE_BYTES, RetentionReason, RowId,
+};
 
 /// Owed rows are read oldest first, in pages.
 pub async fn owed_rows_are_read_in_order_and_in_pages(
@@ -12,7 +14,7 @@ pub async fn owed_rows_are_read_in_order_and_in_pages(
 ) -> Result<(), StoreError> {
     let mut expected = Vec::new();
     for mark in 0..5 {
-        let routed = Purpose::Both(vec![format!("resource {mark}")]);
+        let routed = RetentionReason::Both(vec![format!("resource {mark}")]);
         let waiting = with_purpose(message(2 * mark), &routed);
         let id = add(log, waiting.clone()).await?;
         expected.extend(row(&waiting, id));
@@ -20,7 +22,7 @@ pub async fn owed_rows_are_read_in_order_and_in_pages(
     }
     let mut read = Vec::new();
     for size in [2, 2, 1, 0] {
-        let after = read.last().map(|row: &Row| row.id);
+        let after = read.last().map(|row: &MessageRow| row.id);
         let page = log.read_owed(&romeo(), after, 2).await?;
         assert_eq!(page.len(), size);
         read.extend(page);
@@ -70,7 +72,7 @@ pub async fn a_confirmed_row_is_not_owed(log: &impl MessageLog) -> Result<(), St
 
 /// A confirmed row stays in the archive, with its new purpose.
 pub async fn a_confirmed_row_stays_in_the_archive(log: &impl MessageLog) -> Result<(), StoreError> {
-    let purpose = Purpose::Both(vec!["orchard".to_owned()]);
+    let purpose = RetentionReason::Both(vec!["orchard".to_owned()]);
     let id = add(log, with_purpose(message(0), &purpose)).await?;
     log.confirm(&romeo(), vec![id]).await?;
     assert_eq!(log.rows(&romeo(), vec![id]).await?, [row(&message(0), id)]);
@@ -106,7 +108,11 @@ pub async fn the_size_of_owed_rows_is_reported(log: &impl MessageLog) -> Result<
     let mut large = with_purpose(message(0), &owed());
     large.payload = vec![b'x'; 100_000].into();
     let first = add(log, large).await?;
-    add(log, with_purpose(message(1), &Purpose::Both(Vec::new()))).await?;
+    add(
+        log,
+        with_purpose(message(1), &RetentionReason::Both(Vec::new())),
+    )
+    .await?;
     add(log, message(2)).await?;
     let both = log.owed_bytes(&romeo()).await?;
     assert!((100_000..101_000).contains(&both), "{both}");
@@ -129,7 +135,7 @@ pub async fn owed_rows_are_listed_without_their_payloads(
         .await?;
     }
     let rows = log.read_owed(&romeo(), None, 10).await?;
-    let headers: Vec<_> = rows.into_iter().map(Row::into_header).collect();
+    let headers: Vec<_> = rows.into_iter().map(MessageRow::into_header).collect();
     assert_eq!(log.list_owed(&romeo(), None, 10).await?, headers);
     assert_eq!(
         log.list_owed(&romeo(), None, 1).await?,
@@ -147,7 +153,7 @@ pub async fn owed_rows_are_listed_without_their_payloads(
 pub async fn owed_rows_are_found_by_their_ids(log: &impl MessageLog) -> Result<(), StoreError> {
     let (waiting, both) = (
         with_purpose(message(0), &owed()),
-        with_purpose(message(1), &Purpose::Both(Vec::new())),
+        with_purpose(message(1), &RetentionReason::Both(Vec::new())),
     );
     let first = add(log, waiting.clone()).await?;
     let second = add(log, both.clone()).await?;

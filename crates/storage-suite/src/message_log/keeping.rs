@@ -7,14 +7,18 @@ use super::{
 use crate::{AppendDrafts as _, Draft};
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
-    Appended, LogReads as _, MessageLog, Opened, Purpose, Retention, RowId, Tail, Trimmed,
+    AppendOutcome, MessageLog, MessageLogOpenOutcome, MessageLogPaging as _, MessageLogTail,
+    MessageRetention, RetentionOutcome, RetentionReason, RowId,
 };
 
 /// A retraction (XEP-0424 §5) replaces only the payload, and only in one log.
 pub async fn a_tombstone_replaces_only_the_payload(
     log: &impl MessageLog,
 ) -> Result<(), StoreError> {
-    let mut original = with_purpose(message(0), &Purpose::Both(vec!["orchard".to_owned()]));
+    let mut original = with_purpose(
+        message(0),
+        &RetentionReason::Both(vec!["orchard".to_owned()]),
+    );
     let juliets = Draft {
         account: juliet(),
         ..message(0)
@@ -43,20 +47,20 @@ pub async fn retention_removes_rows_over_the_age_limit(
     log: &impl MessageLog,
 ) -> Result<(), StoreError> {
     let all = fill(log, 6).await?;
-    let retention = Retention {
-        age: HOUR,
-        ..Retention::forever(START + 4 + HOUR)
+    let retention = MessageRetention {
+        max_archived_age: HOUR,
+        ..MessageRetention::forever(START + 4 + HOUR)
     };
     let trimmed = log.trim(&romeo(), retention, 100).await?;
-    let expected = Trimmed {
+    let expected = RetentionOutcome {
         removed: 4,
-        ..Trimmed::default()
+        ..RetentionOutcome::default()
     };
     assert_eq!(trimmed, expected);
     let left: Vec<RowId> = all.iter().skip(4).copied().collect();
     assert_eq!(archive(log).await?, left);
     let again = log.trim(&romeo(), retention, 100).await?;
-    assert_eq!(again, Trimmed::default());
+    assert_eq!(again, RetentionOutcome::default());
     Ok(())
 }
 
@@ -66,15 +70,15 @@ pub async fn retention_removes_rows_over_the_row_limit(
 ) -> Result<(), StoreError> {
     let all = fill(log, 6).await?;
     add(log, with_purpose(message(6), &owed())).await?;
-    let retention = Retention {
-        rows: 2,
-        ..Retention::forever(START)
+    let retention = MessageRetention {
+        max_archived_rows: 2,
+        ..MessageRetention::forever(START)
     };
     assert_eq!(log.trim(&romeo(), retention, 100).await?.removed, 4);
     let left: Vec<RowId> = all.iter().skip(4).copied().collect();
     assert_eq!(archive(log).await?, left);
-    let none = Retention {
-        rows: 0,
+    let none = MessageRetention {
+        max_archived_rows: 0,
         ..retention
     };
     assert_eq!(log.trim(&romeo(), none, 100).await?.removed, 2);
@@ -86,20 +90,23 @@ pub async fn retention_removes_rows_over_the_row_limit(
 pub async fn a_row_trimmed_from_the_archive_stays_owed(
     log: &impl MessageLog,
 ) -> Result<(), StoreError> {
-    let both = Purpose::Both(vec!["orchard".to_owned()]);
+    let both = RetentionReason::Both(vec!["orchard".to_owned()]);
     let id = add(log, with_purpose(message(0), &both)).await?;
-    let retention = Retention {
-        age: HOUR,
-        rows: 0,
-        ..Retention::forever(START + 5 * HOUR)
+    let retention = MessageRetention {
+        max_archived_age: HOUR,
+        max_archived_rows: 0,
+        ..MessageRetention::forever(START + 5 * HOUR)
     };
-    let expected = Trimmed {
+    let expected = RetentionOutcome {
         removed: 1,
-        ..Trimmed::default()
+        ..RetentionOutcome::default()
     };
     assert_eq!(log.trim(&romeo(), retention, 100).await?, expected);
     assert_eq!(archive(log).await?, []);
-    let still = with_purpose(message(0), &Purpose::Delivery(vec!["orchard".to_owned()]));
+    let still = with_purpose(
+        message(0),
+        &RetentionReason::Delivery(vec!["orchard".to_owned()]),
+    );
     let read = log.read_owed(&romeo(), None, 10).await?;
     assert_eq!(read.first(), row(&still, id).as_ref());
     Ok(())
@@ -110,15 +117,19 @@ pub async fn an_expired_owed_row_is_counted_as_lost(
     log: &impl MessageLog,
 ) -> Result<(), StoreError> {
     add(log, with_purpose(message(0), &owed())).await?;
-    let both = add(log, with_purpose(message(1), &Purpose::Both(Vec::new()))).await?;
+    let both = add(
+        log,
+        with_purpose(message(1), &RetentionReason::Both(Vec::new())),
+    )
+    .await?;
     let young = add(log, with_purpose(message(10), &owed())).await?;
-    let retention = Retention {
-        owed: HOUR,
-        ..Retention::forever(START + 5 + HOUR)
+    let retention = MessageRetention {
+        max_owed_age: HOUR,
+        ..MessageRetention::forever(START + 5 + HOUR)
     };
-    let expected = Trimmed {
+    let expected = RetentionOutcome {
         lost: 1,
-        ..Trimmed::default()
+        ..RetentionOutcome::default()
     };
     assert_eq!(log.trim(&romeo(), retention, 100).await?, expected);
     assert_eq!(all_owed(log).await?, [young]);
@@ -131,26 +142,26 @@ pub async fn an_expired_owed_row_is_counted_as_lost(
 pub async fn a_row_that_is_still_in_the_archive_is_not_lost(
     log: &impl MessageLog,
 ) -> Result<(), StoreError> {
-    let both = Purpose::Both(Vec::new());
+    let both = RetentionReason::Both(Vec::new());
     add(log, with_purpose(message(0), &both)).await?;
-    let mut retention = Retention {
-        owed: HOUR,
-        ..Retention::forever(START + 2 * HOUR)
+    let mut retention = MessageRetention {
+        max_owed_age: HOUR,
+        ..MessageRetention::forever(START + 2 * HOUR)
     };
-    let nothing = Trimmed::default();
+    let nothing = RetentionOutcome::default();
     assert_eq!(log.trim(&romeo(), retention, 100).await?, nothing);
     assert_eq!(
         (all_owed(log).await?, archive(log).await?.len()),
         (vec![], 1)
     );
-    retention.age = HOUR;
-    let removed = Trimmed {
+    retention.max_archived_age = HOUR;
+    let removed = RetentionOutcome {
         removed: 1,
         ..nothing
     };
     assert_eq!(log.trim(&romeo(), retention, 100).await?, removed);
     add(log, with_purpose(message(1), &both)).await?;
-    let lost = Trimmed { lost: 1, ..removed };
+    let lost = RetentionOutcome { lost: 1, ..removed };
     assert_eq!(log.trim(&romeo(), retention, 100).await?, lost);
     Ok(())
 }
@@ -158,15 +169,15 @@ pub async fn a_row_that_is_still_in_the_archive_is_not_lost(
 /// Each step respects its limit and reports whether more remains.
 pub async fn retention_trims_in_bounded_steps(log: &impl MessageLog) -> Result<(), StoreError> {
     fill(log, 10).await?;
-    let retention = Retention {
-        rows: 1,
-        ..Retention::forever(START)
+    let retention = MessageRetention {
+        max_archived_rows: 1,
+        ..MessageRetention::forever(START)
     };
     let mut steps = Vec::new();
     loop {
         let step = log.trim(&romeo(), retention, 4).await?;
         steps.push(step.removed);
-        if !step.more {
+        if !step.has_more {
             break;
         }
     }
@@ -180,9 +191,9 @@ pub async fn row_ids_increase_after_all_rows_are_trimmed(
     log: &impl MessageLog,
 ) -> Result<(), StoreError> {
     let last = fill(log, 3).await?.last().copied();
-    let retention = Retention {
-        age: 0,
-        ..Retention::forever(START + 5 * HOUR)
+    let retention = MessageRetention {
+        max_archived_age: 0,
+        ..MessageRetention::forever(START + 5 * HOUR)
     };
     assert_eq!(log.trim(&romeo(), retention, 100).await?.removed, 3);
     let mut early = message(9);
@@ -201,11 +212,14 @@ pub async fn an_erased_log_is_gone(log: &impl MessageLog) -> Result<(), StoreErr
     assert_eq!(archive(log).await?, []);
     assert_eq!(all_owed(log).await?, []);
     assert_eq!(log.span(&romeo()).await?, None);
-    assert_eq!(log.logs("montague.example", None, 10).await?, []);
+    assert_eq!(log.list_logs("montague.example", None, 10).await?, []);
     let answer = log.append_drafts(vec![message(0)]).await?;
-    assert!(matches!(answer.as_slice(), [Appended::At(_)]), "{answer:?}");
+    assert!(
+        matches!(answer.as_slice(), [AppendOutcome::Stored(_)]),
+        "{answer:?}"
+    );
     assert_eq!(archive(log).await?.len(), 1);
-    let Opened::Home(Tail { owed: 0, .. }) = open(log, 1).await? else {
+    let MessageLogOpenOutcome::Home(MessageLogTail { owed: 0, .. }) = open(log, 1).await? else {
         return Err(StoreError::Corrupt("something is left".to_owned()));
     };
     Ok(())
@@ -221,7 +235,7 @@ pub async fn logs_are_listed_by_host_in_pages(log: &impl MessageLog) -> Result<(
     }
     log.open(&super::jid("d@a.example").bare(), 3).await?;
     let names = async |after, limit| -> Result<Vec<String>, StoreError> {
-        let logs = log.logs("a.example", after, limit).await?;
+        let logs = log.list_logs("a.example", after, limit).await?;
         Ok(logs.iter().map(ToString::to_string).collect())
     };
     assert_eq!(names(None, 2).await?, ["a@a.example", "b@a.example"]);

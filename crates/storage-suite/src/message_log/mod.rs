@@ -16,8 +16,9 @@ use rookery_stanza::{BareJid, Jid};
 use crate::{AppendDrafts as _, Draft};
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
-    Appended, Filter, IngressId, LogReads as _, MessageLog, Opened, Origin, Page, PageQuery,
-    PageResult, Purpose, Row, RowId,
+    AppendOutcome, ArchiveFilter, ArchivePageQuery, ArchivePageResult, ArchiveRowPage, IngressId,
+    MessageIdDigest, MessageLog, MessageLogOpenOutcome, MessageLogPaging as _, MessageRow,
+    RetentionReason, RowId,
 };
 
 /// Generates one `#[tokio::test]` for each message log test case.
@@ -112,12 +113,12 @@ fn message(mark: u64) -> Draft {
             count: mark,
         },
         received: START + mark,
-        origin: Some(Origin::of(&format!("message {mark}"))),
+        origin: Some(MessageIdDigest::of(&format!("message {mark}"))),
         payload: payload(mark),
         account: romeo(),
         epoch: 0,
         with: jid("juliet@capulet.example/balcony"),
-        purpose: Purpose::Archive,
+        purpose: RetentionReason::Archive,
     }
 }
 
@@ -126,7 +127,7 @@ fn payload(mark: u64) -> Bytes {
 }
 
 /// Sets the purpose of a draft.
-fn with_purpose(mut message: Draft, purpose: &Purpose) -> Draft {
+fn with_purpose(mut message: Draft, purpose: &RetentionReason) -> Draft {
     message.purpose = purpose.clone();
     message
 }
@@ -138,14 +139,14 @@ fn with_correspondent(mut message: Draft, with: &str) -> Draft {
 }
 
 /// Owed, but not routed to any resource.
-fn owed() -> Purpose {
-    Purpose::Delivery(Vec::new())
+fn owed() -> RetentionReason {
+    RetentionReason::Delivery(Vec::new())
 }
 
 /// The row that a message becomes, as a lookup by id returns it.
 #[expect(clippy::unnecessary_wraps, reason = "it is compared with lookups")]
-fn row(message: &Draft, id: RowId) -> Option<Row> {
-    Some(Row {
+fn row(message: &Draft, id: RowId) -> Option<MessageRow> {
+    Some(MessageRow {
         id,
         ingress: message.ingress,
         received: message.received,
@@ -158,7 +159,7 @@ fn row(message: &Draft, id: RowId) -> Option<Row> {
 /// Appends a new message, and returns the id of its row.
 async fn add(log: &impl MessageLog, message: Draft) -> Result<RowId, StoreError> {
     match log.append_drafts(vec![message]).await?[..] {
-        [Appended::At(id)] => Ok(id),
+        [AppendOutcome::Stored(id)] => Ok(id),
         ref other => Err(StoreError::Corrupt(format!("not appended: {other:?}"))),
     }
 }
@@ -173,26 +174,29 @@ async fn fill(log: &impl MessageLog, count: u64) -> Result<Vec<RowId>, StoreErro
 }
 
 /// A page of Romeo's archive.
-async fn page(log: &impl MessageLog, query: PageQuery) -> Result<Page, StoreError> {
+async fn page(
+    log: &impl MessageLog,
+    query: ArchivePageQuery,
+) -> Result<ArchiveRowPage, StoreError> {
     match log.page(&romeo(), query).await? {
-        PageResult::Page(page) => Ok(page),
-        PageResult::NoSuchRow(id) => Err(StoreError::Corrupt(format!("no row {id}"))),
+        ArchivePageResult::Page(page) => Ok(page),
+        ArchivePageResult::NoSuchRow(id) => Err(StoreError::Corrupt(format!("no row {id}"))),
     }
 }
 
 /// The ids of the rows in Romeo's archive that match `filter`.
-async fn matching(log: &impl MessageLog, filter: Filter) -> Result<Vec<RowId>, StoreError> {
-    let query = PageQuery {
+async fn matching(log: &impl MessageLog, filter: ArchiveFilter) -> Result<Vec<RowId>, StoreError> {
+    let query = ArchivePageQuery {
         filter,
         limit: 1000,
-        ..PageQuery::default()
+        ..ArchivePageQuery::default()
     };
     Ok(ids(&page(log, query).await?.rows))
 }
 
 /// The ids of all rows of Romeo's archive.
 async fn archive(log: &impl MessageLog) -> Result<Vec<RowId>, StoreError> {
-    matching(log, Filter::default()).await
+    matching(log, ArchiveFilter::default()).await
 }
 
 /// The ids of all rows that are owed to Romeo.
@@ -200,11 +204,11 @@ async fn all_owed(log: &impl MessageLog) -> Result<Vec<RowId>, StoreError> {
     Ok(ids(&log.read_owed(&romeo(), None, 1000).await?))
 }
 
-fn ids(rows: &[Row]) -> Vec<RowId> {
+fn ids(rows: &[MessageRow]) -> Vec<RowId> {
     rows.iter().map(|row| row.id).collect()
 }
 
 /// Opens Romeo's log.
-async fn open(log: &impl MessageLog, epoch: u64) -> Result<Opened, StoreError> {
+async fn open(log: &impl MessageLog, epoch: u64) -> Result<MessageLogOpenOutcome, StoreError> {
     log.open(&romeo(), epoch).await
 }

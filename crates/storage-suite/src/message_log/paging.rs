@@ -9,8 +9,8 @@ use super::{
 use crate::{AppendDrafts as _, Draft};
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
-    End, Filter, LogReads as _, MessageLog, Origin, PAGE_BYTES, PageQuery, PageResult, Purpose,
-    RowId, Span,
+    ArchiveFilter, ArchiveIdRange, ArchivePageQuery, ArchivePageResult, MessageIdDigest,
+    MessageLog, MessageLogPaging as _, PAGE_BYTES, PageStart, RetentionReason, RowId,
 };
 
 /// Paging from either end returns every row exactly once.
@@ -20,10 +20,10 @@ pub async fn paging_covers_the_archive_in_both_directions(
     let all = fill(log, 7).await?;
     let mut forward: Vec<RowId> = Vec::new();
     for (size, complete) in [(3, false), (3, false), (1, true)] {
-        let query = PageQuery {
+        let query = ArchivePageQuery {
             after: forward.last().copied(),
             limit: 3,
-            ..PageQuery::default()
+            ..ArchivePageQuery::default()
         };
         let page = page(log, query).await?;
         assert_eq!((page.rows.len(), page.complete), (size, complete));
@@ -33,11 +33,11 @@ pub async fn paging_covers_the_archive_in_both_directions(
 
     let mut backward: Vec<RowId> = Vec::new();
     for (size, complete) in [(3, false), (3, false), (1, true)] {
-        let query = PageQuery {
+        let query = ArchivePageQuery {
             before: backward.first().copied(),
-            end: End::Newest,
+            end: PageStart::Newest,
             limit: 3,
-            ..PageQuery::default()
+            ..ArchivePageQuery::default()
         };
         let page = page(log, query).await?;
         assert_eq!((page.rows.len(), page.complete), (size, complete));
@@ -55,28 +55,28 @@ pub async fn a_page_of_large_messages_has_fewer_rows(
         .map(|mark| {
             let mut message = message(mark);
             message.payload = vec![b'x'; PAGE_BYTES / 16 + 1].into();
-            message.purpose = Purpose::Both(Vec::new());
+            message.purpose = RetentionReason::Both(Vec::new());
             message
         })
         .collect();
     log.append_drafts(all).await?;
     let mut seen = 0;
-    for end in [End::Oldest, End::Newest] {
+    for end in [PageStart::Oldest, PageStart::Newest] {
         let (mut after, mut before) = (None, None);
         for (size, complete) in [(16, false), (16, false), (8, true)] {
-            let query = PageQuery {
+            let query = ArchivePageQuery {
                 after,
                 before,
                 end,
                 limit: 250,
-                ..PageQuery::default()
+                ..ArchivePageQuery::default()
             };
             let page = page(log, query).await?;
             assert_eq!((page.rows.len(), page.complete), (size, complete));
             seen += page.rows.len();
             match end {
-                End::Oldest => after = page.rows.last().map(|row| row.id),
-                End::Newest => before = page.rows.first().map(|row| row.id),
+                PageStart::Oldest => after = page.rows.last().map(|row| row.id),
+                PageStart::Newest => before = page.rows.first().map(|row| row.id),
             }
         }
     }
@@ -101,13 +101,13 @@ pub async fn a_page_stays_between_its_cursors(log: &impl MessageLog) -> Result<(
     let [first, second, third, fourth, .., last] = all.as_slice() else {
         return Err(StoreError::Corrupt("not six".to_owned()));
     };
-    for end in [End::Oldest, End::Newest] {
-        let between = |after: &RowId, before: &RowId, limit| PageQuery {
+    for end in [PageStart::Oldest, PageStart::Newest] {
+        let between = |after: &RowId, before: &RowId, limit| ArchivePageQuery {
             after: Some(*after),
             before: Some(*before),
             end,
             limit,
-            ..PageQuery::default()
+            ..ArchivePageQuery::default()
         };
         let found = page(log, between(first, fourth, 2)).await?;
         assert_eq!(ids(&found.rows), [*second, *third]);
@@ -129,17 +129,20 @@ pub async fn an_unknown_page_cursor_is_rejected(log: &impl MessageLog) -> Result
     for id in [RowId::next(None, START, 1), waiting] {
         let (after, before) = (Some(id), Some(id));
         let queries = [
-            PageQuery {
+            ArchivePageQuery {
                 after,
-                ..PageQuery::default()
+                ..ArchivePageQuery::default()
             },
-            PageQuery {
+            ArchivePageQuery {
                 before,
-                ..PageQuery::default()
+                ..ArchivePageQuery::default()
             },
         ];
         for query in queries {
-            assert_eq!(log.page(&romeo(), query).await?, PageResult::NoSuchRow(id));
+            assert_eq!(
+                log.page(&romeo(), query).await?,
+                ArchivePageResult::NoSuchRow(id)
+            );
         }
     }
     Ok(())
@@ -152,13 +155,13 @@ pub async fn a_row_id_with_the_wrong_salt_is_not_found(
     let id = add(log, message(0)).await?;
     let guessed = RowId::from_halves(id.order(), id.salt() ^ 1);
     assert_eq!(log.rows(&romeo(), vec![guessed]).await?, [None]);
-    let after = PageQuery {
+    let after = ArchivePageQuery {
         after: Some(guessed),
-        ..PageQuery::default()
+        ..ArchivePageQuery::default()
     };
     assert_eq!(
         log.page(&romeo(), after).await?,
-        PageResult::NoSuchRow(guessed)
+        ArchivePageResult::NoSuchRow(guessed)
     );
     assert!(!log.replace(&romeo(), guessed, "gone".into()).await?);
     Ok(())
@@ -200,11 +203,11 @@ pub async fn rows_are_found_by_correspondent(log: &impl MessageLog) -> Result<()
     ] {
         let filter = by(Some(jid(with)), None, None);
         assert_eq!(&matching(log, filter.clone()).await?, expected, "{with}");
-        let query = PageQuery {
+        let query = ArchivePageQuery {
             filter,
-            end: End::Newest,
+            end: PageStart::Newest,
             limit: 3,
-            ..PageQuery::default()
+            ..ArchivePageQuery::default()
         };
         let newest = expected.iter().skip(expected.len().saturating_sub(3));
         assert_eq!(
@@ -215,8 +218,8 @@ pub async fn rows_are_found_by_correspondent(log: &impl MessageLog) -> Result<()
     Ok(())
 }
 
-fn by(with: Option<Jid>, start: Option<u64>, end: Option<u64>) -> Filter {
-    Filter { with, start, end }
+fn by(with: Option<Jid>, start: Option<u64>, end: Option<u64>) -> ArchiveFilter {
+    ArchiveFilter { with, start, end }
 }
 
 /// Both time bounds are inclusive (XEP-0313 §4.1.2).
@@ -287,11 +290,11 @@ pub async fn time_filters_use_the_receive_time(log: &impl MessageLog) -> Result<
             );
             let count = log.count(&romeo(), filter.clone(), 100).await?;
             assert_eq!(count, expected.len(), "{filter:?}");
-            let query = PageQuery {
+            let query = ArchivePageQuery {
                 filter,
-                end: End::Newest,
+                end: PageStart::Newest,
                 limit: 2,
-                ..PageQuery::default()
+                ..ArchivePageQuery::default()
             };
             let newest = expected.iter().skip(expected.len().saturating_sub(2));
             let newest: Vec<RowId> = newest.copied().collect();
@@ -306,8 +309,8 @@ pub async fn rows_are_counted_up_to_a_limit(log: &impl MessageLog) -> Result<(),
     fill(log, 10).await?;
     add(log, with_purpose(message(10), &owed())).await?;
     let count = async |filter, limit| log.count(&romeo(), filter, limit).await;
-    assert_eq!(count(Filter::default(), 100).await?, 10);
-    assert_eq!(count(Filter::default(), 4).await?, 4);
+    assert_eq!(count(ArchiveFilter::default(), 100).await?, 10);
+    assert_eq!(count(ArchiveFilter::default(), 4).await?, 4);
     let juliet = by(
         Some(jid("juliet@capulet.example")),
         Some(START + 2),
@@ -340,7 +343,7 @@ pub async fn the_span_has_the_first_and_last_archived_ids(
     assert_eq!(log.span(&romeo()).await?, None);
     let all = fill(log, 1).await?;
     let first = all.first().copied();
-    let span = |first, last| Some(Span { first, last });
+    let span = |first, last| Some(ArchiveIdRange { first, last });
     assert_eq!(log.span(&romeo()).await?, first.and_then(|id| span(id, id)));
     let last = add(log, message(101)).await?;
     add(log, with_purpose(message(102), &owed())).await?;
@@ -356,7 +359,7 @@ pub async fn the_span_has_the_first_and_last_archived_ids(
 /// reuse an id.
 pub async fn rows_are_found_by_origin_id(log: &impl MessageLog) -> Result<(), StoreError> {
     let (juliet, nurse) = (super::juliet(), jid("nurse@capulet.example").bare());
-    let origin = Origin::of("message 1");
+    let origin = MessageIdDigest::of("message 1");
     let first = add(log, message(1)).await?;
     add(log, message(2)).await?;
     let mut again = with_correspondent(message(3), "juliet@capulet.example");
@@ -374,7 +377,7 @@ pub async fn rows_are_found_by_origin_id(log: &impl MessageLog) -> Result<(), St
     let found = log.by_origin(&romeo(), &juliet, origin, 1).await?;
     assert_eq!(ids(&found), [second]);
     assert_eq!(log.by_origin(&romeo(), &nurse, origin, 10).await?, []);
-    let unknown = Origin::of("message 9");
+    let unknown = MessageIdDigest::of("message 9");
     assert_eq!(log.by_origin(&romeo(), &juliet, unknown, 10).await?, []);
     assert_eq!(log.by_origin(&juliet, &romeo(), origin, 10).await?, []);
     Ok(())

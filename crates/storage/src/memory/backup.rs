@@ -3,10 +3,10 @@
 use async_trait::async_trait;
 use rookery_stanza::BareJid;
 
-use super::{Account, Key, MemoryStore, StoredRecord, datum};
-use crate::account::{AccountStore, Created};
-use crate::backup::{AccountCopy, DatumCopy, ExportAccounts, ImportAccounts};
-use crate::data::Term;
+use super::{AccountSortKey, MemoryAccount, MemoryStore, StoredRecord, datum};
+use crate::account::{AccountStore, CreateOutcome};
+use crate::backup::{AccountBackup, ExportAccounts, ImportAccounts, RecordBackup};
+use crate::data::SearchTerm;
 use crate::error::StoreError;
 
 #[async_trait]
@@ -27,38 +27,44 @@ impl ExportAccounts for MemoryStore {
         self.list_accounts(host, after, limit).await
     }
 
-    async fn account(&self, account: &BareJid) -> Result<Option<AccountCopy>, StoreError> {
+    async fn account(&self, account: &BareJid) -> Result<Option<AccountBackup>, StoreError> {
         let state = self.state()?;
-        Ok(state.accounts.get(&Key::of(account)).map(|account| {
-            let data = account.data.iter().map(|record| {
-                let terms = record.1.terms.iter();
-                let mut terms: Vec<_> = terms
-                    .map(|term| (term.field.to_owned(), term.text.clone()))
-                    .collect();
-                terms.sort_unstable();
-                terms.dedup();
-                let datum = datum(record);
-                DatumCopy { datum, terms }
-            });
-            AccountCopy {
-                account: account.jid.clone(),
-                entity: account.entity.clone(),
-                roster: account.roster(),
-                data: data.collect(),
-            }
-        }))
+        Ok(state
+            .accounts
+            .get(&AccountSortKey::of(account))
+            .map(|account| {
+                let data = account.data.iter().map(|record| {
+                    let terms = record.1.terms.iter();
+                    let mut terms: Vec<_> = terms
+                        .map(|term| (term.field.to_owned(), term.text.clone()))
+                        .collect();
+                    terms.sort_unstable();
+                    terms.dedup();
+                    let datum = datum(record);
+                    RecordBackup {
+                        record: datum,
+                        terms,
+                    }
+                });
+                AccountBackup {
+                    account: account.jid.clone(),
+                    entity: account.entity.clone(),
+                    roster: account.roster(),
+                    data: data.collect(),
+                }
+            }))
     }
 }
 
 #[async_trait]
 impl ImportAccounts for MemoryStore {
-    async fn put_account(&self, copy: AccountCopy) -> Result<Created, StoreError> {
+    async fn import_account(&self, copy: AccountBackup) -> Result<CreateOutcome, StoreError> {
         let mut state = self.state()?;
-        let key = Key::of(&copy.account);
+        let key = AccountSortKey::of(&copy.account);
         if state.accounts.contains_key(&key) {
-            return Ok(Created::Exists);
+            return Ok(CreateOutcome::Exists);
         }
-        let mut account = Account::new(copy.account, copy.entity);
+        let mut account = MemoryAccount::new(copy.account, copy.entity);
         let roster = copy.roster;
         (account.version, account.floor) = (roster.version, roster.floor);
         let items = roster.items.into_iter();
@@ -69,19 +75,24 @@ impl ImportAccounts for MemoryStore {
         account.data = copy
             .data
             .into_iter()
-            .map(|DatumCopy { datum, terms }| {
-                let term = |(field, text): (String, String)| Term {
-                    field: field.leak(),
-                    text,
-                };
-                let filed = StoredRecord {
-                    value: datum.value,
-                    terms: terms.into_iter().map(term).collect(),
-                };
-                ((&*datum.kind.leak(), datum.name), filed)
-            })
+            .map(
+                |RecordBackup {
+                     record: datum,
+                     terms,
+                 }| {
+                    let term = |(field, text): (String, String)| SearchTerm {
+                        field: field.leak(),
+                        text,
+                    };
+                    let filed = StoredRecord {
+                        value: datum.value,
+                        terms: terms.into_iter().map(term).collect(),
+                    };
+                    ((&*datum.kind.leak(), datum.name), filed)
+                },
+            )
             .collect();
         state.accounts.insert(key, account);
-        Ok(Created::New)
+        Ok(CreateOutcome::New)
     }
 }

@@ -10,25 +10,28 @@ use parking_lot::{Mutex, MutexGuard};
 use rookery_stanza::BareJid;
 use tokio::time::Instant;
 
-use crate::Fence;
-use crate::account::{AccountStore, Created};
+use crate::WriteFence;
+use crate::account::{AccountStore, CreateOutcome};
 use crate::claims::ClaimStore;
-use crate::credentials::Credentials;
-use crate::data::{AccountState, DataStore, DataUpdate, DataWrite, DataWritten, Datum, Term};
-use crate::entity::Entity;
+use crate::credentials::ScramCredentials;
+use crate::data::{
+    AccountRecord, RecordStore, RecordUpdate, RecordUpdateOutcome, RecordWrite, SearchTerm,
+    StoredAccountState,
+};
+use crate::entity::StoredEntityKind;
 use crate::error::StoreError;
-use crate::roster::{Roster, RosterItem, RosterStore, RosterUpdate, RosterWrite, Tombstone};
+use crate::roster::{Roster, RosterItem, RosterStore, RosterTombstone, RosterUpdate, RosterWrite};
 
 /// In-memory store for tests, with failure injection.
 #[derive(Debug, Default)]
 pub struct MemoryStore {
-    state: Mutex<State>,
+    state: Mutex<MemoryStoreState>,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct MemoryStoreState {
     failure: Option<StoreError>,
-    accounts: BTreeMap<Key, Account>,
+    accounts: BTreeMap<AccountSortKey, MemoryAccount>,
     claims: BTreeMap<String, String>,
     /// The value and expiry time of each announcement, by name.
     announcements: BTreeMap<String, (String, Instant)>,
@@ -36,30 +39,30 @@ struct State {
 
 /// Sort key of an account: host, then localpart.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Key {
+struct AccountSortKey {
     host: String,
     local: String,
 }
 
 #[derive(Debug)]
-struct Account {
+struct MemoryAccount {
     jid: BareJid,
-    entity: Entity,
+    entity: StoredEntityKind,
     version: u64,
     floor: u64,
     items: BTreeMap<BareJid, RosterItem>,
     tombstones: BTreeMap<BareJid, u64>,
-    data: Records,
+    data: RecordsByKindAndName,
 }
 
 /// The records of an account, by kind and name.
-type Records = BTreeMap<(&'static str, String), StoredRecord>;
+type RecordsByKindAndName = BTreeMap<(&'static str, String), StoredRecord>;
 
 /// A record's value and search terms.
 #[derive(Clone, Debug)]
 struct StoredRecord {
     value: Vec<u8>,
-    terms: Vec<Term>,
+    terms: Vec<SearchTerm>,
 }
 
 // === impl MemoryStore ===
@@ -71,11 +74,11 @@ impl MemoryStore {
     }
 
     /// Injects a failure: every later operation fails with this error and changes nothing. `None` clears the failure.
-    pub fn fail(&self, failure: Option<StoreError>) {
+    pub fn inject_failure(&self, failure: Option<StoreError>) {
         self.state.lock().failure = failure;
     }
 
-    fn state(&self) -> Result<MutexGuard<'_, State>, StoreError> {
+    fn state(&self) -> Result<MutexGuard<'_, MemoryStoreState>, StoreError> {
         let state = self.state.lock();
         match &state.failure {
             Some(failure) => Err(failure.clone()),
@@ -129,60 +132,67 @@ impl ClaimStore for MemoryStore {
 impl AccountStore for MemoryStore {
     async fn create_entities(
         &self,
-        entities: Vec<(BareJid, Entity)>,
-    ) -> Result<Vec<Created>, StoreError> {
+        entities: Vec<(BareJid, StoredEntityKind)>,
+    ) -> Result<Vec<CreateOutcome>, StoreError> {
         let mut state = self.state()?;
-        let create = |(jid, entity): (BareJid, Entity)| {
-            let key = Key::of(&jid);
+        let create = |(jid, entity): (BareJid, StoredEntityKind)| {
+            let key = AccountSortKey::of(&jid);
             if state.accounts.contains_key(&key) {
-                return Created::Exists;
+                return CreateOutcome::Exists;
             }
-            state.accounts.insert(key, Account::new(jid, entity));
-            Created::New
+            state.accounts.insert(key, MemoryAccount::new(jid, entity));
+            CreateOutcome::New
         };
         Ok(entities.into_iter().map(create).collect())
     }
 
-    async fn entity(&self, account: &BareJid) -> Result<Option<Entity>, StoreError> {
+    async fn entity(&self, account: &BareJid) -> Result<Option<StoredEntityKind>, StoreError> {
         let state = self.state()?;
         Ok(state
             .accounts
-            .get(&Key::of(account))
+            .get(&AccountSortKey::of(account))
             .map(|account| account.entity.clone()))
     }
 
     async fn set_credentials(
         &self,
         account: &BareJid,
-        credentials: Credentials,
+        credentials: ScramCredentials,
     ) -> Result<bool, StoreError> {
         let mut state = self.state()?;
-        let account = state.accounts.get_mut(&Key::of(account));
+        let account = state.accounts.get_mut(&AccountSortKey::of(account));
         Ok(account
-            .map(|account| account.entity = Entity::Account(credentials))
+            .map(|account| account.entity = StoredEntityKind::Account(credentials))
             .is_some())
     }
 
     async fn replace_credentials(
         &self,
         account: &BareJid,
-        before: Credentials,
-        after: Credentials,
+        before: ScramCredentials,
+        after: ScramCredentials,
     ) -> Result<bool, StoreError> {
         let mut state = self.state()?;
-        let account = state.accounts.get_mut(&Key::of(account));
+        let account = state.accounts.get_mut(&AccountSortKey::of(account));
         let found = account.filter(|account| account.entity.credentials() == Some(&before));
         Ok(found
-            .map(|account| account.entity = Entity::Account(after))
+            .map(|account| account.entity = StoredEntityKind::Account(after))
             .is_some())
     }
 
     async fn delete_account(&self, account: &BareJid) -> Result<bool, StoreError> {
-        Ok(self.state()?.accounts.remove(&Key::of(account)).is_some())
+        Ok(self
+            .state()?
+            .accounts
+            .remove(&AccountSortKey::of(account))
+            .is_some())
     }
 
     async fn account_exists(&self, account: &BareJid) -> Result<bool, StoreError> {
-        Ok(self.state()?.accounts.contains_key(&Key::of(account)))
+        Ok(self
+            .state()?
+            .accounts
+            .contains_key(&AccountSortKey::of(account)))
     }
 
     async fn list_accounts(
@@ -192,7 +202,7 @@ impl AccountStore for MemoryStore {
         limit: usize,
     ) -> Result<Vec<BareJid>, StoreError> {
         let state = self.state()?;
-        let start = Key {
+        let start = AccountSortKey {
             host: host.to_owned(),
             local: after.unwrap_or_default().to_owned(),
         };
@@ -208,9 +218,9 @@ impl AccountStore for MemoryStore {
 
 #[async_trait]
 impl RosterStore for MemoryStore {
-    async fn update_roster(&self, update: RosterUpdate, _: Fence) -> Result<bool, StoreError> {
+    async fn update_roster(&self, update: RosterUpdate, _: WriteFence) -> Result<bool, StoreError> {
         let mut state = self.state()?;
-        let account = state.accounts.get_mut(&Key::of(&update.account));
+        let account = state.accounts.get_mut(&AccountSortKey::of(&update.account));
         Ok(account
             .map(|account| account.update_roster(update))
             .is_some())
@@ -218,18 +228,18 @@ impl RosterStore for MemoryStore {
 }
 
 #[async_trait]
-impl DataStore for MemoryStore {
+impl RecordStore for MemoryStore {
     async fn load_account(
         &self,
         account: &BareJid,
         kinds: &[&'static str],
-    ) -> Result<Option<AccountState>, StoreError> {
+    ) -> Result<Option<StoredAccountState>, StoreError> {
         let state = self.state()?;
-        let Some(account) = state.accounts.get(&Key::of(account)) else {
+        let Some(account) = state.accounts.get(&AccountSortKey::of(account)) else {
             return Ok(None);
         };
         let records = account.data.iter();
-        Ok(Some(AccountState {
+        Ok(Some(StoredAccountState {
             roster: account.roster(),
             data: records
                 .filter(|((kind, _), _)| kinds.contains(kind))
@@ -243,9 +253,9 @@ impl DataStore for MemoryStore {
         account: &BareJid,
         kind: &'static str,
         name: Option<&str>,
-    ) -> Result<Vec<Datum>, StoreError> {
+    ) -> Result<Vec<AccountRecord>, StoreError> {
         let state = self.state()?;
-        let account = state.accounts.get(&Key::of(account));
+        let account = state.accounts.get(&AccountSortKey::of(account));
         let records = account.into_iter().flat_map(|account| &account.data);
         Ok(records
             .filter(|((of, named), _)| *of == kind && name.is_none_or(|name| name == named))
@@ -253,10 +263,14 @@ impl DataStore for MemoryStore {
             .collect())
     }
 
-    async fn update_data(&self, update: DataUpdate, _: Fence) -> Result<DataWritten, StoreError> {
+    async fn update_data(
+        &self,
+        update: RecordUpdate,
+        _: WriteFence,
+    ) -> Result<RecordUpdateOutcome, StoreError> {
         let mut state = self.state()?;
-        let Some(account) = state.accounts.get_mut(&Key::of(&update.account)) else {
-            return Ok(DataWritten::NoSuchAccount);
+        let Some(account) = state.accounts.get_mut(&AccountSortKey::of(&update.account)) else {
+            return Ok(RecordUpdateOutcome::NoSuchAccount);
         };
         Ok(account.update_data(update))
     }
@@ -265,9 +279,9 @@ impl DataStore for MemoryStore {
         &self,
         host: &str,
         kind: &'static str,
-        terms: Vec<Term>,
+        terms: Vec<SearchTerm>,
         limit: usize,
-    ) -> Result<Vec<(BareJid, Datum)>, StoreError> {
+    ) -> Result<Vec<(BareJid, AccountRecord)>, StoreError> {
         let state = self.state()?;
         let of_host = state.accounts.iter().filter(|(key, _)| key.host == host);
         let found = of_host.flat_map(|(_, account)| {
@@ -280,8 +294,8 @@ impl DataStore for MemoryStore {
     }
 }
 
-fn datum(((kind, name), record): (&(&'static str, String), &StoredRecord)) -> Datum {
-    Datum {
+fn datum(((kind, name), record): (&(&'static str, String), &StoredRecord)) -> AccountRecord {
+    AccountRecord {
         kind: (*kind).to_owned(),
         name: name.clone(),
         value: record.value.clone(),
@@ -291,8 +305,8 @@ fn datum(((kind, name), record): (&(&'static str, String), &StoredRecord)) -> Da
 // === impl StoredRecord ===
 
 impl StoredRecord {
-    fn has_all(&self, wanted: &[Term]) -> bool {
-        let has = |wanted: &Term| {
+    fn has_all(&self, wanted: &[SearchTerm]) -> bool {
+        let has = |wanted: &SearchTerm| {
             let mut terms = self.terms.iter();
             terms.any(|term| term.field == wanted.field && term.text.starts_with(&wanted.text))
         };
@@ -300,9 +314,9 @@ impl StoredRecord {
     }
 }
 
-// === impl Key ===
+// === impl AccountSortKey ===
 
-impl Key {
+impl AccountSortKey {
     fn of(account: &BareJid) -> Self {
         Self {
             host: account.domain().to_owned(),
@@ -311,10 +325,10 @@ impl Key {
     }
 }
 
-// === impl Account ===
+// === impl MemoryAccount ===
 
-impl Account {
-    fn new(jid: BareJid, entity: Entity) -> Self {
+impl MemoryAccount {
+    fn new(jid: BareJid, entity: StoredEntityKind) -> Self {
         Self {
             jid,
             entity,
@@ -327,11 +341,11 @@ impl Account {
     }
 
     fn roster(&self) -> Roster {
-        let tombstone = |(jid, &removed): (&BareJid, &u64)| Tombstone {
+        let tombstone = |(jid, &removed): (&BareJid, &u64)| RosterTombstone {
             jid: jid.clone(),
             removed,
         };
-        let mut tombstones: Vec<Tombstone> = self.tombstones.iter().map(tombstone).collect();
+        let mut tombstones: Vec<RosterTombstone> = self.tombstones.iter().map(tombstone).collect();
         tombstones.sort_by_key(|tombstone| tombstone.removed);
         Roster {
             version: self.version,
@@ -348,10 +362,10 @@ impl Account {
                     self.tombstones.remove(&item.jid);
                     self.items.insert(item.jid.clone(), item);
                 }
-                RosterWrite::Forget(jid) => {
+                RosterWrite::RemoveUnlisted(jid) => {
                     self.items.remove(&jid);
                 }
-                RosterWrite::Remove(Tombstone { jid, removed }) => {
+                RosterWrite::Remove(RosterTombstone { jid, removed }) => {
                     self.items.remove(&jid);
                     self.tombstones.insert(jid, removed);
                 }
@@ -363,12 +377,12 @@ impl Account {
             .retain(|_, removed| *removed >= update.floor);
     }
 
-    fn update_data(&mut self, update: DataUpdate) -> DataWritten {
+    fn update_data(&mut self, update: RecordUpdate) -> RecordUpdateOutcome {
         let before = size(&self.data);
         let mut data = self.data.clone();
         for write in update.writes {
             match write {
-                DataWrite::Put {
+                RecordWrite::Put {
                     kind,
                     name,
                     value,
@@ -376,23 +390,23 @@ impl Account {
                 } => {
                     data.insert((kind, name), StoredRecord { value, terms });
                 }
-                DataWrite::Remove { kind, name } => {
+                RecordWrite::Remove { kind, name } => {
                     data.remove(&(kind, name));
                 }
-                DataWrite::Clear { kind } => data.retain(|(of, _), _| *of != kind),
+                RecordWrite::Clear { kind } => data.retain(|(of, _), _| *of != kind),
             }
         }
         let after = size(&data);
         if after > update.limit && after >= before {
-            return DataWritten::Full;
+            return RecordUpdateOutcome::QuotaExceeded;
         }
         self.data = data;
-        DataWritten::Done
+        RecordUpdateOutcome::Done
     }
 }
 
 /// Total size of the records, including their names.
-fn size(data: &Records) -> u64 {
+fn size(data: &RecordsByKindAndName) -> u64 {
     let bytes =
         |((_, name), record): (&(&str, String), &StoredRecord)| name.len() + record.value.len();
     data.iter().map(bytes).map(|bytes| bytes as u64).sum()
@@ -407,9 +421,9 @@ mod tests {
         let store = MemoryStore::new();
         let account = BareJid::parse("romeo@montague.example").unwrap();
         let failure = StoreError::Unavailable("injected failure".to_owned());
-        store.fail(Some(failure.clone()));
+        store.inject_failure(Some(failure.clone()));
         assert_eq!(store.account_exists(&account).await, Err(failure));
-        store.fail(None);
+        store.inject_failure(None);
         assert_eq!(store.account_exists(&account).await, Ok(false));
     }
 }

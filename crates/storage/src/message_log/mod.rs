@@ -11,14 +11,18 @@ mod reads;
 mod row;
 mod writer;
 
-pub use memory::MemoryLog;
+pub use memory::MemoryMessageLog;
 pub use query::{
-    Batch, End, Filter, Page, PageQuery, PageResult, Retention, RowSet, Scan, Span, Trimmed,
+    ArchiveFilter, ArchiveIdRange, ArchivePageQuery, ArchivePageResult, ArchiveRowPage,
+    MessageLogScan, MessageRetention, MessageRowSet, PageStart, RetentionOutcome, ScannedRows,
 };
-pub use reads::LogReads;
-pub use rookery_stanza::{IngressId, NotARowId, RowId};
-pub use row::{Appended, Header, NewMessage, NewRow, Origin, Purpose, Row};
-pub use writer::LogWriter;
+pub use reads::MessageLogPaging;
+pub use rookery_stanza::{IngressId, InvalidRowId, RowId};
+pub use row::{
+    AppendOutcome, MessageIdDigest, MessageRow, MessageRowHeader, MessageToStore, NewMessageRow,
+    RetentionReason,
+};
+pub use writer::RowIdAssigner;
 
 use std::fmt;
 
@@ -41,9 +45,9 @@ pub const MAX_ORIGIN_SCAN: usize = 10_000;
 
 /// Result of opening an account's message log for a home.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Opened {
+pub enum MessageLogOpenOutcome {
     /// The caller is the account's home from now on.
-    Home(Tail),
+    Home(MessageLogTail),
     /// A newer home has already opened the message log, so the caller must not write to it.
     Fenced {
         /// The epoch (fencing token) of the newer home.
@@ -53,7 +57,7 @@ pub enum Opened {
 
 /// Summary of a message log: its last message id, and the number of undelivered messages.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Tail {
+pub struct MessageLogTail {
     /// The id of the last message that was ever appended, even if that message has been removed.
     pub last: Option<RowId>,
     /// Number of stored messages that no client has confirmed.
@@ -62,7 +66,7 @@ pub struct Tail {
 
 /// The storage trait for the message logs of all accounts, rooms and pubsub services.
 ///
-/// A backend only stores and scans. [`LogWriter`] generates the ids, and [`LogReads`] turns scans into pages.
+/// A backend only stores and scans. [`RowIdAssigner`] generates the ids, and [`MessageLogPaging`] turns scans into pages.
 ///
 /// A message log is created by its first message or when it is opened, whether or not its owner exists. Appends to one
 /// log take effect in the order in which their futures are first polled. A read sees every append that completed
@@ -73,21 +77,25 @@ pub trait MessageLog: Send + Sync + fmt::Debug {
     ///
     /// The change is durable, and the result reflects the moment of the change. A message log that was never opened
     /// has epoch 0.
-    async fn open(&self, account: &BareJid, epoch: u64) -> Result<Opened, StoreError>;
+    async fn open(
+        &self,
+        account: &BareJid,
+        epoch: u64,
+    ) -> Result<MessageLogOpenOutcome, StoreError>;
 
     /// Reads the last message id and the number of undelivered messages of an account. Called at every login, so it
     /// writes nothing and must be cheap for an account without a message log.
-    async fn tail(&self, account: &BareJid) -> Result<Tail, StoreError>;
+    async fn tail(&self, account: &BareJid) -> Result<MessageLogTail, StoreError>;
 
     /// Appends messages in order, and returns one result for each when all are durable. Waits while the backend's
     /// queue is full.
     ///
     /// After an error any of the messages may have been appended. Their deduplication ids identify them when they are
     /// sent again.
-    async fn append(&self, rows: Vec<NewRow>) -> Result<Vec<Appended>, StoreError>;
+    async fn append(&self, rows: Vec<NewMessageRow>) -> Result<Vec<AppendOutcome>, StoreError>;
 
     /// Whether one commit covers the messages of all accounts and rooms, so that callers should batch their appends.
-    fn syncs_together(&self) -> bool {
+    fn commits_across_entities(&self) -> bool {
         false
     }
 
@@ -101,10 +109,10 @@ pub trait MessageLog: Send + Sync + fmt::Debug {
     async fn scan(
         &self,
         account: &BareJid,
-        scan: Scan,
+        scan: MessageLogScan,
         limit: usize,
         bytes: usize,
-    ) -> Result<Batch, StoreError>;
+    ) -> Result<ScannedRows, StoreError>;
 
     /// Reads stored messages by id, in the given order; `None` for an id that is not in `set`.
     ///
@@ -113,10 +121,10 @@ pub trait MessageLog: Send + Sync + fmt::Debug {
     async fn get(
         &self,
         account: &BareJid,
-        set: RowSet,
+        set: MessageRowSet,
         ids: &[RowId],
         bytes: usize,
-    ) -> Result<Vec<Option<Row>>, StoreError>;
+    ) -> Result<Vec<Option<MessageRow>>, StoreError>;
 
     /// Total size of the messages that no client has confirmed, accurate to a few hundred bytes each. The cost is
     /// linear in their number.
@@ -126,12 +134,12 @@ pub trait MessageLog: Send + Sync + fmt::Debug {
     async fn count(
         &self,
         account: &BareJid,
-        filter: Filter,
+        filter: ArchiveFilter,
         limit: usize,
     ) -> Result<usize, StoreError>;
 
     /// The ids of the oldest and the newest archived message; `None` if the archive is empty.
-    async fn span(&self, account: &BareJid) -> Result<Option<Span>, StoreError>;
+    async fn span(&self, account: &BareJid) -> Result<Option<ArchiveIdRange>, StoreError>;
 
     /// Replaces the payload of an archived or undelivered message, for example with a tombstone. Returns whether the
     /// message exists. The old bytes remain on disk until their space is reclaimed.
@@ -147,13 +155,13 @@ pub trait MessageLog: Send + Sync + fmt::Debug {
     async fn trim(
         &self,
         account: &BareJid,
-        retention: Retention,
+        retention: MessageRetention,
         limit: usize,
-    ) -> Result<Trimmed, StoreError>;
+    ) -> Result<RetentionOutcome, StoreError>;
 
     /// Lists up to `limit` accounts of `host` that have a message log, sorted by localpart and starting after the
     /// localpart `after`.
-    async fn logs(
+    async fn list_logs(
         &self,
         host: &str,
         after: Option<&str>,

@@ -2,11 +2,11 @@
 
 use rookery_stanza::{BareJid, Jid};
 
-use super::{Origin, Row, RowId};
+use super::{MessageIdDigest, MessageRow, RowId};
 
 /// Selects archived messages by correspondent and time. The default matches all messages.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Filter {
+pub struct ArchiveFilter {
     /// Only messages exchanged with this JID; a bare JID matches all of its resources (XEP-0313 §4.1.1).
     pub with: Option<Jid>,
     /// Only messages received at or after this time, in milliseconds since the Unix epoch (XEP-0313 §4.1.2). This is
@@ -18,7 +18,7 @@ pub struct Filter {
 
 /// Whether a page starts at the oldest or at the newest matching message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum End {
+pub enum PageStart {
     /// Start at the oldest message and page forwards.
     #[default]
     Oldest,
@@ -28,7 +28,7 @@ pub enum End {
 
 /// The two sets that a stored message can belong to: archived, and awaiting delivery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RowSet {
+pub enum MessageRowSet {
     /// The messages in the archive (XEP-0313).
     Archived,
     /// The stored messages that no client has confirmed.
@@ -37,7 +37,7 @@ pub enum RowSet {
 
 /// Which stored messages a backend reads, and in which order. The ids are exclusive bounds, and need not exist.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Scan {
+pub enum MessageLogScan {
     /// Messages that no client has confirmed, oldest first.
     Owed {
         /// Only messages with a higher id than this.
@@ -46,13 +46,13 @@ pub enum Scan {
     /// Archived messages that match a filter.
     Archive {
         /// The correspondent and time range that messages must match.
-        filter: Filter,
+        filter: ArchiveFilter,
         /// Only messages with a higher id than this.
         after: Option<RowId>,
         /// Only messages with a lower id than this.
         before: Option<RowId>,
         /// Whether the scan starts at the oldest or at the newest message.
-        end: End,
+        end: PageStart,
     },
     /// Archived messages whose `id` attribute has the given digest, newest first.
     ///
@@ -62,55 +62,55 @@ pub enum Scan {
         /// The bare JID with which the messages were exchanged.
         with: BareJid,
         /// The digest of the message's `id`.
-        origin: Origin,
+        origin: MessageIdDigest,
     },
 }
 
-/// The messages that one call of a [`Scan`] returned.
+/// The messages that one call of a [`MessageLogScan`] returned.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Batch {
+pub struct ScannedRows {
     /// The stored messages, in the order of the scan.
-    pub rows: Vec<Row>,
+    pub rows: Vec<MessageRow>,
     /// Whether the scan has no further messages.
     pub is_last: bool,
 }
 
 /// A request for one page of an archive.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct PageQuery {
+pub struct ArchivePageQuery {
     /// The correspondent and time range that messages must match.
-    pub filter: Filter,
+    pub filter: ArchiveFilter,
     /// Only messages after the one with this id, which must be in the archive.
     pub after: Option<RowId>,
     /// Only messages before the one with this id, which must be in the archive.
     pub before: Option<RowId>,
     /// Whether the page starts at the oldest or at the newest matching message.
-    pub end: End,
+    pub end: PageStart,
     /// Maximum number of messages in the page.
     pub limit: usize,
 }
 
 /// Result of a request for a page of the archive.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum PageResult {
+pub enum ArchivePageResult {
     /// The requested page of archived messages.
-    Page(Page),
+    Page(ArchiveRowPage),
     /// This cursor (`after` or `before`) is not in the archive.
     NoSuchRow(RowId),
 }
 
 /// A page of an archive.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Page {
+pub struct ArchiveRowPage {
     /// The archived messages, oldest first, whatever the paging direction.
-    pub rows: Vec<Row>,
+    pub rows: Vec<MessageRow>,
     /// Whether no matching messages remain in the paging direction.
     pub complete: bool,
 }
 
 /// The ids of the oldest and the newest message of an archive (XEP-0313 §5).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Span {
+pub struct ArchiveIdRange {
     /// The id of the oldest archived message.
     pub first: RowId,
     /// The id of the newest archived message.
@@ -119,61 +119,61 @@ pub struct Span {
 
 /// Retention limits for an account's message log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Retention {
+pub struct MessageRetention {
     /// The time now, in milliseconds since 1970-01-01T00:00:00Z.
     pub now: u64,
     /// Maximum age of an archived message, in milliseconds.
-    pub age: u64,
+    pub max_archived_age: u64,
     /// Maximum number of archived messages.
-    pub rows: usize,
+    pub max_archived_rows: usize,
     /// Maximum age of a stored message that no client has confirmed, in milliseconds.
-    pub owed: u64,
+    pub max_owed_age: u64,
 }
 
 /// Result of one retention step.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Trimmed {
+pub struct RetentionOutcome {
     /// Number of messages removed from the archive.
     pub removed: usize,
     /// Number of undelivered messages that expired and were not archived, so they are lost.
     pub lost: usize,
     /// Whether more messages are due for removal, so that another retention step is needed.
-    pub more: bool,
+    pub has_more: bool,
 }
 
-// === impl Retention ===
+// === impl MessageRetention ===
 
-impl Retention {
+impl MessageRetention {
     /// Retention limits under which no message ever expires.
     pub fn forever(now: u64) -> Self {
         Self {
             now,
-            age: u64::MAX,
-            rows: usize::MAX,
-            owed: u64::MAX,
+            max_archived_age: u64::MAX,
+            max_archived_rows: usize::MAX,
+            max_owed_age: u64::MAX,
         }
     }
 
     /// Expiry cutoff for archived messages: those whose id has a lower sort key ([`RowId::order`]) have expired.
     pub fn oldest_archived(&self) -> u64 {
-        RowId::order_at(self.now.saturating_sub(self.age))
+        RowId::order_at(self.now.saturating_sub(self.max_archived_age))
     }
 
     /// Expiry cutoff for undelivered messages: those whose id has a lower sort key ([`RowId::order`]) have expired.
     pub fn oldest_owed(&self) -> u64 {
-        RowId::order_at(self.now.saturating_sub(self.owed))
+        RowId::order_at(self.now.saturating_sub(self.max_owed_age))
     }
 
     /// Deduplication cutoff: messages whose id has a lower sort key ([`RowId::order`]) are no longer needed to detect
     /// duplicates.
-    pub fn oldest_remembered(&self) -> u64 {
+    pub fn oldest_deduplicated(&self) -> u64 {
         RowId::order_at(self.now.saturating_sub(super::DEDUP_WINDOW_MS))
     }
 }
 
-// === impl Filter ===
+// === impl ArchiveFilter ===
 
-impl Filter {
+impl ArchiveFilter {
     /// Whether a receive time is within the filter's bounds.
     pub fn contains(&self, received: u64) -> bool {
         self.start.is_none_or(|start| start <= received)

@@ -6,8 +6,9 @@ use futures_util::future::try_join;
 use rookery_stanza::BareJid;
 
 use super::{
-    Batch, End, Header, MessageLog, Origin, PAGE_BYTES, Page, PageQuery, PageResult, Row, RowId,
-    RowSet, Scan,
+    ArchivePageQuery, ArchivePageResult, ArchiveRowPage, MessageIdDigest, MessageLog,
+    MessageLogScan, MessageRow, MessageRowHeader, MessageRowSet, PAGE_BYTES, PageStart, RowId,
+    ScannedRows,
 };
 use crate::error::StoreError;
 
@@ -15,10 +16,14 @@ use crate::error::StoreError;
 ///
 /// A page ends at its message limit, or with the message that brings its payloads to [`PAGE_BYTES`].
 #[async_trait]
-pub trait LogReads: MessageLog {
+pub trait MessageLogPaging: MessageLog {
     /// Reads one page of an account's archive.
-    async fn page(&self, account: &BareJid, query: PageQuery) -> Result<PageResult, StoreError> {
-        let PageQuery {
+    async fn page(
+        &self,
+        account: &BareJid,
+        query: ArchivePageQuery,
+    ) -> Result<ArchivePageResult, StoreError> {
+        let ArchivePageQuery {
             filter,
             after,
             before,
@@ -26,7 +31,7 @@ pub trait LogReads: MessageLog {
             limit,
         } = query;
         let cursors: Vec<RowId> = after.into_iter().chain(before).collect();
-        let scan = Scan::Archive {
+        let scan = MessageLogScan::Archive {
             filter,
             after,
             before,
@@ -35,13 +40,13 @@ pub trait LogReads: MessageLog {
         let missing = first_missing(self, account, cursors);
         let (missing, page) = try_join(missing, scan_page(self, account, scan, limit)).await?;
         if let Some(cursor) = missing {
-            return Ok(PageResult::NoSuchRow(cursor));
+            return Ok(ArchivePageResult::NoSuchRow(cursor));
         }
         let (mut rows, complete) = (page.rows, page.is_last);
-        if end == End::Newest {
+        if end == PageStart::Newest {
             rows.reverse();
         }
-        Ok(PageResult::Page(Page { rows, complete }))
+        Ok(ArchivePageResult::Page(ArchiveRowPage { rows, complete }))
     }
 
     /// Reads one page of the messages that no client has confirmed, oldest first, starting after the id `after`.
@@ -50,8 +55,8 @@ pub trait LogReads: MessageLog {
         account: &BareJid,
         after: Option<RowId>,
         limit: usize,
-    ) -> Result<Vec<Row>, StoreError> {
-        let page = scan_page(self, account, Scan::Owed { after }, limit);
+    ) -> Result<Vec<MessageRow>, StoreError> {
+        let page = scan_page(self, account, MessageLogScan::Owed { after }, limit);
         Ok(page.await?.rows)
     }
 
@@ -62,14 +67,19 @@ pub trait LogReads: MessageLog {
         account: &BareJid,
         after: Option<RowId>,
         limit: usize,
-    ) -> Result<Vec<Header>, StoreError> {
-        let mut headers: Vec<Header> = Vec::new();
+    ) -> Result<Vec<MessageRowHeader>, StoreError> {
+        let mut headers: Vec<MessageRowHeader> = Vec::new();
         loop {
             let after = headers.last().map(|header| header.id).or(after);
-            let page = scan_page(self, account, Scan::Owed { after }, limit - headers.len());
-            let Batch { rows, is_last } = page.await?;
+            let page = scan_page(
+                self,
+                account,
+                MessageLogScan::Owed { after },
+                limit - headers.len(),
+            );
+            let ScannedRows { rows, is_last } = page.await?;
             let is_last = is_last || rows.is_empty();
-            headers.extend(rows.into_iter().map(Row::into_header));
+            headers.extend(rows.into_iter().map(MessageRow::into_header));
             if is_last || headers.len() == limit {
                 return Ok(headers);
             }
@@ -82,8 +92,8 @@ pub trait LogReads: MessageLog {
         &self,
         account: &BareJid,
         ids: Vec<RowId>,
-    ) -> Result<Vec<Option<Row>>, StoreError> {
-        get_page(self, account, RowSet::Archived, &ids).await
+    ) -> Result<Vec<Option<MessageRow>>, StoreError> {
+        get_page(self, account, MessageRowSet::Archived, &ids).await
     }
 
     /// Like [`Self::rows`], but reads messages that no client has confirmed instead of archived ones.
@@ -91,8 +101,8 @@ pub trait LogReads: MessageLog {
         &self,
         account: &BareJid,
         ids: Vec<RowId>,
-    ) -> Result<Vec<Option<Row>>, StoreError> {
-        get_page(self, account, RowSet::Owed, &ids).await
+    ) -> Result<Vec<Option<MessageRow>>, StoreError> {
+        get_page(self, account, MessageRowSet::Owed, &ids).await
     }
 
     /// Finds up to `limit` archived messages whose `id` attribute has the digest `origin`, newest first. Digests can
@@ -101,24 +111,29 @@ pub trait LogReads: MessageLog {
         &self,
         account: &BareJid,
         with: &BareJid,
-        origin: Origin,
+        origin: MessageIdDigest,
         limit: usize,
-    ) -> Result<Vec<Row>, StoreError> {
+    ) -> Result<Vec<MessageRow>, StoreError> {
         let with = with.clone();
-        let scan = self.scan(account, Scan::Origin { with, origin }, limit, usize::MAX);
+        let scan = self.scan(
+            account,
+            MessageLogScan::Origin { with, origin },
+            limit,
+            usize::MAX,
+        );
         Ok(scan.await?.rows)
     }
 }
 
-impl<L: MessageLog + ?Sized> LogReads for L {}
+impl<L: MessageLog + ?Sized> MessageLogPaging for L {}
 
 /// Repeats a scan of the message log until a page is full or no message is left.
 async fn scan_page<L: MessageLog + ?Sized>(
     log: &L,
     account: &BareJid,
-    mut scan: Scan,
+    mut scan: MessageLogScan,
     limit: usize,
-) -> Result<Batch, StoreError> {
+) -> Result<ScannedRows, StoreError> {
     let (mut rows, mut bytes) = (Vec::new(), 0);
     let is_last = 'page: loop {
         let batch = log.scan(
@@ -140,25 +155,25 @@ async fn scan_page<L: MessageLog + ?Sized>(
             break batch.is_last;
         }
         match &mut scan {
-            Scan::Archive {
+            MessageLogScan::Archive {
                 before,
-                end: End::Newest,
+                end: PageStart::Newest,
                 ..
             } => *before = last,
-            Scan::Archive { after, .. } | Scan::Owed { after } => *after = last,
-            Scan::Origin { .. } => break false,
+            MessageLogScan::Archive { after, .. } | MessageLogScan::Owed { after } => *after = last,
+            MessageLogScan::Origin { .. } => break false,
         }
     };
-    Ok(Batch { rows, is_last })
+    Ok(ScannedRows { rows, is_last })
 }
 
 /// Reads the messages with these ids, in the given order, until a page is full.
 async fn get_page<L: MessageLog + ?Sized>(
     log: &L,
     account: &BareJid,
-    set: RowSet,
+    set: MessageRowSet,
     ids: &[RowId],
-) -> Result<Vec<Option<Row>>, StoreError> {
+) -> Result<Vec<Option<MessageRow>>, StoreError> {
     let (mut rows, mut bytes) = (Vec::new(), 0);
     while bytes < PAGE_BYTES
         && let Some(rest @ [_, ..]) = ids.get(rows.len()..)
@@ -186,7 +201,7 @@ async fn first_missing<L: MessageLog + ?Sized>(
 ) -> Result<Option<RowId>, StoreError> {
     for id in ids {
         let found = log
-            .get(account, RowSet::Archived, &[id], PAGE_BYTES)
+            .get(account, MessageRowSet::Archived, &[id], PAGE_BYTES)
             .await?;
         if found.iter().all(Option::is_none) {
             return Ok(Some(id));

@@ -8,11 +8,11 @@ use super::{IngressId, RowId};
 /// Digest of the `id` that the sender gave a message, used to find the message for retraction (XEP-0424 §4). Digests
 /// can collide.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct Origin(u32);
+pub struct MessageIdDigest(u32);
 
 /// Why a stored message is retained: for the archive, for delivery, or both.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Purpose {
+pub enum RetentionReason {
     /// The message is archived, and not awaiting delivery.
     Archive,
     /// The message awaits delivery: one of these resources must confirm it. The list is empty if no resource was
@@ -24,35 +24,35 @@ pub enum Purpose {
 
 /// A message that a home wants to store in its message log.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct NewMessage {
+pub struct MessageToStore {
     /// Deduplication id: a message that is sent again has the same one.
     pub ingress: IngressId,
     /// When the server received the message, in milliseconds since 1970-01-01T00:00:00Z.
     pub received: u64,
     /// The digest of the message's `id` attribute, if its sender can retract the message.
-    pub origin: Option<Origin>,
+    pub origin: Option<MessageIdDigest>,
     /// The correspondent; a full JID if the resource is known.
     pub with: Jid,
     /// Whether the message is stored for the archive, for delivery, or both.
-    pub purpose: Purpose,
+    pub purpose: RetentionReason,
     /// The serialised stanza. The message log does not parse it.
     pub payload: Bytes,
 }
 
-// === impl NewMessage ===
+// === impl MessageToStore ===
 
-impl NewMessage {
+impl MessageToStore {
     /// Whether this message is a duplicate of the stored message `earlier`, which has the same deduplication id. Equal
     /// content alone does not make a duplicate.
-    pub fn is_repeat_of(&self, earlier: RowId) -> bool {
+    pub fn is_duplicate_of(&self, earlier: RowId) -> bool {
         let since = self.received.saturating_sub(earlier.time());
-        self.ingress.is_repeat_after(since)
+        self.ingress.is_duplicate_after(since)
     }
 }
 
-/// A message that is ready to be appended, with the id and epoch that a [`LogWriter`](super::LogWriter) assigned.
+/// A message that is ready to be appended, with the id and epoch that a [`RowIdAssigner`](super::LogWriter) assigned.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct NewRow {
+pub struct NewMessageRow {
     /// The account, room or pubsub service that owns the message log.
     pub account: BareJid,
     /// The epoch (fencing token) of the home that appends the message.
@@ -60,16 +60,16 @@ pub struct NewRow {
     /// The id under which the message is stored.
     pub id: RowId,
     /// The stanza to store, with its metadata.
-    pub message: NewMessage,
+    pub message: MessageToStore,
 }
 
 /// Result of appending one message to a message log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Appended {
+pub enum AppendOutcome {
     /// The message is durably stored under this id.
-    At(RowId),
+    Stored(RowId),
     /// The message is a duplicate of the one stored under this id within the last hour. Nothing was appended.
-    Repeat(RowId),
+    Duplicate(RowId),
     /// The caller is no longer the home: the message log was opened with another epoch. Nothing was appended.
     Fenced {
         /// The epoch (fencing token) with which the message log was last opened.
@@ -84,7 +84,7 @@ pub enum Appended {
 
 /// A stored message's metadata, without its payload.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Header {
+pub struct MessageRowHeader {
     /// The id under which the message is stored.
     pub id: RowId,
     /// When the server received the message, in milliseconds since 1970-01-01T00:00:00Z.
@@ -92,14 +92,14 @@ pub struct Header {
     /// The JID with which the message was exchanged.
     pub with: Jid,
     /// Whether the message is stored for the archive, for delivery, or both.
-    pub purpose: Purpose,
+    pub purpose: RetentionReason,
     /// Size of the payload in bytes.
     pub bytes: usize,
 }
 
 /// A stored message, as read from a message log.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Row {
+pub struct MessageRow {
     /// The id under which the message is stored.
     pub id: RowId,
     /// Deduplication id: a message that is sent again has the same one.
@@ -109,14 +109,14 @@ pub struct Row {
     /// The JID with which the message was exchanged.
     pub with: Jid,
     /// Whether the message is stored for the archive, for delivery, or both.
-    pub purpose: Purpose,
+    pub purpose: RetentionReason,
     /// The stanza, or the tombstone that replaced it.
     pub payload: Bytes,
 }
 
-// === impl Origin ===
+// === impl MessageIdDigest ===
 
-impl Origin {
+impl MessageIdDigest {
     /// Hashes an `id` with FNV-1a. The function must never change, because digests are stored.
     pub fn of(id: &str) -> Self {
         let digest = id.bytes().fold(0x811c_9dc5, |digest: u32, byte| {
@@ -136,12 +136,12 @@ impl Origin {
     }
 }
 
-// === impl Row ===
+// === impl MessageRow ===
 
-impl Row {
+impl MessageRow {
     /// Converts the stored message to its header, dropping the payload.
-    pub fn into_header(self) -> Header {
-        Header {
+    pub fn into_header(self) -> MessageRowHeader {
+        MessageRowHeader {
             id: self.id,
             received: self.received,
             with: self.with,
@@ -151,9 +151,9 @@ impl Row {
     }
 }
 
-// === impl Purpose ===
+// === impl RetentionReason ===
 
-impl Purpose {
+impl RetentionReason {
     /// Combines the archived flag with the resources that an undelivered message was routed to; `None` if the message
     /// is neither archived nor awaiting delivery.
     pub fn of(archived: bool, routed: Option<Vec<String>>) -> Option<Self> {

@@ -2,22 +2,22 @@
 
 use rookery_stanza::BareJid;
 
-use super::{NewMessage, NewRow, RowId};
-use crate::Fence;
+use super::{MessageToStore, NewMessageRow, RowId};
+use crate::WriteFence;
 
 /// Assigns ascending ids to the messages that a home appends. The home is the only writer of its message log, so it
 /// can generate the ids itself.
 #[derive(Clone, Debug, Default)]
-pub struct LogWriter {
+pub struct RowIdAssigner {
     epoch: u64,
     /// The highest id that the message log has reported or that was generated here, even if that message was never
     /// stored.
     last: Option<RowId>,
 }
 
-impl LogWriter {
+impl RowIdAssigner {
     /// Starts assigning ids for a message log that was opened with `fence` and whose last id is `last`.
-    pub fn new(fence: Fence, last: Option<RowId>) -> Self {
+    pub fn new(fence: WriteFence, last: Option<RowId>) -> Self {
         let epoch = fence.epoch().unwrap_or_default();
         Self { epoch, last }
     }
@@ -38,11 +38,11 @@ impl LogWriter {
     }
 
     /// Assigns the next id to a message. Messages must be appended in the order in which they got their ids.
-    pub fn row(&mut self, account: BareJid, message: NewMessage) -> NewRow {
+    pub fn next_row(&mut self, account: BareJid, message: MessageToStore) -> NewMessageRow {
         // The thread's generator is cryptographically secure, so the id cannot be guessed (XEP-0359 §6).
         let id = RowId::next(self.last, message.received, rand::random());
         self.last = Some(id);
-        NewRow {
+        NewMessageRow {
             account,
             epoch: self.epoch,
             id,
@@ -54,11 +54,11 @@ impl LogWriter {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::message_log::{IngressId, Purpose};
+    use crate::message_log::{IngressId, RetentionReason};
 
-    fn id_at(writer: &mut LogWriter, received: u64) -> RowId {
+    fn id_at(writer: &mut RowIdAssigner, received: u64) -> RowId {
         let account = BareJid::parse("romeo@montague.example").unwrap();
-        let message = NewMessage {
+        let message = MessageToStore {
             ingress: IngressId {
                 session: 1,
                 count: 1,
@@ -66,16 +66,16 @@ mod tests {
             received,
             origin: None,
             with: account.to_jid(),
-            purpose: Purpose::Archive,
+            purpose: RetentionReason::Archive,
             payload: "<message/>".into(),
         };
-        writer.row(account, message).id
+        writer.next_row(account, message).id
     }
 
     #[test]
     fn ids_rise_above_the_log_and_above_rows_that_were_not_stored() {
         let stored = RowId::next(None, 5000, 0);
-        let mut writer = LogWriter::new(Fence::NONE, Some(stored));
+        let mut writer = RowIdAssigner::new(WriteFence::NONE, Some(stored));
         let first = id_at(&mut writer, 1000);
         writer.continue_after(Some(stored));
         let second = id_at(&mut writer, 1000);

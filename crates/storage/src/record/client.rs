@@ -2,11 +2,11 @@
 
 use prost::Message;
 
-use super::{Record, RecordError};
-use crate::client::{Client, Token};
+use super::{RecordError, VersionedRecord};
+use crate::client::{StoredClient, StoredFastToken};
 
 #[derive(Clone, PartialEq, Message)]
-struct TokenMessage {
+struct FastTokenProto {
     #[prost(bytes = "vec", tag = "1")]
     seed: Vec<u8>,
     #[prost(string, tag = "2")]
@@ -20,7 +20,7 @@ struct TokenMessage {
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct ClientMessage {
+struct StoredClientProto {
     #[prost(bytes = "vec", tag = "1")]
     salt: Vec<u8>,
     #[prost(uint64, tag = "2")]
@@ -34,33 +34,33 @@ struct ClientMessage {
     #[prost(bool, tag = "6")]
     knows_password: bool,
     #[prost(message, optional, tag = "7")]
-    current: Option<TokenMessage>,
+    current: Option<FastTokenProto>,
     #[prost(message, optional, tag = "8")]
-    fresh: Option<TokenMessage>,
+    fresh: Option<FastTokenProto>,
 }
 
-// === impl Client ===
+// === impl StoredClient ===
 
-impl Record for Client {
+impl VersionedRecord for StoredClient {
     const NAME: &'static str = "client";
     const VERSION: u32 = 1;
 
     fn encode_body(&self) -> Vec<u8> {
-        let message = ClientMessage {
+        let message = StoredClientProto {
             salt: self.salt.clone(),
             first_seen: self.first_seen,
             last_seen: self.last_seen,
             software: self.software.clone(),
             device: self.device.clone(),
             knows_password: self.knows_password,
-            current: self.current.as_ref().map(TokenMessage::from),
-            fresh: self.fresh.as_ref().map(TokenMessage::from),
+            current: self.current_token.as_ref().map(FastTokenProto::from),
+            fresh: self.unused_token.as_ref().map(FastTokenProto::from),
         };
         message.encode_to_vec()
     }
 
     fn decode_body(body: &[u8]) -> Result<Self, RecordError> {
-        let message = ClientMessage::decode(body)?;
+        let message = StoredClientProto::decode(body)?;
         Ok(Self {
             salt: message.salt,
             first_seen: message.first_seen,
@@ -68,34 +68,34 @@ impl Record for Client {
             software: message.software,
             device: message.device,
             knows_password: message.knows_password,
-            current: message.current.map(Token::from),
-            fresh: message.fresh.map(Token::from),
+            current_token: message.current.map(StoredFastToken::from),
+            unused_token: message.fresh.map(StoredFastToken::from),
         })
     }
 }
 
 // === impl From ===
 
-impl From<&Token> for TokenMessage {
-    fn from(token: &Token) -> Self {
+impl From<&StoredFastToken> for FastTokenProto {
+    fn from(token: &StoredFastToken) -> Self {
         Self {
             seed: token.seed.clone(),
             mechanism: token.mechanism.clone(),
             issued: token.issued,
             expires: token.expires,
-            count: token.count,
+            count: token.replay_counter,
         }
     }
 }
 
-impl From<TokenMessage> for Token {
-    fn from(message: TokenMessage) -> Self {
+impl From<FastTokenProto> for StoredFastToken {
+    fn from(message: FastTokenProto) -> Self {
         Self {
             seed: message.seed,
             mechanism: message.mechanism,
             issued: message.issued,
             expires: message.expires,
-            count: message.count,
+            replay_counter: message.count,
         }
     }
 }

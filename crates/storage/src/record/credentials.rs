@@ -3,12 +3,12 @@
 use prost::{Enumeration, Message};
 use rookery_stanza::BareJid;
 
-use super::{Record, RecordError};
-use crate::credentials::{Credentials, ScramKeys};
-use crate::{Entity, StoreError};
+use super::{RecordError, VersionedRecord};
+use crate::credentials::{ScramCredentials, ScramKeys};
+use crate::{StoreError, StoredEntityKind};
 
 #[derive(Clone, PartialEq, Message)]
-struct KeysMessage {
+struct ScramKeysProto {
     #[prost(bytes = "vec", tag = "1")]
     salt: Vec<u8>,
     #[prost(uint32, tag = "2")]
@@ -20,31 +20,31 @@ struct KeysMessage {
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct CredentialsMessage {
+struct CredentialsProto {
     #[prost(message, optional, tag = "1")]
-    sha1: Option<KeysMessage>,
+    sha1: Option<ScramKeysProto>,
     #[prost(message, optional, tag = "2")]
-    sha256: Option<KeysMessage>,
+    sha256: Option<ScramKeysProto>,
     #[prost(message, optional, tag = "3")]
-    sha512: Option<KeysMessage>,
+    sha512: Option<ScramKeysProto>,
     /// Account, room or pubsub service. Written only if there are no SCRAM keys, so that the record of an account
     /// stays byte for byte what earlier versions wrote.
-    #[prost(enumeration = "Kind", tag = "4")]
+    #[prost(enumeration = "EntityKindProto", tag = "4")]
     kind: i32,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Enumeration)]
 #[repr(i32)]
-enum Kind {
+enum EntityKindProto {
     Unspecified = 0,
     Account = 1,
     Room = 2,
     PubSub = 3,
 }
 
-impl Record for CredentialsMessage {
-    const NAME: &'static str = Credentials::NAME;
-    const VERSION: u32 = Credentials::VERSION;
+impl VersionedRecord for CredentialsProto {
+    const NAME: &'static str = ScramCredentials::NAME;
+    const VERSION: u32 = ScramCredentials::VERSION;
 
     fn encode_body(&self) -> Vec<u8> {
         self.encode_to_vec()
@@ -55,20 +55,20 @@ impl Record for CredentialsMessage {
     }
 }
 
-impl CredentialsMessage {
+impl CredentialsProto {
     fn has_keys(&self) -> bool {
         self.sha1.is_some() || self.sha256.is_some() || self.sha512.is_some()
     }
 
-    fn into_credentials(self) -> Result<Credentials, RecordError> {
+    fn into_credentials(self) -> Result<ScramCredentials, RecordError> {
         // Missing keys are never written, so empty ones indicate corruption.
-        let read = |keys: Option<KeysMessage>| match keys.map(ScramKeys::from) {
+        let read = |keys: Option<ScramKeysProto>| match keys.map(ScramKeys::from) {
             Some(keys) if keys.is_missing() => {
                 Err(RecordError::Field("the SCRAM keys are incomplete"))
             }
             keys => Ok(keys.unwrap_or_default()),
         };
-        Ok(Credentials {
+        Ok(ScramCredentials {
             sha1: read(self.sha1)?,
             sha256: read(self.sha256)?,
             sha512: read(self.sha512)?,
@@ -76,42 +76,42 @@ impl CredentialsMessage {
     }
 }
 
-// === impl Credentials ===
+// === impl ScramCredentials ===
 
-impl Record for Credentials {
+impl VersionedRecord for ScramCredentials {
     const NAME: &'static str = "credentials";
     const VERSION: u32 = 1;
 
     fn encode_body(&self) -> Vec<u8> {
-        let written = |keys: &ScramKeys| (!keys.is_missing()).then(|| KeysMessage::from(keys));
-        let mut message = CredentialsMessage {
+        let written = |keys: &ScramKeys| (!keys.is_missing()).then(|| ScramKeysProto::from(keys));
+        let mut message = CredentialsProto {
             sha1: written(&self.sha1),
             sha256: written(&self.sha256),
             sha512: written(&self.sha512),
-            kind: Kind::Unspecified.into(),
+            kind: EntityKindProto::Unspecified.into(),
         };
         if !message.has_keys() {
-            message.set_kind(Kind::Account);
+            message.set_kind(EntityKindProto::Account);
         }
         message.encode_to_vec()
     }
 
     fn decode_body(body: &[u8]) -> Result<Self, RecordError> {
-        CredentialsMessage::decode(body)?.into_credentials()
+        CredentialsProto::decode(body)?.into_credentials()
     }
 }
 
-// === impl Entity ===
+// === impl StoredEntityKind ===
 
-impl Entity {
+impl StoredEntityKind {
     /// Encodes the kind, and an account's credentials, for storage.
     pub fn to_record(&self) -> Vec<u8> {
         let kind = match self {
             Self::Account(credentials) => return credentials.to_record(),
-            Self::Room => Kind::Room,
-            Self::PubSub => Kind::PubSub,
+            Self::Room => EntityKindProto::Room,
+            Self::PubSub => EntityKindProto::PubSub,
         };
-        let mut message = CredentialsMessage::default();
+        let mut message = CredentialsProto::default();
         message.set_kind(kind);
         message.to_record()
     }
@@ -121,25 +121,27 @@ impl Entity {
     /// # Errors
     /// The record is damaged, or a newer version wrote it.
     pub fn from_record(address: &BareJid, record: &[u8]) -> Result<Self, StoreError> {
-        let message = CredentialsMessage::from_record(record)?;
-        let entity = match Kind::try_from(message.kind) {
+        let message = CredentialsProto::from_record(record)?;
+        let entity = match EntityKindProto::try_from(message.kind) {
             // Earlier versions wrote no kind. Their rooms and services have no keys.
-            Ok(Kind::Unspecified) if !message.has_keys() => Ok(match address.local() {
+            Ok(EntityKindProto::Unspecified) if !message.has_keys() => Ok(match address.local() {
                 Some(_) => Self::Room,
                 None => Self::PubSub,
             }),
-            Ok(Kind::Unspecified | Kind::Account) => message.into_credentials().map(Self::Account),
-            Ok(Kind::Room) => Ok(Self::Room),
-            Ok(Kind::PubSub) => Ok(Self::PubSub),
+            Ok(EntityKindProto::Unspecified | EntityKindProto::Account) => {
+                message.into_credentials().map(Self::Account)
+            }
+            Ok(EntityKindProto::Room) => Ok(Self::Room),
+            Ok(EntityKindProto::PubSub) => Ok(Self::PubSub),
             Err(_) => Err(RecordError::Field("the entity kind is unknown")),
         };
-        entity.map_err(|error| StoreError::Corrupt(format!("{}: {error}", Credentials::NAME)))
+        entity.map_err(|error| StoreError::Corrupt(format!("{}: {error}", ScramCredentials::NAME)))
     }
 }
 
 // === impl From ===
 
-impl From<&ScramKeys> for KeysMessage {
+impl From<&ScramKeys> for ScramKeysProto {
     fn from(keys: &ScramKeys) -> Self {
         Self {
             salt: keys.salt.clone(),
@@ -150,8 +152,8 @@ impl From<&ScramKeys> for KeysMessage {
     }
 }
 
-impl From<KeysMessage> for ScramKeys {
-    fn from(message: KeysMessage) -> Self {
+impl From<ScramKeysProto> for ScramKeys {
+    fn from(message: ScramKeysProto) -> Self {
         Self {
             salt: message.salt,
             iterations: message.iterations,
@@ -165,14 +167,18 @@ impl From<KeysMessage> for ScramKeys {
 mod tests {
     use super::*;
 
-    fn read(address: &str, record: &[u8]) -> Result<Entity, StoreError> {
-        Entity::from_record(&BareJid::parse(address).unwrap(), record)
+    fn read(address: &str, record: &[u8]) -> Result<StoredEntityKind, StoreError> {
+        StoredEntityKind::from_record(&BareJid::parse(address).unwrap(), record)
     }
 
     #[test]
     fn each_entity_kind_round_trips() {
-        let without_keys = Entity::Account(Credentials::default());
-        for entity in [without_keys, Entity::Room, Entity::PubSub] {
+        let without_keys = StoredEntityKind::Account(ScramCredentials::default());
+        for entity in [
+            without_keys,
+            StoredEntityKind::Room,
+            StoredEntityKind::PubSub,
+        ] {
             assert_eq!(read("hall@a.example", &entity.to_record()), Ok(entity));
         }
     }
@@ -180,8 +186,14 @@ mod tests {
     #[test]
     fn the_kind_of_a_legacy_record_without_keys_is_inferred_from_its_jid() {
         let earlier = [0x08, 0x01];
-        assert_eq!(read("hall@rooms.example", &earlier), Ok(Entity::Room));
-        assert_eq!(read("pubsub.example", &earlier), Ok(Entity::PubSub));
+        assert_eq!(
+            read("hall@rooms.example", &earlier),
+            Ok(StoredEntityKind::Room)
+        );
+        assert_eq!(
+            read("pubsub.example", &earlier),
+            Ok(StoredEntityKind::PubSub)
+        );
     }
 
     #[test]

@@ -14,7 +14,7 @@ use prost::{DecodeError, Message};
 use crate::error::StoreError;
 
 /// A value that is stored as one record.
-pub trait Record: Sized {
+pub trait VersionedRecord: Sized {
     /// Name of the record type in error messages.
     const NAME: &'static str;
     /// The record version that this server writes, which is also the newest that it can read.
@@ -28,7 +28,7 @@ pub trait Record: Sized {
 
     /// Encodes the value with its envelope.
     fn to_record(&self) -> Vec<u8> {
-        Envelope {
+        RecordEnvelope {
             version: Self::VERSION,
             body: self.encode_body(),
         }
@@ -64,15 +64,15 @@ pub enum RecordError {
 
 /// The versioned envelope of every record.
 #[derive(Clone, PartialEq, Message)]
-struct Envelope {
+struct RecordEnvelope {
     #[prost(uint32, tag = "1")]
     version: u32,
     #[prost(bytes = "vec", tag = "2")]
     body: Vec<u8>,
 }
 
-fn read<R: Record>(record: &[u8]) -> Result<R, RecordError> {
-    let Envelope { version, body } = Envelope::decode(record)?;
+fn read<R: VersionedRecord>(record: &[u8]) -> Result<R, RecordError> {
+    let RecordEnvelope { version, body } = RecordEnvelope::decode(record)?;
     if version == 0 {
         return Err(RecordError::Field("it has no version"));
     }

@@ -3,18 +3,18 @@
 use prost::Message;
 use rookery_stanza::BareJid;
 
-use super::{Record, RecordError};
+use super::{RecordError, VersionedRecord};
 use crate::roster::{RosterItem, Subscription};
 
 #[derive(Clone, PartialEq, Message)]
-struct RosterItemMessage {
+struct RosterItemProto {
     #[prost(string, tag = "1")]
     jid: String,
     #[prost(string, optional, tag = "2")]
     name: Option<String>,
     #[prost(string, repeated, tag = "3")]
     groups: Vec<String>,
-    #[prost(enumeration = "SubscriptionMessage", tag = "4")]
+    #[prost(enumeration = "SubscriptionProto", tag = "4")]
     subscription: i32,
     #[prost(bool, tag = "5")]
     pending_out: bool,
@@ -30,7 +30,7 @@ struct RosterItemMessage {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
-enum SubscriptionMessage {
+enum SubscriptionProto {
     None = 0,
     To = 1,
     From = 2,
@@ -39,16 +39,16 @@ enum SubscriptionMessage {
 
 // === impl RosterItem ===
 
-impl Record for RosterItem {
+impl VersionedRecord for RosterItem {
     const NAME: &'static str = "roster item";
     const VERSION: u32 = 1;
 
     fn encode_body(&self) -> Vec<u8> {
-        let message = RosterItemMessage {
+        let message = RosterItemProto {
             jid: self.jid.as_str().to_owned(),
             name: self.name.clone(),
             groups: self.groups.clone(),
-            subscription: SubscriptionMessage::from(self.subscription).into(),
+            subscription: SubscriptionProto::from(self.subscription).into(),
             pending_out: self.pending_out,
             approved: self.approved,
             pending_in: self.pending_in.clone(),
@@ -59,8 +59,8 @@ impl Record for RosterItem {
     }
 
     fn decode_body(body: &[u8]) -> Result<Self, RecordError> {
-        let message = RosterItemMessage::decode(body)?;
-        let subscription = SubscriptionMessage::try_from(message.subscription)
+        let message = RosterItemProto::decode(body)?;
+        let subscription = SubscriptionProto::try_from(message.subscription)
             .map_err(|_| RecordError::Field("the state of the subscription is unknown"))?;
         Ok(Self {
             jid: BareJid::parse(&message.jid)
@@ -77,9 +77,9 @@ impl Record for RosterItem {
     }
 }
 
-// === impl SubscriptionMessage ===
+// === impl SubscriptionProto ===
 
-impl From<Subscription> for SubscriptionMessage {
+impl From<Subscription> for SubscriptionProto {
     fn from(subscription: Subscription) -> Self {
         match subscription {
             Subscription::None => Self::None,
@@ -90,13 +90,13 @@ impl From<Subscription> for SubscriptionMessage {
     }
 }
 
-impl From<SubscriptionMessage> for Subscription {
-    fn from(message: SubscriptionMessage) -> Self {
+impl From<SubscriptionProto> for Subscription {
+    fn from(message: SubscriptionProto) -> Self {
         match message {
-            SubscriptionMessage::None => Self::None,
-            SubscriptionMessage::To => Self::To,
-            SubscriptionMessage::From => Self::From,
-            SubscriptionMessage::Both => Self::Both,
+            SubscriptionProto::None => Self::None,
+            SubscriptionProto::To => Self::To,
+            SubscriptionProto::From => Self::From,
+            SubscriptionProto::Both => Self::Both,
         }
     }
 }

@@ -4,9 +4,9 @@ use proptest::prelude::*;
 use prost::Message;
 use rookery_stanza::BareJid;
 
-use super::{Envelope, Record};
-use crate::client::{Client, Token};
-use crate::credentials::{Credentials, ScramKeys};
+use super::{RecordEnvelope, VersionedRecord};
+use crate::client::{StoredClient, StoredFastToken};
+use crate::credentials::{ScramCredentials, ScramKeys};
 use crate::error::StoreError;
 use crate::roster::{RosterItem, Subscription};
 
@@ -19,8 +19,8 @@ fn keys(fill: u8) -> ScramKeys {
     }
 }
 
-fn credentials() -> Credentials {
-    Credentials {
+fn credentials() -> ScramCredentials {
+    ScramCredentials {
         sha1: keys(0x10),
         sha256: keys(0x20),
         sha512: keys(0x30),
@@ -41,22 +41,22 @@ fn item() -> RosterItem {
     }
 }
 
-fn client() -> Client {
-    Client {
+fn client() -> StoredClient {
+    StoredClient {
         salt: vec![1; 2],
         first_seen: 300,
         last_seen: 301,
         software: Some("A".to_owned()),
         device: None,
         knows_password: true,
-        current: Some(Token {
+        current_token: Some(StoredFastToken {
             seed: vec![2; 2],
             mechanism: "HT".to_owned(),
             issued: 4,
             expires: 5,
-            count: 6,
+            replay_counter: 6,
         }),
-        fresh: None,
+        unused_token: None,
     }
 }
 
@@ -69,7 +69,7 @@ fn golden_bytes_are_written_and_read() {
         \x1a\x11\x0a\x02\x30\x30\x10\x90\x4e\x1a\x03\x31\x31\x31\x22\x03\x32\x32\x32";
     assert_eq!(credentials().to_record(), credentials_record);
     assert_eq!(
-        Credentials::from_record(credentials_record),
+        ScramCredentials::from_record(credentials_record),
         Ok(credentials())
     );
 
@@ -84,17 +84,17 @@ fn golden_bytes_are_written_and_read() {
         \x0a\x02\x01\x01\x10\xac\x02\x18\xad\x02\x22\x01A\x30\x01\
         \x3a\x0e\x0a\x02\x02\x02\x12\x02HT\x18\x04\x20\x05\x28\x06";
     assert_eq!(client().to_record(), client_record);
-    assert_eq!(Client::from_record(client_record), Ok(client()));
+    assert_eq!(StoredClient::from_record(client_record), Ok(client()));
 }
 
 #[test]
 fn a_record_of_a_newer_version_gives_a_helpful_error() {
-    let newer = Envelope {
+    let newer = RecordEnvelope {
         version: 2,
         body: vec![0xff],
     }
     .encode_to_vec();
-    let Err(StoreError::Corrupt(reason)) = Client::from_record(&newer) else {
+    let Err(StoreError::Corrupt(reason)) = StoredClient::from_record(&newer) else {
         panic!("a newer record was read");
     };
     assert!(reason.contains("client: it has version 2"), "{reason}");
@@ -105,23 +105,23 @@ fn a_record_of_a_newer_version_gives_a_helpful_error() {
 fn an_unknown_record_field_is_skipped() {
     let mut body = client().encode_body();
     body.extend_from_slice(b"\x7a\x03new");
-    let record = Envelope { version: 1, body }.encode_to_vec();
-    assert_eq!(Client::from_record(&record), Ok(client()));
+    let record = RecordEnvelope { version: 1, body }.encode_to_vec();
+    assert_eq!(StoredClient::from_record(&record), Ok(client()));
 }
 
 #[test]
 fn a_record_without_a_version_is_damaged() {
-    let record = Envelope {
+    let record = RecordEnvelope {
         version: 0,
         body: client().encode_body(),
     }
     .encode_to_vec();
     assert!(matches!(
-        Client::from_record(&record),
+        StoredClient::from_record(&record),
         Err(StoreError::Corrupt(_))
     ));
     assert!(matches!(
-        Client::from_record(b""),
+        StoredClient::from_record(b""),
         Err(StoreError::Corrupt(_))
     ));
 }
@@ -153,8 +153,8 @@ proptest! {
 
     #[test]
     fn arbitrary_bytes_never_cause_a_panic(bytes: Vec<u8>) {
-        drop(Credentials::from_record(&bytes));
+        drop(ScramCredentials::from_record(&bytes));
         drop(RosterItem::from_record(&bytes));
-        drop(Client::from_record(&bytes));
+        drop(StoredClient::from_record(&bytes));
     }
 }

@@ -5,18 +5,23 @@ use std::time::Instant;
 use rookery_stanza::{BareJid, StreamCondition};
 use rookery_xml::Element;
 
-use super::{Negotiation, State};
-use crate::effect::{Effect, SaslRequest};
+use super::{StreamNegotiation, StreamNegotiationState};
+use crate::effect::{SaslRequest, StreamEffect};
 use crate::failure::StreamFailure;
 use crate::input::SaslReply;
-use crate::limit::Limit;
-use crate::sasl::{self, InitialResponse, Request, SaslCondition};
+use crate::limit::StreamLimitKind;
+use crate::sasl::{self, SaslClientElement, SaslCondition, SaslInitialResponse};
 use crate::sasl2;
 
-impl Negotiation {
+impl StreamNegotiation {
     /// Handles an element in the SASL namespace.
-    pub(super) fn sasl(&mut self, element: &Element, now: Instant, effects: &mut Vec<Effect>) {
-        let Some(request) = Request::read(element) else {
+    pub(super) fn sasl(
+        &mut self,
+        element: &Element,
+        now: Instant,
+        effects: &mut Vec<StreamEffect>,
+    ) {
+        let Some(request) = SaslClientElement::read(element) else {
             return self.unsupported(now, effects);
         };
         if self.account.is_some() {
@@ -24,16 +29,20 @@ impl Negotiation {
             return self.fail(StreamCondition::NotAuthorized.into(), now, effects);
         }
         match request {
-            Ok(Request::Auth { mechanism, initial }) => {
+            Ok(SaslClientElement::Auth { mechanism, initial }) => {
                 self.authenticate(mechanism, initial, now, effects);
             }
-            Ok(Request::Response(data)) if matches!(self.state, State::Challenged) => {
-                self.state = State::Authenticating;
-                effects.push(Effect::Sasl(SaslRequest::Response(data)));
+            Ok(SaslClientElement::Response(data))
+                if matches!(self.state, StreamNegotiationState::Challenged) =>
+            {
+                self.state = StreamNegotiationState::Authenticating;
+                effects.push(StreamEffect::Sasl(SaslRequest::Response(data)));
             }
             // There is no challenge to respond to.
-            Ok(Request::Response(_)) => self.reject(SaslCondition::MalformedRequest, effects),
-            Ok(Request::Abort) => self.reject(SaslCondition::Aborted, effects),
+            Ok(SaslClientElement::Response(_)) => {
+                self.reject(SaslCondition::MalformedRequest, effects);
+            }
+            Ok(SaslClientElement::Abort) => self.reject(SaslCondition::Aborted, effects),
             Err(condition) => self.reject(condition, effects),
         }
     }
@@ -42,14 +51,14 @@ impl Negotiation {
     fn authenticate(
         &mut self,
         mechanism: String,
-        initial: InitialResponse,
+        initial: SaslInitialResponse,
         now: Instant,
-        effects: &mut Vec<Effect>,
+        effects: &mut Vec<StreamEffect>,
     ) {
-        self.authentications = self.authentications.saturating_add(1);
-        if u32::from(self.authentications) > 1 + self.config.sasl_retries {
+        self.auth_attempts = self.auth_attempts.saturating_add(1);
+        if u32::from(self.auth_attempts) > 1 + self.config.sasl_retries {
             return self.fail(
-                StreamFailure::exceeded(Limit::SaslRetries, "too many authentications"),
+                StreamFailure::exceeded(StreamLimitKind::SaslRetries, "too many authentications"),
                 now,
                 effects,
             );
@@ -64,11 +73,11 @@ impl Negotiation {
         }
         match initial {
             Ok(initial) => {
-                self.state = State::Authenticating;
-                effects.push(Effect::Sasl(SaslRequest::Start {
+                self.state = StreamNegotiationState::Authenticating;
+                effects.push(StreamEffect::Sasl(SaslRequest::Start {
                     mechanism,
                     initial,
-                    wishes: None,
+                    sasl2_options: None,
                 }));
             }
             Err(condition) => self.reject(condition, effects),
@@ -86,35 +95,35 @@ impl Negotiation {
         &mut self,
         reply: SaslReply,
         now: Instant,
-        effects: &mut Vec<Effect>,
+        effects: &mut Vec<StreamEffect>,
     ) {
-        if !matches!(self.state, State::Authenticating) {
+        if !matches!(self.state, StreamNegotiationState::Authenticating) {
             return;
         }
         // COMPAT: go-sendxmpp (go-xmpp) ends each element with a line feed. White space sent before this reply does
         // not count as interrupting the exchange (XEP-0388 §"During Authentication").
         self.framing.skip_whitespace();
-        let extended = self.extended.is_some();
+        let extended = self.sasl2_state.is_some();
         match reply {
             SaslReply::Challenge(data) => {
-                self.state = State::Challenged;
+                self.state = StreamNegotiationState::Challenged;
                 let challenge = if extended {
                     sasl2::challenge
                 } else {
                     sasl::challenge
                 };
-                effects.push(Effect::Send(challenge(&data)));
+                effects.push(StreamEffect::Send(challenge(&data)));
             }
             SaslReply::Continue { data, task } => {
-                self.state = State::Challenged;
-                effects.push(Effect::Send(sasl2::proceed(data.as_deref(), task)));
+                self.state = StreamNegotiationState::Challenged;
+                effects.push(StreamEffect::Send(sasl2::proceed(data.as_deref(), task)));
             }
             SaslReply::TaskData(payload) => {
-                self.state = State::Challenged;
-                effects.push(Effect::Send(sasl2::task_data(payload)));
+                self.state = StreamNegotiationState::Challenged;
+                effects.push(StreamEffect::Send(sasl2::task_data(payload)));
             }
             SaslReply::Success { data, jid, grants } if extended => {
-                self.succeed_extended(data, jid, grants, effects);
+                self.record_sasl2_success(data, jid, grants, effects);
             }
             SaslReply::Success { data, jid, .. } => {
                 self.succeed(data.as_deref(), jid, now, effects);
@@ -125,10 +134,13 @@ impl Negotiation {
                 fatal,
             } => {
                 if extended {
-                    self.refuse_extended(condition, text.as_deref(), effects);
+                    self.send_sasl2_failure(condition, text.as_deref(), effects);
                 } else {
-                    self.state = State::Features;
-                    effects.push(Effect::Send(sasl::failure(condition, text.as_deref())));
+                    self.state = StreamNegotiationState::Features;
+                    effects.push(StreamEffect::Send(sasl::failure(
+                        condition,
+                        text.as_deref(),
+                    )));
                 }
                 if fatal {
                     self.fail(StreamCondition::PolicyViolation.into(), now, effects);
@@ -143,31 +155,31 @@ impl Negotiation {
         data: Option<&[u8]>,
         account: BareJid,
         now: Instant,
-        effects: &mut Vec<Effect>,
+        effects: &mut Vec<StreamEffect>,
     ) {
         // Check `from` only under TLS: a plain-text header may have been tampered with.
         let claimed = self.stream.as_ref().and_then(|stream| stream.from.as_ref());
         if self.tls.is_some() && claimed.is_some_and(|from| *from != account) {
             return self.fail(StreamCondition::InvalidFrom.into(), now, effects);
         }
-        effects.push(Effect::Send(sasl::success(data)));
-        effects.push(Effect::Authenticated(account.clone()));
+        effects.push(StreamEffect::Send(sasl::success(data)));
+        effects.push(StreamEffect::Authenticated(account.clone()));
         self.account = Some(account);
         self.forget_stream();
-        self.state = State::Authenticated;
+        self.state = StreamNegotiationState::Authenticated;
     }
 
     /// Ends an exchange that the stream rejected (§6.4.5) or the client aborted (§6.4.4).
-    fn reject(&mut self, condition: SaslCondition, effects: &mut Vec<Effect>) {
+    fn reject(&mut self, condition: SaslCondition, effects: &mut Vec<StreamEffect>) {
         self.abort_exchange(effects);
-        effects.push(Effect::Send(sasl::failure(condition, None)));
-        self.state = State::Features;
+        effects.push(StreamEffect::Send(sasl::failure(condition, None)));
+        self.state = StreamNegotiationState::Features;
     }
 
     /// Aborts the authenticator's exchange, if it is waiting for a response.
-    pub(super) fn abort_exchange(&mut self, effects: &mut Vec<Effect>) {
-        if matches!(self.state, State::Challenged) {
-            effects.push(Effect::Sasl(SaslRequest::Abort));
+    pub(super) fn abort_exchange(&mut self, effects: &mut Vec<StreamEffect>) {
+        if matches!(self.state, StreamNegotiationState::Challenged) {
+            effects.push(StreamEffect::Sasl(SaslRequest::Abort));
         }
     }
 }

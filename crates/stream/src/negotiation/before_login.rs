@@ -4,51 +4,54 @@
 
 use std::time::{Duration, Instant};
 
-use rookery_stanza::{IqType, Kind, Stanza, StanzaError, StanzaFault, StreamCondition};
+use rookery_stanza::{InvalidStanza, IqType, Stanza, StanzaError, StanzaType, StreamCondition};
 use rookery_xml::Element;
 
 use super::binding::is_for_host;
-use super::{Negotiation, State};
-use crate::effect::{Effect, PreAuthRequest};
+use super::{StreamNegotiation, StreamNegotiationState};
+use crate::effect::{PreAuthRequest, StreamEffect};
 
 /// Extra negotiation time for a user to fill in a registration form (XEP-0077 §3.1) before the next request or login.
-const FORM_TIME: Duration = Duration::from_secs(180);
+const FORM_TIME_EXTENSION: Duration = Duration::from_secs(180);
 
 /// Maximum number of requests that extend the negotiation timeout without a registration. Keeps clients from holding a
 /// connection forever.
 const MAX_FORM_EXTENSIONS: u8 = 10;
 
-impl Negotiation {
+impl StreamNegotiation {
     /// Handles a request that the host serves before authentication. Any other stanza violates RFC 6120 §4.3.5.
     pub(super) fn before_login(
         &mut self,
         mut request: Stanza,
         now: Instant,
-        effects: &mut Vec<Effect>,
+        effects: &mut Vec<StreamEffect>,
     ) {
         // RFC 6120 §8.1.2.1: ignore the client's `from`. Conversations sets it to the account being registered.
         request.from = None;
-        let Some((is_set, payload)) = self.early_request(&request) else {
+        let Some((is_set, payload)) = self.parse_pre_auth_request(&request) else {
             return self.fail(StreamCondition::NotAuthorized.into(), now, effects);
         };
-        effects.push(Effect::BeforeLogin(PreAuthRequest { is_set, payload }));
-        self.state = State::AwaitingReply(Box::new(request));
+        effects.push(StreamEffect::BeforeLogin(PreAuthRequest {
+            is_set,
+            payload,
+        }));
+        self.state = StreamNegotiationState::AwaitingReply(Box::new(request));
     }
 
     /// Handles an invalid stanza. A request that the host would serve gets a stanza error, as after login
     /// (RFC 6120 §8.3), and may be retried.
-    pub(super) fn early_fault(
+    pub(super) fn pre_auth_fault(
         &mut self,
-        fault: StanzaFault,
+        fault: InvalidStanza,
         element: &Element,
         now: Instant,
-        effects: &mut Vec<Effect>,
+        effects: &mut Vec<StreamEffect>,
     ) {
-        let StanzaFault { mut stanza, error } = fault;
+        let InvalidStanza { mut stanza, error } = fault;
         let mut payloads = element.children();
         let is_told = self.account.is_none()
             && stanza.is_request()
-            && self.takes_early(&stanza)
+            && self.accepts_pre_auth_request(&stanza)
             && payloads.any(|payload| self.answers_before_login(payload.namespace()));
         if !is_told {
             return self.fail(StreamCondition::NotAuthorized.into(), now, effects);
@@ -58,43 +61,45 @@ impl Negotiation {
     }
 
     /// Sends the reply to the pending IQ request of an unauthenticated client.
-    pub(super) fn answered(
+    pub(super) fn on_pre_auth_reply(
         &mut self,
         answer: Result<Option<Element>, StanzaError>,
         now: Instant,
-        effects: &mut Vec<Effect>,
+        effects: &mut Vec<StreamEffect>,
     ) {
-        let State::AwaitingReply(request) = &self.state else {
+        let StreamNegotiationState::AwaitingReply(request) = &self.state else {
             return;
         };
-        let has_made = request.kind == Kind::Iq(IqType::Set) && answer.is_ok();
+        let has_made = request.kind == StanzaType::Iq(IqType::Set) && answer.is_ok();
         match answer {
             Ok(payload) => Self::send(&request.result_reply(payload), effects),
             Err(error) => Self::refuse(request, &error, effects),
         }
-        self.state = State::Features;
-        self.framing.count_anew();
+        self.state = StreamNegotiationState::Features;
+        self.framing.reset_byte_count();
         if has_made {
-            self.early_requests = 0;
+            self.pre_auth_requests = 0;
         }
-        if self.early_requests < MAX_FORM_EXTENSIONS {
-            self.early_requests += 1;
-            self.since = now.checked_add(FORM_TIME).unwrap_or(now);
+        if self.pre_auth_requests < MAX_FORM_EXTENSIONS {
+            self.pre_auth_requests += 1;
+            self.since = now.checked_add(FORM_TIME_EXTENSION).unwrap_or(now);
         }
     }
 
     /// Returns whether an unauthenticated client's IQ is a `set`, and its payload. `None` if the host does not serve
     /// the request in the current state.
-    fn early_request(&self, request: &Stanza) -> Option<(bool, Element)> {
+    fn parse_pre_auth_request(&self, request: &Stanza) -> Option<(bool, Element)> {
         let is_set = match request.kind {
-            Kind::Iq(IqType::Set) => true,
-            Kind::Iq(IqType::Get) => false,
+            StanzaType::Iq(IqType::Set) => true,
+            StanzaType::Iq(IqType::Get) => false,
             _ => return None,
         };
         let [payload] = request.names() else {
             return None;
         };
-        if !self.takes_early(request) || !self.answers_before_login(payload.namespace()) {
+        if !self.accepts_pre_auth_request(request)
+            || !self.answers_before_login(payload.namespace())
+        {
             return None;
         }
         let payload = request.children().ok()?.into_iter().next()?;
@@ -102,9 +107,9 @@ impl Negotiation {
     }
 
     /// Whether a request is addressed to the host and arrives outside a SASL exchange.
-    fn takes_early(&self, request: &Stanza) -> bool {
+    fn accepts_pre_auth_request(&self, request: &Stanza) -> bool {
         let host = self.host().unwrap_or_default();
-        matches!(self.state, State::Features) && is_for_host(request, host)
+        matches!(self.state, StreamNegotiationState::Features) && is_for_host(request, host)
     }
 
     /// Whether the host answers requests of this namespace on this stream.

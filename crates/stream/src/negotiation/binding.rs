@@ -4,32 +4,33 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use rookery_stanza::{
-    BareJid, Condition, IqType, Jid, Kind, ParseError, Stanza, StanzaError, StreamCondition, ns,
+    BareJid, Condition, IqType, Jid, Stanza, StanzaError, StanzaParseError, StanzaType,
+    StreamCondition, ns,
 };
 use rookery_xml::Element;
 
-use super::{Negotiation, State};
-use crate::effect::{BindOptions, Effect};
+use super::{StreamNegotiation, StreamNegotiationState};
+use crate::effect::{BindOptions, StreamEffect};
 use crate::failure::StreamFailure;
-use crate::limit::Limit;
+use crate::limit::StreamLimitKind;
 
-impl Negotiation {
+impl StreamNegotiation {
     /// Handles a stanza from an unbound client: a bind request, a pre-authentication request, or a violation of
     /// §4.3.5 and §7.1. `element` is the parsed form of `bytes`.
-    pub(super) fn early(
+    pub(super) fn stanza_before_binding(
         &mut self,
         bytes: Bytes,
         element: &Element,
         now: Instant,
-        effects: &mut Vec<Effect>,
+        effects: &mut Vec<StreamEffect>,
     ) {
         let Some(stream) = &self.stream else {
             return self.fail(StreamCondition::NotAuthorized.into(), now, effects);
         };
         let stanza = match Stanza::parse(bytes, &stream.namespaces, self.framing.limits()) {
             Ok(stanza) => stanza,
-            Err(ParseError::Stanza(fault)) => {
-                return self.early_fault(*fault, element, now, effects);
+            Err(StanzaParseError::Stanza(fault)) => {
+                return self.pre_auth_fault(*fault, element, now, effects);
             }
             Err(refused) => return self.fail(refused.into(), now, effects),
         };
@@ -38,7 +39,7 @@ impl Negotiation {
         };
         let to_server = is_for_server(&stanza, account, &stream.host);
         match (stanza.kind, element.child("bind", ns::BIND)) {
-            (Kind::Iq(IqType::Set | IqType::Get), Some(bind)) if to_server => {
+            (StanzaType::Iq(IqType::Set | IqType::Get), Some(bind)) if to_server => {
                 self.bind(stanza, bind, now, effects);
             }
             _ => self.fail(StreamCondition::NotAuthorized.into(), now, effects),
@@ -47,11 +48,11 @@ impl Negotiation {
 
     /// Whether a bound client requests another resource. That is not allowed (§7.6.2.2), because a stream has only
     /// one (§7.1).
-    pub(super) fn binds_again(&self, stanza: &Stanza) -> bool {
+    pub(super) fn is_second_bind_request(&self, stanza: &Stanza) -> bool {
         let (Some(stream), Some(account)) = (&self.stream, &self.account) else {
             return false;
         };
-        stanza.kind == Kind::Iq(IqType::Set)
+        stanza.kind == StanzaType::Iq(IqType::Set)
             && self.is_bound()
             && stanza.has("bind", ns::BIND)
             && is_for_server(stanza, account, &stream.host)
@@ -62,29 +63,29 @@ impl Negotiation {
         mut request: Stanza,
         bind: &Element,
         now: Instant,
-        effects: &mut Vec<Effect>,
+        effects: &mut Vec<StreamEffect>,
     ) {
         // Reply to the client itself, whatever `from` it claimed (RFC 6120 §8.1.1.1).
         request.from = None;
-        self.binds = self.binds.saturating_add(1);
-        if u32::from(self.binds) > 1 + self.config.bind_retries {
+        self.bind_attempts = self.bind_attempts.saturating_add(1);
+        if u32::from(self.bind_attempts) > 1 + self.config.bind_retries {
             // The client has used up its bind retries (RFC 6120 §7.7.3).
             return self.fail(
-                StreamFailure::exceeded(Limit::BindRetries, "too many requests to bind"),
+                StreamFailure::exceeded(StreamLimitKind::BindRetries, "too many requests to bind"),
                 now,
                 effects,
             );
         }
-        if request.kind != Kind::Iq(IqType::Set) {
+        if request.kind != StanzaType::Iq(IqType::Set) {
             return Self::refuse(&request, &Condition::BadRequest.into(), effects);
         }
-        let client = self.extended.as_ref().and_then(|one| one.grants.client);
-        effects.push(Effect::Bind(BindOptions {
-            resource: wanted_resource(bind),
+        let client = self.sasl2_state.as_ref().and_then(|one| one.grants.client);
+        effects.push(StreamEffect::Bind(BindOptions {
+            resource: requested_resource(bind),
             client,
             bind2: None,
         }));
-        self.state = State::Binding(Box::new(request));
+        self.state = StreamNegotiationState::Binding(Box::new(request));
     }
 
     /// Sends the bound JID to the client (§7.6.1, §7.7.1).
@@ -93,20 +94,20 @@ impl Negotiation {
         jid: &Jid,
         outcomes: Vec<Element>,
         now: Instant,
-        effects: &mut Vec<Effect>,
+        effects: &mut Vec<StreamEffect>,
     ) {
-        if matches!(self.state, State::Inlining) {
-            return self.conclude(Some((jid, outcomes)), now, effects);
+        if matches!(self.state, StreamNegotiationState::AwaitingInlineResult) {
+            return self.complete_sasl2(Some((jid, outcomes)), now, effects);
         }
-        let State::Binding(request) = &self.state else {
+        let StreamNegotiationState::Binding(request) = &self.state else {
             return;
         };
         let jid = Element::new("jid", ns::BIND).with_text(jid.as_str());
         let bind = Element::new("bind", ns::BIND).with_child(jid);
         Self::send(&request.result_reply(Some(bind)), effects);
-        self.state = State::Bound;
+        self.state = StreamNegotiationState::Bound;
         self.since = now;
-        self.extended = None;
+        self.sasl2_state = None;
     }
 
     /// Reports a failed bind to the client (§7.6.2, §7.7.2).
@@ -114,20 +115,20 @@ impl Negotiation {
         &mut self,
         error: &StanzaError,
         now: Instant,
-        effects: &mut Vec<Effect>,
+        effects: &mut Vec<StreamEffect>,
     ) {
-        if matches!(self.state, State::Inlining) {
-            return self.conclude(None, now, effects);
+        if matches!(self.state, StreamNegotiationState::AwaitingInlineResult) {
+            return self.complete_sasl2(None, now, effects);
         }
-        let State::Binding(request) = &self.state else {
+        let StreamNegotiationState::Binding(request) = &self.state else {
             return;
         };
         Self::refuse(request, error, effects);
-        self.state = State::Features;
+        self.state = StreamNegotiationState::Features;
     }
 
     /// Answers a request with an error.
-    pub(super) fn refuse(request: &Stanza, error: &StanzaError, effects: &mut Vec<Effect>) {
+    pub(super) fn refuse(request: &Stanza, error: &StanzaError, effects: &mut Vec<StreamEffect>) {
         if let Some(reply) = request.error_reply(error) {
             Self::send(&reply, effects);
         }
@@ -146,7 +147,7 @@ pub(super) fn is_for_host(stanza: &Stanza, host: &str) -> bool {
 }
 
 /// The requested resource. An empty `<resource/>` leaves the choice to the server (§7.7.2.1).
-fn wanted_resource(bind: &Element) -> Option<String> {
+fn requested_resource(bind: &Element) -> Option<String> {
     let resource = bind.child("resource", ns::BIND)?;
     Some(resource.text().into_owned()).filter(|text| !text.is_empty())
 }

@@ -4,11 +4,11 @@ use bytes::Bytes;
 use rookery_stanza::ns;
 use rookery_xml::Element;
 
-use super::{Negotiation, State};
-use crate::effect::{Effect, Ending};
-use crate::service::TlsFacts;
+use super::{StreamNegotiation, StreamNegotiationState};
+use crate::effect::{StreamEffect, StreamEndReason};
+use crate::service::StreamTlsDetails;
 
-impl Negotiation {
+impl StreamNegotiation {
     /// Handles `<starttls/>` (§5.4.2).
     ///
     /// Refuses it if STARTTLS was not offered or more plain text follows, which would be mistaken for encrypted input.
@@ -16,35 +16,35 @@ impl Negotiation {
     ///
     /// COMPAT: go-sendxmpp (go-xmpp) ends each element with a line feed, this one too. White space is
     /// dropped, which is harmless.
-    pub(super) fn starttls(&mut self, request: &Element, effects: &mut Vec<Effect>) {
+    pub(super) fn starttls(&mut self, request: &Element, effects: &mut Vec<StreamEffect>) {
         self.framing.skip_whitespace();
         let acceptable = self.offered_starttls().is_some()
-            && matches!(self.state, State::Features)
+            && matches!(self.state, StreamNegotiationState::Features)
             && self.framing.buffered() == 0
             && request.children().next().is_none();
         if !acceptable {
             return self.refuse_starttls(effects);
         }
-        effects.push(Effect::Send(tls_element("proceed")));
-        effects.push(Effect::StartTls);
-        self.state = State::Handshake;
+        effects.push(StreamEffect::Send(tls_element("proceed")));
+        effects.push(StreamEffect::StartTls);
+        self.state = StreamNegotiationState::Handshake;
     }
 
     /// Refuses STARTTLS: sends `<failure/>`, then closes the stream and the connection (RFC 6120 §5.4.2.2).
-    fn refuse_starttls(&mut self, effects: &mut Vec<Effect>) {
+    fn refuse_starttls(&mut self, effects: &mut Vec<StreamEffect>) {
         let mut out = tls_element("failure").to_vec();
         out.extend_from_slice(super::closing::END);
-        effects.push(Effect::Closing(Ending::StartTlsRefused));
-        effects.push(Effect::Send(out.into()));
+        effects.push(StreamEffect::Closing(StreamEndReason::StartTlsRefused));
+        effects.push(StreamEffect::Send(out.into()));
         self.disconnect(effects);
     }
 
     /// Discards all state from before the handshake and expects a new stream (§5.4.3.3).
-    pub(super) fn tls_established(&mut self, facts: TlsFacts) {
-        if matches!(self.state, State::Handshake) {
+    pub(super) fn tls_established(&mut self, facts: StreamTlsDetails) {
+        if matches!(self.state, StreamNegotiationState::Handshake) {
             self.forget_stream();
             self.tls = Some(Box::new(facts));
-            self.state = State::Header;
+            self.state = StreamNegotiationState::Header;
         }
     }
 

@@ -16,28 +16,28 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use rookery_stanza::{
-    BareJid, Condition, ParseError, Stanza, StanzaFault, StreamCondition, StreamError, ns,
+    BareJid, Condition, InvalidStanza, Stanza, StanzaParseError, StreamCondition, StreamError, ns,
 };
 use rookery_xml::{Element, StreamNamespaces};
 
 use self::sasl2::Sasl2State;
-use crate::config::{Config, StartTls};
-use crate::effect::Effect;
+use crate::config::{ClientStreamConfig, StartTlsPolicy};
+use crate::effect::StreamEffect;
 use crate::failure::StreamFailure;
-use crate::framing::{Frame, Framing};
-use crate::input::Input;
-use crate::limit::Limit;
-use crate::offer::Offer;
-use crate::service::{Service, TlsFacts};
+use crate::framing::{StreamFrame, StreamFramer};
+use crate::input::StreamInput;
+use crate::limit::StreamLimitKind;
+use crate::offer::SerializedSaslOffer;
+use crate::service::{StreamService, StreamTlsDetails};
 
-/// Approximate maximum number of actions, mostly stanzas, that one call of [`Negotiation::receive`] produces.
+/// Approximate maximum number of actions, mostly stanzas, that one call of [`StreamNegotiation::receive`] produces.
 const MAX_EFFECTS_PER_CALL: usize = 64;
 
 /// How a connection starts TLS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Security {
+pub enum StreamTlsMode {
     /// The connection begins in plain text, with this STARTTLS policy (RFC 6120 §5).
-    StartTls(StartTls),
+    StartTls(StartTlsPolicy),
     /// The connection begins with a TLS handshake (XEP-0368).
     DirectTls,
 }
@@ -45,30 +45,30 @@ pub enum Security {
 /// The server's side of one client stream.
 ///
 /// It does no I/O and reads no clock. Bytes go into [`receive`](Self::receive), other events into
-/// [`handle`](Self::handle), and both produce [`Effect`]s. It can move to another thread between any two calls.
+/// [`handle`](Self::handle), and both produce [`StreamEffect`]s. It can move to another thread between any two calls.
 #[derive(Debug)]
-pub struct Negotiation {
-    config: Arc<Config>,
-    service: Arc<dyn Service>,
-    security: Security,
+pub struct StreamNegotiation {
+    config: Arc<ClientStreamConfig>,
+    service: Arc<dyn StreamService>,
+    security: StreamTlsMode,
     /// Splits the input into frames and holds the current XML limits.
-    framing: Framing,
-    state: State,
+    framing: StreamFramer,
+    state: StreamNegotiationState,
     /// Details of the TLS session, once it is established.
-    tls: Option<Box<TlsFacts>>,
+    tls: Option<Box<StreamTlsDetails>>,
     /// Attributes of the most recently opened stream, until a stream restart replaces it (§4.3.3).
-    stream: Option<OpenStream>,
+    stream: Option<OpenStreamAttributes>,
     /// The SASL mechanisms offered on this stream.
-    offered: Option<Arc<Offer>>,
+    offered: Option<Arc<SerializedSaslOffer>>,
     /// The authenticated account.
     account: Option<BareJid>,
     /// State of a SASL2 authentication in progress (XEP-0388).
-    extended: Option<Box<Sasl2State>>,
+    sasl2_state: Option<Box<Sasl2State>>,
     /// Number of pre-authentication requests since the last successful registration.
-    early_requests: u8,
-    /// Number of authentication attempts. `binds` counts bind attempts.
-    authentications: u8,
-    binds: u8,
+    pre_auth_requests: u8,
+    /// Number of authentication attempts. `bind_attempts` counts bind attempts.
+    auth_attempts: u8,
+    bind_attempts: u8,
     /// Host to redirect the client to, as soon as a redirect may be sent.
     redirect: Option<Box<str>>,
     /// Whether frames may remain in the buffer because the last call stopped at `MAX_EFFECTS_PER_CALL`.
@@ -79,7 +79,7 @@ pub struct Negotiation {
 
 /// Attributes of the current stream, valid until the next restart.
 #[derive(Debug)]
-struct OpenStream {
+struct OpenStreamAttributes {
     id: Box<str>,
     host: Box<str>,
     /// The account that the client claimed in `from` (§4.7.1).
@@ -90,7 +90,7 @@ struct OpenStream {
 
 /// State of a client stream's negotiation.
 #[derive(Debug)]
-enum State {
+enum StreamNegotiationState {
     /// Waiting for the TLS handshake to complete.
     Handshake,
     /// Waiting for the client's stream header.
@@ -106,7 +106,7 @@ enum State {
     /// Authenticated, and waiting for the next `receive` call. The connection may move to another thread first.
     Authenticated,
     /// Waiting for the result of an inline bind or resume request (XEP-0388).
-    Inlining,
+    AwaitingInlineResult,
     /// Waiting for the result of this request to bind a resource.
     Binding(Box<Stanza>),
     /// Waiting for the result of a request to resume an earlier stream (XEP-0198 §5).
@@ -122,30 +122,30 @@ enum State {
     Closed,
 }
 
-// === impl Negotiation ===
+// === impl StreamNegotiation ===
 
-impl Negotiation {
+impl StreamNegotiation {
     /// Starts the negotiation on a connection that was just accepted.
     pub fn new(
-        config: Arc<Config>,
-        service: Arc<dyn Service>,
-        security: Security,
+        config: Arc<ClientStreamConfig>,
+        service: Arc<dyn StreamService>,
+        security: StreamTlsMode,
         now: Instant,
     ) -> Self {
         Self {
-            framing: Framing::new(&config.limits(false)),
+            framing: StreamFramer::new(&config.limits(false)),
             state: match security {
-                Security::StartTls(_) => State::Header,
-                Security::DirectTls => State::Handshake,
+                StreamTlsMode::StartTls(_) => StreamNegotiationState::Header,
+                StreamTlsMode::DirectTls => StreamNegotiationState::Handshake,
             },
             tls: None,
             stream: None,
             offered: None,
             account: None,
-            extended: None,
-            early_requests: 0,
-            authentications: 0,
-            binds: 0,
+            sasl2_state: None,
+            pre_auth_requests: 0,
+            auth_attempts: 0,
+            bind_attempts: 0,
             redirect: None,
             has_more: false,
             since: now,
@@ -157,18 +157,21 @@ impl Negotiation {
 
     /// Processes decrypted input, excluding TLS handshake bytes. While [`has_more`](Self::has_more) is true, call it
     /// again before reading from the socket.
-    pub fn receive(&mut self, bytes: &[u8], now: Instant, effects: &mut Vec<Effect>) {
+    pub fn receive(&mut self, bytes: &[u8], now: Instant, effects: &mut Vec<StreamEffect>) {
         match self.state {
-            State::Closed | State::Handshake => return,
-            State::Bound => self.since = now,
-            State::Authenticated => self.run_inline_requests(now, effects),
+            StreamNegotiationState::Closed | StreamNegotiationState::Handshake => return,
+            StreamNegotiationState::Bound => self.since = now,
+            StreamNegotiationState::Authenticated => self.run_inline_requests(now, effects),
             _ => {}
         }
         self.framing.push(bytes);
         self.read(now, effects);
         if self.exceeds_input_limit() {
             self.fail(
-                StreamFailure::exceeded(Limit::BytesBeforeAuth, "too many bytes at this stage"),
+                StreamFailure::exceeded(
+                    StreamLimitKind::BytesBeforeAuth,
+                    "too many bytes at this stage",
+                ),
                 now,
                 effects,
             );
@@ -176,32 +179,32 @@ impl Negotiation {
     }
 
     /// Processes an event or reply from the rest of the server.
-    pub fn handle(&mut self, input: Input, now: Instant, effects: &mut Vec<Effect>) {
+    pub fn handle(&mut self, input: StreamInput, now: Instant, effects: &mut Vec<StreamEffect>) {
         match input {
-            Input::TlsEstablished(facts) => self.tls_established(facts),
-            Input::Sasl(reply) => self.authenticator_replied(reply, now, effects),
-            Input::Answered(answer) => self.answered(answer, now, effects),
-            Input::Bound { jid, outcomes } => self.bound(&jid, outcomes, now, effects),
-            Input::BindRefused(error) => self.bind_refused(&error, now, effects),
-            Input::Resumed { jid, reply } => self.resumed(&jid, &reply, now, effects),
-            Input::ResumeRefused(reply) => self.resume_refused(&reply, now, effects),
-            Input::Tick => self.tick(now, effects),
-            Input::SeeOtherHost(host) => {
+            StreamInput::TlsEstablished(facts) => self.tls_established(facts),
+            StreamInput::Sasl(reply) => self.authenticator_replied(reply, now, effects),
+            StreamInput::PreAuthReply(answer) => self.on_pre_auth_reply(answer, now, effects),
+            StreamInput::Bound { jid, outcomes } => self.bound(&jid, outcomes, now, effects),
+            StreamInput::BindRefused(error) => self.bind_refused(&error, now, effects),
+            StreamInput::Resumed { jid, reply } => self.resumed(&jid, &reply, now, effects),
+            StreamInput::ResumeRefused(reply) => self.resume_refused(&reply, now, effects),
+            StreamInput::Tick => self.tick(now, effects),
+            StreamInput::SeeOtherHost(host) => {
                 self.redirect = Some(host);
                 self.redirect_if_open(now, effects);
             }
-            Input::Shutdown(error) => self.fail(error.into(), now, effects),
-            Input::Close => self.close(now, effects),
+            StreamInput::Shutdown(error) => self.fail(error.into(), now, effects),
+            StreamInput::Close => self.close(now, effects),
         }
         self.read(now, effects);
     }
 
-    /// The time of the next timeout or keepalive, at which the caller must send [`Input::Tick`].
+    /// The time of the next timeout or keepalive, at which the caller must send [`StreamInput::Tick`].
     pub fn deadline(&self) -> Option<Instant> {
         match self.state {
-            State::Bound => self.since.checked_add(self.config.keepalive()?),
-            State::Closing { deadline, .. } => Some(deadline),
-            State::Closed => None,
+            StreamNegotiationState::Bound => self.since.checked_add(self.config.keepalive()?),
+            StreamNegotiationState::Closing { deadline, .. } => Some(deadline),
+            StreamNegotiationState::Closed => None,
             _ => self.since.checked_add(self.config.negotiation_timeout()),
         }
     }
@@ -211,12 +214,12 @@ impl Negotiation {
     /// Each call handles a limited number of stanzas, because a small one, such as a presence broadcast, can cause
     /// much work.
     pub fn has_more(&self) -> bool {
-        self.has_more && self.reads()
+        self.has_more && self.processes_frames()
     }
 
     /// Whether the caller should read from the socket. Otherwise input would only be buffered.
     pub fn wants_input(&self) -> bool {
-        self.reads() || matches!(self.state, State::Handshake)
+        self.processes_frames() || matches!(self.state, StreamNegotiationState::Handshake)
     }
 
     /// The host of the current stream. During the TLS handshake, that of the previous stream.
@@ -235,36 +238,39 @@ impl Negotiation {
     }
 
     /// Details of the TLS session, once it is established.
-    pub fn tls(&self) -> Option<&TlsFacts> {
+    pub fn tls(&self) -> Option<&StreamTlsDetails> {
         self.tls.as_deref()
     }
 
     /// Whether a resource is bound and stanzas are being exchanged.
     pub fn is_bound(&self) -> bool {
-        matches!(self.state, State::Bound)
+        matches!(self.state, StreamNegotiationState::Bound)
     }
 
     /// Whether the stream has ended or is about to.
     pub fn is_ending(&self) -> bool {
-        matches!(self.state, State::Closing { .. } | State::Closed)
+        matches!(
+            self.state,
+            StreamNegotiationState::Closing { .. } | StreamNegotiationState::Closed
+        )
     }
 
     /// Whether the current state processes frames. Other states leave them buffered until a reply arrives.
-    fn reads(&self) -> bool {
+    fn processes_frames(&self) -> bool {
         match self.state {
-            State::Header
-            | State::Features
-            | State::Challenged
-            | State::Bound
-            | State::Closing { .. } => true,
-            State::Handshake
-            | State::AwaitingReply(_)
-            | State::Authenticating
-            | State::Authenticated
-            | State::Inlining
-            | State::Binding(_)
-            | State::Resuming
-            | State::Closed => false,
+            StreamNegotiationState::Header
+            | StreamNegotiationState::Features
+            | StreamNegotiationState::Challenged
+            | StreamNegotiationState::Bound
+            | StreamNegotiationState::Closing { .. } => true,
+            StreamNegotiationState::Handshake
+            | StreamNegotiationState::AwaitingReply(_)
+            | StreamNegotiationState::Authenticating
+            | StreamNegotiationState::Authenticated
+            | StreamNegotiationState::AwaitingInlineResult
+            | StreamNegotiationState::Binding(_)
+            | StreamNegotiationState::Resuming
+            | StreamNegotiationState::Closed => false,
         }
     }
 
@@ -280,10 +286,10 @@ impl Negotiation {
     }
 
     /// Processes buffered frames until the state pauses reading or `MAX_EFFECTS_PER_CALL` is reached.
-    fn read(&mut self, now: Instant, effects: &mut Vec<Effect>) {
+    fn read(&mut self, now: Instant, effects: &mut Vec<StreamEffect>) {
         let enough = effects.len().saturating_add(MAX_EFFECTS_PER_CALL);
         self.has_more = false;
-        while self.reads() {
+        while self.processes_frames() {
             if effects.len() >= enough {
                 self.has_more = true;
                 return;
@@ -296,11 +302,11 @@ impl Negotiation {
         }
     }
 
-    fn frame(&mut self, frame: Frame, now: Instant, effects: &mut Vec<Effect>) {
+    fn frame(&mut self, frame: StreamFrame, now: Instant, effects: &mut Vec<StreamEffect>) {
         if self.account.is_none() && self.framing.taken() > self.config.max_bytes_before_auth {
             self.fail(
                 StreamFailure::exceeded(
-                    Limit::BytesBeforeAuth,
+                    StreamLimitKind::BytesBeforeAuth,
                     "too many bytes before authentication",
                 ),
                 now,
@@ -309,31 +315,33 @@ impl Negotiation {
         }
         match (&self.state, frame) {
             (
-                State::Bound
-                | State::Closing {
+                StreamNegotiationState::Bound
+                | StreamNegotiationState::Closing {
                     takes_stanzas: true,
                     ..
                 },
-                Frame::Element(bytes),
+                StreamFrame::Element(bytes),
             ) => {
                 self.stanza(bytes, now, effects);
             }
-            (State::Closing { .. }, Frame::End) => self.disconnect(effects),
+            (StreamNegotiationState::Closing { .. }, StreamFrame::End) => self.disconnect(effects),
             // During a SASL2 exchange even white space is forbidden (XEP-0388 §"During Authentication").
-            (_, Frame::Whitespace) if self.is_exchanging() => {
+            (_, StreamFrame::Whitespace) if self.awaits_sasl2_response() => {
                 self.fail(StreamCondition::NotAuthorized.into(), now, effects);
             }
-            (State::Closing { .. }, _) | (_, Frame::Whitespace) => {}
-            (State::Header, Frame::Header(bytes)) => self.open(&bytes, now, effects),
-            (_, Frame::End) => self.peer_closed(effects),
+            (StreamNegotiationState::Closing { .. }, _) | (_, StreamFrame::Whitespace) => {}
+            (StreamNegotiationState::Header, StreamFrame::Header(bytes)) => {
+                self.open(&bytes, now, effects);
+            }
+            (_, StreamFrame::End) => self.peer_closed(effects),
             // Without a stream restart, a header is just an unsupported first-level element.
-            (_, Frame::Header(_)) => self.unsupported(now, effects),
-            (_, Frame::Element(bytes)) => self.element(bytes, now, effects),
+            (_, StreamFrame::Header(_)) => self.unsupported(now, effects),
+            (_, StreamFrame::Element(bytes)) => self.element(bytes, now, effects),
         }
     }
 
     /// Handles a first-level element from a bound client.
-    fn stanza(&mut self, bytes: Bytes, now: Instant, effects: &mut Vec<Effect>) {
+    fn stanza(&mut self, bytes: Bytes, now: Instant, effects: &mut Vec<StreamEffect>) {
         let Some(stream) = &self.stream else { return };
         // Recognise non-stanzas, such as acknowledgements, by name, so that they are parsed only once.
         let names: [&[u8]; 3] = [b"<message", b"<presence", b"<iq"];
@@ -346,16 +354,16 @@ impl Negotiation {
                 if stanza.lang.is_none() {
                     stanza.lang.clone_from(&stream.lang);
                 }
-                if self.binds_again(&stanza) {
+                if self.is_second_bind_request(&stanza) {
                     let error = Condition::NotAllowed.into();
-                    let fault = Box::new(StanzaFault { stanza, error });
-                    return effects.push(Effect::StanzaFault(fault));
+                    let fault = Box::new(InvalidStanza { stanza, error });
+                    return effects.push(StreamEffect::StanzaFault(fault));
                 }
-                effects.push(Effect::Stanza(stanza));
+                effects.push(StreamEffect::Stanza(stanza));
             }
-            Err(ParseError::Stanza(fault)) => effects.push(Effect::StanzaFault(fault)),
+            Err(StanzaParseError::Stanza(fault)) => effects.push(StreamEffect::StanzaFault(fault)),
             // Not a client stanza after all. Handle it as another element, by its namespace (RFC 6120 §4.8.3, §4.8.4).
-            Err(ParseError::UnsupportedStanzaType | ParseError::InvalidNamespace) => {
+            Err(StanzaParseError::UnsupportedStanzaType | StanzaParseError::InvalidNamespace) => {
                 self.element(bytes, now, effects);
             }
             Err(refused) => self.fail(refused.into(), now, effects),
@@ -363,7 +371,7 @@ impl Negotiation {
     }
 
     /// Handles a first-level element that is not known to be a stanza of a bound client.
-    fn element(&mut self, bytes: Bytes, now: Instant, effects: &mut Vec<Effect>) {
+    fn element(&mut self, bytes: Bytes, now: Instant, effects: &mut Vec<StreamEffect>) {
         if self.is_ending() {
             return;
         }
@@ -379,7 +387,7 @@ impl Negotiation {
         match (element.namespace(), element.name()) {
             (ns::STREAM, "error") => self.peer_failed(StreamError::parse(&element), now, effects),
             // During a SASL2 exchange only SASL2 elements are allowed (XEP-0388 §"During Authentication").
-            (namespace, _) if self.is_exchanging() && namespace != ns::SASL2 => {
+            (namespace, _) if self.awaits_sasl2_response() && namespace != ns::SASL2 => {
                 self.fail(StreamCondition::NotAuthorized.into(), now, effects);
             }
             // Elements in the content namespace must not have a prefix (RFC 6120 §4.8.5).
@@ -387,7 +395,7 @@ impl Negotiation {
                 self.fail(StreamCondition::BadNamespacePrefix.into(), now, effects);
             }
             (ns::CLIENT, "message" | "presence" | "iq") => {
-                self.early(bytes, &element, now, effects);
+                self.stanza_before_binding(bytes, &element, now, effects);
             }
             (ns::CLIENT, _) => self.unsupported(now, effects),
             // `jabber:server` and the empty namespace are invalid on a client stream (RFC 6120 §4.8.3).
@@ -398,7 +406,7 @@ impl Negotiation {
             (ns::SASL, _) if !self.is_bound() => self.sasl(&element, now, effects),
             (ns::STREAM_MANAGEMENT, _) => self.stream_management(element, now, effects),
             (ns::CLIENT_STATE, "active" | "inactive") if self.is_bound() => {
-                effects.push(Effect::Nonza(element));
+                effects.push(StreamEffect::Nonza(element));
             }
             // Client state indication is offered after authentication (XEP-0352), but has no effect before binding.
             (ns::CLIENT_STATE, "active" | "inactive") if self.account.is_some() => {}
@@ -408,15 +416,15 @@ impl Negotiation {
     }
 
     /// Ends the stream with `unsupported-stanza-type` (§4.9.3.24).
-    fn unsupported(&mut self, now: Instant, effects: &mut Vec<Effect>) {
+    fn unsupported(&mut self, now: Instant, effects: &mut Vec<StreamEffect>) {
         self.fail(StreamCondition::UnsupportedStanzaType.into(), now, effects);
     }
 
     /// Sends a stanza that the server generated.
-    fn send(stanza: &Stanza, effects: &mut Vec<Effect>) {
+    fn send(stanza: &Stanza, effects: &mut Vec<StreamEffect>) {
         let mut out = Vec::with_capacity(256);
         stanza.write(&mut out);
-        effects.push(Effect::Send(out.into()));
+        effects.push(StreamEffect::Send(out.into()));
     }
 }
 

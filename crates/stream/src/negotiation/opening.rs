@@ -5,32 +5,32 @@ use std::time::Instant;
 use rookery_stanza::{BareJid, StreamCondition, StreamError, ns};
 use rookery_xml::{Element, StreamNamespaces, read_header};
 
-use super::{Negotiation, OpenStream, Security, State};
-use crate::config::StartTls;
-use crate::effect::Effect;
+use super::{OpenStreamAttributes, StreamNegotiation, StreamNegotiationState, StreamTlsMode};
+use crate::config::StartTlsPolicy;
+use crate::effect::StreamEffect;
 use crate::features;
-use crate::header::{self, ClientHeader, HeaderTo, Version};
-use crate::service::Stage;
+use crate::header::{self, ClientStreamHeader, StreamHeaderTo, XmppVersion};
+use crate::service::StreamNegotiationStage;
 
-impl Negotiation {
+impl StreamNegotiation {
     /// Answers the client's header with ours, and then with features or an error (§4.9.1.2).
-    pub(super) fn open(&mut self, header: &[u8], now: Instant, effects: &mut Vec<Effect>) {
+    pub(super) fn open(&mut self, header: &[u8], now: Instant, effects: &mut Vec<StreamEffect>) {
         let header = match read_header(header, self.framing.limits()) {
             Ok(header) => header,
             Err(refused) => return self.fail(refused.into(), now, effects),
         };
-        let (greeting, fault) = ClientHeader::read(header);
+        let (greeting, fault) = ClientStreamHeader::read(header);
         let (host, fault) = match (self.choose_host(&greeting), fault) {
             (Ok(host), fault) => (Some(host), fault),
             (Err(_), Some(fault)) => (None, Some(fault)),
             (Err(condition), None) => (None, Some(condition.into())),
         };
         let fault = fault.or_else(|| self.check_identity(&greeting, host.as_deref()));
-        self.answer(greeting, host, effects);
+        self.send_response_header(greeting, host, effects);
         if let Some(error) = fault {
             return self.fail(error.into(), now, effects);
         }
-        self.state = State::Features;
+        self.state = StreamNegotiationState::Features;
         self.redirect_if_open(now, effects);
         if !self.is_ending() {
             self.send_features(false, effects);
@@ -38,18 +38,23 @@ impl Negotiation {
     }
 
     /// Sends the server's header when the client's is invalid or has not arrived (§4.9.1.2).
-    pub(super) fn send_default_header(&mut self, effects: &mut Vec<Effect>) {
-        let greeting = ClientHeader {
-            to: HeaderTo::Absent,
+    pub(super) fn send_default_header(&mut self, effects: &mut Vec<StreamEffect>) {
+        let greeting = ClientStreamHeader {
+            to: StreamHeaderTo::Absent,
             from: None,
             lang: None,
-            version: Version::Numbers(1, 0),
+            version: XmppVersion::Numbers(1, 0),
             namespaces: StreamNamespaces::default(),
         };
-        self.answer(greeting, None, effects);
+        self.send_response_header(greeting, None, effects);
     }
 
-    fn answer(&mut self, greeting: ClientHeader, host: Option<String>, effects: &mut Vec<Effect>) {
+    fn send_response_header(
+        &mut self,
+        greeting: ClientStreamHeader,
+        host: Option<String>,
+        effects: &mut Vec<StreamEffect>,
+    ) {
         let host = host.unwrap_or_else(|| self.service.default_host().to_owned());
         let id = self.service.stream_id();
         let mut out = Vec::with_capacity(256);
@@ -60,8 +65,8 @@ impl Negotiation {
             greeting.version,
             &mut out,
         );
-        effects.push(Effect::Send(out.into()));
-        self.stream = Some(OpenStream {
+        effects.push(StreamEffect::Send(out.into()));
+        self.stream = Some(OpenStreamAttributes {
             id: id.into(),
             host: host.into(),
             from: greeting.account(),
@@ -72,11 +77,13 @@ impl Negotiation {
 
     /// Picks the stream's host (§4.7.2). Without a `to`, uses the authenticated domain, the SNI name or the default
     /// host, in this order.
-    fn choose_host(&self, greeting: &ClientHeader) -> Result<String, StreamCondition> {
+    fn choose_host(&self, greeting: &ClientStreamHeader) -> Result<String, StreamCondition> {
         match &greeting.to {
-            HeaderTo::Host(host) if self.service.serves(host) => Ok(host.clone()),
-            HeaderTo::Host(_) | HeaderTo::Malformed => Err(StreamCondition::HostUnknown),
-            HeaderTo::Absent => {
+            StreamHeaderTo::Host(host) if self.service.serves(host) => Ok(host.clone()),
+            StreamHeaderTo::Host(_) | StreamHeaderTo::Malformed => {
+                Err(StreamCondition::HostUnknown)
+            }
+            StreamHeaderTo::Absent => {
                 let authenticated = self.account.as_ref().map(BareJid::domain);
                 let named = || self.tls().and_then(|tls| tls.server_name.as_deref());
                 let host = authenticated
@@ -90,7 +97,11 @@ impl Negotiation {
     /// Checks that a header after authentication names the same host and no other account (§4.9.3.9, §6.4.6).
     ///
     /// Under TLS, a `from` of another domain is refused even earlier (XEP-0388 §"SASL mechanism negotiation").
-    fn check_identity(&self, greeting: &ClientHeader, host: Option<&str>) -> Option<StreamError> {
+    fn check_identity(
+        &self,
+        greeting: &ClientStreamHeader,
+        host: Option<&str>,
+    ) -> Option<StreamError> {
         let claimed = greeting.account();
         let Some(account) = &self.account else {
             let is_foreign = |from: &BareJid| host.is_some_and(|host| host != from.domain());
@@ -106,7 +117,7 @@ impl Negotiation {
     }
 
     /// Sends the stream features (§4.3.2). `managed` means that stream management is already enabled (XEP-0198).
-    pub(super) fn send_features(&mut self, managed: bool, effects: &mut Vec<Effect>) {
+    pub(super) fn send_features(&mut self, managed: bool, effects: &mut Vec<StreamEffect>) {
         let Some(stream) = &self.stream else { return };
         let (host, tls) = (&*stream.host, self.tls());
         let mut out = features::START.to_vec();
@@ -116,42 +127,54 @@ impl Negotiation {
                 write(features::stream_management());
             }
             write(features::limits(&self.config, true));
-            out.extend_from_slice(&self.service.features(host, Stage::Bound, tls));
+            out.extend_from_slice(
+                &self
+                    .service
+                    .features(host, StreamNegotiationStage::Bound, tls),
+            );
         } else if self.account.is_some() {
             write(features::bind());
             write(features::stream_management());
             write(features::limits(&self.config, true));
-            out.extend_from_slice(&self.service.features(host, Stage::Binding, tls));
+            out.extend_from_slice(&self.service.features(
+                host,
+                StreamNegotiationStage::Binding,
+                tls,
+            ));
         } else {
             let starttls = self.offered_starttls();
             if let Some(starttls) = starttls {
-                write(features::starttls(starttls == StartTls::Required));
+                write(features::starttls(starttls == StartTlsPolicy::Required));
             }
             // §5.3.1: where TLS is mandatory, nothing else is offered beside it.
-            if starttls != Some(StartTls::Required) {
+            if starttls != Some(StartTlsPolicy::Required) {
                 let offer = self.service.offer(host, tls);
                 out.extend_from_slice(offer.features());
                 features::limits(&self.config, false).write(ns::CLIENT, &mut out);
-                out.extend_from_slice(&self.service.features(host, Stage::Authentication, tls));
+                out.extend_from_slice(&self.service.features(
+                    host,
+                    StreamNegotiationStage::Authentication,
+                    tls,
+                ));
                 self.offered = Some(offer);
             }
         }
         out.extend_from_slice(features::END);
-        effects.push(Effect::Send(out.into()));
+        effects.push(StreamEffect::Send(out.into()));
     }
 
     /// The STARTTLS policy to offer. Always `None` on an encrypted stream (§5.4.3.3, rule 5).
-    pub(super) fn offered_starttls(&self) -> Option<StartTls> {
+    pub(super) fn offered_starttls(&self) -> Option<StartTlsPolicy> {
         match self.security {
-            Security::StartTls(mode) if self.tls.is_none() && self.account.is_none() => {
-                (mode != StartTls::Off).then_some(mode)
+            StreamTlsMode::StartTls(mode) if self.tls.is_none() && self.account.is_none() => {
+                (mode != StartTlsPolicy::Off).then_some(mode)
             }
             _ => None,
         }
     }
 
     /// Sends a pending redirect (§4.9.3.19) once the stream is open and, if STARTTLS is offered, encrypted.
-    pub(super) fn redirect_if_open(&mut self, now: Instant, effects: &mut Vec<Effect>) {
+    pub(super) fn redirect_if_open(&mut self, now: Instant, effects: &mut Vec<StreamEffect>) {
         if self.stream.is_none() || self.is_ending() || self.offered_starttls().is_some() {
             return;
         }

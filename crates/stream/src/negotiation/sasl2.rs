@@ -5,13 +5,13 @@ use std::time::Instant;
 use rookery_stanza::{BareJid, Jid, StreamCondition, ns};
 use rookery_xml::Element;
 
-use super::{Negotiation, State};
-use crate::effect::{BindOptions, Effect, SaslRequest};
+use super::{StreamNegotiation, StreamNegotiationState};
+use crate::effect::{BindOptions, SaslRequest, StreamEffect};
 use crate::failure::StreamFailure;
 use crate::input::LoginGrants;
-use crate::limit::Limit;
+use crate::limit::StreamLimitKind;
 use crate::sasl::SaslCondition;
-use crate::sasl2::{self, Authenticate, BindRequest, Request};
+use crate::sasl2::{self, Bind2Request, Sasl2Authenticate, Sasl2ClientElement};
 
 /// State of a SASL2 authentication, from `<authenticate/>` until a resource is bound.
 #[derive(Debug, Default)]
@@ -19,7 +19,7 @@ pub(super) struct Sasl2State {
     /// The inline `<resume/>` request.
     resume: Option<Element>,
     /// The inline bind request.
-    bind: Option<BindRequest>,
+    bind: Option<Bind2Request>,
     /// Whether the session starts as inactive (XEP-0352).
     inactive: bool,
     /// Results of the inline requests so far.
@@ -30,11 +30,16 @@ pub(super) struct Sasl2State {
     pub(super) grants: LoginGrants,
 }
 
-impl Negotiation {
+impl StreamNegotiation {
     /// Handles an element in the SASL2 namespace.
-    pub(super) fn sasl2(&mut self, element: &Element, now: Instant, effects: &mut Vec<Effect>) {
+    pub(super) fn sasl2(
+        &mut self,
+        element: &Element,
+        now: Instant,
+        effects: &mut Vec<StreamEffect>,
+    ) {
         let from = self.stream.as_ref().and_then(|stream| stream.from.as_ref());
-        let Some(request) = Request::read(element, from) else {
+        let Some(request) = Sasl2ClientElement::read(element, from) else {
             return self.unsupported(now, effects);
         };
         // Refuse a second authentication (XEP-0388 §"Multiple Authentication"), and SASL2 without TLS (§"Security
@@ -42,122 +47,122 @@ impl Negotiation {
         if self.account.is_some() || self.tls.is_none() {
             return self.fail(StreamCondition::NotAuthorized.into(), now, effects);
         }
-        let request = match (request, self.is_exchanging()) {
-            (Ok(Request::Authenticate(request)), false)
-                if matches!(self.state, State::Features) =>
+        let request = match (request, self.awaits_sasl2_response()) {
+            (Ok(Sasl2ClientElement::Authenticate(request)), false)
+                if matches!(self.state, StreamNegotiationState::Features) =>
             {
-                return self.authenticate_extended(*request, now, effects);
+                return self.authenticate_sasl2(*request, now, effects);
             }
-            (Ok(Request::Response(data)), true) => SaslRequest::Response(data),
-            (Ok(Request::Next(task)), true) => SaslRequest::Next(task),
-            (Ok(Request::TaskData(payload)), true) => SaslRequest::TaskData(payload),
-            (Ok(Request::Abort), true) => {
-                return self.reject_extended(SaslCondition::Aborted, effects);
+            (Ok(Sasl2ClientElement::Response(data)), true) => SaslRequest::Response(data),
+            (Ok(Sasl2ClientElement::Next(task)), true) => SaslRequest::Next(task),
+            (Ok(Sasl2ClientElement::TaskData(payload)), true) => SaslRequest::TaskData(payload),
+            (Ok(Sasl2ClientElement::Abort), true) => {
+                return self.abort_and_fail_sasl2(SaslCondition::Aborted, effects);
             }
-            (Err(condition), true) => return self.reject_extended(condition, effects),
+            (Err(condition), true) => return self.abort_and_fail_sasl2(condition, effects),
             // §"During Authentication": any other element ends the stream.
             _ => return self.fail(StreamCondition::NotAuthorized.into(), now, effects),
         };
-        self.state = State::Authenticating;
-        effects.push(Effect::Sasl(request));
+        self.state = StreamNegotiationState::Authenticating;
+        effects.push(StreamEffect::Sasl(request));
     }
 
     /// Whether a SASL2 exchange is waiting for the client, who may then send only SASL2 elements.
-    pub(super) fn is_exchanging(&self) -> bool {
-        self.extended.is_some() && matches!(self.state, State::Challenged)
+    pub(super) fn awaits_sasl2_response(&self) -> bool {
+        self.sasl2_state.is_some() && matches!(self.state, StreamNegotiationState::Challenged)
     }
 
     /// Handles `<authenticate/>`, which starts a SASL2 exchange.
-    fn authenticate_extended(
+    fn authenticate_sasl2(
         &mut self,
-        request: Authenticate,
+        request: Sasl2Authenticate,
         now: Instant,
-        effects: &mut Vec<Effect>,
+        effects: &mut Vec<StreamEffect>,
     ) {
-        self.authentications = self.authentications.saturating_add(1);
-        if u32::from(self.authentications) > 1 + self.config.sasl_retries {
+        self.auth_attempts = self.auth_attempts.saturating_add(1);
+        if u32::from(self.auth_attempts) > 1 + self.config.sasl_retries {
             return self.fail(
-                StreamFailure::exceeded(Limit::SaslRetries, "too many authentications"),
+                StreamFailure::exceeded(StreamLimitKind::SaslRetries, "too many authentications"),
                 now,
                 effects,
             );
         }
-        let Authenticate {
+        let Sasl2Authenticate {
             mechanism,
             initial,
-            wishes,
+            sasl2_options: wishes,
             resume,
             bind,
         } = request;
         if !self.is_offered(&mechanism) {
-            return self.reject_extended(SaslCondition::InvalidMechanism, effects);
+            return self.abort_and_fail_sasl2(SaslCondition::InvalidMechanism, effects);
         }
         match initial {
             Ok(initial) => {
-                self.extended = Some(Box::new(Sasl2State {
+                self.sasl2_state = Some(Box::new(Sasl2State {
                     resume,
                     bind,
                     ..Sasl2State::default()
                 }));
-                self.state = State::Authenticating;
-                effects.push(Effect::Sasl(SaslRequest::Start {
+                self.state = StreamNegotiationState::Authenticating;
+                effects.push(StreamEffect::Sasl(SaslRequest::Start {
                     mechanism,
                     initial,
-                    wishes: Some(Box::new(wishes)),
+                    sasl2_options: Some(Box::new(wishes)),
                 }));
             }
-            Err(condition) => self.reject_extended(condition, effects),
+            Err(condition) => self.abort_and_fail_sasl2(condition, effects),
         }
     }
 
     /// Ends an exchange that the stream rejected or the client aborted (§"Aborting").
-    fn reject_extended(&mut self, condition: SaslCondition, effects: &mut Vec<Effect>) {
+    fn abort_and_fail_sasl2(&mut self, condition: SaslCondition, effects: &mut Vec<StreamEffect>) {
         self.abort_exchange(effects);
-        self.refuse_extended(condition, None, effects);
+        self.send_sasl2_failure(condition, None, effects);
     }
 
     /// Sends `<failure/>` and returns to the state before authentication (§"Failure").
-    pub(super) fn refuse_extended(
+    pub(super) fn send_sasl2_failure(
         &mut self,
         condition: SaslCondition,
         text: Option<&str>,
-        effects: &mut Vec<Effect>,
+        effects: &mut Vec<StreamEffect>,
     ) {
-        self.extended = None;
-        self.state = State::Features;
-        effects.push(Effect::Send(sasl2::failure(condition, text)));
+        self.sasl2_state = None;
+        self.state = StreamNegotiationState::Features;
+        effects.push(StreamEffect::Send(sasl2::failure(condition, text)));
     }
 
     /// Records a successful authentication. `<success/>` is sent after the inline requests, which need the connection
     /// to have moved to the account's home.
-    pub(super) fn succeed_extended(
+    pub(super) fn record_sasl2_success(
         &mut self,
         data: Option<Vec<u8>>,
         account: BareJid,
         grants: LoginGrants,
-        effects: &mut Vec<Effect>,
+        effects: &mut Vec<StreamEffect>,
     ) {
-        if let Some(extended) = &mut self.extended {
+        if let Some(extended) = &mut self.sasl2_state {
             extended.data = data;
             extended.grants = grants;
         }
-        effects.push(Effect::Authenticated(account.clone()));
+        effects.push(StreamEffect::Authenticated(account.clone()));
         self.account = Some(account);
         self.offered = None;
         self.framing.set_limits(&self.config.limits(true));
-        self.state = State::Authenticated;
+        self.state = StreamNegotiationState::Authenticated;
     }
 
     /// Runs the inline requests: resumes a stream, or else binds a resource (XEP-0386 §"Performing the bind").
-    pub(super) fn run_inline_requests(&mut self, now: Instant, effects: &mut Vec<Effect>) {
-        let Some(extended) = &mut self.extended else {
-            self.state = State::Header;
+    pub(super) fn run_inline_requests(&mut self, now: Instant, effects: &mut Vec<StreamEffect>) {
+        let Some(extended) = &mut self.sasl2_state else {
+            self.state = StreamNegotiationState::Header;
             return;
         };
         match extended.resume.take() {
             Some(resume) => {
-                effects.push(Effect::Resume(resume));
-                self.state = State::Inlining;
+                effects.push(StreamEffect::Resume(resume));
+                self.state = StreamNegotiationState::AwaitingInlineResult;
             }
             None => self.bind_inline(now, effects),
         }
@@ -168,20 +173,20 @@ impl Negotiation {
         &mut self,
         failed: &Element,
         now: Instant,
-        effects: &mut Vec<Effect>,
+        effects: &mut Vec<StreamEffect>,
     ) {
-        if let Some(extended) = &mut self.extended {
+        if let Some(extended) = &mut self.sasl2_state {
             extended.outcomes.push(failed.clone());
         }
         self.bind_inline(now, effects);
     }
 
-    fn bind_inline(&mut self, now: Instant, effects: &mut Vec<Effect>) {
-        let (Some(extended), Some(account)) = (&mut self.extended, &self.account) else {
+    fn bind_inline(&mut self, now: Instant, effects: &mut Vec<StreamEffect>) {
+        let (Some(extended), Some(account)) = (&mut self.sasl2_state, &self.account) else {
             return;
         };
         let Some(bind) = extended.bind.take() else {
-            return self.conclude(None, now, effects);
+            return self.complete_sasl2(None, now, effects);
         };
         extended.inactive = bind.inactive;
         let grants = &mut extended.grants;
@@ -189,21 +194,21 @@ impl Negotiation {
             .resource
             .take()
             .unwrap_or_else(|| self.service.stream_id());
-        effects.push(Effect::Bind(BindOptions {
+        effects.push(StreamEffect::Bind(BindOptions {
             resource: Some(bind.resource(account, made)),
             client: grants.client,
             bind2: Some(bind.bind2),
         }));
-        self.state = State::Inlining;
+        self.state = StreamNegotiationState::AwaitingInlineResult;
     }
 
     /// Sends `<success/>` and the stream features (§"Success"). If no resource was bound, the client receives a bare
     /// JID and can still bind as in RFC 6120.
-    pub(super) fn conclude(
+    pub(super) fn complete_sasl2(
         &mut self,
         bound: Option<(&Jid, Vec<Element>)>,
         now: Instant,
-        effects: &mut Vec<Effect>,
+        effects: &mut Vec<StreamEffect>,
     ) {
         let enabled = |outcome: &Element| outcome.is("enabled", ns::STREAM_MANAGEMENT);
         let managed = bound
@@ -212,30 +217,33 @@ impl Negotiation {
         let (jid, outcome) = bound
             .map(|(jid, outcomes)| (jid, sasl2::bound(outcomes)))
             .unzip();
-        let inactive = self.extended.as_ref().is_some_and(|one| one.inactive);
+        let inactive = self.sasl2_state.as_ref().is_some_and(|one| one.inactive);
         self.send_success(jid, outcome, effects);
         self.state = match jid {
-            Some(_) => State::Bound,
-            None => State::Features,
+            Some(_) => StreamNegotiationState::Bound,
+            None => StreamNegotiationState::Features,
         };
         self.since = now;
         self.send_features(managed, effects);
         if jid.is_some() && inactive {
             // XEP-0386: start the session as if the client had sent `<inactive/>` first.
-            effects.push(Effect::Nonza(Element::new("inactive", ns::CLIENT_STATE)));
+            effects.push(StreamEffect::Nonza(Element::new(
+                "inactive",
+                ns::CLIENT_STATE,
+            )));
         }
     }
 
     /// Completes an inline resumption. No features follow (XEP-0198 §"Inline Stream Resumption").
-    pub(super) fn conclude_resumed(
+    pub(super) fn complete_sasl2_resumption(
         &mut self,
         jid: &Jid,
         resumed: &Element,
         now: Instant,
-        effects: &mut Vec<Effect>,
+        effects: &mut Vec<StreamEffect>,
     ) {
         self.send_success(Some(jid), Some(resumed.clone()), effects);
-        self.state = State::Bound;
+        self.state = StreamNegotiationState::Bound;
         self.since = now;
     }
 
@@ -244,9 +252,9 @@ impl Negotiation {
         &mut self,
         jid: Option<&Jid>,
         outcome: Option<Element>,
-        effects: &mut Vec<Effect>,
+        effects: &mut Vec<StreamEffect>,
     ) {
-        let (Some(extended), Some(account)) = (self.extended.take(), &self.account) else {
+        let (Some(extended), Some(account)) = (self.sasl2_state.take(), &self.account) else {
             return;
         };
         let Sasl2State {
@@ -258,9 +266,9 @@ impl Negotiation {
         outcomes.extend(outcome);
         let identity = jid.unwrap_or(account.as_jid());
         let success = sasl2::success(data.as_deref(), identity, grants.token.take(), outcomes);
-        effects.push(Effect::Send(success));
+        effects.push(StreamEffect::Send(success));
         if jid.is_none() && grants.client.is_some() {
-            self.extended = Some(Box::new(Sasl2State {
+            self.sasl2_state = Some(Box::new(Sasl2State {
                 grants,
                 ..Sasl2State::default()
             }));

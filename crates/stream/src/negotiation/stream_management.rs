@@ -7,43 +7,46 @@ use std::time::Instant;
 use rookery_stanza::{Condition, Jid, ns};
 use rookery_xml::Element;
 
-use super::{Negotiation, State};
-use crate::effect::Effect;
+use super::{StreamNegotiation, StreamNegotiationState};
+use crate::effect::StreamEffect;
 use crate::failure::StreamFailure;
-use crate::limit::Limit;
+use crate::limit::StreamLimitKind;
 
-impl Negotiation {
+impl StreamNegotiation {
     /// Handles a stream management element. Before binding, only `<resume/>` is allowed (§3, §5).
     pub(super) fn stream_management(
         &mut self,
         element: Element,
         now: Instant,
-        effects: &mut Vec<Effect>,
+        effects: &mut Vec<StreamEffect>,
     ) {
         match element.name() {
             "enable" | "resume" | "r" | "a" if self.is_bound() => {
-                effects.push(Effect::Nonza(element));
+                effects.push(StreamEffect::Nonza(element));
             }
-            "resume" if self.account.is_some() && matches!(self.state, State::Features) => {
+            "resume"
+                if self.account.is_some()
+                    && matches!(self.state, StreamNegotiationState::Features) =>
+            {
                 self.resume(element, now, effects);
             }
-            "enable" | "resume" | "r" | "a" => effects.push(Effect::Send(out_of_order())),
+            "enable" | "resume" | "r" | "a" => effects.push(StreamEffect::Send(out_of_order())),
             _ => self.unsupported(now, effects),
         }
     }
 
     /// Handles `<resume/>`. It counts as a bind attempt (RFC 6120 §7.7.3), because it also yields a bound resource.
-    fn resume(&mut self, request: Element, now: Instant, effects: &mut Vec<Effect>) {
-        self.binds = self.binds.saturating_add(1);
-        if u32::from(self.binds) > 1 + self.config.bind_retries {
+    fn resume(&mut self, request: Element, now: Instant, effects: &mut Vec<StreamEffect>) {
+        self.bind_attempts = self.bind_attempts.saturating_add(1);
+        if u32::from(self.bind_attempts) > 1 + self.config.bind_retries {
             return self.fail(
-                StreamFailure::exceeded(Limit::BindRetries, "too many requests to bind"),
+                StreamFailure::exceeded(StreamLimitKind::BindRetries, "too many requests to bind"),
                 now,
                 effects,
             );
         }
-        effects.push(Effect::Resume(request));
-        self.state = State::Resuming;
+        effects.push(StreamEffect::Resume(request));
+        self.state = StreamNegotiationState::Resuming;
     }
 
     /// Completes a successful resumption (§5).
@@ -52,14 +55,14 @@ impl Negotiation {
         jid: &Jid,
         reply: &Element,
         now: Instant,
-        effects: &mut Vec<Effect>,
+        effects: &mut Vec<StreamEffect>,
     ) {
-        if matches!(self.state, State::Inlining) {
-            return self.conclude_resumed(jid, reply, now, effects);
+        if matches!(self.state, StreamNegotiationState::AwaitingInlineResult) {
+            return self.complete_sasl2_resumption(jid, reply, now, effects);
         }
-        if matches!(self.state, State::Resuming) {
-            effects.push(Effect::Send(reply.to_bytes(ns::CLIENT)));
-            self.state = State::Bound;
+        if matches!(self.state, StreamNegotiationState::Resuming) {
+            effects.push(StreamEffect::Send(reply.to_bytes(ns::CLIENT)));
+            self.state = StreamNegotiationState::Bound;
             self.since = now;
         }
     }
@@ -69,14 +72,14 @@ impl Negotiation {
         &mut self,
         reply: &Element,
         now: Instant,
-        effects: &mut Vec<Effect>,
+        effects: &mut Vec<StreamEffect>,
     ) {
-        if matches!(self.state, State::Inlining) {
+        if matches!(self.state, StreamNegotiationState::AwaitingInlineResult) {
             return self.bind_after_failed_resume(reply, now, effects);
         }
-        if matches!(self.state, State::Resuming) {
-            effects.push(Effect::Send(reply.to_bytes(ns::CLIENT)));
-            self.state = State::Features;
+        if matches!(self.state, StreamNegotiationState::Resuming) {
+            effects.push(StreamEffect::Send(reply.to_bytes(ns::CLIENT)));
+            self.state = StreamNegotiationState::Features;
         }
     }
 }

@@ -2,10 +2,10 @@
 
 use super::{Authority, Directory, load, presented};
 use crate::{
-    CertificateError, CertificateStore, Config, HostConfig, ensure_development_certificate,
+    CertificateError, CertificateStore, HostTlsConfig, TlsConfig, ensure_development_certificate,
 };
 use rookery_lifecycle::Clock;
-use rookery_telemetry::Registry;
+use rookery_telemetry::MetricRegistry;
 use rustls::RootCertStore;
 
 #[test]
@@ -24,7 +24,7 @@ fn selection_prefers_host_certificate_then_exact_name_then_wildcard_then_default
     let hosts = [
         ("a.example.net", directory.put("own", &own)),
         ("chat.example.org", directory.put("wild", &wild)),
-        ("b.example.net", HostConfig::default()),
+        ("b.example.net", HostTlsConfig::default()),
     ];
     let store = load(&directory.default(&default), &hosts);
     for (asked, expected) in [
@@ -67,7 +67,7 @@ fn first_host_certificate_is_the_fallback_without_a_default() {
         ("a.example", directory.put("first", &first)),
         ("b.example", directory.put("second", &second)),
     ];
-    let store = load(&Config::default(), &hosts);
+    let store = load(&TlsConfig::default(), &hosts);
     assert_eq!(
         presented(&store, authority.roots(), "unknown.example"),
         first.der().as_ref()
@@ -79,24 +79,24 @@ fn first_host_certificate_is_the_fallback_without_a_default() {
     assert_eq!(store.certificates().len(), 2);
 }
 
-fn refused(config: &Config, host: HostConfig) -> CertificateError {
+fn refused(config: &TlsConfig, host: HostTlsConfig) -> CertificateError {
     let hosts = [("example.net".to_owned(), host)];
-    CertificateStore::load(config, &hosts, Clock::system(), &Registry::new()).unwrap_err()
+    CertificateStore::load(config, &hosts, Clock::system(), &MetricRegistry::new()).unwrap_err()
 }
 
 #[test]
 fn error_names_the_missing_configuration_key() {
-    let error = refused(&Config::default(), HostConfig::default());
+    let error = refused(&TlsConfig::default(), HostTlsConfig::default());
     assert_eq!(
         error.to_string(),
         "tls.certificate is not set: name a PEM file with the certificate chain"
     );
-    let half = HostConfig {
+    let half = HostTlsConfig {
         certificate: Some("chain.pem".into()),
         key: None,
     };
     assert_eq!(
-        refused(&Config::default(), half).to_string(),
+        refused(&TlsConfig::default(), half).to_string(),
         "host[example.net].tls.key is not set: certificate and key belong together, name both"
     );
 }
@@ -107,12 +107,12 @@ fn errors_name_the_bad_file_and_the_problem() {
     let authority = Authority::new();
     let own = directory.put("own", &authority.issue(&["example.net"]));
     let other = directory.put("other", &authority.issue(&["example.net"]));
-    let refused = |certificate: &HostConfig, key: &HostConfig| {
-        let pair = HostConfig {
+    let refused = |certificate: &HostTlsConfig, key: &HostTlsConfig| {
+        let pair = HostTlsConfig {
             certificate: certificate.certificate.clone(),
             key: key.key.clone(),
         };
-        refused(&Config::default(), pair)
+        refused(&TlsConfig::default(), pair)
     };
 
     let mismatch = refused(&own, &other);
@@ -124,7 +124,7 @@ fn errors_name_the_bad_file_and_the_problem() {
 
     let file = |name: &str, contents: &str| {
         let path = Some(directory.write(name, contents));
-        HostConfig {
+        HostTlsConfig {
             certificate: path.clone(),
             key: path,
         }
@@ -143,7 +143,7 @@ fn errors_name_the_bad_file_and_the_problem() {
     );
     let error = refused(&broken, &own);
     assert!(error.to_string().contains("no certificate"), "{error}");
-    let missing = HostConfig {
+    let missing = HostTlsConfig {
         certificate: Some(directory.path("missing.pem")),
         key: None,
     };
@@ -168,7 +168,7 @@ fn expired_certificate_is_loaded_and_its_expiry_reported() {
     let mut params = rcgen::CertificateParams::new(vec!["example.net".to_owned()]).unwrap();
     params.not_after = rcgen::date_time_ymd(2001, 9, 9);
     let expired = authority.sign(&params);
-    let registry = Registry::new();
+    let registry = MetricRegistry::new();
     let store = CertificateStore::load(
         &directory.default(&expired),
         &[],
@@ -195,10 +195,10 @@ fn a_client_needs_to_trust_the_development_authority_only() {
     let names = ["localhost".to_owned(), "example.net".to_owned()];
     let clock = Clock::system();
     let made = ensure_development_certificate(&directory.path("tls"), &names, &clock).unwrap();
-    let config = Config {
+    let config = TlsConfig {
         certificate: Some(made.certificate),
         key: Some(made.key),
-        ..Config::default()
+        ..TlsConfig::default()
     };
     let store = load(&config, &[]);
     let mut roots = RootCertStore::empty();

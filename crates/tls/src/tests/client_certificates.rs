@@ -6,20 +6,20 @@ use rustls::version::{TLS12, TLS13};
 use super::{
     Authority, Directory, Issued, client_config, connect, load, run_handshake, xmpp_address,
 };
-use crate::{Config, HandshakeResult, TlsError, TlsInfo};
+use crate::{TlsConfig, TlsError, TlsHandshakeResult, TlsSessionInfo};
 
 struct ClientAuthFixture {
     directory: Directory,
     servers: Authority,
     clients: Authority,
-    config: Config,
+    config: TlsConfig,
 }
 
 impl ClientAuthFixture {
     fn new() -> Self {
         let (servers, clients) = (Authority::new(), Authority::new());
         let directory = Directory::new();
-        let config = Config {
+        let config = TlsConfig {
             client_ca: Some(directory.write("clients.pem", &clients.pem())),
             ..directory.default(&servers.issue(&["example.net"]))
         };
@@ -31,7 +31,7 @@ impl ClientAuthFixture {
         }
     }
 
-    fn connect_as(&self, identity: Option<&Issued>) -> Result<TlsInfo, TlsError> {
+    fn connect_as(&self, identity: Option<&Issued>) -> Result<TlsSessionInfo, TlsError> {
         let acceptor = load(&self.config, &[]).acceptor(&[]);
         let mut infos = Vec::new();
         for version in [&TLS12, &TLS13] {
@@ -86,7 +86,7 @@ fn a_certificate_of_another_authority_ends_the_handshake_by_rfc_6120_s13_7_2_2_1
     let fixture = ClientAuthFixture::new();
     let stranger = Authority::new().issue_to(&["juliet@example.net"]);
     let error = fixture.connect_as(Some(&stranger)).unwrap_err();
-    assert_eq!(error.handshake_result(), HandshakeResult::Certificate);
+    assert_eq!(error.handshake_result(), TlsHandshakeResult::Certificate);
 }
 
 #[test]
@@ -98,7 +98,7 @@ fn ca_certificate_is_rejected_as_a_client_certificate_by_rfc_6120_s13_7_1_1() {
         .push(xmpp_address("juliet@example.net"));
     let authority = fixture.clients.sign(&params);
     let error = fixture.connect_as(Some(&authority)).unwrap_err();
-    assert_eq!(error.handshake_result(), HandshakeResult::Certificate);
+    assert_eq!(error.handshake_result(), TlsHandshakeResult::Certificate);
 }
 
 #[test]
@@ -129,7 +129,7 @@ fn a_revoked_certificate_is_refused_by_rfc_6120_s13_7_2() {
     let list = list.pem().unwrap();
     fixture.config.client_crl = Some(fixture.directory.write("revoked.pem", &list));
     let error = fixture.connect_as(Some(&revoked)).unwrap_err();
-    assert_eq!(error.handshake_result(), HandshakeResult::Certificate);
+    assert_eq!(error.handshake_result(), TlsHandshakeResult::Certificate);
     assert_eq!(
         fixture.connect_as(Some(&good)).unwrap().peer_addresses,
         ["juliet@example.net"]
@@ -141,7 +141,7 @@ fn a_file_without_authorities_is_refused() {
     let mut fixture = ClientAuthFixture::new();
     fixture.config.client_ca = Some(fixture.directory.write("clients.pem", ""));
     let clock = rookery_lifecycle::Clock::system();
-    let registry = rookery_telemetry::Registry::new();
+    let registry = rookery_telemetry::MetricRegistry::new();
     let error = crate::CertificateStore::load(&fixture.config, &[], clock, &registry).unwrap_err();
     assert!(
         error

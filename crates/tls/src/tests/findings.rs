@@ -4,7 +4,9 @@ use rcgen::{CertificateParams, CustomExtension, DnType, IsCa, KeyPair, date_time
 use rookery_lifecycle::Clock;
 
 use super::{Authority, Directory, Issued};
-use crate::{Config, Finding, HostConfig, NodeConfig, NodeTls, findings};
+use crate::{
+    CertificateWarning, HostTlsConfig, NodeTls, NodeTlsConfig, TlsConfig, certificate_warnings,
+};
 
 /// `authorityInfoAccess` with `caIssuers` at `http://ca/` (RFC 5280 §4.2.2.1).
 const AUTHORITY_INFO_ACCESS: &[u8] =
@@ -36,18 +38,18 @@ fn intermediate(root: &Authority) -> (Authority, String) {
 }
 
 /// The findings for a certificate of example.net with this chain.
-fn found(own: &Issued, chain: &[&str]) -> Vec<Finding> {
+fn found(own: &Issued, chain: &[&str]) -> Vec<CertificateWarning> {
     let directory = Directory::new();
     let config = directory.default(own);
     directory.write("default.pem", &(own.certificate.pem() + &chain.concat()));
-    let hosts = [("example.net".to_owned(), HostConfig::default())];
-    findings(&config, &hosts, &Clock::system()).unwrap()
+    let hosts = [("example.net".to_owned(), HostTlsConfig::default())];
+    certificate_warnings(&config, &hosts, &Clock::system()).unwrap()
 }
 
 #[track_caller]
-fn assert_warning(findings: &[Finding], words: &str) {
+fn assert_warning(findings: &[CertificateWarning], words: &str) {
     let [
-        Finding {
+        CertificateWarning {
             is_certain: true,
             text,
             ..
@@ -93,13 +95,13 @@ fn certificate_for_other_hosts_causes_a_warning() {
 fn x509_version_1_certificate_loads_with_a_warning() {
     let directory = Directory::new();
     let both = directory.write("both.pem", include_str!("../../fixtures/version1.pem"));
-    let config = Config {
+    let config = TlsConfig {
         certificate: Some(both.clone()),
         key: Some(both),
-        ..Config::default()
+        ..TlsConfig::default()
     };
-    let hosts = [("example.net".to_owned(), HostConfig::default())];
-    let findings = findings(&config, &hosts, &Clock::system()).unwrap();
+    let hosts = [("example.net".to_owned(), HostTlsConfig::default())];
+    let findings = certificate_warnings(&config, &hosts, &Clock::system()).unwrap();
     assert!(findings[0].text.contains("X.509 version 1"), "{findings:?}");
 }
 
@@ -128,7 +130,7 @@ fn private_ca_and_self_signed_certificates_cause_no_definite_warning() {
     assert_eq!(found(&root.issue(&["example.net"]), &[&root.pem()]), []);
     // The server cannot know whether clients trust the issuer.
     let [
-        Finding {
+        CertificateWarning {
             is_certain: false, ..
         },
     ] = &found(&root.issue(&["example.net"]), &[])[..]
@@ -146,15 +148,15 @@ fn node_certificate_that_peers_would_reject_causes_a_warning() {
     let (middle, certificate) = intermediate(&root);
     let directory = Directory::new();
     let found = |own: &Issued, chain: &str, authority: &Authority| {
-        let HostConfig { certificate, key } = directory.put("node", own);
+        let HostTlsConfig { certificate, key } = directory.put("node", own);
         directory.write("node.pem", &(own.certificate.pem() + chain));
-        let config = NodeConfig {
+        let config = NodeTlsConfig {
             certificate,
             key,
             ca: Some(directory.write("ca.pem", &authority.pem())),
-            ..NodeConfig::default()
+            ..NodeTlsConfig::default()
         };
-        NodeTls::load(&config).unwrap().unwrap().findings()
+        NodeTls::load(&config).unwrap().unwrap().warnings()
     };
     let own = middle.issue(&["rookery-cluster"]);
     assert_eq!(found(&own, &certificate, &root), []);

@@ -7,7 +7,7 @@ use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, KeyPair};
 use super::{Authority, Directory, Issued};
 use crate::certificate::CertifiedChain;
 use crate::files::FileContents;
-use crate::{ActualContent, CertificateError};
+use crate::{CertificateError, UnexpectedFileContent};
 
 /// The files that certbot writes: the host's certificate, the intermediate certificate and the key.
 struct Fullchain {
@@ -111,7 +111,7 @@ fn a_chain_is_sent_in_order_and_each_certificate_once_s4_4_2() {
 }
 
 /// Extracts the actual content and the message from the error.
-fn instead(made: Result<CertifiedChain, CertificateError>) -> (ActualContent, String) {
+fn instead(made: Result<CertifiedChain, CertificateError>) -> (UnexpectedFileContent, String) {
     let error = made.unwrap_err();
     let text = error.to_string();
     match error {
@@ -131,21 +131,37 @@ fn unusable_file_error_suggests_a_fix() {
     let torn = chain.rsplit_once("-----END").unwrap().0;
     let damaged = chain.replacen("MII", "M!I", 1);
     for (file, expected, words) in [
-        (Vec::new(), ActualContent::Nothing, "it is empty"),
-        (der, ActualContent::Binary, "openssl x509 -inform der -in "),
-        (pkcs_12, ActualContent::Pkcs12, "openssl pkcs12 -nodes -in "),
+        (
+            Vec::new(),
+            UnexpectedFileContent::Empty,
+            "the file is empty",
+        ),
+        (
+            der,
+            UnexpectedFileContent::Binary,
+            "openssl x509 -inform der -in ",
+        ),
+        (
+            pkcs_12,
+            UnexpectedFileContent::Pkcs12,
+            "openssl pkcs12 -nodes -in ",
+        ),
         (
             pkcs_7,
-            ActualContent::Pkcs7 { is_text: false },
+            UnexpectedFileContent::Pkcs7 { is_text: false },
             "openssl pkcs7 ",
         ),
-        (request.into(), ActualContent::Request, "signing request"),
-        (key.clone().into(), ActualContent::Key, "mixed up"),
-        (torn.into(), ActualContent::Truncated, "has no end"),
-        (damaged.into(), ActualContent::Damaged, "is damaged"),
+        (
+            request.into(),
+            UnexpectedFileContent::SigningRequest,
+            "signing request",
+        ),
+        (key.clone().into(), UnexpectedFileContent::Key, "mixed up"),
+        (torn.into(), UnexpectedFileContent::Truncated, "has no end"),
+        (damaged.into(), UnexpectedFileContent::Damaged, "is damaged"),
         (
             b"hello".into(),
-            ActualContent::Other,
+            UnexpectedFileContent::Other,
             "-----BEGIN CERTIFICATE-----",
         ),
     ] {
@@ -158,14 +174,26 @@ fn unusable_file_error_suggests_a_fix() {
     let line = "-----BEGIN RSA PRIVATE KEY-----\nProc-Type: 4,ENCRYPTED\nDEK-Info: AES-256-CBC,00\n\nMIIB\n";
     let line = format!("{line}-----END RSA PRIVATE KEY-----\n");
     for (file, expected, words) in [
-        (der, ActualContent::Binary, "openssl pkey -inform der -in "),
+        (
+            der,
+            UnexpectedFileContent::Binary,
+            "openssl pkey -inform der -in ",
+        ),
         (
             label.into(),
-            ActualContent::EncryptedKey,
+            UnexpectedFileContent::EncryptedKey,
             "openssl pkey -in ",
         ),
-        (line.into(), ActualContent::EncryptedKey, "has a passphrase"),
-        (chain.clone().into(), ActualContent::Certificate, "mixed up"),
+        (
+            line.into(),
+            UnexpectedFileContent::EncryptedKey,
+            "has a passphrase",
+        ),
+        (
+            chain.clone().into(),
+            UnexpectedFileContent::Certificate,
+            "mixed up",
+        ),
     ] {
         let (found, text) = instead(make(&chain, file));
         assert_eq!(found, expected, "{text}");

@@ -10,15 +10,21 @@ use sha2::{Digest, Sha256};
 use super::{
     Authority, Directory, client_config, connect, load, run_handshake, to_client, to_session,
 };
-use crate::{Acceptor, Config, HandshakeResult, MinimumVersion, TlsError, TlsSession};
+use crate::{
+    ClientTlsAcceptor, MinimumTlsVersion, TlsConfig, TlsError, TlsHandshakeResult, TlsSession,
+};
 
-fn served(authority: &Authority, alpn: &[&str]) -> Acceptor {
-    served_with(authority, alpn, MinimumVersion::Tls12)
+fn served(authority: &Authority, alpn: &[&str]) -> ClientTlsAcceptor {
+    served_with(authority, alpn, MinimumTlsVersion::Tls12)
 }
 
-fn served_with(authority: &Authority, alpn: &[&str], min_version: MinimumVersion) -> Acceptor {
+fn served_with(
+    authority: &Authority,
+    alpn: &[&str],
+    min_version: MinimumTlsVersion,
+) -> ClientTlsAcceptor {
     let directory = Directory::new();
-    let config = Config {
+    let config = TlsConfig {
         min_version,
         ..directory.default(&authority.issue(&["example.net"]))
     };
@@ -30,7 +36,7 @@ fn public_types_are_thread_safe() {
     fn movable<T: Send + 'static>() {}
     fn shared<T: Send + Sync + 'static>() {}
     movable::<TlsSession>();
-    shared::<Acceptor>();
+    shared::<ClientTlsAcceptor>();
     shared::<crate::CertificateStore>();
     shared::<TlsError>();
     shared::<crate::CertificateError>();
@@ -115,10 +121,10 @@ fn older_versions_than_configured_are_refused() {
     let authority = Authority::new();
     let config = client_config(authority.roots(), &[&TLS12], None);
     let mut client = connect(config, "example.net");
-    let acceptor = served_with(&authority, &[], MinimumVersion::Tls13);
+    let acceptor = served_with(&authority, &[], MinimumTlsVersion::Tls13);
     let mut session = acceptor.session().unwrap();
     let error = run_handshake(&mut client, &mut session).unwrap_err();
-    assert_eq!(error.handshake_result(), HandshakeResult::Protocol);
+    assert_eq!(error.handshake_result(), TlsHandshakeResult::Protocol);
     assert!(session.has_output(), "an alert tells the client");
 }
 
@@ -138,7 +144,7 @@ fn bytes_that_are_not_tls_are_answered_with_an_alert() {
     let error = session
         .receive(b"<?xml version='1.0'?>", &mut plaintext)
         .unwrap_err();
-    assert_eq!(error.handshake_result(), HandshakeResult::Protocol);
+    assert_eq!(error.handshake_result(), TlsHandshakeResult::Protocol);
     let mut out = Vec::new();
     session.take_output(&mut out);
     assert_eq!(out.first(), Some(&21), "content type alert (RFC 8446 §5.1)");
@@ -153,7 +159,7 @@ fn client_that_rejects_our_certificate_counts_as_a_certificate_failure() {
     to_session(&mut client, &mut session).unwrap();
     to_client(&mut session, &mut client).unwrap_err();
     let error = to_session(&mut client, &mut session).unwrap_err();
-    assert_eq!(error.handshake_result(), HandshakeResult::Certificate);
+    assert_eq!(error.handshake_result(), TlsHandshakeResult::Certificate);
 }
 
 #[test]
@@ -299,7 +305,7 @@ fn close_notify_is_distinguished_from_a_dropped_connection() {
 }
 
 /// For each flight of the client, whether the session expects a key exchange.
-fn exchanges(config: rustls::ClientConfig, acceptor: &Acceptor) -> Vec<bool> {
+fn exchanges(config: rustls::ClientConfig, acceptor: &ClientTlsAcceptor) -> Vec<bool> {
     let mut client = connect(config, "example.net");
     let mut session = acceptor.session().unwrap();
     let mut announced = Vec::new();

@@ -61,7 +61,7 @@ proptest! {
     }
 }
 
-fn served() -> (Authority, crate::Acceptor) {
+fn served() -> (Authority, crate::ClientTlsAcceptor) {
     let authority = Authority::new();
     let directory = Directory::new();
     let config = directory.default(&authority.issue(&["example.net"]));

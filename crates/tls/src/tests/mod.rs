@@ -18,12 +18,12 @@ use rcgen::{
     OtherNameValue, SanType,
 };
 use rookery_lifecycle::Clock;
-use rookery_telemetry::Registry;
+use rookery_telemetry::MetricRegistry;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, SupportedProtocolVersion};
 use tempfile::TempDir;
 
-use crate::{CertificateStore, Config, HostConfig, TlsError, TlsSession};
+use crate::{CertificateStore, HostTlsConfig, TlsConfig, TlsError, TlsSession};
 
 /// A test CA.
 struct Authority {
@@ -120,20 +120,20 @@ impl Directory {
     }
 
     /// Writes `NAME.pem` and `NAME.key`.
-    fn put(&self, name: &str, issued: &Issued) -> HostConfig {
-        HostConfig {
+    fn put(&self, name: &str, issued: &Issued) -> HostTlsConfig {
+        HostTlsConfig {
             certificate: Some(self.write(&format!("{name}.pem"), &issued.certificate.pem())),
             key: Some(self.write(&format!("{name}.key"), &issued.key.serialize_pem())),
         }
     }
 
     /// Writes the certificate and key, and returns a configuration that uses them for all hosts.
-    fn default(&self, issued: &Issued) -> Config {
-        let HostConfig { certificate, key } = self.put("default", issued);
-        Config {
+    fn default(&self, issued: &Issued) -> TlsConfig {
+        let HostTlsConfig { certificate, key } = self.put("default", issued);
+        TlsConfig {
             certificate,
             key,
-            ..Config::default()
+            ..TlsConfig::default()
         }
     }
 }
@@ -143,12 +143,12 @@ fn xmpp_address(address: &str) -> SanType {
     SanType::OtherName((vec![1, 3, 6, 1, 5, 5, 7, 8, 5], value))
 }
 
-fn load(config: &Config, hosts: &[(&str, HostConfig)]) -> Arc<CertificateStore> {
+fn load(config: &TlsConfig, hosts: &[(&str, HostTlsConfig)]) -> Arc<CertificateStore> {
     let hosts: Vec<_> = hosts
         .iter()
         .map(|(host, config)| ((*host).to_owned(), config.clone()))
         .collect();
-    CertificateStore::load(config, &hosts, Clock::system(), &Registry::new()).unwrap()
+    CertificateStore::load(config, &hosts, Clock::system(), &MetricRegistry::new()).unwrap()
 }
 
 fn client_config(

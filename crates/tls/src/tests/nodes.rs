@@ -6,15 +6,15 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
 use super::{Authority, Directory, Issued};
-use crate::{NodeConfig, NodeTls};
+use crate::{NodeTls, NodeTlsConfig};
 
 const CLUSTER: &str = "verona.example";
 
 /// A node's files: its certificate and its trusted CAs.
-fn files(directory: &Directory, issued: &Issued, authorities: &[&Authority]) -> NodeConfig {
+fn files(directory: &Directory, issued: &Issued, authorities: &[&Authority]) -> NodeTlsConfig {
     let pair = directory.put("node", issued);
     let authorities: String = authorities.iter().map(|one| one.pem()).collect();
-    NodeConfig {
+    NodeTlsConfig {
         certificate: pair.certificate,
         key: pair.key,
         ca: Some(directory.write("ca.pem", &authorities)),
@@ -125,10 +125,10 @@ async fn cluster_ca_can_be_rotated_without_a_restart() {
 
 #[test]
 fn error_names_the_missing_cluster_tls_setting() {
-    assert!(NodeTls::load(&NodeConfig::default()).unwrap().is_none());
-    let config = NodeConfig {
+    assert!(NodeTls::load(&NodeTlsConfig::default()).unwrap().is_none());
+    let config = NodeTlsConfig {
         ca: Some("ca.pem".into()),
-        ..NodeConfig::default()
+        ..NodeTlsConfig::default()
     };
     let error = NodeTls::load(&config).unwrap_err().to_string();
     assert!(

@@ -4,11 +4,13 @@ use std::os::unix::fs::symlink;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rookery_lifecycle::{Clock, Drain, TaskScope};
-use rookery_telemetry::Registry;
+use rookery_lifecycle::{Clock, DrainTrigger, TaskScope};
+use rookery_telemetry::MetricRegistry;
 
 use super::{Authority, Directory, Issued, client_config, connect, load, presented, run_handshake};
-use crate::{CertificateError, CertificateStore, Config, HandshakeResult, NodeConfig, NodeTls};
+use crate::{
+    CertificateError, CertificateStore, NodeTls, NodeTlsConfig, TlsConfig, TlsHandshakeResult,
+};
 
 /// A directory with the layout of a Kubernetes secret volume: each file is a symlink through `..data`,
 /// which is itself a symlink to the directory of the current version.
@@ -46,11 +48,11 @@ impl SecretVolume {
         }
     }
 
-    fn config(&self) -> Config {
-        Config {
+    fn config(&self) -> TlsConfig {
+        TlsConfig {
             certificate: Some(self.directory.path("tls.crt")),
             key: Some(self.directory.path("tls.key")),
-            ..Config::default()
+            ..TlsConfig::default()
         }
     }
 }
@@ -115,7 +117,7 @@ fn failed_reload_keeps_the_old_certificate_and_is_reported_once() {
     let directory = Directory::new();
     let old = authority.issue(&["example.net"]);
     let config = directory.default(&old);
-    let registry = Registry::new();
+    let registry = MetricRegistry::new();
     let store = CertificateStore::load(&config, &[], Clock::system(), &registry).unwrap();
     let key = std::fs::read_to_string(config.key.unwrap()).unwrap();
 
@@ -195,16 +197,16 @@ fn reconfiguring_drops_stale_series_and_keeps_the_cluster_reload_error() {
     let issued = authority.issue(&["example.net"]);
     let config = directory.default(&issued);
     let hosts = [("a.example".to_owned(), directory.put("a", &issued))];
-    let registry = Registry::new();
+    let registry = MetricRegistry::new();
     let store = CertificateStore::load(&config, &hosts, Clock::system(), &registry).unwrap();
     let pair = of_nodes.put("node", &authority.issue(&["rookery-cluster"]));
-    let nodes = NodeConfig {
+    let nodes = NodeTlsConfig {
         certificate: pair.certificate,
         key: pair.key,
         ca: Some(of_nodes.write("ca.pem", &authority.pem())),
-        ..NodeConfig::default()
+        ..NodeTlsConfig::default()
     };
-    store.look_after(NodeTls::load(&nodes).unwrap().unwrap());
+    store.track_node_tls(NodeTls::load(&nodes).unwrap().unwrap());
     of_nodes.write("node.pem", "torn");
     assert_eq!(store.reload().refused[0].0, "cluster.tls");
 
@@ -247,7 +249,7 @@ fn client_ca_is_reloaded() {
     let authority = Authority::new();
     let (first, second) = (Authority::new(), Authority::new());
     let directory = Directory::new();
-    let config = Config {
+    let config = TlsConfig {
         client_ca: Some(directory.write("clients.pem", &first.pem())),
         ..directory.default(&authority.issue(&["example.net"]))
     };
@@ -262,10 +264,10 @@ fn client_ca_is_reloaded() {
             .map_err(|error| error.handshake_result())
     };
     assert_eq!(connect_as(&first), Ok(()));
-    assert_eq!(connect_as(&second), Err(HandshakeResult::Certificate));
+    assert_eq!(connect_as(&second), Err(TlsHandshakeResult::Certificate));
     directory.write("clients.pem", &second.pem());
     assert_eq!(store.reload().changed, ["tls.client_ca"]);
-    assert_eq!(connect_as(&first), Err(HandshakeResult::Certificate));
+    assert_eq!(connect_as(&first), Err(TlsHandshakeResult::Certificate));
     assert_eq!(connect_as(&second), Ok(()));
 }
 
@@ -278,10 +280,10 @@ async fn watcher_reloads_automatically_and_stops_on_drain() {
     volume.swap(&next);
     let runtime = tokio::runtime::Handle::current();
     let scope = TaskScope::new("test", runtime, 1);
-    let (drain, signal) = Drain::new();
+    let (drain, signal) = DrainTrigger::new();
     crate::watch(Arc::clone(&store), &scope, signal).unwrap();
-    let before = store.loaded();
-    while Arc::ptr_eq(&before, &store.loaded()) {
+    let before = store.snapshot();
+    while Arc::ptr_eq(&before, &store.snapshot()) {
         tokio::task::yield_now().await;
     }
     assert_eq!(

@@ -2,12 +2,12 @@
 
 use actix_web::http::StatusCode;
 use actix_web::{HttpResponse, web};
-use rookery_acme::Challenges;
+use rookery_acme::AcmeChallenges;
 
 use super::plain;
 
 pub(super) async fn answer(
-    challenges: web::Data<Challenges>,
+    challenges: web::Data<AcmeChallenges>,
     token: web::Path<String>,
 ) -> HttpResponse {
     match challenges.response(&token) {

@@ -11,7 +11,7 @@ use actix_web::HttpRequest;
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 
-use super::admission::AddressPermit;
+use super::admission::HttpAddressPermit;
 
 /// How long after the last byte of a response was written the next request head must be complete.
 pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(75);
@@ -20,11 +20,11 @@ pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(75);
 const UNAUTHENTICATED_IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 
 #[derive(Debug)]
-pub(super) struct Activity {
+pub(super) struct HttpConnectionActivity {
     /// Whether the peer is a trusted proxy. A proxy's connection counts against the limits of the client that sent its
     /// latest request.
     pub(super) is_proxy: bool,
-    permit: RefCell<Option<AddressPermit>>,
+    permit: RefCell<Option<HttpAddressPermit>>,
     /// Whether a handler is running. Handlers have timeouts of their own.
     is_handling: Cell<bool>,
     last_progress: Cell<Instant>,
@@ -32,12 +32,12 @@ pub(super) struct Activity {
     pub(super) closed: CancellationToken,
 }
 
-// === impl Activity ===
+// === impl HttpConnectionActivity ===
 
-impl Activity {
+impl HttpConnectionActivity {
     /// Creates the state of a new connection. `permit` counts it against its address's limits; a trusted proxy has
     /// none.
-    pub(super) fn new(permit: Option<AddressPermit>) -> Rc<Self> {
+    pub(super) fn new(permit: Option<HttpAddressPermit>) -> Rc<Self> {
         Rc::new(Self {
             is_proxy: permit.is_none(),
             permit: RefCell::new(permit),
@@ -53,12 +53,12 @@ impl Activity {
         activity.map_or_else(|| Self::new(None), Rc::clone)
     }
 
-    pub(super) fn set_permit(&self, permit: Option<AddressPermit>) {
+    pub(super) fn set_permit(&self, permit: Option<HttpAddressPermit>) {
         self.permit.replace(permit);
     }
 
     /// Stops counting the connection as unauthenticated, because the client knows a BOSH session id or a file's URL.
-    pub(super) fn authenticate(&self) {
+    pub(super) fn mark_authenticated(&self) {
         if let Some(permit) = &mut *self.permit.borrow_mut() {
             permit.unauthenticated = None;
         }
@@ -69,12 +69,12 @@ impl Activity {
         self.is_handling.set(true);
         let response = handler.await;
         self.is_handling.set(false);
-        self.progress();
+        self.record_progress();
         response
     }
 
     /// Restarts the idle timeout.
-    pub(super) fn progress(&self) {
+    pub(super) fn record_progress(&self) {
         self.last_progress.set(Instant::now());
     }
 
@@ -111,8 +111,9 @@ mod tests {
     const SECOND: Duration = Duration::from_secs(1);
 
     /// Runs `client`, then stays idle. Returns the seconds from the start until the connection times out.
-    async fn lifetime(client: impl AsyncFnOnce(&Activity)) -> u64 {
-        let activity = Activity::new(admission(40).address([192, 0, 2, 1].into(), false));
+    async fn lifetime(client: impl AsyncFnOnce(&HttpConnectionActivity)) -> u64 {
+        let activity =
+            HttpConnectionActivity::new(admission(40).address([192, 0, 2, 1].into(), false));
         let start = Instant::now();
         let timed_out = async {
             activity.timed_out().await;
@@ -124,17 +125,18 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn idle_timeout_restarts_after_each_request_and_excludes_handler_time() {
         assert_eq!(lifetime(async |_| ()).await, 15);
-        let held = async |activity: &Activity| activity.handle(sleep(100 * SECOND)).await;
+        let held =
+            async |activity: &HttpConnectionActivity| activity.handle(sleep(100 * SECOND)).await;
         assert_eq!(lifetime(held).await, 115);
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_slow_download_lasts_until_the_client_stops_reading() {
-        let download = async |activity: &Activity| {
-            activity.authenticate();
+        let download = async |activity: &HttpConnectionActivity| {
+            activity.mark_authenticated();
             for _ in 0..10 {
                 sleep(60 * SECOND).await;
-                activity.progress();
+                activity.record_progress();
             }
         };
         assert_eq!(lifetime(download).await, 675);

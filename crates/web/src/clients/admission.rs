@@ -6,10 +6,10 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use rookery_lifecycle::{Network, Settings};
+use rookery_lifecycle::{ClientNetwork, ReloadableSettings};
 use rookery_telemetry::Gauge;
 
-use super::metrics::{Rejection, WebMetrics};
+use super::metrics::{HttpRejectionReason, WebMetrics};
 
 /// One address may hold at most 1/N of the listener's connections, whatever the configuration allows.
 const ADDRESS_SHARE: usize = 4;
@@ -35,73 +35,81 @@ pub struct WebLimits {
 }
 
 #[derive(Debug)]
-pub(super) struct Admission {
-    limits: Settings<WebLimits>,
+pub(super) struct HttpAdmission {
+    limits: ReloadableSettings<WebLimits>,
     capacity: usize,
-    counts: Counts,
+    counts: AdmissionCounters,
     metrics: WebMetrics,
 }
 
 /// Identifies a counter of connections or large request bodies, in total or for one network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum Key {
+enum AdmissionCounterKey {
     Connections,
-    ConnectionsOf(Network),
-    UnauthenticatedOf(Network),
+    ConnectionsOf(ClientNetwork),
+    UnauthenticatedOf(ClientNetwork),
     LargeBodies,
-    LargeBodiesOf(Network),
+    LargeBodiesOf(ClientNetwork),
 }
 
 /// The admission counters. A counter is removed at zero, so the number of connections bounds the map's size.
 #[derive(Clone, Debug, Default)]
-struct Counts(Arc<Mutex<HashMap<Key, usize>>>);
+struct AdmissionCounters(Arc<Mutex<HashMap<AdmissionCounterKey, usize>>>);
 
 /// One unit of an admission counter, which is decremented on drop.
 #[derive(Debug)]
-pub(super) struct Permit {
-    counts: Counts,
-    key: Key,
+pub(super) struct AdmissionPermit {
+    counts: AdmissionCounters,
+    key: AdmissionCounterKey,
 }
 
 /// Counts one connection against the HTTP listener's capacity, until it is dropped.
 #[derive(Debug)]
-pub(super) struct ConnectionPermit {
-    _total: Permit,
+pub(super) struct HttpConnectionPermit {
+    _total: AdmissionPermit,
     gauge: Gauge,
 }
 
 /// Counts one connection against the limits of its client address, until it is dropped.
 #[derive(Debug)]
-pub(super) struct AddressPermit {
-    _connection: Permit,
+pub(super) struct HttpAddressPermit {
+    _connection: AdmissionPermit,
     /// Counts the connection as unauthenticated, until it has served a BOSH session or a file.
-    pub(super) unauthenticated: Option<Permit>,
+    pub(super) unauthenticated: Option<AdmissionPermit>,
 }
 
-// === impl Admission ===
+// === impl HttpAdmission ===
 
-impl Admission {
-    pub(super) fn new(limits: Settings<WebLimits>, capacity: usize, metrics: WebMetrics) -> Self {
+impl HttpAdmission {
+    pub(super) fn new(
+        limits: ReloadableSettings<WebLimits>,
+        capacity: usize,
+        metrics: WebMetrics,
+    ) -> Self {
         let reported = i64::try_from(capacity).unwrap_or(i64::MAX);
         metrics.capacity.set(reported);
         Self {
             limits,
             capacity,
-            counts: Counts::default(),
+            counts: AdmissionCounters::default(),
             metrics,
         }
     }
 
     /// Counts a rejection.
-    pub(super) fn count(&self, reason: Rejection) {
+    pub(super) fn count_rejection(&self, reason: HttpRejectionReason) {
         self.metrics.rejected.of(reason).increment();
     }
 
-    pub(super) fn connection(&self) -> Option<ConnectionPermit> {
-        let total = self.acquire(Key::Connections, self.capacity, Rejection::MaxConnections)?;
+    pub(super) fn connection(&self) -> Option<HttpConnectionPermit> {
+        let total = self.acquire(
+            AdmissionCounterKey::Connections,
+            self.capacity,
+            HttpRejectionReason::MaxConnections,
+        )?;
         let gauge = self.metrics.connections.clone();
         gauge.add(1);
-        Some(ConnectionPermit {
+        Some(HttpConnectionPermit {
             _total: total,
             gauge,
         })
@@ -111,51 +119,58 @@ impl Admission {
         &self,
         client: IpAddr,
         is_short_of_memory: bool,
-    ) -> Option<AddressPermit> {
-        let (limits, network) = (self.limits.get(), Network::of(client));
+    ) -> Option<HttpAddressPermit> {
+        let (limits, network) = (self.limits.get(), ClientNetwork::of(client));
         let share = self.capacity.div_ceil(ADDRESS_SHARE);
         let (max, reason) = match limits.connections_per_address.min(share) {
-            max if is_short_of_memory => (max.min(LOW_MEMORY_CONNECTIONS), Rejection::Memory),
-            max => (max, Rejection::AddressConnections),
+            max if is_short_of_memory => {
+                (max.min(LOW_MEMORY_CONNECTIONS), HttpRejectionReason::Memory)
+            }
+            max => (max, HttpRejectionReason::AddressConnections),
         };
-        let connection = self.acquire(Key::ConnectionsOf(network), max, reason)?;
+        let connection = self.acquire(AdmissionCounterKey::ConnectionsOf(network), max, reason)?;
         let unauthenticated = self.acquire(
-            Key::UnauthenticatedOf(network),
+            AdmissionCounterKey::UnauthenticatedOf(network),
             limits.unauthenticated_per_address,
-            Rejection::AddressUnauthenticated,
+            HttpRejectionReason::AddressUnauthenticated,
         )?;
-        Some(AddressPermit {
+        Some(HttpAddressPermit {
             _connection: connection,
             unauthenticated: Some(unauthenticated),
         })
     }
 
-    pub(super) fn large_body(&self, client: IpAddr) -> Option<[Permit; 2]> {
+    pub(super) fn large_body(&self, client: IpAddr) -> Option<[AdmissionPermit; 2]> {
         let (key, reason) = (
-            Key::LargeBodiesOf(Network::of(client)),
-            Rejection::LargeBodies,
+            AdmissionCounterKey::LargeBodiesOf(ClientNetwork::of(client)),
+            HttpRejectionReason::LargeBodies,
         );
         Some([
             self.acquire(key, MAX_LARGE_BODIES_PER_ADDRESS, reason)?,
-            self.acquire(Key::LargeBodies, MAX_LARGE_BODIES, reason)?,
+            self.acquire(AdmissionCounterKey::LargeBodies, MAX_LARGE_BODIES, reason)?,
         ])
     }
 
-    fn acquire(&self, key: Key, max: usize, reason: Rejection) -> Option<Permit> {
+    fn acquire(
+        &self,
+        key: AdmissionCounterKey,
+        max: usize,
+        reason: HttpRejectionReason,
+    ) -> Option<AdmissionPermit> {
         let mut counts = self.counts.0.lock();
         if counts.get(&key).copied().unwrap_or(0) >= max {
-            self.count(reason);
+            self.count_rejection(reason);
             return None;
         }
         *counts.entry(key).or_default() += 1;
         let counts = self.counts.clone();
-        Some(Permit { counts, key })
+        Some(AdmissionPermit { counts, key })
     }
 }
 
-// === impl Permit ===
+// === impl AdmissionPermit ===
 
-impl Drop for Permit {
+impl Drop for AdmissionPermit {
     fn drop(&mut self) {
         if let Entry::Occupied(mut count) = self.counts.0.lock().entry(self.key) {
             *count.get_mut() -= 1;
@@ -166,7 +181,7 @@ impl Drop for Permit {
     }
 }
 
-impl Drop for ConnectionPermit {
+impl Drop for HttpConnectionPermit {
     fn drop(&mut self) {
         self.gauge.add(-1);
     }
@@ -176,25 +191,29 @@ impl Drop for ConnectionPermit {
 pub(super) mod tests {
     use std::iter::from_fn;
 
-    use rookery_telemetry::Registry;
+    use rookery_telemetry::MetricRegistry;
 
     use super::*;
 
-    pub(crate) fn admission(capacity: usize) -> Admission {
-        let limits = Settings::new(WebLimits {
+    pub(crate) fn admission(capacity: usize) -> HttpAdmission {
+        let limits = ReloadableSettings::new(WebLimits {
             connections_per_address: 50,
             unauthenticated_per_address: 3,
             max_stanza_bytes: 1000,
             max_bytes_before_auth: 100,
         });
-        Admission::new(limits, capacity, WebMetrics::register(&Registry::new()))
+        HttpAdmission::new(
+            limits,
+            capacity,
+            WebMetrics::register(&MetricRegistry::new()),
+        )
     }
 
     fn address(last: u8) -> IpAddr {
         IpAddr::from([192, 0, 2, last])
     }
 
-    fn authenticated_connections(admission: &Admission, is_short_of_memory: bool) -> usize {
+    fn authenticated_connections(admission: &HttpAdmission, is_short_of_memory: bool) -> usize {
         let permits = from_fn(|| {
             let mut permit = admission.address(address(1), is_short_of_memory)?;
             permit.unauthenticated = None;
@@ -220,7 +239,13 @@ pub(super) mod tests {
         assert_eq!((connections.len(), of_address.len()), (40, 3));
         let metrics = &admission.metrics;
         assert_eq!(metrics.connections.get(), 40);
-        assert_eq!(metrics.rejected.of(Rejection::MaxConnections).get(), 1);
+        assert_eq!(
+            metrics
+                .rejected
+                .of(HttpRejectionReason::MaxConnections)
+                .get(),
+            1
+        );
         drop((connections, of_address));
         assert_eq!(metrics.connections.get(), 0);
         assert!(admission.counts.0.lock().is_empty());

@@ -22,9 +22,9 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
-use super::activity::{Activity, IDLE_TIMEOUT};
-use super::metrics::Rejection;
-use super::{HttpContext, handshake, plain};
+use super::activity::{HttpConnectionActivity, IDLE_TIMEOUT};
+use super::metrics::HttpRejectionReason;
+use super::{HttpHandlerContext, handshake, plain};
 
 /// How long the TLS handshake may take.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -34,28 +34,28 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Connection data that marks a request as received over HTTPS.
-pub(super) struct Https;
+pub(super) struct HttpsMarker;
 
 /// A client's connection.
-pub(super) struct Connection {
-    socket: Socket,
-    activity: Rc<Activity>,
+pub(super) struct HttpConnection {
+    socket: HttpSocket,
+    activity: Rc<HttpConnectionActivity>,
     /// Whether the last write found the socket full. Reading pauses meanwhile: actix would otherwise buffer the
     /// responses to any number of pipelined requests.
     is_write_blocked: bool,
 }
 
-enum Socket {
+enum HttpSocket {
     Plain(TcpStream),
     Tls(Box<TlsStream<TcpStream>>),
 }
 
 /// The input of actix's HTTP service: connection, protocol and peer address.
-type Accepted = (Connection, Protocol, Option<SocketAddr>);
+type AcceptedHttpConnection = (HttpConnection, Protocol, Option<SocketAddr>);
 
 /// Builds the per-thread service that handles a listener's connections.
 pub(super) fn service(
-    clients: &web::Data<HttpContext>,
+    clients: &web::Data<HttpHandlerContext>,
     tls: Option<TlsAcceptor>,
 ) -> impl ServiceFactory<TcpStream, Config = (), Response = (), Error = DispatchError, InitError = ()>
 + use<> {
@@ -68,10 +68,10 @@ pub(super) fn service(
         .client_request_timeout(REQUEST_TIMEOUT)
         .keep_alive(IDLE_TIMEOUT)
         .client_disconnect_timeout(DISCONNECT_TIMEOUT)
-        .on_connect_ext(|connection: &Connection, data| {
+        .on_connect_ext(|connection: &HttpConnection, data| {
             data.insert(Rc::clone(&connection.activity));
-            if matches!(connection.socket, Socket::Tls(_)) {
-                data.insert(Https);
+            if matches!(connection.socket, HttpSocket::Tls(_)) {
+                data.insert(HttpsMarker);
             }
         })
         .upgrade(fn_service(move |asked| {
@@ -94,8 +94,8 @@ pub(super) fn service(
 /// Serves one connection within the limits. A refused connection is closed without a response, which could need a TLS
 /// handshake first.
 async fn serve(
-    clients: web::Data<HttpContext>,
-    http: Rc<impl Service<Accepted, Response = (), Error = DispatchError>>,
+    clients: web::Data<HttpHandlerContext>,
+    http: Rc<impl Service<AcceptedHttpConnection, Response = (), Error = DispatchError>>,
     socket: TcpStream,
     tls: Option<TlsAcceptor>,
 ) -> Result<(), DispatchError> {
@@ -108,10 +108,10 @@ async fn serve(
     let permit = (!is_proxy).then(|| clients.admit_address(peer.ip()));
     let activity = match permit {
         Some(None) => return Ok(()),
-        permit => Activity::new(permit.flatten()),
+        permit => HttpConnectionActivity::new(permit.flatten()),
     };
-    let connection = Connection {
-        socket: Socket::accept(socket, tls).await?,
+    let connection = HttpConnection {
+        socket: HttpSocket::accept(socket, tls).await?,
         activity: Rc::clone(&activity),
         is_write_blocked: false,
     };
@@ -120,8 +120,12 @@ async fn serve(
         () = activity.timed_out() => Err(DispatchError::SlowRequestTimeout),
     };
     match &result {
-        Err(DispatchError::Parse(_)) => clients.admission.count(Rejection::Malformed),
-        Err(DispatchError::SlowRequestTimeout) => clients.admission.count(Rejection::Timeout),
+        Err(DispatchError::Parse(_)) => clients
+            .admission
+            .count_rejection(HttpRejectionReason::Malformed),
+        Err(DispatchError::SlowRequestTimeout) => clients
+            .admission
+            .count_rejection(HttpRejectionReason::Timeout),
         _ => {}
     }
     result.inspect_err(|error| tracing::debug!(%peer, %error, "HTTP connection failed"))
@@ -130,11 +134,11 @@ async fn serve(
 /// Middleware around every handler. Applies per-address limits to proxied requests, whose client is known only from
 /// their headers.
 async fn admit_request(
-    clients: web::Data<HttpContext>,
+    clients: web::Data<HttpHandlerContext>,
     request: ServiceRequest,
     next: Next<BoxBody>,
 ) -> Result<ServiceResponse, actix_web::Error> {
-    let activity = Activity::of(request.request());
+    let activity = HttpConnectionActivity::of(request.request());
     if activity.is_proxy {
         activity.set_permit(None);
         let client = clients.origin(request.head(), false).client;
@@ -152,9 +156,9 @@ async fn admit_request(
     activity.handle(next.call(request)).await
 }
 
-// === impl Socket ===
+// === impl HttpSocket ===
 
-impl Socket {
+impl HttpSocket {
     /// Performs the TLS handshake, if `tls` is set.
     async fn accept(socket: TcpStream, tls: Option<TlsAcceptor>) -> io::Result<Self> {
         socket.set_nodelay(true)?;
@@ -166,26 +170,26 @@ impl Socket {
     }
 }
 
-// === impl Connection ===
+// === impl HttpConnection ===
 
-impl Connection {
+impl HttpConnection {
     /// Extracts the socket and TLS session for an upgrade. Appends already decrypted data to `received`.
     pub(super) fn into_parts(
         self,
         received: &mut BytesMut,
     ) -> io::Result<(std::net::TcpStream, Option<TlsSession>)> {
         Ok(match self.socket {
-            Socket::Plain(socket) => (socket.into_std()?, None),
-            Socket::Tls(stream) => {
+            HttpSocket::Plain(socket) => (socket.into_std()?, None),
+            HttpSocket::Tls(stream) => {
                 let (socket, session) = stream.into_inner();
-                let session = TlsSession::taken_over(session, received);
+                let session = TlsSession::from_established(session, received);
                 (socket.into_std()?, Some(session))
             }
         })
     }
 }
 
-impl AsyncRead for Connection {
+impl AsyncRead for HttpConnection {
     fn poll_read(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -198,8 +202,8 @@ impl AsyncRead for Connection {
         }
         let room = buffer.remaining();
         ready!(match &mut this.socket {
-            Socket::Plain(socket) => Pin::new(socket).poll_read(cx, buffer),
-            Socket::Tls(stream) => Pin::new(stream).poll_read(cx, buffer),
+            HttpSocket::Plain(socket) => Pin::new(socket).poll_read(cx, buffer),
+            HttpSocket::Tls(stream) => Pin::new(stream).poll_read(cx, buffer),
         })?;
         if room > 0 && buffer.remaining() == room {
             this.activity.closed.cancel();
@@ -208,7 +212,7 @@ impl AsyncRead for Connection {
     }
 }
 
-impl AsyncWrite for Connection {
+impl AsyncWrite for HttpConnection {
     fn poll_write(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -216,11 +220,11 @@ impl AsyncWrite for Connection {
     ) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
         let written = match &mut this.socket {
-            Socket::Plain(socket) => Pin::new(socket).poll_write(cx, bytes),
-            Socket::Tls(stream) => Pin::new(stream).poll_write(cx, bytes),
+            HttpSocket::Plain(socket) => Pin::new(socket).poll_write(cx, bytes),
+            HttpSocket::Tls(stream) => Pin::new(stream).poll_write(cx, bytes),
         };
         if written.is_ready() {
-            this.activity.progress();
+            this.activity.record_progress();
             if this.is_write_blocked {
                 cx.waker().wake_by_ref();
             }
@@ -231,15 +235,15 @@ impl AsyncWrite for Connection {
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match &mut self.get_mut().socket {
-            Socket::Plain(socket) => Pin::new(socket).poll_flush(cx),
-            Socket::Tls(stream) => Pin::new(stream).poll_flush(cx),
+            HttpSocket::Plain(socket) => Pin::new(socket).poll_flush(cx),
+            HttpSocket::Tls(stream) => Pin::new(stream).poll_flush(cx),
         }
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match &mut self.get_mut().socket {
-            Socket::Plain(socket) => Pin::new(socket).poll_shutdown(cx),
-            Socket::Tls(stream) => Pin::new(stream).poll_shutdown(cx),
+            HttpSocket::Plain(socket) => Pin::new(socket).poll_shutdown(cx),
+            HttpSocket::Tls(stream) => Pin::new(stream).poll_shutdown(cx),
         }
     }
 }

@@ -12,14 +12,14 @@ use actix_web::{HttpRequest, HttpResponse, HttpResponseBuilder, web};
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt};
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
-use rookery_files::{ByteRange, Claims, Files, OpenedFile, PutError};
+use rookery_files::{ByteRange, FileTransferError, OpenedFile, SignedUploadParams, UploadManager};
 use serde::Deserialize;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::activity::Activity;
-use super::{HttpContext, plain};
+use super::activity::HttpConnectionActivity;
+use super::{HttpHandlerContext, plain};
 
 /// Timeout for the next chunk of an upload.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(30);
@@ -55,7 +55,7 @@ const INLINE_TYPES: &[(&str, &str)] = &[
 
 /// The query parameters of an upload URL.
 #[derive(Deserialize)]
-pub(super) struct Query {
+pub(super) struct UploadSlotQuery {
     size: u64,
     until: u64,
     #[serde(default, rename = "type")]
@@ -64,7 +64,7 @@ pub(super) struct Query {
 }
 
 /// Path parameters of a file URL: the server-generated id and the file name.
-type Address = web::Path<(String, String)>;
+type UploadPathParams = web::Path<(String, String)>;
 
 /// The uploads in progress.
 ///
@@ -90,10 +90,10 @@ impl UploadTasks {
 
 /// Receives the PUT request of an upload (XEP-0363, "Upload").
 pub(super) async fn put(
-    clients: web::Data<HttpContext>,
-    files: web::Data<Files>,
-    address: Address,
-    query: Result<web::Query<Query>, actix_web::Error>,
+    clients: web::Data<HttpHandlerContext>,
+    files: web::Data<UploadManager>,
+    address: UploadPathParams,
+    query: Result<web::Query<UploadSlotQuery>, actix_web::Error>,
     request: HttpRequest,
     payload: web::Payload,
 ) -> HttpResponse {
@@ -120,25 +120,27 @@ pub(super) async fn put(
         let text = "Content-Type differs from the type requested for the slot";
         return with_cors(plain(StatusCode::UNSUPPORTED_MEDIA_TYPE, text));
     }
-    let Query {
+    let UploadSlotQuery {
         size,
         until,
         content_type,
         signature,
     } = query;
-    let claims = Claims {
+    let claims = SignedUploadParams {
         size,
         until,
         content_type,
         signature,
     };
     let UploadTasks { tasks, stopping } = &clients.uploads;
-    let body =
-        in_time(payload, Activity::of(&request)).take_until(stopping.clone().cancelled_owned());
+    let body = chunks_with_timeout(payload, HttpConnectionActivity::of(&request))
+        .take_until(stopping.clone().cancelled_owned());
     let upload = async move { files.receive(&address.0, &claims, Box::pin(body)).await };
     let received = tasks.spawn_local(upload).await;
-    let (status, text) = match received.unwrap_or(Err(PutError::Unavailable)) {
-        Err(PutError::Length) if stopping.is_cancelled() => status(&PutError::Unavailable),
+    let (status, text) = match received.unwrap_or(Err(FileTransferError::Unavailable)) {
+        Err(FileTransferError::Length) if stopping.is_cancelled() => {
+            status(&FileTransferError::Unavailable)
+        }
         Err(error) => status(&error),
         Ok(()) => (StatusCode::CREATED, "file stored"),
     };
@@ -146,28 +148,31 @@ pub(super) async fn put(
 }
 
 /// The response to a failed upload.
-fn status(error: &PutError) -> (StatusCode, &'static str) {
+fn status(error: &FileTransferError) -> (StatusCode, &'static str) {
     match error {
-        PutError::NotAllowed => (StatusCode::FORBIDDEN, "the slot is expired or invalid"),
-        PutError::Exists => (StatusCode::CONFLICT, "the file already exists"),
-        PutError::Length | PutError::OutOfRange { .. } => {
+        FileTransferError::NotAllowed => (StatusCode::FORBIDDEN, "the slot is expired or invalid"),
+        FileTransferError::Exists => (StatusCode::CONFLICT, "the file already exists"),
+        FileTransferError::Length | FileTransferError::OutOfRange { .. } => {
             (StatusCode::BAD_REQUEST, "the upload is incomplete")
         }
-        PutError::Quota => (
+        FileTransferError::Quota => (
             StatusCode::INSUFFICIENT_STORAGE,
             "the file exceeds your upload quota",
         ),
-        PutError::Busy => (StatusCode::TOO_MANY_REQUESTS, "too many uploads at once"),
-        PutError::Store(_) | PutError::Unavailable => {
+        FileTransferError::Busy => (StatusCode::TOO_MANY_REQUESTS, "too many uploads at once"),
+        FileTransferError::Store(_) | FileTransferError::Unavailable => {
             (StatusCode::SERVICE_UNAVAILABLE, "file storage unavailable")
         }
     }
 }
 
 /// Streams the body's chunks, with a timeout for each. The stream is first polled once the slot is verified.
-fn in_time(payload: web::Payload, activity: Rc<Activity>) -> impl Stream<Item = Result<Bytes, ()>> {
+fn chunks_with_timeout(
+    payload: web::Payload,
+    activity: Rc<HttpConnectionActivity>,
+) -> impl Stream<Item = Result<Bytes, ()>> {
     futures_util::stream::unfold(Some(payload), move |payload| {
-        activity.authenticate();
+        activity.mark_authenticated();
         async {
             let mut payload = payload?;
             match timeout(CHUNK_TIMEOUT, payload.next()).await {
@@ -193,12 +198,12 @@ fn is_same_type(one: &str, other: &str) -> bool {
 
 /// Serves a file or a byte range of it.
 pub(super) async fn get(
-    files: web::Data<Files>,
-    address: Address,
+    files: web::Data<UploadManager>,
+    address: UploadPathParams,
     request: HttpRequest,
 ) -> HttpResponse {
     let range = request.headers().get(header::RANGE);
-    let part = range.and_then(|range| part(range.to_str().ok()?));
+    let part = range.and_then(|range| parse_range(range.to_str().ok()?));
     let wanted = part.unwrap_or(ByteRange::Whole);
     let found = match files.find(&address.0, wanted).await {
         Ok(Some(found)) => found,
@@ -208,7 +213,7 @@ pub(super) async fn get(
                 "there is no such file (any more)",
             ));
         }
-        Err(PutError::OutOfRange { size }) => return out_of_range(size),
+        Err(FileTransferError::OutOfRange { size }) => return out_of_range(size),
         Err(error) => {
             tracing::error!(%error, "cannot read an uploaded file");
             return with_cors(plain(
@@ -217,7 +222,7 @@ pub(super) async fn get(
             ));
         }
     };
-    Activity::of(&request).authenticate();
+    HttpConnectionActivity::of(&request).mark_authenticated();
     let OpenedFile {
         size, range, bytes, ..
     } = found;
@@ -228,7 +233,7 @@ pub(super) async fn get(
         let range = format!("bytes {}-{last}/{size}", range.start);
         response.insert_header((header::CONTENT_RANGE, range));
     }
-    describe(&mut response, &address.1);
+    set_download_headers(&mut response, &address.1);
     response
         .insert_header((
             header::LAST_MODIFIED,
@@ -237,7 +242,9 @@ pub(super) async fn get(
         .no_chunking(range.end - range.start);
     if request.method() == Method::HEAD {
         // An empty body would report a length of zero.
-        return response.streaming(futures_util::stream::empty::<Result<Bytes, PutError>>());
+        return response.streaming(futures_util::stream::empty::<
+            Result<Bytes, FileTransferError>,
+        >());
     }
     response.streaming(bytes)
 }
@@ -250,7 +257,7 @@ fn out_of_range(size: u64) -> HttpResponse {
 }
 
 /// Sets the content type, disposition and security headers of a download.
-fn describe(response: &mut HttpResponseBuilder, name: &str) {
+fn set_download_headers(response: &mut HttpResponseBuilder, name: &str) {
     let ending = name
         .rsplit_once('.')
         .map(|(_, ending)| ending.to_ascii_lowercase());
@@ -289,7 +296,7 @@ fn describe(response: &mut HttpResponseBuilder, name: &str) {
 }
 
 /// Parses a single byte range. Multiple or invalid ranges yield `None`, which serves the whole file (RFC 9110 §14.2).
-fn part(range: &str) -> Option<ByteRange> {
+fn parse_range(range: &str) -> Option<ByteRange> {
     let (first, last) = range.strip_prefix("bytes=")?.trim().split_once('-')?;
     match (first.trim(), last.trim()) {
         ("", count) => Some(ByteRange::Last(count.parse().ok()?)),
@@ -333,9 +340,9 @@ mod tests {
 
     #[test]
     fn single_byte_range_is_parsed_and_other_ranges_are_ignored_rfc9110_s14() {
-        assert_eq!(part("bytes=0-9"), Some(ByteRange::Between(0, 9)));
-        assert_eq!(part("bytes=10-"), Some(ByteRange::From(10)));
-        assert_eq!(part("bytes=-5"), Some(ByteRange::Last(5)));
+        assert_eq!(parse_range("bytes=0-9"), Some(ByteRange::Between(0, 9)));
+        assert_eq!(parse_range("bytes=10-"), Some(ByteRange::From(10)));
+        assert_eq!(parse_range("bytes=-5"), Some(ByteRange::Last(5)));
         for text in [
             "bytes=9-0",
             "bytes=0-1,3-4",
@@ -344,7 +351,7 @@ mod tests {
             "bytes=a-b",
             "",
         ] {
-            assert_eq!(part(text), None, "{text}");
+            assert_eq!(parse_range(text), None, "{text}");
         }
     }
 
@@ -352,7 +359,7 @@ mod tests {
     fn active_content_is_served_as_an_attachment() {
         let described = |name| {
             let mut response = HttpResponse::Ok();
-            describe(&mut response, name);
+            set_download_headers(&mut response, name);
             let response = response.finish();
             let header = |name| {
                 response

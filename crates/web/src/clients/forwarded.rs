@@ -8,7 +8,7 @@ use rookery_lifecycle::AddressRange;
 
 /// Client address and scheme of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Origin {
+pub(super) struct RequestOrigin {
     pub(super) client: IpAddr,
     /// Whether the client used HTTPS, according to trusted proxies.
     pub(super) is_https: bool,
@@ -16,7 +16,7 @@ pub(super) struct Origin {
 
 /// One proxy's entry in the forwarding headers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Hop {
+struct ProxyHop {
     /// The address that the proxy received the request from, if it is given.
     client: Option<IpAddr>,
     is_https: bool,
@@ -24,7 +24,7 @@ struct Hop {
 
 /// The forwarding headers of a request, each with all its values joined in order.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Headers<'a> {
+pub(super) struct ForwardingHeaders<'a> {
     /// The value of the `Forwarded` header.
     pub(super) forwarded: &'a str,
     /// The value of the `X-Forwarded-For` header.
@@ -33,13 +33,13 @@ pub(super) struct Headers<'a> {
     pub(super) forwarded_proto: &'a str,
 }
 
-// === impl Origin ===
+// === impl RequestOrigin ===
 
-impl Origin {
+impl RequestOrigin {
     /// Determines the origin of a request from `peer`, following trusted proxies.
     pub(super) fn of(
         (peer, is_https): (IpAddr, bool),
-        headers: Headers<'_>,
+        headers: ForwardingHeaders<'_>,
         trusted: &[AddressRange],
     ) -> Self {
         let is_trusted = |address: IpAddr| trusted.iter().any(|range| range.contains(address));
@@ -63,22 +63,22 @@ impl Origin {
     }
 }
 
-// === impl Headers ===
+// === impl ForwardingHeaders ===
 
-impl Headers<'_> {
+impl ForwardingHeaders<'_> {
     /// Returns the hops, the nearest proxy last. `None` if `Forwarded` and `X-Forwarded-*` disagree about the last hop:
     /// most proxies write only one of them, and pass on a client's forgery of the other.
-    fn hops(self) -> Option<Vec<Hop>> {
-        let older = self.older();
+    fn hops(self) -> Option<Vec<ProxyHop>> {
+        let older = self.x_forwarded_hops();
         if self.forwarded.trim().is_empty() {
             return Some(older);
         }
-        let hops: Vec<Hop> = split(self.forwarded, ',').map(Hop::read).collect();
+        let hops: Vec<ProxyHop> = split(self.forwarded, ',').map(ProxyHop::read).collect();
         (older.is_empty() || older.last() == hops.last()).then_some(hops)
     }
 
     /// Parses the hops from the `X-Forwarded-*` headers.
-    fn older(self) -> Vec<Hop> {
+    fn x_forwarded_hops(self) -> Vec<ProxyHop> {
         let protocols: Vec<&str> = self.forwarded_proto.split(',').map(str::trim).collect();
         let clients: Vec<&str> = self.forwarded_for.split(',').map(str::trim).collect();
         let count = clients.len();
@@ -89,12 +89,12 @@ impl Headers<'_> {
             let protocol = protocol
                 .and_then(|at| protocols.get(at))
                 .or(protocols.first());
-            Hop {
-                client: node(client),
+            ProxyHop {
+                client: parse_node(client),
                 is_https: protocol.is_some_and(|it| it.eq_ignore_ascii_case("https")),
             }
         };
-        let is_said = |hop: &Hop| hop.client.is_some() || hop.is_https;
+        let is_said = |hop: &ProxyHop| hop.client.is_some() || hop.is_https;
         clients
             .into_iter()
             .enumerate()
@@ -104,9 +104,9 @@ impl Headers<'_> {
     }
 }
 
-// === impl Hop ===
+// === impl ProxyHop ===
 
-impl Hop {
+impl ProxyHop {
     /// Parses one element of a `Forwarded` header, such as `for=192.0.2.43;proto=https` (RFC 7239 §4).
     fn read(element: &str) -> Self {
         let mut hop = Self::default();
@@ -116,7 +116,7 @@ impl Hop {
             };
             let value = unquoted(value.trim());
             match name.trim().to_ascii_lowercase().as_str() {
-                "for" => hop.client = node(&value),
+                "for" => hop.client = parse_node(&value),
                 "proto" => hop.is_https = value.eq_ignore_ascii_case("https"),
                 _ => {}
             }
@@ -126,7 +126,7 @@ impl Hop {
 }
 
 /// Parses a node address, with or without a port (§6). `unknown` and obfuscated identifiers yield `None`.
-fn node(text: &str) -> Option<IpAddr> {
+fn parse_node(text: &str) -> Option<IpAddr> {
     if let Some(rest) = text.strip_prefix('[') {
         return rest.split(']').next()?.parse().ok();
     }
@@ -176,16 +176,16 @@ mod tests {
         text.parse().unwrap()
     }
 
-    fn origin(peer: &str, headers: Headers<'_>) -> (String, bool) {
+    fn origin(peer: &str, headers: ForwardingHeaders<'_>) -> (String, bool) {
         let trusted = ["10.0.0.0/8", "2001:db8::/32"].map(|range| range.parse().unwrap());
-        let origin = Origin::of((ip(peer), false), headers, &trusted);
+        let origin = RequestOrigin::of((ip(peer), false), headers, &trusted);
         (origin.client.to_string(), origin.is_https)
     }
 
-    fn forwarded(text: &str) -> Headers<'_> {
-        Headers {
+    fn forwarded(text: &str) -> ForwardingHeaders<'_> {
+        ForwardingHeaders {
             forwarded: text,
-            ..Headers::default()
+            ..ForwardingHeaders::default()
         }
     }
 
@@ -218,7 +218,7 @@ mod tests {
 
     #[test]
     fn conflicting_forwarding_headers_are_ignored() {
-        let headers = |forwarded| Headers {
+        let headers = |forwarded| ForwardingHeaders {
             forwarded,
             forwarded_for: "192.0.2.1",
             forwarded_proto: "https",
@@ -231,13 +231,13 @@ mod tests {
 
     #[test]
     fn x_forwarded_headers_are_supported() {
-        let headers = Headers {
+        let headers = ForwardingHeaders {
             forwarded_for: "203.0.113.9, 192.0.2.43, 10.1.1.1",
             forwarded_proto: "https",
-            ..Headers::default()
+            ..ForwardingHeaders::default()
         };
         assert_eq!(origin("10.0.0.1", headers), ("192.0.2.43".to_owned(), true));
-        let nothing = Headers::default();
+        let nothing = ForwardingHeaders::default();
         assert_eq!(origin("10.0.0.1", nothing), ("10.0.0.1".to_owned(), false));
     }
 }

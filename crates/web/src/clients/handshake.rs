@@ -12,15 +12,18 @@ use actix_web::{HttpResponse, web};
 use bytes::Bytes;
 use futures_util::SinkExt;
 
-use super::connection::{Connection, Https};
-use super::websocket::WebSocket;
-use super::{Binding, HttpContext, HttpError, StreamPermit, Upgraded, WEBSOCKET};
+use super::connection::{HttpConnection, HttpsMarker};
+use super::websocket::WebSocketFraming;
+use super::{
+    HttpBinding, HttpError, HttpHandlerContext, HttpStreamPermit, UpgradedConnection,
+    WEBSOCKET_PATH,
+};
 
 /// The name of the WebSocket subprotocol (RFC 7395 §5.1).
 const PROTOCOL: &str = "xmpp";
 
 /// Answers a request that lacks the WebSocket upgrade.
-pub(super) async fn missing() -> HttpResponse {
+pub(super) async fn upgrade_required() -> HttpResponse {
     let text = "this endpoint requires a WebSocket upgrade";
     HttpResponse::build(StatusCode::UPGRADE_REQUIRED)
         .insert_header((header::UPGRADE, "websocket"))
@@ -30,10 +33,10 @@ pub(super) async fn missing() -> HttpResponse {
 
 /// Handles an HTTP upgrade request.
 pub(super) async fn upgrade(
-    clients: web::Data<HttpContext>,
-    (request, framed): (Request, Framed<Connection, Codec>),
+    clients: web::Data<HttpHandlerContext>,
+    (request, framed): (Request, Framed<HttpConnection, Codec>),
 ) -> Result<(), Infallible> {
-    let done = match agree(&clients, &request).await {
+    let done = match validate_and_admit(&clients, &request).await {
         Ok((response, place)) => open(&clients, framed, response, place).await,
         Err(refused) => refuse(framed, refused).await,
     };
@@ -44,13 +47,15 @@ pub(super) async fn upgrade(
 }
 
 /// Validates the handshake and admits the client. Returns the response and the client's connection slot.
-async fn agree(
-    clients: &HttpContext,
+async fn validate_and_admit(
+    clients: &HttpHandlerContext,
     request: &Request,
-) -> Result<(Response<()>, Box<dyn StreamPermit>), HttpError> {
+) -> Result<(Response<()>, Box<dyn HttpStreamPermit>), HttpError> {
     let head = request.head();
     let path = head.uri.path();
-    if path.strip_suffix('/').unwrap_or(path) != WEBSOCKET || !clients.offers(Binding::Websocket) {
+    if path.strip_suffix('/').unwrap_or(path) != WEBSOCKET_PATH
+        || !clients.offers(HttpBinding::Websocket)
+    {
         return Err(HttpError(
             StatusCode::NOT_FOUND,
             "there is no WebSocket endpoint at this path",
@@ -74,8 +79,10 @@ async fn agree(
         }
         response.insert_header((header::SEC_WEBSOCKET_PROTOCOL, PROTOCOL));
     }
-    let is_https = request.conn_data::<Https>().is_some();
-    let place = clients.admit(Binding::Websocket, head, is_https).await?;
+    let is_https = request.conn_data::<HttpsMarker>().is_some();
+    let place = clients
+        .admit(HttpBinding::Websocket, head, is_https)
+        .await?;
     response.insert_header((header::CACHE_CONTROL, "no-store"));
     let response = response.message_body(()).map_err(|_| {
         let text = "cannot build the response to the WebSocket handshake";
@@ -85,10 +92,10 @@ async fn agree(
 }
 
 async fn open(
-    clients: &HttpContext,
-    mut framed: Framed<Connection, Codec>,
+    clients: &HttpHandlerContext,
+    mut framed: Framed<HttpConnection, Codec>,
     response: Response<()>,
-    place: Box<dyn StreamPermit>,
+    place: Box<dyn HttpStreamPermit>,
 ) -> Result<(), DispatchError> {
     framed
         .send(Message::Item((response, BodySize::None)))
@@ -96,10 +103,10 @@ async fn open(
     let parts = framed.into_parts();
     let mut received = parts.read_buf;
     let (socket, tls) = parts.io.into_parts(&mut received)?;
-    place.upgrade(Upgraded {
+    place.upgrade(UpgradedConnection {
         socket,
         tls,
-        subprotocol: Box::new(WebSocket::new(
+        subprotocol: Box::new(WebSocketFraming::new(
             clients.limits.get().max_stanza_bytes,
             received,
         )),
@@ -108,7 +115,7 @@ async fn open(
 }
 
 async fn refuse(
-    mut framed: Framed<Connection, Codec>,
+    mut framed: Framed<HttpConnection, Codec>,
     HttpError(status, text): HttpError,
 ) -> Result<(), DispatchError> {
     let mut response = Response::build(status);

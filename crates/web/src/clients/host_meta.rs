@@ -5,29 +5,35 @@ use actix_web::{HttpRequest, HttpResponse, web};
 use rookery_xml::Element;
 use serde_json::json;
 
-use super::{BOSH, Binding, HttpContext, WEBSOCKET};
+use super::{BOSH_PATH, HttpBinding, HttpHandlerContext, WEBSOCKET_PATH};
 
 /// The namespace of the XML host-meta document (RFC 6415 §3.1).
 const XRD: &str = "http://docs.oasis-open.org/ns/xri/xrd-1.0";
 
 /// Returns the link relation and URL of each enabled connection method.
-fn links(clients: &HttpContext, request: &HttpRequest) -> Vec<(&'static str, String)> {
-    let base = clients.base(request);
+fn links(clients: &HttpHandlerContext, request: &HttpRequest) -> Vec<(&'static str, String)> {
+    let base = clients.base_url(request);
     let mut links = Vec::new();
-    if clients.offers(Binding::Websocket) {
+    if clients.offers(HttpBinding::Websocket) {
         let base = base.replacen("http", "ws", 1);
         links.push((
             "urn:xmpp:alt-connections:websocket",
-            format!("{base}{WEBSOCKET}"),
+            format!("{base}{WEBSOCKET_PATH}"),
         ));
     }
-    if clients.offers(Binding::Bosh) {
-        links.push(("urn:xmpp:alt-connections:xbosh", format!("{base}{BOSH}")));
+    if clients.offers(HttpBinding::Bosh) {
+        links.push((
+            "urn:xmpp:alt-connections:xbosh",
+            format!("{base}{BOSH_PATH}"),
+        ));
     }
     links
 }
 
-pub(super) async fn xml(clients: web::Data<HttpContext>, request: HttpRequest) -> HttpResponse {
+pub(super) async fn xml(
+    clients: web::Data<HttpHandlerContext>,
+    request: HttpRequest,
+) -> HttpResponse {
     let links = links(&clients, &request).into_iter();
     let document = links.fold(Element::new("XRD", XRD), |document, (relation, address)| {
         let link = Element::new("Link", XRD).with_attribute("rel", relation);
@@ -38,7 +44,10 @@ pub(super) async fn xml(clients: web::Data<HttpContext>, request: HttpRequest) -
     answer("application/xrd+xml; charset=utf-8", text)
 }
 
-pub(super) async fn json(clients: web::Data<HttpContext>, request: HttpRequest) -> HttpResponse {
+pub(super) async fn json(
+    clients: web::Data<HttpHandlerContext>,
+    request: HttpRequest,
+) -> HttpResponse {
     let links = links(&clients, &request).into_iter();
     let links = links.map(|(relation, address)| json!({ "rel": relation, "href": address }));
     let document = json!({ "links": links.collect::<Vec<_>>() });

@@ -1,10 +1,10 @@
 //! Metrics of the HTTP listener.
 
-use rookery_telemetry::{CounterFamily, Gauge, Registry, label};
+use rookery_telemetry::{CounterFamily, Gauge, MetricRegistry, label};
 
 label! {
     /// Why a connection or request was refused or closed.
-    pub(super) enum Rejection("reason") {
+    pub(super) enum HttpRejectionReason("reason") {
         /// The listener has reached its connection limit.
         MaxConnections = "max_connections",
         /// The address has too many connections.
@@ -29,14 +29,14 @@ label! {
 pub struct WebMetrics {
     pub(super) connections: Gauge,
     pub(super) capacity: Gauge,
-    pub(super) rejected: CounterFamily<Rejection>,
+    pub(super) rejected: CounterFamily<HttpRejectionReason>,
 }
 
 // === impl WebMetrics ===
 
 impl WebMetrics {
     /// Registers the HTTP listener's metrics. They are exported even if the listener is disabled.
-    pub fn register(registry: &Registry) -> Self {
+    pub fn register(registry: &MetricRegistry) -> Self {
         Self {
             connections: registry.gauge(
                 "http_connections",

@@ -26,27 +26,29 @@ use actix_web::http::{Method, StatusCode, header};
 use actix_web::{HttpRequest, HttpResponse, web};
 use async_trait::async_trait;
 use bytes::Bytes;
-use rookery_acme::Challenges;
+use rookery_acme::AcmeChallenges;
 use rookery_delivery::HttpSessions;
-use rookery_files::Files;
-use rookery_lifecycle::{AddressRange, ListenError, Settings, TaskScope};
+use rookery_files::UploadManager;
+use rookery_lifecycle::{AddressRange, ListenError, ReloadableSettings, TaskScope};
 use rookery_tls::CertificateStore;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio_rustls::TlsAcceptor;
 
 pub use admission::WebLimits;
-use admission::{AddressPermit, Admission};
-use connection::Https;
-use forwarded::{Headers, Origin};
+use admission::{HttpAddressPermit, HttpAdmission};
+use connection::HttpsMarker;
+use forwarded::{ForwardingHeaders, RequestOrigin};
 pub use metrics::WebMetrics;
-pub use streams::{Binding, NotAdmitted, StreamPermit, Streams, Upgraded};
+pub use streams::{
+    ClientNotAdmitted, HttpBinding, HttpStreamAcceptor, HttpStreamPermit, UpgradedConnection,
+};
 
 use crate::listening;
 
 /// URL paths of the WebSocket and BOSH endpoints.
-const WEBSOCKET: &str = "/xmpp-websocket";
-const BOSH: &str = "/http-bind";
+const WEBSOCKET_PATH: &str = "/xmpp-websocket";
+const BOSH_PATH: &str = "/http-bind";
 
 /// How long requests may take to end when the listener stops.
 const STOP_SECONDS: u64 = 2;
@@ -55,7 +57,7 @@ const STOP_SECONDS: u64 = 2;
 /// files (`[uploads]`). Web browsers can reach the server only through it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-pub struct HttpListener {
+pub struct HttpListenerConfig {
     /// Addresses to listen on without TLS, for local clients and for proxies that terminate TLS. Other clients cannot
     /// log in here. An empty list turns plain HTTP off.
     pub address: Vec<SocketAddr>,
@@ -81,16 +83,16 @@ pub struct HttpListener {
 #[async_trait]
 pub trait BoshForwarder: Send + Sync {
     /// The cluster id of this node, which prefixes the ids of its BOSH sessions.
-    fn own(&self) -> u64;
+    fn local_node_id(&self) -> u64;
 
     /// Forwards a request to `node` and returns its response, or `None` if the node is down.
-    async fn ask(&self, node: u64, request: Bytes) -> Option<Bytes>;
+    async fn forward(&self, node: u64, request: Bytes) -> Option<Bytes>;
 }
 
 /// Dependencies of the HTTP listener.
-pub struct WebSources {
+pub struct WebListenerDependencies {
     /// Admits WebSocket and BOSH clients and runs their streams.
-    pub streams: Arc<dyn Streams>,
+    pub streams: Arc<dyn HttpStreamAcceptor>,
     /// The certificates of the hosts.
     pub certificates: Arc<CertificateStore>,
     /// The limits of requests and addresses.
@@ -98,15 +100,15 @@ pub struct WebSources {
     /// The listener's metrics.
     pub metrics: WebMetrics,
     /// The store of uploaded files, if uploads are enabled.
-    pub files: Option<Files>,
+    pub files: Option<UploadManager>,
     /// The XMPP domain that the bundled web client logs in to.
     pub host: String,
     /// The base URLs of upload slots. The bundled web client may connect to their origins.
     pub upload_urls: Vec<String>,
     /// Forwards BOSH requests to other nodes; `None` on a standalone server.
-    pub others: Option<Arc<dyn BoshForwarder>>,
+    pub forwarder: Option<Arc<dyn BoshForwarder>>,
     /// The pending ACME challenge responses.
-    pub challenges: Challenges,
+    pub challenges: AcmeChallenges,
     /// Maximum number of HTTP connections. Those that carry XMPP streams also count against `[limits]`.
     pub connections: usize,
 }
@@ -119,9 +121,9 @@ pub struct WebListener {
     /// Bound addresses with TLS.
     pub tls: Vec<SocketAddr>,
     server: ServerHandle,
-    bosh: bosh::Sessions,
-    config: Settings<HttpListener>,
-    limits: Settings<WebLimits>,
+    bosh: bosh::BoshSessions,
+    config: ReloadableSettings<HttpListenerConfig>,
+    limits: ReloadableSettings<WebLimits>,
     uploads: files::UploadTasks,
 }
 
@@ -130,17 +132,17 @@ pub struct WebListener {
 struct HttpError(StatusCode, &'static str);
 
 /// State shared by all request handlers.
-struct HttpContext {
-    config: Settings<HttpListener>,
-    streams: Arc<dyn Streams>,
-    limits: Settings<WebLimits>,
-    admission: Admission,
+struct HttpHandlerContext {
+    config: ReloadableSettings<HttpListenerConfig>,
+    streams: Arc<dyn HttpStreamAcceptor>,
+    limits: ReloadableSettings<WebLimits>,
+    admission: HttpAdmission,
     uploads: files::UploadTasks,
-    bosh: bosh::Sessions,
-    files: Option<web::Data<Files>>,
-    page: page::Page,
-    others: Option<Arc<dyn BoshForwarder>>,
-    challenges: web::Data<Challenges>,
+    bosh: bosh::BoshSessions,
+    files: Option<web::Data<UploadManager>>,
+    page: page::WebClientPage,
+    forwarder: Option<Arc<dyn BoshForwarder>>,
+    challenges: web::Data<AcmeChallenges>,
 }
 
 /// Starts the HTTP listener for clients on all configured addresses, as a task in `scope`.
@@ -148,29 +150,29 @@ struct HttpContext {
 /// # Errors
 /// Fails on the first address that cannot be bound.
 pub fn serve(
-    config: &HttpListener,
-    sources: WebSources,
+    config: &HttpListenerConfig,
+    sources: WebListenerDependencies,
     scope: &TaskScope,
 ) -> Result<WebListener, ListenError> {
-    let limits = Settings::new(sources.limits);
-    let bosh = bosh::Sessions::new(limits.clone());
-    let clients = web::Data::new(HttpContext {
-        config: Settings::new(config.clone()),
+    let limits = ReloadableSettings::new(sources.limits);
+    let bosh = bosh::BoshSessions::new(limits.clone());
+    let clients = web::Data::new(HttpHandlerContext {
+        config: ReloadableSettings::new(config.clone()),
         streams: sources.streams,
-        admission: Admission::new(limits.clone(), sources.connections, sources.metrics),
+        admission: HttpAdmission::new(limits.clone(), sources.connections, sources.metrics),
         limits,
         uploads: files::UploadTasks::default(),
         bosh,
         files: sources.files.map(web::Data::new),
-        page: page::Page::new(&sources.host, &sources.upload_urls),
-        others: sources.others,
+        page: page::WebClientPage::new(&sources.host, &sources.upload_urls),
+        forwarder: sources.forwarder,
         challenges: web::Data::new(sources.challenges),
     });
     let threads = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
     let mut server = Server::build()
         .disable_signals()
         .workers(threads)
-        // Allow one more connection than `Admission` does, so that `Admission` refuses and counts excess connections.
+        // Allow one more connection than `HttpAdmission` does, so that `HttpAdmission` refuses and counts excess connections.
         // Otherwise actix would leave them waiting in the backlog.
         .max_concurrent_connections(sources.connections.div_ceil(threads) + 1)
         .shutdown_timeout(STOP_SECONDS);
@@ -182,19 +184,21 @@ pub fn serve(
         let service = move || connection::service(&clients, None);
         server = server
             .listen("http", listener, service)
-            .map_err(at(*address))?;
+            .map_err(bind_error(*address))?;
     }
     for address in &config.tls_address {
         let (listener, local) = bind(*address, &config.tls_address)?;
         tls.push(local);
         let config = sources.certificates.https();
-        let config = config.map_err(io::Error::other).map_err(at(*address))?;
+        let config = config
+            .map_err(io::Error::other)
+            .map_err(bind_error(*address))?;
         let acceptor = TlsAcceptor::from(Arc::new(config));
         let clients = clients.clone();
         let service = move || connection::service(&clients, Some(acceptor.clone()));
         server = server
             .listen("https", listener, service)
-            .map_err(at(*address))?;
+            .map_err(bind_error(*address))?;
     }
     let _runtime = scope.runtime().enter();
     let server = server.run();
@@ -220,19 +224,19 @@ fn with_trailing_slash(path: &str) -> [String; 2] {
     [path.to_owned(), format!("{path}/")]
 }
 
-fn at(address: SocketAddr) -> impl Fn(io::Error) -> ListenError {
+fn bind_error(address: SocketAddr) -> impl Fn(io::Error) -> ListenError {
     move |source| ListenError::Bind { address, source }
 }
 
 fn bind(address: SocketAddr, all: &[SocketAddr]) -> Result<(TcpListener, SocketAddr), ListenError> {
-    let listener = listening::bind(address, all).map_err(at(address))?;
-    let local = listener.local_addr().map_err(at(address))?;
+    let listener = listening::bind(address, all).map_err(bind_error(address))?;
+    let local = listener.local_addr().map_err(bind_error(address))?;
     Ok((listener, local))
 }
 
-// === impl HttpListener ===
+// === impl HttpListenerConfig ===
 
-impl Default for HttpListener {
+impl Default for HttpListenerConfig {
     fn default() -> Self {
         Self {
             address: vec![SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 5280)],
@@ -255,7 +259,7 @@ impl WebListener {
     }
 
     /// Applies reloaded trusted proxies and limits. Listen addresses and routes do not change.
-    pub fn configure(&self, config: HttpListener, limits: WebLimits) {
+    pub fn configure(&self, config: HttpListenerConfig, limits: WebLimits) {
         self.config.set(config);
         self.limits.set(limits);
     }
@@ -267,9 +271,9 @@ impl WebListener {
     }
 }
 
-// === impl HttpContext ===
+// === impl HttpHandlerContext ===
 
-impl HttpContext {
+impl HttpHandlerContext {
     fn routes(&self, routes: &mut web::ServiceConfig) {
         routes
             .route("/.well-known/host-meta", web::get().to(host_meta::xml))
@@ -282,13 +286,13 @@ impl HttpContext {
                     .app_data(self.challenges.clone())
                     .route(web::get().to(acme::answer)),
             );
-        if self.offers(Binding::Websocket) {
-            let paths = with_trailing_slash(WEBSOCKET);
-            routes.service(web::resource(paths).route(web::get().to(handshake::missing)));
+        if self.offers(HttpBinding::Websocket) {
+            let paths = with_trailing_slash(WEBSOCKET_PATH);
+            routes.service(web::resource(paths).route(web::get().to(handshake::upgrade_required)));
         }
-        if self.offers(Binding::Bosh) {
-            let bind = web::resource(with_trailing_slash(BOSH))
-                .route(web::post().to(bosh::bind))
+        if self.offers(HttpBinding::Bosh) {
+            let bind = web::resource(with_trailing_slash(BOSH_PATH))
+                .route(web::post().to(bosh::handle_request))
                 .route(web::method(Method::OPTIONS).to(bosh::preflight));
             routes.service(bind);
         }
@@ -314,10 +318,10 @@ impl HttpContext {
         }
     }
 
-    fn offers(&self, binding: Binding) -> bool {
+    fn offers(&self, binding: HttpBinding) -> bool {
         match binding {
-            Binding::Websocket => self.config.get().websocket,
-            Binding::Bosh => self.config.get().bosh,
+            HttpBinding::Websocket => self.config.get().websocket,
+            HttpBinding::Bosh => self.config.get().bosh,
         }
     }
 
@@ -327,13 +331,13 @@ impl HttpContext {
         trusted.any(|range| range.contains(address.to_canonical()))
     }
 
-    fn admit_address(&self, client: IpAddr) -> Option<AddressPermit> {
+    fn admit_address(&self, client: IpAddr) -> Option<HttpAddressPermit> {
         let is_short_of_memory = self.streams.is_short_of_memory();
         self.admission.address(client, is_short_of_memory)
     }
 
     /// Determines the client address and scheme of a request.
-    fn origin(&self, head: &RequestHead, is_https: bool) -> Origin {
+    fn origin(&self, head: &RequestHead, is_https: bool) -> RequestOrigin {
         let all = |name: &str| {
             let values = head.headers().get_all(name);
             let values: Vec<&str> = values.filter_map(|value| value.to_str().ok()).collect();
@@ -341,14 +345,14 @@ impl HttpContext {
         };
         let forwarded = all("forwarded");
         let (forwarded_for, forwarded_proto) = (all("x-forwarded-for"), all("x-forwarded-proto"));
-        let headers = Headers {
+        let headers = ForwardingHeaders {
             forwarded: &forwarded,
             forwarded_for: &forwarded_for,
             forwarded_proto: &forwarded_proto,
         };
         let peer = head.peer_addr.map(|address| address.ip());
         let peer = peer.unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED));
-        Origin::of(
+        RequestOrigin::of(
             (peer, is_https),
             headers,
             &self.config.get().trusted_proxies,
@@ -356,11 +360,11 @@ impl HttpContext {
     }
 
     /// Returns the listener's base URL as the client sees it.
-    fn base(&self, request: &HttpRequest) -> String {
+    fn base_url(&self, request: &HttpRequest) -> String {
         if let Some(url) = &self.config.get().url {
             return url.trim_end_matches('/').to_owned();
         }
-        let is_https = request.conn_data::<Https>().is_some();
+        let is_https = request.conn_data::<HttpsMarker>().is_some();
         let scheme = if self.origin(request.head(), is_https).is_https {
             "https"
         } else {
@@ -374,11 +378,11 @@ impl HttpContext {
     /// Admits the client of a new stream. Requires HTTPS unless the client is on a loopback address.
     async fn admit(
         &self,
-        binding: Binding,
+        binding: HttpBinding,
         head: &RequestHead,
         is_https: bool,
-    ) -> Result<Box<dyn StreamPermit>, HttpError> {
-        let Origin { client, is_https } = self.origin(head, is_https);
+    ) -> Result<Box<dyn HttpStreamPermit>, HttpError> {
+        let RequestOrigin { client, is_https } = self.origin(head, is_https);
         if !is_https && !client.is_loopback() {
             let text = "HTTPS is required; add a proxy that terminates TLS to listener.http.trusted_proxies";
             return Err(HttpError(StatusCode::FORBIDDEN, text));
@@ -392,8 +396,8 @@ impl HttpContext {
 
 // === impl HttpError ===
 
-impl From<NotAdmitted> for HttpError {
-    fn from(NotAdmitted: NotAdmitted) -> Self {
+impl From<ClientNotAdmitted> for HttpError {
+    fn from(ClientNotAdmitted: ClientNotAdmitted) -> Self {
         let text = "the server cannot accept more clients now; try again later";
         Self(StatusCode::SERVICE_UNAVAILABLE, text)
     }

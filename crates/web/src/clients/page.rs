@@ -7,7 +7,7 @@ use std::sync::LazyLock;
 use actix_web::http::{StatusCode, header};
 use actix_web::{HttpResponse, web};
 
-use super::{HttpContext, plain};
+use super::{HttpHandlerContext, plain};
 
 /// The gzip-compressed files of converse.js. `crates/web/page/update` builds this archive from its package.
 const CONVERSE: &[u8] = include_bytes!("../../page/converse.tar");
@@ -21,7 +21,7 @@ const MAX_UPLOAD_ORIGINS: usize = 16;
 
 /// The parts of the bundled web client's page that depend on the configuration.
 #[derive(Debug)]
-pub(super) struct Page {
+pub(super) struct WebClientPage {
     /// The Content-Security-Policy: the page reaches only this server and its upload URLs.
     policy: String,
     script: String,
@@ -35,7 +35,7 @@ static FILES: LazyLock<HashMap<String, &'static [u8]>> = LazyLock::new(|| {
     })
 });
 
-impl Page {
+impl WebClientPage {
     pub(super) fn new(host: &str, upload_urls: &[String]) -> Self {
         let mut origins = Vec::new();
         for origin in upload_urls.iter().filter_map(|url| origin(url)) {
@@ -77,7 +77,7 @@ fn index(archive: &'static [u8]) -> io::Result<HashMap<String, &'static [u8]>> {
     Ok(files)
 }
 
-pub(super) async fn index_html(clients: web::Data<HttpContext>) -> HttpResponse {
+pub(super) async fn index_html(clients: web::Data<HttpHandlerContext>) -> HttpResponse {
     HttpResponse::Ok()
         .content_type("text/html; charset=utf-8")
         .insert_header((
@@ -90,7 +90,7 @@ pub(super) async fn index_html(clients: web::Data<HttpContext>) -> HttpResponse 
         .body(INDEX)
 }
 
-pub(super) async fn page_js(clients: web::Data<HttpContext>) -> HttpResponse {
+pub(super) async fn page_js(clients: web::Data<HttpHandlerContext>) -> HttpResponse {
     script(clients.page.script.clone())
 }
 
@@ -146,7 +146,7 @@ mod tests {
             "https://*.example",
             "not a URL; img-src *",
         ];
-        let policy = Page::new("a.example", &urls.map(str::to_owned)).policy;
+        let policy = WebClientPage::new("a.example", &urls.map(str::to_owned)).policy;
         let sources =
             "'self' data: blob: https://files.example https://xn--mller-kva.example:5443;";
         for directive in ["connect-src", "img-src", "media-src"] {

@@ -2,18 +2,18 @@
 
 use bytes::Bytes;
 use rookery_stanza::ns;
-use rookery_stream::{Frame, Framing};
-use rookery_xml::{Element, Limits, StreamNamespaces, XmlError, escape_attribute, read_header};
+use rookery_stream::{StreamFrame, StreamFramer};
+use rookery_xml::{Element, StreamNamespaces, XmlError, XmlLimits, escape_attribute, read_header};
 
 /// The namespace of `<open/>` and `<close/>`.
 pub(super) const FRAMING: &str = "urn:ietf:params:xml:ns:xmpp-framing";
 
 /// The closing tag of a TCP-style XML stream.
-pub(super) const END: &[u8] = b"</stream:stream>";
+pub(super) const STREAM_END: &[u8] = b"</stream:stream>";
 
 /// Limits for parsing the server's own output. They can be loose, because the server limited the stanzas when it
 /// received them.
-const OUTPUT_LIMITS: Limits = Limits {
+const OUTPUT_LIMITS: XmlLimits = XmlLimits {
     max_stanza_bytes: usize::MAX,
     max_depth: 1024,
     max_attributes: usize::MAX,
@@ -23,11 +23,11 @@ const OUTPUT_LIMITS: Limits = Limits {
 
 /// Splits the server's output into standalone frames.
 #[derive(Debug)]
-pub(super) struct ServerOutput(Framing);
+pub(super) struct ServerOutputSplitter(StreamFramer);
 
 /// A frame of the server's output.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum OutputFrame {
+pub(super) enum ServerOutputFrame {
     /// The server's stream header: local name, namespace and value of each attribute.
     Open(Vec<(String, String, String)>),
     /// A first-level element with its own namespace declarations.
@@ -40,7 +40,7 @@ pub(super) enum OutputFrame {
 
 /// The kind of a client's WebSocket message.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Message {
+pub(super) enum WebSocketMessageKind {
     /// `<open/>`, converted to a stream header.
     Open(Vec<u8>),
     /// An element of the stream.
@@ -49,11 +49,11 @@ pub(super) enum Message {
     Close,
 }
 
-// === impl ServerOutput ===
+// === impl ServerOutputSplitter ===
 
-impl ServerOutput {
+impl ServerOutputSplitter {
     pub(super) fn new() -> Self {
-        Self(Framing::new(&OUTPUT_LIMITS))
+        Self(StreamFramer::new(&OUTPUT_LIMITS))
     }
 
     /// Expects a new stream header from the server, after the client's stream restart (RFC 6120 §4.3.3).
@@ -66,13 +66,15 @@ impl ServerOutput {
     }
 
     /// Returns the next frame of the server's output, if it is complete.
-    pub(super) fn next(&mut self) -> Result<Option<OutputFrame>, XmlError> {
+    pub(super) fn next(&mut self) -> Result<Option<ServerOutputFrame>, XmlError> {
         Ok(match self.0.next_frame()? {
             None => None,
-            Some(Frame::Header(bytes)) => Some(OutputFrame::Open(attributes(&bytes)?)),
-            Some(Frame::Element(bytes)) => Some(OutputFrame::Element(standalone(&bytes))),
-            Some(Frame::Whitespace) => Some(OutputFrame::Space),
-            Some(Frame::End) => Some(OutputFrame::End),
+            Some(StreamFrame::Header(bytes)) => Some(ServerOutputFrame::Open(attributes(&bytes)?)),
+            Some(StreamFrame::Element(bytes)) => {
+                Some(ServerOutputFrame::Element(standalone(&bytes)))
+            }
+            Some(StreamFrame::Whitespace) => Some(ServerOutputFrame::Space),
+            Some(StreamFrame::End) => Some(ServerOutputFrame::End),
         })
     }
 }
@@ -126,9 +128,9 @@ fn declares_default(tag: &[u8]) -> bool {
     false
 }
 
-// === impl Message ===
+// === impl WebSocketMessageKind ===
 
-impl Message {
+impl WebSocketMessageKind {
     /// Classifies a WebSocket message. Anything unrecognised is passed on for the stream to reject.
     pub(super) fn read(text: &str) -> Self {
         let text = std::str::from_utf8(root_element(text.as_bytes())).unwrap_or(text);
@@ -140,7 +142,7 @@ impl Message {
             return Self::Element;
         }
         let none = StreamNamespaces::default();
-        let Ok(element) = Element::parse(text.as_bytes(), &none, &Limits::default()) else {
+        let Ok(element) = Element::parse(text.as_bytes(), &none, &XmlLimits::default()) else {
             return Self::Element;
         };
         match local {
@@ -216,15 +218,15 @@ mod tests {
     const HEADER: &str = "<?xml version='1.0'?><stream:stream from='a.example' id='x&lt;y' version='1.0' xml:lang='en' \
         xmlns='jabber:client' xmlns:stream='http://etherx.jabber.org/streams'>";
 
-    fn pieces(written: &str) -> Vec<OutputFrame> {
-        let mut from_server = ServerOutput::new();
+    fn pieces(written: &str) -> Vec<ServerOutputFrame> {
+        let mut from_server = ServerOutputSplitter::new();
         from_server.push(HEADER.as_bytes());
         from_server.push(written.as_bytes());
         std::iter::from_fn(|| from_server.next().unwrap()).collect()
     }
 
-    fn element(text: &str) -> OutputFrame {
-        OutputFrame::Element(text.as_bytes().to_vec())
+    fn element(text: &str) -> ServerOutputFrame {
+        ServerOutputFrame::Element(text.as_bytes().to_vec())
     }
 
     #[test]
@@ -232,7 +234,7 @@ mod tests {
         let written = "<stream:features><bind xmlns='urn:b'/></stream:features><message to=\"a>'\"><body>xmlns=</body></message>\
             <a xmlns='urn:xmpp:sm:3' h='1'/> <iq><stream:x/></iq></stream:stream>";
         let found = pieces(written);
-        assert!(matches!(&found[0], OutputFrame::Open(attributes) if attributes.len() == 4));
+        assert!(matches!(&found[0], ServerOutputFrame::Open(attributes) if attributes.len() == 4));
         assert_eq!(
             found[1..],
             [
@@ -241,11 +243,11 @@ mod tests {
                 ),
                 element("<message xmlns='jabber:client' to=\"a>'\"><body>xmlns=</body></message>"),
                 element("<a xmlns='urn:xmpp:sm:3' h='1'/>"),
-                OutputFrame::Space,
+                ServerOutputFrame::Space,
                 element(
                     "<iq xmlns='jabber:client' xmlns:stream='http://etherx.jabber.org/streams'><stream:x/></iq>"
                 ),
-                OutputFrame::End,
+                ServerOutputFrame::End,
             ]
         );
     }
@@ -253,10 +255,10 @@ mod tests {
     #[test]
     fn open_element_becomes_a_stream_header_rfc7395_s3_4() {
         let open = "<?xml version='1.0'?>\n<open xmlns='urn:ietf:params:xml:ns:xmpp-framing' to='a.example' version='1.0' xml:lang='de'/>";
-        let Message::Open(header) = Message::read(open) else {
+        let WebSocketMessageKind::Open(header) = WebSocketMessageKind::read(open) else {
             panic!()
         };
-        let header = read_header(&header, &Limits::default()).unwrap();
+        let header = read_header(&header, &XmlLimits::default()).unwrap();
         assert_eq!(header.attribute("to"), Some("a.example"));
         assert_eq!(header.attribute_ns("lang", ns::XML), Some("de"));
         assert_eq!(header.namespace, ns::STREAM);
@@ -275,8 +277,14 @@ mod tests {
             for after in ["", "\n", " \r\n"] {
                 let document = |root: &str| format!("{before}{root}{after}");
                 assert_eq!(root_element(document("<a> </a>").as_bytes()), b"<a> </a>");
-                assert_eq!(Message::read(&document(open)), Message::read(open));
-                assert_eq!(Message::read(&document(close)), Message::Close);
+                assert_eq!(
+                    WebSocketMessageKind::read(&document(open)),
+                    WebSocketMessageKind::read(open)
+                );
+                assert_eq!(
+                    WebSocketMessageKind::read(&document(close)),
+                    WebSocketMessageKind::Close
+                );
             }
         }
         let instruction = b"<?xml-stylesheet href='a'?><a/>";
@@ -285,17 +293,22 @@ mod tests {
 
     #[test]
     fn open_element_in_a_wrong_namespace_keeps_it_in_the_header_rfc7395_s3_3_2() {
-        let Message::Open(header) = Message::read("<open xmlns=\"urn:'x\" to='a'/>") else {
+        let WebSocketMessageKind::Open(header) =
+            WebSocketMessageKind::read("<open xmlns=\"urn:'x\" to='a'/>")
+        else {
             panic!()
         };
-        let header = read_header(&header, &Limits::default()).unwrap();
+        let header = read_header(&header, &XmlLimits::default()).unwrap();
         assert_eq!(header.namespace, "urn:'x");
     }
 
     #[test]
     fn messages_other_than_open_and_close_are_stream_elements() {
         let close = "<f:close xmlns:f='urn:ietf:params:xml:ns:xmpp-framing'/>";
-        assert_eq!(Message::read(close), Message::Close);
+        assert_eq!(
+            WebSocketMessageKind::read(close),
+            WebSocketMessageKind::Close
+        );
         for text in [
             "<message/>",
             "<close xmlns='x'/>",
@@ -304,7 +317,11 @@ mod tests {
             "open",
             "<openly/>",
         ] {
-            assert_eq!(Message::read(text), Message::Element, "{text}");
+            assert_eq!(
+                WebSocketMessageKind::read(text),
+                WebSocketMessageKind::Element,
+                "{text}"
+            );
         }
     }
 }

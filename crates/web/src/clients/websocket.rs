@@ -4,11 +4,12 @@ use actix_http::ws::{CloseCode, Codec, Frame, Item, Message as Out, ProtocolErro
 use bytes::{Bytes, BytesMut};
 use bytestring::ByteString;
 use memchr::memmem;
-use rookery_stream::Subprotocol;
+use rookery_stream::TransportFraming;
 use tokio_util::codec::{Decoder, Encoder};
 
 use super::translation::{
-    END, FRAMING, Message, OutputFrame, ServerOutput, root_element, write_attributes,
+    FRAMING, STREAM_END, ServerOutputFrame, ServerOutputSplitter, WebSocketMessageKind,
+    root_element, write_attributes,
 };
 
 /// Maximum size of a frame header, in bytes (RFC 6455 §5.2).
@@ -16,38 +17,38 @@ const MAX_HEADER_BYTES: usize = 14;
 
 /// WebSocket framing (RFC 6455) of one client. Each message is one element of the stream.
 #[derive(Debug)]
-pub(super) struct WebSocket {
+pub(super) struct WebSocketFraming {
     codec: Codec,
-    longest_message: usize,
+    max_message_bytes: usize,
     /// Buffered bytes of an incomplete frame.
     received: BytesMut,
     /// The fragments of an incomplete message.
-    parts: Option<BytesMut>,
-    from_server: ServerOutput,
+    fragments: Option<BytesMut>,
+    from_server: ServerOutputSplitter,
     /// The client has opened a stream, and the server has not answered yet.
-    is_new: bool,
+    awaits_stream_header: bool,
     /// Whether a close frame was sent, after which nothing more may be sent (RFC 6455 §5.5.1).
     has_closed: bool,
 }
 
-// === impl WebSocket ===
+// === impl WebSocketFraming ===
 
-impl WebSocket {
+impl WebSocketFraming {
     /// `received` holds the bytes that the client sent after its handshake.
     pub(super) fn new(longest_message: usize, received: BytesMut) -> Self {
         Self {
             codec: Codec::new().max_size(longest_message),
-            longest_message,
+            max_message_bytes: longest_message,
             received,
-            parts: None,
-            from_server: ServerOutput::new(),
-            is_new: false,
+            fragments: None,
+            from_server: ServerOutputSplitter::new(),
+            awaits_stream_header: false,
             has_closed: false,
         }
     }
 
     /// Handles one frame. An error is the code to close the connection with.
-    fn take(
+    fn handle_frame(
         &mut self,
         frame: Frame,
         stream: &mut BytesMut,
@@ -56,13 +57,13 @@ impl WebSocket {
         match frame {
             Frame::Text(text) => self.receive_message(&text, stream),
             Frame::Continuation(Item::FirstText(text)) => {
-                self.parts = Some(BytesMut::from(&*text));
+                self.fragments = Some(BytesMut::from(&*text));
                 Ok(())
             }
-            Frame::Continuation(Item::Continue(text)) => self.add(&text),
+            Frame::Continuation(Item::Continue(text)) => self.append_fragment(&text),
             Frame::Continuation(Item::Last(text)) => {
-                self.add(&text)?;
-                let whole = self.parts.take().unwrap_or_default();
+                self.append_fragment(&text)?;
+                let whole = self.fragments.take().unwrap_or_default();
                 self.receive_message(&whole, stream)
             }
             Frame::Ping(bytes) => {
@@ -78,9 +79,9 @@ impl WebSocket {
         }
     }
 
-    fn add(&mut self, text: &[u8]) -> Result<(), CloseCode> {
-        let parts = self.parts.get_or_insert_default();
-        if parts.len().saturating_add(text.len()) > self.longest_message {
+    fn append_fragment(&mut self, text: &[u8]) -> Result<(), CloseCode> {
+        let parts = self.fragments.get_or_insert_default();
+        if parts.len().saturating_add(text.len()) > self.max_message_bytes {
             return Err(CloseCode::Size);
         }
         parts.extend_from_slice(text);
@@ -90,17 +91,17 @@ impl WebSocket {
     /// Appends a client's complete WebSocket message to the XML stream (RFC 7395 §3.3.3).
     fn receive_message(&mut self, message: &[u8], stream: &mut BytesMut) -> Result<(), CloseCode> {
         let text = std::str::from_utf8(message).map_err(|_| CloseCode::Invalid)?;
-        match Message::read(text) {
-            Message::Open(header) => {
-                self.is_new = true;
+        match WebSocketMessageKind::read(text) {
+            WebSocketMessageKind::Open(header) => {
+                self.awaits_stream_header = true;
                 stream.extend_from_slice(&header);
             }
             // Some clients send white space as a keepalive.
-            Message::Element if message.trim_ascii().is_empty() => {
+            WebSocketMessageKind::Element if message.trim_ascii().is_empty() => {
                 stream.extend_from_slice(message);
             }
-            Message::Element => stream.extend_from_slice(root_element(message)),
-            Message::Close => stream.extend_from_slice(END),
+            WebSocketMessageKind::Element => stream.extend_from_slice(root_element(message)),
+            WebSocketMessageKind::Close => stream.extend_from_slice(STREAM_END),
         }
         Ok(())
     }
@@ -121,17 +122,17 @@ impl WebSocket {
         loop {
             let message = match self.from_server.next() {
                 Ok(None) => return,
-                Ok(Some(OutputFrame::Open(attributes))) => {
+                Ok(Some(ServerOutputFrame::Open(attributes))) => {
                     let mut open = format!("<open xmlns='{FRAMING}'").into_bytes();
                     let attributes = attributes.iter();
                     write_attributes(attributes.map(|(a, b, c)| (&**a, &**b, &**c)), &mut open);
                     open.extend_from_slice(b"/>");
                     text(open)
                 }
-                Ok(Some(OutputFrame::Element(element))) => text(element),
+                Ok(Some(ServerOutputFrame::Element(element))) => text(element),
                 // RFC 7395 §3.8 forbids whitespace keepalives, so send a WebSocket ping instead.
-                Ok(Some(OutputFrame::Space)) => Out::Ping(Bytes::new()),
-                Ok(Some(OutputFrame::End)) => {
+                Ok(Some(ServerOutputFrame::Space)) => Out::Ping(Bytes::new()),
+                Ok(Some(ServerOutputFrame::End)) => {
                     Out::Text(format!("<close xmlns='{FRAMING}'/>").into())
                 }
                 Err(error) => {
@@ -144,16 +145,16 @@ impl WebSocket {
     }
 }
 
-impl Subprotocol for WebSocket {
+impl TransportFraming for WebSocketFraming {
     fn receive(&mut self, received: &[u8], stream: &mut BytesMut, answer: &mut BytesMut) -> bool {
         self.received.extend_from_slice(received);
         loop {
             let taken = match self.codec.decode(&mut self.received) {
-                Ok(Some(frame)) => self.take(frame, stream, answer),
+                Ok(Some(frame)) => self.handle_frame(frame, stream, answer),
                 // The codec checks a frame's size only once the frame is complete.
                 Ok(None)
                     if self.received.len()
-                        > self.longest_message.saturating_add(MAX_HEADER_BYTES) =>
+                        > self.max_message_bytes.saturating_add(MAX_HEADER_BYTES) =>
                 {
                     Err(CloseCode::Size)
                 }
@@ -179,13 +180,15 @@ impl Subprotocol for WebSocket {
 
     fn send(&mut self, stream: &[u8], out: &mut BytesMut) {
         // An XML declaration occurs only at the start of a new stream (RFC 6120 §11.1).
-        let header = self.is_new.then(|| memmem::find(stream, b"<?xml"));
+        let header = self
+            .awaits_stream_header
+            .then(|| memmem::find(stream, b"<?xml"));
         let Some(at) = header.flatten() else {
             return self.send_output(stream, out);
         };
         let (before, new) = stream.split_at(at);
         self.send_output(before, out);
-        self.is_new = false;
+        self.awaits_stream_header = false;
         self.from_server.restart();
         self.send_output(new, out);
     }
@@ -239,7 +242,7 @@ mod tests {
     }
 
     /// Feeds these messages in. Returns the stream, the replies, and whether the connection stays open.
-    fn receive(socket: &mut WebSocket, bytes: &[u8]) -> (String, Vec<Frame>, bool) {
+    fn receive(socket: &mut WebSocketFraming, bytes: &[u8]) -> (String, Vec<Frame>, bool) {
         let (mut stream, mut answer) = (BytesMut::new(), BytesMut::new());
         let is_open = socket.receive(bytes, &mut stream, &mut answer);
         let stream = String::from_utf8(stream.to_vec()).unwrap();
@@ -248,7 +251,7 @@ mod tests {
 
     #[test]
     fn each_message_is_an_element_of_the_stream_rfc7395_s3_3() {
-        let mut socket = WebSocket::new(1000, BytesMut::new());
+        let mut socket = WebSocketFraming::new(1000, BytesMut::new());
         let sent = [
             Out::Text(OPEN.into()),
             Out::Text("<a/>".into()),
@@ -267,7 +270,7 @@ mod tests {
 
     #[test]
     fn stream_may_restart_in_the_middle_of_one_write_rfc7395_s3_7() {
-        let mut socket = WebSocket::new(1000, BytesMut::new());
+        let mut socket = WebSocketFraming::new(1000, BytesMut::new());
         let mut out = BytesMut::new();
         receive(&mut socket, &frames([Out::Text(OPEN.into())]));
         socket.send(STREAM.as_bytes(), &mut out);
@@ -293,7 +296,7 @@ mod tests {
         let long = "x".repeat(200);
         let half = Bytes::from("x".repeat(60));
         let of = |messages: Vec<Out>| {
-            let mut socket = WebSocket::new(100, frames(messages));
+            let mut socket = WebSocketFraming::new(100, frames(messages));
             let (_, answers, is_open) = receive(&mut socket, b"");
             assert!(!is_open);
             answers
@@ -305,7 +308,7 @@ mod tests {
         ];
         assert_eq!(of(parts), [closed(CloseCode::Size)]);
         let endless = frames([Out::Text("x".repeat(1000).into())]);
-        let mut socket = WebSocket::new(100, BytesMut::new());
+        let mut socket = WebSocketFraming::new(100, BytesMut::new());
         assert!(receive(&mut socket, &endless[..100]).2);
         let (_, answers, is_open) = receive(&mut socket, &endless[100..200]);
         assert_eq!(
@@ -316,7 +319,7 @@ mod tests {
         assert_eq!(of(binary), [closed(CloseCode::Unsupported)]);
         let away = vec![Out::Close(Some(CloseCode::Away.into()))];
         assert_eq!(of(away), [closed(CloseCode::Away)]);
-        let mut socket = WebSocket::new(100, BytesMut::from(&b"\x81\x01x"[..]));
+        let mut socket = WebSocketFraming::new(100, BytesMut::from(&b"\x81\x01x"[..]));
         let (_, answers, is_open) = receive(&mut socket, b"");
         assert_eq!(
             (&*answers, is_open),

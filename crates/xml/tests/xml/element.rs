@@ -1,7 +1,7 @@
 //! Tests of building, serialising and parsing element trees.
 
 use proptest::prelude::*;
-use rookery_xml::{Element, Limits, StreamNamespaces, XML_NAMESPACE, XmlError, read_top};
+use rookery_xml::{Element, StreamNamespaces, XML_NAMESPACE, XmlError, XmlLimits, read_outline};
 
 use crate::documents;
 
@@ -16,11 +16,11 @@ proptest! {
     fn serialised_tree_parses_to_the_same_tree(element in documents::element(), client in any::<bool>()) {
         let default = if client { CLIENT } else { "" };
         let namespaces = StreamNamespaces::with_default(default);
-        let limits = Limits { max_name_bytes: usize::MAX, ..Limits::default() };
+        let limits = XmlLimits { max_name_bytes: usize::MAX, ..XmlLimits::default() };
         let bytes = element.to_bytes(default);
         prop_assert_eq!(Element::parse(&bytes, &namespaces, &limits), Ok(element));
         // The output depends only on the default namespace and uses no unusual syntax.
-        let top = read_top(&bytes, &namespaces, &limits).unwrap();
+        let top = read_outline(&bytes, &namespaces, &limits).unwrap();
         prop_assert!(top.borrowed_prefixes.is_empty() && !top.is_unusual);
     }
 
@@ -90,9 +90,9 @@ fn builder_replaces_illegal_names_and_characters() {
 fn stored_elements_stay_readable_when_their_names_are_refused() {
     let stored = "<vCard xmlns='vcard-temp'><FN>A</FN><😀/></vCard>";
     assert!(Element::parse_str(stored).is_err());
-    let limits = Limits {
+    let limits = XmlLimits {
         max_name_bytes: usize::MAX,
-        ..Limits::default()
+        ..XmlLimits::default()
     };
     let read = |text: &str| Element::parse(text.as_bytes(), &StreamNamespaces::default(), &limits);
     let element = read(stored).unwrap();
@@ -143,10 +143,10 @@ fn attributes_are_replaced_and_removed() {
 
 #[test]
 fn deep_nesting_is_rejected_without_a_stack_overflow() {
-    let limits = Limits {
+    let limits = XmlLimits {
         max_depth: usize::MAX,
         max_stanza_bytes: usize::MAX,
-        ..Limits::default()
+        ..XmlLimits::default()
     };
     let nested = |n: usize| ["<a>".repeat(n), "</a>".repeat(n)].concat();
     let read = |n| Element::parse(nested(n).as_bytes(), &StreamNamespaces::default(), &limits);

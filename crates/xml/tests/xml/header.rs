@@ -1,12 +1,12 @@
 //! Stream headers (RFC 6120 §4.7, §11.5, §11.6).
 
-use rookery_xml::{Header, Limits, XML_NAMESPACE, XmlError, read_header};
+use rookery_xml::{XML_NAMESPACE, XmlError, XmlLimits, XmlStreamHeader, read_header};
 
 const TAG: &str = "<stream:stream to='example.org' xml:lang='en' version='1.0' \
      xmlns='jabber:client' xmlns:stream='http://etherx.jabber.org/streams' xmlns:d='urn:d?a&amp;b'>";
 
-fn read(text: &str) -> Result<Header, XmlError> {
-    read_header(text.as_bytes(), &Limits::default())
+fn read(text: &str) -> Result<XmlStreamHeader, XmlError> {
+    read_header(text.as_bytes(), &XmlLimits::default())
 }
 
 #[test]
@@ -79,7 +79,7 @@ fn encodings_other_than_utf_8_have_an_error_of_their_own_s11_6() {
             "{encoding}"
         );
     }
-    let not_utf8 = read_header(b"<stream:stream to='\xE4'>", &Limits::default());
+    let not_utf8 = read_header(b"<stream:stream to='\xE4'>", &XmlLimits::default());
     assert_eq!(not_utf8, Err(XmlError::NotUtf8));
 }
 
@@ -108,11 +108,11 @@ fn header_that_exceeds_a_limit_is_rejected() {
             .collect::<Vec<_>>()
             .concat()
     };
-    let limits = Limits {
+    let limits = XmlLimits {
         max_namespaces: 3,
         max_attributes: 9,
         max_name_bytes: 9,
-        ..Limits::default()
+        ..XmlLimits::default()
     };
     let read = |attributes: &str| read_header(format!("<a{attributes}>").as_bytes(), &limits);
     assert!(read(&many(3)).is_ok());
@@ -123,9 +123,9 @@ fn header_that_exceeds_a_limit_is_rejected() {
         .concat();
     assert_eq!(read(&attributes), Err(XmlError::TooManyAttributes));
     assert_eq!(read(" a123456789=''"), Err(XmlError::NameTooLong));
-    let small = Limits {
+    let small = XmlLimits {
         max_stanza_bytes: 9,
-        ..Limits::default()
+        ..XmlLimits::default()
     };
     assert_eq!(read_header(b"<a b='12'>", &small), Err(XmlError::TooLarge));
 }

@@ -14,7 +14,7 @@
 use std::collections::BTreeMap;
 
 use proptest::prelude::*;
-use rookery_xml::{Element, Limits, StreamNamespaces, XmlError, read_top};
+use rookery_xml::{Element, StreamNamespaces, XmlError, XmlLimits, read_outline};
 use rxml::parser::{Options, WithOptions};
 use rxml::{Event, Parse, Parser};
 
@@ -65,9 +65,9 @@ fn rxml_parse(mut document: &[u8]) -> Option<Vec<XmlEvent>> {
 
 /// Reads a document with both of our readers, which must agree.
 fn our_parse(document: &[u8]) -> Result<Element, XmlError> {
-    let (namespaces, limits) = (StreamNamespaces::default(), Limits::default());
+    let (namespaces, limits) = (StreamNamespaces::default(), XmlLimits::default());
     let tree = Element::parse(document, &namespaces, &limits);
-    let top = read_top(document, &namespaces, &limits);
+    let top = read_outline(document, &namespaces, &limits);
     assert_eq!(
         top.err(),
         tree.as_ref().err().copied(),

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use proptest::prelude::*;
 use quick_xml::events::{BytesStart, Event};
 use quick_xml::{Reader, XmlVersion, escape};
-use rookery_xml::{Limits, StreamNamespaces, read_top, write_plainly};
+use rookery_xml::{StreamNamespaces, XmlLimits, read_outline, write_normalised};
 
 use crate::documents;
 
@@ -60,17 +60,17 @@ fn add(text: &str, items: &mut Vec<CanonicalNode>) {
 
 /// The normalised document, if it is valid.
 fn normalise(document: &str) -> Option<String> {
-    let written = write_plainly(
+    let written = write_normalised(
         document.as_bytes(),
         &StreamNamespaces::default(),
-        &Limits::default(),
+        &XmlLimits::default(),
     );
     written.ok().map(|it| String::from_utf8(it).unwrap())
 }
 
 fn is_unusual(document: &str) -> bool {
     let namespaces = StreamNamespaces::default();
-    read_top(document.as_bytes(), &namespaces, &Limits::default())
+    read_outline(document.as_bytes(), &namespaces, &XmlLimits::default())
         .unwrap()
         .is_unusual
 }

@@ -3,7 +3,7 @@
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::Index;
-use rookery_xml::{Element, Frame, Limits, Scanner, StreamNamespaces, XmlError};
+use rookery_xml::{Element, FrameScanner, ScannedFrame, StreamNamespaces, XmlError, XmlLimits};
 
 use crate::documents;
 
@@ -22,9 +22,9 @@ enum FrameKind {
 /// because the scanner may split white space anywhere.
 fn frames<'a, P: IntoIterator<Item = &'a [u8]>>(
     pieces: P,
-    limits: &Limits,
+    limits: &XmlLimits,
 ) -> (Vec<(FrameKind, String)>, Option<XmlError>) {
-    let mut scanner = Scanner::new(limits);
+    let mut scanner = FrameScanner::new(limits);
     let mut buffer = Vec::new();
     let mut found: Vec<(FrameKind, String)> = Vec::new();
     for piece in pieces {
@@ -32,10 +32,10 @@ fn frames<'a, P: IntoIterator<Item = &'a [u8]>>(
         loop {
             let (kind, len) = match scanner.scan(&buffer) {
                 Ok(None) => break,
-                Ok(Some(Frame::Header { len })) => (FrameKind::Header, len),
-                Ok(Some(Frame::Stanza { len })) => (FrameKind::Stanza, len),
-                Ok(Some(Frame::Whitespace { len })) => (FrameKind::Whitespace, len),
-                Ok(Some(Frame::End { len })) => (FrameKind::End, len),
+                Ok(Some(ScannedFrame::Header { len })) => (FrameKind::Header, len),
+                Ok(Some(ScannedFrame::Stanza { len })) => (FrameKind::Stanza, len),
+                Ok(Some(ScannedFrame::Whitespace { len })) => (FrameKind::Whitespace, len),
+                Ok(Some(ScannedFrame::End { len })) => (FrameKind::End, len),
                 Err(error) => return (found, Some(error)),
             };
             let text: String = String::from_utf8_lossy(&buffer[..len]).into_owned();
@@ -52,7 +52,7 @@ fn frames<'a, P: IntoIterator<Item = &'a [u8]>>(
 }
 
 fn scan(text: &str) -> (Vec<(FrameKind, String)>, Option<XmlError>) {
-    frames([text.as_bytes()], &Limits::default())
+    frames([text.as_bytes()], &XmlLimits::default())
 }
 
 /// The scanner's error for `text` after a stream header, if any.
@@ -72,7 +72,7 @@ proptest! {
         max in prop_oneof![Just(1 << 20), 40..400_usize],
         max_depth in 1..6_usize,
     ) {
-        let limits = Limits { max_stanza_bytes: max, max_depth, ..Limits::default() };
+        let limits = XmlLimits { max_stanza_bytes: max, max_depth, ..XmlLimits::default() };
         let bytes = stream(&stanzas.iter().map(Vec::as_slice).collect::<Vec<_>>());
         let whole = frames([bytes.as_slice()], &limits);
         prop_assert_eq!(&frames(bytes.chunks(1), &limits), &whole);
@@ -86,7 +86,7 @@ proptest! {
 
     #[test]
     fn every_well_formed_stanza_is_framed_exactly(stanza in documents::mutated()) {
-        let limits = Limits::default();
+        let limits = XmlLimits::default();
         if Element::parse(&stanza, &StreamNamespaces::default(), &limits).is_ok() {
             let (found, error) = frames([stream(&[&stanza, b" ", &stanza]).as_slice()], &limits);
             let stanza = String::from_utf8(stanza).unwrap();
@@ -103,9 +103,9 @@ proptest! {
 
     #[test]
     fn random_bytes_scan_the_same_whole_or_bytewise(bytes in vec(any::<u8>(), 0..200), after in any::<bool>()) {
-        let limits = Limits { max_stanza_bytes: 100, ..Limits::default() };
+        let limits = XmlLimits { max_stanza_bytes: 100, ..XmlLimits::default() };
         let header = if after { HEADER } else { "" };
-        let limits = Limits { max_stanza_bytes: HEADER.len().max(limits.max_stanza_bytes), ..limits };
+        let limits = XmlLimits { max_stanza_bytes: HEADER.len().max(limits.max_stanza_bytes), ..limits };
         let bytes = [header.as_bytes(), &bytes].concat();
         prop_assert_eq!(frames(bytes.chunks(1), &limits), frames([bytes.as_slice()], &limits));
     }
@@ -139,23 +139,32 @@ fn stream_splits_into_header_stanza_white_space_and_end_frames() {
 
 #[test]
 fn a_restarted_stream_begins_with_a_header_again_s4_3_3() {
-    let mut scanner = Scanner::new(&Limits::default());
+    let mut scanner = FrameScanner::new(&XmlLimits::default());
     for _ in 0..2 {
         let header = scanner.scan(HEADER.as_bytes());
-        assert_eq!(header, Ok(Some(Frame::Header { len: HEADER.len() })));
-        assert_eq!(scanner.scan(b"<a/>"), Ok(Some(Frame::Stanza { len: 4 })));
+        assert_eq!(header, Ok(Some(ScannedFrame::Header { len: HEADER.len() })));
+        assert_eq!(
+            scanner.scan(b"<a/>"),
+            Ok(Some(ScannedFrame::Stanza { len: 4 }))
+        );
         assert_eq!(scanner.scan(b"<b"), Ok(None));
         scanner.restart();
     }
     // Without a restart, a second header is reported at once instead of being read as an unfinished stanza.
-    assert_eq!(scanner.scan(b"<a>"), Ok(Some(Frame::Header { len: 3 })));
-    assert_eq!(scanner.scan(b"<a>"), Ok(Some(Frame::Header { len: 3 })));
+    assert_eq!(
+        scanner.scan(b"<a>"),
+        Ok(Some(ScannedFrame::Header { len: 3 }))
+    );
+    assert_eq!(
+        scanner.scan(b"<a>"),
+        Ok(Some(ScannedFrame::Header { len: 3 }))
+    );
     assert_eq!(scanner.scan(b"<b>"), Ok(None));
 }
 
 #[test]
 fn mismatched_end_tag_is_rejected_immediately_s4_9_3_13() {
-    let mut scanner = Scanner::new(&Limits::default());
+    let mut scanner = FrameScanner::new(&XmlLimits::default());
     scanner.scan(HEADER.as_bytes()).unwrap();
     let refused = scanner.scan(b"<message><body>No closing tag!</message>");
     assert!(
@@ -253,7 +262,7 @@ fn invalid_stream_start_is_rejected() {
 #[test]
 fn utf_16_is_detected_from_the_first_bytes_s11_6() {
     for bytes in [&b"\xFE\xFF"[..], b"\xFF\xFE", b"<\0", b"\0<"] {
-        let (found, error) = frames([bytes], &Limits::default());
+        let (found, error) = frames([bytes], &XmlLimits::default());
         assert_eq!(
             (found, error),
             (Vec::new(), Some(XmlError::UnsupportedEncoding))
@@ -281,9 +290,9 @@ fn the_end_tag_of_the_stream_must_match_and_ends_it() {
 
 #[test]
 fn unfinished_frame_cannot_exceed_the_size_limit() {
-    let limits = Limits {
+    let limits = XmlLimits {
         max_stanza_bytes: 1000,
-        ..Limits::default()
+        ..XmlLimits::default()
     };
     let endless = "x".repeat(1000);
     for begin in [
@@ -326,9 +335,9 @@ fn unfinished_frame_cannot_exceed_the_size_limit() {
 
 #[test]
 fn depth_limit_applies_before_the_stanza_is_complete() {
-    let limits = Limits {
+    let limits = XmlLimits {
         max_depth: 3,
-        ..Limits::default()
+        ..XmlLimits::default()
     };
     let error = |text: &str| frames([format!("{HEADER}{text}").as_bytes()], &limits).1;
     assert_eq!(error("<a><b><c/><c></c></b></a>"), None);
@@ -338,15 +347,18 @@ fn depth_limit_applies_before_the_stanza_is_complete() {
 
 #[test]
 fn limits_can_be_raised_mid_stream() {
-    let small = Limits {
+    let small = XmlLimits {
         max_stanza_bytes: 10,
-        ..Limits::default()
+        ..XmlLimits::default()
     };
-    let mut scanner = Scanner::new(&small);
-    assert_eq!(scanner.scan(b"<a>"), Ok(Some(Frame::Header { len: 3 })));
-    scanner.set_limits(&Limits::default());
+    let mut scanner = FrameScanner::new(&small);
+    assert_eq!(
+        scanner.scan(b"<a>"),
+        Ok(Some(ScannedFrame::Header { len: 3 }))
+    );
+    scanner.set_limits(&XmlLimits::default());
     assert_eq!(
         scanner.scan(b"<a b='123456789'/>"),
-        Ok(Some(Frame::Stanza { len: 18 }))
+        Ok(Some(ScannedFrame::Stanza { len: 18 }))
     );
 }

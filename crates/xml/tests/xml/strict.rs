@@ -1,18 +1,18 @@
 //! Tests of rejected XML and its errors. Every case runs through both readers.
 
-use rookery_xml::{Element, Limits, StreamNamespaces, XmlError, read_top};
+use rookery_xml::{Element, StreamNamespaces, XmlError, XmlLimits, read_outline};
 
 /// Reads with both readers, which must agree.
-fn read_within(limits: &Limits, bytes: &[u8]) -> Result<(), XmlError> {
+fn read_within(limits: &XmlLimits, bytes: &[u8]) -> Result<(), XmlError> {
     let namespaces = StreamNamespaces::with_default("jabber:client").and_prefix("s", "urn:s");
-    let top = read_top(bytes, &namespaces, limits).map(|_| ());
+    let top = read_outline(bytes, &namespaces, limits).map(|_| ());
     let tree = Element::parse(bytes, &namespaces, limits).map(|_| ());
     assert_eq!(top, tree, "{:?}", String::from_utf8_lossy(bytes));
     top
 }
 
 fn read(text: &str) -> Result<(), XmlError> {
-    read_within(&Limits::default(), text.as_bytes())
+    read_within(&XmlLimits::default(), text.as_bytes())
 }
 
 #[track_caller]
@@ -291,13 +291,16 @@ fn invalid_utf_8_is_rejected_s11_6() {
         b"<a>\xC0\x80</a>",
         b"\xEF\xBB<a/>",
     ] {
-        assert_eq!(read_within(&Limits::default(), bad), Err(XmlError::NotUtf8));
+        assert_eq!(
+            read_within(&XmlLimits::default(), bad),
+            Err(XmlError::NotUtf8)
+        );
     }
 }
 
 #[test]
 fn limits_are_exact() {
-    let limits = Limits {
+    let limits = XmlLimits {
         max_stanza_bytes: 100,
         max_depth: 3,
         max_attributes: 3,
@@ -332,11 +335,11 @@ fn limits_are_exact() {
 #[test]
 fn duplicate_check_scales_to_many_attributes_and_declarations() {
     const MANY: usize = 20_000;
-    let limits = Limits {
+    let limits = XmlLimits {
         max_stanza_bytes: usize::MAX,
         max_attributes: usize::MAX,
         max_namespaces: usize::MAX,
-        ..Limits::default()
+        ..XmlLimits::default()
     };
     let tag = |each: fn(usize) -> String, last: &str| {
         format!("<a{}{last}/>", (0..MANY).map(each).collect::<String>())
@@ -352,9 +355,9 @@ fn duplicate_check_scales_to_many_attributes_and_declarations() {
         twice
     );
 
-    let default = Limits {
+    let default = XmlLimits {
         max_stanza_bytes: usize::MAX,
-        ..Limits::default()
+        ..XmlLimits::default()
     };
     let refused = read_within(&default, attributes("").as_bytes());
     assert_eq!(refused, Err(XmlError::TooManyAttributes));

@@ -1,19 +1,19 @@
-//! Tests of `read_top`.
+//! Tests of `read_outline`.
 
 use std::ops::Range;
 
-use rookery_xml::{Limits, StreamNamespaces, Top, read_top};
+use rookery_xml::{StanzaOutline, StreamNamespaces, XmlLimits, read_outline};
 
 fn slice(stanza: &str, range: Range<usize>) -> &str {
     stanza.get(range).unwrap()
 }
 
 /// Parses a stanza with the namespaces of a typical client stream header.
-fn on_client_stream<R>(stanza: &str, look: impl FnOnce(Top<'_>) -> R) -> R {
+fn on_client_stream<R>(stanza: &str, look: impl FnOnce(StanzaOutline<'_>) -> R) -> R {
     let namespaces = StreamNamespaces::with_default("jabber:client")
         .and_prefix("stream", "http://etherx.jabber.org/streams")
         .and_prefix("h", "urn:h");
-    look(read_top(stanza.as_bytes(), &namespaces, &Limits::default()).unwrap())
+    look(read_outline(stanza.as_bytes(), &namespaces, &XmlLimits::default()).unwrap())
 }
 
 #[test]
@@ -72,7 +72,7 @@ fn read_top_reports_attributes_children_and_content() {
             slice(stanza, top.content.clone()),
             "<body>hi</body> <x:c xmlns='urn:d'><deep/></x:c><e xmlns='urn:e'/>"
         );
-        assert!(top.plain && !top.has_text && top.borrowed_prefixes.is_empty());
+        assert!(top.is_self_contained && !top.has_text && top.borrowed_prefixes.is_empty());
     });
 }
 
@@ -82,7 +82,7 @@ fn empty_elements_have_empty_content() {
         on_client_stream(stanza, |top| {
             assert!(top.content.is_empty(), "{stanza}");
             assert!(stanza.get(top.content.clone()).is_some(), "{stanza}");
-            assert!(top.plain && top.children.is_empty());
+            assert!(top.is_self_contained && top.children.is_empty());
         });
     }
 }
@@ -151,7 +151,11 @@ fn content_is_plain_if_its_default_namespace_is_that_of_the_stanza() {
         ),
         ("<h:a><b/></h:a>", false),
     ] {
-        assert_eq!(on_client_stream(stanza, |top| top.plain), plain, "{stanza}");
+        assert_eq!(
+            on_client_stream(stanza, |top| top.is_self_contained),
+            plain,
+            "{stanza}"
+        );
     }
 }
 
@@ -159,14 +163,17 @@ fn content_is_plain_if_its_default_namespace_is_that_of_the_stanza() {
 fn stanza_namespace_resolves_on_a_stream_without_a_content_namespace_s4_8_2() {
     let namespaces = StreamNamespaces::with_default("http://etherx.jabber.org/streams")
         .and_prefix("c", "jabber:client");
-    let read = |stanza| read_top(stanza, &namespaces, &Limits::default()).unwrap();
+    let read = |stanza| read_outline(stanza, &namespaces, &XmlLimits::default()).unwrap();
     let own = read(b"<message xmlns='jabber:client'><body/></message>");
-    assert_eq!((&*own.namespace, own.plain), ("jabber:client", true));
+    assert_eq!(
+        (&*own.namespace, own.is_self_contained),
+        ("jabber:client", true)
+    );
     let prefixed = read(b"<c:message><c:body/></c:message>");
     assert_eq!(
-        (&*prefixed.namespace, prefixed.plain),
+        (&*prefixed.namespace, prefixed.is_self_contained),
         ("jabber:client", true)
     );
     assert_eq!(prefixed.borrowed_prefixes.as_slice(), ["c"]);
-    assert!(!read(b"<c:message><body/></c:message>").plain);
+    assert!(!read(b"<c:message><body/></c:message>").is_self_contained);
 }

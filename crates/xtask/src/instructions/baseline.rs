@@ -5,9 +5,9 @@ use std::fmt::Write as _;
 
 use serde::Deserialize;
 
-use super::{BASELINE, InstructionsError, RECORD, wrong};
-use crate::finding::Finding;
-use crate::repository::Repository;
+use super::{BASELINE, InstructionCountError, RECORD, baseline_violation};
+use crate::finding::CheckViolation;
+use crate::repository::GitRepository;
 
 const HEADER: &str = "\
 # What each case of benches/instructions costs. `cargo xtask instructions` fails when one costs more than a tenth
@@ -20,7 +20,7 @@ const MIN_TOLERANCE: u64 = 100;
 
 /// The instructions and allocations of one iteration of a benchmark case.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Cost {
+pub(super) struct BenchmarkCost {
     pub(super) instructions: u64,
     pub(super) allocations: u64,
 }
@@ -28,23 +28,23 @@ pub(super) struct Cost {
 /// The recorded costs of all benchmark cases.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Baseline {
+pub(super) struct BenchmarkBaseline {
     /// The CPU architecture on which the costs were measured.
     pub(super) architecture: String,
-    cases: BTreeMap<String, Entry>,
+    cases: BTreeMap<String, BaselineEntry>,
 }
 
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Entry {
+struct BaselineEntry {
     instructions: u64,
     allocations: u64,
     because: String,
 }
 
-// === impl Cost ===
+// === impl BenchmarkCost ===
 
-impl Cost {
+impl BenchmarkCost {
     /// Whether this cost is more than 10 % above `other`, in instructions or in allocations.
     fn exceeds(self, other: Self) -> bool {
         let noise = MIN_TOLERANCE.max(other.instructions / 10);
@@ -53,12 +53,12 @@ impl Cost {
     }
 }
 
-// === impl Baseline ===
+// === impl BenchmarkBaseline ===
 
-impl Baseline {
+impl BenchmarkBaseline {
     /// Reads the baseline; a missing file counts as empty.
-    pub(super) fn read(repository: &Repository) -> Result<Self, InstructionsError> {
-        if !repository.holds(BASELINE) {
+    pub(super) fn read(repository: &GitRepository) -> Result<Self, InstructionCountError> {
+        if !repository.contains(BASELINE) {
             return Ok(Self {
                 architecture: std::env::consts::ARCH.to_owned(),
                 cases: BTreeMap::new(),
@@ -69,20 +69,20 @@ impl Baseline {
     }
 
     /// The recorded cost of a case.
-    pub(super) fn cost(&self, case: &str) -> Option<Cost> {
-        self.cases.get(case).map(|entry| Cost {
+    pub(super) fn cost(&self, case: &str) -> Option<BenchmarkCost> {
+        self.cases.get(case).map(|entry| BenchmarkCost {
             instructions: entry.instructions,
             allocations: entry.allocations,
         })
     }
 
     /// Reports cases that regressed by more than a tenth, are not recorded, or no longer exist.
-    pub(super) fn compare(&self, costs: &BTreeMap<String, Cost>) -> Vec<Finding> {
+    pub(super) fn compare(&self, costs: &BTreeMap<String, BenchmarkCost>) -> Vec<CheckViolation> {
         let mut findings = Vec::new();
         for (case, cost) in costs {
             match self.cost(case) {
-                None => findings.push(wrong(format!("no baseline for case {case:?}; {RECORD}"))),
-                Some(before) if cost.exceeds(before) => findings.push(wrong(format!(
+                None => findings.push(baseline_violation(format!("no baseline for case {case:?}; {RECORD}"))),
+                Some(before) if cost.exceeds(before) => findings.push(baseline_violation(format!(
                     "{case:?} costs {} instructions and {} allocations, recorded are {} and {}; fix that, or {RECORD}",
                     cost.instructions, cost.allocations, before.instructions, before.allocations
                 ))),
@@ -90,20 +90,26 @@ impl Baseline {
             }
         }
         let gone = self.cases.keys().filter(|case| !costs.contains_key(*case));
-        findings.extend(gone.map(|case| wrong(format!("there is no case {case:?}; {RECORD}"))));
+        findings.extend(
+            gone.map(|case| baseline_violation(format!("there is no case {case:?}; {RECORD}"))),
+        );
         findings
     }
 
     /// The number of cases whose cost is more than 10 % below the baseline.
-    pub(super) fn improved(&self, costs: &BTreeMap<String, Cost>) -> usize {
-        let improved = |(case, cost): &(&String, &Cost)| {
+    pub(super) fn improved(&self, costs: &BTreeMap<String, BenchmarkCost>) -> usize {
+        let improved = |(case, cost): &(&String, &BenchmarkCost)| {
             self.cost(case).is_some_and(|before| before.exceeds(**cost))
         };
         costs.iter().filter(improved).count()
     }
 
     /// Records the cases that changed by more than a tenth, and returns their number.
-    pub(super) fn update(&mut self, costs: &BTreeMap<String, Cost>, reason: &str) -> usize {
+    pub(super) fn update(
+        &mut self,
+        costs: &BTreeMap<String, BenchmarkCost>,
+        reason: &str,
+    ) -> usize {
         std::env::consts::ARCH.clone_into(&mut self.architecture);
         self.cases.retain(|case, _| costs.contains_key(case));
         let mut changed = 0;
@@ -113,7 +119,7 @@ impl Baseline {
                 .is_some_and(|before| !cost.exceeds(before) && !before.exceeds(*cost));
             if !same {
                 changed += 1;
-                let entry = Entry {
+                let entry = BaselineEntry {
                     instructions: cost.instructions,
                     allocations: cost.allocations,
                     because: reason.trim().to_owned(),
@@ -131,7 +137,7 @@ impl Baseline {
             self.architecture
         );
         for (case, entry) in &self.cases {
-            let Entry {
+            let BaselineEntry {
                 instructions,
                 allocations,
                 because,
@@ -152,16 +158,16 @@ impl Baseline {
 mod tests {
     use super::*;
 
-    fn costs(instructions: u64, allocations: u64) -> BTreeMap<String, Cost> {
-        let cost = Cost {
+    fn costs(instructions: u64, allocations: u64) -> BTreeMap<String, BenchmarkCost> {
+        let cost = BenchmarkCost {
             instructions,
             allocations,
         };
         BTreeMap::from([("scan: a message".to_owned(), cost)])
     }
 
-    fn recorded(instructions: u64, allocations: u64) -> Baseline {
-        let mut baseline = Baseline {
+    fn recorded(instructions: u64, allocations: u64) -> BenchmarkBaseline {
+        let mut baseline = BenchmarkBaseline {
             architecture: String::new(),
             cases: BTreeMap::new(),
         };
@@ -204,7 +210,7 @@ mod tests {
         assert_eq!(baseline.improved(&costs(800, 10)), 1);
         assert_eq!(baseline.update(&costs(800, 10), "a \"better\" scanner"), 1);
         let text = baseline.text();
-        let read: Baseline = toml::from_str(&text).unwrap();
+        let read: BenchmarkBaseline = toml::from_str(&text).unwrap();
         assert_eq!(
             read.cases["scan: a message"].because,
             "a \"better\" scanner"

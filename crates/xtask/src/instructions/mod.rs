@@ -14,9 +14,9 @@ use std::process::Command;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
-use crate::finding::{Finding, Report};
-use crate::repository::{Repository, RepositoryError};
-use baseline::{Baseline, Cost};
+use crate::finding::{CheckReport, CheckViolation};
+use crate::repository::{GitRepository, RepositoryError};
+use baseline::{BenchmarkBaseline, BenchmarkCost};
 
 /// The file that records the baseline cost of each benchmark case.
 const BASELINE: &str = "benches/instructions.toml";
@@ -25,7 +25,7 @@ const RECORD: &str = "cargo xtask instructions --record \"why\"";
 
 /// Why instructions and allocations cannot be counted.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum InstructionsError {
+pub(crate) enum InstructionCountError {
     #[error("cannot run {0}: {1}")]
     NoProgram(&'static str, #[source] io::Error),
     #[error("{program} failed\n{output}")]
@@ -44,15 +44,15 @@ pub(crate) enum InstructionsError {
 }
 
 /// Measures the costs, and reports those more than a tenth above the baseline.
-pub(crate) fn check(repository: &Repository) -> Result<Report, InstructionsError> {
-    let baseline = Baseline::read(repository)?;
+pub(crate) fn check(repository: &GitRepository) -> Result<CheckReport, InstructionCountError> {
+    let baseline = BenchmarkBaseline::read(repository)?;
     if baseline.architecture != std::env::consts::ARCH {
         let summary = format!(
             "not compared: the baseline was recorded on {}, and this machine is {}",
             baseline.architecture,
             std::env::consts::ARCH
         );
-        return Ok(Report {
+        return Ok(CheckReport {
             summary,
             findings: Vec::new(),
         });
@@ -66,27 +66,30 @@ pub(crate) fn check(repository: &Repository) -> Result<Report, InstructionsError
         fewer => format!("; {fewer} of them improved by over 10 %, so update the baseline"),
     };
     let summary = format!("{} cases match {BASELINE}{fewer}", costs.len());
-    Ok(Report { summary, findings })
+    Ok(CheckReport { summary, findings })
 }
 
 /// Measures all cases, and updates the baseline of those that changed by more than 10 %, noting the reason.
-pub(crate) fn record(repository: &Repository, reason: &str) -> Result<Report, InstructionsError> {
+pub(crate) fn record(
+    repository: &GitRepository,
+    reason: &str,
+) -> Result<CheckReport, InstructionCountError> {
     if reason.trim().is_empty() {
-        return Err(InstructionsError::NoReason);
+        return Err(InstructionCountError::NoReason);
     }
-    let mut baseline = Baseline::read(repository)?;
+    let mut baseline = BenchmarkBaseline::read(repository)?;
     let costs = count()?;
     print_costs(&costs, &baseline);
     let changed = baseline.update(&costs, reason);
     repository.replace(BASELINE, &baseline.text())?;
-    Ok(Report {
+    Ok(CheckReport {
         summary: format!("{changed} cases recorded in {BASELINE}"),
         findings: Vec::new(),
     })
 }
 
 #[expect(clippy::print_stdout, reason = "the costs are for reading")]
-fn print_costs(costs: &BTreeMap<String, Cost>, baseline: &Baseline) {
+fn print_costs(costs: &BTreeMap<String, BenchmarkCost>, baseline: &BenchmarkBaseline) {
     for (case, cost) in costs {
         let before = baseline.cost(case).map_or(String::new(), |before| {
             format!(
@@ -102,7 +105,7 @@ fn print_costs(costs: &BTreeMap<String, Cost>, baseline: &Baseline) {
 }
 
 /// Builds and measures all cases, one per CPU at a time.
-fn count() -> Result<BTreeMap<String, Cost>, InstructionsError> {
+fn count() -> Result<BTreeMap<String, BenchmarkCost>, InstructionCountError> {
     let program = build()?;
     let listed = run(Command::new(&program), "rookery-instructions")?;
     let cases: Vec<&str> = listed.lines().collect();
@@ -115,7 +118,7 @@ fn count() -> Result<BTreeMap<String, Cost>, InstructionsError> {
         }
         Ok(costs)
     };
-    let found: Result<Vec<Vec<_>>, InstructionsError> = thread::scope(|scope| {
+    let found: Result<Vec<Vec<_>>, InstructionCountError> = thread::scope(|scope| {
         let workers: Vec<_> = (0..workers).map(|_| scope.spawn(work)).collect();
         workers
             .into_iter()
@@ -129,7 +132,7 @@ fn count() -> Result<BTreeMap<String, Cost>, InstructionsError> {
     Ok(found?.into_iter().flatten().collect())
 }
 
-fn build() -> Result<PathBuf, InstructionsError> {
+fn build() -> Result<PathBuf, InstructionCountError> {
     let mut cargo = Command::new("cargo");
     cargo.args([
         "build",
@@ -145,19 +148,19 @@ fn build() -> Result<PathBuf, InstructionsError> {
 }
 
 /// Runs a program and returns its standard output.
-fn run(mut command: Command, program: &'static str) -> Result<String, InstructionsError> {
+fn run(mut command: Command, program: &'static str) -> Result<String, InstructionCountError> {
     let output = command
         .output()
-        .map_err(|error| InstructionsError::NoProgram(program, error))?;
+        .map_err(|error| InstructionCountError::NoProgram(program, error))?;
     if output.status.success() {
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     } else {
         let output = String::from_utf8_lossy(&output.stderr).into_owned();
-        Err(InstructionsError::Failed { program, output })
+        Err(InstructionCountError::Failed { program, output })
     }
 }
 
 /// Creates a violation that concerns the baseline file.
-fn wrong(message: String) -> Finding {
-    Finding::file(BASELINE, message)
+fn baseline_violation(message: String) -> CheckViolation {
+    CheckViolation::file(BASELINE, message)
 }

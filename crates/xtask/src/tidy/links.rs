@@ -1,10 +1,10 @@
 //! Checks that paths in documents exist: those in backticks relative to the root, links relative to the document.
 
-use crate::finding::Finding;
-use crate::repository::{Repository, ending};
+use crate::finding::CheckViolation;
+use crate::repository::{GitRepository, extension};
 
 /// Extensions that mark a name in backticks as a file of this repository.
-const ENDINGS: [&str; 9] = [
+const EXTENSIONS: [&str; 9] = [
     "rs", "md", "toml", "tsv", "doap", "scene", "sh", "py", "proto",
 ];
 
@@ -13,11 +13,11 @@ const PLACEHOLDERS: [&str; 6] = ["<", "*", "{", "NNNN", "…", "..."];
 
 /// Whether the paths in this file are checked.
 pub(super) fn is_document(path: &str) -> bool {
-    ending(path) == Some("md") && (path.starts_with("docs/") || !path.contains('/'))
+    extension(path) == Some("md") && (path.starts_with("docs/") || !path.contains('/'))
 }
 
 /// Checks every path that a document names outside of code blocks.
-pub(super) fn check(repository: &Repository, path: &str, text: &str) -> Vec<Finding> {
+pub(super) fn check(repository: &GitRepository, path: &str, text: &str) -> Vec<CheckViolation> {
     let mut findings = Vec::new();
     let mut in_code = false;
     for (index, line) in text.lines().enumerate() {
@@ -34,16 +34,16 @@ pub(super) fn check(repository: &Repository, path: &str, text: &str) -> Vec<Find
             .step_by(2)
             .filter(|name| is_path(repository, name))
         {
-            if !repository.holds(fixed_part(name)) {
+            if !repository.contains(fixed_part(name)) {
                 let message =
                     format!("`{name}` does not exist; name it from the root, or remove it");
-                findings.push(Finding::line(path, index, message));
+                findings.push(CheckViolation::line(path, index, message));
             }
         }
         for target in links(line) {
-            if resolve(path, target).is_none_or(|target| !repository.holds(&target)) {
+            if resolve(path, target).is_none_or(|target| !repository.contains(&target)) {
                 let message = format!("the link to {target} is broken; fix or remove it");
-                findings.push(Finding::line(path, index, message));
+                findings.push(CheckViolation::line(path, index, message));
             }
         }
     }
@@ -51,13 +51,13 @@ pub(super) fn check(repository: &Repository, path: &str, text: &str) -> Vec<Find
 }
 
 /// Whether a name in backticks looks like a path of this repository.
-fn is_path(repository: &Repository, name: &str) -> bool {
+fn is_path(repository: &GitRepository, name: &str) -> bool {
     let Some((top, _)) = name.split_once('/') else {
         return false;
     };
     let plain = !top.is_empty() && !name.contains([' ', ':', '~', '$', '\'', '"', '=', '@', '(']);
-    let ours =
-        repository.holds(top) || ending(name).is_some_and(|ending| ENDINGS.contains(&ending));
+    let ours = repository.contains(top)
+        || extension(name).is_some_and(|ending| EXTENSIONS.contains(&ending));
     plain && ours
 }
 
@@ -101,7 +101,7 @@ fn resolve(document: &str, target: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::{check, is_document};
-    use crate::repository::Repository;
+    use crate::repository::GitRepository;
 
     fn found(text: &str) -> usize {
         let files = [
@@ -110,7 +110,7 @@ mod tests {
             "docs/README.md",
             "README.md",
         ];
-        check(&Repository::of(&files), "docs/README.md", text).len()
+        check(&GitRepository::of(&files), "docs/README.md", text).len()
     }
 
     #[test]

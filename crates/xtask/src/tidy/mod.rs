@@ -4,8 +4,8 @@ mod links;
 mod sources;
 mod words;
 
-use crate::finding::{Finding, Report};
-use crate::repository::{Repository, RepositoryError, ending};
+use crate::finding::{CheckReport, CheckViolation};
+use crate::repository::{GitRepository, RepositoryError, extension};
 
 /// Maximum size of a hand-written file.
 const MAX_FILE_BYTES: u64 = 1024 * 1024;
@@ -14,7 +14,7 @@ const MAX_FILE_BYTES: u64 = 1024 * 1024;
 const VENDORED: &str = "crates/web/page/";
 
 /// Checks every file of the repository.
-pub(crate) fn run(repository: &Repository) -> Result<Report, RepositoryError> {
+pub(crate) fn run(repository: &GitRepository) -> Result<CheckReport, RepositoryError> {
     let mut findings = Vec::new();
     let mut looked_at = 0;
     for path in repository.files() {
@@ -29,20 +29,20 @@ pub(crate) fn run(repository: &Repository) -> Result<Report, RepositoryError> {
             continue;
         };
         findings.extend(words::check(path, &text));
-        if ending(path) == Some("rs") {
+        if extension(path) == Some("rs") {
             findings.extend(sources::check(path, &text));
         }
         if links::is_document(path) {
             findings.extend(links::check(repository, path, &text));
         }
     }
-    Ok(Report {
+    Ok(CheckReport {
         summary: format!("{looked_at} files passed the style checks"),
         findings,
     })
 }
 
-fn too_large(path: &str, size: u64) -> Finding {
+fn too_large(path: &str, size: u64) -> CheckViolation {
     let message = format!("{size} bytes, at most {MAX_FILE_BYTES}; generate it or leave it out");
-    Finding::file(path, message)
+    CheckViolation::file(path, message)
 }

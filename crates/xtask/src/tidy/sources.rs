@@ -1,6 +1,6 @@
 //! Rules for Rust sources: a module doc line, a size limit, and a descriptive name.
 
-use crate::finding::Finding;
+use crate::finding::CheckViolation;
 
 /// Maximum lines of code (neither blank nor comment) in a file, not counting its test module.
 const MAX_CODE_LINES: usize = 400;
@@ -8,13 +8,13 @@ const MAX_CODE_LINES: usize = 400;
 const MAX_TEST_LINES: usize = 800;
 
 /// File and module names that are forbidden because they do not describe their content.
-const EMPTY_NAMES: [&str; 12] = [
+const VAGUE_NAMES: [&str; 12] = [
     "base", "common", "core", "helper", "helpers", "manager", "misc", "shared", "types", "util",
     "utils", "stuff",
 ];
 
 /// Checks the name of a file and of the folders it lies in.
-pub(super) fn check_name(path: &str) -> Option<Finding> {
+pub(super) fn check_name(path: &str) -> Option<CheckViolation> {
     let (top, below) = path.split_once('/')?;
     if !["crates", "tests", "benches"].contains(&top) {
         return None;
@@ -22,49 +22,49 @@ pub(super) fn check_name(path: &str) -> Option<Finding> {
     let parts = below
         .split('/')
         .map(|part| part.strip_suffix(".rs").unwrap_or(part));
-    let name = parts.into_iter().find(|part| EMPTY_NAMES.contains(part))?;
-    Some(Finding::file(path, empty_name(name)))
+    let name = parts.into_iter().find(|part| VAGUE_NAMES.contains(part))?;
+    Some(CheckViolation::file(path, vague_name_message(name)))
 }
 
 /// Checks the text of a Rust source.
-pub(super) fn check(path: &str, text: &str) -> Vec<Finding> {
+pub(super) fn check(path: &str, text: &str) -> Vec<CheckViolation> {
     let mut findings = Vec::new();
     if !text
         .lines()
         .next()
         .is_some_and(|first| first.starts_with("//! "))
     {
-        findings.push(Finding::line(
+        findings.push(CheckViolation::line(
             path,
             0,
             "must start with a `//! ` line that describes the file",
         ));
     }
     for (index, line) in text.lines().enumerate() {
-        if let Some(name) = declared_module(line).filter(|name| EMPTY_NAMES.contains(name)) {
-            findings.push(Finding::line(path, index, empty_name(name)));
+        if let Some(name) = declared_module(line).filter(|name| VAGUE_NAMES.contains(name)) {
+            findings.push(CheckViolation::line(path, index, vague_name_message(name)));
         }
     }
     findings.extend(check_size(path, text));
     findings
 }
 
-fn check_size(path: &str, text: &str) -> Option<Finding> {
+fn check_size(path: &str, text: &str) -> Option<CheckViolation> {
     let whole = code_lines(text);
     let own = code_lines(before_tests(text));
-    let (lines, limit) = if holds_tests_only(path) || own <= MAX_CODE_LINES {
+    let (lines, limit) = if is_test_file(path) || own <= MAX_CODE_LINES {
         (whole, MAX_TEST_LINES)
     } else {
         (own, MAX_CODE_LINES)
     };
     (lines > limit).then(|| {
         let message = format!("{lines} lines of code, at most {limit}; split it by what it does");
-        Finding::file(path, message)
+        CheckViolation::file(path, message)
     })
 }
 
 /// Whether a file is a `tests.rs`, or lies in the `tests` or `benches` folder of its crate.
-fn holds_tests_only(path: &str) -> bool {
+fn is_test_file(path: &str) -> bool {
     path.split('/')
         .skip(2)
         .any(|part| ["tests", "tests.rs", "benches"].contains(&part))
@@ -105,7 +105,7 @@ fn declared_module(line: &str) -> Option<&str> {
         .next()
 }
 
-fn empty_name(name: &str) -> String {
+fn vague_name_message(name: &str) -> String {
     format!("the name {name:?} does not say what is inside; name it after the thing")
 }
 

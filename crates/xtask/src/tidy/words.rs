@@ -1,14 +1,14 @@
 //! Forbidden words: markers of postponed work, and references to the development environment.
 
-use crate::finding::Finding;
+use crate::finding::CheckViolation;
 
 // The forbidden words are split with `concat!`, so that this file passes its own check.
-const LATER: [&str; 3] = [
+const DEFERRED_WORK_MARKERS: [&str; 3] = [
     concat!("TO", "DO"),
     concat!("FIX", "ME"),
     concat!("X", "XX"),
 ];
-const WORKPLACE: [&str; 5] = [
+const ENVIRONMENT_REFERENCES: [&str; 5] = [
     concat!("issue", " #"),
     concat!("/wo", "rk/"),
     concat!("sha", "red/"),
@@ -17,34 +17,40 @@ const WORKPLACE: [&str; 5] = [
 ];
 
 /// Third-party files, which are not checked.
-const FOREIGN: [&str; 2] = ["Cargo.lock", "LICENSE"];
+const THIRD_PARTY_FILES: [&str; 2] = ["Cargo.lock", "LICENSE"];
 
 /// Reports the forbidden words in a file's text.
-pub(super) fn check(path: &str, text: &str) -> Vec<Finding> {
-    if FOREIGN.contains(&path) {
+pub(super) fn check(path: &str, text: &str) -> Vec<CheckViolation> {
+    if THIRD_PARTY_FILES.contains(&path) {
         return Vec::new();
     }
     let mut findings = Vec::new();
     for (index, line) in text.lines().enumerate() {
-        for word in LATER.into_iter().filter(|word| stands_alone(line, word)) {
-            findings.push(Finding::line(
+        for word in DEFERRED_WORK_MARKERS
+            .into_iter()
+            .filter(|word| contains_whole_word(line, word))
+        {
+            findings.push(CheckViolation::line(
                 path,
                 index,
                 format!("{word}: do it now or leave it out"),
             ));
         }
-        for word in WORKPLACE.into_iter().filter(|word| begins(line, word)) {
+        for word in ENVIRONMENT_REFERENCES
+            .into_iter()
+            .filter(|word| contains_at_word_start(line, word))
+        {
             let message = format!(
                 "{word:?} refers to the development environment, which readers cannot see; remove it"
             );
-            findings.push(Finding::line(path, index, message));
+            findings.push(CheckViolation::line(path, index, message));
         }
     }
     findings
 }
 
 /// Whether a line holds a word with no letter, digit or `_` beside it.
-fn stands_alone(line: &str, word: &str) -> bool {
+fn contains_whole_word(line: &str, word: &str) -> bool {
     let mut rest = line;
     let mut before = None;
     while let Some((head, tail)) = rest.split_once(word) {
@@ -59,7 +65,7 @@ fn stands_alone(line: &str, word: &str) -> bool {
 }
 
 /// Whether a line holds a word, in any case, with no letter, digit or `_` before it.
-fn begins(line: &str, word: &str) -> bool {
+fn contains_at_word_start(line: &str, word: &str) -> bool {
     let line = line.to_ascii_lowercase();
     let starts_freely = |(at, _)| {
         line.split_at_checked(at).is_some_and(|(head, _)| {
@@ -75,11 +81,11 @@ fn is_word(c: char) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::{FOREIGN, LATER, WORKPLACE, check};
+    use super::{DEFERRED_WORK_MARKERS, ENVIRONMENT_REFERENCES, THIRD_PARTY_FILES, check};
 
     #[test]
     fn deferred_work_markers_match_as_whole_words_only() {
-        for word in LATER {
+        for word in DEFERRED_WORK_MARKERS {
             assert_eq!(
                 check("a.md", &format!("fine\n// {word}: later\n")).len(),
                 1,
@@ -96,7 +102,7 @@ mod tests {
 
     #[test]
     fn workplace_references_match_case_insensitively() {
-        for word in WORKPLACE {
+        for word in ENVIRONMENT_REFERENCES {
             assert_eq!(check("a.rs", &format!("see {word}1")).len(), 1, "{word}");
             assert_eq!(
                 check("a.rs", &format!("SEE {}1", word.to_uppercase())).len(),
@@ -104,19 +110,22 @@ mod tests {
                 "{word}"
             );
         }
-        assert_eq!(check("a.rs", &format!("un{}", WORKPLACE[2])).len(), 0);
+        assert_eq!(
+            check("a.rs", &format!("un{}", ENVIRONMENT_REFERENCES[2])).len(),
+            0
+        );
     }
 
     #[test]
     fn a_finding_names_its_line() {
-        let found = check("a.md", &format!("fine\n{}\n", LATER[0]));
+        let found = check("a.md", &format!("fine\n{}\n", DEFERRED_WORK_MARKERS[0]));
         assert!(found[0].to_string().starts_with("a.md:2: "));
     }
 
     #[test]
     fn third_party_texts_are_skipped() {
-        for path in FOREIGN {
-            assert_eq!(check(path, LATER[0]).len(), 0);
+        for path in THIRD_PARTY_FILES {
+            assert_eq!(check(path, DEFERRED_WORK_MARKERS[0]).len(), 0);
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use rookery_stanza::{BareJid, RowId};
-use rookery_storage::message_log::NewRow;
+use rookery_storage::message_log::NewMessageRow;
 use tokio::time::Instant;
 
 use super::{Checker, StreamId, TrackedMessage};
@@ -24,7 +24,7 @@ pub(crate) struct PendingRow {
 
 impl Checker {
     /// Describes the rows of an append that is starting.
-    pub(crate) fn appending(&self, messages: &[NewRow]) -> Vec<PendingRow> {
+    pub(crate) fn appending(&self, messages: &[NewMessageRow]) -> Vec<PendingRow> {
         let rows = messages.iter().map(|row| PendingRow {
             account: row.account.clone(),
             number: inspect::number_in(&row.message.payload),

@@ -30,8 +30,8 @@ mod sessions;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use rookery_delivery::{Credit, Delivery};
-use rookery_stanza::{BareJid, IqType, Jid, Kind, PresenceType, RowId, Stanza, ns};
+use rookery_delivery::{SenderCredit, SessionDelivery};
+use rookery_stanza::{BareJid, IqType, Jid, PresenceType, RowId, Stanza, StanzaType, ns};
 use tokio::time::Instant;
 
 use carbons::CarbonRecipients;
@@ -64,7 +64,7 @@ pub(crate) struct TrackedMessage {
     pub(crate) is_owed: bool,
     pub(crate) at: Instant,
     /// Credit that is released when the message is settled.
-    pub(crate) credit: Option<Arc<Credit>>,
+    pub(crate) credit: Option<Arc<SenderCredit>>,
     /// Whether `<a h/>` has acknowledged it.
     pub(crate) is_counted: bool,
     /// Whether an error was delivered to the sender's session, even if the client never read it.
@@ -264,14 +264,14 @@ impl Checker {
                     inspect::brief(stanza)
                 )
             });
-            if matches!(stanza.kind, Kind::Presence(_)) && !is_refused {
+            if matches!(stanza.kind, StanzaType::Presence(_)) && !is_refused {
                 self.sends_presence(stanza);
             }
             let Some(number) = inspect::number(stanza) else {
                 continue;
             };
             self.trace(number);
-            let is_answer = matches!(stanza.kind, Kind::Iq(IqType::Result | IqType::Error));
+            let is_answer = matches!(stanza.kind, StanzaType::Iq(IqType::Result | IqType::Error));
             if let Some(request) = self.requests.get_mut(&number) {
                 request.is_read = true;
                 request.is_left_to_client &= !is_answer;
@@ -296,7 +296,12 @@ impl Checker {
     }
 
     /// Records and checks a delivery from a home to a session.
-    pub(crate) fn handed(&mut self, to: StreamId, delivery: &Delivery, disk: &Disk) -> Vec<Hazard> {
+    pub(crate) fn handed(
+        &mut self,
+        to: StreamId,
+        delivery: &SessionDelivery,
+        disk: &Disk,
+    ) -> Vec<Hazard> {
         let mut hazards = Vec::new();
         let stanza = &delivery.stanza;
         let Some(session) = self.sessions.get(&to) else {
@@ -312,7 +317,7 @@ impl Checker {
         });
         self.finish_move(to);
         self.may_be_refusal(stanza);
-        if let Kind::Presence(PresenceType::Available) = stanza.kind {
+        if let StanzaType::Presence(PresenceType::Available) = stanza.kind {
             self.handed_presence(to, stanza);
         }
         let number = inspect::number(stanza);
@@ -361,7 +366,7 @@ impl Checker {
     }
 
     /// Records a delivery to a session whose home does not yet know of its end. It still counts as the first addressee.
-    fn handed_to_ended(&mut self, to: StreamId, delivery: &Delivery) -> Vec<Hazard> {
+    fn handed_to_ended(&mut self, to: StreamId, delivery: &SessionDelivery) -> Vec<Hazard> {
         if let (Some(account), Some(row)) = (self.ended.get(&to), delivery.custody.row()) {
             self.addressees
                 .entry((account.clone(), row))

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use rookery_stanza::{BareJid, Jid, Kind, PresenceType, RowId, Stanza};
+use rookery_stanza::{BareJid, Jid, PresenceType, RowId, Stanza, StanzaType};
 
 use super::{Checker, REMOTE_STREAM, StreamId};
 use crate::hazard::Hazard;
@@ -60,7 +60,7 @@ impl Checker {
     /// Checks a stanza that a client reads from a room.
     pub(crate) fn reads_from_room(&mut self, stream: StreamId, stanza: &Stanza) -> Option<Hazard> {
         let room = stanza.from.as_ref()?.bare();
-        if let Kind::Presence(kind) = stanza.kind {
+        if let StanzaType::Presence(kind) = stanza.kind {
             let x = stanza.child("x", USER).unwrap()?;
             let mut codes = x.children().filter_map(|it| it.attribute("code"));
             let last = self.room_messages.keys().next_back().copied().unwrap_or(0);

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use rookery_stanza::{IqType, Jid, Kind, Stanza};
+use rookery_stanza::{IqType, Jid, Stanza, StanzaType};
 
 use super::{Checker, REMOTE_STREAM, StreamId};
 use crate::hazard::Hazard;
@@ -139,7 +139,7 @@ impl Checker {
         stream: StreamId,
         stanza: &Stanza,
     ) -> Option<Hazard> {
-        let is_result = stanza.kind == Kind::Iq(IqType::Result);
+        let is_result = stanza.kind == StanzaType::Iq(IqType::Result);
         let is_troubled = self.has_failed || self.has_crashed;
         self.require(!stanza.is_error() || is_troubled, || {
             format!("{}, and nothing has failed", inspect::brief(stanza))
@@ -161,7 +161,7 @@ impl Checker {
                 || !std::mem::replace(&mut publication.is_answered, true);
             self.require(is_allowed, || format!("publish{number} is answered twice"));
         }
-        let is_message = matches!(stanza.kind, Kind::Message(_));
+        let is_message = matches!(stanza.kind, StanzaType::Message(_));
         let number = inspect::items(stanza).next().filter(|_| is_message)?;
         self.notified(stream, number)
     }

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use rookery_stanza::{BareJid, Jid, RowId, Stanza};
-use rookery_storage::message_log::Purpose;
+use rookery_storage::message_log::RetentionReason;
 
 use super::{Checker, StreamId};
 use crate::hazard::Hazard;
@@ -290,7 +290,7 @@ impl Checker {
     pub(super) fn routed(
         &self,
         account: &BareJid,
-        purpose: &Purpose,
+        purpose: &RetentionReason,
     ) -> Option<Vec<(StreamId, bool)>> {
         let routed = purpose.routed().filter(|routed| !routed.is_empty())?;
         let is_addressee = |session: &TrackedSession| {

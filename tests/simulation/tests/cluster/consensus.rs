@@ -4,17 +4,19 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
-use rookery_routing::{Answer, Command, MemberId, Table, VersionRange};
+use rookery_routing::{
+    ClusterRoutingTable, CommandAnswer, MemberId, ProtocolVersionRange, RoutingCommand,
+};
 use tokio::sync::Notify;
 
-pub(super) const VERSIONS: VersionRange = VersionRange { min: 1, max: 1 };
+pub(super) const VERSIONS: ProtocolVersionRange = ProtocolVersionRange { min: 1, max: 1 };
 
 /// The committed log and the leader's routing table, which applies each entry immediately.
 #[derive(Debug, Default)]
 pub(super) struct ConsensusLog {
-    log: Mutex<Vec<Command>>,
+    log: Mutex<Vec<RoutingCommand>>,
     length: Watermark,
-    pub(super) table: Table,
+    pub(super) table: ClusterRoutingTable,
 }
 
 /// Increasing counter that tasks can wait for. It wakes them in arrival order, so that runs are reproducible.
@@ -28,19 +30,19 @@ pub(super) struct Watermark {
 
 impl ConsensusLog {
     pub(super) fn admit(&self, node: usize) -> MemberId {
-        let (_, answer) = self.add(Command::Admit {
+        let (_, answer) = self.add(RoutingCommand::Admit {
             admission: node as u64,
             address: address(node),
             versions: VERSIONS,
         });
         match answer {
-            Answer::Admitted(id) => id,
+            CommandAnswer::Admitted(id) => id,
             answer => panic!("{answer:?}"),
         }
     }
 
     /// Commits an entry. Returns its index and the answer for its proposer.
-    pub(super) fn add(&self, command: Command) -> (usize, Answer) {
+    pub(super) fn add(&self, command: RoutingCommand) -> (usize, CommandAnswer) {
         let mut log = self.log.lock();
         log.push(command.clone());
         let index = log.len();
@@ -51,12 +53,12 @@ impl ConsensusLog {
     }
 
     /// All entries so far.
-    pub(super) fn all(&self) -> Vec<Command> {
+    pub(super) fn all(&self) -> Vec<RoutingCommand> {
         self.log.lock().clone()
     }
 
     /// Waits for the entry at an index.
-    pub(super) async fn entry(&self, index: usize) -> Command {
+    pub(super) async fn entry(&self, index: usize) -> RoutingCommand {
         self.length.reaches(index).await;
         self.log.lock()[index - 1].clone()
     }

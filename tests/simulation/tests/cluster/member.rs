@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use rookery_cluster::{AppliedEntry, ProposeError, ReplicatedLog, TableView};
+use rookery_cluster::{AppliedRaftEntry, ProposeError, ReplicatedLog, RoutingTableView};
 use rookery_delivery::NodeId;
 use rookery_lifecycle::TaskScope;
-use rookery_routing::{Answer, Command, MemberId, RunId, Table};
+use rookery_routing::{ClusterRoutingTable, CommandAnswer, MemberId, RoutingCommand, RunId};
 use tokio::sync::mpsc;
 
 use super::consensus::{ConsensusLog, VERSIONS, Watermark, address};
@@ -23,7 +23,7 @@ pub(super) struct Member {
     consensus: Arc<ConsensusLog>,
     node: usize,
     pub(super) run: RunId,
-    pub(super) table: Arc<Table>,
+    pub(super) table: Arc<ClusterRoutingTable>,
     applied: Watermark,
 }
 
@@ -37,16 +37,16 @@ impl Member {
         process: &Arc<NodeProcess>,
         (node, id): (usize, MemberId),
     ) -> Arc<Self> {
-        let (length, answer) = consensus.add(Command::Register {
+        let (length, answer) = consensus.add(RoutingCommand::Register {
             member: id,
             nonce: consensus.all().len() as u64,
             address: address(node),
             versions: VERSIONS,
         });
-        let Answer::Registered(run) = answer else {
+        let CommandAnswer::Registered(run) = answer else {
             panic!("{answer:?}");
         };
-        let (table, applied) = (Table::new(), Watermark::default());
+        let (table, applied) = (ClusterRoutingTable::new(), Watermark::default());
         for (index, command) in (1..).zip(consensus.all()) {
             table.apply(index, command, &mut Vec::new());
         }
@@ -63,7 +63,7 @@ impl Member {
     }
 
     /// Starts to follow the log. The node handles the events of an entry some time after its table has the entry.
-    pub(super) fn start(self: &Arc<Self>, scope: &TaskScope) -> mpsc::Receiver<AppliedEntry> {
+    pub(super) fn start(self: &Arc<Self>, scope: &TaskScope) -> mpsc::Receiver<AppliedRaftEntry> {
         let (applied, mut unhandled) = mpsc::channel(4096);
         let (delayed, events) = mpsc::channel(4096);
         let member = Arc::clone(self);
@@ -81,7 +81,7 @@ impl Member {
 
     /// Applies committed entries after a random delay.
     #[expect(clippy::infinite_loop, reason = "it ends with the run")]
-    async fn follow(self: Arc<Self>, applied: mpsc::Sender<AppliedEntry>) {
+    async fn follow(self: Arc<Self>, applied: mpsc::Sender<AppliedRaftEntry>) {
         loop {
             let index = self.applied.get() + 1;
             let command = self.consensus.entry(index).await;
@@ -91,7 +91,10 @@ impl Member {
             self.table.apply(index as u64, command, &mut events);
             if !events.is_empty() {
                 let index = index as u64;
-                applied.send(AppliedEntry { index, events }).await.unwrap();
+                applied
+                    .send(AppliedRaftEntry { index, events })
+                    .await
+                    .unwrap();
             }
             self.applied.set(index);
         }
@@ -99,7 +102,10 @@ impl Member {
 }
 
 impl ReplicatedLog for Member {
-    fn propose<'a>(&'a self, command: &'a Command) -> BoxFuture<'a, Result<Answer, ProposeError>> {
+    fn propose<'a>(
+        &'a self,
+        command: &'a RoutingCommand,
+    ) -> BoxFuture<'a, Result<CommandAnswer, ProposeError>> {
         async move {
             self.context.pause("proposal", self.node).await;
             self.process.until_reachable().await;
@@ -122,12 +128,12 @@ impl ReplicatedLog for Member {
     }
 }
 
-impl TableView for Member {
+impl RoutingTableView for Member {
     fn applied(&self) -> u64 {
         self.table.applied()
     }
 
-    fn reaches(&self, index: u64) -> BoxFuture<'_, ()> {
+    fn until_applied(&self, index: u64) -> BoxFuture<'_, ()> {
         let index = usize::try_from(index).unwrap();
         self.applied.reaches(index).boxed()
     }

@@ -10,14 +10,14 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use rookery_cluster::{
-    AppliedEntry, ClusterView, ConflictPolicy, Forwarder, PeerSessions, Proposals, QueueLimits,
-    SessionsService, ViewParts,
+    AppliedRaftEntry, ClusterSessionTransfer, ClusterView, ClusterViewParts, PeerForwarder,
+    PeerQueueLimits, ProposalQueue, ResourceConflictPolicy, SessionTransferService,
 };
-use rookery_delivery::{ClusterHandler, Services, SessionId};
+use rookery_delivery::{ClusterHandler, DomainServices, SessionId};
 use rookery_lifecycle::TaskScope;
-use rookery_routing::{Command, MemberId};
+use rookery_routing::{MemberId, RoutingCommand};
 use rookery_stanza::BareJid;
-use rookery_telemetry::Registry;
+use rookery_telemetry::MetricRegistry;
 use tokio::sync::mpsc;
 
 use consensus::ConsensusLog;
@@ -40,7 +40,7 @@ pub(crate) struct Cluster {
 #[derive(Debug)]
 pub(crate) struct ClusterHandle {
     pub(crate) view: Arc<ClusterView>,
-    events: Mutex<Option<mpsc::Receiver<AppliedEntry>>>,
+    events: Mutex<Option<mpsc::Receiver<AppliedRaftEntry>>>,
     member: Arc<Member>,
 }
 
@@ -64,7 +64,7 @@ impl Cluster {
         &self,
         node: usize,
         process: &Arc<NodeProcess>,
-        registry: &Registry,
+        registry: &MetricRegistry,
         scope: &TaskScope,
     ) -> ClusterHandle {
         let id = self.members[node];
@@ -72,21 +72,21 @@ impl Cluster {
         let (run, table) = (member.run, Arc::clone(&member.table));
         let peers = self.network.of(&self.context, process, node, run);
         let settings = if self.context.setup.has_short_queues {
-            QueueLimits {
+            PeerQueueLimits {
                 messages: 40,
-                ..QueueLimits::default()
+                ..PeerQueueLimits::default()
             }
         } else {
-            QueueLimits::default()
+            PeerQueueLimits::default()
         };
-        let forwarder = Forwarder::new(
+        let forwarder = PeerForwarder::new(
             settings,
             member.clone(),
             (run, peers.clone()),
             registry,
             scope,
         );
-        let exit = SessionsService::default();
+        let exit = SessionTransferService::default();
         let endpoint = Endpoint {
             process: Arc::clone(process),
             forwarder: forwarder.clone(),
@@ -94,8 +94,8 @@ impl Cluster {
         };
         self.network.connect(node, endpoint);
         let events = member.start(scope);
-        let proposals = Proposals::start(member.clone(), run, scope).unwrap();
-        let view = ClusterView::new(ViewParts {
+        let proposals = ProposalQueue::start(member.clone(), run, scope).unwrap();
+        let view = ClusterView::new(ClusterViewParts {
             member: id,
             run,
             first_epoch: 0,
@@ -103,7 +103,7 @@ impl Cluster {
             forwarder,
             proposals,
             peers,
-            exit,
+            sessions_service: exit,
         });
         ClusterHandle {
             view,
@@ -117,22 +117,22 @@ impl Cluster {
         self.context
             .checker()
             .log_event(|| format!("node {node} is declared dead"));
-        self.consensus.add(Command::Down(joined.member.run));
+        self.consensus.add(RoutingCommand::Down(joined.member.run));
     }
 
     /// Returns the sessions of an account that the leader's routing table lists on live nodes.
     pub(crate) fn sessions(&self, account: &BareJid) -> Vec<SessionId> {
         let routes = self.consensus.table.routes(account).into_iter();
-        routes.map(|route| route.place.session).collect()
+        routes.map(|route| route.session_ref.session).collect()
     }
 
     /// Marks a node as serving or draining.
     pub(crate) fn serve(&self, node: usize, serves: bool) {
         let id = self.members[node];
         let command = if serves {
-            Command::Serve(id)
+            RoutingCommand::Serve(id)
         } else {
-            Command::Drain(id)
+            RoutingCommand::Drain(id)
         };
         self.consensus.add(command);
     }
@@ -145,7 +145,7 @@ impl ClusterHandle {
     pub(crate) fn open(
         &self,
         homes: Arc<dyn ClusterHandler>,
-        services: Services,
+        services: DomainServices,
         scope: &TaskScope,
     ) {
         let events = self.events.lock().take().unwrap();
@@ -154,10 +154,10 @@ impl ClusterHandle {
     }
 
     /// Returns the interface through which this node's sessions reach other nodes.
-    pub(crate) fn peer_sessions(&self) -> PeerSessions {
-        PeerSessions::new(Arc::clone(&self.view))
+    pub(crate) fn peer_sessions(&self) -> ClusterSessionTransfer {
+        ClusterSessionTransfer::new(Arc::clone(&self.view))
     }
 }
 
 /// Policy for a bind request whose resource another session holds.
-pub(crate) const CONFLICT_POLICY: ConflictPolicy = ConflictPolicy::Displace;
+pub(crate) const CONFLICT_POLICY: ResourceConflictPolicy = ResourceConflictPolicy::Displace;

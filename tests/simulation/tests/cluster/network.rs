@@ -10,9 +10,9 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{FutureExt as _, StreamExt as _};
 use parking_lot::Mutex;
-use rookery_cluster::{Forwarder, PeerApi, ProgressStream, SessionsService};
+use rookery_cluster::{PeerApi, PeerForwarder, ProgressReportStream, SessionTransferService};
 use rookery_routing::{MemberId, RunId};
-use rookery_wire::Caller;
+use rookery_wire::RpcCaller;
 use rookery_wire::forwarding::{Batch, Progress};
 use rookery_wire::sessions::{GiveRequest, GiveResponse, TakeRequest};
 use tokio::time::timeout;
@@ -31,8 +31,8 @@ pub(super) struct Network(Mutex<BTreeMap<Arc<str>, Endpoint>>);
 #[derive(Clone, Debug)]
 pub(super) struct Endpoint {
     pub(super) process: Arc<NodeProcess>,
-    pub(super) forwarder: Forwarder,
-    pub(super) exit: SessionsService,
+    pub(super) forwarder: PeerForwarder,
+    pub(super) exit: SessionTransferService,
 }
 
 /// A node process's client for calls to other nodes.
@@ -42,7 +42,7 @@ pub(super) struct SimulatedPeers {
     network: Arc<Network>,
     process: Arc<NodeProcess>,
     node: usize,
-    caller: Caller,
+    caller: RpcCaller,
     /// The addresses that this process has resolved.
     resolved: Arc<Mutex<BTreeSet<String>>>,
 }
@@ -67,7 +67,7 @@ impl Network {
             process: Arc::clone(process),
             node,
             resolved: Arc::default(),
-            caller: Caller {
+            caller: RpcCaller {
                 cluster: String::new(),
                 member: 0,
                 run_id: run.0,
@@ -125,7 +125,7 @@ impl SimulatedPeers {
     }
 
     /// Delays the progress reports that the receiver sends back.
-    fn answers(self, remote: Endpoint, answers: ProgressStream) -> ProgressStream {
+    fn answers(self, remote: Endpoint, answers: ProgressReportStream) -> ProgressReportStream {
         let answers = answers.then(move |answer: Result<Progress, Status>| {
             let (peers, remote) = (self.clone(), remote.clone());
             async move {
@@ -157,7 +157,7 @@ impl PeerApi for SimulatedPeers {
         &self,
         address: &str,
         messages: BoxStream<'static, Batch>,
-    ) -> BoxFuture<'static, Result<ProgressStream, Status>> {
+    ) -> BoxFuture<'static, Result<ProgressReportStream, Status>> {
         let (peers, address) = (self.clone(), address.to_owned());
         async move {
             let remote = peers.reach(&address).await;
@@ -168,7 +168,7 @@ impl PeerApi for SimulatedPeers {
         .boxed()
     }
 
-    fn give(
+    fn request_session(
         &self,
         _: MemberId,
         address: &str,
@@ -183,7 +183,7 @@ impl PeerApi for SimulatedPeers {
         })
     }
 
-    fn take(
+    fn send_session(
         &self,
         _: MemberId,
         address: &str,

@@ -6,8 +6,8 @@ use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 use rookery_delivery::{
-    Nodes, Placement, RejectedStanza, RemoteOccupants, Service, ServiceInlet, ServiceStanza,
-    Unreachable,
+    ClusterNodes, DomainService, RejectedStanza, RemoteOccupantPositions, ServiceInlet,
+    ServicePlacement, ServiceStanza, UnreachableReason,
 };
 use rookery_stanza::{BareJid, Jid};
 use tokio::sync::Notify;
@@ -25,11 +25,11 @@ pub(crate) struct ExternalLink {
     pub(crate) is_connected: AtomicBool,
     queue: Mutex<VecDeque<ServiceStanza>>,
     queued: Notify,
-    occupants: Mutex<RemoteOccupants>,
+    occupants: Mutex<RemoteOccupantPositions>,
     /// The link has no stream, because the name of the remote domain is not resolved yet.
     is_connecting: AtomicBool,
     pub(super) inlet: OnceLock<Arc<dyn ServiceInlet>>,
-    pub(super) nodes: OnceLock<Arc<dyn Nodes>>,
+    pub(super) nodes: OnceLock<Arc<dyn ClusterNodes>>,
 }
 
 impl ExternalLink {
@@ -86,24 +86,27 @@ impl ExternalLink {
     }
 }
 
-impl Service for ExternalLink {
+impl DomainService for ExternalLink {
     fn domains(&self) -> Vec<String> {
         let domain = self.is_component.then(|| COMPONENT.to_owned());
         domain.into_iter().collect()
     }
 
-    fn placement(&self, to: &Jid) -> Placement {
+    fn placement(&self, to: &Jid) -> ServicePlacement {
         if self.is_component {
             let is_here = self.is_connected.load(Ordering::Relaxed);
-            return Placement::Connection { is_here };
+            return ServicePlacement::Connection { is_here };
         }
-        Placement::Home(BareJid::parse(to.domain()).unwrap())
+        ServicePlacement::Home(BareJid::parse(to.domain()).unwrap())
     }
 
     fn deliver(&self, outward: ServiceStanza) -> Result<(), Box<RejectedStanza>> {
         if self.is_component && !self.is_connected.load(Ordering::Relaxed) {
-            let why = Unreachable::Absent;
-            return Err(Box::new(RejectedStanza { outward, why }));
+            let why = UnreachableReason::NotConnected;
+            return Err(Box::new(RejectedStanza {
+                service_stanza: outward,
+                why,
+            }));
         }
         let inlet = self.inlet.get().unwrap();
         let has_rooms = |domain: &str| inlet.has_rooms(domain);
@@ -128,7 +131,7 @@ impl Service for ExternalLink {
             .is_some_and(|it| it.home(&domain).is_some());
         if has_moved && self.is_connecting.load(Ordering::Relaxed) && !self.is_empty() {
             let unstarted = std::mem::take(&mut *self.queue.lock());
-            *self.occupants.lock() = RemoteOccupants::default();
+            *self.occupants.lock() = RemoteOccupantPositions::default();
             self.inlet.get().unwrap().not_owner(unstarted.into());
         }
     }

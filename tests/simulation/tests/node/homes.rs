@@ -9,11 +9,11 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use rookery_delivery::{
-    BindRefused, BindRequest, BoundResource, Credit, Delivery, Load, Overloaded, Permit, SessionId,
-    SessionKey,
+    BindRefused, BindRequest, BoundResource, CreditPermit, HomeOverloaded, SenderCredit,
+    SessionDelivery, SessionId, SessionKey, TrafficLoad,
 };
 use rookery_stanza::payload::client_state::ClientState;
-use rookery_stanza::{BareJid, Jid, Kind, RowId, Stanza};
+use rookery_stanza::{BareJid, Jid, RowId, Stanza, StanzaType};
 use tokio::time::Instant;
 
 use super::NodeProcess;
@@ -24,14 +24,14 @@ use crate::disk::Disk;
 use crate::hazard::Hazard;
 use crate::mutant::Mutant;
 
-/// The `Homes` port that the sessions of a node call.
+/// The `AccountHomes` port that the sessions of a node call.
 #[derive(Clone)]
 pub(super) struct InstrumentedHomes {
     pub(super) context: Arc<RunContext>,
     pub(super) process: Arc<NodeProcess>,
     pub(super) disk: Arc<Disk>,
     pub(super) node: usize,
-    inner: Arc<dyn rookery_delivery::Homes>,
+    inner: Arc<dyn rookery_delivery::AccountHomes>,
     mutant_state: Arc<MutantState>,
 }
 
@@ -39,11 +39,11 @@ pub(super) struct InstrumentedHomes {
 #[derive(Default)]
 struct MutantState {
     /// Each session's last batch, held back so that the next one overtakes it.
-    overtaken: Mutex<BTreeMap<SessionId, (Vec<Stanza>, Permit)>>,
+    overtaken: Mutex<BTreeMap<SessionId, (Vec<Stanza>, CreditPermit)>>,
     /// Permits that are never released.
-    forgotten: Mutex<Vec<Permit>>,
+    forgotten: Mutex<Vec<CreditPermit>>,
     /// The last request delivered to each session.
-    requests: Mutex<BTreeMap<SessionId, Delivery>>,
+    requests: Mutex<BTreeMap<SessionId, SessionDelivery>>,
 }
 
 // === impl InstrumentedHomes ===
@@ -53,7 +53,7 @@ impl InstrumentedHomes {
         (context, node): (&Arc<RunContext>, usize),
         process: &Arc<NodeProcess>,
         disk: &Arc<Disk>,
-        inner: Arc<dyn rookery_delivery::Homes>,
+        inner: Arc<dyn rookery_delivery::AccountHomes>,
     ) -> Self {
         Self {
             context: Arc::clone(context),
@@ -77,7 +77,7 @@ impl InstrumentedHomes {
     }
 
     /// Records a request that was delivered to a session.
-    pub(super) fn asked(&self, session: SessionId, request: &Delivery) {
+    pub(super) fn asked(&self, session: SessionId, request: &SessionDelivery) {
         if self.context.has(Mutant::ForgetAnswer) {
             let mut requests = self.mutant_state.requests.lock();
             requests.insert(session, request.clone());
@@ -85,9 +85,9 @@ impl InstrumentedHomes {
     }
 
     /// Applies the mutants that affect a client's outgoing stanzas.
-    fn mutate(&self, session: &SessionKey, batch: &mut Vec<Stanza>, permit: &mut Permit) {
+    fn mutate(&self, session: &SessionKey, batch: &mut Vec<Stanza>, permit: &mut CreditPermit) {
         let context = &self.context;
-        let is_message = |stanza: &Stanza| matches!(stanza.kind, Kind::Message(_));
+        let is_message = |stanza: &Stanza| matches!(stanza.kind, StanzaType::Message(_));
         let account = session.jid.bare();
         let is_now = || context.with_rng("mistake", &account, |rng| rng.happens(100));
         if context.has(Mutant::CountTooEarly) {
@@ -106,7 +106,7 @@ impl InstrumentedHomes {
     }
 
     /// Applies `Mutant::Overtake`: holds back every other batch and sends it after the next one.
-    fn overtake(&self, session: &SessionKey, batch: &mut Vec<Stanza>, permit: &Permit) {
+    fn overtake(&self, session: &SessionKey, batch: &mut Vec<Stanza>, permit: &CreditPermit) {
         if !self.context.has(Mutant::Overtake) {
             return;
         }
@@ -121,15 +121,15 @@ impl InstrumentedHomes {
 }
 
 /// Creates a permit that belongs to no client's credit.
-fn unowned_permit() -> Permit {
-    let load = Load {
+fn unowned_permit() -> CreditPermit {
+    let load = TrafficLoad {
         stanzas: 1,
         bytes: 1,
     };
-    Credit::new(load).take(load, Instant::now().into_std())
+    SenderCredit::new(load).take(load, Instant::now().into_std())
 }
 
-impl rookery_delivery::Homes for InstrumentedHomes {
+impl rookery_delivery::AccountHomes for InstrumentedHomes {
     fn has_rooms(&self, domain: &str) -> bool {
         self.inner.has_rooms(domain)
     }
@@ -147,7 +147,7 @@ impl rookery_delivery::Homes for InstrumentedHomes {
         }
         let resource = request.resource.as_deref().unwrap_or_default();
         let jid = request.account.with_resource(resource).unwrap();
-        let (stream, carbons) = (StreamId(request.session.0), request.terms.carbons);
+        let (stream, carbons) = (StreamId(request.session.0), request.params.carbons);
         (self.context.checker()).binds(stream, (&jid, self.node), carbons);
         let session = SessionKey {
             jid,
@@ -173,13 +173,13 @@ impl rookery_delivery::Homes for InstrumentedHomes {
     fn unbind(
         &self,
         session: &SessionKey,
-        mut undelivered: Vec<Delivery>,
-    ) -> Result<(), Overloaded<Vec<Delivery>>> {
+        mut undelivered: Vec<SessionDelivery>,
+    ) -> Result<(), HomeOverloaded<Vec<SessionDelivery>>> {
         if self.process.is_dead() {
             return Ok(());
         }
         if self.is_busy(session) {
-            return Err(Overloaded(undelivered));
+            return Err(HomeOverloaded(undelivered));
         }
         let rows = undelivered.iter().filter_map(|one| one.custody.row());
         let rows: Vec<RowId> = rows.collect();
@@ -197,15 +197,15 @@ impl rookery_delivery::Homes for InstrumentedHomes {
         &self,
         session: &SessionKey,
         mut batch: Vec<Stanza>,
-        mut permit: Permit,
-    ) -> Result<(), Overloaded<Vec<Stanza>>> {
+        mut permit: CreditPermit,
+    ) -> Result<(), HomeOverloaded<Vec<Stanza>>> {
         if self.process.is_dead() {
             return Ok(());
         }
         let is_busy = self.is_busy(session);
         self.context.checker().submitted(&batch, is_busy);
         if is_busy {
-            return Err(Overloaded(batch));
+            return Err(HomeOverloaded(batch));
         }
         self.mutate(session, &mut batch, &mut permit);
         self.overtake(session, &mut batch, &permit);
@@ -216,18 +216,18 @@ impl rookery_delivery::Homes for InstrumentedHomes {
         &self,
         session: &SessionKey,
         rows: Vec<RowId>,
-    ) -> Result<(), Overloaded<Vec<RowId>>> {
+    ) -> Result<(), HomeOverloaded<Vec<RowId>>> {
         if self.process.is_dead() {
             return Ok(());
         }
         if self.is_busy(session) {
-            return Err(Overloaded(rows));
+            return Err(HomeOverloaded(rows));
         }
         self.context.checker().client_confirms(&session.jid, &rows);
         self.inner.confirmed(session, rows)
     }
 
-    fn suspend(&self, session: &SessionKey) -> Result<(), Overloaded<()>> {
+    fn suspend(&self, session: &SessionKey) -> Result<(), HomeOverloaded<()>> {
         if self.process.is_dead() {
             return Ok(());
         }
@@ -238,13 +238,13 @@ impl rookery_delivery::Homes for InstrumentedHomes {
     fn detached(
         &self,
         session: &SessionKey,
-        mut waiting: Vec<Delivery>,
-    ) -> Result<(), Overloaded<Vec<Delivery>>> {
+        mut waiting: Vec<SessionDelivery>,
+    ) -> Result<(), HomeOverloaded<Vec<SessionDelivery>>> {
         if self.process.is_dead() {
             return Ok(());
         }
         if self.is_busy(session) {
-            return Err(Overloaded(waiting));
+            return Err(HomeOverloaded(waiting));
         }
         if !waiting.is_empty() {
             self.context.record(Hazard::QueuedForDetachedClient);
@@ -260,12 +260,16 @@ impl rookery_delivery::Homes for InstrumentedHomes {
         self.inner.detached(session, waiting)
     }
 
-    fn connected(&self, session: &SessionKey, state: ClientState) -> Result<(), Overloaded<()>> {
+    fn connected(
+        &self,
+        session: &SessionKey,
+        state: ClientState,
+    ) -> Result<(), HomeOverloaded<()>> {
         if self.process.is_dead() {
             return Ok(());
         }
         if self.is_busy(session) {
-            return Err(Overloaded(()));
+            return Err(HomeOverloaded(()));
         }
         let stream = StreamId(session.id.0);
         self.context.checker().is_away((stream, self.node), false);

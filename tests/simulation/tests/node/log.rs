@@ -14,8 +14,9 @@ use parking_lot::Mutex;
 use rookery_stanza::{BareJid, RowId};
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
-    Appended, Batch, Filter, MessageLog, NewRow, Opened, Retention, Row, RowSet, Scan, Span, Tail,
-    Trimmed,
+    AppendOutcome, ArchiveFilter, ArchiveIdRange, MessageLog, MessageLogOpenOutcome,
+    MessageLogScan, MessageLogTail, MessageRetention, MessageRow, MessageRowSet, NewMessageRow,
+    RetentionOutcome, ScannedRows,
 };
 use tokio::time::{Instant, sleep};
 
@@ -116,11 +117,12 @@ pub(super) async fn pause(context: &RunContext, what: &'static str, account: &Ba
 
 impl PendingAppend<'_> {
     /// Reports the appended rows to the checker.
-    fn answered(mut self, appended: &[Appended]) {
+    fn answered(mut self, appended: &[AppendOutcome]) {
         let mut checker = self.context.checker();
         for (row, appended) in std::mem::take(&mut self.rows).into_iter().zip(appended) {
-            if let Appended::At(id) | Appended::Repeat(id) = appended {
-                let hazards = checker.appended(row, *id, matches!(appended, Appended::Repeat(_)));
+            if let AppendOutcome::Stored(id) | AppendOutcome::Duplicate(id) = appended {
+                let hazards =
+                    checker.appended(row, *id, matches!(appended, AppendOutcome::Duplicate(_)));
                 self.context.record_all(hazards);
             }
         }
@@ -154,7 +156,7 @@ impl FaultyLog {
         }
     }
 
-    async fn add(&self, messages: Vec<NewRow>) -> StoreReturn<Vec<Appended>> {
+    async fn add(&self, messages: Vec<NewMessageRow>) -> StoreReturn<Vec<AppendOutcome>> {
         let context = &*self.context;
         let Some(first) = messages.first() else {
             return Ok(Vec::new());
@@ -213,7 +215,7 @@ impl FaultyLog {
         }
     }
 
-    fn write_rows(&self, mut messages: Vec<NewRow>) -> Vec<Appended> {
+    fn write_rows(&self, mut messages: Vec<NewMessageRow>) -> Vec<AppendOutcome> {
         let is_backwards = self.context.has(Mutant::AppendBackwards);
         if is_backwards {
             // Swap the ids too, or the log would refuse the rows.
@@ -230,7 +232,7 @@ impl FaultyLog {
         }
         let mut appended = self.disk.append(messages.clone(), true);
         let fenced = appended.iter().find_map(|row| match row {
-            Appended::Fenced { epoch } => Some(*epoch),
+            AppendOutcome::Fenced { epoch } => Some(*epoch),
             _ => None,
         });
         if let Some(epoch) = fenced {
@@ -243,7 +245,7 @@ impl FaultyLog {
             }
         }
         for (row, appended) in messages.iter().zip(&appended) {
-            if let Appended::At(_) = appended {
+            if let AppendOutcome::Stored(_) = appended {
                 self.context
                     .checker()
                     .writes(self.process.node, &row.account);
@@ -260,7 +262,7 @@ impl FaultyLog {
         account: &BareJid,
         after: Option<RowId>,
         limit: usize,
-    ) -> StoreReturn<Batch> {
+    ) -> StoreReturn<ScannedRows> {
         let context = &*self.context;
         if self.confirmed_at.lock().get(account) == Some(&Instant::now()) {
             context.record(Hazard::ReadWaitedForConfirmation);
@@ -287,10 +289,10 @@ impl FaultyLog {
             return Err(StoreFault::error());
         }
         self.mutate_page(&mut rows);
-        Ok(Batch { rows, is_last })
+        Ok(ScannedRows { rows, is_last })
     }
 
-    fn mutate_page(&self, page: &mut Vec<Row>) {
+    fn mutate_page(&self, page: &mut Vec<MessageRow>) {
         if self.context.has(Mutant::ReadBackwards) {
             page.reverse();
         }
@@ -307,7 +309,7 @@ impl FaultyLog {
 
 #[async_trait]
 impl MessageLog for FaultyLog {
-    async fn open(&self, account: &BareJid, epoch: u64) -> StoreReturn<Opened> {
+    async fn open(&self, account: &BareJid, epoch: u64) -> StoreReturn<MessageLogOpenOutcome> {
         pause(&self.context, "open", account).await;
         self.process.until_running().await;
         let opened = self.disk.log().open(account, epoch).await;
@@ -315,7 +317,7 @@ impl MessageLog for FaultyLog {
         self.context
             .checker()
             .log_event(|| format!("   node {node} opens {account} with {epoch}: {opened:?}"));
-        if let Ok(Opened::Fenced { .. }) = opened {
+        if let Ok(MessageLogOpenOutcome::Fenced { .. }) = opened {
             self.context.record(Hazard::HomeFencedAtStart);
         } else {
             self.context.checker().opens(node, account);
@@ -325,15 +327,15 @@ impl MessageLog for FaultyLog {
         opened
     }
 
-    async fn tail(&self, account: &BareJid) -> StoreReturn<Tail> {
+    async fn tail(&self, account: &BareJid) -> StoreReturn<MessageLogTail> {
         self.disk.log().tail(account).await
     }
 
-    async fn append(&self, messages: Vec<NewRow>) -> StoreReturn<Vec<Appended>> {
+    async fn append(&self, messages: Vec<NewMessageRow>) -> StoreReturn<Vec<AppendOutcome>> {
         self.add(messages).await
     }
 
-    fn syncs_together(&self) -> bool {
+    fn commits_across_entities(&self) -> bool {
         true
     }
 
@@ -371,12 +373,12 @@ impl MessageLog for FaultyLog {
     async fn scan(
         &self,
         account: &BareJid,
-        scan: Scan,
+        scan: MessageLogScan,
         limit: usize,
         bytes: usize,
-    ) -> StoreReturn<Batch> {
+    ) -> StoreReturn<ScannedRows> {
         match scan {
-            Scan::Owed { after } => self.scan_owed(account, after, limit).await,
+            MessageLogScan::Owed { after } => self.scan_owed(account, after, limit).await,
             scan => self.disk.log().scan(account, scan, limit, bytes).await,
         }
     }
@@ -384,10 +386,10 @@ impl MessageLog for FaultyLog {
     async fn get(
         &self,
         account: &BareJid,
-        set: RowSet,
+        set: MessageRowSet,
         ids: &[RowId],
         bytes: usize,
-    ) -> StoreReturn<Vec<Option<Row>>> {
+    ) -> StoreReturn<Vec<Option<MessageRow>>> {
         self.disk.log().get(account, set, ids, bytes).await
     }
 
@@ -395,11 +397,16 @@ impl MessageLog for FaultyLog {
         self.disk.log().owed_bytes(account).await
     }
 
-    async fn count(&self, account: &BareJid, filter: Filter, limit: usize) -> StoreReturn<usize> {
+    async fn count(
+        &self,
+        account: &BareJid,
+        filter: ArchiveFilter,
+        limit: usize,
+    ) -> StoreReturn<usize> {
         self.disk.log().count(account, filter, limit).await
     }
 
-    async fn span(&self, account: &BareJid) -> StoreReturn<Option<Span>> {
+    async fn span(&self, account: &BareJid) -> StoreReturn<Option<ArchiveIdRange>> {
         self.disk.log().span(account).await
     }
 
@@ -410,19 +417,19 @@ impl MessageLog for FaultyLog {
     async fn trim(
         &self,
         account: &BareJid,
-        limits: Retention,
+        limits: MessageRetention,
         limit: usize,
-    ) -> StoreReturn<Trimmed> {
+    ) -> StoreReturn<RetentionOutcome> {
         self.disk.log().trim(account, limits, limit).await
     }
 
-    async fn logs(
+    async fn list_logs(
         &self,
         host: &str,
         after: Option<&str>,
         limit: usize,
     ) -> StoreReturn<Vec<BareJid>> {
-        self.disk.log().logs(host, after, limit).await
+        self.disk.log().list_logs(host, after, limit).await
     }
 
     async fn erase(&self, account: &BareJid) -> StoreReturn<()> {

@@ -26,15 +26,16 @@ use actix_rt::Arbiter;
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use rookery_delivery::{
-    Credit, Load, LocalSessions, Nodes, Peers, ServiceDirectory as _, ServiceInlet as _,
+    ClusterNodes, LocalSessions, SenderCredit, ServiceDirectory as _, ServiceInlet as _,
+    SessionRestorePeers, TrafficLoad,
 };
-use rookery_extension::{Host, Hosts, Registry};
+use rookery_extension::{FeatureRegistry, VirtualHost, VirtualHosts};
 use rookery_lifecycle::{Clock, TaskScope};
 use rookery_session::{NodeSessions, SessionContext};
-use rookery_shards::{Router, RouterDeps, SavedSessions};
+use rookery_shards::{AccountRouter, AccountRouterDeps, SavedSessions};
 use rookery_stanza::{BareJid, Stanza};
 use rookery_storage::memory::MemoryStore;
-use rookery_telemetry::Registry as Metrics;
+use rookery_telemetry::MetricRegistry as Metrics;
 use tokio::runtime::Handle;
 use tokio::sync::OwnedRwLockWriteGuard;
 use tokio::time::Instant;
@@ -88,7 +89,7 @@ pub(crate) struct Stores {
 /// One server process.
 pub(crate) struct Node {
     pub(crate) process: Arc<NodeProcess>,
-    router: Router,
+    router: AccountRouter,
     /// State shared by the node's sessions.
     pub(crate) sessions: Arc<SessionContext>,
     /// The interface through which other nodes reach the node's sessions.
@@ -159,7 +160,7 @@ impl Node {
                 .map(|joined| nodes_port(context, node, joined)),
             scope: scope.clone(),
         };
-        let parts = RouterDeps {
+        let parts = AccountRouterDeps {
             config: router_config(context),
             hosts: hosts(),
             services: services.all.clone(),
@@ -171,12 +172,14 @@ impl Node {
             clock: clock.clone(),
             registry: metrics.clone(),
         };
-        let router = Router::start(parts, &running.arbiters);
+        let router = AccountRouter::start(parts, &running.arbiters);
         let expected = Cell::new(router.expect_saved_sessions().now_or_never());
         services.open(&router, running);
         let inner = session_homes(&router, joined.as_ref(), &scope);
         let homes = InstrumentedHomes::new((context, node), &process, &stores.disk, inner);
-        let peers = |joined: &ClusterHandle| -> Arc<dyn Peers> { Arc::new(joined.peer_sessions()) };
+        let peers = |joined: &ClusterHandle| -> Arc<dyn SessionRestorePeers> {
+            Arc::new(joined.peer_sessions())
+        };
         let saved = SavedSessions::new(joined.as_ref().map(peers));
         let sessions = sessions(context, &homes, &saved, (clock, &metrics));
         let local_sessions = Arc::new(InstrumentedSessions {
@@ -204,9 +207,12 @@ impl Node {
 
     /// Makes the node's homes and sessions reachable for other nodes.
     fn admit(&self, homes: InstrumentedHomes) {
-        self.router.admit(Arc::clone(&self.local_sessions));
+        self.router
+            .set_local_sessions(Arc::clone(&self.local_sessions));
         if let Some(joined) = &self.joined {
-            joined.view.admit(Arc::clone(&self.local_sessions));
+            joined
+                .view
+                .register_local_sessions(Arc::clone(&self.local_sessions));
             let handler = Arc::new(self.router.clone());
             let receiving = Arc::new(InstrumentedHandler { homes, handler });
             joined.open(receiving, self.services.all.clone(), &self.scope);
@@ -248,11 +254,11 @@ impl Node {
 
     /// Routes a stanza that does not come from a session.
     pub(crate) fn submit(&self, stanza: Stanza) {
-        let load = Load {
+        let load = TrafficLoad {
             stanzas: 1,
             bytes: 1,
         };
-        let permit = Credit::new(load).take(load, Instant::now().into_std());
+        let permit = SenderCredit::new(load).take(load, Instant::now().into_std());
         self.router.submit(vec![(stanza, None)], permit);
     }
 
@@ -283,13 +289,20 @@ impl Node {
     }
 }
 
-fn features(context: &Arc<RunContext>, process: &Arc<NodeProcess>) -> rookery_extension::Features {
-    let mut features = Registry::new();
+fn features(
+    context: &Arc<RunContext>,
+    process: &Arc<NodeProcess>,
+) -> rookery_extension::InstalledFeatures {
+    let mut features = FeatureRegistry::new();
     features.install(Box::new(PushObserver::new(context, process)));
     features.freeze().unwrap()
 }
 
-fn nodes_port(context: &Arc<RunContext>, node: usize, joined: &ClusterHandle) -> Arc<dyn Nodes> {
+fn nodes_port(
+    context: &Arc<RunContext>,
+    node: usize,
+    joined: &ClusterHandle,
+) -> Arc<dyn ClusterNodes> {
     Arc::new(InstrumentedNodes {
         context: Arc::clone(context),
         node,
@@ -299,10 +312,10 @@ fn nodes_port(context: &Arc<RunContext>, node: usize, joined: &ClusterHandle) ->
 
 /// Returns the port through which the node's sessions reach the home of any account.
 fn session_homes(
-    router: &Router,
+    router: &AccountRouter,
     joined: Option<&ClusterHandle>,
     scope: &TaskScope,
-) -> Arc<dyn rookery_delivery::Homes> {
+) -> Arc<dyn rookery_delivery::AccountHomes> {
     let shards = Arc::new(router.clone());
     let Some(joined) = joined else {
         return shards;
@@ -332,19 +345,19 @@ fn sessions(
     )
 }
 
-fn hosts() -> Hosts {
-    let host = Host {
+fn hosts() -> VirtualHosts {
+    let host = VirtualHost {
         archive: true,
-        ..Host::new(BareJid::parse(HOST).unwrap())
+        ..VirtualHost::new(BareJid::parse(HOST).unwrap())
     };
     let components = [ROOMS, PUBSUB, COMPONENT].map(str::to_owned);
-    let hosts = Hosts::new([host]).with_components(components);
-    hosts.with_other_servers(true)
+    let hosts = VirtualHosts::new([host]).with_components(components);
+    hosts.with_federation(true)
 }
 
-fn router_config(context: &RunContext) -> rookery_accounts::Config {
-    let config = rookery_accounts::Config::default();
-    rookery_accounts::Config {
+fn router_config(context: &RunContext) -> rookery_accounts::RouterConfig {
+    let config = rookery_accounts::RouterConfig::default();
+    rookery_accounts::RouterConfig {
         waiting_stanzas: if context.setup.has_short_queues {
             24
         } else {
@@ -355,10 +368,10 @@ fn router_config(context: &RunContext) -> rookery_accounts::Config {
     }
 }
 
-fn session_config(context: &RunContext) -> rookery_session::Config {
+fn session_config(context: &RunContext) -> rookery_session::SessionConfig {
     let is_bounded = !context.has(Mutant::UnboundedQueue);
-    let config = rookery_session::Config::default();
-    rookery_session::Config {
+    let config = rookery_session::SessionConfig::default();
+    rookery_session::SessionConfig {
         max_outgoing_bytes: if is_bounded {
             MAX_OUTGOING_BYTES
         } else {

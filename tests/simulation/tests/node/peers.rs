@@ -7,9 +7,9 @@ use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use rookery_delivery::{
-    ClusterHandler, Envelope, LocalSessions, MoveError, MoveReason, NodeId, Nodes, PeerMessage,
-    ReceivedSession, Registration, SessionId, SessionKey, SessionTransfer, Stanzas, ToSession,
-    UnprocessedItems,
+    ClusterHandler, ClusterNodes, HomeToSessionMessage, LocalSessions, NodeId, PeerEnvelope,
+    PeerMessage, ReceivedSession, RoutedPayload, SessionId, SessionKey, SessionMoveError,
+    SessionMoveReason, SessionRegistration, SessionTransfer, UnprocessedItems,
 };
 use rookery_stanza::{BareJid, Jid};
 use tokio::time::sleep;
@@ -22,12 +22,12 @@ use crate::hazard::Hazard;
 use crate::inspect;
 use crate::mutant::Mutant;
 
-/// The `Nodes` port through which a node's homes send to other nodes.
+/// The `ClusterNodes` port through which a node's homes send to other nodes.
 #[derive(Debug)]
 pub(super) struct InstrumentedNodes {
     pub(super) context: Arc<RunContext>,
     pub(super) node: usize,
-    pub(super) nodes: Arc<dyn Nodes>,
+    pub(super) nodes: Arc<dyn ClusterNodes>,
 }
 
 /// The `ClusterHandler` through which a node's homes receive from other nodes.
@@ -66,8 +66,8 @@ impl InstrumentedNodes {
             )
         });
         match message {
-            PeerMessage::Stanzas(Stanzas::One(stanza, _)) => checker.may_be_refusal(stanza),
-            PeerMessage::ToSession(_, ToSession::Deliver(batch)) => {
+            PeerMessage::Stanzas(RoutedPayload::One(stanza, _)) => checker.may_be_refusal(stanza),
+            PeerMessage::ToSession(_, HomeToSessionMessage::Deliver(batch)) => {
                 for delivery in batch {
                     checker.may_be_refusal(&delivery.stanza);
                 }
@@ -86,9 +86,9 @@ impl InstrumentedNodes {
     }
 }
 
-impl Nodes for InstrumentedNodes {
-    fn own(&self) -> NodeId {
-        self.nodes.own()
+impl ClusterNodes for InstrumentedNodes {
+    fn own_id(&self) -> NodeId {
+        self.nodes.own_id()
     }
 
     fn home(&self, account: &BareJid) -> Option<NodeId> {
@@ -119,11 +119,11 @@ impl Nodes for InstrumentedNodes {
         self.nodes.component(domain)
     }
 
-    fn post(&self, to: NodeId, envelope: Envelope) -> Result<u64, Box<Envelope>> {
-        if let PeerMessage::Stanzas(Stanzas::One(stanza, _)) = &envelope.message
+    fn post(&self, to: NodeId, envelope: PeerEnvelope) -> Result<u64, Box<PeerEnvelope>> {
+        if let PeerMessage::Stanzas(RoutedPayload::One(stanza, _)) = &envelope.message
             && self.triggers(Mutant::SendTwice)
         {
-            let again = PeerMessage::Stanzas(Stanzas::One(stanza.clone(), None));
+            let again = PeerMessage::Stanzas(RoutedPayload::One(stanza.clone(), None));
             drop(self.nodes.post(to, again.into()));
         }
         self.observe(to, &envelope.message);
@@ -134,14 +134,14 @@ impl Nodes for InstrumentedNodes {
         posted
     }
 
-    fn settled(&self, by: NodeId) -> u64 {
+    fn settled_up_to(&self, by: NodeId) -> u64 {
         if self.context.has(Mutant::SendAhead) {
             return u64::MAX;
         }
-        self.nodes.settled(by)
+        self.nodes.settled_up_to(by)
     }
 
-    fn take_back(&self, from: NodeId, unbegun: &[UnprocessedItems]) -> Vec<Envelope> {
+    fn take_back(&self, from: NodeId, unbegun: &[UnprocessedItems]) -> Vec<PeerEnvelope> {
         self.nodes.take_back(from, unbegun)
     }
 
@@ -156,7 +156,7 @@ impl Nodes for InstrumentedNodes {
 
 impl InstrumentedHandler {
     /// Applies the mutants that omit part of a session's registration.
-    fn forget(&self, session: &mut Registration) {
+    fn forget(&self, session: &mut SessionRegistration) {
         if self.homes.context.has(Mutant::RegisterWithoutState) {
             session.state.clear();
         }
@@ -165,7 +165,7 @@ impl InstrumentedHandler {
         }
     }
 
-    fn mutate(&self, messages: &mut Vec<Envelope>) {
+    fn mutate(&self, messages: &mut Vec<PeerEnvelope>) {
         let (context, node) = (&self.homes.context, self.homes.node);
         let happens = || context.with_node_rng("planted", node, |rng| rng.happens(50));
         if context.has(Mutant::ReceiveBackwards) {
@@ -173,7 +173,7 @@ impl InstrumentedHandler {
         }
         for envelope in messages {
             match &mut envelope.message {
-                PeerMessage::Returned(back) if !back.unbegun.is_empty() => {
+                PeerMessage::Returned(back) if !back.unprocessed.is_empty() => {
                     context.record(Hazard::StanzasReturned);
                 }
                 PeerMessage::Register(_, sessions) => {
@@ -182,12 +182,12 @@ impl InstrumentedHandler {
                         self.forget(session);
                     }
                 }
-                PeerMessage::ToSession(_, ToSession::Deliver(batch))
+                PeerMessage::ToSession(_, HomeToSessionMessage::Deliver(batch))
                     if context.has(Mutant::LoseCopyBetweenNodes) =>
                 {
                     batch.retain(|it| !it.custody.is_copy() || !happens());
                 }
-                PeerMessage::Stanzas(Stanzas::One(stanza, _))
+                PeerMessage::Stanzas(RoutedPayload::One(stanza, _))
                     if context.has(Mutant::LoseBetweenNodes)
                         && inspect::number(stanza).is_some()
                         && happens() =>
@@ -201,7 +201,7 @@ impl InstrumentedHandler {
 }
 
 impl ClusterHandler for InstrumentedHandler {
-    fn receive(&self, from: NodeId, mut messages: Vec<Envelope>) -> BoxFuture<'_, ()> {
+    fn receive(&self, from: NodeId, mut messages: Vec<PeerEnvelope>) -> BoxFuture<'_, ()> {
         async move {
             self.homes.process.until_running().await;
             self.mutate(&mut messages);
@@ -210,7 +210,7 @@ impl ClusterHandler for InstrumentedHandler {
         .boxed()
     }
 
-    fn fell(&self, node: NodeId, mut unsettled: Vec<Envelope>) -> BoxFuture<'_, ()> {
+    fn node_down(&self, node: NodeId, mut unsettled: Vec<PeerEnvelope>) -> BoxFuture<'_, ()> {
         async move {
             self.homes.process.until_running().await;
             let context = &self.homes.context;
@@ -221,37 +221,41 @@ impl ClusterHandler for InstrumentedHandler {
             // Busy homes learn of the crash late.
             let late = context.with_node_rng("fell", self.homes.node, |rng| rng.below(200));
             sleep(Duration::from_millis(late as u64)).await;
-            self.handler.fell(node, unsettled).await;
+            self.handler.node_down(node, unsettled).await;
         }
         .boxed()
     }
 
-    fn arrived(&self, session: SessionKey, written: Bytes) -> BoxFuture<'_, ()> {
-        self.handler.arrived(session, written)
+    fn session_arrived(&self, session: SessionKey, written: Bytes) -> BoxFuture<'_, ()> {
+        self.handler.session_arrived(session, written)
     }
 
-    fn left(&self, session: SessionKey) -> BoxFuture<'_, ()> {
-        self.handler.left(session)
+    fn session_left(&self, session: SessionKey) -> BoxFuture<'_, ()> {
+        self.handler.session_left(session)
     }
 
-    fn moved(&self, account: BareJid) -> BoxFuture<'_, ()> {
+    fn home_moved(&self, account: BareJid) -> BoxFuture<'_, ()> {
         self.homes.context.record(Hazard::HomeMoved);
-        self.handler.moved(account)
+        self.handler.home_moved(account)
     }
 
     fn nodes_changed(&self) -> BoxFuture<'_, ()> {
         self.handler.nodes_changed()
     }
 
-    fn departed(&self, sessions: Vec<Jid>) -> BoxFuture<'_, ()> {
-        self.handler.departed(sessions)
+    fn sessions_lost(&self, sessions: Vec<Jid>) -> BoxFuture<'_, ()> {
+        self.handler.sessions_lost(sessions)
     }
 }
 
 // === impl InstrumentedTransfer ===
 
 impl SessionTransfer for InstrumentedTransfer {
-    fn fetch(&self, account: &BareJid, stream: &str) -> BoxFuture<'static, Result<(), MoveError>> {
+    fn fetch(
+        &self,
+        account: &BareJid,
+        stream: &str,
+    ) -> BoxFuture<'static, Result<(), SessionMoveError>> {
         self.session_transfer.fetch(account, stream)
     }
 
@@ -259,20 +263,24 @@ impl SessionTransfer for InstrumentedTransfer {
         self.session_transfer.saves(account)
     }
 
-    fn ready(&self, account: &BareJid, to: NodeId) -> BoxFuture<'static, Result<(), MoveError>> {
+    fn ready(
+        &self,
+        account: &BareJid,
+        to: NodeId,
+    ) -> BoxFuture<'static, Result<(), SessionMoveError>> {
         self.session_transfer.ready(account, to)
     }
 
-    fn go(
+    fn transfer(
         &self,
         session: &SessionKey,
         to: NodeId,
         written: Bytes,
-    ) -> BoxFuture<'static, Result<(), MoveError>> {
+    ) -> BoxFuture<'static, Result<(), SessionMoveError>> {
         self.context
             .checker()
             .starts_transfer(StreamId(session.id.0));
-        self.session_transfer.go(session, to, written)
+        self.session_transfer.transfer(session, to, written)
     }
 }
 
@@ -283,18 +291,18 @@ impl LocalSessions for InstrumentedSessions {
         self.local_sessions.streams(age)
     }
 
-    fn give(
+    fn hand_over(
         &self,
         account: &BareJid,
         stream: &str,
         to: NodeId,
-        why: MoveReason,
-    ) -> BoxFuture<'static, Result<(), MoveError>> {
-        self.local_sessions.give(account, stream, to, why)
+        why: SessionMoveReason,
+    ) -> BoxFuture<'static, Result<(), SessionMoveError>> {
+        self.local_sessions.hand_over(account, stream, to, why)
     }
 
-    fn take(&self, session: &SessionKey, written: &[u8]) -> Option<ReceivedSession> {
-        let arrived = self.local_sessions.take(session, written)?;
+    fn restore(&self, session: &SessionKey, written: &[u8]) -> Option<ReceivedSession> {
+        let arrived = self.local_sessions.restore(session, written)?;
         if self.homes.process.is_dead() {
             return None;
         }

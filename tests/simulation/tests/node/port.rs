@@ -6,10 +6,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use rookery_delivery::{
-    Close, Custody, Delivery, Homes as _, RejectReason, RejectedBatch, SessionKey, SessionPort,
+    AccountHomes as _, BatchRejectReason, RejectedBatch, SessionCloseReason, SessionDelivery,
+    SessionKey, SessionPort, StanzaCustody,
 };
-use rookery_stanza::payload::carbon::{Carbon, Direction};
-use rookery_stanza::{Kind, MessageType, Stanza, ns};
+use rookery_stanza::payload::carbon::{CarbonDirection, CarbonPayload};
+use rookery_stanza::{MessageType, Stanza, StanzaType, ns};
 
 use super::MAX_OUTGOING_BYTES;
 use super::homes::InstrumentedHomes;
@@ -49,8 +50,8 @@ impl InstrumentedPort {
     }
 
     /// Applies the mutants that model bugs in a home.
-    fn mutate_in_home(&self, batch: &mut Vec<Delivery>) {
-        let is_copy = |one: &Delivery| inspect::carbon(&one.stanza).is_some();
+    fn mutate_in_home(&self, batch: &mut Vec<SessionDelivery>) {
+        let is_copy = |one: &SessionDelivery| inspect::carbon(&one.stanza).is_some();
         if self.has(Mutant::CopyTwice) {
             let copies: Vec<_> = batch.iter().filter(|one| is_copy(one)).cloned().collect();
             batch.extend(copies);
@@ -61,11 +62,13 @@ impl InstrumentedPort {
         if self.has(Mutant::LoseRoomMessage) {
             let node = self.homes.node;
             let happens = || (self.homes.context).with_node_rng("lost", node, |it| it.happens(100));
-            let is_said = |it: &Delivery| it.stanza.kind == Kind::Message(MessageType::Groupchat);
+            let is_said = |it: &SessionDelivery| {
+                it.stanza.kind == StanzaType::Message(MessageType::Groupchat)
+            };
             batch.retain(|it| !is_said(it) || !happens());
         }
         if self.has(Mutant::CopyToRecipient) && self.carbons {
-            let fresh = |one: &&Delivery| {
+            let fresh = |one: &&SessionDelivery| {
                 one.custody.row().is_some() && !one.stanza.has("delay", ns::DELAY)
             };
             let copies: Vec<_> = batch
@@ -77,27 +80,28 @@ impl InstrumentedPort {
         }
     }
 
-    fn copy(&self, message: &Stanza) -> Delivery {
-        let Kind::Message(kind) = message.kind else {
+    fn copy(&self, message: &Stanza) -> SessionDelivery {
+        let StanzaType::Message(kind) = message.kind else {
             panic!("only messages are in the log");
         };
-        let copy = Carbon::new(Direction::Received, message);
+        let copy = CarbonPayload::new(CarbonDirection::Received, message);
         let copy = copy.into_message(&self.session.jid.bare(), kind);
-        Delivery {
+        SessionDelivery {
             stanza: copy.with_to(self.session.jid.clone()),
-            custody: Custody::Copy(None),
+            custody: StanzaCustody::Copy(None),
             since: None,
         }
     }
 
     /// Applies the mutants that model bugs in a session.
-    fn mutate_in_session(&self, batch: &mut Vec<Delivery>) {
+    fn mutate_in_session(&self, batch: &mut Vec<SessionDelivery>) {
         if self.has(Mutant::NewestFirst) {
             batch.reverse();
         }
         if self.has(Mutant::AnswerTwice) {
-            let is_answer =
-                |one: &&Delivery| one.stanza.is_error() && inspect::number(&one.stanza).is_some();
+            let is_answer = |one: &&SessionDelivery| {
+                one.stanza.is_error() && inspect::number(&one.stanza).is_some()
+            };
             let again: Vec<_> = batch.iter().filter(is_answer).cloned().collect();
             batch.extend(again);
         }
@@ -106,14 +110,14 @@ impl InstrumentedPort {
                 if let Some(row) =
                     inspect::carbon(&one.stanza).and_then(|_| inspect::row_in(one.stanza.payload()))
                 {
-                    one.custody = Custody::Log(row);
+                    one.custody = StanzaCustody::Log(row);
                 }
             }
         }
     }
 
     /// Reports a delivery to the checker.
-    fn observe(&self, batch: &[Delivery]) {
+    fn observe(&self, batch: &[SessionDelivery]) {
         let (context, session) = (&self.homes.context, &self.session);
         let mut checker = context.checker();
         for delivery in batch {
@@ -127,7 +131,7 @@ impl InstrumentedPort {
 }
 
 impl SessionPort for InstrumentedPort {
-    fn deliver(&self, mut batch: Vec<Delivery>) -> Result<(), RejectedBatch> {
+    fn deliver(&self, mut batch: Vec<SessionDelivery>) -> Result<(), RejectedBatch> {
         if self.homes.process.is_dead() {
             return Ok(());
         }
@@ -136,7 +140,8 @@ impl SessionPort for InstrumentedPort {
         self.mutate_in_session(&mut batch);
         let rows = batch.iter().filter_map(|one| one.custody.row()).collect();
         let answers = batch.iter().map(|one| &one.stanza);
-        let answers = answers.filter(|it| matches!(it.kind, Kind::Iq(kind) if !kind.is_request()));
+        let answers =
+            answers.filter(|it| matches!(it.kind, StanzaType::Iq(kind) if !kind.is_request()));
         let answers: Vec<u64> = answers.filter_map(inspect::number).collect();
         let before = self.port.queued();
         let handed = self.port.deliver(batch);
@@ -154,7 +159,7 @@ impl SessionPort for InstrumentedPort {
         }
         if let Err(refused) = &handed {
             context.checker().may_end(StreamId(self.session.id.0));
-            if refused.why == RejectReason::Busy {
+            if refused.why == BatchRejectReason::Busy {
                 context.record(Hazard::SessionQueueFull);
             }
         } else if self.has(Mutant::ConfirmWhenSent) {
@@ -165,11 +170,11 @@ impl SessionPort for InstrumentedPort {
         handed
     }
 
-    fn close(&self, reason: Close) {
+    fn close(&self, reason: SessionCloseReason) {
         if self.homes.process.is_dead() {
             return;
         }
-        if reason == Close::Conflict {
+        if reason == SessionCloseReason::Conflict {
             self.homes.context.record(Hazard::ResourceTaken);
         }
         let stream = StreamId(self.session.id.0);
@@ -185,7 +190,7 @@ impl SessionPort for InstrumentedPort {
         self.port.queued()
     }
 
-    fn is_away(&self) -> bool {
-        self.port.is_away()
+    fn is_detached(&self) -> bool {
+        self.port.is_detached()
     }
 }

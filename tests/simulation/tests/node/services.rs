@@ -3,15 +3,15 @@
 use std::sync::Arc;
 
 use actix_rt::ArbiterHandle;
-use rookery_delivery::{Nodes, Service, ServiceInlet, Services};
-use rookery_homes::Environment;
+use rookery_delivery::{ClusterNodes, DomainService, DomainServices, ServiceInlet};
+use rookery_homes::ServiceEnvironment;
 use rookery_lifecycle::{Clock, TaskScope};
-use rookery_muc::Rooms;
-use rookery_pubsub_service::Pubsub;
-use rookery_shards::Router;
+use rookery_muc::MucService;
+use rookery_pubsub_service::PubsubService;
+use rookery_shards::AccountRouter;
 use rookery_storage::message_log::MessageLog;
-use rookery_storage::{Entities, Store};
-use rookery_telemetry::Registry;
+use rookery_storage::{AccountDataStore, EntityStorage};
+use rookery_telemetry::MetricRegistry;
 
 use super::external::ExternalLink;
 use super::{HOST, NodeProcess, PUBSUB, ROOMS};
@@ -19,19 +19,19 @@ use crate::context::RunContext;
 
 #[derive(Clone, Debug)]
 pub(crate) struct NodeServices {
-    pub(crate) rooms: Rooms,
-    pubsub: Pubsub,
+    pub(crate) rooms: MucService,
+    pubsub: PubsubService,
     pub(super) remote: Arc<ExternalLink>,
     pub(super) component: Arc<ExternalLink>,
-    pub(super) all: Services,
+    pub(super) all: DomainServices,
 }
 
 /// What the services need to run.
 pub(super) struct ServiceRuntime {
-    pub(super) store: Arc<dyn Store>,
+    pub(super) store: Arc<dyn AccountDataStore>,
     pub(super) log: Arc<dyn MessageLog>,
     pub(super) arbiters: Vec<ArbiterHandle>,
-    pub(super) nodes: Option<Arc<dyn Nodes>>,
+    pub(super) nodes: Option<Arc<dyn ClusterNodes>>,
     pub(super) scope: TaskScope,
     pub(super) clock: Clock,
 }
@@ -41,29 +41,30 @@ impl NodeServices {
         context: &Arc<RunContext>,
         process: &Arc<NodeProcess>,
         clock: &Clock,
-        registry: &Registry,
+        registry: &MetricRegistry,
     ) -> Self {
-        let rooms = Rooms::new(rookery_muc::RoomsDependencies {
-            config: rookery_muc::Config::default(),
+        let rooms = MucService::new(rookery_muc::MucDependencies {
+            config: rookery_muc::MucConfig::default(),
             domains: vec![ROOMS.to_owned()],
             hosts: vec![HOST.to_owned()],
             clock: clock.clone(),
             registry: registry.clone(),
         });
-        let pubsub = Pubsub::new(rookery_pubsub_service::PubsubDependencies {
-            config: rookery_pubsub::Config::default(),
+        let pubsub = PubsubService::new(rookery_pubsub_service::PubsubDependencies {
+            config: rookery_pubsub::PubsubConfig::default(),
             domains: vec![PUBSUB.to_owned()],
             hosts: vec![HOST.to_owned()],
             clock: clock.clone(),
             registry: registry.clone(),
         });
         let [remote, component] = [false, true].map(|it| ExternalLink::new(context, process, it));
-        let own: [Arc<dyn Service>; 3] = [
+        let own: [Arc<dyn DomainService>; 3] = [
             Arc::new(rooms.clone()),
             Arc::new(pubsub.clone()),
             component.clone(),
         ];
-        let all = Services::new(own).with_others(remote.clone(), [HOST.to_owned()].into());
+        let all =
+            DomainServices::new(own).with_federation(remote.clone(), [HOST.to_owned()].into());
         Self {
             rooms,
             pubsub,
@@ -73,7 +74,7 @@ impl NodeServices {
         }
     }
 
-    pub(super) fn open(&self, router: &Router, running: ServiceRuntime) {
+    pub(super) fn open(&self, router: &AccountRouter, running: ServiceRuntime) {
         let inlet: Arc<dyn ServiceInlet> = Arc::new(router.clone());
         for socket in [&self.remote, &self.component] {
             socket.inlet.get_or_init(|| Arc::clone(&inlet));
@@ -84,8 +85,8 @@ impl NodeServices {
             running.scope.spawn("socket", write).unwrap();
         }
         let (store, log) = (running.store, running.log);
-        let environment = Environment {
-            entities: Entities { store, log },
+        let environment = ServiceEnvironment {
+            entities: EntityStorage { store, log },
             arbiters: running.arbiters,
             inlet,
             nodes: running.nodes,

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use rookery_cluster::PeerSessions;
-use rookery_delivery::Close;
+use rookery_cluster::ClusterSessionTransfer;
+use rookery_delivery::SessionCloseReason;
 use rookery_shards::SessionsToSave;
 use tokio::time::{sleep, timeout};
 
@@ -51,7 +51,7 @@ impl Node {
         let peers = self.joined.as_ref().map(ClusterHandle::peer_sessions);
         let is_busy = async || {
             self.router.waits_for_nodes().await
-                || peers.as_ref().is_some_and(|it| !it.is_quiet())
+                || peers.as_ref().is_some_and(|it| !it.are_queues_empty())
                 || self.account_tasks.running() > 0
                 || is_writing().await
         };
@@ -60,7 +60,9 @@ impl Node {
             peers.flush().await;
             step("stanzas of other nodes", until_quiet(is_busy).await);
         }
-        peers.iter().for_each(PeerSessions::stop_acknowledging);
+        peers
+            .iter()
+            .for_each(ClusterSessionTransfer::stop_acknowledging);
         let saved = match saving {
             Some(saving) => saving.finish(STEP_TIMEOUT).await.0.into(),
             None => Bytes::new(),
@@ -76,22 +78,28 @@ impl Node {
         };
         peers.until_draining(true).await;
         let within = Duration::from_secs(1);
-        peers.give_all(&*self.local_sessions, within, || {}).await;
-        !peers.are_none()
+        peers
+            .transfer_all(&*self.local_sessions, within, || {})
+            .await;
+        !peers.is_only_serving_node()
     }
 
     async fn close_sessions(&self, saving: Option<&mut SessionsToSave>) -> bool {
-        self.router.close_all(Close::SystemShutdown).await;
+        self.router
+            .close_all(SessionCloseReason::SystemShutdown)
+            .await;
         let Some(saving) = saving else {
             let has_sessions = async || {
                 // The server waits for the connection of a session that is still binding, and closes it afterwards.
                 let is_binding = Arc::strong_count(&self.process.binding) > 1;
-                self.router.close_all(Close::SystemShutdown).await;
+                self.router
+                    .close_all(SessionCloseReason::SystemShutdown)
+                    .await;
                 is_binding || self.router.sessions().await > 0
             };
             return until_quiet(has_sessions).await;
         };
-        let gathered = saving.gather(&self.router, 2 * STEP_TIMEOUT);
+        let gathered = saving.wait_until_ready(&self.router, 2 * STEP_TIMEOUT);
         timeout(STEP_TIMEOUT, gathered).await.is_ok()
     }
 }

@@ -5,10 +5,11 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use rookery_stanza::BareJid;
 use rookery_storage::memory::MemoryStore;
-use rookery_storage::message_log::{MessageLog as _, Opened};
+use rookery_storage::message_log::{MessageLog as _, MessageLogOpenOutcome};
 use rookery_storage::{
-    AccountState, AccountStore, Created, Credentials, DataStore, DataUpdate, DataWritten, Datum,
-    Entity, Fence, RosterStore, RosterUpdate, StoreError, Term,
+    AccountRecord, AccountStore, CreateOutcome, RecordStore, RecordUpdate, RecordUpdateOutcome,
+    RosterStore, RosterUpdate, ScramCredentials, SearchTerm, StoreError, StoredAccountState,
+    StoredEntityKind, WriteFence,
 };
 
 use super::log::{StoreFault, pause};
@@ -43,13 +44,13 @@ impl FaultyStore {
     }
 
     /// Rejects a write whose epoch is older than the account's current one.
-    async fn pass_fence(&self, account: &BareJid, fence: Fence) -> StoreReturn<()> {
+    async fn pass_fence(&self, account: &BareJid, fence: WriteFence) -> StoreReturn<()> {
         let Some(epoch) = fence.epoch() else {
             return Ok(());
         };
         match self.disk.log().open(account, epoch).await? {
-            Opened::Home(_) => Ok(()),
-            Opened::Fenced { .. } => {
+            MessageLogOpenOutcome::Home(_) => Ok(()),
+            MessageLogOpenOutcome::Fenced { .. } => {
                 self.context.record(Hazard::WriteFencedOff);
                 Err(StoreError::Fenced)
             }
@@ -58,13 +59,13 @@ impl FaultyStore {
 }
 
 #[async_trait]
-impl DataStore for FaultyStore {
+impl RecordStore for FaultyStore {
     /// Called whenever a home starts.
     async fn load_account(
         &self,
         account: &BareJid,
         kinds: &[&'static str],
-    ) -> StoreReturn<Option<AccountState>> {
+    ) -> StoreReturn<Option<StoredAccountState>> {
         let is_again = self.context.checker().home_begins(account);
         if is_again {
             self.context.record(Hazard::HomeRestarted);
@@ -89,50 +90,57 @@ impl DataStore for FaultyStore {
         account: &BareJid,
         kind: &'static str,
         name: Option<&str>,
-    ) -> StoreReturn<Vec<Datum>> {
+    ) -> StoreReturn<Vec<AccountRecord>> {
         self.memory.read_data(account, kind, name).await
     }
 
-    async fn update_data(&self, update: DataUpdate, fence: Fence) -> StoreReturn<DataWritten> {
+    async fn update_data(
+        &self,
+        update: RecordUpdate,
+        fence: WriteFence,
+    ) -> StoreReturn<RecordUpdateOutcome> {
         self.process.until_running().await;
         self.pass_fence(&update.account, fence).await?;
-        self.memory.update_data(update, Fence::NONE).await
+        self.memory.update_data(update, WriteFence::NONE).await
     }
 
     async fn find_data(
         &self,
         host: &str,
         kind: &'static str,
-        terms: Vec<Term>,
+        terms: Vec<SearchTerm>,
         limit: usize,
-    ) -> StoreReturn<Vec<(BareJid, Datum)>> {
+    ) -> StoreReturn<Vec<(BareJid, AccountRecord)>> {
         self.memory.find_data(host, kind, terms, limit).await
     }
 }
 
 #[async_trait]
 impl RosterStore for FaultyStore {
-    async fn update_roster(&self, update: RosterUpdate, fence: Fence) -> StoreReturn<bool> {
+    async fn update_roster(&self, update: RosterUpdate, fence: WriteFence) -> StoreReturn<bool> {
         self.process.until_running().await;
         self.pass_fence(&update.account, fence).await?;
-        self.memory.update_roster(update, Fence::NONE).await
+        self.memory.update_roster(update, WriteFence::NONE).await
     }
 }
 
 #[async_trait]
 impl AccountStore for FaultyStore {
-    async fn create_entities(&self, entities: Vec<(BareJid, Entity)>) -> StoreReturn<Vec<Created>> {
+    async fn create_entities(
+        &self,
+        entities: Vec<(BareJid, StoredEntityKind)>,
+    ) -> StoreReturn<Vec<CreateOutcome>> {
         self.memory.create_entities(entities).await
     }
 
-    async fn entity(&self, account: &BareJid) -> StoreReturn<Option<Entity>> {
+    async fn entity(&self, account: &BareJid) -> StoreReturn<Option<StoredEntityKind>> {
         self.memory.entity(account).await
     }
 
     async fn set_credentials(
         &self,
         account: &BareJid,
-        credentials: Credentials,
+        credentials: ScramCredentials,
     ) -> StoreReturn<bool> {
         self.memory.set_credentials(account, credentials).await
     }
@@ -140,8 +148,8 @@ impl AccountStore for FaultyStore {
     async fn replace_credentials(
         &self,
         account: &BareJid,
-        before: Credentials,
-        after: Credentials,
+        before: ScramCredentials,
+        after: ScramCredentials,
     ) -> StoreReturn<bool> {
         let replaced = self.memory.replace_credentials(account, before, after);
         replaced.await

@@ -3,7 +3,7 @@
 use std::cell::RefMut;
 use std::collections::VecDeque;
 
-use rookery_archive::{Copies, Side, Treatment};
+use rookery_archive::{CarbonEligibility, ConversationSide, MessageHandling};
 use rookery_stanza::{IqType, Jid, MessageType, Stanza, ns};
 use rookery_xml::Element;
 
@@ -195,8 +195,11 @@ impl Simulator {
         if is_unstored {
             message.append(Element::new("no-store", "urn:xmpp:hints"));
         }
-        let treatment = Treatment::of(&message, Side::Recipient);
-        let kept = (treatment.copies == Copies::Yes, treatment.owed);
+        let treatment = MessageHandling::of(&message, ConversationSide::Recipient);
+        let kept = (
+            treatment.copies == CarbonEligibility::Yes,
+            treatment.stored_until_delivered,
+        );
         if let Some((stream, number)) =
             self.send_numbered(at, |it| message.with_id(format!("m{it}")))
         {

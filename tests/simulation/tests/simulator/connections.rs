@@ -4,9 +4,9 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use rookery_delivery::{BindParams, Budget, SessionId};
-use rookery_session::stream_management::{Resume, SmId};
-use rookery_session::{BindParameters, ConnectionId as SessionLink, SessionActor};
+use rookery_delivery::{BindParams, QueueBudget, SessionId};
+use rookery_session::stream_management::{ResumptionId, SmResumeRequest};
+use rookery_session::{ConnectionId as SessionLink, SessionActor, SessionBindRequest};
 use tokio::time::Instant;
 
 use super::{ConnectionKey, Simulator};
@@ -195,12 +195,15 @@ impl Simulator {
         );
         let shared = &node.sessions;
         let queued = shared.metrics.shared.queued.clone();
-        let budget = Arc::new(Budget::new(shared.config.get().max_outgoing_bytes, queued));
-        let wanted = BindParameters {
+        let budget = Arc::new(QueueBudget::new(
+            shared.config.get().max_outgoing_bytes,
+            queued,
+        ));
+        let wanted = SessionBindRequest {
             account: client.account.clone(),
             resource: client.jid.resource().map(str::to_owned),
             enable: None,
-            terms: BindParams {
+            options: BindParams {
                 carbons: client.carbons,
                 ..BindParams::default()
             },
@@ -212,7 +215,12 @@ impl Simulator {
     }
 
     /// Handles a client's `<resume/>`.
-    fn resume(&mut self, connection: &Rc<RefCell<Connection>>, previous: SmId, handled: u32) {
+    fn resume(
+        &mut self,
+        connection: &Rc<RefCell<Connection>>,
+        previous: ResumptionId,
+        handled: u32,
+    ) {
         let mut asking = connection.borrow_mut();
         let client = &self.clients[asking.client];
         asking.stream = client.stream.as_ref().map(|stream| stream.id);
@@ -220,7 +228,7 @@ impl Simulator {
         let sessions = Arc::clone(&self.nodes[asking.node].sessions);
         asking.resumer = Some((client.account.clone(), sessions));
         drop(asking);
-        find_session(connection, Resume { previous, handled });
+        find_session(connection, SmResumeRequest { previous, handled });
     }
 
     /// Has the client read one item.

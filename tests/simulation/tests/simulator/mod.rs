@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use rookery_stanza::{BareJid, Jid};
 use rookery_storage::memory::MemoryStore;
-use rookery_storage::{AccountStore as _, Credentials, ScramKeys};
+use rookery_storage::{AccountStore as _, ScramCredentials, ScramKeys};
 use tokio::task::yield_now;
 use tokio::time::{Instant, sleep};
 
@@ -308,14 +308,14 @@ fn account(name: &str) -> BareJid {
 }
 
 /// Placeholder credentials: simulated clients skip authentication.
-fn credentials() -> Credentials {
+fn credentials() -> ScramCredentials {
     let keys = || ScramKeys {
         salt: Vec::new(),
         iterations: 1,
         stored_key: Vec::new(),
         server_key: Vec::new(),
     };
-    Credentials {
+    ScramCredentials {
         sha1: keys(),
         sha256: keys(),
         sha512: keys(),

@@ -1,7 +1,7 @@
 //! Registers existing sessions with a new home of their account.
 //!
 //! A home starts from the store, which has no session state. So a home sends that state to the session's node
-//! whenever it changes ([`Account::state`]), and the node passes it to the next home. Losing a home thus loses no
+//! whenever it changes ([`Account::serialize_session`]), and the node passes it to the next home. Losing a home thus loses no
 //! state.
 //!
 //! `record` defines the format, with golden bytes; `session` converts a session to and from it.
@@ -10,24 +10,26 @@ mod record;
 mod session;
 
 use bytes::Bytes;
-use rookery_delivery::{Close, Delivery, Registration, SessionId, SessionKey};
+use rookery_delivery::{
+    SessionCloseReason, SessionDelivery, SessionId, SessionKey, SessionRegistration,
+};
 use rookery_stanza::RowId;
 use rookery_storage::StoreError;
-use rookery_storage::record::{Record, RecordError};
+use rookery_storage::record::{RecordError, VersionedRecord};
 
-use super::effect::{Effect, Step};
-use super::{Account, Context, Existence};
-use record::{AccountMessage, FeatureStateMessage, SessionMessage};
+use super::effect::{AccountEffect, AccountStep};
+use super::{Account, AccountContext, AccountExistence};
+use record::{FeatureStateRecord, HomeSessionRecord, LegacyAccountRecord};
 
 /// Decodes the legacy record in which earlier versions saved all sessions of an account.
-pub fn written_by_earlier_versions(known: &[u8]) -> Result<Vec<Registration>, StoreError> {
-    let AccountMessage { sessions, kept } = AccountMessage::from_record(known)?;
-    let read = |mut message: SessionMessage| {
+pub fn decode_legacy_sessions(known: &[u8]) -> Result<Vec<SessionRegistration>, StoreError> {
+    let LegacyAccountRecord { sessions, kept } = LegacyAccountRecord::from_record(known)?;
+    let read = |mut message: HomeSessionRecord| {
         let jid = session::address(&std::mem::take(&mut message.jid))?;
         let id = SessionId(std::mem::take(&mut message.id));
         let unconfirmed = std::mem::take(&mut message.unconfirmed);
         message.of_account.clone_from(&kept);
-        Ok(Registration {
+        Ok(SessionRegistration {
             key: SessionKey { jid, id },
             state: message.to_record().into(),
             unconfirmed: unconfirmed.into_iter().map(RowId::from).collect(),
@@ -37,15 +39,15 @@ pub fn written_by_earlier_versions(known: &[u8]) -> Result<Vec<Registration>, St
     };
     let read = sessions.into_iter().map(read);
     let read: Result<_, RecordError> = read.collect();
-    read.map_err(|error| StoreError::Corrupt(format!("{}: {error}", AccountMessage::NAME)))
+    read.map_err(|error| StoreError::Corrupt(format!("{}: {error}", LegacyAccountRecord::NAME)))
 }
 
 impl Account {
     /// Serialises the state of a session, and returns it with the ids of the messages that its client has not
     /// confirmed.
-    pub fn state(&self, id: SessionId) -> Option<(Bytes, Vec<RowId>)> {
+    pub fn serialize_session(&self, id: SessionId) -> Option<(Bytes, Vec<RowId>)> {
         let session = self.sessions.get(id)?;
-        let mut message = session::write(session, &self.kept, self.pushes);
+        let mut message = session::write(session, &self.feature_state, self.pushes);
         message.last_unavailable = self.last_unavailable;
         let state = message.to_record();
         Some((state.into(), session.unconfirmed.iter().collect()))
@@ -62,7 +64,7 @@ impl Account {
     }
 
     /// Takes the deliveries that are held for closing sessions.
-    pub fn take_held(&mut self) -> Vec<(SessionId, Vec<Delivery>)> {
+    pub fn take_held(&mut self) -> Vec<(SessionId, Vec<SessionDelivery>)> {
         let held = self.sessions.iter_mut().filter(|session| session.is_held());
         held.map(|session| (session.key.id, session.take_held()))
             .collect()
@@ -74,14 +76,14 @@ impl Account {
     /// If state that a filter needs cannot be read, the session is closed and its client binds again.
     pub(super) fn register(
         &mut self,
-        sessions: Vec<Registration>,
-        cx: &Context<'_>,
-        step: &mut Step,
+        sessions: Vec<SessionRegistration>,
+        cx: &AccountContext<'_>,
+        step: &mut AccountStep,
     ) {
         let was_online = !self.sessions.is_empty();
         let (mut confirmed, mut registered) = (Vec::new(), Vec::new());
         for registration in sessions {
-            let Registration {
+            let SessionRegistration {
                 key,
                 state,
                 unconfirmed,
@@ -91,7 +93,7 @@ impl Account {
             confirmed.extend(some);
             registered.push(key.id);
             if self.sessions.get(key.id).is_none() {
-                self.take_up(key.clone(), &state, cx, step);
+                self.add_registered(key.clone(), &state, cx, step);
             }
             if let Some(session) = self.sessions.get_mut(key.id) {
                 for row in unconfirmed {
@@ -101,49 +103,68 @@ impl Account {
             }
         }
         if !was_online && !self.sessions.is_empty() {
-            step.now().push(Effect::Online(true));
+            step.next_effects().push(AccountEffect::Online(true));
         }
         self.owed.rescan(!was_online, &self.sessions, &confirmed);
         for id in registered {
-            if let Some(session) = self.sessions.get_mut(id).filter(|_| self.owed.left) {
+            if let Some(session) = self
+                .sessions
+                .get_mut(id)
+                .filter(|_| self.owed.has_unclaimed)
+            {
                 session.restart_scan();
             }
         }
         if !confirmed.is_empty() {
-            step.now().push(Effect::Confirm(confirmed));
+            step.next_effects().push(AccountEffect::Confirm(confirmed));
         }
     }
 
     /// Adds a registered session. Closes it if the account is gone or its state is unreadable.
-    fn take_up(&mut self, key: SessionKey, state: &[u8], cx: &Context<'_>, step: &mut Step) {
+    fn add_registered(
+        &mut self,
+        key: SessionKey,
+        state: &[u8],
+        cx: &AccountContext<'_>,
+        step: &mut AccountStep,
+    ) {
         if !self.exists() && self.host(cx).is_some_and(|host| host.anonymous) {
-            self.existence = Existence::Guest;
+            self.existence = AccountExistence::Anonymous;
         }
-        let (id, mut end) = (key.id, (!self.exists()).then_some(Close::NotAuthorized));
-        if let Err(error) = self.read(key.clone(), state, cx) {
+        let (id, mut end) = (
+            key.id,
+            (!self.exists()).then_some(SessionCloseReason::NotAuthorized),
+        );
+        if let Err(error) = self.restore_session(key.clone(), state, cx) {
             tracing::error!(session = %key.jid, %error, "closing a session: its state from the previous home cannot be decoded");
             if self.sessions.get(id).is_none() {
                 self.sessions.add(key);
             }
-            end = Some(Close::Internal);
+            end = Some(SessionCloseReason::Internal);
         }
         if let Some(session) = self.sessions.get(id).filter(|it| !it.is_active()) {
-            step.now().push(Effect::State(id, session.state()));
+            step.next_effects()
+                .push(AccountEffect::State(id, session.state()));
         }
         if let Some(reason) = end {
-            self.displace(id, reason, step.now());
+            self.displace(id, reason, step.next_effects());
         }
     }
 
     /// Restores a session, and then the feature state of the session and the account.
-    fn read(&mut self, key: SessionKey, state: &[u8], cx: &Context<'_>) -> Result<(), StoreError> {
+    fn restore_session(
+        &mut self,
+        key: SessionKey,
+        state: &[u8],
+        cx: &AccountContext<'_>,
+    ) -> Result<(), StoreError> {
         if state.is_empty() {
             // The session's previous home crashed before it sent any state, so the session starts with none.
             self.sessions.add(key);
             return Ok(());
         }
-        let (id, mut message) = (key.id, SessionMessage::from_record(state)?);
-        let corrupt = |error| StoreError::Corrupt(format!("{}: {error}", SessionMessage::NAME));
+        let (id, mut message) = (key.id, HomeSessionRecord::from_record(state)?);
+        let corrupt = |error| StoreError::Corrupt(format!("{}: {error}", HomeSessionRecord::NAME));
         self.pushes = self.pushes.max(message.pushes);
         self.last_unavailable = self.last_unavailable.max(message.last_unavailable);
         let of_account = std::mem::take(&mut message.of_account);
@@ -155,12 +176,13 @@ impl Account {
         if let Some((stanza, priority)) = presence {
             self.sessions.set_available(id, stanza, priority);
         }
-        let features = &cx.rules.features;
-        let of_account = features.keep_again(&FeatureStateMessage::read_all(of_account))?;
-        self.kept.add_missing(of_account);
-        let kept = features.keep_again(&FeatureStateMessage::read_all(kept))?;
+        let features = &cx.env.features;
+        let of_account =
+            features.restore_session_data(&FeatureStateRecord::read_all(of_account))?;
+        self.feature_state.add_missing(of_account);
+        let kept = features.restore_session_data(&FeatureStateRecord::read_all(kept))?;
         if let Some(session) = self.sessions.get_mut(id) {
-            session.keep_again(kept);
+            session.restore_feature_state(kept);
         }
         Ok(())
     }

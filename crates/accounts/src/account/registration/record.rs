@@ -1,28 +1,28 @@
 //! The protobuf records of session state. New fields do not raise the version, because older servers skip them.
 
 use prost::Message;
-use rookery_extension::{FeatureState, SerializedState};
+use rookery_extension::{FeatureStateMap, SerializedSessionData};
 use rookery_stanza::RowId;
-use rookery_storage::record::{Record, RecordError};
+use rookery_storage::record::{RecordError, VersionedRecord};
 
 /// All sessions of an account in one record, as earlier versions saved them when a single node stopped. The record's
 /// other fields are reloaded from the store.
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct AccountMessage {
+pub(super) struct LegacyAccountRecord {
     /// The account's sessions, in the order in which they were bound.
     #[prost(message, repeated, tag = "2")]
-    pub(super) sessions: Vec<SessionMessage>,
+    pub(super) sessions: Vec<HomeSessionRecord>,
     #[prost(message, repeated, tag = "7")]
-    pub(super) kept: Vec<FeatureStateMessage>,
+    pub(super) kept: Vec<FeatureStateRecord>,
 }
 
 /// The state that the home of an account keeps for a session.
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct SessionMessage {
-    /// The session's full JID. Set only inside an [`AccountMessage`].
+pub(super) struct HomeSessionRecord {
+    /// The session's full JID. Set only inside an [`LegacyAccountRecord`].
     #[prost(string, tag = "1")]
     pub(super) jid: String,
-    /// The session's id. Set only inside an [`AccountMessage`].
+    /// The session's id. Set only inside an [`LegacyAccountRecord`].
     #[prost(fixed64, tag = "2")]
     pub(super) id: u64,
     #[prost(bytes = "vec", optional, tag = "3")]
@@ -30,7 +30,7 @@ pub(super) struct SessionMessage {
     #[prost(bool, tag = "4")]
     pub(super) interested: bool,
     #[prost(message, optional, tag = "5")]
-    pub(super) presence: Option<PresenceMessage>,
+    pub(super) presence: Option<PresenceRecord>,
     #[prost(sint32, tag = "6")]
     pub(super) highest: i32,
     #[prost(string, repeated, tag = "8")]
@@ -40,34 +40,34 @@ pub(super) struct SessionMessage {
     #[prost(string, repeated, tag = "11")]
     pub(super) topics: Vec<String>,
     #[prost(message, repeated, tag = "12")]
-    pub(super) questions: Vec<QuestionMessage>,
+    pub(super) questions: Vec<PendingQueryRecord>,
     #[prost(message, repeated, tag = "13")]
-    pub(super) kept: Vec<FeatureStateMessage>,
-    /// The messages that the client has not confirmed. Set only inside an [`AccountMessage`].
+    pub(super) kept: Vec<FeatureStateRecord>,
+    /// The messages that the client has not confirmed. Set only inside an [`LegacyAccountRecord`].
     #[prost(message, repeated, tag = "14")]
-    pub(super) unconfirmed: Vec<RowMessage>,
+    pub(super) unconfirmed: Vec<RowIdRecord>,
     /// The session's backlog. Absent unless the session has yet to catch up with the message log.
     #[prost(message, optional, tag = "15")]
-    pub(super) backlog: Option<BacklogMessage>,
+    pub(super) backlog: Option<BacklogRecord>,
     /// Whether the session's client is inactive (XEP-0352).
     #[prost(bool, tag = "16")]
     pub(super) inactive: bool,
     /// The account's feature state that is not in the store.
     #[prost(message, repeated, tag = "17")]
-    pub(super) of_account: Vec<FeatureStateMessage>,
+    pub(super) of_account: Vec<FeatureStateRecord>,
     /// The number of roster pushes that the account has sent, from which push ids are made.
     #[prost(uint64, tag = "18")]
     pub(super) pushes: u64,
     /// The id of the newest entry in the message log when the session was bound.
     #[prost(message, optional, tag = "19")]
-    pub(super) after: Option<RowMessage>,
+    pub(super) after: Option<RowIdRecord>,
     /// When the account's last resource became unavailable, in unix milliseconds.
     #[prost(uint64, optional, tag = "20")]
     pub(super) last_unavailable: Option<u64>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct PresenceMessage {
+pub(super) struct PresenceRecord {
     #[prost(bytes = "vec", tag = "1")]
     pub(super) xml: Vec<u8>,
     #[prost(sint32, tag = "2")]
@@ -75,7 +75,7 @@ pub(super) struct PresenceMessage {
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct QuestionMessage {
+pub(super) struct PendingQueryRecord {
     #[prost(string, tag = "1")]
     pub(super) id: String,
     #[prost(string, tag = "2")]
@@ -84,29 +84,29 @@ pub(super) struct QuestionMessage {
 
 /// The backlog of a session.
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct BacklogMessage {
+pub(super) struct BacklogRecord {
     /// Stored messages routed to the session that no client has confirmed. `had` lists those that one has.
     #[prost(message, repeated, tag = "2")]
-    pub(super) own: Vec<RowMessage>,
+    pub(super) own: Vec<RowIdRecord>,
     #[prost(message, repeated, tag = "3")]
-    pub(super) had: Vec<RowMessage>,
+    pub(super) had: Vec<RowIdRecord>,
     /// Unstored messages that queue behind the backlog, in order.
     #[prost(message, repeated, tag = "4")]
-    pub(super) unlogged: Vec<UnloggedMessage>,
+    pub(super) unlogged: Vec<UnloggedMessageRecord>,
 }
 
 /// An unstored message in a backlog, with the id of the stored message that follows it.
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct UnloggedMessage {
+pub(super) struct UnloggedMessageRecord {
     #[prost(message, optional, tag = "1")]
-    pub(super) before: Option<RowMessage>,
+    pub(super) before: Option<RowIdRecord>,
     #[prost(bytes = "vec", tag = "2")]
     pub(super) xml: Vec<u8>,
 }
 
 /// The id of an entry in the message log, split into its two halves.
 #[derive(Clone, Copy, PartialEq, Message)]
-pub(super) struct RowMessage {
+pub(super) struct RowIdRecord {
     #[prost(uint64, tag = "1")]
     pub(super) order: u64,
     #[prost(fixed64, tag = "2")]
@@ -114,7 +114,7 @@ pub(super) struct RowMessage {
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct FeatureStateMessage {
+pub(super) struct FeatureStateRecord {
     #[prost(string, tag = "1")]
     pub(super) name: String,
     #[prost(bool, tag = "2")]
@@ -123,9 +123,9 @@ pub(super) struct FeatureStateMessage {
     pub(super) record: Vec<u8>,
 }
 
-// === impl SessionMessage ===
+// === impl HomeSessionRecord ===
 
-impl Record for SessionMessage {
+impl VersionedRecord for HomeSessionRecord {
     const NAME: &'static str = "session state at the account's home";
     const VERSION: u32 = 1;
 
@@ -138,9 +138,9 @@ impl Record for SessionMessage {
     }
 }
 
-// === impl AccountMessage ===
+// === impl LegacyAccountRecord ===
 
-impl Record for AccountMessage {
+impl VersionedRecord for LegacyAccountRecord {
     const NAME: &'static str = "account state at its home";
     const VERSION: u32 = 1;
 
@@ -153,9 +153,9 @@ impl Record for AccountMessage {
     }
 }
 
-// === impl RowMessage ===
+// === impl RowIdRecord ===
 
-impl From<RowId> for RowMessage {
+impl From<RowId> for RowIdRecord {
     fn from(row: RowId) -> Self {
         Self {
             order: row.order(),
@@ -164,30 +164,30 @@ impl From<RowId> for RowMessage {
     }
 }
 
-impl From<RowMessage> for RowId {
-    fn from(row: RowMessage) -> Self {
+impl From<RowIdRecord> for RowId {
+    fn from(row: RowIdRecord) -> Self {
         Self::from_halves(row.order, row.salt)
     }
 }
 
-// === impl FeatureStateMessage ===
+// === impl FeatureStateRecord ===
 
-impl FeatureStateMessage {
+impl FeatureStateRecord {
     /// Serialises the feature state that is not in the store.
-    pub(super) fn all(kept: &FeatureState) -> Vec<Self> {
-        let written = kept.write_down().into_iter();
-        let message = |it: SerializedState| Self {
+    pub(super) fn all(kept: &FeatureStateMap) -> Vec<Self> {
+        let written = kept.serialize_session_data().into_iter();
+        let message = |it: SerializedSessionData| Self {
             name: it.name,
-            needed: it.needed,
+            needed: it.required,
             record: it.record,
         };
         written.map(message).collect()
     }
 
-    pub(super) fn read_all(kept: Vec<Self>) -> Vec<SerializedState> {
-        let written = |it: Self| SerializedState {
+    pub(super) fn read_all(kept: Vec<Self>) -> Vec<SerializedSessionData> {
+        let written = |it: Self| SerializedSessionData {
             name: it.name,
-            needed: it.needed,
+            required: it.needed,
             record: it.record,
         };
         kept.into_iter().map(written).collect()
@@ -215,25 +215,25 @@ mod tests {
         \x0b\x11\x01\0\0\0\0\0\0\0\x1a\x0b\x08\x0c\x11\x01\0\0\0\0\0\0\0\x80\x01\x01\x8a\x01\x08\n\x01n\x10\x01\
         \x1a\x01r";
 
-    fn row(order: u64) -> RowMessage {
-        RowMessage { order, salt: 1 }
+    fn row(order: u64) -> RowIdRecord {
+        RowIdRecord { order, salt: 1 }
     }
 
-    fn kept() -> FeatureStateMessage {
-        FeatureStateMessage {
+    fn kept() -> FeatureStateRecord {
+        FeatureStateRecord {
             name: "n".to_owned(),
             needed: true,
             record: b"r".to_vec(),
         }
     }
 
-    fn session() -> SessionMessage {
-        SessionMessage {
+    fn session() -> HomeSessionRecord {
+        HomeSessionRecord {
             jid: "a@b/c".to_owned(),
             id: 2,
             client: Some(vec![3; 16]),
             interested: true,
-            presence: Some(PresenceMessage {
+            presence: Some(PresenceRecord {
                 xml: b"<presence/>".to_vec(),
                 priority: -1,
             }),
@@ -242,13 +242,13 @@ mod tests {
             detached: true,
             inactive: true,
             topics: vec!["t".to_owned()],
-            questions: vec![QuestionMessage {
+            questions: vec![PendingQueryRecord {
                 id: "q".to_owned(),
                 tag: "g".to_owned(),
             }],
             kept: vec![kept()],
             unconfirmed: vec![row(5)],
-            backlog: Some(BacklogMessage {
+            backlog: Some(BacklogRecord {
                 own: vec![row(11)],
                 had: vec![row(12)],
                 unlogged: Vec::new(),
@@ -262,21 +262,24 @@ mod tests {
 
     #[test]
     fn account_records_of_earlier_versions_are_decoded() {
-        let account = AccountMessage {
+        let account = LegacyAccountRecord {
             sessions: vec![session()],
             kept: vec![kept()],
         };
-        assert_eq!(AccountMessage::from_record(GOLDEN_ACCOUNT), Ok(account));
+        assert_eq!(
+            LegacyAccountRecord::from_record(GOLDEN_ACCOUNT),
+            Ok(account)
+        );
     }
 
     #[test]
     fn golden_bytes_are_written_and_read() {
-        let session = SessionMessage {
+        let session = HomeSessionRecord {
             of_account: vec![kept()],
             ..session()
         };
         let written = session.to_record();
         assert_eq!(written, GOLDEN_SESSION, "{}", written.escape_ascii());
-        assert_eq!(SessionMessage::from_record(GOLDEN_SESSION), Ok(session));
+        assert_eq!(HomeSessionRecord::from_record(GOLDEN_SESSION), Ok(session));
     }
 }

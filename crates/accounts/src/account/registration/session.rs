@@ -3,39 +3,47 @@
 use std::borrow::Cow;
 
 use rookery_delivery::SessionKey;
-use rookery_extension::FeatureState;
+use rookery_extension::FeatureStateMap;
 use rookery_stanza::payload::client_state::ClientState;
 use rookery_stanza::{ClientId, Jid, RowId, Stanza};
 use rookery_storage::record::RecordError;
 
 use super::record::{
-    BacklogMessage, FeatureStateMessage, PresenceMessage, QuestionMessage, RowMessage,
-    SessionMessage, UnloggedMessage,
+    BacklogRecord, FeatureStateRecord, HomeSessionRecord, PendingQueryRecord, PresenceRecord,
+    RowIdRecord, UnloggedMessageRecord,
 };
-use crate::account::backlog::Backlog;
+use crate::account::backlog::SessionBacklog;
 use crate::account::durable;
-use crate::account::session::Session;
+use crate::account::session::AccountSession;
 use crate::account::unlogged::UnloggedQueue;
 
 /// Serialises the session state that its client will not send again. `of_account` is the account's feature state.
-pub(super) fn write(session: &Session, of_account: &FeatureState, pushes: u64) -> SessionMessage {
-    let dialogue = session.dialogue.as_deref();
-    let questions = dialogue.iter().flat_map(|it| &it.questions);
-    let question = |(id, tag): &(std::sync::Arc<str>, String)| QuestionMessage {
+pub(super) fn write(
+    session: &AccountSession,
+    of_account: &FeatureStateMap,
+    pushes: u64,
+) -> HomeSessionRecord {
+    let dialogue = session.features.as_deref();
+    let questions = dialogue.iter().flat_map(|it| &it.pending_queries);
+    let question = |(id, tag): &(std::sync::Arc<str>, String)| PendingQueryRecord {
         id: id.to_string(),
         tag: tag.clone(),
     };
-    SessionMessage {
+    HomeSessionRecord {
         jid: String::new(),
         id: 0,
         client: session.client.map(|client| client.bytes().to_vec()),
         interested: session.interested,
-        presence: session.presence.as_ref().map(|presence| PresenceMessage {
+        presence: session.presence.as_ref().map(|presence| PresenceRecord {
             xml: durable::write(&presence.stanza),
             priority: presence.priority.into(),
         }),
-        highest: session.highest.into(),
-        shared: session.shared.iter().map(Jid::to_string).collect(),
+        highest: session.highest_priority.into(),
+        shared: session
+            .directed_recipients
+            .iter()
+            .map(Jid::to_string)
+            .collect(),
         detached: session.detached,
         inactive: session.client_state == ClientState::Inactive,
         topics: dialogue
@@ -44,12 +52,12 @@ pub(super) fn write(session: &Session, of_account: &FeatureState, pushes: u64) -
             .map(|topic| topic.clone().into_owned())
             .collect(),
         questions: questions.map(question).collect(),
-        kept: dialogue.map_or_else(Vec::new, |it| FeatureStateMessage::all(&it.kept)),
+        kept: dialogue.map_or_else(Vec::new, |it| FeatureStateRecord::all(&it.feature_state)),
         unconfirmed: Vec::new(),
         backlog: session.backlog.as_deref().map(write_backlog),
-        of_account: FeatureStateMessage::all(of_account),
+        of_account: FeatureStateRecord::all(of_account),
         pushes,
-        after: session.after.map(RowMessage::from),
+        after: session.after.map(RowIdRecord::from),
         last_unavailable: None,
     }
 }
@@ -57,14 +65,14 @@ pub(super) fn write(session: &Session, of_account: &FeatureState, pushes: u64) -
 /// Restores a session, and returns it with its still serialised feature state.
 pub(super) fn read(
     key: SessionKey,
-    message: SessionMessage,
-) -> Result<(Session, Vec<FeatureStateMessage>), RecordError> {
-    let mut session = Session::new(key);
+    message: HomeSessionRecord,
+) -> Result<(AccountSession, Vec<FeatureStateRecord>), RecordError> {
+    let mut session = AccountSession::new(key);
     session.client = client(message.client)?;
     session.interested = message.interested;
-    session.highest = priority(message.highest)?;
+    session.highest_priority = priority(message.highest)?;
     let shared = message.shared.iter().map(|jid| address(jid));
-    session.shared = shared.collect::<Result<_, _>>()?;
+    session.directed_recipients = shared.collect::<Result<_, _>>()?;
     session.detached = message.detached;
     session.after = message.after.map(RowId::from);
     if message.inactive {
@@ -72,10 +80,12 @@ pub(super) fn read(
         session.attention.reports_state = true;
     }
     for topic in message.topics {
-        session.dialogue().follow(Cow::Owned(topic));
+        session.features().follow(Cow::Owned(topic));
     }
     for question in message.questions {
-        session.dialogue().asked(question.id.into(), question.tag);
+        session
+            .features()
+            .record_query(question.id.into(), question.tag);
     }
     let backlog = message.backlog.map(read_backlog).transpose()?;
     session.backlog = backlog.map(Box::new);
@@ -83,43 +93,46 @@ pub(super) fn read(
 }
 
 /// Decodes a session's last broadcast presence and its priority.
-pub(super) fn presence(message: &PresenceMessage) -> Result<(Stanza, i8), RecordError> {
+pub(super) fn presence(message: &PresenceRecord) -> Result<(Stanza, i8), RecordError> {
     Ok((stanza(message.xml.clone())?, priority(message.priority)?))
 }
 
-fn write_backlog(backlog: &Backlog) -> BacklogMessage {
+fn write_backlog(backlog: &SessionBacklog) -> BacklogRecord {
     let own = |wanted: bool| {
-        let own = backlog.own.iter().filter(move |(_, had)| **had == wanted);
-        own.map(|(row, _)| RowMessage::from(*row)).collect()
+        let own = backlog
+            .routed_rows
+            .iter()
+            .filter(move |(_, had)| **had == wanted);
+        own.map(|(row, _)| RowIdRecord::from(*row)).collect()
     };
-    BacklogMessage {
+    BacklogRecord {
         own: own(false),
         had: own(true),
         unlogged: backlog.unlogged.iter().map(write_unlogged).collect(),
     }
 }
 
-fn write_unlogged((before, message): &(Option<RowId>, Stanza)) -> UnloggedMessage {
-    UnloggedMessage {
-        before: before.map(RowMessage::from),
+fn write_unlogged((before, message): &(Option<RowId>, Stanza)) -> UnloggedMessageRecord {
+    UnloggedMessageRecord {
+        before: before.map(RowIdRecord::from),
         xml: durable::write(message),
     }
 }
 
 /// Restores a session's backlog, which then rereads the message log from the start.
-fn read_backlog(message: BacklogMessage) -> Result<Backlog, RecordError> {
+fn read_backlog(message: BacklogRecord) -> Result<SessionBacklog, RecordError> {
     let own = message.own.into_iter().map(|row| (row.into(), false));
     let had = message.had.into_iter().map(|row| (row.into(), true));
     let unlogged = message.unlogged.into_iter().map(read_unlogged);
     let unlogged: Vec<_> = unlogged.collect::<Result<_, _>>()?;
-    Ok(Backlog {
-        own: own.chain(had).collect(),
+    Ok(SessionBacklog {
+        routed_rows: own.chain(had).collect(),
         unlogged: UnloggedQueue::of(unlogged.into_iter()),
-        ..Backlog::default()
+        ..SessionBacklog::default()
     })
 }
 
-fn read_unlogged(message: UnloggedMessage) -> Result<(Option<RowId>, Stanza), RecordError> {
+fn read_unlogged(message: UnloggedMessageRecord) -> Result<(Option<RowId>, Stanza), RecordError> {
     Ok((message.before.map(RowId::from), stanza(message.xml)?))
 }
 
@@ -141,13 +154,13 @@ fn client(client: Option<Vec<u8>>) -> Result<Option<ClientId>, RecordError> {
     Ok(bytes.map(ClientId::new))
 }
 
-// === impl Session ===
+// === impl AccountSession ===
 
-impl Session {
+impl AccountSession {
     /// Restores the session's feature state.
-    pub(super) fn keep_again(&mut self, kept: FeatureState) {
+    pub(super) fn restore_feature_state(&mut self, kept: FeatureStateMap) {
         if !kept.is_empty() {
-            self.dialogue().kept = kept;
+            self.features().feature_state = kept;
         }
     }
 }

@@ -11,8 +11,8 @@ const TERMINATOR: char = '\0';
 
 /// The roster's contacts and pending subscription requests, sorted by JID.
 #[derive(Debug, Default)]
-pub(super) struct Contacts {
-    entries: Vec<Entry>,
+pub(super) struct CompactContacts {
+    entries: Vec<ContactEntry>,
     /// For each contact: the JID, name and groups, each terminated, then one more terminator. A missing name is empty
     /// (RFC 6121 §2.4.1), and groups are never empty (§2.3.3).
     texts: String,
@@ -22,7 +22,7 @@ pub(super) struct Contacts {
 
 /// The fixed-size fields of a contact.
 #[derive(Debug)]
-struct Entry {
+struct ContactEntry {
     /// The offset of the contact's strings in `texts`.
     start: u32,
     subscription: Subscription,
@@ -34,23 +34,23 @@ struct Entry {
 
 /// One contact; its properties are those of a [`RosterItem`].
 #[derive(Clone, Copy)]
-pub(super) struct Contact<'a> {
-    entry: &'a Entry,
+pub(super) struct ContactView<'a> {
+    entry: &'a ContactEntry,
     /// The shared string buffer, from the start of this contact's strings to its end.
     texts: &'a str,
     requests: &'a BTreeMap<BareJid, Vec<u8>>,
 }
 
-// === impl Contacts ===
+// === impl CompactContacts ===
 
-impl Contacts {
+impl CompactContacts {
     /// Looks up the contact with this bare JID.
-    pub(super) fn get(&self, jid: &str) -> Option<Contact<'_>> {
+    pub(super) fn get(&self, jid: &str) -> Option<ContactView<'_>> {
         let at = self.find(jid).ok()?;
         self.entries.get(at).map(|entry| self.view(entry))
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = Contact<'_>> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = ContactView<'_>> {
         self.entries.iter().map(|entry| self.view(entry))
     }
 
@@ -88,7 +88,7 @@ impl Contacts {
         for entry in self.entries.iter_mut().skip(at) {
             entry.start += offset(texts.len());
         }
-        let entry = Entry {
+        let entry = ContactEntry {
             start: offset(start),
             subscription: item.subscription,
             pending_out: item.pending_out,
@@ -116,11 +116,11 @@ impl Contacts {
     /// The offset of the strings of the contact at this index, or the end.
     fn start(&self, at: usize) -> usize {
         let entry = self.entries.get(at);
-        entry.map_or(self.texts.len(), Entry::start)
+        entry.map_or(self.texts.len(), ContactEntry::start)
     }
 
-    fn view<'a>(&'a self, entry: &'a Entry) -> Contact<'a> {
-        Contact {
+    fn view<'a>(&'a self, entry: &'a ContactEntry) -> ContactView<'a> {
+        ContactView {
             entry,
             texts: self.texts.get(entry.start()..).unwrap_or_default(),
             requests: &self.requests,
@@ -128,7 +128,7 @@ impl Contacts {
     }
 }
 
-impl From<Vec<RosterItem>> for Contacts {
+impl From<Vec<RosterItem>> for CompactContacts {
     fn from(items: Vec<RosterItem>) -> Self {
         let mut contacts = Self::default();
         for item in items {
@@ -158,17 +158,17 @@ fn offset(bytes: usize) -> u32 {
     u32::try_from(bytes).unwrap_or(u32::MAX)
 }
 
-// === impl Entry ===
+// === impl ContactEntry ===
 
-impl Entry {
+impl ContactEntry {
     fn start(&self) -> usize {
         usize::try_from(self.start).unwrap_or(usize::MAX)
     }
 }
 
-// === impl Contact ===
+// === impl ContactView ===
 
-impl<'a> Contact<'a> {
+impl<'a> ContactView<'a> {
     pub(super) fn jid(self) -> &'a str {
         self.texts().next().unwrap_or_default()
     }
@@ -276,8 +276,8 @@ mod tests {
         )
     }
 
-    fn all(contacts: &Contacts) -> Vec<RosterItem> {
-        contacts.iter().map(Contact::to_item).collect()
+    fn all(contacts: &CompactContacts) -> Vec<RosterItem> {
+        contacts.iter().map(ContactView::to_item).collect()
     }
 
     proptest! {
@@ -285,7 +285,7 @@ mod tests {
         fn contacts_match_a_sorted_map_after_random_puts_and_removals(
             changes in proptest::collection::vec((item(), any::<bool>()), 0..40)
         ) {
-            let mut contacts = Contacts::default();
+            let mut contacts = CompactContacts::default();
             let mut model = BTreeMap::new();
             for (item, put) in changes {
                 let jid = item.jid.clone();
@@ -296,14 +296,14 @@ mod tests {
                     contacts.remove(&jid);
                     model.remove(&jid);
                 }
-                let found = contacts.get(jid.as_str()).map(Contact::to_item);
+                let found = contacts.get(jid.as_str()).map(ContactView::to_item);
                 prop_assert_eq!(found.as_ref(), model.get(&jid));
             }
             let items: Vec<RosterItem> = model.into_values().collect();
             prop_assert_eq!(&all(&contacts), &items);
             let requests = items.iter().filter_map(|item| item.pending_in.as_ref());
             prop_assert!(contacts.requests().eq(requests));
-            prop_assert_eq!(all(&Contacts::from(items.clone())), items);
+            prop_assert_eq!(all(&CompactContacts::from(items.clone())), items);
         }
     }
 
@@ -313,8 +313,9 @@ mod tests {
             jid: format!("user{number:04}@example.com").parse().unwrap(),
             ..crate::account::roster::blank("nobody@example.com".parse().unwrap())
         };
-        let contacts = Contacts::from((0..20).map(item).collect::<Vec<_>>());
-        let bytes = contacts.texts.capacity() + contacts.entries.capacity() * size_of::<Entry>();
+        let contacts = CompactContacts::from((0..20).map(item).collect::<Vec<_>>());
+        let bytes =
+            contacts.texts.capacity() + contacts.entries.capacity() * size_of::<ContactEntry>();
         assert!(bytes < 1024, "{bytes} bytes");
     }
 }

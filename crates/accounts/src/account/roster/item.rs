@@ -4,20 +4,20 @@ use rookery_stanza::{BareJid, Condition, Jid, StanzaError, ns};
 use rookery_storage::{RosterItem, Subscription};
 use rookery_xml::Element;
 
-use crate::config::Config;
+use crate::config::RouterConfig;
 
 /// A parsed roster set (§2.1.5).
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum RosterSet {
     /// Add or update a contact.
-    Put(Contact),
+    Put(RequestedContact),
     /// Remove a contact.
     Remove(BareJid),
 }
 
 /// A contact, as given in a roster set.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Contact {
+pub(super) struct RequestedContact {
     /// The contact's bare JID.
     pub(super) jid: BareJid,
     /// The contact's name; an empty name counts as none (RFC 6121 §2.4.1).
@@ -27,7 +27,7 @@ pub(super) struct Contact {
 }
 
 /// Parses a roster set, or returns the error for the rule of §2.3.3 that it breaks.
-pub(super) fn parse_set(query: &Element, config: &Config) -> Result<RosterSet, StanzaError> {
+pub(super) fn parse_set(query: &Element, config: &RouterConfig) -> Result<RosterSet, StanzaError> {
     let mut items = query
         .children()
         .filter(|child| child.is("item", ns::ROSTER));
@@ -52,10 +52,10 @@ pub(super) fn parse_set(query: &Element, config: &Config) -> Result<RosterSet, S
         return Err(StanzaError::new(Condition::NotAcceptable).with_text("the name is too long"));
     }
     let groups = parse_groups(item, config)?;
-    Ok(RosterSet::Put(Contact { jid, name, groups }))
+    Ok(RosterSet::Put(RequestedContact { jid, name, groups }))
 }
 
-fn parse_groups(item: &Element, config: &Config) -> Result<Vec<String>, StanzaError> {
+fn parse_groups(item: &Element, config: &RouterConfig) -> Result<Vec<String>, StanzaError> {
     let not_acceptable =
         |text: &'static str| StanzaError::new(Condition::NotAcceptable).with_text(text);
     let mut groups: Vec<String> = Vec::new();

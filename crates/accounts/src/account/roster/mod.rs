@@ -9,10 +9,10 @@ mod request;
 mod version;
 
 use rookery_stanza::{BareJid, Jid, Stanza};
-use rookery_storage::{RosterItem, RosterUpdate, RosterWrite, Subscription, Tombstone};
+use rookery_storage::{RosterItem, RosterTombstone, RosterUpdate, RosterWrite, Subscription};
 
-use super::{Account, Context, durable};
-use contacts::{Contact, Contacts};
+use super::{Account, AccountContext, durable};
+use contacts::{CompactContacts, ContactView};
 pub(super) use item::removal;
 
 /// How many removed contacts are remembered for clients that have an older roster version (RFC 6121 §2.6).
@@ -20,34 +20,35 @@ const MAX_TOMBSTONES: usize = 100;
 
 /// The roster of one account.
 #[derive(Debug, Default)]
-pub(super) struct Roster {
+pub(super) struct AccountRoster {
     version: u64,
     floor: u64,
-    contacts: Contacts,
+    contacts: CompactContacts,
     /// Recently removed contacts, in the order of the roster versions that removed them.
-    tombstones: Vec<Tombstone>,
+    tombstones: Vec<RosterTombstone>,
 }
 
 /// A change since a given roster version (§2.6.3).
 enum RosterChange<'a> {
-    Put(Contact<'a>),
-    Removed(&'a Tombstone),
+    Put(ContactView<'a>),
+    Removed(&'a RosterTombstone),
 }
 
-// === impl Roster ===
+// === impl AccountRoster ===
 
-impl rookery_extension::Roster for Roster {
-    fn lists(&self, jid: &Jid) -> bool {
-        self.contact(jid).is_some_and(Contact::is_listed)
+impl rookery_extension::RosterView for AccountRoster {
+    fn has_contact(&self, jid: &Jid) -> bool {
+        self.contact(jid).is_some_and(ContactView::is_listed)
     }
 
     fn subscription(&self, jid: &Jid) -> Subscription {
         self.contact(jid)
-            .map_or(Subscription::None, Contact::subscription)
+            .map_or(Subscription::None, ContactView::subscription)
     }
 
     fn is_in_group(&self, jid: Option<&Jid>, group: &str) -> bool {
-        let is_in = |contact: Contact<'_>| contact.groups().any(|of_contact| of_contact == group);
+        let is_in =
+            |contact: ContactView<'_>| contact.groups().any(|of_contact| of_contact == group);
         match jid {
             Some(jid) => self.contact(jid).is_some_and(is_in),
             None => self.all_listed().any(is_in),
@@ -63,9 +64,11 @@ impl rookery_extension::Roster for Roster {
     }
 }
 
-impl Roster {
+impl AccountRoster {
     pub(super) fn get(&self, contact: &BareJid) -> Option<RosterItem> {
-        self.contacts.get(contact.as_str()).map(Contact::to_item)
+        self.contacts
+            .get(contact.as_str())
+            .map(ContactView::to_item)
     }
 
     /// Looks up a contact that is visible to clients, which excludes one that only has a pending request.
@@ -74,7 +77,7 @@ impl Roster {
     }
 
     /// Iterates over the contacts that are visible to clients.
-    fn all_listed(&self) -> impl Iterator<Item = Contact<'_>> {
+    fn all_listed(&self) -> impl Iterator<Item = ContactView<'_>> {
         self.contacts.iter().filter(|contact| contact.is_listed())
     }
 
@@ -89,7 +92,7 @@ impl Roster {
     }
 
     /// The contact with this address, full or bare.
-    fn contact(&self, jid: &Jid) -> Option<Contact<'_>> {
+    fn contact(&self, jid: &Jid) -> Option<ContactView<'_>> {
         self.contacts.get(jid.bare_str())
     }
 
@@ -100,14 +103,14 @@ impl Roster {
     }
 
     /// Whether `jid` has asked for the account's presence and waits for an answer.
-    pub(super) fn waits_for_answer(&self, jid: &Jid) -> bool {
+    pub(super) fn is_pending_in(&self, jid: &Jid) -> bool {
         self.contact(jid)
             .is_some_and(|contact| contact.request().is_some())
     }
 
     /// Whether the account has asked for the presence of `jid` and waits for an answer.
-    pub(super) fn waits_for(&self, jid: &Jid) -> bool {
-        self.contact(jid).is_some_and(Contact::is_pending_out)
+    pub(super) fn is_pending_out(&self, jid: &Jid) -> bool {
+        self.contact(jid).is_some_and(ContactView::is_pending_out)
     }
 
     /// Bytes of the names and groups of all contacts but `except`.
@@ -116,30 +119,33 @@ impl Roster {
             .contacts
             .iter()
             .filter(|contact| contact.jid() != except.as_str());
-        others.flat_map(Contact::labels).map(str::len).sum()
+        others.flat_map(ContactView::labels).map(str::len).sum()
     }
 
     /// The contacts that receive the account's presence.
     pub(super) fn subscribers(&self) -> impl Iterator<Item = Jid> {
-        self.those(|contact| has_from(contact.subscription()))
+        self.matching_contacts(|contact| has_from(contact.subscription()))
     }
 
     /// The contacts whose presence the account receives.
     pub(super) fn subscriptions(&self) -> impl Iterator<Item = Jid> {
-        self.those(|contact| has_to(contact.subscription()))
+        self.matching_contacts(|contact| has_to(contact.subscription()))
     }
 
     /// The contacts that have not answered the account's subscription request.
     pub(super) fn unanswered(&self) -> impl Iterator<Item = Jid> {
-        self.those(Contact::is_pending_out)
+        self.matching_contacts(ContactView::is_pending_out)
     }
 
     /// Senders of pending subscription requests that are not in the user's roster.
     pub(super) fn unlisted_requesters(&self) -> impl Iterator<Item = Jid> {
-        self.those(|contact| !contact.is_listed() && contact.request().is_some())
+        self.matching_contacts(|contact| !contact.is_listed() && contact.request().is_some())
     }
 
-    fn those<'a>(&'a self, wanted: impl Fn(Contact<'a>) -> bool) -> impl Iterator<Item = Jid> {
+    fn matching_contacts<'a>(
+        &'a self,
+        wanted: impl Fn(ContactView<'a>) -> bool,
+    ) -> impl Iterator<Item = Jid> {
         let wanted = self.contacts.iter().filter(move |contact| wanted(*contact));
         wanted.map(|contact| contact.to_bare_jid().into())
     }
@@ -180,12 +186,16 @@ impl Roster {
 
     /// Prepares an update that removes an item that was never visible to clients, and so needs no new version.
     pub(super) fn forget(&self, account: &BareJid, contact: &BareJid) -> RosterUpdate {
-        self.update(account, self.version, RosterWrite::Forget(contact.clone()))
+        self.update(
+            account,
+            self.version,
+            RosterWrite::RemoveUnlisted(contact.clone()),
+        )
     }
 
     /// Prepares an update that removes a contact and gives the roster the new `version`.
     fn remove(&self, account: &BareJid, contact: &BareJid, version: u64) -> RosterUpdate {
-        let tombstone = Tombstone {
+        let tombstone = RosterTombstone {
             jid: contact.clone(),
             removed: version,
         };
@@ -220,7 +230,7 @@ impl Roster {
                         .retain(|tombstone| tombstone.jid != item.jid);
                     self.contacts.put(item);
                 }
-                RosterWrite::Forget(jid) => {
+                RosterWrite::RemoveUnlisted(jid) => {
                     self.contacts.remove(&jid);
                 }
                 RosterWrite::Remove(tombstone) => {
@@ -237,12 +247,12 @@ impl Roster {
 
     /// The changes since a client's version, in order. `None` if they are unknown, or not shorter than the whole
     /// roster (§2.6.3).
-    fn since(&self, version: &str) -> Option<Vec<RosterChange<'_>>> {
+    fn changes_since(&self, version: &str) -> Option<Vec<RosterChange<'_>>> {
         let version: u64 = version.parse().ok()?;
         if version == self.version() {
             return Some(Vec::new());
         }
-        if version < self.floor || !self.had(version) {
+        if version < self.floor || !self.had_version(version) {
             return None;
         }
         let put = self
@@ -262,7 +272,7 @@ impl Roster {
     }
 
     /// Whether this roster is known to have had `version`, because an item or tombstone still carries it.
-    fn had(&self, version: u64) -> bool {
+    fn had_version(&self, version: u64) -> bool {
         let mut contacts = self.all_listed();
         let mut removed = self.tombstones.iter();
         version::is_unique(version)
@@ -273,12 +283,12 @@ impl Roster {
 
 impl Account {
     /// The version that the roster gets with its next change.
-    pub(super) fn next_version(&self, cx: &Context<'_>) -> u64 {
+    pub(super) fn next_version(&self, cx: &AccountContext<'_>) -> u64 {
         version::next(self.roster.version, cx.now, self.ingress.home())
     }
 }
 
-impl From<rookery_storage::Roster> for Roster {
+impl From<rookery_storage::Roster> for AccountRoster {
     fn from(stored: rookery_storage::Roster) -> Self {
         Self {
             version: stored.version,
@@ -290,13 +300,13 @@ impl From<rookery_storage::Roster> for Roster {
 }
 
 #[cfg(test)]
-impl Roster {
+impl AccountRoster {
     /// The roster as the store would return it.
     pub(super) fn to_stored(&self) -> rookery_storage::Roster {
         rookery_storage::Roster {
             version: self.version,
             floor: self.floor,
-            items: self.contacts.iter().map(Contact::to_item).collect(),
+            items: self.contacts.iter().map(ContactView::to_item).collect(),
             tombstones: self.tombstones.clone(),
         }
     }

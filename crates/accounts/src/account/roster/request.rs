@@ -1,47 +1,47 @@
 //! Roster get, set and push (RFC 6121 §2.1.3 to §2.6).
 
-use rookery_delivery::Limit;
-use rookery_stanza::{BareJid, Condition, IqType, Jid, Kind, PresenceType, Stanza, ns};
+use rookery_delivery::ExceededLimit;
+use rookery_stanza::{BareJid, Condition, IqType, Jid, PresenceType, Stanza, StanzaType, ns};
 use rookery_storage::{RosterItem, RosterUpdate, Subscription};
 use rookery_xml::Element;
 
-use super::item::{self, Contact, RosterSet};
+use super::item::{self, RequestedContact, RosterSet};
 use super::{RosterChange, blank, has_from, has_to};
-use crate::account::effect::{Change, Effects, Step, Write};
-use crate::account::{Account, Context};
-use crate::decide::{Destination, decide};
-use crate::labels::Outcome;
+use crate::account::effect::{AccountEffects, AccountStep, AccountStoreOperation, AccountWrite};
+use crate::account::{Account, AccountContext};
+use crate::decide::{StanzaDestination, destination_of};
+use crate::labels::RoutingOutcome;
 
 impl Account {
     /// Handles a roster get or set. Only the account itself or a privileged component may send one (RFC 6121 §2.1.5).
     pub(in crate::account) fn roster_request(
         &mut self,
         request: Stanza,
-        cx: &Context<'_>,
-        step: &mut Step,
+        cx: &AccountContext<'_>,
+        step: &mut AccountStep,
     ) {
         let may = |from: &Jid| self.is_own(from) || self.is_privileged(from, request.kind, cx);
         if !request.from.as_ref().is_some_and(may) {
-            return step.now().bounce(request, Condition::Forbidden);
+            return step.next_effects().bounce(request, Condition::Forbidden);
         }
         let Ok(Some(query)) = request.child("query", ns::ROSTER) else {
-            return step.now().bounce(request, Condition::BadRequest);
+            return step.next_effects().bounce(request, Condition::BadRequest);
         };
-        if request.kind == Kind::Iq(IqType::Get) {
-            return self.roster_get(request, &query, step.now());
+        if request.kind == StanzaType::Iq(IqType::Get) {
+            return self.roster_get(request, &query, step.next_effects());
         }
-        match item::parse_set(&query, &cx.rules.config.get()) {
+        match item::parse_set(&query, &cx.env.config.get()) {
             Ok(RosterSet::Put(contact)) => {
                 let state = self.granted(&request, &query, &contact.jid);
                 self.roster_put(request, (contact, state), cx, step);
             }
             Ok(RosterSet::Remove(jid)) => self.roster_remove(request, &jid, cx, step),
-            Err(error) => step.now().bounce(request, error),
+            Err(error) => step.next_effects().bounce(request, error),
         }
     }
 
     /// Answers a roster get (§2.1.4, §2.2, §2.6.3).
-    fn roster_get(&mut self, request: Stanza, query: &Element, out: &mut Effects) {
+    fn roster_get(&mut self, request: Stanza, query: &Element, out: &mut AccountEffects) {
         // RFC 6121 §2.1.3 forbids items in a roster get. Other children, such as <annotate/> (XEP-0405), are ignored.
         if query.child("item", ns::ROSTER).is_some() {
             return out.bounce(request, Condition::BadRequest);
@@ -55,7 +55,7 @@ impl Account {
         }
         let changes = query
             .attribute("ver")
-            .and_then(|version| self.roster.since(version));
+            .and_then(|version| self.roster.changes_since(version));
         let Some(changes) = changes else {
             let items = self.roster.all_listed();
             let items = items.map(|contact| item::to_element(&contact.to_item()));
@@ -78,7 +78,7 @@ impl Account {
             if let Some(from) = &request.from
                 && let Some(session) = self.sessions.at_mut(from)
             {
-                session.give(push.with_to(from.clone()), out);
+                session.deliver(push.with_to(from.clone()), out);
             }
         }
     }
@@ -87,19 +87,21 @@ impl Account {
     fn roster_put(
         &mut self,
         request: Stanza,
-        (contact, state): (Contact, Option<Subscription>),
-        cx: &Context<'_>,
-        step: &mut Step,
+        (contact, state): (RequestedContact, Option<Subscription>),
+        cx: &AccountContext<'_>,
+        step: &mut AccountStep,
     ) {
-        let Contact { jid, name, groups } = contact;
+        let RequestedContact { jid, name, groups } = contact;
         if jid == self.jid {
-            return step.now().bounce(request, Condition::NotAllowed); // §2.3.3, the last note
+            return step.next_effects().bounce(request, Condition::NotAllowed); // §2.3.3, the last note
         }
         let known = self.roster.get(&jid);
         if !known.as_ref().is_some_and(|item| item.listed)
-            && self.roster.listed_count() >= cx.rules.config.get().roster_items
+            && self.roster.listed_count() >= cx.env.config.get().roster_items
         {
-            return step.now().over_limit(Limit::RosterItems, request);
+            return step
+                .next_effects()
+                .over_limit(ExceededLimit::RosterItems, request);
         }
         let before = known.unwrap_or_else(|| blank(jid));
         let item = RosterItem {
@@ -113,43 +115,52 @@ impl Account {
             .roster
             .text_bytes(&item.jid)
             .saturating_add(item::text_bytes(&item));
-        if bytes > cx.rules.config.get().roster_bytes {
-            return step.now().over_limit(Limit::RosterBytes, request);
+        if bytes > cx.env.config.get().roster_bytes {
+            return step
+                .next_effects()
+                .over_limit(ExceededLimit::RosterBytes, request);
         }
         let update = self
             .roster
             .put(&self.jid, item.clone(), Some(self.next_version(cx)));
-        let mut then = Effects::default();
+        let mut then = AccountEffects::default();
         self.push(item::to_element(&item), &update, &mut then);
         self.respond(&request, None, &mut then);
-        let mut write =
-            Write::new(Change::Roster(update)).or_bounce(request, Condition::NotAllowed);
-        write.then = then;
+        let mut write = AccountWrite::new(AccountStoreOperation::Roster(update))
+            .or_bounce(request, Condition::NotAllowed);
+        write.on_success = then;
         step.write(write);
     }
 
     /// Removes a contact, with all subscriptions and requests in both directions (§2.5).
-    fn roster_remove(&mut self, request: Stanza, jid: &BareJid, cx: &Context<'_>, step: &mut Step) {
+    fn roster_remove(
+        &mut self,
+        request: Stanza,
+        jid: &BareJid,
+        cx: &AccountContext<'_>,
+        step: &mut AccountStep,
+    ) {
         let Some(item) = self.roster.listed(jid) else {
-            return step.now().bounce(request, Condition::ItemNotFound); // §2.5.3
+            return step.next_effects().bounce(request, Condition::ItemNotFound); // §2.5.3
         };
         let update = self.roster.remove(&self.jid, jid, self.next_version(cx));
-        let mut then = Effects::default();
+        let mut then = AccountEffects::default();
         self.push(item::removal(jid), &update, &mut then);
         self.respond(&request, None, &mut then);
-        if let Destination::Account | Destination::Component = decide(jid.as_jid(), &cx.rules.hosts)
+        if let StanzaDestination::Account | StanzaDestination::Component =
+            destination_of(jid.as_jid(), &cx.env.hosts)
         {
             self.end_subscriptions(&item, &mut then);
         }
-        let mut write =
-            Write::new(Change::Roster(update)).or_bounce(request, Condition::NotAllowed);
-        write.then = then;
+        let mut write = AccountWrite::new(AccountStoreOperation::Roster(update))
+            .or_bounce(request, Condition::NotAllowed);
+        write.on_success = then;
         step.write(write);
-        self.note_approval(Some(&item), &blank(item.jid.clone()), step);
+        self.record_pre_approval(Some(&item), &blank(item.jid.clone()), step);
     }
 
     /// Ends the subscriptions with a removed contact (§2.5.2).
-    fn end_subscriptions(&self, item: &RosterItem, out: &mut Effects) {
+    fn end_subscriptions(&self, item: &RosterItem, out: &mut AccountEffects) {
         let tell = |kind: PresenceType| {
             Stanza::presence(kind)
                 .with_from(self.jid.to_jid())
@@ -171,12 +182,12 @@ impl Account {
         &mut self,
         item: &RosterItem,
         update: &RosterUpdate,
-        out: &mut Effects,
+        out: &mut AccountEffects,
     ) {
         self.push(item::to_element(item), update, out);
     }
 
-    fn push(&mut self, item: Element, update: &RosterUpdate, out: &mut Effects) {
+    fn push(&mut self, item: Element, update: &RosterUpdate, out: &mut AccountEffects) {
         if !self.sessions.iter_mut().any(|session| session.interested) {
             return;
         }
@@ -187,7 +198,7 @@ impl Account {
             .iter_mut()
             .filter(|session| session.interested)
         {
-            session.give(push.clone().with_to(session.key.jid.clone()), out);
+            session.deliver(push.clone().with_to(session.key.jid.clone()), out);
         }
     }
 
@@ -202,12 +213,12 @@ impl Account {
         &mut self,
         request: &Stanza,
         payload: Option<Element>,
-        out: &mut Effects,
+        out: &mut AccountEffects,
     ) {
-        out.settled(request.kind, Outcome::Local);
+        out.settled(request.kind, RoutingOutcome::Local);
         let answer = request.result_reply(payload);
         match answer.to.as_ref().and_then(|to| self.sessions.at_mut(to)) {
-            Some(session) => session.give(answer, out),
+            Some(session) => session.deliver(answer, out),
             None => out.route(answer),
         }
     }

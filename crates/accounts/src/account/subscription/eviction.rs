@@ -7,23 +7,27 @@ use std::collections::BTreeMap;
 
 use rookery_stanza::{BareJid, Jid, PresenceType, Stanza};
 
-use crate::account::{Account, Context};
+use crate::account::{Account, AccountContext};
 
 impl Account {
     /// Whether a stored subscription request may still be shown: neither the operator nor the user blocks its sender.
     pub(in crate::account) fn is_request_allowed(
         &self,
         request: &Stanza,
-        cx: &Context<'_>,
+        cx: &AccountContext<'_>,
     ) -> bool {
-        let is_blocked = |from: &Jid| cx.rules.services.is_blocked(from);
+        let is_blocked = |from: &Jid| cx.env.services.is_blocked(from);
         !request.from.as_ref().is_some_and(is_blocked) && self.still_passes_filters(request, cx)
     }
 
     /// Picks the pending requests to drop to make room for one from `newcomer`. Empty if the new one must be refused.
     ///
     /// All requests of blocked senders go first. Requests of roster contacts are never dropped.
-    pub(super) fn requests_to_evict(&self, newcomer: &BareJid, cx: &Context<'_>) -> Vec<BareJid> {
+    pub(super) fn requests_to_evict(
+        &self,
+        newcomer: &BareJid,
+        cx: &AccountContext<'_>,
+    ) -> Vec<BareJid> {
         let requesters: Vec<Jid> = self.roster.unlisted_requesters().collect();
         let request = Stanza::presence(PresenceType::Subscribe).with_to(self.jid.to_jid());
         let blocked: Vec<BareJid> = requesters

@@ -12,20 +12,20 @@ mod tests;
 use rookery_stanza::PresenceType;
 use rookery_storage::RosterItem;
 
-pub use removed::notice;
+pub use removed::removal_notice;
 pub(super) use removed::{removed_contact, removed_contacts};
-use state::State;
+use state::RosterSubscriptionState;
 
 /// The four types of presence that manage subscriptions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Action {
+enum SubscriptionAction {
     Subscribe,
     Subscribed,
     Unsubscribe,
     Unsubscribed,
 }
 
-impl Action {
+impl SubscriptionAction {
     fn of(kind: PresenceType) -> Option<Self> {
         match kind {
             PresenceType::Subscribe => Some(Self::Subscribe),
@@ -38,7 +38,7 @@ impl Action {
 }
 
 /// Applies a new state to an item, and drops a request that is no longer pending.
-fn moved(item: RosterItem, state: State) -> RosterItem {
+fn with_state(item: RosterItem, state: RosterSubscriptionState) -> RosterItem {
     RosterItem {
         subscription: state.subscription(),
         pending_out: state.is_pending_out(),

@@ -1,16 +1,18 @@
 //! Handles subscription stanzas from contacts (RFC 6121 §3.1.3, §3.1.6, §3.2.3, §3.3.3, §3.4.2).
 
-use rookery_delivery::Limit;
+use rookery_delivery::ExceededLimit;
 use rookery_stanza::{BareJid, Condition, PresenceType, Stanza};
 use rookery_storage::{RosterItem, RosterWrite};
 
-use super::state::State;
-use super::{Action, is_visible, moved, table};
+use super::state::RosterSubscriptionState;
+use super::{SubscriptionAction, is_visible, table, with_state};
 use crate::account::durable;
-use crate::account::effect::{Change, Effect, Effects, Step, Write};
+use crate::account::effect::{
+    AccountEffect, AccountEffects, AccountStep, AccountStoreOperation, AccountWrite,
+};
 use crate::account::roster::blank;
-use crate::account::{Account, Context};
-use crate::labels::Outcome;
+use crate::account::{Account, AccountContext};
+use crate::labels::RoutingOutcome;
 
 /// Maximum size of a stored subscription request. For a larger one only the addresses are stored (RFC 6121 §3.1.3).
 const MAX_REQUEST_BYTES: usize = 8 * 1024;
@@ -21,30 +23,34 @@ impl Account {
         &mut self,
         stanza: Stanza,
         kind: PresenceType,
-        cx: &Context<'_>,
-        step: &mut Step,
+        cx: &AccountContext<'_>,
+        step: &mut AccountStep,
     ) {
-        let (Some(action), Some(from), true) = (Action::of(kind), &stanza.from, self.exists())
+        let (Some(action), Some(from), true) =
+            (SubscriptionAction::of(kind), &stanza.from, self.exists())
         else {
-            return step.now().ignore(&stanza);
+            return step.next_effects().ignore(&stanza);
         };
         // §8.5.3.2.2
         let absent = stanza
             .to
             .as_ref()
             .is_some_and(|to| to.is_full() && self.sessions.at(to).is_none());
-        if absent && action != Action::Subscribe {
-            return step.now().ignore(&stanza);
+        if absent && action != SubscriptionAction::Subscribe {
+            return step.next_effects().ignore(&stanza);
         }
         let contact = from.bare();
         let stanza = stanza
             .with_from(contact.to_jid())
             .with_to(self.jid.to_jid()); // §3.1.3
         let before = self.roster.get(&contact);
-        let state = State::of(before.as_ref());
-        let is_new = action == Action::Subscribe && !state.has_from();
+        let state = RosterSubscriptionState::of(before.as_ref());
+        let is_new = action == SubscriptionAction::Subscribe && !state.has_from();
         if is_new && self.can_list(before.as_ref(), cx) {
-            let asked = cx.rules.features.requested(&stanza, self.view(cx));
+            let asked = cx
+                .env
+                .features
+                .on_subscription_request(&stanza, self.view(cx));
             if let Some(orders) = asked {
                 self.approve_invited(before, &stanza, &contact, cx, step);
                 return self.run_orders(orders, None, cx, step);
@@ -52,29 +58,33 @@ impl Account {
         }
         let row = table::received(state, action);
         if row.state == state {
-            return self.unchanged(&stanza, &contact, row, cx, step.now());
+            return self.unchanged(&stanza, &contact, row, cx, step.next_effects());
         }
-        if action == Action::Subscribe && before.as_ref().is_some_and(|item| item.approved) {
+        if action == SubscriptionAction::Subscribe
+            && before.as_ref().is_some_and(|item| item.approved)
+        {
             return self.approve(before, &stanza, &contact, cx, step);
         }
         let mut evicted = Vec::new();
-        if action == Action::Subscribe
-            && self.roster.request_count() >= cx.rules.config.get().subscription_requests
+        if action == SubscriptionAction::Subscribe
+            && self.roster.request_count() >= cx.env.config.get().subscription_requests
         {
             evicted = self.requests_to_evict(&contact, cx);
             if evicted.is_empty() {
-                return step.now().over_limit(Limit::SubscriptionRequests, stanza);
+                return step
+                    .next_effects()
+                    .over_limit(ExceededLimit::SubscriptionRequests, stanza);
             }
-            step.now()
-                .push(Effect::Limited(Limit::SubscriptionRequests));
+            step.next_effects()
+                .push(AccountEffect::Limited(ExceededLimit::SubscriptionRequests));
         }
-        let mut after = moved(before.clone().unwrap_or_else(|| blank(contact)), row.state);
-        if action == Action::Subscribe {
+        let mut after = with_state(before.clone().unwrap_or_else(|| blank(contact)), row.state);
+        if action == SubscriptionAction::Subscribe {
             after.pending_in = Some(request(&stanza));
         }
         let mut write = self.change(before.as_ref(), after, &stanza, (action, row), cx);
-        if let Change::Roster(update) = &mut write.change {
-            let evictions = evicted.into_iter().map(RosterWrite::Forget);
+        if let AccountStoreOperation::Roster(update) = &mut write.change {
+            let evictions = evicted.into_iter().map(RosterWrite::RemoveUnlisted);
             update.writes.extend(evictions);
         }
         step.write(write);
@@ -87,12 +97,12 @@ impl Account {
         stanza: &Stanza,
         contact: &BareJid,
         row: table::InboundTransition,
-        cx: &Context<'_>,
-        out: &mut Effects,
+        cx: &AccountContext<'_>,
+        out: &mut AccountEffects,
     ) {
         match row.reply {
             Some(_) => {
-                out.settled(stanza.kind, Outcome::Local);
+                out.settled(stanza.kind, RoutingOutcome::Local);
                 out.route(self.reply(PresenceType::Subscribed, stanza, contact));
                 self.show_presence(contact.as_jid(), cx, out);
             }
@@ -106,11 +116,11 @@ impl Account {
         before: Option<RosterItem>,
         stanza: &Stanza,
         contact: &BareJid,
-        cx: &Context<'_>,
-        step: &mut Step,
+        cx: &AccountContext<'_>,
+        step: &mut AccountStep,
     ) {
-        let state = State::of(before.as_ref()).with_from();
-        let item = moved(before.unwrap_or_else(|| blank(contact.clone())), state);
+        let state = RosterSubscriptionState::of(before.as_ref()).with_from();
+        let item = with_state(before.unwrap_or_else(|| blank(contact.clone())), state);
         let write = self.approved(item, stanza, cx);
         step.write(write);
     }
@@ -121,43 +131,55 @@ impl Account {
         before: Option<RosterItem>,
         stanza: &Stanza,
         contact: &BareJid,
-        cx: &Context<'_>,
-        step: &mut Step,
+        cx: &AccountContext<'_>,
+        step: &mut AccountStep,
     ) {
-        let state = State::of(before.as_ref()).with_from();
-        let asks = state == State::From;
-        let state = if asks { State::FromPendingOut } else { state };
+        let state = RosterSubscriptionState::of(before.as_ref()).with_from();
+        let asks = state == RosterSubscriptionState::From;
+        let state = if asks {
+            RosterSubscriptionState::FromPendingOut
+        } else {
+            state
+        };
         let before = before.unwrap_or_else(|| blank(contact.clone()));
-        let mut item = moved(before, state);
+        let mut item = with_state(before, state);
         item.listed = true;
         let mut write = self.approved(item, stanza, cx);
         if asks {
             let request = Stanza::presence(PresenceType::Subscribe);
             let request = request.with_from(self.jid.to_jid());
-            write.then.route(request.with_to(contact.to_jid()));
+            write.on_success.route(request.with_to(contact.to_jid()));
         }
         step.write(write);
     }
 
     /// Whether the contact is in the roster, or the roster has room for it.
-    fn can_list(&self, before: Option<&RosterItem>, cx: &Context<'_>) -> bool {
+    fn can_list(&self, before: Option<&RosterItem>, cx: &AccountContext<'_>) -> bool {
         before.is_some_and(|item| item.listed)
-            || self.roster.listed_count() < cx.rules.config.get().roster_items
+            || self.roster.listed_count() < cx.env.config.get().roster_items
     }
 
     /// Stores the approved item, then sends `subscribed` and the user's presence to the contact.
-    fn approved(&mut self, item: RosterItem, stanza: &Stanza, cx: &Context<'_>) -> Write {
+    fn approved(
+        &mut self,
+        item: RosterItem,
+        stanza: &Stanza,
+        cx: &AccountContext<'_>,
+    ) -> AccountWrite {
         let update = self
             .roster
             .put(&self.jid, item.clone(), Some(self.next_version(cx)));
-        let mut then = Effects::default();
-        then.settled(stanza.kind, Outcome::Local);
+        let mut then = AccountEffects::default();
+        then.settled(stanza.kind, RoutingOutcome::Local);
         then.route(self.reply(PresenceType::Subscribed, stanza, &item.jid));
         self.push_item(&item, &update, &mut then);
-        self.introduce(item.jid.as_jid(), cx, &mut then);
-        let write =
-            Write::new(Change::Roster(update)).or_bounce(stanza.clone(), Condition::NotAllowed);
-        Write { then, ..write }
+        self.greet_subscriber(item.jid.as_jid(), cx, &mut then);
+        let write = AccountWrite::new(AccountStoreOperation::Roster(update))
+            .or_bounce(stanza.clone(), Condition::NotAllowed);
+        AccountWrite {
+            on_success: then,
+            ..write
+        }
     }
 
     /// Stores a state change, then delivers the stanza, pushes the roster item and answers the contact.
@@ -166,14 +188,14 @@ impl Account {
         before: Option<&RosterItem>,
         after: RosterItem,
         stanza: &Stanza,
-        (action, row): (Action, table::InboundTransition),
-        cx: &Context<'_>,
-    ) -> Write {
-        let mut then = Effects::default();
-        then.settled(stanza.kind, Outcome::Local);
+        (action, row): (SubscriptionAction, table::InboundTransition),
+        cx: &AccountContext<'_>,
+    ) -> AccountWrite {
+        let mut then = AccountEffects::default();
+        then.settled(stanza.kind, RoutingOutcome::Local);
         match action {
-            Action::Subscribe => self.sessions.give_available(stanza, &mut then), // §3.1.3
-            _ => self.sessions.give_interested(stanza, &mut then), // §3.1.6, §3.2.3, §3.3.3
+            SubscriptionAction::Subscribe => self.sessions.deliver_to_available(stanza, &mut then), // §3.1.3
+            _ => self.sessions.deliver_to_interested(stanza, &mut then), // §3.1.6, §3.2.3, §3.3.3
         }
         let visible = is_visible(before, &after);
         let update = if after.listed || after.pending_in.is_some() {
@@ -185,17 +207,20 @@ impl Account {
         if visible {
             self.push_item(&after, &update, &mut then);
         }
-        if action == Action::Unsubscribe {
-            if State::of(before).has_from() {
+        if action == SubscriptionAction::Unsubscribe {
+            if RosterSubscriptionState::of(before).has_from() {
                 self.hide_presence(after.jid.as_jid(), &mut then);
             }
             if row.reply.is_some() {
                 then.route(self.reply(PresenceType::Unsubscribed, stanza, &after.jid));
             }
         }
-        let write =
-            Write::new(Change::Roster(update)).or_bounce(stanza.clone(), Condition::NotAllowed);
-        Write { then, ..write }
+        let write = AccountWrite::new(AccountStoreOperation::Roster(update))
+            .or_bounce(stanza.clone(), Condition::NotAllowed);
+        AccountWrite {
+            on_success: then,
+            ..write
+        }
     }
 
     /// Builds the server's reply on behalf of the user.

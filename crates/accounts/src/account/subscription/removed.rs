@@ -1,32 +1,40 @@
 //! Ends all subscriptions, requests and pre-approvals with a contact whose account was removed (XEP-0077 §3.2), so
 //! that the next owner of the name is a stranger.
 //!
-//! The account keeps a record of the removal ([`removal::REMOVED`]) until its roster is updated. The home loads the
+//! The account keeps a record of the removal ([`removal::REMOVED_CONTACT_KIND`]) until its roster is updated. The home loads the
 //! record with the account, or is notified by a stanza from the host, which cannot be forged.
 
-use rookery_auth::Accounts;
-use rookery_stanza::{BareJid, Jid, Kind, PresenceType, Stanza, ns};
-use rookery_storage::{DataUpdate, DataWrite, Datum, RosterItem, Subscription, removal};
+use rookery_auth::AccountManager;
+use rookery_stanza::{BareJid, Jid, PresenceType, Stanza, StanzaType, ns};
+use rookery_storage::{
+    AccountRecord, RecordUpdate, RecordWrite, RosterItem, Subscription, removal,
+};
 
 use super::is_visible;
-use super::state::State;
-use crate::account::effect::{Change, Effect, Effects, Step, Write};
+use super::state::RosterSubscriptionState;
+use crate::account::effect::{
+    AccountEffect, AccountEffects, AccountStep, AccountStoreOperation, AccountWrite,
+};
 use crate::account::roster::{has_from, has_to, removal};
-use crate::account::{Account, Context, Input};
+use crate::account::{Account, AccountContext, AccountInput};
 
 /// Builds the removal notices for the contacts that an account's records list as removed.
-pub(in crate::account) fn removed_contacts(account: &BareJid, records: &[Datum]) -> Vec<Input> {
+pub(in crate::account) fn removed_contacts(
+    account: &BareJid,
+    records: &[AccountRecord],
+) -> Vec<AccountInput> {
     let notes = records
         .iter()
-        .filter(|record| record.kind == removal::REMOVED);
-    let notices = notes.filter_map(|note| notice(&BareJid::parse(&note.name).ok()?, account));
+        .filter(|record| record.kind == removal::REMOVED_CONTACT_KIND);
+    let notices =
+        notes.filter_map(|note| removal_notice(&BareJid::parse(&note.name).ok()?, account));
     notices
-        .map(|notice| Input::Received(notice, None))
+        .map(|notice| AccountInput::Received(notice, None))
         .collect()
 }
 
 /// Builds the stanza that notifies `to` that the account `contact` was removed. `to` may be that account itself.
-pub fn notice(contact: &BareJid, to: &BareJid) -> Option<Stanza> {
+pub fn removal_notice(contact: &BareJid, to: &BareJid) -> Option<Stanza> {
     let host = Jid::from_parts(None, contact.domain(), None).ok()?;
     let notice = Stanza::presence(PresenceType::Unsubscribed);
     let notice = notice.with_payload(removal(contact));
@@ -34,12 +42,15 @@ pub fn notice(contact: &BareJid, to: &BareJid) -> Option<Stanza> {
 }
 
 /// The contact whose account was removed, if this stanza is a removal notice from a host.
-pub(in crate::account) fn removed_contact(stanza: &Stanza, cx: &Context<'_>) -> Option<BareJid> {
-    if stanza.kind != Kind::Presence(PresenceType::Unsubscribed) {
+pub(in crate::account) fn removed_contact(
+    stanza: &Stanza,
+    cx: &AccountContext<'_>,
+) -> Option<BareJid> {
+    if stanza.kind != StanzaType::Presence(PresenceType::Unsubscribed) {
         return None;
     }
     let is_of_host = |from: &&Jid| {
-        let hosts = &cx.rules.hosts;
+        let hosts = &cx.env.hosts;
         from.local().is_none() && from.resource().is_none() && hosts.get(from.domain()).is_some()
     };
     stanza.from.as_ref().filter(is_of_host)?;
@@ -53,24 +64,30 @@ impl Account {
         &mut self,
         contact: &BareJid,
         notice: Stanza,
-        cx: &Context<'_>,
-        step: &mut Step,
+        cx: &AccountContext<'_>,
+        step: &mut AccountStep,
     ) {
         if *contact == self.jid {
             // An account's notice about itself only serves to reload it, which has happened by now.
             return;
         }
         if let Some(item) = self.roster.get(contact).filter(has_relationship) {
-            self.lose(&item, notice, cx, step);
+            self.end_relationship(&item, notice, cx, step);
         } else {
-            let forgotten = cx.rules.features.removed(contact, self.view(cx));
+            let forgotten = cx.env.features.on_account_removed(contact, self.view(cx));
             self.run_orders(forgotten, None, cx, step);
             self.forget_removed(contact, step);
         }
     }
 
     /// Ends all subscriptions with a contact. Once that is durable, the notice is handled again.
-    fn lose(&mut self, before: &RosterItem, notice: Stanza, cx: &Context<'_>, step: &mut Step) {
+    fn end_relationship(
+        &mut self,
+        before: &RosterItem,
+        notice: Stanza,
+        cx: &AccountContext<'_>,
+        step: &mut AccountStep,
+    ) {
         let after = RosterItem {
             subscription: Subscription::None,
             pending_out: false,
@@ -78,12 +95,12 @@ impl Account {
             pending_in: None,
             ..before.clone()
         };
-        let mut then = Effects::default();
-        for kind in ends(before) {
+        let mut then = AccountEffects::default();
+        for kind in cancellation_types(before) {
             let told = Stanza::presence(kind).with_from(before.jid.to_jid());
             let told = told.with_to(self.jid.to_jid());
             if self.still_passes_filters(&told, cx) {
-                self.sessions.give_interested(&told, &mut then);
+                self.sessions.deliver_to_interested(&told, &mut then);
             }
         }
         let is_visible = is_visible(Some(before), &after);
@@ -96,60 +113,71 @@ impl Account {
         if is_visible {
             self.push_item(&after, &update, &mut then);
         }
-        then.push(Effect::Again(Box::new(Input::Received(notice, None))));
-        let mut write = Write::new(Change::Roster(update));
-        write.then = then;
+        then.push(AccountEffect::Redo(Box::new(AccountInput::Received(
+            notice, None,
+        ))));
+        let mut write = AccountWrite::new(AccountStoreOperation::Roster(update));
+        write.on_success = then;
         step.write(write);
     }
 
     /// Deletes the removal and pre-approval records of a contact.
-    fn forget_removed(&self, contact: &BareJid, step: &mut Step) {
+    fn forget_removed(&self, contact: &BareJid, step: &mut AccountStep) {
         let name = contact.to_string();
-        let remove = |kind| DataWrite::Remove {
+        let remove = |kind| RecordWrite::Remove {
             kind,
             name: name.clone(),
         };
-        step.write(Write::new(Change::Data(DataUpdate {
-            account: self.jid.clone(),
-            writes: [removal::REMOVED, Accounts::APPROVED].map(remove).to_vec(),
-            limit: u64::MAX,
-        })));
+        step.write(AccountWrite::new(AccountStoreOperation::Data(
+            RecordUpdate {
+                account: self.jid.clone(),
+                writes: [
+                    removal::REMOVED_CONTACT_KIND,
+                    AccountManager::PRE_APPROVAL_KIND,
+                ]
+                .map(remove)
+                .to_vec(),
+                limit: u64::MAX,
+            },
+        )));
     }
 
     /// Stores or deletes the record of a pre-approval. The record lets the server find the pre-approval if the
     /// contact's account is removed.
-    pub(in crate::account) fn note_approval(
+    pub(in crate::account) fn record_pre_approval(
         &self,
         before: Option<&RosterItem>,
         after: &RosterItem,
-        step: &mut Step,
+        step: &mut AccountStep,
     ) {
         if before.is_some_and(|item| item.approved) == after.approved {
             return;
         }
         let write = if after.approved {
-            Accounts::approval(&after.jid)
+            AccountManager::pre_approval_record(&after.jid)
         } else {
-            DataWrite::Remove {
-                kind: Accounts::APPROVED,
+            RecordWrite::Remove {
+                kind: AccountManager::PRE_APPROVAL_KIND,
                 name: after.jid.to_string(),
             }
         };
-        step.write(Write::new(Change::Data(DataUpdate {
-            account: self.jid.clone(),
-            writes: vec![write],
-            limit: u64::MAX,
-        })));
+        step.write(AccountWrite::new(AccountStoreOperation::Data(
+            RecordUpdate {
+                account: self.jid.clone(),
+                writes: vec![write],
+                limit: u64::MAX,
+            },
+        )));
     }
 }
 
 /// Whether there is any subscription, request or pre-approval with the contact.
 fn has_relationship(item: &RosterItem) -> bool {
-    item.approved || State::of(Some(item)) != State::None
+    item.approved || RosterSubscriptionState::of(Some(item)) != RosterSubscriptionState::None
 }
 
 /// The presence types that the contact would send to end the subscriptions.
-fn ends(item: &RosterItem) -> impl Iterator<Item = PresenceType> {
+fn cancellation_types(item: &RosterItem) -> impl Iterator<Item = PresenceType> {
     let gets = has_to(item.subscription) || item.pending_out;
     let gives = has_from(item.subscription) || item.pending_in.is_some();
     let ends = [

@@ -1,16 +1,16 @@
 //! Handles subscription stanzas from the user (RFC 6121 §3.1.2, §3.1.5, §3.2.2, §3.3.2, §3.4.2).
 
-use rookery_delivery::Limit;
+use rookery_delivery::ExceededLimit;
 use rookery_stanza::{BareJid, Condition, Jid, PresenceType, Stanza};
 use rookery_storage::RosterItem;
 
-use super::state::State;
-use super::{Action, is_visible, moved, table};
-use crate::account::effect::{Change, Effects, Step, Write};
+use super::state::RosterSubscriptionState;
+use super::{SubscriptionAction, is_visible, table, with_state};
+use crate::account::effect::{AccountEffects, AccountStep, AccountStoreOperation, AccountWrite};
 use crate::account::roster::blank;
-use crate::account::{Account, Context};
-use crate::decide::{Destination, decide};
-use crate::labels::Outcome;
+use crate::account::{Account, AccountContext};
+use crate::decide::{StanzaDestination, destination_of};
+use crate::labels::RoutingOutcome;
 
 impl Account {
     /// Handles an outbound subscription stanza.
@@ -19,23 +19,25 @@ impl Account {
         stanza: Stanza,
         kind: PresenceType,
         to: &Jid,
-        cx: &Context<'_>,
-        step: &mut Step,
+        cx: &AccountContext<'_>,
+        step: &mut AccountStep,
     ) {
-        let Some(action) = Action::of(kind) else {
-            return step.now().ignore(&stanza);
+        let Some(action) = SubscriptionAction::of(kind) else {
+            return step.next_effects().ignore(&stanza);
         };
         let contact = to.bare();
         if contact == self.jid {
-            return step.now().bounce(stanza, Condition::NotAllowed);
+            return step.next_effects().bounce(stanza, Condition::NotAllowed);
         }
         let before = self.roster.get(&contact);
-        let state = State::of(before.as_ref());
+        let state = RosterSubscriptionState::of(before.as_ref());
         let row = table::sent(state, action);
         let after = after(before.clone(), contact, action, row);
         let newly_listed = after.listed && !before.as_ref().is_some_and(|item| item.listed);
-        if newly_listed && self.roster.listed_count() >= cx.rules.config.get().roster_items {
-            return step.now().over_limit(Limit::RosterItems, stanza);
+        if newly_listed && self.roster.listed_count() >= cx.env.config.get().roster_items {
+            return step
+                .next_effects()
+                .over_limit(ExceededLimit::RosterItems, stanza);
         }
         let mut then = self.forward_to_contact(&stanza, &after.jid, state, row, cx);
         if before.as_ref().unwrap_or(&blank(after.jid.clone())) == &after {
@@ -43,7 +45,7 @@ impl Account {
         }
         // RFC 6121 §3.2.2, rule 3: a denial causes a roster push even if the visible item does not change.
         let visible = is_visible(before.as_ref(), &after)
-            || (after.listed && row.route && action == Action::Unsubscribed);
+            || (after.listed && row.route && action == SubscriptionAction::Unsubscribed);
         let update = if after.listed || after.pending_in.is_some() {
             let version = visible.then(|| self.next_version(cx));
             self.roster.put(&self.jid, after.clone(), version)
@@ -55,12 +57,13 @@ impl Account {
         }
         // §3.1.5: current presence follows the approval and the push.
         if row.state.has_from() && !state.has_from() {
-            self.introduce(after.jid.as_jid(), cx, &mut then);
+            self.greet_subscriber(after.jid.as_jid(), cx, &mut then);
         }
-        let mut write = Write::new(Change::Roster(update)).or_bounce(stanza, Condition::NotAllowed);
-        write.then = then;
+        let mut write = AccountWrite::new(AccountStoreOperation::Roster(update))
+            .or_bounce(stanza, Condition::NotAllowed);
+        write.on_success = then;
         step.write(write);
-        self.note_approval(before.as_ref(), &after, step);
+        self.record_pre_approval(before.as_ref(), &after, step);
     }
 
     /// Sends the stanza on to the contact, with both addresses bare (§3, implementation note; §3.1.2).
@@ -68,17 +71,17 @@ impl Account {
         &self,
         stanza: &Stanza,
         contact: &BareJid,
-        state: State,
+        state: RosterSubscriptionState,
         row: table::OutboundTransition,
-        cx: &Context<'_>,
-    ) -> Effects {
-        let mut out = Effects::default();
+        cx: &AccountContext<'_>,
+    ) -> AccountEffects {
+        let mut out = AccountEffects::default();
         let here = matches!(
-            decide(contact.as_jid(), &cx.rules.hosts),
-            Destination::Account | Destination::Component
+            destination_of(contact.as_jid(), &cx.env.hosts),
+            StanzaDestination::Account | StanzaDestination::Component
         );
         if !row.route || !here {
-            out.settled(stanza.kind, Outcome::Local);
+            out.settled(stanza.kind, RoutingOutcome::Local);
             return out;
         }
         // RFC 6121 §3.2.2: send unavailable presence first, while the contact is still a subscriber.
@@ -95,18 +98,18 @@ impl Account {
 fn after(
     before: Option<RosterItem>,
     contact: BareJid,
-    action: Action,
+    action: SubscriptionAction,
     row: table::OutboundTransition,
 ) -> RosterItem {
-    let mut item = moved(before.unwrap_or_else(|| blank(contact)), row.state);
+    let mut item = with_state(before.unwrap_or_else(|| blank(contact)), row.state);
     match action {
-        Action::Subscribe => item.listed = true,
-        Action::Subscribed => {
-            item.listed |= row.route || row.approves_ahead;
-            item.approved |= row.approves_ahead;
+        SubscriptionAction::Subscribe => item.listed = true,
+        SubscriptionAction::Subscribed => {
+            item.listed |= row.route || row.is_pre_approval;
+            item.approved |= row.is_pre_approval;
         }
-        Action::Unsubscribe => {}
-        Action::Unsubscribed => item.approved = false,
+        SubscriptionAction::Unsubscribe => {}
+        SubscriptionAction::Unsubscribed => item.approved = false,
     }
     item
 }

@@ -4,7 +4,7 @@ use rookery_storage::{RosterItem, Subscription};
 
 /// The state of a contact, from the perspective of the user. An unknown contact is in the state `None`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum State {
+pub(super) enum RosterSubscriptionState {
     None,
     NonePendingOut,
     NonePendingIn,
@@ -16,7 +16,7 @@ pub(super) enum State {
     Both,
 }
 
-impl State {
+impl RosterSubscriptionState {
     /// The subscription state of a roster item; `None` if there is no item.
     pub(super) fn of(item: Option<&RosterItem>) -> Self {
         let Some(item) = item else { return Self::None };

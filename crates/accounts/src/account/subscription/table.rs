@@ -1,7 +1,7 @@
 //! The subscription state tables of RFC 6121 Appendix A.2 and A.3.
 
-use super::Action;
-use super::state::State;
+use super::SubscriptionAction;
+use super::state::RosterSubscriptionState;
 
 /// The transition for a stanza from the user (A.2).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -9,9 +9,9 @@ pub(super) struct OutboundTransition {
     /// Whether the stanza is routed to the contact.
     pub(super) route: bool,
     /// The subscription state after the stanza.
-    pub(super) state: State,
+    pub(super) state: RosterSubscriptionState,
     /// Whether the stanza is a subscription pre-approval (RFC 6121 §3.4).
-    pub(super) approves_ahead: bool,
+    pub(super) is_pre_approval: bool,
 }
 
 /// The transition for a stanza from the contact (A.3).
@@ -20,45 +20,52 @@ pub(super) struct InboundTransition {
     /// Whether the stanza is delivered to the user.
     pub(super) deliver: bool,
     /// The subscription state after the stanza.
-    pub(super) state: State,
+    pub(super) state: RosterSubscriptionState,
     /// The server's automatic reply on behalf of the user.
-    pub(super) reply: Option<Action>,
+    pub(super) reply: Option<SubscriptionAction>,
 }
 
 /// Looks up the transition for a subscription stanza that the user sends.
-pub(super) fn sent(state: State, action: Action) -> OutboundTransition {
-    let to = |route: bool, state: State| OutboundTransition {
+pub(super) fn sent(
+    state: RosterSubscriptionState,
+    action: SubscriptionAction,
+) -> OutboundTransition {
+    let to = |route: bool, state: RosterSubscriptionState| OutboundTransition {
         route,
         state,
-        approves_ahead: false,
+        is_pre_approval: false,
     };
     match action {
         // Table 2
-        Action::Subscribe => to(
+        SubscriptionAction::Subscribe => to(
             true,
             match state {
-                State::None => State::NonePendingOut,
-                State::NonePendingIn => State::NonePendingOutIn,
-                State::From => State::FromPendingOut,
+                RosterSubscriptionState::None => RosterSubscriptionState::NonePendingOut,
+                RosterSubscriptionState::NonePendingIn => RosterSubscriptionState::NonePendingOutIn,
+                RosterSubscriptionState::From => RosterSubscriptionState::FromPendingOut,
                 other => other,
             },
         ),
         // Table 3
-        Action::Unsubscribe => to(true, state.without_to()),
+        SubscriptionAction::Unsubscribe => to(true, state.without_to()),
         // Table 4
-        Action::Subscribed => match state {
-            State::NonePendingIn | State::NonePendingOutIn | State::ToPendingIn => {
-                to(true, state.with_from())
-            }
-            State::None | State::NonePendingOut | State::To => OutboundTransition {
+        SubscriptionAction::Subscribed => match state {
+            RosterSubscriptionState::NonePendingIn
+            | RosterSubscriptionState::NonePendingOutIn
+            | RosterSubscriptionState::ToPendingIn => to(true, state.with_from()),
+            RosterSubscriptionState::None
+            | RosterSubscriptionState::NonePendingOut
+            | RosterSubscriptionState::To => OutboundTransition {
                 route: false,
                 state,
-                approves_ahead: true,
+                is_pre_approval: true,
             },
-            State::From | State::FromPendingOut | State::Both => to(false, state),
+            RosterSubscriptionState::From
+            | RosterSubscriptionState::FromPendingOut
+            | RosterSubscriptionState::Both => to(false, state),
         },
         // Table 5
-        Action::Unsubscribed => {
+        SubscriptionAction::Unsubscribed => {
             let after = state.without_from();
             to(after != state, after)
         }
@@ -66,8 +73,11 @@ pub(super) fn sent(state: State, action: Action) -> OutboundTransition {
 }
 
 /// Looks up the transition for a subscription stanza that the contact sends.
-pub(super) fn received(state: State, action: Action) -> InboundTransition {
-    let to = |after: State, reply: Option<Action>| {
+pub(super) fn received(
+    state: RosterSubscriptionState,
+    action: SubscriptionAction,
+) -> InboundTransition {
+    let to = |after: RosterSubscriptionState, reply: Option<SubscriptionAction>| {
         let changed = after != state;
         InboundTransition {
             deliver: changed,
@@ -77,30 +87,38 @@ pub(super) fn received(state: State, action: Action) -> InboundTransition {
     };
     match action {
         // Table 6
-        Action::Subscribe => match state {
-            State::None => to(State::NonePendingIn, None),
-            State::NonePendingOut => to(State::NonePendingOutIn, None),
-            State::To => to(State::ToPendingIn, None),
-            State::NonePendingIn | State::NonePendingOutIn | State::ToPendingIn => to(state, None),
-            State::From | State::FromPendingOut | State::Both => InboundTransition {
+        SubscriptionAction::Subscribe => match state {
+            RosterSubscriptionState::None => to(RosterSubscriptionState::NonePendingIn, None),
+            RosterSubscriptionState::NonePendingOut => {
+                to(RosterSubscriptionState::NonePendingOutIn, None)
+            }
+            RosterSubscriptionState::To => to(RosterSubscriptionState::ToPendingIn, None),
+            RosterSubscriptionState::NonePendingIn
+            | RosterSubscriptionState::NonePendingOutIn
+            | RosterSubscriptionState::ToPendingIn => to(state, None),
+            RosterSubscriptionState::From
+            | RosterSubscriptionState::FromPendingOut
+            | RosterSubscriptionState::Both => InboundTransition {
                 deliver: false,
                 state,
-                reply: Some(Action::Subscribed),
+                reply: Some(SubscriptionAction::Subscribed),
             },
         },
         // Table 7
-        Action::Unsubscribe => to(state.without_from(), Some(Action::Unsubscribed)),
+        SubscriptionAction::Unsubscribe => {
+            to(state.without_from(), Some(SubscriptionAction::Unsubscribed))
+        }
         // Table 8
-        Action::Subscribed => to(
+        SubscriptionAction::Subscribed => to(
             match state {
-                State::NonePendingOut => State::To,
-                State::NonePendingOutIn => State::ToPendingIn,
-                State::FromPendingOut => State::Both,
+                RosterSubscriptionState::NonePendingOut => RosterSubscriptionState::To,
+                RosterSubscriptionState::NonePendingOutIn => RosterSubscriptionState::ToPendingIn,
+                RosterSubscriptionState::FromPendingOut => RosterSubscriptionState::Both,
                 other => other,
             },
             None,
         ),
         // Table 9
-        Action::Unsubscribed => to(state.without_to(), None),
+        SubscriptionAction::Unsubscribed => to(state.without_to(), None),
     }
 }

@@ -1,15 +1,15 @@
 //! Checks the subscription state tables against RFC 6121 Appendix A, row by row.
 
-use super::Action::{self, Subscribe, Subscribed, Unsubscribe, Unsubscribed};
-use super::State::{
+use super::RosterSubscriptionState::{
     self, Both, From, FromPendingOut, None, NonePendingIn, NonePendingOut, NonePendingOutIn, To,
     ToPendingIn,
 };
-use super::{moved, table};
+use super::SubscriptionAction::{self, Subscribe, Subscribed, Unsubscribe, Unsubscribed};
+use super::{table, with_state};
 use crate::account::roster::blank;
 
 /// The order of the rows in all tables.
-const STATES: [State; 9] = [
+const STATES: [RosterSubscriptionState; 9] = [
     None,
     NonePendingOut,
     NonePendingIn,
@@ -22,9 +22,9 @@ const STATES: [State; 9] = [
 ];
 
 /// For each state: whether the stanza is routed or delivered (MUST), and the new state.
-type Table = [(bool, State); 9];
+type Table = [(bool, RosterSubscriptionState); 9];
 
-fn check_sent(action: Action, table: Table) {
+fn check_sent(action: SubscriptionAction, table: Table) {
     for (state, (route, after)) in STATES.into_iter().zip(table) {
         let row = table::sent(state, action);
         assert_eq!(
@@ -35,7 +35,7 @@ fn check_sent(action: Action, table: Table) {
     }
 }
 
-fn check_received(action: Action, table: Table) {
+fn check_received(action: SubscriptionAction, table: Table) {
     for (state, (deliver, after)) in STATES.into_iter().zip(table) {
         let row = table::received(state, action);
         assert_eq!(
@@ -101,7 +101,7 @@ fn outbound_subscribed_follows_table_4() {
     for state in STATES {
         let ahead = matches!(state, None | NonePendingOut | To);
         assert_eq!(
-            table::sent(state, Subscribed).approves_ahead,
+            table::sent(state, Subscribed).is_pre_approval,
             ahead,
             "{state:?}"
         );
@@ -215,6 +215,9 @@ fn every_state_round_trips_through_a_roster_item() {
     for state in STATES {
         let mut item = blank(rookery_stanza::BareJid::parse("romeo@example.net").unwrap());
         item.pending_in = Some(Vec::new());
-        assert_eq!(State::of(Some(&moved(item, state))), state);
+        assert_eq!(
+            RosterSubscriptionState::of(Some(&with_state(item, state))),
+            state
+        );
     }
 }

@@ -1,14 +1,15 @@
 //! Messages are appended to the logs of both parties before delivery (XEP-0313 §6.1, XEP-0359).
 
 use futures_util::FutureExt;
-use rookery_delivery::Delivery;
+use rookery_delivery::SessionDelivery;
 use rookery_stanza::payload::stanza_id::StanzaId;
 use rookery_stanza::{IngressId, ns};
 use rookery_storage::message_log::{
-    LogReads as _, MessageLog, PageQuery, PageResult, Purpose, Row,
+    ArchivePageQuery, ArchivePageResult, MessageLog, MessageLogPaging as _, MessageRow,
+    RetentionReason,
 };
 
-use super::super::Input;
+use super::super::AccountInput;
 use super::server::{TestServer, bare, jid, parse, write};
 
 const ROMEO: &str = "romeo@example.com/orchard";
@@ -26,21 +27,21 @@ fn chat(to: &str, body: &str) -> String {
 }
 
 /// The contents of an account's archive.
-fn archive(server: &TestServer, account: &str) -> Vec<Row> {
-    let query = PageQuery {
+fn archive(server: &TestServer, account: &str) -> Vec<MessageRow> {
+    let query = ArchivePageQuery {
         limit: 1000,
-        ..PageQuery::default()
+        ..ArchivePageQuery::default()
     };
     let account = bare(account);
     let page = server.log.page(&account, query).now_or_never().unwrap();
     match page.unwrap() {
-        PageResult::Page(page) => page.rows,
-        PageResult::NoSuchRow(_) => panic!("no row was named"),
+        ArchivePageResult::Page(page) => page.rows,
+        ArchivePageResult::NoSuchRow(_) => panic!("no row was named"),
     }
 }
 
 /// The id that `by` gave a stanza.
-fn id(delivery: &Delivery, by: &str) -> Option<String> {
+fn id(delivery: &SessionDelivery, by: &str) -> Option<String> {
     let children = delivery.stanza.children().unwrap().into_iter();
     let ids = children.filter_map(|child| StanzaId::parse(&child).ok());
     let mut its = ids.filter(|id| id.by.as_str() == by);
@@ -49,9 +50,9 @@ fn id(delivery: &Delivery, by: &str) -> Option<String> {
     id
 }
 
-fn messages(server: &mut TestServer, client: &str) -> Vec<Delivery> {
+fn messages(server: &mut TestServer, client: &str) -> Vec<SessionDelivery> {
     let deliveries = server.deliveries(client).into_iter();
-    let message = |delivery: &Delivery| write(&delivery.stanza).starts_with("<message");
+    let message = |delivery: &SessionDelivery| write(&delivery.stanza).starts_with("<message");
     deliveries.filter(message).collect()
 }
 
@@ -70,8 +71,11 @@ fn both_archives_get_a_row_with_the_same_ingress_id_and_the_peer_jid_by_xep0313_
     assert_eq!(sent.ingress, received.ingress);
     assert_eq!(sent.with.as_str(), "juliet@example.com");
     assert_eq!(received.with.as_str(), ROMEO);
-    assert_eq!(sent.purpose, Purpose::Archive);
-    assert_eq!(received.purpose, Purpose::Both(vec!["balcony".to_owned()]));
+    assert_eq!(sent.purpose, RetentionReason::Archive);
+    assert_eq!(
+        received.purpose,
+        RetentionReason::Both(vec!["balcony".to_owned()])
+    );
 }
 
 #[test]
@@ -216,7 +220,7 @@ fn new_messages_queue_behind_the_backlog_but_reach_other_resources_at_once() {
     assert_eq!(got.len(), 64, "a page");
     let other = messages(&mut server, CHAMBER);
     assert_eq!(other.len(), 1);
-    let rows = |got: &[Delivery]| got.iter().filter_map(|d| d.custody.row()).collect();
+    let rows = |got: &[SessionDelivery]| got.iter().filter_map(|d| d.custody.row()).collect();
     server.confirm(CHAMBER, rows(&other));
     assert_eq!(
         server.owed("juliet@example.com").len(),
@@ -300,16 +304,20 @@ fn a_confirmed_message_is_not_redelivered_if_persisting_the_confirmation_fails()
     let rows: Vec<_> = got.iter().filter_map(|one| one.custody.row()).collect();
     let juliet = bare("juliet@example.com");
     let account = &mut server.accounts.get_mut(&juliet).unwrap().account;
-    account.not_noted(vec![rows[0]]);
-    assert_eq!(account.unnoted(), [rows[0]], "to be retried");
+    account.confirmations_failed(vec![rows[0]]);
+    assert_eq!(
+        account.unpersisted_confirmations(),
+        [rows[0]],
+        "to be retried"
+    );
     server.disconnect(JULIET, vec![got[1].clone()]);
     server.login_and_keep(JULIET);
     let again = messages(&mut server, JULIET);
     assert_eq!(again.len(), 1);
     assert_eq!(again[0].custody.row(), Some(rows[1]));
     let account = &mut server.accounts.get_mut(&juliet).unwrap().account;
-    account.noted(&rows);
-    assert!(!account.has_unnoted());
+    account.confirmations_persisted(&rows);
+    assert!(!account.has_unpersisted_confirmations());
 }
 
 #[test]
@@ -404,8 +412,8 @@ fn fenced_appends_are_retried_exactly_once_by_the_next_home() {
         ],
     );
     let received = messages(&mut server, JULIET);
-    let bodies = |rows: &[Row]| {
-        let has = |row: &Row, body: &str| write_row(row).contains(&format!("<body>{body}<"));
+    let bodies = |rows: &[MessageRow]| {
+        let has = |row: &MessageRow, body: &str| write_row(row).contains(&format!("<body>{body}<"));
         let bodies = rows.iter().map(|row| (has(row, "1"), has(row, "2")));
         bodies.collect::<Vec<_>>()
     };
@@ -436,7 +444,7 @@ fn no_stanza_overtakes_a_fenced_message() {
     assert_eq!(order, [Some(0), Some(1), Some(2)], "{received:?}");
 }
 
-fn write_row(row: &Row) -> String {
+fn write_row(row: &MessageRow) -> String {
     String::from_utf8(row.payload.to_vec()).unwrap()
 }
 
@@ -453,7 +461,7 @@ fn a_duplicate_from_another_node_is_dropped_within_the_deduplication_window() {
                 server.now += 600_000;
             }
             server.ledger.accepted += 1;
-            let again = Input::Received(message.clone(), Some(ingress));
+            let again = AccountInput::Received(message.clone(), Some(ingress));
             server.input(&bare("juliet@example.com"), again);
             assert_eq!(messages(&mut server, JULIET).len(), heard);
         }

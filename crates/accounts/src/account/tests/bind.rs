@@ -1,23 +1,23 @@
 //! Resource binding (RFC 6120 §7).
 
-use rookery_stanza::{Condition, ErrorType};
+use rookery_stanza::{Condition, StanzaErrorType};
 
 use super::server::{TestServer, bare, jid, parse};
-use crate::config::{Config, Conflict};
+use crate::config::{BindConflictPolicy, RouterConfig};
 
-fn with(resource_conflict: Conflict) -> TestServer {
+fn with(resource_conflict: BindConflictPolicy) -> TestServer {
     TestServer::with(
         &["juliet"],
-        Config {
+        RouterConfig {
             resource_conflict,
-            ..Config::default()
+            ..RouterConfig::default()
         },
     )
 }
 
 #[test]
 fn server_generates_a_resource_by_s7_6() {
-    let mut server = with(Conflict::TerminateOld);
+    let mut server = with(BindConflictPolicy::TerminateOld);
     let session = server.bind("juliet@example.com", None);
     assert_eq!(
         server.bound[&session],
@@ -27,7 +27,7 @@ fn server_generates_a_resource_by_s7_6() {
 
 #[test]
 fn bad_resource_is_a_bad_request_by_s7_7_2_1() {
-    let mut server = with(Conflict::TerminateOld);
+    let mut server = with(BindConflictPolicy::TerminateOld);
     for bad in ["", "\u{0}", &"x".repeat(1024)] {
         let session = server.bind("juliet@example.com", Some(bad));
         let error = server.bound[&session].clone().unwrap_err();
@@ -37,7 +37,7 @@ fn bad_resource_is_a_bad_request_by_s7_7_2_1() {
 
 #[test]
 fn conflict_ends_the_old_session_first_by_s7_7_2_2() {
-    let mut server = with(Conflict::TerminateOld);
+    let mut server = with(BindConflictPolicy::TerminateOld);
     let old = server.connect("juliet@example.com/balcony");
     let new = server.bind("juliet@example.com", Some("balcony"));
     assert!(server.closed.contains(&old));
@@ -53,7 +53,7 @@ fn conflict_ends_the_old_session_first_by_s7_7_2_2() {
 #[test]
 fn a_new_session_inherits_unread_chats_but_not_room_messages() {
     let balcony = "juliet@example.com/balcony";
-    let mut server = with(Conflict::TerminateOld);
+    let mut server = with(BindConflictPolicy::TerminateOld);
     server.connect(balcony);
     let new = server.bind("juliet@example.com", Some("balcony"));
     let unread = ["groupchat", "chat"].map(|kind| {
@@ -71,7 +71,7 @@ fn a_new_session_inherits_unread_chats_but_not_room_messages() {
 
 #[test]
 fn the_later_of_two_pending_binds_gets_the_resource() {
-    let mut server = with(Conflict::TerminateOld);
+    let mut server = with(BindConflictPolicy::TerminateOld);
     server.connect("juliet@example.com/balcony");
     let second = server.bind("juliet@example.com", Some("balcony"));
     let third = server.bind("juliet@example.com", Some("balcony"));
@@ -85,20 +85,20 @@ fn the_later_of_two_pending_binds_gets_the_resource() {
 
 #[test]
 fn conflict_may_deny_the_new_session_by_s7_7_2_2() {
-    let mut server = with(Conflict::DenyNew);
+    let mut server = with(BindConflictPolicy::DenyNew);
     let old = server.connect("juliet@example.com/balcony");
     let new = server.bind("juliet@example.com", Some("balcony"));
     let error = server.bound[&new].clone().unwrap_err();
     assert_eq!(
         (error.condition, error.error_type),
-        (Condition::Conflict, ErrorType::Modify)
+        (Condition::Conflict, StanzaErrorType::Modify)
     );
     assert!(!server.closed.contains(&old));
 }
 
 #[test]
 fn conflict_may_give_another_resource_by_s7_7_2_2() {
-    let mut server = with(Conflict::NewResource);
+    let mut server = with(BindConflictPolicy::NewResource);
     server.connect("juliet@example.com/balcony");
     let new = server.bind("juliet@example.com", Some("balcony"));
     assert_eq!(server.bound[&new], Ok(jid("juliet@example.com/random-2")));
@@ -107,9 +107,9 @@ fn conflict_may_give_another_resource_by_s7_7_2_2() {
 #[test]
 fn a_detached_session_is_replaced_under_every_conflict_policy_s7_7_2_2() {
     for policy in [
-        Conflict::DenyNew,
-        Conflict::NewResource,
-        Conflict::TerminateOld,
+        BindConflictPolicy::DenyNew,
+        BindConflictPolicy::NewResource,
+        BindConflictPolicy::TerminateOld,
     ] {
         let mut server = with(policy);
         let old = server.connect("juliet@example.com/balcony");
@@ -124,7 +124,7 @@ fn a_detached_session_is_replaced_under_every_conflict_policy_s7_7_2_2() {
 
 #[test]
 fn a_resumed_session_keeps_its_resource_s7_7_2_2() {
-    let mut server = with(Conflict::DenyNew);
+    let mut server = with(BindConflictPolicy::DenyNew);
     let old = server.connect("juliet@example.com/balcony");
     server.detach("juliet@example.com/balcony", vec![]);
     server.resume("juliet@example.com/balcony");
@@ -136,9 +136,9 @@ fn a_resumed_session_keeps_its_resource_s7_7_2_2() {
 fn too_many_resources_are_refused_by_s7_6_2_1() {
     let mut server = TestServer::with(
         &["juliet"],
-        Config {
+        RouterConfig {
             sessions_per_account: 2,
-            ..Config::default()
+            ..RouterConfig::default()
         },
     );
     server.connect("juliet@example.com/1");
@@ -147,7 +147,7 @@ fn too_many_resources_are_refused_by_s7_6_2_1() {
     let error = server.bound[&third].clone().unwrap_err();
     assert_eq!(
         (error.condition, error.error_type),
-        (Condition::ResourceConstraint, ErrorType::Wait)
+        (Condition::ResourceConstraint, StanzaErrorType::Wait)
     );
     let again = server.bind("juliet@example.com", Some("1"));
     assert_eq!(
@@ -159,7 +159,7 @@ fn too_many_resources_are_refused_by_s7_6_2_1() {
 
 #[test]
 fn a_pending_bind_fails_if_the_account_is_removed() {
-    let mut server = with(Conflict::TerminateOld);
+    let mut server = with(BindConflictPolicy::TerminateOld);
     server.connect("juliet@example.com/balcony");
     let new = server.bind("juliet@example.com", Some("balcony"));
     let account = server.accounts.get_mut(&bare("juliet@example.com"));
@@ -171,7 +171,7 @@ fn a_pending_bind_fails_if_the_account_is_removed() {
 
 #[test]
 fn binding_to_an_unknown_account_is_not_allowed() {
-    let mut server = with(Conflict::TerminateOld);
+    let mut server = with(BindConflictPolicy::TerminateOld);
     let session = server.bind("nobody@example.com", Some("here"));
     assert_eq!(
         server.bound[&session].clone().unwrap_err().condition,

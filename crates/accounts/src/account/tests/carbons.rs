@@ -1,10 +1,10 @@
 //! Message carbons (XEP-0280).
 
-use rookery_delivery::{Delivery, RejectReason, SessionId};
+use rookery_delivery::{BatchRejectReason, SessionDelivery, SessionId};
 use rookery_stanza::ns;
-use rookery_stanza::payload::carbon::{Carbon, Direction};
+use rookery_stanza::payload::carbon::{CarbonDirection, CarbonPayload};
 
-use super::super::Input;
+use super::super::AccountInput;
 use super::server::{TestServer, jid, parse, write};
 
 const ROMEO: &str = "romeo@example.com/orchard";
@@ -31,11 +31,11 @@ fn chat(to: &str, payload: &str) -> String {
 }
 
 /// The carbons that a client got, each with its direction.
-fn copies(server: &mut TestServer, client: &str) -> Vec<(Direction, String)> {
+fn copies(server: &mut TestServer, client: &str) -> Vec<(CarbonDirection, String)> {
     let deliveries = server.deliveries(client);
-    let copy = |delivery: &Delivery| {
+    let copy = |delivery: &SessionDelivery| {
         let child = delivery.stanza.children().unwrap().into_iter().next()?;
-        let copy = Carbon::parse(&child).ok()?;
+        let copy = CarbonPayload::parse(&child).ok()?;
         assert!(delivery.custody.is_copy(), "a carbon may be dropped");
         assert_eq!(delivery.stanza.to.as_ref().unwrap().as_str(), client);
         let from = delivery.stanza.from.as_ref().unwrap();
@@ -53,11 +53,11 @@ fn is_copied(server: &mut TestServer, message: &str) -> (bool, bool) {
     let sent = copies(server, GARDEN);
     let received = copies(server, CHAMBER);
     server.clear_received();
-    let only = |copies: &[(Direction, String)], wanted| {
+    let only = |copies: &[(CarbonDirection, String)], wanted| {
         assert!(copies.len() < 2);
         copies.iter().all(|(direction, _)| *direction == wanted)
     };
-    assert!(only(&sent, Direction::Sent) && only(&received, Direction::Received));
+    assert!(only(&sent, CarbonDirection::Sent) && only(&received, CarbonDirection::Received));
     (!sent.is_empty(), !received.is_empty())
 }
 
@@ -65,11 +65,11 @@ fn is_copied(server: &mut TestServer, message: &str) -> (bool, bool) {
 fn sent_and_received_carbons_carry_the_stanza_id_of_their_account_s7_s8() {
     let mut server = server();
     server.send(ROMEO, &chat("juliet@example.com", "<body>b</body>"));
-    let [(Direction::Sent, sent)] = &copies(&mut server, GARDEN)[..] else {
+    let [(CarbonDirection::Sent, sent)] = &copies(&mut server, GARDEN)[..] else {
         panic!("one copy")
     };
     assert!(sent.contains("by='romeo@example.com'") && sent.contains("<body>b</body>"));
-    let [(Direction::Received, received)] = &copies(&mut server, CHAMBER)[..] else {
+    let [(CarbonDirection::Received, received)] = &copies(&mut server, CHAMBER)[..] else {
         panic!("one copy")
     };
     assert!(received.contains("by='juliet@example.com'"), "{received}");
@@ -123,7 +123,11 @@ fn an_error_is_copied_if_its_original_message_was_s6_1() {
     let mut server = server();
     server.send(ROMEO, &chat("nobody@example.com", "<body>b</body>"));
     let copied = copies(&mut server, GARDEN);
-    let [(Direction::Sent, _), (Direction::Received, error)] = &copied[..] else {
+    let [
+        (CarbonDirection::Sent, _),
+        (CarbonDirection::Received, error),
+    ] = &copied[..]
+    else {
         panic!("{copied:?}")
     };
     assert!(error.contains("type='error'"), "{error}");
@@ -142,7 +146,7 @@ fn a_message_that_fails_to_be_stored_gets_no_carbons() {
 #[test]
 fn an_undeliverable_carbon_is_dropped_silently_s10_3() {
     let mut server = server();
-    server.refuse(CHAMBER, RejectReason::Busy);
+    server.refuse(CHAMBER, BatchRejectReason::Busy);
     server.send(ROMEO, &chat(JULIET, "<body>b</body>"));
     server.disconnect(CHAMBER, vec![]);
     let errors = server.received(ROMEO);
@@ -163,7 +167,10 @@ fn a_resource_that_gets_a_rerouted_message_gets_no_carbon_of_it_s7() {
     let session = SessionId(server.connect(JULIET));
     let message = parse(&chat(JULIET, "<body>b</body>")).with_from(jid(ROMEO));
     // The session expires while the store writes the message.
-    let inputs = [Input::Received(message, None), Input::Expired(session)];
+    let inputs = [
+        AccountInput::Received(message, None),
+        AccountInput::Expired(session),
+    ];
     server.input_together("juliet@example.com", inputs);
     let got = server.received(CHAMBER);
     let messages = got.iter().filter(|xml| xml.contains("<body>b</body>"));

@@ -4,13 +4,14 @@ use std::sync::Arc;
 
 use futures_util::FutureExt;
 use rookery_extension::{
-    AccountData, AccountView, Answer, ClientQuery, Feature, Host, HostHandler, IqContext,
-    IqHandler, IqMethod, IqRequest, Order, Outcome, PresenceEvent, Registry, Relation, Scope,
-    SessionData, SessionEvents, Spec, StanzaFilter, StateUpdate, Verdict,
+    AccountData, AccountView, Feature, FeatureAction, FeatureRegistry, FeatureSpec,
+    FeatureStateUpdate, FilterVerdict, HostStanzaHandler, IqAnswer, IqContext, IqHandler,
+    IqHandlerScope, IqMethod, IqOutcome, IqRequest, IqToClient, PresenceEvent, SenderRelation,
+    SessionData, SessionEventHandler, StanzaFilter, VirtualHost,
 };
 use rookery_stanza::{Condition, Jid, PresenceType, Stanza, StanzaError};
-use rookery_storage::record::{Record, RecordError};
-use rookery_storage::{DataStore, DataUpdate, DataWrite, Datum, StoreError};
+use rookery_storage::record::{RecordError, VersionedRecord};
+use rookery_storage::{AccountRecord, RecordStore, RecordUpdate, RecordWrite, StoreError};
 use rookery_xml::Element;
 
 use super::server::{TestServer, bare, jid};
@@ -32,32 +33,32 @@ pub(super) struct BlockRequest(String);
 impl AccountData for BlockedLocalpart {
     const KIND: &'static str = "shunned";
 
-    fn read(records: &[Datum]) -> Result<Option<Self>, StoreError> {
-        let name = |datum: &Datum| String::from_utf8(datum.value.clone()).unwrap();
+    fn read(records: &[AccountRecord]) -> Result<Option<Self>, StoreError> {
+        let name = |datum: &AccountRecord| String::from_utf8(datum.value.clone()).unwrap();
         Ok(records.first().map(name).map(Self))
     }
 }
 
 fn blocks(account: AccountView<'_>, jid: Option<&Jid>) -> bool {
-    let blocked = account.kept.get::<BlockedLocalpart>();
+    let blocked = account.feature_state.get::<BlockedLocalpart>();
     blocked.is_some_and(|blocked| jid.and_then(Jid::local) == Some(&blocked.0))
 }
 
 impl StanzaFilter for LocalpartBlocker {
-    fn outbound(&self, stanza: &mut Stanza, account: AccountView<'_>) -> Verdict {
+    fn outbound(&self, stanza: &mut Stanza, account: AccountView<'_>) -> FilterVerdict {
         assert_ne!(stanza.id.as_deref(), Some("panic"));
         if blocks(account, stanza.to.as_ref()) {
-            return Verdict::Refuse(Condition::NotAcceptable.into());
+            return FilterVerdict::Refuse(Condition::NotAcceptable.into());
         }
-        Verdict::Pass
+        FilterVerdict::Pass
     }
 
-    fn inbound(&self, stanza: &mut Stanza, account: AccountView<'_>) -> Verdict {
+    fn inbound(&self, stanza: &mut Stanza, account: AccountView<'_>) -> FilterVerdict {
         assert!(stanza.is_error() || stanza.id.as_deref() != Some("panic-inbound"));
         match blocks(account, stanza.from.as_ref()) {
-            true if stanza.id.as_deref() == Some("quiet") => Verdict::Ignore,
-            true => Verdict::Refuse(Condition::ServiceUnavailable.into()),
-            false => Verdict::Pass,
+            true if stanza.id.as_deref() == Some("quiet") => FilterVerdict::Ignore,
+            true => FilterVerdict::Refuse(Condition::ServiceUnavailable.into()),
+            false => FilterVerdict::Pass,
         }
     }
 
@@ -78,17 +79,17 @@ impl IqRequest for BlockRequest {
 
 impl IqHandler for LocalpartBlocker {
     type Request = BlockRequest;
-    const SCOPE: Scope = Scope {
+    const SCOPE: IqHandlerScope = IqHandlerScope {
         host: false,
-        account: Some(Relation::Own),
+        account: Some(SenderRelation::Own),
     };
 
-    fn handle(&self, BlockRequest(name): BlockRequest, context: IqContext<'_>) -> Answer {
+    fn handle(&self, BlockRequest(name): BlockRequest, context: IqContext<'_>) -> IqAnswer {
         let (local, resource) = name.split_once('/').unwrap_or((&name, ""));
         let contact = jid(format!("{local}@example.com/{resource}").trim_end_matches('/'));
-        let update = DataUpdate {
+        let update = RecordUpdate {
             account: context.account.jid.clone(),
-            writes: vec![DataWrite::Put {
+            writes: vec![RecordWrite::Put {
                 kind: BlockedLocalpart::KIND,
                 name: String::new(),
                 value: name.clone().into_bytes(),
@@ -97,32 +98,36 @@ impl IqHandler for LocalpartBlocker {
             limit: 100,
         };
         let push = Element::new("shunned", NS).with_attribute("name", name.clone());
-        let outcome = Outcome {
+        let outcome = IqOutcome {
             answer: Ok(None),
             before: vec![
                 if name == "bye" {
-                    Order::Unfollow(NS)
+                    FeatureAction::UnsubscribeFromPushes(NS)
                 } else {
-                    Order::Follow(NS)
+                    FeatureAction::SubscribeToPushes(NS)
                 },
-                Order::Hide(vec![contact]),
-                Order::Keep(StateUpdate::new(Some(BlockedLocalpart(name)))),
-                Order::Store(update),
+                FeatureAction::HidePresence(vec![contact]),
+                FeatureAction::UpdateState(FeatureStateUpdate::new(Some(BlockedLocalpart(name)))),
+                FeatureAction::Store(update),
             ],
-            after: vec![Order::Push {
+            after: vec![FeatureAction::Push {
                 topic: NS,
                 payload: push,
             }],
         };
-        Answer::Ordered(async move { outcome }.boxed())
+        IqAnswer::Ordered(async move { outcome }.boxed())
     }
 }
 
-impl SessionEvents for LocalpartBlocker {
-    fn presence(&self, event: PresenceEvent<'_>, account: AccountView<'_>) -> Vec<Order> {
+impl SessionEventHandler for LocalpartBlocker {
+    fn on_presence(
+        &self,
+        event: PresenceEvent<'_>,
+        account: AccountView<'_>,
+    ) -> Vec<FeatureAction> {
         let mut orders = Vec::new();
         if event.initial {
-            orders.push(Order::Ask(ClientQuery {
+            orders.push(FeatureAction::QueryClient(IqToClient {
                 session: event.session.clone(),
                 payload: Element::new("who", NS),
                 tag: "points:who".to_owned(),
@@ -130,7 +135,7 @@ impl SessionEvents for LocalpartBlocker {
         }
         if !account.available {
             let note = Stanza::presence(PresenceType::Unavailable);
-            orders.push(Order::Send(
+            orders.push(FeatureAction::Send(
                 note.with_from(account.jid.to_jid())
                     .with_to(jid("juliet@example.com"))
                     .with_id("last"),
@@ -139,27 +144,27 @@ impl SessionEvents for LocalpartBlocker {
         orders
     }
 
-    fn answered(
+    fn on_client_reply(
         &self,
         _: &Jid,
         tag: &str,
         answer: &Result<Option<Element>, StanzaError>,
         _: AccountView<'_>,
-    ) -> Vec<Order> {
+    ) -> Vec<FeatureAction> {
         let known = tag == "points:who" && answer.is_ok();
         let name = if known { "known" } else { "unknown" };
-        vec![Order::Push {
+        vec![FeatureAction::Push {
             topic: NS,
             payload: Element::new(name, NS),
         }]
     }
 }
 
-impl HostHandler for LocalpartBlocker {
+impl HostStanzaHandler for LocalpartBlocker {
     fn handle(
         &self,
         stanza: &Stanza,
-        _: &Arc<Host>,
+        _: &Arc<VirtualHost>,
         _: AccountView<'_>,
     ) -> Option<Result<Vec<Stanza>, StanzaError>> {
         match stanza.id.as_deref()? {
@@ -175,14 +180,14 @@ impl HostHandler for LocalpartBlocker {
 }
 
 impl Feature for LocalpartBlocker {
-    fn spec(&self) -> Spec {
-        Spec {
+    fn spec(&self) -> FeatureSpec {
+        FeatureSpec {
             name: "shunning",
-            ..Spec::EMPTY
+            ..FeatureSpec::EMPTY
         }
     }
 
-    fn install(self: Box<Self>, registry: &mut Registry) {
+    fn install(self: Box<Self>, registry: &mut FeatureRegistry) {
         registry.account_data::<BlockedLocalpart>();
         registry.filter(*self);
         registry.iq(*self);
@@ -358,7 +363,7 @@ fn a_pending_client_query_is_not_sent_again() {
 #[derive(Debug, PartialEq)]
 struct SessionMarker;
 
-impl Record for SessionMarker {
+impl VersionedRecord for SessionMarker {
     const NAME: &'static str = "met";
     const VERSION: u32 = 1;
 
@@ -383,11 +388,11 @@ fn session_data_survives_an_account_reload() {
         .unwrap()
         .account;
     account
-        .kept
-        .apply(StateUpdate::about_sessions(Some(SessionMarker)));
+        .feature_state
+        .apply(FeatureStateUpdate::for_session_data(Some(SessionMarker)));
     account.load(Some(Default::default()));
-    assert!(account.kept.get::<BlockedLocalpart>().is_none());
-    assert!(account.kept.get::<SessionMarker>().is_some());
+    assert!(account.feature_state.get::<BlockedLocalpart>().is_none());
+    assert!(account.feature_state.get::<SessionMarker>().is_some());
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Routing of IQ requests and replies (RFC 6120 §8.2.3, §10.3.3; RFC 6121 §8.5).
 
 use super::server::TestServer;
-use crate::config::{Config, StrangersRequests};
+use crate::config::{RouterConfig, StrangerIqPolicy};
 
 const ROMEO: &str = "romeo@example.com/orchard";
 const JULIET: &str = "juliet@example.com/balcony";
@@ -96,9 +96,9 @@ fn request_of_a_stranger_reaches_the_resource_unless_refused_by_s8_5_3_1() {
 #[test]
 fn request_needs_shared_presence_if_strangers_are_refused_by_s8_5_3_1() {
     let mut server = server();
-    server.rules.config.set(Config {
-        iq_from_strangers: StrangersRequests::Refuse,
-        ..Config::default()
+    server.rules.config.set(RouterConfig {
+        iq_from_strangers: StrangerIqPolicy::Refuse,
+        ..RouterConfig::default()
     });
     let stranger = answer(&mut server, &ask(Some(JULIET)));
     assert!(stranger.contains("<service-unavailable "), "{stranger}");
@@ -170,7 +170,7 @@ fn a_request_for_a_session_that_is_ending_is_answered_at_once() {
     server.login(juliet);
     server.befriend(romeo, juliet);
     server.clear_received();
-    server.refuse(juliet, rookery_delivery::RejectReason::Gone);
+    server.refuse(juliet, rookery_delivery::BatchRejectReason::Gone);
     // The session refuses the first one itself, and is not offered the second.
     for id in ["1", "2"] {
         server.send(

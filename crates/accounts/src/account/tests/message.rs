@@ -1,6 +1,6 @@
 //! Delivery of messages (RFC 6121 §8.5).
 
-use rookery_delivery::RejectReason;
+use rookery_delivery::BatchRejectReason;
 
 use super::server::TestServer;
 
@@ -294,7 +294,7 @@ fn undelivered_messages_of_the_last_session_are_stored_in_order_with_later_ones(
     let first = format!("<message to='{BALCONY}' type='chat'><body>1</body></message>");
     server.send(ROMEO, &first);
     let undelivered = server.deliveries(BALCONY);
-    server.refuse(BALCONY, RejectReason::Busy);
+    server.refuse(BALCONY, BatchRejectReason::Busy);
     for body in ["2", "3"] {
         server.send(
             ROMEO,
@@ -322,7 +322,7 @@ fn undelivered_messages_of_the_last_session_are_stored_in_order_with_later_ones(
 fn messages_held_for_a_closing_session_are_bounded_in_bytes_and_the_rest_bounce() {
     let mut server = server();
     server.login(BALCONY);
-    server.refuse(BALCONY, RejectReason::Busy);
+    server.refuse(BALCONY, BatchRejectReason::Busy);
     let body = "x".repeat(100_000);
     for _ in 0..15 {
         server.send(

@@ -20,8 +20,8 @@ mod survey;
 mod waiting;
 
 /// Panics on a stanza with the id `mistake`, to test panic recovery.
-pub(super) fn mistake(input: &super::Input) {
-    if let super::Input::Received(stanza, _) = input
+pub(super) fn mistake(input: &super::AccountInput) {
+    if let super::AccountInput::Received(stanza, _) = input
         && !stanza.is_error()
     {
         assert_ne!(stanza.id.as_deref(), Some("mistake"));

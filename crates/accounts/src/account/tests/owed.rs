@@ -1,12 +1,12 @@
 //! Offline messages (XEP-0160).
 
 use futures_util::FutureExt;
-use rookery_delivery::Delivery;
+use rookery_delivery::SessionDelivery;
 use rookery_stanza::RowId;
-use rookery_storage::message_log::{LogReads as _, PageQuery, PageResult};
+use rookery_storage::message_log::{ArchivePageQuery, ArchivePageResult, MessageLogPaging as _};
 
 use super::server::{TestServer, bare, write};
-use crate::config::Config;
+use crate::config::RouterConfig;
 
 const ROMEO: &str = "romeo@example.com/orchard";
 const JULIET: &str = "juliet@example.com/balcony";
@@ -36,7 +36,7 @@ fn owed_count(server: &TestServer) -> usize {
 }
 
 /// The row ids of the logged deliveries.
-fn rows(deliveries: &[Delivery]) -> Vec<RowId> {
+fn rows(deliveries: &[SessionDelivery]) -> Vec<RowId> {
     let rows = deliveries
         .iter()
         .filter_map(|delivery| delivery.custody.row());
@@ -44,8 +44,8 @@ fn rows(deliveries: &[Delivery]) -> Vec<RowId> {
 }
 
 /// The bodies of the delivered messages, parsed as numbers.
-fn numbers(deliveries: &[Delivery]) -> Vec<usize> {
-    let body = |delivery: &Delivery| {
+fn numbers(deliveries: &[SessionDelivery]) -> Vec<usize> {
+    let body = |delivery: &SessionDelivery| {
         let xml = write(&delivery.stanza);
         let (_, after) = xml.split_once("<body>")?;
         after.split_once("</body>")?.0.parse().ok()
@@ -275,9 +275,9 @@ fn standalone_chat_states_are_not_stored_offline() {
 
 #[test]
 fn a_message_beyond_the_offline_count_limit_is_bounced_by_step_3() {
-    let config = Config {
+    let config = RouterConfig {
         offline_messages: 1,
-        ..Config::default()
+        ..RouterConfig::default()
     };
     let mut server = TestServer::with(&["romeo", "juliet"], config).without_archives();
     server.login(ROMEO);
@@ -294,10 +294,10 @@ fn a_message_beyond_the_offline_count_limit_is_bounced_by_step_3() {
 
 #[test]
 fn messages_beyond_the_offline_limits_are_archived_without_an_error() {
-    let config = Config {
+    let config = RouterConfig {
         offline_messages: 2,
         offline_bytes: 500,
-        ..Config::default()
+        ..RouterConfig::default()
     };
     let mut server = TestServer::with(&["romeo", "juliet"], config);
     server.login(ROMEO);
@@ -309,13 +309,13 @@ fn messages_beyond_the_offline_limits_are_archived_without_an_error() {
     (1..5).for_each(|body| send(&mut server, body));
     assert!(server.received(ROMEO).is_empty());
     assert_eq!(server.owed("juliet@example.com").len(), 2);
-    let all = PageQuery {
+    let all = ArchivePageQuery {
         limit: 10,
-        ..PageQuery::default()
+        ..ArchivePageQuery::default()
     };
     let juliet = bare("juliet@example.com");
     let archive = server.log.page(&juliet, all);
-    let Ok(PageResult::Page(page)) = archive.now_or_never().unwrap() else {
+    let Ok(ArchivePageResult::Page(page)) = archive.now_or_never().unwrap() else {
         panic!("there is a page");
     };
     assert_eq!(page.rows.len(), 5);
@@ -328,9 +328,9 @@ fn messages_beyond_the_offline_limits_are_archived_without_an_error() {
 
 #[test]
 fn a_message_beyond_the_offline_byte_limit_is_bounced_by_step_3() {
-    let config = Config {
+    let config = RouterConfig {
         offline_bytes: 300,
-        ..Config::default()
+        ..RouterConfig::default()
     };
     let mut server = TestServer::with(&["romeo", "juliet"], config).without_archives();
     server.login(ROMEO);

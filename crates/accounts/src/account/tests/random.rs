@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::prelude::*;
-use rookery_delivery::{Delivery, RejectReason};
-use rookery_stanza::Kind;
+use rookery_delivery::{BatchRejectReason, SessionDelivery};
+use rookery_stanza::StanzaType;
 
 use super::super::roster::{has_from, has_to};
 use super::extension_points::{LocalpartBlocker, NS};
@@ -161,15 +161,15 @@ impl IqTracker {
         server.send(client, &xml.replace("'ID'", &format!("'{id}'")));
     }
 
-    fn saw(&mut self, client: &str, delivery: &Delivery) {
+    fn saw(&mut self, client: &str, delivery: &SessionDelivery) {
         let stanza = &delivery.stanza;
         let id = stanza.id.as_deref().unwrap_or_default();
         let Some(request) = self.sent.get_mut(id) else {
             return;
         };
         match stanza.kind {
-            Kind::Iq(kind) if kind.is_request() => request.excused = true,
-            Kind::Iq(_) => {
+            StanzaType::Iq(kind) if kind.is_request() => request.excused = true,
+            StanzaType::Iq(_) => {
                 assert_eq!(request.requester, client, "{id}");
                 request.answers += 1;
                 assert_eq!(request.answers, 1, "{id}");
@@ -241,7 +241,7 @@ impl ActionRunner {
                 }
             }
             ClientAction::Refuse(client) if server.is_connected(&client) => {
-                server.refuse(&client, RejectReason::Busy);
+                server.refuse(&client, BatchRejectReason::Busy);
                 self.requests.gone(&client);
                 self.refusing.insert(client);
             }
@@ -283,7 +283,7 @@ impl ActionRunner {
         self.server.disconnect(client, undelivered);
     }
 
-    fn read(&mut self, client: &str) -> Vec<Delivery> {
+    fn read(&mut self, client: &str) -> Vec<SessionDelivery> {
         let deliveries = self.server.deliveries(client);
         for delivery in &deliveries {
             self.requests.saw(client, delivery);
@@ -321,7 +321,7 @@ fn run_actions(server: TestServer, actions: Vec<ClientAction>) -> TestServer {
 /// Asserts that each pair of rosters agrees on subscriptions and pending requests.
 fn assert_rosters_agree(server: &mut TestServer) {
     use futures_util::FutureExt;
-    use rookery_storage::DataStore;
+    use rookery_storage::RecordStore;
     let roster = |name: &str| {
         let jid = bare(&format!("{name}@example.com"));
         server

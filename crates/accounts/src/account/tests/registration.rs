@@ -2,11 +2,13 @@
 
 use proptest::prelude::*;
 use rookery_delivery::SessionId;
-use rookery_extension::{Feature, Features, Registry, SessionData, Spec, StateUpdate};
+use rookery_extension::{
+    Feature, FeatureRegistry, FeatureSpec, FeatureStateUpdate, InstalledFeatures, SessionData,
+};
 use rookery_stanza::{PresenceType, Stanza};
-use rookery_storage::record::{Record, RecordError};
+use rookery_storage::record::{RecordError, VersionedRecord};
 
-use super::super::Input;
+use super::super::AccountInput;
 use super::server::{TestServer, bare, jid};
 
 const ORCHARD: &str = "romeo@example.com/orchard";
@@ -17,7 +19,7 @@ const JULIET: &str = "juliet@example.com/balcony";
 #[derive(Debug, PartialEq)]
 struct RequiredData;
 
-impl Record for RequiredData {
+impl VersionedRecord for RequiredData {
     const NAME: &'static str = "secret";
     const VERSION: u32 = 1;
 
@@ -31,20 +33,20 @@ impl Record for RequiredData {
 }
 
 impl SessionData for RequiredData {
-    const NEEDED: bool = true;
+    const REQUIRED: bool = true;
 }
 
 struct RequiredDataFeature;
 
 impl Feature for RequiredDataFeature {
-    fn spec(&self) -> Spec {
-        Spec {
+    fn spec(&self) -> FeatureSpec {
+        FeatureSpec {
             name: "keeper",
-            ..Spec::EMPTY
+            ..FeatureSpec::EMPTY
         }
     }
 
-    fn install(self: Box<Self>, registry: &mut Registry) {
+    fn install(self: Box<Self>, registry: &mut FeatureRegistry) {
         registry.session_data(RequiredData::from_record);
     }
 }
@@ -66,8 +68,8 @@ fn set_required_data(server: &mut TestServer, session: &str) {
         .account;
     let session = account.sessions.at_mut(&jid(session)).unwrap();
     session
-        .dialogue()
-        .keep(StateUpdate::about_sessions(Some(RequiredData)));
+        .features()
+        .update_state(FeatureStateUpdate::for_session_data(Some(RequiredData)));
 }
 
 fn has_required_data(server: &TestServer, session: &str) -> bool {
@@ -75,7 +77,7 @@ fn has_required_data(server: &TestServer, session: &str) -> bool {
         .account
         .sessions
         .at(&jid(session));
-    session.is_some_and(|session| session.view().kept.get::<RequiredData>().is_some())
+    session.is_some_and(|session| session.view().feature_state.get::<RequiredData>().is_some())
 }
 
 #[test]
@@ -92,8 +94,11 @@ fn a_session_is_closed_if_its_required_feature_data_cannot_be_decoded() {
     set_required_data(&mut server, ORCHARD);
     let sessions = server.registrations("romeo@example.com");
     server.unload("romeo@example.com");
-    server.rules.features = Features::default();
-    server.input(&bare("romeo@example.com"), Input::Registered(sessions));
+    server.rules.features = InstalledFeatures::default();
+    server.input(
+        &bare("romeo@example.com"),
+        AccountInput::Registered(sessions),
+    );
     assert_eq!(server.closed.len(), 1);
     server.send(
         JULIET,
@@ -117,7 +122,10 @@ fn registering_a_session_twice_is_idempotent() {
     server.clear_received();
     for _ in 0..2 {
         let sessions = sessions.clone();
-        server.input(&bare("romeo@example.com"), Input::Registered(sessions));
+        server.input(
+            &bare("romeo@example.com"),
+            AccountInput::Registered(sessions),
+        );
     }
     let account = &server.accounts[&bare("romeo@example.com")].account;
     assert_eq!(account.sessions.len(), 3);
@@ -143,7 +151,10 @@ fn confirmed_messages_are_not_redelivered_by_the_next_home() {
         session.unconfirmed.clear();
         session.confirmed = vec![row];
     }
-    server.input(&bare("romeo@example.com"), Input::Registered(sessions));
+    server.input(
+        &bare("romeo@example.com"),
+        AccountInput::Registered(sessions),
+    );
     assert_eq!(server.received(ORCHARD), Vec::<String>::new());
     assert_eq!(server.owed("romeo@example.com"), []);
 }
@@ -158,7 +169,7 @@ proptest! {
         let place = place.index(state.len());
         state[place] = byte;
         sessions[0].state = state.into();
-        server.input(&bare("romeo@example.com"), Input::Registered(sessions));
+        server.input(&bare("romeo@example.com"), AccountInput::Registered(sessions));
         let account = &server.accounts[&bare("romeo@example.com")].account;
         prop_assert_eq!(account.sessions.len(), 2);
     }
@@ -176,7 +187,7 @@ fn a_suspended_session_gets_no_message_ahead_of_its_backlog_rfc6120_s10_1() {
     let first = server.deliveries(JULIET).len();
     assert!(first < 70, "only the first page is delivered");
     let account = bare("juliet@example.com");
-    server.input(&account, Input::Suspend(SessionId(session)));
+    server.input(&account, AccountInput::Suspend(SessionId(session)));
     server.send(ORCHARD, &chat(JULIET, 70));
     assert_eq!(server.received(JULIET), Vec::<String>::new());
 }
@@ -197,7 +208,7 @@ fn a_stale_crash_notice_does_not_affect_a_newer_session() {
     let gone = Stanza::presence(PresenceType::Unavailable).with_from(jid(ORCHARD));
     server.input(
         &account,
-        Input::Received(gone.with_to(account.to_jid()), None),
+        AccountInput::Received(gone.with_to(account.to_jid()), None),
     );
     for client in [ORCHARD, SQUARE, JULIET] {
         assert_eq!(server.received(client), [""; 0], "{client}");

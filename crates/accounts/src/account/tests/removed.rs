@@ -1,13 +1,13 @@
 //! Contacts whose accounts are removed (XEP-0077 §3.2).
 
 use futures_util::FutureExt;
-use rookery_auth::Accounts;
+use rookery_auth::AccountManager;
 use rookery_storage::{
-    AccountState, AccountStore, DataStore, DataUpdate, DataWrite, Fence, RosterItem, Subscription,
-    removal,
+    AccountStore, RecordStore, RecordUpdate, RecordWrite, RosterItem, StoredAccountState,
+    Subscription, WriteFence, removal,
 };
 
-use super::super::{Input, notice};
+use super::super::{AccountInput, removal_notice};
 use super::server::{TestServer, bare, split_version};
 
 const ROMEO: &str = "romeo@example.com/orchard";
@@ -23,34 +23,37 @@ fn server() -> TestServer {
 /// Removes romeo's account: stores juliet's removal record and notifies her home.
 fn remove_romeo(server: &mut TestServer) {
     let (romeo, juliet) = (bare("romeo@example.com"), bare("juliet@example.com"));
-    let note = DataUpdate {
+    let note = RecordUpdate {
         account: juliet.clone(),
-        writes: vec![DataWrite::Put {
-            kind: removal::REMOVED,
+        writes: vec![RecordWrite::Put {
+            kind: removal::REMOVED_CONTACT_KIND,
             name: romeo.to_string(),
             value: Vec::new(),
-            terms: vec![removal::about(&romeo)],
+            terms: vec![removal::account_search_term(&romeo)],
         }],
         limit: u64::MAX,
     };
     server
         .store
-        .update_data(note, Fence::NONE)
+        .update_data(note, WriteFence::NONE)
         .now_or_never()
         .unwrap()
         .unwrap();
     let removed = server.store.delete_account(&romeo).now_or_never().unwrap();
     assert_eq!(removed, Ok(true));
     server.accounts.remove(&romeo);
-    let notice = notice(&romeo, &juliet).unwrap();
-    server.input(&juliet, Input::Received(notice, None));
+    let notice = removal_notice(&romeo, &juliet).unwrap();
+    server.input(&juliet, AccountInput::Received(notice, None));
 }
 
 /// Juliet's account in the store.
-fn stored_juliet(server: &TestServer) -> AccountState {
+fn stored_juliet(server: &TestServer) -> StoredAccountState {
     let (juliet, kinds) = (
         bare("juliet@example.com"),
-        [removal::REMOVED, Accounts::APPROVED],
+        [
+            removal::REMOVED_CONTACT_KIND,
+            AccountManager::PRE_APPROVAL_KIND,
+        ],
     );
     let stored = server.store.load_account(&juliet, &kinds).now_or_never();
     stored.unwrap().unwrap().unwrap()
@@ -114,8 +117,9 @@ fn a_pre_approval_does_not_pass_to_the_next_owner_of_the_jid() {
         "<presence type='subscribed' to='romeo@example.com'/>",
     );
     assert!(romeo(&server).unwrap().approved);
-    let terms = vec![removal::about(&bare("romeo@example.com"))];
-    let found = (server.store).find_data("example.com", Accounts::APPROVED, terms, 10);
+    let terms = vec![removal::account_search_term(&bare("romeo@example.com"))];
+    let found =
+        (server.store).find_data("example.com", AccountManager::PRE_APPROVAL_KIND, terms, 10);
     assert_eq!(found.now_or_never().unwrap().unwrap().len(), 1);
     remove_romeo(&mut server);
     assert!(!romeo(&server).unwrap().approved);
@@ -147,8 +151,8 @@ fn a_failed_roster_write_leaves_the_removal_to_be_retried() {
     server.befriend(ROMEO, JULIET);
     let (romeo, juliet) = (bare("romeo@example.com"), bare("juliet@example.com"));
     server.fail_store(true);
-    let told = notice(&romeo, &juliet).unwrap();
-    server.input(&juliet, Input::Received(told, None));
+    let told = removal_notice(&romeo, &juliet).unwrap();
+    server.input(&juliet, AccountInput::Received(told, None));
     server.fail_store(false);
     assert!(received(&mut server).is_empty());
     assert_eq!(

@@ -1,7 +1,7 @@
 //! Rosters (RFC 6121 §2).
 
 use super::server::{TestServer, bare, split_version};
-use crate::config::Config;
+use crate::config::RouterConfig;
 
 const JULIET: &str = "juliet@example.com/balcony";
 
@@ -108,10 +108,10 @@ fn removal_is_pushed_and_an_unknown_contact_is_not_found_by_s2_5() {
 
 #[test]
 fn bad_sets_are_refused_with_the_condition_of_s2_3_3() {
-    let config = Config {
+    let config = RouterConfig {
         roster_name_bytes: 10,
         roster_groups: 2,
-        ..Config::default()
+        ..RouterConfig::default()
     };
     let mut server = TestServer::with(&["juliet"], config);
     server.connect(JULIET);
@@ -169,9 +169,9 @@ fn bad_sets_are_refused_with_the_condition_of_s2_3_3() {
 fn a_full_roster_takes_no_further_contact() {
     let mut server = TestServer::with(
         &["juliet", "romeo"],
-        Config {
+        RouterConfig {
             roster_items: 1,
-            ..Config::default()
+            ..RouterConfig::default()
         },
     );
     server.connect(JULIET);
@@ -191,9 +191,9 @@ fn a_full_roster_takes_no_further_contact() {
 fn names_and_groups_share_a_byte_limit_per_roster() {
     let mut server = TestServer::with(
         &["juliet", "romeo"],
-        Config {
+        RouterConfig {
             roster_bytes: 10,
-            ..Config::default()
+            ..RouterConfig::default()
         },
     );
     server.connect(JULIET);
@@ -279,7 +279,7 @@ fn an_unknown_version_gets_the_whole_roster_by_s2_6_3() {
 #[test]
 fn a_roster_with_a_legacy_counter_version_is_sent_in_full_once() {
     use futures_util::FutureExt;
-    use rookery_storage::{Fence, RosterStore, RosterUpdate, RosterWrite};
+    use rookery_storage::{RosterStore, RosterUpdate, RosterWrite, WriteFence};
     let mut server = TestServer::new(&["juliet", "romeo"]);
     for (account, name) in [("juliet", "nurse"), ("romeo", "tybalt")] {
         let item = rookery_storage::RosterItem {
@@ -295,7 +295,7 @@ fn a_roster_with_a_legacy_counter_version_is_sent_in_full_once() {
         };
         let updated = server
             .store
-            .update_roster(update, Fence::NONE)
+            .update_roster(update, WriteFence::NONE)
             .now_or_never();
         assert_eq!(updated, Some(Ok(true)));
     }

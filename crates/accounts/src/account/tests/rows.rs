@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::prelude::*;
-use rookery_delivery::Delivery;
+use rookery_delivery::SessionDelivery;
 use rookery_stanza::{RowId, ns};
 
 use super::server::{TestServer, write};
@@ -49,7 +49,7 @@ fn actions() -> impl Strategy<Value = Vec<MessageAction>> {
 }
 
 /// The body number and row id of an owed message. Asserts that its stanza id is the row id.
-fn row(delivery: &Delivery) -> Option<(usize, RowId)> {
+fn row(delivery: &SessionDelivery) -> Option<(usize, RowId)> {
     let row = delivery.custody.row()?;
     let xml = write(&delivery.stanza);
     let (_, body) = xml.split_once("<body>")?;
@@ -126,7 +126,7 @@ impl DeliveryChecker {
     }
 
     /// Disconnects a client, and returns its unread deliveries.
-    fn gone(&mut self, client: &str) -> Vec<Delivery> {
+    fn gone(&mut self, client: &str) -> Vec<SessionDelivery> {
         self.unconfirmed.remove(client);
         self.last.remove(client);
         let unread = self.server.deliveries(client);
@@ -150,7 +150,7 @@ impl DeliveryChecker {
         }
     }
 
-    fn got(&mut self, client: &str, delivery: &Delivery) {
+    fn got(&mut self, client: &str, delivery: &SessionDelivery) {
         let Some((number, row)) = row(delivery) else {
             return;
         };
@@ -189,7 +189,7 @@ impl DeliveryChecker {
         self.apply(MessageAction::Disconnect(client.clone()));
         self.apply(MessageAction::Connect(client.clone(), 0));
         let again = self.server.deliveries(&client);
-        let is_row = |delivery: &Delivery| delivery.custody.row().is_some();
+        let is_row = |delivery: &SessionDelivery| delivery.custody.row().is_some();
         assert!(!again.iter().any(is_row), "nothing is redelivered");
     }
 }

@@ -1,7 +1,7 @@
 //! Subscriptions between two accounts (RFC 6121 §3).
 
 use super::server::TestServer;
-use crate::config::Config;
+use crate::config::RouterConfig;
 
 const ROMEO: &str = "romeo@example.com/orchard";
 const JULIET: &str = "juliet@example.com/balcony";
@@ -328,9 +328,9 @@ fn request_to_an_unknown_account_stays_pending_and_to_an_unreachable_server_boun
 
 #[test]
 fn too_many_requests_are_refused() {
-    let config = Config {
+    let config = RouterConfig {
         subscription_requests: 1,
-        ..Config::default()
+        ..RouterConfig::default()
     };
     let mut server = TestServer::with(&["romeo", "paris", "juliet"], config);
     server.login(ROMEO);

@@ -2,7 +2,7 @@
 
 use rookery_delivery::BindParams;
 use rookery_stanza::ClientId;
-use rookery_stanza::payload::archive::{Extent, Metadata};
+use rookery_stanza::payload::archive::{ArchiveExtent, ArchiveMetadata};
 
 use super::server::{TestServer, jid, write};
 
@@ -12,7 +12,7 @@ const BALCONY: &str = "juliet@example.com/balcony";
 const CHAMBER: &str = "juliet@example.com/chamber";
 
 const BIND2: BindParams = BindParams {
-    connected: None,
+    connected_at: None,
     client: None,
     carbons: false,
     archive: true,
@@ -39,7 +39,7 @@ fn send_unarchived(server: &mut TestServer, body: &str) {
 }
 
 /// Binds a resource with XEP-0386, and returns the archive metadata that the client gets.
-fn bind(server: &mut TestServer, resource: &str) -> Option<Metadata> {
+fn bind(server: &mut TestServer, resource: &str) -> Option<ArchiveMetadata> {
     let session = server.bind_with(JULIET, Some(resource), BIND2);
     assert!(server.bound[&session].is_ok());
     server.archives.remove(&session)
@@ -65,8 +65,8 @@ fn bind2_skips_archived_offline_messages_and_delivers_the_rest_by_xep0386() {
     assert_eq!(server.owed(JULIET).len(), 1);
     server.send(BALCONY, "<presence/>");
     assert_eq!(got(&mut server, BALCONY), ["2"]);
-    let Some(Metadata {
-        extent: Some(Extent { start, end }),
+    let Some(ArchiveMetadata {
+        extent: Some(ArchiveExtent { start, end }),
     }) = known
     else {
         panic!("an archive with two messages: {known:?}")
@@ -126,7 +126,10 @@ fn bind2_skips_archived_messages_returned_by_the_same_clients_old_session() {
 #[test]
 fn an_empty_archive_has_empty_metadata_by_xep0313_s5() {
     let mut server = server();
-    assert_eq!(bind(&mut server, "balcony"), Some(Metadata::default()));
+    assert_eq!(
+        bind(&mut server, "balcony"),
+        Some(ArchiveMetadata::default())
+    );
 }
 
 #[test]

@@ -4,15 +4,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
-use rookery_delivery::Delivery;
+use rookery_delivery::SessionDelivery;
 use rookery_extension::{
-    AccountView, Feature, Order, Registry, Spec, WaitingMessage, WaitingMessageHandler,
+    AccountView, Feature, FeatureAction, FeatureRegistry, FeatureSpec, WaitingMessage,
+    WaitingMessageHandler,
 };
 use rookery_stanza::payload::client_state::ClientState;
 use rookery_stanza::{Jid, MessageType, RowId, Stanza, StanzaError};
 
 use super::server::TestServer;
-use crate::config::Config;
+use crate::config::RouterConfig;
 
 const ROMEO: &str = "romeo@example.com/orchard";
 const JULIET: &str = "juliet@example.com/balcony";
@@ -22,7 +23,11 @@ const JULIET: &str = "juliet@example.com/balcony";
 struct PushRecorder(Arc<Mutex<Vec<String>>>, Arc<AtomicBool>);
 
 impl WaitingMessageHandler for PushRecorder {
-    fn waits(&self, messages: &[WaitingMessage<'_>], account: AccountView<'_>) -> Vec<Order> {
+    fn on_messages_waiting(
+        &self,
+        messages: &[WaitingMessage<'_>],
+        account: AccountView<'_>,
+    ) -> Vec<FeatureAction> {
         let ids = messages.iter().map(|message| message.stanza.id.as_deref());
         let ids: Vec<_> = ids.map(Option::unwrap).collect();
         let count = messages[0].count;
@@ -33,16 +38,16 @@ impl WaitingMessageHandler for PushRecorder {
         let mut call = Stanza::message(MessageType::Headline);
         call.from = Some(account.jid.to_jid());
         call.to = Some(Jid::parse("nobody@example.com").unwrap());
-        vec![Order::Send(call)]
+        vec![FeatureAction::Send(call)]
     }
 
-    fn answered(
+    fn on_iq_reply(
         &self,
         from: &Jid,
         id: &str,
         answer: Result<(), &StanzaError>,
         _: AccountView<'_>,
-    ) -> Vec<Order> {
+    ) -> Vec<FeatureAction> {
         let answer = answer.map_err(|error| error.condition.as_str());
         self.0.lock().push(format!("{from} {id} {answer:?}"));
         Vec::new()
@@ -50,15 +55,15 @@ impl WaitingMessageHandler for PushRecorder {
 }
 
 impl Feature for PushRecorder {
-    fn spec(&self) -> Spec {
-        Spec {
+    fn spec(&self) -> FeatureSpec {
+        FeatureSpec {
             name: "listener",
-            ..Spec::EMPTY
+            ..FeatureSpec::EMPTY
         }
     }
 
-    fn install(self: Box<Self>, registry: &mut Registry) {
-        registry.waiting(*self);
+    fn install(self: Box<Self>, registry: &mut FeatureRegistry) {
+        registry.waiting_message_handler(*self);
     }
 }
 
@@ -194,7 +199,7 @@ fn a_session_that_is_about_to_end_does_not_get_the_backlog() {
     assert_eq!(rows(&server.deliveries(CHAMBER)).len(), 1);
 }
 
-fn rows(deliveries: &[Delivery]) -> Vec<RowId> {
+fn rows(deliveries: &[SessionDelivery]) -> Vec<RowId> {
     let rows = deliveries.iter().filter_map(|one| one.custody.row());
     rows.collect()
 }
@@ -469,9 +474,9 @@ fn a_client_with_csi_counts_as_active_until_it_indicates_otherwise_xep_0352() {
     server.indicate(JULIET, ClientState::Active);
     server.now += 3_600_000;
     assert!(!is_pushed(&mut server, &recorder));
-    server.rules.config.set(Config {
+    server.rules.config.set(RouterConfig {
         attention_seconds: 0,
-        ..Config::default()
+        ..RouterConfig::default()
     });
     assert!(is_pushed(&mut server, &recorder), "always");
 }

@@ -33,7 +33,7 @@ impl Cluster {
 
     /// How many serving voters can be lost without losing the majority; `None` if the serving voters are not a
     /// majority.
-    pub fn spare(&self) -> Option<usize> {
+    pub fn spare_voters(&self) -> Option<usize> {
         spare((self.voters().0, self.serving_voters()))
     }
 
@@ -55,8 +55,8 @@ impl Cluster {
                 self.shut.join(", ")
             ));
         }
-        problems.extend(self.nodes.iter().filter_map(|node| self.trouble(node)));
-        if !self.serving(None) {
+        problems.extend(self.nodes.iter().filter_map(|node| self.node_problem(node)));
+        if !self.any_node_serves(None) {
             problems.push("no node serves: look at /readyz?verbose of each".to_owned());
         }
         problems
@@ -71,7 +71,7 @@ impl Cluster {
                  are back; if they or their disks are lost for good, see `rookery cluster reform`"
             ));
         }
-        match self.spare() {
+        match self.spare_voters() {
             None => Some(format!(
                 "only {serving} of {voters} voters serve: the quorum depends on nodes that do not serve"
             )),
@@ -90,7 +90,7 @@ impl Cluster {
         }
     }
 
-    fn trouble(&self, node: &Node) -> Option<String> {
+    fn node_problem(&self, node: &Node) -> Option<String> {
         let id = node.id;
         let missing = node
             .applied
@@ -129,18 +129,18 @@ impl Cluster {
     /// # Errors
     /// Why the node cannot be drained.
     pub fn may_drain(&self, id: u64) -> Result<(), String> {
-        let node = self.known(id)?;
-        self.can_decide()?;
+        let node = self.require_node(id)?;
+        self.check_quorum()?;
         if node.state == State::Down {
             return Err(format!("{node} is down: it has no sessions"));
         }
-        if !node.answers() {
+        if !node.responds() {
             return Err(format!(
                 "{node} does not answer: it cannot hand over its sessions; if it is lost, `rookery node \
                  decommission {id}` removes it"
             ));
         }
-        self.others_serve(node)
+        self.check_others_serve(node)
     }
 
     /// Returns the nodes that can take part in rebalancing.
@@ -148,7 +148,7 @@ impl Cluster {
     /// # Errors
     /// Why rebalancing is impossible.
     pub fn may_rebalance(&self) -> Result<Vec<u64>, String> {
-        self.can_decide()?;
+        self.check_quorum()?;
         let serving = self.nodes.iter();
         let serving = serving.filter(|node| node.serves());
         let serving: Vec<u64> = serving.map(|node| node.id).collect();
@@ -165,8 +165,8 @@ impl Cluster {
     /// # Errors
     /// Why the node cannot be undrained.
     pub fn may_undrain(&self, id: u64) -> Result<(), String> {
-        let node = self.known(id)?;
-        self.can_decide()?;
+        let node = self.require_node(id)?;
+        self.check_quorum()?;
         match node.state {
             State::Serving | State::NotReady | State::Draining | State::Silent => Ok(()),
             State::Joining => Err(format!("{node} is starting: it serves when it is ready")),
@@ -178,11 +178,11 @@ impl Cluster {
     ///
     /// # Errors
     /// The node's state and remaining sessions.
-    pub fn has_left(&self, id: u64) -> Result<(), String> {
-        let node = self.known(id)?;
+    pub fn check_drained(&self, id: u64) -> Result<(), String> {
+        let node = self.require_node(id)?;
         let state = node.state;
         match (state, node.sessions) {
-            _ if node.is_gone() => Ok(()),
+            _ if node.is_unreachable() => Ok(()),
             (State::Draining, 0) => Ok(()),
             (_, sessions) => Err(format!(
                 "{node} is {state} and has {sessions} sessions: drain it first, and wait until it has none"
@@ -195,9 +195,9 @@ impl Cluster {
     /// # Errors
     /// Why removal is unsafe.
     pub fn may_remove(&self, id: u64) -> Result<String, String> {
-        let node = self.known(id)?;
-        self.can_decide()?;
-        self.others_serve(node)?;
+        let node = self.require_node(id)?;
+        self.check_quorum()?;
+        self.check_others_serve(node)?;
         let (mut voters, mut answering) = count(&self.nodes, Some(id));
         if voters == 0 {
             // A two-node cluster has one voter. The other node is promoted before that voter leaves.
@@ -216,7 +216,7 @@ impl Cluster {
         if spare == 0 {
             consequence.push_str(", and none of them may be lost");
         }
-        if node.is_gone() && node.state != State::Down {
+        if node.is_unreachable() && node.state != State::Down {
             consequence.push_str("; it does not answer: make sure that its process has ended");
         }
         Ok(consequence)
@@ -227,27 +227,27 @@ impl Cluster {
     /// # Errors
     /// Why there is no eligible node.
     pub fn successor(&self, wanted: Option<u64>) -> Result<u64, String> {
-        self.can_decide()?;
+        self.check_quorum()?;
         let Some(id) = wanted else {
             let others = self
                 .nodes
                 .iter()
                 .filter(|node| self.leader != Some(node.id));
-            let able = others.filter(|node| node.votes && node.answers());
+            let able = others.filter(|node| node.votes && node.responds());
             let best = able.max_by_key(|node| (node.state == State::Serving, node.applied));
             return best.map(|node| node.id).ok_or_else(|| {
                 "no other voter answers: there is no candidate for leader".to_owned()
             });
         };
-        let node = self.known(id)?;
+        let node = self.require_node(id)?;
         match node {
             Node { votes: false, .. } => Err(format!("{node} does not vote, so it cannot lead")),
-            node if !node.answers() => Err(format!("{node} does not answer")),
+            node if !node.responds() => Err(format!("{node} does not answer")),
             _ => Ok(id),
         }
     }
 
-    fn known(&self, id: u64) -> Result<&Node, String> {
+    fn require_node(&self, id: u64) -> Result<&Node, String> {
         self.node(id).ok_or_else(|| {
             let all: Vec<String> = self.nodes.iter().map(|node| node.id.to_string()).collect();
             format!("there is no node {id}; there are {}", all.join(", "))
@@ -255,7 +255,7 @@ impl Cluster {
     }
 
     /// Checks that the cluster has a quorum.
-    fn can_decide(&self) -> Result<(), String> {
+    fn check_quorum(&self) -> Result<(), String> {
         let (voters, answering) = self.voters();
         if self.has_quorum() {
             return Ok(());
@@ -266,8 +266,8 @@ impl Cluster {
         ))
     }
 
-    fn others_serve(&self, node: &Node) -> Result<(), String> {
-        if self.serving(Some(node.id)) {
+    fn check_others_serve(&self, node: &Node) -> Result<(), String> {
+        if self.any_node_serves(Some(node.id)) {
             return Ok(());
         }
         Err(format!(
@@ -276,7 +276,7 @@ impl Cluster {
     }
 
     /// Whether any node other than `except` serves clients.
-    fn serving(&self, except: Option<u64>) -> bool {
+    fn any_node_serves(&self, except: Option<u64>) -> bool {
         self.nodes
             .iter()
             .any(|node| Some(node.id) != except && node.serves())
@@ -286,7 +286,7 @@ impl Cluster {
 /// Counts the voters and the responding voters, leaving out `except`.
 fn count(nodes: &[Node], except: Option<u64>) -> (usize, usize) {
     let others = nodes.iter().filter(|node| Some(node.id) != except);
-    let votes = others.filter(|node| node.votes).map(Node::answers);
+    let votes = others.filter(|node| node.votes).map(Node::responds);
     votes.fold((0, 0), |(voters, answering), answers| {
         (voters + 1, answering + usize::from(answers))
     })

@@ -33,7 +33,7 @@ fn cluster(nodes: u64, silent: &[u64]) -> Cluster {
 fn a_healthy_three_node_cluster_tolerates_one_failure() {
     let cluster = cluster(3, &[]);
     assert_eq!(cluster.problems(), Vec::<String>::new());
-    assert_eq!(cluster.spare(), Some(1));
+    assert_eq!(cluster.spare_voters(), Some(1));
 }
 
 #[test]
@@ -69,14 +69,14 @@ fn a_voter_that_is_not_serving_adds_no_fault_tolerance() {
     ] {
         let mut cluster = cluster(3, &[]);
         cluster.nodes[2].state = state;
-        assert_eq!(cluster.spare(), Some(0), "{state}");
+        assert_eq!(cluster.spare_voters(), Some(0), "{state}");
         let problems = cluster.problems();
         assert!(
             problems[0].starts_with("2 of 3 voters serve"),
             "{problems:?}"
         );
         cluster.nodes[1].state = state;
-        assert_eq!(cluster.spare(), None, "{state}");
+        assert_eq!(cluster.spare_voters(), None, "{state}");
         assert!(cluster.has_quorum(), "they still vote");
     }
 }

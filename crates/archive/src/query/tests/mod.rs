@@ -2,11 +2,12 @@
 
 mod model;
 
-use rookery_stanza::payload::archive::Finish;
-use rookery_stanza::payload::result_set::SetRequest;
+use rookery_stanza::payload::archive::MamFin;
+use rookery_stanza::payload::result_set::ResultSetRequest;
 use rookery_stanza::{Stanza, ns};
 use rookery_storage::message_log::{
-    self, Appended, IngressId, LogReads as _, MemoryLog, MessageLog, Purpose,
+    self, AppendOutcome, IngressId, MemoryMessageLog, MessageLog, MessageLogPaging as _,
+    RetentionReason,
 };
 use rookery_storage_suite::{AppendDrafts as _, Draft};
 use tokio::runtime::{Builder, Runtime};
@@ -17,7 +18,7 @@ use super::*;
 const START: u64 = 1_278_803_305_000;
 const SECOND: u64 = 1_000;
 
-const LIMITS: Limits = Limits {
+const LIMITS: ArchiveQueryLimits = ArchiveQueryLimits {
     default_page: 3,
     largest_page: 5,
     ids: 4,
@@ -38,7 +39,7 @@ fn runtime() -> Runtime {
 
 /// Juliet's archive.
 struct TestArchive {
-    log: MemoryLog,
+    log: MemoryMessageLog,
     ids: Vec<RowId>,
     runtime: Runtime,
 }
@@ -48,29 +49,35 @@ struct TestArchive {
 struct ReceivedPage {
     /// The archive positions of the messages, in the order received.
     places: Vec<usize>,
-    finish: Finish,
+    finish: MamFin,
 }
 
 impl TestArchive {
     /// Creates an archive with one message for each of these correspondents.
     fn with(correspondents: &[&str]) -> Self {
         let mut archive = Self {
-            log: MemoryLog::new(),
+            log: MemoryMessageLog::new(),
             ids: Vec::new(),
             runtime: runtime(),
         };
         for (number, with) in (0..).zip(correspondents) {
-            archive.append(number, with, Purpose::Archive);
+            archive.append(number, with, RetentionReason::Archive);
         }
         archive
     }
 
-    fn append(&mut self, number: u64, with: &str, purpose: Purpose) {
+    fn append(&mut self, number: u64, with: &str, purpose: RetentionReason) {
         let payload = format!("<message from='{with}' to='juliet@capulet.lit' id='{number}'/>");
         self.append_payload(number, with, purpose, payload);
     }
 
-    fn append_payload(&mut self, number: u64, with: &str, purpose: Purpose, payload: String) {
+    fn append_payload(
+        &mut self,
+        number: u64,
+        with: &str,
+        purpose: RetentionReason,
+        payload: String,
+    ) {
         let message = Draft {
             ingress: IngressId {
                 session: 1,
@@ -89,7 +96,7 @@ impl TestArchive {
             .block_on(self.log.append_drafts(vec![message]))
             .unwrap();
         match appended[..] {
-            [Appended::At(id)] => self.ids.push(id),
+            [AppendOutcome::Stored(id)] => self.ids.push(id),
             ref other => panic!("{other:?}"),
         }
     }
@@ -99,35 +106,37 @@ impl TestArchive {
     }
 
     /// Drives a query by performing its log reads.
-    fn results(&self, query: Query) -> Result<Results, StanzaError> {
+    fn results(&self, query: MamQuery) -> Result<ArchiveResults, StanzaError> {
         let asker = jid("juliet@capulet.lit/chamber");
-        let context = QueryParties {
+        let context = ArchiveQueryParties {
             archive: &juliet(),
-            asker: &asker,
+            requester: &asker,
         };
         let (mut query, mut question) = ArchiveQuery::new(query, context, &LIMITS)?;
         loop {
             let answer = self.runtime.block_on(self.answer(question));
-            match query.answered(answer)? {
-                QueryStep::Send(results) => return Ok(results),
-                QueryStep::Ask(next, another) => (query, question) = (next, another),
+            match query.on_read_result(answer)? {
+                ArchiveQueryStep::Send(results) => return Ok(results),
+                ArchiveQueryStep::Read(next, another) => (query, question) = (next, another),
             }
         }
     }
 
-    async fn answer(&self, question: LogRead) -> LogReadResult {
+    async fn answer(&self, question: ArchiveRead) -> ArchiveReadResult {
         match question {
-            LogRead::Rows(ids) => LogReadResult::Rows(self.log.rows(&juliet(), ids).await.unwrap()),
-            LogRead::Page(page) => {
-                LogReadResult::Page(self.log.page(&juliet(), page).await.unwrap())
+            ArchiveRead::Rows(ids) => {
+                ArchiveReadResult::Rows(self.log.rows(&juliet(), ids).await.unwrap())
             }
-            LogRead::Count(filter, limit) => {
-                LogReadResult::Count(self.log.count(&juliet(), filter, limit).await.unwrap())
+            ArchiveRead::Page(page) => {
+                ArchiveReadResult::Page(self.log.page(&juliet(), page).await.unwrap())
+            }
+            ArchiveRead::Count(filter, limit) => {
+                ArchiveReadResult::Count(self.log.count(&juliet(), filter, limit).await.unwrap())
             }
         }
     }
 
-    fn ask(&self, query: Query) -> Result<ReceivedPage, Condition> {
+    fn ask(&self, query: MamQuery) -> Result<ReceivedPage, Condition> {
         let results = self.results(query).map_err(|error| error.condition)?;
         let finish = results.finish().clone();
         let place = |message: Stanza| {
@@ -143,9 +152,9 @@ impl TestArchive {
     }
 
     /// Runs a query, and returns the positions and whether the page is complete.
-    fn places(&self, query: Query) -> (Vec<usize>, bool) {
+    fn places(&self, query: MamQuery) -> (Vec<usize>, bool) {
         let got = self.ask(query).unwrap();
-        let ends = got.finish.page.ends;
+        let ends = got.finish.page.bounds;
         let (mut lowest, mut highest) = (None, None);
         for place in &got.places {
             lowest = Some(lowest.unwrap_or(*place).min(*place));
@@ -164,13 +173,13 @@ impl TestArchive {
 }
 
 /// A query for a page.
-fn page(max: u32, place: PagePosition) -> Query {
-    Query {
-        page: SetRequest {
+fn page(max: u32, place: PagePosition) -> MamQuery {
+    MamQuery {
+        page: ResultSetRequest {
             max: Some(max),
-            place,
+            position: place,
         },
-        ..Query::default()
+        ..MamQuery::default()
     }
 }
 
@@ -180,9 +189,9 @@ const NURSE: &str = "nurse@capulet.lit/chamber";
 #[test]
 fn messages_are_returned_in_order_and_unchanged_s4_2() {
     let archive = TestArchive::with(&[ROMEO, NURSE]);
-    let query = Query {
+    let query = MamQuery {
         query_id: Some("f27".into()),
-        ..Query::default()
+        ..MamQuery::default()
     };
     let mut results = archive.results(query).unwrap();
     let mut written = Vec::new();
@@ -213,10 +222,10 @@ fn messages_are_returned_in_order_and_unchanged_s4_2() {
 
 #[test]
 fn an_empty_archive_answers_with_nothing_s4_1() {
-    let got = TestArchive::with(&[]).ask(Query::default()).unwrap();
-    let finish = Finish {
+    let got = TestArchive::with(&[]).ask(MamQuery::default()).unwrap();
+    let finish = MamFin {
         complete: true,
-        ..Finish::default()
+        ..MamFin::default()
     };
     assert_eq!((got.places, got.finish), (Vec::new(), finish));
 }
@@ -224,7 +233,7 @@ fn an_empty_archive_answers_with_nothing_s4_1() {
 #[test]
 fn paging_works_forwards_and_backwards_s4_3() {
     let archive = TestArchive::with(&[ROMEO; 7]);
-    assert_eq!(archive.places(Query::default()), (vec![0, 1, 2], false));
+    assert_eq!(archive.places(MamQuery::default()), (vec![0, 1, 2], false));
     assert_eq!(
         archive.places(page(2, PagePosition::First)),
         (vec![0, 1], false)
@@ -268,7 +277,7 @@ fn paging_works_forwards_and_backwards_s4_3() {
 fn a_page_requested_by_index_reports_its_index_xep0059_s2_6() {
     let archive = TestArchive::with(&[ROMEO; 3]);
     let index = |place| {
-        let ends = archive.ask(page(2, place)).unwrap().finish.page.ends;
+        let ends = archive.ask(page(2, place)).unwrap().finish.page.bounds;
         ends.unwrap().index
     };
     assert_eq!(
@@ -286,7 +295,7 @@ fn a_flipped_page_has_the_same_messages_in_reverse_s4_3_4() {
     ] {
         let query = page(3, place);
         assert_eq!(archive.places(query.clone()), (forward.to_vec(), false));
-        let flipped = Query {
+        let flipped = MamQuery {
             flip: true,
             ..query
         };
@@ -299,9 +308,9 @@ fn a_flipped_page_has_the_same_messages_in_reverse_s4_3_4() {
 fn messages_are_found_by_correspondent_s4_1_1() {
     let own = "juliet@capulet.lit/balcony";
     let archive = TestArchive::with(&[ROMEO, NURSE, "romeo@montague.lit/garden", own]);
-    let with = |text: &str| Query {
+    let with = |text: &str| MamQuery {
         with: Some(jid(text)),
-        ..Query::default()
+        ..MamQuery::default()
     };
     assert_eq!(archive.places(with("romeo@montague.lit")).0, [0, 2]);
     assert_eq!(archive.places(with("romeo@montague.lit/garden")).0, [2]);
@@ -317,7 +326,7 @@ fn messages_are_found_by_correspondent_s4_1_1() {
 fn messages_are_found_by_time_s4_1_2() {
     let archive = TestArchive::with(&[ROMEO; 5]);
     let at = |place: u64| Some(i64::try_from(START + place * SECOND).unwrap());
-    let between = |start, end| Query {
+    let between = |start, end| MamQuery {
         start,
         end,
         ..page(5, PagePosition::First)
@@ -333,7 +342,7 @@ fn messages_are_found_by_time_s4_1_2() {
 fn messages_are_found_by_id_s4_1_3() {
     let archive = TestArchive::with(&[ROMEO; 7]);
     let id = |place| Some(archive.id(place));
-    let between = |after_id, before_id, query| Query {
+    let between = |after_id, before_id, query| MamQuery {
         after_id,
         before_id,
         ..query
@@ -356,7 +365,7 @@ fn messages_are_found_by_id_s4_1_3() {
         (vec![4, 5], true),
         "both bounds hold"
     );
-    let ids = |places: &[usize], query: Query| Query {
+    let ids = |places: &[usize], query: MamQuery| MamQuery {
         ids: places.iter().map(|place| archive.id(*place)).collect(),
         ..query
     };
@@ -389,9 +398,9 @@ fn large_messages_requested_by_id_span_several_pages_s4_1_3() {
     for number in 1..6 {
         let body = "x".repeat(message_log::PAGE_BYTES / 2 + 1);
         let payload = format!("<message from='{ROMEO}'><body>{body}</body></message>");
-        archive.append_payload(number, ROMEO, Purpose::Archive, payload);
+        archive.append_payload(number, ROMEO, RetentionReason::Archive, payload);
     }
-    let ids = |place: PagePosition| Query {
+    let ids = |place: PagePosition| MamQuery {
         ids: [1, 3, 4, 5].map(|place| archive.id(place)).into(),
         ..page(5, place)
     };
@@ -402,9 +411,9 @@ fn large_messages_requested_by_id_span_several_pages_s4_1_3() {
     let next = ids(PagePosition::After(archive.id(3)));
     assert_eq!(archive.places(next), (vec![4, 5], true));
     assert_eq!(archive.places(ids(PagePosition::Last)), (vec![4, 5], false));
-    let missing = Query {
+    let missing = MamQuery {
         ids: vec![archive.id(1), archive.id(3), archive.id(4), "z".into()],
-        ..Query::default()
+        ..MamQuery::default()
     };
     assert_eq!(archive.ask(missing), Err(Condition::ItemNotFound));
 }
@@ -412,7 +421,7 @@ fn large_messages_requested_by_id_span_several_pages_s4_1_3() {
 #[test]
 fn ids_that_are_not_in_the_archive_are_errors_s4_1_3_s4_3_2() {
     let mut archive = TestArchive::with(&[ROMEO; 3]);
-    archive.append(3, ROMEO, Purpose::Delivery(Vec::new()));
+    archive.append(3, ROMEO, RetentionReason::Delivery(Vec::new()));
     let kept = archive.id(3);
     for id in [
         "28482-98726-73623",
@@ -424,32 +433,32 @@ fn ids_that_are_not_in_the_archive_are_errors_s4_1_3_s4_3_2() {
         let queries = [
             page(1, PagePosition::After(id.clone())),
             page(1, PagePosition::Before(id.clone())),
-            Query {
+            MamQuery {
                 after_id: Some(id.clone()),
-                ..Query::default()
+                ..MamQuery::default()
             },
-            Query {
+            MamQuery {
                 before_id: Some(id.clone()),
-                ..Query::default()
+                ..MamQuery::default()
             },
-            Query {
+            MamQuery {
                 ids: vec![known.clone(), id.clone()],
-                ..Query::default()
+                ..MamQuery::default()
             },
             // The looser bound must exist too.
-            Query {
+            MamQuery {
                 after_id: Some(id.clone()),
                 ..page(1, PagePosition::After(known.clone()))
             },
-            Query {
+            MamQuery {
                 before_id: Some(id.clone()),
                 ..page(1, PagePosition::Before(known.clone()))
             },
-            Query {
+            MamQuery {
                 ids: vec![known.clone()],
                 ..page(1, PagePosition::After(id.clone()))
             },
-            Query {
+            MamQuery {
                 after_id: Some(id),
                 ..page(0, PagePosition::First)
             },
@@ -473,23 +482,23 @@ fn max_zero_returns_only_the_count_xep0059_s2_7() {
         (got.finish.page.count, got.finish.complete)
     };
     assert_eq!(count(page(0, PagePosition::First)), (Some(3), false));
-    let with = Query {
+    let with = MamQuery {
         with: Some(jid("romeo@montague.lit")),
         ..page(0, PagePosition::Last)
     };
     assert_eq!(count(with), (Some(2), false));
-    let nobody = Query {
+    let nobody = MamQuery {
         with: Some(jid("tybalt@capulet.lit")),
         ..page(0, PagePosition::First)
     };
     assert_eq!(count(nobody), (Some(0), true));
-    let since = |row| Query {
+    let since = |row| MamQuery {
         after_id: Some(archive.id(row)),
         ..page(0, PagePosition::First)
     };
     assert_eq!(count(since(0)), (Some(2), false));
     assert_eq!(count(since(2)), (Some(0), true));
-    let until = Query {
+    let until = MamQuery {
         before_id: Some(archive.id(2)),
         ..since(0)
     };
@@ -509,18 +518,18 @@ fn max_zero_returns_only_the_count_xep0059_s2_7() {
 #[test]
 fn unsupported_or_oversized_queries_are_refused() {
     let archive = TestArchive::with(&[ROMEO]);
-    let node = Query {
+    let node = MamQuery {
         node: Some("princely_musings".into()),
-        ..Query::default()
+        ..MamQuery::default()
     };
     assert_eq!(archive.ask(node), Err(Condition::FeatureNotImplemented));
     assert_eq!(
         archive.ask(page(1, PagePosition::Index(1))),
         Err(Condition::FeatureNotImplemented)
     );
-    let ids = Query {
+    let ids = MamQuery {
         ids: vec![archive.id(0); 5],
-        ..Query::default()
+        ..MamQuery::default()
     };
     assert_eq!(archive.ask(ids), Err(Condition::NotAcceptable));
 }
@@ -528,23 +537,25 @@ fn unsupported_or_oversized_queries_are_refused() {
 #[test]
 fn querying_another_users_archive_is_forbidden_s8_1() {
     let asker = jid("romeo@montague.lit/orchard");
-    let context = QueryParties {
+    let context = ArchiveQueryParties {
         archive: &juliet(),
-        asker: &asker,
+        requester: &asker,
     };
-    let refused = ArchiveQuery::new(Query::default(), context, &LIMITS).unwrap_err();
+    let refused = ArchiveQuery::new(MamQuery::default(), context, &LIMITS).unwrap_err();
     assert_eq!(refused.condition, Condition::Forbidden);
 }
 
 #[test]
 fn a_mismatched_log_result_is_an_internal_error() {
     let asker = jid("juliet@capulet.lit/chamber");
-    let context = QueryParties {
+    let context = ArchiveQueryParties {
         archive: &juliet(),
-        asker: &asker,
+        requester: &asker,
     };
-    let (query, _) = ArchiveQuery::new(Query::default(), context, &LIMITS).unwrap();
-    let refused = query.answered(LogReadResult::Count(1)).unwrap_err();
+    let (query, _) = ArchiveQuery::new(MamQuery::default(), context, &LIMITS).unwrap();
+    let refused = query
+        .on_read_result(ArchiveReadResult::Count(1))
+        .unwrap_err();
     assert_eq!(refused.condition, Condition::InternalServerError);
 }
 

@@ -1,12 +1,12 @@
 //! Compares queries with a reference model of the standard.
 
 use proptest::prelude::*;
-use rookery_stanza::payload::result_set::SetRequest;
+use rookery_stanza::payload::result_set::ResultSetRequest;
 
 use super::*;
 
 /// A naive implementation of the standard.
-fn model(archive: &TestArchive, correspondents: &[&str], query: &Query) -> (Vec<usize>, bool) {
+fn model(archive: &TestArchive, correspondents: &[&str], query: &MamQuery) -> (Vec<usize>, bool) {
     let place_of = |id: &str| {
         archive
             .ids
@@ -23,7 +23,7 @@ fn model(archive: &TestArchive, correspondents: &[&str], query: &Query) -> (Vec<
         to = to.min(place_of(id));
     }
     let mut last = false;
-    match &query.page.place {
+    match &query.page.position {
         PagePosition::After(id) => from = from.max(place_of(id) + 1),
         PagePosition::Before(id) => (to, last) = (to.min(place_of(id)), true),
         PagePosition::Last => last = true,
@@ -78,16 +78,16 @@ proptest! {
             Some((index, 1)) => PagePosition::After(id(index)),
             Some((index, _)) => PagePosition::Before(id(index)),
         };
-        let query = Query {
+        let query = MamQuery {
             with: with.map(|romeo| jid(if romeo { ROMEO } else { NURSE })),
             start: times.0.map(time),
             end: times.1.map(time),
             after_id: bounds.0.map(id),
             before_id: bounds.1.map(id),
             ids: ids.into_iter().map(id).collect(),
-            page: SetRequest { max, place },
+            page: ResultSetRequest { max, position: place },
             flip,
-            ..Query::default()
+            ..MamQuery::default()
         };
         prop_assert_eq!(archive.places(query.clone()), model(&archive, &correspondents, &query));
     }

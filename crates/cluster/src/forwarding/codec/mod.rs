@@ -9,5 +9,5 @@ mod read;
 mod tests;
 mod write;
 
-pub use read::{DecodeError, DecodedMessage, open};
-pub use write::Writer;
+pub use read::{DecodedPeerMessage, PeerMessageDecodeError, decode};
+pub use write::PeerMessageEncoder;

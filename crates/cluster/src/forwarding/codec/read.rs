@@ -5,23 +5,24 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use rookery_delivery::{
-    BindParams, BoundResource, ClientStanza, Close, Custody, Delivery, FromSession, Notice,
-    PeerMessage, Registration, RejectReason, ReturnedMessages, SessionId, SessionKey, Stanzas,
-    ToSession, UnprocessedItems,
+    BatchRejectReason, BindParams, BoundResource, ClientStanza, FederationNotice,
+    HomeToSessionMessage, PeerMessage, ReturnedMessages, RoutedPayload, SessionCloseReason,
+    SessionDelivery, SessionId, SessionKey, SessionRegistration, SessionToHomeMessage,
+    StanzaCustody, UnprocessedItems,
 };
-use rookery_stanza::payload::archive::{Extent, Mark, Metadata};
+use rookery_stanza::payload::archive::{ArchiveBoundary, ArchiveExtent, ArchiveMetadata};
 use rookery_stanza::payload::client_state::ClientState;
 use rookery_stanza::{
-    BareJid, ClientId, IngressId, Jid, Kind, PayloadName, RowId, Stanza, StanzaError, ns,
+    BareJid, ClientId, IngressId, Jid, PayloadName, RowId, Stanza, StanzaError, StanzaType, ns,
 };
 use rookery_wire::forwarding as wire;
-use rookery_xml::{Element, Limits, StreamNamespaces};
+use rookery_xml::{Element, StreamNamespaces, XmlLimits};
 use wire::from_session::Said as FromSessionEvent;
 use wire::peer_message::Content as WireContent;
 use wire::to_session::Said as ToSessionEvent;
 
 /// No parser limits: the sending node has already enforced them.
-const NO_LIMITS: Limits = Limits {
+const NO_LIMITS: XmlLimits = XmlLimits {
     max_stanza_bytes: usize::MAX,
     max_depth: usize::MAX,
     max_attributes: usize::MAX,
@@ -31,7 +32,7 @@ const NO_LIMITS: Limits = Limits {
 
 /// A decoded peer message.
 #[derive(Debug)]
-pub struct DecodedMessage {
+pub struct DecodedPeerMessage {
     /// The message from the other node.
     pub message: PeerMessage,
     /// Whether the sender waits until the message is delivered, stored or bounced.
@@ -43,47 +44,56 @@ pub struct DecodedMessage {
 /// A peer message cannot be decoded. Names the invalid part.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("peer message has a missing or invalid {0}")]
-pub struct DecodeError(pub &'static str);
+pub struct PeerMessageDecodeError(pub &'static str);
 
 /// Decodes a peer message that was received at `now`.
 ///
 /// # Errors
 /// When a part is missing or invalid.
-pub fn open(message: wire::PeerMessage, now: Instant) -> Result<DecodedMessage, DecodeError> {
-    let content = message.content.ok_or(DecodeError("content"))?;
-    Ok(DecodedMessage {
+pub fn decode(
+    message: wire::PeerMessage,
+    now: Instant,
+) -> Result<DecodedPeerMessage, PeerMessageDecodeError> {
+    let content = message.content.ok_or(PeerMessageDecodeError("content"))?;
+    Ok(DecodedPeerMessage {
         message: content_of(content, now)?,
         is_awaited: !message.unawaited,
-        since: before(now, message.age),
+        since: instant_before(now, message.age),
     })
 }
 
-fn content_of(content: WireContent, now: Instant) -> Result<PeerMessage, DecodeError> {
+fn content_of(content: WireContent, now: Instant) -> Result<PeerMessage, PeerMessageDecodeError> {
     Ok(match content {
         WireContent::Stanza(single) => {
             let ingress = single.ingress.map(ingress);
             let stanza = stanza(single.stanza)?;
             if single.notice {
-                PeerMessage::Notice(Notice::from_stanza(stanza))
+                PeerMessage::Notice(FederationNotice::from_stanza(stanza))
             } else if single.for_service {
                 PeerMessage::ForService(stanza, ingress)
             } else {
-                PeerMessage::Stanzas(Stanzas::One(stanza, ingress))
+                PeerMessage::Stanzas(RoutedPayload::One(stanza, ingress))
             }
         }
-        WireContent::FanOut(many) => {
-            PeerMessage::Stanzas(Stanzas::Many(stanza(many.stanza)?, addresses(&many.to)?))
-        }
+        WireContent::FanOut(many) => PeerMessage::Stanzas(RoutedPayload::Many(
+            stanza(many.stanza)?,
+            addresses(&many.to)?,
+        )),
         WireContent::Probe(probe) if probe.flush => PeerMessage::Flush,
-        WireContent::Probe(probe) => {
-            PeerMessage::Stanzas(Stanzas::Probe(address(&probe.from)?, addresses(&probe.to)?))
-        }
+        WireContent::Probe(probe) => PeerMessage::Stanzas(RoutedPayload::Probe(
+            address(&probe.from)?,
+            addresses(&probe.to)?,
+        )),
         WireContent::FromSession(from) => {
-            let said = from.said.ok_or(DecodeError("event from a session"))?;
+            let said = from
+                .said
+                .ok_or(PeerMessageDecodeError("event from a session"))?;
             PeerMessage::FromSession(session(from.session)?, decode_from_session(said, now)?)
         }
         WireContent::ToSession(to) => {
-            let heard = to.said.ok_or(DecodeError("event for a session"))?;
+            let heard = to
+                .said
+                .ok_or(PeerMessageDecodeError("event for a session"))?;
             PeerMessage::ToSession(session(to.session)?, decode_to_session(heard, now)?)
         }
         WireContent::Register(it) => {
@@ -94,8 +104,8 @@ fn content_of(content: WireContent, now: Instant) -> Result<PeerMessage, DecodeE
         WireContent::Recall(it) => PeerMessage::Recall(account(&it)?),
         WireContent::Returned(it) => PeerMessage::Returned(ReturnedMessages {
             key: account(&it.account)?,
-            unbegun: it.unbegun.into_iter().map(unbegun).collect(),
-            upto: it.upto,
+            unprocessed: it.unbegun.into_iter().map(decode_unprocessed).collect(),
+            last_examined: it.upto,
         }),
         WireContent::CloseAccount(it) => {
             PeerMessage::CloseAccount(account(&it.account)?, close(it.why))
@@ -103,17 +113,17 @@ fn content_of(content: WireContent, now: Instant) -> Result<PeerMessage, DecodeE
     })
 }
 
-fn registration(it: wire::Registration) -> Result<Registration, DecodeError> {
-    Ok(Registration {
+fn registration(it: wire::Registration) -> Result<SessionRegistration, PeerMessageDecodeError> {
+    Ok(SessionRegistration {
         key: session(it.session)?,
-        state: own(&it.state),
+        state: copy_bytes(&it.state),
         unconfirmed: it.unconfirmed.into_iter().map(row).collect(),
         confirmed: it.confirmed.into_iter().map(row).collect(),
         is_suspended: it.suspended,
     })
 }
 
-fn unbegun(it: wire::Unprocessed) -> UnprocessedItems {
+fn decode_unprocessed(it: wire::Unprocessed) -> UnprocessedItems {
     UnprocessedItems {
         number: it.number,
         items: it.items,
@@ -127,10 +137,13 @@ fn ingress(id: wire::IngressId) -> IngressId {
     }
 }
 
-fn decode_from_session(said: FromSessionEvent, now: Instant) -> Result<FromSession, DecodeError> {
+fn decode_from_session(
+    said: FromSessionEvent,
+    now: Instant,
+) -> Result<SessionToHomeMessage, PeerMessageDecodeError> {
     Ok(match said {
-        FromSessionEvent::Bind(terms) => FromSession::Bind(BindParams {
-            connected: terms.connected,
+        FromSessionEvent::Bind(terms) => SessionToHomeMessage::Bind(BindParams {
+            connected_at: terms.connected,
             client: client(&terms.client)?,
             carbons: terms.carbons,
             archive: terms.archive,
@@ -143,70 +156,80 @@ fn decode_from_session(said: FromSessionEvent, now: Instant) -> Result<FromSessi
                     ingress: ids.next().filter(|id| id.count > 0),
                 })
             });
-            FromSession::Submit(sent.collect::<Result<_, _>>()?)
+            SessionToHomeMessage::Submit(sent.collect::<Result<_, _>>()?)
         }
-        FromSessionEvent::Unbind(batch) => FromSession::Unbind(deliveries(batch, now)?),
+        FromSessionEvent::Unbind(batch) => SessionToHomeMessage::Unbind(deliveries(batch, now)?),
         FromSessionEvent::Confirmed(rows) => {
-            FromSession::Confirmed(rows.rows.into_iter().map(row).collect())
+            SessionToHomeMessage::Confirmed(rows.rows.into_iter().map(row).collect())
         }
-        FromSessionEvent::Detached(batch) => FromSession::Detached(deliveries(batch, now)?),
-        FromSessionEvent::Active(active) => FromSession::Connected(state(active)),
+        FromSessionEvent::Detached(batch) => {
+            SessionToHomeMessage::Detached(deliveries(batch, now)?)
+        }
+        FromSessionEvent::Active(active) => SessionToHomeMessage::Connected(state(active)),
         FromSessionEvent::RefusedBusy(batch) => {
-            FromSession::Refused(RejectReason::Busy, deliveries(batch, now)?)
+            SessionToHomeMessage::Refused(BatchRejectReason::Busy, deliveries(batch, now)?)
         }
         FromSessionEvent::RefusedGone(batch) => {
-            FromSession::Refused(RejectReason::Gone, deliveries(batch, now)?)
+            SessionToHomeMessage::Refused(BatchRejectReason::Gone, deliveries(batch, now)?)
         }
         FromSessionEvent::Queued(bytes) => {
-            FromSession::Queued(usize::try_from(bytes).unwrap_or(usize::MAX))
+            SessionToHomeMessage::Queued(usize::try_from(bytes).unwrap_or(usize::MAX))
         }
-        FromSessionEvent::Suspend(_) => FromSession::Suspend,
+        FromSessionEvent::Suspend(_) => SessionToHomeMessage::Suspend,
     })
 }
 
-fn decode_to_session(heard: ToSessionEvent, now: Instant) -> Result<ToSession, DecodeError> {
+fn decode_to_session(
+    heard: ToSessionEvent,
+    now: Instant,
+) -> Result<HomeToSessionMessage, PeerMessageDecodeError> {
     Ok(match heard {
-        ToSessionEvent::Bound(bound) => ToSession::Bound(Ok(BoundResource {
+        ToSessionEvent::Bound(bound) => HomeToSessionMessage::Bound(Ok(BoundResource {
             jid: address(&bound.jid)?,
             archive: bound.archive.map(archive).transpose()?,
         })),
         ToSessionEvent::NotBound(error) => {
             let namespaces = StreamNamespaces::with_default(ns::CLIENT);
             let error = Element::parse(&error, &namespaces, &NO_LIMITS);
-            let error = error.map_err(|_| DecodeError("stanza error"))?;
-            ToSession::Bound(Err(StanzaError::parse(&error)))
+            let error = error.map_err(|_| PeerMessageDecodeError("stanza error"))?;
+            HomeToSessionMessage::Bound(Err(StanzaError::parse(&error)))
         }
-        ToSessionEvent::Deliver(batch) => ToSession::Deliver(deliveries(batch, now)?),
-        ToSessionEvent::Close(why) => ToSession::Close(close(why)),
-        ToSessionEvent::Released(_) => ToSession::Released,
-        ToSessionEvent::State(state) => ToSession::State(own(&state)),
-        ToSessionEvent::Suspended(_) => ToSession::Suspended,
+        ToSessionEvent::Deliver(batch) => HomeToSessionMessage::Deliver(deliveries(batch, now)?),
+        ToSessionEvent::Close(why) => HomeToSessionMessage::Close(close(why)),
+        ToSessionEvent::Released(_) => HomeToSessionMessage::Released,
+        ToSessionEvent::State(state) => HomeToSessionMessage::State(copy_bytes(&state)),
+        ToSessionEvent::Suspended(_) => HomeToSessionMessage::Suspended,
     })
 }
 
-fn deliveries(batch: wire::Deliveries, now: Instant) -> Result<Vec<Delivery>, DecodeError> {
+fn deliveries(
+    batch: wire::Deliveries,
+    now: Instant,
+) -> Result<Vec<SessionDelivery>, PeerMessageDecodeError> {
     let delivery = |delivery: wire::Delivery| {
-        Ok(Delivery {
+        Ok(SessionDelivery {
             stanza: stanza(delivery.stanza)?,
             custody: match (delivery.row, delivery.copy) {
-                (Some(owed), _) => Custody::Log(row(owed)),
+                (Some(owed), _) => StanzaCustody::Log(row(owed)),
                 (None, true) => match delivery.copied.map(row) {
-                    Some(copied) if delivery.repeated => Custody::RepeatedCopy(copied),
-                    copied => Custody::Copy(copied),
+                    Some(copied) if delivery.repeated => StanzaCustody::RepeatedCopy(copied),
+                    copied => StanzaCustody::Copy(copied),
                 },
-                (None, false) => Custody::Session,
+                (None, false) => StanzaCustody::Session,
             },
-            since: delivery.age.map(|age| before(now, age)),
+            since: delivery.age.map(|age| instant_before(now, age)),
         })
     };
     batch.deliveries.into_iter().map(delivery).collect()
 }
 
 /// Reads a stanza.
-fn stanza(written: Option<wire::Stanza>) -> Result<Stanza, DecodeError> {
-    let written = written.ok_or(DecodeError("stanza"))?;
+fn stanza(written: Option<wire::Stanza>) -> Result<Stanza, PeerMessageDecodeError> {
+    let written = written.ok_or(PeerMessageDecodeError("stanza"))?;
     let number = usize::try_from(written.kind).unwrap_or(usize::MAX);
-    let kind = *Kind::ALL.get(number).ok_or(DecodeError("kind of stanza"))?;
+    let kind = *StanzaType::ALL
+        .get(number)
+        .ok_or(PeerMessageDecodeError("kind of stanza"))?;
     let names = written.children.iter().map(|child| {
         let range = child.begin as usize..child.end as usize;
         Ok(PayloadName::new(
@@ -215,8 +238,11 @@ fn stanza(written: Option<wire::Stanza>) -> Result<Stanza, DecodeError> {
             range,
         ))
     });
-    let names = names.collect::<Result<Vec<_>, DecodeError>>()?;
-    let (attributes, payload) = (own(&written.attributes), own(&written.payload));
+    let names = names.collect::<Result<Vec<_>, PeerMessageDecodeError>>()?;
+    let (attributes, payload) = (
+        copy_bytes(&written.attributes),
+        copy_bytes(&written.payload),
+    );
     let address = |jid: &Bytes| (!jid.is_empty()).then(|| address(jid)).transpose();
     let word = |word: Option<Bytes>| word.map(|word| text(&word).map(Arc::from)).transpose();
     let mut stanza = Stanza::of_parts(kind, attributes, payload, names);
@@ -228,42 +254,42 @@ fn stanza(written: Option<wire::Stanza>) -> Result<Stanza, DecodeError> {
 }
 
 /// Copies the bytes, so that a stanza queued for a slow client does not keep the whole batch in memory.
-fn own(bytes: &Bytes) -> Bytes {
+fn copy_bytes(bytes: &Bytes) -> Bytes {
     if bytes.is_empty() {
         return Bytes::new();
     }
     Bytes::copy_from_slice(bytes)
 }
 
-fn text(bytes: &Bytes) -> Result<&str, DecodeError> {
-    std::str::from_utf8(bytes).map_err(|_| DecodeError("address"))
+fn text(bytes: &Bytes) -> Result<&str, PeerMessageDecodeError> {
+    std::str::from_utf8(bytes).map_err(|_| PeerMessageDecodeError("address"))
 }
 
-fn address(bytes: &Bytes) -> Result<Jid, DecodeError> {
-    Jid::parse(text(bytes)?).map_err(|_| DecodeError("address"))
+fn address(bytes: &Bytes) -> Result<Jid, PeerMessageDecodeError> {
+    Jid::parse(text(bytes)?).map_err(|_| PeerMessageDecodeError("address"))
 }
 
-fn addresses(list: &[Bytes]) -> Result<Vec<Jid>, DecodeError> {
+fn addresses(list: &[Bytes]) -> Result<Vec<Jid>, PeerMessageDecodeError> {
     list.iter().map(address).collect()
 }
 
-fn account(bytes: &Bytes) -> Result<BareJid, DecodeError> {
-    BareJid::parse(text(bytes)?).map_err(|_| DecodeError("account"))
+fn account(bytes: &Bytes) -> Result<BareJid, PeerMessageDecodeError> {
+    BareJid::parse(text(bytes)?).map_err(|_| PeerMessageDecodeError("account"))
 }
 
-fn session(session: Option<wire::SessionKey>) -> Result<SessionKey, DecodeError> {
-    let session = session.ok_or(DecodeError("session"))?;
+fn session(session: Option<wire::SessionKey>) -> Result<SessionKey, PeerMessageDecodeError> {
+    let session = session.ok_or(PeerMessageDecodeError("session"))?;
     Ok(SessionKey {
         jid: address(&session.jid)?,
         id: SessionId(session.id),
     })
 }
 
-fn client(bytes: &Bytes) -> Result<Option<ClientId>, DecodeError> {
+fn client(bytes: &Bytes) -> Result<Option<ClientId>, PeerMessageDecodeError> {
     if bytes.is_empty() {
         return Ok(None);
     }
-    let id = <[u8; 16]>::try_from(&**bytes).map_err(|_| DecodeError("client"))?;
+    let id = <[u8; 16]>::try_from(&**bytes).map_err(|_| PeerMessageDecodeError("client"))?;
     Ok(Some(ClientId::new(id)))
 }
 
@@ -271,20 +297,20 @@ fn row(row: wire::RowId) -> RowId {
     RowId::from_halves(row.order, row.salt)
 }
 
-fn archive(archive: wire::Archive) -> Result<Metadata, DecodeError> {
-    let mark = |mark: wire::Mark| Mark {
+fn archive(archive: wire::Archive) -> Result<ArchiveMetadata, PeerMessageDecodeError> {
+    let mark = |mark: wire::Mark| ArchiveBoundary {
         id: mark.id.into(),
         timestamp: mark.timestamp,
     };
     let extent = match (archive.start, archive.end) {
-        (Some(start), Some(end)) => Some(Extent {
+        (Some(start), Some(end)) => Some(ArchiveExtent {
             start: mark(start),
             end: mark(end),
         }),
         (None, None) => None,
-        _ => return Err(DecodeError("archive")),
+        _ => return Err(PeerMessageDecodeError("archive")),
     };
-    Ok(Metadata { extent })
+    Ok(ArchiveMetadata { extent })
 }
 
 fn state(active: bool) -> ClientState {
@@ -296,18 +322,20 @@ fn state(active: bool) -> ClientState {
 }
 
 /// Decodes the reason for closing a session. A reason that only a later version knows becomes an internal error.
-fn close(why: i32) -> Close {
+fn close(why: i32) -> SessionCloseReason {
     match wire::Close::try_from(why) {
-        Ok(wire::Close::Conflict) => Close::Conflict,
-        Ok(wire::Close::NotAuthorized) => Close::NotAuthorized,
-        Ok(wire::Close::SystemShutdown) => Close::SystemShutdown,
-        Ok(wire::Close::SlowConsumer) => Close::SlowConsumer,
-        Ok(wire::Close::Moved) => Close::Moved,
-        Ok(wire::Close::Internal | wire::Close::Unspecified) | Err(_) => Close::Internal,
+        Ok(wire::Close::Conflict) => SessionCloseReason::Conflict,
+        Ok(wire::Close::NotAuthorized) => SessionCloseReason::NotAuthorized,
+        Ok(wire::Close::SystemShutdown) => SessionCloseReason::SystemShutdown,
+        Ok(wire::Close::SlowConsumer) => SessionCloseReason::SlowConsumer,
+        Ok(wire::Close::Moved) => SessionCloseReason::Moved,
+        Ok(wire::Close::Internal | wire::Close::Unspecified) | Err(_) => {
+            SessionCloseReason::Internal
+        }
     }
 }
 
 /// The instant `age` microseconds before `now`, or `now` if that would precede the machine's boot.
-fn before(now: Instant, age: u64) -> Instant {
+fn instant_before(now: Instant, age: u64) -> Instant {
     now.checked_sub(Duration::from_micros(age)).unwrap_or(now)
 }

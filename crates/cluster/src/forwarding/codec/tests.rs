@@ -9,17 +9,18 @@ use proptest::option;
 use proptest::prelude::*;
 use prost::Message;
 use rookery_delivery::{
-    BindParams, BoundResource, ClientStanza, Close, Credit, Custody, Delivery, Envelope,
-    FromSession, Load, Notice, PeerMessage, Permit, Registration, RejectReason, ReturnedMessages,
-    SessionId, SessionKey, Settlements, Stanzas, ToSession, UnprocessedItems,
+    BatchRejectReason, BindParams, BoundResource, ClientStanza, CreditPermit, FederationNotice,
+    HomeToSessionMessage, PeerEnvelope, PeerMessage, ReturnedMessages, RoutedPayload, SenderCredit,
+    SessionCloseReason, SessionDelivery, SessionId, SessionKey, SessionRegistration,
+    SessionToHomeMessage, SettledStanzaNumbers, StanzaCustody, TrafficLoad, UnprocessedItems,
 };
-use rookery_stanza::payload::archive::{Extent, Mark, Metadata};
+use rookery_stanza::payload::archive::{ArchiveBoundary, ArchiveExtent, ArchiveMetadata};
 use rookery_stanza::payload::client_state::ClientState;
 use rookery_stanza::{BareJid, ClientId, Condition, IngressId, Jid, RowId, Stanza, StanzaError};
 use rookery_wire::forwarding as wire;
 use rookery_xml::Element;
 
-use super::{DecodedMessage, Writer, open};
+use super::{DecodedPeerMessage, PeerMessageEncoder, decode};
 
 /// An instant late enough after boot that ages can be subtracted from it.
 fn now() -> Instant {
@@ -35,7 +36,7 @@ fn jid(text: &str) -> Jid {
 }
 
 fn stanza(xml: &str) -> Stanza {
-    Stanza::parse_again(Bytes::copy_from_slice(xml.as_bytes())).unwrap()
+    Stanza::parse_trusted(Bytes::copy_from_slice(xml.as_bytes())).unwrap()
 }
 
 fn jids() -> BoxedStrategy<Jid> {
@@ -86,16 +87,16 @@ fn rows() -> BoxedStrategy<RowId> {
 }
 
 /// Generates deliveries with ages of up to a million microseconds.
-fn deliveries(now: Instant) -> BoxedStrategy<Vec<Delivery>> {
+fn deliveries(now: Instant) -> BoxedStrategy<Vec<SessionDelivery>> {
     let custodies = prop_oneof![
-        Just(Custody::Session),
-        Just(Custody::Copy(None)),
-        Just(Custody::Copy(Some(RowId::from_halves(1, 2)))),
-        Just(Custody::RepeatedCopy(RowId::from_halves(3, 4))),
-        rows().prop_map(Custody::Log),
+        Just(StanzaCustody::Session),
+        Just(StanzaCustody::Copy(None)),
+        Just(StanzaCustody::Copy(Some(RowId::from_halves(1, 2)))),
+        Just(StanzaCustody::RepeatedCopy(RowId::from_halves(3, 4))),
+        rows().prop_map(StanzaCustody::Log),
     ];
     let delivery = (stanzas(), custodies, option::of(0..1_000_000_u64));
-    let delivery = delivery.prop_map(move |(stanza, custody, age)| Delivery {
+    let delivery = delivery.prop_map(move |(stanza, custody, age)| SessionDelivery {
         stanza,
         custody,
         since: age.map(|age| before(now, age)),
@@ -103,14 +104,14 @@ fn deliveries(now: Instant) -> BoxedStrategy<Vec<Delivery>> {
     vec(delivery, 0..4).boxed()
 }
 
-fn closes() -> BoxedStrategy<Close> {
+fn closes() -> BoxedStrategy<SessionCloseReason> {
     prop_oneof![
-        Just(Close::Conflict),
-        Just(Close::NotAuthorized),
-        Just(Close::SystemShutdown),
-        Just(Close::SlowConsumer),
-        Just(Close::Internal),
-        Just(Close::Moved),
+        Just(SessionCloseReason::Conflict),
+        Just(SessionCloseReason::NotAuthorized),
+        Just(SessionCloseReason::SystemShutdown),
+        Just(SessionCloseReason::SlowConsumer),
+        Just(SessionCloseReason::Internal),
+        Just(SessionCloseReason::Moved),
     ]
     .boxed()
 }
@@ -130,14 +131,14 @@ fn errors() -> BoxedStrategy<StanzaError> {
         .boxed()
 }
 
-fn archives() -> BoxedStrategy<Metadata> {
-    let mark = any::<i64>().prop_map(|timestamp| Mark {
+fn archives() -> BoxedStrategy<ArchiveMetadata> {
+    let mark = any::<i64>().prop_map(|timestamp| ArchiveBoundary {
         id: timestamp.to_string().into(),
         timestamp,
     });
-    let extent = (mark.clone(), mark).prop_map(|(start, end)| Extent { start, end });
+    let extent = (mark.clone(), mark).prop_map(|(start, end)| ArchiveExtent { start, end });
     option::of(extent)
-        .prop_map(|extent| Metadata { extent })
+        .prop_map(|extent| ArchiveMetadata { extent })
         .boxed()
 }
 
@@ -151,51 +152,54 @@ fn submitted() -> impl Strategy<Value = ClientStanza> {
     (stanzas(), option::of(ingress)).prop_map(|(stanza, ingress)| ClientStanza { stanza, ingress })
 }
 
-fn from_session(now: Instant) -> BoxedStrategy<FromSession> {
+fn from_session(now: Instant) -> BoxedStrategy<SessionToHomeMessage> {
     let client = option::of(any::<[u8; 16]>().prop_map(ClientId::new));
     let connected = option::of(any::<u64>());
     let terms = (connected, client, any::<bool>(), any::<bool>());
-    let refusals = prop_oneof![Just(RejectReason::Busy), Just(RejectReason::Gone)];
+    let refusals = prop_oneof![Just(BatchRejectReason::Busy), Just(BatchRejectReason::Gone)];
     prop_oneof![
         terms.prop_map(
-            |(connected, client, carbons, archive)| FromSession::Bind(BindParams {
-                connected,
+            |(connected, client, carbons, archive)| SessionToHomeMessage::Bind(BindParams {
+                connected_at: connected,
                 client,
                 carbons,
                 archive,
             })
         ),
-        vec(submitted(), 0..4).prop_map(FromSession::Submit),
-        deliveries(now).prop_map(FromSession::Unbind),
-        vec(rows(), 0..4).prop_map(FromSession::Confirmed),
-        deliveries(now).prop_map(FromSession::Detached),
-        states().prop_map(FromSession::Connected),
-        (refusals, deliveries(now)).prop_map(|(why, batch)| FromSession::Refused(why, batch)),
-        any::<usize>().prop_map(FromSession::Queued),
-        Just(()).prop_map(|()| FromSession::Suspend),
+        vec(submitted(), 0..4).prop_map(SessionToHomeMessage::Submit),
+        deliveries(now).prop_map(SessionToHomeMessage::Unbind),
+        vec(rows(), 0..4).prop_map(SessionToHomeMessage::Confirmed),
+        deliveries(now).prop_map(SessionToHomeMessage::Detached),
+        states().prop_map(SessionToHomeMessage::Connected),
+        (refusals, deliveries(now))
+            .prop_map(|(why, batch)| SessionToHomeMessage::Refused(why, batch)),
+        any::<usize>().prop_map(SessionToHomeMessage::Queued),
+        Just(()).prop_map(|()| SessionToHomeMessage::Suspend),
     ]
     .boxed()
 }
 
-fn to_session(now: Instant) -> BoxedStrategy<ToSession> {
+fn to_session(now: Instant) -> BoxedStrategy<HomeToSessionMessage> {
     let bound = (jids(), option::of(archives()));
     prop_oneof![
-        bound.prop_map(|(jid, archive)| ToSession::Bound(Ok(BoundResource { jid, archive }))),
-        errors().prop_map(|error| ToSession::Bound(Err(error))),
-        deliveries(now).prop_map(ToSession::Deliver),
-        closes().prop_map(ToSession::Close),
-        Just(()).prop_map(|()| ToSession::Released),
-        vec(any::<u8>(), 0..100).prop_map(|state| ToSession::State(state.into())),
-        Just(()).prop_map(|()| ToSession::Suspended),
+        bound.prop_map(
+            |(jid, archive)| HomeToSessionMessage::Bound(Ok(BoundResource { jid, archive }))
+        ),
+        errors().prop_map(|error| HomeToSessionMessage::Bound(Err(error))),
+        deliveries(now).prop_map(HomeToSessionMessage::Deliver),
+        closes().prop_map(HomeToSessionMessage::Close),
+        Just(()).prop_map(|()| HomeToSessionMessage::Released),
+        vec(any::<u8>(), 0..100).prop_map(|state| HomeToSessionMessage::State(state.into())),
+        Just(()).prop_map(|()| HomeToSessionMessage::Suspended),
     ]
     .boxed()
 }
 
-fn registrations() -> impl Strategy<Value = Registration> {
+fn registrations() -> impl Strategy<Value = SessionRegistration> {
     let state = vec(any::<u8>(), 0..100).prop_map(Bytes::from);
     let lists = (vec(rows(), 0..4), vec(rows(), 0..4));
     (sessions(), state, lists, any::<bool>()).prop_map(
-        |(key, state, (unconfirmed, confirmed), is_suspended)| Registration {
+        |(key, state, (unconfirmed, confirmed), is_suspended)| SessionRegistration {
             key,
             state,
             unconfirmed,
@@ -210,8 +214,8 @@ fn returned_messages() -> impl Strategy<Value = ReturnedMessages> {
     let unbegun = unbegun.prop_map(|(number, items)| UnprocessedItems { number, items });
     (jids(), vec(unbegun, 0..4), any::<u64>()).prop_map(|(jid, unbegun, upto)| ReturnedMessages {
         key: jid.bare(),
-        unbegun,
-        upto,
+        unprocessed: unbegun,
+        last_examined: upto,
     })
 }
 
@@ -220,9 +224,9 @@ fn peer_messages(now: Instant) -> BoxedStrategy<PeerMessage> {
     let accounts = || jids().prop_map(|jid| jid.bare());
     let to = || vec(jids(), 0..4);
     let contents = prop_oneof![
-        (stanzas(), option::of(ingress)).prop_map(|(stanza, id)| Stanzas::One(stanza, id)),
-        (stanzas(), to()).prop_map(|(stanza, to)| Stanzas::Many(stanza, to)),
-        (jids(), to()).prop_map(|(from, to)| Stanzas::Probe(from, to)),
+        (stanzas(), option::of(ingress)).prop_map(|(stanza, id)| RoutedPayload::One(stanza, id)),
+        (stanzas(), to()).prop_map(|(stanza, to)| RoutedPayload::Many(stanza, to)),
+        (jids(), to()).prop_map(|(from, to)| RoutedPayload::Probe(from, to)),
     ];
     prop_oneof![
         contents.prop_map(PeerMessage::Stanzas),
@@ -238,7 +242,7 @@ fn peer_messages(now: Instant) -> BoxedStrategy<PeerMessage> {
             Just(PeerMessage::Flush)
         ],
         returned_messages().prop_map(PeerMessage::Returned),
-        jids().prop_map(|it| PeerMessage::Notice(Notice::Suspended(it))),
+        jids().prop_map(|it| PeerMessage::Notice(FederationNotice::Suspended(it))),
         stanzas().prop_map(|stanza| PeerMessage::ForService(stanza, None)),
         (accounts(), closes()).prop_map(|(account, why)| PeerMessage::CloseAccount(account, why)),
     ]
@@ -246,23 +250,23 @@ fn peer_messages(now: Instant) -> BoxedStrategy<PeerMessage> {
 }
 
 /// A permit for input that was read this many microseconds ago.
-fn permit(now: Instant, age: u64, is_awaited: bool) -> Permit {
-    let nothing = Load {
+fn permit(now: Instant, age: u64, is_awaited: bool) -> CreditPermit {
+    let nothing = TrafficLoad {
         stanzas: 0,
         bytes: 0,
     };
-    let permit = Credit::new(nothing).take(nothing, before(now, age));
+    let permit = SenderCredit::new(nothing).take(nothing, before(now, age));
     if is_awaited {
-        permit.settling(&Settlements::new(), 1..2)
+        permit.report_when_settled(&SettledStanzaNumbers::new(), 1..2)
     } else {
         permit
     }
 }
 
-fn sent(envelope: &Envelope, now: Instant) -> Result<DecodedMessage, String> {
-    let written = Writer::new(now).write(envelope).encode_to_vec();
+fn sent(envelope: &PeerEnvelope, now: Instant) -> Result<DecodedPeerMessage, String> {
+    let written = PeerMessageEncoder::new(now).write(envelope).encode_to_vec();
     let read = wire::PeerMessage::decode(&*written).map_err(|error| error.to_string())?;
-    open(read, now).map_err(|error| error.to_string())
+    decode(read, now).map_err(|error| error.to_string())
 }
 
 proptest! {
@@ -272,7 +276,7 @@ proptest! {
         credit in option::of((0..1_000_000_u64, any::<bool>())),
     ) {
         let permit = credit.map(|(age, is_awaited)| permit(now, age, is_awaited));
-        let envelope = Envelope { permit, ..peer_message.into() };
+        let envelope = PeerEnvelope { permit, ..peer_message.into() };
         let opened = sent(&envelope, now).unwrap();
         prop_assert_eq!(format!("{:?}", opened.message), format!("{:?}", envelope.message));
         prop_assert_eq!(opened.is_awaited, credit.is_none_or(|(_, is_awaited)| is_awaited));
@@ -283,7 +287,7 @@ proptest! {
     #[test]
     fn arbitrary_bytes_never_cause_a_panic(bytes: Vec<u8>) {
         if let Ok(peer_message) = wire::PeerMessage::decode(&*bytes) {
-            let _read = open(peer_message, now());
+            let _read = decode(peer_message, now());
         }
     }
 }
@@ -306,35 +310,37 @@ fn golden_bytes_are_written_and_read() {
         stanza: message(),
         ingress,
     };
-    let delivery = Delivery {
+    let delivery = SessionDelivery {
         stanza: stanza("<presence/>"),
-        custody: Custody::Log(RowId::from_halves(3, 4)),
+        custody: StanzaCustody::Log(RowId::from_halves(3, 4)),
         since: Some(before(now, 9)),
     };
     let peer_messages: [(PeerMessage, &[u8]); 5] = [
-        (PeerMessage::Stanzas(Stanzas::One(message(), Some(ingress))), b"\x08\x01\x10\x07\x1aE\n6\x12\x05a@b/c\x1a\x03d@e:\x0f<body>hi</body>B\x17\n\rjabber:client\x12\x04body \x0f\x12\x0b\t\x01\0\0\0\0\0\0\0\x10\x02"),
+        (PeerMessage::Stanzas(RoutedPayload::One(message(), Some(ingress))), b"\x08\x01\x10\x07\x1aE\n6\x12\x05a@b/c\x1a\x03d@e:\x0f<body>hi</body>B\x17\n\rjabber:client\x12\x04body \x0f\x12\x0b\t\x01\0\0\0\0\0\0\0\x10\x02"),
         (
-            PeerMessage::FromSession(key(), FromSession::Submit(vec![sent(None)])),
+            PeerMessage::FromSession(key(), SessionToHomeMessage::Submit(vec![sent(None)])),
             b"\x08\x01\x10\x072L\n\x10\n\x05a@b/c\x11\x05\0\0\0\0\0\0\0\x1a8\n6\x12\x05a@b/c\x1a\x03d@e:\x0f<body>hi</body>B\x17\n\rjabber:client\x12\x04body \x0f",
         ),
         (
-            PeerMessage::ToSession(key(), ToSession::Deliver(vec![delivery])),
+            PeerMessage::ToSession(key(), HomeToSessionMessage::Deliver(vec![delivery])),
             b"\x08\x01\x10\x07:0\n\x10\n\x05a@b/c\x11\x05\0\0\0\0\0\0\0\"\x1c\n\x1a\n\x02\x08\x05\x12\x12\t\x03\0\0\0\0\0\0\0\x11\x04\0\0\0\0\0\0\0 \t",
         ),
         (
             PeerMessage::Recall(account.clone()),
             b"\x08\x01\x10\x07R\x03a@b",
         ),
-        (PeerMessage::CloseAccount(account, Close::Conflict), b"\x08\x01\x10\x07b\x07\n\x03a@b\x10\x01"),
+        (PeerMessage::CloseAccount(account, SessionCloseReason::Conflict), b"\x08\x01\x10\x07b\x07\n\x03a@b\x10\x01"),
     ];
     for (peer_message, golden) in peer_messages {
-        let envelope = Envelope {
+        let envelope = PeerEnvelope {
             permit: Some(permit(now, 7, false)),
             ..peer_message.into()
         };
-        let written = Writer::new(now).write(&envelope).encode_to_vec();
+        let written = PeerMessageEncoder::new(now)
+            .write(&envelope)
+            .encode_to_vec();
         assert_eq!(written, golden, "{}", written.escape_ascii());
-        let read = open(wire::PeerMessage::decode(golden).unwrap(), now).unwrap();
+        let read = decode(wire::PeerMessage::decode(golden).unwrap(), now).unwrap();
         assert_eq!(
             format!("{:?}", read.message),
             format!("{:?}", envelope.message)
@@ -346,10 +352,10 @@ fn golden_bytes_are_written_and_read() {
 #[test]
 fn strings_of_a_batch_share_one_buffer() {
     let now = now();
-    let mut writer = Writer::new(now);
+    let mut writer = PeerMessageEncoder::new(now);
     let mut envelope = |id: &str| {
         let stanza = stanza("<presence/>").with_id(Arc::from(id));
-        let envelope = Envelope::from(PeerMessage::Stanzas(Stanzas::One(stanza, None)));
+        let envelope = PeerEnvelope::from(PeerMessage::Stanzas(RoutedPayload::One(stanza, None)));
         let Some(wire::peer_message::Content::Stanza(single)) = writer.write(&envelope).content
         else {
             panic!("a stanza");

@@ -5,13 +5,14 @@ use std::time::Instant;
 
 use bytes::{Bytes, BytesMut};
 use rookery_delivery::{
-    ClientStanza, Close, Custody, Delivery, Envelope, FromSession, PeerMessage, Permit,
-    Registration, RejectReason, SessionKey, Stanzas, ToSession, UnprocessedItems,
+    BatchRejectReason, ClientStanza, CreditPermit, HomeToSessionMessage, PeerEnvelope, PeerMessage,
+    RoutedPayload, SessionCloseReason, SessionDelivery, SessionKey, SessionRegistration,
+    SessionToHomeMessage, StanzaCustody, UnprocessedItems,
 };
-use rookery_stanza::payload::archive::{Mark, Metadata};
+use rookery_stanza::payload::archive::{ArchiveBoundary, ArchiveMetadata};
 use rookery_stanza::payload::client_state::ClientState;
-use rookery_stanza::{BareJid, IngressId, Jid, Kind, PayloadName, RowId, Stanza, ns};
-use rookery_telemetry::Span;
+use rookery_stanza::{BareJid, IngressId, Jid, PayloadName, RowId, Stanza, StanzaType, ns};
+use rookery_telemetry::TraceSpan;
 use rookery_wire::forwarding as wire;
 use wire::from_session::Said as FromSessionEvent;
 use wire::peer_message::Content as WireContent;
@@ -38,14 +39,14 @@ fn encode_ingress(id: IngressId) -> wire::IngressId {
 
 /// Encodes peer messages. Their strings are packed into a few shared buffers.
 #[derive(Debug)]
-pub struct Writer {
+pub struct PeerMessageEncoder {
     now: Instant,
     texts: BytesMut,
 }
 
-// === impl Writer ===
+// === impl PeerMessageEncoder ===
 
-impl Writer {
+impl PeerMessageEncoder {
     /// Creates a writer that computes ages relative to `now`.
     pub fn new(now: Instant) -> Self {
         Self {
@@ -55,19 +56,19 @@ impl Writer {
     }
 
     /// Sets the send time of the following messages.
-    pub fn at(&mut self, now: Instant) {
+    pub fn set_send_time(&mut self, now: Instant) {
         self.now = now;
     }
 
     /// Writes a peer message.
-    pub fn write(&mut self, envelope: &Envelope) -> wire::PeerMessage {
+    pub fn write(&mut self, envelope: &PeerEnvelope) -> wire::PeerMessage {
         let permit = envelope.permit.as_ref();
         wire::PeerMessage {
             unawaited: permit.is_some_and(|permit| !permit.is_awaited()),
             age: permit.map_or(0, |permit| self.age(permit.since())),
             traceparent: permit
-                .and_then(Permit::span)
-                .map(Span::traceparent)
+                .and_then(CreditPermit::span)
+                .map(TraceSpan::traceparent)
                 .unwrap_or_default(),
             content: Some(self.content(&envelope.message)),
         }
@@ -75,7 +76,7 @@ impl Writer {
 
     fn content(&mut self, message: &PeerMessage) -> WireContent {
         match message {
-            PeerMessage::Stanzas(Stanzas::One(stanza, ingress))
+            PeerMessage::Stanzas(RoutedPayload::One(stanza, ingress))
             | PeerMessage::ForService(stanza, ingress) => WireContent::Stanza(wire::Single {
                 stanza: Some(self.stanza(stanza)),
                 ingress: ingress.map(encode_ingress),
@@ -87,15 +88,19 @@ impl Writer {
                 notice: true,
                 ..wire::Single::default()
             }),
-            PeerMessage::Stanzas(Stanzas::Many(stanza, to)) => WireContent::FanOut(wire::FanOut {
-                stanza: Some(self.stanza(stanza)),
-                to: self.addresses(to),
-            }),
-            PeerMessage::Stanzas(Stanzas::Probe(from, to)) => WireContent::Probe(wire::Probe {
-                from: self.text(from.as_str()),
-                to: self.addresses(to),
-                flush: false,
-            }),
+            PeerMessage::Stanzas(RoutedPayload::Many(stanza, to)) => {
+                WireContent::FanOut(wire::FanOut {
+                    stanza: Some(self.stanza(stanza)),
+                    to: self.addresses(to),
+                })
+            }
+            PeerMessage::Stanzas(RoutedPayload::Probe(from, to)) => {
+                WireContent::Probe(wire::Probe {
+                    from: self.text(from.as_str()),
+                    to: self.addresses(to),
+                    flush: false,
+                })
+            }
             PeerMessage::Flush => WireContent::Probe(wire::Probe {
                 from: self.text(crate::forwarding::probing::PROBE_SENDER),
                 to: Vec::new(),
@@ -104,12 +109,12 @@ impl Writer {
             PeerMessage::FromSession(session, said) => {
                 WireContent::FromSession(wire::FromSession {
                     session: Some(self.session(session)),
-                    said: Some(self.said(said)),
+                    said: Some(self.encode_from_session(said)),
                 })
             }
             PeerMessage::ToSession(session, heard) => WireContent::ToSession(wire::ToSession {
                 session: Some(self.session(session)),
-                said: Some(self.heard(heard)),
+                said: Some(self.encode_to_session(heard)),
             }),
             PeerMessage::Register(account, sessions) => WireContent::Register(wire::Register {
                 account: self.account(account),
@@ -121,8 +126,8 @@ impl Writer {
             PeerMessage::Recall(account) => WireContent::Recall(self.account(account)),
             PeerMessage::Returned(back) => WireContent::Returned(wire::Returned {
                 account: self.account(&back.key),
-                unbegun: back.unbegun.iter().map(unbegun).collect(),
-                upto: back.upto,
+                unbegun: back.unprocessed.iter().map(encode_unprocessed).collect(),
+                upto: back.last_examined,
             }),
             PeerMessage::CloseAccount(account, why) => {
                 WireContent::CloseAccount(wire::CloseAccount {
@@ -133,7 +138,7 @@ impl Writer {
         }
     }
 
-    fn registration(&mut self, session: &Registration) -> wire::Registration {
+    fn registration(&mut self, session: &SessionRegistration) -> wire::Registration {
         wire::Registration {
             session: Some(self.session(&session.key)),
             state: session.state.clone(),
@@ -143,69 +148,71 @@ impl Writer {
         }
     }
 
-    fn said(&mut self, said: &FromSession) -> FromSessionEvent {
+    fn encode_from_session(&mut self, said: &SessionToHomeMessage) -> FromSessionEvent {
         match said {
-            FromSession::Bind(terms) => FromSessionEvent::Bind(wire::Bind {
-                connected: terms.connected,
+            SessionToHomeMessage::Bind(terms) => FromSessionEvent::Bind(wire::Bind {
+                connected: terms.connected_at,
                 client: terms
                     .client
                     .map_or_else(Bytes::new, |client| Bytes::copy_from_slice(&client.bytes())),
                 carbons: terms.carbons,
                 archive: terms.archive,
             }),
-            FromSession::Submit(batch) => FromSessionEvent::Submit(wire::Stanzas {
+            SessionToHomeMessage::Submit(batch) => FromSessionEvent::Submit(wire::Stanzas {
                 stanzas: batch.iter().map(|sent| self.stanza(&sent.stanza)).collect(),
                 ingress: ingress_of(batch),
             }),
-            FromSession::Unbind(batch) => FromSessionEvent::Unbind(self.deliveries(batch)),
-            FromSession::Confirmed(rows) => FromSessionEvent::Confirmed(wire::Rows {
+            SessionToHomeMessage::Unbind(batch) => FromSessionEvent::Unbind(self.deliveries(batch)),
+            SessionToHomeMessage::Confirmed(rows) => FromSessionEvent::Confirmed(wire::Rows {
                 rows: rows.iter().copied().map(row).collect(),
             }),
-            FromSession::Detached(batch) => FromSessionEvent::Detached(self.deliveries(batch)),
-            FromSession::Connected(state) => {
+            SessionToHomeMessage::Detached(batch) => {
+                FromSessionEvent::Detached(self.deliveries(batch))
+            }
+            SessionToHomeMessage::Connected(state) => {
                 FromSessionEvent::Active(*state == ClientState::Active)
             }
-            FromSession::Refused(RejectReason::Busy, batch) => {
+            SessionToHomeMessage::Refused(BatchRejectReason::Busy, batch) => {
                 FromSessionEvent::RefusedBusy(self.deliveries(batch))
             }
-            FromSession::Refused(RejectReason::Gone, batch) => {
+            SessionToHomeMessage::Refused(BatchRejectReason::Gone, batch) => {
                 FromSessionEvent::RefusedGone(self.deliveries(batch))
             }
-            FromSession::Queued(bytes) => {
+            SessionToHomeMessage::Queued(bytes) => {
                 FromSessionEvent::Queued(u64::try_from(*bytes).unwrap_or(u64::MAX))
             }
-            FromSession::Suspend => FromSessionEvent::Suspend(true),
+            SessionToHomeMessage::Suspend => FromSessionEvent::Suspend(true),
         }
     }
 
-    fn heard(&mut self, heard: &ToSession) -> ToSessionEvent {
+    fn encode_to_session(&mut self, heard: &HomeToSessionMessage) -> ToSessionEvent {
         match heard {
-            ToSession::Bound(Ok(bound)) => ToSessionEvent::Bound(wire::Bound {
+            HomeToSessionMessage::Bound(Ok(bound)) => ToSessionEvent::Bound(wire::Bound {
                 jid: self.text(bound.jid.as_str()),
                 archive: bound.archive.as_ref().map(archive),
             }),
-            ToSession::Bound(Err(error)) => {
+            HomeToSessionMessage::Bound(Err(error)) => {
                 ToSessionEvent::NotBound(error.to_element().to_bytes(ns::CLIENT))
             }
-            ToSession::Deliver(batch) => ToSessionEvent::Deliver(self.deliveries(batch)),
-            ToSession::Close(why) => ToSessionEvent::Close(close(*why).into()),
-            ToSession::Released => ToSessionEvent::Released(true),
-            ToSession::State(state) => ToSessionEvent::State(state.clone()),
-            ToSession::Suspended => ToSessionEvent::Suspended(true),
+            HomeToSessionMessage::Deliver(batch) => ToSessionEvent::Deliver(self.deliveries(batch)),
+            HomeToSessionMessage::Close(why) => ToSessionEvent::Close(close(*why).into()),
+            HomeToSessionMessage::Released => ToSessionEvent::Released(true),
+            HomeToSessionMessage::State(state) => ToSessionEvent::State(state.clone()),
+            HomeToSessionMessage::Suspended => ToSessionEvent::Suspended(true),
         }
     }
 
-    fn deliveries(&mut self, batch: &[Delivery]) -> wire::Deliveries {
-        let delivery = |delivery: &Delivery| wire::Delivery {
+    fn deliveries(&mut self, batch: &[SessionDelivery]) -> wire::Deliveries {
+        let delivery = |delivery: &SessionDelivery| wire::Delivery {
             stanza: Some(self.stanza(&delivery.stanza)),
             row: delivery.custody.row().map(row),
             copy: delivery.custody.is_copy(),
             copied: match delivery.custody {
-                Custody::Copy(copied) => copied.map(row),
-                Custody::RepeatedCopy(copied) => Some(row(copied)),
-                Custody::Session | Custody::Log(_) => None,
+                StanzaCustody::Copy(copied) => copied.map(row),
+                StanzaCustody::RepeatedCopy(copied) => Some(row(copied)),
+                StanzaCustody::Session | StanzaCustody::Log(_) => None,
             },
-            repeated: matches!(delivery.custody, Custody::RepeatedCopy(_)),
+            repeated: matches!(delivery.custody, StanzaCustody::RepeatedCopy(_)),
             age: delivery.since.map(|since| self.age(since)),
         };
         wire::Deliveries {
@@ -221,7 +228,7 @@ impl Writer {
     }
 
     fn stanza(&mut self, stanza: &Stanza) -> wire::Stanza {
-        let kind = Kind::ALL.iter().position(|kind| *kind == stanza.kind);
+        let kind = StanzaType::ALL.iter().position(|kind| *kind == stanza.kind);
         let mut address = |jid: &Option<Jid>| {
             let jid = jid.as_ref();
             jid.map_or_else(Bytes::new, |jid| self.text(jid.as_str()))
@@ -248,7 +255,7 @@ impl Writer {
     }
 
     fn text(&mut self, text: &str) -> Bytes {
-        take(&mut self.texts, text.as_bytes())
+        copy_to_buffer(&mut self.texts, text.as_bytes())
     }
 
     /// Microseconds elapsed since `since`.
@@ -258,7 +265,7 @@ impl Writer {
     }
 }
 
-fn unbegun(it: &UnprocessedItems) -> wire::Unprocessed {
+fn encode_unprocessed(it: &UnprocessedItems) -> wire::Unprocessed {
     wire::Unprocessed {
         number: it.number,
         items: it.items.clone(),
@@ -278,7 +285,7 @@ fn child(child: &PayloadName) -> wire::Child {
 }
 
 /// Appends `bytes` to the shared buffer and returns the copy.
-fn take(block: &mut BytesMut, bytes: &[u8]) -> Bytes {
+fn copy_to_buffer(block: &mut BytesMut, bytes: &[u8]) -> Bytes {
     if block.capacity() < bytes.len() {
         *block = BytesMut::with_capacity(BUFFER_BYTES.max(bytes.len()));
     }
@@ -293,8 +300,8 @@ fn row(row: RowId) -> wire::RowId {
     }
 }
 
-fn archive(metadata: &Metadata) -> wire::Archive {
-    let mark = |mark: &Mark| wire::Mark {
+fn archive(metadata: &ArchiveMetadata) -> wire::Archive {
+    let mark = |mark: &ArchiveBoundary| wire::Mark {
         id: mark.id.to_string(),
         timestamp: mark.timestamp,
     };
@@ -305,13 +312,13 @@ fn archive(metadata: &Metadata) -> wire::Archive {
     }
 }
 
-fn close(why: Close) -> wire::Close {
+fn close(why: SessionCloseReason) -> wire::Close {
     match why {
-        Close::Conflict => wire::Close::Conflict,
-        Close::NotAuthorized => wire::Close::NotAuthorized,
-        Close::SystemShutdown => wire::Close::SystemShutdown,
-        Close::SlowConsumer => wire::Close::SlowConsumer,
-        Close::Internal => wire::Close::Internal,
-        Close::Moved => wire::Close::Moved,
+        SessionCloseReason::Conflict => wire::Close::Conflict,
+        SessionCloseReason::NotAuthorized => wire::Close::NotAuthorized,
+        SessionCloseReason::SystemShutdown => wire::Close::SystemShutdown,
+        SessionCloseReason::SlowConsumer => wire::Close::SlowConsumer,
+        SessionCloseReason::Internal => wire::Close::Internal,
+        SessionCloseReason::Moved => wire::Close::Moved,
     }
 }

@@ -3,11 +3,13 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use rookery_delivery::{Envelope, NodeId, PeerMessage, SessionId, SessionKey, Stanzas, ToSession};
+use rookery_delivery::{
+    HomeToSessionMessage, NodeId, PeerEnvelope, PeerMessage, RoutedPayload, SessionId, SessionKey,
+};
 use rookery_stanza::ns;
 use rookery_xml::Element;
 
-use super::super::QueueLimits;
+use super::super::PeerQueueLimits;
 use super::nodes::{ForwardingNode, id, message};
 use super::{SECOND, credit, credited, until};
 
@@ -15,28 +17,30 @@ use super::{SECOND, credit, credited, until};
 const LARGE_BODY_BYTES: usize = 100 << 10;
 
 /// A peer message that carries a large chat message with this id.
-fn large_message(number: u64) -> Envelope {
-    let PeerMessage::Stanzas(Stanzas::One(stanza, None)) = message(number).message else {
+fn large_message(number: u64) -> PeerEnvelope {
+    let PeerMessage::Stanzas(RoutedPayload::One(stanza, None)) = message(number).message else {
         panic!("a peer message of another kind");
     };
     let body = Element::new("body", ns::CLIENT).with_text("o".repeat(LARGE_BODY_BYTES));
-    Envelope {
-        message: PeerMessage::Stanzas(Stanzas::One(stanza.with_payload(body), None)),
+    PeerEnvelope {
+        message: PeerMessage::Stanzas(RoutedPayload::One(stanza.with_payload(body), None)),
         ..message(number)
     }
 }
 
 #[tokio::test]
 async fn a_peer_message_may_exceed_the_default_grpc_limit_of_4_mb() {
-    let (first, mut second) = ForwardingNode::two(QueueLimits::default()).await;
+    let (first, mut second) = ForwardingNode::two(PeerQueueLimits::default()).await;
     let known = Bytes::from(vec![7; 5 << 20]);
     let session = SessionKey {
         jid: "juliet@capulet.example/balcony".parse().unwrap(),
         id: SessionId(1),
     };
-    let state = PeerMessage::ToSession(session, ToSession::State(known.clone()));
+    let state = PeerMessage::ToSession(session, HomeToSessionMessage::State(known.clone()));
     first.forwarder.post(SECOND, state.into()).unwrap();
-    let PeerMessage::ToSession(_, ToSession::State(arrived)) = second.next().await.message else {
+    let PeerMessage::ToSession(_, HomeToSessionMessage::State(arrived)) =
+        second.next().await.message
+    else {
         panic!("a peer message of another kind");
     };
     assert!(arrived == known);
@@ -44,7 +48,7 @@ async fn a_peer_message_may_exceed_the_default_grpc_limit_of_4_mb() {
 
 #[tokio::test]
 async fn messages_use_a_new_connection_when_the_old_one_stalls() {
-    let (first, mut second) = ForwardingNode::two(QueueLimits::default()).await;
+    let (first, mut second) = ForwardingNode::two(PeerQueueLimits::default()).await;
     let wire = first.wire_to(SECOND).await;
     let credit = credit();
     first.forwarder.post(SECOND, credited(1, &credit)).unwrap();
@@ -72,7 +76,7 @@ async fn messages_use_a_new_connection_when_the_old_one_stalls() {
 #[tokio::test]
 async fn a_stalled_peer_gets_a_bounded_window_and_blocks_no_other_peer() {
     const THIRD: NodeId = NodeId(3);
-    let settings = QueueLimits {
+    let settings = PeerQueueLimits {
         messages: usize::MAX,
         bytes: 16 << 20,
     };

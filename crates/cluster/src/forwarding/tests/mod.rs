@@ -8,34 +8,34 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rookery_delivery::{
-    BindParams, Credit, Envelope, FromSession, Load, NodeId, PeerMessage, SessionId, SessionKey,
-    Stanzas, UnprocessedItems,
+    BindParams, NodeId, PeerEnvelope, PeerMessage, RoutedPayload, SenderCredit, SessionId,
+    SessionKey, SessionToHomeMessage, TrafficLoad, UnprocessedItems,
 };
 use rookery_stanza::{MessageType, Stanza};
 use tokio::time::Instant;
 
-use super::{QueueLimits, TableView};
+use super::{PeerQueueLimits, RoutingTableView};
 use nodes::{ForwardingNode, id, message};
 
 const SECOND: NodeId = NodeId(2);
 
 /// Unlimited credit, whose in-flight count shows how many messages are unsettled.
-fn credit() -> Arc<Credit> {
-    Credit::new(Load {
+fn credit() -> Arc<SenderCredit> {
+    SenderCredit::new(TrafficLoad {
         stanzas: usize::MAX,
         bytes: usize::MAX,
     })
 }
 
 /// A peer message that holds credit.
-fn credited(id: u64, credit: &Arc<Credit>) -> Envelope {
-    let one = Load {
+fn credited(id: u64, credit: &Arc<SenderCredit>) -> PeerEnvelope {
+    let one = TrafficLoad {
         stanzas: 1,
         bytes: 1,
     };
     let permit = credit.take(one, Instant::now().into_std());
     let permit = Some(permit);
-    Envelope {
+    PeerEnvelope {
         permit,
         ..message(id)
     }
@@ -52,7 +52,7 @@ async fn until(what: &str, holds: impl Fn() -> bool) {
 
 #[tokio::test]
 async fn peer_messages_arrive_in_order_with_a_number_and_a_permit() {
-    let (first, mut second) = ForwardingNode::two(QueueLimits::default()).await;
+    let (first, mut second) = ForwardingNode::two(PeerQueueLimits::default()).await;
     for number in 1..=1000 {
         let posted = first.forwarder.post(SECOND, message(number)).unwrap();
         assert_eq!(posted, number);
@@ -83,7 +83,7 @@ async fn peer_messages_arrive_in_order_with_a_number_and_a_permit() {
 
 #[tokio::test]
 async fn dropping_a_permit_settles_its_message_out_of_order() {
-    let (first, mut second) = ForwardingNode::two(QueueLimits::default()).await;
+    let (first, mut second) = ForwardingNode::two(PeerQueueLimits::default()).await;
     let credit = credit();
     for number in 1..=2 {
         first
@@ -104,7 +104,7 @@ async fn dropping_a_permit_settles_its_message_out_of_order() {
 
 #[tokio::test]
 async fn unprocessed_messages_are_taken_back_unsettled() {
-    let (first, mut second) = ForwardingNode::two(QueueLimits::default()).await;
+    let (first, mut second) = ForwardingNode::two(PeerQueueLimits::default()).await;
     let credit = credit();
     for number in 1..=3 {
         first
@@ -131,7 +131,7 @@ async fn unprocessed_messages_are_taken_back_unsettled() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn peer_messages_arrive_exactly_once_across_reconnects() {
     const MESSAGES: u64 = 30_000;
-    let (first, mut second) = ForwardingNode::two(QueueLimits::default()).await;
+    let (first, mut second) = ForwardingNode::two(PeerQueueLimits::default()).await;
     let wire = first.wire_to(SECOND).await;
     let credit = credit();
     let mut held = Vec::new();
@@ -163,27 +163,27 @@ async fn peer_messages_arrive_exactly_once_across_reconnects() {
 
 #[tokio::test]
 async fn an_error_that_holds_its_senders_credit_is_never_refused() {
-    let settings = QueueLimits {
+    let settings = PeerQueueLimits {
         messages: 1,
         bytes: 1 << 20,
     };
     let (first, _second) = ForwardingNode::two(settings).await;
     let error = |permit| {
-        let error = Stanzas::One(Stanza::message(MessageType::Error), None);
-        let envelope = Envelope::from(PeerMessage::Stanzas(error));
+        let error = RoutedPayload::One(Stanza::message(MessageType::Error), None);
+        let envelope = PeerEnvelope::from(PeerMessage::Stanzas(error));
         first
             .forwarder
-            .post(SECOND, Envelope { permit, ..envelope })
+            .post(SECOND, PeerEnvelope { permit, ..envelope })
     };
-    let (load, now) = (Load::default(), Instant::now().into_std());
-    let credit = Credit::new(load);
+    let (load, now) = (TrafficLoad::default(), Instant::now().into_std());
+    let credit = SenderCredit::new(load);
     assert!((0..10).all(|_| error(Some(credit.take(load, now))).is_ok()));
     assert!(error(None).is_err());
 }
 
 #[tokio::test]
 async fn a_full_queue_rejects_stanzas_but_accepts_a_bind() {
-    let settings = QueueLimits {
+    let settings = PeerQueueLimits {
         messages: 10,
         bytes: 1 << 20,
     };
@@ -197,8 +197,8 @@ async fn a_full_queue_rejects_stanzas_but_accepts_a_bind() {
         jid: "juliet@capulet.example/balcony".parse().unwrap(),
         id: SessionId(1),
     };
-    let bind = FromSession::Bind(BindParams::default());
-    let bind = Envelope {
+    let bind = SessionToHomeMessage::Bind(BindParams::default());
+    let bind = PeerEnvelope {
         message: PeerMessage::FromSession(session, bind),
         ..message(0)
     };
@@ -214,7 +214,7 @@ async fn a_full_queue_rejects_stanzas_but_accepts_a_bind() {
 
 #[tokio::test]
 async fn unsettled_messages_are_returned_when_the_peers_run_ends() {
-    let (first, mut second) = ForwardingNode::two(QueueLimits::default()).await;
+    let (first, mut second) = ForwardingNode::two(PeerQueueLimits::default()).await;
     let credit = credit();
     for number in 1..=5 {
         first
@@ -241,7 +241,7 @@ async fn unsettled_messages_are_returned_when_the_peers_run_ends() {
     );
     until("its task has ended", || first.scope.running() < tasks).await;
 
-    let mut third = ForwardingNode::start(3, QueueLimits::default(), second.view.clone()).await;
+    let mut third = ForwardingNode::start(3, PeerQueueLimits::default(), second.view.clone()).await;
     first.forwarder.post(third.node, message(7)).unwrap();
     let next = third.next().await;
     assert_eq!((id(&next), next.number), (7, 1));
@@ -250,7 +250,7 @@ async fn unsettled_messages_are_returned_when_the_peers_run_ends() {
 
 #[tokio::test]
 async fn messages_wait_until_the_receivers_table_has_caught_up() {
-    let (first, mut second) = ForwardingNode::two(QueueLimits::default()).await;
+    let (first, mut second) = ForwardingNode::two(PeerQueueLimits::default()).await;
     first.view.apply(7);
     first.forwarder.post(SECOND, message(1)).unwrap();
     let early = tokio::time::timeout(Duration::from_millis(100), second.received.recv());
@@ -261,7 +261,7 @@ async fn messages_wait_until_the_receivers_table_has_caught_up() {
 
 #[tokio::test]
 async fn messages_from_an_ended_run_are_ignored() {
-    let (first, mut second) = ForwardingNode::two(QueueLimits::default()).await;
+    let (first, mut second) = ForwardingNode::two(PeerQueueLimits::default()).await;
     first.forwarder.post(SECOND, message(1)).unwrap();
     drop(second.next().await);
     second.view.set(first.node, None);
@@ -274,7 +274,7 @@ async fn messages_from_an_ended_run_are_ignored() {
 
 #[tokio::test]
 async fn messages_dropped_by_a_stopping_node_are_not_settled() {
-    let (first, mut second) = ForwardingNode::two(QueueLimits::default()).await;
+    let (first, mut second) = ForwardingNode::two(PeerQueueLimits::default()).await;
     let credit = credit();
     first.forwarder.post(SECOND, credited(1, &credit)).unwrap();
     let envelope = second.next().await;
@@ -286,7 +286,7 @@ async fn messages_dropped_by_a_stopping_node_are_not_settled() {
 
 #[tokio::test]
 async fn an_exiting_node_waits_until_its_settlements_reach_the_peer() {
-    let (first, mut second) = ForwardingNode::two(QueueLimits::default()).await;
+    let (first, mut second) = ForwardingNode::two(PeerQueueLimits::default()).await;
     let credit = credit();
     first.forwarder.post(SECOND, credited(1, &credit)).unwrap();
     let envelope = second.next().await;
@@ -300,7 +300,7 @@ async fn an_exiting_node_waits_until_its_settlements_reach_the_peer() {
 
 #[tokio::test]
 async fn two_exiting_nodes_do_not_wait_for_each_other() {
-    let (first, second) = ForwardingNode::two(QueueLimits::default()).await;
+    let (first, second) = ForwardingNode::two(PeerQueueLimits::default()).await;
     let flushes = [(&first, SECOND), (&second, first.node)];
     let flushes = flushes.map(|(end, peer)| end.forwarder.flush(vec![peer], || true));
     futures_util::future::join_all(flushes).await;

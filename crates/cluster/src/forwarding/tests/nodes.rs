@@ -7,23 +7,25 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
-use rookery_delivery::{ClusterHandler, Envelope, NodeId, PeerMessage, SessionKey, Stanzas};
+use rookery_delivery::{
+    ClusterHandler, NodeId, PeerEnvelope, PeerMessage, RoutedPayload, SessionKey,
+};
 use rookery_lifecycle::TaskScope;
 use rookery_routing::RunId;
 use rookery_stanza::{BareJid, Jid, MessageType, Stanza};
-use rookery_telemetry::Registry;
+use rookery_telemetry::MetricRegistry;
 use rookery_testkit::Wire;
-use rookery_wire::{Caller, ClusterCheck};
+use rookery_wire::{RpcCaller, SameClusterInterceptor};
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
 use tonic::transport::server::TcpIncoming;
 
-use super::super::{Forwarder, ForwardingService, QueueLimits, TableView};
-use crate::addresses::Resolver;
+use super::super::{ForwardingService, PeerForwarder, PeerQueueLimits, RoutingTableView};
+use crate::addresses::PeerAddressResolver;
 use crate::listener;
 use crate::peer_api::PeerApi;
-use crate::peers::Peers;
+use crate::peers::PeerChannels;
 
 /// A routing table that the test controls. Nodes share its content, but each has its own applied index.
 #[derive(Clone, Debug)]
@@ -35,17 +37,17 @@ pub(super) struct FakeTable {
 /// A test node that consists of a forwarder and its listener.
 pub(super) struct ForwardingNode {
     pub(super) node: NodeId,
-    pub(super) forwarder: Forwarder,
+    pub(super) forwarder: PeerForwarder,
     pub(super) view: FakeTable,
-    pub(super) registry: Registry,
+    pub(super) registry: MetricRegistry,
     /// Messages received from peers.
-    pub(super) received: mpsc::Receiver<Envelope>,
+    pub(super) received: mpsc::Receiver<PeerEnvelope>,
     pub(super) scope: TaskScope,
 }
 
 #[derive(Debug)]
 struct RecordingHandler {
-    received: mpsc::Sender<Envelope>,
+    received: mpsc::Sender<PeerEnvelope>,
 }
 
 // === impl FakeTable ===
@@ -80,12 +82,12 @@ impl FakeTable {
     }
 }
 
-impl TableView for FakeTable {
+impl RoutingTableView for FakeTable {
     fn applied(&self) -> u64 {
         *self.applied.borrow()
     }
 
-    fn reaches(&self, index: u64) -> BoxFuture<'_, ()> {
+    fn until_applied(&self, index: u64) -> BoxFuture<'_, ()> {
         let mut applied = self.applied.subscribe();
         Box::pin(async move {
             applied.wait_for(|applied| *applied >= index).await.unwrap();
@@ -100,7 +102,7 @@ impl TableView for FakeTable {
 // === impl RecordingHandler ===
 
 impl ClusterHandler for RecordingHandler {
-    fn receive(&self, _: NodeId, peer_messages: Vec<Envelope>) -> BoxFuture<'_, ()> {
+    fn receive(&self, _: NodeId, peer_messages: Vec<PeerEnvelope>) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             for envelope in peer_messages {
                 drop(self.received.send(envelope).await);
@@ -108,19 +110,19 @@ impl ClusterHandler for RecordingHandler {
         })
     }
 
-    fn fell(&self, _: NodeId, _: Vec<Envelope>) -> BoxFuture<'_, ()> {
+    fn node_down(&self, _: NodeId, _: Vec<PeerEnvelope>) -> BoxFuture<'_, ()> {
         Box::pin(async {})
     }
 
-    fn arrived(&self, _: SessionKey, _: Bytes) -> BoxFuture<'_, ()> {
+    fn session_arrived(&self, _: SessionKey, _: Bytes) -> BoxFuture<'_, ()> {
         Box::pin(async {})
     }
 
-    fn left(&self, _: SessionKey) -> BoxFuture<'_, ()> {
+    fn session_left(&self, _: SessionKey) -> BoxFuture<'_, ()> {
         Box::pin(async {})
     }
 
-    fn moved(&self, _: BareJid) -> BoxFuture<'_, ()> {
+    fn home_moved(&self, _: BareJid) -> BoxFuture<'_, ()> {
         Box::pin(async {})
     }
 
@@ -128,7 +130,7 @@ impl ClusterHandler for RecordingHandler {
         Box::pin(async {})
     }
 
-    fn departed(&self, _: Vec<Jid>) -> BoxFuture<'_, ()> {
+    fn sessions_lost(&self, _: Vec<Jid>) -> BoxFuture<'_, ()> {
         Box::pin(async {})
     }
 }
@@ -137,34 +139,34 @@ impl ClusterHandler for RecordingHandler {
 
 impl ForwardingNode {
     /// Starts a run of a node and adds it to the table.
-    pub(super) async fn start(run: u32, settings: QueueLimits, view: FakeTable) -> Self {
+    pub(super) async fn start(run: u32, settings: PeerQueueLimits, view: FakeTable) -> Self {
         let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address: Arc<str> = socket.local_addr().unwrap().to_string().into();
         let scope = TaskScope::new("node", Handle::current(), 64);
         let cluster = "verona".to_owned();
         let service = ForwardingService::default();
-        let checking = ClusterCheck {
+        let checking = SameClusterInterceptor {
             cluster: cluster.clone(),
         };
         let server = listener::server()
-            .add_service(listener::messages(service.clone(), checking))
+            .add_service(listener::forwarding_server(service.clone(), checking))
             .serve_with_incoming(TcpIncoming::from(socket).with_nodelay(Some(true)));
         let serving = async move { server.await.unwrap() };
         scope.spawn("listener", serving).unwrap();
         let node = NodeId(run.into());
         view.set(node, Some(&address));
-        let caller = Caller {
+        let caller = RpcCaller {
             cluster,
             member: run.into(),
             run_id: run,
             address: address.to_string(),
         };
-        let registry = Registry::new();
-        let peers = Peers::new(caller, Resolver::for_tests(), &registry);
+        let registry = MetricRegistry::new();
+        let peers = PeerChannels::new(caller, PeerAddressResolver::for_tests(), &registry);
         let table = Arc::new(view.clone());
         let peers: Arc<dyn PeerApi> = Arc::new(peers);
         let run = (RunId(run), peers);
-        let forwarder = Forwarder::new(settings, table, run, &registry, &scope);
+        let forwarder = PeerForwarder::new(settings, table, run, &registry, &scope);
         service.open(forwarder.clone());
         let (received, handed_in) = mpsc::channel(1 << 20);
         forwarder.open(Arc::new(RecordingHandler { received }));
@@ -179,11 +181,11 @@ impl ForwardingNode {
     }
 
     /// Two nodes, the first with these settings.
-    pub(super) async fn two(settings: QueueLimits) -> (Self, Self) {
+    pub(super) async fn two(settings: PeerQueueLimits) -> (Self, Self) {
         let view = FakeTable::new();
         let there = view.of_another_node();
         let first = Self::start(1, settings, view).await;
-        let second = Self::start(2, QueueLimits::default(), there).await;
+        let second = Self::start(2, PeerQueueLimits::default(), there).await;
         (first, second)
     }
 
@@ -202,23 +204,23 @@ impl ForwardingNode {
     }
 
     /// The next received message, with a generous timeout.
-    pub(super) async fn next(&mut self) -> Envelope {
+    pub(super) async fn next(&mut self) -> PeerEnvelope {
         with_timeout(self.received.recv()).await.unwrap()
     }
 }
 
 /// A peer message that carries a chat message with this id.
-pub(super) fn message(id: u64) -> Envelope {
+pub(super) fn message(id: u64) -> PeerEnvelope {
     let to: BareJid = "juliet@capulet.example".parse().unwrap();
     let stanza = Stanza::message(MessageType::Chat)
         .with_to(to)
         .with_id(id.to_string());
-    PeerMessage::Stanzas(Stanzas::One(stanza, None)).into()
+    PeerMessage::Stanzas(RoutedPayload::One(stanza, None)).into()
 }
 
 /// The id of the stanza in a peer message.
-pub(super) fn id(envelope: &Envelope) -> u64 {
-    let PeerMessage::Stanzas(Stanzas::One(stanza, _)) = &envelope.message else {
+pub(super) fn id(envelope: &PeerEnvelope) -> u64 {
+    let PeerMessage::Stanzas(RoutedPayload::One(stanza, _)) = &envelope.message else {
         panic!("{envelope:?}");
     };
     stanza.id.as_ref().unwrap().parse().unwrap()

@@ -1,6 +1,6 @@
 //! Tests of the delivery probes.
 
-use super::super::{QueueLimits, TableView as _};
+use super::super::{PeerQueueLimits, RoutingTableView as _};
 use super::nodes::ForwardingNode;
 use super::{SECOND, until};
 
@@ -22,7 +22,7 @@ fn has_measured(end: &ForwardingNode, count: u32) -> bool {
 
 #[tokio::test]
 async fn a_probe_succeeds_when_the_peer_settles_it() {
-    let (first, mut second) = ForwardingNode::two(QueueLimits::default()).await;
+    let (first, mut second) = ForwardingNode::two(PeerQueueLimits::default()).await;
     tokio::join!(until_counted(&first, "ok"), async {
         drop(second.next().await);
     });
@@ -31,7 +31,7 @@ async fn a_probe_succeeds_when_the_peer_settles_it() {
 
 #[tokio::test]
 async fn a_probe_is_lost_when_the_peer_queue_is_full() {
-    let full = QueueLimits {
+    let full = PeerQueueLimits {
         messages: 0,
         bytes: 0,
     };

@@ -19,11 +19,11 @@ use openraft::storage::{LogFlushed, LogState, RaftLogStorage};
 use openraft::{EntryPayload, OptionalSend, RaftLogReader, StorageIOError};
 use parking_lot::Mutex;
 
-use crate::metrics::Metrics;
+use crate::metrics::ClusterMetrics;
 
-use super::{Command, Entry, Group, LogId, StorageError, Vote};
-use record::Record;
-use writer::{Completion, Job, Writer};
+use super::{EncodedCommand, LogId, RaftEntry, RaftTypeConfig, StorageError, Vote};
+use record::RaftLogRecord;
+use writer::{RaftLogWrite, RaftLogWriter, RaftWriteCompletion};
 
 /// Size limit of one replication read. The follower must receive it before the next heartbeat, or openraft resends it
 /// for ever. This size fits a link of 10 Mbit/s.
@@ -31,23 +31,23 @@ const READ_BYTES: usize = 256 << 10;
 
 /// A node's Raft log. Clones share the same state.
 #[derive(Clone, Debug)]
-pub(crate) struct Log {
-    held: Arc<Mutex<LogContents>>,
-    writer: Arc<Writer>,
+pub(crate) struct RaftLog {
+    contents: Arc<Mutex<RaftLogContents>>,
+    writer: Arc<RaftLogWriter>,
 }
 
 /// The state that results from replaying the records.
 #[derive(Debug, Default, PartialEq)]
-pub(crate) struct LogContents {
+pub(crate) struct RaftLogContents {
     vote: Option<Vote>,
     committed: Option<LogId>,
     purged: Option<LogId>,
-    entries: BTreeMap<u64, Entry>,
+    entries: BTreeMap<u64, RaftEntry>,
 }
 
 /// Why the Raft log cannot be opened.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum LogError {
+pub(crate) enum RaftLogError {
     /// A file cannot be read or written.
     #[error("{path}: {source}")]
     Io {
@@ -69,62 +69,66 @@ pub(crate) enum LogError {
     },
 }
 
-// === impl Log ===
+// === impl RaftLog ===
 
-impl Log {
+impl RaftLog {
     /// Opens the Raft log in an existing directory.
-    pub(crate) fn open(directory: &Path, metrics: &Metrics) -> Result<Self, LogError> {
-        let mut held = LogContents::default();
-        let segments = segment::read_all(directory, |record| held.take(record))?;
-        held.forget_lost();
+    pub(crate) fn open(directory: &Path, metrics: &ClusterMetrics) -> Result<Self, RaftLogError> {
+        let mut held = RaftLogContents::default();
+        let segments = segment::read_all(directory, |record| held.apply(record))?;
+        held.cap_commit_index();
         let held = Arc::new(Mutex::new(held));
-        let writer = Arc::new(Writer::start(
+        let writer = Arc::new(RaftLogWriter::start(
             directory,
             segments,
             Arc::clone(&held),
             metrics.durations.appending.clone(),
         )?);
-        Ok(Self { held, writer })
+        Ok(Self {
+            contents: held,
+            writer,
+        })
     }
 
     /// Whether nothing was ever written.
     pub(crate) fn is_empty(&self) -> bool {
-        *self.held.lock() == LogContents::default()
+        *self.contents.lock() == RaftLogContents::default()
     }
 
     /// The last purged entry.
     pub(crate) fn purged(&self) -> Option<LogId> {
-        self.held.lock().purged
+        self.contents.lock().purged
     }
 
     /// Adds records, and waits until they are synced.
-    async fn write(&self, records: Vec<Record>) -> io::Result<()> {
+    async fn write(&self, records: Vec<RaftLogRecord>) -> io::Result<()> {
         let (done, synced) = tokio::sync::oneshot::channel();
-        self.add(records, Completion::Waiting(done)).await?;
+        self.add(records, RaftWriteCompletion::Waiting(done))
+            .await?;
         synced.await.unwrap_or_else(|_| Err(writer::stopped()))
     }
 
     /// Adds records, which can be read at once and are synced later.
-    async fn add(&self, records: Vec<Record>, done: Completion) -> io::Result<()> {
-        let job = Job::new(&records, done);
-        self.take(records);
+    async fn add(&self, records: Vec<RaftLogRecord>, done: RaftWriteCompletion) -> io::Result<()> {
+        let job = RaftLogWrite::new(&records, done);
+        self.apply_records(records);
         self.writer.send(job).await
     }
 
-    fn take(&self, records: Vec<Record>) {
-        let mut held = self.held.lock();
+    fn apply_records(&self, records: Vec<RaftLogRecord>) {
+        let mut held = self.contents.lock();
         for record in records {
-            held.take(record);
+            held.apply(record);
         }
     }
 }
 
-impl RaftLogReader<Group> for Log {
+impl RaftLogReader<RaftTypeConfig> for RaftLog {
     async fn try_get_log_entries<R: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
         range: R,
-    ) -> Result<Vec<Entry>, StorageError> {
-        let held = self.held.lock();
+    ) -> Result<Vec<RaftEntry>, StorageError> {
+        let held = self.contents.lock();
         Ok(held
             .entries
             .range(range)
@@ -136,8 +140,8 @@ impl RaftLogReader<Group> for Log {
         &mut self,
         start: u64,
         end: u64,
-    ) -> Result<Vec<Entry>, StorageError> {
-        let held = self.held.lock();
+    ) -> Result<Vec<RaftEntry>, StorageError> {
+        let held = self.contents.lock();
         let mut bytes = 0;
         let entries = held.entries.range(start..end).map(|(_, entry)| entry);
         let entries = entries.take_while(|entry| {
@@ -149,11 +153,11 @@ impl RaftLogReader<Group> for Log {
     }
 }
 
-impl RaftLogStorage<Group> for Log {
+impl RaftLogStorage<RaftTypeConfig> for RaftLog {
     type LogReader = Self;
 
-    async fn get_log_state(&mut self) -> Result<LogState<Group>, StorageError> {
-        let held = self.held.lock();
+    async fn get_log_state(&mut self) -> Result<LogState<RaftTypeConfig>, StorageError> {
+        let held = self.contents.lock();
         let last = held.entries.values().next_back();
         Ok(LogState {
             last_purged_log_id: held.purged,
@@ -166,88 +170,93 @@ impl RaftLogStorage<Group> for Log {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), StorageError> {
-        let written = self.write(vec![Record::Vote(*vote)]).await;
+        let written = self.write(vec![RaftLogRecord::Vote(*vote)]).await;
         written.map_err(|error| StorageIOError::write_vote(&error).into())
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, StorageError> {
-        Ok(self.held.lock().vote)
+        Ok(self.contents.lock().vote)
     }
 
     /// Saves the commit index without a sync: a node that loses it learns it again from the next leader.
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), StorageError> {
-        let records = committed.map(Record::Committed).into_iter().collect();
-        let added = self.add(records, Completion::Unsynced).await;
+        let records = committed
+            .map(RaftLogRecord::Committed)
+            .into_iter()
+            .collect();
+        let added = self.add(records, RaftWriteCompletion::Unsynced).await;
         added.map_err(|error| StorageIOError::write(&error).into())
     }
 
     async fn read_committed(&mut self) -> Result<Option<LogId>, StorageError> {
-        Ok(self.held.lock().committed)
+        Ok(self.contents.lock().committed)
     }
 
     async fn append<I>(
         &mut self,
         entries: I,
-        flushed: LogFlushed<Group>,
+        flushed: LogFlushed<RaftTypeConfig>,
     ) -> Result<(), StorageError>
     where
-        I: IntoIterator<Item = Entry> + OptionalSend,
+        I: IntoIterator<Item = RaftEntry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        let records = entries.into_iter().map(Record::Entry).collect();
-        let added = self.add(records, Completion::Flushed(flushed)).await;
+        let records = entries.into_iter().map(RaftLogRecord::Entry).collect();
+        let added = self
+            .add(records, RaftWriteCompletion::Flushed(flushed))
+            .await;
         added.map_err(|error| StorageIOError::write_logs(&error).into())
     }
 
     async fn truncate(&mut self, from: LogId) -> Result<(), StorageError> {
-        let written = self.write(vec![Record::Truncated(from.index)]).await;
+        let written = self.write(vec![RaftLogRecord::Truncated(from.index)]).await;
         written.map_err(|error| StorageIOError::write_logs(&error).into())
     }
 
     async fn purge(&mut self, upto: LogId) -> Result<(), StorageError> {
-        let written = self.write(vec![Record::Purged(upto)]).await;
+        let written = self.write(vec![RaftLogRecord::Purged(upto)]).await;
         written.map_err(|error| StorageIOError::write_logs(&error).into())
     }
 }
 
 /// Estimated size of an entry in bytes. Membership entries count as 0, because they are few and short.
-fn size(entry: &Entry) -> usize {
+fn size(entry: &RaftEntry) -> usize {
     match &entry.payload {
-        EntryPayload::Normal(Command(bytes)) => bytes.len(),
+        EntryPayload::Normal(EncodedCommand(bytes)) => bytes.len(),
         EntryPayload::Blank | EntryPayload::Membership(_) => 0,
     }
 }
 
-// === impl LogContents ===
+// === impl RaftLogContents ===
 
-impl LogContents {
+impl RaftLogContents {
     /// Applies one record.
-    fn take(&mut self, record: Record) {
+    fn apply(&mut self, record: RaftLogRecord) {
         match record {
-            Record::Vote(vote) => self.vote = Some(vote),
-            Record::Committed(id) => self.committed = Some(id),
-            Record::Truncated(from) => drop(self.entries.split_off(&from)),
-            Record::Purged(id) => {
+            RaftLogRecord::Vote(vote) => self.vote = Some(vote),
+            RaftLogRecord::Committed(id) => self.committed = Some(id),
+            RaftLogRecord::Truncated(from) => drop(self.entries.split_off(&from)),
+            RaftLogRecord::Purged(id) => {
                 self.entries = self.entries.split_off(&(id.index + 1));
                 self.purged = Some(id);
             }
-            Record::Entry(entry) => {
+            RaftLogRecord::Entry(entry) => {
                 self.entries.insert(entry.log_id.index, entry);
             }
         }
     }
 
     /// Caps the commit index, which may have reached the disk before its entry did.
-    fn forget_lost(&mut self) {
+    fn cap_commit_index(&mut self) {
         let last = self.entries.values().next_back().map(|entry| entry.log_id);
         self.committed = self.committed.min(last.or(self.purged));
     }
 
     /// The records that start a new segment. They repeat the current state, so that older segments can be deleted.
-    fn beginning(&self) -> Vec<Record> {
-        let vote = self.vote.map(Record::Vote);
-        let purged = self.purged.map(Record::Purged);
-        let committed = self.committed.map(Record::Committed);
+    fn segment_start_records(&self) -> Vec<RaftLogRecord> {
+        let vote = self.vote.map(RaftLogRecord::Vote);
+        let purged = self.purged.map(RaftLogRecord::Purged);
+        let committed = self.committed.map(RaftLogRecord::Committed);
         vote.into_iter().chain(purged).chain(committed).collect()
     }
 }

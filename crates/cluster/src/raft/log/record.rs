@@ -4,15 +4,15 @@ use bytes::{Buf, BufMut, Bytes};
 use prost::{Message, Oneof};
 use rookery_wire::raft as wire;
 
-use crate::raft::{Entry, LogId, Vote, message};
+use crate::raft::{LogId, RaftEntry, Vote, message};
 
 /// One record in a segment file of the Raft log.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Record {
+pub(crate) enum RaftLogRecord {
     /// The vote that the node has given.
     Vote(Vote),
     /// An entry appended to the Raft log.
-    Entry(Entry),
+    Entry(RaftEntry),
     /// The entries from this index on are deleted.
     Truncated(u64),
     /// The entries up to this id are covered by a snapshot, and are purged.
@@ -22,13 +22,13 @@ pub(crate) enum Record {
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct RecordMessage {
-    #[prost(oneof = "KindMessage", tags = "1, 2, 3, 4, 5")]
-    kind: Option<KindMessage>,
+struct RaftLogRecordMessage {
+    #[prost(oneof = "RecordKindMessage", tags = "1, 2, 3, 4, 5")]
+    kind: Option<RecordKindMessage>,
 }
 
 #[derive(Clone, PartialEq, Oneof)]
-enum KindMessage {
+enum RecordKindMessage {
     #[prost(message, tag = "1")]
     Vote(wire::Vote),
     #[prost(message, tag = "2")]
@@ -47,19 +47,19 @@ pub(crate) const HEADER_BYTES: usize = 8;
 /// Maximum size of a record.
 const MAX_RECORD_BYTES: usize = 64 << 20;
 
-// === impl Record ===
+// === impl RaftLogRecord ===
 
-impl Record {
+impl RaftLogRecord {
     /// Writes the record at the end of `bytes`.
     pub(crate) fn encode(&self, bytes: &mut Vec<u8>) {
         let kind = match self {
-            Self::Vote(vote) => KindMessage::Vote(message::vote(vote)),
-            Self::Entry(entry) => KindMessage::Entry(message::entry(entry)),
-            Self::Truncated(from) => KindMessage::Truncated(*from),
-            Self::Purged(id) => KindMessage::Purged(message::log_id(id)),
-            Self::Committed(id) => KindMessage::Committed(message::log_id(id)),
+            Self::Vote(vote) => RecordKindMessage::Vote(message::vote(vote)),
+            Self::Entry(entry) => RecordKindMessage::Entry(message::entry(entry)),
+            Self::Truncated(from) => RecordKindMessage::Truncated(*from),
+            Self::Purged(id) => RecordKindMessage::Purged(message::log_id(id)),
+            Self::Committed(id) => RecordKindMessage::Committed(message::log_id(id)),
         };
-        let body = RecordMessage { kind: Some(kind) }.encode_to_vec();
+        let body = RaftLogRecordMessage { kind: Some(kind) }.encode_to_vec();
         bytes.put_u32_le(u32::try_from(body.len()).unwrap_or(u32::MAX));
         bytes.put_u32_le(crc32fast::hash(&body));
         bytes.extend(body);
@@ -80,12 +80,12 @@ impl Record {
         if crc32fast::hash(&body) != checksum {
             return None;
         }
-        let record = match RecordMessage::decode(body).ok()?.kind? {
-            KindMessage::Vote(vote) => Self::Vote(message::read_vote(Some(vote)).ok()?),
-            KindMessage::Entry(entry) => Self::Entry(message::read_entry(entry).ok()?),
-            KindMessage::Truncated(from) => Self::Truncated(from),
-            KindMessage::Purged(id) => Self::Purged(message::read_log_id(id)),
-            KindMessage::Committed(id) => Self::Committed(message::read_log_id(id)),
+        let record = match RaftLogRecordMessage::decode(body).ok()?.kind? {
+            RecordKindMessage::Vote(vote) => Self::Vote(message::read_vote(Some(vote)).ok()?),
+            RecordKindMessage::Entry(entry) => Self::Entry(message::read_entry(entry).ok()?),
+            RecordKindMessage::Truncated(from) => Self::Truncated(from),
+            RecordKindMessage::Purged(id) => Self::Purged(message::read_log_id(id)),
+            RecordKindMessage::Committed(id) => Self::Committed(message::read_log_id(id)),
         };
         *bytes = rest;
         Some(record)

@@ -6,12 +6,12 @@ use std::path::{Path, PathBuf};
 
 use bytes::{Buf, Bytes};
 
-use super::LogError;
-use super::record::{HEADER_BYTES, Record};
+use super::RaftLogError;
+use super::record::{HEADER_BYTES, RaftLogRecord};
 
 /// One append-only file of the Raft log.
 #[derive(Debug)]
-pub(crate) struct Segment {
+pub(crate) struct RaftLogSegment {
     /// Path of the segment file.
     pub(crate) path: PathBuf,
     /// Sequence number of the segment, which is also its file name.
@@ -22,9 +22,9 @@ pub(crate) struct Segment {
     pub(crate) length: u64,
 }
 
-// === impl Segment ===
+// === impl RaftLogSegment ===
 
-impl Segment {
+impl RaftLogSegment {
     /// Describes an empty segment with this number.
     pub(crate) fn new(directory: &Path, number: u64) -> Self {
         Self {
@@ -36,7 +36,7 @@ impl Segment {
     }
 
     /// Opens the segment file for appending, and syncs its directory entry.
-    pub(crate) fn open(&self) -> Result<File, LogError> {
+    pub(crate) fn open(&self) -> Result<File, RaftLogError> {
         let open = || {
             let file = OpenOptions::new()
                 .create(true)
@@ -49,7 +49,7 @@ impl Segment {
             }
             Ok(file)
         };
-        open().map_err(|source| failed(&self.path, source))
+        open().map_err(|source| io_error(&self.path, source))
     }
 }
 
@@ -60,28 +60,28 @@ impl Segment {
 /// them.
 pub(crate) fn read_all(
     directory: &Path,
-    mut take: impl FnMut(Record),
-) -> Result<Vec<Segment>, LogError> {
-    let mut numbers = numbers(directory).map_err(|source| failed(directory, source))?;
+    mut take: impl FnMut(RaftLogRecord),
+) -> Result<Vec<RaftLogSegment>, RaftLogError> {
+    let mut numbers = segment_numbers(directory).map_err(|source| io_error(directory, source))?;
     numbers.sort_unstable();
     let mut segments = Vec::with_capacity(numbers.len());
-    let mut continuity = Continuity::default();
+    let mut continuity = EntryContinuityCheck::default();
     for number in numbers {
-        let mut segment = Segment::new(directory, number);
-        let bytes = fs::read(&segment.path).map_err(|source| failed(&segment.path, source))?;
+        let mut segment = RaftLogSegment::new(directory, number);
+        let bytes = fs::read(&segment.path).map_err(|source| io_error(&segment.path, source))?;
         let mut rest = Bytes::from(bytes);
         let length = rest.len();
-        while let Some(record) = Record::decode(&mut rest) {
-            if let Record::Entry(entry) = &record {
+        while let Some(record) = RaftLogRecord::decode(&mut rest) {
+            if let RaftLogRecord::Entry(entry) = &record {
                 segment.last = segment.last.max(entry.log_id.index);
             }
-            continuity.follow(&record)?;
+            continuity.check(&record)?;
             take(record);
         }
         let at = (length - rest.len()) as u64;
         if !rest.is_empty() {
             let path = segment.path.display().to_string();
-            let damage = LogError::Damaged { path, at };
+            let damage = RaftLogError::Damaged { path, at };
             if has_record(rest) {
                 return Err(damage);
             }
@@ -95,20 +95,20 @@ pub(crate) fn read_all(
 
 /// Checks that no entries are missing after the damaged end of a segment.
 #[derive(Debug, Default)]
-struct Continuity {
+struct EntryContinuityCheck {
     /// The index of the next entry.
     next: u64,
     /// Damage found since the last entry.
-    damage: Option<LogError>,
+    damage: Option<RaftLogError>,
 }
 
-// === impl Continuity ===
+// === impl EntryContinuityCheck ===
 
-impl Continuity {
+impl EntryContinuityCheck {
     /// Processes the next record, and fails if entries are missing before it.
-    fn follow(&mut self, record: &Record) -> Result<(), LogError> {
+    fn check(&mut self, record: &RaftLogRecord) -> Result<(), RaftLogError> {
         match record {
-            Record::Entry(entry) => {
+            RaftLogRecord::Entry(entry) => {
                 let index = entry.log_id.index;
                 if let Some(damage) = self.damage.take()
                     && index != self.next
@@ -117,9 +117,9 @@ impl Continuity {
                 }
                 self.next = index + 1;
             }
-            Record::Truncated(from) => self.next = *from,
-            Record::Purged(id) => self.next = self.next.max(id.index + 1),
-            Record::Vote(_) | Record::Committed(_) => {}
+            RaftLogRecord::Truncated(from) => self.next = *from,
+            RaftLogRecord::Purged(id) => self.next = self.next.max(id.index + 1),
+            RaftLogRecord::Vote(_) | RaftLogRecord::Committed(_) => {}
         }
         Ok(())
     }
@@ -129,14 +129,14 @@ impl Continuity {
 fn has_record(mut bytes: Bytes) -> bool {
     while bytes.len() > HEADER_BYTES {
         bytes.advance(1);
-        if Record::decode(&mut bytes.clone()).is_some() {
+        if RaftLogRecord::decode(&mut bytes.clone()).is_some() {
             return true;
         }
     }
     false
 }
 
-fn numbers(directory: &Path) -> io::Result<Vec<u64>> {
+fn segment_numbers(directory: &Path) -> io::Result<Vec<u64>> {
     let mut numbers = Vec::new();
     for file in fs::read_dir(directory)? {
         let name = file?.file_name();
@@ -146,7 +146,7 @@ fn numbers(directory: &Path) -> io::Result<Vec<u64>> {
     Ok(numbers)
 }
 
-pub(crate) fn failed(path: &Path, source: io::Error) -> LogError {
+pub(crate) fn io_error(path: &Path, source: io::Error) -> RaftLogError {
     let path = path.display().to_string();
-    LogError::Io { path, source }
+    RaftLogError::Io { path, source }
 }

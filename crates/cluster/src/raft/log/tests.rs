@@ -9,36 +9,39 @@ use std::sync::Arc;
 use openraft::storage::{RaftLogStorage, RaftLogStorageExt};
 use openraft::testing::{StoreBuilder, Suite, blank_ent, log_id};
 use openraft::{RaftLogReader, Vote};
-use rookery_routing::Table;
-use rookery_telemetry::Registry;
+use rookery_routing::ClusterRoutingTable;
+use rookery_telemetry::MetricRegistry;
 use rookery_testkit::{Disk, Survivors};
 use tempfile::TempDir;
 use tokio::sync::mpsc;
 
-use super::{Log, LogError};
-use crate::metrics::Metrics;
-use crate::raft::machine::{AppliedEntry, Machine};
-use crate::raft::{Group, StorageError};
+use super::{RaftLog, RaftLogError};
+use crate::metrics::ClusterMetrics;
+use crate::raft::machine::{AppliedRaftEntry, RoutingStateMachine};
+use crate::raft::{RaftTypeConfig, StorageError};
 
 struct TestStoreBuilder;
 
 /// Resources that must outlive a store under test.
-type StoreResources = (TempDir, mpsc::Receiver<AppliedEntry>);
+type StoreResources = (TempDir, mpsc::Receiver<AppliedRaftEntry>);
 
-impl StoreBuilder<Group, Log, Machine, StoreResources> for TestStoreBuilder {
-    async fn build(&self) -> Result<(StoreResources, Log, Machine), StorageError> {
+impl StoreBuilder<RaftTypeConfig, RaftLog, RoutingStateMachine, StoreResources>
+    for TestStoreBuilder
+{
+    async fn build(&self) -> Result<(StoreResources, RaftLog, RoutingStateMachine), StorageError> {
         let directory = tempfile::tempdir().unwrap();
         let log = open(directory.path()).unwrap();
         let (applied, events) = mpsc::channel(16);
-        let metrics = Metrics::of(&Registry::new());
-        let table = Arc::new(Table::new());
-        let machine = Machine::open(table, directory.path(), applied, &metrics).unwrap();
+        let metrics = ClusterMetrics::of(&MetricRegistry::new());
+        let table = Arc::new(ClusterRoutingTable::new());
+        let machine =
+            RoutingStateMachine::open(table, directory.path(), applied, &metrics).unwrap();
         Ok(((directory, events), log, machine))
     }
 }
 
-fn open(directory: &Path) -> Result<Log, LogError> {
-    Log::open(directory, &Metrics::of(&Registry::new()))
+fn open(directory: &Path) -> Result<RaftLog, RaftLogError> {
+    RaftLog::open(directory, &ClusterMetrics::of(&MetricRegistry::new()))
 }
 
 #[test]
@@ -46,20 +49,20 @@ fn log_and_state_machine_pass_the_openraft_suite() {
     Suite::test_all(TestStoreBuilder).unwrap();
 }
 
-fn entries(indices: std::ops::Range<u64>) -> Vec<openraft::Entry<Group>> {
+fn entries(indices: std::ops::Range<u64>) -> Vec<openraft::Entry<RaftTypeConfig>> {
     indices.map(|index| blank_ent(1, 1, index)).collect()
 }
 
 /// An entry with a payload of `bytes` bytes.
-fn long(index: u64, bytes: usize) -> openraft::Entry<Group> {
-    let command = crate::raft::Command(vec![0; bytes].into());
+fn long(index: u64, bytes: usize) -> openraft::Entry<RaftTypeConfig> {
+    let command = crate::raft::EncodedCommand(vec![0; bytes].into());
     openraft::Entry {
         log_id: log_id(1, 1, index),
         payload: openraft::EntryPayload::Normal(command),
     }
 }
 
-async fn indices(log: &Log) -> Vec<u64> {
+async fn indices(log: &RaftLog) -> Vec<u64> {
     let mut log = log.clone();
     let entries = log.try_get_log_entries(..).await.unwrap();
     entries.iter().map(|entry| entry.log_id.index).collect()
@@ -130,7 +133,7 @@ async fn a_log_with_damage_before_intact_records_is_refused() {
     std::fs::write(&path, bytes).unwrap();
     assert!(matches!(
         open(directory.path()),
-        Err(LogError::Damaged { at: 0, .. })
+        Err(RaftLogError::Damaged { at: 0, .. })
     ));
 }
 
@@ -139,7 +142,7 @@ async fn a_log_with_damage_before_intact_records_is_refused() {
 async fn without_the_end_of_its_first_segment(
     end: &[u8],
     second: std::ops::Range<u64>,
-) -> (TempDir, Result<Log, LogError>) {
+) -> (TempDir, Result<RaftLog, RaftLogError>) {
     let (directory, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     for (directory, entries) in [(&directory, entries(0..3)), (&other, entries(second))] {
         let mut log = open(directory.path()).unwrap();
@@ -166,7 +169,7 @@ async fn a_torn_tail_of_an_earlier_segment_is_tolerated() {
 #[tokio::test]
 async fn a_gap_between_segments_is_refused() {
     let (_directory, log) = without_the_end_of_its_first_segment(&[0; 40], 4..5).await;
-    assert!(matches!(log, Err(LogError::Damaged { at: 1.., .. })));
+    assert!(matches!(log, Err(RaftLogError::Damaged { at: 1.., .. })));
 }
 
 /// Environment variable with the log directory for the child process below.

@@ -12,10 +12,10 @@ use rookery_telemetry::Histogram;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
-use super::record::Record;
-use super::segment::{Segment, failed};
-use super::{LogContents, LogError};
-use crate::raft::Group;
+use super::record::RaftLogRecord;
+use super::segment::{RaftLogSegment, io_error};
+use super::{RaftLogContents, RaftLogError};
+use crate::raft::RaftTypeConfig;
 
 /// Maximum number of queued writes. openraft has few in flight.
 const MAX_QUEUED_WRITES: usize = 256;
@@ -24,47 +24,47 @@ const MAX_QUEUED_WRITES: usize = 256;
 const SEGMENT_BYTES: u64 = 16 << 20;
 
 /// Encoded records that are queued for the Raft log's writer thread.
-pub(crate) struct Job {
+pub(crate) struct RaftLogWrite {
     bytes: Vec<u8>,
     /// The highest Raft log index among the records.
     last: Option<u64>,
     /// The index up to which the records purge the Raft log.
     purged: Option<u64>,
-    done: Completion,
+    done: RaftWriteCompletion,
 }
 
 /// How the completion of a write is reported.
-pub(crate) enum Completion {
+pub(crate) enum RaftWriteCompletion {
     /// Completion is not reported, and the write needs no sync.
     Unsynced,
     /// Completion is reported through openraft's callback.
-    Flushed(LogFlushed<Group>),
+    Flushed(LogFlushed<RaftTypeConfig>),
     /// Completion is reported to a caller that waits on this channel.
     Waiting(oneshot::Sender<io::Result<()>>),
 }
 
 /// Handle of the thread that writes the Raft log. Dropping it ends the thread.
 #[derive(Debug)]
-pub(crate) struct Writer {
-    jobs: Option<mpsc::Sender<Job>>,
+pub(crate) struct RaftLogWriter {
+    jobs: Option<mpsc::Sender<RaftLogWrite>>,
     thread: Option<JoinHandle<()>>,
 }
 
 /// The state of the writer thread.
-struct WriterThread {
+struct RaftLogWriterThread {
     directory: PathBuf,
     file: File,
     /// The segment files, oldest first.
-    segments: Vec<Segment>,
-    held: Arc<Mutex<LogContents>>,
+    segments: Vec<RaftLogSegment>,
+    contents: Arc<Mutex<RaftLogContents>>,
     purged: u64,
     duration: Histogram,
 }
 
-// === impl Job ===
+// === impl RaftLogWrite ===
 
-impl Job {
-    pub(crate) fn new(records: &[Record], done: Completion) -> Self {
+impl RaftLogWrite {
+    pub(crate) fn new(records: &[RaftLogRecord], done: RaftWriteCompletion) -> Self {
         let mut job = Self {
             bytes: Vec::new(),
             last: None,
@@ -74,17 +74,19 @@ impl Job {
         for record in records {
             record.encode(&mut job.bytes);
             match record {
-                Record::Entry(entry) => job.last = job.last.max(Some(entry.log_id.index)),
-                Record::Purged(id) => job.purged = job.purged.max(Some(id.index)),
-                Record::Vote(_) | Record::Truncated(_) | Record::Committed(_) => {}
+                RaftLogRecord::Entry(entry) => job.last = job.last.max(Some(entry.log_id.index)),
+                RaftLogRecord::Purged(id) => job.purged = job.purged.max(Some(id.index)),
+                RaftLogRecord::Vote(_)
+                | RaftLogRecord::Truncated(_)
+                | RaftLogRecord::Committed(_) => {}
             }
         }
         job
     }
 }
 
-impl Completion {
-    fn tell(self, result: &io::Result<()>) {
+impl RaftWriteCompletion {
+    fn notify(self, result: &io::Result<()>) {
         let result = match result {
             Ok(()) => Ok(()),
             Err(error) => Err(io::Error::new(error.kind(), error.to_string())),
@@ -98,28 +100,28 @@ impl Completion {
     }
 }
 
-// === impl Writer ===
+// === impl RaftLogWriter ===
 
-impl Writer {
+impl RaftLogWriter {
     pub(crate) fn start(
         directory: &Path,
-        mut segments: Vec<Segment>,
-        held: Arc<Mutex<LogContents>>,
+        mut segments: Vec<RaftLogSegment>,
+        held: Arc<Mutex<RaftLogContents>>,
         appending: Histogram,
-    ) -> Result<Self, LogError> {
+    ) -> Result<Self, RaftLogError> {
         if segments.is_empty() {
-            segments.push(Segment::new(directory, 1));
+            segments.push(RaftLogSegment::new(directory, 1));
         }
         let file = match segments.last() {
             Some(newest) => newest.open()?,
-            None => return Err(failed(directory, stopped())),
+            None => return Err(io_error(directory, stopped())),
         };
         let directory = directory.to_owned();
-        let appending = WriterThread {
+        let appending = RaftLogWriterThread {
             directory: directory.clone(),
             file,
             segments,
-            held,
+            contents: held,
             purged: 0,
             duration: appending,
         };
@@ -127,19 +129,19 @@ impl Writer {
         let thread = std::thread::Builder::new()
             .name("raft-log".to_owned())
             .spawn(move || appending.run(queue))
-            .map_err(|source| failed(&directory, source))?;
+            .map_err(|source| io_error(&directory, source))?;
         let (jobs, thread) = (Some(jobs), Some(thread));
         Ok(Self { jobs, thread })
     }
 
     /// Queues a write. Waits while the queue is full.
-    pub(crate) async fn send(&self, job: Job) -> io::Result<()> {
+    pub(crate) async fn send(&self, job: RaftLogWrite) -> io::Result<()> {
         let jobs = self.jobs.as_ref().ok_or_else(stopped)?;
         jobs.send(job).await.map_err(|_| stopped())
     }
 }
 
-impl Drop for Writer {
+impl Drop for RaftLogWriter {
     fn drop(&mut self) {
         drop(self.jobs.take());
         if let Some(thread) = self.thread.take()
@@ -155,11 +157,11 @@ pub(crate) fn stopped() -> io::Error {
     io::Error::other("cannot write the Raft log: its writer thread has stopped")
 }
 
-// === impl WriterThread ===
+// === impl RaftLogWriterThread ===
 
-impl WriterThread {
+impl RaftLogWriterThread {
     /// Writes queued jobs in batches. After an error it writes nothing more, because the state on disk is unknown.
-    fn run(mut self, mut queue: mpsc::Receiver<Job>) {
+    fn run(mut self, mut queue: mpsc::Receiver<RaftLogWrite>) {
         let mut failure: Option<io::Error> = None;
         while let Some(first) = queue.blocking_recv() {
             let mut jobs = vec![first];
@@ -173,7 +175,7 @@ impl WriterThread {
             };
             self.duration.observe(begin.elapsed());
             for job in jobs {
-                job.done.tell(&result);
+                job.done.notify(&result);
             }
             if let (None, Err(error)) = (&failure, result) {
                 tracing::error!(%error, "cannot write the Raft log");
@@ -182,12 +184,12 @@ impl WriterThread {
         }
     }
 
-    fn write(&mut self, jobs: &[Job]) -> io::Result<()> {
+    fn write(&mut self, jobs: &[RaftLogWrite]) -> io::Result<()> {
         let bytes: Vec<u8> = jobs.iter().flat_map(|job| &job.bytes).copied().collect();
         self.file.write_all(&bytes)?;
         if jobs
             .iter()
-            .any(|job| !matches!(job.done, Completion::Unsynced))
+            .any(|job| !matches!(job.done, RaftWriteCompletion::Unsynced))
         {
             self.file.sync_data()?;
         }
@@ -209,9 +211,9 @@ impl WriterThread {
         if newest.length >= SEGMENT_BYTES {
             // Sync the full segment first: every segment but the newest must be complete on disk.
             self.file.sync_data()?;
-            let mut next = Segment::new(&self.directory, newest.number + 1);
+            let mut next = RaftLogSegment::new(&self.directory, newest.number + 1);
             let mut bytes = Vec::new();
-            for record in self.held.lock().beginning() {
+            for record in self.contents.lock().segment_start_records() {
                 record.encode(&mut bytes);
             }
             let mut file = next.open().map_err(io::Error::other)?;
@@ -221,7 +223,7 @@ impl WriterThread {
             self.file = file;
             self.segments.push(next);
         }
-        let needless = |segment: &Segment| segment.last <= self.purged;
+        let needless = |segment: &RaftLogSegment| segment.last <= self.purged;
         let newest = self.segments.len().saturating_sub(1);
         let needless = self
             .segments

@@ -18,39 +18,39 @@ use openraft::storage::{LogFlushed, LogState, RaftLogStorage, RaftLogStorageExt}
 use openraft::{AnyError, OptionalSend, RaftLogReader, Snapshot};
 use parking_lot::Mutex;
 use rookery_lifecycle::{Clock, TaskScope};
-use rookery_routing::Table;
-use rookery_telemetry::{Registry, Tracer};
-use rookery_wire::Caller;
+use rookery_routing::ClusterRoutingTable;
+use rookery_telemetry::{MetricRegistry, Tracer};
+use rookery_wire::RpcCaller;
 use tempfile::TempDir;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, mpsc};
 
-use crate::addresses::Resolver;
-use crate::config::Config;
-use crate::identity::{Identity, Secret};
-use crate::last_contact::LastContact;
-use crate::member::{MAX_CONCURRENT_PROPOSALS, Member};
-use crate::metrics::Metrics;
-use crate::peers::Peers;
-use crate::raft::appends::AppendLimiter;
-use crate::raft::log::Log;
-use crate::raft::machine::{AppliedEntry, Machine};
-use crate::raft::{self, Address, Entry, LogId, Raft, StorageError, Vote};
+use crate::addresses::PeerAddressResolver;
+use crate::config::ClusterConfig;
+use crate::identity::{ClusterSecret, NodeIdentity};
+use crate::last_contact::LastRaftContact;
+use crate::member::{MAX_CONCURRENT_PROPOSALS, RaftMember};
+use crate::metrics::ClusterMetrics;
+use crate::peers::PeerChannels;
+use crate::raft::appends::AppendEntriesLimiter;
+use crate::raft::log::RaftLog;
+use crate::raft::machine::{AppliedRaftEntry, RoutingStateMachine};
+use crate::raft::{self, LogId, NodeAddress, Raft, RaftEntry, StorageError, Vote};
 
 /// Members 1, 2 and 3. Member 1 is the leader.
 pub(super) struct Group {
-    pub(super) members: Vec<Member>,
+    pub(super) members: Vec<RaftMember>,
     /// Scope of the tasks that handle the members' requests.
     pub(super) scope: TaskScope,
     _disks: Vec<MemberResources>,
 }
 
 /// Resources that must outlive a member.
-pub(super) type MemberResources = (TempDir, mpsc::Receiver<AppliedEntry>);
+pub(super) type MemberResources = (TempDir, mpsc::Receiver<AppliedRaftEntry>);
 
 /// An in-process network.
 #[derive(Clone, Default)]
-struct LocalNetwork(Arc<Mutex<BTreeMap<u64, (Raft, AppendLimiter)>>>);
+struct LocalNetwork(Arc<Mutex<BTreeMap<u64, (Raft, AppendEntriesLimiter)>>>);
 
 /// An in-process client for one member.
 struct LocalClient {
@@ -60,16 +60,21 @@ struct LocalClient {
 
 /// A log with delayed syncs.
 struct SlowLog {
-    log: Log,
+    log: RaftLog,
     sync: Duration,
 }
 
 /// Creates a member's state machine.
-pub(super) fn machine() -> (MemberResources, Machine) {
+pub(super) fn machine() -> (MemberResources, RoutingStateMachine) {
     let disk = tempfile::tempdir().unwrap();
     let (applied, events) = mpsc::channel(16);
-    let metrics = Metrics::of(&Registry::new());
-    let machine = Machine::open(Arc::new(Table::new()), disk.path(), applied, &metrics);
+    let metrics = ClusterMetrics::of(&MetricRegistry::new());
+    let machine = RoutingStateMachine::open(
+        Arc::new(ClusterRoutingTable::new()),
+        disk.path(),
+        applied,
+        &metrics,
+    );
     ((disk, events), machine.unwrap())
 }
 
@@ -83,16 +88,16 @@ impl Group {
         for (id, sync) in (1..).zip(syncs) {
             let (disk, machine) = machine();
             let log = SlowLog::open(disk.0.path(), sync);
-            let config = Arc::new(raft::config(Config::default().heartbeat()));
+            let config = Arc::new(raft::config(ClusterConfig::default().heartbeat()));
             let raft = Raft::new(id, config, network.clone(), log, machine).await;
             let raft = raft.unwrap();
-            let appends = AppendLimiter::new(scope.clone());
+            let appends = AppendEntriesLimiter::new(scope.clone());
             network.0.lock().insert(id, (raft.clone(), appends));
             members.push(member(id, raft));
             disks.push(disk);
         }
-        let all = (1..=3).map(|id| (id, Address::default())).collect();
-        let all: BTreeMap<u64, Address> = all;
+        let all = (1..=3).map(|id| (id, NodeAddress::default())).collect();
+        let all: BTreeMap<u64, NodeAddress> = all;
         members[0].raft.initialize(all).await.unwrap();
         for member in &members {
             let mut metrics = member.raft.metrics();
@@ -107,66 +112,66 @@ impl Group {
     }
 }
 
-fn member(id: u64, raft: Raft) -> Member {
-    let registry = Registry::new();
-    let identity = Identity {
+fn member(id: u64, raft: Raft) -> RaftMember {
+    let registry = MetricRegistry::new();
+    let identity = NodeIdentity {
         cluster: "verona".to_owned(),
         admission: 0,
         member: id,
         founder: false,
         left: false,
-        secret: Secret([0; 32]),
+        secret: ClusterSecret([0; 32]),
     };
-    let caller = Caller {
+    let caller = RpcCaller {
         cluster: identity.cluster.clone(),
         member: id,
         run_id: 0,
         address: String::new(),
     };
-    Member {
+    RaftMember {
         raft,
-        peers: Peers::new(caller, Resolver::for_tests(), &registry),
+        peers: PeerChannels::new(caller, PeerAddressResolver::for_tests(), &registry),
         identity,
-        table: Arc::new(Table::new()),
-        metrics: Metrics::of(&registry),
+        table: Arc::new(ClusterRoutingTable::new()),
+        metrics: ClusterMetrics::of(&registry),
         clock: Clock::system(),
         pause: crate::leader_transfer::ProposalPause::default(),
-        unresponsive: Arc::<LastContact>::default(),
+        last_contact: Arc::<LastRaftContact>::default(),
         rebalancing: Arc::default(),
-        leases: crate::lease::Leases::default(),
+        leases: crate::lease::ClusterLeaseState::default(),
         tracer: Tracer::default(),
         readiness: Mutex::default(),
-        turns: Semaphore::new(MAX_CONCURRENT_PROPOSALS),
+        proposal_slots: Semaphore::new(MAX_CONCURRENT_PROPOSALS),
     }
 }
 
 // === impl LocalNetwork ===
 
-impl RaftNetworkFactory<raft::Group> for LocalNetwork {
+impl RaftNetworkFactory<raft::RaftTypeConfig> for LocalNetwork {
     type Network = LocalClient;
 
-    async fn new_client(&mut self, member: u64, _: &Address) -> LocalClient {
+    async fn new_client(&mut self, member: u64, _: &NodeAddress) -> LocalClient {
         let network = self.clone();
         LocalClient { network, member }
     }
 }
 
-type RpcFailure = RPCError<u64, Address, RaftError<u64>>;
+type RpcFailure = RPCError<u64, NodeAddress, RaftError<u64>>;
 
 impl LocalClient {
-    fn find(&self) -> (Raft, AppendLimiter) {
+    fn find(&self) -> (Raft, AppendEntriesLimiter) {
         self.network.0.lock()[&self.member].clone()
     }
 }
 
-impl RaftNetwork<raft::Group> for LocalClient {
+impl RaftNetwork<raft::RaftTypeConfig> for LocalClient {
     async fn append_entries(
         &mut self,
-        rpc: AppendEntriesRequest<raft::Group>,
+        rpc: AppendEntriesRequest<raft::RaftTypeConfig>,
         _: RPCOption,
     ) -> Result<AppendEntriesResponse<u64>, RpcFailure> {
         let (raft, appends) = self.find();
-        let answer = appends.take(&raft, rpc).await;
+        let answer = appends.append_entries(&raft, rpc).await;
         answer.map_err(|status| RPCError::Network(NetworkError::new(&status)))
     }
 
@@ -183,10 +188,10 @@ impl RaftNetwork<raft::Group> for LocalClient {
     async fn full_snapshot(
         &mut self,
         _: Vote,
-        _: Snapshot<raft::Group>,
+        _: Snapshot<raft::RaftTypeConfig>,
         _: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _: RPCOption,
-    ) -> Result<SnapshotResponse<u64>, StreamingError<raft::Group, Fatal<u64>>> {
+    ) -> Result<SnapshotResponse<u64>, StreamingError<raft::RaftTypeConfig, Fatal<u64>>> {
         let why = AnyError::error("no member needs a snapshot in these tests");
         Err(StreamingError::Unreachable(Unreachable::new(&why)))
     }
@@ -196,7 +201,7 @@ impl RaftNetwork<raft::Group> for LocalClient {
 
 impl SlowLog {
     fn open(directory: &Path, sync: Duration) -> Self {
-        let log = Log::open(directory, &Metrics::of(&Registry::new()));
+        let log = RaftLog::open(directory, &ClusterMetrics::of(&MetricRegistry::new()));
         let log = log.unwrap();
         Self { log, sync }
     }
@@ -213,23 +218,23 @@ async fn sync<T>(time: Duration, work: impl Future<Output = T>) -> T {
     result
 }
 
-impl RaftLogReader<raft::Group> for SlowLog {
+impl RaftLogReader<raft::RaftTypeConfig> for SlowLog {
     async fn try_get_log_entries<R: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
         range: R,
-    ) -> Result<Vec<Entry>, StorageError> {
+    ) -> Result<Vec<RaftEntry>, StorageError> {
         self.log.try_get_log_entries(range).await
     }
 }
 
-impl RaftLogStorage<raft::Group> for SlowLog {
-    type LogReader = Log;
+impl RaftLogStorage<raft::RaftTypeConfig> for SlowLog {
+    type LogReader = RaftLog;
 
-    async fn get_log_state(&mut self) -> Result<LogState<raft::Group>, StorageError> {
+    async fn get_log_state(&mut self) -> Result<LogState<raft::RaftTypeConfig>, StorageError> {
         self.log.get_log_state().await
     }
 
-    async fn get_log_reader(&mut self) -> Log {
+    async fn get_log_reader(&mut self) -> RaftLog {
         self.log.clone()
     }
 
@@ -244,10 +249,10 @@ impl RaftLogStorage<raft::Group> for SlowLog {
     async fn append<I>(
         &mut self,
         entries: I,
-        flushed: LogFlushed<raft::Group>,
+        flushed: LogFlushed<raft::RaftTypeConfig>,
     ) -> Result<(), StorageError>
     where
-        I: IntoIterator<Item = Entry> + OptionalSend,
+        I: IntoIterator<Item = RaftEntry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
         sync(self.sync, self.log.blocking_append(entries)).await?;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use openraft::RaftSnapshotBuilder;
 use openraft::storage::RaftStateMachine;
-use rookery_routing::{Command, RunId};
+use rookery_routing::{RoutingCommand, RunId};
 use rookery_wire::raft::snapshot_chunk::Chunk;
 use rookery_wire::raft::{SnapshotChunk, SnapshotHeader, Vote};
 use tokio::time::{Instant, timeout};
@@ -18,7 +18,7 @@ use group::Group;
 
 /// A command without effect: this run never existed.
 fn nothing() -> bytes::Bytes {
-    Command::Down(RunId(u32::MAX)).encode().into()
+    RoutingCommand::Down(RunId(u32::MAX)).encode().into()
 }
 
 /// openraft sends no heartbeats while it waits for the disk, and many proposals synced one by one take long.
@@ -30,7 +30,7 @@ async fn a_leader_with_a_slow_disk_stays_leader_under_concurrent_proposals() {
     let term = leader.raft.metrics().borrow().current_term;
     let proposing = (0..NODES).map(|_| async {
         for _ in 0..3 {
-            leader.lead(nothing()).await.unwrap();
+            leader.append_as_leader(nothing()).await.unwrap();
         }
     });
     join_all(proposing).await;
@@ -48,7 +48,7 @@ async fn a_follower_with_a_stalled_disk_blocks_no_commit_and_starts_no_election(
     let term = leader.raft.metrics().borrow().current_term;
     let (begin, mut most) = (Instant::now(), 0);
     while begin.elapsed() < hangs * 2 {
-        let proposed = timeout(Duration::from_secs(1), leader.lead(nothing())).await;
+        let proposed = timeout(Duration::from_secs(1), leader.append_as_leader(nothing())).await;
         proposed.expect("the other two are a quorum").unwrap();
         most = most.max(group.scope.running());
         tokio::time::sleep(Duration::from_millis(500)).await;
@@ -86,10 +86,10 @@ async fn a_resent_snapshot_does_not_overwrite_the_one_being_read() {
         let chunks = [Chunk::Header(header.clone()), Chunk::End(0)].map(Some);
         futures_util::stream::iter(chunks.map(|chunk| Ok(SnapshotChunk { chunk })))
     };
-    let first = incoming.take(table()).await.unwrap();
+    let first = incoming.receive(table()).await.unwrap();
     let kept = snapshot_file::newest(directory.path()).unwrap();
     assert!(kept.is_some(), "the snapshot is saved before any purge");
-    let mut second = Box::pin(incoming.take(table()));
+    let mut second = Box::pin(incoming.receive(table()));
     let early = timeout(Duration::from_secs(60), &mut second);
     assert!(early.await.is_err());
     drop(first);

@@ -9,31 +9,31 @@ mod tests;
 use std::sync::Arc;
 
 use rookery_extension::{
-    AccountView, ClientQuery, Order, PresenceEvent, SessionEvents, StateUpdate,
+    AccountView, FeatureAction, FeatureStateUpdate, IqToClient, PresenceEvent, SessionEventHandler,
 };
-use rookery_stanza::{IqType, Jid, Kind, PresenceType, Stanza, StanzaError, ns};
-use rookery_telemetry::{CounterFamily, Registry, label};
+use rookery_stanza::{IqType, Jid, PresenceType, Stanza, StanzaError, StanzaType, ns};
+use rookery_telemetry::{CounterFamily, MetricRegistry, label};
 use rookery_xml::Element;
 
-use super::announcement::Announcement;
-use super::cache::Cache;
-use super::capabilities::{Capabilities, CapsBySession, SessionCaps};
-use super::contacts::ContactClients;
-use super::verification::{Info, VerificationError};
+use super::announcement::CapsAnnouncement;
+use super::cache::CapsCache;
+use super::capabilities::{CapsBySession, ClientCapabilities, SessionCaps};
+use super::contacts::RemoteContactClients;
+use super::verification::{CapsVerificationError, SortedDiscoInfo};
 
 /// The IQ id of disco#info requests to the clients of contacts on other servers.
 const CONTACT_REQUEST: &str = "caps";
 
 /// Discovers client capabilities.
 #[derive(Debug)]
-pub(super) struct Discovery {
-    cache: Arc<Cache>,
-    answers: CounterFamily<Outcome>,
+pub(super) struct CapsDiscovery {
+    cache: Arc<CapsCache>,
+    answers: CounterFamily<CapsQueryOutcome>,
 }
 
 label! {
     /// Outcome of a disco#info query to a client.
-    enum Outcome("outcome") {
+    enum CapsQueryOutcome("outcome") {
         /// The reply matches the hash and is cached for all clients.
         Verified = "verified",
         /// The hash matches, but other feature sets have the same hash. Used for this session only.
@@ -51,13 +51,13 @@ label! {
     }
 }
 
-// === impl Discovery ===
+// === impl CapsDiscovery ===
 
-impl Discovery {
+impl CapsDiscovery {
     /// Starts with an empty cache of at most `max_bytes`.
-    pub(super) fn new(max_bytes: usize, metrics: &Registry) -> Self {
+    pub(super) fn new(max_bytes: usize, metrics: &MetricRegistry) -> Self {
         Self {
-            cache: Arc::new(Cache::new(max_bytes, metrics)),
+            cache: Arc::new(CapsCache::new(max_bytes, metrics)),
             answers: metrics.counters(
                 "capabilities_answers_total",
                 "Replies of clients to entity capabilities queries, by outcome.",
@@ -66,179 +66,202 @@ impl Discovery {
     }
 
     /// The cache of verified capabilities.
-    pub(super) fn cache(&self) -> Arc<Cache> {
+    pub(super) fn cache(&self) -> Arc<CapsCache> {
         Arc::clone(&self.cache)
     }
 
     /// Handles a session's new announcement: uses the cached capabilities, or queries the client.
-    fn announced(
+    fn on_session_announcement(
         &self,
-        announcement: Announcement,
+        announcement: CapsAnnouncement,
         session: &Jid,
         sessions: Option<&CapsBySession>,
-    ) -> Vec<Order> {
+    ) -> Vec<FeatureAction> {
         let capabilities = announcement.key().and_then(|key| self.cache.get(&key));
         let question = capabilities.is_none().then(|| {
-            Order::Ask(ClientQuery {
+            FeatureAction::QueryClient(IqToClient {
                 session: session.clone(),
-                payload: announcement.question(),
+                payload: announcement.disco_query(),
                 tag: announcement.to_string(),
             })
         });
         let sessions = sessions.cloned().unwrap_or_default();
         let learned = learned(session, &sessions, capabilities.as_deref());
         let sessions = sessions.with(session, announcement, capabilities);
-        let keep = Order::Keep(StateUpdate::about_sessions(Some(sessions)));
+        let keep = FeatureAction::UpdateState(FeatureStateUpdate::for_session_data(Some(sessions)));
         [keep].into_iter().chain(question).chain(learned).collect()
     }
 
     /// Handles a new announcement from a remote contact's client: uses the cached capabilities, or queries the client.
-    fn contact_announced(
+    fn on_contact_announcement(
         &self,
-        announcement: Announcement,
+        announcement: CapsAnnouncement,
         client: &Jid,
         account: AccountView<'_>,
-    ) -> Vec<Order> {
+    ) -> Vec<FeatureAction> {
         let order = match announcement.key().and_then(|key| self.cache.get(&key)) {
-            Some(capabilities) => learned_of_contact(client, &capabilities),
-            None => Order::Send(
+            Some(capabilities) => report_contact_features(client, &capabilities),
+            None => FeatureAction::Send(
                 Stanza::iq(IqType::Get, CONTACT_REQUEST)
                     .with_from(account.jid.to_jid())
                     .with_to(client.clone())
-                    .with_payload(announcement.question()),
+                    .with_payload(announcement.disco_query()),
             ),
         };
-        let clients = ContactClients::updated(account, client, Some(announcement));
-        vec![Order::Keep(StateUpdate::about_sessions(clients)), order]
+        let clients = RemoteContactClients::updated(account, client, Some(announcement));
+        vec![
+            FeatureAction::UpdateState(FeatureStateUpdate::for_session_data(clients)),
+            order,
+        ]
     }
 
     /// Extracts the capabilities from a reply, and caches them if they are verified and unambiguous.
-    fn learn(
+    fn verify_reply(
         &self,
-        announcement: &Announcement,
+        announcement: &CapsAnnouncement,
         answer: &Result<Option<Element>, StanzaError>,
-    ) -> (Outcome, Option<Arc<Capabilities>>) {
+    ) -> (CapsQueryOutcome, Option<Arc<ClientCapabilities>>) {
         let query = match answer {
             Ok(Some(query)) if query.is("query", ns::DISCO_INFO) => query,
-            _ => return (Outcome::Refused, None),
+            _ => return (CapsQueryOutcome::Refused, None),
         };
-        let info = match Info::of_client(query) {
+        let info = match SortedDiscoInfo::of_client(query) {
             Ok(info) => info,
             Err(flaw) => return (flaw.into(), None),
         };
         let capabilities = info.features().iter().copied().collect();
         let Some(key) = announcement.key() else {
-            return (Outcome::Unverifiable, Some(Arc::new(capabilities)));
+            return (CapsQueryOutcome::Unverifiable, Some(Arc::new(capabilities)));
         };
         match info.verify(key.algorithm, &key.ver) {
             Err(flaw) => (flaw.into(), None),
             Ok(()) if info.is_unambiguous() => {
-                let known = self.cache.keep(key, capabilities);
-                (Outcome::Verified, Some(known))
+                let known = self.cache.insert(key, capabilities);
+                (CapsQueryOutcome::Verified, Some(known))
             }
-            Ok(()) => (Outcome::Ambiguous, Some(Arc::new(capabilities))),
+            Ok(()) => (CapsQueryOutcome::Ambiguous, Some(Arc::new(capabilities))),
         }
     }
 }
 
 /// Notifies the other features of the disco features that are new for a session.
-fn learned(session: &Jid, sessions: &CapsBySession, now: Option<&Capabilities>) -> Option<Order> {
+fn learned(
+    session: &Jid,
+    sessions: &CapsBySession,
+    now: Option<&ClientCapabilities>,
+) -> Option<FeatureAction> {
     let earlier = sessions.get(session).and_then(SessionCaps::latest);
     let is_new = |feature: &&str| earlier.is_none_or(|earlier| !earlier.has(feature));
     let new: Vec<Box<str>> = (now?.features()).filter(is_new).map(Into::into).collect();
-    (!new.is_empty()).then(|| Order::Learned(session.clone(), new))
+    (!new.is_empty()).then(|| FeatureAction::FeaturesDiscovered(session.clone(), new))
 }
 
-fn learned_of_contact(client: &Jid, capabilities: &Capabilities) -> Order {
-    Order::Learned(
+fn report_contact_features(client: &Jid, capabilities: &ClientCapabilities) -> FeatureAction {
+    FeatureAction::FeaturesDiscovered(
         client.clone(),
         capabilities.features().map(Into::into).collect(),
     )
 }
 
-impl From<VerificationError> for Outcome {
-    fn from(flaw: VerificationError) -> Self {
+impl From<CapsVerificationError> for CapsQueryOutcome {
+    fn from(flaw: CapsVerificationError) -> Self {
         match flaw {
-            VerificationError::TooLarge => Self::TooLarge,
-            VerificationError::IllFormed => Self::IllFormed,
-            VerificationError::Mismatched => Self::Mismatched,
+            CapsVerificationError::TooLarge => Self::TooLarge,
+            CapsVerificationError::IllFormed => Self::IllFormed,
+            CapsVerificationError::Mismatched => Self::Mismatched,
         }
     }
 }
 
-// === impl Discovery ===
+// === impl CapsDiscovery ===
 
-impl SessionEvents for Discovery {
+impl SessionEventHandler for CapsDiscovery {
     /// Acts only on a changed caps announcement. Presence without one leaves the last in effect (§8.4), and the
     /// capabilities of a repeated one are already known or being queried.
-    fn presence(&self, event: PresenceEvent<'_>, account: AccountView<'_>) -> Vec<Order> {
-        let sessions = account.kept.get::<CapsBySession>();
+    fn on_presence(
+        &self,
+        event: PresenceEvent<'_>,
+        account: AccountView<'_>,
+    ) -> Vec<FeatureAction> {
+        let sessions = account.feature_state.get::<CapsBySession>();
         let known = sessions.and_then(|sessions| sessions.get(event.session));
-        if event.stanza.kind == Kind::Presence(PresenceType::Available) {
-            let announced = Announcement::of(event.stanza);
-            let is_new = |new: &Announcement| known.is_none_or(|known| known.announcement != *new);
+        if event.stanza.kind == StanzaType::Presence(PresenceType::Available) {
+            let announced = CapsAnnouncement::of(event.stanza);
+            let is_new =
+                |new: &CapsAnnouncement| known.is_none_or(|known| known.announcement != *new);
             return match announced.filter(is_new) {
-                Some(new) => self.announced(new, event.session, sessions),
+                Some(new) => self.on_session_announcement(new, event.session, sessions),
                 None => Vec::new(),
             };
         }
         match (known, sessions) {
             (Some(_), Some(sessions)) => {
-                let others = sessions.without(event.session).unless_empty();
-                vec![Order::Keep(StateUpdate::about_sessions(others))]
+                let others = sessions.without(event.session).or_none();
+                vec![FeatureAction::UpdateState(
+                    FeatureStateUpdate::for_session_data(others),
+                )]
             }
             _ => Vec::new(),
         }
     }
 
-    fn heard_from_contact(&self, stanza: &Stanza, account: AccountView<'_>) -> Vec<Order> {
+    fn on_remote_contact_stanza(
+        &self,
+        stanza: &Stanza,
+        account: AccountView<'_>,
+    ) -> Vec<FeatureAction> {
         let Some(client) = &stanza.from else {
             return Vec::new();
         };
-        match (stanza.kind, ContactClients::announcement(account, client)) {
-            (Kind::Presence(PresenceType::Available), known) => Announcement::of(stanza)
+        match (
+            stanza.kind,
+            RemoteContactClients::announcement(account, client),
+        ) {
+            (StanzaType::Presence(PresenceType::Available), known) => CapsAnnouncement::of(stanza)
                 .filter(|new| known != Some(new))
-                .map(|new| self.contact_announced(new, client, account))
+                .map(|new| self.on_contact_announcement(new, client, account))
                 .unwrap_or_default(),
-            (Kind::Presence(PresenceType::Unavailable), Some(_)) => {
-                let clients = ContactClients::updated(account, client, None);
-                vec![Order::Keep(StateUpdate::about_sessions(clients))]
+            (StanzaType::Presence(PresenceType::Unavailable), Some(_)) => {
+                let clients = RemoteContactClients::updated(account, client, None);
+                vec![FeatureAction::UpdateState(
+                    FeatureStateUpdate::for_session_data(clients),
+                )]
             }
-            (Kind::Iq(IqType::Result), Some(announcement))
+            (StanzaType::Iq(IqType::Result), Some(announcement))
                 if stanza.id.as_deref() == Some(CONTACT_REQUEST) =>
             {
                 let query = stanza.child("query", ns::DISCO_INFO).ok().flatten();
-                let (outcome, capabilities) = self.learn(announcement, &Ok(query));
+                let (outcome, capabilities) = self.verify_reply(announcement, &Ok(query));
                 self.answers.of(outcome).increment();
-                Vec::from_iter(capabilities.map(|it| learned_of_contact(client, &it)))
+                Vec::from_iter(capabilities.map(|it| report_contact_features(client, &it)))
             }
             _ => Vec::new(),
         }
     }
 
     /// Ignores the reply if the session has ended or changed its announcement since the query.
-    fn answered(
+    fn on_client_reply(
         &self,
         session: &Jid,
         tag: &str,
         answer: &Result<Option<Element>, StanzaError>,
         account: AccountView<'_>,
-    ) -> Vec<Order> {
-        let Some(sessions) = account.kept.get::<CapsBySession>() else {
+    ) -> Vec<FeatureAction> {
+        let Some(sessions) = account.feature_state.get::<CapsBySession>() else {
             return Vec::new();
         };
         let announcement = match sessions.get(session) {
             Some(known) if known.announcement.to_string() == tag => &known.announcement,
             _ => return Vec::new(),
         };
-        let (outcome, capabilities) = self.learn(announcement, answer);
+        let (outcome, capabilities) = self.verify_reply(announcement, answer);
         self.answers.of(outcome).increment();
         if capabilities.is_none() {
             return Vec::new();
         }
         let learned = learned(session, sessions, capabilities.as_deref());
         let sessions = sessions.with(session, announcement.clone(), capabilities);
-        let keep = Order::Keep(StateUpdate::about_sessions(Some(sessions)));
+        let keep = FeatureAction::UpdateState(FeatureStateUpdate::for_session_data(Some(sessions)));
         [keep].into_iter().chain(learned).collect()
     }
 }

@@ -2,14 +2,14 @@
 
 use proptest::prelude::*;
 use rookery_stanza::{BareJid, Condition};
-use rookery_storage::Fence;
+use rookery_storage::WriteFence;
 
 use super::super::of_session;
 use super::super::own::verification_string;
 use super::*;
-use crate::Config;
+use crate::FeaturesConfig;
 use crate::fixture::{TestHost, stanza};
-use rookery_extension::{EmptyRoster, FeatureState, NoSessions};
+use rookery_extension::{EmptyRoster, EmptySessionsView, FeatureStateMap};
 
 const NODE: &str = "https://example.org/orchard";
 
@@ -17,7 +17,7 @@ const NODE: &str = "https://example.org/orchard";
 struct CapsAccount<'a> {
     fixture: &'a TestHost,
     jid: BareJid,
-    kept: FeatureState,
+    kept: FeatureStateMap,
 }
 
 impl<'a> CapsAccount<'a> {
@@ -25,29 +25,29 @@ impl<'a> CapsAccount<'a> {
         Self {
             fixture,
             jid: BareJid::parse(&format!("{name}@montague.lit")).unwrap(),
-            kept: FeatureState::default(),
+            kept: FeatureStateMap::default(),
         }
     }
 
     fn view(&self) -> AccountView<'_> {
         AccountView {
             jid: &self.jid,
-            fence: Fence::NONE,
-            kept: &self.kept,
+            fence: WriteFence::NONE,
+            feature_state: &self.kept,
             roster: &EmptyRoster,
-            sessions: &NoSessions,
+            sessions: &EmptySessionsView,
             available: true,
             now: 0,
         }
     }
 
-    fn apply_orders(&mut self, orders: Vec<Order>) -> Vec<ClientQuery> {
+    fn apply_orders(&mut self, orders: Vec<FeatureAction>) -> Vec<IqToClient> {
         let mut questions = Vec::new();
         for order in orders {
             match order {
-                Order::Keep(keep) => self.kept.apply(keep),
-                Order::Ask(question) => questions.push(question),
-                Order::Learned(..) => {}
+                FeatureAction::UpdateState(keep) => self.kept.apply(keep),
+                FeatureAction::QueryClient(question) => questions.push(question),
+                FeatureAction::FeaturesDiscovered(..) => {}
                 other => panic!("{other:?}"),
             }
         }
@@ -55,17 +55,17 @@ impl<'a> CapsAccount<'a> {
     }
 
     /// Broadcasts this presence and returns the queries to the client.
-    fn presence(&mut self, resource: &str, xml: &str) -> Vec<ClientQuery> {
+    fn presence(&mut self, resource: &str, xml: &str) -> Vec<IqToClient> {
         let event = PresenceEvent {
             session: &self.jid.with_resource(resource).unwrap(),
             stanza: &stanza(xml),
             initial: true,
         };
-        let orders = self.fixture.features.presence(event, self.view());
+        let orders = self.fixture.features.on_presence(event, self.view());
         self.apply_orders(orders)
     }
 
-    fn announce(&mut self, resource: &str, ver: &str) -> Vec<ClientQuery> {
+    fn announce(&mut self, resource: &str, ver: &str) -> Vec<IqToClient> {
         self.presence(
             resource,
             &format!("<presence>{}</presence>", hashed("sha-1", ver)),
@@ -73,26 +73,26 @@ impl<'a> CapsAccount<'a> {
     }
 
     /// Makes a client available and expects one query.
-    fn asked(&mut self, resource: &str, ver: &str) -> ClientQuery {
+    fn asked(&mut self, resource: &str, ver: &str) -> IqToClient {
         let mut questions = self.announce(resource, ver);
         assert_eq!(questions.len(), 1);
         questions.remove(0)
     }
 
-    fn answer(&mut self, question: &ClientQuery, info: &Element) {
+    fn answer(&mut self, question: &IqToClient, info: &Element) {
         self.answer_with(question, &Ok(Some(info.clone())));
     }
 
     fn answer_with(
         &mut self,
-        question: &ClientQuery,
+        question: &IqToClient,
         answer: &Result<Option<Element>, StanzaError>,
     ) {
-        let ClientQuery { session, tag, .. } = question;
+        let IqToClient { session, tag, .. } = question;
         let orders = self
             .fixture
             .features
-            .answered(session, tag, answer, self.view());
+            .on_client_reply(session, tag, answer, self.view());
         assert!(self.apply_orders(orders).is_empty());
     }
 
@@ -356,7 +356,7 @@ fn invalid_caps_elements_trigger_no_query() {
 
 #[test]
 fn evicted_caps_are_queried_again() {
-    let mut config = Config::default();
+    let mut config = FeaturesConfig::default();
     config.caps.cache_bytes = 64 * 1024;
     let fixture = TestHost::with_config(&config);
     let mut juliet = CapsAccount::new(&fixture, "juliet");

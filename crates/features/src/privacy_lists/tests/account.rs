@@ -4,17 +4,18 @@ use std::sync::Arc;
 
 use futures_util::FutureExt;
 use rookery_extension::{
-    AccountView, Addressee, Answer, FeatureState, Features, Host, IqContext, IqMethod, Order,
-    Outcome, Registry, Relation, Roster, SessionView, Sessions, Verdict,
+    AccountSessionsView, AccountView, FeatureAction, FeatureRegistry, FeatureStateMap,
+    FilterVerdict, InstalledFeatures, IqAddressee, IqAnswer, IqContext, IqMethod, IqOutcome,
+    RosterView, SenderRelation, SessionView, VirtualHost,
 };
-use rookery_lifecycle::Settings;
+use rookery_lifecycle::ReloadableSettings;
 use rookery_stanza::{Condition, Jid, Stanza};
 use rookery_storage::memory::MemoryStore;
-use rookery_storage::{Fence, Subscription};
+use rookery_storage::{Subscription, WriteFence};
 use rookery_xml::Element;
 
 use crate::fixture::{juliet, montague, parts_on, stanza, store};
-use crate::{Config, catalog};
+use crate::{FeaturesConfig, catalog};
 
 pub(super) const BALCONY: &str = "juliet@montague.lit/balcony";
 pub(super) const CHAMBER: &str = "juliet@montague.lit/chamber";
@@ -25,7 +26,7 @@ pub(super) const TYBALT: &str = "tybalt@example.com/pda";
 pub(super) struct FakeSession {
     jid: Jid,
     presence: Option<Stanza>,
-    kept: FeatureState,
+    kept: FeatureStateMap,
 }
 
 #[derive(Debug, Default)]
@@ -37,17 +38,17 @@ pub(super) struct FakeRoster(Vec<(Jid, Subscription, &'static str)>);
 
 /// Juliet's account, with two sessions that are available, and her contacts.
 pub(super) struct PrivacyAccount {
-    pub(super) features: Features,
+    pub(super) features: InstalledFeatures,
     pub(super) store: Arc<MemoryStore>,
-    pub(super) host: Arc<Host>,
-    pub(super) kept: FeatureState,
+    pub(super) host: Arc<VirtualHost>,
+    pub(super) kept: FeatureStateMap,
     pub(super) bound: FakeSessions,
     pub(super) contacts: FakeRoster,
     /// The home's orders, other than those that store state.
-    pub(super) orders: Vec<Order>,
+    pub(super) orders: Vec<FeatureAction>,
 }
 
-impl Sessions for FakeSessions {
+impl AccountSessionsView for FakeSessions {
     fn each<'a>(&'a self, look: &mut dyn FnMut(SessionView<'a>)) {
         for FakeSession {
             jid,
@@ -61,7 +62,7 @@ impl Sessions for FakeSessions {
                 client: None,
                 is_connected: true,
                 presence,
-                kept,
+                feature_state: kept,
             });
         }
     }
@@ -75,8 +76,8 @@ impl FakeRoster {
     }
 }
 
-impl Roster for FakeRoster {
-    fn lists(&self, jid: &Jid) -> bool {
+impl RosterView for FakeRoster {
+    fn has_contact(&self, jid: &Jid) -> bool {
         self.of(jid).is_some()
     }
 
@@ -111,30 +112,33 @@ pub(super) fn jid(text: &str) -> Jid {
 
 impl PrivacyAccount {
     pub(super) fn new() -> Self {
-        Self::with_config(&Config::default())
+        Self::with_config(&FeaturesConfig::default())
     }
 
-    pub(super) fn with_config(config: &Config) -> Self {
+    pub(super) fn with_config(config: &FeaturesConfig) -> Self {
         let store = store();
-        let mut registry = Registry::new();
-        for feature in catalog(&Settings::new(config.clone()), &parts_on(store.clone())) {
+        let mut registry = FeatureRegistry::new();
+        for feature in catalog(
+            &ReloadableSettings::new(config.clone()),
+            &parts_on(store.clone()),
+        ) {
             registry.install(feature);
         }
-        let host = Host {
+        let host = VirtualHost {
             privacy_lists: true,
             ..montague()
         };
         let available = |text: &str| FakeSession {
             jid: jid(text),
             presence: Some(stanza(&format!("<presence from='{text}'/>"))),
-            kept: FeatureState::default(),
+            kept: FeatureStateMap::default(),
         };
         let contact = |text, state, group| (jid(text), state, group);
         Self {
             features: registry.freeze().unwrap(),
             store,
             host: Arc::new(host),
-            kept: FeatureState::default(),
+            kept: FeatureStateMap::default(),
             bound: FakeSessions(vec![available(BALCONY), available(CHAMBER)]),
             contacts: FakeRoster(vec![
                 contact("romeo@example.net", Subscription::Both, "Friends"),
@@ -148,8 +152,8 @@ impl PrivacyAccount {
     pub(super) fn view<'a>(&'a self, account: &'a rookery_stanza::BareJid) -> AccountView<'a> {
         AccountView {
             jid: account,
-            fence: Fence::NONE,
-            kept: &self.kept,
+            fence: WriteFence::NONE,
+            feature_state: &self.kept,
             roster: &self.contacts,
             sessions: &self.bound,
             available: true,
@@ -167,7 +171,7 @@ impl PrivacyAccount {
         let context = IqContext {
             method,
             from: &from,
-            addressee: &Addressee::Account(juliet(), Relation::Own),
+            addressee: &IqAddressee::Account(juliet(), SenderRelation::Own),
             host: &self.host,
             account: self.view(&account),
             features: &self.features,
@@ -175,14 +179,14 @@ impl PrivacyAccount {
         let payload = Element::parse_str(payload).unwrap();
         let answer = self.features.answer(&payload, context).unwrap();
         let outcome = match answer {
-            Answer::Ordered(outcome) => outcome.now_or_never().unwrap(),
-            Answer::Now(answer) => Outcome::from(answer),
+            IqAnswer::Ordered(outcome) => outcome.now_or_never().unwrap(),
+            IqAnswer::Now(answer) => IqOutcome::from(answer),
             answer => panic!("{answer:?}"),
         };
         for order in outcome.before.into_iter().chain(outcome.after) {
             match order {
-                Order::Keep(keep) => self.kept.apply(keep),
-                Order::KeepForSession(keep) => {
+                FeatureAction::UpdateState(keep) => self.kept.apply(keep),
+                FeatureAction::UpdateSessionState(keep) => {
                     let mut sessions = self.bound.0.iter_mut();
                     let asker = sessions.find(|session| session.jid == from).unwrap();
                     asker.kept.apply(keep);
@@ -214,18 +218,18 @@ impl PrivacyAccount {
         self.bound.0.push(FakeSession {
             jid: jid(CHAMBER),
             presence: None,
-            kept: FeatureState::default(),
+            kept: FeatureStateMap::default(),
         });
         self.orders.clear();
         self
     }
 
-    pub(super) fn inbound(&self, from: &str, to: &str, xml: &str) -> Verdict {
+    pub(super) fn inbound(&self, from: &str, to: &str, xml: &str) -> FilterVerdict {
         let mut stanza = stanza(xml).with_from(jid(from)).with_to(jid(to));
         self.features.inbound(&mut stanza, self.view(&juliet()))
     }
 
-    pub(super) fn outbound(&self, from: &str, to: &str, xml: &str) -> Verdict {
+    pub(super) fn outbound(&self, from: &str, to: &str, xml: &str) -> FilterVerdict {
         let mut stanza = stanza(xml).with_from(jid(from)).with_to(jid(to));
         self.features.outbound(&mut stanza, self.view(&juliet()))
     }
@@ -243,8 +247,8 @@ impl PrivacyAccount {
     pub(super) fn passes(&self, with: &str) -> String {
         const PING: &str = "<iq type='get' id='1'><ping xmlns='urn:xmpp:ping'/></iq>";
         let account = "juliet@montague.lit";
-        let inbound = |xml: &str| self.inbound(with, account, xml) == Verdict::Pass;
-        let outbound = |xml: &str| self.outbound(BALCONY, with, xml) == Verdict::Pass;
+        let inbound = |xml: &str| self.inbound(with, account, xml) == FilterVerdict::Pass;
+        let outbound = |xml: &str| self.outbound(BALCONY, with, xml) == FilterVerdict::Pass;
         let tried = [
             ('m', inbound("<message type='chat'/>")),
             ('i', inbound(PING)),
@@ -263,11 +267,11 @@ impl PrivacyAccount {
         let view = self.view(&account);
         let mut reached = Vec::new();
         view.sessions.each(&mut |session| {
-            if self.features.reaches(&stanza, Some(session), view) {
+            if self.features.allows_delivery(&stanza, Some(session), view) {
                 reached.extend(session.jid.resource().map(str::to_owned));
             }
         });
-        if self.features.reaches(&stanza, None, view) {
+        if self.features.allows_delivery(&stanza, None, view) {
             reached.push("later".to_owned());
         }
         reached.join(" ")
@@ -277,7 +281,9 @@ impl PrivacyAccount {
     pub(super) fn sent(&mut self) -> Vec<String> {
         let orders = std::mem::take(&mut self.orders);
         let sent = orders.into_iter().filter_map(|order| match order {
-            Order::Send(stanza) | Order::Tell(_, stanza) => Some(stanza),
+            FeatureAction::Send(stanza) | FeatureAction::DeliverToSession(_, stanza) => {
+                Some(stanza)
+            }
             _ => None,
         });
         let sent = sent.map(|stanza| {
@@ -291,7 +297,7 @@ impl PrivacyAccount {
     pub(super) fn pushed(&mut self) -> Vec<String> {
         let orders = std::mem::take(&mut self.orders);
         let pushed = orders.into_iter().filter_map(|order| match order {
-            Order::PushToAll(payload) | Order::Push { payload, .. } => {
+            FeatureAction::PushToAll(payload) | FeatureAction::Push { payload, .. } => {
                 Some(payload.to_bytes("").to_vec())
             }
             _ => None,

@@ -5,12 +5,12 @@ mod account;
 use std::sync::Arc;
 
 use futures_util::FutureExt;
-use rookery_extension::{IqMethod, Verdict};
-use rookery_stanza::{Condition, ErrorType};
-use rookery_storage::DataStore as _;
+use rookery_extension::{FilterVerdict, IqMethod};
+use rookery_stanza::{Condition, StanzaErrorType};
+use rookery_storage::RecordStore as _;
 
 use self::account::{BALCONY, CHAMBER, PrivacyAccount, ROMEO, TYBALT};
-use crate::Config;
+use crate::FeaturesConfig;
 use crate::fixture::{juliet, montague};
 
 #[test]
@@ -230,29 +230,30 @@ fn own_resources_and_the_own_server_are_never_blocked_by_s2_1() {
 fn blocked_inbound_and_outbound_stanzas_bounce_or_are_dropped_by_s2_14() {
     let fixture = PrivacyAccount::new().with_default("<item action='deny' order='1'/>");
     let account = "juliet@montague.lit";
-    let unavailable = Verdict::Refuse(Condition::ServiceUnavailable.into());
+    let unavailable = FilterVerdict::Refuse(Condition::ServiceUnavailable.into());
     for (xml, expected) in [
         ("<message type='chat'/>", &unavailable),
         (
             "<iq type='get' id='1'><ping xmlns='urn:xmpp:ping'/></iq>",
             &unavailable,
         ),
-        ("<iq type='result' id='1'/>", &Verdict::Ignore),
-        ("<presence/>", &Verdict::Ignore),
-        ("<presence type='probe'/>", &Verdict::Ignore),
-        ("<presence type='subscribe'/>", &Verdict::Ignore),
+        ("<iq type='result' id='1'/>", &FilterVerdict::Ignore),
+        ("<presence/>", &FilterVerdict::Ignore),
+        ("<presence type='probe'/>", &FilterVerdict::Ignore),
+        ("<presence type='subscribe'/>", &FilterVerdict::Ignore),
     ] {
         assert_eq!(&fixture.inbound(ROMEO, account, xml), expected, "{xml}");
     }
-    let Verdict::Refuse(error) = fixture.outbound(BALCONY, ROMEO, "<message type='chat'/>") else {
+    let FilterVerdict::Refuse(error) = fixture.outbound(BALCONY, ROMEO, "<message type='chat'/>")
+    else {
         panic!("expected a bounce")
     };
     assert_eq!(
         (error.error_type, error.condition),
-        (ErrorType::Cancel, Condition::NotAcceptable)
+        (StanzaErrorType::Cancel, Condition::NotAcceptable)
     );
     let answer = fixture.outbound(BALCONY, ROMEO, "<iq type='result' id='1'/>");
-    assert_eq!(answer, Verdict::Ignore);
+    assert_eq!(answer, FilterVerdict::Ignore);
 }
 
 #[test]
@@ -263,8 +264,9 @@ fn an_active_list_overrides_the_default_list_for_its_session_only_by_s2_2() {
                 <item type='jid' value='romeo@example.net' action='deny' order='1'/></list>";
     fixture.set(BALCONY, list).unwrap();
     fixture.set(BALCONY, "<active name='other'/>").unwrap();
-    let passes =
-        |from: &str, to: &str| fixture.inbound(from, to, "<message type='chat'/>") == Verdict::Pass;
+    let passes = |from: &str, to: &str| {
+        fixture.inbound(from, to, "<message type='chat'/>") == FilterVerdict::Pass
+    };
     assert!(passes(TYBALT, BALCONY) && !passes(ROMEO, BALCONY));
     assert!(!passes(TYBALT, CHAMBER) && passes(ROMEO, CHAMBER));
     assert_eq!(fixture.reached_by(TYBALT, "<message/>"), "balcony");
@@ -488,7 +490,7 @@ fn lists_survive_an_account_reload() {
     let kinds = fixture.features.data_kinds();
     let loaded = fixture.store.load_account(&juliet(), kinds).now_or_never();
     let data = loaded.unwrap().unwrap().unwrap().data;
-    fixture.kept = fixture.features.keep(&data).unwrap();
+    fixture.kept = fixture.features.load_account_data(&data).unwrap();
     assert_eq!(lists.map(|list| fixture.get(list).unwrap()), before);
     assert_eq!(
         (fixture.passes(TYBALT), fixture.passes(ROMEO)),
@@ -498,13 +500,13 @@ fn lists_survive_an_account_reload() {
 
 #[test]
 fn lists_and_items_are_bounded() {
-    let config = super::Config {
+    let config = super::PrivacyListsConfig {
         max_lists: 1,
         max_items: 2,
     };
-    let mut fixture = PrivacyAccount::with_config(&Config {
+    let mut fixture = PrivacyAccount::with_config(&FeaturesConfig {
         privacy_lists: config,
-        ..Config::default()
+        ..FeaturesConfig::default()
     });
     let list = |name: &str, items: usize| {
         let item = |order| format!("<item action='deny' order='{order}'><iq/></item>");
@@ -522,7 +524,7 @@ fn lists_and_items_are_bounded() {
 fn a_list_that_fails_to_be_stored_is_not_applied() {
     let mut fixture = PrivacyAccount::new();
     let failure = rookery_storage::StoreError::Unavailable("the test says so".to_owned());
-    fixture.store.fail(Some(failure));
+    fixture.store.inject_failure(Some(failure));
     let list = "<list name='a'><item action='deny' order='1'/></list>";
     assert_eq!(
         fixture.set(BALCONY, list),

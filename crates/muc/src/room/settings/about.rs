@@ -1,12 +1,12 @@
 //! Descriptive settings of a room.
 
-use rookery_stanza::payload::data_form::Field;
+use rookery_stanza::payload::data_form::FormField;
 
-use super::{FieldGroup, InvalidValue, line, write};
+use super::{InvalidFieldValue, RoomSettingsGroup, set_text, text_field};
 
 /// The name, description and language of a room.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Description {
+pub(crate) struct RoomDescription {
     pub(crate) name: String,
     pub(crate) description: String,
     pub(crate) language: String,
@@ -19,22 +19,26 @@ const DESCRIPTION: &str = "muc#roomconfig_roomdesc";
 const LANGUAGE: &str = "muc#roomconfig_lang";
 const PUBSUB: &str = "muc#roomconfig_pubsub";
 
-impl FieldGroup for Description {
-    fn fields(&self) -> Vec<Field> {
+impl RoomSettingsGroup for RoomDescription {
+    fn fields(&self) -> Vec<FormField> {
         vec![
-            line(NAME, "Name", &self.name),
-            line(DESCRIPTION, "Description", &self.description),
-            line(LANGUAGE, "Language", &self.language),
-            line(PUBSUB, "Publish-subscribe node", &self.pubsub),
+            text_field(NAME, "Name", &self.name),
+            text_field(DESCRIPTION, "Description", &self.description),
+            text_field(LANGUAGE, "Language", &self.language),
+            text_field(PUBSUB, "Publish-subscribe node", &self.pubsub),
         ]
     }
 
-    fn take(&mut self, name: &str, field: &Field) -> Option<Result<(), InvalidValue>> {
+    fn apply_field(
+        &mut self,
+        name: &str,
+        field: &FormField,
+    ) -> Option<Result<(), InvalidFieldValue>> {
         Some(match name {
-            NAME => write(&mut self.name, field, 256),
-            DESCRIPTION => write(&mut self.description, field, 4096),
-            LANGUAGE => write(&mut self.language, field, 64),
-            PUBSUB => write(&mut self.pubsub, field, 1024),
+            NAME => set_text(&mut self.name, field, 256),
+            DESCRIPTION => set_text(&mut self.description, field, 4096),
+            LANGUAGE => set_text(&mut self.language, field, 64),
+            PUBSUB => set_text(&mut self.pubsub, field, 1024),
             _ => return None,
         })
     }

@@ -1,12 +1,12 @@
 //! Settings for who may join and discover a room.
 
-use rookery_stanza::payload::data_form::{Field, FieldType, Form};
+use rookery_stanza::payload::data_form::{DataForm, FormField, FormFieldType};
 
-use super::{FieldGroup, InvalidValue, boolean, set};
+use super::{InvalidFieldValue, RoomSettingsGroup, boolean, set_boolean};
 
 /// Access settings of a room.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Access {
+pub(crate) struct RoomAccessSettings {
     /// Whether only members may join (§3.2, *Members-Only Room*).
     pub(crate) is_members_only: bool,
     /// The password required to join.
@@ -14,7 +14,7 @@ pub(crate) struct Access {
     /// Whether users without an affiliation may register (§7.10).
     pub(crate) allows_registration: bool,
     /// The occupant limit; `None` for the service's limit.
-    pub(crate) most_occupants: Option<usize>,
+    pub(crate) max_occupants: Option<usize>,
     /// Whether members may invite others into a room that is for members only.
     pub(crate) members_invite: bool,
     /// Whether service discovery lists the room.
@@ -36,28 +36,28 @@ const PERSISTENT: &str = "muc#roomconfig_persistentroom";
 /// The form's options for the occupant limit.
 const OCCUPANT_LIMITS: [&str; 7] = ["10", "20", "50", "100", "500", "1000", "5000"];
 
-// === impl Access ===
+// === impl RoomAccessSettings ===
 
-impl Access {
+impl RoomAccessSettings {
     /// Sets the password from the two fields that describe it. Dino may submit the password alone, as Prosody expects.
-    pub(super) fn take_password(&mut self, form: &Form) -> Result<(), InvalidValue> {
+    pub(super) fn apply_password(&mut self, form: &DataForm) -> Result<(), InvalidFieldValue> {
         if let Some(field) = form.field(SECRET) {
             self.password = field.value().filter(|it| !it.is_empty()).map(str::to_owned);
         }
-        match form.field(PROTECTED).map(Field::boolean) {
+        match form.field(PROTECTED).map(FormField::boolean) {
             None => {}
             Some(Some(true)) if self.password.is_some() => {}
             Some(Some(false)) => self.password = None,
-            Some(_) => return Err(InvalidValue),
+            Some(_) => return Err(InvalidFieldValue),
         }
         Ok(())
     }
 
-    fn number(&self) -> Field {
+    fn max_occupants_field(&self) -> FormField {
         let value = self
-            .most_occupants
+            .max_occupants
             .map_or_else(|| "none".to_owned(), |it| it.to_string());
-        let field = Field::new(OCCUPANTS).with_type(FieldType::ListSingle);
+        let field = FormField::new(OCCUPANTS).with_type(FormFieldType::ListSingle);
         let field = field.with_label("Maximum number of occupants");
         let is_offered = value == "none" || OCCUPANT_LIMITS.contains(&value.as_str());
         let field = if is_offered {
@@ -73,9 +73,9 @@ impl Access {
     }
 }
 
-impl FieldGroup for Access {
-    fn fields(&self) -> Vec<Field> {
-        let secret = Field::new(SECRET).with_type(FieldType::TextPrivate);
+impl RoomSettingsGroup for RoomAccessSettings {
+    fn fields(&self) -> Vec<FormField> {
+        let secret = FormField::new(SECRET).with_type(FormFieldType::TextPrivate);
         let secret = secret.with_label("Password");
         let secret = match &self.password {
             Some(password) => secret.with_value(password.clone()),
@@ -101,28 +101,32 @@ impl FieldGroup for Access {
                 self.password.is_some(),
             ),
             secret,
-            self.number(),
+            self.max_occupants_field(),
         ]
     }
 
-    fn take(&mut self, name: &str, field: &Field) -> Option<Result<(), InvalidValue>> {
+    fn apply_field(
+        &mut self,
+        name: &str,
+        field: &FormField,
+    ) -> Option<Result<(), InvalidFieldValue>> {
         Some(match name {
-            PERSISTENT => set(&mut self.is_persistent, field),
-            PUBLIC => set(&mut self.is_public, field),
-            MEMBERS_ONLY => set(&mut self.is_members_only, field),
-            INVITES => set(&mut self.members_invite, field),
-            REGISTRATION => set(&mut self.allows_registration, field),
+            PERSISTENT => set_boolean(&mut self.is_persistent, field),
+            PUBLIC => set_boolean(&mut self.is_public, field),
+            MEMBERS_ONLY => set_boolean(&mut self.is_members_only, field),
+            INVITES => set_boolean(&mut self.members_invite, field),
+            REGISTRATION => set_boolean(&mut self.allows_registration, field),
             OCCUPANTS => match field.value() {
                 None | Some("none" | "") => {
-                    self.most_occupants = None;
+                    self.max_occupants = None;
                     Ok(())
                 }
                 Some(number) => match number.parse() {
                     Ok(number) if number > 0 => {
-                        self.most_occupants = Some(number);
+                        self.max_occupants = Some(number);
                         Ok(())
                     }
-                    _ => Err(InvalidValue),
+                    _ => Err(InvalidFieldValue),
                 },
             },
             _ => return None,
@@ -130,13 +134,13 @@ impl FieldGroup for Access {
     }
 }
 
-impl Default for Access {
+impl Default for RoomAccessSettings {
     fn default() -> Self {
         Self {
             is_members_only: false,
             password: None,
             allows_registration: true,
-            most_occupants: None,
+            max_occupants: None,
             members_invite: false,
             is_public: true,
             is_persistent: false,

@@ -6,33 +6,33 @@ mod record;
 mod talk;
 mod visibility;
 
-use rookery_stanza::payload::data_form::{Field, FieldType, Form, FormType};
+use rookery_stanza::payload::data_form::{DataForm, FormField, FormFieldType, FormType};
 use rookery_stanza::{BareJid, Condition, StanzaError};
 
 use crate::ns;
 
-pub(crate) use about::Description;
-pub(crate) use access::Access;
-pub(crate) use record::RoomRecord;
-pub(crate) use talk::{Messaging, PrivateMessages};
-pub(crate) use visibility::Visibility;
+pub(crate) use about::RoomDescription;
+pub(crate) use access::RoomAccessSettings;
+pub(crate) use record::RoomConfigRecord;
+pub(crate) use talk::{PrivateMessagePolicy, RoomMessagingSettings};
+pub(crate) use visibility::RoomPrivacySettings;
 
 /// How a room is configured.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Settings {
+pub struct RoomSettings {
     /// The room's name, description and language.
-    pub(crate) about: Description,
+    pub(crate) about: RoomDescription,
     /// Settings for who may join and discover the room.
-    pub(crate) access: Access,
+    pub(crate) access: RoomAccessSettings,
     /// Settings for who may send messages, and for history and mentions.
-    pub(crate) talk: Messaging,
+    pub(crate) messaging: RoomMessagingSettings,
     /// Settings for what the room discloses about its occupants and archive.
-    pub(crate) visibility: Visibility,
+    pub(crate) visibility: RoomPrivacySettings,
 }
 
 /// The complete admin and owner lists of a configuration form, if it has them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct AdminLists {
+pub(crate) struct AdminAndOwnerLists {
     pub(crate) admins: Option<Vec<BareJid>>,
     pub(crate) owners: Option<Vec<BareJid>>,
 }
@@ -41,42 +41,49 @@ const ADMINS: &str = "muc#roomconfig_roomadmins";
 const OWNERS: &str = "muc#roomconfig_roomowners";
 
 /// A group of related room settings that maps to fields of the configuration form.
-trait FieldGroup {
+trait RoomSettingsGroup {
     /// The group's form fields, with their current values.
-    fn fields(&self) -> Vec<Field>;
+    fn fields(&self) -> Vec<FormField>;
 
     /// Applies a submitted field. `None` if it does not belong to this group.
-    fn take(&mut self, name: &str, field: &Field) -> Option<Result<(), InvalidValue>>;
+    fn apply_field(
+        &mut self,
+        name: &str,
+        field: &FormField,
+    ) -> Option<Result<(), InvalidFieldValue>>;
 }
 
 /// A field has an invalid value.
-struct InvalidValue;
+struct InvalidFieldValue;
 
-// === impl Settings ===
+// === impl RoomSettings ===
 
-impl Settings {
+impl RoomSettings {
     /// Builds the room configuration form, filled in with the current settings.
-    pub(crate) fn form(&self, room: &BareJid, people: &AdminLists) -> Form {
+    pub(crate) fn form(&self, room: &BareJid, people: &AdminAndOwnerLists) -> DataForm {
         let title = format!("Configuration of {room}");
-        let form = Form::of_kind(FormType::Form, ns::ROOM_CONFIG).with_title(title);
-        let groups: [&dyn FieldGroup; 4] =
-            [&self.about, &self.access, &self.talk, &self.visibility];
-        let fields = groups.into_iter().flat_map(FieldGroup::fields);
+        let form = DataForm::of_kind(FormType::Form, ns::ROOM_CONFIG).with_title(title);
+        let groups: [&dyn RoomSettingsGroup; 4] =
+            [&self.about, &self.access, &self.messaging, &self.visibility];
+        let fields = groups.into_iter().flat_map(RoomSettingsGroup::fields);
         let list = |name, label, people: &Option<Vec<BareJid>>| {
             let people = people.iter().flatten().map(BareJid::to_string);
-            let field = Field::new(name).with_type(FieldType::JidMulti);
+            let field = FormField::new(name).with_type(FormFieldType::JidMulti);
             field.with_label(label).with_values(people)
         };
         let lists = [
             list(ADMINS, "Administrators", &people.admins),
             list(OWNERS, "Owners", &people.owners),
         ];
-        fields.chain(lists).fold(form, Form::with_field)
+        fields.chain(lists).fold(form, DataForm::with_field)
     }
 
     /// Applies a submitted form. Settings that it omits are unchanged.
-    pub(crate) fn take(&mut self, form: &Form) -> Result<AdminLists, StanzaError> {
-        let mut people = AdminLists::default();
+    pub(crate) fn apply_form(
+        &mut self,
+        form: &DataForm,
+    ) -> Result<AdminAndOwnerLists, StanzaError> {
+        let mut people = AdminAndOwnerLists::default();
         let mut settings = self.clone();
         for field in &form.fields {
             let Some(name) = field.var.as_deref() else {
@@ -86,13 +93,15 @@ impl Settings {
                 ADMINS => addresses(field).map(|list| people.admins = Some(list)),
                 OWNERS => addresses(field).map(|list| people.owners = Some(list)),
                 _ => {
-                    let groups: [&mut dyn FieldGroup; 4] = [
+                    let groups: [&mut dyn RoomSettingsGroup; 4] = [
                         &mut settings.about,
                         &mut settings.access,
-                        &mut settings.talk,
+                        &mut settings.messaging,
                         &mut settings.visibility,
                     ];
-                    let taken = groups.into_iter().find_map(|group| group.take(name, field));
+                    let taken = groups
+                        .into_iter()
+                        .find_map(|group| group.apply_field(name, field));
                     // Unknown fields are ignored (XEP-0068 §3).
                     taken.unwrap_or(Ok(()))
                 }
@@ -102,7 +111,7 @@ impl Settings {
                 return Err(StanzaError::new(Condition::NotAcceptable).with_text(text));
             }
         }
-        if settings.access.take_password(form).is_err() {
+        if settings.access.apply_password(form).is_err() {
             let text = "a room that is protected by a password needs one";
             return Err(StanzaError::new(Condition::NotAcceptable).with_text(text));
         }
@@ -112,11 +121,11 @@ impl Settings {
 }
 
 /// Parses the values of a form field as bare JIDs, sorted and without duplicates.
-fn addresses(field: &Field) -> Result<Vec<BareJid>, InvalidValue> {
+fn addresses(field: &FormField) -> Result<Vec<BareJid>, InvalidFieldValue> {
     let values = field.values.iter().map(|value| value.trim());
     let jids = values.filter(|value| !value.is_empty()).map(|value| {
         let jid = rookery_stanza::Jid::parse(value);
-        jid.map(|jid| jid.bare()).map_err(|_| InvalidValue)
+        jid.map(|jid| jid.bare()).map_err(|_| InvalidFieldValue)
     });
     let mut jids = jids.collect::<Result<Vec<_>, _>>()?;
     jids.sort();
@@ -124,15 +133,15 @@ fn addresses(field: &Field) -> Result<Vec<BareJid>, InvalidValue> {
     Ok(jids)
 }
 
-fn boolean(name: &'static str, label: &'static str, value: bool) -> Field {
-    let field = Field::new(name).with_type(FieldType::Boolean);
+fn boolean(name: &'static str, label: &'static str, value: bool) -> FormField {
+    let field = FormField::new(name).with_type(FormFieldType::Boolean);
     field
         .with_label(label)
         .with_value(if value { "1" } else { "0" })
 }
 
-fn line(name: &'static str, label: &'static str, value: &str) -> Field {
-    let field = Field::new(name).with_type(FieldType::TextSingle);
+fn text_field(name: &'static str, label: &'static str, value: &str) -> FormField {
+    let field = FormField::new(name).with_type(FormFieldType::TextSingle);
     let field = field.with_label(label);
     if value.is_empty() {
         field
@@ -142,16 +151,16 @@ fn line(name: &'static str, label: &'static str, value: &str) -> Field {
 }
 
 /// Sets a boolean from a field.
-fn set(value: &mut bool, field: &Field) -> Result<(), InvalidValue> {
-    *value = field.boolean().ok_or(InvalidValue)?;
+fn set_boolean(value: &mut bool, field: &FormField) -> Result<(), InvalidFieldValue> {
+    *value = field.boolean().ok_or(InvalidFieldValue)?;
     Ok(())
 }
 
 /// Sets a text setting from a form field. Fails if the value is longer than `most` bytes.
-fn write(text: &mut String, field: &Field, most: usize) -> Result<(), InvalidValue> {
+fn set_text(text: &mut String, field: &FormField, most: usize) -> Result<(), InvalidFieldValue> {
     let value = field.value().unwrap_or_default().trim();
     if value.len() > most {
-        return Err(InvalidValue);
+        return Err(InvalidFieldValue);
     }
     value.clone_into(text);
     Ok(())

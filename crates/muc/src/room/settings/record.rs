@@ -3,12 +3,15 @@
 use prost::Message;
 
 use super::super::record::record;
-use super::{Access, Description, Messaging, PrivateMessages, Settings, Visibility};
+use super::{
+    PrivateMessagePolicy, RoomAccessSettings, RoomDescription, RoomMessagingSettings,
+    RoomPrivacySettings, RoomSettings,
+};
 use crate::affiliation::Role;
 
 /// The stored configuration of a room.
 #[derive(Clone, PartialEq, Message)]
-pub(crate) struct RoomRecord {
+pub(crate) struct RoomConfigRecord {
     #[prost(bool, tag = "1")]
     pub(crate) is_locked: bool,
     #[prost(string, tag = "2")]
@@ -56,20 +59,20 @@ pub(crate) struct RoomRecord {
     pub(crate) created: u64,
 }
 
-record!(RoomRecord, "room");
+record!(RoomConfigRecord, "room");
 
-// === impl RoomRecord ===
+// === impl RoomConfigRecord ===
 
-impl RoomRecord {
+impl RoomConfigRecord {
     pub(crate) const KIND: &'static str = "muc.room";
     /// The name of the search index field under which public rooms are listed.
     pub(crate) const PUBLIC: &'static str = "public";
 
-    pub(crate) fn of(settings: &Settings, is_locked: bool) -> Self {
-        let Settings {
+    pub(crate) fn of(settings: &RoomSettings, is_locked: bool) -> Self {
+        let RoomSettings {
             about,
             access,
-            talk,
+            messaging: talk,
             visibility,
         } = settings.clone();
         let names = |roles: Vec<Role>| roles.into_iter().map(|it| it.as_str().to_owned()).collect();
@@ -82,7 +85,7 @@ impl RoomRecord {
             pubsub: about.pubsub,
             is_members_only: access.is_members_only,
             password: access.password,
-            most_occupants: access.most_occupants.map(|it| it as u64),
+            most_occupants: access.max_occupants.map(|it| it as u64),
             members_invite: access.members_invite,
             is_public: access.is_public,
             is_persistent: access.is_persistent,
@@ -91,49 +94,49 @@ impl RoomRecord {
             private_messages: talk.private_messages.as_str().to_owned(),
             history: talk.history as u64,
             shows_jids: visibility.shows_jids,
-            announced: names(visibility.announced),
-            see_members: names(visibility.see_members),
+            announced: names(visibility.broadcast_roles),
+            see_members: names(visibility.member_list_roles),
             is_logged: visibility.is_logged,
             forwards_mentions: talk.forwards_mentions,
             refuses_registration: !access.allows_registration,
         }
     }
 
-    pub(crate) fn into_settings(self) -> Settings {
+    pub(crate) fn into_settings(self) -> RoomSettings {
         let number = |it| usize::try_from(it).unwrap_or(usize::MAX);
         let roles = |names: Vec<String>| {
             let roles = names.iter().filter_map(|it| Role::from_name(it));
             roles.collect()
         };
-        let access = Access {
+        let access = RoomAccessSettings {
             is_members_only: self.is_members_only,
             password: self.password,
             allows_registration: !self.refuses_registration,
-            most_occupants: self.most_occupants.map(number),
+            max_occupants: self.most_occupants.map(number),
             members_invite: self.members_invite,
             is_public: self.is_public,
             is_persistent: self.is_persistent,
         };
-        Settings {
-            about: Description {
+        RoomSettings {
+            about: RoomDescription {
                 name: self.name,
                 description: self.description,
                 language: self.language,
                 pubsub: self.pubsub,
             },
             access,
-            talk: Messaging {
+            messaging: RoomMessagingSettings {
                 is_moderated: self.is_moderated,
                 anybody_changes_subject: self.anybody_changes_subject,
-                private_messages: PrivateMessages::from_name(&self.private_messages)
+                private_messages: PrivateMessagePolicy::from_name(&self.private_messages)
                     .unwrap_or_default(),
                 forwards_mentions: self.forwards_mentions,
                 history: number(self.history),
             },
-            visibility: Visibility {
+            visibility: RoomPrivacySettings {
                 shows_jids: self.shows_jids,
-                announced: roles(self.announced),
-                see_members: roles(self.see_members),
+                broadcast_roles: roles(self.announced),
+                member_list_roles: roles(self.see_members),
                 is_logged: self.is_logged,
             },
         }

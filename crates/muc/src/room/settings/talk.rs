@@ -1,19 +1,19 @@
 //! Settings for the messages in a room.
 
-use rookery_stanza::payload::data_form::{Field, FieldType};
+use rookery_stanza::payload::data_form::{FormField, FormFieldType};
 
-use super::{FieldGroup, InvalidValue, boolean, set};
+use super::{InvalidFieldValue, RoomSettingsGroup, boolean, set_boolean};
 use crate::affiliation::Role;
 
 /// Messaging settings of a room.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Messaging {
+pub(crate) struct RoomMessagingSettings {
     /// Only occupants with voice may send messages (§3.2, *Moderated Room*).
     pub(crate) is_moderated: bool,
     /// Whether participants may change the subject.
     pub(crate) anybody_changes_subject: bool,
     /// Who may send private messages.
-    pub(crate) private_messages: PrivateMessages,
+    pub(crate) private_messages: PrivateMessagePolicy,
     /// Whether absent members are notified of mentions (XEP-0452).
     pub(crate) forwards_mentions: bool,
     /// How many history messages a joining user gets.
@@ -22,7 +22,7 @@ pub(crate) struct Messaging {
 
 /// Who may send private messages (§7.5).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum PrivateMessages {
+pub(crate) enum PrivateMessagePolicy {
     #[default]
     Anyone,
     Participants,
@@ -38,9 +38,9 @@ const HISTORY: &str = "muc#maxhistoryfetch";
 /// Upper bound of the history setting.
 const MAX_HISTORY: usize = 100;
 
-// === impl PrivateMessages ===
+// === impl PrivateMessagePolicy ===
 
-impl PrivateMessages {
+impl PrivateMessagePolicy {
     const ALL: [(Self, &'static str, &'static str); 4] = [
         (Self::Anyone, "anyone", "Everybody"),
         (Self::Participants, "participants", "Occupants with voice"),
@@ -70,18 +70,18 @@ impl PrivateMessages {
     }
 }
 
-impl FieldGroup for Messaging {
-    fn fields(&self) -> Vec<Field> {
-        let private = Field::new(PRIVATE).with_type(FieldType::ListSingle);
+impl RoomSettingsGroup for RoomMessagingSettings {
+    fn fields(&self) -> Vec<FormField> {
+        let private = FormField::new(PRIVATE).with_type(FormFieldType::ListSingle);
         let private = private
             .with_label("Who may send private messages")
             .with_value(self.private_messages.as_str());
-        let private = PrivateMessages::ALL
+        let private = PrivateMessagePolicy::ALL
             .into_iter()
             .fold(private, |field, (_, name, label)| {
                 field.with_option(label, name)
             });
-        let history = Field::new(HISTORY).with_type(FieldType::TextSingle);
+        let history = FormField::new(HISTORY).with_type(FormFieldType::TextSingle);
         let history = history.with_label("How many earlier messages newcomers get");
         vec![
             boolean(
@@ -104,36 +104,40 @@ impl FieldGroup for Messaging {
         ]
     }
 
-    fn take(&mut self, name: &str, field: &Field) -> Option<Result<(), InvalidValue>> {
+    fn apply_field(
+        &mut self,
+        name: &str,
+        field: &FormField,
+    ) -> Option<Result<(), InvalidFieldValue>> {
         Some(match name {
-            MODERATED => set(&mut self.is_moderated, field),
-            SUBJECT => set(&mut self.anybody_changes_subject, field),
-            MENTIONS => set(&mut self.forwards_mentions, field),
-            PRIVATE => match field.value().and_then(PrivateMessages::from_name) {
+            MODERATED => set_boolean(&mut self.is_moderated, field),
+            SUBJECT => set_boolean(&mut self.anybody_changes_subject, field),
+            MENTIONS => set_boolean(&mut self.forwards_mentions, field),
+            PRIVATE => match field.value().and_then(PrivateMessagePolicy::from_name) {
                 Some(allowed) => {
                     self.private_messages = allowed;
                     Ok(())
                 }
-                None => Err(InvalidValue),
+                None => Err(InvalidFieldValue),
             },
             HISTORY => match field.value().map(str::parse::<usize>) {
                 Some(Ok(number)) => {
                     self.history = number.min(MAX_HISTORY);
                     Ok(())
                 }
-                _ => Err(InvalidValue),
+                _ => Err(InvalidFieldValue),
             },
             _ => return None,
         })
     }
 }
 
-impl Default for Messaging {
+impl Default for RoomMessagingSettings {
     fn default() -> Self {
         Self {
             is_moderated: false,
             anybody_changes_subject: false,
-            private_messages: PrivateMessages::default(),
+            private_messages: PrivateMessagePolicy::default(),
             forwards_mentions: true,
             history: 20,
         }

@@ -1,19 +1,19 @@
 //! Settings for what a room discloses about its occupants and archive.
 
-use rookery_stanza::payload::data_form::{Field, FieldType};
+use rookery_stanza::payload::data_form::{FormField, FormFieldType};
 
-use super::{FieldGroup, InvalidValue, boolean, set};
+use super::{InvalidFieldValue, RoomSettingsGroup, boolean, set_boolean};
 use crate::affiliation::Role;
 
 /// Privacy settings of a room.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Visibility {
+pub(crate) struct RoomPrivacySettings {
     /// Everybody sees the JIDs of occupants (§3.2, *Non-Anonymous Room*); else only moderators do.
     pub(crate) shows_jids: bool,
     /// The roles whose presence is broadcast.
-    pub(crate) announced: Vec<Role>,
+    pub(crate) broadcast_roles: Vec<Role>,
     /// The roles that may see the member list.
-    pub(crate) see_members: Vec<Role>,
+    pub(crate) member_list_roles: Vec<Role>,
     /// Users who could join may read the archive without joining.
     pub(crate) is_logged: bool,
 }
@@ -23,9 +23,9 @@ const ANNOUNCED: &str = "muc#roomconfig_presencebroadcast";
 const MEMBERS: &str = "muc#roomconfig_getmemberlist";
 const LOGGING: &str = "muc#roomconfig_enablelogging";
 
-impl FieldGroup for Visibility {
-    fn fields(&self) -> Vec<Field> {
-        let whois = Field::new(WHOIS).with_type(FieldType::ListSingle);
+impl RoomSettingsGroup for RoomPrivacySettings {
+    fn fields(&self) -> Vec<FormField> {
+        let whois = FormField::new(WHOIS).with_type(FormFieldType::ListSingle);
         let whois = whois
             .with_label("Who may see the addresses of occupants")
             .with_value(if self.shows_jids {
@@ -37,11 +37,15 @@ impl FieldGroup for Visibility {
             .with_option("Everybody", "anyone");
         vec![
             whois,
-            roles(ANNOUNCED, "Whose presence is announced", &self.announced),
+            roles(
+                ANNOUNCED,
+                "Whose presence is announced",
+                &self.broadcast_roles,
+            ),
             roles(
                 MEMBERS,
                 "Who may see the list of members",
-                &self.see_members,
+                &self.member_list_roles,
             ),
             boolean(
                 LOGGING,
@@ -51,7 +55,11 @@ impl FieldGroup for Visibility {
         ]
     }
 
-    fn take(&mut self, name: &str, field: &Field) -> Option<Result<(), InvalidValue>> {
+    fn apply_field(
+        &mut self,
+        name: &str,
+        field: &FormField,
+    ) -> Option<Result<(), InvalidFieldValue>> {
         Some(match name {
             WHOIS => match field.value() {
                 Some("anyone") => {
@@ -62,22 +70,22 @@ impl FieldGroup for Visibility {
                     self.shows_jids = false;
                     Ok(())
                 }
-                _ => Err(InvalidValue),
+                _ => Err(InvalidFieldValue),
             },
-            ANNOUNCED => choose(&mut self.announced, field),
-            MEMBERS => choose(&mut self.see_members, field),
-            LOGGING => set(&mut self.is_logged, field),
+            ANNOUNCED => set_roles(&mut self.broadcast_roles, field),
+            MEMBERS => set_roles(&mut self.member_list_roles, field),
+            LOGGING => set_boolean(&mut self.is_logged, field),
             _ => return None,
         })
     }
 }
 
-fn roles(name: &'static str, label: &'static str, chosen: &[Role]) -> Field {
-    let field = Field::new(name).with_type(FieldType::ListMulti);
+fn roles(name: &'static str, label: &'static str, chosen: &[Role]) -> FormField {
+    let field = FormField::new(name).with_type(FormFieldType::ListMulti);
     let field = field
         .with_label(label)
         .with_values(chosen.iter().map(|role| role.as_str()));
-    let offered = Role::OF_OCCUPANTS.into_iter();
+    let offered = Role::OCCUPANT_ROLES.into_iter();
     offered.fold(field, |field, role| {
         let label = match role {
             Role::Moderator => "Moderators",
@@ -88,20 +96,20 @@ fn roles(name: &'static str, label: &'static str, chosen: &[Role]) -> Field {
     })
 }
 
-fn choose(chosen: &mut Vec<Role>, field: &Field) -> Result<(), InvalidValue> {
+fn set_roles(chosen: &mut Vec<Role>, field: &FormField) -> Result<(), InvalidFieldValue> {
     let values = field.values.iter().filter(|value| !value.is_empty());
     let roles = values.map(|value| Role::from_name(value).filter(|role| *role != Role::None));
-    *chosen = roles.collect::<Option<_>>().ok_or(InvalidValue)?;
+    *chosen = roles.collect::<Option<_>>().ok_or(InvalidFieldValue)?;
     Ok(())
 }
 
-impl Default for Visibility {
+impl Default for RoomPrivacySettings {
     fn default() -> Self {
-        let all = Role::OF_OCCUPANTS.to_vec();
+        let all = Role::OCCUPANT_ROLES.to_vec();
         Self {
             shows_jids: false,
-            announced: all.clone(),
-            see_members: all,
+            broadcast_roles: all.clone(),
+            member_list_roles: all,
             is_logged: false,
         }
     }

@@ -5,25 +5,25 @@ mod record;
 
 use std::time::Duration;
 
-use rookery_delivery::Custody;
+use rookery_delivery::StanzaCustody;
 use rookery_stanza::{IqType, MessageType, RowId, Stanza, ns};
 use tokio::time::Instant;
 
 use super::*;
 
 /// A message whose id is `number`. With a `position`, it is in the custody of the log.
-fn delivery(number: u64, position: Option<u64>) -> Delivery {
+fn delivery(number: u64, position: Option<u64>) -> SessionDelivery {
     let mut delivery =
-        Delivery::from(Stanza::message(MessageType::Chat).with_id(number.to_string()));
-    delivery.custody = position.map_or(Custody::Session, |order| {
-        Custody::Log(RowId::from_halves(order, 0))
+        SessionDelivery::from(Stanza::message(MessageType::Chat).with_id(number.to_string()));
+    delivery.custody = position.map_or(StanzaCustody::Session, |order| {
+        StanzaCustody::Log(RowId::from_halves(order, 0))
     });
     delivery
 }
 
-fn offer(max: u32) -> Resumable {
-    Resumable {
-        id: SmId::new("some-long-sm-id"),
+fn offer(max: u32) -> SmResumptionOffer {
+    SmResumptionOffer {
+        id: ResumptionId::new("some-long-sm-id"),
         max,
         location: None,
     }
@@ -32,7 +32,7 @@ fn offer(max: u32) -> Resumable {
 /// Stream management that is enabled and can be resumed for 300 seconds.
 fn enabled() -> StreamManagement {
     let mut management = StreamManagement::default();
-    let resume = Enable {
+    let resume = SmEnableRequest {
         resume: true,
         max: None,
     };
@@ -50,18 +50,22 @@ fn with_queue(count: u64) -> StreamManagement {
 }
 
 /// A readable form of an effect.
-fn shown(effects: &[Effect]) -> Vec<String> {
-    let show = |effect: &Effect| match effect {
-        Effect::Reply(reply) => {
+fn shown(effects: &[StreamManagementEffect]) -> Vec<String> {
+    let show = |effect: &StreamManagementEffect| match effect {
+        StreamManagementEffect::Reply(reply) => {
             String::from_utf8(reply.to_element().to_bytes(ns::STREAM_MANAGEMENT).to_vec()).unwrap()
         }
-        Effect::Confirmed(stanzas) => format!("confirmed {}", ids(stanzas).join(" ")),
-        Effect::Fail(error) => String::from_utf8(error.to_bytes().to_vec()).unwrap(),
+        StreamManagementEffect::Confirmed(stanzas) => {
+            format!("confirmed {}", ids(stanzas).join(" "))
+        }
+        StreamManagementEffect::Fail(error) => {
+            String::from_utf8(error.to_bytes().to_vec()).unwrap()
+        }
     };
     effects.iter().map(show).collect()
 }
 
-fn ids(stanzas: &[Unacknowledged]) -> Vec<&str> {
+fn ids(stanzas: &[UnacknowledgedStanza]) -> Vec<&str> {
     stanzas
         .iter()
         .map(|stanza| stanza.delivery.stanza.id.as_deref().unwrap())
@@ -74,10 +78,10 @@ const UNEXPECTED: &str =
 #[test]
 fn client_enables_after_binding_s3() {
     let mut management = StreamManagement::default();
-    let early = management.enable(Enable::default(), false, Some(offer(300)));
+    let early = management.enable(SmEnableRequest::default(), false, Some(offer(300)));
     assert_eq!(shown(&early), [UNEXPECTED]);
     assert!(!management.is_enabled());
-    let enabled = management.enable(Enable::default(), true, Some(offer(300)));
+    let enabled = management.enable(SmEnableRequest::default(), true, Some(offer(300)));
     assert_eq!(
         shown(&enabled),
         ["<enabled/>"],
@@ -89,7 +93,7 @@ fn client_enables_after_binding_s3() {
 #[test]
 fn a_second_enable_ends_the_stream_s3() {
     let mut management = enabled();
-    let effects = management.enable(Enable::default(), true, None);
+    let effects = management.enable(SmEnableRequest::default(), true, None);
     assert_eq!(
         shown(&effects),
         [
@@ -105,7 +109,7 @@ fn a_second_enable_ends_the_stream_s3() {
 fn the_resumption_timeout_is_the_lower_of_requested_and_offered_s3() {
     let granted = |asked, offered| {
         let mut management = StreamManagement::default();
-        let enable = Enable {
+        let enable = SmEnableRequest {
             resume: true,
             max: asked,
         };
@@ -126,7 +130,7 @@ fn an_extension_only_lengthens_the_resumption_timeout() {
         assert_eq!(management.max(), Some(max));
     }
     let mut not_resumable = StreamManagement::default();
-    not_resumable.enable(Enable::default(), true, Some(offer(300)));
+    not_resumable.enable(SmEnableRequest::default(), true, Some(offer(300)));
     not_resumable.extend(86_400);
     assert_eq!(not_resumable.max(), None);
 }
@@ -135,12 +139,12 @@ fn an_extension_only_lengthens_the_resumption_timeout() {
 fn nothing_is_acknowledged_before_enable_s4() {
     let mut management = StreamManagement::default();
     assert_eq!(management.received(), None);
-    let unexpected = Reply::Failed(Failed::OUT_OF_ORDER);
-    assert_eq!(management.requested(), Some(unexpected));
-    assert_eq!(shown(&management.answered(0, Instant::now())), [UNEXPECTED]);
+    let unexpected = SmServerElement::Failed(SmFailure::OUT_OF_ORDER);
+    assert_eq!(management.on_ack_request(), Some(unexpected));
+    assert_eq!(shown(&management.on_ack(0, Instant::now())), [UNEXPECTED]);
     management.sent(&delivery(1, Some(1)), 0);
     assert_eq!(management.flushed(Instant::now()), None);
-    assert_eq!(management.waiting(), (0, 0));
+    assert_eq!(management.unacknowledged_size(), (0, 0));
     assert!(!management.detach(0));
 }
 
@@ -149,13 +153,13 @@ fn counts_start_at_enable_s4() {
     let mut management = StreamManagement::default();
     management.sent(&delivery(1, Some(1)), 0);
     management.received();
-    management.enable(Enable::default(), true, None);
+    management.enable(SmEnableRequest::default(), true, None);
     assert_eq!(management.received(), Some(1));
     management.settled(1);
-    assert_eq!(management.requested(), Some(Reply::Answer(1)));
+    assert_eq!(management.on_ack_request(), Some(SmServerElement::Ack(1)));
     management.sent(&delivery(2, Some(2)), 0);
     assert_eq!(
-        shown(&management.answered(1, Instant::now())),
+        shown(&management.on_ack(1, Instant::now())),
         ["confirmed 2"]
     );
 }
@@ -165,27 +169,27 @@ fn an_ack_is_sent_when_the_requested_stanzas_are_settled_s4() {
     let mut management = enabled();
     let first = management.received().unwrap();
     let second = management.received().unwrap();
-    assert_eq!(management.requested(), None);
+    assert_eq!(management.on_ack_request(), None);
     assert_eq!(management.settled(second), None);
-    assert_eq!(management.settled(first), Some(Reply::Answer(2)));
+    assert_eq!(management.settled(first), Some(SmServerElement::Ack(2)));
 }
 
 #[test]
 fn client_confirms_in_order_s4() {
     let mut management = with_queue(4);
     let now = Instant::now();
-    assert_eq!(shown(&management.answered(2, now)), ["confirmed 1 2"]);
-    assert_eq!(shown(&management.answered(2, now)), [""; 0], "same count");
-    assert_eq!(shown(&management.answered(1, now)), [""; 0], "lower count");
-    assert_eq!(shown(&management.answered(4, now)), ["confirmed 3 4"]);
-    assert_eq!(management.waiting(), (0, 0));
+    assert_eq!(shown(&management.on_ack(2, now)), ["confirmed 1 2"]);
+    assert_eq!(shown(&management.on_ack(2, now)), [""; 0], "same count");
+    assert_eq!(shown(&management.on_ack(1, now)), [""; 0], "lower count");
+    assert_eq!(shown(&management.on_ack(4, now)), ["confirmed 3 4"]);
+    assert_eq!(management.unacknowledged_size(), (0, 0));
 }
 
 #[test]
 fn a_count_that_is_too_high_ends_the_stream_s6() {
     for (handled, sent) in [(10, 8), (9, 8), (u32::MAX, 8), (1 << 31, 8), (1, 0)] {
         let mut management = with_queue(sent);
-        let effects = shown(&management.answered(handled, Instant::now()));
+        let effects = shown(&management.on_ack(handled, Instant::now()));
         assert_eq!(
             effects,
             [format!(
@@ -206,10 +210,10 @@ fn a_count_that_is_too_high_ends_the_stream_s6() {
 #[test]
 fn malformed_elements_get_errors_s6() {
     let bad_request = "<failed><bad-request xmlns='urn:ietf:params:xml:ns:xmpp-stanzas'/></failed>";
-    for error in [ElementError::Enable, ElementError::Resume] {
+    for error in [SmElementError::Enable, SmElementError::Resume] {
         assert_eq!(shown(&[StreamManagement::malformed(error)]), [bad_request]);
     }
-    let fatal = shown(&[StreamManagement::malformed(ElementError::Answer)]).concat();
+    let fatal = shown(&[StreamManagement::malformed(SmElementError::Ack)]).concat();
     assert!(fatal.starts_with("<stream:error><invalid-xml "));
 }
 
@@ -220,15 +224,15 @@ fn server_sends_one_ack_request_at_a_time_after_logged_messages_s8_2() {
     management.sent(&delivery(1, None), 0);
     assert_eq!(management.flushed(now), None, "not a logged message");
     management.sent(&delivery(2, Some(1)), 0);
-    assert_eq!(management.flushed(now), Some(Reply::Request));
+    assert_eq!(management.flushed(now), Some(SmServerElement::AckRequest));
     management.sent(&delivery(3, Some(2)), 0);
     assert_eq!(management.flushed(now), None, "one request is open");
     assert_eq!(
-        shown(&management.answered(2, now)),
+        shown(&management.on_ack(2, now)),
         ["confirmed 1 2", "<r/>"],
         "the last stanza was sent after the request"
     );
-    assert_eq!(shown(&management.answered(3, now)), ["confirmed 3"]);
+    assert_eq!(shown(&management.on_ack(3, now)), ["confirmed 3"]);
     assert_eq!(management.deadline(), None);
 }
 
@@ -241,7 +245,7 @@ fn server_requests_an_ack_after_32_unlogged_stanzas() {
         assert_eq!(management.flushed(now), None);
     }
     management.sent(&delivery(32, None), 0);
-    assert_eq!(management.flushed(now), Some(Reply::Request));
+    assert_eq!(management.flushed(now), Some(SmServerElement::AckRequest));
 }
 
 #[test]
@@ -249,11 +253,11 @@ fn a_partial_ack_is_followed_by_a_delayed_ack_request() {
     let now = Instant::now();
     let mut management = with_queue(3);
     management.flushed(now);
-    assert_eq!(shown(&management.answered(1, now)), ["confirmed 1"]);
+    assert_eq!(shown(&management.on_ack(1, now)), ["confirmed 1"]);
     let again = now + Duration::from_secs(10);
     assert_eq!(management.deadline(), Some(again));
-    assert_eq!(management.due(now), TimerAction::Nothing);
-    assert_eq!(management.due(again), TimerAction::Ask);
+    assert_eq!(management.due(now), AckTimerAction::Nothing);
+    assert_eq!(management.due(again), AckTimerAction::RequestAck);
 }
 
 #[test]
@@ -265,9 +269,9 @@ fn an_unanswered_ack_request_times_out_the_connection() {
     assert_eq!(management.deadline(), Some(late));
     assert_eq!(
         management.due(now + Duration::from_millis(59_999)),
-        TimerAction::Nothing
+        AckTimerAction::Nothing
     );
-    assert_eq!(management.due(late), TimerAction::Silent);
+    assert_eq!(management.due(late), AckTimerAction::TimedOut);
     assert!(management.detach(5_000));
     assert_eq!(management.deadline(), None);
     assert_eq!(management.expires(), Some(305_000));
@@ -275,13 +279,14 @@ fn an_unanswered_ack_request_times_out_the_connection() {
 
 #[test]
 fn queue_has_bounds_of_stanzas_and_bytes() {
-    let limits = Limits {
+    let limits = StreamManagementLimits {
         stanzas: 3,
         bytes: 1000,
-        ..Limits::default()
+        ..StreamManagementLimits::default()
     };
     let mut management = enabled().with_limits(limits);
-    let large = || Delivery::from(Stanza::message(MessageType::Chat).with_id("x".repeat(2000)));
+    let large =
+        || SessionDelivery::from(Stanza::message(MessageType::Chat).with_id("x".repeat(2000)));
     let batch = |count: u64| {
         (0..count)
             .map(|number| delivery(number, None))
@@ -295,7 +300,7 @@ fn queue_has_bounds_of_stanzas_and_bytes() {
     assert!(management.has_room(&batch(2)));
     assert!(!management.has_room(&batch(3)));
     assert!(!management.has_room(&[large()]));
-    assert_eq!(management.waiting().0, 1);
+    assert_eq!(management.unacknowledged_size().0, 1);
 }
 
 #[test]
@@ -306,8 +311,8 @@ fn stanzas_queued_before_enable_are_resent_first_rfc6120_s10_1() {
     }
     management.detach(0);
     management.put_first(2);
-    assert_eq!(management.resume(0).unwrap().again.len(), 4);
-    let confirmed = management.answered(4, Instant::now());
+    assert_eq!(management.resume(0).unwrap().to_resend.len(), 4);
+    let confirmed = management.on_ack(4, Instant::now());
     assert_eq!(shown(&confirmed), ["confirmed 1 2 3 4"]);
 }
 
@@ -319,25 +324,29 @@ fn resumption_keeps_counts_and_resends_unacknowledged_stanzas_s5() {
     management.detach(0);
     let resumed = management.resume(2).unwrap();
     assert_eq!(
-        shown(&[Effect::Reply(resumed.reply)]),
+        shown(&[StreamManagementEffect::Reply(resumed.reply)]),
         ["<resumed h='1' previd='some-long-sm-id'/>"]
     );
     assert_eq!(ids(&resumed.confirmed), ["1", "2"]);
     let again = resumed
-        .again
+        .to_resend
         .iter()
         .map(|delivery| delivery.stanza.id.as_deref());
     assert_eq!(again.collect::<Vec<_>>(), [Some("3"), Some("4")]);
-    let mut late = resumed.again.iter().map(|delivery| &delivery.stanza);
+    let mut late = resumed.to_resend.iter().map(|delivery| &delivery.stanza);
     assert!(
         late.all(|stanza| stanza.has("delay", ns::DELAY)),
         "{:?}",
-        resumed.again
+        resumed.to_resend
     );
     assert_eq!(management.expires(), None, "it has a connection");
-    assert_eq!(management.waiting().0, 2, "they are not acknowledged yet");
     assert_eq!(
-        shown(&management.answered(4, Instant::now())),
+        management.unacknowledged_size().0,
+        2,
+        "they are not acknowledged yet"
+    );
+    assert_eq!(
+        shown(&management.on_ack(4, Instant::now())),
         ["confirmed 3 4"]
     );
 }
@@ -347,7 +356,10 @@ fn resumption_waits_for_stanzas_of_the_former_connection() {
     let mut management = enabled();
     let number = management.received().unwrap();
     management.detach(0);
-    assert_eq!(management.resume(0).unwrap_err(), ResumeError::Unsettled(1));
+    assert_eq!(
+        management.resume(0).unwrap_err(),
+        SmResumeError::Unsettled(1)
+    );
     management.settled(number);
     assert!(management.resume(0).is_ok());
 }
@@ -359,7 +371,7 @@ fn resumption_with_too_high_a_count_leaves_the_session_resumable_s6() {
     let error = management.resume(3).unwrap_err();
     assert_eq!(
         error,
-        ResumeError::TooHigh(TooHigh {
+        SmResumeError::TooHigh(HandledCountTooHigh {
             handled: 3,
             sent: 2
         })
@@ -371,16 +383,22 @@ fn resumption_with_too_high_a_count_leaves_the_session_resumable_s6() {
 #[test]
 fn a_stream_enabled_without_resumption_cannot_be_resumed_s5() {
     let mut management = StreamManagement::default();
-    assert_eq!(management.resume(0).unwrap_err(), ResumeError::NotResumable);
-    management.enable(Enable::default(), true, None);
+    assert_eq!(
+        management.resume(0).unwrap_err(),
+        SmResumeError::NotResumable
+    );
+    management.enable(SmEnableRequest::default(), true, None);
     assert!(!management.detach(0));
-    assert_eq!(management.resume(0).unwrap_err(), ResumeError::NotResumable);
+    assert_eq!(
+        management.resume(0).unwrap_err(),
+        SmResumeError::NotResumable
+    );
 }
 
 #[test]
 fn unacknowledged_stanzas_are_returned_with_their_first_send_time_s4() {
     let mut management = with_queue(3);
-    management.answered(1, Instant::now());
+    management.on_ack(1, Instant::now());
     let left = management.into_unacknowledged();
     assert_eq!(ids(&left), ["2", "3"]);
     assert_eq!(
@@ -400,11 +418,11 @@ fn an_answered_iq_request_is_not_bounced_when_the_session_ends_rfc6120_s8_2_3() 
     for id in ["one", "two", "one"] {
         management.sent(&ask(id).into(), 1);
     }
-    management.answers(&ask("one").result_reply(None));
+    management.on_iq_response(&ask("one").result_reply(None));
     // The requester chooses the ids.
     let mut another = ask("two").result_reply(None);
     another.to = Some("nurse@example.net/orchard".parse().unwrap());
-    management.answers(&another);
+    management.on_iq_response(&another);
     let left = management.into_unacknowledged();
     let missed = left
         .iter()

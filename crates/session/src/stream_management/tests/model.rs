@@ -7,12 +7,13 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use proptest::prelude::*;
-use rookery_storage::record::Record;
+use rookery_storage::record::VersionedRecord;
 use tokio::time::Instant;
 
-use super::super::inbound::wire;
+use super::super::inbound::wire_count;
 use super::super::{
-    Effect, Inbound, Managed, Outbound, Reply, StreamManagement, TimerAction, Unacknowledged,
+    AckTimerAction, EnabledSmState, InboundStanzaCounter, SmServerElement, StreamManagement,
+    StreamManagementEffect, UnacknowledgedQueue, UnacknowledgedStanza,
 };
 use super::{delivery, enabled};
 
@@ -66,11 +67,11 @@ struct StreamSimulation {
 impl StreamSimulation {
     fn new(start: u64) -> Self {
         let mut server = enabled();
-        let Managed {
+        let EnabledSmState {
             inbound, outbound, ..
         } = server.managed.as_mut().unwrap();
-        *inbound = Inbound::restore((start, start), &[], (start, start)).unwrap();
-        *outbound = Outbound::restore(start, Vec::new());
+        *inbound = InboundStanzaCounter::restore((start, start), &[], (start, start)).unwrap();
+        *outbound = UnacknowledgedQueue::restore(start, Vec::new());
         Self {
             server,
             now: Instant::now(),
@@ -81,7 +82,7 @@ impl StreamSimulation {
             confirmed: 0,
             unsettled: Vec::new(),
             received: 0,
-            last_ack: wire(start),
+            last_ack: wire_count(start),
             open_requests: 0,
         }
     }
@@ -107,7 +108,7 @@ impl StreamSimulation {
                 self.unsettled.push(number);
             }
             Event::Request => {
-                let reply = self.server.requested();
+                let reply = self.server.on_ack_request();
                 self.reply(reply);
             }
             Event::Settle(index) => {
@@ -122,7 +123,10 @@ impl StreamSimulation {
             Event::Disconnect { written } => self.disconnect(written),
             Event::AdvanceClock(seconds) => self.advance_clock(seconds),
         }
-        assert_eq!(self.server.waiting().0 as u64, self.sent - self.confirmed);
+        assert_eq!(
+            self.server.unacknowledged_size().0 as u64,
+            self.sent - self.confirmed
+        );
     }
 
     /// Lets the client read the next element.
@@ -140,23 +144,23 @@ impl StreamSimulation {
     /// Sends `<a/>` from the client. Even an unsolicited one answers an open `<r/>`.
     fn acknowledge(&mut self) {
         self.open_requests = 0;
-        let handled = wire(self.start + self.handled);
-        let effects = self.server.answered(handled, self.now);
+        let handled = wire_count(self.start + self.handled);
+        let effects = self.server.on_ack(handled, self.now);
         self.effects(effects);
         assert_eq!(self.confirmed, self.handled);
     }
 
-    fn effects(&mut self, effects: Vec<Effect>) {
+    fn effects(&mut self, effects: Vec<StreamManagementEffect>) {
         for effect in effects {
             match effect {
-                Effect::Reply(reply) => self.reply(Some(reply)),
-                Effect::Confirmed(stanzas) => self.confirm(&stanzas),
-                Effect::Fail(error) => panic!("{error}"),
+                StreamManagementEffect::Reply(reply) => self.reply(Some(reply)),
+                StreamManagementEffect::Confirmed(stanzas) => self.confirm(&stanzas),
+                StreamManagementEffect::Fail(error) => panic!("{error}"),
             }
         }
     }
 
-    fn confirm(&mut self, stanzas: &[Unacknowledged]) {
+    fn confirm(&mut self, stanzas: &[UnacknowledgedStanza]) {
         for stanza in stanzas {
             self.confirmed += 1;
             let id = stanza.delivery.stanza.id.as_deref();
@@ -165,15 +169,15 @@ impl StreamSimulation {
         assert!(self.confirmed <= self.handled, "the client has it");
     }
 
-    fn reply(&mut self, reply: Option<Reply>) {
+    fn reply(&mut self, reply: Option<SmServerElement>) {
         match reply {
             None => {}
-            Some(Reply::Request) => {
+            Some(SmServerElement::AckRequest) => {
                 self.open_requests += 1;
                 assert_eq!(self.open_requests, 1, "one request at a time");
                 self.wire.push_back(OnWire::Request);
             }
-            Some(Reply::Answer(last_ack)) => self.check_ack(last_ack),
+            Some(SmServerElement::Ack(last_ack)) => self.check_ack(last_ack),
             Some(reply) => panic!("{reply:?}"),
         }
     }
@@ -182,7 +186,7 @@ impl StreamSimulation {
     fn check_ack(&mut self, last_ack: u32) {
         let first = self.unsettled.iter().min();
         let settled = first.map_or(self.start + self.received, |first| first - 1);
-        assert_eq!(last_ack, wire(settled));
+        assert_eq!(last_ack, wire_count(settled));
         self.last_ack = last_ack;
     }
 
@@ -193,7 +197,7 @@ impl StreamSimulation {
         if written {
             self.server = StreamManagement::from_record(&self.server.to_record()).unwrap();
         }
-        let handled = wire(self.start + self.handled);
+        let handled = wire_count(self.start + self.handled);
         if !self.unsettled.is_empty() {
             assert!(self.server.resume(handled).is_err(), "unsettled");
             for number in self.unsettled.drain(..) {
@@ -204,10 +208,10 @@ impl StreamSimulation {
         self.confirm(&resumed.confirmed);
         assert_eq!(self.confirmed, self.handled);
         match resumed.reply {
-            Reply::Resumed { handled, .. } => self.check_ack(handled),
+            SmServerElement::Resumed { handled, .. } => self.check_ack(handled),
             reply => panic!("{reply:?}"),
         }
-        for delivery in resumed.again {
+        for delivery in resumed.to_resend {
             let number = delivery.stanza.id.unwrap().parse().unwrap();
             self.wire.push_back(OnWire::Stanza(number));
         }
@@ -216,9 +220,9 @@ impl StreamSimulation {
     fn advance_clock(&mut self, seconds: u64) {
         self.now += Duration::from_secs(seconds);
         match self.server.due(self.now) {
-            TimerAction::Nothing => {}
-            TimerAction::Ask => self.reply(Some(Reply::Request)),
-            TimerAction::Silent => {
+            AckTimerAction::Nothing => {}
+            AckTimerAction::RequestAck => self.reply(Some(SmServerElement::AckRequest)),
+            AckTimerAction::TimedOut => {
                 assert_eq!(self.open_requests, 1, "a request is open");
                 self.disconnect(false);
             }
@@ -233,7 +237,7 @@ impl StreamSimulation {
             self.reply(reply);
         }
         self.handle(Event::Request);
-        assert_eq!(self.last_ack, wire(self.start + self.received));
+        assert_eq!(self.last_ack, wire_count(self.start + self.received));
         self.handle(Event::Send { awaited: true });
         self.handle(Event::Flush);
         while !self.wire.is_empty() {

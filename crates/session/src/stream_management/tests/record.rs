@@ -2,11 +2,11 @@
 
 use proptest::prelude::*;
 use rookery_storage::StoreError;
-use rookery_storage::record::Record;
+use rookery_storage::record::VersionedRecord;
 
-use super::super::{Outbound, SmId, StreamManagement};
+use super::super::{ResumptionId, StreamManagement, UnacknowledgedQueue};
 use super::{delivery, enabled, ids, with_queue};
-use crate::stream_management::{Inbound, Managed};
+use crate::stream_management::{EnabledSmState, InboundStanzaCounter};
 
 /// Must stay decodable for ever: never change these bytes, only add new samples.
 const GOLDEN: &[u8] = b"\x08\x01\x12\x4b\x0a\x49\
@@ -17,8 +17,8 @@ const GOLDEN: &[u8] = b"\x08\x01\x12\x4b\x0a\x49\
 fn golden() -> StreamManagement {
     let mut management = enabled();
     let managed = management.managed.as_mut().unwrap();
-    managed.inbound = Inbound::restore((3, 1), &[3], (2, 1)).unwrap();
-    managed.outbound = Outbound::restore(5, Vec::new());
+    managed.inbound = InboundStanzaCounter::restore((3, 1), &[3], (2, 1)).unwrap();
+    managed.outbound = UnacknowledgedQueue::restore(5, Vec::new());
     managed.outbound.sent(delivery(1, Some(7)), 1001);
     management
 }
@@ -28,7 +28,7 @@ fn golden_bytes_are_written_and_read() {
     assert_eq!(golden().to_record(), GOLDEN);
     let read = StreamManagement::from_record(GOLDEN).unwrap();
     assert_eq!(read.to_record(), GOLDEN);
-    assert_eq!(read.id(), Some(&SmId::new("some-long-sm-id")));
+    assert_eq!(read.id(), Some(&ResumptionId::new("some-long-sm-id")));
     assert_eq!(read.handled(), Some(1));
     assert_eq!(ids(&read.into_unacknowledged()), ["1"]);
 }
@@ -46,14 +46,14 @@ fn a_detached_session_keeps_its_expiry_and_queue_in_the_record() {
     management.detach(1_000_000);
     let mut read = StreamManagement::from_record(&management.to_record()).unwrap();
     assert_eq!(read.expires(), Some(1_300_000));
-    assert_eq!(read.waiting(), management.waiting());
+    assert_eq!(read.unacknowledged_size(), management.unacknowledged_size());
     assert_eq!(ids(&read.resume(1).unwrap().confirmed), ["1"]);
 }
 
 #[test]
 fn counts_that_contradict_each_other_are_corrupt() {
     let mut management = golden();
-    let Managed { inbound, .. } = management.managed.as_mut().unwrap();
+    let EnabledSmState { inbound, .. } = management.managed.as_mut().unwrap();
     inbound.settled = 9;
     let read = StreamManagement::from_record(&management.to_record());
     assert!(matches!(read, Err(StoreError::Corrupt(_))));
@@ -70,7 +70,7 @@ proptest! {
         let mut damaged = GOLDEN.to_vec();
         damaged[place] = byte;
         if let Ok(mut read) = StreamManagement::from_record(&damaged) {
-            let _used = (read.received(), read.expires(), read.waiting(), read.resume(5));
+            let _used = (read.received(), read.expires(), read.unacknowledged_size(), read.resume(5));
             let again = StreamManagement::from_record(&read.to_record()).unwrap();
             prop_assert_eq!(again.to_record(), read.to_record());
         }

@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use rookery_delivery::{Limit, Permit, Routed, Stanzas};
-use rookery_stanza::{Condition, Kind};
+use rookery_delivery::{CreditPermit, ExceededLimit, RoutedPayload, RoutedStanzas};
+use rookery_stanza::{Condition, StanzaType};
 
-use super::Dispatcher;
-use crate::metrics::{Lost, Mailbox, Outcome, Queue};
-use crate::shard::message::Hop;
-use crate::shard::todo::FollowUp;
+use super::StanzaDispatcher;
+use crate::metrics::{FullQueueLabel, MeasuredQueue, MessageLossReason, RoutingOutcome};
+use crate::shard::message::ShardBatch;
+use crate::shard::todo::ShardFollowUp;
 
 /// Maximum stanzas buffered for a shard whose mailbox is full.
 const MAX_BUFFERED_STANZAS: usize = 65_536;
@@ -16,31 +16,40 @@ const MAX_BUFFERED_STANZAS: usize = 65_536;
 /// The initial capacity of a batch.
 const INITIAL_BATCH_CAPACITY: usize = 8;
 
-impl Dispatcher {
+impl StanzaDispatcher {
     /// The number of `<message/>` stanzas that wait in batches for other shards.
     pub(in crate::shard) fn messages(&self) -> i64 {
-        self.hops.iter().flatten().map(Routed::messages).sum()
+        self.batches
+            .iter()
+            .flatten()
+            .map(RoutedStanzas::messages)
+            .sum()
     }
 
     /// Queues stanzas for the shard with the index `home`. They hold the sender's credit through a clone of `permit`.
-    pub(super) fn enqueue(&mut self, content: Stanzas, home: usize, permit: Option<&Permit>) {
-        let routed = Routed {
+    pub(super) fn enqueue(
+        &mut self,
+        content: RoutedPayload,
+        home: usize,
+        permit: Option<&CreditPermit>,
+    ) {
+        let routed = RoutedStanzas {
             content,
             permit: permit.cloned(),
         };
         if home == self.tasks.index {
-            self.todo.push_back(FollowUp::Receive(routed));
+            self.follow_ups.push_back(ShardFollowUp::Receive(routed));
         } else {
             self.add(home, routed);
         }
     }
 
     /// Adds a routed stanza to the batch for another shard.
-    fn add(&mut self, shard: usize, routed: Routed) {
-        if self.hops.len() <= shard {
-            self.hops.resize_with(shard + 1, Vec::new);
+    fn add(&mut self, shard: usize, routed: RoutedStanzas) {
+        if self.batches.len() <= shard {
+            self.batches.resize_with(shard + 1, Vec::new);
         }
-        if let Some(hop) = self.hops.get_mut(shard) {
+        if let Some(hop) = self.batches.get_mut(shard) {
             if hop.is_empty() {
                 hop.reserve(INITIAL_BATCH_CAPACITY);
             }
@@ -49,37 +58,37 @@ impl Dispatcher {
     }
 
     /// Sends every other shard its batch. If a mailbox is full, answerable stanzas bounce and the rest is buffered.
-    pub(in crate::shard) fn send_hops(&mut self) {
+    pub(in crate::shard) fn send_batches(&mut self) {
         let shards = Arc::clone(&self.tasks.shards);
         self.is_waiting = false;
         for (index, shard) in shards.all().iter().enumerate() {
-            let Some(hop) = self.hops.get_mut(index) else {
+            let Some(hop) = self.batches.get_mut(index) else {
                 break;
             };
             if hop.is_empty() {
                 continue;
             }
-            let waiting = self.metrics.waiting.of(Mailbox::Shard);
+            let waiting = self.metrics.waiting.of(MeasuredQueue::Shard);
             waiting.add(1);
-            let hop = Hop(std::mem::take(hop));
+            let hop = ShardBatch(std::mem::take(hop));
             let messages = hop.messages();
             self.metrics.in_flight.add(messages);
             if let Err(error) = shard.try_send(hop) {
                 waiting.add(-1);
                 self.metrics.in_flight.add(-messages);
-                self.metrics.rejected.of(Queue::Shard).increment();
-                self.hop_refused(index, error.into_inner().0);
+                self.metrics.rejected.of(FullQueueLabel::Shard).increment();
+                self.batch_refused(index, error.into_inner().0);
             }
         }
     }
 
-    fn hop_refused(&mut self, index: usize, routed: Vec<Routed>) {
+    fn batch_refused(&mut self, index: usize, routed: Vec<RoutedStanzas>) {
         self.is_waiting = true;
-        let limit = self.rules.config.get().waiting_parcel_bytes;
+        let limit = self.env.config.get().waiting_parcel_bytes;
         let (mut waiting, mut bytes) = (Vec::new(), 0_usize);
         for routed in routed {
             match routed.content {
-                Stanzas::One(stanza, _) if stanza.kind.is_answerable() => {
+                RoutedPayload::One(stanza, _) if stanza.kind.gets_error_reply() => {
                     let error = Condition::ResourceConstraint.into();
                     self.bounce(&stanza, &error, routed.permit.as_ref());
                 }
@@ -90,7 +99,7 @@ impl Dispatcher {
                 content => self.count_dropped(&content),
             }
         }
-        if let Some(hop) = self.hops.get_mut(index) {
+        if let Some(hop) = self.batches.get_mut(index) {
             // Bounces that were just queued for the same shard go after the buffered stanzas.
             waiting.append(hop);
             *hop = waiting;
@@ -98,15 +107,19 @@ impl Dispatcher {
     }
 
     /// Counts stanzas that are dropped because the buffer is full.
-    pub(in crate::shard) fn count_dropped(&self, content: &Stanzas) {
-        self.metrics.shared.exceeded(Limit::Parcels);
+    pub(in crate::shard) fn count_dropped(&self, content: &RoutedPayload) {
+        self.metrics
+            .shared
+            .count_exceeded(ExceededLimit::CrossThreadBytes);
         match content {
-            Stanzas::One(stanza, _) => match stanza.kind {
-                Kind::Message(_) => self.metrics.lose(Lost::Overflow),
-                kind => self.metrics.settle(kind, Outcome::Dropped),
+            RoutedPayload::One(stanza, _) => match stanza.kind {
+                StanzaType::Message(_) => self.metrics.count_lost(MessageLossReason::Overflow),
+                kind => self.metrics.settle(kind, RoutingOutcome::Dropped),
             },
-            Stanzas::Many(stanza, _) => self.metrics.settle(stanza.kind, Outcome::Dropped),
-            Stanzas::Probe(..) => {}
+            RoutedPayload::Many(stanza, _) => {
+                self.metrics.settle(stanza.kind, RoutingOutcome::Dropped);
+            }
+            RoutedPayload::Probe(..) => {}
         }
     }
 }

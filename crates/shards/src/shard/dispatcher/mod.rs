@@ -5,137 +5,145 @@ mod services;
 
 use std::sync::Arc;
 
-use rookery_accounts::{AccountEnv, Effect};
-use rookery_delivery::{Permit, Routed, Stanzas};
+use rookery_accounts::{AccountEffect, AccountEnv};
+use rookery_delivery::{CreditPermit, RoutedPayload, RoutedStanzas};
 use rookery_lifecycle::Clock;
-use rookery_stanza::{Condition, IngressId, Jid, Kind, PresenceType, Stanza, StanzaError};
+use rookery_stanza::{Condition, IngressId, Jid, PresenceType, Stanza, StanzaError, StanzaType};
 
 use super::message::FeatureReply;
-use super::tasks::Tasks;
-use super::todo::{FollowUp, FollowUps};
-use crate::metrics::{Lost, Metrics, Outcome};
+use super::tasks::ShardTasks;
+use super::todo::{FollowUpQueue, ShardFollowUp};
+use crate::metrics::{MessageLossReason, RouterMetrics, RoutingOutcome};
 
 /// Routes the outgoing stanzas of one shard's accounts to shards and services.
-pub(super) struct Dispatcher {
-    rules: Arc<AccountEnv>,
-    tasks: Tasks,
+pub(super) struct StanzaDispatcher {
+    env: Arc<AccountEnv>,
+    tasks: ShardTasks,
     clock: Clock,
-    metrics: Metrics,
+    metrics: RouterMetrics,
     /// The batch for each other shard.
-    hops: Vec<Vec<Routed>>,
+    batches: Vec<Vec<RoutedStanzas>>,
     /// Whether a batch must be retried, because the mailbox of its shard was full.
     pub(super) is_waiting: bool,
     /// Follow-up work that this shard does before it takes its next actor message.
-    pub(super) todo: FollowUps,
+    pub(super) follow_ups: FollowUpQueue,
 }
 
-impl Dispatcher {
-    pub(super) fn new(rules: Arc<AccountEnv>, tasks: Tasks, clock: Clock) -> Self {
+impl StanzaDispatcher {
+    pub(super) fn new(rules: Arc<AccountEnv>, tasks: ShardTasks, clock: Clock) -> Self {
         Self {
-            rules,
+            env: rules,
             metrics: tasks.metrics.clone(),
             tasks,
             clock,
-            hops: Vec::new(),
+            batches: Vec::new(),
             is_waiting: false,
-            todo: FollowUps::default(),
+            follow_ups: FollowUpQueue::default(),
         }
     }
 
     /// Performs an account's action that involves no session of this shard, such as routing or bouncing a stanza.
-    pub(super) fn send(&mut self, effect: Effect, permit: Option<&Permit>) {
+    pub(super) fn send(&mut self, effect: AccountEffect, permit: Option<&CreditPermit>) {
         match effect {
-            Effect::Route(stanza) => self.route(stanza, None, permit),
-            Effect::PassOn(stanza, ingress) => self.route(stanza, Some(ingress), permit),
-            Effect::Introduce(stanza, session) => {
+            AccountEffect::Route(stanza) => self.route(stanza, None, permit),
+            AccountEffect::Forward(stanza, ingress) => self.route(stanza, Some(ingress), permit),
+            AccountEffect::SendSessionPresence(stanza, session) => {
                 let ingress = IngressId {
                     session: session.0,
                     count: 1,
                 };
                 self.route(stanza, Some(ingress), permit);
             }
-            Effect::FanOut { stanza, to } => {
+            AccountEffect::FanOut { stanza, to } => {
                 let name = match stanza.kind {
-                    Kind::Presence(_) => "presence.fan_out",
+                    StanzaType::Presence(_) => "presence.fan_out",
                     // A PEP notification (XEP-0163).
-                    Kind::Message(_) | Kind::Iq(_) => "pubsub.fan_out",
+                    StanzaType::Message(_) | StanzaType::Iq(_) => "pubsub.fan_out",
                 };
                 let traced = permit.and_then(|permit| permit.fan_out(name, || to.len()));
                 let permit = traced.as_ref().or(permit);
-                self.spread(to, permit, |to| Stanzas::Many(stanza.clone(), to));
+                self.fan_out(to, permit, |to| RoutedPayload::Many(stanza.clone(), to));
             }
-            Effect::Probe { from, to } => {
+            AccountEffect::Probe { from, to } => {
                 let name = "presence.fan_out";
                 let traced = permit.and_then(|permit| permit.fan_out(name, || to.len()));
                 let permit = traced.as_ref().or(permit);
-                self.spread(to, permit, |to| Stanzas::Probe(from.clone(), to));
+                self.fan_out(to, permit, |to| RoutedPayload::Probe(from.clone(), to));
             }
-            Effect::Bounce(stanza, error) => self.bounce(&stanza, &error, permit),
-            Effect::Unknown(message) if self.tasks.shards.services.is_told(&message) => {
+            AccountEffect::Bounce(stanza, error) => self.bounce(&stanza, &error, permit),
+            AccountEffect::BounceUnknownAccount(message)
+                if self.tasks.shards.services.reveals_unknown_account(&message) =>
+            {
                 self.bounce(&message, &Condition::ServiceUnavailable.into(), permit);
             }
-            Effect::Unknown(message) => self.settle(message.kind, Outcome::Dropped, permit),
-            Effect::Later(request, future) => self.later(*request, future, permit),
-            Effect::Accepted => self.metrics.accept(),
-            Effect::Settled(kind, outcome) => self.settle(kind, outcome, permit),
-            Effect::Limited(limit) => self.metrics.shared.exceeded(limit),
-            Effect::Unreadable => {
-                self.metrics.accept();
-                self.metrics.lose(Lost::Decode);
+            AccountEffect::BounceUnknownAccount(message) => {
+                self.settle(message.kind, RoutingOutcome::Dropped, permit);
             }
-            Effect::Uncopied(_) => self.metrics.uncopied.increment(),
-            Effect::Deliver(..)
-            | Effect::Bound(..)
-            | Effect::Close(..)
-            | Effect::Online(_)
-            | Effect::Return(..)
-            | Effect::End(_)
-            | Effect::Revoke
-            | Effect::Expire(_)
-            | Effect::State(..)
-            | Effect::Suspended(_)
-            | Effect::Forget(_)
-            | Effect::Confirm(_)
-            | Effect::Again(_)
-            | Effect::Results(..) => {}
+            AccountEffect::AnswerLater(request, future) => {
+                self.answer_later(*request, future, permit);
+            }
+            AccountEffect::Accepted => self.metrics.count_accepted(),
+            AccountEffect::Settled(kind, outcome) => self.settle(kind, outcome, permit),
+            AccountEffect::Limited(limit) => self.metrics.shared.count_exceeded(limit),
+            AccountEffect::Unreadable => {
+                self.metrics.count_accepted();
+                self.metrics.count_lost(MessageLossReason::Decode);
+            }
+            AccountEffect::ArchiveCopyLost(_) => self.metrics.archive_copies_lost.increment(),
+            AccountEffect::Deliver(..)
+            | AccountEffect::Bound(..)
+            | AccountEffect::Close(..)
+            | AccountEffect::Online(_)
+            | AccountEffect::Return(..)
+            | AccountEffect::End(_)
+            | AccountEffect::Revoke
+            | AccountEffect::Expire(_)
+            | AccountEffect::State(..)
+            | AccountEffect::Suspended(_)
+            | AccountEffect::Forget(_)
+            | AccountEffect::Confirm(_)
+            | AccountEffect::Redo(_)
+            | AccountEffect::Results(..) => {}
         }
     }
 
     /// Counts the routing outcome of a stanza, and records the latency of a message that was stored offline. Sessions
     /// record the latency of delivered messages.
-    fn settle(&self, kind: Kind, outcome: Outcome, permit: Option<&Permit>) {
+    fn settle(&self, kind: StanzaType, outcome: RoutingOutcome, permit: Option<&CreditPermit>) {
         self.metrics.settle(kind, outcome);
-        if let (Kind::Message(_), Outcome::Offline, Some(permit)) = (kind, outcome, permit) {
+        if let (StanzaType::Message(_), RoutingOutcome::Offline, Some(permit)) =
+            (kind, outcome, permit)
+        {
             let now = self.clock.now().into_std();
-            self.metrics.shared.stored(permit.since(), now);
+            self.metrics.shared.record_stored(permit.since(), now);
         }
     }
 
     /// Sends a stanza to the home of its recipient.
-    fn route(&mut self, stanza: Stanza, ingress: Option<IngressId>, permit: Option<&Permit>) {
+    fn route(&mut self, stanza: Stanza, ingress: Option<IngressId>, permit: Option<&CreditPermit>) {
         match &stanza.to {
-            Some(to) if self.rules.hosts.is_component(to.domain()) => {
+            Some(to) if self.env.hosts.is_component(to.domain()) => {
                 self.send_to_service(stanza, ingress, permit);
             }
             Some(to) => {
                 let home = self.tasks.shards.index_of(to);
-                self.enqueue(Stanzas::One(stanza, ingress), home, permit);
+                self.enqueue(RoutedPayload::One(stanza, ingress), home, permit);
             }
-            None => self.metrics.settle(stanza.kind, Outcome::Dropped),
+            None => self.metrics.settle(stanza.kind, RoutingOutcome::Dropped),
         }
     }
 
     /// Fans a stanza out to several accounts, once to each shard.
-    pub(super) fn spread(
+    pub(super) fn fan_out(
         &mut self,
         to: Vec<Jid>,
-        permit: Option<&Permit>,
-        content: impl Fn(Vec<Jid>) -> Stanzas,
+        permit: Option<&CreditPermit>,
+        content: impl Fn(Vec<Jid>) -> RoutedPayload,
     ) {
         let mut homes: Vec<Vec<Jid>> = vec![Vec::new(); self.tasks.shards.all().len()];
         let mut outside = Vec::new();
         for jid in to {
-            if self.rules.hosts.is_component(jid.domain()) {
+            if self.env.hosts.is_component(jid.domain()) {
                 outside.push(jid);
             } else if let Some(home) = homes.get_mut(self.tasks.shards.index_of(&jid)) {
                 home.push(jid);
@@ -152,7 +160,12 @@ impl Dispatcher {
     }
 
     /// Returns a stanza to its sender with an error, unless it is one that is never answered with an error.
-    pub(super) fn bounce(&mut self, stanza: &Stanza, error: &StanzaError, permit: Option<&Permit>) {
+    pub(super) fn bounce(
+        &mut self,
+        stanza: &Stanza,
+        error: &StanzaError,
+        permit: Option<&CreditPermit>,
+    ) {
         if let Some(reply) = self.error_reply(stanza, error) {
             self.route(reply, None, permit);
         }
@@ -161,30 +174,32 @@ impl Dispatcher {
     /// Builds and counts the error reply to a stanza, if it may be answered with one.
     pub(super) fn error_reply(&self, stanza: &Stanza, error: &StanzaError) -> Option<Stanza> {
         let Some(reply) = stanza.error_reply(error) else {
-            self.metrics.settle(stanza.kind, Outcome::Dropped);
+            self.metrics.settle(stanza.kind, RoutingOutcome::Dropped);
             return None;
         };
-        self.metrics.settle(stanza.kind, Outcome::Bounced);
-        self.metrics.shared.answered(stanza.kind, error.condition);
-        if let Kind::Message(_) = reply.kind {
-            self.metrics.accept();
+        self.metrics.settle(stanza.kind, RoutingOutcome::Bounced);
+        self.metrics
+            .shared
+            .count_error_reply(stanza.kind, error.condition);
+        if let StanzaType::Message(_) = reply.kind {
+            self.metrics.count_accepted();
         }
         Some(reply)
     }
 
     /// Answers a request when its future resolves, without blocking the account.
-    fn later(
+    fn answer_later(
         &mut self,
         request: Stanza,
         future: futures_util::future::BoxFuture<'static, rookery_accounts::IqResult>,
-        permit: Option<&Permit>,
+        permit: Option<&CreditPermit>,
     ) {
         let (shards, index) = self.tasks.address();
         let (asked, held) = (request.clone(), permit.cloned());
         let task = async move {
             let answer = future.await;
             shards
-                .tell(
+                .send_to_shard(
                     index,
                     FeatureReply {
                         request: asked,
@@ -196,8 +211,8 @@ impl Dispatcher {
         };
         if !self.tasks.spawn("iq-answer", task) {
             let answer = Err(Condition::ResourceConstraint.into());
-            self.todo
-                .push_back(FollowUp::Replied(Box::new(FeatureReply {
+            self.follow_ups
+                .push_back(ShardFollowUp::Replied(Box::new(FeatureReply {
                     request,
                     answer,
                     permit: permit.cloned(),
@@ -212,7 +227,7 @@ impl Dispatcher {
             answer,
             permit,
         } = replied;
-        let mut effects = rookery_accounts::Effects::default();
+        let mut effects = rookery_accounts::AccountEffects::default();
         effects.answer(request, answer);
         for effect in effects.0 {
             self.send(effect, permit.as_ref());
@@ -220,10 +235,10 @@ impl Dispatcher {
     }
 
     /// Reports a session that crashed with its node to the account's current home, which notifies the contacts.
-    pub(super) fn departed(&mut self, session: Jid) {
+    pub(super) fn report_lost_session(&mut self, session: Jid) {
         let account = session.bare();
         let gone = Stanza::presence(PresenceType::Unavailable);
         let gone = gone.with_from(session).with_to(account.to_jid());
-        self.enqueue(Stanzas::One(gone, None), self.tasks.index, None);
+        self.enqueue(RoutedPayload::One(gone, None), self.tasks.index, None);
     }
 }

@@ -3,28 +3,28 @@
 use std::time::Instant;
 
 use rookery_accounts::messages;
-use rookery_delivery::{Permit, ServiceStanza, Stanzas, Unreachable};
+use rookery_delivery::{CreditPermit, RoutedPayload, ServiceStanza, UnreachableReason};
 use rookery_stanza::{IngressId, PresenceType, Stanza};
 
-use super::Dispatcher;
+use super::StanzaDispatcher;
 
-impl Dispatcher {
+impl StanzaDispatcher {
     /// Passes a stanza to the service of its domain, or bounces it if the service rejects it.
     pub(super) fn send_to_service(
         &mut self,
         stanza: Stanza,
         ingress: Option<IngressId>,
-        permit: Option<&Permit>,
+        permit: Option<&CreditPermit>,
     ) {
         let outward = ServiceStanza::new(stanza, ingress, permit.cloned());
         if let Err(untaken) = self.tasks.shards.send_to_service(outward, &self.metrics) {
-            let ServiceStanza { stanza, permit, .. } = untaken.outward;
+            let ServiceStanza { stanza, permit, .. } = untaken.service_stanza;
             self.bounce(&stanza, &untaken.why.error(), permit.as_ref());
         }
     }
 
     /// Bounces the stanzas that services did not read in time.
-    pub(in crate::shard) fn take_back(&mut self, before: Instant) {
+    pub(in crate::shard) fn bounce_overdue(&mut self, before: Instant) {
         // All shards share the services' queues, so only the first shard checks them.
         if self.tasks.index > 0 {
             return;
@@ -32,16 +32,26 @@ impl Dispatcher {
         for ServiceStanza { stanza, permit, .. } in self.tasks.shards.services.take_overdue(before)
         {
             self.metrics.in_flight.add(-messages(stanza.kind));
-            self.bounce(&stanza, &Unreachable::Unread.error(), permit.as_ref());
+            self.bounce(
+                &stanza,
+                &UnreachableReason::NotReading.error(),
+                permit.as_ref(),
+            );
         }
     }
 
     /// Fans a stanza out to service addresses. Contacts there are probed with a real stanza (RFC 6121 §4.3.1).
-    pub(super) fn fan_out_to_services(&mut self, content: Stanzas, permit: Option<&Permit>) {
+    pub(super) fn fan_out_to_services(
+        &mut self,
+        content: RoutedPayload,
+        permit: Option<&CreditPermit>,
+    ) {
         let (stanza, to) = match content {
-            Stanzas::One(stanza, ingress) => return self.send_to_service(stanza, ingress, permit),
-            Stanzas::Many(stanza, to) => (stanza, to),
-            Stanzas::Probe(from, to) => {
+            RoutedPayload::One(stanza, ingress) => {
+                return self.send_to_service(stanza, ingress, permit);
+            }
+            RoutedPayload::Many(stanza, to) => (stanza, to),
+            RoutedPayload::Probe(from, to) => {
                 // RFC 6121 §4.3: from the bare JID.
                 let probe = Stanza::presence(PresenceType::Probe);
                 (probe.with_from(from.bare().to_jid()), to)

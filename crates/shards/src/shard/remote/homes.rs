@@ -2,29 +2,29 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use rookery_accounts::{Cause, Input, QueuedInput};
+use rookery_accounts::{AccountInput, InputCause, QueuedInput};
 use rookery_delivery::{
-    Envelope, InFlight, NodeId, Nodes, PeerMessage, Permit, Registration, ReturnedMessages,
-    SessionId,
+    ClusterNodes, CreditPermit, InFlightCounter, NodeId, PeerEnvelope, PeerMessage,
+    ReturnedMessages, SessionId, SessionRegistration,
 };
-use rookery_homes::Outbox;
+use rookery_homes::HomeOutbox;
 use rookery_stanza::{BareJid, Condition};
 
-use super::NodeProtocol;
-use super::{ClusterState, HeldInputs, Location};
-use crate::metrics::{Queue, StaleAction};
+use super::HomeRoutingProtocol;
+use super::{HeldInputs, HomeLocation, ShardClusterState};
+use crate::metrics::{FullQueueLabel, StaleRouteAction};
 
 /// The home of an account on another node.
 #[derive(Debug)]
 pub(super) struct RemoteHome {
-    pub(super) outbox: Outbox<QueuedInput>,
+    pub(super) outbox: HomeOutbox<QueuedInput>,
     /// The account's sessions that are on this node.
     pub(super) sessions: Vec<SessionId>,
     /// Ended sessions whose unbind the home has not confirmed. If the unbind is returned, the next home needs their
     /// state to send their unavailable presence.
-    pub(super) ended: Vec<Registration>,
+    pub(super) ended: Vec<SessionRegistration>,
     /// Counts the local sessions' stanzas that are in flight to the remote home.
-    pub(super) sent: InFlight,
+    pub(super) sent: InFlightCounter,
 }
 
 // === impl RemoteHome ===
@@ -32,10 +32,10 @@ pub(super) struct RemoteHome {
 impl RemoteHome {
     pub(super) fn new(node: NodeId) -> Self {
         Self {
-            outbox: Outbox::new(node),
+            outbox: HomeOutbox::new(node),
             sessions: Vec::new(),
             ended: Vec::new(),
-            sent: InFlight::default(),
+            sent: InFlightCounter::default(),
         }
     }
 
@@ -45,27 +45,30 @@ impl RemoteHome {
     }
 
     /// Whether this entry must be kept, because the account has local sessions or unacknowledged peer messages.
-    pub(super) fn is_needed(&self, nodes: &dyn Nodes) -> bool {
-        !self.sessions.is_empty() || !self.outbox.is_idle(nodes.settled(self.outbox.owner()))
+    pub(super) fn is_needed(&self, nodes: &dyn ClusterNodes) -> bool {
+        !self.sessions.is_empty()
+            || !self
+                .outbox
+                .is_idle(nodes.settled_up_to(self.outbox.owner()))
     }
 }
 
-// === impl ClusterState ===
+// === impl ShardClusterState ===
 
-impl ClusterState {
+impl ShardClusterState {
     /// The destination of a local input, if this shard has sent to a remote home of the account before.
-    pub(super) fn known_location(&mut self, account: &BareJid) -> Option<Location> {
+    pub(super) fn known_location(&mut self, account: &BareJid) -> Option<HomeLocation> {
         let home = self.homes.get(account)?;
         if home.outbox.is_moving() {
-            return Some(Location::Waits);
+            return Some(HomeLocation::Hold);
         }
         let there = self.nodes.home(account);
         if there == Some(home.outbox.owner()) {
-            return there.map(Location::There);
+            return there.map(HomeLocation::OnNode);
         }
         if home.is_needed(&*self.nodes) {
             self.recall(account);
-            return Some(Location::Waits);
+            return Some(HomeLocation::Hold);
         }
         self.homes.remove(account);
         None
@@ -79,7 +82,7 @@ impl ClusterState {
         if !home.outbox.recall() {
             return;
         }
-        let recall = Envelope::from(PeerMessage::Recall(account.clone()));
+        let recall = PeerEnvelope::from(PeerMessage::Recall(account.clone()));
         // If that node is down, all its unacknowledged messages come back without a recall.
         if let Ok(number) = self.nodes.post(home.outbox.owner(), recall) {
             home.outbox.posted(number);
@@ -97,26 +100,35 @@ impl ClusterState {
         let moving: BTreeMap<_, _> = moving.filter(|(_, it)| it.outbox.is_moving()).collect();
         let held = moving.into_values();
         let held = held.flat_map(|home| home.outbox.take_overdue(is_overdue));
-        let behind = self.behind.values_mut();
+        let behind = self.held_inputs.values_mut();
         held.chain(behind.flat_map(|it| it.waiting.take_overdue(|_| before)))
             .collect()
     }
 }
 
-// === impl NodeProtocol ===
+// === impl HomeRoutingProtocol ===
 
-impl NodeProtocol<'_> {
+impl HomeRoutingProtocol<'_> {
     /// Holds an input until the former home has answered the recall.
-    pub(super) fn wait(&mut self, account: &BareJid, input: Input, cause: Cause) {
-        let config = self.local.rules.config.get();
+    pub(super) fn hold_until_recalled(
+        &mut self,
+        account: &BareJid,
+        input: AccountInput,
+        cause: InputCause,
+    ) {
+        let config = self.local.env.config.get();
         let (inputs, bytes) = (config.waiting_stanzas, config.waiting_bytes);
         let remote = self.local.remote.as_mut();
         let home = remote.and_then(|remote| remote.homes.get_mut(account));
         let Some(RemoteHome { outbox, .. }) = home.filter(|it| it.outbox.is_moving()) else {
-            return self.input_by(account, input, cause);
+            return self.route_input(account, input, cause);
         };
         if input.may_be_refused() && !outbox.has_room(input.size(), inputs, bytes) {
-            self.local.metrics.rejected.of(Queue::Account).increment();
+            self.local
+                .metrics
+                .rejected
+                .of(FullQueueLabel::Account)
+                .increment();
             return self
                 .local
                 .refuse(input, Condition::ResourceConstraint, cause.permit.as_ref());
@@ -129,14 +141,14 @@ impl NodeProtocol<'_> {
         let Some(remote) = &mut self.local.remote else {
             return;
         };
-        let envelopes = remote.nodes.take_back(from, &back.unbegun);
+        let envelopes = remote.nodes.take_back(from, &back.unprocessed);
         for envelope in envelopes {
             self.local
                 .metrics
                 .stale
-                .of(StaleAction::PassedOn)
+                .of(StaleRouteAction::Forwarded)
                 .increment();
-            self.came_back(from, envelope, Outbox::returned);
+            self.requeue_returned(from, envelope, HomeOutbox::returned);
         }
         let Some(remote) = &mut self.local.remote else {
             return;
@@ -146,24 +158,24 @@ impl NodeProtocol<'_> {
         let Some(outbox) = outbox.filter(|it| it.owner() == from && it.is_moving()) else {
             return;
         };
-        outbox.answered(back.upto);
+        outbox.recall_answered(back.last_examined);
         if outbox.is_recalled() {
-            self.go_on(&back.key);
+            self.finish_move(&back.key);
         } else {
             remote.recall(&back.key);
         }
     }
 
     /// Puts a peer message that has come back from a node into the outboxes of its accounts.
-    fn came_back(
+    fn requeue_returned(
         &mut self,
         from: NodeId,
-        envelope: Envelope,
-        put: fn(&mut Outbox<QueuedInput>, u64, QueuedInput),
+        envelope: PeerEnvelope,
+        put: fn(&mut HomeOutbox<QueuedInput>, u64, QueuedInput),
     ) {
         let number = envelope.number;
         for (account, input, cause) in self.inputs_of(envelope) {
-            (0..input.messages()).for_each(|_| self.local.metrics.accept());
+            (0..input.messages()).for_each(|_| self.local.metrics.count_accepted());
             let remote = self.local.remote.as_mut();
             let home = remote.and_then(|remote| remote.homes.get_mut(&account));
             match home.filter(|home| home.outbox.owner() == from) {
@@ -174,16 +186,16 @@ impl NodeProtocol<'_> {
     }
 
     /// Resends an input that a former home has not acknowledged. It goes ahead of any held inputs, which are newer.
-    fn resend(&mut self, account: &BareJid, input: Input, cause: Cause) {
+    fn resend(&mut self, account: &BareJid, input: AccountInput, cause: InputCause) {
         let remote = self.local.remote.as_mut().filter(|_| input.is_of_session());
-        match remote.and_then(|remote| remote.behind.get_mut(account)) {
-            Some(behind) => behind.waiting.push_again((input, cause)),
-            None => self.input_by(account, input, cause),
+        match remote.and_then(|remote| remote.held_inputs.get_mut(account)) {
+            Some(behind) => behind.waiting.push_redo((input, cause)),
+            None => self.route_input(account, input, cause),
         }
     }
 
     /// Ends a move: registers the local sessions with the new home, then sends it the outbox.
-    fn go_on(&mut self, account: &BareJid) {
+    fn finish_move(&mut self, account: &BareJid) {
         let remote = self.local.remote.as_mut();
         let Some(home) = remote.and_then(|remote| remote.homes.remove(account)) else {
             return;
@@ -197,20 +209,20 @@ impl NodeProtocol<'_> {
     pub(super) fn register_and_send(
         &mut self,
         account: &BareJid,
-        (sessions, ended): (Vec<SessionId>, Vec<Registration>),
-        sent: InFlight,
+        (sessions, ended): (Vec<SessionId>, Vec<SessionRegistration>),
+        sent: InFlightCounter,
         waiting: VecDeque<QueuedInput>,
     ) {
         let Some(remote) = &mut self.local.remote else {
             return;
         };
-        if !sent.is_over() {
-            let behind = remote.behind.entry(account.clone()).or_default();
+        if !sent.is_drained() {
+            let behind = remote.held_inputs.entry(account.clone()).or_default();
             behind.former.push(sent);
         }
         for id in &sessions {
             let is_its =
-                |(input, _): &&QueuedInput| matches!(input, Input::Suspend(it) if it == id);
+                |(input, _): &&QueuedInput| matches!(input, AccountInput::Suspend(it) if it == id);
             if let Some(port) = self.local.sessions.ports.get_mut(id) {
                 // The former home sends no more answers, so only the suspension requests being resent are open.
                 port.suspension.unanswered = waiting.iter().filter(is_its).count();
@@ -225,24 +237,27 @@ impl NodeProtocol<'_> {
             _ => self.register_own(account, sessions, ended, &waiting),
         }
         for (input, cause) in waiting {
-            self.input_by(account, input, cause);
+            self.route_input(account, input, cause);
         }
     }
 
     /// Releases the held inputs of accounts that no longer have stanzas in flight through former homes.
-    pub(super) fn catch_up(&mut self) {
+    pub(super) fn release_held_inputs(&mut self) {
         let Some(remote) = &mut self.local.remote else {
             return;
         };
-        let is_over = |behind: &HeldInputs| behind.former.iter().all(InFlight::is_over);
-        let over = remote.behind.iter().filter(|(_, behind)| is_over(behind));
+        let is_over = |behind: &HeldInputs| behind.former.iter().all(InFlightCounter::is_drained);
+        let over = remote
+            .held_inputs
+            .iter()
+            .filter(|(_, behind)| is_over(behind));
         let over: Vec<BareJid> = over.map(|(account, _)| account.clone()).collect();
         for account in over {
             let remote = self.local.remote.as_mut();
-            let behind = remote.and_then(|remote| remote.behind.remove(&account));
+            let behind = remote.and_then(|remote| remote.held_inputs.remove(&account));
             let mut behind = behind.unwrap_or_default();
             for (input, cause) in behind.waiting.take() {
-                self.input_by(&account, input, cause);
+                self.route_input(&account, input, cause);
             }
         }
     }
@@ -251,14 +266,14 @@ impl NodeProtocol<'_> {
     pub(super) fn count_sent(
         &mut self,
         account: &BareJid,
-        permit: Option<Permit>,
-    ) -> Option<Permit> {
+        permit: Option<CreditPermit>,
+    ) -> Option<CreditPermit> {
         let (permit, remote) = (permit?, self.local.remote.as_ref());
         let home = remote.and_then(|remote| remote.homes.get(account));
         Some(match home {
-            Some(home) => permit.by(&home.sent),
+            Some(home) => permit.counted_on(&home.sent),
             None => match self.local.slots.of(account) {
-                Some(slot) => permit.by(&slot.shared().sent),
+                Some(slot) => permit.counted_on(&slot.shared().sent),
                 None => permit,
             },
         })
@@ -266,7 +281,7 @@ impl NodeProtocol<'_> {
 
     /// Handles a node going down: registers local sessions with their new homes, and resends the messages that the
     /// node has not acknowledged.
-    pub(in crate::shard) fn fell(&mut self, node: NodeId, unsettled: Vec<Envelope>) {
+    pub(in crate::shard) fn node_down(&mut self, node: NodeId, unsettled: Vec<PeerEnvelope>) {
         let Some(remote) = &mut self.local.remote else {
             return;
         };
@@ -274,10 +289,10 @@ impl NodeProtocol<'_> {
         remote.last_failover = Some(self.local.clock.now().into_std());
         remote.returns.forget(node);
         for envelope in unsettled {
-            if let Some(envelope) = self.answer_request(envelope) {
-                let stale = self.local.metrics.stale.of(StaleAction::Rerouted);
+            if let Some(envelope) = self.bounce_requests(envelope) {
+                let stale = self.local.metrics.stale.of(StaleRouteAction::Rerouted);
                 stale.add(super::returned::count(&envelope.message, |_| true));
-                self.came_back(node, envelope, Outbox::unsettled);
+                self.requeue_returned(node, envelope, HomeOutbox::unsettled);
             }
         }
         let homes = self.local.remote.iter().flat_map(|remote| &remote.homes);
@@ -286,14 +301,14 @@ impl NodeProtocol<'_> {
         // A fixed order keeps simulation runs reproducible.
         moved.sort_unstable();
         for account in moved {
-            self.go_on(&account);
+            self.finish_move(&account);
         }
         let remote = self.local.remote.as_ref();
         for session in remote
             .map(|it| it.sessions_lost_with(node, &self.local.sessions))
             .unwrap_or_default()
         {
-            self.local.dispatcher.todo.unbound(session);
+            self.local.dispatcher.follow_ups.unbound(session);
         }
         self.advance_registrations();
     }

@@ -3,25 +3,25 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
-use rookery_accounts::{Cause, Input, QueuedInput};
-use rookery_delivery::{Delivery, Permit, SessionId, Source};
-use rookery_stanza::{BareJid, Kind};
+use rookery_accounts::{AccountInput, InputCause, QueuedInput};
+use rookery_delivery::{CreditPermit, InputSource, SessionDelivery, SessionId};
+use rookery_stanza::{BareJid, StanzaType};
 
-use super::super::sessions::Sessions;
-use super::super::slot::Slot;
-use super::super::slots::Slots;
-use super::ClusterState;
-use super::NodeProtocol;
-use crate::metrics::{HomeMove, Outcome};
+use super::super::sessions::ShardSessions;
+use super::super::slot::HomeSlot;
+use super::super::slots::HomeSlots;
+use super::HomeRoutingProtocol;
+use super::ShardClusterState;
+use crate::metrics::{HomeMoveOutcome, RoutingOutcome};
 
 /// A session's unsent deliveries, with the permits that delay their senders' acknowledgements until the next home has
 /// them.
-type UnsentDeliveries = (Vec<Delivery>, Vec<Permit>);
+type UnsentDeliveries = (Vec<SessionDelivery>, Vec<CreditPermit>);
 
-// === impl ClusterState ===
+// === impl ShardClusterState ===
 
-impl ClusterState {
-    pub(super) fn mark_if_leaving(&mut self, account: &BareJid, slots: &mut Slots) {
+impl ShardClusterState {
+    pub(super) fn mark_if_leaving(&mut self, account: &BareJid, slots: &mut HomeSlots) {
         if let Some(slot) = slots.of(account)
             && self.nodes.home(account).is_some()
         {
@@ -31,7 +31,7 @@ impl ClusterState {
     }
 
     /// After a membership change, finds the accounts without sessions that now belong to another node.
-    pub(in crate::shard) fn nodes_changed(&mut self, slots: &mut Slots) {
+    pub(in crate::shard) fn nodes_changed(&mut self, slots: &mut HomeSlots) {
         let mut leaving = Vec::new();
         for slot in slots.watched() {
             let account = slot.home.account.jid();
@@ -46,12 +46,12 @@ impl ClusterState {
     }
 
     /// Sends the collected unprocessed inputs back to the nodes that sent them.
-    pub(in crate::shard) fn send_back(&mut self) {
+    pub(in crate::shard) fn send_returns(&mut self) {
         self.returns.post(&*self.nodes);
     }
 
     /// Marks a home as leaving, because a newer home has opened the account's message log.
-    pub(in crate::shard) fn fenced(&mut self, slot: &mut Slot, epoch: u64) {
+    pub(in crate::shard) fn fenced(&mut self, slot: &mut HomeSlot, epoch: u64) {
         slot.shared().fenced_by = epoch;
         self.leaving.insert(slot.home.account.jid().clone());
     }
@@ -59,15 +59,15 @@ impl ClusterState {
     /// Returns the queued inputs of the node that has sent a recall, and answers the recall.
     pub(in crate::shard) fn answer_recall(
         &mut self,
-        slot: &mut Slot,
-        recall: Source,
-        sessions: &mut Sessions,
+        slot: &mut HomeSlot,
+        recall: InputSource,
+        sessions: &mut ShardSessions,
     ) {
         let account = slot.home.account.jid().clone();
         if let Some(sender) = recall.node() {
             for (input, cause) in slot
                 .home
-                .waiting
+                .queue
                 .take_if(|cause| cause.source.node() == Some(sender))
             {
                 self.return_input(&account, &input, cause, sessions);
@@ -80,19 +80,20 @@ impl ClusterState {
     pub(super) fn return_input(
         &mut self,
         account: &BareJid,
-        input: &Input,
-        cause: Cause,
-        sessions: &mut Sessions,
+        input: &AccountInput,
+        cause: InputCause,
+        sessions: &mut ShardSessions,
     ) {
-        if let Input::Bind(bind) = input {
+        if let AccountInput::Bind(bind) = input {
             sessions.binding.remove(&bind.session);
         }
-        if let Input::Received(stanza, _) = input
-            && let Kind::Message(_) = stanza.kind
+        if let AccountInput::Received(stanza, _) = input
+            && let StanzaType::Message(_) = stanza.kind
         {
-            self.metrics.settle(stanza.kind, Outcome::Node);
+            self.metrics.settle(stanza.kind, RoutingOutcome::Node);
         }
-        self.returns.give_back(account, cause.source, cause.permit);
+        self.returns
+            .return_item(account, cause.source, cause.permit);
     }
 
     /// Returns the queued inputs of a leaving home to the nodes that sent them. The result is this node's own inputs.
@@ -100,15 +101,15 @@ impl ClusterState {
         &mut self,
         account: &BareJid,
         queue: VecDeque<QueuedInput>,
-        sessions: &mut Sessions,
+        sessions: &mut ShardSessions,
     ) -> VecDeque<QueuedInput> {
         let mut own = VecDeque::new();
         for (input, mut cause) in queue {
-            if let Input::Recall = &input {
+            if let AccountInput::Recall = &input {
                 self.returns.answer_recall(account, cause.source);
-            } else if cause.source == Source::Here {
-                if let Input::Sent { .. } = &input {
-                    cause.permit = cause.permit.map(Permit::back);
+            } else if cause.source == InputSource::Here {
+                if let AccountInput::Sent { .. } = &input {
+                    cause.permit = cause.permit.map(CreditPermit::leave_route);
                 }
                 own.push_back((input, cause));
             } else {
@@ -119,11 +120,11 @@ impl ClusterState {
     }
 }
 
-// === impl NodeProtocol ===
+// === impl HomeRoutingProtocol ===
 
-impl NodeProtocol<'_> {
+impl HomeRoutingProtocol<'_> {
     /// Handles a node's recall of its unprocessed messages for an account.
-    pub(super) fn recalled(&mut self, account: &BareJid, cause: Cause) {
+    pub(super) fn recalled(&mut self, account: &BareJid, cause: InputCause) {
         let Some(remote) = &mut self.local.remote else {
             return;
         };
@@ -132,10 +133,12 @@ impl NodeProtocol<'_> {
             None => remote.returns.answer_recall(account, cause.source),
             // Answer at once: the home may be waiting for that node's registrations, which follow only after the
             // answer.
-            Some(slot) if slot.is_gathering() => {
+            Some(slot) if slot.awaits_registrations() => {
                 remote.answer_recall(slot, cause.source, &mut self.local.sessions);
             }
-            Some(_) => self.local.enter(account, Input::Recall, cause),
+            Some(_) => self
+                .local
+                .submit_input(account, AccountInput::Recall, cause),
         }
     }
 
@@ -188,7 +191,7 @@ impl NodeProtocol<'_> {
             return true;
         }
         slot.home.scheduler.is_leaving = true;
-        let had = slot.home.account.take_had();
+        let had = slot.home.account.take_confirmed_by_others();
         if !had.is_empty() {
             self.local.confirm(account, had);
             return false;
@@ -211,15 +214,22 @@ impl NodeProtocol<'_> {
         let (bound, _) = slot.home.account.session_ids();
         let states: Vec<_> = bound
             .into_iter()
-            .filter_map(|id| Some((id, slot.home.account.state(id)?)))
+            .filter_map(|id| Some((id, slot.home.account.serialize_session(id)?)))
             .collect();
-        let (held, unnoted) = (slot.home.account.take_held(), slot.home.account.unnoted());
-        let (mut waiting, sent) = (slot.home.waiting.take(), slot.shared().sent.clone());
+        let (held, unnoted) = (
+            slot.home.account.take_held(),
+            slot.home.account.unpersisted_confirmations(),
+        );
+        let (mut waiting, sent) = (slot.home.queue.take(), slot.shared().sent.clone());
         self.local.slots.remove(place);
         if !states.is_empty() {
             self.local.metrics.online(account.domain(), -1);
         }
-        self.local.metrics.moves.of(HomeMove::Left).increment();
+        self.local
+            .metrics
+            .moves
+            .of(HomeMoveOutcome::Left)
+            .increment();
         let here = self
             .local
             .remote
@@ -228,11 +238,11 @@ impl NodeProtocol<'_> {
         let here = here.unwrap_or_default();
         let (mut sessions, mut late) = (Vec::new(), Vec::new());
         for (id, (state, rows)) in states {
-            if let Some((account, batch)) = self.local.try_hand_over(id) {
-                self.send_again(&account, batch);
+            if let Some((account, batch)) = self.local.try_flush_session(id) {
+                self.reroute_deliveries(&account, batch);
             }
             if here.contains(&id) {
-                self.local.sessions.keep_state(id, state, rows, &unnoted);
+                self.local.sessions.cache_state(id, state, rows, &unnoted);
                 sessions.push(id);
             } else {
                 late.push(self.remove_remote_session(account, id, &state));
@@ -241,7 +251,8 @@ impl NodeProtocol<'_> {
         late.extend(self.register_again(account, &mut waiting, &here, &mut sessions));
         // Unsent deliveries to remote sessions are older than everything in the queue.
         let late = late.into_iter();
-        let late = late.flat_map(|(batch, by)| self.sent_again(batch, Permit::of_all(by)));
+        let late =
+            late.flat_map(|(batch, by)| self.deliveries_to_inputs(batch, CreditPermit::merge(by)));
         let mut own: VecDeque<QueuedInput> = late.collect();
         if let Some(remote) = &mut self.local.remote {
             own.extend(remote.return_queue(account, waiting, &mut self.local.sessions));
@@ -250,7 +261,7 @@ impl NodeProtocol<'_> {
         for (session, batch) in held {
             self.local
                 .dispatcher
-                .todo
+                .follow_ups
                 .undelivered(account, session, batch);
         }
     }
@@ -266,12 +277,12 @@ impl NodeProtocol<'_> {
             return UnsentDeliveries::default();
         };
         let permits = std::mem::take(&mut port.permits);
-        if port.is_here() {
+        if port.is_local() {
             return (self.remove_local_session(account, id), permits);
         }
         if let Some(remote_port) = &port.remote_port {
             // The session's node passes this state to the next home.
-            remote_port.tell_state(state.clone(), None);
+            remote_port.send_state(state.clone(), None);
         }
         let rest = std::mem::take(&mut port.outgoing);
         self.local.sessions.ports.remove(&id);
@@ -289,7 +300,7 @@ impl NodeProtocol<'_> {
     ) -> Vec<UnsentDeliveries> {
         let mut late = Vec::new();
         waiting.retain(|(input, _)| {
-            let Input::Registered(registered) = input else {
+            let AccountInput::Registered(registered) = input else {
                 return true;
             };
             for session in registered {
@@ -300,7 +311,7 @@ impl NodeProtocol<'_> {
                     let (state, rows) = (session.state.clone(), session.unconfirmed.clone());
                     self.local
                         .sessions
-                        .keep_state(id, state, rows, &session.confirmed);
+                        .cache_state(id, state, rows, &session.confirmed);
                     sessions.push(id);
                 }
             }

@@ -3,90 +3,102 @@
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
 
-use rookery_accounts::{Cause, Input, messages};
+use rookery_accounts::{AccountInput, InputCause, messages};
 use rookery_delivery::{
-    ClientStanza, Envelope, FromSession, NodeId, PeerMessage, Permit, SessionId, SessionKey,
-    Source, Stanzas,
+    ClientStanza, CreditPermit, InputSource, NodeId, PeerEnvelope, PeerMessage, RoutedPayload,
+    SessionId, SessionKey, SessionToHomeMessage,
 };
-use rookery_stanza::{BareJid, Condition, Jid, Kind};
+use rookery_stanza::{BareJid, Condition, Jid, StanzaType};
 
 use super::super::sessions::BindingSession;
-use super::Location;
-use super::NodeProtocol;
+use super::HomeLocation;
+use super::HomeRoutingProtocol;
 use super::homes::RemoteHome;
 use super::returned::input_of;
-use crate::metrics::{Queue, SessionState};
+use crate::metrics::{FullQueueLabel, SessionStateLabel};
 
-// === impl NodeProtocol: peer messages to other nodes ===
+// === impl HomeRoutingProtocol: peer messages to other nodes ===
 
-impl NodeProtocol<'_> {
+impl HomeRoutingProtocol<'_> {
     /// Sends an input to the account's home on another node.
     pub(super) fn send_to_home(
         &mut self,
         node: NodeId,
         account: &BareJid,
-        input: Input,
-        permit: Option<Permit>,
+        input: AccountInput,
+        permit: Option<CreditPermit>,
     ) {
         // The home needs only the session id, so the bare JID will do.
         let jid = account.to_jid();
         let by = |id: SessionId| SessionKey { jid, id };
         let (session, from_session) = match input {
-            Input::Received(stanza, ingress) => {
-                let message = PeerMessage::Stanzas(Stanzas::One(stanza, ingress));
+            AccountInput::Received(stanza, ingress) => {
+                let message = PeerMessage::Stanzas(RoutedPayload::One(stanza, ingress));
                 return self.post(node, [account], message, permit);
             }
-            Input::Probed { from } => {
-                let message = PeerMessage::Stanzas(Stanzas::Probe(from, vec![account.to_jid()]));
+            AccountInput::Probed { from } => {
+                let message =
+                    PeerMessage::Stanzas(RoutedPayload::Probe(from, vec![account.to_jid()]));
                 return self.post(node, [account], message, permit);
             }
-            Input::Sent {
+            AccountInput::Sent {
                 session,
                 stanza,
                 ingress,
             } => {
                 let sent = self.with_ingress_id(ClientStanza { stanza, ingress });
-                let message = PeerMessage::FromSession(session, FromSession::Submit(vec![sent]));
+                let message =
+                    PeerMessage::FromSession(session, SessionToHomeMessage::Submit(vec![sent]));
                 return self.post(node, [account], message, permit);
             }
-            Input::Bind(bind) => {
+            AccountInput::Bind(bind) => {
                 let resource = bind.resource.as_ref().unwrap_or(&bind.random);
                 let Ok(jid) = account.with_resource(resource) else {
                     // RFC 6120 §7.7.2.1.
-                    return self
-                        .local
-                        .refuse(Input::Bind(bind), Condition::BadRequest, None);
+                    return self.local.refuse(
+                        AccountInput::Bind(bind),
+                        Condition::BadRequest,
+                        None,
+                    );
                 };
                 let id = bind.session;
-                (SessionKey { jid, id }, FromSession::Bind(bind.terms))
+                (
+                    SessionKey { jid, id },
+                    SessionToHomeMessage::Bind(bind.params),
+                )
             }
-            Input::Unbound {
+            AccountInput::Unbound {
                 session,
                 mut undelivered,
             } => {
                 undelivered.extend(self.end_session(account, session.id));
-                (session, FromSession::Unbind(undelivered))
+                (session, SessionToHomeMessage::Unbind(undelivered))
             }
-            Input::Detached { session, waiting } => {
-                self.local.sessions.stays(session, SessionState::Detached);
-                (by(session), FromSession::Detached(waiting))
+            AccountInput::Detached { session, waiting } => {
+                self.local
+                    .sessions
+                    .cancel_move(session, SessionStateLabel::Detached);
+                (by(session), SessionToHomeMessage::Detached(waiting))
             }
-            Input::Connected(session, state) => {
-                self.local.sessions.stays(session, state.into());
-                (by(session), FromSession::Connected(state))
+            AccountInput::Connected(session, state) => {
+                self.local.sessions.cancel_move(session, state.into());
+                (by(session), SessionToHomeMessage::Connected(state))
             }
-            Input::Suspend(session) => (by(session), FromSession::Suspend),
-            Input::Confirmed { session, rows } => {
-                self.local.sessions.note_confirmed(session, &rows);
-                (by(session), FromSession::Confirmed(rows))
+            AccountInput::Suspend(session) => (by(session), SessionToHomeMessage::Suspend),
+            AccountInput::Confirmed { session, rows } => {
+                self.local.sessions.record_confirmed(session, &rows);
+                (by(session), SessionToHomeMessage::Confirmed(rows))
             }
-            Input::Refused {
+            AccountInput::Refused {
                 session,
                 why,
                 batch,
-            } => (by(session), FromSession::Refused(why, batch)),
+            } => (by(session), SessionToHomeMessage::Refused(why, batch)),
             // These inputs are local to a home.
-            Input::Registered(_) | Input::Recall | Input::Expired(_) | Input::Fallen(_) => return,
+            AccountInput::Registered(_)
+            | AccountInput::Recall
+            | AccountInput::Expired(_)
+            | AccountInput::SessionsLost(_) => return,
         };
         let message = PeerMessage::FromSession(session, from_session);
         self.post(node, [account], message, permit);
@@ -94,10 +106,10 @@ impl NodeProtocol<'_> {
 
     /// Gives a client's message an id for deduplication, because it is resent if its home crashes while handling it.
     fn with_ingress_id(&mut self, mut sent: ClientStanza) -> ClientStanza {
-        if let (Kind::Message(_), None, Some(remote)) =
+        if let (StanzaType::Message(_), None, Some(remote)) =
             (sent.stanza.kind, sent.ingress, &mut self.local.remote)
         {
-            sent.ingress = Some(remote.ingress.mint());
+            sent.ingress = Some(remote.ingress.next_id());
         }
         sent
     }
@@ -108,10 +120,10 @@ impl NodeProtocol<'_> {
         node: NodeId,
         about: impl IntoIterator<Item = impl Borrow<BareJid>>,
         message: PeerMessage,
-        permit: Option<Permit>,
+        permit: Option<CreditPermit>,
     ) {
         let permit = match &message {
-            PeerMessage::FromSession(session, FromSession::Submit(_)) => {
+            PeerMessage::FromSession(session, SessionToHomeMessage::Submit(_)) => {
                 let account = session.jid.bare();
                 let remote = self.local.remote.as_mut();
                 if let Some(remote) = remote {
@@ -126,7 +138,7 @@ impl NodeProtocol<'_> {
             return;
         };
         let stanzas = stanzas(&message);
-        let envelope = Envelope {
+        let envelope = PeerEnvelope {
             permit,
             ..message.into()
         };
@@ -141,27 +153,31 @@ impl NodeProtocol<'_> {
                         remote.homes.insert(account.borrow().clone(), home);
                     }
                 }
-                self.local.metrics.passed_on(stanzas);
+                self.local.metrics.count_forwarded(stanzas);
             }
             Err(envelope) => self.not_posted(node, *envelope),
         }
     }
 
     /// Reroutes or refuses a peer message that was rejected because its node is down or its queue is full.
-    fn not_posted(&mut self, node: NodeId, envelope: Envelope) {
+    fn not_posted(&mut self, node: NodeId, envelope: PeerEnvelope) {
         for (account, input, cause) in self.inputs_of(envelope) {
-            if self.location(&account, Source::Here) != Location::There(node) {
-                self.input_by(&account, input, cause);
+            if self.location(&account, InputSource::Here) != HomeLocation::OnNode(node) {
+                self.route_input(&account, input, cause);
                 continue;
             }
-            self.local.metrics.rejected.of(Queue::Node).increment();
+            self.local
+                .metrics
+                .rejected
+                .of(FullQueueLabel::Node)
+                .increment();
             match &input {
-                Input::Sent { stanza, .. } | Input::Received(stanza, _)
-                    if !stanza.kind.is_answerable() =>
+                AccountInput::Sent { stanza, .. } | AccountInput::Received(stanza, _)
+                    if !stanza.kind.gets_error_reply() =>
                 {
                     self.local
                         .dispatcher
-                        .count_dropped(&Stanzas::One(stanza.clone(), None));
+                        .count_dropped(&RoutedPayload::One(stanza.clone(), None));
                 }
                 _ => self
                     .local
@@ -171,32 +187,34 @@ impl NodeProtocol<'_> {
     }
 }
 
-// === impl NodeProtocol: peer messages from other nodes ===
+// === impl HomeRoutingProtocol: peer messages from other nodes ===
 
-impl NodeProtocol<'_> {
+impl HomeRoutingProtocol<'_> {
     /// Handles a peer message from another node.
-    pub(in crate::shard) fn message(&mut self, from: NodeId, envelope: Envelope) {
-        let is_over = |remote: &super::ClusterState| remote.down_nodes.contains(&from);
+    pub(in crate::shard) fn handle_peer_message(&mut self, from: NodeId, envelope: PeerEnvelope) {
+        let is_over = |remote: &super::ShardClusterState| remote.down_nodes.contains(&from);
         if self.local.remote.as_deref().is_some_and(is_over) {
             return;
         }
         self.count_accepted(&envelope.message);
-        let Envelope {
+        let PeerEnvelope {
             message,
             permit,
             number,
             items,
         } = envelope;
-        let cause = Cause {
+        let cause = InputCause {
             permit,
-            source: Source::Node {
+            source: InputSource::Node {
                 node: from,
                 number,
                 item: 0,
             },
         };
         match message {
-            PeerMessage::Stanzas(content) => self.receive_some(content, cause, items.as_deref()),
+            PeerMessage::Stanzas(content) => {
+                self.route_with_indices(content, cause, items.as_deref());
+            }
             PeerMessage::FromSession(key, from_session) => {
                 self.handle_from_session(key, from_session, cause);
             }
@@ -209,49 +227,56 @@ impl NodeProtocol<'_> {
             PeerMessage::Returned(back) => self.handle_returned(from, &back),
             // These never reach a shard: the service router and the peer queues handle them.
             PeerMessage::ForService(..) | PeerMessage::Notice(_) | PeerMessage::Flush => {}
-            PeerMessage::CloseAccount(account, reason) => self.close_by(&account, reason, cause),
+            PeerMessage::CloseAccount(account, reason) => {
+                self.close_account_anywhere(&account, reason, cause);
+            }
         }
     }
 
     /// Counts the `<message/>` stanzas in a peer message as accepted.
     fn count_accepted(&self, message: &PeerMessage) {
         if let Some((kind, count)) = stanzas(message) {
-            (0..messages(kind) * count).for_each(|_| self.local.metrics.accept());
+            (0..messages(kind) * count).for_each(|_| self.local.metrics.count_accepted());
         }
     }
 
     /// Routes stanzas to accounts of this shard. A fan-out is sent once to each remote node.
-    pub(in crate::shard) fn receive_by(&mut self, content: Stanzas, cause: Cause) {
-        self.receive_some(content, cause, None);
+    pub(in crate::shard) fn route_stanzas(&mut self, content: RoutedPayload, cause: InputCause) {
+        self.route_with_indices(content, cause, None);
     }
 
-    /// Like [`Self::receive_by`]. `items` has the original indices, if these are only some of the recipients.
-    fn receive_some(&mut self, content: Stanzas, cause: Cause, items: Option<&[u32]>) {
+    /// Like [`Self::route_stanzas`]. `items` has the original indices, if these are only some of the recipients.
+    fn route_with_indices(
+        &mut self,
+        content: RoutedPayload,
+        cause: InputCause,
+        items: Option<&[u32]>,
+    ) {
         match content {
-            Stanzas::One(stanza, ingress) => {
+            RoutedPayload::One(stanza, ingress) => {
                 if let Some(account) = stanza.to.as_ref().map(Jid::bare) {
-                    self.input_by(&account, Input::Received(stanza, ingress), cause);
+                    self.route_input(&account, AccountInput::Received(stanza, ingress), cause);
                 }
             }
-            Stanzas::Many(stanza, to) => {
-                let input = |to: Jid| Input::Received(stanza.clone().with_to(to), None);
-                let away = |to: Vec<Jid>| Stanzas::Many(stanza.clone(), to);
-                self.divide(to, (&cause, items), input, away);
+            RoutedPayload::Many(stanza, to) => {
+                let input = |to: Jid| AccountInput::Received(stanza.clone().with_to(to), None);
+                let away = |to: Vec<Jid>| RoutedPayload::Many(stanza.clone(), to);
+                self.fan_out(to, (&cause, items), input, away);
             }
-            Stanzas::Probe(from, to) => {
-                let input = |_| Input::Probed { from: from.clone() };
-                let away = |to: Vec<Jid>| Stanzas::Probe(from.clone(), to);
-                self.divide(to, (&cause, items), input, away);
+            RoutedPayload::Probe(from, to) => {
+                let input = |_| AccountInput::Probed { from: from.clone() };
+                let away = |to: Vec<Jid>| RoutedPayload::Probe(from.clone(), to);
+                self.fan_out(to, (&cause, items), input, away);
             }
         }
     }
 
-    fn divide(
+    fn fan_out(
         &mut self,
         to: Vec<Jid>,
-        (cause, items): (&Cause, Option<&[u32]>),
-        input: impl Fn(Jid) -> Input,
-        away: impl Fn(Vec<Jid>) -> Stanzas,
+        (cause, items): (&InputCause, Option<&[u32]>),
+        input: impl Fn(Jid) -> AccountInput,
+        away: impl Fn(Vec<Jid>) -> RoutedPayload,
     ) {
         let mut nodes: BTreeMap<NodeId, Vec<Jid>> = BTreeMap::new();
         for (at, to) in (0..).zip(to) {
@@ -261,11 +286,11 @@ impl NodeProtocol<'_> {
                 .and_then(|at| items?.get(at).copied());
             let at = item.unwrap_or(at);
             match self.location(&account, cause.source) {
-                Location::There(node) => nodes.entry(node).or_default().push(to),
-                _ => self.input_by(
+                HomeLocation::OnNode(node) => nodes.entry(node).or_default().push(to),
+                _ => self.route_input(
                     &account,
                     input(to),
-                    Cause {
+                    InputCause {
                         source: cause.source.item(at),
                         ..cause.clone()
                     },
@@ -284,20 +309,20 @@ impl NodeProtocol<'_> {
         &mut self,
         session: SessionKey,
         batch: impl IntoIterator<Item = ClientStanza>,
-        mut cause: Cause,
+        mut cause: InputCause,
     ) {
         let account = session.jid.bare();
-        if self.local.remote.is_some() && cause.source == Source::Here {
+        if self.local.remote.is_some() && cause.source == InputSource::Here {
             let remote = self.local.remote.as_ref();
-            let is_behind = remote.is_some_and(|remote| remote.behind.contains_key(&account));
+            let is_behind = remote.is_some_and(|remote| remote.held_inputs.contains_key(&account));
             match self.location(&account, cause.source) {
-                Location::There(node) if !is_behind => {
+                HomeLocation::OnNode(node) if !is_behind => {
                     let batch = batch.into_iter().map(|sent| self.with_ingress_id(sent));
-                    let from_session = FromSession::Submit(batch.collect());
+                    let from_session = SessionToHomeMessage::Submit(batch.collect());
                     let message = PeerMessage::FromSession(session, from_session);
                     return self.post(node, [&account], message, cause.permit);
                 }
-                Location::Here if !is_behind => {
+                HomeLocation::Here if !is_behind => {
                     cause.permit = self.count_sent(&account, cause.permit);
                 }
                 _ => {}
@@ -305,15 +330,15 @@ impl NodeProtocol<'_> {
         }
         for (at, ClientStanza { stanza, ingress }) in (0..).zip(batch) {
             let session = session.clone();
-            let input = Input::Sent {
+            let input = AccountInput::Sent {
                 session,
                 stanza,
                 ingress,
             };
-            self.input_by(
+            self.route_input(
                 &account,
                 input,
-                Cause {
+                InputCause {
                     source: cause.source.item(at),
                     ..cause.clone()
                 },
@@ -322,10 +347,15 @@ impl NodeProtocol<'_> {
     }
 
     /// Handles a message from a remote session to its home.
-    fn handle_from_session(&mut self, key: SessionKey, from_session: FromSession, cause: Cause) {
+    fn handle_from_session(
+        &mut self,
+        key: SessionKey,
+        from_session: SessionToHomeMessage,
+        cause: InputCause,
+    ) {
         let account = key.jid.bare();
         match &from_session {
-            FromSession::Queued(bytes) => {
+            SessionToHomeMessage::Queued(bytes) => {
                 let remote_port = self
                     .local
                     .sessions
@@ -334,45 +364,47 @@ impl NodeProtocol<'_> {
                     .and_then(|port| port.remote_port.as_ref());
                 return remote_port
                     .into_iter()
-                    .for_each(|remote_port| remote_port.reports(*bytes));
+                    .for_each(|remote_port| remote_port.set_reported_queue(*bytes));
             }
-            FromSession::Bind(_) if self.location(&account, cause.source) == Location::Here => {
+            SessionToHomeMessage::Bind(_)
+                if self.location(&account, cause.source) == HomeLocation::Here =>
+            {
                 self.expect_binding(&key, cause.source);
             }
             _ => {}
         }
         match from_session {
-            FromSession::Submit(batch) => self.submit(key, batch, cause),
+            SessionToHomeMessage::Submit(batch) => self.submit(key, batch, cause),
             from_session => {
                 if let Some(input) = input_of(key, from_session) {
-                    self.input_by(&account, input, cause);
+                    self.route_input(&account, input, cause);
                 }
             }
         }
     }
 
     /// Records the pending bind of a remote session.
-    fn expect_binding(&mut self, key: &SessionKey, source: Source) {
+    fn expect_binding(&mut self, key: &SessionKey, source: InputSource) {
         // A bound session repeats its request after a node crash, and must not be answered twice.
         let is_known = self.local.sessions.binding.contains_key(&key.id)
             || self.local.sessions.ports.contains_key(&key.id);
-        if let (Source::Node { node, .. }, false) = (source, is_known)
+        if let (InputSource::Node { node, .. }, false) = (source, is_known)
             && let Some(remote) = &self.local.remote
         {
             let remote_port = remote.remote_session(key, node);
             self.local
                 .sessions
                 .binding
-                .insert(key.id, BindingSession::there(remote_port));
+                .insert(key.id, BindingSession::remote(remote_port));
         }
     }
 }
 
 /// The kind and number of the routed stanzas in a peer message. A client's own stanzas are counted by its home.
-fn stanzas(message: &PeerMessage) -> Option<(Kind, i64)> {
+fn stanzas(message: &PeerMessage) -> Option<(StanzaType, i64)> {
     match message {
-        PeerMessage::Stanzas(Stanzas::One(stanza, _)) => Some((stanza.kind, 1)),
-        PeerMessage::Stanzas(Stanzas::Many(stanza, to)) => {
+        PeerMessage::Stanzas(RoutedPayload::One(stanza, _)) => Some((stanza.kind, 1)),
+        PeerMessage::Stanzas(RoutedPayload::Many(stanza, to)) => {
             Some((stanza.kind, i64::try_from(to.len()).unwrap_or(i64::MAX)))
         }
         _ => None,

@@ -28,17 +28,18 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Instant;
 
-use rookery_accounts::{Cause, IngressIds, Input, InputQueue};
+use rookery_accounts::{AccountInput, IngressIdGenerator, InputCause, InputQueue};
 use rookery_delivery::{
-    Close, InFlight, NodeId, Nodes, PeerMessage, Permit, Services, SessionId, Source,
+    ClusterNodes, CreditPermit, DomainServices, InFlightCounter, InputSource, NodeId, PeerMessage,
+    SessionCloseReason, SessionId,
 };
-use rookery_homes::Returns;
+use rookery_homes::PendingReturns;
 use rookery_lifecycle::Clock;
 use rookery_stanza::BareJid;
 
 use super::LocalHomes;
-use super::slots::Slots;
-use crate::metrics::Metrics;
+use super::slots::HomeSlots;
+use crate::metrics::RouterMetrics;
 
 use homes::RemoteHome;
 use releasing::ReleasedSession;
@@ -46,31 +47,31 @@ pub(super) use remote_session::RemoteSession;
 
 /// Routes the inputs of accounts to their homes, on this node or another, and moves homes between nodes.
 ///
-/// It calls the local homes, and they never call it. Its state is [`ClusterState`], which they consult.
-pub(super) struct NodeProtocol<'a> {
+/// It calls the local homes, and they never call it. Its state is [`ShardClusterState`], which they consult.
+pub(super) struct HomeRoutingProtocol<'a> {
     pub(super) local: &'a mut LocalHomes,
 }
 
 /// A shard's state about other nodes.
-pub(super) struct ClusterState {
-    nodes: Arc<dyn Nodes>,
-    services: Services,
+pub(super) struct ShardClusterState {
+    nodes: Arc<dyn ClusterNodes>,
+    services: DomainServices,
     clock: Clock,
-    metrics: Metrics,
+    metrics: RouterMetrics,
     /// Generates the deduplication ids of messages from local clients to remote homes.
-    ingress: IngressIds,
+    ingress: IngressIdGenerator,
     /// The remote homes that were recently sent to, or that have sessions here.
     homes: HashMap<BareJid, RemoteHome>,
     /// Inputs of local sessions, held until their earlier stanzas through the former home are fully processed.
-    behind: BTreeMap<BareJid, HeldInputs>,
+    held_inputs: BTreeMap<BareJid, HeldInputs>,
     /// Homes on this node that are moving to another node, or may have to.
     leaving: BTreeSet<BareJid>,
     /// New homes on this node that wait for the account's sessions to register.
-    gathering: BTreeSet<BareJid>,
+    awaiting_registrations: BTreeSet<BareJid>,
     /// Inputs to return to their senders after the current message.
-    pub(super) returns: Returns,
+    pub(super) returns: PendingReturns,
     /// Accounts whose homes wait for this node's registration, even an empty one.
-    asked: BTreeSet<BareJid>,
+    registration_requests: BTreeSet<BareJid>,
     /// Nodes that are down. Their late messages are ignored.
     down_nodes: BTreeSet<NodeId>,
     /// When a node was last declared dead.
@@ -78,7 +79,7 @@ pub(super) struct ClusterState {
     /// Unbound sessions whose resources are not freed yet.
     released: Vec<ReleasedSession>,
     /// Accounts whose sessions must be closed once their homes are known.
-    closing: Vec<(BareJid, Close)>,
+    closing: Vec<(BareJid, SessionCloseReason)>,
     /// Sessions with a long queue and a remote home, and whether that home was informed.
     congested: Vec<(SessionId, bool)>,
 }
@@ -87,32 +88,32 @@ pub(super) struct ClusterState {
 #[derive(Debug, Default)]
 struct HeldInputs {
     /// Counts the sessions' earlier stanzas that are still in flight through each former home.
-    former: Vec<InFlight>,
+    former: Vec<InFlightCounter>,
     waiting: InputQueue,
 }
 
 /// The destination of an input for an account.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Location {
+enum HomeLocation {
     /// The account's home is on this node.
     Here,
     /// The home is on this other node.
-    There(NodeId),
+    OnNode(NodeId),
     /// Hold the input, because earlier ones may still be returned.
-    Waits,
+    Hold,
     /// Return the input to the node that sent it, because the home is elsewhere.
-    Back,
+    ReturnToSender,
 }
 
-// === impl ClusterState ===
+// === impl ShardClusterState ===
 
-impl ClusterState {
+impl ShardClusterState {
     /// Creates the cluster state of a shard. `ingress`, the prefix of deduplication ids, must be globally unique.
     pub(super) fn new(
-        nodes: Arc<dyn Nodes>,
-        services: Services,
+        nodes: Arc<dyn ClusterNodes>,
+        services: DomainServices,
         clock: Clock,
-        metrics: Metrics,
+        metrics: RouterMetrics,
         ingress: u64,
     ) -> Self {
         Self {
@@ -120,13 +121,13 @@ impl ClusterState {
             services,
             clock,
             metrics,
-            ingress: IngressIds::new(ingress),
+            ingress: IngressIdGenerator::new(ingress),
             homes: HashMap::new(),
-            behind: BTreeMap::new(),
+            held_inputs: BTreeMap::new(),
             leaving: BTreeSet::new(),
-            gathering: BTreeSet::new(),
-            returns: Returns::default(),
-            asked: BTreeSet::new(),
+            awaiting_registrations: BTreeSet::new(),
+            returns: PendingReturns::default(),
+            registration_requests: BTreeSet::new(),
             down_nodes: BTreeSet::new(),
             last_failover: None,
             released: Vec::new(),
@@ -136,16 +137,21 @@ impl ClusterState {
     }
 
     /// Decides whether an input for an account is handled here, forwarded, held or returned.
-    fn location(&mut self, account: &BareJid, source: Source, slots: &mut Slots) -> Location {
-        if source == Source::Here
+    fn location(
+        &mut self,
+        account: &BareJid,
+        source: InputSource,
+        slots: &mut HomeSlots,
+    ) -> HomeLocation {
+        if source == InputSource::Here
             && let Some(location) = self.known_location(account)
         {
             return location;
         }
-        if let Source::Node { node, .. } = source
+        if let InputSource::Node { node, .. } = source
             && self.returns.is_returning(node, account)
         {
-            return Location::Back;
+            return HomeLocation::ReturnToSender;
         }
         let there = self.nodes.home(account);
         // A leaving home still queues inputs, so that all go to the next home in order.
@@ -153,12 +159,12 @@ impl ClusterState {
             if there.is_some() {
                 self.mark_if_leaving(account, slots);
             }
-            return Location::Here;
+            return HomeLocation::Here;
         }
         match (there, source) {
-            (None, _) => Location::Here,
-            (Some(node), Source::Here) => Location::There(node),
-            (Some(_), Source::Node { .. }) => Location::Back,
+            (None, _) => HomeLocation::Here,
+            (Some(node), InputSource::Here) => HomeLocation::OnNode(node),
+            (Some(_), InputSource::Node { .. }) => HomeLocation::ReturnToSender,
         }
     }
 
@@ -170,8 +176,8 @@ impl ClusterState {
     /// Whether any work needs the retry timer.
     pub(super) fn is_waiting(&self) -> bool {
         !self.leaving.is_empty()
-            || !self.gathering.is_empty()
-            || !self.behind.is_empty()
+            || !self.awaiting_registrations.is_empty()
+            || !self.held_inputs.is_empty()
             || !self.released.is_empty()
             || !self.congested.is_empty()
     }
@@ -184,7 +190,7 @@ impl ClusterState {
     /// The number of messages that are held for other nodes.
     pub(super) fn messages(&self) -> i64 {
         let waiting = self.homes.values().map(RemoteHome::messages);
-        let behind = self.behind.values().map(|it| it.waiting.messages());
+        let behind = self.held_inputs.values().map(|it| it.waiting.messages());
         waiting.sum::<i64>() + behind.sum::<i64>()
     }
 
@@ -194,32 +200,42 @@ impl ClusterState {
     }
 }
 
-// === impl NodeProtocol ===
+// === impl HomeRoutingProtocol ===
 
-impl NodeProtocol<'_> {
+impl HomeRoutingProtocol<'_> {
     /// Routes a local input to the account's home, on any node.
-    pub(super) fn input(&mut self, account: &BareJid, input: Input, permit: Option<Permit>) {
+    pub(super) fn input(
+        &mut self,
+        account: &BareJid,
+        input: AccountInput,
+        permit: Option<CreditPermit>,
+    ) {
         if self.local.remote.is_none() {
-            return self.local.enter(account, input, permit.into());
+            return self.local.submit_input(account, input, permit.into());
         }
-        self.input_by(account, input, permit.into());
+        self.route_input(account, input, permit.into());
     }
 
     /// Routes an input to the account's home, on any node.
-    pub(super) fn input_by(&mut self, account: &BareJid, input: Input, cause: Cause) {
-        if cause.source == Source::Here
+    pub(super) fn route_input(
+        &mut self,
+        account: &BareJid,
+        input: AccountInput,
+        cause: InputCause,
+    ) {
+        if cause.source == InputSource::Here
             && input.is_of_session()
             && let Some(remote) = &mut self.local.remote
-            && let Some(behind) = remote.behind.get_mut(account)
+            && let Some(behind) = remote.held_inputs.get_mut(account)
         {
             return behind.waiting.push_back((input, cause));
         }
         let location = self.location(account, cause.source);
         match location {
-            Location::Here => self.local.enter(account, input, cause),
-            Location::There(node) => self.send_to_home(node, account, input, cause.permit),
-            Location::Waits => self.wait(account, input, cause),
-            Location::Back => {
+            HomeLocation::Here => self.local.submit_input(account, input, cause),
+            HomeLocation::OnNode(node) => self.send_to_home(node, account, input, cause.permit),
+            HomeLocation::Hold => self.hold_until_recalled(account, input, cause),
+            HomeLocation::ReturnToSender => {
                 if let Some(remote) = &mut self.local.remote {
                     remote.return_input(account, &input, cause, &mut self.local.sessions);
                 }
@@ -227,7 +243,7 @@ impl NodeProtocol<'_> {
         }
     }
 
-    fn location(&mut self, account: &BareJid, source: Source) -> Location {
+    fn location(&mut self, account: &BareJid, source: InputSource) -> HomeLocation {
         // A host's own domain has a home on every node, so only accounts are looked up.
         match self
             .local
@@ -236,7 +252,7 @@ impl NodeProtocol<'_> {
             .filter(|_| account.local().is_some())
         {
             Some(remote) => remote.location(account, source, &mut self.local.slots),
-            None => Location::Here,
+            None => HomeLocation::Here,
         }
     }
 
@@ -247,37 +263,42 @@ impl NodeProtocol<'_> {
         };
         let nodes = Arc::clone(&remote.nodes);
         remote.homes.retain(|_, home| home.is_needed(&*nodes));
-        super::give_back(&mut remote.homes);
+        super::shrink_if_sparse(&mut remote.homes);
         let closing = std::mem::take(&mut remote.closing);
         // Also retry the confirmations that former homes could not persist.
         let unnoted = self
             .local
             .slots
             .watched()
-            .filter(|slot| slot.home.account.has_unnoted());
+            .filter(|slot| slot.home.account.has_unpersisted_confirmations());
         self.local
-            .unnoted
+            .unpersisted
             .extend(unnoted.map(|slot| slot.home.account.jid().clone()));
         for (account, reason) in closing {
-            self.close_by(&account, reason, Cause::default());
+            self.close_account_anywhere(&account, reason, InputCause::default());
         }
     }
 
     /// Closes the sessions of an account, through its home on any node.
-    pub(super) fn close_by(&mut self, account: &BareJid, reason: Close, cause: Cause) {
+    pub(super) fn close_account_anywhere(
+        &mut self,
+        account: &BareJid,
+        reason: SessionCloseReason,
+        cause: InputCause,
+    ) {
         match self.location(account, cause.source) {
-            Location::There(node) => {
+            HomeLocation::OnNode(node) => {
                 let message = PeerMessage::CloseAccount(account.clone(), reason);
                 self.post(node, [account], message, cause.permit);
             }
-            Location::Back => {
+            HomeLocation::ReturnToSender => {
                 if let Some(remote) = &mut self.local.remote {
                     remote
                         .returns
-                        .give_back(account, cause.source, cause.permit);
+                        .return_item(account, cause.source, cause.permit);
                 }
             }
-            Location::Here
+            HomeLocation::Here
                 if self
                     .local
                     .slots
@@ -287,7 +308,7 @@ impl NodeProtocol<'_> {
                 self.local.close_account(account, reason);
             }
             // Not all sessions are known yet.
-            Location::Here | Location::Waits => {
+            HomeLocation::Here | HomeLocation::Hold => {
                 if let Some(remote) = &mut self.local.remote {
                     remote.closing.push((account.clone(), reason));
                 }
@@ -300,15 +321,15 @@ impl NodeProtocol<'_> {
         if self.local.remote.is_some() {
             self.advance_leaving();
             self.advance_registrations();
-            self.catch_up();
+            self.release_held_inputs();
             self.report_backpressure();
         }
     }
 }
 
-impl fmt::Debug for ClusterState {
+impl fmt::Debug for ShardClusterState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ClusterState")
+        f.debug_struct("ShardClusterState")
             .field("homes", &self.homes.len())
             .finish_non_exhaustive()
     }

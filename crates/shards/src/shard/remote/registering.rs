@@ -2,35 +2,35 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use rookery_accounts::{Input, QueuedInput};
-use rookery_delivery::{NodeId, PeerMessage, Registration, SessionId, Source};
+use rookery_accounts::{AccountInput, QueuedInput};
+use rookery_delivery::{InputSource, NodeId, PeerMessage, SessionId, SessionRegistration};
 use rookery_stanza::BareJid;
 
-use super::super::slot::{PendingRegistrations, Slot};
-use super::super::slots::Slots;
-use super::NodeProtocol;
-use super::{ClusterState, Location};
-use crate::metrics::HomeMove;
+use super::super::slot::{HomeSlot, PendingRegistrations};
+use super::super::slots::HomeSlots;
+use super::HomeRoutingProtocol;
+use super::{HomeLocation, ShardClusterState};
+use crate::metrics::HomeMoveOutcome;
 
 /// How long a home waits for a session that has moved to register, in milliseconds.
 const ARRIVAL_TIMEOUT: u64 = 20_000;
 
-// === impl ClusterState ===
+// === impl ShardClusterState ===
 
-impl ClusterState {
+impl ShardClusterState {
     /// Returns the accounts whose sessions have all registered or ended, and stops their homes from waiting.
-    fn take_gathered(&mut self, slots: &mut Slots, now: u64) -> Vec<BareJid> {
-        let own = self.nodes.own();
+    fn take_fully_registered(&mut self, slots: &mut HomeSlots, now: u64) -> Vec<BareJid> {
+        let own = self.nodes.own_id();
         let mut complete = Vec::new();
-        self.gathering.retain(|account| {
+        self.awaiting_registrations.retain(|account| {
             let Some(slot) = slots.of(account) else {
                 return false;
             };
             let there = self.nodes.sessions(account);
             // A node's answer omits a session that is still moving there.
             let mut moved = self.nodes.moved_sessions(account);
-            moved.retain(|id| slot.home.waiting.find(|it| it.ends(*id)).is_none());
-            let Some(gathering) = &mut slot.shared().gathering else {
+            moved.retain(|id| slot.home.queue.find(|it| it.ends(*id)).is_none());
+            let Some(gathering) = &mut slot.shared().pending_registrations else {
                 return false;
             };
             gathering.nodes.retain(|node| {
@@ -40,11 +40,11 @@ impl ClusterState {
                 let is_there = there.iter().any(|(_, it)| it == node);
                 is_there && !self.down_nodes.contains(node)
             });
-            let have_arrived = moved.iter().all(|it| gathering.known.contains(it))
+            let have_arrived = moved.iter().all(|it| gathering.registered.contains(it))
                 || gathering.since + ARRIVAL_TIMEOUT < now;
             let is_complete = gathering.nodes.is_empty() && have_arrived;
             if is_complete {
-                slot.shared().gathering = None;
+                slot.shared().pending_registrations = None;
                 complete.push(account.clone());
             }
             !is_complete
@@ -53,12 +53,12 @@ impl ClusterState {
     }
 
     /// Makes a new home wait until all nodes have registered their sessions of the account.
-    pub(in crate::shard) fn gather(&mut self, slot: &mut Slot, now: u64) {
+    pub(in crate::shard) fn await_registrations(&mut self, slot: &mut HomeSlot, now: u64) {
         let account = &slot.home.account.jid().clone();
         if account.local().is_none() {
             return;
         }
-        let own = self.nodes.own();
+        let own = self.nodes.own_id();
         let sessions = self.nodes.sessions(account).into_iter();
         let mut nodes: BTreeSet<NodeId> = sessions.map(|(_, node)| node).collect();
         nodes.remove(&own);
@@ -77,30 +77,30 @@ impl ClusterState {
         if nodes.is_empty() && self.nodes.moved_sessions(account).is_empty() {
             return;
         }
-        self.gathering.insert(account.clone());
-        slot.shared().gathering = Some(PendingRegistrations {
+        self.awaiting_registrations.insert(account.clone());
+        slot.shared().pending_registrations = Some(PendingRegistrations {
             nodes,
-            known: BTreeSet::new(),
+            registered: BTreeSet::new(),
             since: now,
         });
         self.known_location(account);
     }
 }
 
-// === impl NodeProtocol: the nodes of the sessions ===
+// === impl HomeRoutingProtocol: the nodes of the sessions ===
 
-impl NodeProtocol<'_> {
+impl HomeRoutingProtocol<'_> {
     /// Registers the local sessions of an account with its home. The caller then sends the inputs in `waiting`.
     pub(super) fn register_own(
         &mut self,
         account: &BareJid,
         sessions: Vec<SessionId>,
-        ended: Vec<Registration>,
+        ended: Vec<SessionRegistration>,
         waiting: &VecDeque<QueuedInput>,
     ) {
         let confirmed = |id: SessionId| {
             let confirmed = waiting.iter().filter_map(move |(input, _)| match input {
-                Input::Confirmed { session, rows } if *session == id => Some(rows),
+                AccountInput::Confirmed { session, rows } if *session == id => Some(rows),
                 _ => None,
             });
             confirmed.flatten().copied()
@@ -108,17 +108,17 @@ impl NodeProtocol<'_> {
         let living = sessions
             .iter()
             .filter_map(|id| self.local.sessions.registration(*id));
-        let mut registered: Vec<Registration> = living.chain(ended).collect();
+        let mut registered: Vec<SessionRegistration> = living.chain(ended).collect();
         for session in &mut registered {
             session.confirmed.extend(confirmed(session.key.id));
         }
         let Some(remote) = &mut self.local.remote else {
             return;
         };
-        let asked = remote.asked.remove(account);
+        let asked = remote.registration_requests.remove(account);
         let Some(node) = remote.nodes.home(account) else {
             if !registered.is_empty() {
-                let own = remote.nodes.own();
+                let own = remote.nodes.own_id();
                 self.register(own, account, registered);
             }
             return;
@@ -139,12 +139,12 @@ impl NodeProtocol<'_> {
         let Some(remote) = &mut self.local.remote else {
             return;
         };
-        remote.asked.insert(account.clone());
+        remote.registration_requests.insert(account.clone());
         if self.local.slots.find(account).is_some() {
             // The local home must leave first.
             return self.moved(account);
         }
-        if self.location(account, Source::Here) == Location::Waits {
+        if self.location(account, InputSource::Here) == HomeLocation::Hold {
             return;
         }
         let remote = self.local.remote.as_mut();
@@ -154,15 +154,15 @@ impl NodeProtocol<'_> {
     }
 }
 
-// === impl NodeProtocol: the home ===
+// === impl HomeRoutingProtocol: the home ===
 
-impl NodeProtocol<'_> {
+impl HomeRoutingProtocol<'_> {
     /// Handles a node's registration of its sessions of an account.
     pub(super) fn register(
         &mut self,
         from: NodeId,
         account: &BareJid,
-        mut sessions: Vec<Registration>,
+        mut sessions: Vec<SessionRegistration>,
     ) {
         if let Some(remote) = &self.local.remote {
             // Ignore sessions that have ended or left that node.
@@ -174,7 +174,7 @@ impl NodeProtocol<'_> {
             };
             sessions.retain(|session| is_there(session.key.id));
         }
-        let is_elsewhere = |it: &ClusterState| it.nodes.home(account).is_some();
+        let is_elsewhere = |it: &ShardClusterState| it.nodes.home(account).is_some();
         if self.local.slots.find(account).is_none() {
             if self.local.remote.as_deref().is_some_and(is_elsewhere) {
                 // The sender registers with the real home once it sees the move.
@@ -187,7 +187,7 @@ impl NodeProtocol<'_> {
                 .local
                 .remote
                 .as_ref()
-                .filter(|it| it.nodes.own() != from);
+                .filter(|it| it.nodes.own_id() != from);
             let remote_port = remote.map(|it| it.remote_session(&session.key, from));
             self.local.sessions.connect(&session.key, remote_port);
             if let Some(port) = self.local.sessions.ports.get_mut(&session.key.id) {
@@ -196,17 +196,20 @@ impl NodeProtocol<'_> {
         }
         // A session that has just moved here registers ahead of the other local sessions, which wait for the former
         // home to answer the recall. So this node's registration is not complete yet.
-        let is_first = |it: &ClusterState| from == it.nodes.own() && it.homes.contains_key(account);
+        let is_first =
+            |it: &ShardClusterState| from == it.nodes.own_id() && it.homes.contains_key(account);
         let is_first = self.local.remote.as_deref().is_some_and(is_first);
         if let Some(slot) = self.local.slots.of(account) {
-            if let Some(gathering) = &mut slot.shared().gathering {
-                gathering.known.extend(sessions.iter().map(|it| it.key.id));
+            if let Some(gathering) = &mut slot.shared().pending_registrations {
+                gathering
+                    .registered
+                    .extend(sessions.iter().map(|it| it.key.id));
                 if !is_first {
                     gathering.nodes.remove(&from);
                 }
             }
             if !sessions.is_empty() {
-                slot.home.waiting.register(sessions);
+                slot.home.queue.register(sessions);
             }
         }
         self.advance_registrations();
@@ -216,9 +219,14 @@ impl NodeProtocol<'_> {
     /// Starts the homes whose sessions have all registered or ended.
     pub(super) fn advance_registrations(&mut self) {
         let remote = self.local.remote.as_mut();
-        let complete = remote.map(|it| it.take_gathered(&mut self.local.slots, self.local.now));
+        let complete =
+            remote.map(|it| it.take_fully_registered(&mut self.local.slots, self.local.now));
         for account in complete.unwrap_or_default() {
-            self.local.metrics.moves.of(HomeMove::Arrived).increment();
+            self.local
+                .metrics
+                .moves
+                .of(HomeMoveOutcome::Arrived)
+                .increment();
             self.local.resume_account(&account);
         }
     }

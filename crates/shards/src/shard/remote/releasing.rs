@@ -3,11 +3,14 @@
 
 use std::sync::Arc;
 
-use rookery_delivery::{Credit, InFlight, Load, Permit, SessionId, SessionKey, ToSession};
+use rookery_delivery::{
+    CreditPermit, HomeToSessionMessage, InFlightCounter, SenderCredit, SessionId, SessionKey,
+    TrafficLoad,
+};
 use rookery_stanza::{BareJid, Jid, Stanza};
 
-use super::{ClusterState, RemoteSession};
-use crate::shard::slots::Slots;
+use super::{RemoteSession, ShardClusterState};
+use crate::shard::slots::HomeSlots;
 
 /// How long the resource of an ended session stays taken while its rooms have not confirmed its departure, in
 /// milliseconds.
@@ -18,21 +21,21 @@ pub(super) struct ReleasedSession {
     session: SessionKey,
     remote_port: Option<Arc<RemoteSession>>,
     /// The flow-control credit of the input that unbound the session.
-    permit: Option<Permit>,
+    permit: Option<CreditPermit>,
     /// Counts the session's unavailable presence that is in flight to rooms.
-    departures: InFlight,
+    departures: InFlightCounter,
     /// The deadline for those rooms, in unix milliseconds.
     until: u64,
 }
 
-impl ClusterState {
+impl ShardClusterState {
     /// Queues the resource of an unbound session to be freed.
     pub(in crate::shard) fn queue_release(
         &mut self,
         account: &BareJid,
         id: SessionId,
         known: Option<(SessionKey, Option<Arc<RemoteSession>>)>,
-        permit: Option<&Permit>,
+        permit: Option<&CreditPermit>,
     ) {
         let (session, remote_port) = if let Some(known) = known {
             known
@@ -42,7 +45,7 @@ impl ClusterState {
             let Some((session, node)) = sessions.find(|(key, _)| key.id == id) else {
                 return;
             };
-            let is_here = node == self.nodes.own();
+            let is_here = node == self.nodes.own_id();
             let remote_port = (!is_here).then(|| self.remote_session(&session, node));
             (session, remote_port)
         };
@@ -51,7 +54,7 @@ impl ClusterState {
             session,
             remote_port,
             permit,
-            departures: InFlight::default(),
+            departures: InFlightCounter::default(),
             until: self.clock.unix_millis() + DEPARTURE_TIMEOUT,
         });
     }
@@ -64,7 +67,7 @@ impl ClusterState {
         &self,
         presence: &Stanza,
         to: &mut Vec<Jid>,
-    ) -> Option<(Vec<Jid>, SessionId, Permit)> {
+    ) -> Option<(Vec<Jid>, SessionId, CreditPermit)> {
         let released = self.released.last()?;
         if presence.from.as_ref() != Some(&released.session.jid) {
             return None;
@@ -73,30 +76,38 @@ impl ClusterState {
         let rooms: Vec<Jid> = to.extract_if(.., is_room).collect();
         let permit = released.permit.clone();
         let permit = permit.unwrap_or_else(|| self.empty_permit());
-        Some((rooms, released.session.id, permit.by(&released.departures)))
+        Some((
+            rooms,
+            released.session.id,
+            permit.counted_on(&released.departures),
+        ))
     }
 
     /// Creates a permit that holds no flow-control credit, and serves only to observe when a stanza has been
     /// processed.
-    pub(super) fn empty_permit(&self) -> Permit {
-        let nothing = Load::default();
-        Credit::new(nothing).take(nothing, self.clock.now().into_std())
+    pub(super) fn empty_permit(&self) -> CreditPermit {
+        let nothing = TrafficLoad::default();
+        SenderCredit::new(nothing).take(nothing, self.clock.now().into_std())
     }
 
     /// Frees the resources of unbound sessions, on their nodes.
-    pub(in crate::shard) fn release(&mut self, slots: &mut Slots, now: u64) {
+    pub(in crate::shard) fn release(&mut self, slots: &mut HomeSlots, now: u64) {
         // The home may move after its last session has ended. So persist confirmations first, or the next home would
         // deliver those messages again.
         let is_noted = |released: &mut ReleasedSession| {
-            if !released.departures.is_over() && now < released.until {
+            if !released.departures.is_drained() && now < released.until {
                 return false;
             }
             let slot = slots.of(&released.session.jid.bare());
-            slot.is_none_or(|slot| !slot.home.account.is_idle() || !slot.confirms())
+            slot.is_none_or(|slot| {
+                !slot.home.account.is_idle() || !slot.is_persisting_confirmations()
+            })
         };
         for released in self.released.extract_if(.., is_noted) {
             match released.remote_port {
-                Some(remote_port) => remote_port.tell(ToSession::Released, released.permit),
+                Some(remote_port) => {
+                    remote_port.send(HomeToSessionMessage::Released, released.permit);
+                }
                 None => self.nodes.released(&released.session),
             }
         }

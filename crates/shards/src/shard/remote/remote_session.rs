@@ -7,8 +7,9 @@ use std::time::Instant;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use rookery_delivery::{
-    Close, Credit, Delivery, Envelope, Load, NodeId, Nodes, PeerMessage, Permit, RejectReason,
-    RejectedBatch, SessionKey, SessionPort, ToSession,
+    BatchRejectReason, ClusterNodes, CreditPermit, HomeToSessionMessage, NodeId, PeerEnvelope,
+    PeerMessage, RejectedBatch, SenderCredit, SessionCloseReason, SessionDelivery, SessionKey,
+    SessionPort, TrafficLoad,
 };
 use rookery_lifecycle::Clock;
 
@@ -19,12 +20,12 @@ const MAX_QUEUED_BYTES: usize = 8 * 1024 * 1024;
 /// A handle to a session on another node.
 #[derive(Debug)]
 pub(in crate::shard) struct RemoteSession {
-    nodes: Arc<dyn Nodes>,
+    nodes: Arc<dyn ClusterNodes>,
     pub(super) node: NodeId,
     pub(super) key: SessionKey,
     clock: Clock,
     /// Counts the deliveries in transit.
-    sent: Arc<Credit>,
+    sent: Arc<SenderCredit>,
     /// Bytes queued for the client on the session's node, as last reported.
     waiting: AtomicUsize,
     /// The serialised session state that was last sent to the session's node.
@@ -35,7 +36,7 @@ pub(in crate::shard) struct RemoteSession {
 
 impl RemoteSession {
     pub(super) fn new(
-        nodes: &Arc<dyn Nodes>,
+        nodes: &Arc<dyn ClusterNodes>,
         node: NodeId,
         key: SessionKey,
         clock: &Clock,
@@ -45,7 +46,7 @@ impl RemoteSession {
             node,
             key,
             clock: clock.clone(),
-            sent: Credit::new(Load {
+            sent: SenderCredit::new(TrafficLoad {
                 stanzas: usize::MAX,
                 bytes: MAX_QUEUED_BYTES,
             }),
@@ -55,31 +56,34 @@ impl RemoteSession {
     }
 
     /// Records the reported size of the session's queue.
-    pub(super) fn reports(&self, bytes: usize) {
+    pub(super) fn set_reported_queue(&self, bytes: usize) {
         self.waiting.store(bytes, Ordering::Relaxed);
     }
 
     /// Sends a batch of deliveries to the session, in order. `permits` hold the senders' credit for the unstored ones.
-    pub(in crate::shard) fn hand_over(
+    pub(in crate::shard) fn send_batch(
         &self,
-        batch: Vec<Delivery>,
-        mut permits: Vec<Permit>,
+        batch: Vec<SessionDelivery>,
+        mut permits: Vec<CreditPermit>,
     ) -> Result<(), RejectedBatch> {
         if self.queued() >= MAX_QUEUED_BYTES {
-            let why = RejectReason::Busy;
+            let why = BatchRejectReason::Busy;
             return Err(RejectedBatch { why, batch });
         }
-        let load = Load {
+        let load = TrafficLoad {
             stanzas: batch.len(),
             bytes: batch.iter().map(|delivery| delivery.stanza.size()).sum(),
         };
         let now: Instant = self.clock.now().into_std();
         permits.push(self.sent.take(load, now));
-        let posted = self.post(ToSession::Deliver(batch), Permit::of_all(permits));
+        let posted = self.post(
+            HomeToSessionMessage::Deliver(batch),
+            CreditPermit::merge(permits),
+        );
         match posted.map_err(|envelope| envelope.message) {
             // The session's node is down, which the cluster will report shortly.
-            Err(PeerMessage::ToSession(_, ToSession::Deliver(batch))) => {
-                let why = RejectReason::Gone;
+            Err(PeerMessage::ToSession(_, HomeToSessionMessage::Deliver(batch))) => {
+                let why = BatchRejectReason::Gone;
                 Err(RejectedBatch { why, batch })
             }
             _ => Ok(()),
@@ -87,16 +91,24 @@ impl RemoteSession {
     }
 
     /// Sends a peer message to the session on its node.
-    pub(in crate::shard) fn tell(&self, to_session: ToSession, permit: Option<Permit>) {
+    pub(in crate::shard) fn send(
+        &self,
+        to_session: HomeToSessionMessage,
+        permit: Option<CreditPermit>,
+    ) {
         if self.post(to_session, permit).is_err() {
             // The session's node is down, so the session has ended.
             tracing::debug!(session = %self.key.jid, "message for a remote session dropped: its node is down");
         }
     }
 
-    fn post(&self, to_session: ToSession, permit: Option<Permit>) -> Result<u64, Box<Envelope>> {
+    fn post(
+        &self,
+        to_session: HomeToSessionMessage,
+        permit: Option<CreditPermit>,
+    ) -> Result<u64, Box<PeerEnvelope>> {
         let message = PeerMessage::ToSession(self.key.clone(), to_session);
-        let envelope = Envelope {
+        let envelope = PeerEnvelope {
             permit,
             ..message.into()
         };
@@ -104,28 +116,28 @@ impl RemoteSession {
     }
 
     /// Sends the session its state, and confirms that deliveries have stopped.
-    pub(in crate::shard) fn suspend(&self, state: Bytes, permit: Option<Permit>) {
-        self.tell_state(state, None);
-        self.tell(ToSession::Suspended, permit);
+    pub(in crate::shard) fn suspend(&self, state: Bytes, permit: Option<CreditPermit>) {
+        self.send_state(state, None);
+        self.send(HomeToSessionMessage::Suspended, permit);
     }
 
     /// Sends the session's state to its node, if it has changed.
-    pub(in crate::shard) fn tell_state(&self, state: Bytes, permit: Option<Permit>) {
+    pub(in crate::shard) fn send_state(&self, state: Bytes, permit: Option<CreditPermit>) {
         let mut to_session = self.state.lock();
         if *to_session != state {
             to_session.clone_from(&state);
-            self.tell(ToSession::State(state), permit);
+            self.send(HomeToSessionMessage::State(state), permit);
         }
     }
 }
 
 impl SessionPort for RemoteSession {
-    fn deliver(&self, batch: Vec<Delivery>) -> Result<(), RejectedBatch> {
-        self.hand_over(batch, Vec::new())
+    fn deliver(&self, batch: Vec<SessionDelivery>) -> Result<(), RejectedBatch> {
+        self.send_batch(batch, Vec::new())
     }
 
-    fn close(&self, reason: Close) {
-        self.tell(ToSession::Close(reason), None);
+    fn close(&self, reason: SessionCloseReason) {
+        self.send(HomeToSessionMessage::Close(reason), None);
     }
 
     fn suspended(&self, state: Bytes) {

@@ -1,40 +1,46 @@
 //! Handles peer messages that came back because their node is down or is no longer the home.
 
-use rookery_accounts::{self as account, Cause, Input};
+use rookery_accounts::{self as account, AccountInput, InputCause};
 use rookery_delivery::{
-    ClientStanza, Envelope, FromSession, PeerMessage, RejectReason, SessionKey, Stanzas, ToSession,
+    BatchRejectReason, ClientStanza, HomeToSessionMessage, PeerEnvelope, PeerMessage,
+    RoutedPayload, SessionKey, SessionToHomeMessage,
 };
-use rookery_stanza::{BareJid, Condition, IqType, Jid, Kind, Stanza};
+use rookery_stanza::{BareJid, Condition, IqType, Jid, Stanza, StanzaType};
 
-use super::NodeProtocol;
-use crate::metrics::StaleAction;
+use super::HomeRoutingProtocol;
+use crate::metrics::StaleRouteAction;
 
-impl NodeProtocol<'_> {
+impl HomeRoutingProtocol<'_> {
     /// Converts a returned peer message back into local inputs.
-    pub(super) fn inputs_of(&mut self, envelope: Envelope) -> Vec<(BareJid, Input, Cause)> {
+    pub(super) fn inputs_of(
+        &mut self,
+        envelope: PeerEnvelope,
+    ) -> Vec<(BareJid, AccountInput, InputCause)> {
         let is_counted = matches!(
             &envelope.message,
-            PeerMessage::FromSession(_, FromSession::Submit(_))
+            PeerMessage::FromSession(_, SessionToHomeMessage::Submit(_))
         );
         let permit = match envelope.permit {
-            Some(permit) if is_counted => Some(permit.back()),
+            Some(permit) if is_counted => Some(permit.leave_route()),
             permit => permit,
         };
-        let cause = Cause::from(permit);
-        let all = |to: Vec<Jid>, input: &dyn Fn(Jid) -> Input| {
+        let cause = InputCause::from(permit);
+        let all = |to: Vec<Jid>, input: &dyn Fn(Jid) -> AccountInput| {
             let input = |to: Jid| (to.bare(), input(to), cause.clone());
             to.into_iter().map(input).collect()
         };
         let (key, from_session) = match envelope.message {
-            PeerMessage::Stanzas(Stanzas::One(stanza, ingress)) => {
+            PeerMessage::Stanzas(RoutedPayload::One(stanza, ingress)) => {
                 let to = stanza.to.iter().cloned().collect();
-                return all(to, &|_| Input::Received(stanza.clone(), ingress));
+                return all(to, &|_| AccountInput::Received(stanza.clone(), ingress));
             }
-            PeerMessage::Stanzas(Stanzas::Many(stanza, to)) => {
-                return all(to, &|to| Input::Received(stanza.clone().with_to(to), None));
+            PeerMessage::Stanzas(RoutedPayload::Many(stanza, to)) => {
+                return all(to, &|to| {
+                    AccountInput::Received(stanza.clone().with_to(to), None)
+                });
             }
-            PeerMessage::Stanzas(Stanzas::Probe(from, to)) => {
-                return all(to, &|_| Input::Probed { from: from.clone() });
+            PeerMessage::Stanzas(RoutedPayload::Probe(from, to)) => {
+                return all(to, &|_| AccountInput::Probed { from: from.clone() });
             }
             PeerMessage::FromSession(key, from_session) => (key, from_session),
             PeerMessage::CloseAccount(account, reason) => {
@@ -43,10 +49,10 @@ impl NodeProtocol<'_> {
                 }
                 return Vec::new();
             }
-            PeerMessage::ToSession(key, ToSession::Deliver(batch)) => {
-                let why = RejectReason::Gone;
+            PeerMessage::ToSession(key, HomeToSessionMessage::Deliver(batch)) => {
+                let why = BatchRejectReason::Gone;
                 let (account, session) = (key.jid.bare(), key.id);
-                let input = Input::Refused {
+                let input = AccountInput::Refused {
                     session,
                     why,
                     batch,
@@ -57,8 +63,8 @@ impl NodeProtocol<'_> {
             _ => return Vec::new(),
         };
         let account = key.jid.bare();
-        if let FromSession::Submit(batch) = from_session {
-            let sent = |ClientStanza { stanza, ingress }| Input::Sent {
+        if let SessionToHomeMessage::Submit(batch) = from_session {
+            let sent = |ClientStanza { stanza, ingress }| AccountInput::Sent {
                 session: key.clone(),
                 stanza,
                 ingress,
@@ -77,22 +83,22 @@ impl NodeProtocol<'_> {
 
     /// Bounces the IQ requests in a peer message whose node is down. They are not resent, because they may have been
     /// executed.
-    pub(super) fn answer_request(&mut self, mut envelope: Envelope) -> Option<Envelope> {
+    pub(super) fn bounce_requests(&mut self, mut envelope: PeerEnvelope) -> Option<PeerEnvelope> {
         let permit = envelope.permit.clone();
         let error = Condition::RemoteServerTimeout;
         match &mut envelope.message {
-            PeerMessage::Stanzas(Stanzas::One(stanza, _)) if is_request(stanza) => {
+            PeerMessage::Stanzas(RoutedPayload::One(stanza, _)) if is_request(stanza) => {
                 self.local
                     .metrics
                     .stale
-                    .of(StaleAction::Bounced)
+                    .of(StaleRouteAction::Bounced)
                     .increment();
                 self.local
                     .dispatcher
                     .bounce(stanza, &error.into(), permit.as_ref());
                 None
             }
-            PeerMessage::FromSession(session, FromSession::Submit(batch)) => {
+            PeerMessage::FromSession(session, SessionToHomeMessage::Submit(batch)) => {
                 let is_request = |sent: &mut ClientStanza| is_request(&sent.stanza);
                 let requests: Vec<ClientStanza> = batch.extract_if(.., is_request).collect();
                 let session = session.clone();
@@ -100,10 +106,10 @@ impl NodeProtocol<'_> {
                     self.local
                         .metrics
                         .stale
-                        .of(StaleAction::Bounced)
+                        .of(StaleRouteAction::Bounced)
                         .increment();
                     let session = session.clone();
-                    let input = Input::Sent {
+                    let input = AccountInput::Sent {
                         session,
                         stanza,
                         ingress,
@@ -119,44 +125,47 @@ impl NodeProtocol<'_> {
 
 /// Converts a session's message into an input of its home. `None` for batches, which the caller splits, and for queue
 /// reports.
-pub(super) fn input_of(key: SessionKey, from_session: FromSession) -> Option<Input> {
+pub(super) fn input_of(
+    key: SessionKey,
+    from_session: SessionToHomeMessage,
+) -> Option<AccountInput> {
     let session = key.id;
     Some(match from_session {
-        FromSession::Bind(terms) => {
+        SessionToHomeMessage::Bind(terms) => {
             let resource = key.jid.resource().unwrap_or_default().to_owned();
-            Input::Bind(account::Bind {
+            AccountInput::Bind(account::ResourceBind {
                 session,
                 random: resource.clone(),
                 resource: Some(resource),
-                terms,
+                params: terms,
             })
         }
-        FromSession::Unbind(undelivered) => Input::Unbound {
+        SessionToHomeMessage::Unbind(undelivered) => AccountInput::Unbound {
             session: key,
             undelivered,
         },
-        FromSession::Confirmed(rows) => Input::Confirmed { session, rows },
-        FromSession::Detached(waiting) => Input::Detached { session, waiting },
-        FromSession::Connected(state) => Input::Connected(session, state),
-        FromSession::Suspend => Input::Suspend(session),
-        FromSession::Refused(why, batch) => Input::Refused {
+        SessionToHomeMessage::Confirmed(rows) => AccountInput::Confirmed { session, rows },
+        SessionToHomeMessage::Detached(waiting) => AccountInput::Detached { session, waiting },
+        SessionToHomeMessage::Connected(state) => AccountInput::Connected(session, state),
+        SessionToHomeMessage::Suspend => AccountInput::Suspend(session),
+        SessionToHomeMessage::Refused(why, batch) => AccountInput::Refused {
             session,
             why,
             batch,
         },
-        FromSession::Submit(_) | FromSession::Queued(_) => return None,
+        SessionToHomeMessage::Submit(_) | SessionToHomeMessage::Queued(_) => return None,
     })
 }
 
 /// Counts the matching stanzas in a peer message, once for each recipient.
 pub(super) fn count(message: &PeerMessage, is_such: impl Fn(&Stanza) -> bool) -> u64 {
     let count = match message {
-        PeerMessage::Stanzas(Stanzas::One(stanza, _)) => usize::from(is_such(stanza)),
-        PeerMessage::Stanzas(Stanzas::Many(stanza, to)) if is_such(stanza) => to.len(),
-        PeerMessage::FromSession(_, FromSession::Submit(batch)) => {
+        PeerMessage::Stanzas(RoutedPayload::One(stanza, _)) => usize::from(is_such(stanza)),
+        PeerMessage::Stanzas(RoutedPayload::Many(stanza, to)) if is_such(stanza) => to.len(),
+        PeerMessage::FromSession(_, SessionToHomeMessage::Submit(batch)) => {
             batch.iter().filter(|sent| is_such(&sent.stanza)).count()
         }
-        PeerMessage::ToSession(_, ToSession::Deliver(batch)) => {
+        PeerMessage::ToSession(_, HomeToSessionMessage::Deliver(batch)) => {
             let stanzas = batch.iter().map(|delivery| &delivery.stanza);
             stanzas.filter(|stanza| is_such(stanza)).count()
         }
@@ -166,5 +175,5 @@ pub(super) fn count(message: &PeerMessage, is_such: impl Fn(&Stanza) -> bool) ->
 }
 
 fn is_request(stanza: &Stanza) -> bool {
-    matches!(stanza.kind, Kind::Iq(IqType::Get | IqType::Set))
+    matches!(stanza.kind, StanzaType::Iq(IqType::Get | IqType::Set))
 }

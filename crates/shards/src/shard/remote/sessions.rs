@@ -3,18 +3,18 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use rookery_accounts::Input;
-use rookery_delivery::{NodeId, SessionId, SessionKey, Source};
+use rookery_accounts::AccountInput;
+use rookery_delivery::{InputSource, NodeId, SessionId, SessionKey};
 use rookery_stanza::BareJid;
 
-use super::super::sessions::{BindReply, Sessions};
-use super::super::slot::Slot;
-use super::ClusterState;
+use super::super::sessions::{BindReply, ShardSessions};
+use super::super::slot::HomeSlot;
+use super::ShardClusterState;
 use super::remote_session::RemoteSession;
 
-// === impl ClusterState ===
+// === impl ShardClusterState ===
 
-impl ClusterState {
+impl ShardClusterState {
     /// Creates a handle to a session on another node.
     pub(super) fn remote_session(&self, key: &SessionKey, node: NodeId) -> Arc<RemoteSession> {
         RemoteSession::new(&self.nodes, node, key.clone(), &self.clock)
@@ -23,32 +23,32 @@ impl ClusterState {
     /// The sessions of an account that the routing table places on this node.
     pub(super) fn sessions_here(&self, account: &BareJid) -> BTreeSet<SessionId> {
         let sessions = self.nodes.sessions(account).into_iter();
-        let here = sessions.filter(|(_, node)| *node == self.nodes.own());
+        let here = sessions.filter(|(_, node)| *node == self.nodes.own_id());
         here.map(|(key, _)| key.id).collect()
     }
 
     /// Whether the routing table places a session on another node.
     pub(in crate::shard) fn lives_elsewhere(&self, account: &BareJid, session: SessionId) -> bool {
         let mut sessions = self.nodes.sessions(account).into_iter();
-        sessions.any(|(key, node)| key.id == session && node != self.nodes.own())
+        sessions.any(|(key, node)| key.id == session && node != self.nodes.own_id())
     }
 
     /// Whether a local home accepts an input. False for a report from a node that the session has since left.
     pub(in crate::shard) fn admits(
         &self,
         account: &BareJid,
-        input: &Input,
-        source: Source,
+        input: &AccountInput,
+        source: InputSource,
     ) -> bool {
-        let (Input::Connected(session, _)
-        | Input::Detached { session, .. }
-        | Input::Suspend(session)) = input
+        let (AccountInput::Connected(session, _)
+        | AccountInput::Detached { session, .. }
+        | AccountInput::Suspend(session)) = input
         else {
             return true;
         };
         let from = match source {
-            Source::Here => self.nodes.own(),
-            Source::Node { node, .. } => node,
+            InputSource::Here => self.nodes.own_id(),
+            InputSource::Node { node, .. } => node,
         };
         let mut sessions = self.nodes.sessions(account).into_iter();
         !sessions.any(|(key, node)| key.id == *session && node != from)
@@ -57,8 +57,8 @@ impl ClusterState {
     /// The remote sessions of a local home that the routing table no longer lists, and that have therefore ended.
     pub(in crate::shard) fn former_sessions(
         &self,
-        slot: &Slot,
-        sessions: &Sessions,
+        slot: &HomeSlot,
+        sessions: &ShardSessions,
     ) -> Vec<SessionKey> {
         let (bound, _) = slot.home.account.session_ids();
         if bound.is_empty() {
@@ -67,7 +67,7 @@ impl ClusterState {
         let listed = self.nodes.sessions(slot.home.account.jid());
         let is_over = |id: &SessionId| listed.iter().all(|(key, _)| key.id != *id);
         let key = |id: SessionId| {
-            let port = sessions.ports.get(&id).filter(|port| !port.is_here())?;
+            let port = sessions.ports.get(&id).filter(|port| !port.is_local())?;
             let jid = port.jid.clone();
             Some(SessionKey { jid, id })
         };
@@ -75,7 +75,11 @@ impl ClusterState {
     }
 
     /// The sessions of local homes that were lost when `node` went down.
-    pub(super) fn sessions_lost_with(&self, node: NodeId, sessions: &Sessions) -> Vec<SessionKey> {
+    pub(super) fn sessions_lost_with(
+        &self,
+        node: NodeId,
+        sessions: &ShardSessions,
+    ) -> Vec<SessionKey> {
         let bound = sessions
             .ports
             .values()
@@ -84,8 +88,8 @@ impl ClusterState {
             .binding
             .values()
             .filter_map(|binding| match &binding.answer {
-                BindReply::There(remote_port) => Some(remote_port),
-                BindReply::Here(_) => None,
+                BindReply::Remote(remote_port) => Some(remote_port),
+                BindReply::Local(_) => None,
             });
         let there = bound
             .chain(binding)

@@ -6,19 +6,19 @@ mod port;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use rookery_accounts::Input;
+use rookery_accounts::AccountInput;
 use rookery_delivery::{
-    BindRefused, BoundResource, Close, Delivery, Permit, RejectReason, RejectedBatch, SessionId,
-    SessionKey, ToSession,
+    BatchRejectReason, BindRefused, BoundResource, CreditPermit, HomeToSessionMessage,
+    RejectedBatch, SessionCloseReason, SessionDelivery, SessionId, SessionKey,
 };
 use rookery_stanza::{BareJid, StanzaError};
 use tokio::time::Instant;
 
-use super::by_session::BySession;
-use super::todo::{FollowUp, FollowUps};
-use crate::metrics::{Metrics, Queue, SessionState};
+use super::by_session::SessionIdMap;
+use super::todo::{FollowUpQueue, ShardFollowUp};
+use crate::metrics::{FullQueueLabel, RouterMetrics, SessionStateLabel};
 
-pub(super) use port::{BindReply, BindingSession, Port};
+pub(super) use port::{BindReply, BindingSession, SessionPortEntry};
 
 /// Maximum deliveries queued for a session that is moving to another node.
 const MAX_SUSPENDED_DELIVERIES: usize = 10_000;
@@ -28,36 +28,36 @@ const MAX_SUSPENDED_DELIVERIES: usize = 10_000;
 const UNBIND_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The sessions of one shard's accounts: those on this node, and remote ones whose home is on this node.
-pub(super) struct Sessions {
-    metrics: Metrics,
-    pub(super) ports: BySession<Port>,
+pub(super) struct ShardSessions {
+    metrics: RouterMetrics,
+    pub(super) ports: SessionIdMap<SessionPortEntry>,
     /// Sessions that wait for a resource.
-    pub(super) binding: BySession<BindingSession>,
+    pub(super) binding: SessionIdMap<BindingSession>,
     /// Sessions that have a batch of deliveries waiting to be flushed.
-    pub(super) touched: Vec<SessionId>,
+    pub(super) unflushed: Vec<SessionId>,
     /// Sessions that were asked to end and have not ended yet.
-    closing: BySession<Close>,
+    closing: SessionIdMap<SessionCloseReason>,
     /// The deadlines by which closed sessions must unbind, earliest first.
     expiring: VecDeque<(Instant, BareJid, SessionId)>,
 }
 
 /// The result of sending a session its batch of deliveries.
-pub(super) enum FlushResult {
+pub(super) enum SessionFlushResult {
     /// The session has no batch, or is suspended.
     Nothing,
     Taken,
     /// The session rejected the batch. Includes the senders' credit for the unstored stanzas in it.
-    Refused(BareJid, RejectedBatch, Option<Permit>),
+    Refused(BareJid, RejectedBatch, Option<CreditPermit>),
 }
 
-impl Sessions {
-    pub(super) fn new(metrics: Metrics) -> Self {
+impl ShardSessions {
+    pub(super) fn new(metrics: RouterMetrics) -> Self {
         Self {
             metrics,
-            ports: BySession::default(),
-            binding: BySession::default(),
-            touched: Vec::new(),
-            closing: BySession::default(),
+            ports: SessionIdMap::default(),
+            binding: SessionIdMap::default(),
+            unflushed: Vec::new(),
+            closing: SessionIdMap::default(),
             expiring: VecDeque::new(),
         }
     }
@@ -67,22 +67,22 @@ impl Sessions {
         &mut self,
         account: &BareJid,
         session: SessionId,
-        delivery: Delivery,
-        permit: Option<&Permit>,
-        todo: &mut FollowUps,
+        delivery: SessionDelivery,
+        permit: Option<&CreditPermit>,
+        todo: &mut FollowUpQueue,
     ) {
         match self.ports.get_mut(&session) {
             Some(port) if port.is_suspended && port.outgoing.len() >= MAX_SUSPENDED_DELIVERIES => {
                 todo.undelivered(account, session, vec![delivery]);
             }
             Some(port) => {
-                let may_return = port.is_suspended || !port.is_here();
+                let may_return = port.is_suspended || !port.is_local();
                 if may_return && delivery.custody.row().is_none() || delivery.stanza.is_request() {
                     // The stanza is not stored, so delay its sender's acknowledgement in case it has to be resent.
                     port.permits.extend(permit.cloned());
                 }
                 if port.outgoing.is_empty() {
-                    self.touched.push(session);
+                    self.unflushed.push(session);
                 }
                 port.outgoing.push(delivery);
             }
@@ -99,8 +99,8 @@ impl Sessions {
         account: Option<&BareJid>,
         session: SessionId,
         bound: Result<BoundResource, Box<StanzaError>>,
-        permit: Option<&Permit>,
-        todo: &mut FollowUps,
+        permit: Option<&CreditPermit>,
+        todo: &mut FollowUpQueue,
     ) {
         let Some(binding) = self.binding.remove(&session) else {
             if let (Ok(BoundResource { jid, .. }), Some(_)) = (bound, account)
@@ -119,15 +119,15 @@ impl Sessions {
         match (bound, account) {
             (Ok(bound), Some(account)) => {
                 if !early.is_empty() {
-                    self.touched.push(session);
+                    self.unflushed.push(session);
                 }
-                let (jid, state) = (bound.jid.clone(), SessionState::Active);
+                let (jid, state) = (bound.jid.clone(), SessionStateLabel::Active);
                 let remote_port = match answer {
-                    BindReply::There(remote_port) => {
-                        remote_port.tell(ToSession::Bound(Ok(bound)), permit.cloned());
+                    BindReply::Remote(remote_port) => {
+                        remote_port.send(HomeToSessionMessage::Bound(Ok(bound)), permit.cloned());
                         Some(remote_port)
                     }
-                    BindReply::Here(answer) => {
+                    BindReply::Local(answer) => {
                         self.metrics.session(account.domain(), state, 1);
                         if answer.send(Ok(bound)).is_err() {
                             let jid = jid.clone();
@@ -136,20 +136,20 @@ impl Sessions {
                         None
                     }
                 };
-                let port = Port {
+                let port = SessionPortEntry {
                     remote_port,
                     outgoing: early,
-                    ..Port::here(port, jid, state)
+                    ..SessionPortEntry::local(port, jid, state)
                 };
                 self.ports.insert(session, port);
                 if !known.is_empty() {
-                    self.keep_state(session, known, Vec::new(), &[]);
+                    self.cache_state(session, known, Vec::new(), &[]);
                 }
             }
             (Err(error), _) => match answer {
-                BindReply::Here(answer) => drop(answer.send(Err(BindRefused(*error)))),
-                BindReply::There(remote_port) => {
-                    remote_port.tell(ToSession::Bound(Err(*error)), permit.cloned());
+                BindReply::Local(answer) => drop(answer.send(Err(BindRefused(*error)))),
+                BindReply::Remote(remote_port) => {
+                    remote_port.send(HomeToSessionMessage::Bound(Err(*error)), permit.cloned());
                 }
             },
             (Ok(_), None) => {}
@@ -157,35 +157,42 @@ impl Sessions {
     }
 
     /// Sends a session its batch of deliveries.
-    pub(super) fn hand_over(&mut self, session: SessionId) -> FlushResult {
+    pub(super) fn flush(&mut self, session: SessionId) -> SessionFlushResult {
         let port = self.ports.get_mut(&session);
-        let has_some = |port: &&mut Port| !port.outgoing.is_empty() && !port.is_suspended;
+        let has_some =
+            |port: &&mut SessionPortEntry| !port.outgoing.is_empty() && !port.is_suspended;
         let Some(port) = port.filter(has_some) else {
-            return FlushResult::Nothing;
+            return SessionFlushResult::Nothing;
         };
         let batch = std::mem::take(&mut port.outgoing);
         let permits = std::mem::take(&mut port.permits);
         let handed = match &port.remote_port {
-            Some(remote_port) => remote_port.hand_over(batch, permits.clone()),
+            Some(remote_port) => remote_port.send_batch(batch, permits.clone()),
             None => port.port.deliver(batch),
         };
         let Err(refused) = handed else {
-            return FlushResult::Taken;
+            return SessionFlushResult::Taken;
         };
-        if refused.why == RejectReason::Busy {
-            self.metrics.rejected.of(Queue::Session).increment();
+        if refused.why == BatchRejectReason::Busy {
+            self.metrics
+                .rejected
+                .of(FullQueueLabel::Session)
+                .increment();
         }
-        FlushResult::Refused(port.jid.bare(), refused, Permit::of_all(permits))
+        SessionFlushResult::Refused(port.jid.bare(), refused, CreditPermit::merge(permits))
     }
 
     /// Asks a bound or binding session to close. A session with a full mailbox misses the request, so it is repeated
     /// until the session has ended.
-    pub(super) fn close(&mut self, session: SessionId, reason: Close) {
+    pub(super) fn close(&mut self, session: SessionId, reason: SessionCloseReason) {
         let bound = self.ports.get(&session);
         let bound = bound.map(|bound| (&bound.port, bound.remote_port.is_some()));
         let waiting = || {
             let waiting = self.binding.get(&session)?;
-            Some((&waiting.port, matches!(waiting.answer, BindReply::There(_))))
+            Some((
+                &waiting.port,
+                matches!(waiting.answer, BindReply::Remote(_)),
+            ))
         };
         let Some((port, is_remote)) = bound.or_else(waiting) else {
             return;
@@ -198,7 +205,7 @@ impl Sessions {
     }
 
     /// Updates the state of a session in the metrics. A session is counted only on its own node.
-    pub(super) fn count_as(&mut self, session: SessionId, state: SessionState) {
+    pub(super) fn count_as(&mut self, session: SessionId, state: SessionStateLabel) {
         let port = self.ports.get_mut(&session);
         if let Some(port) = port.filter(|port| port.remote_port.is_none()) {
             let host = port.jid.domain();
@@ -209,9 +216,9 @@ impl Sessions {
     }
 
     /// Removes the port of a session.
-    pub(super) fn remove(&mut self, session: SessionId) -> Option<Port> {
+    pub(super) fn remove(&mut self, session: SessionId) -> Option<SessionPortEntry> {
         let port = self.ports.remove(&session)?;
-        if port.is_here() {
+        if port.is_local() {
             self.metrics.session(port.jid.domain(), port.state, -1);
         }
         Some(port)
@@ -220,14 +227,14 @@ impl Sessions {
     /// The sessions on this node, bound or not.
     pub(super) fn local(&self) -> Vec<SessionId> {
         let waiting = self.binding.iter();
-        let waiting = waiting.filter(|(_, it)| matches!(it.answer, BindReply::Here(_)));
-        let bound = self.ports.iter().filter(|(_, port)| port.is_here());
+        let waiting = waiting.filter(|(_, it)| matches!(it.answer, BindReply::Local(_)));
+        let bound = self.ports.iter().filter(|(_, port)| port.is_local());
         let waiting = waiting.map(|(id, _)| *id);
         bound.map(|(id, _)| *id).chain(waiting).collect()
     }
 
     /// Takes the sessions that were asked to end and still exist.
-    pub(super) fn take_closing(&mut self) -> BySession<Close> {
+    pub(super) fn take_closing(&mut self) -> SessionIdMap<SessionCloseReason> {
         let mut closing = std::mem::take(&mut self.closing);
         closing.retain(|id, _| self.ports.contains_key(id) || self.binding.contains_key(id));
         closing
@@ -240,13 +247,17 @@ impl Sessions {
     }
 
     /// Reports the sessions that have missed their deadline to unbind, and frees spare memory.
-    pub(super) fn sweep(&mut self, now: Instant, todo: &mut FollowUps) {
+    pub(super) fn sweep(&mut self, now: Instant, todo: &mut FollowUpQueue) {
         while self.expiring.front().is_some_and(|it| it.0 <= now)
             && let Some((_, account, session)) = self.expiring.pop_front()
         {
-            todo.push_back(FollowUp::Input(account, Input::Expired(session), None));
+            todo.push_back(ShardFollowUp::Input(
+                account,
+                AccountInput::Expired(session),
+                None,
+            ));
         }
-        super::give_back(&mut self.ports);
-        super::give_back(&mut self.binding);
+        super::shrink_if_sparse(&mut self.ports);
+        super::shrink_if_sparse(&mut self.binding);
     }
 }

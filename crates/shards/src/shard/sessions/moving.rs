@@ -4,33 +4,34 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use rookery_delivery::{
-    Close, Delivery, Permit, ReceivedSession, Registration, SessionId, SessionKey,
+    CreditPermit, ReceivedSession, SessionCloseReason, SessionDelivery, SessionId, SessionKey,
+    SessionRegistration,
 };
 use rookery_stanza::{BareJid, RowId};
 
-use super::Sessions;
-use super::port::{CachedHomeState, Port};
-use crate::metrics::{SessionState, StaleAction};
+use super::ShardSessions;
+use super::port::{CachedHomeState, SessionPortEntry};
+use crate::metrics::{SessionStateLabel, StaleRouteAction};
 use crate::shard::remote::RemoteSession;
-use crate::shard::slot::Slot;
-use crate::shard::todo::FollowUps;
+use crate::shard::slot::HomeSlot;
+use crate::shard::todo::FollowUpQueue;
 
 /// How many recently confirmed messages are remembered for a session, so that the next home does not deliver them
 /// again.
 const MAX_CONFIRMED_ROWS: usize = 200;
 
-impl Sessions {
+impl ShardSessions {
     /// Records that a local session requests suspension, or cancels the request.
     pub(in crate::shard) fn wants_suspension(&mut self, session: SessionId, is_wanted: bool) {
-        if let Some(Port { suspension, .. }) = self.ports.get_mut(&session) {
+        if let Some(SessionPortEntry { suspension, .. }) = self.ports.get_mut(&session) {
             suspension.unanswered += usize::from(is_wanted);
-            suspension.is_wanted = is_wanted;
+            suspension.is_requested = is_wanted;
         }
     }
 
     /// Records the state that a session with a remote home has reported, and resumes deliveries: the report means that
     /// the session is not moving.
-    pub(in crate::shard) fn stays(&mut self, session: SessionId, state: SessionState) {
+    pub(in crate::shard) fn cancel_move(&mut self, session: SessionId, state: SessionStateLabel) {
         self.count_as(session, state);
         self.resume_port(session);
     }
@@ -39,7 +40,7 @@ impl Sessions {
     pub(in crate::shard) fn resume_port(&mut self, session: SessionId) {
         if let Some(port) = self.ports.get_mut(&session) {
             port.is_suspended = false;
-            self.touched.push(session);
+            self.unflushed.push(session);
         }
     }
 
@@ -48,7 +49,7 @@ impl Sessions {
         &mut self,
         session: SessionId,
         state: Bytes,
-        permit: Option<&Permit>,
+        permit: Option<&CreditPermit>,
     ) {
         let Some(port) = self.ports.get_mut(&session) else {
             return;
@@ -62,7 +63,7 @@ impl Sessions {
     }
 
     /// Caches the home's state for a local session, so that the session can register with the next home.
-    pub(in crate::shard) fn keep_state(
+    pub(in crate::shard) fn cache_state(
         &mut self,
         session: SessionId,
         state: Bytes,
@@ -78,44 +79,44 @@ impl Sessions {
             for row in unconfirmed {
                 known.unconfirmed.add(row);
             }
-            port.known = Some(Box::new(known));
+            port.cached_state = Some(Box::new(known));
         }
     }
 
     /// Sends the changed state of a home's sessions to the nodes where they live.
-    pub(in crate::shard) fn send_states(&self, slot: &mut Slot) {
+    pub(in crate::shard) fn send_states(&self, slot: &mut HomeSlot) {
         let shared = slot.shared();
         shared.is_changed = false;
-        let permit = Permit::of_all(std::mem::take(&mut shared.changed));
+        let permit = CreditPermit::merge(std::mem::take(&mut shared.changed));
         for id in slot.home.account.session_ids().0 {
             if let Some(remote_port) = self
                 .ports
                 .get(&id)
                 .and_then(|port| port.remote_port.as_ref())
-                && let Some((state, _)) = slot.home.account.state(id)
+                && let Some((state, _)) = slot.home.account.serialize_session(id)
             {
-                remote_port.tell_state(state, permit.clone());
+                remote_port.send_state(state, permit.clone());
             }
         }
     }
 
     /// Builds the registration of a local session whose home is remote.
-    pub(in crate::shard) fn registration(&self, id: SessionId) -> Option<Registration> {
+    pub(in crate::shard) fn registration(&self, id: SessionId) -> Option<SessionRegistration> {
         let port = self.ports.get(&id)?;
-        let (known, jid) = (port.known.as_deref()?, port.jid.clone());
-        Some(Registration {
+        let (known, jid) = (port.cached_state.as_deref()?, port.jid.clone());
+        Some(SessionRegistration {
             key: SessionKey { jid, id },
             state: known.state.clone(),
             unconfirmed: known.unconfirmed.iter().collect(),
-            is_suspended: port.suspension.is_wanted,
+            is_suspended: port.suspension.is_requested,
             confirmed: known.confirmed.iter().copied().collect(),
         })
     }
 
     /// Records that the client of a local session has confirmed these stored messages.
-    pub(in crate::shard) fn note_confirmed(&mut self, session: SessionId, rows: &[RowId]) {
+    pub(in crate::shard) fn record_confirmed(&mut self, session: SessionId, rows: &[RowId]) {
         let port = self.ports.get_mut(&session);
-        if let Some(known) = port.and_then(|port| port.known.as_mut()) {
+        if let Some(known) = port.and_then(|port| port.cached_state.as_mut()) {
             for row in rows {
                 known.unconfirmed.remove(*row);
                 known.confirmed.push_back(*row);
@@ -130,22 +131,22 @@ impl Sessions {
         &mut self,
         account: &BareJid,
         session: SessionId,
-        batch: Vec<Delivery>,
-        todo: &mut FollowUps,
+        batch: Vec<SessionDelivery>,
+        todo: &mut FollowUpQueue,
     ) {
         if let Some(port) = self.ports.get_mut(&session) {
-            let known = port.known.get_or_insert_default();
+            let known = port.cached_state.get_or_insert_default();
             for row in batch.iter().filter_map(|delivery| delivery.custody.row()) {
                 known.unconfirmed.add(row);
             }
             if port.outgoing.is_empty() {
-                self.touched.push(session);
+                self.unflushed.push(session);
             }
             port.outgoing.extend(batch);
         } else if let Some(binding) = self.binding.get_mut(&session) {
             binding.early.extend(batch);
         } else {
-            let stale = self.metrics.stale.of(StaleAction::GivenBack);
+            let stale = self.metrics.stale.of(StaleRouteAction::Returned);
             stale.add(batch.len() as u64);
             todo.undelivered(account, session, batch);
         }
@@ -156,21 +157,21 @@ impl Sessions {
         &mut self,
         key: &SessionKey,
         arrived: ReceivedSession,
-    ) -> Registration {
+    ) -> SessionRegistration {
         let ReceivedSession {
             port,
             state,
             unconfirmed,
         } = arrived;
         let outgoing = self.remove(key.id).map(|former| former.outgoing);
-        let detached = SessionState::Detached;
+        let detached = SessionStateLabel::Detached;
         self.metrics.session(key.jid.domain(), detached, 1);
-        let mut port = Port::here(port, key.jid.clone(), detached);
+        let mut port = SessionPortEntry::local(port, key.jid.clone(), detached);
         port.outgoing = outgoing.unwrap_or_default();
         self.ports.insert(key.id, port);
-        self.touched.push(key.id);
-        self.keep_state(key.id, state.clone(), unconfirmed.clone(), &[]);
-        Registration {
+        self.unflushed.push(key.id);
+        self.cache_state(key.id, state.clone(), unconfirmed.clone(), &[]);
+        SessionRegistration {
             key: key.clone(),
             state,
             unconfirmed,
@@ -188,20 +189,20 @@ impl Sessions {
     ) {
         let Some(remote_port) = remote_port else {
             if let Some(port) = self.ports.get_mut(&key.id) {
-                port.known = None;
+                port.cached_state = None;
             }
             return self.resume_port(key.id);
         };
         // The session has moved away before this node's shutdown closed it.
-        if self.closing.get(&key.id) == Some(&Close::SystemShutdown) {
+        if self.closing.get(&key.id) == Some(&SessionCloseReason::SystemShutdown) {
             self.closing.remove(&key.id);
         }
-        let mut port = Port::there(remote_port, key.jid.clone());
+        let mut port = SessionPortEntry::remote(remote_port, key.jid.clone());
         port.outgoing = self
             .remove(key.id)
             .map(|it| it.outgoing)
             .unwrap_or_default();
         self.ports.insert(key.id, port);
-        self.touched.push(key.id);
+        self.unflushed.push(key.id);
     }
 }

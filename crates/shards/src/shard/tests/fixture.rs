@@ -11,27 +11,29 @@ use actix_rt::{Arbiter, System};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use rookery_accounts::Config;
+use rookery_accounts::RouterConfig;
 use rookery_delivery::{
-    BindParams, BindRefused, BindRequest, BoundResource, Close, Credit, Delivery, Homes, Load,
-    Permit, RejectReason, RejectedBatch, Service, Services, SessionId, SessionKey, SessionPort,
+    AccountHomes, BatchRejectReason, BindParams, BindRefused, BindRequest, BoundResource,
+    CreditPermit, DomainService, DomainServices, RejectedBatch, SenderCredit, SessionCloseReason,
+    SessionDelivery, SessionId, SessionKey, SessionPort, TrafficLoad,
 };
 use rookery_extension::{
-    Answer, Feature, Host, Hosts, IqContext, IqHandler, IqMethod, IqRequest, Registry, Scope, Spec,
+    Feature, FeatureRegistry, FeatureSpec, IqAnswer, IqContext, IqHandler, IqHandlerScope,
+    IqMethod, IqRequest, VirtualHost, VirtualHosts,
 };
 use rookery_lifecycle::{Clock, TaskScope};
 use rookery_stanza::{BareJid, Stanza, StanzaError, ns};
-use rookery_storage::message_log::{MemoryLog, MessageLog};
-use rookery_storage::{AccountStore, Credentials, ScramKeys};
-use rookery_telemetry::Registry as Metrics;
-use rookery_xml::{Element, Limits, StreamNamespaces};
+use rookery_storage::message_log::{MemoryMessageLog, MessageLog};
+use rookery_storage::{AccountStore, ScramCredentials, ScramKeys};
+use rookery_telemetry::MetricRegistry as Metrics;
+use rookery_xml::{Element, StreamNamespaces, XmlLimits};
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, mpsc};
 use tokio::time::timeout;
 
 use super::outside::FakeComponent;
 use super::store::SlowStore;
-use crate::homes::{Router, RouterDeps};
+use crate::homes::{AccountRouter, AccountRouterDeps};
 
 /// The timeout of each wait in a test.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -39,7 +41,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) type BindStatus = BoxFuture<'static, Result<BoundResource, BindRefused>>;
 
 /// The load of one small stanza, for tests in which the load does not matter.
-pub(super) const ONE_STANZA: Load = Load {
+pub(super) const ONE_STANZA: TrafficLoad = TrafficLoad {
     stanzas: 1,
     bytes: 100,
 };
@@ -52,9 +54,9 @@ pub(super) fn run(test: impl Future<Output = ()>) {
 }
 
 pub(super) struct TestShards {
-    pub(super) router: Router,
+    pub(super) router: AccountRouter,
     pub(super) store: Arc<SlowStore>,
-    pub(super) log: Arc<MemoryLog>,
+    pub(super) log: Arc<MemoryMessageLog>,
     pub(super) component: Arc<FakeComponent>,
     arbiters: Vec<Arbiter>,
     sessions: AtomicU64,
@@ -65,16 +67,16 @@ pub(super) struct TestShards {
 #[derive(Debug)]
 pub(super) struct Client {
     pub(super) key: SessionKey,
-    deliveries: mpsc::Receiver<Vec<Delivery>>,
-    closed: mpsc::Receiver<Close>,
+    deliveries: mpsc::Receiver<Vec<SessionDelivery>>,
+    closed: mpsc::Receiver<SessionCloseReason>,
     /// Deliveries that were received but not yet consumed by the test.
-    read: VecDeque<Delivery>,
+    read: VecDeque<SessionDelivery>,
 }
 
 #[derive(Debug)]
 struct ChannelPort {
-    deliveries: mpsc::Sender<Vec<Delivery>>,
-    closed: mpsc::Sender<Close>,
+    deliveries: mpsc::Sender<Vec<SessionDelivery>>,
+    closed: mpsc::Sender<SessionCloseReason>,
 }
 
 /// Answers `<later xmlns='test'/>` when notified.
@@ -93,14 +95,14 @@ impl IqRequest for DeferredRequest {
 
 impl IqHandler for DeferredReply {
     type Request = DeferredRequest;
-    const SCOPE: Scope = Scope {
+    const SCOPE: IqHandlerScope = IqHandlerScope {
         host: true,
         account: None,
     };
 
-    fn handle(&self, _: DeferredRequest, _: IqContext<'_>) -> Answer {
+    fn handle(&self, _: DeferredRequest, _: IqContext<'_>) -> IqAnswer {
         let notify = Arc::clone(&self.0);
-        Answer::Later(
+        IqAnswer::Later(
             async move {
                 notify.notified().await;
                 Ok(None)
@@ -111,11 +113,11 @@ impl IqHandler for DeferredReply {
 }
 
 impl Feature for DeferredReply {
-    fn spec(&self) -> Spec {
-        Spec::EMPTY
+    fn spec(&self) -> FeatureSpec {
+        FeatureSpec::EMPTY
     }
 
-    fn install(self: Box<Self>, registry: &mut Registry) {
+    fn install(self: Box<Self>, registry: &mut FeatureRegistry) {
         registry.iq(*self);
     }
 }
@@ -124,27 +126,27 @@ impl Feature for DeferredReply {
 pub(super) const UNARCHIVED_HOST: &str = "forgetful.example.com";
 
 /// Takes a permit for one stanza, timestamped now.
-pub(super) fn take_permit(credit: &Arc<Credit>) -> Permit {
+pub(super) fn take_permit(credit: &Arc<SenderCredit>) -> CreditPermit {
     credit.take(ONE_STANZA, tokio::time::Instant::now().into_std())
 }
 
 impl SessionPort for ChannelPort {
-    fn deliver(&self, batch: Vec<Delivery>) -> Result<(), RejectedBatch> {
+    fn deliver(&self, batch: Vec<SessionDelivery>) -> Result<(), RejectedBatch> {
         self.deliveries
             .try_send(batch)
             .map_err(|error| match error {
                 mpsc::error::TrySendError::Full(batch) => RejectedBatch {
-                    why: RejectReason::Busy,
+                    why: BatchRejectReason::Busy,
                     batch,
                 },
                 mpsc::error::TrySendError::Closed(batch) => RejectedBatch {
-                    why: RejectReason::Gone,
+                    why: BatchRejectReason::Gone,
                     batch,
                 },
             })
     }
 
-    fn close(&self, reason: Close) {
+    fn close(&self, reason: SessionCloseReason) {
         // Repeated close requests may be dropped.
         self.closed.try_send(reason).unwrap_or_default();
     }
@@ -157,31 +159,34 @@ impl SessionPort for ChannelPort {
 }
 
 impl TestShards {
-    pub(super) async fn new(config: Config) -> Self {
+    pub(super) async fn new(config: RouterConfig) -> Self {
         Self::with_mailboxes(1024, config).await
     }
 
-    pub(super) async fn with_mailboxes(capacity: usize, config: Config) -> Self {
-        let (store, log) = (Arc::new(SlowStore::new()), Arc::new(MemoryLog::new()));
+    pub(super) async fn with_mailboxes(capacity: usize, config: RouterConfig) -> Self {
+        let (store, log) = (
+            Arc::new(SlowStore::new()),
+            Arc::new(MemoryMessageLog::new()),
+        );
         let arbiters = vec![Arbiter::new(), Arbiter::new()];
         let handles = [arbiters[0].handle(), arbiters[1].handle()];
         let later = Arc::new(Notify::new());
-        let mut registry = Registry::new();
+        let mut registry = FeatureRegistry::new();
         registry.install(Box::new(DeferredReply(Arc::clone(&later))));
         registry.install(Box::new(super::results::TwoResults));
         let [jid, unarchived] =
             ["example.com", UNARCHIVED_HOST].map(|jid| BareJid::parse(jid).unwrap());
-        let host = Host {
+        let host = VirtualHost {
             archive: true,
-            ..Host::new(jid)
+            ..VirtualHost::new(jid)
         };
         let component = Arc::new(FakeComponent::default());
-        let service: Arc<dyn Service> = component.clone();
-        let parts = RouterDeps {
+        let service: Arc<dyn DomainService> = component.clone();
+        let parts = AccountRouterDeps {
             config,
-            hosts: Hosts::new([host, Host::new(unarchived)])
+            hosts: VirtualHosts::new([host, VirtualHost::new(unarchived)])
                 .with_components(["irc.example.com".to_owned()]),
-            services: Services::new([service]),
+            services: DomainServices::new([service]),
             nodes: None,
             features: registry.freeze().unwrap(),
             store: store.clone(),
@@ -191,7 +196,7 @@ impl TestShards {
             registry: Metrics::new(),
         };
         let shards = Self {
-            router: Router::with_mailboxes(capacity, parts, &handles),
+            router: AccountRouter::with_mailboxes(capacity, parts, &handles),
             store,
             log,
             component,
@@ -278,7 +283,7 @@ impl TestShards {
         &self,
         account: &BareJid,
         resource: &str,
-    ) -> (BindStatus, mpsc::Receiver<Close>) {
+    ) -> (BindStatus, mpsc::Receiver<SessionCloseReason>) {
         let (to_client, _) = mpsc::channel(1);
         let (to_close, closed) = mpsc::channel(8);
         let terms = BindParams::default();
@@ -308,16 +313,16 @@ impl TestShards {
             resource: Some(resource.to_owned()),
             session: id,
             port: Arc::new(port),
-            terms,
+            params: terms,
         };
         self.router.bind(request)
     }
 
     pub(super) fn submit(&self, client: &Client, stanzas: &[&str]) {
-        self.submit_with(client, stanzas, take_permit(&Credit::new(ONE_STANZA)));
+        self.submit_with(client, stanzas, take_permit(&SenderCredit::new(ONE_STANZA)));
     }
 
-    pub(super) fn submit_with(&self, client: &Client, stanzas: &[&str], permit: Permit) {
+    pub(super) fn submit_with(&self, client: &Client, stanzas: &[&str], permit: CreditPermit) {
         self.router
             .submit(&client.key, parse(stanzas), permit)
             .unwrap();
@@ -379,7 +384,7 @@ impl Client {
     }
 
     /// The session's next delivery.
-    pub(super) async fn next_delivery(&mut self) -> Delivery {
+    pub(super) async fn next_delivery(&mut self) -> SessionDelivery {
         while self.read.is_empty() {
             let batch = timeout(TIMEOUT, self.deliveries.recv()).await;
             self.read
@@ -394,7 +399,7 @@ impl Client {
     }
 
     /// Takes everything that was delivered.
-    pub(super) fn take_all(&mut self) -> VecDeque<Delivery> {
+    pub(super) fn take_all(&mut self) -> VecDeque<SessionDelivery> {
         while let Ok(batch) = self.deliveries.try_recv() {
             self.read.extend(batch);
         }
@@ -402,7 +407,7 @@ impl Client {
     }
 
     /// Waits for a close request and returns its reason.
-    pub(super) async fn closed(&mut self) -> Close {
+    pub(super) async fn closed(&mut self) -> SessionCloseReason {
         timeout(TIMEOUT, self.closed.recv())
             .await
             .expect("in time")
@@ -419,7 +424,7 @@ impl Drop for TestShards {
 }
 
 /// Serialises the stanza of a delivery.
-pub(super) fn written(delivery: &Delivery) -> String {
+pub(super) fn written(delivery: &SessionDelivery) -> String {
     let mut out = Vec::new();
     delivery.stanza.write(&mut out);
     String::from_utf8(out).unwrap()
@@ -428,19 +433,19 @@ pub(super) fn written(delivery: &Delivery) -> String {
 pub(super) fn parse(stanzas: &[&str]) -> Vec<Stanza> {
     let namespaces = StreamNamespaces::with_default(ns::CLIENT);
     let parse = |xml: &&str| {
-        Stanza::parse((*xml).to_owned().into(), &namespaces, &Limits::default()).unwrap()
+        Stanza::parse((*xml).to_owned().into(), &namespaces, &XmlLimits::default()).unwrap()
     };
     stanzas.iter().map(parse).collect()
 }
 
-fn credentials() -> Credentials {
+fn credentials() -> ScramCredentials {
     let keys = || ScramKeys {
         salt: vec![],
         iterations: 1,
         stored_key: vec![],
         server_key: vec![],
     };
-    Credentials {
+    ScramCredentials {
         sha1: keys(),
         sha256: keys(),
         sha512: keys(),

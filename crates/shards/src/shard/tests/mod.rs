@@ -12,11 +12,15 @@ use std::collections::HashMap;
 use std::ops::Range;
 use std::time::Duration;
 
-use rookery_accounts::Config;
-use rookery_delivery::{BindParams, Close, Credit, Homes, Overloaded};
+use rookery_accounts::RouterConfig;
+use rookery_delivery::{
+    AccountHomes, BindParams, HomeOverloaded, SenderCredit, SessionCloseReason,
+};
 use rookery_stanza::BareJid;
 use rookery_storage::StoreError;
-use rookery_storage::message_log::{IngressId, LogReads as _, MessageLog, Opened, Purpose};
+use rookery_storage::message_log::{
+    IngressId, MessageLog, MessageLogOpenOutcome, MessageLogPaging as _, RetentionReason,
+};
 use rookery_storage_suite::{AppendDrafts as _, Draft};
 
 use fixture::{Client, ONE_STANZA, TestShards, parse, run, take_permit};
@@ -34,7 +38,7 @@ fn owed_draft(account: &BareJid, xml: &str) -> Draft {
         account: account.clone(),
         epoch: 0,
         with: account.to_jid(),
-        purpose: Purpose::Delivery(vec![]),
+        purpose: RetentionReason::Delivery(vec![]),
     }
 }
 
@@ -68,7 +72,7 @@ async fn expect_bodies(client: &mut Client, numbers: Range<usize>) {
 #[test]
 fn order_is_kept_between_shards_to_bare_and_full_jids_alike_by_rfc6120_s10_1() {
     run(async {
-        let shards = TestShards::new(Config::default()).await;
+        let shards = TestShards::new(RouterConfig::default()).await;
         let (romeo, mut juliet) = two_clients(&shards).await;
         let (bare, full) = (
             juliet.key.jid.bare().to_string(),
@@ -97,7 +101,7 @@ fn order_is_kept_between_shards_to_bare_and_full_jids_alike_by_rfc6120_s10_1() {
 #[test]
 fn large_messages_stay_in_order_with_batched_small_ones() {
     run(async {
-        let shards = TestShards::new(Config::default()).await;
+        let shards = TestShards::new(RouterConfig::default()).await;
         let (romeo, mut juliet) = two_clients(&shards).await;
         let to = juliet.key.jid.to_string();
         for body in 0..60 {
@@ -114,9 +118,9 @@ fn large_messages_stay_in_order_with_batched_small_ones() {
 #[test]
 fn offline_messages_stored_before_loading_count_towards_the_byte_limit() {
     run(async {
-        let config = Config {
+        let config = RouterConfig {
             offline_bytes: 2000,
-            ..Config::default()
+            ..RouterConfig::default()
         };
         let shards = TestShards::new(config).await;
         let romeo = shards.connect(&shards.account(0, 0), "orchard").await;
@@ -139,7 +143,7 @@ fn offline_messages_stored_before_loading_count_towards_the_byte_limit() {
 #[test]
 fn a_slow_store_blocks_only_the_account_that_waits_for_it() {
     run(async {
-        let shards = TestShards::new(Config::default()).await;
+        let shards = TestShards::new(RouterConfig::default()).await;
         let romeo = shards.connect(&shards.account(0, 0), "orchard").await;
         let mut juliet = shards.connect(&shards.account(1, 0), "balcony").await;
         shards.submit(&juliet, &["<presence/>"]);
@@ -149,7 +153,7 @@ fn a_slow_store_blocks_only_the_account_that_waits_for_it() {
         juliet.next().await;
         let away = shards.account(1, 1);
         shards.store.close();
-        let credit = Credit::new(ONE_STANZA);
+        let credit = SenderCredit::new(ONE_STANZA);
         for body in 0..5 {
             shards.submit_with(&romeo, &[&chat(away.as_str(), body)], take_permit(&credit));
         }
@@ -176,9 +180,9 @@ fn a_slow_store_blocks_only_the_account_that_waits_for_it() {
 #[test]
 fn an_accounts_input_queue_is_bounded_and_the_excess_bounces() {
     run(async {
-        let shards = TestShards::new(Config {
+        let shards = TestShards::new(RouterConfig {
             waiting_stanzas: 3,
-            ..Config::default()
+            ..RouterConfig::default()
         })
         .await;
         let mut romeo = shards.connect(&shards.account(0, 0), "orchard").await;
@@ -203,9 +207,9 @@ fn an_accounts_input_queue_is_bounded_and_the_excess_bounces() {
 #[test]
 fn an_accounts_input_queue_is_bounded_in_bytes_but_always_accepts_one_stanza() {
     run(async {
-        let shards = TestShards::new(Config {
+        let shards = TestShards::new(RouterConfig {
             waiting_bytes: 1000,
-            ..Config::default()
+            ..RouterConfig::default()
         })
         .await;
         let mut romeo = shards.connect(&shards.account(0, 0), "orchard").await;
@@ -231,17 +235,17 @@ fn an_accounts_input_queue_is_bounded_in_bytes_but_always_accepts_one_stanza() {
 #[test]
 fn a_store_failure_bounces_messages_and_fails_binds() {
     run(async {
-        let shards = TestShards::new(Config::default()).await;
+        let shards = TestShards::new(RouterConfig::default()).await;
         let mut romeo = shards.connect(&shards.account(0, 0), "orchard").await;
         let away = shards.account(1, 0);
         shards
             .store
             .memory
-            .fail(Some(StoreError::Unavailable("test".to_owned())));
+            .inject_failure(Some(StoreError::Unavailable("test".to_owned())));
         shards.submit(&romeo, &[&chat(away.as_str(), 1)]);
         assert!(romeo.next().await.contains("<resource-constraint "));
         shards.try_connect(&away, "x").await.unwrap_err();
-        shards.store.memory.fail(None);
+        shards.store.memory.inject_failure(None);
         shards.submit(&romeo, &[&chat(away.as_str(), 2)]);
         shards.wait_settled().await;
         assert_eq!(shards.owed(&away).await, 1, "the load is retried");
@@ -251,7 +255,7 @@ fn a_store_failure_bounces_messages_and_fails_binds() {
 #[test]
 fn a_confirmation_is_persisted_when_the_log_recovers() {
     run(async {
-        let shards = TestShards::new(Config::default()).await;
+        let shards = TestShards::new(RouterConfig::default()).await;
         let romeo = shards.connect(&shards.account(0, 0), "orchard").await;
         let mut juliet = shards.connect(&shards.account(1, 0), "balcony").await;
         let account = juliet.key.jid.bare();
@@ -262,13 +266,13 @@ fn a_confirmation_is_persisted_when_the_log_recovers() {
         let owed = shards.log.read_owed(&account, None, 1).await.unwrap();
         shards
             .log
-            .fail(Some(StoreError::Unavailable("test".to_owned())));
+            .inject_failure(Some(StoreError::Unavailable("test".to_owned())));
         let row = owed[0].id;
         shards.router.confirmed(&juliet.key, vec![row]).unwrap();
         // Confirmations are batched briefly.
         tokio::time::sleep(Duration::from_millis(100)).await;
         shards.router.sessions().await;
-        shards.log.fail(None);
+        shards.log.inject_failure(None);
         assert_eq!(shards.owed(&account).await, 1);
         shards.wait_confirmed(&account).await;
     });
@@ -277,15 +281,15 @@ fn a_confirmation_is_persisted_when_the_log_recovers() {
 #[test]
 fn a_message_stored_despite_a_reported_failure_is_delivered_at_the_next_presence() {
     run(async {
-        let shards = TestShards::new(Config::default()).await;
+        let shards = TestShards::new(RouterConfig::default()).await;
         let mut romeo = shards.connect(&shards.account(0, 0), "orchard").await;
         let mut juliet = shards.connect(&shards.account(1, 0), "balcony").await;
         let account = juliet.key.jid.bare();
         let failure = StoreError::Unavailable("test".to_owned());
-        shards.log.fail(Some(failure));
+        shards.log.inject_failure(Some(failure));
         shards.submit(&romeo, &[&unarchived_message(account.as_str(), 1)]);
         assert!(romeo.next().await.contains("<resource-constraint "));
-        shards.log.fail(None);
+        shards.log.inject_failure(None);
         let appended = shards.log.append_drafts(vec![owed_draft(
             &account,
             &unarchived_message(account.as_str(), 1),
@@ -300,14 +304,14 @@ fn a_message_stored_despite_a_reported_failure_is_delivered_at_the_next_presence
 #[test]
 fn a_single_node_takes_over_a_log_of_a_later_epoch_and_appends_each_message_once() {
     run(async {
-        let shards = TestShards::new(Config::default()).await;
+        let shards = TestShards::new(RouterConfig::default()).await;
         let romeo = shards.connect(&shards.account(0, 0), "orchard").await;
         let mut juliet = shards.connect(&shards.account(1, 0), "balcony").await;
         let account = juliet.key.jid.bare();
         shards.submit(&juliet, &["<presence/>"]);
         juliet.next().await;
         let opened = shards.log.open(&account, 7).await.unwrap();
-        assert!(matches!(opened, Opened::Home(_)));
+        assert!(matches!(opened, MessageLogOpenOutcome::Home(_)));
         let messages: Vec<String> = (0..9).map(|body| chat(account.as_str(), body)).collect();
         for batch in messages.chunks(3) {
             let batch: Vec<&str> = batch.iter().map(String::as_str).collect();
@@ -326,18 +330,18 @@ fn a_single_node_takes_over_a_log_of_a_later_epoch_and_appends_each_message_once
 #[test]
 fn a_full_mailbox_of_another_shard_bounces_messages_and_loses_none() {
     run(async {
-        let shards = TestShards::with_mailboxes(4, Config::default()).await;
+        let shards = TestShards::with_mailboxes(4, RouterConfig::default()).await;
         let mut romeo = shards.connect(&shards.account(0, 0), "orchard").await;
         let mut juliet = shards.connect(&shards.account(1, 0), "balcony").await;
         let to = juliet.key.jid.to_string();
         let unblock = shards.block(1);
         for body in 0..40 {
             let mut batch = parse(&[&chat(&to, body)]);
-            while let Err(Overloaded(back)) =
-                shards
-                    .router
-                    .submit(&romeo.key, batch, take_permit(&Credit::new(ONE_STANZA)))
-            {
+            while let Err(HomeOverloaded(back)) = shards.router.submit(
+                &romeo.key,
+                batch,
+                take_permit(&SenderCredit::new(ONE_STANZA)),
+            ) {
                 batch = back;
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
@@ -354,7 +358,7 @@ fn a_full_mailbox_of_another_shard_bounces_messages_and_loses_none() {
 #[test]
 fn a_deferred_iq_reply_does_not_block_later_stanzas() {
     run(async {
-        let shards = TestShards::new(Config::default()).await;
+        let shards = TestShards::new(RouterConfig::default()).await;
         let mut romeo = shards.connect(&shards.account(0, 0), "orchard").await;
         let request = "<iq to='example.com' type='get' id='later'><later xmlns='test'/></iq>";
         let own = romeo.key.jid.to_string();
@@ -370,13 +374,13 @@ fn a_deferred_iq_reply_does_not_block_later_stanzas() {
 fn a_map_shrinks_after_most_entries_are_removed() {
     let mut map: HashMap<usize, usize> = (0..10_000).map(|number| (number, number)).collect();
     map.retain(|number, _| *number < 10);
-    super::give_back(&mut map);
+    super::shrink_if_sparse(&mut map);
     assert!(map.capacity() < 100, "{}", map.capacity());
     assert_eq!(map.len(), 10);
 }
 
 /// A stanza with the id `mistake` counts as a panic of its recipient's state machine.
-pub(super) fn breaks_account(input: &rookery_accounts::Input) -> bool {
-    matches!(input, rookery_accounts::Input::Received(stanza, _)
+pub(super) fn breaks_account(input: &rookery_accounts::AccountInput) -> bool {
+    matches!(input, rookery_accounts::AccountInput::Received(stanza, _)
         if !stanza.is_error() && stanza.id.as_deref() == Some("mistake"))
 }

@@ -4,8 +4,10 @@ use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
-use rookery_accounts::Config;
-use rookery_delivery::{Credit, RejectedStanza, Service, ServiceInlet, ServiceStanza, Unreachable};
+use rookery_accounts::RouterConfig;
+use rookery_delivery::{
+    DomainService, RejectedStanza, SenderCredit, ServiceInlet, ServiceStanza, UnreachableReason,
+};
 use tokio::sync::Notify;
 
 use super::fixture::{ONE_STANZA, TestShards, parse, run, take_permit};
@@ -18,15 +20,18 @@ pub(super) struct FakeComponent {
     absent: AtomicBool,
 }
 
-impl Service for FakeComponent {
+impl DomainService for FakeComponent {
     fn domains(&self) -> Vec<String> {
         vec!["irc.example.com".to_owned()]
     }
 
     fn deliver(&self, outward: ServiceStanza) -> Result<(), Box<RejectedStanza>> {
         if self.absent.load(Ordering::SeqCst) {
-            let why = Unreachable::Absent;
-            return Err(Box::new(RejectedStanza { outward, why }));
+            let why = UnreachableReason::NotConnected;
+            return Err(Box::new(RejectedStanza {
+                service_stanza: outward,
+                why,
+            }));
         }
         self.taken.lock().push_back(outward);
         self.arrived.notify_one();
@@ -65,16 +70,16 @@ fn send(shards: &TestShards, stanzas: &[&str]) {
     ServiceInlet::submit(
         &shards.router,
         stanzas.collect(),
-        take_permit(&Credit::new(ONE_STANZA)),
+        take_permit(&SenderCredit::new(ONE_STANZA)),
     );
 }
 
 #[test]
 fn stanzas_to_a_component_reach_it_in_order_with_their_credit_by_rfc6120_s10_5() {
     run(async {
-        let shards = TestShards::new(Config::default()).await;
+        let shards = TestShards::new(RouterConfig::default()).await;
         let romeo = shards.connect(&shards.account(0, 0), "orchard").await;
-        let credit = Credit::new(ONE_STANZA);
+        let credit = SenderCredit::new(ONE_STANZA);
         let stanzas = [
             "<message to='#verona@irc.example.com' type='chat'><body>1</body></message>",
             "<iq to='irc.example.com' type='get' id='2'><query xmlns='jabber:iq:roster'/></iq>",
@@ -105,7 +110,7 @@ fn stanzas_to_a_component_reach_it_in_order_with_their_credit_by_rfc6120_s10_5()
 #[test]
 fn subscription_to_a_component_and_its_presence_go_both_ways_by_rfc6121_s3_1() {
     run(async {
-        let shards = TestShards::new(Config::default()).await;
+        let shards = TestShards::new(RouterConfig::default()).await;
         let mut romeo = shards.connect(&shards.account(0, 0), "orchard").await;
         let bare = romeo.key.jid.bare().to_string();
         shards.submit(&romeo, &["<presence/>"]);
@@ -155,7 +160,7 @@ fn subscription_to_a_component_and_its_presence_go_both_ways_by_rfc6121_s3_1() {
 #[test]
 fn an_absent_component_is_reported_as_temporarily_unavailable_by_rfc6120_s8_3_3_19() {
     run(async {
-        let shards = TestShards::new(Config::default()).await;
+        let shards = TestShards::new(RouterConfig::default()).await;
         let mut romeo = shards.connect(&shards.account(0, 0), "orchard").await;
         shards.component.absent.store(true, Ordering::SeqCst);
         let message = "<message to='irc.example.com' id='m'><body>1</body></message>";
@@ -172,14 +177,14 @@ fn an_absent_component_is_reported_as_temporarily_unavailable_by_rfc6120_s8_3_3_
 #[test]
 fn stanzas_that_a_component_did_not_read_are_bounced() {
     run(async {
-        let shards = TestShards::new(Config::default()).await;
+        let shards = TestShards::new(RouterConfig::default()).await;
         let mut romeo = shards.connect(&shards.account(1, 0), "orchard").await;
         let message = "<message to='irc.example.com' id='m'><body>1</body></message>";
         shards.submit(&romeo, &[message]);
         let unread = shards.component.next().await;
         shards
             .router
-            .returned(vec![unread], Unreachable::Unread)
+            .returned(vec![unread], UnreachableReason::NotReading)
             .await;
         assert!(romeo.next().await.contains("remote-server-timeout"));
         shards.wait_settled().await;
@@ -189,7 +194,7 @@ fn stanzas_that_a_component_did_not_read_are_bounced() {
 #[test]
 fn a_component_gets_replies_from_a_host_by_rfc6120_s10_5_1() {
     run(async {
-        let shards = TestShards::new(Config::default()).await;
+        let shards = TestShards::new(RouterConfig::default()).await;
         let addresses = "from='irc.example.com' to='example.com'";
         let request = format!("<iq {addresses} type='get' id='1'><later xmlns='test'/></iq>");
         let unknown = format!("<iq {addresses} type='get' id='2'><what xmlns='test'/></iq>");
@@ -225,7 +230,7 @@ fn a_component_gets_replies_from_a_host_by_rfc6120_s10_5_1() {
 #[test]
 fn a_component_cannot_send_to_other_servers_yet() {
     run(async {
-        let shards = TestShards::new(Config::default()).await;
+        let shards = TestShards::new(RouterConfig::default()).await;
         let addresses = "from='irc.example.com' to='romeo@example.net'";
         send(
             &shards,

@@ -1,10 +1,10 @@
 //! Accounts that are removed, and their contacts (XEP-0077 §3.2; RFC 6121 §4.3.2).
 
-use rookery_accounts::Config;
+use rookery_accounts::RouterConfig;
 use rookery_stanza::BareJid;
 use rookery_storage::{
-    AccountStore, DataStore, DataUpdate, DataWrite, Fence, RosterItem, RosterStore, RosterUpdate,
-    RosterWrite, Subscription, removal,
+    AccountStore, RecordStore, RecordUpdate, RecordWrite, RosterItem, RosterStore, RosterUpdate,
+    RosterWrite, Subscription, WriteFence, removal,
 };
 
 use super::fixture::{Client, TestShards, run};
@@ -32,7 +32,7 @@ pub(super) async fn befriend(shards: &TestShards, account: &BareJid, contact: &B
         shards
             .store
             .memory
-            .update_roster(update, Fence::NONE)
+            .update_roster(update, WriteFence::NONE)
             .await
             .unwrap()
     );
@@ -41,20 +41,20 @@ pub(super) async fn befriend(shards: &TestShards, account: &BareJid, contact: &B
 /// Deletes the account and stores a removal record for each contact, as account management does.
 pub(super) async fn remove(shards: &TestShards, account: &BareJid, contacts: &[&BareJid]) {
     for contact in contacts {
-        let note = DataUpdate {
+        let note = RecordUpdate {
             account: (*contact).clone(),
-            writes: vec![DataWrite::Put {
-                kind: removal::REMOVED,
+            writes: vec![RecordWrite::Put {
+                kind: removal::REMOVED_CONTACT_KIND,
                 name: account.to_string(),
                 value: Vec::new(),
-                terms: vec![removal::about(account)],
+                terms: vec![removal::account_search_term(account)],
             }],
             limit: u64::MAX,
         };
         shards
             .store
             .memory
-            .update_data(note, Fence::NONE)
+            .update_data(note, WriteFence::NONE)
             .await
             .unwrap();
     }
@@ -82,7 +82,7 @@ pub(super) const ROSTER: &str = "<iq type='get' id='r'><query xmlns='jabber:iq:r
 #[test]
 fn subscriptions_to_a_removed_account_end_for_online_and_offline_contacts() {
     run(async {
-        let shards = TestShards::new(Config::default()).await;
+        let shards = TestShards::new(RouterConfig::default()).await;
         let [romeo, there, away] = [(0, 0), (1, 0), (1, 1)].map(|(s, n)| shards.account(s, n));
         for contact in [&there, &away] {
             befriend(&shards, contact, &romeo).await;
@@ -102,7 +102,7 @@ fn subscriptions_to_a_removed_account_end_for_online_and_offline_contacts() {
 #[test]
 fn a_missed_account_removal_is_applied_at_the_contacts_next_login() {
     run(async {
-        let shards = TestShards::new(Config::default()).await;
+        let shards = TestShards::new(RouterConfig::default()).await;
         let (romeo, juliet) = (shards.account(0, 0), shards.account(1, 0));
         befriend(&shards, &juliet, &romeo).await;
         remove(&shards, &romeo, &[&juliet]).await;
@@ -117,7 +117,7 @@ fn a_missed_account_removal_is_applied_at_the_contacts_next_login() {
 #[test]
 fn a_contact_on_a_component_is_unsubscribed_when_the_account_is_removed() {
     run(async {
-        let shards = TestShards::new(Config::default()).await;
+        let shards = TestShards::new(RouterConfig::default()).await;
         let romeo = shards.account(0, 0);
         let gateway = BareJid::parse("verona@irc.example.com").unwrap();
         befriend(&shards, &romeo, &gateway).await;
@@ -128,7 +128,7 @@ fn a_contact_on_a_component_is_unsubscribed_when_the_account_is_removed() {
             .unwrap()
             .unwrap();
         remove(&shards, &romeo, &[]).await;
-        let farewells = removal::farewells(&romeo, &state.roster.items[0]);
+        let farewells = removal::subscription_cancellations(&romeo, &state.roster.items[0]);
         shards.router.send_all(farewells.collect()).await;
         for end in ["unsubscribed", "unsubscribe"] {
             let told = shards.component.reads(&shards).await;
@@ -140,7 +140,7 @@ fn a_contact_on_a_component_is_unsubscribed_when_the_account_is_removed() {
 #[test]
 fn a_subscription_to_a_nonexistent_account_ends_by_rfc6121_s4_3_2() {
     run(async {
-        let shards = TestShards::new(Config::default()).await;
+        let shards = TestShards::new(RouterConfig::default()).await;
         let (nobody, account) = (shards.account(0, 7), shards.account(1, 0));
         befriend(&shards, &account, &nobody).await;
         let mut juliet = shards.connect(&account, "balcony").await;
@@ -157,7 +157,7 @@ fn a_subscription_to_a_nonexistent_account_ends_by_rfc6121_s4_3_2() {
 #[test]
 fn probing_an_offline_contact_keeps_the_subscription() {
     run(async {
-        let shards = TestShards::new(Config::default()).await;
+        let shards = TestShards::new(RouterConfig::default()).await;
         let (away, account) = (shards.account(0, 0), shards.account(1, 0));
         befriend(&shards, &account, &away).await;
         befriend(&shards, &away, &account).await;

@@ -5,17 +5,17 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use rookery_accounts::Config;
-use rookery_delivery::{Close, Delivery, RejectedBatch, SessionPort};
+use rookery_accounts::RouterConfig;
+use rookery_delivery::{RejectedBatch, SessionCloseReason, SessionDelivery, SessionPort};
 use rookery_extension::{
-    Answer, Feature, IqContext, IqHandler, IqMethod, IqRequest, Registry, Relation, ResultSink,
-    ResultStream, Scope, Spec,
+    Feature, FeatureRegistry, FeatureSpec, IqAnswer, IqContext, IqHandler, IqHandlerScope,
+    IqMethod, IqRequest, ResultMessageSink, ResultMessageStream, SenderRelation,
 };
 use rookery_stanza::{Condition, MessageType, Stanza, StanzaError};
 use rookery_xml::Element;
 use tokio::time::{Instant, timeout};
 
-use super::super::results::ResultSender;
+use super::super::results::QueryResultSender;
 use super::fixture::{TestShards, run};
 
 /// Answers `<results xmlns='test'/>` with two messages before the answer.
@@ -34,14 +34,14 @@ impl IqRequest for ResultsRequest {
 
 impl IqHandler for TwoResults {
     type Request = ResultsRequest;
-    const SCOPE: Scope = Scope {
+    const SCOPE: IqHandlerScope = IqHandlerScope {
         host: false,
-        account: Some(Relation::Own),
+        account: Some(SenderRelation::Own),
     };
 
-    fn handle(&self, _: ResultsRequest, context: IqContext<'_>) -> Answer {
+    fn handle(&self, _: ResultsRequest, context: IqContext<'_>) -> IqAnswer {
         let to = context.from.clone();
-        Answer::Results(ResultStream::new(|mut asker| async move {
+        IqAnswer::Results(ResultMessageStream::new(|mut asker| async move {
             let mut results = (1..=2).map(|id: u8| numbered(id).with_to(to.clone()));
             asker.send(&mut results).await?;
             Ok(None)
@@ -50,14 +50,14 @@ impl IqHandler for TwoResults {
 }
 
 impl Feature for TwoResults {
-    fn spec(&self) -> Spec {
-        Spec {
+    fn spec(&self) -> FeatureSpec {
+        FeatureSpec {
             name: "telling",
-            ..Spec::EMPTY
+            ..FeatureSpec::EMPTY
         }
     }
 
-    fn install(self: Box<Self>, registry: &mut Registry) {
+    fn install(self: Box<Self>, registry: &mut FeatureRegistry) {
         registry.iq(*self);
     }
 }
@@ -69,7 +69,7 @@ fn numbered(id: u8) -> Stanza {
 #[test]
 fn results_come_before_the_answer_and_only_to_the_session_that_asked_by_xep0313_s4() {
     run(async {
-        let shards = TestShards::new(Config::default()).await;
+        let shards = TestShards::new(RouterConfig::default()).await;
         let account = shards.account(0, 0);
         let mut romeo = shards.connect(&account, "orchard").await;
         let mut other = shards.connect(&account, "garden").await;
@@ -88,7 +88,7 @@ fn results_come_before_the_answer_and_only_to_the_session_that_asked_by_xep0313_
 #[test]
 fn other_accounts_cannot_query_results() {
     run(async {
-        let shards = TestShards::new(Config::default()).await;
+        let shards = TestShards::new(RouterConfig::default()).await;
         let mut juliet = shards.connect(&shards.account(1, 0), "balcony").await;
         let asked = format!(
             "<iq type='get' id='a' to='{}'><results xmlns='test'/></iq>",
@@ -105,7 +105,7 @@ fn other_accounts_cannot_query_results() {
 struct SlowReaderPort {
     queued: AtomicUsize,
     is_away: AtomicBool,
-    taken: Mutex<Vec<Delivery>>,
+    taken: Mutex<Vec<SessionDelivery>>,
 }
 
 impl SlowReaderPort {
@@ -116,7 +116,7 @@ impl SlowReaderPort {
 }
 
 impl SessionPort for SlowReaderPort {
-    fn deliver(&self, batch: Vec<Delivery>) -> Result<(), RejectedBatch> {
+    fn deliver(&self, batch: Vec<SessionDelivery>) -> Result<(), RejectedBatch> {
         let bytes = batch.iter().map(|delivery| delivery.stanza.size()).sum();
         assert!(batch.iter().all(|it| it.custody.is_copy()));
         self.queued.fetch_add(bytes, Ordering::Relaxed);
@@ -124,7 +124,7 @@ impl SessionPort for SlowReaderPort {
         Ok(())
     }
 
-    fn close(&self, _: Close) {}
+    fn close(&self, _: SessionCloseReason) {}
 
     fn suspended(&self, _: bytes::Bytes) {}
 
@@ -132,7 +132,7 @@ impl SessionPort for SlowReaderPort {
         self.queued.load(Ordering::Relaxed)
     }
 
-    fn is_away(&self) -> bool {
+    fn is_detached(&self) -> bool {
         self.is_away.load(Ordering::Relaxed)
     }
 }
@@ -147,7 +147,7 @@ fn kilobytes(count: usize) -> impl Iterator<Item = Stanza> + Send {
 async fn results_pause_while_the_clients_queue_is_full() {
     let slow = Arc::new(SlowReaderPort::default());
     let port: Arc<dyn SessionPort> = slow.clone();
-    let mut reader = ResultSender::new(&port);
+    let mut reader = QueryResultSender::new(&port);
     let (mut messages, mut taken) = (kilobytes(400), 0);
     let mut sent = reader.send(&mut messages);
     let sent = loop {
@@ -167,7 +167,7 @@ async fn a_result_above_the_high_water_mark_waits_for_the_queue_to_drain() {
     slow.queued.store(40 * 1024, Ordering::Relaxed);
     let body = Element::new("body", "jabber:client").with_text("x".repeat(200 * 1024));
     let large = Stanza::message(MessageType::Chat).with_payload(body);
-    let mut reader = ResultSender::new(&port);
+    let mut reader = QueryResultSender::new(&port);
     let mut large = [large].into_iter();
     let mut sent = reader.send(&mut large);
     assert!(timeout(Duration::from_secs(1), &mut sent).await.is_err());
@@ -181,7 +181,7 @@ async fn a_page_does_not_wait_for_a_detached_session_xep0198_s5() {
     let slow = Arc::new(SlowReaderPort::default());
     slow.is_away.store(true, Ordering::Relaxed);
     let port: Arc<dyn SessionPort> = slow.clone();
-    let mut reader = ResultSender::new(&port);
+    let mut reader = QueryResultSender::new(&port);
     let began = Instant::now();
     assert_eq!(reader.send(&mut kilobytes(250)).await, Ok(()));
     assert_eq!(slow.reads(), 250);
@@ -194,7 +194,7 @@ async fn a_page_does_not_wait_for_a_detached_session_xep0198_s5() {
 async fn a_query_is_aborted_if_its_client_stalls_or_disconnects() {
     let slow: Arc<dyn SessionPort> = Arc::new(SlowReaderPort::default());
     let began = Instant::now();
-    let mut reader = ResultSender::new(&slow);
+    let mut reader = QueryResultSender::new(&slow);
     let refused = reader.send(&mut kilobytes(400)).await.unwrap_err();
     assert_eq!(refused.condition, Condition::ResourceConstraint);
     assert!(began.elapsed() >= Duration::from_secs(30));

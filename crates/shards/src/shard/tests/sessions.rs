@@ -9,7 +9,7 @@ use super::*;
 #[test]
 fn a_panic_closes_only_the_sessions_of_that_account() {
     run(async {
-        let shards = TestShards::new(Config::default()).await;
+        let shards = TestShards::new(RouterConfig::default()).await;
         let mut romeo = shards.connect(&shards.account(0, 0), "orchard").await;
         let mut juliet = shards.connect(&shards.account(1, 0), "balcony").await;
         let mut nurse = shards.connect(&shards.account(1, 1), "garden").await;
@@ -23,7 +23,7 @@ fn a_panic_closes_only_the_sessions_of_that_account() {
         );
         assert!(romeo.next().await.contains("<internal-server-error "));
         assert!(nurse.next().await.contains("<body>1</body>"));
-        assert_eq!(juliet.closed().await, Close::Internal);
+        assert_eq!(juliet.closed().await, SessionCloseReason::Internal);
         shards.router.unbind(&juliet.key, vec![]).unwrap();
         // The account continues from its stored state.
         let account = shards.account(1, 0);
@@ -37,7 +37,7 @@ fn a_panic_closes_only_the_sessions_of_that_account() {
 #[test]
 fn contacts_get_unavailable_presence_when_an_account_panics_by_rfc6121_s4_5_2() {
     run(async {
-        let shards = TestShards::new(Config::default()).await;
+        let shards = TestShards::new(RouterConfig::default()).await;
         let mut romeo = shards.connect(&shards.account(0, 0), "orchard").await;
         let mut nurse = shards.connect(&shards.account(0, 1), "garden").await;
         let mut juliet = shards.connect(&shards.account(1, 0), "balcony").await;
@@ -75,7 +75,7 @@ fn contacts_get_unavailable_presence_when_an_account_panics_by_rfc6121_s4_5_2() 
                 }
             }
         }
-        assert_eq!(juliet.closed().await, Close::Internal);
+        assert_eq!(juliet.closed().await, SessionCloseReason::Internal);
         shards.wait_settled().await;
     });
 }
@@ -83,7 +83,7 @@ fn contacts_get_unavailable_presence_when_an_account_panics_by_rfc6121_s4_5_2() 
 #[test]
 fn messages_queued_before_an_unbind_precede_later_ones_s10_1() {
     run(async {
-        let shards = TestShards::new(Config::default()).await;
+        let shards = TestShards::new(RouterConfig::default()).await;
         let accounts = [0, 1].map(|number| shards.account_of(UNARCHIVED_HOST, 1, number));
         for account in &accounts {
             shards.create(account).await;
@@ -92,7 +92,7 @@ fn messages_queued_before_an_unbind_precede_later_ones_s10_1() {
         let mut juliet = shards.connect(&accounts[1], "balcony").await;
         shards.submit(&juliet, &["<presence/>"]);
         juliet.next().await;
-        let credit = Credit::new(ONE_STANZA);
+        let credit = SenderCredit::new(ONE_STANZA);
         let send = |number| {
             let message = unarchived_message(juliet.key.jid.bare().as_str(), number);
             shards.submit_with(&romeo, &[&message], take_permit(&credit));
@@ -118,38 +118,41 @@ fn messages_queued_before_an_unbind_precede_later_ones_s10_1() {
 #[test]
 fn sessions_are_counted_closed_and_displaced() {
     run(async {
-        let shards = TestShards::new(Config::default()).await;
+        let shards = TestShards::new(RouterConfig::default()).await;
         let mut old = shards.connect(&shards.account(0, 0), "orchard").await;
         let other = shards.connect(&shards.account(1, 0), "balcony").await;
         assert_eq!(shards.router.sessions().await, 2);
         let account = shards.account(0, 0);
         let new = shards.try_connect(&account, "orchard");
         let displaced = async {
-            assert_eq!(old.closed().await, Close::Conflict);
+            assert_eq!(old.closed().await, SessionCloseReason::Conflict);
             shards.router.unbind(&old.key, vec![]).unwrap();
         };
         let (new, ()) = tokio::join!(new, displaced);
         let mut new = new.unwrap();
         assert_eq!(shards.router.sessions().await, 2);
         shards.router.close_account(&account).await;
-        assert_eq!(new.closed().await, Close::NotAuthorized);
+        assert_eq!(new.closed().await, SessionCloseReason::NotAuthorized);
         shards.router.unbind(&new.key, vec![]).unwrap();
         while shards.router.sessions().await != 1 {
             tokio::task::yield_now().await;
         }
-        shards.router.close_all(Close::SystemShutdown).await;
+        shards
+            .router
+            .close_all(SessionCloseReason::SystemShutdown)
+            .await;
         let mut other = other;
-        assert_eq!(other.closed().await, Close::SystemShutdown);
+        assert_eq!(other.closed().await, SessionCloseReason::SystemShutdown);
     });
 }
 
 #[test]
 fn a_login_from_before_the_account_was_closed_cannot_bind() {
     run(async {
-        let shards = TestShards::new(Config::default()).await;
+        let shards = TestShards::new(RouterConfig::default()).await;
         let account = shards.account(0, 0);
         let connected = |connected| BindParams {
-            connected: Some(connected),
+            connected_at: Some(connected),
             ..BindParams::default()
         };
         shards
@@ -170,7 +173,7 @@ fn a_login_from_before_the_account_was_closed_cannot_bind() {
 #[test]
 fn a_carbon_that_becomes_durable_during_a_bind_reaches_the_new_session_by_xep0386_s3() {
     run(async {
-        let shards = TestShards::new(Config::default()).await;
+        let shards = TestShards::new(RouterConfig::default()).await;
         let account = shards.account(0, 0);
         let romeo = shards.connect(&account, "orchard").await;
         shards.store.close();
@@ -203,15 +206,15 @@ fn a_carbon_that_becomes_durable_during_a_bind_reaches_the_new_session_by_xep038
 #[test]
 fn close_requests_are_repeated_and_also_reach_pending_binds() {
     run(async {
-        let shards = TestShards::new(Config::default()).await;
+        let shards = TestShards::new(RouterConfig::default()).await;
         let account = shards.account(0, 0);
         let mut old = shards.connect(&account, "orchard").await;
         let (waiting, mut closed) = shards.begin_to_bind(&account, "orchard");
         let ending = async {
-            assert_eq!(old.closed().await, Close::Conflict);
+            assert_eq!(old.closed().await, SessionCloseReason::Conflict);
             shards.router.close_account(&account).await;
-            assert_eq!(closed.recv().await, Some(Close::NotAuthorized));
-            while old.closed().await != Close::NotAuthorized {}
+            assert_eq!(closed.recv().await, Some(SessionCloseReason::NotAuthorized));
+            while old.closed().await != SessionCloseReason::NotAuthorized {}
             // The close request is repeated in case the session missed it.
             old.closed().await;
             shards.router.unbind(&old.key, vec![]).unwrap();
@@ -225,7 +228,7 @@ fn close_requests_are_repeated_and_also_reach_pending_binds() {
 fn messages_to_a_removed_account_bounce() {
     run(async {
         use rookery_storage::AccountStore;
-        let shards = TestShards::new(Config::default()).await;
+        let shards = TestShards::new(RouterConfig::default()).await;
         let mut romeo = shards.connect(&shards.account(0, 0), "orchard").await;
         let juliet = shards.connect(&shards.account(1, 0), "balcony").await;
         let account = juliet.key.jid.bare();
@@ -241,7 +244,7 @@ fn messages_to_a_removed_account_bounce() {
 #[test]
 fn a_cancelled_bind_holds_no_resource() {
     run(async {
-        let shards = TestShards::new(Config::default()).await;
+        let shards = TestShards::new(RouterConfig::default()).await;
         shards.store.close();
         let account = shards.account(0, 0);
         let waiting = shards.try_connect(&account, "orchard");

@@ -4,8 +4,9 @@ use async_trait::async_trait;
 use rookery_stanza::BareJid;
 use rookery_storage::memory::MemoryStore;
 use rookery_storage::{
-    AccountState, AccountStore, Created, Credentials, DataStore, DataUpdate, DataWritten, Datum,
-    Entity, Fence, RosterStore, RosterUpdate, StoreError, Term,
+    AccountRecord, AccountStore, CreateOutcome, RecordStore, RecordUpdate, RecordUpdateOutcome,
+    RosterStore, RosterUpdate, ScramCredentials, SearchTerm, StoreError, StoredAccountState,
+    StoredEntityKind, WriteFence,
 };
 use tokio::sync::watch;
 
@@ -41,19 +42,19 @@ impl SlowStore {
 impl AccountStore for SlowStore {
     async fn create_entities(
         &self,
-        entities: Vec<(BareJid, Entity)>,
-    ) -> Result<Vec<Created>, StoreError> {
+        entities: Vec<(BareJid, StoredEntityKind)>,
+    ) -> Result<Vec<CreateOutcome>, StoreError> {
         self.memory.create_entities(entities).await
     }
 
-    async fn entity(&self, account: &BareJid) -> Result<Option<Entity>, StoreError> {
+    async fn entity(&self, account: &BareJid) -> Result<Option<StoredEntityKind>, StoreError> {
         self.memory.entity(account).await
     }
 
     async fn set_credentials(
         &self,
         account: &BareJid,
-        credentials: Credentials,
+        credentials: ScramCredentials,
     ) -> Result<bool, StoreError> {
         self.memory.set_credentials(account, credentials).await
     }
@@ -61,8 +62,8 @@ impl AccountStore for SlowStore {
     async fn replace_credentials(
         &self,
         account: &BareJid,
-        before: Credentials,
-        after: Credentials,
+        before: ScramCredentials,
+        after: ScramCredentials,
     ) -> Result<bool, StoreError> {
         self.memory
             .replace_credentials(account, before, after)
@@ -89,19 +90,23 @@ impl AccountStore for SlowStore {
 
 #[async_trait]
 impl RosterStore for SlowStore {
-    async fn update_roster(&self, update: RosterUpdate, fence: Fence) -> Result<bool, StoreError> {
+    async fn update_roster(
+        &self,
+        update: RosterUpdate,
+        fence: WriteFence,
+    ) -> Result<bool, StoreError> {
         self.opened().await;
         self.memory.update_roster(update, fence).await
     }
 }
 
 #[async_trait]
-impl DataStore for SlowStore {
+impl RecordStore for SlowStore {
     async fn load_account(
         &self,
         account: &BareJid,
         kinds: &[&'static str],
-    ) -> Result<Option<AccountState>, StoreError> {
+    ) -> Result<Option<StoredAccountState>, StoreError> {
         self.opened().await;
         self.memory.load_account(account, kinds).await
     }
@@ -111,16 +116,16 @@ impl DataStore for SlowStore {
         account: &BareJid,
         kind: &'static str,
         name: Option<&str>,
-    ) -> Result<Vec<Datum>, StoreError> {
+    ) -> Result<Vec<AccountRecord>, StoreError> {
         self.opened().await;
         self.memory.read_data(account, kind, name).await
     }
 
     async fn update_data(
         &self,
-        update: DataUpdate,
-        fence: Fence,
-    ) -> Result<DataWritten, StoreError> {
+        update: RecordUpdate,
+        fence: WriteFence,
+    ) -> Result<RecordUpdateOutcome, StoreError> {
         self.opened().await;
         self.memory.update_data(update, fence).await
     }
@@ -129,9 +134,9 @@ impl DataStore for SlowStore {
         &self,
         host: &str,
         kind: &'static str,
-        terms: Vec<Term>,
+        terms: Vec<SearchTerm>,
         limit: usize,
-    ) -> Result<Vec<(BareJid, Datum)>, StoreError> {
+    ) -> Result<Vec<(BareJid, AccountRecord)>, StoreError> {
         self.opened().await;
         self.memory.find_data(host, kind, terms, limit).await
     }

@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
-use rookery_accounts::Config;
-use rookery_storage::message_log::{LogReads as _, PageQuery, PageResult};
+use rookery_accounts::RouterConfig;
+use rookery_storage::message_log::{ArchivePageQuery, ArchivePageResult, MessageLogPaging as _};
 
 use super::fixture::{TestShards, run};
 
 #[test]
 fn a_retracted_message_is_replaced_by_a_tombstone_in_both_archives_by_xep0424_s4() {
     run(async {
-        let shards = TestShards::new(Config::default()).await;
+        let shards = TestShards::new(RouterConfig::default()).await;
         let (here, there) = (shards.account(0, 0), shards.account(1, 0));
         let romeo = shards.connect(&here, "orchard").await;
         let mut juliet = shards.connect(&there, "balcony").await;
@@ -31,13 +31,14 @@ fn a_retracted_message_is_replaced_by_a_tombstone_in_both_archives_by_xep0424_s4
             let message = juliet.next().await;
             assert!(message.contains(&format!("id='{id}'")), "{message}");
         }
-        let everything = || PageQuery {
+        let everything = || ArchivePageQuery {
             limit: 10,
-            ..PageQuery::default()
+            ..ArchivePageQuery::default()
         };
         for account in [&here, &there] {
             let read = async || {
-                let PageResult::Page(page) = shards.log.page(account, everything()).await.unwrap()
+                let ArchivePageResult::Page(page) =
+                    shards.log.page(account, everything()).await.unwrap()
                 else {
                     panic!("no page");
                 };

@@ -53,7 +53,7 @@ proptest! {
         domain in "[a-c.-]{0,6}|xn--[a-z]{1,4}",
         resource in prop::option::of("[ -~]{0,3}"),
     ) {
-        if prepare::is_plain(local.as_deref(), &domain, resource.as_deref()) {
+        if prepare::is_already_prepared(local.as_deref(), &domain, resource.as_deref()) {
             let jid = Jid::from_parts(local.as_deref(), &domain, resource.as_deref()).unwrap();
             prop_assert_eq!(jid.local(), local.as_deref());
             prop_assert_eq!(jid.domain(), domain);

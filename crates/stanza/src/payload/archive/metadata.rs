@@ -5,23 +5,23 @@ use rookery_xml::Element;
 
 /// The reply to an archive metadata request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Metadata {
+pub struct ArchiveMetadata {
     /// The first and last message; `None` if the archive is empty.
-    pub extent: Option<Extent>,
+    pub extent: Option<ArchiveExtent>,
 }
 
 /// The first and last message of an archive.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Extent {
+pub struct ArchiveExtent {
     /// The oldest message.
-    pub start: Mark,
+    pub start: ArchiveBoundary,
     /// The newest message.
-    pub end: Mark,
+    pub end: ArchiveBoundary,
 }
 
 /// The id and time of an archived message.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Mark {
+pub struct ArchiveBoundary {
     /// The archive id of the message.
     pub id: Box<str>,
     /// When the message was received, in unix milliseconds.
@@ -30,7 +30,7 @@ pub struct Mark {
 
 /// Why a `<metadata/>` element is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum MetadataError {
+pub enum ArchiveMetadataError {
     /// The element has the wrong name or namespace.
     #[error("expected a MAM <metadata/> element")]
     OtherElement,
@@ -42,7 +42,7 @@ pub enum MetadataError {
     BadEnd(&'static str),
 }
 
-impl Metadata {
+impl ArchiveMetadata {
     /// The name of the element, in a request and in a result.
     pub const NAME: &'static str = "metadata";
 
@@ -51,7 +51,7 @@ impl Metadata {
         let metadata = Element::new(Self::NAME, ns::ARCHIVE);
         match &self.extent {
             None => metadata,
-            Some(Extent { start, end }) => metadata
+            Some(ArchiveExtent { start, end }) => metadata
                 .with_child(start.to_element("start"))
                 .with_child(end.to_element("end")),
         }
@@ -60,28 +60,31 @@ impl Metadata {
     /// Parses a `<metadata/>` element.
     ///
     /// # Errors
-    /// See [`MetadataError`].
-    pub fn parse(element: &Element) -> Result<Self, MetadataError> {
+    /// See [`ArchiveMetadataError`].
+    pub fn parse(element: &Element) -> Result<Self, ArchiveMetadataError> {
         if !element.is(Self::NAME, ns::ARCHIVE) {
-            return Err(MetadataError::OtherElement);
+            return Err(ArchiveMetadataError::OtherElement);
         }
-        let extent = match (Mark::of(element, "start")?, Mark::of(element, "end")?) {
-            (Some(start), Some(end)) => Some(Extent { start, end }),
+        let extent = match (
+            ArchiveBoundary::of(element, "start")?,
+            ArchiveBoundary::of(element, "end")?,
+        ) {
+            (Some(start), Some(end)) => Some(ArchiveExtent { start, end }),
             (None, None) => None,
-            (Some(_), None) | (None, Some(_)) => return Err(MetadataError::OneEnd),
+            (Some(_), None) | (None, Some(_)) => return Err(ArchiveMetadataError::OneEnd),
         };
         Ok(Self { extent })
     }
 }
 
-impl Mark {
+impl ArchiveBoundary {
     fn to_element(&self, name: &'static str) -> Element {
         Element::new(name, ns::ARCHIVE)
             .with_attribute("id", self.id.to_string())
             .with_attribute("timestamp", date::format(self.timestamp))
     }
 
-    fn of(metadata: &Element, name: &'static str) -> Result<Option<Self>, MetadataError> {
+    fn of(metadata: &Element, name: &'static str) -> Result<Option<Self>, ArchiveMetadataError> {
         let Some(element) = metadata.child(name, ns::ARCHIVE) else {
             return Ok(None);
         };
@@ -91,7 +94,7 @@ impl Mark {
                 id: id.into(),
                 timestamp,
             })),
-            _ => Err(MetadataError::BadEnd(name)),
+            _ => Err(ArchiveMetadataError::BadEnd(name)),
         }
     }
 }
@@ -105,19 +108,19 @@ mod tests {
     fn example_of_s5_reads_and_writes() {
         let xml = "<metadata xmlns='urn:xmpp:mam:2'><start id='YWxwaGEg' timestamp='2008-08-22T21:09:04Z'/>\
             <end id='b21lZ2Eg' timestamp='2020-04-20T14:34:21Z'/></metadata>";
-        let mark = |id: &str, timestamp| Mark {
+        let mark = |id: &str, timestamp| ArchiveBoundary {
             id: id.into(),
             timestamp,
         };
-        let metadata = Metadata {
-            extent: Some(Extent {
+        let metadata = ArchiveMetadata {
+            extent: Some(ArchiveExtent {
                 start: mark("YWxwaGEg", 1_219_439_344_000),
                 end: mark("b21lZ2Eg", 1_587_393_261_000),
             }),
         };
         assert_eq!(metadata.to_element().to_bytes(""), xml.as_bytes());
         assert_eq!(
-            Metadata::parse(&Element::parse_str(xml).unwrap()),
+            ArchiveMetadata::parse(&Element::parse_str(xml).unwrap()),
             Ok(metadata)
         );
     }
@@ -126,12 +129,12 @@ mod tests {
     fn empty_archive_metadata_has_no_start_or_end_s5() {
         let xml = "<metadata xmlns='urn:xmpp:mam:2'/>";
         assert_eq!(
-            Metadata::default().to_element().to_bytes(""),
+            ArchiveMetadata::default().to_element().to_bytes(""),
             xml.as_bytes()
         );
         assert_eq!(
-            Metadata::parse(&Element::parse_str(xml).unwrap()),
-            Ok(Metadata::default())
+            ArchiveMetadata::parse(&Element::parse_str(xml).unwrap()),
+            Ok(ArchiveMetadata::default())
         );
     }
 
@@ -139,27 +142,27 @@ mod tests {
     fn invalid_metadata_is_rejected() {
         let parse = |content: &str| {
             let xml = format!("<metadata xmlns='urn:xmpp:mam:2'>{content}</metadata>");
-            Metadata::parse(&Element::parse_str(&xml).unwrap())
+            ArchiveMetadata::parse(&Element::parse_str(&xml).unwrap())
         };
         let start = "<start id='1' timestamp='2008-08-22T21:09:04Z'/>";
-        assert_eq!(parse(start), Err(MetadataError::OneEnd));
+        assert_eq!(parse(start), Err(ArchiveMetadataError::OneEnd));
         assert_eq!(
             parse("<start id='1'/>"),
-            Err(MetadataError::BadEnd("start"))
+            Err(ArchiveMetadataError::BadEnd("start"))
         );
         assert_eq!(
             parse(&format!("{start}<end id='1' timestamp='now'/>")),
-            Err(MetadataError::BadEnd("end"))
+            Err(ArchiveMetadataError::BadEnd("end"))
         );
     }
 
     proptest! {
         #[test]
         fn metadata_round_trips(ids in ("[ -~]{0,20}", "[ -~]{0,20}"), times in (0_i64..4_000_000_000_000, 0_i64..4_000_000_000_000)) {
-            let start = Mark { id: ids.0.into(), timestamp: times.0 };
-            let end = Mark { id: ids.1.into(), timestamp: times.1 };
-            let metadata = Metadata { extent: Some(Extent { start, end }) };
-            prop_assert_eq!(Metadata::parse(&metadata.to_element()), Ok(metadata));
+            let start = ArchiveBoundary { id: ids.0.into(), timestamp: times.0 };
+            let end = ArchiveBoundary { id: ids.1.into(), timestamp: times.1 };
+            let metadata = ArchiveMetadata { extent: Some(ArchiveExtent { start, end }) };
+            prop_assert_eq!(ArchiveMetadata::parse(&metadata.to_element()), Ok(metadata));
         }
     }
 }

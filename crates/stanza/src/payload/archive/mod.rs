@@ -5,7 +5,7 @@ mod preferences;
 mod query;
 mod result;
 
-pub use metadata::{Extent, Mark, Metadata, MetadataError};
-pub use preferences::{Policy, Preferences, PreferencesError};
-pub use query::{Query, QueryError, form};
-pub use result::{Finish, FinishError, QueryResult, ResultError};
+pub use metadata::{ArchiveBoundary, ArchiveExtent, ArchiveMetadata, ArchiveMetadataError};
+pub use preferences::{ArchivePolicy, MamPreferences, MamPreferencesError};
+pub use query::{MamQuery, MamQueryError, form};
+pub use result::{MamFin, MamFinError, MamResult, MamResultError};

@@ -5,9 +5,9 @@ use rookery_xml::Element;
 
 /// Which of an account's conversations are archived (§2.1).
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Preferences {
+pub struct MamPreferences {
     /// The archiving policy for addresses that are in neither `always` nor `never`.
-    pub default: Policy,
+    pub default: ArchivePolicy,
     /// Addresses whose messages are always archived.
     pub always: Vec<Jid>,
     /// Addresses whose messages are never archived.
@@ -16,7 +16,7 @@ pub struct Preferences {
 
 /// Which messages are archived if their address is on neither the `always` nor the `never` list (XEP-0441 §2.1.1).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Policy {
+pub enum ArchivePolicy {
     /// Archive all messages.
     Always,
     /// Archive no messages.
@@ -27,7 +27,7 @@ pub enum Policy {
 
 /// Why a `<prefs/>` element is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum PreferencesError {
+pub enum MamPreferencesError {
     /// The element has the wrong name or namespace.
     #[error("expected a MAM <prefs/> element")]
     OtherElement,
@@ -42,7 +42,7 @@ pub enum PreferencesError {
     BadJid(&'static str),
 }
 
-impl Policy {
+impl ArchivePolicy {
     /// The policy as written in the `default` attribute.
     pub fn as_str(self) -> &'static str {
         match self {
@@ -59,12 +59,12 @@ impl Policy {
     }
 }
 
-impl Preferences {
+impl MamPreferences {
     /// The name of the element, in a request and in a result.
     pub const NAME: &'static str = "prefs";
 
     /// Creates preferences with empty lists.
-    pub fn new(default: Policy) -> Self {
+    pub fn new(default: ArchivePolicy) -> Self {
         Self {
             default,
             always: Vec::new(),
@@ -83,21 +83,23 @@ impl Preferences {
     /// Parses a `<prefs/>` element; a list that is missing is empty (§2.1.2, §2.1.3).
     ///
     /// # Errors
-    /// See [`PreferencesError`].
-    pub fn parse(element: &Element) -> Result<Self, PreferencesError> {
+    /// See [`MamPreferencesError`].
+    pub fn parse(element: &Element) -> Result<Self, MamPreferencesError> {
         if !element.is(Self::NAME, ns::ARCHIVE) {
-            return Err(PreferencesError::OtherElement);
+            return Err(MamPreferencesError::OtherElement);
         }
-        let default = element.attribute("default").and_then(Policy::from_name);
+        let default = element
+            .attribute("default")
+            .and_then(ArchivePolicy::from_name);
         Ok(Self {
-            default: default.ok_or(PreferencesError::BadDefault)?,
+            default: default.ok_or(MamPreferencesError::BadDefault)?,
             always: entries(element, "always")?,
             never: entries(element, "never")?,
         })
     }
 }
 
-impl PreferencesError {
+impl MamPreferencesError {
     /// The stanza error condition for the reply (RFC 6120 §8.3.3).
     pub fn condition(self) -> Condition {
         match self {
@@ -115,7 +117,7 @@ fn list(name: &'static str, jids: &[Jid]) -> Element {
     list
 }
 
-fn entries(preferences: &Element, name: &'static str) -> Result<Vec<Jid>, PreferencesError> {
+fn entries(preferences: &Element, name: &'static str) -> Result<Vec<Jid>, MamPreferencesError> {
     let mut lists = preferences
         .children()
         .filter(|child| child.is(name, ns::ARCHIVE));
@@ -123,11 +125,11 @@ fn entries(preferences: &Element, name: &'static str) -> Result<Vec<Jid>, Prefer
         return Ok(Vec::new());
     };
     if lists.next().is_some() {
-        return Err(PreferencesError::Repeated(name));
+        return Err(MamPreferencesError::Repeated(name));
     }
     list.children()
         .filter(|child| child.is("jid", ns::ARCHIVE))
-        .map(|jid| Jid::parse(jid.text().trim()).map_err(|_| PreferencesError::BadJid(name)))
+        .map(|jid| Jid::parse(jid.text().trim()).map_err(|_| MamPreferencesError::BadJid(name)))
         .collect()
 }
 
@@ -136,19 +138,19 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    fn parse(xml: &str) -> Result<Preferences, PreferencesError> {
-        Preferences::parse(&Element::parse_str(xml).unwrap())
+    fn parse(xml: &str) -> Result<MamPreferences, MamPreferencesError> {
+        MamPreferences::parse(&Element::parse_str(xml).unwrap())
     }
 
     #[test]
     fn examples_of_s2_1_read_and_write() {
         let empty = "<prefs xmlns='urn:xmpp:mam:2' default='roster'><always/><never/></prefs>";
-        let roster = Preferences::new(Policy::Roster);
+        let roster = MamPreferences::new(ArchivePolicy::Roster);
         assert_eq!(roster.to_element().to_bytes(""), empty.as_bytes());
         assert_eq!(parse(empty), Ok(roster.clone()));
         let lists = "<prefs xmlns='urn:xmpp:mam:2' default='roster'><always><jid>romeo@montague.lit</jid></always>\
             <never><jid>montague@montague.lit</jid></never></prefs>";
-        let with_lists = Preferences {
+        let with_lists = MamPreferences {
             always: vec![Jid::parse("romeo@montague.lit").unwrap()],
             never: vec![Jid::parse("montague@montague.lit").unwrap()],
             ..roster
@@ -160,7 +162,7 @@ mod tests {
     #[test]
     fn a_missing_list_is_empty_s2_1_2() {
         let xml = "<prefs xmlns='urn:xmpp:mam:2' default='never'/>";
-        assert_eq!(parse(xml), Ok(Preferences::new(Policy::Never)));
+        assert_eq!(parse(xml), Ok(MamPreferences::new(ArchivePolicy::Never)));
     }
 
     #[test]
@@ -168,34 +170,34 @@ mod tests {
         let rows = [
             (
                 "<prefs xmlns='urn:xmpp:mam:2'/>",
-                PreferencesError::BadDefault,
+                MamPreferencesError::BadDefault,
             ),
             (
                 "<prefs xmlns='urn:xmpp:mam:2' default='maybe'/>",
-                PreferencesError::BadDefault,
+                MamPreferencesError::BadDefault,
             ),
             (
                 "<prefs xmlns='urn:xmpp:mam:1' default='never'/>",
-                PreferencesError::OtherElement,
+                MamPreferencesError::OtherElement,
             ),
             (
                 "<prefs xmlns='urn:xmpp:mam:2' default='never'><always/><always/></prefs>",
-                PreferencesError::Repeated("always"),
+                MamPreferencesError::Repeated("always"),
             ),
             (
                 "<prefs xmlns='urn:xmpp:mam:2' default='never'><never><jid>@</jid></never></prefs>",
-                PreferencesError::BadJid("never"),
+                MamPreferencesError::BadJid("never"),
             ),
         ];
         for (xml, expected) in rows {
             assert_eq!(parse(xml), Err(expected), "{xml}");
         }
         assert_eq!(
-            PreferencesError::BadJid("never").condition(),
+            MamPreferencesError::BadJid("never").condition(),
             Condition::JidMalformed
         );
         assert_eq!(
-            PreferencesError::BadDefault.condition(),
+            MamPreferencesError::BadDefault.condition(),
             Condition::BadRequest
         );
     }
@@ -208,12 +210,12 @@ mod tests {
     proptest! {
         #[test]
         fn preferences_round_trip(
-            default in prop::sample::select(vec![Policy::Always, Policy::Never, Policy::Roster]),
+            default in prop::sample::select(vec![ArchivePolicy::Always, ArchivePolicy::Never, ArchivePolicy::Roster]),
             always in jids(),
             never in jids(),
         ) {
-            let preferences = Preferences { default, always, never };
-            prop_assert_eq!(Preferences::parse(&preferences.to_element()), Ok(preferences));
+            let preferences = MamPreferences { default, always, never };
+            prop_assert_eq!(MamPreferences::parse(&preferences.to_element()), Ok(preferences));
         }
     }
 }

@@ -1,13 +1,13 @@
 //! Queries of an archive (XEP-0313 §4).
 
-use crate::payload::data_form::{Field, FieldType, Form, FormType};
-use crate::payload::result_set::{SetError, SetRequest};
+use crate::payload::data_form::{DataForm, FormField, FormFieldType, FormType};
+use crate::payload::result_set::{ResultSetError, ResultSetRequest};
 use crate::{Condition, Jid, date, ns};
 use rookery_xml::Element;
 
 /// A `<query/>` of type `set`, which selects messages from an archive.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Query {
+pub struct MamQuery {
     /// The client's id for matching results to this query (§4).
     pub query_id: Option<Box<str>>,
     /// A node of a pubsub service (§6.1.3).
@@ -27,14 +27,14 @@ pub struct Query {
     /// Whether messages of type `groupchat` are wanted (§4.1.4).
     pub include_groupchat: Option<bool>,
     /// The requested page (§4.3).
-    pub page: SetRequest,
+    pub page: ResultSetRequest,
     /// Whether the page is sent in reverse order (§4.3.4).
     pub flip: bool,
 }
 
 /// Why a query cannot be answered.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum QueryError {
+pub enum MamQueryError {
     /// The element has the wrong name or namespace.
     #[error("expected a MAM <query/> element")]
     OtherElement,
@@ -46,7 +46,7 @@ pub enum QueryError {
     UnknownField(Box<str>),
     /// A field occurs twice, or has several values.
     #[error("the field {0} has more than one value")]
-    Several(&'static str),
+    MultipleValues(&'static str),
     /// `with` is not a valid JID (§4.1.1).
     #[error("the field 'with' is not a valid JID")]
     BadJid,
@@ -58,7 +58,7 @@ pub enum QueryError {
     BadBoolean,
     /// The page request is invalid.
     #[error(transparent)]
-    Page(#[from] SetError),
+    Page(#[from] ResultSetError),
 }
 
 const WITH: &str = "with";
@@ -69,40 +69,40 @@ const AFTER_ID: &str = "after-id";
 const IDS: &str = "ids";
 const INCLUDE_GROUPCHAT: &str = "include-groupchat";
 
-impl Query {
+impl MamQuery {
     /// The name of the `<query/>` element.
     pub const NAME: &'static str = "query";
 
     /// Parses a `<query/>` element.
     ///
     /// # Errors
-    /// See [`QueryError`].
-    pub fn parse(element: &Element) -> Result<Self, QueryError> {
+    /// See [`MamQueryError`].
+    pub fn parse(element: &Element) -> Result<Self, MamQueryError> {
         if !element.is(Self::NAME, ns::ARCHIVE) {
-            return Err(QueryError::OtherElement);
+            return Err(MamQueryError::OtherElement);
         }
         let mut query = Self {
             query_id: element.attribute("queryid").map(Into::into),
             node: element.attribute("node").map(Into::into),
-            page: SetRequest::of(element)?,
+            page: ResultSetRequest::of(element)?,
             flip: element.child("flip-page", ns::ARCHIVE).is_some(),
             ..Self::default()
         };
-        if let Some(form) = Form::child_of(element).map_err(|_| QueryError::OtherForm)? {
+        if let Some(form) = DataForm::child_of(element).map_err(|_| MamQueryError::OtherForm)? {
             query.read_form(&form)?;
         }
         Ok(query)
     }
 
-    fn read_form(&mut self, form: &Form) -> Result<(), QueryError> {
+    fn read_form(&mut self, form: &DataForm) -> Result<(), MamQueryError> {
         if form.form_type != FormType::Submit || form.kind() != Some(ns::ARCHIVE) {
-            return Err(QueryError::OtherForm);
+            return Err(MamQueryError::OtherForm);
         }
         let mut seen = Vec::with_capacity(form.fields.len());
         for field in &form.fields {
             let name = self.read_field(field)?;
             if seen.contains(&name) {
-                return Err(QueryError::Several(name));
+                return Err(MamQueryError::MultipleValues(name));
             }
             seen.push(name);
         }
@@ -110,17 +110,19 @@ impl Query {
     }
 
     /// Parses a field and returns its name. A field without a value is treated as unset.
-    fn read_field(&mut self, field: &Field) -> Result<&'static str, QueryError> {
+    fn read_field(&mut self, field: &FormField) -> Result<&'static str, MamQueryError> {
         let time = |name| match single(field, name)? {
-            Some(text) => date::parse(text).map(Some).ok_or(QueryError::BadTime(name)),
+            Some(text) => date::parse(text)
+                .map(Some)
+                .ok_or(MamQueryError::BadTime(name)),
             None => Ok(None),
         };
-        let id = |name| Ok::<_, QueryError>(single(field, name)?.map(Into::into));
+        let id = |name| Ok::<_, MamQueryError>(single(field, name)?.map(Into::into));
         match field.var.as_deref().unwrap_or_default() {
             "FORM_TYPE" => Ok("FORM_TYPE"),
             WITH => {
                 let jid = single(field, WITH)?.map(Jid::parse).transpose();
-                self.with = jid.map_err(|_| QueryError::BadJid)?;
+                self.with = jid.map_err(|_| MamQueryError::BadJid)?;
                 Ok(WITH)
             }
             START => {
@@ -146,12 +148,12 @@ impl Query {
             }
             INCLUDE_GROUPCHAT => {
                 self.include_groupchat = match single(field, INCLUDE_GROUPCHAT)? {
-                    Some(_) => Some(field.boolean().ok_or(QueryError::BadBoolean)?),
+                    Some(_) => Some(field.boolean().ok_or(MamQueryError::BadBoolean)?),
                     None => None,
                 };
                 Ok(INCLUDE_GROUPCHAT)
             }
-            other => Err(QueryError::UnknownField(other.into())),
+            other => Err(MamQueryError::UnknownField(other.into())),
         }
     }
 
@@ -168,7 +170,7 @@ impl Query {
         if form.fields.len() > 1 {
             query.push(form.to_element());
         }
-        if self.page != SetRequest::default() {
+        if self.page != ResultSetRequest::default() {
             query.push(self.page.to_element());
         }
         if self.flip {
@@ -177,10 +179,10 @@ impl Query {
         query
     }
 
-    fn filled_form(&self) -> Form {
-        let mut form = Form::of_kind(FormType::Submit, ns::ARCHIVE);
+    fn filled_form(&self) -> DataForm {
+        let mut form = DataForm::of_kind(FormType::Submit, ns::ARCHIVE);
         let mut fill = |name: &'static str, value: Option<String>| {
-            let field = value.map(|value| Field::new(name).with_value(value));
+            let field = value.map(|value| FormField::new(name).with_value(value));
             form.fields.extend(field);
         };
         let text = |text: &Option<Box<str>>| text.as_ref().map(ToString::to_string);
@@ -195,30 +197,30 @@ impl Query {
         );
         if !self.ids.is_empty() {
             let ids = self.ids.iter().map(ToString::to_string);
-            form.fields.push(Field::new(IDS).with_values(ids));
+            form.fields.push(FormField::new(IDS).with_values(ids));
         }
         form
     }
 }
 
 /// Returns the value of a single-valued field. An empty value counts as none.
-fn single<'a>(field: &'a Field, name: &'static str) -> Result<Option<&'a str>, QueryError> {
+fn single<'a>(field: &'a FormField, name: &'static str) -> Result<Option<&'a str>, MamQueryError> {
     if field.values.len() > 1 {
-        return Err(QueryError::Several(name));
+        return Err(MamQueryError::MultipleValues(name));
     }
     Ok(field.value().filter(|value| !value.is_empty()))
 }
 
 /// Builds the reply to a `<query/>` of type `get`: a form with all supported fields (§4.1.5).
 pub fn form() -> Element {
-    let field = |name, field_type| Field::new(name).with_type(field_type);
-    let mut form = Form::of_kind(FormType::Form, ns::ARCHIVE)
-        .with_field(field(WITH, FieldType::JidSingle))
-        .with_field(field(START, FieldType::TextSingle))
-        .with_field(field(END, FieldType::TextSingle))
-        .with_field(field(BEFORE_ID, FieldType::TextSingle))
-        .with_field(field(AFTER_ID, FieldType::TextSingle))
-        .with_field(field(INCLUDE_GROUPCHAT, FieldType::Boolean))
+    let field = |name, field_type| FormField::new(name).with_type(field_type);
+    let mut form = DataForm::of_kind(FormType::Form, ns::ARCHIVE)
+        .with_field(field(WITH, FormFieldType::JidSingle))
+        .with_field(field(START, FormFieldType::TextSingle))
+        .with_field(field(END, FormFieldType::TextSingle))
+        .with_field(field(BEFORE_ID, FormFieldType::TextSingle))
+        .with_field(field(AFTER_ID, FormFieldType::TextSingle))
+        .with_field(field(INCLUDE_GROUPCHAT, FormFieldType::Boolean))
         .to_element();
     // An open list: any id is allowed, not only listed options (XEP-0122 §3.2).
     let open = Element::new("validate", ns::DATA_VALIDATION)
@@ -227,13 +229,13 @@ pub fn form() -> Element {
     form.push(
         Element::new("field", ns::DATA_FORMS)
             .with_attribute("var", IDS)
-            .with_attribute("type", FieldType::ListMulti.as_str())
+            .with_attribute("type", FormFieldType::ListMulti.as_str())
             .with_child(open),
     );
-    Element::new(Query::NAME, ns::ARCHIVE).with_child(form)
+    Element::new(MamQuery::NAME, ns::ARCHIVE).with_child(form)
 }
 
-impl QueryError {
+impl MamQueryError {
     /// The stanza error condition for the reply (§4.1.5; RFC 6120 §8.3.3).
     pub fn condition(&self) -> Condition {
         match self {
@@ -241,7 +243,7 @@ impl QueryError {
             Self::BadJid => Condition::JidMalformed,
             Self::OtherElement
             | Self::OtherForm
-            | Self::Several(_)
+            | Self::MultipleValues(_)
             | Self::BadTime(_)
             | Self::BadBoolean
             | Self::Page(_) => Condition::BadRequest,
@@ -255,36 +257,36 @@ mod tests {
     use crate::payload::result_set::PagePosition;
     use proptest::prelude::*;
 
-    fn parse(content: &str) -> Result<Query, QueryError> {
+    fn parse(content: &str) -> Result<MamQuery, MamQueryError> {
         let xml = format!("<query xmlns='urn:xmpp:mam:2' queryid='f27'>{content}</query>");
-        Query::parse(&Element::parse_str(&xml).unwrap())
+        MamQuery::parse(&Element::parse_str(&xml).unwrap())
     }
 
     /// A query whose form has these fields.
-    fn with_form(fields: &str) -> Result<Query, QueryError> {
+    fn with_form(fields: &str) -> Result<MamQuery, MamQueryError> {
         parse(&format!(
             "<x xmlns='jabber:x:data' type='submit'><field var='FORM_TYPE' type='hidden'>\
              <value>urn:xmpp:mam:2</value></field>{fields}</x>"
         ))
     }
 
-    fn of_field(name: &str, value: &str) -> Result<Query, QueryError> {
+    fn of_field(name: &str, value: &str) -> Result<MamQuery, MamQueryError> {
         with_form(&format!(
             "<field var='{name}'><value>{value}</value></field>"
         ))
     }
 
-    fn f27() -> Query {
-        Query {
+    fn f27() -> MamQuery {
+        MamQuery {
             query_id: Some("f27".into()),
-            ..Query::default()
+            ..MamQuery::default()
         }
     }
 
     #[test]
     fn a_second_form_is_refused() {
         let second = "</x><x xmlns='jabber:x:data' type='submit'>";
-        assert_eq!(with_form(second), Err(QueryError::OtherForm));
+        assert_eq!(with_form(second), Err(MamQueryError::OtherForm));
     }
 
     #[test]
@@ -293,7 +295,7 @@ mod tests {
         let juliet = Some(Jid::parse("juliet@capulet.lit").unwrap());
         assert_eq!(
             of_field("with", "juliet@capulet.lit"),
-            Ok(Query {
+            Ok(MamQuery {
                 with: juliet,
                 ..f27()
             })
@@ -301,39 +303,39 @@ mod tests {
         let june = Some(1_275_868_800_000);
         assert_eq!(
             of_field("start", "2010-06-07T00:00:00Z"),
-            Ok(Query {
+            Ok(MamQuery {
                 start: june,
                 ..f27()
             })
         );
         assert_eq!(
             of_field("end", "2010-06-07T00:00:00Z"),
-            Ok(Query { end: june, ..f27() })
+            Ok(MamQuery { end: june, ..f27() })
         );
         let id = Some("09af3-cc343-b409f".into());
         assert_eq!(
             of_field("after-id", "09af3-cc343-b409f"),
-            Ok(Query {
+            Ok(MamQuery {
                 after_id: id.clone(),
                 ..f27()
             })
         );
         assert_eq!(
             of_field("before-id", "09af3-cc343-b409f"),
-            Ok(Query {
+            Ok(MamQuery {
                 before_id: id,
                 ..f27()
             })
         );
         assert_eq!(
             of_field("ids", "1"),
-            Ok(Query {
+            Ok(MamQuery {
                 ids: vec!["1".into()],
                 ..f27()
             })
         );
         for (value, wanted) in [("true", true), ("0", false)] {
-            let expected = Query {
+            let expected = MamQuery {
                 include_groupchat: Some(wanted),
                 ..f27()
             };
@@ -344,24 +346,24 @@ mod tests {
     #[test]
     fn pages_of_s4_3_are_read() {
         let set = "<set xmlns='http://jabber.org/protocol/rsm'><max>10</max><after>09af3</after></set><flip-page/>";
-        let page = SetRequest {
+        let page = ResultSetRequest {
             max: Some(10),
-            place: PagePosition::After("09af3".into()),
+            position: PagePosition::After("09af3".into()),
         };
         assert_eq!(
             parse(set),
-            Ok(Query {
+            Ok(MamQuery {
                 page,
                 flip: true,
                 ..f27()
             })
         );
         let last = "<set xmlns='http://jabber.org/protocol/rsm'><max>10</max><before/></set>";
-        let page = SetRequest {
+        let page = ResultSetRequest {
             max: Some(10),
-            place: PagePosition::Last,
+            position: PagePosition::Last,
         };
-        assert_eq!(parse(last), Ok(Query { page, ..f27() }));
+        assert_eq!(parse(last), Ok(MamQuery { page, ..f27() }));
     }
 
     #[test]
@@ -407,7 +409,7 @@ mod tests {
             assert_eq!(found.map_err(|error| error.condition()), Err(expected));
         }
         let other = Element::parse_str("<query xmlns='urn:xmpp:mam:1'/>").unwrap();
-        assert_eq!(Query::parse(&other), Err(QueryError::OtherElement));
+        assert_eq!(MamQuery::parse(&other), Err(MamQueryError::OtherElement));
     }
 
     #[test]
@@ -461,10 +463,10 @@ mod tests {
             include_groupchat: Option<bool>,
             max: Option<u32>,
             flip: bool,
-        ) -> Query {
-            Query {
+        ) -> MamQuery {
+            MamQuery {
                 query_id, node: None, with: with.map(|with| Jid::parse(&with).unwrap()), start, end, before_id,
-                after_id, ids, include_groupchat, page: SetRequest { max, place: PagePosition::First }, flip,
+                after_id, ids, include_groupchat, page: ResultSetRequest { max, position: PagePosition::First }, flip,
             }
         }
     }
@@ -472,7 +474,7 @@ mod tests {
     proptest! {
         #[test]
         fn queries_round_trip(query in query()) {
-            prop_assert_eq!(Query::parse(&query.to_element()), Ok(query));
+            prop_assert_eq!(MamQuery::parse(&query.to_element()), Ok(query));
         }
     }
 }

@@ -1,35 +1,35 @@
 //! The `<result/>` and `<fin/>` elements of an archive query (XEP-0313 §4.2, §4.3).
 
-use crate::payload::forwarded::{Forwarded, ForwardedError};
-use crate::payload::result_set::{SetError, SetResult};
+use crate::payload::forwarded::{ForwardedStanza, ForwardedStanzaError};
+use crate::payload::result_set::{ResultSetError, ResultSetReply};
 use crate::{MessageType, Stanza, ns};
 use rookery_xml::{Element, escape_attribute};
 
 /// An archived message as sent to the querying client (§4.2).
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct QueryResult {
+pub struct MamResult {
     /// The `queryid` of the client's query.
     pub query_id: Option<Box<str>>,
     /// The id of the message in the archive.
     pub id: Box<str>,
     /// The archived message, and when it was received.
-    pub message: Forwarded,
+    pub message: ForwardedStanza,
 }
 
 /// The `<fin/>` element: the payload of a query's IQ result (§4.3).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Finish {
+pub struct MamFin {
     /// There are no more matches beyond this page (§4.3.2).
     pub complete: bool,
     /// The results may still change in order or content (§4.3.2).
     pub unstable: bool,
     /// The first and last id of the page that was sent, and the total count.
-    pub page: SetResult,
+    pub page: ResultSetReply,
 }
 
 /// Why a `<result/>` element is invalid.
 #[derive(Debug, thiserror::Error)]
-pub enum ResultError {
+pub enum MamResultError {
     /// The element has the wrong name or namespace.
     #[error("expected a MAM <result/> element")]
     OtherElement,
@@ -41,12 +41,12 @@ pub enum ResultError {
     NothingForwarded,
     /// The `<forwarded/>` child of the result is invalid.
     #[error(transparent)]
-    Forwarded(#[from] ForwardedError),
+    Forwarded(#[from] ForwardedStanzaError),
 }
 
 /// Why a `<fin/>` element is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum FinishError {
+pub enum MamFinError {
     /// The element has the wrong name or namespace.
     #[error("expected a MAM <fin/> element")]
     OtherElement,
@@ -58,10 +58,10 @@ pub enum FinishError {
     NotABoolean(&'static str),
     /// The `<set/>` child of `<fin/>` is invalid.
     #[error(transparent)]
-    Set(#[from] SetError),
+    Set(#[from] ResultSetError),
 }
 
-impl QueryResult {
+impl MamResult {
     /// The name of the `<result/>` element.
     pub const NAME: &'static str = "result";
 
@@ -89,23 +89,23 @@ impl QueryResult {
     /// Parses a `<result/>` element.
     ///
     /// # Errors
-    /// See [`ResultError`].
-    pub fn parse(element: &Element) -> Result<Self, ResultError> {
+    /// See [`MamResultError`].
+    pub fn parse(element: &Element) -> Result<Self, MamResultError> {
         if !element.is(Self::NAME, ns::ARCHIVE) {
-            return Err(ResultError::OtherElement);
+            return Err(MamResultError::OtherElement);
         }
         let forwarded = element
-            .child(Forwarded::NAME, ns::FORWARD)
-            .ok_or(ResultError::NothingForwarded)?;
+            .child(ForwardedStanza::NAME, ns::FORWARD)
+            .ok_or(MamResultError::NothingForwarded)?;
         Ok(Self {
             query_id: element.attribute("queryid").map(Into::into),
-            id: element.attribute("id").ok_or(ResultError::NoId)?.into(),
-            message: Forwarded::parse(forwarded)?,
+            id: element.attribute("id").ok_or(MamResultError::NoId)?.into(),
+            message: ForwardedStanza::parse(forwarded)?,
         })
     }
 }
 
-impl Finish {
+impl MamFin {
     /// The name of the `<fin/>` element.
     pub const NAME: &'static str = "fin";
 
@@ -124,28 +124,28 @@ impl Finish {
     /// Parses a `<fin/>` element.
     ///
     /// # Errors
-    /// See [`FinishError`].
-    pub fn parse(element: &Element) -> Result<Self, FinishError> {
+    /// See [`MamFinError`].
+    pub fn parse(element: &Element) -> Result<Self, MamFinError> {
         if !element.is(Self::NAME, ns::ARCHIVE) {
-            return Err(FinishError::OtherElement);
+            return Err(MamFinError::OtherElement);
         }
         let set = element
             .child("set", ns::RESULT_SET)
-            .ok_or(FinishError::NoSet)?;
+            .ok_or(MamFinError::NoSet)?;
         Ok(Self {
             complete: boolean(element, "complete", false)?,
             unstable: !boolean(element, "stable", true)?,
-            page: SetResult::parse(set)?,
+            page: ResultSetReply::parse(set)?,
         })
     }
 }
 
-fn boolean(element: &Element, name: &'static str, default: bool) -> Result<bool, FinishError> {
+fn boolean(element: &Element, name: &'static str, default: bool) -> Result<bool, MamFinError> {
     match element.attribute(name) {
         None => Ok(default),
         Some("true" | "1") => Ok(true),
         Some("false" | "0") => Ok(false),
-        Some(_) => Err(FinishError::NotABoolean(name)),
+        Some(_) => Err(MamFinError::NotABoolean(name)),
     }
 }
 
@@ -153,8 +153,8 @@ fn boolean(element: &Element, name: &'static str, default: bool) -> Result<bool,
 mod tests {
     use super::*;
     use crate::Jid;
-    use crate::payload::delay::Delay;
-    use crate::payload::result_set::Ends;
+    use crate::payload::delay::DelayedDelivery;
+    use crate::payload::result_set::PageBounds;
     use proptest::prelude::*;
 
     #[test]
@@ -163,10 +163,10 @@ mod tests {
             ("<body ><![CDATA[<]]></body>", "<body>&lt;</body>"),
             ("<body>a</body><😀/>", "<body>a</body><_x1F600_/>"),
         ] {
-            let result = QueryResult {
+            let result = MamResult {
                 query_id: None,
                 id: "1".into(),
-                message: Forwarded {
+                message: ForwardedStanza {
                     delay: None,
                     stanza: format!("<message to='a@b'>{stored}</message>").into(),
                 },
@@ -182,15 +182,15 @@ mod tests {
     #[test]
     fn result_of_s4_2_is_written_and_read() {
         let original = "<message from='witch@shakespeare.lit' to='macbeth@shakespeare.lit'><body>Hail to thee</body></message>";
-        let delay = Delay {
+        let delay = DelayedDelivery {
             from: None,
             stamp: 1_278_803_305_000,
             reason: None,
         };
-        let result = QueryResult {
+        let result = MamResult {
             query_id: Some("f27".into()),
             id: "28482-98726-73623".into(),
-            message: Forwarded {
+            message: ForwardedStanza {
                 delay: Some(delay),
                 stanza: original.into(),
             },
@@ -209,61 +209,61 @@ mod tests {
              <body>Hail to thee</body></message></forwarded></result></message>"
         );
         let element = carrier.child("result", ns::ARCHIVE).unwrap().unwrap();
-        assert_eq!(QueryResult::parse(&element).unwrap(), result);
+        assert_eq!(MamResult::parse(&element).unwrap(), result);
     }
 
     #[test]
     fn invalid_result_elements_are_rejected() {
-        let parse = |xml: &str| QueryResult::parse(&Element::parse_str(xml).unwrap());
+        let parse = |xml: &str| MamResult::parse(&Element::parse_str(xml).unwrap());
         assert!(matches!(
             parse("<fin xmlns='urn:xmpp:mam:2'/>"),
-            Err(ResultError::OtherElement)
+            Err(MamResultError::OtherElement)
         ));
         assert!(matches!(
             parse("<result xmlns='urn:xmpp:mam:2' id='1'/>"),
-            Err(ResultError::NothingForwarded)
+            Err(MamResultError::NothingForwarded)
         ));
         let without_id =
             "<result xmlns='urn:xmpp:mam:2'><forwarded xmlns='urn:xmpp:forward:0'/></result>";
-        assert!(matches!(parse(without_id), Err(ResultError::NoId)));
+        assert!(matches!(parse(without_id), Err(MamResultError::NoId)));
         let empty = "<result xmlns='urn:xmpp:mam:2' id='1'><forwarded xmlns='urn:xmpp:forward:0'/></result>";
-        assert!(matches!(parse(empty), Err(ResultError::Forwarded(_))));
+        assert!(matches!(parse(empty), Err(MamResultError::Forwarded(_))));
     }
 
     #[test]
     fn fin_element_of_s4_3_is_written_and_read() {
-        let ends = Ends {
+        let ends = PageBounds {
             first: "23452-4534-1".into(),
             index: Some(0),
             last: "390-2342-22".into(),
         };
-        let finish = Finish {
+        let finish = MamFin {
             complete: true,
             unstable: false,
-            page: SetResult {
-                ends: Some(ends),
+            page: ResultSetReply {
+                bounds: Some(ends),
                 count: Some(16),
             },
         };
         let xml = "<fin xmlns='urn:xmpp:mam:2' complete='true'><set xmlns='http://jabber.org/protocol/rsm'>\
             <first index='0'>23452-4534-1</first><last>390-2342-22</last><count>16</count></set></fin>";
         assert_eq!(finish.to_element().to_bytes(""), xml.as_bytes());
-        assert_eq!(Finish::parse(&Element::parse_str(xml).unwrap()), Ok(finish));
+        assert_eq!(MamFin::parse(&Element::parse_str(xml).unwrap()), Ok(finish));
     }
 
     #[test]
     fn invalid_fin_elements_are_rejected() {
-        let parse = |xml: &str| Finish::parse(&Element::parse_str(xml).unwrap());
+        let parse = |xml: &str| MamFin::parse(&Element::parse_str(xml).unwrap());
         assert_eq!(
             parse("<fin xmlns='urn:xmpp:mam:1'/>"),
-            Err(FinishError::OtherElement)
+            Err(MamFinError::OtherElement)
         );
         assert_eq!(
             parse("<fin xmlns='urn:xmpp:mam:2'/>"),
-            Err(FinishError::NoSet)
+            Err(MamFinError::NoSet)
         );
         let odd = "<fin xmlns='urn:xmpp:mam:2' stable='maybe'><set xmlns='http://jabber.org/protocol/rsm'/></fin>";
-        assert_eq!(parse(odd), Err(FinishError::NotABoolean("stable")));
+        assert_eq!(parse(odd), Err(MamFinError::NotABoolean("stable")));
     }
 
     proptest! {
@@ -271,19 +271,19 @@ mod tests {
         fn results_round_trip(query_id in prop::option::of("[ -~äé€]{0,20}"), id in "[ -~]{0,20}", body in "[ -~äé€]{0,40}") {
             let body = Element::new("body", ns::CLIENT).with_text(body);
             let original = Stanza::message(MessageType::Chat).with_payload(body);
-            let result = QueryResult {
+            let result = MamResult {
                 query_id: query_id.map(Into::into),
                 id: id.into(),
-                message: Forwarded::new(&original),
+                message: ForwardedStanza::new(&original),
             };
             let element = result.to_message().child("result", ns::ARCHIVE).unwrap().unwrap();
-            prop_assert_eq!(QueryResult::parse(&element).unwrap(), result);
+            prop_assert_eq!(MamResult::parse(&element).unwrap(), result);
         }
 
         #[test]
         fn fin_elements_round_trip(complete: bool, unstable: bool, count: Option<u64>) {
-            let finish = Finish { complete, unstable, page: SetResult { ends: None, count } };
-            prop_assert_eq!(Finish::parse(&finish.to_element()), Ok(finish));
+            let finish = MamFin { complete, unstable, page: ResultSetReply { bounds: None, count } };
+            prop_assert_eq!(MamFin::parse(&finish.to_element()), Ok(finish));
         }
     }
 }

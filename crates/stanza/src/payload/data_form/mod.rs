@@ -35,7 +35,7 @@ pub enum FormType {
 
 /// The type of a field's data (XEP-0004 §3.3).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Default)]
-pub enum FieldType {
+pub enum FormFieldType {
     /// True or false.
     Boolean,
     /// Text to show, not to fill in.
@@ -61,7 +61,7 @@ pub enum FieldType {
 
 /// A data form (XEP-0004 §3).
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Form {
+pub struct DataForm {
     /// The type of the form.
     pub form_type: FormType,
     /// The form's title.
@@ -69,16 +69,16 @@ pub struct Form {
     /// Instructions for the user, one entry per paragraph.
     pub instructions: Vec<Cow<'static, str>>,
     /// The fields, in the order in which to show them.
-    pub fields: Vec<Field>,
+    pub fields: Vec<FormField>,
 }
 
 /// A field of a form (XEP-0004 §3.2).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Field {
+pub struct FormField {
     /// The field's name in the form; only `fixed` fields may lack one.
     pub var: Option<Cow<'static, str>>,
     /// The type of the field's data; `None` if omitted, as is usual in submitted forms.
-    pub field_type: Option<FieldType>,
+    pub field_type: Option<FormFieldType>,
     /// The field's human-readable name.
     pub label: Option<Cow<'static, str>>,
     /// The field's human-readable description.
@@ -88,12 +88,12 @@ pub struct Field {
     /// The field's values.
     pub values: Vec<Cow<'static, str>>,
     /// The options of a list field.
-    pub options: Vec<FieldOption>,
+    pub options: Vec<FormFieldOption>,
 }
 
 /// An option of a list field (XEP-0004 §3.2).
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct FieldOption {
+pub struct FormFieldOption {
     /// The option's human-readable name.
     pub label: Option<Cow<'static, str>>,
     /// The value that is submitted if the option is chosen.
@@ -118,7 +118,7 @@ impl FormType {
     }
 }
 
-impl FieldType {
+impl FormFieldType {
     /// All field types.
     const ALL: [Self; 10] = [
         Self::Boolean,
@@ -158,7 +158,7 @@ impl FieldType {
     }
 }
 
-impl Form {
+impl DataForm {
     /// An empty form.
     pub fn new(form_type: FormType) -> Self {
         Self {
@@ -171,8 +171,8 @@ impl Form {
 
     /// An empty form of a registered kind: its first field is the hidden `FORM_TYPE` (XEP-0068 §4.2).
     pub fn of_kind(form_type: FormType, kind: impl Into<Cow<'static, str>>) -> Self {
-        let kind = Field::new(FORM_TYPE)
-            .with_type(FieldType::Hidden)
+        let kind = FormField::new(FORM_TYPE)
+            .with_type(FormFieldType::Hidden)
             .with_value(kind);
         Self::new(form_type).with_field(kind)
     }
@@ -190,7 +190,7 @@ impl Form {
     }
 
     /// Adds a field.
-    pub fn with_field(mut self, field: Field) -> Self {
+    pub fn with_field(mut self, field: FormField) -> Self {
         self.fields.push(field);
         self
     }
@@ -200,12 +200,12 @@ impl Form {
     pub fn kind(&self) -> Option<&str> {
         let field = self.field(FORM_TYPE)?;
         let counts =
-            self.form_type == FormType::Submit || field.field_type == Some(FieldType::Hidden);
+            self.form_type == FormType::Submit || field.field_type == Some(FormFieldType::Hidden);
         if counts { field.value() } else { None }
     }
 
     /// The field of this name.
-    pub fn field(&self, var: &str) -> Option<&Field> {
+    pub fn field(&self, var: &str) -> Option<&FormField> {
         self.fields
             .iter()
             .find(|field| field.var.as_deref() == Some(var))
@@ -262,7 +262,7 @@ impl Form {
             form_type: FormType::from_name(form.attribute("type")?)?,
             title: form.child("title", ns::DATA_FORMS).map(owned_text),
             instructions: named(form, "instructions").map(owned_text).collect(),
-            fields: named(form, "field").map(Field::parse).collect(),
+            fields: named(form, "field").map(FormField::parse).collect(),
         })
     }
 }
@@ -276,20 +276,20 @@ pub fn table(
 ) -> Element {
     let reported = Element::new("reported", ns::DATA_FORMS);
     let reported = columns.iter().fold(reported, |reported, (var, label)| {
-        reported.with_child(Field::new(*var).with_label(*label).to_element())
+        reported.with_child(FormField::new(*var).with_label(*label).to_element())
     });
-    let form = Form::of_kind(FormType::Result, kind).with_title(title);
+    let form = DataForm::of_kind(FormType::Result, kind).with_title(title);
     let table = form.to_element().with_child(reported);
     rows.into_iter().fold(table, |table, row| {
         let item = Element::new("item", ns::DATA_FORMS);
         let fields = columns.iter().zip(row);
         table.with_child(fields.fold(item, |item, ((var, _), value)| {
-            item.with_child(Field::new(*var).with_value(value).to_element())
+            item.with_child(FormField::new(*var).with_value(value).to_element())
         }))
     })
 }
 
-impl Field {
+impl FormField {
     /// A field without type or value.
     pub fn new(var: impl Into<Cow<'static, str>>) -> Self {
         Self {
@@ -299,7 +299,7 @@ impl Field {
     }
 
     /// Sets the field's type.
-    pub fn with_type(mut self, field_type: FieldType) -> Self {
+    pub fn with_type(mut self, field_type: FormFieldType) -> Self {
         self.field_type = Some(field_type);
         self
     }
@@ -331,7 +331,7 @@ impl Field {
         label: impl Into<Cow<'static, str>>,
         value: impl Into<Cow<'static, str>>,
     ) -> Self {
-        self.options.push(FieldOption {
+        self.options.push(FormFieldOption {
             label: Some(label.into()),
             value: value.into(),
         });
@@ -388,19 +388,19 @@ impl Field {
     fn parse(field: &Element) -> Self {
         Self {
             var: field.attribute("var").map(owned),
-            field_type: field.attribute("type").map(FieldType::from_name),
+            field_type: field.attribute("type").map(FormFieldType::from_name),
             label: field.attribute("label").map(owned),
             description: field.child("desc", ns::DATA_FORMS).map(owned_text),
             required: field.child("required", ns::DATA_FORMS).is_some(),
             values: named(field, "value").map(owned_text).collect(),
             options: named(field, "option")
-                .filter_map(FieldOption::parse)
+                .filter_map(FormFieldOption::parse)
                 .collect(),
         }
     }
 }
 
-impl FieldOption {
+impl FormFieldOption {
     fn to_element(&self) -> Element {
         let option = Element::new("option", ns::DATA_FORMS).with_child(text("value", &self.value));
         match &self.label {

@@ -2,8 +2,8 @@
 
 use super::*;
 
-fn parse(xml: &str) -> Option<Form> {
-    Form::parse(&Element::parse_str(xml).unwrap())
+fn parse(xml: &str) -> Option<DataForm> {
+    DataForm::parse(&Element::parse_str(xml).unwrap())
 }
 
 #[test]
@@ -32,7 +32,7 @@ fn bot_configuration_example_of_s5_1_reads() {
     assert_eq!(form.fields.len(), 5);
     assert!(form.field("public").unwrap().required);
     let features = form.field("features").unwrap();
-    assert_eq!(features.field_type, Some(FieldType::ListMulti));
+    assert_eq!(features.field_type, Some(FormFieldType::ListMulti));
     assert_eq!(features.values, ["news", "search"]);
     assert_eq!(features.options.len(), 2);
     assert_eq!(features.options[1].label.as_deref(), Some("News"));
@@ -41,14 +41,14 @@ fn bot_configuration_example_of_s5_1_reads() {
         invited.description.as_deref(),
         Some("Tell all your friends about your new bot!")
     );
-    assert_eq!(Form::parse(&form.to_element()), Some(form));
+    assert_eq!(DataForm::parse(&form.to_element()), Some(form));
 }
 
 #[test]
 fn written_form_has_its_form_type_first_and_hidden_by_xep_0068_s4_2() {
-    let form = Form::of_kind(FormType::Result, ns::SERVER_INFO).with_field(
-        Field::new("abuse-addresses")
-            .with_type(FieldType::ListMulti)
+    let form = DataForm::of_kind(FormType::Result, ns::SERVER_INFO).with_field(
+        FormField::new("abuse-addresses")
+            .with_type(FormFieldType::ListMulti)
             .with_values(["mailto:abuse@example.org", "xmpp:abuse@example.org"]),
     );
     let expected = "<x xmlns='jabber:x:data' type='result'>\
@@ -79,13 +79,13 @@ fn form_type_counts_only_when_hidden_unless_submitted_by_xep_0068_s4_3() {
 
 #[test]
 fn booleans_are_read_in_both_notations_of_s3_3() {
-    let boolean = |value: &'static str| Field::new("a").with_value(value).boolean();
+    let boolean = |value: &'static str| FormField::new("a").with_value(value).boolean();
     assert_eq!(boolean("1"), Some(true));
     assert_eq!(boolean("true"), Some(true));
     assert_eq!(boolean("0"), Some(false));
     assert_eq!(boolean("false"), Some(false));
     assert_eq!(boolean("yes"), None);
-    assert_eq!(Field::new("a").boolean(), None);
+    assert_eq!(FormField::new("a").boolean(), None);
 }
 
 #[test]
@@ -93,7 +93,7 @@ fn unknown_field_type_is_text_single_and_unknown_form_type_is_rejected() {
     let form = parse("<x xmlns='jabber:x:data' type='submit'><field var='a' type='colour'/></x>");
     assert_eq!(
         form.unwrap().field("a").unwrap().field_type,
-        Some(FieldType::TextSingle)
+        Some(FormFieldType::TextSingle)
     );
     assert_eq!(parse("<x xmlns='jabber:x:data' type='table'/>"), None);
     assert_eq!(parse("<x xmlns='jabber:x:data'/>"), None);
@@ -120,7 +120,7 @@ fn table_has_one_reported_element_and_an_item_per_row_s3_4() {
 fn form_in_a_wrong_namespace_is_malformed_rather_than_absent() {
     let child_of = |x: &str| {
         let parent = Element::parse_str(&format!("<query xmlns='urn:example'>{x}</query>"));
-        Form::child_of(&parent.unwrap())
+        DataForm::child_of(&parent.unwrap())
     };
     for x in [
         "<x type='submit'/>",

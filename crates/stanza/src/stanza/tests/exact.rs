@@ -65,7 +65,7 @@ fn payload_with_unusual_syntax_is_normalised() {
         }
         // An earlier version stored the payload without normalising it.
         let stored = format!("<message id='1'>{rare}</message>");
-        let again = Stanza::parse_again(stored.into()).unwrap();
+        let again = Stanza::parse_trusted(stored.into()).unwrap();
         assert_eq!(again.payload(), plain.as_bytes());
     }
 }
@@ -85,26 +85,26 @@ fn attributes_with_unusual_syntax_are_normalised() {
 fn stream_namespace_is_checked_for_normalised_stanzas() {
     let namespaces = StreamNamespaces::with_default(ns::SERVER);
     let frame = Bytes::from_static(b"<message><body ></body></message>");
-    let refused = Stanza::parse(frame, &namespaces, &Limits::default());
-    assert!(matches!(refused, Err(ParseError::InvalidNamespace)));
+    let refused = Stanza::parse(frame, &namespaces, &XmlLimits::default());
+    assert!(matches!(refused, Err(StanzaParseError::InvalidNamespace)));
 }
 
 #[test]
 fn stored_names_that_clients_refuse_are_replaced() {
     let stored = "<message id='1'><body>a</body><😀 xmlns='urn:x'/></message>";
-    assert!(matches!(refused(stored), ParseError::Xml(_)));
-    let message = Stanza::parse_again(stored.into()).unwrap();
+    assert!(matches!(refused(stored), StanzaParseError::Xml(_)));
+    let message = Stanza::parse_trusted(stored.into()).unwrap();
     assert_eq!(
         written(&message),
         "<message id='1'><body>a</body><_x1F600_ xmlns='urn:x'/></message>"
     );
-    assert!(Stanza::parse_again("<message><a></message>".into()).is_err());
+    assert!(Stanza::parse_trusted("<message><a></message>".into()).is_err());
 }
 
 #[test]
 fn payload_shares_the_input_buffer() {
     let frame = Bytes::from_static(b"<message><body>a</body></message>");
-    let message = Stanza::parse(frame.clone(), &ordinary(), &Limits::default()).unwrap();
+    let message = Stanza::parse(frame.clone(), &ordinary(), &XmlLimits::default()).unwrap();
     assert_eq!(message.payload().as_ptr(), frame.slice(9..).as_ptr());
     assert_eq!(
         message.clone().payload().as_ptr(),
@@ -188,12 +188,12 @@ fn prefixed_content_namespace_is_accepted_by_rfc_6120_s4_8_5() {
 fn reserialised_stanza_may_exceed_the_attribute_limit() {
     let header =
         b"<s:s xmlns:s='http://etherx.jabber.org/streams' xmlns='jabber:client' xmlns:p='urn:p'>";
-    let namespaces = rookery_xml::read_header(header, &Limits::default())
+    let namespaces = rookery_xml::read_header(header, &XmlLimits::default())
         .unwrap()
         .namespaces;
-    let limits = Limits {
+    let limits = XmlLimits {
         max_attributes: 2,
-        ..Limits::default()
+        ..XmlLimits::default()
     };
     let xml = "<message><x p:a='1' p:b='2'/></message>";
     let stanza = Stanza::parse(Bytes::from_static(xml.as_bytes()), &namespaces, &limits).unwrap();

@@ -7,7 +7,7 @@ mod reply;
 
 use super::*;
 use crate::ns;
-use rookery_xml::{Limits, StreamNamespaces};
+use rookery_xml::{StreamNamespaces, XmlLimits};
 
 /// The namespaces of an ordinary stream header (RFC 6120 §4.8).
 fn ordinary() -> StreamNamespaces {
@@ -22,13 +22,13 @@ fn stanza(xml: &str) -> Stanza {
 /// Parses a stanza on a stream whose header declares `namespaces`.
 fn stanza_under(xml: &str, namespaces: &StreamNamespaces) -> Stanza {
     let frame = Bytes::copy_from_slice(xml.as_bytes());
-    Stanza::parse(frame, namespaces, &Limits::default()).unwrap()
+    Stanza::parse(frame, namespaces, &XmlLimits::default()).unwrap()
 }
 
 /// The parse error for this input on an ordinary stream.
-fn refused(xml: &str) -> ParseError {
+fn refused(xml: &str) -> StanzaParseError {
     let frame = Bytes::copy_from_slice(xml.as_bytes());
-    Stanza::parse(frame, &ordinary(), &Limits::default()).unwrap_err()
+    Stanza::parse(frame, &ordinary(), &XmlLimits::default()).unwrap_err()
 }
 
 /// Serialises a stanza.

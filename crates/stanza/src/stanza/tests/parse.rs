@@ -7,7 +7,9 @@ use proptest::prelude::*;
 /// The error condition for an invalid stanza, and the serialised error reply.
 fn answered(xml: &str) -> (Condition, Option<String>) {
     match refused(xml) {
-        ParseError::Stanza(fault) => (fault.error.condition, fault.reply().as_ref().map(written)),
+        StanzaParseError::Stanza(fault) => {
+            (fault.error.condition, fault.reply().as_ref().map(written))
+        }
         other => panic!("{other}"),
     }
 }
@@ -18,7 +20,7 @@ fn ordinary_message_is_read() {
         "<message from='Juliet@example.com/balcony' to='romeo@example.net' id='a&amp;b' type='chat' \
          xml:lang='en'><body>Hi</body><active xmlns='http://jabber.org/protocol/chatstates'/></message>",
     );
-    assert_eq!(message.kind, Kind::Message(MessageType::Chat));
+    assert_eq!(message.kind, StanzaType::Message(MessageType::Chat));
     assert_eq!(message.from, Some(jid("juliet@example.com/balcony")));
     assert_eq!(message.to, Some(jid("romeo@example.net")));
     assert_eq!(message.id.as_deref(), Some("a&b"));
@@ -32,7 +34,8 @@ fn ordinary_message_is_read() {
 #[test]
 fn all_types_are_read_and_written() {
     for name in ["normal", "chat", "groupchat", "headline", "error"] {
-        let Kind::Message(message_type) = stanza(&format!("<message type='{name}'/>")).kind else {
+        let StanzaType::Message(message_type) = stanza(&format!("<message type='{name}'/>")).kind
+        else {
             panic!()
         };
         assert_eq!(message_type.as_str(), name);
@@ -55,7 +58,7 @@ fn all_types_are_read_and_written() {
     }
     assert_eq!(
         stanza("<presence/>").kind,
-        Kind::Presence(PresenceType::Available)
+        StanzaType::Presence(PresenceType::Available)
     );
 }
 
@@ -63,11 +66,11 @@ fn all_types_are_read_and_written() {
 fn missing_or_unknown_type_of_message_is_normal_by_rfc_6121_s5_2_2() {
     assert_eq!(
         stanza("<message/>").kind,
-        Kind::Message(MessageType::Normal)
+        StanzaType::Message(MessageType::Normal)
     );
     assert_eq!(
         stanza("<message type='pigeon'/>").kind,
-        Kind::Message(MessageType::Normal)
+        StanzaType::Message(MessageType::Normal)
     );
     assert_eq!(written(&stanza("<message type='pigeon'/>")), "<message/>");
 }
@@ -116,7 +119,7 @@ fn every_error_reply_to_an_iq_without_an_id_has_an_empty_id_by_rfc_6120_s8_2_3()
         "<iq type='x'><a xmlns='urn:a'/></iq>",
         "<iq><a xmlns='urn:a'/></iq>",
     ] {
-        let ParseError::Stanza(fault) = refused(xml) else {
+        let StanzaParseError::Stanza(fault) = refused(xml) else {
             panic!("{xml}")
         };
         assert_eq!(fault.reply().unwrap().id.as_deref(), Some(""), "{xml}");
@@ -154,11 +157,11 @@ fn error_reply_does_not_echo_a_malformed_recipient_by_rfc_6120_s8_3_3_8() {
 fn malformed_sender_is_an_invalid_from_error_by_rfc_6120_s4_9_3_9() {
     assert!(matches!(
         refused("<message from='@' to='a@b'/>"),
-        ParseError::InvalidFrom
+        StanzaParseError::InvalidFrom
     ));
     assert!(matches!(
         refused("<iq from='a b@c' type='x'/>"),
-        ParseError::InvalidFrom
+        StanzaParseError::InvalidFrom
     ));
 }
 
@@ -166,23 +169,23 @@ fn malformed_sender_is_an_invalid_from_error_by_rfc_6120_s4_9_3_9() {
 fn non_stanza_elements_get_distinct_errors_by_rfc_6120_s4_9_3_24() {
     assert!(matches!(
         refused("<pubsub/>"),
-        ParseError::UnsupportedStanzaType
+        StanzaParseError::UnsupportedStanzaType
     ));
     assert!(matches!(
         refused("<stream:features/>"),
-        ParseError::UnsupportedStanzaType
+        StanzaParseError::UnsupportedStanzaType
     ));
     assert!(matches!(
         refused("<auth xmlns='urn:ietf:params:xml:ns:xmpp-sasl'/>"),
-        ParseError::UnsupportedStanzaType
+        StanzaParseError::UnsupportedStanzaType
     ));
     assert!(matches!(
         refused("<message xmlns='jabber:server'/>"),
-        ParseError::InvalidNamespace
+        StanzaParseError::InvalidNamespace
     ));
     assert!(matches!(
         refused("<stream:iq/>"),
-        ParseError::InvalidNamespace
+        StanzaParseError::InvalidNamespace
     ));
 }
 
@@ -194,7 +197,7 @@ fn malformed_xml_is_rejected() {
         "<message><a:b/></message>",
         "<message/><message/>",
     ] {
-        assert!(matches!(refused(xml), ParseError::Xml(_)), "{xml}");
+        assert!(matches!(refused(xml), StanzaParseError::Xml(_)), "{xml}");
     }
 }
 
@@ -222,7 +225,7 @@ fn namespaced_attributes_are_not_read_as_stanza_attributes() {
     let message = stanza("<message xmlns:x='urn:x' x:to='@' x:from='@' x:type='chat' x:id='1'/>");
     assert_eq!(
         (message.kind, message.to, message.from, message.id),
-        (Kind::Message(MessageType::Normal), None, None, None)
+        (StanzaType::Message(MessageType::Normal), None, None, None)
     );
 }
 
@@ -230,13 +233,13 @@ fn namespaced_attributes_are_not_read_as_stanza_attributes() {
 fn stanza_is_small() {
     assert!(size_of::<Stanza>() <= 200, "{}", size_of::<Stanza>());
     assert!(size_of::<PayloadName>() <= 56);
-    assert!(size_of::<ParseError>() <= 40);
+    assert!(size_of::<StanzaParseError>() <= 40);
 }
 
 proptest! {
     #[test]
     fn parsing_arbitrary_bytes_does_not_panic(bytes in prop::collection::vec(any::<u8>(), 0..64)) {
-        let _read = Stanza::parse(bytes.into(), &ordinary(), &Limits::default());
+        let _read = Stanza::parse(bytes.into(), &ordinary(), &XmlLimits::default());
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Tests of adding, removing and reading a stanza's child elements.
 
 use super::*;
-use crate::payload::delay::Delay;
+use crate::payload::delay::DelayedDelivery;
 
 #[test]
 fn children_are_read_in_order_and_text_between_them_is_not() {
@@ -21,7 +21,7 @@ fn children_are_read_in_order_and_text_between_them_is_not() {
 fn appended_child_comes_last_and_does_not_affect_clones() {
     let original = stanza("<message to='a@b'><body>&apos;</body>\n</message>");
     let mut delayed = original.clone();
-    delayed.append(Delay::new(jid("b"), 0).to_element());
+    delayed.append(DelayedDelivery::new(jid("b"), 0).to_element());
     assert_eq!(
         written(&delayed),
         "<message to='a@b'><body>&apos;</body>\n\
@@ -29,7 +29,10 @@ fn appended_child_comes_last_and_does_not_affect_clones() {
     );
     assert!(delayed.has("delay", ns::DELAY) && !original.has("delay", ns::DELAY));
     let delay = delayed.child("delay", ns::DELAY).unwrap().unwrap();
-    assert_eq!(Delay::parse(&delay), Some(Delay::new(jid("b"), 0)));
+    assert_eq!(
+        DelayedDelivery::parse(&delay),
+        Some(DelayedDelivery::new(jid("b"), 0))
+    );
     assert_eq!(stanza(&written(&delayed)).names(), delayed.names());
 }
 

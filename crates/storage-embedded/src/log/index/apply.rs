@@ -9,12 +9,12 @@ use std::sync::Arc;
 use rookery_storage::message_log::RowId;
 use rusqlite::{Connection, OptionalExtension, Transaction, TransactionBehavior, params};
 
-use super::rows::{NewRow, RowChange, RowWriter};
-use super::{checkpoint, parts, signed};
-use crate::log::entry::{Confirmed, Event, MessageEntry};
+use super::rows::{IndexRowChange, IndexRowWriter, NewIndexRow};
+use super::{checkpoint, signed, split_jid};
+use crate::log::entry::{MessageEntry, MessageLogEvent, RowsConfirmedEvent};
 use crate::log::frame::RecordPosition;
-use crate::log::journal::Position;
-use crate::log::pace::Pacer;
+use crate::log::journal::JournalPosition;
+use crate::log::pace::IndexerPacer;
 
 /// Maximum cached accounts.
 const MAX_CACHED_ACCOUNTS: usize = 100_000;
@@ -23,44 +23,44 @@ const MAX_CHANGES_PER_TRANSACTION: usize = 1 << 14;
 
 /// One record of the message log with its position, but without its payload.
 #[derive(Debug)]
-pub(crate) struct Change {
+pub(crate) struct JournalChange {
     pub(crate) place: RecordPosition,
-    pub(crate) event: Event,
+    pub(crate) event: MessageLogEvent,
 }
 
 /// Applies message log changes to the index.
 #[derive(Debug, Default)]
 pub(crate) struct IndexUpdater {
-    accounts: HashMap<String, CachedAccount>,
+    accounts: HashMap<String, CachedIndexAccount>,
     /// Whether the index is being rebuilt. No position is saved until the end, so an interrupted rebuild starts over.
     pub(crate) rebuilding: bool,
     /// Slows indexing down so that it does not delay appends. Set only while the server is running.
-    pub(crate) throttle: Option<Throttle>,
+    pub(crate) throttle: Option<IndexThrottle>,
 }
 
 /// Limits transaction size and speed while the server is handling messages.
 #[derive(Debug)]
-pub(crate) struct Throttle {
-    pace: Pacer,
+pub(crate) struct IndexThrottle {
+    pacer: IndexerPacer,
     /// Target number of changed pages per transaction.
     pages: usize,
     /// Estimated number of changes that touch the target number of pages.
     changes: usize,
     /// Size of SQLite's write-ahead log at the last checkpoint, in pages.
-    logged: i64,
+    wal_pages: i64,
 }
 
 /// Cached columns of an account's index row.
 #[derive(Clone, Copy, Debug)]
-struct CachedAccount {
+struct CachedIndexAccount {
     number: i64,
     lead: i64,
 }
 
 /// Changes to index rows that wait to be applied. Changes to a row that is new in this batch are merged in memory.
 #[derive(Debug, Default)]
-struct Batch {
-    steps: Vec<RowChange>,
+struct RowChangeBatch {
+    steps: Vec<IndexRowChange>,
     /// Index into `steps` of each new row.
     fresh: HashMap<(i64, u64), usize>,
 }
@@ -77,11 +77,11 @@ impl IndexUpdater {
     pub(crate) fn apply(
         &mut self,
         connection: &mut Connection,
-        changes: &[Arc<Change>],
-        position: Position,
+        changes: &[Arc<JournalChange>],
+        position: JournalPosition,
     ) -> rusqlite::Result<()> {
         let done = self
-            .batch(connection, changes)
+            .collect_changes(connection, changes)
             .and_then(|batch| self.write(connection, batch, position));
         if done.is_err() || self.accounts.len() > MAX_CACHED_ACCOUNTS {
             // After a failure the cache may hold accounts that were rolled back.
@@ -91,38 +91,42 @@ impl IndexUpdater {
     }
 
     /// Applies the changes to accounts (epoch, erasure) at once, and collects the changes to index rows in a batch.
-    fn batch(
+    fn collect_changes(
         &mut self,
         connection: &mut Connection,
-        changes: &[Arc<Change>],
-    ) -> rusqlite::Result<Batch> {
+        changes: &[Arc<JournalChange>],
+    ) -> rusqlite::Result<RowChangeBatch> {
         let transaction = begin(connection)?;
-        let mut batch = Batch::default();
+        let mut batch = RowChangeBatch::default();
         for change in changes {
-            self.rest();
-            let Change { place, event } = &**change;
+            self.pace();
+            let JournalChange { place, event } = &**change;
             match event {
-                Event::Message(message) => {
-                    self.message(&transaction, &mut batch, *place, message)?;
+                MessageLogEvent::Message(message) => {
+                    self.add_message(&transaction, &mut batch, *place, message)?;
                 }
-                Event::Confirmed(confirmed) => self.confirm(&transaction, &mut batch, confirmed)?,
-                Event::Opened(opened) => {
-                    let number = self.account(&transaction, &opened.account)?.number;
+                MessageLogEvent::Confirmed(confirmed) => {
+                    self.confirm(&transaction, &mut batch, confirmed)?;
+                }
+                MessageLogEvent::Opened(opened) => {
+                    let number = self
+                        .find_or_create_account(&transaction, &opened.account)?
+                        .number;
                     let sql = "UPDATE accounts SET epoch = ?2 WHERE number = ?1";
                     let epoch = opened.epoch.cast_signed();
                     transaction
                         .prepare_cached(sql)?
                         .execute(params![number, epoch])?;
                 }
-                Event::Lost(_) => {}
-                Event::Erased(erased) => {
-                    let Some(CachedAccount { number, .. }) =
-                        self.known(&transaction, &erased.account)?
+                MessageLogEvent::Filler(_) => {}
+                MessageLogEvent::Erased(erased) => {
+                    let Some(CachedIndexAccount { number, .. }) =
+                        self.find_account(&transaction, &erased.account)?
                     else {
                         continue;
                     };
                     if let Some(before) = erased.before {
-                        batch.give_up(&transaction, number, before.into())?;
+                        batch.clear_erased_rows(&transaction, number, before.into())?;
                         continue;
                     }
                     let sql = "UPDATE accounts SET host = NULL, local = NULL WHERE number = ?1";
@@ -139,31 +143,34 @@ impl IndexUpdater {
     fn write(
         &mut self,
         connection: &mut Connection,
-        Batch { mut steps, .. }: Batch,
-        position: Position,
+        RowChangeBatch { mut steps, .. }: RowChangeBatch,
+        position: JournalPosition,
     ) -> rusqlite::Result<()> {
-        steps.sort_by_key(RowChange::row);
+        steps.sort_by_key(IndexRowChange::row);
         let mut steps = steps.into_iter().peekable();
         loop {
-            let most = self.throttle.as_ref().map_or(usize::MAX, Throttle::changes);
+            let most = self
+                .throttle
+                .as_ref()
+                .map_or(usize::MAX, IndexThrottle::changes);
             let transaction = begin(connection)?;
-            let (mut rows, mut done, mut last) = (RowWriter::new(&transaction)?, 0, None);
+            let (mut rows, mut done, mut last) = (IndexRowWriter::new(&transaction)?, 0, None);
             while let Some(step) = steps.next_if(|step| done < most || last == Some(step.account()))
             {
-                self.rest();
+                self.pace();
                 (done, last) = (done + 1, Some(step.account()));
                 rows.change(&step, self.rebuilding)?;
             }
-            rows.end()?;
-            let next = steps.peek().map(RowChange::account);
+            rows.finish()?;
+            let next = steps.peek().map(IndexRowChange::account);
             match next {
                 _ if self.rebuilding => {}
-                Some(next) => note_below(&transaction, position.place, next)?,
-                None => note(&transaction, position)?,
+                Some(next) => save_partial_position(&transaction, position.place, next)?,
+                None => save_position(&transaction, position)?,
             }
             transaction.commit()?;
             if let Some(throttle) = &mut self.throttle {
-                throttle.move_pages(connection, done)?;
+                throttle.checkpoint_and_resize(connection, done)?;
             }
             if next.is_none() {
                 return Ok(());
@@ -171,15 +178,15 @@ impl IndexUpdater {
         }
     }
 
-    fn message(
+    fn add_message(
         &mut self,
         connection: &Connection,
-        batch: &mut Batch,
+        batch: &mut RowChangeBatch,
         place: RecordPosition,
         message: &MessageEntry,
     ) -> rusqlite::Result<()> {
         for row in &message.rows {
-            let mut account = self.account(connection, &row.account)?;
+            let mut account = self.find_or_create_account(connection, &row.account)?;
             let lead = row.id().time().saturating_sub(message.received);
             if account.lead < signed(lead) {
                 // `lead` is how far an id's time can be ahead of the receive time. Round it up, so that it rarely
@@ -190,8 +197,8 @@ impl IndexUpdater {
                 update.execute((account.number, account.lead))?;
                 self.accounts.insert(row.account.clone(), account);
             }
-            let new = NewRow::of(account.number, place, message, row);
-            match message.instead {
+            let new = NewIndexRow::of(account.number, place, message, row);
+            match message.supersedes {
                 None => batch.add(new),
                 Some(from) => batch.relocate(from.into(), new),
             }
@@ -202,51 +209,57 @@ impl IndexUpdater {
     fn confirm(
         &mut self,
         connection: &Connection,
-        batch: &mut Batch,
-        confirmed: &Confirmed,
+        batch: &mut RowChangeBatch,
+        confirmed: &RowsConfirmedEvent,
     ) -> rusqlite::Result<()> {
-        let Some(CachedAccount { number, .. }) = self.known(connection, &confirmed.account)? else {
+        let Some(CachedIndexAccount { number, .. }) =
+            self.find_account(connection, &confirmed.account)?
+        else {
             return Ok(());
         };
         for id in confirmed.ids() {
             match batch.fresh(number, id) {
                 Some(row) => row.owed = false,
-                None => batch.steps.push(RowChange::Confirm(number, id)),
+                None => batch.steps.push(IndexRowChange::Confirm(number, id)),
             }
         }
         Ok(())
     }
 
     /// Looks up an account, creating it if necessary.
-    fn account(&mut self, connection: &Connection, name: &str) -> rusqlite::Result<CachedAccount> {
-        if let Some(account) = self.known(connection, name)? {
+    fn find_or_create_account(
+        &mut self,
+        connection: &Connection,
+        name: &str,
+    ) -> rusqlite::Result<CachedIndexAccount> {
+        if let Some(account) = self.find_account(connection, name)? {
             return Ok(account);
         }
         let sql = "INSERT INTO accounts (host, local) VALUES (?1, ?2)";
-        let number = connection.prepare_cached(sql)?.insert(parts(name))?;
-        let account = CachedAccount { number, lead: 0 };
+        let number = connection.prepare_cached(sql)?.insert(split_jid(name))?;
+        let account = CachedIndexAccount { number, lead: 0 };
         self.accounts.insert(name.to_owned(), account);
         Ok(account)
     }
 
     /// Looks up an account in the index; `None` if it has no message log.
-    fn known(
+    fn find_account(
         &mut self,
         connection: &Connection,
         name: &str,
-    ) -> rusqlite::Result<Option<CachedAccount>> {
+    ) -> rusqlite::Result<Option<CachedIndexAccount>> {
         if let Some(account) = self.accounts.get(name) {
             return Ok(Some(*account));
         }
         let sql = "SELECT number, lead FROM accounts WHERE host = ?1 AND local = ?2";
         let mut select = connection.prepare_cached(sql)?;
         let account = |row: &rusqlite::Row<'_>| {
-            Ok(CachedAccount {
+            Ok(CachedIndexAccount {
                 number: row.get(0)?,
                 lead: row.get(1)?,
             })
         };
-        let found = select.query_row(parts(name), account).optional()?;
+        let found = select.query_row(split_jid(name), account).optional()?;
         if let Some(account) = found {
             self.accounts.insert(name.to_owned(), account);
         }
@@ -254,16 +267,16 @@ impl IndexUpdater {
     }
 
     /// Counts a change, and sleeps if the pacer requires it.
-    fn rest(&mut self) {
+    fn pace(&mut self) {
         if let Some(throttle) = &mut self.throttle {
-            throttle.pace.step();
+            throttle.pacer.step();
         }
     }
 }
 
-pub(super) fn note(
+pub(super) fn save_position(
     connection: &Connection,
-    Position { place, chain }: Position,
+    JournalPosition { place, chain }: JournalPosition,
 ) -> rusqlite::Result<()> {
     let sql = "INSERT INTO state (id, segment, offset, chain) VALUES (0, ?1, ?2, ?3)
         ON CONFLICT (id) DO UPDATE SET segment = ?1, offset = ?2, chain = ?3, below = 0";
@@ -273,29 +286,33 @@ pub(super) fn note(
 }
 
 /// Records that accounts numbered below `below` are already indexed up to `place`.
-fn note_below(connection: &Connection, place: RecordPosition, below: i64) -> rusqlite::Result<()> {
+fn save_partial_position(
+    connection: &Connection,
+    place: RecordPosition,
+    below: i64,
+) -> rusqlite::Result<()> {
     let sql = "UPDATE state SET next_segment = ?1, next_offset = ?2, below = ?3";
     let mut statement = connection.prepare_cached(sql)?;
     statement.execute((place.segment, place.offset, below))?;
     Ok(())
 }
 
-// === impl Throttle ===
+// === impl IndexThrottle ===
 
-impl Throttle {
+impl IndexThrottle {
     /// Creates a throttle that aims at `pages` changed pages per transaction.
-    pub(crate) fn new(pace: Pacer, pages: usize) -> Self {
+    pub(crate) fn new(pace: IndexerPacer, pages: usize) -> Self {
         Self {
-            pace,
+            pacer: pace,
             pages,
             changes: pages,
-            logged: 0,
+            wal_pages: 0,
         }
     }
 
     /// Number of changes for the next transaction; unlimited when the index is far behind.
     fn changes(&self) -> usize {
-        if self.pace.is_late() {
+        if self.pacer.has_large_backlog() {
             usize::MAX
         } else {
             self.changes
@@ -303,18 +320,22 @@ impl Throttle {
     }
 
     /// Checkpoints after a transaction of `changes` changes, and sizes the next transaction.
-    fn move_pages(&mut self, connection: &Connection, changes: usize) -> rusqlite::Result<()> {
+    fn checkpoint_and_resize(
+        &mut self,
+        connection: &Connection,
+        changes: usize,
+    ) -> rusqlite::Result<()> {
         let pages = checkpoint(connection)?.pages;
         if changes == 0 {
             return Ok(());
         }
         // SQLite restarts its write-ahead log when no reader uses it.
-        let new = if pages > self.logged {
-            pages - self.logged
+        let new = if pages > self.wal_pages {
+            pages - self.wal_pages
         } else {
             pages
         };
-        self.logged = pages;
+        self.wal_pages = pages;
         let new = usize::try_from(new).unwrap_or_default().max(1);
         // Keep a minimum size even if each change touches many pages: every sync has a fixed cost.
         let least = (self.pages / 2).max(1);
@@ -322,46 +343,46 @@ impl Throttle {
             least.min(MAX_CHANGES_PER_TRANSACTION),
             MAX_CHANGES_PER_TRANSACTION,
         );
-        self.pace.pause();
+        self.pacer.pause();
         Ok(())
     }
 }
 
-// === impl Batch ===
+// === impl RowChangeBatch ===
 
-impl Batch {
-    fn add(&mut self, row: NewRow) {
+impl RowChangeBatch {
+    fn add(&mut self, row: NewIndexRow) {
         let number = self.steps.len();
         self.fresh.insert((row.account, row.id.order()), number);
-        self.steps.push(RowChange::Add(row));
+        self.steps.push(IndexRowChange::Add(row));
     }
 
-    fn fresh(&mut self, account: i64, id: RowId) -> Option<&mut NewRow> {
+    fn fresh(&mut self, account: i64, id: RowId) -> Option<&mut NewIndexRow> {
         let number = self.fresh.get(&(account, id.order()))?;
         match self.steps.get_mut(*number) {
-            Some(RowChange::Add(row)) if row.id == id => Some(row),
+            Some(IndexRowChange::Add(row)) if row.id == id => Some(row),
             _ => None,
         }
     }
 
-    fn relocate(&mut self, from: RecordPosition, moved: NewRow) {
+    fn relocate(&mut self, from: RecordPosition, moved: NewIndexRow) {
         match self.fresh(moved.account, moved.id) {
             Some(row) if row.place == from => row.place = moved.place,
             Some(_) => {}
-            None => self.steps.push(RowChange::Move(from, moved)),
+            None => self.steps.push(IndexRowChange::Move(from, moved)),
         }
     }
 
     /// Clears the archived and owed (undelivered) flags of an erased account's messages, which would otherwise
     /// reappear when the index is rebuilt.
-    fn give_up(
+    fn clear_erased_rows(
         &mut self,
         connection: &Connection,
         account: i64,
         before: RecordPosition,
     ) -> rusqlite::Result<()> {
         for step in &mut self.steps {
-            if let RowChange::Add(row) | RowChange::Move(_, row) = step
+            if let IndexRowChange::Add(row) | IndexRowChange::Move(_, row) = step
                 && row.account == account
                 && row.place < before
             {

@@ -9,7 +9,7 @@ use std::time::UNIX_EPOCH;
 use rusqlite::{Connection, OptionalExtension};
 
 use super::checkpoint;
-use crate::open::{self, CheckDepth, OpenError};
+use crate::open::{self, EmbeddedOpenError, IntegrityCheckDepth};
 
 /// Whether the index file is the original or a copy taken while it was in use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,7 +31,7 @@ fn identity(path: &Path) -> io::Result<String> {
 
 impl IndexFileState {
     /// Detects whether the index at `path` is the original file, or a copy taken while it was in use.
-    pub(crate) fn found(connection: &Connection, path: &Path) -> rusqlite::Result<Self> {
+    pub(crate) fn detect(connection: &Connection, path: &Path) -> rusqlite::Result<Self> {
         let file = connection.query_row("SELECT file FROM state", [], |row| row.get(0));
         let file: Option<String> = file.optional()?.flatten();
         let is_here = |file: String| identity(path).is_ok_and(|here| here == file);
@@ -43,14 +43,14 @@ impl IndexFileState {
     }
 
     /// Marks the index as in use, and checkpoints the mark before any other change.
-    pub(crate) fn begin(connection: &Connection, path: &Path) -> rusqlite::Result<()> {
+    pub(crate) fn mark_in_use(connection: &Connection, path: &Path) -> rusqlite::Result<()> {
         let file = identity(path).unwrap_or_default();
         connection.execute("UPDATE state SET file = ?1", [file])?;
         checkpoint(connection).map(drop)
     }
 
     /// Checkpoints, then clears the in-use mark.
-    pub(crate) fn end(connection: &Connection) -> rusqlite::Result<()> {
+    pub(crate) fn mark_closed(connection: &Connection) -> rusqlite::Result<()> {
         checkpoint(connection)?;
         connection.execute("UPDATE state SET file = NULL", [])?;
         Ok(())
@@ -58,22 +58,22 @@ impl IndexFileState {
 }
 
 /// Checks for corruption, unless the file is too large. A copy that is too large to check is rejected.
-pub(crate) fn check(path: &Path, found: IndexFileState) -> Result<(), OpenError> {
+pub(crate) fn check(path: &Path, found: IndexFileState) -> Result<(), EmbeddedOpenError> {
     let reader = open::open_reader(path)?;
     if found == IndexFileState::Original {
-        return open::check(path, &reader, CheckDepth::Pages).map(drop);
+        return open::check(path, &reader, IntegrityCheckDepth::Pages).map(drop);
     }
-    let is_checked = open::check(path, &reader, CheckDepth::Contents)?;
+    let is_checked = open::check(path, &reader, IntegrityCheckDepth::Contents)?;
     // The `segments` table counts the index rows that refer to each segment. In a consistent copy these counts agree
     // with the `rows` table.
     let sql = "SELECT (SELECT total(live) FROM segments) = count(*)
             AND (SELECT total(live * number) FROM segments) = total(segment) FROM rows";
     let agrees = || reader.query_row(sql, [], |row| row.get(0));
-    let failed = |error| OpenError::from_sqlite(path, "checking it", error);
+    let failed = |error| EmbeddedOpenError::from_sqlite(path, "checking it", error);
     if is_checked && agrees().map_err(failed)? {
         return Ok(());
     }
-    Err(OpenError::Corrupt {
+    Err(EmbeddedOpenError::Corrupt {
         path: path.to_owned(),
         finding: "it was copied while a server was using it".to_owned(),
     })

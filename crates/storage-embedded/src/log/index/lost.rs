@@ -4,15 +4,15 @@ use rusqlite::{Connection, TransactionBehavior};
 
 use super::{account, apply, position, rows};
 use crate::log::frame::RecordPosition;
-use crate::log::journal::Position;
-use crate::log::repair::LostRow;
+use crate::log::journal::JournalPosition;
+use crate::log::repair::LostMessage;
 
 /// Lists the indexed messages whose records start between `from` and offset `to` of the same segment.
 pub(crate) fn lost(
     connection: &Connection,
     from: RecordPosition,
     to: u32,
-) -> rusqlite::Result<Vec<LostRow>> {
+) -> rusqlite::Result<Vec<LostMessage>> {
     let sql = "SELECT host, local, ord, salt, archived, owed
         FROM rows JOIN accounts ON accounts.number = rows.account
         WHERE segment = ?1 AND offset >= ?2 AND offset < ?3 AND host IS NOT NULL
@@ -23,7 +23,7 @@ pub(crate) fn lost(
     while let Some(row) = found.next()? {
         let (host, local): (String, String) = (row.get(0)?, row.get(1)?);
         let account = account(&host, &local);
-        rows.push(LostRow {
+        rows.push(LostMessage {
             account: account.map_or(host, |account| account.as_str().to_owned()),
             id: super::query::id(row, 2)?,
             archived: row.get(4)?,
@@ -35,9 +35,9 @@ pub(crate) fn lost(
 
 /// Deletes the index rows that point into a range of a segment. If the index position is in that range, rewinds it to
 /// the start of the range.
-pub(crate) fn give_up(
+pub(crate) fn delete_rows_in_range(
     connection: &mut Connection,
-    from: Position,
+    from: JournalPosition,
     to: u32,
 ) -> rusqlite::Result<()> {
     let transaction = connection.transaction_with_behavior(TransactionBehavior::Immediate)?;
@@ -55,42 +55,47 @@ pub(crate) fn give_up(
     let inside =
         |place: RecordPosition| place.segment == segment && (offset..to).contains(&place.offset);
     if position(&transaction)?.is_some_and(|position| inside(position.place)) {
-        apply::note(&transaction, from)?;
+        apply::save_position(&transaction, from)?;
     }
     transaction.commit()
 }
 
 /// Deletes the index rows that point into a missing segment.
-pub(crate) fn give_up_segment(connection: &mut Connection, number: u32) -> rusqlite::Result<()> {
-    let from = Position {
+pub(crate) fn delete_rows_in_segment(
+    connection: &mut Connection,
+    number: u32,
+) -> rusqlite::Result<()> {
+    let from = JournalPosition {
         place: RecordPosition {
             segment: number,
             offset: 0,
         },
         chain: 0,
     };
-    give_up(connection, from, u32::MAX)?;
-    super::forget_segment(connection, number)
+    delete_rows_in_range(connection, from, u32::MAX)?;
+    super::delete_segment_counts(connection, number)
 }
 
 /// Resets the index position to the end of the message log, if its segment is not among the existing ones (`there`).
-pub(crate) fn go_back(
+pub(crate) fn reset_position(
     connection: &Connection,
     there: &[u32],
-    end: Option<Position>,
+    end: Option<JournalPosition>,
 ) -> rusqlite::Result<()> {
-    let is_there = |position: Position| there.contains(&position.place.segment);
+    let is_there = |position: JournalPosition| there.contains(&position.place.segment);
     if position(connection)?.is_none_or(is_there) {
         return Ok(());
     }
     match end {
-        Some(end) => apply::note(connection, end),
+        Some(end) => apply::save_position(connection, end),
         None => connection.execute("DELETE FROM state", []).map(drop),
     }
 }
 
 /// For each segment, the position of the last record that the index refers to.
-pub(crate) fn last_places(connection: &Connection) -> rusqlite::Result<Vec<RecordPosition>> {
+pub(crate) fn last_record_positions(
+    connection: &Connection,
+) -> rusqlite::Result<Vec<RecordPosition>> {
     let mut statement =
         connection.prepare_cached("SELECT segment, max(offset) FROM rows GROUP BY segment")?;
     let place = |row: &rusqlite::Row<'_>| {
@@ -103,7 +108,10 @@ pub(crate) fn last_places(connection: &Connection) -> rusqlite::Result<Vec<Recor
 }
 
 /// The segments that the index points to but that are not among the existing ones (`there`).
-pub(crate) fn missing(connection: &Connection, there: &[u32]) -> rusqlite::Result<Vec<u32>> {
+pub(crate) fn missing_segments(
+    connection: &Connection,
+    there: &[u32],
+) -> rusqlite::Result<Vec<u32>> {
     let sql = "SELECT number FROM segments WHERE live > 0 ORDER BY number";
     let mut statement = connection.prepare_cached(sql)?;
     let numbers = statement.query_map([], |row| row.get(0))?;

@@ -20,15 +20,20 @@ use rusqlite::{Connection, ErrorCode, OpenFlags, OptionalExtension, TransactionB
 use sha2::{Digest, Sha256};
 
 use super::frame::RecordPosition;
-use super::journal::Position;
-use crate::open::OpenError;
+use super::journal::JournalPosition;
+use crate::open::EmbeddedOpenError;
 
-pub(crate) use apply::{Change, IndexUpdater, Throttle};
+pub(crate) use apply::{IndexThrottle, IndexUpdater, JournalChange};
 pub(crate) use copy_check::{IndexFileState, check};
 pub(crate) use export::open_to_read;
-pub(crate) use lost::{give_up, give_up_segment, go_back, last_places, lost, missing};
-pub(crate) use query::{FoundRow, IndexedAccount, RowQuery, accounts};
-pub(crate) use trim::{ErasedRows, erased, forget_erased, forget_segment, spare, trim};
+pub(crate) use lost::{
+    delete_rows_in_range, delete_rows_in_segment, last_record_positions, lost, missing_segments,
+    reset_position,
+};
+pub(crate) use query::{ArchiveIndexQuery, IndexedAccount, RowLocation, accounts};
+pub(crate) use trim::{
+    ErasedRows, delete_erased_rows, delete_segment_counts, erased, reclaimable_segments, trim,
+};
 
 /// SQLite application id of the index: "RLog" in ASCII.
 const APPLICATION_ID: i32 = 0x524c_6f67;
@@ -42,15 +47,15 @@ const CACHE_KIB: i64 = 8 << 10;
 const CHECKPOINT_PAGES: i64 = 16 << 10;
 
 /// Opens the index for writing, and creates it if it does not exist.
-pub(crate) fn open(path: &Path) -> Result<Connection, OpenError> {
+pub(crate) fn open(path: &Path) -> Result<Connection, EmbeddedOpenError> {
     let failed = |doing: &str| {
         let doing = doing.to_owned();
         move |source: rusqlite::Error| match source.sqlite_error_code() {
-            Some(ErrorCode::NotADatabase) => OpenError::Corrupt {
+            Some(ErrorCode::NotADatabase) => EmbeddedOpenError::Corrupt {
                 path: path.to_owned(),
                 finding: source.to_string(),
             },
-            _ => OpenError::from_sqlite(path, &doing, source),
+            _ => EmbeddedOpenError::from_sqlite(path, &doing, source),
         }
     };
     let flags = OpenFlags::SQLITE_OPEN_READ_WRITE
@@ -64,26 +69,26 @@ pub(crate) fn open(path: &Path) -> Result<Connection, OpenError> {
         (APPLICATION_ID, 1) => Some(include_str!("from_1.sql")),
         (APPLICATION_ID, VERSION) => None,
         (APPLICATION_ID, found) => {
-            return Err(OpenError::Newer {
+            return Err(EmbeddedOpenError::Newer {
                 path: path.to_owned(),
                 found: usize::try_from(found).unwrap_or_default(),
                 known: usize::try_from(VERSION).unwrap_or_default(),
             });
         }
         _ => {
-            return Err(OpenError::NotAStore {
+            return Err(EmbeddedOpenError::NotAStore {
                 path: path.to_owned(),
             });
         }
     };
     if let Some(script) = script {
-        bring_up_to_date(&mut connection, script).map_err(failed("creating its tables"))?;
+        migrate_schema(&mut connection, script).map_err(failed("creating its tables"))?;
     }
     set_up(&connection).map_err(failed("setting it up"))?;
     Ok(connection)
 }
 
-fn bring_up_to_date(connection: &mut Connection, script: &str) -> rusqlite::Result<()> {
+fn migrate_schema(connection: &mut Connection, script: &str) -> rusqlite::Result<()> {
     let transaction = connection.transaction_with_behavior(TransactionBehavior::Immediate)?;
     transaction.execute_batch(script)?;
     transaction.pragma_update(None, "application_id", APPLICATION_ID)?;
@@ -120,7 +125,7 @@ pub(crate) struct CheckpointResult {
     /// How many pages SQLite's write-ahead log has.
     pub(crate) pages: i64,
     /// Whether all pages are now durable in the index file. False if a reader blocked the checkpoint.
-    pub(crate) all: bool,
+    pub(crate) is_complete: bool,
 }
 
 /// Runs a passive checkpoint, which syncs the write-ahead log and the index without blocking readers.
@@ -129,16 +134,16 @@ pub(crate) fn checkpoint(connection: &Connection) -> rusqlite::Result<Checkpoint
         let (busy, pages, moved): (bool, i64, i64) = (row.get(0)?, row.get(1)?, row.get(2)?);
         Ok(CheckpointResult {
             pages,
-            all: !busy && pages == moved,
+            is_complete: !busy && pages == moved,
         })
     })
 }
 
 /// The message log position up to which the index is complete; `None` if the index is new.
-pub(crate) fn position(connection: &Connection) -> rusqlite::Result<Option<Position>> {
+pub(crate) fn position(connection: &Connection) -> rusqlite::Result<Option<JournalPosition>> {
     let sql = "SELECT segment, offset, chain FROM state";
     let position = |row: &rusqlite::Row<'_>| {
-        Ok(Position {
+        Ok(JournalPosition {
             place: RecordPosition {
                 segment: row.get(0)?,
                 offset: row.get(1)?,
@@ -152,7 +157,7 @@ pub(crate) fn position(connection: &Connection) -> rusqlite::Result<Option<Posit
 
 /// The message log position up to which this account is indexed. While a batch is being applied, that position differs
 /// between accounts.
-pub(crate) fn contained(
+pub(crate) fn indexed_position(
     connection: &Connection,
     account: Option<i64>,
 ) -> rusqlite::Result<Option<RecordPosition>> {
@@ -169,7 +174,7 @@ pub(crate) fn contained(
 }
 
 /// Splits a bare JID into (host, localpart).
-fn parts(account: &str) -> (&str, &str) {
+fn split_jid(account: &str) -> (&str, &str) {
     match account.split_once('@') {
         Some((local, host)) => (host, local),
         None => (account, ""),

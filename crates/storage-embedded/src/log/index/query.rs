@@ -6,17 +6,17 @@ use std::collections::HashMap;
 
 use rookery_stanza::{BareJid, Jid};
 use rookery_storage::message_log::{
-    End, Filter, IngressId, MAX_ORIGIN_SCAN, Origin, PageQuery, RowId,
+    ArchiveFilter, ArchivePageQuery, IngressId, MAX_ORIGIN_SCAN, MessageIdDigest, PageStart, RowId,
 };
 use rusqlite::types::Value;
 use rusqlite::{Connection, OptionalExtension, Row, params_from_iter};
 
-use super::{account, hash, parts, signed};
+use super::{account, hash, signed, split_jid};
 use crate::log::frame::RecordPosition;
 
 /// Where a stored message is: its id and the position of its record, with its archived and owed (undelivered) flags.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct FoundRow {
+pub(crate) struct RowLocation {
     pub(crate) id: RowId,
     pub(crate) place: RecordPosition,
     pub(crate) archived: bool,
@@ -33,12 +33,12 @@ pub(crate) struct IndexedAccount {
     /// The id of the last message that was ever appended for the account.
     pub(crate) last: Option<RowId>,
     /// The most by which the time in a message id is ahead of that message's receive time, in milliseconds.
-    lead: u64,
+    max_id_lead: u64,
 }
 
 /// Conditions and direction of an archive query.
 #[derive(Clone, Debug)]
-pub(crate) struct RowQuery {
+pub(crate) struct ArchiveIndexQuery {
     /// Exclusive lower bound for the sort key of message ids.
     after: i64,
     /// Exclusive upper bound for the sort key of message ids.
@@ -46,7 +46,7 @@ pub(crate) struct RowQuery {
     /// Inclusive range of receive times.
     received: Option<(i64, i64)>,
     with: Option<CorrespondentHash>,
-    end: End,
+    end: PageStart,
 }
 
 /// Hash of a correspondent's bare or full JID.
@@ -58,9 +58,9 @@ enum CorrespondentHash {
 
 const COLUMNS: &str = "ord, salt, segment, offset, archived, owed";
 
-// === impl FoundRow ===
+// === impl RowLocation ===
 
-impl FoundRow {
+impl RowLocation {
     fn read(row: &Row<'_>) -> rusqlite::Result<Self> {
         Ok(Self {
             id: id(row, 0)?,
@@ -97,7 +97,7 @@ impl IndexedAccount {
             WHERE host = ?1 AND local = ?2";
         let found = connection
             .prepare_cached(sql)?
-            .query_row(parts(account), |row| {
+            .query_row(split_jid(account), |row| {
                 let floor: i64 = row.get(2)?;
                 let gone = if floor < 0 { None } else { Some(id(row, 2)?) };
                 Ok((
@@ -118,7 +118,7 @@ impl IndexedAccount {
             number: Some(number),
             epoch: epoch.cast_unsigned(),
             last: last.max(gone),
-            lead: lead.cast_unsigned(),
+            max_id_lead: lead.cast_unsigned(),
         })
     }
 
@@ -135,7 +135,7 @@ impl IndexedAccount {
 
     /// The highest stanza sequence number of each sending session, among messages whose id has a sort key of at least
     /// `since`.
-    pub(crate) fn arrivals(
+    pub(crate) fn highest_counts(
         &self,
         connection: &Connection,
         since: u64,
@@ -153,7 +153,7 @@ impl IndexedAccount {
 
     /// Finds a duplicate: the message with this deduplication id, among those whose id has a sort key of at least
     /// `since`.
-    pub(crate) fn arrived(
+    pub(crate) fn find_duplicate(
         &self,
         connection: &Connection,
         ingress: IngressId,
@@ -172,19 +172,19 @@ impl IndexedAccount {
     pub(crate) fn rows(
         &self,
         connection: &Connection,
-        wanted: &RowQuery,
+        wanted: &ArchiveIndexQuery,
         limit: usize,
-    ) -> rusqlite::Result<Vec<FoundRow>> {
+    ) -> rusqlite::Result<Vec<RowLocation>> {
         let (conditions, mut values) = wanted.conditions(self);
         let direction = match wanted.end {
-            End::Oldest => "ASC",
-            End::Newest => "DESC",
+            PageStart::Oldest => "ASC",
+            PageStart::Newest => "DESC",
         };
         let sql =
             format!("SELECT {COLUMNS} FROM rows {conditions} ORDER BY ord {direction} LIMIT ?");
         values.push(Value::Integer(limit_of(limit)));
         let mut statement = connection.prepare_cached(&sql)?;
-        let rows = statement.query_map(params_from_iter(values), FoundRow::read)?;
+        let rows = statement.query_map(params_from_iter(values), RowLocation::read)?;
         rows.collect()
     }
 
@@ -192,7 +192,7 @@ impl IndexedAccount {
     pub(crate) fn count(
         &self,
         connection: &Connection,
-        wanted: &RowQuery,
+        wanted: &ArchiveIndexQuery,
         limit: usize,
     ) -> rusqlite::Result<usize> {
         let (conditions, mut values) = wanted.conditions(self);
@@ -209,14 +209,14 @@ impl IndexedAccount {
         connection: &Connection,
         after: Option<RowId>,
         limit: usize,
-    ) -> rusqlite::Result<Vec<FoundRow>> {
+    ) -> rusqlite::Result<Vec<RowLocation>> {
         let sql = format!(
             "SELECT {COLUMNS} FROM rows INDEXED BY rows_owed
             WHERE account = ?1 AND owed = 1 AND ord > ?2 ORDER BY ord LIMIT ?3"
         );
         let mut statement = connection.prepare_cached(&sql)?;
         let after = after.map_or(-1, |after| signed(after.order()));
-        let rows = statement.query_map((self.number, after, limit_of(limit)), FoundRow::read)?;
+        let rows = statement.query_map((self.number, after, limit_of(limit)), RowLocation::read)?;
         rows.collect()
     }
 
@@ -225,10 +225,10 @@ impl IndexedAccount {
         &self,
         connection: &Connection,
         id: RowId,
-    ) -> rusqlite::Result<Option<FoundRow>> {
+    ) -> rusqlite::Result<Option<RowLocation>> {
         let sql = format!("SELECT {COLUMNS} FROM rows WHERE account = ?1 AND ord = ?2");
         let mut statement = connection.prepare_cached(&sql)?;
-        let found = statement.query_row((self.number, signed(id.order())), FoundRow::read);
+        let found = statement.query_row((self.number, signed(id.order())), RowLocation::read);
         Ok(found.optional()?.filter(|found| found.id == id))
     }
 
@@ -238,9 +238,9 @@ impl IndexedAccount {
         &self,
         connection: &Connection,
         with: &BareJid,
-        origin: Origin,
+        origin: MessageIdDigest,
         limit: usize,
-    ) -> rusqlite::Result<Vec<FoundRow>> {
+    ) -> rusqlite::Result<Vec<RowLocation>> {
         // The SQL index `rows_by_bare` has all columns of the inner scan, so that scan does not read the table.
         let sql = format!(
             "SELECT {COLUMNS} FROM rows WHERE account = ?1 AND ord IN (
@@ -259,16 +259,16 @@ impl IndexedAccount {
             origin,
             limit_of(limit),
         );
-        let rows = statement.query_map(wanted, FoundRow::read)?;
+        let rows = statement.query_map(wanted, RowLocation::read)?;
         rows.collect()
     }
 }
 
-// === impl RowQuery ===
+// === impl ArchiveIndexQuery ===
 
-impl RowQuery {
+impl ArchiveIndexQuery {
     /// Builds the index query for one page of the archive.
-    pub(crate) fn page(query: &PageQuery) -> Self {
+    pub(crate) fn page(query: &ArchivePageQuery) -> Self {
         let mut wanted = Self::matching(&query.filter);
         if let Some(after) = query.after {
             wanted.after = wanted.after.max(signed(after.order()));
@@ -281,7 +281,7 @@ impl RowQuery {
     }
 
     /// Builds the index query for all archived messages that match `filter`.
-    pub(crate) fn matching(filter: &Filter) -> Self {
+    pub(crate) fn matching(filter: &ArchiveFilter) -> Self {
         let with = |with: &Jid| {
             let hash = hash(with.as_str());
             if with.is_full() {
@@ -298,7 +298,7 @@ impl RowQuery {
             before: i64::MAX,
             received: is_timed.then(|| (signed(start), signed(end))),
             with: filter.with.as_ref().map(with),
-            end: End::Oldest,
+            end: PageStart::Oldest,
         }
     }
 
@@ -320,7 +320,7 @@ impl RowQuery {
             // range also bounds the ids.
             let order = |time: i64| RowId::order_at(time.cast_unsigned());
             after = after.max(signed(order(start)) - 1);
-            let last = end.saturating_add(signed(of.lead)).saturating_add(1);
+            let last = end.saturating_add(signed(of.max_id_lead)).saturating_add(1);
             before = before.min(signed(order(last)));
             received = "AND coalesce(received, ord / ?) BETWEEN ? AND ?";
             times = vec![signed(RowId::order_at(1)), start, end];

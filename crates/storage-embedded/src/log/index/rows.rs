@@ -6,23 +6,23 @@ use rookery_storage::message_log::RowId;
 use rusqlite::{CachedStatement, Connection, params};
 
 use super::{hash, signed};
-use crate::log::entry::{MessageEntry, RowEntry};
+use crate::log::entry::{MessageEntry, MessageRowEntry};
 use crate::log::frame::RecordPosition;
 
 /// A change to one index row.
 #[derive(Debug)]
-pub(super) enum RowChange {
+pub(super) enum IndexRowChange {
     /// Inserts an index row, unless it exists.
-    Add(NewRow),
+    Add(NewIndexRow),
     /// Marks the message with this account number and id as delivered.
     Confirm(i64, RowId),
     /// Points an index row from this old record position to the rewritten record.
-    Move(RecordPosition, NewRow),
+    Move(RecordPosition, NewIndexRow),
 }
 
 /// A row to insert into the index, built from a message's record.
 #[derive(Debug)]
-pub(super) struct NewRow {
+pub(super) struct NewIndexRow {
     pub(super) account: i64,
     pub(super) id: RowId,
     session: u64,
@@ -37,16 +37,16 @@ pub(super) struct NewRow {
 }
 
 /// Applies changes to index rows within one transaction.
-pub(super) struct RowWriter<'a> {
+pub(super) struct IndexRowWriter<'a> {
     connection: &'a Connection,
     insert: CachedStatement<'a>,
     /// Per segment: the changes to its counts of all messages and of those that the index still refers to.
     segments: HashMap<u32, (i64, i64)>,
 }
 
-// === impl RowChange ===
+// === impl IndexRowChange ===
 
-impl RowChange {
+impl IndexRowChange {
     pub(super) fn account(&self) -> i64 {
         self.row().0
     }
@@ -60,9 +60,9 @@ impl RowChange {
     }
 }
 
-// === impl RowWriter ===
+// === impl IndexRowWriter ===
 
-impl<'a> RowWriter<'a> {
+impl<'a> IndexRowWriter<'a> {
     pub(super) fn new(connection: &'a Connection) -> rusqlite::Result<Self> {
         let insert = "INSERT OR IGNORE INTO rows (account, ord, salt, session, count, segment,
                 offset, bare, \"full\", origin, archived, owed, received)
@@ -76,11 +76,15 @@ impl<'a> RowWriter<'a> {
 
     /// Applies one change. During a rebuild, moving an unknown row inserts it, because the original record may be
     /// gone. At other times such a move is ignored: retention has removed the row.
-    pub(super) fn change(&mut self, step: &RowChange, rebuilding: bool) -> rusqlite::Result<()> {
+    pub(super) fn change(
+        &mut self,
+        step: &IndexRowChange,
+        rebuilding: bool,
+    ) -> rusqlite::Result<()> {
         match step {
-            RowChange::Add(row) => self.add(row),
-            RowChange::Confirm(account, id) => self.confirm(*account, *id),
-            RowChange::Move(from, row) => {
+            IndexRowChange::Add(row) => self.add(row),
+            IndexRowChange::Confirm(account, id) => self.confirm(*account, *id),
+            IndexRowChange::Move(from, row) => {
                 if !self.relocate(*from, row)? && rebuilding {
                     self.add(row)?;
                 }
@@ -90,11 +94,11 @@ impl<'a> RowWriter<'a> {
     }
 
     /// Writes the accumulated segment counts.
-    pub(super) fn end(self) -> rusqlite::Result<()> {
+    pub(super) fn finish(self) -> rusqlite::Result<()> {
         count(self.connection, self.segments)
     }
 
-    fn add(&mut self, row: &NewRow) -> rusqlite::Result<()> {
+    fn add(&mut self, row: &NewIndexRow) -> rusqlite::Result<()> {
         let received = (row.received != row.id.time()).then(|| signed(row.received));
         let new = self.insert.execute(params![
             row.account,
@@ -112,7 +116,7 @@ impl<'a> RowWriter<'a> {
             received,
         ])?;
         if new == 1 {
-            self.refer(row.place.segment, 1, 1);
+            self.adjust_segment_counts(row.place.segment, 1, 1);
         }
         Ok(())
     }
@@ -127,7 +131,7 @@ impl<'a> RowWriter<'a> {
 
     /// Points an index row to its rewritten record. Returns false, and changes nothing, if the row did not point to
     /// `from`.
-    fn relocate(&mut self, from: RecordPosition, row: &NewRow) -> rusqlite::Result<bool> {
+    fn relocate(&mut self, from: RecordPosition, row: &NewIndexRow) -> rusqlite::Result<bool> {
         let sql = "UPDATE rows SET segment = ?1, offset = ?2
             WHERE account = ?3 AND ord = ?4 AND salt = ?5 AND segment = ?6 AND offset = ?7";
         let done = self.connection.prepare_cached(sql)?.execute(params![
@@ -140,13 +144,13 @@ impl<'a> RowWriter<'a> {
             from.offset,
         ])?;
         if done == 1 {
-            self.refer(from.segment, 0, -1);
-            self.refer(row.place.segment, 1, 1);
+            self.adjust_segment_counts(from.segment, 0, -1);
+            self.adjust_segment_counts(row.place.segment, 1, 1);
         }
         Ok(done == 1)
     }
 
-    fn refer(&mut self, segment: u32, total: i64, live: i64) {
+    fn adjust_segment_counts(&mut self, segment: u32, total: i64, live: i64) {
         let counts = self.segments.entry(segment).or_default();
         counts.0 += total;
         counts.1 += live;
@@ -167,14 +171,14 @@ pub(super) fn count(
     Ok(())
 }
 
-// === impl NewRow ===
+// === impl NewIndexRow ===
 
-impl NewRow {
+impl NewIndexRow {
     pub(super) fn of(
         account: i64,
         place: RecordPosition,
         message: &MessageEntry,
-        row: &RowEntry,
+        row: &MessageRowEntry,
     ) -> Self {
         let (bare, resource) = match row.with.split_once('/') {
             Some((bare, resource)) => (bare, Some(resource)),

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use rookery_storage::message_log::{Retention, RowId, Trimmed};
+use rookery_storage::message_log::{MessageRetention, RetentionOutcome, RowId};
 use rusqlite::{Connection, OptionalExtension, TransactionBehavior, params};
 
 use super::query::IndexedAccount;
@@ -33,10 +33,10 @@ pub(crate) struct ReclaimableSegments {
 
 /// Selects an account's index rows by their archived and owed (undelivered) flags, and names the SQL index for them.
 #[derive(Clone, Copy, Debug)]
-enum RowSelection {
+enum RetentionRowFilter {
     Archived,
     Owed,
-    KeptNoMore,
+    NeitherArchivedNorOwed,
     All,
 }
 
@@ -44,41 +44,41 @@ enum RowSelection {
 pub(crate) fn trim(
     connection: &mut Connection,
     account: &str,
-    retention: &Retention,
+    retention: &MessageRetention,
     limit: usize,
-) -> rusqlite::Result<Trimmed> {
+) -> rusqlite::Result<RetentionOutcome> {
     let transaction = connection.transaction_with_behavior(TransactionBehavior::Immediate)?;
     let Some(number) = IndexedAccount::read(&transaction, account)?.number else {
-        return Ok(Trimmed::default());
+        return Ok(RetentionOutcome::default());
     };
     let limit = i64::try_from(limit).unwrap_or(i64::MAX);
     let oldest = archive_end(&transaction, number, retention)?;
-    let removed = leave(
+    let removed = clear_flags(
         &transaction,
-        RowSelection::Archived,
+        RetentionRowFilter::Archived,
         (number, oldest, limit),
     )?;
     let left = limit.saturating_sub(i64::try_from(removed).unwrap_or(i64::MAX));
     let owed = signed(retention.oldest_owed());
-    let lost = lose(&transaction, (number, owed, left))?;
-    let remembered = signed(retention.oldest_remembered());
-    forget(
+    let lost = expire_owed(&transaction, (number, owed, left))?;
+    let remembered = signed(retention.oldest_deduplicated());
+    delete_rows(
         &transaction,
-        RowSelection::KeptNoMore,
+        RetentionRowFilter::NeitherArchivedNorOwed,
         (number, remembered, limit),
     )?;
     let more = [
-        (RowSelection::Archived, oldest),
-        (RowSelection::Owed, owed),
-        (RowSelection::KeptNoMore, remembered),
+        (RetentionRowFilter::Archived, oldest),
+        (RetentionRowFilter::Owed, owed),
+        (RetentionRowFilter::NeitherArchivedNorOwed, remembered),
     ];
-    let mut trimmed = Trimmed {
+    let mut trimmed = RetentionOutcome {
         removed,
         lost,
-        more: false,
+        has_more: false,
     };
     for (which, below) in more {
-        trimmed.more |= any(&transaction, which, (number, below))?;
+        trimmed.has_more |= has_rows_below(&transaction, which, (number, below))?;
     }
     transaction.commit()?;
     Ok(trimmed)
@@ -88,10 +88,10 @@ pub(crate) fn trim(
 fn archive_end(
     connection: &Connection,
     account: i64,
-    retention: &Retention,
+    retention: &MessageRetention,
 ) -> rusqlite::Result<i64> {
     let by_age = signed(retention.oldest_archived());
-    let Ok(rows) = i64::try_from(retention.rows) else {
+    let Ok(rows) = i64::try_from(retention.max_archived_rows) else {
         return Ok(by_age);
     };
     let sql = "SELECT ord FROM rows WHERE account = ?1 AND archived = 1
@@ -104,15 +104,17 @@ fn archive_end(
 }
 
 /// Clears the flags that `which` selects on the account's oldest index rows.
-fn leave(
+fn clear_flags(
     connection: &Connection,
-    which: RowSelection,
+    which: RetentionRowFilter,
     (account, below, limit): (i64, i64, i64),
 ) -> rusqlite::Result<usize> {
     let what = match which {
-        RowSelection::Archived => "archived = 0",
-        RowSelection::Owed => "owed = 0",
-        RowSelection::KeptNoMore | RowSelection::All => "archived = 0, owed = 0",
+        RetentionRowFilter::Archived => "archived = 0",
+        RetentionRowFilter::Owed => "owed = 0",
+        RetentionRowFilter::NeitherArchivedNorOwed | RetentionRowFilter::All => {
+            "archived = 0, owed = 0"
+        }
     };
     let rows = which.rows();
     let sql = format!(
@@ -125,11 +127,11 @@ fn leave(
 }
 
 /// Stops delivery of expired undelivered messages. Returns how many of them are not archived either, and thus lost.
-fn lose(
+fn expire_owed(
     connection: &Connection,
     (account, below, limit): (i64, i64, i64),
 ) -> rusqlite::Result<usize> {
-    let rows = RowSelection::Owed.rows();
+    let rows = RetentionRowFilter::Owed.rows();
     let sql = format!(
         "UPDATE rows SET owed = 0 WHERE account = ?1 AND ord IN
             (SELECT ord FROM {rows} AND ord < ?2 ORDER BY ord LIMIT ?3)
@@ -141,9 +143,9 @@ fn lose(
     Ok(archived.iter().filter(|archived| !**archived).count())
 }
 
-fn any(
+fn has_rows_below(
     connection: &Connection,
-    which: RowSelection,
+    which: RetentionRowFilter,
     (account, below): (i64, i64),
 ) -> rusqlite::Result<bool> {
     let rows = which.rows();
@@ -154,9 +156,9 @@ fn any(
 
 /// Deletes the oldest selected index rows. Saves the highest deleted id with the account, so that later ids stay above
 /// it.
-fn forget(
+fn delete_rows(
     connection: &Connection,
-    which: RowSelection,
+    which: RetentionRowFilter,
     (account, below, limit): (i64, i64, i64),
 ) -> rusqlite::Result<()> {
     let rows = which.rows();
@@ -227,7 +229,7 @@ pub(crate) fn erased(
 }
 
 /// Deletes these index rows, and each erased account that then has no rows left.
-pub(crate) fn forget_erased(
+pub(crate) fn delete_erased_rows(
     connection: &mut Connection,
     erased: &ErasedRows,
 ) -> rusqlite::Result<()> {
@@ -235,14 +237,18 @@ pub(crate) fn forget_erased(
     let sql = "DELETE FROM accounts
         WHERE number = ?1 AND NOT EXISTS (SELECT 1 FROM rows WHERE account = ?1)";
     for (account, end) in &erased.ends {
-        forget(&transaction, RowSelection::All, (*account, *end, i64::MAX))?;
+        delete_rows(
+            &transaction,
+            RetentionRowFilter::All,
+            (*account, *end, i64::MAX),
+        )?;
         transaction.prepare_cached(sql)?.execute([account])?;
     }
     transaction.commit()
 }
 
 /// Finds the segments that can be removed, and the first that is worth compacting.
-pub(crate) fn spare(
+pub(crate) fn reclaimable_segments(
     connection: &Connection,
     segments: impl IntoIterator<Item = u32>,
 ) -> rusqlite::Result<ReclaimableSegments> {
@@ -264,22 +270,22 @@ pub(crate) fn spare(
 }
 
 /// Deletes the message counts of a segment that was removed.
-pub(crate) fn forget_segment(connection: &Connection, number: u32) -> rusqlite::Result<()> {
+pub(crate) fn delete_segment_counts(connection: &Connection, number: u32) -> rusqlite::Result<()> {
     let sql = "DELETE FROM segments WHERE number = ?1";
     connection.prepare_cached(sql)?.execute([number])?;
     Ok(())
 }
 
-// === impl RowSelection ===
+// === impl RetentionRowFilter ===
 
-impl RowSelection {
+impl RetentionRowFilter {
     /// The SQL table and condition for this selection, for a statement whose first parameter is the account.
     fn rows(self) -> &'static str {
         match self {
             Self::All => "rows WHERE account = ?1",
             Self::Archived => "rows WHERE account = ?1 AND archived = 1",
             Self::Owed => "rows INDEXED BY rows_owed WHERE account = ?1 AND owed = 1",
-            Self::KeptNoMore => {
+            Self::NeitherArchivedNorOwed => {
                 "rows INDEXED BY rows_kept_no_more WHERE account = ?1 AND archived = 0 AND owed = 0"
             }
         }

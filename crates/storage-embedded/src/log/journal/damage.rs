@@ -7,8 +7,8 @@
 
 use std::io;
 
-use super::{JournalError, Position, Segments, ZEROS};
-use crate::log::frame::{HEADER, Header, RecordPosition};
+use super::{JournalError, JournalPosition, SegmentFiles, ZEROS};
+use crate::log::frame::{HEADER_LEN, RecordHeader, RecordPosition};
 
 /// Bytes that are scanned for intact records after the apparent end of the message log, in each segment.
 const SCAN_WINDOW: usize = 8 << 20;
@@ -19,7 +19,7 @@ const TRAILING_ZEROS: usize = 8;
 
 /// Whether the message log reaches a given position, such as the one stored in the index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum PositionCheck {
+pub(crate) enum JournalPositionCheck {
     /// The message log contains the data written just before the position.
     Reached,
     /// The message log ends at this earlier position.
@@ -28,13 +28,15 @@ pub(crate) enum PositionCheck {
     Diverged,
 }
 
-impl Segments {
+impl SegmentFiles {
     /// Fails if there are acknowledged records after the apparent end of the message log.
-    pub(crate) fn check_end(&self, end: Position) -> Result<(), JournalError> {
+    pub(crate) fn check_end(&self, end: JournalPosition) -> Result<(), JournalError> {
         let RecordPosition { segment, offset } = end.place;
         let mut went_on = self.was_durable(segment, offset)?;
         for later in self.list()?.into_iter().filter(|&later| later > segment) {
-            went_on = went_on || self.beginning(later)?.is_some() || self.was_durable(later, 0)?;
+            went_on = went_on
+                || self.first_record_position(later)?.is_some()
+                || self.was_durable(later, 0)?;
         }
         if went_on {
             return Err(JournalError::Damaged(end.place));
@@ -43,22 +45,25 @@ impl Segments {
     }
 
     /// Checks whether the message log reaches a position. The position's segment must exist.
-    pub(crate) fn check_position(&self, position: Position) -> Result<PositionCheck, JournalError> {
+    pub(crate) fn check_position(
+        &self,
+        position: JournalPosition,
+    ) -> Result<JournalPositionCheck, JournalError> {
         let RecordPosition { segment, offset } = position.place;
-        let mut end = Position {
+        let mut end = JournalPosition {
             place: RecordPosition { segment, offset: 0 },
             chain: 0,
         };
-        if let Some(beginning) = self.beginning(segment)? {
+        if let Some(beginning) = self.first_record_position(segment)? {
             let mut records = self.records(beginning);
             while records.position().place < position.place && records.next()?.is_some() {}
             end = records.position();
         }
         if end == position {
-            return Ok(PositionCheck::Reached);
+            return Ok(JournalPositionCheck::Reached);
         }
         if end.place >= position.place {
-            return Ok(PositionCheck::Diverged);
+            return Ok(JournalPositionCheck::Diverged);
         }
         // If the bytes just before the position are not zeros, the message log did reach it: reading stopped at a
         // damaged record, not at the end.
@@ -66,9 +71,9 @@ impl Segments {
         let place = u64::from(offset).saturating_sub(TRAILING_ZEROS as u64);
         self.get(segment)?.read_at(&mut last, place)?;
         Ok(if last == [0; TRAILING_ZEROS] {
-            PositionCheck::EndsEarly(end.place)
+            JournalPositionCheck::EndsEarly(end.place)
         } else {
-            PositionCheck::Reached
+            JournalPositionCheck::Reached
         })
     }
 
@@ -78,14 +83,14 @@ impl Segments {
         let read = self.get(number)?.read_at(&mut bytes, from.into())?;
         bytes.truncate(read);
         let mut at = 0;
-        while let Some(next) = first_byte(&bytes, at) {
+        while let Some(next) = first_nonzero_byte(&bytes, at) {
             at = at.max(next.saturating_sub(LEADING_ZEROS));
             let offset = u32::try_from(at).unwrap_or(u32::MAX).saturating_add(from);
             let place = RecordPosition {
                 segment: number,
                 offset,
             };
-            if proves(bytes.get(at..).unwrap_or_default(), place, from) {
+            if proves_durable(bytes.get(at..).unwrap_or_default(), place, from) {
                 return Ok(true);
             }
             at += 1;
@@ -95,17 +100,17 @@ impl Segments {
 }
 
 /// Whether `bytes` start with an intact record for `place` that was written when data beyond `from` was durable.
-fn proves(bytes: &[u8], place: RecordPosition, from: u32) -> bool {
-    let Some(header) = Header::from_bytes(bytes) else {
+fn proves_durable(bytes: &[u8], place: RecordPosition, from: u32) -> bool {
+    let Some(header) = RecordHeader::from_bytes(bytes) else {
         return false;
     };
-    let durable = from < header.synced && header.synced <= place.offset;
-    let body = bytes.get(HEADER..HEADER.saturating_add(header.length));
+    let durable = from < header.durable_offset && header.durable_offset <= place.offset;
+    let body = bytes.get(HEADER_LEN..HEADER_LEN.saturating_add(header.length));
     durable && body.is_some_and(|body| header.belongs_to(body, place))
 }
 
 /// Index of the first non-zero byte at or after `at`.
-pub(crate) fn first_byte(bytes: &[u8], mut at: usize) -> Option<usize> {
+pub(crate) fn first_nonzero_byte(bytes: &[u8], mut at: usize) -> Option<usize> {
     loop {
         let rest = bytes.get(at..)?;
         let some = rest.get(..rest.len().min(ZEROS.len()))?;

@@ -12,13 +12,13 @@ mod unsynced;
 use std::io;
 use std::sync::Arc;
 
-use super::disk::Segment;
-use super::frame::{self, HEADER, Header, PREAMBLE, RecordPosition};
-pub(crate) use damage::{PositionCheck, first_byte};
-pub(crate) use records::Record;
-pub(crate) use segments::Segments;
+use super::disk::SegmentFile;
+use super::frame::{self, HEADER_LEN, PREAMBLE_LEN, RecordHeader, RecordPosition};
+pub(crate) use damage::{JournalPositionCheck, first_nonzero_byte};
+pub(crate) use records::JournalRecord;
+pub(crate) use segments::SegmentFiles;
 use unsynced::UnsyncedBytes;
-pub(crate) use unsynced::{PendingSync, SharedSegment};
+pub(crate) use unsynced::{PendingSegmentSync, SharedSegment};
 
 /// Size of the test write that checks whether a failed disk works again.
 const PROBE_BYTES: usize = 16 << 10;
@@ -27,7 +27,7 @@ static ZEROS: [u8; 1 << 16] = [0; 1 << 16];
 
 /// A position between two records: where the next record starts, and the checksum of the previous record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Position {
+pub(crate) struct JournalPosition {
     pub(crate) place: RecordPosition,
     pub(crate) chain: u32,
 }
@@ -53,8 +53,8 @@ pub(crate) enum JournalError {
 
 /// The write side of the journal.
 #[derive(Debug)]
-pub(crate) struct Journal {
-    segments: Arc<Segments>,
+pub(crate) struct JournalWriter {
+    segments: Arc<SegmentFiles>,
     /// Size at which the writer moves on to the next segment.
     segment_bytes: u32,
     file: Arc<SharedSegment>,
@@ -63,9 +63,9 @@ pub(crate) struct Journal {
     /// End offset of the bytes that failed writes left behind. They are zeroed before the next segment starts: a
     /// reader could mistake them for records, and would then not continue in the next segment.
     dirty_end: u32,
-    end: Position,
+    end: JournalPosition,
     /// Where the staged records (added, but not yet committed) end.
-    staged: Position,
+    staged: JournalPosition,
     /// The offset up to which the segment file is known to be durable.
     durable: u32,
     group: Vec<u8>,
@@ -73,16 +73,16 @@ pub(crate) struct Journal {
     unsynced: UnsyncedBytes,
 }
 
-// === impl Journal ===
+// === impl JournalWriter ===
 
-impl Journal {
+impl JournalWriter {
     /// Creates the first segment of an empty message log.
-    pub(crate) fn begin(segments: Arc<Segments>, segment_bytes: u32) -> io::Result<Self> {
-        let file = segments.begin(1)?;
-        let end = Position {
+    pub(crate) fn create(segments: Arc<SegmentFiles>, segment_bytes: u32) -> io::Result<Self> {
+        let file = segments.open_or_create(1)?;
+        let end = JournalPosition {
             place: RecordPosition {
                 segment: 1,
-                offset: PREAMBLE,
+                offset: PREAMBLE_LEN,
             },
             chain: 0,
         };
@@ -93,9 +93,9 @@ impl Journal {
 
     /// Resumes writing at `end`, the end of the message log that recovery found and synced.
     pub(crate) fn resume(
-        segments: Arc<Segments>,
+        segments: Arc<SegmentFiles>,
         segment_bytes: u32,
-        end: Position,
+        end: JournalPosition,
     ) -> io::Result<Self> {
         let file = segments.get(end.place.segment)?;
         let grows = file.size()? < segment_bytes.into();
@@ -104,10 +104,10 @@ impl Journal {
     }
 
     fn at(
-        segments: Arc<Segments>,
+        segments: Arc<SegmentFiles>,
         segment_bytes: u32,
-        file: Arc<dyn Segment>,
-        end: Position,
+        file: Arc<dyn SegmentFile>,
+        end: JournalPosition,
     ) -> Self {
         Self {
             segments,
@@ -125,7 +125,7 @@ impl Journal {
     }
 
     /// The end of the committed records, where the next group of records begins.
-    pub(crate) fn end(&self) -> Position {
+    pub(crate) fn end(&self) -> JournalPosition {
         self.end
     }
 
@@ -145,8 +145,8 @@ impl Journal {
             self.next_segment()?;
         }
         let place = self.staged.place;
-        let header = Header::of(body, place, self.staged.chain, self.durable);
-        let length = u32::try_from(HEADER + body.len());
+        let header = RecordHeader::of(body, place, self.staged.chain, self.durable);
+        let length = u32::try_from(HEADER_LEN + body.len());
         let offset = length
             .ok()
             .and_then(|length| place.offset.checked_add(length));
@@ -162,7 +162,7 @@ impl Journal {
     /// Whether to move on to the next segment.
     fn is_full(&self) -> bool {
         let next = self.end.place.segment.saturating_add(1);
-        let prepared = self.segments.is_prepared(next);
+        let prepared = self.segments.is_preallocated(next);
         self.end.place.offset >= self.segment_bytes || (self.grows && prepared)
     }
 
@@ -174,17 +174,17 @@ impl Journal {
     /// Starts the next segment. The current one must be clean and durable first, because recovery reaches the next
     /// segment by reading through it.
     fn next_segment(&mut self) -> io::Result<()> {
-        self.clean()?;
+        self.zero_leftovers()?;
         self.sync()?;
         let number = self.end.place.segment.saturating_add(1);
-        let file = self.segments.begin(number)?;
+        let file = self.segments.open_or_create(number)?;
         let preamble = frame::preamble(number, self.end.chain);
         file.write_at(&preamble, 0)?;
         self.grows = file.size()? < self.segment_bytes.into();
         self.unsynced.add(0, &preamble);
         self.end.place = RecordPosition {
             segment: number,
-            offset: PREAMBLE,
+            offset: PREAMBLE_LEN,
         };
         self.staged = self.end;
         self.dirty_end = 0;
@@ -195,7 +195,7 @@ impl Journal {
     }
 
     /// Overwrites the bytes that failed writes left behind with zeros.
-    fn clean(&mut self) -> io::Result<()> {
+    fn zero_leftovers(&mut self) -> io::Result<()> {
         let end = u64::from(self.end.place.offset);
         if u64::from(self.dirty_end) <= end {
             return Ok(());
@@ -210,7 +210,7 @@ impl Journal {
     /// Writes the staged group of records. If that fails, nothing counts as appended, and the next group overwrites
     /// it.
     pub(crate) fn write(&mut self) -> io::Result<()> {
-        self.file.mend(&self.unsynced)?;
+        self.file.rewrite_after_failed_sync(&self.unsynced)?;
         if self.unsynced.is_full() {
             self.sync()?;
         }
@@ -230,7 +230,7 @@ impl Journal {
             // Rewrite the data of a failed sync only if no group is staged. `unsynced` has no copy of the staged
             // group, so if a sync failed after that group was written, this sync must fail too.
             if self.group.is_empty() {
-                self.file.mend(&self.unsynced)?;
+                self.file.rewrite_after_failed_sync(&self.unsynced)?;
             }
             self.file.sync()?;
             self.synced = true;
@@ -244,7 +244,7 @@ impl Journal {
         if self.is_full() {
             self.next_segment()?;
         }
-        self.file.mend(&self.unsynced)?;
+        self.file.rewrite_after_failed_sync(&self.unsynced)?;
         let zeros = ZEROS.get(..PROBE_BYTES).unwrap_or_default();
         let place = self.end.place.offset.into();
         self.file.file().write_at(zeros, place)?;
@@ -252,7 +252,7 @@ impl Journal {
     }
 
     /// Commits the staged group of records, which advances the end of the message log.
-    pub(crate) fn accept(&mut self) {
+    pub(crate) fn commit_staged(&mut self) {
         if !self.synced {
             self.unsynced.add(self.end.place.offset.into(), &self.group);
         }
@@ -264,7 +264,7 @@ impl Journal {
     }
 
     /// Discards the staged group of records after a failed write.
-    pub(crate) fn abandon(&mut self) {
+    pub(crate) fn discard_staged(&mut self) {
         self.dirty_end = self.dirty_end.max(self.staged.place.offset);
         self.staged = self.end;
         self.group.clear();

@@ -5,58 +5,58 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::{JournalError, Position, Segments};
-use crate::log::disk::Segment;
-use crate::log::frame::{HEADER, Header, RecordPosition};
+use super::{JournalError, JournalPosition, SegmentFiles};
+use crate::log::disk::SegmentFile;
+use crate::log::frame::{HEADER_LEN, RecordHeader, RecordPosition};
 
 /// Size of the read-ahead buffer.
 pub(super) const READ_AHEAD: usize = 256 << 10;
 
 /// A record read from a segment.
 #[derive(Debug)]
-pub(crate) struct Record {
+pub(crate) struct JournalRecord {
     pub(crate) place: RecordPosition,
     pub(crate) body: Bytes,
     /// Position of the next record.
-    pub(crate) next: Position,
+    pub(crate) next: JournalPosition,
 }
 
 /// Sequential reader of intact records.
 #[derive(Debug)]
-pub(crate) struct Records<'a> {
-    segments: &'a Segments,
-    at: Position,
-    file: Option<Arc<dyn Segment>>,
+pub(crate) struct JournalRecordReader<'a> {
+    segments: &'a SegmentFiles,
+    next_position: JournalPosition,
+    file: Option<Arc<dyn SegmentFile>>,
     /// Bytes that were read ahead from the file, starting at the next record.
-    ahead: Bytes,
+    buffer: Bytes,
 }
 
-// === impl Segments ===
+// === impl SegmentFiles ===
 
-impl Segments {
+impl SegmentFiles {
     /// Starts reading at a position.
-    pub(crate) fn records(&self, from: Position) -> Records<'_> {
-        Records {
+    pub(crate) fn records(&self, from: JournalPosition) -> JournalRecordReader<'_> {
+        JournalRecordReader {
             segments: self,
-            at: from,
+            next_position: from,
             file: None,
-            ahead: Bytes::new(),
+            buffer: Bytes::new(),
         }
     }
 }
 
-// === impl Records ===
+// === impl JournalRecordReader ===
 
-impl Records<'_> {
+impl JournalRecordReader<'_> {
     /// The position after the last record that was read. After the final record, this is the end of the message log.
-    pub(crate) fn position(&self) -> Position {
-        self.at
+    pub(crate) fn position(&self) -> JournalPosition {
+        self.next_position
     }
 
     /// Reads the next record; `None` at the end of the message log.
-    pub(crate) fn next(&mut self) -> Result<Option<Record>, JournalError> {
+    pub(crate) fn next(&mut self) -> Result<Option<JournalRecord>, JournalError> {
         loop {
-            if let Some(record) = self.here()? {
+            if let Some(record) = self.read_in_segment()? {
                 return Ok(Some(record));
             }
             if !self.next_segment()? {
@@ -66,50 +66,51 @@ impl Records<'_> {
     }
 
     /// Reads the next record within the current segment; `None` if no intact record follows.
-    fn here(&mut self) -> io::Result<Option<Record>> {
-        let RecordPosition { segment, .. } = self.at.place;
+    fn read_in_segment(&mut self) -> io::Result<Option<JournalRecord>> {
+        let RecordPosition { segment, .. } = self.next_position.place;
         let file = match &self.file {
             Some(file) => Arc::clone(file),
             None => Arc::clone(self.file.insert(self.segments.get(segment)?)),
         };
-        self.read_ahead(&*file, HEADER)?;
-        let Some(header) = Header::from_bytes(&self.ahead) else {
+        self.read_ahead(&*file, HEADER_LEN)?;
+        let Some(header) = RecordHeader::from_bytes(&self.buffer) else {
             return Ok(None);
         };
-        let end = HEADER + header.length;
+        let end = HEADER_LEN + header.length;
         self.read_ahead(&*file, end)?;
-        let place = self.at.place;
-        let body = self.ahead.get(HEADER..end);
-        if header.chain != self.at.chain || !body.is_some_and(|body| header.belongs_to(body, place))
+        let place = self.next_position.place;
+        let body = self.buffer.get(HEADER_LEN..end);
+        if header.previous_checksum != self.next_position.chain
+            || !body.is_some_and(|body| header.belongs_to(body, place))
         {
             return Ok(None);
         }
-        let body = self.ahead.slice(HEADER..end);
-        self.ahead = self.ahead.slice(end..);
+        let body = self.buffer.slice(HEADER_LEN..end);
+        self.buffer = self.buffer.slice(end..);
         let length = u32::try_from(end).unwrap_or(u32::MAX);
-        self.at.place.offset = place.offset.saturating_add(length);
-        self.at.chain = header.checksum;
-        Ok(Some(Record {
+        self.next_position.place.offset = place.offset.saturating_add(length);
+        self.next_position.chain = header.checksum;
+        Ok(Some(JournalRecord {
             place,
             body,
-            next: self.at,
+            next: self.next_position,
         }))
     }
 
     /// Fills the read-ahead buffer with at least `want` bytes, if the file has that many.
-    fn read_ahead(&mut self, file: &dyn Segment, want: usize) -> io::Result<()> {
-        if self.ahead.len() < want {
+    fn read_ahead(&mut self, file: &dyn SegmentFile, want: usize) -> io::Result<()> {
+        if self.buffer.len() < want {
             let mut bytes = vec![0; want.max(READ_AHEAD)];
-            let read = file.read_at(&mut bytes, self.at.place.offset.into())?;
+            let read = file.read_at(&mut bytes, self.next_position.place.offset.into())?;
             bytes.truncate(read);
-            self.ahead = bytes.into();
+            self.buffer = bytes.into();
         }
         Ok(())
     }
 
     /// Moves to the next segment, if it continues this one.
     fn next_segment(&mut self) -> io::Result<bool> {
-        let number = self.at.place.segment;
+        let number = self.next_position.place.segment;
         let later = self
             .segments
             .list()?
@@ -118,17 +119,17 @@ impl Records<'_> {
         let Some(next) = later else {
             return Ok(false);
         };
-        let Some(beginning) = self.segments.beginning(next)? else {
+        let Some(beginning) = self.segments.first_record_position(next)? else {
             return Ok(false);
         };
         // Compare checksums only if the segment numbers are consecutive: compaction may have removed the segments in
         // between.
-        if beginning.chain != self.at.chain && next == number.saturating_add(1) {
+        if beginning.chain != self.next_position.chain && next == number.saturating_add(1) {
             return Ok(false);
         }
-        self.at = beginning;
+        self.next_position = beginning;
         self.file = None;
-        self.ahead = Bytes::new();
+        self.buffer = Bytes::new();
         Ok(true)
     }
 }

@@ -9,9 +9,9 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use super::records::READ_AHEAD;
-use super::{JournalError, Position, ZEROS};
-use crate::log::disk::{Disk, Segment};
-use crate::log::frame::{self, HEADER, Header, PREAMBLE, RecordPosition};
+use super::{JournalError, JournalPosition, ZEROS};
+use crate::log::disk::{SegmentDirectory, SegmentFile};
+use crate::log::frame::{self, HEADER_LEN, PREAMBLE_LEN, RecordHeader, RecordPosition};
 
 /// How many segments are kept open at most.
 const MAX_OPEN_SEGMENTS: usize = 256;
@@ -20,28 +20,28 @@ const PREALLOCATION_SYNC_BYTES: u64 = 256 << 10;
 
 /// The set of segment files, shared by readers and the writer.
 #[derive(Debug)]
-pub(crate) struct Segments {
-    disk: Arc<dyn Disk>,
-    open: Mutex<HashMap<u32, Arc<dyn Segment>>>,
+pub(crate) struct SegmentFiles {
+    disk: Arc<dyn SegmentDirectory>,
+    open: Mutex<HashMap<u32, Arc<dyn SegmentFile>>>,
     /// Held while a segment file is created or renamed, so that the writer and the preallocator do not use the same
     /// number.
     naming: Mutex<()>,
     /// Size of the zero-filled spare file, if it is ready.
     spare: Mutex<Option<u32>>,
     /// The number of the last segment that was preallocated.
-    prepared: AtomicU32,
+    last_preallocated: AtomicU32,
 }
 
-// === impl Segments ===
+// === impl SegmentFiles ===
 
-impl Segments {
-    pub(crate) fn new(disk: Arc<dyn Disk>) -> Arc<Self> {
+impl SegmentFiles {
+    pub(crate) fn new(disk: Arc<dyn SegmentDirectory>) -> Arc<Self> {
         Arc::new(Self {
             disk,
             open: Mutex::new(HashMap::new()),
             naming: Mutex::new(()),
             spare: Mutex::new(None),
-            prepared: AtomicU32::new(0),
+            last_preallocated: AtomicU32::new(0),
         })
     }
 
@@ -49,7 +49,7 @@ impl Segments {
     ///
     /// Rewrites the data in the last segment: if a sync failed before the process exited, another sync alone would
     /// not write it.
-    pub(crate) fn settle(&self, from: Position) -> Result<(), JournalError> {
+    pub(crate) fn make_durable(&self, from: JournalPosition) -> Result<(), JournalError> {
         let mut records = self.records(from);
         while records.next()?.is_some() {}
         self.check_end(records.position())?;
@@ -84,7 +84,7 @@ impl Segments {
     }
 
     /// Returns a segment, opening it on first use.
-    pub(crate) fn get(&self, number: u32) -> io::Result<Arc<dyn Segment>> {
+    pub(crate) fn get(&self, number: u32) -> io::Result<Arc<dyn SegmentFile>> {
         if let Some(file) = self.open.lock().get(&number) {
             return Ok(Arc::clone(file));
         }
@@ -94,7 +94,7 @@ impl Segments {
     }
 
     /// Caches an open segment. At the limit the cache is cleared, and the files close when their readers finish.
-    fn keep_open(&self, number: u32, file: &Arc<dyn Segment>) {
+    fn keep_open(&self, number: u32, file: &Arc<dyn SegmentFile>) {
         let mut open = self.open.lock();
         if open.len() >= MAX_OPEN_SEGMENTS {
             open.clear();
@@ -110,18 +110,18 @@ impl Segments {
         let read = file.read_at(&mut bytes, place.offset.into())?;
         bytes.truncate(read);
         let damaged = || JournalError::Damaged(place);
-        let header = Header::from_bytes(&bytes).ok_or_else(damaged)?;
-        let end = HEADER + header.length;
+        let header = RecordHeader::from_bytes(&bytes).ok_or_else(damaged)?;
+        let end = HEADER_LEN + header.length;
         if bytes.len() < end && read == 1024 {
             bytes.resize(end, 0);
             let rest = bytes.get_mut(read..).unwrap_or_default();
             file.read_at(rest, u64::from(place.offset) + read as u64)?;
         }
-        let body = bytes.get(HEADER..end).ok_or_else(damaged)?;
+        let body = bytes.get(HEADER_LEN..end).ok_or_else(damaged)?;
         if !header.belongs_to(body, place) {
             return Err(damaged());
         }
-        Ok(Bytes::from(bytes).slice(HEADER..end))
+        Ok(Bytes::from(bytes).slice(HEADER_LEN..end))
     }
 
     /// The body length of the record at a position, according to its header.
@@ -131,11 +131,13 @@ impl Segments {
     }
 
     /// The header of the record at a position; `None` if it is invalid.
-    pub(crate) fn header(&self, place: RecordPosition) -> io::Result<Option<Header>> {
-        let mut bytes = [0; HEADER];
+    pub(crate) fn header(&self, place: RecordPosition) -> io::Result<Option<RecordHeader>> {
+        let mut bytes = [0; HEADER_LEN];
         let file = self.get(place.segment)?;
         let read = file.read_at(&mut bytes, place.offset.into())?;
-        Ok(Header::from_bytes(bytes.get(..read).unwrap_or_default()))
+        Ok(RecordHeader::from_bytes(
+            bytes.get(..read).unwrap_or_default(),
+        ))
     }
 
     /// Fails when there is a segment that a newer server has written.
@@ -151,20 +153,20 @@ impl Segments {
 
     /// The first bytes of a segment.
     fn preamble(&self, number: u32) -> io::Result<Vec<u8>> {
-        let mut preamble = vec![0; PREAMBLE as usize];
+        let mut preamble = vec![0; PREAMBLE_LEN as usize];
         let read = self.get(number)?.read_at(&mut preamble, 0)?;
         preamble.truncate(read);
         Ok(preamble)
     }
 
     /// The position of a segment's first record; `None` if the segment was never started.
-    pub(crate) fn beginning(&self, number: u32) -> io::Result<Option<Position>> {
+    pub(crate) fn first_record_position(&self, number: u32) -> io::Result<Option<JournalPosition>> {
         let preamble = self.preamble(number)?;
         Ok(
-            frame::read_preamble(&preamble, number).map(|chain| Position {
+            frame::read_preamble(&preamble, number).map(|chain| JournalPosition {
                 place: RecordPosition {
                     segment: number,
-                    offset: PREAMBLE,
+                    offset: PREAMBLE_LEN,
                 },
                 chain,
             }),
@@ -173,7 +175,7 @@ impl Segments {
 
     /// Preallocates a segment with `bytes` zeros, unless it exists. The file gets its number only when complete, so
     /// the writer never waits for it. Stops early if `go_on` returns false.
-    pub(crate) fn prepare(
+    pub(crate) fn preallocate(
         &self,
         number: u32,
         bytes: u32,
@@ -184,11 +186,11 @@ impl Segments {
             *spare = None;
             let filled = self
                 .disk
-                .spare()
+                .create_spare()
                 .and_then(|file| fill(&*file, bytes, go_on));
             if !matches!(filled, Ok(true)) {
                 // Truncate the incomplete file to free its space.
-                drop(self.disk.spare());
+                drop(self.disk.create_spare());
             }
             if !filled? {
                 return Ok(());
@@ -198,15 +200,15 @@ impl Segments {
         let _naming = self.naming.lock();
         if !self.list()?.contains(&number) {
             *spare = None;
-            self.disk.adopt(number)?;
-            self.prepared.store(number, Ordering::Release);
+            self.disk.rename_spare(number)?;
+            self.last_preallocated.store(number, Ordering::Release);
         }
         Ok(())
     }
 
     /// Whether this is the last segment that was preallocated.
-    pub(super) fn is_prepared(&self, number: u32) -> bool {
-        self.prepared.load(Ordering::Acquire) == number
+    pub(super) fn is_preallocated(&self, number: u32) -> bool {
+        self.last_preallocated.load(Ordering::Acquire) == number
     }
 
     /// Removes a segment. Readers that have it open can continue.
@@ -216,11 +218,11 @@ impl Segments {
     }
 
     /// Opens the preallocated segment with this number, or creates one.
-    pub(super) fn begin(&self, number: u32) -> io::Result<Arc<dyn Segment>> {
+    pub(super) fn open_or_create(&self, number: u32) -> io::Result<Arc<dyn SegmentFile>> {
         let _naming = self.naming.lock();
         if self.list()?.contains(&number) {
             // The server may have been killed before the rename was synced.
-            self.disk.settle()?;
+            self.disk.sync_directory()?;
             return self.get(number);
         }
         let file = self.disk.create(number)?;
@@ -230,7 +232,7 @@ impl Segments {
 }
 
 /// Fills a file with zeros in chunks. Returns false if `go_on` stopped it.
-fn fill(file: &dyn Segment, bytes: u32, go_on: impl Fn() -> bool) -> io::Result<bool> {
+fn fill(file: &dyn SegmentFile, bytes: u32, go_on: impl Fn() -> bool) -> io::Result<bool> {
     let mut place = 0;
     while place < u64::from(bytes) {
         file.write_at(&ZEROS, place)?;

@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use proptest::prelude::*;
 
 use super::*;
-use crate::log::disk::Disk;
+use crate::log::disk::SegmentDirectory;
 
 /// An in-memory disk. Writes are visible at once, and synced writes survive a power loss.
 #[derive(Debug, Default)]
@@ -34,7 +34,7 @@ struct MemoryFileState {
 /// Number of the preallocated file that is not a segment yet.
 const SPARE: u32 = u32::MAX;
 
-impl Disk for MemoryDisk {
+impl SegmentDirectory for MemoryDisk {
     fn list(&self) -> io::Result<Vec<u32>> {
         let files = self.files.lock();
         Ok(files
@@ -44,28 +44,28 @@ impl Disk for MemoryDisk {
             .collect())
     }
 
-    fn create(&self, number: u32) -> io::Result<Arc<dyn Segment>> {
+    fn create(&self, number: u32) -> io::Result<Arc<dyn SegmentFile>> {
         let file = Arc::new(MemoryFile::default());
         self.files.lock().insert(number, Arc::clone(&file));
         Ok(file)
     }
 
-    fn spare(&self) -> io::Result<Arc<dyn Segment>> {
+    fn create_spare(&self) -> io::Result<Arc<dyn SegmentFile>> {
         self.create(SPARE)
     }
 
-    fn adopt(&self, number: u32) -> io::Result<()> {
+    fn rename_spare(&self, number: u32) -> io::Result<()> {
         let mut files = self.files.lock();
         let spare = files.remove(&SPARE).ok_or(io::ErrorKind::NotFound)?;
         files.insert(number, spare);
         Ok(())
     }
 
-    fn settle(&self) -> io::Result<()> {
+    fn sync_directory(&self) -> io::Result<()> {
         Ok(())
     }
 
-    fn open(&self, number: u32) -> io::Result<Arc<dyn Segment>> {
+    fn open(&self, number: u32) -> io::Result<Arc<dyn SegmentFile>> {
         let file = self.files.lock().get(&number).cloned();
         Ok(file.ok_or(io::ErrorKind::NotFound)?)
     }
@@ -76,7 +76,7 @@ impl Disk for MemoryDisk {
     }
 }
 
-impl Segment for MemoryFile {
+impl SegmentFile for MemoryFile {
     fn write_at(&self, bytes: &[u8], place: u64) -> io::Result<()> {
         let mut contents = self.bytes.lock();
         let place = usize::try_from(place).unwrap();
@@ -147,8 +147,8 @@ impl MemoryDisk {
 /// A journal with small segments, and the list of records written to it.
 struct JournalFixture {
     disk: Arc<MemoryDisk>,
-    journal: Journal,
-    start: Position,
+    journal: JournalWriter,
+    start: JournalPosition,
     /// Records of all groups that were written successfully.
     written: Vec<(RecordPosition, Vec<u8>)>,
     /// All records ever staged, including lost ones.
@@ -164,8 +164,8 @@ const SEGMENT_BYTES: u32 = 400;
 impl JournalFixture {
     fn begin() -> Self {
         let disk = Arc::new(MemoryDisk::default());
-        let segments = Segments::new(disk.clone());
-        let journal = Journal::begin(segments, SEGMENT_BYTES).unwrap();
+        let segments = SegmentFiles::new(disk.clone());
+        let journal = JournalWriter::create(segments, SEGMENT_BYTES).unwrap();
         Self {
             start: journal.end(),
             disk,
@@ -202,7 +202,7 @@ impl JournalFixture {
         if sync {
             self.journal.sync().unwrap();
         }
-        self.journal.accept();
+        self.journal.commit_staged();
         self.written.extend(group);
         if sync {
             self.synced = self.written.len();
@@ -219,7 +219,7 @@ impl JournalFixture {
         }
         let written = self.journal.write();
         assert!(written.and_then(|()| self.journal.sync()).is_err());
-        self.journal.abandon();
+        self.journal.discard_staged();
     }
 
     /// Simulates a process restart and returns the recovered records.
@@ -228,8 +228,8 @@ impl JournalFixture {
     }
 
     fn try_reopen(&mut self) -> Result<Vec<(RecordPosition, Vec<u8>)>, JournalError> {
-        let segments = Segments::new(self.disk.clone());
-        segments.settle(self.start)?;
+        let segments = SegmentFiles::new(self.disk.clone());
+        segments.make_durable(self.start)?;
         let mut found = Vec::new();
         let mut records = segments.records(self.start);
         while let Some(record) = records.next().unwrap() {
@@ -237,7 +237,7 @@ impl JournalFixture {
             found.push((record.place, record.body.to_vec()));
         }
         let end = records.position();
-        self.journal = Journal::resume(segments, SEGMENT_BYTES, end).unwrap();
+        self.journal = JournalWriter::resume(segments, SEGMENT_BYTES, end).unwrap();
         Ok(found)
     }
 
@@ -302,7 +302,7 @@ proptest! {
                 JournalEvent::SyncFails { lengths } => log.fail(&lengths, None),
                 JournalEvent::Prepare => {
                     let next = log.journal.end().place.segment + 1;
-                    log.journal.segments.prepare(next, SEGMENT_BYTES, || true).unwrap();
+                    log.journal.segments.preallocate(next, SEGMENT_BYTES, || true).unwrap();
                 }
                 // The next process may recover records of a failed group: they were written but not acknowledged.
                 JournalEvent::Kill => {
@@ -343,7 +343,7 @@ proptest! {
         let offset = {
             let file = log.disk.file(number);
             let mut contents = file.bytes.lock();
-            let place = PREAMBLE as usize + at.index(contents.seen.len() - PREAMBLE as usize);
+            let place = PREAMBLE_LEN as usize + at.index(contents.seen.len() - PREAMBLE_LEN as usize);
             match (damage, contents.seen.get_mut(place)) {
                 (Some(bits), Some(byte)) => *byte ^= bits,
                 _ => contents.seen.truncate(place),
@@ -352,7 +352,7 @@ proptest! {
         };
         let damaged = RecordPosition { segment: number, offset };
         let end = |(at, body): &(RecordPosition, Vec<u8>)| RecordPosition {
-            offset: at.offset + u32::try_from(HEADER + body.len()).unwrap(),
+            offset: at.offset + u32::try_from(HEADER_LEN + body.len()).unwrap(),
             ..*at
         };
         let whole = log.written.iter().filter(|record| end(record) <= damaged).count();
@@ -427,7 +427,7 @@ fn a_failed_group_at_the_end_of_a_segment_is_cleared_on_rotation() {
     log.fail(&[50], None);
     log.journal
         .segments
-        .prepare(2, SEGMENT_BYTES, || true)
+        .preallocate(2, SEGMENT_BYTES, || true)
         .unwrap();
     log.append(&[60], true);
     let found = log.reopen();
@@ -444,7 +444,7 @@ fn rewriting_part_of_a_failed_group_does_not_revive_the_rest() {
     log.append(&[50], true);
     log.journal
         .segments
-        .prepare(2, SEGMENT_BYTES, || true)
+        .preallocate(2, SEGMENT_BYTES, || true)
         .unwrap();
     log.append(&[70], true);
     let found = log.reopen();
@@ -459,7 +459,7 @@ fn a_record_copied_to_another_offset_is_invalid() {
     let (second, _) = log.written[1];
     let file = log.disk.file(1);
     let mut contents = file.bytes.lock();
-    let first: Vec<u8> = contents.seen[PREAMBLE as usize..second.offset as usize].to_vec();
+    let first: Vec<u8> = contents.seen[PREAMBLE_LEN as usize..second.offset as usize].to_vec();
     let at = second.offset as usize;
     contents.seen[at..].copy_from_slice(&first);
     drop(contents);

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 
-use crate::log::disk::Segment;
+use crate::log::disk::SegmentFile;
 
 /// Maximum unsynced bytes kept in memory. At this limit the writer syncs before its next write.
 const MAX_UNSYNCED_BYTES: usize = 1 << 20;
@@ -21,15 +21,15 @@ const SYNC_GRACE_PERIOD: Duration = Duration::from_millis(250);
 /// to all.
 #[derive(Debug)]
 pub(crate) struct SharedSegment {
-    file: Arc<dyn Segment>,
-    syncs: Mutex<SyncState>,
+    file: Arc<dyn SegmentFile>,
+    syncs: Mutex<SegmentSyncState>,
     /// Notified after each sync.
     done: Condvar,
 }
 
 /// Sync history of a segment.
 #[derive(Debug, Default)]
-struct SyncState {
+struct SegmentSyncState {
     /// A sync failed and its data has not been rewritten yet.
     failed: bool,
     /// Number of successful syncs.
@@ -38,7 +38,7 @@ struct SyncState {
 
 /// The writes made to a segment up to some moment, which still need a sync.
 #[derive(Clone, Debug)]
-pub(crate) struct PendingSync {
+pub(crate) struct PendingSegmentSync {
     file: Arc<SharedSegment>,
     /// The segment's number of successful syncs when the writes were made. Any later sync covers them.
     count: u64,
@@ -54,7 +54,7 @@ pub(super) struct UnsyncedBytes {
 // === impl SharedSegment ===
 
 impl SharedSegment {
-    pub(crate) fn new(file: Arc<dyn Segment>) -> Arc<Self> {
+    pub(crate) fn new(file: Arc<dyn SegmentFile>) -> Arc<Self> {
         Arc::new(Self {
             file,
             syncs: Mutex::default(),
@@ -62,7 +62,7 @@ impl SharedSegment {
         })
     }
 
-    pub(super) fn file(&self) -> &dyn Segment {
+    pub(super) fn file(&self) -> &dyn SegmentFile {
         &*self.file
     }
 
@@ -80,15 +80,15 @@ impl SharedSegment {
     }
 
     /// Returns a handle with which another thread can make all writes so far durable.
-    pub(crate) fn written(self: &Arc<Self>) -> PendingSync {
-        PendingSync {
+    pub(crate) fn pending_sync(self: &Arc<Self>) -> PendingSegmentSync {
+        PendingSegmentSync {
             file: Arc::clone(self),
             count: self.syncs.lock().count,
         }
     }
 
     /// Rewrites the unsynced bytes if a sync has failed.
-    pub(super) fn mend(&self, unsynced: &UnsyncedBytes) -> io::Result<()> {
+    pub(super) fn rewrite_after_failed_sync(&self, unsynced: &UnsyncedBytes) -> io::Result<()> {
         let mut syncs = self.syncs.lock();
         if syncs.failed {
             self.file.write_at(&unsynced.bytes, unsynced.place)?;
@@ -98,13 +98,13 @@ impl SharedSegment {
     }
 }
 
-// === impl PendingSync ===
+// === impl PendingSegmentSync ===
 
-impl PendingSync {
+impl PendingSegmentSync {
     /// Waits briefly for another thread's sync to cover the pending writes, and otherwise syncs them.
     pub(crate) fn sync(&self) -> io::Result<()> {
         let mut syncs = self.file.syncs.lock();
-        let is_open = |syncs: &mut SyncState| syncs.count <= self.count && !syncs.failed;
+        let is_open = |syncs: &mut SegmentSyncState| syncs.count <= self.count && !syncs.failed;
         let waited = self
             .file
             .done
@@ -150,7 +150,7 @@ mod tests {
     #[derive(Debug, Default)]
     struct SyncCounter(AtomicU32);
 
-    impl Segment for SyncCounter {
+    impl SegmentFile for SyncCounter {
         fn write_at(&self, _: &[u8], _: u64) -> io::Result<()> {
             Ok(())
         }
@@ -174,11 +174,11 @@ mod tests {
         let segment = Arc::new(SyncCounter::default());
         let file = SharedSegment::new(segment.clone());
         let syncs = || segment.0.load(Ordering::Relaxed);
-        let written = file.written();
+        let written = file.pending_sync();
         file.sync().unwrap();
         written.sync().unwrap();
         assert_eq!(syncs(), 1);
-        let written = file.written();
+        let written = file.pending_sync();
         written.sync().unwrap();
         assert_eq!(syncs(), 2, "no other sync covered this write");
     }

@@ -3,25 +3,27 @@
 use std::io;
 
 use crate::log::filler;
-use crate::log::frame::{HEADER, Header, PREAMBLE, RecordPosition, preamble, read_preamble};
-use crate::log::journal::{JournalError, Position, Segments, first_byte};
+use crate::log::frame::{
+    HEADER_LEN, PREAMBLE_LEN, RecordHeader, RecordPosition, preamble, read_preamble,
+};
+use crate::log::journal::{JournalError, JournalPosition, SegmentFiles, first_nonzero_byte};
 
 /// Result of scanning all segments of the message log for unreadable ranges.
 #[derive(Debug, Default)]
-pub(crate) struct GapScan {
+pub(crate) struct SegmentGapScan {
     /// How many records can be read.
     pub(crate) records: u64,
     /// The unreadable ranges, in order.
-    pub(crate) gaps: Vec<Gap>,
+    pub(crate) gaps: Vec<SegmentGap>,
     /// End of the message log; `None` if it has no segments.
-    pub(crate) end: Option<Position>,
+    pub(crate) end: Option<JournalPosition>,
 }
 
 /// A part of a segment that cannot be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Gap {
+pub(crate) struct SegmentGap {
     /// Position of the first unreadable record, with the checksum of its predecessor.
-    pub(crate) at: Position,
+    pub(crate) at: JournalPosition,
     /// Offset of the next readable record.
     pub(crate) to: u32,
     /// The checksum that the next readable record expects its previous record to have.
@@ -29,7 +31,7 @@ pub(crate) struct Gap {
     /// Whether the gap includes the segment's preamble.
     pub(crate) preamble: bool,
     /// End offset of the lost records. Greater than `to` if the rest of the segment is missing.
-    pub(crate) lost: u32,
+    pub(crate) lost_end: u32,
 }
 
 /// Minimum length of a gap at the end of a segment, so that a filler fits.
@@ -38,24 +40,24 @@ const MIN_GAP_LEN: u32 = 64;
 /// State of the scan of one segment.
 struct SegmentScanner<'a> {
     bytes: &'a [u8],
-    at: Position,
+    at: JournalPosition,
     preamble: bool,
     /// The segment's expected end offset and last checksum, if they are known from the next segment or the index.
-    went: Option<(u32, Option<u32>)>,
-    scan: &'a mut GapScan,
+    expected_end: Option<(u32, Option<u32>)>,
+    scan: &'a mut SegmentGapScan,
 }
 
 /// Scans all segments. `indexed` is the index position, which the message log must have reached.
 pub(crate) fn scan(
-    segments: &Segments,
+    segments: &SegmentFiles,
     list: &[u32],
-    indexed: Option<Position>,
-) -> Result<GapScan, JournalError> {
-    let mut scan = GapScan::default();
+    indexed: Option<JournalPosition>,
+) -> Result<SegmentGapScan, JournalError> {
+    let mut scan = SegmentGapScan::default();
     let mut begun = Vec::new();
     for number in list {
         let bytes = read_all(segments, *number)?;
-        if first_byte(&bytes, 0).is_some() {
+        if first_nonzero_byte(&bytes, 0).is_some() {
             begun.push(*number);
         }
     }
@@ -67,8 +69,10 @@ pub(crate) fn scan(
             // Use the next segment only if its number is consecutive. Otherwise compaction removed the segments in
             // between.
             Some(next) if next == number.saturating_add(1) => {
-                let chain = segments.beginning(next)?.map(|beginning| beginning.chain);
-                Some((last_byte(&bytes), chain))
+                let chain = segments
+                    .first_record_position(next)?
+                    .map(|beginning| beginning.chain);
+                Some((end_of_data(&bytes), chain))
             }
             Some(_) => None,
             None => indexed
@@ -77,16 +81,16 @@ pub(crate) fn scan(
         };
         let stated = read_preamble(&bytes, *number);
         let mut through = SegmentScanner {
-            at: Position {
+            at: JournalPosition {
                 place: RecordPosition {
                     segment: *number,
-                    offset: PREAMBLE,
+                    offset: PREAMBLE_LEN,
                 },
                 chain: stated.or(chain).unwrap_or_default(),
             },
             preamble: stated.is_none(),
             bytes: &bytes,
-            went,
+            expected_end: went,
             scan: &mut scan,
         };
         through.run(next.is_some());
@@ -98,7 +102,7 @@ pub(crate) fn scan(
 }
 
 /// Reads a whole segment.
-pub(crate) fn read_all(segments: &Segments, number: u32) -> Result<Vec<u8>, JournalError> {
+pub(crate) fn read_all(segments: &SegmentFiles, number: u32) -> Result<Vec<u8>, JournalError> {
     let file = segments.get(number)?;
     let mut bytes = vec![0; usize::try_from(file.size()?).unwrap_or(usize::MAX)];
     let read = file.read_at(&mut bytes, 0)?;
@@ -106,9 +110,9 @@ pub(crate) fn read_all(segments: &Segments, number: u32) -> Result<Vec<u8>, Jour
     Ok(bytes)
 }
 
-// === impl Gap ===
+// === impl SegmentGap ===
 
-impl Gap {
+impl SegmentGap {
     /// Offset of the gap's first byte.
     pub(crate) fn from(&self) -> u64 {
         if self.preamble {
@@ -132,14 +136,14 @@ impl Gap {
         if self.preamble {
             write(bytes, 0, &preamble(segment, self.at.chain));
         }
-        if self.to == PREAMBLE && self.chain == self.at.chain {
+        if self.to == PREAMBLE_LEN && self.chain == self.at.chain {
             return Ok(());
         }
         let length = usize::try_from(self.to.saturating_sub(offset)).unwrap_or_default();
-        let header = Header {
-            length: length.saturating_sub(HEADER),
-            chain: self.at.chain,
-            synced: offset,
+        let header = RecordHeader {
+            length: length.saturating_sub(HEADER_LEN),
+            previous_checksum: self.at.chain,
+            durable_offset: offset,
             checksum: self.chain,
         };
         let body = filler::body(header, self.at.place).ok_or_else(|| {
@@ -171,26 +175,28 @@ impl SegmentScanner<'_> {
     fn run(&mut self, goes_on: bool) {
         loop {
             let from = self.at.place.offset;
-            if let Some(header) = whole(self.bytes, self.at.place) {
+            if let Some(header) = intact_header(self.bytes, self.at.place) {
                 if self.preamble {
-                    self.at.chain = header.chain;
+                    self.at.chain = header.previous_checksum;
                 }
-                if header.chain != self.at.chain || self.preamble {
-                    self.gap(from, header.chain);
+                if header.previous_checksum != self.at.chain || self.preamble {
+                    self.record_gap(from, header.previous_checksum);
                 }
-                self.pass(header);
+                self.skip_record(header);
                 continue;
             }
-            let next = self.next_whole(|header, place| {
-                goes_on || (from < header.synced && header.synced <= place.offset)
+            let next = self.next_intact_record(|header, place| {
+                goes_on || (from < header.durable_offset && header.durable_offset <= place.offset)
             });
             let Some((place, header)) = next else { break };
-            self.gap(place.offset, header.chain);
+            self.record_gap(place.offset, header.previous_checksum);
             self.at.place = place;
-            self.pass(header);
+            self.skip_record(header);
         }
         let end = self.at.place.offset;
-        let Some((to, chain)) = self.went else { return };
+        let Some((to, chain)) = self.expected_end else {
+            return;
+        };
         // Check whether records are missing at the end: the next segment stores the checksum of this segment's last
         // record, and the index stores that record's end offset.
         let is_short = match chain {
@@ -199,44 +205,46 @@ impl SegmentScanner<'_> {
         };
         if is_short {
             let chain = chain.unwrap_or(!self.at.chain);
-            self.gap(to.max(end.saturating_add(MIN_GAP_LEN)), chain);
+            self.record_gap(to.max(end.saturating_add(MIN_GAP_LEN)), chain);
             if let Some(gap) = self.scan.gaps.last_mut().filter(|_| goes_on) {
-                gap.lost = u32::MAX;
+                gap.lost_end = u32::MAX;
             }
             self.at.chain = chain;
         }
     }
 
-    fn gap(&mut self, to: u32, chain: u32) {
-        self.scan.gaps.push(Gap {
+    fn record_gap(&mut self, to: u32, chain: u32) {
+        self.scan.gaps.push(SegmentGap {
             at: self.at,
             to,
             chain,
             preamble: std::mem::take(&mut self.preamble),
-            lost: to,
+            lost_end: to,
         });
     }
 
-    fn pass(&mut self, header: Header) {
-        let length = u32::try_from(HEADER + header.length).unwrap_or(u32::MAX);
+    fn skip_record(&mut self, header: RecordHeader) {
+        let length = u32::try_from(HEADER_LEN + header.length).unwrap_or(u32::MAX);
         self.at.place.offset = self.at.place.offset.saturating_add(length);
         self.at.chain = header.checksum;
         self.scan.records += 1;
     }
 
     /// Searches from the current position for the next intact record that `belongs` accepts.
-    fn next_whole(
+    fn next_intact_record(
         &self,
-        belongs: impl Fn(&Header, RecordPosition) -> bool,
-    ) -> Option<(RecordPosition, Header)> {
+        belongs: impl Fn(&RecordHeader, RecordPosition) -> bool,
+    ) -> Option<(RecordPosition, RecordHeader)> {
         let mut at = usize::try_from(self.at.place.offset).ok()?;
         loop {
-            at = at.max(first_byte(self.bytes, at)?.saturating_sub(3));
+            at = at.max(first_nonzero_byte(self.bytes, at)?.saturating_sub(3));
             let place = RecordPosition {
                 offset: u32::try_from(at).ok()?,
                 ..self.at.place
             };
-            if let Some(header) = whole(self.bytes, place).filter(|header| belongs(header, place)) {
+            if let Some(header) =
+                intact_header(self.bytes, place).filter(|header| belongs(header, place))
+            {
                 return Some((place, header));
             }
             at += 1;
@@ -245,16 +253,16 @@ impl SegmentScanner<'_> {
 }
 
 /// Offset after the last non-zero byte.
-fn last_byte(bytes: &[u8]) -> u32 {
+fn end_of_data(bytes: &[u8]) -> u32 {
     let last = bytes.iter().rposition(|byte| *byte != 0);
     last.and_then(|last| u32::try_from(last + 1).ok())
         .unwrap_or_default()
 }
 
 /// The header of the record at a position, if the record is intact.
-fn whole(bytes: &[u8], place: RecordPosition) -> Option<Header> {
+fn intact_header(bytes: &[u8], place: RecordPosition) -> Option<RecordHeader> {
     let bytes = bytes.get(usize::try_from(place.offset).ok()?..)?;
-    let header = Header::from_bytes(bytes)?;
-    let body = bytes.get(HEADER..HEADER.saturating_add(header.length))?;
+    let header = RecordHeader::from_bytes(bytes)?;
+    let body = bytes.get(HEADER_LEN..HEADER_LEN.saturating_add(header.length))?;
     header.belongs_to(body, place).then_some(header)
 }

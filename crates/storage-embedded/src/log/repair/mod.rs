@@ -12,30 +12,30 @@ use std::sync::Arc;
 use rookery_storage::message_log::RowId;
 use rusqlite::Connection;
 
-use super::INDEX;
-use super::disk::{Folder, file_name};
+use super::INDEX_FILE_NAME;
+use super::disk::{FileSystemDirectory, file_name};
 use super::frame::RecordPosition;
 use super::index;
-use super::journal::{JournalError, Segments};
-use super::recover::RecoveryError;
+use super::journal::{JournalError, SegmentFiles};
+use super::recover::LogRecoveryError;
 use crate::lock::StoreLock;
-use crate::open::OpenError;
-use gaps::{Gap, GapScan};
+use crate::open::EmbeddedOpenError;
+use gaps::{SegmentGap, SegmentGapScan};
 
 /// Result of checking or repairing a message log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct LogReport {
+pub struct MessageLogReport {
     /// Number of segment files.
     pub segments: usize,
     /// How many records can be read.
     pub records: u64,
     /// The ranges of the message log that cannot be read.
-    pub losses: Vec<Loss>,
+    pub losses: Vec<UnreadableLogRange>,
 }
 
 /// A byte range of a segment file that cannot be read, with the messages that were in it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Loss {
+pub struct UnreadableLogRange {
     /// The name of the segment file.
     pub file: String,
     /// Offset of the first unreadable byte.
@@ -43,14 +43,14 @@ pub struct Loss {
     /// Length of the range in bytes.
     pub bytes: u64,
     /// The messages that were in this range, according to the index.
-    pub rows: Vec<LostRow>,
+    pub rows: Vec<LostMessage>,
     /// Whether more messages may be lost, because the index had not reached the end of the range.
     pub uncertain: bool,
 }
 
 /// A stored message that cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LostRow {
+pub struct LostMessage {
     /// The account whose message log contained the message.
     pub account: String,
     /// The id under which the message was stored.
@@ -65,8 +65,8 @@ pub struct LostRow {
 ///
 /// # Errors
 /// A server is using the message log, or its files cannot be opened.
-pub fn check_log(path: &Path) -> Result<LogReport, OpenError> {
-    let work = LogRepair::begin(path)?;
+pub fn check_log(path: &Path) -> Result<MessageLogReport, EmbeddedOpenError> {
+    let work = MessageLogRepair::begin(path)?;
     work.report().map(|(report, _)| report)
 }
 
@@ -77,52 +77,53 @@ pub fn check_log(path: &Path) -> Result<LogReport, OpenError> {
 ///
 /// # Errors
 /// A server is using the message log, or its files cannot be opened or written.
-pub fn repair_log(path: &Path) -> Result<LogReport, OpenError> {
-    let mut work = LogRepair::begin(path)?;
+pub fn repair_log(path: &Path) -> Result<MessageLogReport, EmbeddedOpenError> {
+    let mut work = MessageLogRepair::begin(path)?;
     let (report, scan) = work.report()?;
-    work.mend(&scan).map_err(|error| work.failed(error))?;
+    work.repair(&scan).map_err(|error| work.open_error(error))?;
     Ok(report)
 }
 
 /// A locked message log that is being checked or repaired.
-struct LogRepair<'a> {
+struct MessageLogRepair<'a> {
     path: &'a Path,
     connection: Connection,
-    folder: Folder,
-    segments: Arc<Segments>,
+    folder: FileSystemDirectory,
+    segments: Arc<SegmentFiles>,
     _lock: StoreLock,
 }
 
-// === impl LogRepair ===
+// === impl MessageLogRepair ===
 
-impl<'a> LogRepair<'a> {
-    fn begin(path: &'a Path) -> Result<Self, OpenError> {
-        let file = path.join(INDEX);
-        let lock = StoreLock::take(&file).map_err(|error| OpenError::from_lock(&file, error))?;
-        let segments = Segments::new(Arc::new(Folder::new(path.to_owned())));
-        let known = segments.check_versions().map_err(RecoveryError::from);
+impl<'a> MessageLogRepair<'a> {
+    fn begin(path: &'a Path) -> Result<Self, EmbeddedOpenError> {
+        let file = path.join(INDEX_FILE_NAME);
+        let lock =
+            StoreLock::take(&file).map_err(|error| EmbeddedOpenError::from_lock(&file, error))?;
+        let segments = SegmentFiles::new(Arc::new(FileSystemDirectory::new(path.to_owned())));
+        let known = segments.check_versions().map_err(LogRecoveryError::from);
         known.map_err(|error| error.into_open_error(&file))?;
         let connection = match index::open(&file) {
             // The next start rebuilds the corrupt index. Until then, lost messages cannot be identified.
-            Err(OpenError::Corrupt { .. }) => index::open(Path::new(":memory:"))?,
+            Err(EmbeddedOpenError::Corrupt { .. }) => index::open(Path::new(":memory:"))?,
             other => other?,
         };
         Ok(Self {
             path,
             connection,
-            folder: Folder::new(path.to_owned()),
+            folder: FileSystemDirectory::new(path.to_owned()),
             segments,
             _lock: lock,
         })
     }
 
-    fn failed(&self, error: RecoveryError) -> OpenError {
-        error.into_open_error(&self.path.join(INDEX))
+    fn open_error(&self, error: LogRecoveryError) -> EmbeddedOpenError {
+        error.into_open_error(&self.path.join(INDEX_FILE_NAME))
     }
 
     /// Scans the message log, and returns the report and the unreadable ranges.
-    fn report(&self) -> Result<(LogReport, GapScan), OpenError> {
-        let found = || -> Result<_, RecoveryError> {
+    fn report(&self) -> Result<(MessageLogReport, SegmentGapScan), EmbeddedOpenError> {
+        let found = || -> Result<_, LogRecoveryError> {
             let list = self.segments.list().map_err(JournalError::from)?;
             let indexed = index::position(&self.connection)?;
             let scan = gaps::scan(&self.segments, &list, indexed)?;
@@ -130,37 +131,37 @@ impl<'a> LogRepair<'a> {
             for gap in &scan.gaps {
                 losses.push(self.loss(gap)?);
             }
-            for number in index::missing(&self.connection, &list)? {
+            for number in index::missing_segments(&self.connection, &list)? {
                 losses.push(self.missing(number)?);
             }
-            let report = LogReport {
+            let report = MessageLogReport {
                 segments: list.len(),
                 records: scan.records,
                 losses,
             };
             Ok((report, scan))
         };
-        found().map_err(|error| self.failed(error))
+        found().map_err(|error| self.open_error(error))
     }
 
-    fn loss(&self, gap: &Gap) -> Result<Loss, RecoveryError> {
+    fn loss(&self, gap: &SegmentGap) -> Result<UnreadableLogRange, LogRecoveryError> {
         let indexed = index::position(&self.connection)?.map(|position| position.place);
-        Ok(Loss {
+        Ok(UnreadableLogRange {
             file: file_name(gap.at.place.segment),
             from: gap.from(),
             bytes: u64::from(gap.to).saturating_sub(gap.from()),
-            rows: index::lost(&self.connection, gap.at.place, gap.lost)?,
+            rows: index::lost(&self.connection, gap.at.place, gap.lost_end)?,
             uncertain: indexed.is_none_or(|indexed| indexed < gap.end()),
         })
     }
 
     /// Describes the loss of a whole segment file that the index still points to.
-    fn missing(&self, number: u32) -> Result<Loss, RecoveryError> {
+    fn missing(&self, number: u32) -> Result<UnreadableLogRange, LogRecoveryError> {
         let begin = RecordPosition {
             segment: number,
             offset: 0,
         };
-        Ok(Loss {
+        Ok(UnreadableLogRange {
             file: file_name(number),
             from: 0,
             bytes: 0,
@@ -171,17 +172,20 @@ impl<'a> LogRepair<'a> {
 
     /// Deletes the index rows in the gaps, then writes the fillers. In this order an interrupted repair finds the
     /// gaps again, and no row points into them.
-    fn mend(&mut self, GapScan { gaps, end, .. }: &GapScan) -> Result<(), RecoveryError> {
+    fn repair(
+        &mut self,
+        SegmentGapScan { gaps, end, .. }: &SegmentGapScan,
+    ) -> Result<(), LogRecoveryError> {
         // Index changes must be durable before the segments change.
         self.connection.pragma_update(None, "synchronous", "FULL")?;
         for gap in gaps {
-            index::give_up(&mut self.connection, gap.at, gap.lost)?;
+            index::delete_rows_in_range(&mut self.connection, gap.at, gap.lost_end)?;
         }
         let list = self.segments.list().map_err(JournalError::from)?;
-        for number in index::missing(&self.connection, &list)? {
-            index::give_up_segment(&mut self.connection, number)?;
+        for number in index::missing_segments(&self.connection, &list)? {
+            index::delete_rows_in_segment(&mut self.connection, number)?;
         }
-        index::go_back(&self.connection, &list, *end)?;
+        index::reset_position(&self.connection, &list, *end)?;
         for of_one in gaps.chunk_by(|one, other| one.at.place.segment == other.at.place.segment) {
             let Some(number) = of_one.first().map(|gap| gap.at.place.segment) else {
                 continue;
@@ -198,16 +202,16 @@ impl<'a> LogRepair<'a> {
     }
 }
 
-// === impl LogReport ===
+// === impl MessageLogReport ===
 
-impl LogReport {
+impl MessageLogReport {
     /// Whether the message log is intact: no range is unreadable.
-    pub fn is_whole(&self) -> bool {
+    pub fn is_intact(&self) -> bool {
         self.losses.is_empty()
     }
 }
 
-impl fmt::Display for LogReport {
+impl fmt::Display for MessageLogReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (segments, records) = (self.segments, self.records);
         writeln!(f, "{records} records in {segments} files can be read")?;
@@ -218,7 +222,7 @@ impl fmt::Display for LogReport {
     }
 }
 
-impl fmt::Display for Loss {
+impl fmt::Display for UnreadableLogRange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self {
             file, from, bytes, ..
@@ -230,7 +234,7 @@ impl fmt::Display for Loss {
                 "{file}: {bytes} bytes from byte {from} on cannot be read"
             )?,
         }
-        for LostRow {
+        for LostMessage {
             account,
             id,
             archived,

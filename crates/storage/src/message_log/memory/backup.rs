@@ -3,8 +3,8 @@
 use async_trait::async_trait;
 use rookery_stanza::BareJid;
 
-use super::{MemoryLog, MemoryRow};
-use crate::backup::{ExportLogs, ImportLogs, LogPart, RowCopy};
+use super::{MemoryMessageLog, MemoryMessageRow};
+use crate::backup::{ExportMessageLogs, ImportMessageLogs, MessageLogExportPage, MessageRowBackup};
 use crate::error::StoreError;
 use crate::message_log::{MessageLog, PAGE_BYTES, RowId};
 
@@ -12,31 +12,31 @@ use crate::message_log::{MessageLog, PAGE_BYTES, RowId};
 const ROWS_PER_PAGE: usize = 10;
 
 #[async_trait]
-impl ExportLogs for MemoryLog {
-    async fn log_end(&self, account: &BareJid) -> Result<Option<RowId>, StoreError> {
+impl ExportMessageLogs for MemoryMessageLog {
+    async fn last_row_id(&self, account: &BareJid) -> Result<Option<RowId>, StoreError> {
         Ok(self.tail(account).await?.last)
     }
 
-    async fn log_part(
+    async fn export_page(
         &self,
         account: &BareJid,
         after: Option<RowId>,
-    ) -> Result<LogPart, StoreError> {
-        self.ask(account, |log| {
+    ) -> Result<MessageLogExportPage, StoreError> {
+        self.query(account, |log| {
             let later = log.rows.iter().filter(|(id, _)| Some(**id) > after);
             let copies = later.filter_map(|(_, kept)| {
-                Some(RowCopy {
+                Some(MessageRowBackup {
                     row: kept.read()?,
                     origin: kept.origin.filter(|_| kept.archived),
                 })
             });
             let mut bytes = 0;
-            let within = |copy: &RowCopy| {
+            let within = |copy: &MessageRowBackup| {
                 let before = bytes;
                 bytes += copy.row.payload.len();
                 before < PAGE_BYTES
             };
-            LogPart {
+            MessageLogExportPage {
                 rows: copies.take(ROWS_PER_PAGE).take_while(within).collect(),
                 damaged: Vec::new(),
             }
@@ -45,18 +45,18 @@ impl ExportLogs for MemoryLog {
 }
 
 #[async_trait]
-impl ImportLogs for MemoryLog {
-    async fn put_rows(
+impl ImportMessageLogs for MemoryMessageLog {
+    async fn import_rows(
         &self,
         account: &BareJid,
-        rows: Vec<RowCopy>,
+        rows: Vec<MessageRowBackup>,
         end: Option<RowId>,
     ) -> Result<(), StoreError> {
         let mut state = self.state()?;
         let log = state.logs.entry(account.clone()).or_default();
-        for RowCopy { row, origin } in rows {
+        for MessageRowBackup { row, origin } in rows {
             log.last = log.last.max(Some(row.id));
-            let kept = MemoryRow {
+            let kept = MemoryMessageRow {
                 archived: row.purpose.is_archived(),
                 owed: row.purpose.is_owed(),
                 origin,

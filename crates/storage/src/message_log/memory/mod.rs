@@ -10,37 +10,39 @@ use parking_lot::{Mutex, MutexGuard};
 use rookery_stanza::BareJid;
 
 use super::{
-    Appended, Batch, DEDUP_WINDOW_MS, End, Filter, IngressId, MAX_ORIGIN_SCAN, MessageLog, NewRow,
-    Opened, Origin, Purpose, Retention, Row, RowId, RowSet, Scan, Span, Tail, Trimmed,
+    AppendOutcome, ArchiveFilter, ArchiveIdRange, DEDUP_WINDOW_MS, IngressId, MAX_ORIGIN_SCAN,
+    MessageIdDigest, MessageLog, MessageLogOpenOutcome, MessageLogScan, MessageLogTail,
+    MessageRetention, MessageRow, MessageRowSet, NewMessageRow, PageStart, RetentionOutcome,
+    RetentionReason, RowId, ScannedRows,
 };
 use crate::error::StoreError;
 
 /// In-memory message logs for tests, with failure injection.
 #[derive(Debug, Default)]
-pub struct MemoryLog {
-    state: Mutex<State>,
+pub struct MemoryMessageLog {
+    state: Mutex<MemoryLogState>,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct MemoryLogState {
     failure: Option<StoreError>,
-    logs: BTreeMap<BareJid, Log>,
+    logs: BTreeMap<BareJid, MemoryAccountLog>,
 }
 
 /// The in-memory message log of one account.
 #[derive(Debug, Default)]
-struct Log {
+struct MemoryAccountLog {
     epoch: u64,
     last: Option<RowId>,
-    rows: BTreeMap<RowId, MemoryRow>,
+    rows: BTreeMap<RowId, MemoryMessageRow>,
 }
 
 /// A stored message with its archived and owed (undelivered) flags. If neither is set, it remains only to detect
 /// duplicates.
 #[derive(Clone, Debug)]
-struct MemoryRow {
-    row: Row,
-    origin: Option<Origin>,
+struct MemoryMessageRow {
+    row: MessageRow,
+    origin: Option<MessageIdDigest>,
     archived: bool,
     owed: bool,
 }
@@ -49,30 +51,34 @@ struct MemoryRow {
 const MAX_ROWS_PER_READ: usize = 40;
 
 /// Collects stored messages from `rows` until there are `limit` of them or their payloads reach `bytes`.
-fn batch<'a, I: Iterator<Item = &'a MemoryRow>>(rows: I, limit: usize, bytes: usize) -> Batch {
+fn batch<'a, I: Iterator<Item = &'a MemoryMessageRow>>(
+    rows: I,
+    limit: usize,
+    bytes: usize,
+) -> ScannedRows {
     let (mut rest, mut rows, mut size) = (rows.peekable(), Vec::new(), 0);
     while let Some(kept) = rest.next_if(|_| rows.len() < limit && size < bytes) {
         size += kept.row.payload.len();
         rows.extend(kept.read());
     }
     let is_last = rest.peek().is_none();
-    Batch { rows, is_last }
+    ScannedRows { rows, is_last }
 }
 
-// === impl MemoryLog ===
+// === impl MemoryMessageLog ===
 
-impl MemoryLog {
+impl MemoryMessageLog {
     /// Creates an in-memory message log without any messages.
     pub fn new() -> Self {
         Self::default()
     }
 
     /// Injects a failure: every later operation fails with this error and changes nothing. `None` clears the failure.
-    pub fn fail(&self, failure: Option<StoreError>) {
+    pub fn inject_failure(&self, failure: Option<StoreError>) {
         self.state.lock().failure = failure;
     }
 
-    fn state(&self) -> Result<MutexGuard<'_, State>, StoreError> {
+    fn state(&self) -> Result<MutexGuard<'_, MemoryLogState>, StoreError> {
         let state = self.state.lock();
         match &state.failure {
             Some(failure) => Err(failure.clone()),
@@ -81,37 +87,45 @@ impl MemoryLog {
     }
 
     /// Runs a query on an account's message log, or on an empty log if the account has none.
-    fn ask<T>(&self, account: &BareJid, ask: impl FnOnce(&Log) -> T) -> Result<T, StoreError> {
+    fn query<T>(
+        &self,
+        account: &BareJid,
+        ask: impl FnOnce(&MemoryAccountLog) -> T,
+    ) -> Result<T, StoreError> {
         let state = self.state()?;
         Ok(match state.logs.get(account) {
             Some(log) => ask(log),
-            None => ask(&Log::default()),
+            None => ask(&MemoryAccountLog::default()),
         })
     }
 }
 
 #[async_trait]
-impl MessageLog for MemoryLog {
-    async fn open(&self, account: &BareJid, epoch: u64) -> Result<Opened, StoreError> {
+impl MessageLog for MemoryMessageLog {
+    async fn open(
+        &self,
+        account: &BareJid,
+        epoch: u64,
+    ) -> Result<MessageLogOpenOutcome, StoreError> {
         let mut state = self.state()?;
         let log = state.logs.entry(account.clone()).or_default();
         if epoch < log.epoch {
-            return Ok(Opened::Fenced { epoch: log.epoch });
+            return Ok(MessageLogOpenOutcome::Fenced { epoch: log.epoch });
         }
         log.epoch = epoch;
-        Ok(Opened::Home(log.tail()))
+        Ok(MessageLogOpenOutcome::Home(log.tail()))
     }
 
-    async fn tail(&self, account: &BareJid) -> Result<Tail, StoreError> {
-        self.ask(account, Log::tail)
+    async fn tail(&self, account: &BareJid) -> Result<MessageLogTail, StoreError> {
+        self.query(account, MemoryAccountLog::tail)
     }
 
-    async fn append(&self, rows: Vec<NewRow>) -> Result<Vec<Appended>, StoreError> {
+    async fn append(&self, rows: Vec<NewMessageRow>) -> Result<Vec<AppendOutcome>, StoreError> {
         let mut state = self.state()?;
         Ok(rows.into_iter().map(|row| state.append(row)).collect())
     }
 
-    fn syncs_together(&self) -> bool {
+    fn commits_across_entities(&self) -> bool {
         true
     }
 
@@ -128,51 +142,51 @@ impl MessageLog for MemoryLog {
     async fn scan(
         &self,
         account: &BareJid,
-        scan: Scan,
+        scan: MessageLogScan,
         limit: usize,
         bytes: usize,
-    ) -> Result<Batch, StoreError> {
-        self.ask(account, |log| log.scan(scan, limit, bytes))
+    ) -> Result<ScannedRows, StoreError> {
+        self.query(account, |log| log.scan(scan, limit, bytes))
     }
 
     async fn get(
         &self,
         account: &BareJid,
-        set: RowSet,
+        set: MessageRowSet,
         ids: &[RowId],
         _: usize,
-    ) -> Result<Vec<Option<Row>>, StoreError> {
-        let is_in_set = |kept: &&MemoryRow| match set {
-            RowSet::Archived => kept.archived,
-            RowSet::Owed => kept.owed,
+    ) -> Result<Vec<Option<MessageRow>>, StoreError> {
+        let is_in_set = |kept: &&MemoryMessageRow| match set {
+            MessageRowSet::Archived => kept.archived,
+            MessageRowSet::Owed => kept.owed,
         };
-        self.ask(account, |log| {
+        self.query(account, |log| {
             let read = |id| log.rows.get(id).filter(is_in_set)?.read();
             ids.iter().take(MAX_ROWS_PER_READ).map(read).collect()
         })
     }
 
     async fn owed_bytes(&self, account: &BareJid) -> Result<u64, StoreError> {
-        let size = |kept: &MemoryRow| kept.row.payload.len() as u64;
-        self.ask(account, |log| log.owed(None).map(size).sum())
+        let size = |kept: &MemoryMessageRow| kept.row.payload.len() as u64;
+        self.query(account, |log| log.owed(None).map(size).sum())
     }
 
     async fn count(
         &self,
         account: &BareJid,
-        filter: Filter,
+        filter: ArchiveFilter,
         limit: usize,
     ) -> Result<usize, StoreError> {
-        self.ask(account, |log| log.matching(&filter).take(limit).count())
+        self.query(account, |log| log.matching(&filter).take(limit).count())
     }
 
-    async fn span(&self, account: &BareJid) -> Result<Option<Span>, StoreError> {
-        self.ask(account, |log| {
-            let everything = Filter::default();
+    async fn span(&self, account: &BareJid) -> Result<Option<ArchiveIdRange>, StoreError> {
+        self.query(account, |log| {
+            let everything = ArchiveFilter::default();
             let mut ids = log.matching(&everything).map(|kept| kept.row.id);
             let first = ids.next()?;
             let last = ids.next_back().unwrap_or(first);
-            Some(Span { first, last })
+            Some(ArchiveIdRange { first, last })
         })
     }
 
@@ -192,15 +206,15 @@ impl MessageLog for MemoryLog {
     async fn trim(
         &self,
         account: &BareJid,
-        retention: Retention,
+        retention: MessageRetention,
         limit: usize,
-    ) -> Result<Trimmed, StoreError> {
+    ) -> Result<RetentionOutcome, StoreError> {
         let mut state = self.state()?;
         let log = state.logs.get_mut(account);
-        Ok(log.map_or_else(Trimmed::default, |log| log.trim(retention, limit)))
+        Ok(log.map_or_else(RetentionOutcome::default, |log| log.trim(retention, limit)))
     }
 
-    async fn logs(
+    async fn list_logs(
         &self,
         host: &str,
         after: Option<&str>,
@@ -223,38 +237,38 @@ impl MessageLog for MemoryLog {
     }
 }
 
-// === impl State ===
+// === impl MemoryLogState ===
 
-impl State {
-    fn append(&mut self, row: NewRow) -> Appended {
+impl MemoryLogState {
+    fn append(&mut self, row: NewMessageRow) -> AppendOutcome {
         if row.epoch > 0 && !self.logs.contains_key(&row.account) {
-            return Appended::Fenced { epoch: 0 };
+            return AppendOutcome::Fenced { epoch: 0 };
         }
         let log = self.logs.entry(row.account.clone()).or_default();
         log.append(row)
     }
 }
 
-// === impl Log ===
+// === impl MemoryAccountLog ===
 
-impl Log {
-    fn append(&mut self, row: NewRow) -> Appended {
+impl MemoryAccountLog {
+    fn append(&mut self, row: NewMessageRow) -> AppendOutcome {
         let (id, message) = (row.id, row.message);
         if row.epoch != self.epoch {
-            return Appended::Fenced { epoch: self.epoch };
+            return AppendOutcome::Fenced { epoch: self.epoch };
         }
-        if let Some(id) = self.remembered(message.ingress, message.received) {
-            return Appended::Repeat(id);
+        if let Some(id) = self.find_duplicate(message.ingress, message.received) {
+            return AppendOutcome::Duplicate(id);
         }
         if let Some(last) = self.last.filter(|last| last.order() >= id.order()) {
-            return Appended::OutOfOrder { last };
+            return AppendOutcome::OutOfOrder { last };
         }
         self.last = Some(id);
-        let kept = MemoryRow {
+        let kept = MemoryMessageRow {
             origin: message.origin,
             archived: message.purpose.is_archived(),
             owed: message.purpose.is_owed(),
-            row: Row {
+            row: MessageRow {
                 id,
                 ingress: message.ingress,
                 received: message.received,
@@ -264,17 +278,17 @@ impl Log {
             },
         };
         self.rows.insert(id, kept);
-        Appended::At(id)
+        AppendOutcome::Stored(id)
     }
 
-    fn tail(&self) -> Tail {
-        Tail {
+    fn tail(&self) -> MessageLogTail {
+        MessageLogTail {
             last: self.last,
             owed: self.rows.values().filter(|kept| kept.owed).count() as u64,
         }
     }
 
-    fn remembered(&self, ingress: IngressId, now: u64) -> Option<RowId> {
+    fn find_duplicate(&self, ingress: IngressId, now: u64) -> Option<RowId> {
         let now = self.last.map_or(now, |last| now.max(last.time()));
         let oldest = RowId::order_at(now.saturating_sub(DEDUP_WINDOW_MS));
         let rows = self.rows.values().map(|kept| &kept.row);
@@ -283,23 +297,28 @@ impl Log {
             .next()
     }
 
-    fn owed(&self, after: Option<RowId>) -> impl Iterator<Item = &MemoryRow> {
+    fn owed(&self, after: Option<RowId>) -> impl Iterator<Item = &MemoryMessageRow> {
         let after = after.map(RowId::order);
         let owed = self.rows.values().filter(|kept| kept.owed);
         owed.filter(move |kept| after < Some(kept.row.id.order()))
     }
 
-    fn matching(&self, filter: &Filter) -> impl DoubleEndedIterator<Item = &MemoryRow> {
+    fn matching(
+        &self,
+        filter: &ArchiveFilter,
+    ) -> impl DoubleEndedIterator<Item = &MemoryMessageRow> {
         let archived = self.rows.values().filter(|kept| kept.archived);
         archived.filter(move |kept| {
             filter.contains(kept.row.received) && filter.matches(&kept.row.with)
         })
     }
 
-    fn scan(&self, scan: Scan, limit: usize, bytes: usize) -> Batch {
+    fn scan(&self, scan: MessageLogScan, limit: usize, bytes: usize) -> ScannedRows {
         match scan {
-            Scan::Owed { after } => batch(self.owed(after), limit.min(MAX_ROWS_PER_READ), bytes),
-            Scan::Archive {
+            MessageLogScan::Owed { after } => {
+                batch(self.owed(after), limit.min(MAX_ROWS_PER_READ), bytes)
+            }
+            MessageLogScan::Archive {
                 filter,
                 after,
                 before,
@@ -310,14 +329,14 @@ impl Log {
                     after < Some(id) && before.is_none_or(|before| id < before)
                 });
                 match end {
-                    End::Oldest => batch(between, limit.min(MAX_ROWS_PER_READ), bytes),
-                    End::Newest => batch(between.rev(), limit.min(MAX_ROWS_PER_READ), bytes),
+                    PageStart::Oldest => batch(between, limit.min(MAX_ROWS_PER_READ), bytes),
+                    PageStart::Newest => batch(between.rev(), limit.min(MAX_ROWS_PER_READ), bytes),
                 }
             }
-            Scan::Origin { with, origin } => {
-                let filter = Filter {
+            MessageLogScan::Origin { with, origin } => {
+                let filter = ArchiveFilter {
                     with: Some(with.into()),
-                    ..Filter::default()
+                    ..ArchiveFilter::default()
                 };
                 let newest = self.matching(&filter).rev().take(MAX_ORIGIN_SCAN);
                 batch(newest.filter(|it| it.origin == Some(origin)), limit, bytes)
@@ -325,10 +344,10 @@ impl Log {
         }
     }
 
-    fn trim(&mut self, retention: Retention, limit: usize) -> Trimmed {
-        let mut trimmed = Trimmed::default();
-        let archived = self.matching(&Filter::default()).count();
-        let mut surplus = archived.saturating_sub(retention.rows);
+    fn trim(&mut self, retention: MessageRetention, limit: usize) -> RetentionOutcome {
+        let mut trimmed = RetentionOutcome::default();
+        let archived = self.matching(&ArchiveFilter::default()).count();
+        let mut surplus = archived.saturating_sub(retention.max_archived_rows);
         let mut left = limit;
         for kept in self.rows.values_mut() {
             let order = kept.row.id.order();
@@ -339,7 +358,7 @@ impl Log {
                 continue;
             }
             if left == 0 {
-                trimmed.more = true;
+                trimmed.has_more = true;
                 break;
             }
             left -= 1;
@@ -348,21 +367,21 @@ impl Log {
             kept.archived &= !unarchive;
             kept.owed &= !lose;
         }
-        let forgotten = retention.oldest_remembered();
+        let forgotten = retention.oldest_deduplicated();
         self.rows
             .retain(|id, kept| kept.archived || kept.owed || id.order() >= forgotten);
         trimmed
     }
 }
 
-// === impl MemoryRow ===
+// === impl MemoryMessageRow ===
 
-impl MemoryRow {
-    /// Converts to a `Row`; `None` if the message is neither archived nor awaiting delivery.
-    fn read(&self) -> Option<Row> {
+impl MemoryMessageRow {
+    /// Converts to a `MessageRow`; `None` if the message is neither archived nor awaiting delivery.
+    fn read(&self) -> Option<MessageRow> {
         let routed = self.row.purpose.routed().filter(|_| self.owed);
-        let purpose = Purpose::of(self.archived, routed.map(<[String]>::to_vec))?;
-        Some(Row {
+        let purpose = RetentionReason::of(self.archived, routed.map(<[String]>::to_vec))?;
+        Some(MessageRow {
             purpose,
             ..self.row.clone()
         })
@@ -375,12 +394,12 @@ mod tests {
 
     #[tokio::test]
     async fn an_injected_log_failure_lasts_until_cleared() {
-        let log = MemoryLog::new();
+        let log = MemoryMessageLog::new();
         let account = BareJid::parse("romeo@montague.example").unwrap();
         let failure = StoreError::Unavailable("injected failure".to_owned());
-        log.fail(Some(failure.clone()));
+        log.inject_failure(Some(failure.clone()));
         assert_eq!(log.span(&account).await, Err(failure));
-        log.fail(None);
+        log.inject_failure(None);
         assert_eq!(log.span(&account).await, Ok(None));
     }
 }

@@ -18,12 +18,12 @@ fn auth(mechanism: &str, inside: &str) -> String {
     )
 }
 
-fn challenge(data: &str) -> Input {
-    Input::Sasl(SaslReply::Challenge(data.into()))
+fn challenge(data: &str) -> StreamInput {
+    StreamInput::Sasl(SaslReply::Challenge(data.into()))
 }
 
-fn refusal(condition: SaslCondition, fatal: bool) -> Input {
-    Input::Sasl(SaslReply::Failure {
+fn refusal(condition: SaslCondition, fatal: bool) -> StreamInput {
+    StreamInput::Sasl(SaslReply::Failure {
         condition,
         text: None,
         fatal,
@@ -42,7 +42,7 @@ fn challenges_and_responses_alternate_until_success_s6_4() {
     let data = Some(b"v=1".to_vec());
     let jid = BareJid::parse(ACCOUNT).unwrap();
     assert_eq!(
-        test.handle(Input::Sasl(SaslReply::Success {
+        test.handle(StreamInput::Sasl(SaslReply::Success {
             data,
             jid,
             grants: LoginGrants::default()
@@ -267,7 +267,7 @@ fn late_sasl_reply_is_ignored() {
     let mut test = TestStream::greeted();
     assert_eq!(test.handle(success()), "", "no request is pending");
     test.feed(AUTH);
-    test.handle(Input::Close);
+    test.handle(StreamInput::Close);
     assert_eq!(test.handle(success()), "");
     assert_eq!(test.stream.account(), None);
 }
@@ -275,7 +275,7 @@ fn late_sasl_reply_is_ignored() {
 #[test]
 fn negotiation_types_are_send() {
     fn is_send<T: Send>() {}
-    is_send::<Negotiation>();
-    is_send::<Effect>();
-    is_send::<Input>();
+    is_send::<StreamNegotiation>();
+    is_send::<StreamEffect>();
+    is_send::<StreamInput>();
 }

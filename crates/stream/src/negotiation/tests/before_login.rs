@@ -6,8 +6,8 @@ use super::*;
 
 const REGISTER_GET: &str = "<iq id='r1' type='get'><query xmlns='jabber:iq:register'/></iq>";
 
-fn answer() -> Input {
-    Input::Answered(Ok(Some(Element::new("query", "jabber:iq:register"))))
+fn answer() -> StreamInput {
+    StreamInput::PreAuthReply(Ok(Some(Element::new("query", "jabber:iq:register"))))
 }
 
 #[test]
@@ -25,7 +25,9 @@ fn registration_request_is_handled_before_authentication_xep0077_s3_1_1() {
          [before login Set(\"jabber:iq:register\")]"
     );
     assert_eq!(
-        test.handle(Input::Answered(Err(StanzaError::new(Condition::Conflict)))),
+        test.handle(StreamInput::PreAuthReply(Err(StanzaError::new(
+            Condition::Conflict
+        )))),
         "<iq from='im.example.com' id='r1' type='error'><error type='cancel'>\
          <conflict xmlns='urn:ietf:params:xml:ns:xmpp-stanzas'/></error></iq>"
     );
@@ -112,13 +114,13 @@ fn one_stream_can_register_any_number_of_accounts_xep0077_s3_1_1() {
         assert!(test.feed(REGISTER_GET).starts_with("[before login"));
         test.handle(answer());
         assert!(test.feed(&set).starts_with("[before login"));
-        let output = test.handle(Input::Answered(Ok(None)));
+        let output = test.handle(StreamInput::PreAuthReply(Ok(None)));
         assert_eq!(output, "<iq id='r1' type='result'/>");
         test.now += Duration::from_secs(100);
     }
     for _ in 0..2000 {
         test.feed(&set);
-        let output = test.handle(Input::Answered(Err(Condition::Conflict.into())));
+        let output = test.handle(StreamInput::PreAuthReply(Err(Condition::Conflict.into())));
         assert!(output.contains("<conflict"), "{output}");
     }
     assert!(

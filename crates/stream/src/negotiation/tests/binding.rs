@@ -52,7 +52,9 @@ fn a_refused_resource_may_be_followed_by_another_until_the_retries_are_used_up_s
     for _ in 0..6 {
         assert_eq!(test.feed(BIND), "[bind None]");
         assert_eq!(
-            test.handle(Input::BindRefused(StanzaError::new(Condition::Conflict))),
+            test.handle(StreamInput::BindRefused(StanzaError::new(
+                Condition::Conflict
+            ))),
             "<iq id='b1' type='error'><error type='cancel'>\
              <conflict xmlns='urn:ietf:params:xml:ns:xmpp-stanzas'/></error></iq>"
         );
@@ -126,7 +128,7 @@ fn late_bind_result_is_ignored() {
     let mut test = TestStream::authenticated();
     assert_eq!(test.handle(bound("balcony")), "", "no request is pending");
     test.feed(BIND);
-    test.handle(Input::Close);
+    test.handle(StreamInput::Close);
     assert_eq!(test.handle(bound("balcony")), "");
     assert!(!test.stream.is_bound());
 }

@@ -39,7 +39,7 @@ fn stanzas_before_the_closing_tag_are_processed_s4_4() {
 fn a_stream_that_the_server_closes_waits_for_the_client_and_takes_its_stanzas_s4_4() {
     let mut test = TestStream::bound();
     assert_eq!(
-        test.handle(Input::Close),
+        test.handle(StreamInput::Close),
         "[closing Requested]</stream:stream>"
     );
     assert_eq!(test.feed("<presence/>"), "[stanza <presence/>]");
@@ -53,7 +53,7 @@ fn a_stream_that_the_server_closes_waits_for_the_client_and_takes_its_stanzas_s4
 #[test]
 fn client_that_does_not_close_its_stream_is_disconnected_after_a_timeout_s4_4() {
     let mut test = TestStream::bound();
-    test.handle(Input::Close);
+    test.handle(StreamInput::Close);
     assert_eq!(test.wait(4), "");
     assert_eq!(test.wait(1), "[disconnect]");
     assert_eq!(test.wait(600), "");
@@ -64,16 +64,16 @@ fn only_the_closing_tag_is_processed_after_a_stream_error_s4_9_1_1() {
     let mut test = TestStream::bound();
     let shutdown = StreamError::new(StreamCondition::Conflict);
     assert_eq!(
-        test.handle(Input::Shutdown(shutdown.clone())),
+        test.handle(StreamInput::Shutdown(shutdown.clone())),
         error("conflict")
     );
     assert_eq!(test.feed("<message/>"), "");
     assert_eq!(
-        test.handle(Input::Shutdown(shutdown)),
+        test.handle(StreamInput::Shutdown(shutdown)),
         "",
         "one error is enough"
     );
-    assert_eq!(test.handle(Input::Close), "");
+    assert_eq!(test.handle(StreamInput::Close), "");
     assert_eq!(test.feed(END), "[disconnect]");
 }
 
@@ -82,7 +82,7 @@ fn stanzas_are_still_accepted_after_system_shutdown_s4_4() {
     let mut test = TestStream::bound();
     let shutdown = StreamError::new(StreamCondition::SystemShutdown);
     assert_eq!(
-        test.handle(Input::Shutdown(shutdown)),
+        test.handle(StreamInput::Shutdown(shutdown)),
         error("system-shutdown")
     );
     assert_eq!(test.feed("<message/>"), "[stanza <message/>]");
@@ -92,7 +92,7 @@ fn stanzas_are_still_accepted_after_system_shutdown_s4_4() {
 #[test]
 fn every_condition_of_s4_9_3_can_end_a_stream() {
     for &condition in StreamCondition::ALL {
-        let output = TestStream::bound().handle(Input::Shutdown(StreamError::new(condition)));
+        let output = TestStream::bound().handle(StreamInput::Shutdown(StreamError::new(condition)));
         assert_eq!(output, error(condition.as_str()));
     }
 }
@@ -113,14 +113,14 @@ fn a_client_that_reports_an_error_is_closed_in_return_s4_9_1_1() {
 fn header_is_sent_before_an_early_close_s4_9_1_2() {
     let mut test = TestStream::clear();
     let shutdown = StreamError::new(StreamCondition::SystemShutdown);
-    let output = test.handle(Input::Shutdown(shutdown));
+    let output = test.handle(StreamInput::Shutdown(shutdown));
     assert_eq!(
         output,
         header(1, " version='1.0'") + &error("system-shutdown")
     );
     assert_eq!(test.feed(CLIENT_HEADER), "");
 
-    let output = TestStream::clear().handle(Input::Close);
+    let output = TestStream::clear().handle(StreamInput::Close);
     assert_eq!(
         output,
         header(1, " version='1.0'") + "[closing Requested]</stream:stream>"
@@ -149,13 +149,13 @@ fn see_other_host_waits_for_tls_s4_9_3_19() {
     let expected = "[closing Error]<stream:error><see-other-host \
                     xmlns='urn:ietf:params:xml:ns:xmpp-streams'>[2001:db8::1]:9222</see-other-host>\
                     </stream:error></stream:stream>";
-    let redirect = || Input::SeeOtherHost("[2001:db8::1]:9222".into());
+    let redirect = || StreamInput::SeeOtherHost("[2001:db8::1]:9222".into());
 
-    let mut test = TestStream::new(Security::StartTls(StartTls::Required));
+    let mut test = TestStream::new(StreamTlsMode::StartTls(StartTlsPolicy::Required));
     test.feed(CLIENT_HEADER);
     assert_eq!(test.handle(redirect()), "");
     test.feed(STARTTLS);
-    test.handle(Input::TlsEstablished(TlsFacts::default()));
+    test.handle(StreamInput::TlsEstablished(StreamTlsDetails::default()));
     assert_eq!(
         test.feed(CLIENT_HEADER),
         header(2, " version='1.0'") + expected
@@ -201,9 +201,9 @@ fn idle_connection_gets_a_white_space_keepalive_s4_6_1() {
 
 #[test]
 fn keepalive_of_zero_disables_keepalives() {
-    let test = TestStream::bound_with(Config {
+    let test = TestStream::bound_with(ClientStreamConfig {
         keepalive_seconds: 0,
-        ..Config::default()
+        ..ClientStreamConfig::default()
     });
     assert_eq!(test.stream.deadline(), None);
 }

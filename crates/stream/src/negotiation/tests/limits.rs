@@ -12,9 +12,9 @@ fn message(bytes: usize) -> String {
 
 #[test]
 fn a_stanza_of_the_announced_size_is_accepted_and_a_larger_one_is_not_s13_12() {
-    let config = Config {
+    let config = ClientStreamConfig {
         max_stanza_bytes: 20_000,
-        ..Config::default()
+        ..ClientStreamConfig::default()
     };
     assert!(
         TestStream::bound_with(config.clone())
@@ -94,20 +94,20 @@ fn depth_and_attributes_are_bounded() {
 
 #[test]
 fn closing_effect_reports_the_exceeded_limit_s4_9_3_14() {
-    use crate::Limit;
+    use crate::StreamLimitKind;
     let named = |mut test: TestStream, input: &str| {
         let mut effects = Vec::new();
         test.stream
             .receive(input.as_bytes(), test.now, &mut effects);
         effects.into_iter().find_map(|effect| match effect {
-            Effect::Closing(Ending::Exceeded(limit, _)) => Some(limit),
+            StreamEffect::Closing(StreamEndReason::Exceeded(limit, _)) => Some(limit),
             _ => None,
         })
     };
-    let too_many = Config {
+    let too_many = ClientStreamConfig {
         sasl_retries: 0,
         max_bytes_before_auth: 20_000,
-        ..Config::default()
+        ..ClientStreamConfig::default()
     };
     let greeted = || {
         let mut test = TestStream::secure_with(too_many.clone());
@@ -117,12 +117,15 @@ fn closing_effect_reports_the_exceeded_limit_s4_9_3_14() {
     let mut refused = greeted();
     refused.feed(&AUTH.replace("SCRAM-SHA-1", "CRAM-MD5"));
     let deep = "<x>".repeat(100);
-    assert_eq!(named(refused, AUTH), Some(Limit::SaslRetries));
+    assert_eq!(named(refused, AUTH), Some(StreamLimitKind::SaslRetries));
     assert_eq!(
         named(greeted(), &" ".repeat(30_000)),
-        Some(Limit::BytesBeforeAuth)
+        Some(StreamLimitKind::BytesBeforeAuth)
     );
-    assert_eq!(named(TestStream::bound(), &deep), Some(Limit::Depth));
+    assert_eq!(
+        named(TestStream::bound(), &deep),
+        Some(StreamLimitKind::Depth)
+    );
     assert_eq!(named(TestStream::bound(), "<x"), None);
     assert_eq!(named(TestStream::bound(), "<!-- -->"), None);
 }

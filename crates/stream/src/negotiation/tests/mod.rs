@@ -21,10 +21,12 @@ use rookery_lifecycle::Clock;
 use rookery_stanza::{BareJid, Jid, ns};
 use rookery_xml::Element;
 
-use super::{Negotiation, Security};
+use super::{StreamNegotiation, StreamTlsMode};
 use crate::{
-    Bind2, BindOptions, Config, Effect, Ending, Inline, Input, LoginGrants, Mechanisms, Offer,
-    SaslReply, SaslRequest, Service, Stage, StartTls, TlsFacts, write_features,
+    Bind2Options, BindOptions, ClientStreamConfig, LoginGrants, OfferedSaslMechanisms,
+    Sasl2InlineFeatures, SaslReply, SaslRequest, SerializedSaslOffer, StartTlsPolicy, StreamEffect,
+    StreamEndReason, StreamInput, StreamNegotiationStage, StreamService, StreamTlsDetails,
+    write_features,
 };
 
 const HOST: &str = "im.example.com";
@@ -45,7 +47,7 @@ struct TestService {
     streams: AtomicU32,
 }
 
-impl Service for TestService {
+impl StreamService for TestService {
     fn default_host(&self) -> &str {
         HOST
     }
@@ -54,8 +56,8 @@ impl Service for TestService {
         matches!(host, HOST | "other.example")
     }
 
-    fn offer(&self, _host: &str, tls: Option<&TlsFacts>) -> Arc<Offer> {
-        let mechanisms = Mechanisms {
+    fn offer(&self, _host: &str, tls: Option<&StreamTlsDetails>) -> Arc<SerializedSaslOffer> {
+        let mechanisms = OfferedSaslMechanisms {
             names: vec!["SCRAM-SHA-1".into(), "PLAIN".into()],
             channel_bindings: tls
                 .map(|tls| tls.channel_bindings.clone())
@@ -63,21 +65,31 @@ impl Service for TestService {
             tokens: vec!["HT-SHA-256-EXPR"],
             upgrades: vec!["UPGR-SCRAM-SHA-256"],
         };
-        let inline = Inline {
+        let inline = Sasl2InlineFeatures {
             bind: vec![ns::CARBONS],
             resume: true,
         };
-        Arc::new(Offer::new(mechanisms, &inline, tls.is_some()))
+        Arc::new(SerializedSaslOffer::new(mechanisms, &inline, tls.is_some()))
     }
 
-    fn answers_before_login(&self, host: &str, namespace: &str, tls: Option<&TlsFacts>) -> bool {
+    fn answers_before_login(
+        &self,
+        host: &str,
+        namespace: &str,
+        tls: Option<&StreamTlsDetails>,
+    ) -> bool {
         host == HOST && namespace == "jabber:iq:register" && tls.is_some()
     }
 
-    fn features(&self, _host: &str, stage: Stage, _tls: Option<&TlsFacts>) -> Bytes {
+    fn features(
+        &self,
+        _host: &str,
+        stage: StreamNegotiationStage,
+        _tls: Option<&StreamTlsDetails>,
+    ) -> Bytes {
         match stage {
-            Stage::Authentication => Bytes::new(),
-            Stage::Binding | Stage::Bound => {
+            StreamNegotiationStage::Authentication => Bytes::new(),
+            StreamNegotiationStage::Binding | StreamNegotiationStage::Bound => {
                 write_features(&[Element::new("ver", ns::ROSTER_VERSIONING)])
             }
         }
@@ -90,39 +102,39 @@ impl Service for TestService {
 
 /// A stream with a test clock. Every method returns a transcript of the effects.
 struct TestStream {
-    stream: Negotiation,
+    stream: StreamNegotiation,
     now: Instant,
 }
 
 impl TestStream {
-    fn new(security: Security) -> Self {
-        Self::with(Config::default(), security)
+    fn new(security: StreamTlsMode) -> Self {
+        Self::with(ClientStreamConfig::default(), security)
     }
 
-    fn with(config: Config, security: Security) -> Self {
+    fn with(config: ClientStreamConfig, security: StreamTlsMode) -> Self {
         let now = Clock::system().now().into_std();
         let service = Arc::<TestService>::default();
         Self {
-            stream: Negotiation::new(Arc::new(config), service, security, now),
+            stream: StreamNegotiation::new(Arc::new(config), service, security, now),
             now,
         }
     }
 
     /// A stream without TLS that has not received a header yet.
     fn clear() -> Self {
-        Self::new(Security::StartTls(StartTls::Off))
+        Self::new(StreamTlsMode::StartTls(StartTlsPolicy::Off))
     }
 
     /// A TLS stream that has not received a header yet.
     fn secure() -> Self {
-        Self::secure_with(Config::default())
+        Self::secure_with(ClientStreamConfig::default())
     }
 
-    fn secure_with(config: Config) -> Self {
-        let mut test = Self::with(config, Security::DirectTls);
-        test.handle(Input::TlsEstablished(TlsFacts {
+    fn secure_with(config: ClientStreamConfig) -> Self {
+        let mut test = Self::with(config, StreamTlsMode::DirectTls);
+        test.handle(StreamInput::TlsEstablished(StreamTlsDetails {
             channel_bindings: vec!["tls-exporter", "tls-server-end-point"],
-            ..TlsFacts::default()
+            ..StreamTlsDetails::default()
         }));
         test
     }
@@ -136,10 +148,10 @@ impl TestStream {
 
     /// An authenticated stream that has sent its features and expects resource binding.
     fn authenticated() -> Self {
-        Self::authenticated_with(Config::default())
+        Self::authenticated_with(ClientStreamConfig::default())
     }
 
-    fn authenticated_with(config: Config) -> Self {
+    fn authenticated_with(config: ClientStreamConfig) -> Self {
         let mut test = Self::secure_with(config);
         test.feed(CLIENT_HEADER);
         test.feed(AUTH);
@@ -149,10 +161,10 @@ impl TestStream {
     }
 
     fn bound() -> Self {
-        Self::bound_with(Config::default())
+        Self::bound_with(ClientStreamConfig::default())
     }
 
-    fn bound_with(config: Config) -> Self {
+    fn bound_with(config: ClientStreamConfig) -> Self {
         let mut test = Self::authenticated_with(config);
         test.feed(BIND);
         test.handle(bound("balcony"));
@@ -166,7 +178,7 @@ impl TestStream {
         written(&effects)
     }
 
-    fn handle(&mut self, input: Input) -> String {
+    fn handle(&mut self, input: StreamInput) -> String {
         let mut effects = Vec::new();
         self.stream.handle(input, self.now, &mut effects);
         written(&effects)
@@ -174,79 +186,79 @@ impl TestStream {
 
     fn wait(&mut self, seconds: u64) -> String {
         self.now += Duration::from_secs(seconds);
-        self.handle(Input::Tick)
+        self.handle(StreamInput::Tick)
     }
 }
 
-fn success() -> Input {
-    Input::Sasl(SaslReply::Success {
+fn success() -> StreamInput {
+    StreamInput::Sasl(SaslReply::Success {
         data: None,
         jid: BareJid::parse(ACCOUNT).unwrap(),
         grants: LoginGrants::default(),
     })
 }
 
-fn bound(resource: &str) -> Input {
-    Input::Bound {
+fn bound(resource: &str) -> StreamInput {
+    StreamInput::Bound {
         jid: Jid::parse(&format!("{ACCOUNT}/{resource}")).unwrap(),
         outcomes: Vec::new(),
     }
 }
 
-fn resumed() -> Input {
-    Input::Resumed {
+fn resumed() -> StreamInput {
+    StreamInput::Resumed {
         jid: Jid::parse(&format!("{ACCOUNT}/balcony")).unwrap(),
         reply: Element::new("resumed", ns::STREAM_MANAGEMENT),
     }
 }
 
 /// Renders effects as text: sent bytes verbatim, other effects in brackets.
-fn written(effects: &[Effect]) -> String {
+fn written(effects: &[StreamEffect]) -> String {
     let bytes = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-    let one = |effect: &Effect| match effect {
-        Effect::Send(data) => bytes(data),
-        Effect::StartTls => "[starttls]".into(),
-        Effect::Sasl(SaslRequest::Start {
+    let one = |effect: &StreamEffect| match effect {
+        StreamEffect::Send(data) => bytes(data),
+        StreamEffect::StartTls => "[starttls]".into(),
+        StreamEffect::Sasl(SaslRequest::Start {
             mechanism, initial, ..
         }) => {
             format!("[start {mechanism} {:?}]", initial.as_deref().map(bytes))
         }
-        Effect::Sasl(SaslRequest::Next(task)) => format!("[next {task}]"),
-        Effect::Sasl(SaslRequest::TaskData(_)) => "[task data]".into(),
-        Effect::Sasl(SaslRequest::Response(data)) => format!("[response {:?}]", bytes(data)),
-        Effect::Sasl(SaslRequest::Abort) => "[abort]".into(),
-        Effect::BeforeLogin(request) => format!("[before login {request:?}]"),
-        Effect::Authenticated(account) => format!("[authenticated {account}]"),
-        Effect::Bind(BindOptions {
+        StreamEffect::Sasl(SaslRequest::Next(task)) => format!("[next {task}]"),
+        StreamEffect::Sasl(SaslRequest::TaskData(_)) => "[task data]".into(),
+        StreamEffect::Sasl(SaslRequest::Response(data)) => format!("[response {:?}]", bytes(data)),
+        StreamEffect::Sasl(SaslRequest::Abort) => "[abort]".into(),
+        StreamEffect::BeforeLogin(request) => format!("[before login {request:?}]"),
+        StreamEffect::Authenticated(account) => format!("[authenticated {account}]"),
+        StreamEffect::Bind(BindOptions {
             resource, bind2, ..
         }) => match bind2 {
             None => format!("[bind {resource:?}]"),
-            Some(Bind2 { carbons, enable }) => {
+            Some(Bind2Options { carbons, enable }) => {
                 let enable = enable.is_some();
                 format!("[bind2 {resource:?} carbons={carbons} enable={enable}]")
             }
         },
-        Effect::Stanza(stanza) => {
+        StreamEffect::Stanza(stanza) => {
             let mut out = Vec::new();
             stanza.write(&mut out);
             format!("[stanza {}]", bytes(&out))
         }
-        Effect::Resume(request) => {
+        StreamEffect::Resume(request) => {
             let previous = request.attribute("previd").unwrap_or_default();
             format!("[resume {previous}]")
         }
-        Effect::Nonza(element) => format!("[nonza {}]", element.name()),
-        Effect::StanzaFault(fault) => format!("[fault {}]", fault.error.condition.as_str()),
+        StreamEffect::Nonza(element) => format!("[nonza {}]", element.name()),
+        StreamEffect::StanzaFault(fault) => format!("[fault {}]", fault.error.condition.as_str()),
         // The limit is reported separately from the error, and the `limits` tests check it.
-        Effect::Closing(Ending::Exceeded(..)) => "[closing Error]".into(),
-        Effect::Closing(ending) => {
+        StreamEffect::Closing(StreamEndReason::Exceeded(..)) => "[closing Error]".into(),
+        StreamEffect::Closing(ending) => {
             let text = format!("{ending:?}");
             format!(
                 "[closing {}]",
                 text.split_once('(').map_or(&*text, |(name, _)| name)
             )
         }
-        Effect::Disconnect => "[disconnect]".into(),
+        StreamEffect::Disconnect => "[disconnect]".into(),
     };
     effects.iter().map(one).collect()
 }

@@ -126,10 +126,10 @@ fn header_without_to_uses_the_sni_or_default_host_s4_7_2() {
         ("other.example", "other.example"),
         ("unknown.example", HOST),
     ] {
-        let mut test = TestStream::new(Security::DirectTls);
-        test.handle(Input::TlsEstablished(TlsFacts {
+        let mut test = TestStream::new(StreamTlsMode::DirectTls);
+        test.handle(StreamInput::TlsEstablished(StreamTlsDetails {
             server_name: Some(server_name.into()),
-            ..TlsFacts::default()
+            ..StreamTlsDetails::default()
         }));
         test.feed(&hello("version='1.0'"));
         assert_eq!(test.stream.host(), Some(host));
@@ -235,11 +235,11 @@ fn a_from_that_names_no_account_is_ignored_on_every_stream_s4_7_1() {
         ("two words@im.example.com", ""),
     ] {
         let hello = hello(&format!("from='{from}' to='im.example.com' version='1.0'"));
-        let mut test = TestStream::new(Security::StartTls(StartTls::Required));
+        let mut test = TestStream::new(StreamTlsMode::StartTls(StartTlsPolicy::Required));
         let opened = |id| header(id, &format!("{to} version='1.0'")) + "<stream:features>";
         assert!(test.feed(&hello).starts_with(&opened(1)), "{from}");
         test.feed(STARTTLS);
-        test.handle(Input::TlsEstablished(TlsFacts::default()));
+        test.handle(StreamInput::TlsEstablished(StreamTlsDetails::default()));
         assert!(test.feed(&hello).starts_with(&opened(2)), "{from}");
         test.feed(AUTH);
         assert!(test.handle(success()).contains("[authenticated"), "{from}");

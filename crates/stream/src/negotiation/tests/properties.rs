@@ -5,12 +5,12 @@ use proptest::prelude::*;
 use super::*;
 
 /// Feeds these chunks to a stream whose server grants every request.
-fn run_stream(security: Security, pieces: &[&[u8]]) -> String {
+fn run_stream(security: StreamTlsMode, pieces: &[&[u8]]) -> String {
     let mut test = TestStream::new(security);
     let mut transcript = Vec::new();
-    if security == Security::DirectTls {
+    if security == StreamTlsMode::DirectTls {
         test.stream.handle(
-            Input::TlsEstablished(TlsFacts::default()),
+            StreamInput::TlsEstablished(StreamTlsDetails::default()),
             test.now,
             &mut transcript,
         );
@@ -29,22 +29,28 @@ fn run_stream(security: Security, pieces: &[&[u8]]) -> String {
 }
 
 /// Answers the stream's requests until none is pending.
-fn grant_requests(test: &mut TestStream, mut effects: Vec<Effect>, transcript: &mut Vec<Effect>) {
+fn grant_requests(
+    test: &mut TestStream,
+    mut effects: Vec<StreamEffect>,
+    transcript: &mut Vec<StreamEffect>,
+) {
     while !effects.is_empty() {
         let mut more = Vec::new();
         for effect in effects {
             let (stream, now) = (&mut test.stream, test.now);
             match &effect {
-                Effect::Sasl(SaslRequest::Start { initial: None, .. }) => {
-                    let challenge = Input::Sasl(SaslReply::Challenge(vec![]));
+                StreamEffect::Sasl(SaslRequest::Start { initial: None, .. }) => {
+                    let challenge = StreamInput::Sasl(SaslReply::Challenge(vec![]));
                     stream.handle(challenge, now, &mut more);
                 }
-                Effect::Sasl(SaslRequest::Start { .. } | SaslRequest::Response(_)) => {
+                StreamEffect::Sasl(SaslRequest::Start { .. } | SaslRequest::Response(_)) => {
                     stream.handle(success(), now, &mut more);
                 }
-                Effect::BeforeLogin(_) => stream.handle(Input::Answered(Ok(None)), now, &mut more),
-                Effect::Authenticated(_) => stream.receive(b"", now, &mut more),
-                Effect::Bind { .. } => stream.handle(bound("x"), now, &mut more),
+                StreamEffect::BeforeLogin(_) => {
+                    stream.handle(StreamInput::PreAuthReply(Ok(None)), now, &mut more);
+                }
+                StreamEffect::Authenticated(_) => stream.receive(b"", now, &mut more),
+                StreamEffect::Bind { .. } => stream.handle(bound("x"), now, &mut more),
                 _ => {}
             }
             transcript.push(effect);
@@ -105,9 +111,9 @@ proptest! {
     #[test]
     fn random_bytes_cause_at_most_one_stream_error(bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
         for security in [
-            Security::StartTls(StartTls::Required),
-            Security::StartTls(StartTls::Off),
-            Security::DirectTls,
+            StreamTlsMode::StartTls(StartTlsPolicy::Required),
+            StreamTlsMode::StartTls(StartTlsPolicy::Off),
+            StreamTlsMode::DirectTls,
         ] {
             assert_ends_once(&run_stream(security, &[&bytes]));
         }
@@ -120,18 +126,18 @@ proptest! {
             let at = usize::from(at) % input.len();
             input[at] = byte;
         }
-        assert_ends_once(&run_stream(Security::DirectTls, &[&input]));
+        assert_ends_once(&run_stream(StreamTlsMode::DirectTls, &[&input]));
     }
 
     #[test]
     fn effects_do_not_depend_on_how_the_input_is_split(input in client_input(), cuts in any::<[u16; 4]>()) {
-        let whole = run_stream(Security::DirectTls, &[&input]);
+        let whole = run_stream(StreamTlsMode::DirectTls, &[&input]);
         let mut at: Vec<usize> = cuts.iter().map(|&cut| usize::from(cut) % (input.len() + 1)).collect();
         at.extend([0, input.len()]);
         at.sort_unstable();
         let pieces: Vec<&[u8]> = at.windows(2).map(|pair| &input[pair[0]..pair[1]]).collect();
-        prop_assert_eq!(&whole, &run_stream(Security::DirectTls, &pieces));
+        prop_assert_eq!(&whole, &run_stream(StreamTlsMode::DirectTls, &pieces));
         let bytes: Vec<&[u8]> = input.chunks(1).collect();
-        prop_assert_eq!(&whole, &run_stream(Security::DirectTls, &bytes));
+        prop_assert_eq!(&whole, &run_stream(StreamTlsMode::DirectTls, &bytes));
     }
 }

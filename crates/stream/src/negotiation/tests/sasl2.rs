@@ -3,7 +3,7 @@
 use rookery_stanza::ClientId;
 
 use super::*;
-use crate::{GrantedToken, SaslCondition};
+use crate::{GrantedFastToken, SaslCondition};
 
 const SASL2: &str = "xmlns='urn:xmpp:sasl:2'";
 
@@ -18,14 +18,14 @@ fn bind(inside: &str) -> String {
     authenticate(&format!("<bind xmlns='urn:xmpp:bind:0'>{inside}</bind>"))
 }
 
-fn granted(resource: Option<&str>) -> Input {
-    Input::Sasl(SaslReply::Success {
+fn granted(resource: Option<&str>) -> StreamInput {
+    StreamInput::Sasl(SaslReply::Success {
         data: Some(b"v=1".to_vec()),
         jid: BareJid::parse(ACCOUNT).unwrap(),
         grants: LoginGrants {
             client: Some(ClientId::new([7; 16])),
             resource: resource.map(str::to_owned),
-            token: Some(GrantedToken {
+            token: Some(GrantedFastToken {
                 token: "t".to_owned(),
                 expiry: 0,
             }),
@@ -120,7 +120,7 @@ fn a_refused_resource_leaves_the_client_authenticated_xep0386() {
     test.feed(&bind(""));
     test.handle(granted(None));
     test.feed("");
-    let refused = Input::BindRefused(rookery_stanza::Condition::ResourceConstraint.into());
+    let refused = StreamInput::BindRefused(rookery_stanza::Condition::ResourceConstraint.into());
     let output = test.handle(refused);
     assert!(output.starts_with(&success(ACCOUNT, "")), "{output}");
     assert_eq!(test.feed(BIND), "[bind None]");
@@ -140,7 +140,7 @@ fn stream_management_is_enabled_with_the_resource_xep0386_xep0198() {
         test.feed(""),
         "[bind2 Some(\"made\") carbons=false enable=true]"
     );
-    let output = test.handle(Input::Bound {
+    let output = test.handle(StreamInput::Bound {
         jid: Jid::parse(&format!("{ACCOUNT}/made")).unwrap(),
         outcomes: vec![sm_element("enabled")],
     });
@@ -190,7 +190,7 @@ fn inline_resumption_succeeds_without_stream_features_xep0198() {
 fn failed_inline_resumption_falls_back_to_binding_xep0198() {
     let mut test = resuming();
     assert_eq!(
-        test.handle(Input::ResumeRefused(sm_element("failed"))),
+        test.handle(StreamInput::ResumeRefused(sm_element("failed"))),
         "[bind2 Some(\"made\") carbons=false enable=false]"
     );
     let outcomes = "<failed xmlns='urn:xmpp:sm:3'/><bound xmlns='urn:xmpp:bind:0'/>";
@@ -204,7 +204,7 @@ fn challenges_responses_and_tasks_alternate_xep0388() {
     let mut test = TestStream::greeted();
     test.feed(&authenticate(""));
     assert_eq!(
-        test.handle(Input::Sasl(SaslReply::Challenge(b"r=1".to_vec()))),
+        test.handle(StreamInput::Sasl(SaslReply::Challenge(b"r=1".to_vec()))),
         format!("<challenge {SASL2}>cj0x</challenge>")
     );
     let response = format!("<response {SASL2}>Yz1iaXdz</response>");
@@ -214,7 +214,7 @@ fn challenges_responses_and_tasks_alternate_xep0388() {
         task: "UPGR-SCRAM-SHA-256",
     };
     assert_eq!(
-        test.handle(Input::Sasl(task)),
+        test.handle(StreamInput::Sasl(task)),
         format!(
             "<continue {SASL2}><additional-data>dj0x</additional-data><tasks>\
              <task>UPGR-SCRAM-SHA-256</task></tasks></continue>"
@@ -224,7 +224,7 @@ fn challenges_responses_and_tasks_alternate_xep0388() {
     assert_eq!(test.feed(&next), "[next UPGR-SCRAM-SHA-256]");
     let salt = Element::new("salt", ns::SCRAM_UPGRADE);
     assert_eq!(
-        test.handle(Input::Sasl(SaslReply::TaskData(salt))),
+        test.handle(StreamInput::Sasl(SaslReply::TaskData(salt))),
         format!("<task-data {SASL2}><salt xmlns='urn:xmpp:scram-upgrade:0'/></task-data>")
     );
     let answer = format!("<task-data {SASL2}><hash xmlns='urn:xmpp:scram-upgrade:0'/></task-data>");
@@ -235,7 +235,7 @@ fn challenges_responses_and_tasks_alternate_xep0388() {
 fn client_can_retry_after_a_sasl2_failure_xep0388() {
     let mut test = TestStream::greeted();
     test.feed(&bind(""));
-    let refused = Input::Sasl(SaslReply::Failure {
+    let refused = StreamInput::Sasl(SaslReply::Failure {
         condition: SaslCondition::NotAuthorized,
         text: None,
         fatal: false,
@@ -248,7 +248,7 @@ fn client_can_retry_after_a_sasl2_failure_xep0388() {
 fn abort_is_answered_by_aborted_xep0388() {
     let mut test = TestStream::greeted();
     test.feed(&authenticate(""));
-    test.handle(Input::Sasl(SaslReply::Challenge(Vec::new())));
+    test.handle(StreamInput::Sasl(SaslReply::Challenge(Vec::new())));
     let abort = format!("<abort {SASL2}><text>no</text></abort>");
     assert_eq!(
         test.feed(&abort),
@@ -283,7 +283,7 @@ fn unrelated_input_during_an_exchange_closes_the_stream_xep0388() {
     for other in others {
         let mut test = TestStream::greeted();
         test.feed(&authenticate(""));
-        test.handle(Input::Sasl(SaslReply::Challenge(Vec::new())));
+        test.handle(StreamInput::Sasl(SaslReply::Challenge(Vec::new())));
         assert_error(&test.feed(&other), "not-authorized");
     }
 }
@@ -292,7 +292,7 @@ fn unrelated_input_during_an_exchange_closes_the_stream_xep0388() {
 fn line_feed_right_after_an_element_does_not_abort_the_exchange() {
     let mut test = TestStream::greeted();
     test.feed(&format!("{}\n", authenticate("")));
-    let challenge = test.handle(Input::Sasl(SaslReply::Challenge(Vec::new())));
+    let challenge = test.handle(StreamInput::Sasl(SaslReply::Challenge(Vec::new())));
     assert!(challenge.starts_with("<challenge"), "{challenge}");
     assert_eq!(test.feed(""), "");
     assert_error(&test.feed("\n"), "not-authorized");

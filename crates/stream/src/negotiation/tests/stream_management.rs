@@ -44,7 +44,7 @@ fn client_may_bind_when_the_stream_is_not_resumed_s5() {
     let mut test = TestStream::authenticated();
     test.feed(RESUME);
     assert_eq!(
-        test.handle(Input::ResumeRefused(element("failed"))),
+        test.handle(StreamInput::ResumeRefused(element("failed"))),
         "<failed xmlns='urn:xmpp:sm:3'/>"
     );
     assert_eq!(test.feed(BIND), "[bind None]");
@@ -55,7 +55,7 @@ fn attempts_to_resume_count_as_attempts_to_bind_rfc6120_s7_7_3() {
     let mut test = TestStream::authenticated();
     for _ in 0..6 {
         assert_eq!(test.feed(RESUME), "[resume abc]");
-        test.handle(Input::ResumeRefused(element("failed")));
+        test.handle(StreamInput::ResumeRefused(element("failed")));
     }
     assert_error(&test.feed(RESUME), "policy-violation");
 }
@@ -91,7 +91,7 @@ fn late_resumption_result_is_ignored() {
     let mut test = TestStream::authenticated();
     assert_eq!(test.handle(resumed()), "");
     test.feed(RESUME);
-    test.handle(Input::Close);
+    test.handle(StreamInput::Close);
     assert_eq!(test.handle(resumed()), "");
     assert!(!test.stream.is_bound());
 }

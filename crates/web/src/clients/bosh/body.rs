@@ -6,12 +6,12 @@ use actix_web::http::header;
 use actix_web::{HttpRequest, web};
 use bytes::{Bytes, BytesMut};
 use futures_util::StreamExt;
-use rookery_xml::{Element, Limits, StreamNamespaces};
+use rookery_xml::{Element, StreamNamespaces, XmlLimits};
 use tokio::time::timeout;
 
-use super::super::HttpContext;
-use super::super::admission::Permit;
-use super::super::metrics::Rejection;
+use super::super::HttpHandlerContext;
+use super::super::admission::AdmissionPermit;
+use super::super::metrics::HttpRejectionReason;
 use super::super::translation::root_element;
 use super::other_node;
 
@@ -19,16 +19,16 @@ use super::other_node;
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A complete request body.
-pub(super) struct Body {
+pub(super) struct BoshRequestBody {
     /// The `<body/>` element.
     pub(super) bytes: Bytes,
     /// Counts a body larger than `stream.max_bytes_before_auth` against the per-address and total limits of large
     /// bodies.
-    _permits: Option<[Permit; 2]>,
+    _permits: Option<[AdmissionPermit; 2]>,
 }
 
 /// Why a body was not read.
-pub(super) enum BodyError {
+pub(super) enum BoshBodyError {
     /// The body is too large, arrived too slowly, or is incomplete.
     Invalid,
     /// Too many large bodies are in progress.
@@ -36,25 +36,29 @@ pub(super) enum BodyError {
 }
 
 pub(super) async fn read(
-    clients: &HttpContext,
+    clients: &HttpHandlerContext,
     request: &HttpRequest,
     payload: web::Payload,
-) -> Result<Body, BodyError> {
+) -> Result<BoshRequestBody, BoshBodyError> {
     let body = timeout(READ_TIMEOUT, collect(clients, request, payload)).await;
     body.unwrap_or_else(|_| {
-        clients.admission.count(Rejection::Timeout);
-        Err(BodyError::Invalid)
+        clients
+            .admission
+            .count_rejection(HttpRejectionReason::Timeout);
+        Err(BoshBodyError::Invalid)
     })
 }
 
 async fn collect(
-    clients: &HttpContext,
+    clients: &HttpHandlerContext,
     request: &HttpRequest,
     mut payload: web::Payload,
-) -> Result<Body, BodyError> {
+) -> Result<BoshRequestBody, BoshBodyError> {
     let too_large = || {
-        clients.admission.count(Rejection::BodyTooLarge);
-        BodyError::Invalid
+        clients
+            .admission
+            .count_rejection(HttpRejectionReason::BodyTooLarge);
+        BoshBodyError::Invalid
     };
     let max_bytes = clients.bosh.max_request_bytes();
     let max_before_auth = clients.limits.get().max_bytes_before_auth;
@@ -65,7 +69,7 @@ async fn collect(
     }
     let (mut bytes, mut permits) = (BytesMut::new(), None);
     while let Some(chunk) = payload.next().await {
-        bytes.extend_from_slice(&chunk.map_err(|_| BodyError::Invalid)?);
+        bytes.extend_from_slice(&chunk.map_err(|_| BoshBodyError::Invalid)?);
         if bytes.len() > max_bytes {
             return Err(too_large());
         }
@@ -80,11 +84,11 @@ async fn collect(
             }
             let client = clients.origin(request.head(), false).client;
             let acquired = clients.admission.large_body(client);
-            permits = Some(acquired.ok_or(BodyError::Overloaded)?);
+            permits = Some(acquired.ok_or(BoshBodyError::Overloaded)?);
         }
     }
     let bytes = bytes.freeze();
-    Ok(Body {
+    Ok(BoshRequestBody {
         bytes: bytes.slice_ref(root_element(&bytes)),
         _permits: permits,
     })
@@ -104,7 +108,7 @@ pub(super) fn session_id(request: &[u8]) -> Option<String> {
     })?;
     let tag = request.get(..end)?;
     let empty = [tag.strip_suffix(b"/").unwrap_or(tag), b"/>"].concat();
-    let element = Element::parse(&empty, &StreamNamespaces::default(), &Limits::default());
+    let element = Element::parse(&empty, &StreamNamespaces::default(), &XmlLimits::default());
     Some(element.ok()?.attribute("sid")?.to_owned())
 }
 

@@ -18,18 +18,18 @@ use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, OptionFuture};
 use parking_lot::Mutex;
 use rookery_delivery::HttpSessions;
-use rookery_lifecycle::Settings;
-use rookery_xml::{Element, Limits, StreamNamespaces};
+use rookery_lifecycle::ReloadableSettings;
+use rookery_xml::{Element, StreamNamespaces, XmlLimits};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use self::body::BodyError;
-use self::session::{BODY, Condition, Effect, Session};
-use super::activity::Activity;
-use super::connection::Https;
-use super::translation::{OutputFrame, ServerOutput};
-use super::{Binding, BoshForwarder, HttpContext, HttpError, WebLimits, plain};
+use self::body::BoshBodyError;
+use self::session::{BoshEffect, BoshSession, BoshTerminalCondition, HTTPBIND};
+use super::activity::HttpConnectionActivity;
+use super::connection::HttpsMarker;
+use super::translation::{ServerOutputFrame, ServerOutputSplitter};
+use super::{BoshForwarder, HttpBinding, HttpError, HttpHandlerContext, WebLimits, plain};
 
 /// Maximum number of queued requests per session.
 const MAX_QUEUED_REQUESTS: usize = 8;
@@ -53,62 +53,62 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A request body and the channel for its response.
 #[derive(Debug)]
-struct QueuedRequest {
+struct QueuedBoshRequest {
     request: Bytes,
     answer: oneshot::Sender<Vec<u8>>,
 }
 
 /// This node's BOSH sessions, by id. Each holds a client connection, so the connection limits bound their number.
 #[derive(Clone, Debug)]
-pub(super) struct Sessions {
-    by_id: Arc<Mutex<HashMap<String, Handle>>>,
-    limits: Settings<WebLimits>,
+pub(super) struct BoshSessions {
+    by_id: Arc<Mutex<HashMap<String, BoshSessionHandle>>>,
+    limits: ReloadableSettings<WebLimits>,
 }
 
 /// The request queue and login state of a running BOSH session.
 #[derive(Clone, Debug)]
-struct Handle {
-    requests: mpsc::Sender<QueuedRequest>,
+struct BoshSessionHandle {
+    requests: mpsc::Sender<QueuedBoshRequest>,
     is_authenticated: Arc<AtomicBool>,
 }
 
 /// The task that relays between a BOSH session and its XMPP stream.
-struct SessionTask {
-    session: Session,
-    sessions: Sessions,
+struct BoshSessionTask {
+    session: BoshSession,
+    sessions: BoshSessions,
     is_authenticated: Arc<AtomicBool>,
     stream: DuplexStream,
-    from_server: ServerOutput,
+    from_server: ServerOutputSplitter,
     answers: HashMap<u64, oneshot::Sender<Vec<u8>>>,
 }
 
 /// Handles a BOSH request: creates a session or passes the request to an existing one (XEP-0124 §3).
-pub(super) async fn bind(
-    clients: web::Data<HttpContext>,
+pub(super) async fn handle_request(
+    clients: web::Data<HttpHandlerContext>,
     request: HttpRequest,
     payload: web::Payload,
 ) -> HttpResponse {
     let body = match body::read(&clients, &request, payload).await {
         Ok(body) => body,
-        Err(BodyError::Invalid) => return answer(Condition::BadRequest.body()),
-        Err(BodyError::Overloaded) => {
+        Err(BoshBodyError::Invalid) => return answer(BoshTerminalCondition::BadRequest.body()),
+        Err(BoshBodyError::Overloaded) => {
             let mut response = answer(session::recoverable_error());
             *response.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
             return response;
         }
     };
     let Some(sid) = body::session_id(&body.bytes) else {
-        let answered = match begin(&clients, &request, &body.bytes).await {
+        let answered = match create_session(&clients, &request, &body.bytes).await {
             Ok(answered) => answered.await,
             Err(refused) => return refused,
         };
-        return answer(answered.unwrap_or_else(|_| Condition::ItemNotFound.body()));
+        return answer(answered.unwrap_or_else(|_| BoshTerminalCondition::ItemNotFound.body()));
     };
-    let activity = Activity::of(&request);
-    activity.authenticate();
+    let activity = HttpConnectionActivity::of(&request);
+    activity.mark_authenticated();
     let answered = route(&clients, &sid, body.bytes.clone(), &activity).await;
-    let answered = answered.unwrap_or_else(|| Condition::ItemNotFound.body());
-    let is_unknown = answered == Condition::ItemNotFound.body();
+    let answered = answered.unwrap_or_else(|| BoshTerminalCondition::ItemNotFound.body());
+    let is_unknown = answered == BoshTerminalCondition::ItemNotFound.body();
     let mut response = answer(answered);
     if is_unknown {
         // Close the connection: an invented `sid` must not lift the limits of an unauthenticated connection.
@@ -123,19 +123,19 @@ pub(super) async fn bind(
 /// actix keeps a handler running after its client has closed the connection, as a browser does on a page reload.
 /// Returning drops the receiver of the answer, which tells the session to keep stanzas for the next request.
 async fn route(
-    clients: &HttpContext,
+    clients: &HttpHandlerContext,
     sid: &str,
     request: Bytes,
-    activity: &Activity,
+    activity: &HttpConnectionActivity,
 ) -> Option<Vec<u8>> {
     let closed = activity.closed.cancelled();
     if let Some((others, node)) = other_node(clients, sid) {
         return tokio::select! {
-            answered = others.ask(node, request) => answered.map(Vec::from),
+            answered = others.forward(node, request) => answered.map(Vec::from),
             _ = futures_util::future::join(closed, sleep(FORWARD_GRACE)) => Some(session::recoverable_error()),
         };
     }
-    let answered = clients.bosh.pass(sid, request).await?;
+    let answered = clients.bosh.enqueue(sid, request).await?;
     tokio::select! {
         biased;
         answered = answered => answered.ok(),
@@ -144,10 +144,13 @@ async fn route(
 }
 
 /// The other node that holds the BOSH session `sid`, which starts with the node's id. `None` for a local session.
-fn other_node<'a>(clients: &'a HttpContext, sid: &str) -> Option<(&'a dyn BoshForwarder, u64)> {
-    let others = clients.others.as_deref()?;
+fn other_node<'a>(
+    clients: &'a HttpHandlerContext,
+    sid: &str,
+) -> Option<(&'a dyn BoshForwarder, u64)> {
+    let others = clients.forwarder.as_deref()?;
     let node = u64::from_str_radix(sid.split_once('.')?.0, 16).ok()?;
-    (node != others.own()).then_some((others, node))
+    (node != others.local_node_id()).then_some((others, node))
 }
 
 /// Answers a CORS preflight request.
@@ -170,8 +173,8 @@ fn answer(body: Vec<u8>) -> HttpResponse {
 }
 
 /// Creates a BOSH session (XEP-0124 §7).
-async fn begin(
-    clients: &web::Data<HttpContext>,
+async fn create_session(
+    clients: &web::Data<HttpHandlerContext>,
     request: &HttpRequest,
     body: &[u8],
 ) -> Result<oneshot::Receiver<Vec<u8>>, HttpResponse> {
@@ -181,29 +184,34 @@ async fn begin(
         return Err(plain(StatusCode::SERVICE_UNAVAILABLE, text));
     }
     let mut sid = BASE64URL_NOPAD.encode(&random);
-    if let Some(others) = &clients.others {
-        sid = format!("{:x}.{sid}", others.own());
+    if let Some(others) = &clients.forwarder {
+        sid = format!("{:x}.{sid}", others.local_node_id());
     }
-    let body = clients.bosh.read(body).ok_or(Condition::BadRequest);
-    let begun = body.and_then(|body| Session::begin(&sid, &body, Instant::now()));
+    let body = clients
+        .bosh
+        .parse_body(body)
+        .ok_or(BoshTerminalCondition::BadRequest);
+    let begun = body.and_then(|body| BoshSession::begin(&sid, &body, Instant::now()));
     let (session, effects) = begun.map_err(|condition| answer(condition.body()))?;
-    let is_https = request.conn_data::<Https>().is_some();
-    let place = clients.admit(Binding::Bosh, request.head(), is_https).await;
+    let is_https = request.conn_data::<HttpsMarker>().is_some();
+    let place = clients
+        .admit(HttpBinding::Bosh, request.head(), is_https)
+        .await;
     let stream = place.and_then(|place| Ok(place.pipe()?));
     let stream = stream.map_err(|HttpError(status, text)| plain(status, text))?;
     let (asks, asked) = mpsc::channel(MAX_QUEUED_REQUESTS);
     let (done, answered) = oneshot::channel();
-    let handle = Handle {
+    let handle = BoshSessionHandle {
         requests: asks,
         is_authenticated: Arc::default(),
     };
-    let carrier = SessionTask {
+    let carrier = BoshSessionTask {
         answers: HashMap::from([(session.last_rid(), done)]),
         session,
         sessions: clients.bosh.clone(),
         is_authenticated: Arc::clone(&handle.is_authenticated),
         stream,
-        from_server: ServerOutput::new(),
+        from_server: ServerOutputSplitter::new(),
     };
     let sessions = clients.bosh.clone();
     sessions.by_id.lock().insert(sid.clone(), handle);
@@ -214,10 +222,10 @@ async fn begin(
     Ok(answered)
 }
 
-// === impl Sessions ===
+// === impl BoshSessions ===
 
-impl Sessions {
-    pub(super) fn new(limits: Settings<WebLimits>) -> Self {
+impl BoshSessions {
+    pub(super) fn new(limits: ReloadableSettings<WebLimits>) -> Self {
         Self {
             by_id: Arc::default(),
             limits,
@@ -238,44 +246,45 @@ impl Sessions {
     }
 
     /// Parses a request as a `<body/>` element.
-    fn read(&self, request: &[u8]) -> Option<Element> {
-        let limits = Limits {
+    fn parse_body(&self, request: &[u8]) -> Option<Element> {
+        let limits = XmlLimits {
             max_stanza_bytes: self.max_request_bytes(),
-            ..Limits::default()
+            ..XmlLimits::default()
         };
         let body = Element::parse(request, &StreamNamespaces::default(), &limits);
-        body.ok().filter(|body| body.is("body", BODY))
+        body.ok().filter(|body| body.is("body", HTTPBIND))
     }
 
     /// Queues a request for its session. `None` if there is no such session.
-    async fn pass(&self, sid: &str, request: Bytes) -> Option<oneshot::Receiver<Vec<u8>>> {
+    async fn enqueue(&self, sid: &str, request: Bytes) -> Option<oneshot::Receiver<Vec<u8>>> {
         let requests = self.by_id.lock().get(sid)?.requests.clone();
         let (answer, answered) = oneshot::channel();
         requests
-            .send(QueuedRequest { request, answer })
+            .send(QueuedBoshRequest { request, answer })
             .await
             .ok()?;
         Some(answered)
     }
 }
 
-impl HttpSessions for Sessions {
+impl HttpSessions for BoshSessions {
     fn answer(&self, request: Bytes) -> BoxFuture<'static, Bytes> {
         let sessions = self.clone();
         let answered = async move {
             let sid = body::session_id(&request)?;
-            sessions.pass(&sid, request).await?.await.ok()
+            sessions.enqueue(&sid, request).await?.await.ok()
         };
-        let or_unknown = |body: Option<_>| body.unwrap_or_else(|| Condition::ItemNotFound.body());
+        let or_unknown =
+            |body: Option<_>| body.unwrap_or_else(|| BoshTerminalCondition::ItemNotFound.body());
         answered.map(or_unknown).map(Bytes::from).boxed()
     }
 }
 
-// === impl SessionTask ===
+// === impl BoshSessionTask ===
 
-impl SessionTask {
+impl BoshSessionTask {
     /// Relays the stream until the session ends.
-    async fn run(mut self, begun: Vec<Effect>, mut asked: mpsc::Receiver<QueuedRequest>) {
+    async fn run(mut self, begun: Vec<BoshEffect>, mut asked: mpsc::Receiver<QueuedBoshRequest>) {
         let mut effects = begun;
         let mut buffer = BytesMut::with_capacity(16 * 1024);
         while self.execute_effects(std::mem::take(&mut effects)).await {
@@ -290,7 +299,7 @@ impl SessionTask {
                 () = sleep_until(self.session.deadline()) => self.session.tick(now(), &mut effects),
                 Some(asked) = asked.recv() => self.request(asked, &mut effects),
                 // Backpressure: read from the server only when the output can be passed on.
-                read = self.stream.read_buf(&mut buffer), if self.session.is_listening() => {
+                read = self.stream.read_buf(&mut buffer), if self.session.can_accept_output() => {
                     if !matches!(read, Ok(1..)) {
                         self.session.closed();
                     }
@@ -308,15 +317,18 @@ impl SessionTask {
 
     fn request(
         &mut self,
-        QueuedRequest { request, answer }: QueuedRequest,
-        effects: &mut Vec<Effect>,
+        QueuedBoshRequest { request, answer }: QueuedBoshRequest,
+        effects: &mut Vec<BoshEffect>,
     ) {
         let size = request.len();
         let is_authenticated = self.is_authenticated.load(Ordering::Relaxed);
         let is_allowed =
             is_authenticated || size <= self.sessions.limits.get().max_bytes_before_auth;
-        let Some(request) = is_allowed.then(|| self.sessions.read(&request)).flatten() else {
-            return drop(answer.send(Condition::BadRequest.body()));
+        let Some(request) = is_allowed
+            .then(|| self.sessions.parse_body(&request))
+            .flatten()
+        else {
+            return drop(answer.send(BoshTerminalCondition::BadRequest.body()));
         };
         if let Some(rid) = request.attribute("rid").and_then(|rid| rid.parse().ok()) {
             let is_early = rid > self.session.last_rid() + 1;
@@ -337,7 +349,8 @@ impl SessionTask {
             match self.from_server.next() {
                 Ok(Some(piece)) => {
                     // SASL and SASL2 both end with `<success/>`, and no stanza has that name.
-                    if matches!(&piece, OutputFrame::Element(it) if it.starts_with(b"<success")) {
+                    if matches!(&piece, ServerOutputFrame::Element(it) if it.starts_with(b"<success"))
+                    {
                         self.is_authenticated.store(true, Ordering::Relaxed);
                     }
                     self.session.push_frame(piece);
@@ -352,22 +365,22 @@ impl SessionTask {
     }
 
     /// Executes the actions that the BOSH state machine requested. Returns `false` when the session has ended.
-    async fn execute_effects(&mut self, effects: Vec<Effect>) -> bool {
+    async fn execute_effects(&mut self, effects: Vec<BoshEffect>) -> bool {
         for effect in effects {
             match effect {
-                Effect::Write(bytes) => {
+                BoshEffect::Write(bytes) => {
                     if self.write(&bytes).await.is_err() {
                         self.session.closed();
                     }
                 }
-                Effect::Restart => self.from_server.restart(),
-                Effect::Answer(rid, body) => {
+                BoshEffect::Restart => self.from_server.restart(),
+                BoshEffect::Answer(rid, body) => {
                     if let Some(answer) = self.answers.remove(&rid) {
                         // A client that has disconnected resends the request.
                         drop(answer.send(body));
                     }
                 }
-                Effect::End => {
+                BoshEffect::End => {
                     self.close_stream().await;
                     return false;
                 }

@@ -9,10 +9,10 @@ use rookery_xml::Element;
 use sha1::{Digest, Sha1};
 use tokio::time::Instant;
 
-use super::super::translation::{END, OutputFrame, header_with, write_attributes};
+use super::super::translation::{STREAM_END, ServerOutputFrame, header_with, write_attributes};
 
 /// The namespace of `<body/>`.
-pub(super) const BODY: &str = "http://jabber.org/protocol/httpbind";
+pub(super) const HTTPBIND: &str = "http://jabber.org/protocol/httpbind";
 /// The namespace of the attributes that XMPP over BOSH adds to `<body/>` (XEP-0206).
 const XBOSH: &str = "urn:xmpp:xbosh";
 
@@ -31,7 +31,7 @@ const MAX_RID: u64 = (1 << 53) - 1;
 
 /// An action that the BOSH state machine asks its task to perform.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Effect {
+pub(super) enum BoshEffect {
     /// Write these bytes to the server's XMPP stream.
     Write(Vec<u8>),
     /// The client opens a new stream.
@@ -44,7 +44,7 @@ pub(super) enum Effect {
 
 /// Why a BOSH session ends (XEP-0124 §17.2).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Condition {
+pub(super) enum BoshTerminalCondition {
     /// The session ends normally, without an error condition.
     None,
     BadRequest,
@@ -56,35 +56,35 @@ pub(super) enum Condition {
 
 /// State of one BOSH session.
 #[derive(Debug)]
-pub(super) struct Session {
+pub(super) struct BoshSession {
     wait: Duration,
     hold: usize,
     /// The next expected `rid`.
-    next: u64,
+    next_rid: u64,
     /// Requests that arrived out of order.
-    early: BTreeMap<u64, Element>,
+    out_of_order: BTreeMap<u64, Element>,
     /// Held requests, with their arrival times.
     held: VecDeque<(u64, Instant)>,
     /// Recent responses, kept for retransmission.
-    answered: VecDeque<(u64, Vec<u8>)>,
+    recent_responses: VecDeque<(u64, Vec<u8>)>,
     /// Output buffered for the client.
-    waiting: Vec<u8>,
+    buffered_output: Vec<u8>,
     /// Attributes of the session creation response.
-    greeting: Vec<(String, &'static str, String)>,
+    creation_attributes: Vec<(String, &'static str, String)>,
     /// The expected hash of the next key (§15).
     key: Option<String>,
     /// Time of the last response, from which the inactivity timeout runs.
-    idle: Instant,
+    idle_since: Instant,
     inactivity_timeout: Duration,
     has_failed: bool,
     /// The server has ended its stream.
-    has_ended: bool,
-    is_over: bool,
+    has_stream_ended: bool,
+    is_terminated: bool,
 }
 
-// === impl Condition ===
+// === impl BoshTerminalCondition ===
 
-impl Condition {
+impl BoshTerminalCondition {
     /// Builds the `<body/>` that terminates the session with this condition.
     pub(super) fn body(self) -> Vec<u8> {
         body(&[], self.terminate(), b"")
@@ -100,18 +100,18 @@ impl Condition {
     }
 }
 
-// === impl Session ===
+// === impl BoshSession ===
 
-impl Session {
+impl BoshSession {
     /// Creates a session from a session creation request (§7).
     pub(super) fn begin(
         sid: &str,
         request: &Element,
         now: Instant,
-    ) -> Result<(Self, Vec<Effect>), Condition> {
+    ) -> Result<(Self, Vec<BoshEffect>), BoshTerminalCondition> {
         let number = |name| request.attribute(name)?.parse::<u64>().ok();
         let first = number("rid").filter(|rid| *rid < MAX_RID);
-        let first = first.ok_or(Condition::BadRequest)?;
+        let first = first.ok_or(BoshTerminalCondition::BadRequest)?;
         let wait = number("wait").map_or(MAX_WAIT, Duration::from_secs);
         let hold = usize::try_from(number("hold").unwrap_or(1)).unwrap_or(MAX_HOLD);
         let (wait, hold) = (wait.min(MAX_WAIT), hold.min(MAX_HOLD));
@@ -130,20 +130,23 @@ impl Session {
         let mut session = Self {
             wait,
             hold,
-            next: first + 1,
-            early: BTreeMap::new(),
+            next_rid: first + 1,
+            out_of_order: BTreeMap::new(),
             held: VecDeque::from([(first, now)]),
-            answered: VecDeque::new(),
-            waiting: Vec::new(),
-            greeting,
+            recent_responses: VecDeque::new(),
+            buffered_output: Vec::new(),
+            creation_attributes: greeting,
             key: request.attribute("newkey").map(str::to_owned),
-            idle: now,
+            idle_since: now,
             inactivity_timeout: INACTIVITY,
             has_failed: false,
-            has_ended: false,
-            is_over: false,
+            has_stream_ended: false,
+            is_terminated: false,
         };
-        let mut effects = vec![Effect::Restart, Effect::Write(opening(request))];
+        let mut effects = vec![
+            BoshEffect::Restart,
+            BoshEffect::Write(stream_header(request)),
+        ];
         // §7.1: a polling session never holds a request, so its creation request is answered at once.
         if hold == 0 || wait.is_zero() {
             session.hold = 0;
@@ -153,10 +156,10 @@ impl Session {
     }
 
     /// Whether the session can accept more output from the server.
-    pub(super) fn is_listening(&self) -> bool {
-        let has_place =
-            !self.held.is_empty() || self.hold == 0 && self.waiting.len() < MAX_POLL_BUFFER_BYTES;
-        has_place && !self.has_ended
+    pub(super) fn can_accept_output(&self) -> bool {
+        let has_place = !self.held.is_empty()
+            || self.hold == 0 && self.buffered_output.len() < MAX_POLL_BUFFER_BYTES;
+        has_place && !self.has_stream_ended
     }
 
     /// Whether the request with this `rid` is being held for a response.
@@ -166,7 +169,7 @@ impl Session {
 
     /// The `rid` of the last request that was processed.
     pub(super) fn last_rid(&self) -> u64 {
-        self.next - 1
+        self.next_rid - 1
     }
 
     /// The `rid` of the request that gets the next answer.
@@ -176,37 +179,42 @@ impl Session {
 
     /// Handles a client closing the oldest held request. It gets an empty answer, so that stanzas wait for the next
     /// request whether or not the client resends this `rid` first (§14.3).
-    pub(super) fn abandon_oldest(&mut self, now: Instant, effects: &mut Vec<Effect>) {
+    pub(super) fn abandon_oldest(&mut self, now: Instant, effects: &mut Vec<BoshEffect>) {
         self.answer(b"", effects, now);
     }
 
     /// Handles a request after the first.
-    pub(super) fn request(&mut self, request: Element, now: Instant, effects: &mut Vec<Effect>) {
+    pub(super) fn request(
+        &mut self,
+        request: Element,
+        now: Instant,
+        effects: &mut Vec<BoshEffect>,
+    ) {
         let rid = request
             .attribute("rid")
             .and_then(|rid| rid.parse::<u64>().ok());
         let Some(rid) = rid else {
-            return self.fail(Condition::BadRequest, None, effects);
+            return self.terminate(BoshTerminalCondition::BadRequest, None, effects);
         };
-        if rid < self.next {
-            return self.repeat(rid, effects);
+        if rid < self.next_rid {
+            return self.handle_resent(rid, effects);
         }
         // §14.2: the window allows one extra request, to terminate or pause the session.
         let window = self.hold as u64 + 2;
-        if rid >= self.next.saturating_add(window) {
-            return self.fail(Condition::ItemNotFound, Some(rid), effects);
+        if rid >= self.next_rid.saturating_add(window) {
+            return self.terminate(BoshTerminalCondition::ItemNotFound, Some(rid), effects);
         }
-        self.early.insert(rid, request);
-        while let Some(request) = self.early.remove(&self.next) {
-            let rid = self.next;
-            self.next += 1;
+        self.out_of_order.insert(rid, request);
+        while let Some(request) = self.out_of_order.remove(&self.next_rid) {
+            let rid = self.next_rid;
+            self.next_rid += 1;
             self.held.push_back((rid, now));
             self.inactivity_timeout = INACTIVITY;
-            if !self.has_key(&request) {
-                return self.fail(Condition::ItemNotFound, None, effects);
+            if !self.verify_key(&request) {
+                return self.terminate(BoshTerminalCondition::ItemNotFound, None, effects);
             }
-            self.take(&request, now, effects);
-            if self.is_over {
+            self.process(&request, now, effects);
+            if self.is_terminated {
                 return;
             }
         }
@@ -214,39 +222,43 @@ impl Session {
     }
 
     /// Handles a request that was resent because its response was lost (§14.3).
-    fn repeat(&mut self, rid: u64, effects: &mut Vec<Effect>) {
+    fn handle_resent(&mut self, rid: u64, effects: &mut Vec<BoshEffect>) {
         if self.holds(rid) {
             return; // The response will go to the resent request.
         }
-        match self.answered.iter().find(|(answered, _)| *answered == rid) {
-            Some((_, answer)) => effects.push(Effect::Answer(rid, answer.clone())),
-            None => self.fail(Condition::ItemNotFound, Some(rid), effects),
+        match self
+            .recent_responses
+            .iter()
+            .find(|(answered, _)| *answered == rid)
+        {
+            Some((_, answer)) => effects.push(BoshEffect::Answer(rid, answer.clone())),
+            None => self.terminate(BoshTerminalCondition::ItemNotFound, Some(rid), effects),
         }
     }
 
     /// Processes the next request in sequence.
-    fn take(&mut self, request: &Element, now: Instant, effects: &mut Vec<Effect>) {
+    fn process(&mut self, request: &Element, now: Instant, effects: &mut Vec<BoshEffect>) {
         let is_restart = request.attribute_ns("restart", XBOSH);
         if is_restart.is_some_and(|it| matches!(it, "true" | "1")) {
-            effects.push(Effect::Restart);
-            return effects.push(Effect::Write(opening(request)));
+            effects.push(BoshEffect::Restart);
+            return effects.push(BoshEffect::Write(stream_header(request)));
         }
         let mut payload = Vec::new();
         for child in request.children() {
             // Some clients omit the `jabber:client` namespace, so their stanzas inherit that of BOSH.
-            let child = child.clone().with_namespace_replaced(BODY, ns::CLIENT);
+            let child = child.clone().with_namespace_replaced(HTTPBIND, ns::CLIENT);
             child.write(ns::CLIENT, &mut payload);
         }
         let is_last = request.attribute("type") == Some("terminate");
         if is_last {
-            payload.extend_from_slice(END);
+            payload.extend_from_slice(STREAM_END);
         }
         if !payload.is_empty() {
-            effects.push(Effect::Write(payload));
+            effects.push(BoshEffect::Write(payload));
         }
         if is_last {
-            self.waiting.clear(); // §13: the client wants nothing more.
-            return self.fail(Condition::None, None, effects);
+            self.buffered_output.clear(); // §13: the client wants nothing more.
+            return self.terminate(BoshTerminalCondition::None, None, effects);
         }
         let pause = request.attribute("pause").and_then(|it| it.parse().ok());
         if let Some(pause) = pause.map(Duration::from_secs) {
@@ -259,45 +271,47 @@ impl Session {
     }
 
     /// Buffers output from the server. [`flush`](Self::flush) sends it to the client.
-    pub(super) fn push_frame(&mut self, piece: OutputFrame) {
+    pub(super) fn push_frame(&mut self, piece: ServerOutputFrame) {
         match piece {
-            OutputFrame::Open(attributes) if !self.greeting.is_empty() => {
+            ServerOutputFrame::Open(attributes) if !self.creation_attributes.is_empty() => {
                 for (name, _, value) in attributes {
                     match name.as_str() {
-                        "from" => self.greeting.push((name, "", value)),
-                        "id" => self.greeting.push(("authid".to_owned(), "", value)),
+                        "from" => self.creation_attributes.push((name, "", value)),
+                        "id" => self
+                            .creation_attributes
+                            .push(("authid".to_owned(), "", value)),
                         _ => {}
                     }
                 }
             }
-            OutputFrame::Element(element) => {
+            ServerOutputFrame::Element(element) => {
                 self.has_failed |= element.starts_with(b"<stream:error");
-                self.waiting.extend_from_slice(&element);
+                self.buffered_output.extend_from_slice(&element);
             }
-            OutputFrame::End => self.has_ended = true,
-            OutputFrame::Open(_) | OutputFrame::Space => {}
+            ServerOutputFrame::End => self.has_stream_ended = true,
+            ServerOutputFrame::Open(_) | ServerOutputFrame::Space => {}
         }
     }
 
     /// Records that the server has closed the XMPP stream's connection.
     pub(super) fn closed(&mut self) {
-        self.has_ended = true;
+        self.has_stream_ended = true;
     }
 
     /// Answers held requests if there is output, the stream has ended, or too many are held.
-    pub(super) fn flush(&mut self, now: Instant, effects: &mut Vec<Effect>) {
-        if self.is_over {
+    pub(super) fn flush(&mut self, now: Instant, effects: &mut Vec<BoshEffect>) {
+        if self.is_terminated {
             return;
         }
-        if self.has_ended && !self.held.is_empty() {
+        if self.has_stream_ended && !self.held.is_empty() {
             let condition = if self.has_failed {
-                Condition::RemoteStreamError
+                BoshTerminalCondition::RemoteStreamError
             } else {
-                Condition::None
+                BoshTerminalCondition::None
             };
-            return self.fail(condition, None, effects);
+            return self.terminate(condition, None, effects);
         }
-        if !self.waiting.is_empty() && !self.held.is_empty() {
+        if !self.buffered_output.is_empty() && !self.held.is_empty() {
             self.answer_first(effects, now);
         }
         while self.held.len() > self.hold {
@@ -309,60 +323,65 @@ impl Session {
     pub(super) fn deadline(&self) -> Instant {
         match self.held.front() {
             Some((_, since)) => *since + self.wait,
-            None => self.idle + self.inactivity_timeout,
+            None => self.idle_since + self.inactivity_timeout,
         }
     }
 
     /// Applies the `wait` and inactivity timeouts.
-    pub(super) fn tick(&mut self, now: Instant, effects: &mut Vec<Effect>) {
-        if now < self.deadline() || self.is_over {
+    pub(super) fn tick(&mut self, now: Instant, effects: &mut Vec<BoshEffect>) {
+        if now < self.deadline() || self.is_terminated {
             return;
         }
         if self.held.is_empty() {
             // §10: the client is gone. Disconnect without closing the XMPP stream, so that it can be resumed.
-            self.is_over = true;
-            return effects.push(Effect::End);
+            self.is_terminated = true;
+            return effects.push(BoshEffect::End);
         }
         self.answer_first(effects, now);
     }
 
     /// Answers the oldest held request with all buffered output.
-    fn answer_first(&mut self, effects: &mut Vec<Effect>, now: Instant) {
-        let waiting = std::mem::take(&mut self.waiting);
+    fn answer_first(&mut self, effects: &mut Vec<BoshEffect>, now: Instant) {
+        let waiting = std::mem::take(&mut self.buffered_output);
         self.answer(&waiting, effects, now);
     }
 
-    fn answer(&mut self, payload: &[u8], effects: &mut Vec<Effect>, now: Instant) {
+    fn answer(&mut self, payload: &[u8], effects: &mut Vec<BoshEffect>, now: Instant) {
         let Some((rid, _)) = self.held.pop_front() else {
             return;
         };
-        let greeting = std::mem::take(&mut self.greeting);
+        let greeting = std::mem::take(&mut self.creation_attributes);
         let answer = body(&greeting, "", payload);
-        self.answered.push_back((rid, answer.clone()));
-        while self.answered.len() > self.hold + 1 {
-            self.answered.pop_front();
+        self.recent_responses.push_back((rid, answer.clone()));
+        while self.recent_responses.len() > self.hold + 1 {
+            self.recent_responses.pop_front();
         }
-        self.idle = now;
-        effects.push(Effect::Answer(rid, answer));
+        self.idle_since = now;
+        effects.push(BoshEffect::Answer(rid, answer));
     }
 
     /// Ends the session. The condition goes to the request `rid` if given, or else to the oldest held one (§13).
-    fn fail(&mut self, condition: Condition, rid: Option<u64>, effects: &mut Vec<Effect>) {
-        let waiting = std::mem::take(&mut self.waiting);
+    fn terminate(
+        &mut self,
+        condition: BoshTerminalCondition,
+        rid: Option<u64>,
+        effects: &mut Vec<BoshEffect>,
+    ) {
+        let waiting = std::mem::take(&mut self.buffered_output);
         let mut last = Some(body(&[], condition.terminate(), &waiting));
         let held = std::mem::take(&mut self.held)
             .into_iter()
             .map(|(rid, _)| rid);
         for rid in rid.into_iter().chain(held) {
             let answer = last.take().unwrap_or_else(|| body(&[], "", b""));
-            effects.push(Effect::Answer(rid, answer));
+            effects.push(BoshEffect::Answer(rid, answer));
         }
-        self.is_over = true;
-        effects.push(Effect::End);
+        self.is_terminated = true;
+        effects.push(BoshEffect::End);
     }
 
     /// Verifies a request's key, if the client started a key sequence (§15.4).
-    fn has_key(&mut self, request: &Element) -> bool {
+    fn verify_key(&mut self, request: &Element) -> bool {
         let Some(expected) = &self.key else {
             return true;
         };
@@ -389,7 +408,7 @@ fn version(theirs: Option<&str>) -> String {
 }
 
 /// Converts a request's attributes to a TCP-style stream header (XEP-0206).
-fn opening(request: &Element) -> Vec<u8> {
+fn stream_header(request: &Element) -> Vec<u8> {
     let named = |name: &'static str| Some((name, "", request.attribute(name)?));
     let lang = request.attribute_ns("lang", ns::XML);
     let version = request.attribute_ns("version", XBOSH).unwrap_or("1.0");
@@ -404,7 +423,7 @@ fn opening(request: &Element) -> Vec<u8> {
 
 /// Serialises a `<body/>` element. Each attribute is a local name, a namespace and a value.
 fn body(attributes: &[(String, &'static str, String)], end: &str, payload: &[u8]) -> Vec<u8> {
-    let mut out = format!("<body xmlns='{BODY}'").into_bytes();
+    let mut out = format!("<body xmlns='{HTTPBIND}'").into_bytes();
     let own = attributes
         .iter()
         .filter(|(_, namespace, _)| namespace.is_empty());

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use data_encoding::HEXLOWER;
-use rookery_xml::{Element, Limits, StreamNamespaces};
+use rookery_xml::{Element, StreamNamespaces, XmlLimits};
 use sha1::{Digest, Sha1};
 use tokio::time::Instant;
 
-use super::super::translation::OutputFrame;
-use super::session::{Condition, Effect, Session};
+use super::super::translation::ServerOutputFrame;
+use super::session::{BoshEffect, BoshSession, BoshTerminalCondition};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -18,25 +18,25 @@ fn body(attributes: &str, payload: &str) -> Element {
     Element::parse(
         text.as_bytes(),
         &StreamNamespaces::default(),
-        &Limits::default(),
+        &XmlLimits::default(),
     )
     .unwrap()
 }
 
 /// Renders effects as text.
-fn render(effects: &[Effect]) -> Vec<String> {
+fn render(effects: &[BoshEffect]) -> Vec<String> {
     let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).unwrap();
     let effects = effects.iter().map(|effect| match effect {
-        Effect::Write(bytes) => format!("write {}", text(bytes)),
-        Effect::Restart => "restart".to_owned(),
-        Effect::Answer(rid, bytes) => format!("{rid} {}", text(bytes)),
-        Effect::End => "end".to_owned(),
+        BoshEffect::Write(bytes) => format!("write {}", text(bytes)),
+        BoshEffect::Restart => "restart".to_owned(),
+        BoshEffect::Answer(rid, bytes) => format!("{rid} {}", text(bytes)),
+        BoshEffect::End => "end".to_owned(),
     });
     effects.collect()
 }
 
 struct TestSession {
-    session: Session,
+    session: BoshSession,
     now: Instant,
 }
 
@@ -45,7 +45,7 @@ impl TestSession {
     fn start(attributes: &str) -> Self {
         let now = Instant::now();
         let first = body(&format!("rid='10' to='a.example' {attributes}"), "");
-        let (session, _) = Session::begin("s1", &first, now).unwrap();
+        let (session, _) = BoshSession::begin("s1", &first, now).unwrap();
         let mut test = Self { session, now };
         let greeting = test.server_sends("<stream:features/>");
         assert!(greeting[0].starts_with("10 <body "), "{greeting:?}");
@@ -62,7 +62,7 @@ impl TestSession {
 
     fn server_sends(&mut self, element: &str) -> Vec<String> {
         self.session
-            .push_frame(OutputFrame::Element(element.as_bytes().to_vec()));
+            .push_frame(ServerOutputFrame::Element(element.as_bytes().to_vec()));
         self.flush()
     }
 
@@ -139,10 +139,10 @@ fn rid_outside_the_window_ends_the_session_s14_2() {
 fn polling_client_gets_buffered_elements_s12() {
     let now = Instant::now();
     let first = body("rid='10' to='a.example' hold='0'", "");
-    let (session, begun) = Session::begin("s1", &first, now).unwrap();
+    let (session, begun) = BoshSession::begin("s1", &first, now).unwrap();
     assert!(render(&begun).iter().any(|it| it.starts_with("10 <body ")));
     let mut test = TestSession { session, now };
-    assert!(test.session.is_listening());
+    assert!(test.session.can_accept_output());
     assert!(test.server_sends("<a/>").is_empty());
     assert_eq!(
         test.request(11, "", ""),
@@ -182,8 +182,8 @@ fn terminate_request_delivers_its_payload_and_ends_the_session_s13() {
 fn stream_error_ends_the_session_xep_0206() {
     let mut test = TestSession::start("");
     test.session
-        .push_frame(OutputFrame::Element(b"<stream:error/>".to_vec()));
-    test.session.push_frame(OutputFrame::End);
+        .push_frame(ServerOutputFrame::Element(b"<stream:error/>".to_vec()));
+    test.session.push_frame(ServerOutputFrame::End);
     assert!(test.flush().is_empty());
     let ended = test.request(11, "", "");
     assert_eq!(
@@ -220,8 +220,8 @@ fn wrong_key_in_the_key_sequence_ends_the_session_s15_4() {
 #[test]
 fn session_request_without_a_rid_is_a_bad_request_s14_1() {
     let now = Instant::now();
-    let begun = Session::begin("s1", &body("to='a.example'", ""), now);
-    assert_eq!(begun.map(drop), Err(Condition::BadRequest));
+    let begun = BoshSession::begin("s1", &body("to='a.example'", ""), now);
+    assert_eq!(begun.map(drop), Err(BoshTerminalCondition::BadRequest));
 }
 
 #[test]

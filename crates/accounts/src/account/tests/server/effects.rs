@@ -3,33 +3,37 @@
 use super::*;
 
 impl TestServer {
-    pub(super) fn handle(&mut self, jid: &BareJid, input: Input) {
+    pub(super) fn handle(&mut self, jid: &BareJid, input: AccountInput) {
         if !self.accounts.contains_key(jid) {
-            if !input.concerns_absent() {
-                if let Input::Received(stanza, _) = input {
-                    self.settle(stanza.kind, Outcome::Dropped);
+            if !input.needs_offline_account() {
+                if let AccountInput::Received(stanza, _) = input {
+                    self.settle(stanza.kind, RoutingOutcome::Dropped);
                 }
                 return;
             }
             self.homes += 1;
-            let home = Home::new(Account::new(jid.clone(), self.homes));
+            let home = AccountHome::new(Account::new(jid.clone(), self.homes));
             self.accounts.insert(jid.clone(), home);
             if !self.load(jid) {
                 self.accounts.remove(jid);
                 return self.refuse_input(input);
             }
         }
-        self.work(jid, Some((input, Cause::default())), PendingSteps::new());
+        self.work(
+            jid,
+            Some((input, InputCause::default())),
+            PendingSteps::new(),
+        );
         let home = &self.accounts[jid].account;
         if home.is_idle() && !home.is_stored() {
             self.accounts.remove(jid);
         }
     }
 
-    fn entities(&self) -> Entities {
-        Entities {
+    fn entities(&self) -> EntityStorage {
+        EntityStorage {
             store: Arc::<MemoryStore>::clone(&self.store),
-            log: Arc::<MemoryLog>::clone(&self.log),
+            log: Arc::<MemoryMessageLog>::clone(&self.log),
         }
     }
 
@@ -37,10 +41,10 @@ impl TestServer {
     fn load(&mut self, jid: &BareJid) -> bool {
         let kinds = self.rules.features.data_kinds();
         let entities = self.entities();
-        let found = open_account(&entities, jid, Fence::NONE, kinds);
+        let found = open_account(&entities, jid, WriteFence::NONE, kinds);
         let (stored, owed_summary) = match found.now_or_never().unwrap() {
-            Ok((Opening::Found(state, tail), owed_summary)) => {
-                let kept = self.rules.features.keep(&state.data).unwrap();
+            Ok((EntityOpenOutcome::Found(state, tail), owed_summary)) => {
+                let kept = self.rules.features.load_account_data(&state.data).unwrap();
                 (Some((state, kept, tail)), owed_summary)
             }
             Ok(_) => (None, OwedSummary::default()),
@@ -67,14 +71,14 @@ impl TestServer {
         while let Some((home, cx)) = self.home(jid)
             && let Some((input, cause)) = home.next(&turn, &mut first)
         {
-            let (messages, waiting) = (input.messages(), home.waiting.messages());
-            let mut step = Step::default();
+            let (messages, waiting) = (input.messages(), home.queue.messages());
+            let mut step = AccountStep::default();
             let held = turn.steps.len();
             let handled = home.handle(&mut turn, (input, &cause), &cx, &mut step);
             handled.expect("no panic");
             let held = turn.steps[held..].iter();
             let held: i64 = held.map(|(step, _)| step.messages()).sum();
-            let again = home.waiting.messages() - waiting;
+            let again = home.queue.messages() - waiting;
             assert_eq!(
                 messages,
                 step.messages() + held + again,
@@ -83,16 +87,16 @@ impl TestServer {
             self.perform_all(jid, step);
         }
         match self.accounts.get_mut(jid).unwrap().end(turn, first) {
-            NextAction::Write(steps) => self.write(jid, steps),
-            NextAction::Open if self.load(jid) => self.work(jid, None, PendingSteps::new()),
-            NextAction::Open => self.not_loaded(jid),
-            NextAction::Wait | NextAction::Leave | NextAction::Rest => {}
+            AccountNextAction::Write(steps) => self.write(jid, steps),
+            AccountNextAction::Open if self.load(jid) => self.work(jid, None, PendingSteps::new()),
+            AccountNextAction::Open => self.not_loaded(jid),
+            AccountNextAction::Wait | AccountNextAction::Leave | AccountNextAction::Idle => {}
         }
     }
 
     fn not_loaded(&mut self, jid: &BareJid) {
         let (home, cx) = self.home(jid).unwrap();
-        let (refused, handled) = home.not_loaded(&cx);
+        let (refused, handled) = home.load_failed(&cx);
         for (input, _) in refused {
             self.refuse_input(input);
         }
@@ -101,17 +105,17 @@ impl TestServer {
         }
     }
 
-    fn home(&mut self, jid: &BareJid) -> Option<(&mut Home, Context<'_>)> {
-        let cx = Context {
-            rules: &self.rules,
+    fn home(&mut self, jid: &BareJid) -> Option<(&mut AccountHome, AccountContext<'_>)> {
+        let cx = AccountContext {
+            env: &self.rules,
             now: self.now,
-            promised: self.promised,
+            must_be_durable: self.promised,
             is_only_home: self.is_only_home,
         };
         Some((self.accounts.get_mut(jid)?, cx))
     }
 
-    fn perform_all(&mut self, account: &BareJid, step: Step) {
+    fn perform_all(&mut self, account: &BareJid, step: AccountStep) {
         for effect in step.effects.0 {
             self.perform(account, effect);
         }
@@ -119,12 +123,12 @@ impl TestServer {
 
     /// Performs the writes of these steps synchronously.
     fn write(&mut self, jid: &BareJid, mut steps: PendingSteps) {
-        let mut job = Job::new(jid.clone(), self.accounts[jid].account.epoch());
+        let mut job = AccountStoreJob::new(jid.clone(), self.accounts[jid].account.epoch());
         let is_full = self.full.as_ref() == Some(jid);
         for (write, _) in steps.iter_mut().flat_map(|(step, _)| &mut step.writes) {
             match write.change {
-                Change::Append(_) if is_full => continue,
-                Change::Read(_) => self.reads += 1,
+                AccountStoreOperation::Append(_) if is_full => continue,
+                AccountStoreOperation::Read(_) => self.reads += 1,
                 _ => {}
             }
             let account = &mut self.accounts.get_mut(jid).unwrap().account;
@@ -144,11 +148,11 @@ impl TestServer {
                 count(&done.steps) + count(&done.unblocked),
                 done.answer.fenced,
             );
-            let Continuation {
+            let JobContinuation {
                 steps,
                 mut turn,
-                is_broken,
-            } = home.go_on(done, &cx);
+                has_panicked: is_broken,
+            } = home.continue_after_job(done, &cx);
             assert!(!is_broken);
             assert_eq!(messages, count(&steps), "message count changed: {steps:?}");
             for (mut step, cause) in steps {
@@ -166,82 +170,88 @@ impl TestServer {
         }
     }
 
-    pub(super) fn refuse_input(&mut self, input: Input) {
+    pub(super) fn refuse_input(&mut self, input: AccountInput) {
         let (mut stanza, sent) = match input {
-            Input::Sent {
+            AccountInput::Sent {
                 session, stanza, ..
             } => (stanza.with_from(session.jid), true),
-            Input::Received(stanza, _) => (stanza, false),
-            Input::Bind(bind) => {
+            AccountInput::Received(stanza, _) => (stanza, false),
+            AccountInput::Bind(bind) => {
                 let error = Condition::ResourceConstraint.into();
                 self.bound.insert(bind.session.0, Err(error));
                 return;
             }
             _ => return,
         };
-        if let (Kind::Message(_), true) = (stanza.kind, sent) {
+        if let (StanzaType::Message(_), true) = (stanza.kind, sent) {
             self.ledger.accepted += 1;
         }
         stanza.to.get_or_insert_with(|| jid("example.com"));
         self.bounce(&stanza, &Condition::ResourceConstraint.into());
     }
 
-    fn perform(&mut self, account: &BareJid, effect: Effect) {
+    fn perform(&mut self, account: &BareJid, effect: AccountEffect) {
         match effect {
-            Effect::Deliver(session, delivery) => self.deliver(account, session, delivery),
-            Effect::Route(stanza) | Effect::Introduce(stanza, _) => self.route(stanza, None),
-            Effect::PassOn(stanza, ingress) => self.route(stanza, Some(ingress)),
+            AccountEffect::Deliver(session, delivery) => self.deliver(account, session, delivery),
+            AccountEffect::Route(stanza) | AccountEffect::SendSessionPresence(stanza, _) => {
+                self.route(stanza, None);
+            }
+            AccountEffect::Forward(stanza, ingress) => self.route(stanza, Some(ingress)),
             // Rows whose confirmation fails are delivered again.
-            Effect::Confirm(rows) => drop(self.log.confirm(account, rows).now_or_never().unwrap()),
-            Effect::FanOut { stanza, to } => {
+            AccountEffect::Confirm(rows) => {
+                drop(self.log.confirm(account, rows).now_or_never().unwrap());
+            }
+            AccountEffect::FanOut { stanza, to } => {
                 for to in to {
                     let stanza = stanza.clone().with_to(to.clone());
                     self.todo
-                        .push_back((to.bare(), Input::Received(stanza, None)));
+                        .push_back((to.bare(), AccountInput::Received(stanza, None)));
                 }
             }
-            Effect::Probe { from, to } => {
+            AccountEffect::Probe { from, to } => {
                 for to in to {
                     self.todo
-                        .push_back((to.bare(), Input::Probed { from: from.clone() }));
+                        .push_back((to.bare(), AccountInput::Probed { from: from.clone() }));
                 }
             }
-            Effect::Bounce(stanza, error) => self.bounce(&stanza, &error),
-            Effect::Unknown(message) => {
+            AccountEffect::Bounce(stanza, error) => self.bounce(&stanza, &error),
+            AccountEffect::BounceUnknownAccount(message) => {
                 self.bounce(&message, &Condition::ServiceUnavailable.into());
             }
-            Effect::Return(session, stanza, error) => {
+            AccountEffect::Return(session, stanza, error) => {
                 if let Some(reply) = self.error_reply(&stanza, &error) {
-                    self.settle(reply.kind, Outcome::Local);
+                    self.settle(reply.kind, RoutingOutcome::Local);
                     self.deliver(account, session, reply.into());
                 }
             }
-            Effect::Later(..) | Effect::Results(..) | Effect::Again(_) => {
+            AccountEffect::AnswerLater(..)
+            | AccountEffect::Results(..)
+            | AccountEffect::Redo(_) => {
                 panic!("unexpected deferred reply")
             }
-            Effect::Accepted => self.ledger.accepted += 1,
-            Effect::Settled(kind, outcome) => self.settle(kind, outcome),
-            Effect::Unreadable => panic!("everything stored can be read"),
-            Effect::Uncopied(_) => self.uncopied += 1,
-            Effect::Bound(session, answer) => self.answer_bind(session, answer),
-            Effect::Revoke => self.transcript.push("revoked".to_owned()),
-            Effect::Close(session, why) => {
+            AccountEffect::Accepted => self.ledger.accepted += 1,
+            AccountEffect::Settled(kind, outcome) => self.settle(kind, outcome),
+            AccountEffect::Unreadable => panic!("everything stored can be read"),
+            AccountEffect::ArchiveCopyLost(_) => self.uncopied += 1,
+            AccountEffect::Bound(session, answer) => self.answer_bind(session, answer),
+            AccountEffect::Revoke => self.transcript.push("revoked".to_owned()),
+            AccountEffect::Close(session, why) => {
                 self.transcript.push(format!("{}: {why:?}", session.0));
                 self.closed.insert(session.0);
             }
-            Effect::End(_) => {
+            AccountEffect::End(_) => {
                 let (bound, _) = self.accounts[account].account.session_ids();
                 self.closed
                     .extend(bound.into_iter().map(|session| session.0));
             }
-            Effect::Forget(session) => {
+            AccountEffect::Forget(session) => {
                 self.clients.retain(|_, client| client.session != session.0);
             }
-            Effect::State(..)
-            | Effect::Suspended(_)
-            | Effect::Expire(_)
-            | Effect::Online(_)
-            | Effect::Limited(_) => {}
+            AccountEffect::State(..)
+            | AccountEffect::Suspended(_)
+            | AccountEffect::Expire(_)
+            | AccountEffect::Online(_)
+            | AccountEffect::Limited(_) => {}
         }
     }
 
@@ -263,10 +273,11 @@ impl TestServer {
 
     fn route(&mut self, stanza: Stanza, ingress: Option<IngressId>) {
         let to = stanza.to.as_ref().unwrap().bare();
-        self.todo.push_back((to, Input::Received(stanza, ingress)));
+        self.todo
+            .push_back((to, AccountInput::Received(stanza, ingress)));
     }
 
-    fn deliver(&mut self, account: &BareJid, session: SessionId, delivery: Delivery) {
+    fn deliver(&mut self, account: &BareJid, session: SessionId, delivery: SessionDelivery) {
         let mut stanza = delivery.stanza.clone();
         stanza.retain(|name| !name.is("stanza-id", ns::STANZA_ID));
         let (_, transcript) = split_version(&write(&stanza));
@@ -282,9 +293,9 @@ impl TestServer {
                 ..
             }) => return received.push(delivery),
             Some(client) => client.refuses.unwrap(),
-            None => RejectReason::Gone,
+            None => BatchRejectReason::Gone,
         };
-        let refused = Input::Refused {
+        let refused = AccountInput::Refused {
             session,
             why,
             batch: vec![delivery],
@@ -300,19 +311,19 @@ impl TestServer {
 
     fn error_reply(&mut self, stanza: &Stanza, error: &StanzaError) -> Option<Stanza> {
         let Some(reply) = stanza.error_reply(error) else {
-            self.settle(stanza.kind, Outcome::Dropped);
+            self.settle(stanza.kind, RoutingOutcome::Dropped);
             return None;
         };
-        self.settle(stanza.kind, Outcome::Bounced);
-        if let Kind::Message(_) = reply.kind {
+        self.settle(stanza.kind, RoutingOutcome::Bounced);
+        if let StanzaType::Message(_) = reply.kind {
             self.ledger.accepted += 1;
         }
         Some(reply)
     }
 
-    pub(super) fn settle(&mut self, kind: Kind, outcome: Outcome) {
-        use rookery_telemetry::Label;
-        if let Kind::Message(_) = kind {
+    pub(super) fn settle(&mut self, kind: StanzaType, outcome: RoutingOutcome) {
+        use rookery_telemetry::MetricLabel;
+        if let StanzaType::Message(_) = kind {
             *self.ledger.settled.entry(outcome.value()).or_default() += 1;
         }
     }
@@ -322,7 +333,7 @@ impl TestServer {
         let settled: i64 = self.ledger.settled.values().sum();
         let paused = self.accounts.values();
         let paused = paused.filter(|home| home.account.has_suspended());
-        let waiting: i64 = paused.map(|home| home.waiting.messages()).sum();
+        let waiting: i64 = paused.map(|home| home.queue.messages()).sum();
         assert_eq!(
             self.ledger.accepted,
             settled + waiting + self.ledger.lost,
@@ -351,10 +362,10 @@ fn a_panic_of_the_state_machine_is_reported_and_contained() {
     server.login("romeo@example.com/orchard");
     let account = bare("romeo@example.com");
     let message = Stanza::message(rookery_stanza::MessageType::Chat).with_id("mistake");
-    let input = Input::Received(message.with_to(account.to_jid()), None);
+    let input = AccountInput::Received(message.with_to(account.to_jid()), None);
     let (home, cx) = server.home(&account).unwrap();
     let mut turn = home.scheduler.begin(PendingSteps::new(), false).unwrap();
-    let (cause, mut step) = (Cause::default(), Step::default());
+    let (cause, mut step) = (InputCause::default(), AccountStep::default());
     let handled = home.handle(&mut turn, (input, &cause), &cx, &mut step);
     assert!(handled.is_err());
 }

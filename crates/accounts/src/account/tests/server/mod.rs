@@ -8,30 +8,35 @@ use std::sync::Arc;
 
 use futures_util::FutureExt;
 use rookery_delivery::{
-    BindParams, BoundResource, Delivery, Registration, RejectReason, SessionId, SessionKey,
+    BatchRejectReason, BindParams, BoundResource, SessionDelivery, SessionId, SessionKey,
+    SessionRegistration,
 };
 use rookery_extension::{
-    Addressee, Answer, Feature, Features, Host, Hosts, IqContext, IqHandler, IqMethod, IqRequest,
-    Registry, Relation, Scope, Spec,
+    Feature, FeatureRegistry, FeatureSpec, InstalledFeatures, IqAddressee, IqAnswer, IqContext,
+    IqHandler, IqHandlerScope, IqMethod, IqRequest, SenderRelation, VirtualHost, VirtualHosts,
 };
-use rookery_lifecycle::Settings;
-use rookery_stanza::payload::archive::Metadata;
+use rookery_lifecycle::ReloadableSettings;
+use rookery_stanza::payload::archive::ArchiveMetadata;
 use rookery_stanza::payload::client_state::ClientState;
-use rookery_stanza::{BareJid, Condition, Jid, Kind, RowId, Stanza, StanzaError, ns};
+use rookery_stanza::{BareJid, Condition, Jid, RowId, Stanza, StanzaError, StanzaType, ns};
 use rookery_storage::memory::MemoryStore;
-use rookery_storage::message_log::{IngressId, LogReads as _, MemoryLog, MessageLog, Row};
-use rookery_storage::{
-    AccountStore, Credentials, DataStore, Entities, Fence, Opening, ScramKeys, StoreError,
+use rookery_storage::message_log::{
+    IngressId, MemoryMessageLog, MessageLog, MessageLogPaging as _, MessageRow,
 };
-use rookery_xml::{Element, Limits, StreamNamespaces};
+use rookery_storage::{
+    AccountStore, EntityOpenOutcome, EntityStorage, RecordStore, ScramCredentials, ScramKeys,
+    StoreError, WriteFence,
+};
+use rookery_xml::{Element, StreamNamespaces, XmlLimits};
 
 use super::super::{
-    Account, AccountEnv, Bind, Cause, Change, Context, Continuation, Effect, Home, Input,
-    NextAction, OwedSummary, PendingSteps, QueuedInput, Step,
+    Account, AccountContext, AccountEffect, AccountEnv, AccountHome, AccountInput,
+    AccountNextAction, AccountStep, AccountStoreOperation, InputCause, JobContinuation,
+    OwedSummary, PendingSteps, QueuedInput, ResourceBind,
 };
-use crate::config::Config;
-use crate::job::{Job, open_account};
-use crate::labels::Outcome;
+use crate::config::RouterConfig;
+use crate::job::{AccountStoreJob, open_account};
+use crate::labels::RoutingOutcome;
 use setup::{credentials, features, hosts};
 
 /// Messages accepted, settled, and lost.
@@ -46,25 +51,25 @@ pub(super) struct Ledger {
 #[derive(Debug, Default)]
 struct Client {
     session: u64,
-    received: Vec<Delivery>,
+    received: Vec<SessionDelivery>,
     /// If set, the session rejects all deliveries for this reason.
-    refuses: Option<RejectReason>,
+    refuses: Option<BatchRejectReason>,
 }
 
 pub(super) struct TestServer {
     pub(super) rules: AccountEnv,
     pub(super) store: Arc<MemoryStore>,
-    pub(super) log: Arc<MemoryLog>,
+    pub(super) log: Arc<MemoryMessageLog>,
     pub(super) ledger: Ledger,
-    pub(super) accounts: BTreeMap<BareJid, Home>,
+    pub(super) accounts: BTreeMap<BareJid, AccountHome>,
     clients: BTreeMap<Jid, Client>,
     /// Sessions that were asked to end.
     pub(super) closed: BTreeSet<u64>,
     /// The bind result of each session.
     pub(super) bound: BTreeMap<u64, Result<Jid, StanzaError>>,
     /// The archive metadata that each session got.
-    pub(super) archives: BTreeMap<u64, Metadata>,
-    todo: VecDeque<(BareJid, Input)>,
+    pub(super) archives: BTreeMap<u64, ArchiveMetadata>,
+    todo: VecDeque<(BareJid, AccountInput)>,
     failing: bool,
     /// The account whose log appends fail as if the log were full.
     pub(super) full: Option<BareJid>,
@@ -93,7 +98,7 @@ pub(super) fn jid(jid: &str) -> Jid {
 
 pub(super) fn parse(xml: &str) -> Stanza {
     let namespaces = StreamNamespaces::with_default(ns::CLIENT);
-    Stanza::parse(xml.to_owned().into(), &namespaces, &Limits::default()).unwrap()
+    Stanza::parse(xml.to_owned().into(), &namespaces, &XmlLimits::default()).unwrap()
 }
 
 pub(super) fn write(stanza: &Stanza) -> String {
@@ -116,10 +121,10 @@ pub(super) fn split_version(xml: &str) -> (u64, String) {
 impl TestServer {
     /// Creates a server with these accounts on `example.com`.
     pub(super) fn new(accounts: &[&str]) -> Self {
-        Self::with(accounts, Config::default())
+        Self::with(accounts, RouterConfig::default())
     }
 
-    pub(super) fn with(accounts: &[&str], config: Config) -> Self {
+    pub(super) fn with(accounts: &[&str], config: RouterConfig) -> Self {
         let store = MemoryStore::new();
         let all = accounts
             .iter()
@@ -131,10 +136,10 @@ impl TestServer {
             .unwrap();
         Self {
             rules: AccountEnv {
-                config: Settings::new(config),
+                config: ReloadableSettings::new(config),
                 hosts: hosts(true),
                 features: features([]),
-                services: rookery_delivery::Services::default(),
+                services: rookery_delivery::DomainServices::default(),
             },
             store: Arc::new(store),
             log: Arc::default(),
@@ -185,13 +190,13 @@ impl TestServer {
     ) -> u64 {
         self.sessions += 1;
         let session = self.sessions;
-        let bind = Bind {
+        let bind = ResourceBind {
             session: SessionId(session),
             resource: resource.map(str::to_owned),
             random: format!("random-{session}"),
-            terms,
+            params: terms,
         };
-        self.input(&bare(account), Input::Bind(bind));
+        self.input(&bare(account), AccountInput::Bind(bind));
         session
     }
 
@@ -229,7 +234,7 @@ impl TestServer {
         let client = jid(client);
         let account = self.accounts.get_mut(&client.bare()).unwrap();
         let session = account.account.sessions.at_mut(&client).unwrap();
-        session.dialogue().follow(topic);
+        session.features().follow(topic);
     }
 
     /// Drops the account's home and all its sessions.
@@ -267,7 +272,7 @@ impl TestServer {
         let id = SessionId(self.clients.get(&client).map_or(0, |client| client.session));
         let account = client.bare();
         let session = SessionKey { jid: client, id };
-        let mut inputs = stanzas.iter().map(|xml| Input::Sent {
+        let mut inputs = stanzas.iter().map(|xml| AccountInput::Sent {
             session: session.clone(),
             stanza: parse(xml),
             ingress: None,
@@ -281,7 +286,7 @@ impl TestServer {
     }
 
     /// Ends the client's session, which returns `undelivered` to the home.
-    pub(super) fn disconnect(&mut self, client: &str, undelivered: Vec<Delivery>) {
+    pub(super) fn disconnect(&mut self, client: &str, undelivered: Vec<SessionDelivery>) {
         let client = jid(client);
         let Some(gone) = self.clients.remove(&client) else {
             return;
@@ -292,7 +297,7 @@ impl TestServer {
         };
         self.input(
             &client.bare(),
-            Input::Unbound {
+            AccountInput::Unbound {
                 session,
                 undelivered,
             },
@@ -300,10 +305,10 @@ impl TestServer {
     }
 
     /// Detaches the client's session from its connection, with `waiting` unacknowledged.
-    pub(super) fn detach(&mut self, client: &str, waiting: Vec<Delivery>) {
+    pub(super) fn detach(&mut self, client: &str, waiting: Vec<SessionDelivery>) {
         let client = jid(client);
         let session = SessionId(self.clients[&client].session);
-        self.input(&client.bare(), Input::Detached { session, waiting });
+        self.input(&client.bare(), AccountInput::Detached { session, waiting });
     }
 
     /// Resumes the client's session.
@@ -315,25 +320,25 @@ impl TestServer {
     pub(super) fn indicate(&mut self, client: &str, state: ClientState) {
         let client = jid(client);
         let session = SessionId(self.clients[&client].session);
-        self.input(&client.bare(), Input::Connected(session, state));
+        self.input(&client.bare(), AccountInput::Connected(session, state));
     }
 
     /// Confirms that the client has received these rows.
     pub(super) fn confirm(&mut self, client: &str, rows: Vec<RowId>) {
         let client = jid(client);
         let session = SessionId(self.clients[&client].session);
-        self.input(&client.bare(), Input::Confirmed { session, rows });
+        self.input(&client.bare(), AccountInput::Confirmed { session, rows });
     }
 
     /// The rows that an account is owed.
-    pub(super) fn owed(&self, account: &str) -> Vec<Row> {
+    pub(super) fn owed(&self, account: &str) -> Vec<MessageRow> {
         let account = bare(account);
         let owed = self.log.read_owed(&account, None, 10_000);
         owed.now_or_never().unwrap().unwrap()
     }
 
     /// Makes the client's session reject further deliveries.
-    pub(super) fn refuse(&mut self, client: &str, why: RejectReason) {
+    pub(super) fn refuse(&mut self, client: &str, why: BatchRejectReason) {
         self.clients.get_mut(&jid(client)).unwrap().refuses = Some(why);
     }
 
@@ -350,7 +355,7 @@ impl TestServer {
     }
 
     /// The client's deliveries since the last call.
-    pub(super) fn deliveries(&mut self, client: &str) -> Vec<Delivery> {
+    pub(super) fn deliveries(&mut self, client: &str) -> Vec<SessionDelivery> {
         let client = self.clients.get_mut(&jid(client));
         client
             .map(|client| std::mem::take(&mut client.received))
@@ -372,8 +377,8 @@ impl TestServer {
     pub(super) fn fail_store(&mut self, fails: bool) {
         self.failing = fails;
         let failure = fails.then(|| StoreError::Unavailable("test".to_owned()));
-        self.log.fail(failure.clone());
-        self.store.fail(failure);
+        self.log.inject_failure(failure.clone());
+        self.store.inject_failure(failure);
     }
 
     /// Unloads the account, as a shard does with idle ones.
@@ -382,11 +387,11 @@ impl TestServer {
     }
 
     /// The sessions of an account, as their nodes register them.
-    pub(super) fn registrations(&self, account: &str) -> Vec<Registration> {
+    pub(super) fn registrations(&self, account: &str) -> Vec<SessionRegistration> {
         let home = &self.accounts[&bare(account)].account;
-        let registration = |session: &super::super::session::Session| {
-            let (state, unconfirmed) = home.state(session.key.id).unwrap();
-            Registration {
+        let registration = |session: &super::super::session::AccountSession| {
+            let (state, unconfirmed) = home.serialize_session(session.key.id).unwrap();
+            SessionRegistration {
                 key: session.key.clone(),
                 state,
                 unconfirmed,
@@ -412,15 +417,15 @@ impl TestServer {
         let mut sessions = self.registrations(account);
         self.accounts.remove(&jid);
         let refused = held.into_iter().map(|(session, batch)| {
-            let why = RejectReason::Gone;
-            Input::Refused {
+            let why = BatchRejectReason::Gone;
+            AccountInput::Refused {
                 session,
                 why,
                 batch,
             }
         });
         let refused: Vec<_> = refused.collect();
-        self.input(&jid, Input::Registered(sessions.clone()));
+        self.input(&jid, AccountInput::Registered(sessions.clone()));
         for refused in refused {
             self.input(&jid, refused);
         }
@@ -444,17 +449,21 @@ impl TestServer {
     }
 
     /// Queues all inputs while the store works on the first.
-    pub(super) fn input_together<const N: usize>(&mut self, account: &str, inputs: [Input; N]) {
+    pub(super) fn input_together<const N: usize>(
+        &mut self,
+        account: &str,
+        inputs: [AccountInput; N],
+    ) {
         let account = bare(account);
         let home = self.accounts.get_mut(&account).unwrap();
         for input in inputs {
-            home.waiting.push_back((input, Cause::default()));
+            home.queue.push_back((input, InputCause::default()));
         }
         self.work(&account, None, PendingSteps::new());
     }
 
     /// Passes an input to an account and processes all resulting inputs.
-    pub(super) fn input(&mut self, account: &BareJid, input: Input) {
+    pub(super) fn input(&mut self, account: &BareJid, input: AccountInput) {
         self.todo.push_back((account.clone(), input));
         let mut steps = 0;
         while let Some((account, input)) = self.todo.pop_front() {

@@ -18,46 +18,46 @@ impl IqRequest for AskRequest {
 
 impl IqHandler for RelationEcho {
     type Request = AskRequest;
-    const SCOPE: Scope = Scope {
+    const SCOPE: IqHandlerScope = IqHandlerScope {
         host: true,
-        account: Some(Relation::Stranger),
+        account: Some(SenderRelation::Stranger),
     };
 
-    fn handle(&self, _: AskRequest, context: IqContext<'_>) -> Answer {
+    fn handle(&self, _: AskRequest, context: IqContext<'_>) -> IqAnswer {
         let relation = match context.addressee {
-            Addressee::Host => "host",
-            Addressee::Account(_, Relation::Own) => "own",
-            Addressee::Account(_, Relation::Subscriber) => "subscriber",
-            Addressee::Account(_, Relation::Stranger) => {
-                return Answer::Now(Err(Condition::ServiceUnavailable.into()));
+            IqAddressee::Host => "host",
+            IqAddressee::Account(_, SenderRelation::Own) => "own",
+            IqAddressee::Account(_, SenderRelation::Subscriber) => "subscriber",
+            IqAddressee::Account(_, SenderRelation::Stranger) => {
+                return IqAnswer::Now(Err(Condition::ServiceUnavailable.into()));
             }
         };
-        Answer::Now(Ok(Some(Element::new(relation, "test"))))
+        IqAnswer::Now(Ok(Some(Element::new(relation, "test"))))
     }
 }
 
 impl Feature for RelationEcho {
-    fn spec(&self) -> Spec {
-        Spec::EMPTY
+    fn spec(&self) -> FeatureSpec {
+        FeatureSpec::EMPTY
     }
 
-    fn install(self: Box<Self>, registry: &mut Registry) {
+    fn install(self: Box<Self>, registry: &mut FeatureRegistry) {
         registry.iq(*self);
     }
 }
 
 /// The hosts, with archives or without.
-pub(super) fn hosts(archive: bool) -> Hosts {
-    let host = |name: &str, anonymous| Host {
+pub(super) fn hosts(archive: bool) -> VirtualHosts {
+    let host = |name: &str, anonymous| VirtualHost {
         anonymous,
         archive: archive && !anonymous,
-        ..Host::new(bare(name))
+        ..VirtualHost::new(bare(name))
     };
-    Hosts::new([host("example.com", false), host("guests.example.com", true)])
+    VirtualHosts::new([host("example.com", false), host("guests.example.com", true)])
 }
 
-pub(super) fn features(more: impl IntoIterator<Item = Box<dyn Feature>>) -> Features {
-    let mut registry = Registry::new();
+pub(super) fn features(more: impl IntoIterator<Item = Box<dyn Feature>>) -> InstalledFeatures {
+    let mut registry = FeatureRegistry::new();
     registry.install(Box::new(RelationEcho));
     for feature in more {
         registry.install(feature);
@@ -65,14 +65,14 @@ pub(super) fn features(more: impl IntoIterator<Item = Box<dyn Feature>>) -> Feat
     registry.freeze().unwrap()
 }
 
-pub(super) fn credentials() -> Credentials {
+pub(super) fn credentials() -> ScramCredentials {
     let keys = || ScramKeys {
         salt: vec![],
         iterations: 1,
         stored_key: vec![],
         server_key: vec![],
     };
-    Credentials {
+    ScramCredentials {
         sha1: keys(),
         sha256: keys(),
         sha512: keys(),
