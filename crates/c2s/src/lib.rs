@@ -215,10 +215,8 @@ pub fn listen(
         direct: services.certificates.acceptor(&[ALPN]),
     });
     let bind = |addresses: &[SocketAddr], proxies| -> Result<_, ListenError> {
-        Ok((
-            listener::bind(addresses, &scope)?,
-            ReloadableSettings::new(proxies),
-        ))
+        let listeners = listener::bind(addresses, &scope)?;
+        Ok((listeners, ReloadableSettings::new(proxies)))
     };
     let (starttls, direct) = (config.starttls, config.direct);
     Ok(BoundClientListeners {

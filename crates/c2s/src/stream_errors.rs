@@ -17,7 +17,6 @@ label! {
 
 label! {
     /// The condition of a stream error.
-    #[expect(clippy::enum_variant_names, reason = "one of them is named `undefined-condition`")]
     pub(crate) enum StreamConditionLabel("condition") {
         BadFormat = "bad-format",
         BadNamespacePrefix = "bad-namespace-prefix",

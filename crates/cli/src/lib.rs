@@ -232,10 +232,12 @@ fn check_config(file: Option<PathBuf>) -> Result<(), CliError> {
         output::print_error(&format!("{kind}: {finding}"));
         warnings += usize::from(finding.is_certain);
     }
-    let warnings = warnings + rookery_node::check_files(&loaded.config);
+    let uploads = rookery_node::uploads_warning(&loaded.config);
     let acme = rookery_node::acme_warning(&loaded.config);
-    let acme = acme.inspect(|warning| output::print_error(&format!("warning: {warning}")));
-    let warnings = warnings + usize::from(acme.is_some());
+    for warning in [uploads.as_deref(), acme].into_iter().flatten() {
+        output::print_error(&format!("warning: {warning}"));
+        warnings += 1;
+    }
     rookery_node::check_components(&loaded.config)?;
     rookery_node::check_federation_files(&loaded.config)?;
     rookery_traces::check(&loaded.config.tracing).map_err(rookery_node::NodeError::from)?;

@@ -30,7 +30,7 @@ pub enum FeatureConflictError {
     #[error(
         "two features handle the IQ payload {{{namespace}}}{name} (the second is {feature}); this is a bug"
     )]
-    DuplicateIqHandler {
+    IqHandler {
         /// The payload's namespace.
         namespace: &'static str,
         /// The payload's name.
@@ -42,7 +42,7 @@ pub enum FeatureConflictError {
     #[error(
         "two features store records of the kind {kind:?} (the second is {feature}); this is a bug"
     )]
-    DuplicateRecordKind {
+    RecordKind {
         /// The record kind that both features use.
         kind: &'static str,
         /// The name of the feature that was installed second.
@@ -52,7 +52,7 @@ pub enum FeatureConflictError {
     #[error(
         "two features serialise session data as {name:?} (the second is {feature}); this is a bug"
     )]
-    DuplicateSessionData {
+    SessionData {
         /// The session data name that both features use.
         name: &'static str,
         /// The name of the feature that was installed second.
@@ -60,7 +60,7 @@ pub enum FeatureConflictError {
     },
     /// Two features have the same name.
     #[error("the feature {0} is installed twice; this is a bug")]
-    DuplicateFeature(&'static str),
+    FeatureName(&'static str),
 }
 
 /// Collects the handlers that features register.
@@ -83,7 +83,7 @@ impl FeatureRegistry {
     pub fn install(&mut self, feature: Box<dyn Feature>) {
         let spec = feature.spec();
         if self.inner.specs.iter().any(|other| other.name == spec.name) {
-            self.record_conflict(FeatureConflictError::DuplicateFeature(spec.name));
+            self.record_conflict(FeatureConflictError::FeatureName(spec.name));
             return;
         }
         self.installing = spec.name;
@@ -114,7 +114,7 @@ impl FeatureRegistry {
     ) {
         if self.inner.iq.insert((namespace, name), handler).is_some() {
             let feature = self.installing;
-            self.record_conflict(FeatureConflictError::DuplicateIqHandler {
+            self.record_conflict(FeatureConflictError::IqHandler {
                 namespace,
                 name,
                 feature,
@@ -181,8 +181,7 @@ impl FeatureRegistry {
     pub fn account_data<T: AccountData>(&mut self) {
         if self.inner.account_data_kinds.contains(&T::KIND) {
             let (kind, feature) = (T::KIND, self.installing);
-            return self
-                .record_conflict(FeatureConflictError::DuplicateRecordKind { kind, feature });
+            return self.record_conflict(FeatureConflictError::RecordKind { kind, feature });
         }
         self.inner.account_data_kinds.push(T::KIND);
         self.inner
@@ -207,7 +206,7 @@ impl FeatureRegistry {
             .is_some()
         {
             let (name, feature) = (T::NAME, self.installing);
-            self.record_conflict(FeatureConflictError::DuplicateSessionData { name, feature });
+            self.record_conflict(FeatureConflictError::SessionData { name, feature });
         }
     }
 

@@ -108,7 +108,7 @@ fn two_handlers_for_the_same_request_are_refused() {
     let mut registry = FeatureRegistry::new();
     registry.install(Box::new(ping::PingFeature));
     registry.install(Box::new(DuplicatePing));
-    let taken = FeatureConflictError::DuplicateIqHandler {
+    let taken = FeatureConflictError::IqHandler {
         namespace: "urn:xmpp:ping",
         name: "ping",
         feature: "twin",
@@ -123,7 +123,7 @@ fn a_feature_that_is_installed_twice_is_refused() {
     registry.install(Box::new(disco::DiscoFeature));
     assert_eq!(
         registry.freeze().unwrap_err(),
-        FeatureConflictError::DuplicateFeature("disco")
+        FeatureConflictError::FeatureName("disco")
     );
 }
 

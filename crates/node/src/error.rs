@@ -186,6 +186,12 @@ impl NodeError {
                 "listener.component.address",
                 &config.listener.component.address,
             ),
+            ("listener.http.address", &config.listener.http.address),
+            (
+                "listener.http.tls_address",
+                &config.listener.http.tls_address,
+            ),
+            ("listener.relay.address", &config.listener.relay.address),
             ("listener.ops.address", &config.listener.ops.address),
             ("federation.address", &config.federation.address),
             ("federation.tls_address", &config.federation.tls_address),

@@ -57,14 +57,9 @@ pub fn open_with_secret(
     Ok(Some(UploadManager::open(uploads, parts)?))
 }
 
-/// Logs why uploads will not work although they are enabled, and returns the number of warnings. The server starts
-/// despite them.
-pub fn check(config: &RookeryConfig) -> usize {
-    let Some(problem) = problem(config) else {
-        return 0;
-    };
-    tracing::warn!("users cannot upload files: {problem}");
-    1
+/// The warning for a configuration in which uploads are enabled and will not work. Chat works all the same.
+pub fn warning(config: &RookeryConfig) -> Option<String> {
+    problem(config).map(|problem| format!("users cannot upload files: {problem}"))
 }
 
 fn problem(config: &RookeryConfig) -> Option<String> {

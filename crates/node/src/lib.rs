@@ -66,7 +66,7 @@ pub use directory::DataDirectory;
 pub use error::NodeError;
 pub use federation::{check as check_federation, check_files as check_federation_files};
 pub use files::{
-    check as check_files, open as open_files, open_with_secret as open_files_with_secret,
+    open as open_files, open_with_secret as open_files_with_secret, warning as uploads_warning,
 };
 pub use stores::{OpenedStores, StoreAdapter};
 pub use threads::control_runtime;

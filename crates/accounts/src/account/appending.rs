@@ -380,13 +380,8 @@ impl Account {
             AfterAppend::Forward(_) | AfterAppend::SendCarbons => {
                 if self.wants_carbons() {
                     let own = own(self);
-                    self.send_carbons(
-                        (&own, copy),
-                        treatment,
-                        ConversationSide::Sender,
-                        &[],
-                        step.next_effects(),
-                    );
+                    let (side, out) = (ConversationSide::Sender, step.next_effects());
+                    self.send_carbons((&own, copy), treatment, side, &[], out);
                 }
                 if let AfterAppend::Forward(_) = plan {
                     step.next_effects().forward(stanza, ingress);
@@ -409,13 +404,8 @@ impl Account {
                     // carbon.
                     gets_it.extend(self.next_offline_recipient());
                 }
-                self.send_received_carbons(
-                    (&own, copy),
-                    treatment,
-                    &gets_it,
-                    cx,
-                    step.next_effects(),
-                );
+                let out = step.next_effects();
+                self.send_received_carbons((&own, copy), treatment, &gets_it, cx, out);
                 // Also notify for a message that is only archived because the offline limit was reached.
                 let may_call = purpose.is_owed() || treatment.push != PushUrgency::No;
                 if may_call

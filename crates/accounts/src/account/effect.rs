@@ -384,22 +384,12 @@ impl fmt::Debug for FeatureRequest {
 impl fmt::Debug for AccountEffect {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Deliver(session, delivery) => f
-                .debug_tuple("Deliver")
-                .field(session)
-                .field(delivery)
-                .finish(),
+            Self::Deliver(session, delivery) => write!(f, "Deliver({session:?}, {delivery:?})"),
             Self::Route(stanza) => f.debug_tuple("Route").field(stanza).finish(),
-            Self::Forward(stanza, ingress) => f
-                .debug_tuple("Forward")
-                .field(stanza)
-                .field(ingress)
-                .finish(),
-            Self::SendSessionPresence(stanza, session) => f
-                .debug_tuple("SendSessionPresence")
-                .field(stanza)
-                .field(session)
-                .finish(),
+            Self::Forward(stanza, ingress) => write!(f, "Forward({stanza:?}, {ingress:?})"),
+            Self::SendSessionPresence(stanza, session) => {
+                write!(f, "SendSessionPresence({stanza:?}, {session:?})")
+            }
             Self::FanOut { stanza, to } => f
                 .debug_struct("FanOut")
                 .field("stanza", stanza)
@@ -415,19 +405,16 @@ impl fmt::Debug for AccountEffect {
                 .field(message)
                 .finish(),
             Self::Bounce(stanza, error) => {
-                f.debug_tuple("Bounce").field(stanza).field(error).finish()
+                write!(f, "Bounce({stanza:?}, {error:?})")
             }
-            Self::Return(session, stanza, error) => f
-                .debug_tuple("Return")
-                .field(session)
-                .field(stanza)
-                .field(error)
-                .finish(),
+            Self::Return(session, stanza, error) => {
+                write!(f, "Return({session:?}, {stanza:?}, {error:?})")
+            }
             Self::AnswerLater(request, _) => f.debug_tuple("AnswerLater").field(request).finish(),
             Self::Results(request, _) => f.debug_tuple("Results").field(request).finish(),
             Self::Accepted => f.write_str("Accepted"),
             Self::Settled(kind, outcome) => {
-                f.debug_tuple("Settled").field(kind).field(outcome).finish()
+                write!(f, "Settled({kind:?}, {outcome:?})")
             }
             Self::Unreadable => f.write_str("Unreadable"),
             Self::ArchiveCopyLost(stanza) => {
@@ -435,9 +422,9 @@ impl fmt::Debug for AccountEffect {
             }
             Self::Confirm(rows) => f.debug_tuple("Confirm").field(rows).finish(),
             Self::Limited(limit) => f.debug_tuple("Limited").field(limit).finish(),
-            Self::Bound(session, jid) => f.debug_tuple("Bound").field(session).field(jid).finish(),
+            Self::Bound(session, jid) => write!(f, "Bound({session:?}, {jid:?})"),
             Self::Redo(input) => f.debug_tuple("Redo").field(input).finish(),
-            Self::Close(session, why) => f.debug_tuple("Close").field(session).field(why).finish(),
+            Self::Close(session, why) => write!(f, "Close({session:?}, {why:?})"),
             Self::End(why) => f.debug_tuple("End").field(why).finish(),
             Self::Revoke => f.write_str("Revoke"),
             Self::Expire(session) => f.debug_tuple("Expire").field(session).finish(),

@@ -88,29 +88,19 @@ impl Account {
             match order {
                 FeatureAction::UpdateState(keep) => self.feature_state.apply(keep),
                 FeatureAction::UpdateSessionState(keep) => {
-                    if let Some(session) = asker.and_then(|asker| self.sessions.at_mut(asker)) {
-                        session.features().update_state(keep);
-                    }
+                    self.with_requester(asker, |session| session.features().update_state(keep));
                 }
                 FeatureAction::Store(update) => {
                     step.write(AccountWrite::new(AccountStoreOperation::Data(update)));
                 }
                 FeatureAction::SubscribeToPushes(topic) => {
-                    if let Some(session) = asker.and_then(|asker| self.sessions.at_mut(asker)) {
-                        session.features().follow(topic);
-                    }
+                    self.with_requester(asker, |session| session.features().follow(topic));
                 }
                 FeatureAction::UnsubscribeFromPushes(topic) => {
-                    if let Some(session) = asker.and_then(|asker| self.sessions.at_mut(asker)) {
-                        session.unfollow(topic);
-                    }
+                    self.with_requester(asker, |session| session.unfollow(topic));
                 }
                 FeatureAction::Push { topic, payload } => {
-                    self.push_to(
-                        payload,
-                        |session| session.follows(topic),
-                        step.next_effects(),
-                    );
+                    self.push_to(payload, |it| it.follows(topic), step.next_effects());
                 }
                 FeatureAction::PushToAll(payload) => {
                     self.push_to(payload, |_| true, step.next_effects());
@@ -131,10 +121,8 @@ impl Account {
                     send_to_many(stanza, to, step.next_effects());
                 }
                 FeatureAction::FeaturesDiscovered(session, features) => {
-                    let features =
-                        cx.env
-                            .features
-                            .on_features_discovered(&session, &features, self.view(cx));
+                    let (handlers, view) = (&cx.env.features, self.view(cx));
+                    let features = handlers.on_features_discovered(&session, &features, view);
                     self.run_orders(features, Some(&session), cx, step);
                 }
                 FeatureAction::Displayed(chat, row) => self.owed.displayed(&chat, row),
@@ -154,6 +142,17 @@ impl Account {
                     self.end_client(client, None, reason, step.next_effects());
                 }
             }
+        }
+    }
+
+    /// Changes the session that sent the request, if it still exists.
+    fn with_requester(
+        &mut self,
+        requester: Option<&Jid>,
+        change: impl FnOnce(&mut AccountSession),
+    ) {
+        if let Some(session) = requester.and_then(|jid| self.sessions.at_mut(jid)) {
+            change(session);
         }
     }
 

@@ -184,34 +184,8 @@ impl ArchiveQuery {
             count,
         } = self;
         match (state, answer) {
-            (ArchiveQueryState::Checking(mut named), ArchiveReadResult::Rows(rows)) => {
-                let at_once = named.add_rows(rows)?;
-                let (state, question) = if !named.ids.is_empty() {
-                    named.next_read()
-                } else if named.requested_count == 0 {
-                    page_or_probe(named.page)
-                } else {
-                    named.found.truncate(named.requested_count);
-                    let (rows, complete) = select(named.found, &named.page);
-                    if at_once {
-                        return Ok(ArchiveQueryStep::Send(results.with_page(rows, complete)));
-                    }
-                    let mut ids: Vec<RowId> = rows.into_iter().map(|row| row.id).collect();
-                    // Paging backwards: fetch the newest first, so that those that do not fit go to the next page.
-                    if named.page.end == PageStart::Newest {
-                        ids.reverse();
-                    }
-                    (
-                        ArchiveQueryState::Fetching(ids.clone(), complete),
-                        ArchiveRead::Rows(ids),
-                    )
-                };
-                let query = Self {
-                    results,
-                    state,
-                    count,
-                };
-                Ok(ArchiveQueryStep::Read(query, question))
+            (ArchiveQueryState::Checking(named), ArchiveReadResult::Rows(rows)) => {
+                Self::on_ids_checked(results, count, named, rows)
             }
             (ArchiveQueryState::Fetching(ids, complete), ArchiveReadResult::Rows(rows)) => {
                 let complete = complete && rows.len() == ids.len();
@@ -247,6 +221,42 @@ impl ArchiveQuery {
             ),
             _ => Err(Condition::InternalServerError.into()),
         }
+    }
+
+    /// Continues after a read that looked up message ids which the query names.
+    fn on_ids_checked(
+        results: ArchiveResults,
+        count: usize,
+        mut named: Box<ArchiveIdLookup>,
+        rows: Vec<Option<MessageRow>>,
+    ) -> Result<ArchiveQueryStep, StanzaError> {
+        let at_once = named.add_rows(rows)?;
+        let (state, question) = if !named.ids.is_empty() {
+            named.next_read()
+        } else if named.requested_count == 0 {
+            page_or_probe(named.page)
+        } else {
+            named.found.truncate(named.requested_count);
+            let (rows, complete) = select(named.found, &named.page);
+            if at_once {
+                return Ok(ArchiveQueryStep::Send(results.with_page(rows, complete)));
+            }
+            let mut ids: Vec<RowId> = rows.into_iter().map(|row| row.id).collect();
+            // Paging backwards: fetch the newest first, so that those that do not fit go to the next page.
+            if named.page.end == PageStart::Newest {
+                ids.reverse();
+            }
+            (
+                ArchiveQueryState::Fetching(ids.clone(), complete),
+                ArchiveRead::Rows(ids),
+            )
+        };
+        let query = Self {
+            results,
+            state,
+            count,
+        };
+        Ok(ArchiveQueryStep::Read(query, question))
     }
 }
 

@@ -88,9 +88,8 @@ pub(super) async fn apply_changes(
                 for (chat, bookmark) in items.chain(gone.into_iter().map(|id| (id, None))) {
                     writes.extend(kept.chats.change(chat, bookmark));
                 }
-                before.push(FeatureAction::UpdateState(FeatureStateUpdate::new(
-                    kept.chats.clone().or_none(),
-                )));
+                let chats = FeatureStateUpdate::new(kept.chats.clone().or_none());
+                before.push(FeatureAction::UpdateState(chats));
             }
             displayed::NODE => {
                 let items = change.items().0.into_iter();
@@ -112,9 +111,8 @@ pub(super) async fn apply_changes(
     if changes_bookmarks && !kept.legacy_clients.is_empty() {
         // The change is already stored, so if this read fails, only the legacy notification is lost.
         let notification = legacy_notification(records, account).await.ok();
-        after.extend(
-            notification.map(|it| FeatureAction::SendToMany(it, kept.legacy_clients.clone())),
-        );
+        let clients = kept.legacy_clients.clone();
+        after.extend(notification.map(|it| FeatureAction::SendToMany(it, clients)));
     }
     let nodes = (!kept.nodes.is_empty()).then(|| PepNodes(kept.nodes.clone()));
     before.push(FeatureAction::UpdateState(FeatureStateUpdate::new(nodes)));

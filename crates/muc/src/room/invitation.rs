@@ -70,6 +70,9 @@ impl Room {
                 return refuse(Condition::Forbidden);
             }
             if is_members_only && self.affiliations.of(&account) == Affiliation::None {
+                if self.affiliations.len() >= self.shared_config.config.get().most_affiliations {
+                    return refuse(Condition::ResourceConstraint);
+                }
                 let member = AffiliationEntry {
                     affiliation: Affiliation::Member,
                     ..self.affiliations.get(&account)

@@ -121,7 +121,7 @@ fn instead(made: Result<CertifiedChain, CertificateError>) -> (UnexpectedFileCon
 }
 
 #[test]
-fn unusable_file_error_suggests_a_fix() {
+fn unusable_certificate_file_error_suggests_a_fix() {
     let made = Fullchain::new();
     let (chain, key) = (made.chain.concat(), made.key());
     let der = made.own.certificate.der().to_vec();
@@ -169,6 +169,12 @@ fn unusable_file_error_suggests_a_fix() {
         assert_eq!(found, expected, "{text}");
         assert!(text.contains(words) && text.contains("chain.pem"), "{text}");
     }
+}
+
+#[test]
+fn unusable_key_file_error_suggests_a_fix() {
+    let made = Fullchain::new();
+    let (chain, key) = (made.chain.concat(), made.key());
     let der = made.own.key.serialize_der();
     let label = key.replace("PRIVATE", "ENCRYPTED PRIVATE");
     let line = "-----BEGIN RSA PRIVATE KEY-----\nProc-Type: 4,ENCRYPTED\nDEK-Info: AES-256-CBC,00\n\nMIIB\n";

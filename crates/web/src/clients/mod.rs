@@ -189,10 +189,8 @@ pub fn serve(
     for address in &config.tls_address {
         let (listener, local) = bind(*address, &config.tls_address)?;
         tls.push(local);
-        let config = sources.certificates.https();
-        let config = config
-            .map_err(io::Error::other)
-            .map_err(bind_error(*address))?;
+        let config = sources.certificates.https().map_err(io::Error::other);
+        let config = config.map_err(bind_error(*address))?;
         let acceptor = TlsAcceptor::from(Arc::new(config));
         let clients = clients.clone();
         let service = move || connection::service(&clients, Some(acceptor.clone()));

@@ -47,10 +47,8 @@ impl Account {
         let state = RosterSubscriptionState::of(before.as_ref());
         let is_new = action == SubscriptionAction::Subscribe && !state.has_from();
         if is_new && self.can_list(before.as_ref(), cx) {
-            let asked = cx
-                .env
-                .features
-                .on_subscription_request(&stanza, self.view(cx));
+            let features = &cx.env.features;
+            let asked = features.on_subscription_request(&stanza, self.view(cx));
             if let Some(orders) = asked {
                 self.approve_invited(before, &stanza, &contact, cx, step);
                 return self.run_orders(orders, None, cx, step);

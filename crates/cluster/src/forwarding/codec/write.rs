@@ -106,12 +106,10 @@ impl PeerMessageEncoder {
                 to: Vec::new(),
                 flush: true,
             }),
-            PeerMessage::FromSession(session, said) => {
-                WireContent::FromSession(wire::FromSession {
-                    session: Some(self.session(session)),
-                    said: Some(self.encode_from_session(said)),
-                })
-            }
+            PeerMessage::FromSession(key, body) => WireContent::FromSession(wire::FromSession {
+                session: Some(self.session(key)),
+                said: Some(self.encode_from_session(body)),
+            }),
             PeerMessage::ToSession(session, heard) => WireContent::ToSession(wire::ToSession {
                 session: Some(self.session(session)),
                 said: Some(self.encode_to_session(heard)),

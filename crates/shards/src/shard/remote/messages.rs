@@ -3,7 +3,7 @@
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
 
-use rookery_accounts::{AccountInput, InputCause, messages};
+use rookery_accounts::{AccountInput, InputCause, ResourceBind, messages};
 use rookery_delivery::{
     ClientStanza, CreditPermit, InputSource, NodeId, PeerEnvelope, PeerMessage, RoutedPayload,
     SessionId, SessionKey, SessionToHomeMessage,
@@ -37,9 +37,8 @@ impl HomeRoutingProtocol<'_> {
                 return self.post(node, [account], message, permit);
             }
             AccountInput::Probed { from } => {
-                let message =
-                    PeerMessage::Stanzas(RoutedPayload::Probe(from, vec![account.to_jid()]));
-                return self.post(node, [account], message, permit);
+                let probe = RoutedPayload::Probe(from, vec![account.to_jid()]);
+                return self.post(node, [account], PeerMessage::Stanzas(probe), permit);
             }
             AccountInput::Sent {
                 session,
@@ -47,26 +46,9 @@ impl HomeRoutingProtocol<'_> {
                 ingress,
             } => {
                 let sent = self.with_ingress_id(ClientStanza { stanza, ingress });
-                let message =
-                    PeerMessage::FromSession(session, SessionToHomeMessage::Submit(vec![sent]));
-                return self.post(node, [account], message, permit);
+                (session, SessionToHomeMessage::Submit(vec![sent]))
             }
-            AccountInput::Bind(bind) => {
-                let resource = bind.resource.as_ref().unwrap_or(&bind.random);
-                let Ok(jid) = account.with_resource(resource) else {
-                    // RFC 6120 §7.7.2.1.
-                    return self.local.refuse(
-                        AccountInput::Bind(bind),
-                        Condition::BadRequest,
-                        None,
-                    );
-                };
-                let id = bind.session;
-                (
-                    SessionKey { jid, id },
-                    SessionToHomeMessage::Bind(bind.params),
-                )
-            }
+            AccountInput::Bind(bind) => return self.send_bind(node, account, bind, permit),
             AccountInput::Unbound {
                 session,
                 mut undelivered,
@@ -75,9 +57,8 @@ impl HomeRoutingProtocol<'_> {
                 (session, SessionToHomeMessage::Unbind(undelivered))
             }
             AccountInput::Detached { session, waiting } => {
-                self.local
-                    .sessions
-                    .cancel_move(session, SessionStateLabel::Detached);
+                let sessions = &mut self.local.sessions;
+                sessions.cancel_move(session, SessionStateLabel::Detached);
                 (by(session), SessionToHomeMessage::Detached(waiting))
             }
             AccountInput::Connected(session, state) => {
@@ -101,6 +82,25 @@ impl HomeRoutingProtocol<'_> {
             | AccountInput::SessionsLost(_) => return,
         };
         let message = PeerMessage::FromSession(session, from_session);
+        self.post(node, [account], message, permit);
+    }
+
+    fn send_bind(
+        &mut self,
+        node: NodeId,
+        account: &BareJid,
+        bind: ResourceBind,
+        permit: Option<CreditPermit>,
+    ) {
+        let resource = bind.resource.as_ref().unwrap_or(&bind.random);
+        let Ok(jid) = account.with_resource(resource) else {
+            // RFC 6120 §7.7.2.1.
+            let input = AccountInput::Bind(bind);
+            return self.local.refuse(input, Condition::BadRequest, None);
+        };
+        let id = bind.session;
+        let bind = SessionToHomeMessage::Bind(bind.params);
+        let message = PeerMessage::FromSession(SessionKey { jid, id }, bind);
         self.post(node, [account], message, permit);
     }
 

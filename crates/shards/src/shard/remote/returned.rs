@@ -75,10 +75,7 @@ impl HomeRoutingProtocol<'_> {
                 .collect();
         }
         let input = input_of(key, from_session);
-        input
-            .map(|input| (account, input, cause))
-            .into_iter()
-            .collect()
+        Vec::from_iter(input.map(|input| (account, input, cause)))
     }
 
     /// Bounces the IQ requests in a peer message whose node is down. They are not resent, because they may have been

@@ -241,8 +241,7 @@ impl TestServer {
             }
             AccountEffect::End(_) => {
                 let (bound, _) = self.accounts[account].account.session_ids();
-                self.closed
-                    .extend(bound.into_iter().map(|session| session.0));
+                self.closed.extend(bound.into_iter().map(|it| it.0));
             }
             AccountEffect::Forget(session) => {
                 self.clients.retain(|_, client| client.session != session.0);

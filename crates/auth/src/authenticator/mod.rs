@@ -1,5 +1,7 @@
 //! Drives SASL exchanges: store lookups, password hashing and limits on failed attempts.
 
+mod failure;
+
 use std::collections::HashMap;
 use std::fmt;
 use std::net::IpAddr;
@@ -461,42 +463,6 @@ fn require_offered_mechanism(login: &SaslLogin, name: &str) -> Result<SaslMechan
         mechanism,
         ..LoginFailure::new(condition.into(), LoginResult::Policy)
     })
-}
-
-// === impl LoginFailure ===
-
-impl From<SaslCondition> for LoginFailure {
-    fn from(condition: SaslCondition) -> Self {
-        Self::new(condition.into(), LoginResult::AuthFailed)
-    }
-}
-
-impl LoginFailure {
-    fn new(failure: SaslFailure, result: LoginResult) -> Self {
-        Self {
-            failure,
-            mechanism: None,
-            result,
-            close: false,
-        }
-    }
-
-    pub(crate) fn temporary(result: LoginResult) -> Self {
-        Self::new(SaslCondition::TemporaryAuthFailure.into(), result)
-    }
-
-    /// Builds the temporary failure for a full password hashing queue (RFC 6120 §6.5.11).
-    fn busy() -> Self {
-        let failure = SaslFailure {
-            condition: SaslCondition::TemporaryAuthFailure,
-            text: Some("the server is busy; try again later"),
-        };
-        Self::new(failure, LoginResult::Internal)
-    }
-
-    pub(crate) fn internal() -> Self {
-        Self::temporary(LoginResult::Internal)
-    }
 }
 
 impl fmt::Debug for LoginStep {

@@ -1,11 +1,13 @@
 //! The session actor, which runs on the same worker thread as its connection and its account's home.
 
+mod handlers;
+
 use std::sync::Arc;
 use std::time::Duration;
 
 use actix::dev::SendError;
 use actix::fut::wrap_future;
-use actix::{Actor, ActorFutureExt, Addr, AsyncContext, Context, Handler, Message, Recipient};
+use actix::{Actor, ActorFutureExt, Addr, AsyncContext, Context, Message, Recipient};
 use rookery_delivery::{
     BindRefused, BindRequest, BoundResource, CreditPermit, QueueBudget, SessionCloseReason,
     SessionDelivery, SessionId,
@@ -20,8 +22,7 @@ use crate::config::DEFAULT_RESUME_TIMEOUT;
 use crate::context::SessionContext;
 use crate::ending::InFlightStanzas;
 use crate::link::{
-    ClientInput, ClientInputBatch, ConnectionClosed, ConnectionId, MessagesWrittenToSocket,
-    PositionedClientInput, SessionBindRequest, SessionBindSuccess, SessionToConnection,
+    ClientInput, ConnectionId, SessionBindRequest, SessionBindSuccess, SessionToConnection,
 };
 use crate::managed::StreamManagementDriver;
 use crate::metrics::SessionLimitLabel;
@@ -402,113 +403,4 @@ fn is_iq_response(stanza: &Stanza) -> bool {
 
 impl Actor for SessionActor {
     type Context = Context<Self>;
-}
-
-impl Handler<ClientInputBatch> for SessionActor {
-    type Result = ();
-
-    fn handle(&mut self, batch: ClientInputBatch, ctx: &mut Self::Context) {
-        let is_over = match self.attachment {
-            SessionConnectionState::Detached => true,
-            SessionConnectionState::Ending => self.managed.is_some(),
-            _ => false,
-        };
-        if batch.connection_id != self.connection_id || is_over {
-            // Drop stanzas that come from a lost or replaced connection, or after the final `<a/>`. They stay
-            // unacknowledged, so the client resends them (XEP-0198 §4, §5).
-            return;
-        }
-        self.shared.metrics.received(&batch.stanzas);
-        let ClientInputBatch {
-            stanzas,
-            other_inputs: asides,
-            permit,
-            ..
-        } = batch;
-        if asides.is_empty() {
-            return self.submit(stanzas, permit, ctx);
-        }
-        let (mut rest, mut taken) = (stanzas.into_iter(), 0);
-        for PositionedClientInput {
-            stanzas_before: behind,
-            input: what,
-        } in asides
-        {
-            let piece: Vec<_> = rest.by_ref().take(behind - taken).collect();
-            taken = behind;
-            if !piece.is_empty() {
-                self.submit(piece, permit.clone(), ctx);
-            }
-            self.handle_input(what, ctx);
-        }
-        if rest.len() > 0 {
-            self.submit(rest.collect(), permit, ctx);
-        }
-    }
-}
-
-impl Handler<MessagesWrittenToSocket> for SessionActor {
-    type Result = ();
-
-    fn handle(
-        &mut self,
-        MessagesWrittenToSocket(rows): MessagesWrittenToSocket,
-        ctx: &mut Self::Context,
-    ) {
-        self.confirm(rows, ctx);
-    }
-}
-
-impl Handler<ConnectionClosed> for SessionActor {
-    type Result = ();
-
-    fn handle(&mut self, closed: ConnectionClosed, ctx: &mut Self::Context) {
-        let is_present = closed.connection_id == self.connection_id;
-        self.is_connection_closed |= is_present;
-        if is_present {
-            self.track_in_flight(closed.credit.as_ref());
-        }
-        match self.attachment {
-            SessionConnectionState::Connected(_) if is_present => {
-                if !closed.finished && self.detach(ctx) {
-                    self.requeue_undelivered(closed, ctx);
-                    self.report_detached(ctx);
-                } else {
-                    self.finish(closed.undelivered, ctx);
-                }
-            }
-            SessionConnectionState::Ending | SessionConnectionState::Ended if is_present => {
-                self.finish(closed.undelivered, ctx);
-            }
-            _ => self.requeue_undelivered(closed, ctx),
-        }
-        self.continue_transfer(ctx);
-    }
-}
-
-impl Handler<DeliverStanzas> for SessionActor {
-    type Result = ();
-
-    fn handle(&mut self, DeliverStanzas(batch): DeliverStanzas, ctx: &mut Self::Context) {
-        self.accept_deliveries(batch, ctx);
-    }
-}
-
-impl Handler<CloseSession> for SessionActor {
-    type Result = ();
-
-    fn handle(&mut self, CloseSession(reason): CloseSession, ctx: &mut Self::Context) {
-        self.end(SessionToConnection::Close(reason), ctx);
-    }
-}
-
-impl Handler<SessionPortDropped> for SessionActor {
-    type Result = ();
-
-    fn handle(&mut self, _: SessionPortDropped, ctx: &mut Self::Context) {
-        // The home learns that a session has moved before this node does, so do not end a session that is in transit.
-        if !self.undelivered.is_empty() && !self.is_in_transit() {
-            self.finish(Vec::new(), ctx);
-        }
-    }
 }

@@ -1,16 +1,14 @@
 //! The records of a backup: versioned protobuf messages, like those of a store.
 
-use std::collections::BTreeMap;
+mod convert;
 
 use bytes::Bytes;
 use prost::{Message, Oneof};
-use rookery_stanza::{BareJid, IngressId, Jid, RowId};
-use rookery_storage::backup::{AccountBackup, MessageRowBackup, RecordBackup};
-use rookery_storage::message_log::{MessageIdDigest, MessageRow, RetentionReason};
+use rookery_stanza::{BareJid, RowId};
+use rookery_storage::backup::{AccountBackup, MessageRowBackup};
 use rookery_storage::record::{RecordError, VersionedRecord};
-use rookery_storage::{AccountRecord, Roster, RosterItem, RosterTombstone, StoredEntityKind};
 
-use crate::summary::{BackupHostTotals, BackupSummary};
+use crate::summary::BackupSummary;
 
 /// The first record of a backup: its creation time, the Rookery version and the server's secret.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -290,185 +288,5 @@ impl VersionedRecord for BackupRecord {
                 BackupRecordBody::End(end) => Self::End(end.read()),
             },
         )
-    }
-}
-
-// === impl From ===
-
-impl From<&MessageRowBackup> for BackupLogEntryProto {
-    fn from(MessageRowBackup { row, origin }: &MessageRowBackup) -> Self {
-        Self {
-            order: row.id.order(),
-            salt: row.id.salt(),
-            session: row.ingress.session,
-            count: row.ingress.count,
-            received: row.received,
-            with: row.with.as_str().to_owned(),
-            archived: row.purpose.is_archived(),
-            owed: row.purpose.is_owed(),
-            routed: row.purpose.routed().unwrap_or_default().to_vec(),
-            origin: origin.map(MessageIdDigest::bits),
-            payload: row.payload.clone(),
-        }
-    }
-}
-
-impl BackupLogEntryProto {
-    fn read(self) -> Result<MessageRowBackup, RecordError> {
-        let purpose = RetentionReason::of(self.archived, self.owed.then_some(self.routed));
-        let row = MessageRow {
-            id: RowId::from_halves(self.order, self.salt),
-            ingress: IngressId {
-                session: self.session,
-                count: self.count,
-            },
-            received: self.received,
-            with: Jid::parse(&self.with)
-                .map_err(|_| RecordError::Field("a correspondent is not a JID"))?,
-            purpose: purpose.ok_or(RecordError::Field(
-                "a message is neither archived nor awaiting delivery",
-            ))?,
-            payload: self.payload,
-        };
-        let origin = self.origin.map(MessageIdDigest::from_bits);
-        Ok(MessageRowBackup { row, origin })
-    }
-}
-
-// === impl BackupAccountProto ===
-
-impl BackupAccountProto {
-    fn of(copy: &AccountBackup, end: Option<RowId>) -> Self {
-        let roster = &copy.roster;
-        let tombstone = |gone: &RosterTombstone| RosterTombstoneProto {
-            jid: gone.jid.as_str().to_owned(),
-            removed: gone.removed,
-        };
-        Self {
-            account: copy.account.as_str().to_owned(),
-            credentials: copy.entity.to_record(),
-            roster_version: roster.version,
-            roster_floor: roster.floor,
-            items: roster
-                .items
-                .iter()
-                .map(VersionedRecord::to_record)
-                .collect(),
-            tombstones: roster.tombstones.iter().map(tombstone).collect(),
-            data: copy.data.iter().map(BackupAccountDataProto::from).collect(),
-            end: end.map(|end| LogEntryIdProto {
-                order: end.order(),
-                salt: end.salt(),
-            }),
-        }
-    }
-
-    fn read(self) -> Result<BackupRecord, RecordError> {
-        let items = self.items.iter().map(|item| inner::<RosterItem>(item));
-        let tombstone = |gone: RosterTombstoneProto| {
-            Ok(RosterTombstone {
-                jid: bare(&gone.jid)?,
-                removed: gone.removed,
-            })
-        };
-        let tombstones = self.tombstones.into_iter().map(tombstone);
-        let account = bare(&self.account)?;
-        let entity = StoredEntityKind::from_record(&account, &self.credentials);
-        let copy = AccountBackup {
-            account,
-            entity: entity
-                .map_err(|_| RecordError::Field("the account's credentials cannot be read"))?,
-            roster: Roster {
-                version: self.roster_version,
-                floor: self.roster_floor,
-                items: items.collect::<Result<_, _>>()?,
-                tombstones: tombstones.collect::<Result<_, RecordError>>()?,
-            },
-            data: self
-                .data
-                .into_iter()
-                .map(BackupAccountDataProto::read)
-                .collect(),
-        };
-        let end = self.end.map(|end| RowId::from_halves(end.order, end.salt));
-        Ok(BackupRecord::Account(Box::new(copy), end))
-    }
-}
-
-// === impl From ===
-
-impl From<&RecordBackup> for BackupAccountDataProto {
-    fn from(
-        RecordBackup {
-            record: datum,
-            terms,
-        }: &RecordBackup,
-    ) -> Self {
-        let term = |(field, text): &(String, String)| BackupSearchTermProto {
-            field: field.clone(),
-            text: text.clone(),
-        };
-        Self {
-            kind: datum.kind.clone(),
-            name: datum.name.clone(),
-            value: datum.value.clone(),
-            terms: terms.iter().map(term).collect(),
-        }
-    }
-}
-
-impl BackupAccountDataProto {
-    fn read(self) -> RecordBackup {
-        let terms = self.terms.into_iter();
-        RecordBackup {
-            record: AccountRecord {
-                kind: self.kind,
-                name: self.name,
-                value: self.value,
-            },
-            terms: terms.map(|term| (term.field, term.text)).collect(),
-        }
-    }
-}
-
-// === impl BackupTotalsProto ===
-
-impl BackupTotalsProto {
-    fn of(summary: &BackupSummary) -> Self {
-        let host = |(name, host): (&String, &BackupHostTotals)| HostTotalsProto {
-            name: name.clone(),
-            accounts: host.accounts,
-            messages: host.messages,
-            files: host.files,
-        };
-        Self {
-            hosts: summary.hosts.iter().map(host).collect(),
-            missing: summary.missing,
-        }
-    }
-
-    /// Reads the totals. The rest of a summary comes from the header.
-    fn read(self) -> BackupSummary {
-        let host = |host: HostTotalsProto| {
-            let HostTotalsProto {
-                name,
-                accounts,
-                messages,
-                files,
-            } = host;
-            (
-                name,
-                BackupHostTotals {
-                    accounts,
-                    messages,
-                    files,
-                },
-            )
-        };
-        BackupSummary {
-            hosts: self.hosts.into_iter().map(host).collect::<BTreeMap<_, _>>(),
-            missing: self.missing,
-            ..BackupSummary::default()
-        }
     }
 }

@@ -1,8 +1,9 @@
 //! The shared dependencies of a node, and the constructors of its subsystems.
 
+mod operators;
+
 use std::sync::Arc;
 
-use rookery_admin::AdminTokens;
 use rookery_component::ComponentRegistry;
 use rookery_delivery::{DomainService, DomainServices};
 use rookery_extension::{InstalledFeatures, VirtualHosts};
@@ -21,10 +22,7 @@ use rookery_storage::message_log::MessageLog;
 use rookery_storage_embedded::StoreLock;
 use rookery_telemetry::{MetricRegistry, Tracer};
 use rookery_tls::CertificateStore;
-use rookery_web::{
-    AdminApi, AdminSocket, NodeHealth, NodeLifecycleState, OpsListenerDependencies,
-    OpsListenerError, OpsServer, ReadinessGate, ThreadHeartbeats,
-};
+use rookery_web::{NodeHealth, NodeLifecycleState, ReadinessGate, ThreadHeartbeats};
 use tokio::runtime::Handle;
 
 use crate::accounts::{self, AccountDependencies};
@@ -275,7 +273,9 @@ impl NodeContext {
     /// Opens the upload store, if uploads are enabled, and starts the sweep of expired files.
     pub(crate) fn files(&self) -> Result<Option<UploadManager>, NodeError> {
         let files = files::open(&self.config, &self.directory, &self.registry)?;
-        files::check(&self.config);
+        if let Some(warning) = files::warning(&self.config) {
+            tracing::warn!("{warning}");
+        }
         if let Some(files) = &files {
             rookery_files::sweep(files.clone(), &self.scopes.node)?;
             let changed = files.clone();
@@ -389,40 +389,6 @@ impl NodeContext {
             }
             ListenError::Scope(error) => error.into(),
         }
-    }
-
-    /// Creates the administration endpoint. It accepts operations only after it is opened.
-    pub(crate) fn administration(&self) -> Result<AdminApi, NodeError> {
-        let tokens = AdminTokens::new(&self.config.admin.token)?;
-        let scope = self.scopes.admin.clone();
-        let administration = AdminApi::new(tokens, scope, &self.registry)
-            .with_wait_status(self.health.wait_status().clone());
-        let changed = administration.clone();
-        self.settings
-            .on_change(move |config| match AdminTokens::new(&config.admin.token) {
-                Ok(tokens) => changed.set_tokens(tokens),
-                Err(error) => tracing::error!(%error, "cannot reload the admin tokens; keeping the current ones"),
-            });
-        Ok(administration)
-    }
-
-    pub(crate) fn start_ops_listener(
-        &self,
-        administration: AdminApi,
-    ) -> Result<OpsServer, NodeError> {
-        let sources = OpsListenerDependencies {
-            registry: self.registry.clone(),
-            health: self.health.clone(),
-            clock: self.clock.clone(),
-            administration,
-        };
-        let socket = AdminSocket::bind(&self.config.admin_socket())?;
-        let config = &self.config.listener.ops;
-        let listening = rookery_web::listen(config, socket, sources, &self.scopes.node);
-        listening.map_err(|error| match error {
-            OpsListenerError::Listen(error) => self.listen_error(error),
-            other @ OpsListenerError::Socket(_) => other.into(),
-        })
     }
 
     /// Opens the last readiness gates, and starts watching the configuration for changes.
