@@ -182,13 +182,26 @@ impl ClusterView {
         }
         let id = session.id;
         if let Some(written) = self.sessions_service.arriving.get(id) {
-            homes.session_arrived(session, written).await;
+            homes.session_arrived(session.clone(), written).await;
+            // The waiting session's node asks too, but its request may have come before the session.
+            if let Some(displaced) = self.displaced_ref(&session) {
+                self.displace(&session.jid.bare(), displaced, homes).await;
+            }
             // Remove the saved session only after the home has it, because a stopping node waits for the removal.
             return self.sessions_service.arriving.remove(id);
         }
         // The sending node took too long to commit the move.
         tracing::error!(session = %session.jid, "the saved state of an incoming session has expired; the session ends");
         self.released(&session);
+    }
+
+    /// The session's entry in the routing table, if another session waits for its resource.
+    pub(super) fn displaced_ref(&self, key: &SessionKey) -> Option<SessionRef> {
+        let routes = self.table.routes(&key.jid.bare());
+        let resource = key.jid.resource();
+        let mut same = routes.iter().filter(|it| Some(&*it.resource) == resource);
+        let owner = same.next().filter(|it| it.session_ref.session == key.id)?;
+        same.next().map(|_| owner.session_ref)
     }
 
     /// Completes the binds that waited for a session on a node that is now dead.

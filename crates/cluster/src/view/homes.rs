@@ -75,7 +75,7 @@ impl ClusterHomes {
         let bound = self.shards.bind(request).await;
         if bound.is_err() {
             self.release_resource(&key);
-        } else if self.is_contested(&key) {
+        } else if self.view.displaced_ref(&key).is_some() {
             // The close request may have reached the home before it knew the session.
             port.close(SessionCloseReason::Conflict);
         }
@@ -149,16 +149,6 @@ impl ClusterHomes {
             }
             None => Ok(RouteChangeOutcome::Unknown),
         }
-    }
-
-    /// Whether another session waits for the resource of this one.
-    fn is_contested(&self, key: &SessionKey) -> bool {
-        let routes = self.view.table.routes(&key.jid.bare());
-        let resource = key.jid.resource();
-        let mut others = routes
-            .iter()
-            .filter(|route| route.session_ref.session != key.id);
-        others.any(|other| Some(&*other.resource) == resource)
     }
 
     fn release_resource(&self, key: &SessionKey) {
