@@ -94,6 +94,20 @@ impl StoreJobs {
         }
     }
 
+    /// Makes the shard continue with an account's queue once its pending confirmation writes have finished.
+    pub(super) fn resume_after_confirmations(&self, slot: &mut HomeSlot) {
+        let (lock, (shards, index)) = (slot.confirming(), self.tasks.address());
+        let finished = ConfirmationResult {
+            account: slot.home.account.jid().clone(),
+            rows: Vec::new(),
+            is_persisted: true,
+        };
+        self.tasks.spawn_here("log-confirm", async move {
+            drop(lock.write().await);
+            shards.send_to_shard(index, finished).await;
+        });
+    }
+
     /// Persists the delivery confirmations of one account immediately.
     fn persist_now(&self, slot: &mut HomeSlot, rows: Vec<RowId>, again: bool) {
         let (log, (shards, index)) = (Arc::clone(&self.entities.log), self.tasks.address());
@@ -118,13 +132,14 @@ impl LocalHomes {
         }
     }
 
-    /// Handles a confirmation write that failed, or that succeeded on retry.
+    /// Handles a confirmation write that failed, that succeeded on retry, or that a queued input waits for.
     pub(super) fn handle_confirmation_result(&mut self, noted: ConfirmationResult) {
         let Some(slot) = self.slots.of(&noted.account) else {
             return;
         };
         if noted.is_persisted {
-            return slot.home.account.confirmations_persisted(&noted.rows);
+            slot.home.account.confirmations_persisted(&noted.rows);
+            return self.resume_account(&noted.account);
         }
         slot.home.account.confirmations_failed(noted.rows);
         self.unpersisted.insert(noted.account);

@@ -62,6 +62,12 @@ impl LocalHomes {
             // The next home handles the queue.
             return;
         }
+        let is_suspend = |input: &AccountInput| matches!(input, AccountInput::Suspend(_));
+        let is_moving = self.remote.is_some() && slot.home.queue.find(is_suspend).is_some();
+        if is_moving && slot.is_persisting_confirmations() {
+            // A session must not move ahead of its confirmations. The load is retried afterwards.
+            return self.store.resume_after_confirmations(slot);
+        }
         if self.remote.is_some() && !slot.home.account.is_loaded() {
             self.failed_loads.insert(account.clone());
         }
@@ -78,10 +84,17 @@ impl LocalHomes {
             }
             self.refuse(input, Condition::ResourceConstraint, cause.permit.as_ref());
         }
+        let mut permits = Vec::new();
         for (effects, cause) in handled {
             for effect in effects.0 {
                 self.perform(account, effect, cause.permit.as_ref());
             }
+            permits.extend(cause.permit);
+        }
+        // These inputs may have changed a session's state. Its node needs that state before it stops resending them.
+        if let Some(slot) = self.slots.get_mut(place).filter(|_| self.remote.is_some()) {
+            slot.shared().changed.extend(permits);
+            self.sessions.send_states(slot);
         }
     }
 }

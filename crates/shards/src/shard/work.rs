@@ -144,6 +144,14 @@ impl LocalHomes {
                     }
                     continue;
                 }
+                // The home may move with the session, and the next home would deliver these messages again.
+                AccountInput::Suspend(_)
+                    if self.remote.is_some() && slot.is_persisting_confirmations() =>
+                {
+                    self.store.resume_after_confirmations(slot);
+                    first = Some((input, cause));
+                    break;
+                }
                 AccountInput::Unbound {
                     session,
                     undelivered,

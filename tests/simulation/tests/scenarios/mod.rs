@@ -354,3 +354,23 @@ fn failed_logins_move_a_home_back_and_forth() {
         }
     });
 }
+
+/// Seed 52000000014301: a home that could not reload its account handled a resumption, did not send the new session
+/// state to the session's node, and crashed.
+#[test]
+fn a_session_resumes_while_its_home_cannot_reload() {
+    run_scenario(CHAT, async |sim| {
+        let other = sim.log_in("juliet/one", 1).await;
+        let juliet = sim.log_in("juliet/two", 0).await;
+        sim.cut(juliet);
+        sim.set_store_failing(true);
+        for _ in 0..4 {
+            sim.send_to(other, &sim.jid(other), false);
+            sim.run_for(5).await;
+        }
+        sim.resume_on(juliet, 0);
+        sim.run_for(40).await;
+        sim.crash(1);
+        sim.set_store_failing(false);
+    });
+}

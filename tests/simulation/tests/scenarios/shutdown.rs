@@ -89,3 +89,29 @@ fn rooms_move_while_the_link_to_a_remote_occupant_is_slow() {
         sim.drain(node);
     });
 }
+
+/// Seed 52000000034260: a session and its home moved while a confirmation was still being written.
+#[test]
+fn a_session_moves_just_after_it_has_confirmed_messages() {
+    run_scenario(CHAT, async |sim| {
+        let juliet = sim.log_in("juliet/one", 1).await;
+        for _ in 0..8 {
+            sim.send_to(juliet, &sim.jid(juliet), false);
+            sim.run_for(10).await;
+        }
+        sim.drain(1);
+        sim.run_for(100).await;
+    });
+}
+
+/// Seed 52000000018814: the request to close a displaced session reached its new node before the session did.
+#[test]
+fn a_resource_is_claimed_while_its_session_moves() {
+    run_scenario(CHAT, async |sim| {
+        sim.log_in("juliet/one", 1).await;
+        sim.begin_login("juliet/one", 1);
+        let millis = 1 + sim.random_below(8);
+        sim.run_for(millis).await;
+        sim.drain(1);
+    });
+}

@@ -22,9 +22,14 @@ type UnsentDeliveries = (Vec<SessionDelivery>, Vec<CreditPermit>);
 
 impl ShardClusterState {
     pub(super) fn mark_if_leaving(&mut self, account: &BareJid, slots: &mut HomeSlots) {
-        if let Some(slot) = slots.of(account)
-            && self.nodes.home(account).is_some()
-        {
+        let Some(slot) = slots.of(account) else {
+            return;
+        };
+        // A home that left with a moving session may be back before this node sees the move. It must reopen, or it
+        // would wait for that session forever.
+        let home = &slot.home.account;
+        let was_away = || home.has_suspended() && home.epoch() < self.epoch(account);
+        if self.nodes.home(account).is_some() || was_away() {
             slot.home.scheduler.is_leaving = true;
             self.leaving.insert(account.clone());
         }
