@@ -19,7 +19,8 @@ use crate::account::{
 };
 use crate::tombstones::PendingRetraction;
 
-/// Maximum bytes of an append that may share a batch with those of other accounts without delaying them.
+/// Maximum bytes of an append to the message log that is written together with those of other accounts. A larger one
+/// would delay them.
 const SMALL_APPEND_BYTES: usize = 32 * 1024;
 
 /// A batch of store operations for one account.
@@ -45,7 +46,7 @@ struct PageRead {
 // === impl AccountStoreJob ===
 
 impl AccountStoreJob {
-    /// Creates an empty job for a home with this fencing epoch.
+    /// Creates an empty job. `epoch` is the home's generation number, with which the store rejects outdated homes.
     pub(crate) fn new(account: BareJid, epoch: u64) -> Self {
         Self {
             account,
@@ -92,7 +93,8 @@ impl AccountStoreJob {
         }
     }
 
-    /// Takes the messages to append, if they are small and the job does nothing else.
+    /// Takes the job's messages so that they can share a write with other accounts. `None` if they are large, or if
+    /// the job does more than append them to the message log.
     pub fn take_small_appends(&mut self) -> Option<Vec<NewMessageRow>> {
         let appends_only = self.roster.is_none()
             && self.retractions.is_empty()
@@ -104,12 +106,14 @@ impl AccountStoreJob {
         (appends_only && is_small).then(|| std::mem::take(&mut self.append))
     }
 
-    /// Whether the job depends on which messages are confirmed, and so must wait for pending confirmation writes.
+    /// Whether the job reads which messages are undelivered, and so must wait until pending delivery confirmations are
+    /// written.
     pub fn reads(&self) -> bool {
         self.summarizes_log || self.awaits_confirmations || self.read.is_some()
     }
 
-    /// Runs the job's writes, waits for the confirmation writes that hold the lock `confirming`, then runs its reads.
+    /// Runs the job's writes, and then its reads. In between, waits on the lock `confirming` until pending delivery
+    /// confirmations are written.
     pub async fn run(
         self,
         entities: &EntityStorage,
@@ -128,7 +132,7 @@ impl AccountStoreJob {
         };
         answers.uncertain |= roster.as_ref().is_some_and(|it| *it != Ok(true));
         answers.roster = roster;
-        // Replace the message before the retraction is delivered.
+        // Replace a retracted message with its tombstone before clients are told of the retraction (XEP-0424).
         for retraction in self.retractions {
             retraction.apply(log, &self.account).await;
         }

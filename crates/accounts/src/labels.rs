@@ -1,4 +1,4 @@
-//! Metric labels that an account reports and its shard counts.
+//! Metric labels for the routing outcome of stanzas and the state of sessions.
 
 use rookery_stanza::payload::client_state::ClientState;
 use rookery_telemetry::label;

@@ -53,7 +53,7 @@ impl Account {
         !(self.exists() && self.is_federation_denied(cx) && is_remote(to, cx))
     }
 
-    /// Whether `stanza` is a remote request that the account would not be allowed to answer.
+    /// Whether `stanza` is a request from another server to an anonymous login, which may not send an answer there.
     pub(super) fn is_unanswerable(&self, stanza: &Stanza, cx: &AccountContext<'_>) -> bool {
         let is_request = match stanza.kind {
             StanzaType::Iq(kind) => kind.is_request(),

@@ -1,4 +1,4 @@
-//! The store's results for the operations of one job.
+//! The results of a store job, which is a batch of reads and writes for one account.
 
 use std::collections::VecDeque;
 
@@ -8,18 +8,19 @@ use rookery_storage::{RecordUpdateOutcome, StoreError};
 
 use super::{AccountStoreOperation, LogSummary, StoreResult};
 
-/// The store's results for one job.
+/// The results of one batch of store reads and writes for an account.
 #[derive(Debug, Default)]
 pub struct JobResults {
     pub(crate) roster: Option<Result<bool, StoreError>>,
-    /// Results of the appends, in order and consumed from the front. Empty if the append failed.
+    /// The result of each append to the message log, in order and consumed from the front. Empty if the write failed.
     pub appended: std::vec::IntoIter<AppendOutcome>,
     pub(crate) page: Option<Result<Vec<MessageRow>, StoreError>>,
     pub(crate) log_summary: Option<Result<Box<LogSummary>, StoreError>>,
     /// Results of the feature data updates, in order.
     pub data: VecDeque<Result<RecordUpdateOutcome, StoreError>>,
     pub(crate) outcome: Option<Box<IqOutcome>>,
-    /// The message log's current epoch, if the log rejected an append because a newer home has opened it.
+    /// Set if the message log rejected an append because a newer home has taken over the account. Holds the epoch
+    /// (generation number) of that home.
     pub fenced: Option<u64>,
     /// The account in memory may differ from the store.
     pub(crate) uncertain: bool,

@@ -70,7 +70,7 @@ impl IngressIdGenerator {
         }
     }
 
-    /// The random prefix of all generated ids, which also identifies this home.
+    /// The random prefix of all generated deduplication ids. It also identifies this instance of the account's home.
     pub(super) fn home(&self) -> u64 {
         self.session
     }
@@ -103,8 +103,8 @@ impl LogAppend {
         }
     }
 
-    /// Whether this message is distinct from the stored message `row`, which has the same content. The time between
-    /// the two decides.
+    /// Whether this is a new message that merely has the same content as the stored message `row`. It is new if it
+    /// arrived too long after that message to be a resend.
     pub(crate) fn is_distinct_from(&self, row: RowId) -> bool {
         let since = self.received.saturating_sub(row.time());
         !self.ingress.is_duplicate_after(since)
@@ -115,7 +115,7 @@ impl LogAppend {
         (&self.stanza, &self.with, self.received)
     }
 
-    /// The number of messages (0 or 1) that this append adds to the in-flight gauge until it is durable.
+    /// This append's contribution (0 or 1) to the metric of messages in flight, until the append is durable.
     pub(super) fn messages(&self) -> i64 {
         match self.next_action {
             AfterAppend::SendCarbons => 0,
@@ -134,13 +134,15 @@ impl LogAppend {
     /// from being stored twice.
     pub(super) fn fenced(self, step: &mut AccountStep) {
         if let AfterAppend::SendCarbons = self.next_action {
-            // This is the only node, so no other home exists. It has just adopted the log's epoch, so retry.
+            // Only an unclustered node forwards a message before storing it, so there is no newer home. The rejection
+            // came from an old epoch (fencing number), which this home has just updated, so retry the append.
             return step.append_row(self);
         }
         let out = step.next_effects();
         let input = match (self.next_action, &self.stanza.from) {
             (AfterAppend::Forward(id), Some(from)) => {
-                // Count the message as forwarded, because redoing it counts it as accepted a second time.
+                // The new home will count this message as accepted again. Count it as forwarded here, so that the
+                // metrics of accepted and finished messages still balance.
                 out.settled(self.stanza.kind, RoutingOutcome::Node);
                 let jid = from.clone();
                 AccountInput::Sent {
@@ -306,8 +308,10 @@ impl Account {
         self.owed.has_room(message.size(), limit)
     }
 
-    /// Whether an unarchived message must be stored before delivery: its sender may get an acknowledgement, no
-    /// recipient is active, or older stored messages must be delivered first.
+    /// Whether a message that is not archived must still be stored before delivery.
+    ///
+    /// It must if its sender may get an acknowledgement, if no recipient is active, or if older stored messages must
+    /// be delivered first.
     fn must_persist(&self, to: &[SessionId], cx: &AccountContext<'_>) -> bool {
         let is_there = |id: &SessionId| {
             let session = self.sessions.get(*id);
@@ -340,7 +344,8 @@ impl Account {
         matches!(append.next_action, AfterAppend::DeliverTo(_)) && is_from_others && was_here
     }
 
-    /// Appends a message again under a new deduplication id, because it only has the same content as an earlier one.
+    /// Appends a message again under a new deduplication id. The message log took it for a duplicate, but it is a new
+    /// message with the same content as an earlier one.
     pub(super) fn append_with_new_id(&mut self, mut append: LogAppend, step: &mut AccountStep) {
         append.ingress = self.ingress.next_id();
         step.append_row(append);
@@ -400,13 +405,13 @@ impl Account {
                 };
                 step.next_effects().settled(stanza.kind, outcome);
                 if purpose.is_owed() && !self.sessions.have_row(row) {
-                    // The recipient sessions have ended meanwhile. The session that gets the message instead needs no
-                    // carbon.
+                    // The recipient sessions ended during the write, so another session will get this as an offline message.
+                    // Count that session as a recipient, so that it does not get a carbon too.
                     gets_it.extend(self.next_offline_recipient());
                 }
                 let out = step.next_effects();
                 self.send_received_carbons((&own, copy), treatment, &gets_it, cx, out);
-                // Also notify for a message that is only archived because the offline limit was reached.
+                // Also send a push notification if the offline storage was full and the message was only archived.
                 let may_call = purpose.is_owed() || treatment.push != PushUrgency::No;
                 if may_call
                     && (outcome == RoutingOutcome::Offline || self.may_need_push(&stanza, cx))

@@ -19,7 +19,7 @@ const ACTIVITY_ELEMENTS: [&str; 4] = ["body", "encrypted", "composing", "display
 /// The evidence that the user is actively using a client.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct UserAttention {
-    /// The client has reported `inactive` once, so it is trusted to report every change.
+    /// The client has sent `<inactive/>` (XEP-0352) at least once, so it is trusted to report whether it is in use.
     pub(super) reports_state: bool,
     /// Until when the user counts as active on the client, in unix milliseconds.
     until: u64,
@@ -76,8 +76,8 @@ impl Account {
         }
     }
 
-    /// Marks confirmed messages as seen if the user is actively using that client, so that they cause no push
-    /// notification.
+    /// Marks messages that a client has acknowledged as seen, if the user is actively using that client. Seen messages
+    /// cause no push notification.
     pub(super) fn mark_seen(&mut self, id: SessionId, rows: &[RowId], cx: &AccountContext<'_>) {
         if self.owed.unseen.is_empty() {
             return;

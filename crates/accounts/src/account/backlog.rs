@@ -34,14 +34,15 @@ pub(super) struct SessionBacklog {
     pub(super) after: Option<RowId>,
     /// The id of the last stored message that was delivered to the session.
     pub(super) last_delivered: Option<RowId>,
-    /// Stored messages routed to the session while it is behind, each with whether another client has confirmed it.
+    /// Ids of stored messages that wait for this session to catch up. The value is true if another client of the
+    /// account has already confirmed receipt.
     ///
     /// They go to no other session, and stay unconfirmed in the message log until this session has them.
     pub(super) routed_rows: BTreeMap<RowId, bool>,
     /// Messages that arrived while the session was behind, and that are not stored in the message log.
     pub(super) unlogged: UnloggedQueue,
-    /// The session was bound at an earlier home and has registered with this one. So it also gets the stored messages
-    /// that the earlier home routed to its full JID.
+    /// Whether the session was bound before the account's home moved here. If so, it also gets the stored messages
+    /// that the previous home routed to its full JID.
     pub(super) has_registered: bool,
 }
 
@@ -69,7 +70,8 @@ impl AccountSession {
         self.unconfirmed.iter().chain(own)
     }
 
-    /// Whether the session is closing with unconfirmed messages, which other sessions must get before later ones.
+    /// Whether the session is closing while its client has not acknowledged some messages. Those are rerouted to the
+    /// account's other sessions, and later messages must not overtake them.
     fn is_leaving(&self) -> bool {
         let own = self
             .backlog
@@ -92,14 +94,15 @@ impl AccountSession {
         self.backlog.get_or_insert_default();
     }
 
-    /// Restarts the scan of unconfirmed stored messages from the beginning, for a session that has just registered.
+    /// Rereads the unconfirmed messages of the message log from the start, for a session that this home has just
+    /// taken over.
     pub(super) fn restart_scan(&mut self) {
         let backlog = self.backlog.get_or_insert_default();
         (backlog.after, backlog.has_registered) = (None, true);
     }
 
-    /// Queues a stored message in the backlog if the session is behind, and returns whether it did. `None` if the
-    /// backlog is full.
+    /// Queues a stored message if the session still has older ones to receive, and returns whether it was queued.
+    /// `None` if the session's backlog is full.
     pub(super) fn queue_if_behind(&mut self, row: RowId) -> Option<bool> {
         let Some(backlog) = self.backlog.as_mut().filter(|_| self.held.is_none()) else {
             return Some(false);
@@ -143,8 +146,8 @@ impl AccountSession {
 // === impl Account ===
 
 impl Account {
-    /// Starts to read the next page of stored messages for a session that is behind. Called after every input; only
-    /// one page is read at a time.
+    /// Starts to read the next page of stored messages for a session that has not received them all. Called after
+    /// every input of the account; only one page is read at a time.
     pub(super) fn read_next_page(&mut self, step: &mut AccountStep) {
         if !self.is_any_behind() {
             return;
@@ -172,8 +175,8 @@ impl Account {
             || self.sessions.iter().any(AccountSession::is_behind)
     }
 
-    /// Picks the session that receives offline messages. Replaces one that stops accepting messages, or is detached
-    /// while another is connected.
+    /// Picks the session that receives offline messages. The current one is replaced if it stops accepting messages,
+    /// or if it has lost its connection while another session is connected.
     pub(super) fn choose_offline_recipient(&mut self) {
         let next = self
             .first_accepting(false)
@@ -217,7 +220,8 @@ impl Account {
             .filter(|_| !self.is_retrieved_on_demand())
     }
 
-    /// The first session that accepts messages, among the detached or the connected ones.
+    /// The first session that accepts messages to the bare JID. `detached` selects whether to search the sessions that
+    /// have lost their connection, or the connected ones.
     fn first_accepting(&self, detached: bool) -> Option<SessionId> {
         let mut sessions = self.sessions.iter();
         let first = sessions.find(|session| {
@@ -232,8 +236,10 @@ impl Account {
         sessions.any(|session| session.follows(ns::FLEXIBLE_OFFLINE))
     }
 
-    /// Stops sending offline messages to a session. The session keeps its backlog if it is suspended, or if it has
-    /// registered from an earlier home and so may have more messages in the message log.
+    /// Stops sending offline messages to a session.
+    ///
+    /// A session keeps its backlog if it is moving to another node, or was taken over from an earlier home, because
+    /// the message log may hold more messages for it.
     fn clear_offline_recipient(&mut self, offline_recipient: SessionId) {
         (self.owed.offline_recipient, self.owed.has_unclaimed) = (None, true);
         if let Some(session) = self.sessions.get_mut(offline_recipient) {
@@ -302,14 +308,16 @@ impl Account {
             self.deliver_stored_row(id, row, cx, step);
         }
         if own == Some(true) {
-            // Another client has already confirmed the message. Confirm it in the message log now, or that client
-            // would get it again if this session ended.
+            // Another client has already received this message, so record it as delivered now. Otherwise that client
+            // would get it a second time if this session ended without acknowledging it.
             self.confirmed(vec![row_id], step);
         }
     }
 
-    /// Whether this session gets a stored message that this home did not route to it: one that a former home routed to
-    /// the session, or an offline message that no other session has or expects.
+    /// Whether a session must get a stored message that this home did not route to it.
+    ///
+    /// It must if a former home routed the message to it, or if this is an offline message that no other session has
+    /// or expects.
     fn is_missing(&self, id: SessionId, row: &MessageRow) -> bool {
         let routed = row.purpose.routed().unwrap_or_default();
         let is_routed = |session: &AccountSession| {
@@ -379,8 +387,10 @@ impl Account {
         (self.owed.reading, self.owed.is_outdated) = (None, false);
     }
 
-    /// Marks a message as confirmed in every backlog that has it, and returns whether any does. If so, the message
-    /// stays unconfirmed in the message log until those sessions have it too.
+    /// Records that a client has received a stored message for which other sessions may still wait. Returns whether
+    /// any session waits for it.
+    ///
+    /// If one does, the message stays unconfirmed in the message log until those sessions have it too.
     pub(super) fn mark_confirmed_in_backlogs(&mut self, row: RowId) -> bool {
         let backlogs = self
             .sessions
@@ -393,8 +403,10 @@ impl Account {
         is_to_come
     }
 
-    /// Takes the ids of stored messages that one client has confirmed and a suspended session still expects. A home
-    /// that moves must persist these confirmations, because the next home would not know of them.
+    /// Takes the ids of stored messages that one client has received, while a session that is changing nodes still
+    /// waits for them.
+    ///
+    /// A home that moves must record these as delivered in the message log, because the next home would not know.
     pub fn take_confirmed_by_others(&mut self) -> Vec<RowId> {
         let mut rows = Vec::new();
         for session in self.sessions.iter_mut().filter(|it| it.suspended) {
@@ -416,8 +428,8 @@ impl Account {
         let Some(mut backlog) = ended.backlog.take() else {
             return;
         };
-        // Messages that an earlier home routed to the session's full JID were reserved for it, and are offline
-        // messages now.
+        // An earlier home may have stored messages for this session's full JID. With the session gone, they are
+        // offline messages, so another session must scan the message log for them.
         self.owed.has_unclaimed |= backlog.has_registered;
         backlog.routed_rows.retain(|row, had| {
             if !*had {
@@ -434,7 +446,7 @@ fn accepts_bare_jid_messages(session: &AccountSession) -> bool {
     session.takes_messages() && !session.is_held() && !session.suspended
 }
 
-/// Persists the confirmation of those messages in a finished backlog that another client has received.
+/// Records as delivered those messages of a discarded backlog that another client of the account has received.
 fn confirm_received_by_others(own: BTreeMap<RowId, bool>, step: &mut AccountStep) {
     let had = own.into_iter().filter(|(_, had)| *had);
     let had: Vec<RowId> = had.map(|(row, _)| row).collect();

@@ -85,8 +85,8 @@ impl Account {
                 .map_err(|_| Condition::BadRequest)?,
         };
         let old = self.sessions.at(&jid);
-        // A returning client always gets its resource back. RFC 6120 §7.7.2.2 protects only a connected client: a
-        // detached session loses nothing but the chance to resume.
+        // A client that logs in again always gets its previous resource back. Protection against replacement
+        // (RFC 6120 §7.7.2.2) applies only to connected sessions: a disconnected one loses just the chance to resume.
         let gives_way = old.is_some_and(|old| {
             old.is_detached() || (old.client.is_some() && old.client == bind.params.client)
         });
@@ -199,8 +199,8 @@ impl Account {
         out.push(AccountEffect::Close(old, reason));
     }
 
-    /// Stops delivering to a session whose unbind is still queued behind other inputs, so that it is not chosen for
-    /// offline messages, for example.
+    /// Stops delivering to a session that has ended but whose unbind is still queued. This keeps it from being chosen
+    /// as the recipient of offline messages, for example.
     pub fn expect_end(&mut self, id: SessionId) {
         if let Some(session) = self.sessions.get_mut(id) {
             session.hold();
@@ -218,7 +218,7 @@ impl Account {
     ) {
         let mut ended = self.sessions.remove(key.id);
         let mut returned = undelivered;
-        // Also for an unknown session: its home may have crashed, and its resource must be freed.
+        // Free the resource even if this home does not know the session: it may have been bound at a home that crashed.
         step.next_effects().push(AccountEffect::Forget(key.id));
         if let Some(session) = &mut ended {
             returned.extend(session.take_unlogged());
@@ -251,8 +251,9 @@ impl Account {
         }
     }
 
-    /// Handles a batch that a session rejected. The session gets nothing more. The batch is held until the session
-    /// unbinds, so that the older stanzas in the session's queue are rerouted first.
+    /// Handles a batch of stanzas that a session could not accept, and stops delivering to that session.
+    ///
+    /// The batch is rerouted only when the session unbinds, so that the older stanzas in its queue go first.
     pub(super) fn refused(
         &mut self,
         id: SessionId,
@@ -274,7 +275,7 @@ impl Account {
         }
     }
 
-    /// Unbinds a session that has missed its deadline to do so.
+    /// Forcibly unbinds a session that was told to close and has not unbound in time.
     pub(super) fn expired(
         &mut self,
         id: SessionId,

@@ -13,7 +13,7 @@ use super::effect::AccountEffects;
 use super::session::AccountSession;
 use super::{Account, AccountContext};
 
-/// How many messages sent as carbons are remembered, so that errors about them are copied too (XEP-0280 §6.1).
+/// How many carbon-copied messages an account remembers, so that error replies to them are copied too (XEP-0280 §6.1).
 pub(super) const MAX_COPIED_MESSAGES: usize = 64;
 
 impl Account {
@@ -30,7 +30,8 @@ impl Account {
         others.any(|session| session.follows(ns::CARBONS))
     }
 
-    /// Sends carbons of a received message, except to its own recipients and to sessions that a filter hides it from.
+    /// Sends carbons of a received message. Skips the sessions that got the original, and those for which a stanza
+    /// filter blocks it.
     pub(super) fn send_received_carbons(
         &mut self,
         (message, custody): (&Stanza, StanzaCustody),
@@ -106,7 +107,7 @@ impl Account {
     }
 }
 
-/// Wraps a stanza as a delivery that may be lost.
+/// Wraps a carbon as a best-effort delivery, which is not rerouted if the client does not get it.
 pub(super) fn as_copy(stanza: Stanza) -> SessionDelivery {
     SessionDelivery {
         stanza,

@@ -35,7 +35,8 @@ impl Account {
         let Some((last, others)) = to.split_last() else {
             return self.bounce_or_drop(stanza, step.next_effects());
         };
-        // A room message is for one session only, and that session reports it for push if it loses its connection.
+        // A groupchat message needs no push notification here. It is for one session only, which triggers the
+        // notification itself if it loses its connection.
         let is_unseen = treatment.push != PushUrgency::No
             && stanza.kind != StanzaType::Message(MessageType::Groupchat)
             && self.is_unseen(to, cx);
@@ -58,8 +59,9 @@ impl Account {
         }
     }
 
-    /// Whether all recipient sessions are connected, but the user is using none of their clients. A detached session
-    /// does not count, because it reports its pending messages itself.
+    /// Whether all recipient sessions are connected, but the user is using none of their clients.
+    ///
+    /// False if a session has lost its connection, because such a session triggers push notifications itself.
     fn is_unseen(&self, by: &[SessionId], cx: &AccountContext<'_>) -> bool {
         let mut sessions = by.iter().filter_map(|id| self.sessions.get(*id));
         sessions.all(|session| !session.is_detached() && !session.is_attended(cx))
@@ -96,8 +98,8 @@ impl Account {
         message
     }
 
-    /// Delivers a stored message that needs confirmation to those sessions in `to` that still exist. A session that is
-    /// behind gets the message after its backlog.
+    /// Delivers a stored message, which a client must acknowledge, to those sessions in `to` that still exist. A
+    /// session that has older stored messages to receive gets it after them.
     pub(super) fn deliver_owed_row(
         &mut self,
         to: &[SessionId],
@@ -130,8 +132,10 @@ impl Account {
         outcome
     }
 
-    /// Delivers a resent message from the message log, where it was stored before, unless a client has confirmed it
-    /// since. Returns the sessions that have the message or may get it.
+    /// Handles a message that was resent after a crash and is already in the message log: delivers the stored copy,
+    /// unless a client has confirmed receipt since.
+    ///
+    /// Returns the sessions that have the message or may get it.
     pub(super) fn deliver_from_log(
         &mut self,
         row: RowId,

@@ -12,7 +12,8 @@ use super::session::AccountSession;
 use super::{Account, AccountContext};
 
 impl Account {
-    /// Marks a session as detached, and reports its queued messages for push notifications.
+    /// Marks a session as disconnected but resumable (XEP-0198 §5), and requests push notifications for its queued
+    /// messages.
     pub(super) fn detached(
         &mut self,
         id: SessionId,
@@ -45,8 +46,8 @@ impl Account {
         self.notify_of_expected(cx, step);
     }
 
-    /// Lets features wake the client of a session that ended without a connection while it was in rooms. Rooms send
-    /// nothing more until the client joins again.
+    /// Lets features send a push notification when a disconnected session expires while it is in rooms. The client
+    /// must wake up and rejoin, because until then the rooms send it nothing.
     pub(super) fn wake_to_rejoin(
         &mut self,
         ended: &AccountSession,

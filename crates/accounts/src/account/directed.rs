@@ -16,7 +16,7 @@ use super::{Account, AccountContext, LostSession};
 /// resource and the recipient's JID, separated by a line feed.
 pub(crate) const DIRECTED: &str = "directed_presence";
 
-/// Pairs of a session's full JID and a recipient of its directed presence. A pair may be out of date.
+/// Pairs of a session's full JID and a remote recipient of its directed presence. A pair may outlive that presence.
 #[derive(Debug, Default)]
 pub(super) struct DirectedPresence(BTreeSet<(Jid, Jid)>);
 
@@ -72,7 +72,7 @@ impl Account {
         }
     }
 
-    /// Removes the records of an ended session whose recipients have been notified.
+    /// Deletes the directed-presence records of an ended session, after the recipients were sent unavailable presence.
     pub(super) fn forget_directed(&mut self, session: &Jid, step: &mut AccountStep) {
         let writes = self.take_ended(session);
         if !writes.is_empty() {
@@ -80,7 +80,8 @@ impl Account {
         }
     }
 
-    /// Sends unavailable presence for the recorded sessions that are not bound, which were lost in a crash.
+    /// Sends unavailable presence for sessions that ended in a crash: those that have directed-presence records in the
+    /// store but are no longer bound.
     pub(super) fn end_directed(&mut self, cx: &AccountContext<'_>, step: &mut AccountStep) {
         let sessions = self.directed.0.iter().map(|(session, _)| session);
         let lost: BTreeSet<&Jid> = sessions
@@ -94,7 +95,8 @@ impl Account {
         self.announce_lost_sessions(fallen.collect(), cx, step);
     }
 
-    /// Forgets the recipients that no longer have this session's presence, and returns the deletions.
+    /// Forgets the recipients whose directed presence from this session has ended. Returns the store writes that
+    /// delete their records.
     fn take_ended(&mut self, session: &Jid) -> Vec<RecordWrite> {
         let shared = self
             .sessions

@@ -28,7 +28,7 @@ pub(crate) enum StoreResult {
     Page(Vec<MessageRow>),
     /// The requested summary of the account's message log.
     LogSummary(Box<LogSummary>),
-    /// The outcome of a feature's own store access.
+    /// The result of an IQ request whose handler accessed the store itself.
     Outcome(Box<IqOutcome>),
 }
 
@@ -113,13 +113,13 @@ impl Account {
             self.stored(write, StoreResult::Failed, cx, &mut step);
             step.append(after);
         }
-        // Failure handlers do not write again.
+        // Handling a failed write never adds a new write, so only the actions need to be returned.
         step.effects
     }
 }
 
 impl AccountStep {
-    /// Adds actions to the end of the step, after all its writes so far.
+    /// Adds actions that are performed once all store writes added so far have finished.
     pub fn append(&mut self, mut effects: AccountEffects) {
         self.next_effects().0.append(&mut effects.0);
     }

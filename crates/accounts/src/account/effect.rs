@@ -1,4 +1,4 @@
-//! The output of an account: actions for its shard (*effects*), store writes, and the steps that order them.
+//! The output of an account's state machine: actions to perform (*effects*), store writes, and their order (*steps*).
 
 use std::fmt;
 
@@ -21,7 +21,7 @@ use crate::labels::{RoutingOutcome as Counted, SessionStateLabel};
 /// The result of an IQ request: the payload of the answer, if it has one, or an error.
 pub type IqResult = Result<Option<Element>, StanzaError>;
 
-/// An action that an account requests from its shard.
+/// An action, such as delivering a stanza, that an account's state machine asks the actor that runs it to perform.
 pub enum AccountEffect {
     /// Deliver a stanza to a session of the account.
     Deliver(SessionId, SessionDelivery),
@@ -29,8 +29,8 @@ pub enum AccountEffect {
     Route(Stanza),
     /// Forward the account's message to its recipient, with an id for deduplication.
     Forward(Stanza, IngressId),
-    /// Send a session's presence to a service, with the session id, so that the service can distinguish the session
-    /// from a later one with the same JID.
+    /// Send a session's presence to a service such as a room. The session id lets the service tell this session from a
+    /// later one with the same JID.
     SendSessionPresence(Stanza, SessionId),
     /// Send one stanza to each of several addresses.
     FanOut {
@@ -54,7 +54,7 @@ pub enum AccountEffect {
     Return(SessionId, Stanza, Box<StanzaError>),
     /// Answer this request when the future is ready.
     AnswerLater(Box<Stanza>, BoxFuture<'static, IqResult>),
-    /// Send results to the session that sent this request, then answer it.
+    /// Stream the result messages of a query to the session that sent this IQ request, then answer the request.
     Results(Box<Stanza>, ResultMessageStream),
     /// Count a message as accepted in the metrics.
     Accepted,
@@ -66,11 +66,11 @@ pub enum AccountEffect {
     ArchiveCopyLost(Stanza),
     /// Record in the message log that a client has received the messages with these ids.
     Confirm(Vec<RowId>),
-    /// Count a refusal caused by this limit.
+    /// Count in the metrics that something was refused because it exceeded this limit.
     Limited(ExceededLimit),
     /// Answer a session's request to bind a resource.
     Bound(SessionId, Result<BoundResource, Box<StanzaError>>),
-    /// Redo this input ahead of the queue, on whichever node is the account's home by then.
+    /// Handle this input again, ahead of the queued ones, on whichever node is the account's home by then.
     Redo(Box<AccountInput>),
     /// Ask a session to end.
     Close(SessionId, SessionCloseReason),
@@ -78,11 +78,11 @@ pub enum AccountEffect {
     End(SessionCloseReason),
     /// Revoke the logins of the account's clients that have authenticated but not yet bound a resource.
     Revoke,
-    /// Start the session's deadline to unbind.
+    /// Start the timer after which a closing session is unbound by force.
     Expire(SessionId),
     /// Record that a session has become active, inactive or detached.
     State(SessionId, SessionStateLabel),
-    /// Confirm to a moving session that it gets no more deliveries until it resumes.
+    /// Confirm to a session that is moving to another node that deliveries to it are paused.
     Suspended(SessionId),
     /// Remove a session that is no longer bound, and free its resource.
     Forget(SessionId),
@@ -90,7 +90,7 @@ pub enum AccountEffect {
     Online(bool),
 }
 
-/// An ordered list of actions that an account requests from its shard.
+/// An ordered list of the actions, such as deliveries, that an account's state machine has requested.
 #[derive(Debug, Default)]
 pub struct AccountEffects(pub Vec<AccountEffect>);
 
@@ -122,7 +122,7 @@ pub(crate) enum AccountStoreOperation {
     Read(Option<RowId>),
     /// Wait until all earlier delivery confirmations are persisted.
     AwaitConfirmations,
-    /// Summarise the message log for a session that has just bound.
+    /// Read the archive's range and the undelivered messages, for a session that has just bound (XEP-0386).
     SummarizeLog(SessionKey),
     /// Summarise the message log for a request about offline messages (XEP-0013).
     Offline(OfflineRequest),
@@ -132,20 +132,22 @@ pub(crate) enum AccountStoreOperation {
 pub(crate) struct FeatureRequest {
     /// The IQ request to answer.
     pub(crate) request: Box<Stanza>,
-    /// The handler's future; taken when the job starts.
+    /// The future of the IQ handler; `None` once the store job that runs it has started.
     pub(crate) outcome: Option<BoxFuture<'static, IqOutcome>>,
 }
 
-/// The result of one input of an account: immediate actions, then store writes, each with the actions that wait for
-/// it.
+/// The result of handling one input of an account: actions to perform at once, and store writes with the actions that
+/// must wait for them.
 #[derive(Debug, Default)]
 pub struct AccountStep {
     /// The actions that wait for none of this step's writes.
     pub effects: AccountEffects,
     /// The store writes in order, each with the actions that follow it.
     pub writes: Vec<(AccountWrite, AccountEffects)>,
-    /// A copy of the message that caused this step, if the step has no writes. If an earlier append is fenced, the
-    /// next home redoes that append and then this message, which keeps their order.
+    /// A copy of the message that caused this step, if the step has no writes.
+    ///
+    /// If an earlier append is rejected because the home has moved, the next home handles that append and then this
+    /// message again, which keeps their order.
     pub(crate) redo: Option<Box<AccountInput>>,
 }
 
@@ -175,7 +177,8 @@ impl AccountEffects {
         self.0.iter().any(AccountEffect::sends)
     }
 
-    /// Bounces a stanza. The shard checks later whether it may be answered with an error.
+    /// Bounces a stanza. The caller need not check whether the stanza may be answered with an error: that is done when
+    /// the action is performed.
     pub(crate) fn bounce(&mut self, stanza: Stanza, error: impl Into<StanzaError>) {
         self.push(AccountEffect::Bounce(stanza, Box::new(error.into())));
     }
@@ -253,7 +256,7 @@ impl AccountWrite {
 // === impl AccountStoreOperation ===
 
 impl AccountStoreOperation {
-    /// The number of messages that count as in flight until this store operation is done.
+    /// This operation's contribution to the metric of messages in flight, until the operation is done.
     pub(crate) fn messages(&self) -> i64 {
         match self {
             Self::Append(append) => append.messages(),
@@ -261,7 +264,7 @@ impl AccountStoreOperation {
         }
     }
 
-    /// Whether later inputs depend on the result of this store operation.
+    /// Whether the account must wait for the result of this store operation before it handles its next input.
     fn is_depended_on(&self) -> bool {
         matches!(
             self,
@@ -317,7 +320,7 @@ impl rookery_homes::ScheduledStep for AccountStep {
 }
 
 impl AccountEffect {
-    /// Whether this action redoes an input.
+    /// Whether this action requeues an input, so that the account's current home handles it again.
     pub(crate) fn is_redo(&self) -> bool {
         matches!(self, Self::Redo(_))
     }

@@ -1,4 +1,5 @@
-//! Runs an account on the [`HomeScheduler`]: picks the next input, and decides which actions may overtake a pending write.
+//! Runs an account on the [`HomeScheduler`]: picks its next input, and decides which actions need not wait for a
+//! pending store write.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -14,12 +15,12 @@ use super::{
     QueuedInput,
 };
 
-/// Steps that wait for the store, each with the origin of the input that caused it.
+/// The outputs of handled inputs that wait for store writes, each with the origin of its input.
 pub type PendingSteps = Vec<(AccountStep, InputCause)>;
 
 /// A batch of an account's inputs that are handled together.
 pub type AccountTurn = rookery_homes::SchedulerTurn<(AccountStep, InputCause)>;
-/// The shard's next action after a turn.
+/// What to do after a batch of an account's inputs, such as starting a store write or loading the account.
 pub type AccountNextAction = rookery_homes::SchedulerAction<(AccountStep, InputCause)>;
 /// A finished store job of an account.
 pub type FinishedAccountJob = rookery_homes::FinishedJob<(AccountStep, InputCause), JobResults>;
@@ -39,12 +40,12 @@ pub struct AccountHome {
 #[derive(Debug)]
 pub struct AccountPanic;
 
-/// The work that follows a finished store job.
+/// The work that an account has left to do after a batch of its store operations has finished.
 #[derive(Debug)]
 pub struct JobContinuation {
-    /// The steps that follow from the store's results.
+    /// The actions and further writes that follow from the store's results.
     pub steps: PendingSteps,
-    /// A turn with the steps that need the store again. The writes of `steps` go after them.
+    /// The batch of steps that need another store operation. The writes of `steps` are queued after them.
     pub turn: AccountTurn,
     /// The account's state machine has panicked.
     pub has_panicked: bool,
@@ -82,8 +83,8 @@ impl AccountHome {
         self.account.load(stored);
         self.account.set_owed(owed_summary);
         if self.account.needs_offline_scan() {
-            // Queue an empty registration, which makes the sessions catch up with the message log first. Otherwise the
-            // next live message would reach them through the log, marked as delayed.
+            // Registering an empty list of sessions makes the existing ones read their stored messages right away.
+            // Otherwise they would get the next live message from the message log too, wrongly marked as delayed.
             let nobody_new = AccountInput::Registered(Vec::new());
             self.queue.push_front((nobody_new, InputCause::default()));
         }
@@ -118,7 +119,7 @@ impl AccountHome {
         (refused, handled)
     }
 
-    /// Takes the next input that may be handled now: `first`, and then the queue.
+    /// Takes the next input that the account may handle now: `first` if it is set, otherwise one from the queue.
     #[inline]
     pub fn next(
         &mut self,
@@ -201,7 +202,7 @@ impl AccountHome {
         Ok(())
     }
 
-    /// Leaves in `step` the actions that depend on no pending write, and holds the rest in `turn`.
+    /// Splits an input's output: actions that depend on no pending write stay in `step`, and the rest waits in `turn`.
     #[inline]
     pub fn hold(&mut self, turn: &mut AccountTurn, step: &mut AccountStep, cause: &InputCause) {
         let (mut effects, redo) = (AccountEffects::default(), step.redo.take());
@@ -226,7 +227,7 @@ impl AccountHome {
         }
     }
 
-    /// Ends the turn, and requeues `first` if it was not handled.
+    /// Ends a batch of inputs. Puts the input `first` back into the queue if it was not handled.
     #[inline]
     pub fn end(&mut self, turn: AccountTurn, first: Option<QueuedInput>) -> AccountNextAction {
         if let Some(first) = first {
@@ -235,7 +236,7 @@ impl AccountHome {
         self.scheduler.end(turn)
     }
 
-    /// Continues the steps of a finished store job.
+    /// Applies the results of a finished store job to the account, and returns the work that follows from them.
     pub fn continue_after_job(
         &mut self,
         done: FinishedAccountJob,
@@ -249,7 +250,8 @@ impl AccountHome {
         } = done;
         self.scheduler.is_stale |= answers.uncertain;
         match answers.fenced {
-            // This single node uses a store that a cluster wrote earlier, so it adopts that cluster's epoch.
+            // The store was last written by a cluster, whose higher epoch (fencing number) blocks our appends. This
+            // node now runs alone, so it can safely take over that epoch.
             Some(epoch) if cx.is_only_home => self.account.begin_epoch(epoch),
             Some(_) => self.scheduler.is_fenced = true,
             None => {}
@@ -288,8 +290,10 @@ impl AccountHome {
     }
 }
 
-/// Removes the actions that need not wait for earlier writes: delivery confirmations, which later reads must see, and
-/// outgoing messages, unless an earlier step also `sends` a stanza.
+/// Removes and returns the actions that need not wait for earlier store writes.
+///
+/// These are delivery confirmations, which later reads must see, and outgoing messages. The messages do wait if an
+/// earlier step also `sends` a stanza.
 fn take_unordered(step: &mut AccountStep, mut sends: bool) -> Vec<AccountEffect> {
     let passes = |effect: &mut AccountEffect| match effect {
         AccountEffect::Confirm(_) => true,

@@ -1,5 +1,5 @@
-//! Stanzas to a host from elsewhere, such as a component (RFC 6120 §10.5.1, §10.5.2). Those from the host's own
-//! accounts are handled at their homes.
+//! Handles stanzas that components or other servers address to a host's domain (RFC 6120 §10.5.1, §10.5.2). Such
+//! stanzas from the host's own accounts are handled at the homes of those accounts.
 
 use rookery_stanza::{Condition, Jid, Stanza, StanzaType};
 

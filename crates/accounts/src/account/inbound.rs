@@ -10,14 +10,16 @@ use super::subscription::removed_contact;
 use super::{Account, AccountContext};
 
 impl Account {
-    /// Whether the filters still pass an earlier stanza, whose sender may have been blocked since (XEP-0191 §3.3).
+    /// Whether a stanza that was received earlier may still be delivered. Its sender may have been blocked since
+    /// (XEP-0191 §3.3).
     pub(super) fn still_passes_filters(&self, stanza: &Stanza, cx: &AccountContext<'_>) -> bool {
         let mut again = stanza.clone();
         let verdict = cx.env.features.inbound(&mut again, self.view(cx));
         verdict == FilterVerdict::Pass
     }
 
-    /// Lets features learn what the clients of subscribers on other servers can do.
+    /// Passes the presence of a subscriber on another server to the features, so that they learn its client's
+    /// capabilities.
     fn follow_contact(&mut self, stanza: &Stanza, cx: &AccountContext<'_>, step: &mut AccountStep) {
         let is_of_interest = matches!(
             stanza.kind,

@@ -59,7 +59,7 @@ pub enum AccountInput {
         /// The ids of the confirmed messages in the message log.
         rows: Vec<RowId>,
     },
-    /// A session has rejected a batch.
+    /// A session could not accept a batch of stanzas, because its queue is full or it has ended.
     Refused {
         /// The session that rejected the batch.
         session: SessionId,
@@ -68,11 +68,12 @@ pub enum AccountInput {
         /// The rejected deliveries, in order.
         batch: Vec<SessionDelivery>,
     },
-    /// A closed or vanished session has reached its deadline to unbind.
+    /// A session that was told to close, or has disappeared, did not unbind in time.
     Expired(SessionId),
-    /// Sessions that were bound at an earlier home register with this home.
+    /// The account's home has moved here, and takes over these existing sessions.
     Registered(Vec<SessionRegistration>),
-    /// Another node asks the home to return that node's unprocessed inputs, and waits for the answer.
+    /// Another node has seen the home move. It asks for the stanzas that it sent here and that are still unprocessed,
+    /// so that it can resend them to the new home.
     Recall,
     /// These sessions were lost when the account's state machine panicked.
     SessionsLost(Vec<LostSession>),
@@ -115,7 +116,8 @@ impl AccountInput {
         matches!(self, Self::Sent { .. } | Self::Unbound { .. })
     }
 
-    /// Like [`Self::clone_if_stanza`], but `None` for inbound presence and IQ results, whose senders expect no error.
+    /// A copy of the input, if its sender expects an error when handling fails. Like [`Self::clone_if_stanza`], but
+    /// `None` for inbound presence and IQ results.
     #[inline]
     pub fn clone_if_error_expected(&self) -> Option<Self> {
         match self {
@@ -131,7 +133,7 @@ impl AccountInput {
         }
     }
 
-    /// Whether this input must wait until earlier writes are done, because the message log may still fence those.
+    /// Whether this input must wait for earlier store writes, which may still be rejected because the home has moved.
     ///
     /// Messages need not wait, because they alone can be redone at the next home. The end of a session waits, because
     /// its undelivered stanzas must be rerouted together, in order (RFC 6120 §10.1).
@@ -170,7 +172,7 @@ impl AccountInput {
                 }
                 StanzaType::Iq(kind) => matches!(kind, IqType::Get | IqType::Set),
             },
-            // Returned messages must be rerouted even if the account was unloaded.
+            // The ended session's undelivered stanzas must be rerouted, even if that means loading the account again.
             Self::Unbound { undelivered, .. } => !undelivered.is_empty(),
             Self::Refused { batch, .. } => !batch.is_empty(),
             Self::Probed { .. }
@@ -191,8 +193,8 @@ impl AccountInput {
         }
     }
 
-    /// The number of messages that count as in flight until this input is handled. A message from the account's own
-    /// client is counted only after that.
+    /// This input's contribution to the metric of messages in flight. It is 0 for a message from the account's own
+    /// client, which enters the metric only once it has been handled.
     pub fn messages(&self) -> i64 {
         match self {
             Self::Received(stanza, _) => messages(stanza.kind),
@@ -218,8 +220,8 @@ impl AccountInput {
         }
     }
 
-    /// Whether this input is a refusable stanza that the server read before `before`. Such a stanza bounces, so that
-    /// its sender learns of the failure.
+    /// Whether this input is a stanza that has been queued since before `before`, and may be answered with an error.
+    /// Such a stanza bounces, so that its sender learns of the failure.
     pub fn is_overdue(&self, permit: Option<&CreditPermit>, before: Instant) -> bool {
         self.may_be_refused() && permit.is_some_and(|permit| permit.since() < before)
     }

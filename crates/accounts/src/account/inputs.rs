@@ -16,7 +16,7 @@ use super::AccountInput;
 pub struct InputCause {
     /// The sender's flow-control credit, released when the input and all resulting stanzas are fully processed.
     pub permit: Option<CreditPermit>,
-    /// Where the input came from, in case it must be returned.
+    /// The node and peer message that the input came from, so that it can be sent back if the home moves.
     pub source: InputSource,
 }
 
@@ -28,7 +28,7 @@ pub type QueuedInput = (AccountInput, InputCause);
 pub struct InputQueue {
     list: VecDeque<QueuedInput>,
     bytes: usize,
-    /// How many inputs at the front are being redone.
+    /// How many inputs at the front were put back into the queue to be handled a second time.
     redo_count: usize,
 }
 
@@ -88,7 +88,7 @@ impl InputQueue {
         Some(session.key.id)
     }
 
-    /// Requeues an input at the front, behind those requeued before it.
+    /// Puts an input back into the queue to be handled again: ahead of new inputs, but after those put back earlier.
     pub fn push_redo(&mut self, waiting: QueuedInput) {
         self.bytes += waiting.0.size();
         self.list.insert(self.redo_count, waiting);
@@ -151,8 +151,8 @@ impl InputQueue {
         std::mem::take(self).list
     }
 
-    /// Removes and returns the refusable stanzas that were read before the cutoff time that `before` gives for their
-    /// source.
+    /// Removes and returns the stanzas that have been queued too long and may be bounced. `before` gives the cutoff
+    /// time for each source of stanzas.
     pub fn take_overdue(&mut self, before: impl Fn(InputSource) -> Instant) -> Vec<QueuedInput> {
         let is_overdue = |(input, cause): &QueuedInput| {
             let permit = cause.permit.as_ref();

@@ -163,7 +163,7 @@ fn query_features(
     answer.unwrap_or_else(|| refusal(Condition::ServiceUnavailable))
 }
 
-/// Handles the kinds of answer that are common to hosts and accounts.
+/// Sends or schedules a feature's answer to an IQ request, in the cases that are the same for hosts and accounts.
 fn reply(request: Stanza, answer: IqAnswer, step: &mut AccountStep) {
     match answer {
         IqAnswer::Now(result) => step.next_effects().answer(request, result),

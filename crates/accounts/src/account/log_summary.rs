@@ -42,7 +42,8 @@ impl Account {
         self.existence == AccountExistence::Stored && host.is_some_and(|host| host.archive)
     }
 
-    /// Confirms the archived offline messages, and answers the bind request with the archive's metadata.
+    /// Answers a Bind 2 request with the archive's metadata. Marks the archived offline messages as delivered, because
+    /// the client will fetch them from the archive.
     pub(super) fn finish_bind(
         &mut self,
         session: SessionKey,

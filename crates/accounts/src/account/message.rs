@@ -96,7 +96,7 @@ impl Account {
         MessageRecipients::Sessions(sessions.map(|session| session.key.id).collect())
     }
 
-    /// The sessions from which a per-session filter hides this stanza to the bare JID.
+    /// The sessions that must not get this stanza to the bare JID, because a filter of their own blocks it.
     pub(super) fn hidden_from(&self, stanza: &Stanza, cx: &AccountContext<'_>) -> Vec<SessionId> {
         let (features, account) = (&cx.env.features, self.view(cx));
         if !features.filters_per_session(stanza, account) {
@@ -109,8 +109,8 @@ impl Account {
         hidden.collect()
     }
 
-    /// Whether a filter also prevents storing an undelivered message: it was hidden from a session that accepts
-    /// messages, or from future sessions.
+    /// Whether a stanza filter forbids storing an undelivered message offline. It does if it blocked the message for a
+    /// session that accepts messages, or blocks it for future sessions.
     fn is_storage_filtered(
         &self,
         message: &Stanza,

@@ -111,7 +111,7 @@ pub struct AccountContext<'a> {
     pub now: u64,
     /// Whether the current stanza must be stored before delivery, because its sender may get an acknowledgement.
     pub must_be_durable: bool,
-    /// Whether this node runs without a cluster, so that no other home can open the account and fence its writes.
+    /// Whether this node runs without a cluster, so that no other node can take over the account and block its writes.
     pub is_only_home: bool,
 }
 
@@ -141,7 +141,8 @@ pub struct Account {
     /// Recent messages that were sent as carbons. Allocated on first use.
     copied: Option<Box<RecentCarbonCopies>>,
     ingress: IngressIdGenerator,
-    /// Assigns the epoch and ids of the entries that the account appends to its message log.
+    /// Assigns ids to the entries that the account appends to its message log, and holds the home's epoch (its
+    /// generation number, with which the log rejects writes of older homes).
     pub(crate) writer: RowIdAssigner,
     /// The features' state for the account.
     feature_state: FeatureStateMap,
@@ -198,18 +199,18 @@ impl Account {
         }
     }
 
-    /// Sets the fencing epoch with which the account's message log was opened.
+    /// Sets the epoch (generation number) of this home. The message log rejects appends from homes with an older one.
     pub fn begin_epoch(&mut self, epoch: u64) {
         self.writer.set_epoch(epoch);
     }
 
-    /// Takes over the message log position of the state machine that this one replaces, whose writes may still be
-    /// pending.
+    /// Continues the message ids of the `former` state machine that this one replaces, because its appends to the
+    /// message log may still be pending.
     pub fn keep_log_position(&mut self, former: &Self) {
         self.writer = former.writer.clone();
     }
 
-    /// The fencing epoch of this home, which every append to the message log carries.
+    /// The generation number of this home. Every append carries it, so that the message log can reject an older home.
     pub fn epoch(&self) -> u64 {
         self.writer.epoch()
     }
@@ -288,7 +289,7 @@ impl Account {
             } => self.refused(session, why, batch, cx, step),
             AccountInput::Expired(session) => self.expired(session, cx, step),
             AccountInput::Registered(sessions) => self.register(sessions, cx, step),
-            // The shard answers a recall.
+            // The actor that runs the account returns the unprocessed inputs, so there is nothing to do here.
             AccountInput::Recall => {}
             AccountInput::SessionsLost(sessions) => self.announce_lost_sessions(sessions, cx, step),
         }

@@ -11,8 +11,8 @@ use super::effect::AccountStep;
 use super::session::AccountSession;
 use super::{Account, AccountContext};
 
-/// Maximum messages remembered for a later push notification, in case their recipient session ends first. The limit is
-/// low because one notification is enough to wake a device.
+/// How many messages are remembered for a push notification in case their session ends before it delivers them. Few
+/// are needed, because one notification is enough to wake a device.
 const MAX_EXPECTED: usize = 16;
 
 impl Account {
@@ -41,7 +41,7 @@ impl Account {
             let waits = |row| is_call(stanza) || !self.reaches_attended_client(row, cx);
             row.is_none_or(|row| !self.owed.is_notified(row) && waits(row))
         };
-        // Usually there is one message, and it needs no notification.
+        // Avoid allocating in the usual case: a single message that needs no push notification.
         let (mut told, mut rows) = (SmallVec::<[_; 1]>::new(), SmallVec::<[_; 1]>::new());
         for (stanza, row) in messages.iter().filter(is_new) {
             told.push(WaitingMessage {
@@ -72,8 +72,8 @@ impl Account {
         }
     }
 
-    /// Reconsiders push notifications after a session has ended or lost its connection, for the messages that it was
-    /// about to get.
+    /// Called when a session has ended or lost its connection. Requests push notifications for the messages that got
+    /// none because that session was about to deliver them.
     pub(super) fn notify_of_expected(&mut self, cx: &AccountContext<'_>, step: &mut AccountStep) {
         let expected = std::mem::take(&mut self.owed.expected);
         if !expected.is_empty() {
@@ -92,7 +92,8 @@ impl Account {
         }
     }
 
-    /// The approximate number of unread messages: the offline ones, plus the longest queue of a detached session.
+    /// The approximate number of unread messages: the offline ones, plus the longest queue of a disconnected session.
+    ///
     /// The queues are not summed, because sessions mostly have the same messages.
     fn unread_count(&self) -> u64 {
         let quiet = &self.owed.quiet;

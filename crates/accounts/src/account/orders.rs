@@ -145,7 +145,7 @@ impl Account {
         }
     }
 
-    /// Changes the session that sent the request, if it still exists.
+    /// Applies a feature's change to the session that sent the IQ request, if that session still exists.
     fn with_requester(
         &mut self,
         requester: Option<&Jid>,
@@ -191,8 +191,8 @@ impl Account {
         session.deliver(request.with_to(session.key.jid.clone()), out);
     }
 
-    /// Handles a reply to a request of the server. Replies to feature queries are passed on; replies to pushes are
-    /// ignored.
+    /// Handles a client's reply to an IQ that the server sent. A reply to a feature's query goes to that feature;
+    /// a reply to a push, such as a roster push, is ignored.
     pub(super) fn handle_iq_reply(
         &mut self,
         stanza: Stanza,

@@ -26,7 +26,7 @@ impl Account {
                 step.next_effects().push(AccountEffect::Accepted);
                 self.record_message_activity(session.id, &stanza, cx);
             }
-            // The requester waits for this reply, even if the session has ended.
+            // Forward an IQ reply even if the sending session has ended, because the requester is waiting for it.
             StanzaType::Iq(IqType::Result | IqType::Error) => {}
             // The session was replaced, and is being closed.
             _ if self.sessions.get(session.id).is_none() => {
@@ -160,8 +160,8 @@ impl Account {
         }
     }
 
-    /// Handles a stanza to a component (XEP-0114) or another server. Messages and presence are tracked as for an
-    /// account; every request is forwarded.
+    /// Handles a client's stanza to a component (XEP-0114) or another server. Messages and presence are treated like
+    /// those to a local account; IQ requests are always forwarded.
     fn sent_to_component(
         &mut self,
         session: &SessionKey,

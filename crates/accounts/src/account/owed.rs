@@ -16,14 +16,17 @@ use super::{Account, durable, notifications};
 use crate::config::OfflineLimit;
 use crate::labels::SessionStateLabel;
 
-/// How many stored messages are remembered as having no readable content, and so as not counting as unread.
+/// How many stored messages without readable content, such as receipts, are tracked to keep them out of the unread
+/// count.
 const MAX_QUIET_ROWS: usize = 200;
 
-/// How many messages are remembered as having caused a push notification, even after delivery, because an ending
-/// session may return them. Older ones may cause a second notification.
+/// How many messages that caused a push notification are remembered, so that they cause no second one.
+///
+/// Delivered messages are included, because they are rerouted if their session ends before the client has them.
 const MAX_NOTIFIED_ROWS: usize = 200;
 
-/// How many unpersisted delivery confirmations are remembered, so that their messages are not delivered again.
+/// How many delivery confirmations an account keeps in memory after they could not be written to the store. They keep
+/// those messages from being delivered twice.
 const MAX_UNPERSISTED_ROWS: usize = 1000;
 
 /// Ids of the stored messages that were delivered to a session and not confirmed by its client, in log order.
@@ -39,7 +42,7 @@ pub(super) struct OwedRows {
     pub(super) last_at_open: Option<RowId>,
     /// The id of the newest stored message that this home delivered live.
     pub(super) last_delivered: Option<RowId>,
-    /// Whether there may be offline messages that no session is about to get.
+    /// Whether the message log may hold offline messages that are not yet assigned to any session.
     pub(super) has_unclaimed: bool,
     /// The session that receives offline messages.
     pub(super) offline_recipient: Option<SessionId>,
@@ -57,13 +60,13 @@ pub(super) struct OwedRows {
     pub(super) senders: BTreeMap<RowId, BareJid>,
     /// Stored messages for which features have sent push notifications.
     pub(super) notified: BTreeSet<RowId>,
-    /// Stored messages that the user has not seen and that caused no push notification, because all devices seemed
+    /// Stored messages that the user has not seen yet. They caused no push notification, because all devices seemed
     /// connected.
     ///
     /// A device that turns out to be disconnected is notified, even if another client has the messages.
     pub(super) unseen: BTreeSet<RowId>,
-    /// The latest messages that caused no push notification because a client in active use was about to get them. They
-    /// are reconsidered if that client's session ends first.
+    /// The latest messages whose push notification was skipped, because a client in active use was about to get them.
+    /// If that client's session ends first, the notification may still be sent.
     pub(super) expected: VecDeque<(Stanza, Option<RowId>)>,
     /// Stored messages that clients have confirmed, but whose confirmation is not persisted yet.
     pub(super) unpersisted: BTreeSet<RowId>,
@@ -165,8 +168,10 @@ impl OwedRows {
         }
     }
 
-    /// Schedules a scan for offline messages after sessions have registered. The number of offline messages becomes
-    /// approximate, because some of the sessions' confirmations may be persisted already.
+    /// Schedules a scan for offline messages after this home has taken over existing sessions.
+    ///
+    /// The messages that those sessions have are subtracted from the offline count. The result is approximate, because
+    /// the store may have recorded some of them as delivered already.
     pub(super) fn rescan(
         &mut self,
         is_first: bool,
@@ -188,7 +193,7 @@ impl OwedRows {
         self.rows
     }
 
-    /// Whether one more offline message of this size fits within the limit.
+    /// Whether one more offline message of this size fits within the account's offline storage limits.
     pub(super) fn has_room(&self, size: usize, limit: OfflineLimit) -> bool {
         let bytes = self.bytes.saturating_add(size as u64);
         self.rows < limit.messages as u64 && bytes <= limit.bytes
@@ -206,7 +211,7 @@ impl OwedRows {
         self.bytes = self.bytes.saturating_sub(size as u64);
     }
 
-    /// Resets the counts if all offline messages were delivered.
+    /// Resets the number and total size of the offline messages to zero once all of them were delivered.
     pub(super) fn reset_if_drained(&mut self) {
         if !self.has_unclaimed {
             (self.rows, self.bytes) = (0, 0);
@@ -259,8 +264,8 @@ impl OwedRows {
         }
     }
 
-    /// Allows new push notifications for the unconfirmed messages of an inactive client that disconnects. That client
-    /// got no notification while it was connected.
+    /// Lets the unacknowledged messages of an inactive client (XEP-0352) cause push notifications again when it
+    /// disconnects. Earlier notifications skipped that client, because it was connected.
     pub(super) fn allow_renotify(&mut self, gone: &AccountSession) {
         if gone.state() == SessionStateLabel::Inactive {
             for row in gone.unconfirmed.iter() {
@@ -276,8 +281,8 @@ impl OwedRows {
 }
 
 impl Account {
-    /// Makes a stored message an offline message. The session that receives offline messages gets it, unless that
-    /// session has already read past it; then a new scan starts.
+    /// Turns a stored message into an offline message. If the session that receives offline messages has already read
+    /// past it in the message log, the log is scanned again.
     pub(super) fn make_offline(&mut self, row: RowId) {
         let offline_recipient = self
             .owed
@@ -375,7 +380,7 @@ impl Account {
         !self.owed.unpersisted.is_empty()
     }
 
-    /// The ids of the messages whose delivery confirmations must be written again.
+    /// The ids of the messages whose delivery confirmation could not be written to the store, and must be retried.
     pub fn unpersisted_confirmations(&self) -> Vec<RowId> {
         self.owed.unpersisted.iter().copied().collect()
     }

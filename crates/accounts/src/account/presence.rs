@@ -151,7 +151,8 @@ impl Account {
         let jid = &session.key.jid;
         let next = self.sessions.at_mut(jid);
         if let Some(next) = next.filter(|next| next.presence.is_some()) {
-            // A newer session is available at this JID, so send no unavailable presence and pass the recipients on.
+            // A newer session is available at this JID, so send no unavailable presence. That session inherits the
+            // recipients of the ended session's directed presence.
             next.directed_recipients
                 .append(&mut ended.directed_recipients);
             return;
@@ -192,8 +193,8 @@ impl Account {
             }
             let next = self.sessions.at_mut(&jid);
             if let Some(next) = next.filter(|next| next.presence.is_some()) {
-                // A newer session is available at this JID, so send no unavailable presence and pass the recipients
-                // on.
+                // A newer session is available at this JID, so send no unavailable presence. That session inherits the
+                // recipients of the crashed session's directed presence.
                 next.directed_recipients.append(&mut shared);
                 continue;
             }
@@ -208,7 +209,8 @@ impl Account {
         }
     }
 
-    /// Notifies contacts that a resource crashed with its home, unless a newer session is available at that JID.
+    /// Sends contacts unavailable presence for a resource whose node crashed, unless a newer session is available at
+    /// that JID.
     pub(super) fn announce_crashed_resource(
         &mut self,
         jid: Jid,
@@ -382,8 +384,9 @@ impl Account {
                 (StanzaType::Presence(PresenceType::Unavailable), Some(from)) => {
                     session.remove_directed_recipient(from);
                 }
-                // A room's self-presence shows that the session is an occupant. Record the room again, because
-                // unavailable presence for an earlier session with this JID may have removed it since the join.
+                // A room's self-presence shows that the session is an occupant, so record the room as a recipient of its
+                // directed presence. The join did that too, but the room's unavailable presence for an earlier session with
+                // this JID may have removed the entry since.
                 (StanzaType::Presence(PresenceType::Available), Some(from))
                     if cx.env.hosts.is_component(from.domain())
                         && room_status::has(stanza, room_status::SELF) =>

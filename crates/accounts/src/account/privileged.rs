@@ -28,8 +28,9 @@ impl Account {
         })
     }
 
-    /// The subscription state that a component sets for a contact on its own domain, as a gateway does. In all other
-    /// cases only subscription stanzas change it (RFC 6121 §2.1.2.5).
+    /// The subscription state that a privileged component, such as a gateway, sets for a contact on its own domain.
+    ///
+    /// In all other cases a roster set cannot change the subscription state (RFC 6121 §2.1.2.5).
     pub(super) fn granted(
         &self,
         request: &Stanza,

@@ -50,7 +50,8 @@ impl Account {
             return out.ignore(stanza);
         };
         if self.roster.is_pending_in(from) {
-            // `unsubscribed` would deny a request that the user has yet to decide on.
+            // Do not answer: the usual reply, `unsubscribed`, would deny a subscription request that the user has yet
+            // to decide on.
             return out.ignore(stanza);
         }
         out.settled(stanza.kind, RoutingOutcome::Local);

@@ -19,7 +19,7 @@ use crate::labels::{RoutingOutcome, SessionStateLabel};
 /// be notified when the session ends.
 const MAX_DIRECTED_RECIPIENTS: usize = 1000;
 
-/// Maximum deliveries held for a closing session until it unbinds. Further ones bounce.
+/// Maximum stanzas that are buffered for a closing session, to be rerouted when it unbinds. Further ones bounce.
 const MAX_HELD_DELIVERIES: usize = 1000;
 
 /// Maximum bytes held for a closing session until it unbinds.
@@ -41,11 +41,11 @@ pub(crate) struct AccountSession {
     pub(crate) presence: Option<AvailablePresence>,
     /// The highest presence priority that the session has ever had.
     pub(super) highest_priority: i8,
-    /// When the session first became available, as a value of the account's counter of presence changes.
+    /// When the session first became available, on a logical clock that ticks with each presence change of the account.
     pub(super) available_since: Option<u64>,
     /// The recipients of the session's directed presence (RFC 6121 §4.6).
     pub(super) directed_recipients: BTreeSet<Jid>,
-    /// Deliveries held since the session began to close.
+    /// The stanzas that arrived since the session began to close; they are rerouted when it unbinds.
     pub(super) held: Option<Box<HeldDeliveries>>,
     /// Whether the session has lost its connection, and waits for its client to resume (XEP-0198 §5).
     pub(super) detached: bool,
@@ -58,8 +58,8 @@ pub(crate) struct AccountSession {
     pub(super) suspended: bool,
     /// The session's feature state. Allocated on first use, because few sessions have any.
     pub(super) features: Option<Box<SessionFeatures>>,
-    /// The id of the newest stored message when the session was bound. Messages up to it were not routed to the
-    /// session.
+    /// The id of the newest entry in the message log when the session was bound. Only later entries can have been
+    /// routed to this session.
     pub(super) after: Option<RowId>,
     /// Stored messages that were delivered to the session and that its client has not confirmed.
     pub(super) unconfirmed: UnconfirmedRows,
@@ -74,12 +74,12 @@ pub(super) struct HeldDeliveries {
     bytes: usize,
 }
 
-/// A session's push topics, pending queries and feature state.
+/// Per-session data of the features: subscriptions to IQ pushes, unanswered queries to the client, and other state.
 #[derive(Debug, Default)]
 pub(crate) struct SessionFeatures {
-    /// The topics, such as carbons or the block list, about which the session gets pushes.
+    /// The topics, such as carbons or block list changes, for which the session has asked to be sent updates.
     pub(super) topics: Vec<Cow<'static, str>>,
-    /// The ids and tags of the server's queries that the client has not answered.
+    /// The IQ queries that the client has not answered: each IQ id, with the tag by which a feature knows its query.
     pub(super) pending_queries: VecDeque<(Arc<str>, String)>,
     /// The features' state for the session.
     pub(super) feature_state: FeatureStateMap,
@@ -92,7 +92,7 @@ pub(crate) struct AvailablePresence {
     pub(crate) stanza: Stanza,
     /// The priority of the presence (RFC 6121 §4.7.2.3).
     pub(crate) priority: i8,
-    /// When the session got this priority, as a value of the account's counter of presence changes.
+    /// When the session got this priority, on a logical clock that ticks with each presence change of the account.
     pub(crate) since: u64,
 }
 
@@ -156,7 +156,7 @@ impl AccountSession {
         self.deliver(stanza, out);
     }
 
-    /// Holds all further deliveries until the session has unbound.
+    /// Marks the session as closing: further stanzas for it are buffered, and rerouted once it has unbound.
     pub(crate) fn hold(&mut self) {
         self.held.get_or_insert_default();
     }
@@ -185,7 +185,7 @@ impl AccountSession {
         }
     }
 
-    /// Holds a batch that the session has rejected.
+    /// Buffers stanzas that the session could not accept, so that they are rerouted once it has unbound.
     pub(crate) fn hold_rejected(&mut self, batch: Vec<SessionDelivery>, out: &mut AccountEffects) {
         let held = self.held.get_or_insert_default();
         let is_missed = |delivery: &SessionDelivery| !delivery.custody.is_copy();
@@ -198,7 +198,7 @@ impl AccountSession {
         }
     }
 
-    /// Takes the held deliveries.
+    /// Takes the stanzas that were buffered while the session was closing.
     pub(crate) fn take_held(&mut self) -> Vec<SessionDelivery> {
         let held = self.held.take().unwrap_or_default();
         held.deliveries
@@ -263,7 +263,7 @@ impl AccountSession {
         self.features.get_or_insert_default()
     }
 
-    /// Whether the session gets pushes about a topic.
+    /// Whether the session has asked for updates about a topic, such as block list changes.
     pub(crate) fn follows(&self, topic: &str) -> bool {
         let dialogue = self.features.as_ref();
         dialogue.is_some_and(|dialogue| dialogue.topics.iter().any(|followed| followed == topic))
@@ -276,7 +276,7 @@ impl AccountSession {
         }
     }
 
-    /// Removes the pending query with this id, and returns its tag.
+    /// Removes the unanswered IQ query with this id, and returns the tag by which its feature knows it.
     pub(crate) fn take_pending_query(&mut self, id: &str) -> Option<String> {
         let questions = &mut self.features.as_mut()?.pending_queries;
         let at = questions.iter().position(|(asked, _)| &**asked == id)?;
@@ -335,12 +335,12 @@ impl SessionFeatures {
         self.feature_state.apply(keep);
     }
 
-    /// Whether a query with this tag is unanswered.
+    /// Whether the client has yet to answer an IQ query that a feature sent under this tag.
     pub(crate) fn has_pending_query(&self, tag: &str) -> bool {
         self.pending_queries.iter().any(|(_, asked)| asked == tag)
     }
 
-    /// Records a query. At the limit, forgets the oldest unanswered one.
+    /// Records an IQ query sent to the client. If too many are unanswered already, forgets the oldest.
     pub(crate) fn record_query(&mut self, id: Arc<str>, tag: String) {
         if self.pending_queries.len() >= MAX_PENDING_QUERIES {
             self.pending_queries.pop_front();

@@ -137,8 +137,8 @@ impl AccountSessions {
         before.is_none()
     }
 
-    /// Whether a remaining session also got every message to the bare JID that `ended` got, because its priority was
-    /// never lower.
+    /// Whether another session also got every message to the bare JID that the `ended` session got. This holds if that
+    /// session's presence priority was never lower.
     pub(crate) fn cover(&self, ended: &AccountSession) -> bool {
         self.covering(ended).next().is_some()
     }

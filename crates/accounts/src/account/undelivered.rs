@@ -10,7 +10,7 @@ use super::{Account, AccountContext};
 use crate::labels::RoutingOutcome;
 
 impl Account {
-    /// Reroutes all returned deliveries, in order.
+    /// Reroutes, in order, the stanzas that a session could not deliver to its client.
     pub(super) fn reroute_all(
         &mut self,
         returned: Vec<SessionDelivery>,
@@ -34,8 +34,8 @@ impl Account {
         self.report_pending(&rows, cx, step);
     }
 
-    /// Reroutes one delivery. A message is handled as new (RFC 6121 §8.5), with a delay stamp; a request bounces; the
-    /// rest is dropped.
+    /// Reroutes one stanza that a session could not deliver. A message is routed anew (RFC 6121 §8.5) with a delay
+    /// stamp, an IQ request bounces, and anything else is dropped.
     fn reroute(
         &mut self,
         delivery: SessionDelivery,
@@ -82,8 +82,8 @@ impl Account {
         if to_bare && kind == MessageType::Headline {
             return step.next_effects().ignore(&stanza);
         }
-        // A later session with the same JID is not the occupant. It gets the room's history when it joins, and an
-        // error would remove it from the room.
+        // Drop a groupchat message if a new session has the same JID. That session gets the room's history when it
+        // joins, and bouncing the message would make the room remove it.
         let has_successor = || {
             stanza
                 .to

@@ -10,15 +10,15 @@ use super::Account;
 use super::effect::AccountEffects;
 use super::session::AccountSession;
 
-/// Limits of the queue, in messages and bytes. Beyond them all queued messages are delivered at once: out of order is
-/// better than lost.
+/// How many unstored messages (and, below, bytes) may wait behind a session's stored ones. Beyond that all are
+/// delivered at once, because out of order is better than lost.
 const MAX_MESSAGES: usize = 1000;
 const MAX_BYTES: usize = 1024 * 1024;
 
-/// Unstored messages that queue behind a session's backlog, in order.
+/// Messages that are not in the message log, and wait until a session has received the older stored ones. In order.
 #[derive(Debug, Default)]
 pub(super) struct UnloggedQueue {
-    /// Each message with the id of the first stored message for the session that followed it, once there is one.
+    /// Each queued message, with the id of the next stored message for the session. `None` until one arrives.
     messages: VecDeque<(Option<RowId>, Stanza)>,
     bytes: usize,
 }
@@ -119,8 +119,8 @@ impl AccountSession {
 // === impl Account ===
 
 impl Account {
-    /// Orders the unstored messages that a session returned before the stored message `row`, so that the next session
-    /// also gets them first.
+    /// Records that the unstored messages rerouted from an ended session precede the stored message `row`, so that the
+    /// session that takes them over gets them in the original order.
     pub(super) fn returned_before(&mut self, row: RowId) {
         let offline_recipient = self
             .owed

@@ -1,8 +1,8 @@
 //! Registers existing sessions with a new home of their account.
 //!
 //! A home starts from the store, which has no session state. So a home sends that state to the session's node
-//! whenever it changes ([`Account::serialize_session`]), and the node passes it to the next home. Losing a home thus loses no
-//! state.
+//! whenever it changes ([`Account::serialize_session`]), and the node passes it to the next home. Losing a home thus
+//! loses no state.
 //!
 //! `record` defines the format, with golden bytes; `session` converts a session to and from it.
 
@@ -53,25 +53,25 @@ impl Account {
         Some((state.into(), session.unconfirmed.iter().collect()))
     }
 
-    /// Whether a session is suspended for a move to another node.
+    /// Whether deliveries to a session are paused because it is moving to another node.
     pub fn is_suspended(&self, id: SessionId) -> bool {
         self.sessions.get(id).is_some_and(|it| it.suspended)
     }
 
-    /// Whether any session is suspended.
+    /// Whether any session of the account is moving to another node, with deliveries to it paused.
     pub fn has_suspended(&self) -> bool {
         self.sessions.iter().any(|it| it.suspended)
     }
 
-    /// Takes the deliveries that are held for closing sessions.
+    /// Takes the stanzas that arrived for closing sessions and are waiting to be rerouted.
     pub fn take_held(&mut self) -> Vec<(SessionId, Vec<SessionDelivery>)> {
         let held = self.sessions.iter_mut().filter(|session| session.is_held());
         held.map(|session| (session.key.id, session.take_held()))
             .collect()
     }
 
-    /// Registers sessions with this home. For a session that is already known, adds the messages that another home has
-    /// delivered to it meanwhile.
+    /// Takes over sessions that were bound at an earlier home of the account. For a session that is already known,
+    /// adds the messages that another home has delivered to it meanwhile.
     ///
     /// If state that a filter needs cannot be read, the session is closed and its client binds again.
     pub(super) fn register(
@@ -120,7 +120,7 @@ impl Account {
         }
     }
 
-    /// Adds a registered session. Closes it if the account is gone or its state is unreadable.
+    /// Adds a session that was bound at an earlier home. Closes it if the account is gone or its state is unreadable.
     fn add_registered(
         &mut self,
         key: SessionKey,

@@ -5,8 +5,9 @@ use rookery_extension::{FeatureStateMap, SerializedSessionData};
 use rookery_stanza::RowId;
 use rookery_storage::record::{RecordError, VersionedRecord};
 
-/// All sessions of an account in one record, as earlier versions saved them when a single node stopped. The record's
-/// other fields are reloaded from the store.
+/// All sessions of an account in one record, as earlier server versions saved them when a single node stopped.
+///
+/// Those versions wrote more fields, which are ignored because their data is reloaded from the store.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct LegacyAccountRecord {
     /// The account's sessions, in the order in which they were bound.
@@ -85,12 +86,13 @@ pub(super) struct PendingQueryRecord {
 /// The backlog of a session.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct BacklogRecord {
-    /// Stored messages routed to the session that no client has confirmed. `had` lists those that one has.
+    /// Ids of the stored messages that wait for this session and that no client has received. Those that another
+    /// client has received are in `had`.
     #[prost(message, repeated, tag = "2")]
     pub(super) own: Vec<RowIdRecord>,
     #[prost(message, repeated, tag = "3")]
     pub(super) had: Vec<RowIdRecord>,
-    /// Unstored messages that queue behind the backlog, in order.
+    /// Messages that are not in the message log, in order. They are delivered after the stored messages before them.
     #[prost(message, repeated, tag = "4")]
     pub(super) unlogged: Vec<UnloggedMessageRecord>,
 }
@@ -104,7 +106,7 @@ pub(super) struct UnloggedMessageRecord {
     pub(super) xml: Vec<u8>,
 }
 
-/// The id of an entry in the message log, split into its two halves.
+/// The id of an entry in the message log, as two 64-bit halves: its position in the order, and a salt.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(super) struct RowIdRecord {
     #[prost(uint64, tag = "1")]

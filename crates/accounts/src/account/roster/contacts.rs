@@ -153,7 +153,7 @@ fn texts(item: &RosterItem) -> String {
     texts
 }
 
-/// Converts an offset into `texts`. The roster limits keep it far below 4 GiB.
+/// Converts a byte offset in the contacts' string buffer to `u32`. The roster limits keep it far below 4 GiB.
 fn offset(bytes: usize) -> u32 {
     u32::try_from(bytes).unwrap_or(u32::MAX)
 }

@@ -11,7 +11,7 @@ use super::contacts::CompactContacts;
 /// The bit that is set in every unique roster version. Earlier releases counted versions from 1 for each account.
 const UNIQUE_BIT: u64 = 1 << 52;
 
-/// How many bits of a roster version come from the home's random number.
+/// How many bits of a roster version are taken from a random number of the account's home, to keep versions unique.
 const HOME_BITS: u32 = 10;
 
 /// Generates a roster version greater than `before`, from the time `now` in unix milliseconds and the home's random
@@ -22,7 +22,7 @@ pub(super) fn next(before: u64, now: u64, home: u64) -> u64 {
     made.max(before.saturating_add(1)) | 1
 }
 
-/// Whether no other roster has this version.
+/// Whether this roster version is globally unique, unlike the per-account counters that earlier releases issued.
 pub(super) fn is_unique(version: u64) -> bool {
     version & UNIQUE_BIT != 0
 }

@@ -46,8 +46,9 @@ impl Account {
     }
 }
 
-/// Picks a requester from the largest group of domains, unless that leaves the group smaller than the one of
-/// `newcomer`.
+/// Picks the pending subscription request to evict: one from the group of domains that has the most.
+///
+/// Picks none if that group would then have fewer requests than the group of `newcomer`, the new request's domain.
 ///
 /// `newcomer` is `None` for a sender that takes precedence over all requesters.
 fn over_fair_share<'a>(

@@ -1,8 +1,8 @@
 //! Ends all subscriptions, requests and pre-approvals with a contact whose account was removed (XEP-0077 §3.2), so
 //! that the next owner of the name is a stranger.
 //!
-//! The account keeps a record of the removal ([`removal::REMOVED_CONTACT_KIND`]) until its roster is updated. The home loads the
-//! record with the account, or is notified by a stanza from the host, which cannot be forged.
+//! The account keeps a record of the removal ([`removal::REMOVED_CONTACT_KIND`]) until its roster is updated. The home
+//! loads the record with the account, or is notified by a stanza from the host, which cannot be forged.
 
 use rookery_auth::AccountManager;
 use rookery_stanza::{BareJid, Jid, PresenceType, Stanza, StanzaType, ns};
@@ -68,7 +68,7 @@ impl Account {
         step: &mut AccountStep,
     ) {
         if *contact == self.jid {
-            // An account's notice about itself only serves to reload it, which has happened by now.
+            // A removal notice about this account itself is sent only to make its home reload it. That has happened.
             return;
         }
         if let Some(item) = self.roster.get(contact).filter(has_relationship) {
@@ -80,7 +80,8 @@ impl Account {
         }
     }
 
-    /// Ends all subscriptions with a contact. Once that is durable, the notice is handled again.
+    /// Ends all subscriptions with a contact whose account was removed. Once that is stored, the removal notice is
+    /// handled a second time, to delete the remaining data about the contact.
     fn end_relationship(
         &mut self,
         before: &RosterItem,
