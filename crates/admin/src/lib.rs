@@ -1,13 +1,13 @@
 //! Administrative operations, defined once and offered by HTTP and on the command line.
 //!
 //! * [`Request`] and [`Response`] define the API; [`http`] maps it to HTTP, and [`openapi`] describes it;
-//! * [`AdminOperations`] executes requests on the account store and, through the ports [`ClusterControl`], [`RoomControl`],
-//!   [`FederationControl`] and [`SettingsComparer`], on the cluster, rooms, server-to-server streams and settings;
+//! * [`AdminOperations`] executes requests on the account store. It reaches the cluster, rooms, server-to-server
+//!   streams and settings through [`ClusterControl`], [`RoomControl`], [`FederationControl`] and [`SettingsComparer`];
 //! * [`access`] has the roles and tokens;
 //! * [`AdminClient`] sends requests to a server on this machine.
 //!
 //! This crate knows nothing of the command line or of sessions: it ends the sessions of an
-//! account through the port [`SessionControl`].
+//! account through the trait [`SessionControl`].
 
 pub mod access;
 mod client;

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::request::{Request, Response};
 
-/// The maximum number of rooms in one [`Response::RoomControl`].
+/// The maximum number of rooms in one [`Response::Rooms`].
 pub const MAX_ROOMS_PER_PAGE: usize = 512;
 
 /// Administration of the rooms of a server or cluster. Errors carry a reason for the caller.

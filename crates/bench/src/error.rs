@@ -44,7 +44,7 @@ pub enum BenchError {
     )]
     Login(String, String),
     /// The server's side of SCRAM is wrong (RFC 5802 §5).
-    #[error("scram: {0}")]
+    #[error("SCRAM authentication failed: {0}")]
     Scram(&'static str),
     /// The server's CPU time or memory cannot be read from `/proc`.
     #[error("cannot read the CPU time or memory of process {0}: {1}")]

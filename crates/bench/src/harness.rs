@@ -23,7 +23,7 @@ pub(crate) struct BenchHarness {
     pub(crate) progress: BenchProgress,
     /// A random id that distinguishes the stanzas of this benchmark run from those of other runs.
     pub(crate) run_id: u32,
-    /// The origin of the send times that measured stanzas carry.
+    /// The instant from which the send times in benchmark stanzas are counted.
     epoch: Instant,
     server: Option<ProcessTree>,
 }
@@ -65,12 +65,12 @@ impl BenchHarness {
         &self.login.options
     }
 
-    /// Nanoseconds since the generator began.
+    /// Converts an instant to nanoseconds since the load generator started.
     pub(crate) fn nanoseconds(&self, at: Instant) -> u64 {
         u64::try_from((at - self.epoch).as_nanos()).unwrap_or(u64::MAX)
     }
 
-    /// The time since a moment that is given in nanoseconds since the generator began.
+    /// The time elapsed since a timestamp, which is in nanoseconds since the load generator started.
     pub(crate) fn since(&self, nanoseconds: u64, now: Instant) -> Duration {
         Duration::from_nanos(self.nanoseconds(now).saturating_sub(nanoseconds))
     }

@@ -302,7 +302,7 @@ impl BenchOptions {
         nodes.copied().nth(turn).unwrap_or(self.server)
     }
 
-    /// Whether the target is the baseline relay instead of an XMPP server.
+    /// Whether the benchmark targets the byte-forwarding baseline (`examples/relay.rs`) instead of an XMPP server.
     pub(crate) fn is_relay(&self) -> bool {
         self.mechanism == BenchSaslMechanism::None
     }
@@ -320,7 +320,7 @@ impl BenchOptions {
         Duration::from_secs(self.settle.max(20))
     }
 
-    /// The neighbours of an account in the ring.
+    /// The indices of an account's contacts: the accounts numbered just before and after it, wrapping around.
     pub(crate) fn neighbours(&self, index: u32) -> impl Iterator<Item = u32> {
         let users = self.users;
         let half = self.contacts / 2;

@@ -219,7 +219,8 @@ impl BenchSession {
         self.expect("stream:features").await
     }
 
-    /// Sends the account index to the baseline relay, which speaks no XMPP, and treats the stream as open.
+    /// Identifies this connection to the byte-forwarding baseline (`examples/relay.rs`) by its account index. That
+    /// program speaks no XMPP, so the stream is treated as open.
     async fn greet_relay(&mut self, index: u32) -> Result<(), BenchError> {
         self.scanner.scan(header("").as_bytes())?;
         self.send(&format!("{index:07}\n")).await

@@ -108,7 +108,7 @@ impl ClientWebSocket {
                 }
                 Frame::Text(text) => stream.extend_from_slice(&text),
                 Frame::Close(_) => return Ok(0),
-                // The server sends neither; a ping would need a reply.
+                // Ignore pings and pongs, which the server is not expected to send. A full client would answer a ping.
                 Frame::Ping(_) | Frame::Pong(_) => {}
                 Frame::Binary(_) | Frame::Continuation(_) => {
                     return Err(BenchError::Unexpected("text", "other data".to_owned()));

@@ -84,8 +84,8 @@ impl From<CliExitCode> for ExitCode {
 // === impl CliError ===
 
 impl CliError {
-    /// The lines of the error message. Only configuration, start-up and detailed errors span lines; in any other, a
-    /// line break is untrusted data and stays within one line.
+    /// Splits the error message into lines. Only configuration errors, start-up errors and `RefusedWithDetails` have
+    /// several. Other errors are not split, since a line break in them comes from untrusted data.
     pub(crate) fn lines(&self) -> Vec<String> {
         match self {
             Self::Config(_) | Self::Start(_) => {

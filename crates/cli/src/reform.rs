@@ -7,7 +7,7 @@ use crate::output;
 use rookery_config::RookeryConfig;
 use rookery_node::{DataDirectory, NodeError};
 
-/// Records that this node's cluster is lost. Takes effect when the node restarts.
+/// Marks this node's cluster as having lost its quorum for good. At its next start, the node forms a new cluster.
 pub(crate) fn reform(confirmed: Option<&str>, config: &RookeryConfig) -> Result<(), CliError> {
     DataDirectory::switch_to_owner(&config.data_dir)?;
     let directory = DataDirectory::prepare(&config.data_dir)?.cluster();

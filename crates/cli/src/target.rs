@@ -10,7 +10,7 @@ use crate::output;
 use rookery_config::RookeryConfig;
 use rookery_node::{NodeError, OpenedStores};
 
-/// The target of administration requests.
+/// Where a command executes administration requests: on the running server, or directly on the store.
 #[derive(Debug)]
 pub(crate) enum AdminTarget {
     /// The running server.
@@ -19,7 +19,7 @@ pub(crate) enum AdminTarget {
     Store(Box<LocalStore>),
 }
 
-/// The store, opened by this command.
+/// The server's store, which a command opens directly while no server runs.
 #[derive(Debug)]
 pub(crate) struct LocalStore {
     runtime: Runtime,

@@ -14,7 +14,7 @@ pub const MIN_SECRET_LENGTH: usize = 8;
 /// Maximum thread count, above any machine's CPU count.
 const MAX_THREADS: usize = 1024;
 
-/// Minimum of concurrent logins; with fewer, a few slow clients could block all others.
+/// The lowest allowed limit on concurrent logins; with less, a few slow clients could block all other logins.
 const MIN_CONCURRENT_LOGINS: usize = 16;
 
 /// Maximum shutdown grace period. A load balancer that needs longer is not checking readiness.

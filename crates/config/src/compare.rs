@@ -62,7 +62,8 @@ fn compared(running: &RookeryConfig, file: &RookeryConfig) -> serde_json::Result
     })
 }
 
-/// The path of a key, in the schema and as displayed.
+/// A setting's path in two forms: for schema lookup (`host.registration`) and for display
+/// (`host[example.org].registration`).
 #[derive(Default)]
 struct ComparedKeyPath {
     schema: String,
@@ -77,7 +78,7 @@ struct ConfigDiffer {
 // === impl ConfigDiffer ===
 
 impl ConfigDiffer {
-    /// Copies the reloadable values into the running table. Both tables have all keys.
+    /// Records the settings that differ, and copies reloadable ones from `file` to `running`. Both have all keys.
     fn table(
         &mut self,
         at: &ComparedKeyPath,

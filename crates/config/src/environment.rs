@@ -14,8 +14,10 @@ const HOST: &str = "ROOKERY_HOST";
 /// Variables with the prefix that are not settings.
 const NON_SETTINGS: [&str; 1] = ["ROOKERY_CONFIG"];
 
-/// Parts of the variable names that Kubernetes sets for each service. For a service called `rookery` or
-/// `rookery-redis` they have our prefix, and must be ignored. No setting's name contains these parts.
+/// Substrings that identify the environment variables that Kubernetes injects for each Service.
+///
+/// For a Service named `rookery` or `rookery-redis` these begin with `ROOKERY_`, and must be ignored. No setting's
+/// variable contains these substrings.
 const SERVICE_LINKS: [&str; 3] = ["_SERVICE_HOST", "_SERVICE_PORT", "_PORT"];
 
 /// Reads all `ROOKERY_` variables into the configuration being assembled.
@@ -86,7 +88,7 @@ fn hosts(text: &str, origin: SettingOrigin, draft: &mut ConfigDraft) {
         known.cloned().unwrap_or_else(new)
     };
     let hosts: Vec<toml::Value> = items(text).map(named).collect();
-    // The hosts' line numbers in the file no longer apply.
+    // `ROOKERY_HOST` has replaced the host list, so forget the file lines recorded for error messages about hosts.
     draft.origins.retain(|path, _| !path.starts_with("host"));
     draft.origins.insert("host".to_owned(), origin);
     draft
@@ -123,7 +125,7 @@ fn value(kind: &ConfigValueKind, text: &str) -> Result<toml::Value, String> {
     }
 }
 
-/// Describes the expected value of a variable, which has no quotes or brackets.
+/// Describes the value that an environment variable must have. Unlike in TOML, it takes no quotes or brackets.
 fn describe_expected(kind: &ConfigValueKind) -> String {
     match kind {
         ConfigValueKind::Text => "text".to_owned(),

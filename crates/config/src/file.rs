@@ -12,7 +12,7 @@ use crate::keys::{
 use crate::load::{ConfigDraft, check_deserializes};
 use crate::problem::SettingOrigin;
 
-/// A key path, in the schema and with the indices of repeated sections.
+/// A setting's path in two forms: for schema lookup (`host.name`) and with array indices (`host.0.name`).
 #[derive(Clone, Default)]
 struct FileKeyPath {
     schema: String,

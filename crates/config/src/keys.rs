@@ -75,7 +75,7 @@ impl ConfigKeys {
             .into_root_schema_for::<RookeryConfig>();
         let schema = schema.to_value();
         let mut defaults = serde_json::to_value(RookeryConfig::default()).unwrap_or_default();
-        // The default of a repeated section is the default of one of its tables.
+        // For an array of tables such as `[[host]]`, take the keys' defaults from a single default table.
         if let Some(host) = defaults.get_mut("host") {
             *host = serde_json::to_value(HostSection::default()).unwrap_or_default();
         }
@@ -168,7 +168,7 @@ impl ConfigKey {
         ["secret", "sha256", "urls"].contains(&self.name.as_str())
     }
 
-    /// Replaces an error message that may quote a secret value.
+    /// Returns the error message `text`, or a generic one if this key is a secret, since `text` may quote its value.
     pub(crate) fn without_secret(&self, text: String) -> String {
         if self.is_secret() {
             format!("expected {}, found something else", self.kind.expected())
@@ -303,7 +303,7 @@ impl<'a> ConfigSchemaWalker<'a> {
             let target = self.resolve(property);
             let items = target.get("items").map(|items| self.resolve(items));
             let items = items.filter(|items| items.get("properties").is_some());
-            // Precedence: the key's annotation, then its type's, then the enclosing section's.
+            // A key's reloadability comes from its own `x-reload` annotation, else its type's, else its section's.
             let own =
                 reload_annotation(property).or_else(|| reload_annotation(items.unwrap_or(target)));
             let reload = own.unwrap_or(section.is_reloadable);

@@ -106,7 +106,7 @@ fn read_file(path: &Path) -> Result<String, ConfigProblem> {
     })
 }
 
-/// Validates a configuration that was not read from a single file.
+/// Validates a configuration that was assembled in memory, such as the running one with reloaded changes.
 ///
 /// # Errors
 /// All problems found in the configuration.
@@ -189,7 +189,7 @@ impl ConfigDraft {
     }
 }
 
-/// Checks that the owning crate accepts the value, by deserialising a configuration with only this key set.
+/// Checks that a value is valid for its setting's Rust type, by deserialising a configuration with only this key set.
 pub(crate) fn check_deserializes(
     keys: &ConfigKeys,
     key: &ConfigKey,

@@ -29,7 +29,7 @@ pub struct AccountDependencies<'a> {
     pub runtime: &'a Handle,
     /// The registry in which authentication and administration register their metrics.
     pub registry: &'a MetricRegistry,
-    /// The server's secret.
+    /// The server's random secret: generated at the first start, and shared by all nodes of a cluster.
     pub secret: [u8; 32],
     /// The store of uploaded files, if uploads are enabled.
     pub files: Option<UploadManager>,
@@ -42,7 +42,7 @@ impl AccountDependencies<'_> {
     pub fn authenticator(&self) -> Authenticator {
         let services = AuthenticatorServices {
             store: self.stores.store(),
-            // Password hashing runs on the runtime's blocking threads, and the authenticator limits it itself.
+            // Password hashing uses only this scope's blocking threads. The authenticator limits concurrent hashes.
             scope: TaskScope::new("auth", self.runtime.clone(), 1),
             clock: Clock::system(),
             registry: self.registry.clone(),
@@ -78,7 +78,7 @@ impl AccountDependencies<'_> {
         }
     }
 
-    /// Names the stored lists that can refer to an account: those of rooms, and of pubsub and PEP nodes.
+    /// Tells account deletion which stored lists can mention an account: those of rooms, pubsub and PEP nodes.
     fn account_lists(&self) -> AccountReferenceLists {
         let hosts = self.host_names();
         let rooms = service_names::rooms(self.config, &hosts);

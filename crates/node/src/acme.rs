@@ -30,7 +30,7 @@ pub(crate) fn certificate_names(config: &RookeryConfig) -> Vec<String> {
     names
 }
 
-/// The warning for a configuration in which ACME is enabled and has no effect.
+/// Returns a warning if ACME is enabled but has no domain to order a certificate for.
 pub fn warning(config: &RookeryConfig) -> Option<&'static str> {
     (config.acme.enabled && certificate_names(config).is_empty()).then_some(
         "acme.enabled has no effect: every host has a configured certificate, so none is ordered, not even for \

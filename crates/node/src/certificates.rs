@@ -115,8 +115,8 @@ pub fn check(config: &RookeryConfig) -> Result<Vec<CertificateWarning>, NodeErro
     Ok(findings)
 }
 
-/// Warnings about service domains that no certificate names. `configured` are the hosts whose certificate is in the
-/// configuration.
+/// Warns about service domains, such as `conference.HOST`, that no certificate covers.
+/// `configured` lists the hosts that have a certificate in the configuration.
 fn service_findings(
     config: &RookeryConfig,
     configured: &[(String, HostTlsConfig)],

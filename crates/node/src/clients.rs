@@ -18,7 +18,8 @@ use rookery_config::RookeryConfig;
 /// File descriptors reserved for the store, message log, components, operators and other nodes.
 const RESERVED_FILES: u64 = 512;
 
-/// The dependencies of sessions: account homes, session transfer between nodes, and this node's lease.
+/// What client sessions need from the node: the account homes, session transfer between nodes, and the node's lease
+/// (its time-limited permission to serve).
 pub(crate) type SessionDependencies = (
     Arc<dyn AccountHomes>,
     Option<Arc<dyn SessionTransfer>>,
@@ -73,7 +74,7 @@ pub(crate) fn settings(config: &RookeryConfig) -> rookery_c2s::C2sConfig {
     }
 }
 
-/// The limit of HTTP client connections: a quarter of all connections, if HTTP is enabled.
+/// The maximum number of HTTP connections: a quarter of what the open-file limit allows, or 0 if HTTP is disabled.
 pub(crate) fn max_http_connections(config: &RookeryConfig) -> usize {
     let http = &config.listener.http;
     if http.address.is_empty() && http.tls_address.is_empty() {
@@ -86,7 +87,7 @@ pub(crate) fn max_http_connections(config: &RookeryConfig) -> usize {
 /// The client limits, capped so that connections cannot use up the file descriptors that the store needs.
 fn limits(config: &RookeryConfig) -> ClientConnectionLimits {
     let mut limits = config.limits.clone();
-    // If the limit is unknown, assume none.
+    // If the open-file limit cannot be read, treat it as unlimited.
     let files = rlimit::Resource::NOFILE.get_soft().unwrap_or(u64::MAX);
     let possible = max_connections_by_file_limit() - max_http_connections(config);
     if possible < limits.connections {

@@ -34,8 +34,9 @@ const EVENT_QUEUE_CAPACITY: usize = 4096;
 /// Timeout for announcing that this node stops. Without the announcement, the other nodes detect the stop themselves.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long a node may be unable to serve after a quorum has registered it, before it exits. Must outlast stale DNS
-/// caches, since nodes of the previous release find each other by DNS only.
+/// How long a joining node has to start serving, counted from its registration by a quorum. After that it exits.
+///
+/// Must outlast stale DNS caches, since nodes of the previous release find each other by DNS only.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// This node's cluster membership.
@@ -81,7 +82,7 @@ impl ClusterMembership {
         stores: &OpenedStores,
         certificates: &CertificateStore,
     ) -> Result<Option<(Self, AppliedEntryReceiver)>, NodeError> {
-        // Validation has already rejected a cluster whose store cannot be shared.
+        // Only a store that nodes can share has claims. Validation rejects a cluster on any other store.
         let Some(claims) = stores.claims() else {
             return Ok(None);
         };
@@ -128,7 +129,7 @@ impl ClusterMembership {
                 let cluster = Self { node, view, scope };
                 (cluster, events)
             });
-            // The receiver is gone only during shutdown.
+            // Sending the result fails only during shutdown, when nothing waits for the join any more.
             drop(answer.send(cluster));
         };
         context.scopes.cluster.spawn("join", join)?;
@@ -144,12 +145,12 @@ impl ClusterMembership {
         self.view.clone()
     }
 
-    /// This node's lease to serve. A standalone server's lease is unlimited.
+    /// This node's lease: its time-limited permission from a quorum to serve. A standalone server's never expires.
     pub(crate) fn lease(cluster: Option<&Self>) -> Lease {
         cluster.map_or_else(Lease::unlimited, |it| it.node.lease().clone())
     }
 
-    /// The directory that is notified when components connect and disconnect.
+    /// The cluster's record of which node each external component is connected to.
     pub(crate) fn service_directory(&self) -> Arc<dyn ServiceDirectory> {
         self.view.clone()
     }
@@ -221,7 +222,7 @@ impl ClusterMembership {
 
     /// Announces to the other nodes that this process stops, and leaves the cluster.
     pub(crate) async fn leave(&self) {
-        // During the drain another node may have left, or have made this one the leader.
+        // Step down again: since the drain began, another node may have left or have made this node the leader.
         if self.node.has_leader() {
             self.node.step_down().await;
         }

@@ -46,14 +46,14 @@ impl DataDirectory {
         })
     }
 
-    /// If running as root, switches to the owner of the directory or of its nearest existing ancestor.
+    /// If the process runs as root, switches to the user who owns the data directory or its nearest existing ancestor.
     ///
-    /// The server could not use files created by root. Threads started afterwards also run as that user.
+    /// Otherwise root would create files that the server cannot use. Threads started afterwards also run as that user.
     ///
     /// # Errors
     /// When the switch fails.
     pub fn switch_to_owner(path: &Path) -> Result<(), NodeError> {
-        // The owner of the secret, if there is one, is the server's user.
+        // The owner of the `secret` file, if it exists, is the user that the server runs as.
         let secret = path.join("secret");
         let known = [secret.as_path()].into_iter().chain(path.ancestors());
         let mut known = known.map(|path| {

@@ -57,7 +57,7 @@ pub fn open_with_secret(
     Ok(Some(UploadManager::open(uploads, parts)?))
 }
 
-/// The warning for a configuration in which uploads are enabled and will not work. Chat works all the same.
+/// Returns a warning if uploads are enabled but cannot work with this configuration. Chat is not affected.
 pub fn warning(config: &RookeryConfig) -> Option<String> {
     problem(config).map(|problem| format!("users cannot upload files: {problem}"))
 }
@@ -106,7 +106,7 @@ pub(crate) fn service(config: &RookeryConfig) -> UploadService {
     UploadService::new(domains)
 }
 
-/// The upload settings of a host; `None` if recipients could not download the files.
+/// The upload settings of a host; `None` if uploads are not accepted, or there is no public URL for downloads.
 pub(crate) fn host_uploads(config: &RookeryConfig, host: &str) -> Option<HostUploadSettings> {
     let url = url(config, host).filter(|_| uploads_accepted(config))?;
     Some(HostUploadSettings {

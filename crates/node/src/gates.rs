@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use crate::error::NodeError;
 use crate::stores::OpenedStores;
 
-/// How often the readiness gates are checked.
+/// How often the readiness conditions (store, cluster, certificates) are checked.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long the store may fail before the node reports not ready. During a shorter outage, logins get a temporary
 /// error.
@@ -29,7 +29,7 @@ struct OutageTracker {
     since: Option<Instant>,
 }
 
-/// Keeps the store gate up to date during start-up, which may take long.
+/// Keeps the readiness probe's view of the store's health up to date during start-up, which may take long.
 pub(crate) fn watch_start(
     stores: OpenedStores,
     health: NodeHealth,
@@ -62,7 +62,7 @@ pub(crate) fn watch(
     let watch = async move {
         let (mut store_outage, mut leaderless) =
             (OutageTracker::default(), OutageTracker::default());
-        // A store that has never been healthy gets no grace period.
+        // Tolerate a short store outage only if the store has been healthy at least once.
         let mut begun = stores.health().is_ok();
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -95,7 +95,7 @@ pub(crate) fn watch(
     Ok(scope.spawn("gates", watch)?)
 }
 
-/// Updates the cluster and drain gates, and liveness, from the cluster state.
+/// Updates readiness (has a leader and a lease, is not draining) and liveness from the cluster state.
 fn update_cluster_gates(node: &ClusterNode, follows: bool, health: &NodeHealth) {
     health.set(ReadinessGate::Cluster, follows);
     if follows {
@@ -117,7 +117,7 @@ fn update_cluster_gates(node: &ClusterNode, follows: bool, health: &NodeHealth) 
     }
 }
 
-/// Updates the certificate gate, and returns the expired certificates. The gate closes only if all have expired.
+/// Returns the expired certificates, and marks the node as not ready if all certificates have expired.
 pub(crate) fn check_certificate_expiry(
     certificates: &CertificateStore,
     health: &NodeHealth,
@@ -137,7 +137,7 @@ pub(crate) fn check_certificate_expiry(
 // === impl OutageTracker ===
 
 impl OutageTracker {
-    /// Records the current health, and returns whether any failure is still within the grace period.
+    /// Records whether the dependency is healthy. Returns false once it has been failing for the whole of `grace`.
     fn is_within_grace(&mut self, well: bool, now: Instant, grace: Duration) -> bool {
         if well {
             self.since = None;

@@ -24,13 +24,13 @@ use crate::settings::RunningSettings;
 /// themselves.
 const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How often a draining node checks for sessions that were still binding when the drain began.
+/// How often a draining node looks for late sessions, whose resource binding finished after the drain began.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// How long to wait for other nodes to acknowledge everything sent to them.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Moves this node's work to other nodes. Cheap to clone.
+/// Moves this node's sessions and homes to other nodes during a drain or shutdown. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct NodeHandover {
     pub(crate) node: Arc<ClusterNode>,
@@ -50,7 +50,8 @@ pub(crate) struct NodeHandover {
 // === impl NodeHandover ===
 
 impl NodeHandover {
-    /// Starts the tasks that carry out drain and rebalance requests. At shutdown, [`leave`](Self::leave) takes over.
+    /// Starts the tasks that carry out drain and rebalance requests. They end at shutdown, when
+    /// [`leave`](Self::leave) moves the sessions instead.
     pub(crate) fn spawn_tasks(
         &self,
         scope: &TaskScope,
@@ -84,7 +85,7 @@ impl NodeHandover {
             self.health.enter(NodeLifecycleState::Draining);
             self.listening.set_draining(true);
             self.drain_sessions().await;
-            // Services drain last, after they have been notified of the ended sessions.
+            // Drain rooms and other services last, so that they first learn which sessions have ended.
             self.services.set_draining(true);
             let serves = || self.peer_sessions.until_draining(false);
             while timeout(RECHECK_INTERVAL, serves()).await.is_err() {
@@ -159,7 +160,7 @@ impl NodeHandover {
         tracing::info!(gone, left, "sessions moved to other nodes");
     }
 
-    /// Waits until other nodes have acknowledged everything sent to them, including account homes.
+    /// Waits until other nodes have acknowledged all that this node sent them, including account homes.
     pub(crate) async fn flush(&self) {
         let waits =
             async || self.router.waits_for_nodes().await || !self.peer_sessions.are_queues_empty();

@@ -108,8 +108,8 @@ fn log_change(short: bool, resident: u64, limit: u64) {
 // === impl MemoryLimit ===
 
 impl MemoryLimit {
-    /// Returns whether the memory limit is exceeded, if that has changed since the last call. Once exceeded, the limit
-    /// stays exceeded until use falls to 90 % of it.
+    /// Records the resident memory. Returns `Some(true)` when it rises above the limit, `Some(false)` when it then
+    /// falls to 90 % of the limit, and otherwise `None`.
     fn update(&mut self, resident: u64) -> Option<bool> {
         let bound = if self.is_exceeded {
             self.limit / 10 * 9

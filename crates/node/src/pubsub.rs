@@ -7,7 +7,7 @@ use rookery_telemetry::MetricRegistry;
 use crate::{accounts, service_names};
 use rookery_config::RookeryConfig;
 
-/// Creates the pubsub service, which handles stanzas only after it is opened.
+/// Creates the pubsub service. It handles no stanzas until a later start-up step opens it.
 pub(crate) fn prepare(
     config: &RookeryConfig,
     clock: &Clock,

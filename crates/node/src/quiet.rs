@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-/// How often the condition is checked.
+/// How often [`until_idle`] checks whether work is still in flight.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Consecutive idle checks required: one home may pass work to another, which may pass it back.
+/// How many checks in a row must find no work. One is not enough: work may be in transit between two homes.
 const IDLE_CHECKS: u32 = 3;
 
 /// Waits until `is_busy` is false several times in a row.

@@ -14,7 +14,8 @@ use crate::error::NodeError;
 use crate::{accounts, files, service_names};
 use rookery_config::RookeryConfig;
 
-/// Creates the file transfer proxy service, not yet open, with a domain for each host whose clients can reach it.
+/// Creates the SOCKS5 file transfer proxy, with a domain for each host whose clients can reach it.
+/// [`open`] starts it.
 pub(crate) fn prepare(
     config: &RookeryConfig,
     control: &Handle,
@@ -33,7 +34,7 @@ pub(crate) fn prepare(
     RelayService::new(relay, places, hosts)
 }
 
-/// The address advertised to a host's clients; `None` if they could not reach the relay.
+/// The SOCKS5 proxy address that is advertised to a host's clients; `None` if they could not reach the proxy.
 fn advertised_address(config: &RookeryConfig, host: &str) -> Option<(String, u16)> {
     let relay = &config.listener.relay;
     let address = relay.address.first()?;
@@ -46,7 +47,7 @@ fn advertised_address(config: &RookeryConfig, host: &str) -> Option<(String, u16
     files::is_loopback_only(config).then(|| (address.ip().to_string(), address.port()))
 }
 
-/// Starts `[listener.relay]`. If its address is the default and is already in use, the server runs without a relay.
+/// Starts the SOCKS5 proxy (`[listener.relay]`). If its default address is in use, the server runs without it.
 pub(crate) fn open(context: &NodeContext, inlet: Arc<dyn ServiceInlet>) -> Result<(), NodeError> {
     let config = &context.config.listener.relay;
     let scope = &context.scopes.listeners;

@@ -11,7 +11,7 @@ use rookery_telemetry::MetricRegistry;
 use crate::{accounts, service_names};
 use rookery_config::RookeryConfig;
 
-/// Creates the room service, not yet open.
+/// Creates the multi-user chat service. It handles no stanzas until a later start-up step opens it.
 pub(crate) fn prepare(
     config: &RookeryConfig,
     clock: &Clock,

@@ -6,8 +6,8 @@ use rookery_stanza::BareJid;
 
 use rookery_config::RookeryConfig;
 
-/// The domains of a service: the configured ones, or else `prefix.HOST` for each host, unless a host or
-/// component already has that domain.
+/// Returns the configured domains of a built-in service such as MUC. The default is `prefix.HOST` for each host,
+/// leaving out any domain that a host or component already uses.
 pub(crate) fn domains(
     config: &RookeryConfig,
     hosts: &[String],

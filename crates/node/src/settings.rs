@@ -46,9 +46,9 @@ struct RunningSettingsInner {
 /// Hashes of the watched files' contents.
 #[derive(Debug)]
 struct WatchedFileHashes {
-    /// The hash when the files were last applied or rejected.
+    /// The hash of the configuration files at the last reload attempt, successful or not.
     handled: u64,
-    /// The hash at the last poll.
+    /// The hash of the configuration files when they were last polled for changes.
     last: u64,
     /// The rejection reason that was last logged.
     rejection: Option<String>,
@@ -57,7 +57,7 @@ struct WatchedFileHashes {
 /// Why a changed file is rejected.
 #[derive(Debug, thiserror::Error)]
 enum ConfigReloadError {
-    #[error("the configuration is empty")]
+    #[error("the configuration is empty: the file may be truncated")]
     Empty,
     #[error(
         "host: {0} is still served, but no longer named in the file; restart the server to remove it"
@@ -106,7 +106,7 @@ impl RunningSettings {
         self.inner.listeners.lock().push(Box::new(part));
     }
 
-    /// Starts watching the files. Without a configuration file, one created later applies only at the next start.
+    /// Starts watching the configuration file for changes. If there is none, one created later needs a restart.
     pub(crate) fn watch(
         &self,
         scope: &TaskScope,
@@ -173,7 +173,7 @@ impl RunningSettingsInner {
     fn load_changes(&self) -> Result<ConfigComparison, ConfigReloadError> {
         let (current, file) = (self.current.get(), config::load(&self.sources)?);
         let comparison = config::compare(&current, &file.config)?;
-        // A file truncated by a full disk or a slow copy can be valid, and would reset the rest to the defaults.
+        // An empty file is valid, but would reset all settings. A full disk or a slow copy may have truncated it.
         if file.is_empty && !comparison.changes.is_empty() {
             return Err(ConfigReloadError::Empty);
         }
@@ -182,7 +182,7 @@ impl RunningSettingsInner {
             return Err(ConfigReloadError::HostRemoved(host.name.clone()));
         }
         let config = &comparison.config;
-        // Settings that need a restart keep their old values, so the combination must be validated too.
+        // Settings that need a restart keep their old values. Validate this mix of old and new values too.
         config::validate(config)?;
         components::check(config)?;
         if certificates::differ(&current, config) {
@@ -223,7 +223,7 @@ impl RunningSettingsInner {
     }
 }
 
-/// Applies a reloaded log level. It is always registered, because logging starts before all other subsystems.
+/// Applies a reloaded log level. This reload callback is registered from the start, since logging starts first.
 fn apply_log_level(config: &RookeryConfig) {
     if let Err(error) = rookery_telemetry::change_level(&config.log) {
         tracing::error!(%error, "cannot change the log level");

@@ -15,7 +15,7 @@ const SLOW_WAIT_THRESHOLD: Duration = Duration::from_secs(5);
 /// The interval between log lines about one slow step doubles up to this limit.
 const MAX_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The slow wait that is being reported.
+/// When the slow start-up, drain or shutdown step began, and when its next log line is due.
 #[derive(Debug)]
 struct ReportedWait {
     since: Instant,

@@ -113,7 +113,7 @@ impl OpenedStores {
         Arc::clone(&self.log)
     }
 
-    /// The claim store that nodes use to bootstrap a cluster; `None` if the store cannot be shared.
+    /// The named values in the shared store through which nodes form a cluster; `None` if the store cannot be shared.
     pub fn claims(&self) -> Option<Arc<dyn ClaimStore>> {
         self.claims.clone()
     }

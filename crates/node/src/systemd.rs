@@ -11,7 +11,7 @@ use crate::context::NodeContext;
 /// How far each report of a slow step extends systemd's timeout. Reports are sent every second.
 const TIMEOUT_EXTENSION: Duration = Duration::from_secs(30);
 
-/// Shows a slow wait in `systemctl status`, and keeps systemd from killing the server for it.
+/// Shows a slow start-up or shutdown step in `systemctl status`, and extends systemd's timeout for it.
 pub(crate) fn waiting(wait: &AwaitedStep) {
     // Replace control characters: in the notify protocol, a line break would start another variable assignment.
     let status = wait.to_string().replace(char::is_control, " ");

@@ -16,7 +16,7 @@ use rookery_config::RookeryConfig;
 /// The interval of each thread's heartbeat.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How often the wait for a blocking thread is measured.
+/// How often the node measures how long a task waits for a thread of Tokio's blocking pool.
 const BLOCKING_PROBE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A heartbeat this late means that the process was stalled.
@@ -68,7 +68,8 @@ pub(crate) fn names(config: &RookeryConfig) -> Vec<String> {
     arbiters.chain(["control".to_owned()]).collect()
 }
 
-/// Starts the control runtime's heartbeat, which is last in [`names`], and the blocking-pool lag probe.
+/// Starts the control runtime's heartbeat, and the task that measures waiting times in its blocking pool.
+/// The heartbeat's index is the last one in [`names`].
 pub(crate) fn start_control_heartbeat(
     config: &RookeryConfig,
     heartbeats: &ThreadHeartbeats,
@@ -200,7 +201,7 @@ fn cpu_time() -> Duration {
 // === impl WorkerThreadMetrics ===
 
 impl WorkerThreadMetrics {
-    /// Updates the busy ratio from the thread's total CPU time.
+    /// Updates the metric for the share of time that this thread spent on the CPU since its last heartbeat.
     fn measure(&mut self, cpu_time: Duration, now: Instant) {
         let (before, since) = self.last;
         let (worked, passed) = (cpu_time.saturating_sub(before), now.duration_since(since));

@@ -67,7 +67,7 @@ impl AdminApi {
         }
     }
 
-    /// Sets the startup status that error responses report until the API is opened.
+    /// Sets where the API reads the current start-up step, which it names in error responses until the node is ready.
     pub fn with_wait_status(self, wait: NodeWaitStatus) -> Self {
         Self { wait, ..self }
     }
@@ -140,7 +140,7 @@ impl AdminApi {
         let (done, outcome) = oneshot::channel();
         let task = async move {
             let response = operations.perform(&actor, request).await;
-            // The caller may have disconnected.
+            // Ignore a failed send: the caller has disconnected, but the operation has completed.
             drop(done.send(response));
         };
         match self.scope.spawn("administration", task) {

@@ -1,4 +1,4 @@
-//! Health of a node: lifecycle state, readiness gates and thread heartbeats.
+//! Health of a node: lifecycle state, readiness gates (conditions for being ready) and thread heartbeats.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -85,7 +85,7 @@ struct NodeHealthInner {
 // === impl NodeHealth ===
 
 impl NodeHealth {
-    /// Creates the health of a starting node, with all readiness gates closed except `NotDraining`.
+    /// Creates the health state of a starting node, in which no readiness condition is met except `NotDraining`.
     pub fn new(registry: &MetricRegistry, heartbeats: ThreadHeartbeats) -> Self {
         let state = registry.gauges("lifecycle_state", "1 for the node's current state.");
         let gates = registry.gauges("ready", "1 if the readiness gate is open, 0 if it is shut.");
@@ -117,7 +117,7 @@ impl NodeHealth {
         }
     }
 
-    /// Opens or closes a readiness gate.
+    /// Records whether a readiness condition is met. The gate is "open" if it is.
     pub fn set(&self, gate: ReadinessGate, open: bool) {
         self.inner.gates.of(gate).set(i64::from(open));
     }
@@ -178,7 +178,7 @@ impl NodeHealth {
         &self.inner.wait
     }
 
-    /// The names of the closed readiness gates, except `NotDraining`, since a drain is not a fault.
+    /// The names of the unmet readiness conditions. `NotDraining` is left out, since a drain is not a fault.
     pub fn closed_gates(&self) -> Vec<String> {
         let closed = self
             .gates()

@@ -6,7 +6,7 @@
 //! * [`serve`] serves web clients and carries their streams.
 //! * [`process`] reads the process metrics from the kernel.
 //!
-//! This crate only reports the readiness gates. Its callers open and shut them.
+//! This crate only reports the readiness gates (the conditions for being ready). Its callers set them.
 
 mod administration;
 mod clients;

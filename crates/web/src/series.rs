@@ -11,7 +11,7 @@ pub const SERIES: ProcessMetric = ProcessMetric {
     help: "Number of metric series that the node exposes.",
 };
 
-/// Appends the number of series in `text`, including the appended one.
+/// Appends to the Prometheus output `text` a gauge with the number of series in it, counting that gauge too.
 pub(crate) fn append(text: &mut String) {
     let ProcessMetric { name, kind, help } = SERIES;
     let is_sample = |line: &&str| !line.is_empty() && !line.starts_with('#');

@@ -130,7 +130,7 @@ fn check(table: &str, shown: &KnownScenesAndTests) -> Vec<CheckViolation> {
     findings
 }
 
-/// A row's requirement (all columns but the evidence) and the scenes that it names.
+/// A row of the requirements table: its standard, section and demand, and the conformance scripts that it cites.
 type RequirementRow<'a> = ([&'a str; 3], Vec<&'a str>);
 
 fn check_row<'a>(line: &'a str, shown: &KnownScenesAndTests) -> Result<RequirementRow<'a>, String> {
@@ -151,7 +151,8 @@ fn check_row<'a>(line: &'a str, shown: &KnownScenesAndTests) -> Result<Requireme
     Ok(([standard, section, demand], scenes))
 }
 
-/// Checks evidence (one or more of `scene:` and `test:`, or `none:`); returns the scenes it names.
+/// Checks a requirement's evidence column, which cites tests (`scene:`, `test:`) or gives a reason for having `none:`.
+/// Returns the cited scenes (conformance scripts).
 fn check_evidence<'a>(
     evidence: &'a str,
     shown: &KnownScenesAndTests,

@@ -22,7 +22,7 @@ pub(crate) async fn execute(nodes: &dyn ClusterControl, request: Request) -> Res
             Ok(serving) => {
                 let mut told = Ok(());
                 for node in serving {
-                    // One node's failure does not stop the others.
+                    // Ask every node to rebalance, even if the request to an earlier one has failed.
                     told = told.and(nodes.rebalance(node, rate, min_age).await);
                 }
                 done(told)

@@ -41,7 +41,7 @@ struct NodeCheckClient {
     harness: BenchHarness,
     session: BenchSession,
     node: SocketAddr,
-    /// The start of each message to the other side.
+    /// The XML that begins every message to the other client.
     head: String,
     /// How many messages this client has sent.
     sent: u64,
@@ -63,7 +63,7 @@ pub async fn exchange(
         NodeCheckClient::log_in((one, other), security, here).await?,
         NodeCheckClient::log_in((other, one), security, there).await?,
     ];
-    // Both clients use one harness for their stamps, so that they share the time origin and the run id.
+    // Both clients stamp their messages from one harness, so that send times and the check's id are comparable.
     let clock = ends[0].harness.clone();
     for _ in 0..ROUNDS {
         for end in &mut ends {
@@ -87,7 +87,7 @@ async fn all_received(
     clock: &BenchHarness,
 ) -> Result<bool, BenchError> {
     let deadline = Instant::now() + DELIVERY_TIMEOUT;
-    // Both sides have sent the same number.
+    // Both clients have sent equally many messages, so each expects as many as it has sent.
     while ends.iter().any(|end| end.received.received() < end.sent) {
         let [one, other] = ends;
         tokio::select! {

@@ -15,10 +15,11 @@ use crate::report::BenchReport;
 use crate::session::BenchSession;
 use crate::stamp::{self, StanzaStamp};
 
-/// Timer lateness that is not counted as server latency. Timers have a resolution of one millisecond.
+/// Latency counts from a message's scheduled send time only if the generator sends it later than this. A smaller delay
+/// is due to the timer, whose resolution is one millisecond.
 const TIMER_TOLERANCE: Duration = Duration::from_millis(2);
 
-/// How a pair paces its messages.
+/// How the sender of a chat pair paces its messages.
 #[derive(Clone, Copy, Debug)]
 enum MessagePacing {
     /// Keep this many messages in flight.

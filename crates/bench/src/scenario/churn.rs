@@ -30,8 +30,8 @@ pub(super) async fn run(
     Ok(BenchReport::new(command, "cycles", done, used).with_latency(&latency))
 }
 
-/// Logs every `step`th account in and out in turn, until the window closes. Returns the count and latency of these
-/// cycles.
+/// Logs the accounts `first`, `first + step`, … in and out, one at a time, until the measurement ends. Returns the
+/// count and latency of these cycles.
 async fn cycles(
     harness: BenchHarness,
     window: MeasurementWindow,

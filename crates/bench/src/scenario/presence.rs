@@ -1,4 +1,4 @@
-//! A ring of accounts in which each changes its status again when all its contacts have seen the last one.
+//! Presence benchmark: each account sends a new status as soon as all its contacts have received its previous one.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use crate::report::BenchReport;
 use crate::session::BenchSession;
 use crate::stamp::StanzaStamp;
 
-/// Delivery feedback from the receivers to one sender.
+/// Counts deliveries of one sender's status updates, and wakes that sender when the count changes.
 #[derive(Debug, Default)]
 struct DeliveryFeedback {
     /// How many of the sender's status updates its contacts have received in total.
@@ -26,7 +26,7 @@ struct DeliveryFeedback {
     changed: Notify,
 }
 
-/// One account in the ring.
+/// One client of the presence benchmark, which sends status updates and receives those of its contacts.
 struct PresenceRingMember {
     harness: BenchHarness,
     window: MeasurementWindow,

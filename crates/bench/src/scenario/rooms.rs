@@ -27,7 +27,7 @@ pub(super) struct RoomScenarioOptions<'a> {
     pub(super) unannounced: bool,
 }
 
-/// Delivery feedback from a room's occupants to the one occupant that sends.
+/// Counts the messages sent and delivered in one room, so that its sender knows when to send the next.
 #[derive(Debug, Default)]
 struct RoomDeliveryFeedback {
     /// How many of the sender's messages the occupants have received in total.

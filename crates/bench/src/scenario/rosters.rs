@@ -1,4 +1,4 @@
-//! Makes each account and its neighbours in the ring contacts of each other (RFC 6121 §3).
+//! Creates mutual subscriptions (RFC 6121 §3) between each benchmark account and those numbered next to it.
 //!
 //! It can be run again: accounts that have their contacts stay as they are.
 
@@ -59,8 +59,8 @@ async fn subscribe_to_neighbours(
     let options = harness.options();
     let users = options.users;
     let mut everybody = done.subscribe();
-    // Fetch the roster before sending initial presence: subscription requests follow that presence (RFC 6121 §3.1.3),
-    // and waiting for the roster would discard them.
+    // Fetch the roster before sending initial presence. That presence triggers pending subscription requests
+    // (RFC 6121 §3.1.3), which `send_iq` would discard while it waits for the roster.
     let roster = session.send_iq("roster", ROSTER).await?;
     session.output.extend_from_slice(b"<presence/>");
     let mut ready = is_ready(&mutual(&roster), options);
@@ -87,7 +87,7 @@ async fn subscribe_to_neighbours(
                 harness.progress.count(1);
                 done.send_modify(|done| *done += 1);
             }
-            // The server may have rate-limited the request or the approval.
+            // Retry missing subscriptions: the server may have rate-limited the request or its approval.
             let missing = neighbours
                 .iter()
                 .filter(|jid| !mutual.contains(jid.as_str()));

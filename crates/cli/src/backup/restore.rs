@@ -32,7 +32,7 @@ use rookery_node::{DataDirectory, NodeError, OpenedStores, StoreAdapter};
 /// The staging directory, inside `data_dir`.
 const STAGING_DIRECTORY: &str = "restoring";
 
-/// Why a full restore is refused, and the alternative that keeps the store.
+/// The error text for a full restore into a store that has accounts.
 const STORE_NOT_EMPTY: &str = "the store has accounts, and a full restore needs an empty one";
 const PARTIAL_RESTORE_HINT: &str =
     "to restore missing accounts, name an account (--account) or a host (--host)";
@@ -74,7 +74,7 @@ impl<'a> RestoreJob<'a> {
     }
 
     pub(super) fn execute(mut self) -> Result<(), CliError> {
-        // A partial restore only creates missing accounts, and Redis can be shared with a running server.
+        // The server may keep running only for a partial restore into Redis, which just adds missing accounts.
         let may_run = self.config.store.kind == StoreKind::Redis && self.scope != RestoreScope::All;
         if !may_run && AdminClient::connect(&self.config.admin_socket())?.is_some() {
             let what = "a server runs with this configuration: stop it first";
@@ -199,7 +199,10 @@ impl<'a> RestoreJob<'a> {
         Ok(restored)
     }
 
-    /// Opens the upload store. Upload links depend on the secret, so the server must end up with the backup's secret.
+    /// Opens the upload store; `None` if no uploaded files are to be restored.
+    ///
+    /// Upload links depend on the server's secret. A partial restore keeps the current secret, so it skips the files
+    /// unless the backup has the same one.
     fn open_uploads(&self, secret: &[u8; 32]) -> Result<Option<UploadManager>, CliError> {
         let directory = DataDirectory::prepare(&self.config.data_dir)?;
         if !self.has_uploads || (self.scope != RestoreScope::All && directory.secret()? != *secret)
@@ -256,7 +259,7 @@ impl<'a> RestoreJob<'a> {
     }
 }
 
-/// Appends to a failure a note on the state that it leaves behind.
+/// Appends a note such as "nothing was restored" to the message of a `CliError::Failed`.
 fn with_note(failure: CliError, rest: &str) -> CliError {
     match failure {
         CliError::Failed(text) => CliError::Failed(format!("{text}; {rest}")),
@@ -338,7 +341,8 @@ fn sync(folder: &Path) -> io::Result<()> {
     File::open(folder)?.sync_all()
 }
 
-/// Moves the staged files over an empty store. The database moves last, so an interruption leaves no store.
+/// Replaces the empty store with the staged files. The database moves last, so that an interrupted move leaves no
+/// database rather than an incomplete store.
 fn move_files(from: &Path, to: &Path, store: &Path) -> io::Result<()> {
     for ending in ["", "-wal", "-shm"] {
         let mut earlier = store.as_os_str().to_owned();

@@ -1,4 +1,4 @@
-//! Resolves the names that a check is given, and repeats a failed check when DNS was out of date.
+//! Resolves the node names given to `rookery check`, and repeats a failed check if DNS was out of date.
 
 use std::io;
 use std::net::SocketAddr;
@@ -15,8 +15,8 @@ const LOOKUP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Resolves `names` to node addresses, and runs `check` on them.
 ///
-/// In a pod, as under `helm test`, a failed check runs again if the names soon resolve differently: right after an
-/// install or a rollout, the name of the headless service is missing, incomplete, or has the addresses of deleted pods.
+/// In a Kubernetes pod, as under `helm test`, a failed check is repeated if the DNS answer changes soon after. Right
+/// after an install or a rollout, the headless service's records may be missing, incomplete, or those of deleted pods.
 pub(super) async fn with_nodes(
     names: &[String],
     check: impl AsyncFn(&[SocketAddr]) -> Result<String, CliError>,

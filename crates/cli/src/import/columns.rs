@@ -77,7 +77,8 @@ impl ImportColumns {
         self.0.len()
     }
 
-    /// Whether the first column is a JID or localpart. If so, a row that begins with `#` is taken for a comment.
+    /// Whether the first column is a JID or localpart. Only then does a leading `#` mark a comment: in another
+    /// column it could begin a password.
     pub(super) fn begin_with_address(&self) -> bool {
         matches!(self.0.first(), Some(ImportColumn::Jid | ImportColumn::User))
     }

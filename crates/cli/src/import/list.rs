@@ -12,9 +12,9 @@ pub(super) const SEPARATORS: [char; 4] = [',', ';', '\t', '|'];
 /// Options for parsing a list.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ImportParseOptions {
-    /// The value of `--format`.
+    /// The file format that the user chose with `--format`; `None` to detect it.
     pub(super) format: Option<ImportFormat>,
-    /// The value of `--blanks`.
+    /// Whether to keep or drop whitespace around passwords, as chosen with `--blanks`.
     pub(super) blanks: Option<PasswordWhitespace>,
     /// The default host for entries without one, if only one host is served.
     pub(super) only_host: Option<String>,
@@ -40,7 +40,7 @@ pub(super) enum ImportLineError {
     )]
     InQuotes,
     #[error(
-        "a separator is surrounded by blanks: write only one of them between address and password"
+        "a separator is surrounded by blanks: between address and password, write either the separator or blanks"
     )]
     BetweenBlanks,
     #[error(
@@ -55,18 +55,18 @@ pub(super) enum ImportLineError {
     #[error("quotes must enclose a whole field, and be doubled within it")]
     Quotes,
     #[error(
-        "quotes must enclose a whole field, and be doubled within it; the next {0} lines were read as part of it"
+        "quotes must enclose a whole field, and be doubled within it; the next {0} lines were read as this field"
     )]
     OpenQuotes(usize),
     #[error("the password spans several lines")]
     MultilinePassword,
     #[error(
-        "a spreadsheet or database has written something else in place of the password; if this is the password, use \
+        "the password looks like a spreadsheet error, a rounded number or a database null; if it is correct, use \
          `rookery user add`"
     )]
     SpreadsheetArtifact,
     #[error(
-        "this may be a row or a comment: put the addresses in the first column, or remove the line"
+        "a line starting with # may be a row or a comment: put the addresses in the first column, or remove the line"
     )]
     CommentOrRow,
     #[error("this line is above the header: if it is an account, move it below")]

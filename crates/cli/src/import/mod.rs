@@ -200,7 +200,7 @@ impl AccountImport {
                 return Ok(());
             }
             if self.existing > 0 {
-                // This looks like a resumed import. An existence check is cheaper than hashing a password.
+                // Some accounts existed already, so more may. Filter them out first, to avoid hashing their passwords.
                 batch = self.missing(batch)?;
             }
             self.create_batch(batch)?;

@@ -64,7 +64,7 @@ impl AccountTable {
         while reader.read_record(&mut row).unwrap_or_default() {
             let to = usize::try_from(reader.position().byte()).unwrap_or(usize::MAX);
             let mut written = rows.get(from..to).unwrap_or_default();
-            // The reader consumes empty lines and comments together with the next row.
+            // The CSV reader has skipped empty lines and comments before this row. Count them for the line number.
             while let Some((first, more)) = written.split_once('\n')
                 && (first.is_empty() || comment.is_some() && first.starts_with('#'))
             {

@@ -61,7 +61,7 @@ pub(crate) struct NodeContext {
     upload: rookery_features::UploadService,
     /// Federation with remote servers.
     pub(crate) federation: FederationService,
-    /// The services that own domains other than the hosts.
+    /// The services with domains of their own, such as rooms and pubsub.
     pub(crate) services: DomainServices,
     pub(crate) directory: DataDirectory,
     /// The lock on the data directory, held as long as the server runs.
@@ -292,7 +292,7 @@ impl NodeContext {
         stores: &OpenedStores,
         files: Option<UploadManager>,
     ) -> Result<AccountDependencies<'_>, NodeError> {
-        // Joining has replaced the local secret with the cluster's, so all nodes use the same one here.
+        // In a cluster, joining has replaced the secret in `data_dir` with the cluster's, so all nodes read the same.
         let secret = self.directory.secret()?;
         Tracer::of(&self.registry).set_hash_secret(secret);
         Ok(AccountDependencies {
@@ -391,7 +391,7 @@ impl NodeContext {
         }
     }
 
-    /// Opens the last readiness gates, and starts watching the configuration for changes.
+    /// Marks the node as ready to serve, and starts monitoring its memory, readiness and configuration file.
     pub(crate) fn serve(
         &self,
         stores: &OpenedStores,

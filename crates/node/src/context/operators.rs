@@ -6,7 +6,7 @@ use rookery_admin::AdminTokens;
 use rookery_web::{AdminApi, AdminSocket, OpsListenerDependencies, OpsListenerError, OpsServer};
 
 impl NodeContext {
-    /// Creates the administration endpoint. It accepts operations only after it is opened.
+    /// Creates the administration API. It executes no operations until `AdminApi::open` is called.
     pub(crate) fn administration(&self) -> Result<AdminApi, NodeError> {
         let tokens = AdminTokens::new(&self.config.admin.token)?;
         let scope = self.scopes.admin.clone();

@@ -268,7 +268,7 @@ fn peers(others: ClusterSessionTransfer) -> Arc<dyn SessionRestorePeers> {
     Arc::new(others)
 }
 
-/// The `AccountHomes` for sessions: cluster-wide, or local on a standalone server.
+/// Returns the interface through which sessions reach account homes: on any node, or only locally if standalone.
 fn homes(
     router: &AccountRouter,
     joined: Option<(&ClusterMembership, AppliedEntryReceiver)>,

@@ -1,4 +1,4 @@
-//! Stops a node in order. Each step shows in its wait status; `shutdown.timeout_seconds` bounds them all.
+//! Stops a node's subsystems in order, within `shutdown.timeout_seconds`, and reports which step is in progress.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::drain_metrics::DrainMetrics;
 use crate::quiet::until_idle;
 use crate::saved_sessions;
 
-/// How often the remaining sessions and connections are counted.
+/// How often shutdown checks whether all sessions and connections have closed.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// How long background tasks get to finish at shutdown before they are cancelled.
@@ -78,11 +78,11 @@ impl ServerNode {
         }
         wait.end();
         scopes.node.close(Duration::ZERO).await;
-        tracing::info!("ended");
+        tracing::info!("shutdown complete");
     }
 
-    /// Closes the streams of clients, components and other servers. Returns the sessions to save, unless other nodes
-    /// have them.
+    /// Closes the streams of clients, components and other servers. Returns the resumable sessions to save to disk,
+    /// or `None` if they have moved to other nodes.
     async fn close_streams(&self, are_elsewhere: bool, within: Duration) -> Option<SessionsToSave> {
         self.wait_status().begin("the client streams to close");
         let local_sessions = self.listening.local_sessions();
@@ -124,8 +124,8 @@ impl ServerNode {
         }
         self.wait_status()
             .begin("the stanzas in flight to be stored");
-        // Limit this wait only if sessions must still be saved afterwards. Otherwise the overall shutdown timeout
-        // applies.
+        // If sessions must still be saved, limit this wait so that time is left for that. Otherwise only the overall
+        // shutdown timeout applies.
         let limit = if to_save.is_some() {
             within
         } else {
@@ -149,7 +149,7 @@ impl ServerNode {
     async fn wait_for_clients_to_close(&self, are_saving: bool) {
         while !are_saving && self.router.sessions().await > 0 {
             tokio::time::sleep(POLL_INTERVAL).await;
-            // A session may have been binding meanwhile.
+            // Close all sessions again: a client may have finished resource binding since the last call.
             self.router
                 .close_all(SessionCloseReason::SystemShutdown)
                 .await;
@@ -201,8 +201,10 @@ impl ServerNode {
         Duration::from_secs(self.config().stream.close_timeout_seconds)
     }
 
-    /// Waits until the homes have stored the undelivered stanzas of closed sessions. That is so when no account task
-    /// runs after a round trip through every home's queue.
+    /// Waits until the homes have stored the undelivered stanzas of closed sessions.
+    ///
+    /// Counting the sessions sends a request through every home's queue. If no account task runs after the replies,
+    /// all earlier work is done.
     async fn wait_for_idle_homes(&self) {
         until_idle(async || {
             self.router.sessions().await;

@@ -1,7 +1,7 @@
 //! Per-connection state shared by the socket, the request handlers and the timeout.
 //!
-//! actix-http times only the first request head of a connection, and stops its keep-alive timer at the first byte of
-//! the next.
+//! The listener needs its own idle timeout. actix-http limits the time for the headers of a connection's first request
+//! only, and stops its keep-alive timer at the first byte of the next request.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::admission::HttpAddressPermit;
 
-/// How long after the last byte of a response was written the next request head must be complete.
+/// How long a client has to send the complete headers of its next request, counted from the end of the last response.
 pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(75);
 
 /// The idle timeout for a connection that counts as unauthenticated.
@@ -35,8 +35,8 @@ pub(super) struct HttpConnectionActivity {
 // === impl HttpConnectionActivity ===
 
 impl HttpConnectionActivity {
-    /// Creates the state of a new connection. `permit` counts it against its address's limits; a trusted proxy has
-    /// none.
+    /// Creates the state of a new connection. `permit` counts the connection against the limits of its IP address;
+    /// it is `None` for a trusted proxy.
     pub(super) fn new(permit: Option<HttpAddressPermit>) -> Rc<Self> {
         Rc::new(Self {
             is_proxy: permit.is_none(),

@@ -11,7 +11,7 @@ use rookery_telemetry::Gauge;
 
 use super::metrics::{HttpRejectionReason, WebMetrics};
 
-/// One address may hold at most 1/N of the listener's connections, whatever the configuration allows.
+/// One IP address may hold at most `1 / ADDRESS_SHARE` of the listener's connections, whatever the configured limit.
 const ADDRESS_SHARE: usize = 4;
 
 /// Connection limit per address while the node is short of memory: enough for logged-in BOSH clients to continue.
@@ -52,11 +52,12 @@ enum AdmissionCounterKey {
     LargeBodiesOf(ClientNetwork),
 }
 
-/// The admission counters. A counter is removed at zero, so the number of connections bounds the map's size.
+/// Current counts of HTTP connections and large request bodies, in total and per client network.
+/// A counter is removed at zero, so the number of connections bounds the map's size.
 #[derive(Clone, Debug, Default)]
 struct AdmissionCounters(Arc<Mutex<HashMap<AdmissionCounterKey, usize>>>);
 
-/// One unit of an admission counter, which is decremented on drop.
+/// Counts one connection or large request body against a limit, until it is dropped.
 #[derive(Debug)]
 pub(super) struct AdmissionPermit {
     counts: AdmissionCounters,
@@ -96,7 +97,7 @@ impl HttpAdmission {
         }
     }
 
-    /// Counts a rejection.
+    /// Counts a refused connection or request in the metrics.
     pub(super) fn count_rejection(&self, reason: HttpRejectionReason) {
         self.metrics.rejected.of(reason).increment();
     }

@@ -91,8 +91,8 @@ pub(super) fn service(
     })
 }
 
-/// Serves one connection within the limits. A refused connection is closed without a response, which could need a TLS
-/// handshake first.
+/// Serves one HTTP connection, if the connection limits allow it. Otherwise closes it without an error response,
+/// because sending one could require a TLS handshake.
 async fn serve(
     clients: web::Data<HttpHandlerContext>,
     http: Rc<impl Service<AcceptedHttpConnection, Response = (), Error = DispatchError>>,

@@ -83,7 +83,7 @@ impl UploadTasks {
         self.tasks.close();
         if timeout(within, self.tasks.wait()).await.is_err() {
             let uploads = self.tasks.len();
-            tracing::warn!(uploads, "aborted uploads may have left parts in the bucket");
+            tracing::warn!(uploads, "aborted uploads may have left parts in the S3 bucket");
         }
     }
 }
@@ -166,7 +166,8 @@ fn status(error: &FileTransferError) -> (StatusCode, &'static str) {
     }
 }
 
-/// Streams the body's chunks, with a timeout for each. The stream is first polled once the slot is verified.
+/// Streams an upload's body, with a timeout for each chunk. Reading marks the connection as authenticated, since the
+/// stream is polled only after the upload slot has been verified.
 fn chunks_with_timeout(
     payload: web::Payload,
     activity: Rc<HttpConnectionActivity>,
@@ -241,7 +242,7 @@ pub(super) async fn get(
         ))
         .no_chunking(range.end - range.start);
     if request.method() == Method::HEAD {
-        // An empty body would report a length of zero.
+        // Answer HEAD with an empty stream: with an empty body, actix would send `Content-Length: 0`.
         return response.streaming(futures_util::stream::empty::<
             Result<Bytes, FileTransferError>,
         >());

@@ -66,8 +66,9 @@ impl RequestOrigin {
 // === impl ForwardingHeaders ===
 
 impl ForwardingHeaders<'_> {
-    /// Returns the hops, the nearest proxy last. `None` if `Forwarded` and `X-Forwarded-*` disagree about the last hop:
-    /// most proxies write only one of them, and pass on a client's forgery of the other.
+    /// The proxy hops, the nearest last; `None` if `Forwarded` and `X-Forwarded-*` disagree about the last hop.
+    ///
+    /// Most proxies write only one kind of header and pass the other on unchanged, so a client may have forged one.
     fn hops(self) -> Option<Vec<ProxyHop>> {
         let older = self.x_forwarded_hops();
         if self.forwarded.trim().is_empty() {
@@ -83,7 +84,7 @@ impl ForwardingHeaders<'_> {
         let clients: Vec<&str> = self.forwarded_for.split(',').map(str::trim).collect();
         let count = clients.len();
         let hop = |(at, client): (usize, &str)| {
-            // Many proxies write a single protocol, whatever the number of hops.
+            // Match protocols to hops from the end. Many proxies write only one protocol, which then applies to all.
             let from_end = count - at;
             let protocol = protocols.len().checked_sub(from_end);
             let protocol = protocol

@@ -172,8 +172,8 @@ pub fn serve(
     let mut server = Server::build()
         .disable_signals()
         .workers(threads)
-        // Allow one more connection than `HttpAdmission` does, so that `HttpAdmission` refuses and counts excess connections.
-        // Otherwise actix would leave them waiting in the backlog.
+        // Let actix accept slightly more connections than the limit, so that `HttpAdmission` refuses and counts
+        // the excess. Otherwise actix would leave them waiting in the backlog.
         .max_concurrent_connections(sources.connections.div_ceil(threads) + 1)
         .shutdown_timeout(STOP_SECONDS);
     let (mut plain, mut tls) = (Vec::new(), Vec::new());

@@ -151,7 +151,7 @@ impl TransportFraming for WebSocketFraming {
         loop {
             let taken = match self.codec.decode(&mut self.received) {
                 Ok(Some(frame)) => self.handle_frame(frame, stream, answer),
-                // The codec checks a frame's size only once the frame is complete.
+                // Limit the size of an incomplete frame here, because the codec checks only complete frames.
                 Ok(None)
                     if self.received.len()
                         > self.max_message_bytes.saturating_add(MAX_HEADER_BYTES) =>
@@ -179,7 +179,7 @@ impl TransportFraming for WebSocketFraming {
     }
 
     fn send(&mut self, stream: &[u8], out: &mut BytesMut) {
-        // An XML declaration occurs only at the start of a new stream (RFC 6120 §11.1).
+        // Find where the restarted stream begins: only there can an XML declaration occur (RFC 6120 §11.1).
         let header = self
             .awaits_stream_header
             .then(|| memmem::find(stream, b"<?xml"));

@@ -14,8 +14,8 @@ const HEADER: &str = "\
 # more; `cargo xtask instructions --record \"why\"` writes what changed by more than a tenth, with the reason.
 ";
 
-/// Minimum tolerance in instructions. The C library's memory routines differ between CPUs, which alone can add
-/// 10 % to a small case.
+/// An increase of up to this many instructions is never a regression. The C library's memory routines differ between
+/// CPUs, which alone can add 10 % to a small benchmark case.
 const MIN_TOLERANCE: u64 = 100;
 
 /// The instructions and allocations of one iteration of a benchmark case.
@@ -25,7 +25,7 @@ pub(super) struct BenchmarkCost {
     pub(super) allocations: u64,
 }
 
-/// The recorded costs of all benchmark cases.
+/// The recorded instruction and allocation counts of all benchmark cases.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct BenchmarkBaseline {
@@ -68,7 +68,7 @@ impl BenchmarkBaseline {
         Ok(toml::from_str(&text)?)
     }
 
-    /// The recorded cost of a case.
+    /// The recorded instruction and allocation counts of a benchmark case.
     pub(super) fn cost(&self, case: &str) -> Option<BenchmarkCost> {
         self.cases.get(case).map(|entry| BenchmarkCost {
             instructions: entry.instructions,
@@ -96,7 +96,7 @@ impl BenchmarkBaseline {
         findings
     }
 
-    /// The number of cases whose cost is more than 10 % below the baseline.
+    /// The number of benchmark cases whose instruction or allocation count is more than 10 % below the baseline.
     pub(super) fn improved(&self, costs: &BTreeMap<String, BenchmarkCost>) -> usize {
         let improved = |(case, cost): &(&String, &BenchmarkCost)| {
             self.cost(case).is_some_and(|before| before.exceeds(**cost))

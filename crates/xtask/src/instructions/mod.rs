@@ -18,7 +18,7 @@ use crate::finding::{CheckReport, CheckViolation};
 use crate::repository::{GitRepository, RepositoryError};
 use baseline::{BenchmarkBaseline, BenchmarkCost};
 
-/// The file that records the baseline cost of each benchmark case.
+/// The file that records the baseline instruction and allocation counts of each benchmark case.
 const BASELINE: &str = "benches/instructions.toml";
 /// The command that updates the baseline, for use in error messages.
 const RECORD: &str = "cargo xtask instructions --record \"why\"";
@@ -37,13 +37,13 @@ pub(crate) enum InstructionCountError {
     NoCount(&'static str, String),
     #[error("{BASELINE} cannot be read: {0}")]
     Baseline(#[from] toml::de::Error),
-    #[error("the reason why a cost changed is missing; {RECORD}")]
+    #[error("a new baseline needs the reason why the counts changed; run {RECORD}")]
     NoReason,
     #[error(transparent)]
     Repository(#[from] RepositoryError),
 }
 
-/// Measures the costs, and reports those more than a tenth above the baseline.
+/// Counts instructions and allocations, and reports the benchmark cases that exceed the baseline by more than 10 %.
 pub(crate) fn check(repository: &GitRepository) -> Result<CheckReport, InstructionCountError> {
     let baseline = BenchmarkBaseline::read(repository)?;
     if baseline.architecture != std::env::consts::ARCH {

@@ -6,11 +6,11 @@ use std::process::Command;
 use super::InstructionCountError;
 use super::baseline::BenchmarkCost;
 
-/// The iteration counts of the two runs whose difference is measured.
+/// Each benchmark case runs with a short and a long iteration count. Subtracting the results cancels out its set-up.
 const SHORT_RUN_ITERATIONS: u64 = 50;
 const LONG_RUN_ITERATIONS: u64 = 250;
 
-/// The cost of one iteration of a case.
+/// Counts the instructions and allocations of one iteration of a benchmark case.
 pub(super) fn cost(program: &Path, case: &str) -> Result<BenchmarkCost, InstructionCountError> {
     Ok(BenchmarkCost {
         instructions: count_per_iteration(program, case, instructions)?,

@@ -112,7 +112,7 @@ impl Cluster {
             (State::Joining, _) => Some(format!(
                 "{node} is joining and does not serve yet: its log and its /readyz say what it is waiting for"
             )),
-            // The reporting node's readiness is reported separately.
+            // Skip the node that made this report: its own readiness problems are listed separately.
             (State::NotReady, _) if id != self.seen_by => Some(format!(
                 "{node} is not ready ({}): look at its log",
                 node.shut.join(", ")
@@ -200,7 +200,7 @@ impl Cluster {
         self.check_others_serve(node)?;
         let (mut voters, mut answering) = count(&self.nodes, Some(id));
         if voters == 0 {
-            // A two-node cluster has one voter. The other node is promoted before that voter leaves.
+            // The only voter is being removed, as in a two-node cluster. Another node is promoted before it leaves.
             (voters, answering) = (1, 1);
         }
         let spare = spare((voters, answering)).ok_or_else(|| {

@@ -1,4 +1,4 @@
-//! Reads the body of a BOSH request within the limits of its sender.
+//! Reads the body of a BOSH request, with a size limit that is lower for clients that have not logged in.
 
 use std::time::Duration;
 
@@ -74,8 +74,8 @@ async fn collect(
             return Err(too_large());
         }
         if bytes.len() > max_before_auth && permits.is_none() {
-            // Only the session's own node knows whether it has logged in. So a large body for another node is
-            // accepted, and only the limits on concurrent large bodies apply.
+            // Large bodies need a logged-in session, but only the session's own node knows if it is. So accept
+            // them for sessions on other nodes, subject only to the limits on concurrent large bodies.
             let is_allowed = session_id(&bytes).is_some_and(|sid| {
                 other_node(clients, &sid).is_some() || clients.bosh.is_authenticated(&sid)
             });

@@ -41,8 +41,8 @@ const STANZAS_PER_REQUEST: usize = 4;
 /// times its size in memory.
 const MAX_EARLY_BYTES_BEFORE_AUTH: usize = 4096;
 
-/// How long a forwarded request keeps running after its client has disconnected, counted from its arrival. It must
-/// reach the other node: it may carry stanzas, and the session waits for its `rid`.
+/// The minimum time that a BOSH request gets to be forwarded to its session's node, even if its client disconnects.
+/// The request must arrive: it may carry stanzas, and the session waits for its `rid`.
 const FORWARD_GRACE: Duration = Duration::from_millis(500);
 
 /// A response stops collecting further output at this many bytes.
@@ -58,7 +58,7 @@ struct QueuedBoshRequest {
     answer: oneshot::Sender<Vec<u8>>,
 }
 
-/// This node's BOSH sessions, by id. Each holds a client connection, so the connection limits bound their number.
+/// This node's BOSH sessions, by id. Each counts as a client connection, so the connection limits bound their number.
 #[derive(Clone, Debug)]
 pub(super) struct BoshSessions {
     by_id: Arc<Mutex<HashMap<String, BoshSessionHandle>>>,
@@ -111,7 +111,7 @@ pub(super) async fn handle_request(
     let is_unknown = answered == BoshTerminalCondition::ItemNotFound.body();
     let mut response = answer(answered);
     if is_unknown {
-        // Close the connection: an invented `sid` must not lift the limits of an unauthenticated connection.
+        // The `sid` made this connection count as authenticated, but no such session exists. Close the connection.
         let head = response.head_mut();
         head.set_connection_type(ConnectionType::Close);
     }
@@ -293,7 +293,7 @@ impl BoshSessionTask {
             let held = held.and_then(|rid| self.answers.get_mut(&rid));
             let abandoned = OptionFuture::from(held.map(oneshot::Sender::closed));
             tokio::select! {
-                // Check for an abandoned request first, so that no stanza is put into a response that nobody reads.
+                // First check if the client has aborted a held request, so that no stanza goes into its response.
                 biased;
                 Some(()) = abandoned => self.session.abandon_oldest(now(), &mut effects),
                 () = sleep_until(self.session.deadline()) => self.session.tick(now(), &mut effects),
@@ -336,7 +336,7 @@ impl BoshSessionTask {
                 return drop(answer.send(session::recoverable_error()));
             }
             if let Some(earlier) = self.answers.insert(rid, answer) {
-                // §14.3: the client resent this request. The response goes to the new copy.
+                // XEP-0124 §14.3: the client resent this request. The response goes to the new copy only.
                 drop(earlier.send(session::recoverable_error()));
             }
         }
@@ -376,7 +376,7 @@ impl BoshSessionTask {
                 BoshEffect::Restart => self.from_server.restart(),
                 BoshEffect::Answer(rid, body) => {
                     if let Some(answer) = self.answers.remove(&rid) {
-                        // A client that has disconnected resends the request.
+                        // Ignore a failed send: the client has disconnected, and will resend the request.
                         drop(answer.send(body));
                     }
                 }
@@ -415,7 +415,7 @@ impl BoshSessionTask {
             self.stream.shutdown().await?;
             self.stream.read_to_end(&mut rest).await
         };
-        // After a timeout, the server notices that the pipe was dropped.
+        // Ignore a timeout: the server then ends the stream when it sees the in-memory pipe dropped.
         drop(timeout(CLOSE_TIMEOUT, ended).await);
     }
 }

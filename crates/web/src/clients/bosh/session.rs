@@ -18,7 +18,8 @@ const XBOSH: &str = "urn:xmpp:xbosh";
 
 /// Upper bound for the client's `wait`: how long a request is held.
 const MAX_WAIT: Duration = Duration::from_secs(60);
-/// Upper bound for `hold`. stanza.js never has more than two requests open, and could not send if both were held.
+/// Upper bound for BOSH `hold`, the number of requests kept waiting. The stanza.js client opens at most two requests,
+/// and could not send if both were held.
 const MAX_HOLD: usize = 1;
 /// Maximum bytes buffered for the next request of a polling client (§12).
 const MAX_POLL_BUFFER_BYTES: usize = 64 * 1024;
@@ -71,7 +72,7 @@ pub(super) struct BoshSession {
     buffered_output: Vec<u8>,
     /// Attributes of the session creation response.
     creation_attributes: Vec<(String, &'static str, String)>,
-    /// The expected hash of the next key (§15).
+    /// The hash that the next request's `key` attribute must have, if the client uses a key sequence (XEP-0124 §15).
     key: Option<String>,
     /// Time of the last response, from which the inactivity timeout runs.
     idle_since: Instant,
@@ -177,8 +178,8 @@ impl BoshSession {
         self.held.front().map(|(rid, _)| *rid)
     }
 
-    /// Handles a client closing the oldest held request. It gets an empty answer, so that stanzas wait for the next
-    /// request whether or not the client resends this `rid` first (§14.3).
+    /// Handles the client aborting the oldest held request. That request gets an empty response, so queued stanzas go
+    /// into a later one, whether or not the client first resends the aborted request (XEP-0124 §14.3).
     pub(super) fn abandon_oldest(&mut self, now: Instant, effects: &mut Vec<BoshEffect>) {
         self.answer(b"", effects, now);
     }
@@ -199,7 +200,7 @@ impl BoshSession {
         if rid < self.next_rid {
             return self.handle_resent(rid, effects);
         }
-        // §14.2: the window allows one extra request, to terminate or pause the session.
+        // XEP-0124 §14.2: the range of accepted `rid`s allows one extra request, to terminate or pause the session.
         let window = self.hold as u64 + 2;
         if rid >= self.next_rid.saturating_add(window) {
             return self.terminate(BoshTerminalCondition::ItemNotFound, Some(rid), effects);
@@ -360,7 +361,8 @@ impl BoshSession {
         effects.push(BoshEffect::Answer(rid, answer));
     }
 
-    /// Ends the session. The condition goes to the request `rid` if given, or else to the oldest held one (§13).
+    /// Ends the BOSH session. The terminal condition is sent in the response to request `rid`, or else to the oldest
+    /// held request (XEP-0124 §13).
     fn terminate(
         &mut self,
         condition: BoshTerminalCondition,
