@@ -83,7 +83,7 @@ impl UploadTasks {
         self.tasks.close();
         if timeout(within, self.tasks.wait()).await.is_err() {
             let uploads = self.tasks.len();
-            tracing::warn!(uploads, "aborted uploads may have left parts in the S3 bucket");
+            tracing::warn!(uploads, "aborted uploads may have left parts in the bucket");
         }
     }
 }
