@@ -164,8 +164,8 @@ impl ComponentRegistry {
         replaced
     }
 
-    /// Whether the connection is still the component's current one. If so, registers `waker` for new stanzas and for
-    /// a takeover.
+    /// Whether the connection is still the component's current one. If so, `waker` is woken when stanzas are queued or
+    /// a newer connection replaces this one.
     pub(crate) fn owns(
         &self,
         component: &str,

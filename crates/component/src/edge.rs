@@ -28,7 +28,7 @@ pub(crate) struct ComponentListenerContext {
     pub(crate) components: ComponentRegistry,
     /// Signals that connections must close.
     pub(crate) drain: DrainSignal,
-    /// The node's cluster lease. Without it, the node must not serve components.
+    /// The node's time-limited permission from the cluster quorum to serve. Without it, components must disconnect.
     pub(crate) lease: Lease,
     /// Receives inbound stanzas for routing.
     pub(crate) inlet: Arc<dyn ServiceInlet>,

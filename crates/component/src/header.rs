@@ -59,7 +59,7 @@ impl ComponentStreamHeader {
         })
     }
 
-    /// The declared namespaces with `jabber:client` as the content namespace, so that stanzas need no rewriting.
+    /// The stream's namespaces with `jabber:client` as the default, so that a component's stanzas parse as a client's.
     pub(crate) fn client_namespaces(&self) -> StreamNamespaces {
         let client = StreamNamespaces::with_default(ns::CLIENT);
         let prefixes = self.declared.prefixes();

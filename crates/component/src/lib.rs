@@ -53,7 +53,7 @@ pub struct ComponentListenerDependencies {
     pub clock: Clock,
     /// The configured components.
     pub components: ComponentRegistry,
-    /// The node's cluster lease. Without it, the node must not serve components.
+    /// The node's time-limited permission from the cluster quorum to serve. Without it, components must disconnect.
     pub lease: Lease,
     /// Receives inbound stanzas for routing.
     pub inlet: Arc<dyn ServiceInlet>,

@@ -28,7 +28,7 @@ pub(crate) struct ComponentQueue {
     waiting: VecDeque<ServiceStanza>,
     /// Stanzas in the connection's write buffer, each with the stream offset at which it ends.
     buffered: VecDeque<(u64, ServiceStanza)>,
-    /// Total size of `waiting` and `handed`.
+    /// Total size in bytes of the stanzas in `waiting` and `buffered`.
     bytes: usize,
 }
 
@@ -60,7 +60,7 @@ impl ComponentQueue {
         self.waiting.is_empty()
     }
 
-    /// Whether a stanza of this size fits. One larger than the limit is accepted into an empty queue.
+    /// Whether the queue can take a stanza of this size. An empty queue takes even one that exceeds its byte limit.
     pub(crate) fn has_room(&self, bytes: usize) -> bool {
         let stanzas = self.waiting.len() + self.buffered.len();
         let fits = self.bytes.saturating_add(bytes) <= self.limits.bytes || stanzas == 0;

@@ -164,7 +164,7 @@ impl FileLocation {
     }
 }
 
-/// Suffix of the marker file of a deleted account.
+/// File name suffix of the empty file that marks an upload folder's account as deleted.
 pub(crate) const DELETED: &str = "deleted";
 
 /// The expiry time in a file's path. `None` unless the path has exactly the server's format, because the directory or
@@ -187,7 +187,7 @@ pub(crate) fn is_id(name: &str) -> bool {
 // === impl SignedUploadParams ===
 
 impl SignedUploadParams {
-    /// Signs the claims for the file with this token.
+    /// Signs the upload parameters for the file with this URL token.
     pub(crate) fn sign(mut self, token: &str, secret: &UploadSecret) -> Self {
         let hash = self.hash(token, secret);
         let hash = hash

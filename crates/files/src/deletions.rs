@@ -18,7 +18,7 @@ const MAX_PENDING: usize = 10_000;
 pub(crate) struct AccountFilesDeletion {
     /// The account's folder.
     pub(crate) folder: String,
-    /// When the account's last slot expires, in seconds since the Unix epoch.
+    /// When the last upload slot issued to the account expires, in seconds since the Unix epoch.
     pub(crate) until: u64,
 }
 

@@ -31,7 +31,7 @@ const CONCURRENT_PARTS: usize = 2;
 /// file's content.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A bulk removal stops after this many failures, which suggest a general fault.
+/// Removing many files stops after this many failures, because the storage as a whole is then probably failing.
 pub(crate) const MAX_FAILED_REMOVALS: usize = 20;
 
 /// Age at which partial files left by a killed process are removed.
@@ -288,7 +288,7 @@ impl FileStore {
         let files = self.store.list(Some(&Path::from(folder.as_str())));
         let files = files.try_filter(move |file| {
             let name = file.location.filename().unwrap_or_default();
-            // When a deletion is retried, later files belong to a new account of the same name.
+            // Skip files newer than the deletion: on a retry, they may belong to a new account of the same name.
             std::future::ready(!name.ends_with(DELETED) && file.last_modified.timestamp() <= until)
         });
         let paths = files.map_ok(|file| file.location).boxed();

@@ -202,7 +202,7 @@ impl UploadManager {
             .usage(place.owner, now)
             .await
             .map_err(|error| {
-                tracing::error!(%error, "cannot read an account's upload usage");
+                tracing::error!(%error, "upload refused: cannot read the account's upload usage from storage to check its quota");
                 UploadSlotError::Unavailable
             })?;
         let config = self.config.get();
@@ -268,7 +268,7 @@ impl UploadManager {
             return Err(FileTransferError::NotAllowed);
         }
         self.file_store.put(&place, claims.size, bytes).await?;
-        // The account may have been deleted meanwhile.
+        // Check again, because the account may have been deleted during the upload.
         if is_for_deleted_account(self.file_store.usage(place.owner, now).await?) {
             self.file_store.remove_one(&place).await?;
             return Err(FileTransferError::NotAllowed);

@@ -19,8 +19,8 @@ pub use affiliation::{Affiliation, Role};
 pub use config::{MucConfig, MucConfigError, RoomCreationPolicy};
 pub use service::{MucDependencies, MucService, RoomAdminError};
 
-/// Maximum bytes of messages in a room's join history or in one archive page, unless a single message is larger.
+/// Maximum total bytes of the history sent on a join, or of one archive page. A single larger message is still sent.
 ///
-/// The messages are queued for the session at once, and a client queries all its rooms together, so this limit is a
-/// small part of `session.max_outgoing_bytes`.
+/// A client queries all its rooms at the same time, and each response is queued for its session as a whole. So this
+/// limit must be much smaller than the session's queue limit, `session.max_outgoing_bytes`.
 const MAX_ANSWER_BYTES: usize = 256 * 1024;

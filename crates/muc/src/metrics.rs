@@ -12,7 +12,7 @@ pub(crate) struct MucMetrics {
     pub(crate) failed_writes: Counter,
 }
 
-/// One room's contribution to the gauges; removed on drop.
+/// One room's share of the room and occupant gauges. It is subtracted from them on drop.
 #[derive(Debug)]
 pub(crate) struct RoomGaugeContribution {
     metrics: MucMetrics,

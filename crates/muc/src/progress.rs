@@ -5,14 +5,14 @@ use std::collections::VecDeque;
 
 use rookery_delivery::InFlightCounter;
 
-/// Maximum number of time periods with undelivered stanzas that are tracked separately. At the limit, the current
-/// period is extended instead of starting a new one.
+/// A room counts its undelivered stanzas per time period, for at most this many periods. With that many outstanding,
+/// the current period is extended instead of starting a new one.
 const MAX_PERIODS: usize = 8;
 
 /// Tracks which of the stanzas that a room has sent to its occupants have been delivered.
 #[derive(Debug)]
 pub(crate) struct FanOutProgress {
-    /// Tracks the stanzas sent in the current period.
+    /// Counts the undelivered stanzas that the room has sent since its delivery progress was last computed.
     current: InFlightCounter,
     /// Timestamp of the last input whose resulting stanzas were sent.
     sent_until: u64,
@@ -44,7 +44,7 @@ impl FanOutProgress {
         self.sent_until
     }
 
-    /// Ends the current time period, and returns the timestamp up to which all sent stanzas have been delivered.
+    /// Returns the timestamp up to which all of the room's stanzas are delivered. Later sends count in a new period.
     pub(crate) fn settled_until(&mut self) -> u64 {
         if self.periods.len() < MAX_PERIODS {
             let period = (self.sent_until, std::mem::take(&mut self.current));

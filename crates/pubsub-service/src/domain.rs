@@ -32,7 +32,7 @@ pub(crate) struct PubsubDomainHome {
     nodes: PubsubNodeMap,
     /// Whether the domain has been created in the store.
     is_stored: bool,
-    /// Number of requests so far, from which ids are derived.
+    /// Number of requests handled so far. It makes generated item, node and message ids unique.
     count: u64,
 }
 
@@ -265,7 +265,8 @@ impl ServiceEntity for PubsubDomainHome {
         output.is_stale = true;
     }
 
-    /// Runs the store operation of a batch. A step that needs the store ends its batch, so there is at most one.
+    /// Runs the store operation for a batch of pubsub requests. There is at most one, because a request that needs the
+    /// store is always the last of its batch.
     fn write(&mut self, steps: Vec<&mut PubsubDomainStep>) -> StoreFuture<PubsubStoreResult> {
         let (handle, records) = (self.handle.clone(), self.records.clone());
         match steps

@@ -16,8 +16,9 @@ const ADDRESS: &str = "http://jabber.org/protocol/address";
 /// The namespace of the internal [`IMPLICIT`] element, which marks PEP notifications to contacts.
 pub const PERSONAL_EVENTING: &str = "urn:rookery:personal-eventing:0";
 
-/// Marks a notification that a contact gets through a presence subscription alone. The contact's home delivers it only
-/// to clients that announce `+notify` for the node (XEP-0163 §4.3.2).
+/// Name of the internal element that marks a PEP notification to a contact who has no explicit subscription.
+///
+/// The contact's home delivers it only to clients that announce `+notify` for the node (XEP-0163 §4.3.2).
 pub const IMPLICIT: &str = "implicit";
 
 /// A notification and its recipients.

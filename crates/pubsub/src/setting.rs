@@ -210,7 +210,8 @@ impl NodeConfigOption {
         }
     }
 
-    /// Converts a field's values to their stored form; `None` if invalid. A number at or over the limit becomes `max`.
+    /// Converts a field's values to their stored form; `None` if invalid. A number that reaches the server's limit
+    /// for this option is stored as the keyword `max`.
     pub(crate) fn read(
         &self,
         field: &FormField,

@@ -2,7 +2,7 @@
 //!
 //! | kind | name | content |
 //! |---|---|---|
-//! | `pubsub_node` | the node | everything but its items; in memory while the account is |
+//! | `pubsub_node` | the node | everything but its items; cached in memory while the account is loaded |
 //! | `pubsub_index` | the node | the ids of its items, the oldest first |
 //! | `pubsub_item` | the node, U+001F, the item | the item |
 //!

@@ -29,14 +29,15 @@ const LISTENER_OPTIONS: ListenerOptions = ListenerOptions {
 
 /// Timeout for the SOCKS5 handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a connection may wait for its peer and for activation.
+/// How long a SOCKS5 client may wait for the other client to connect and for the sender to activate the stream.
 const ACTIVATION_TIMEOUT: Duration = Duration::from_secs(60);
-/// New connections per minute from one network, and the number of networks tracked.
+/// Maximum number of new SOCKS5 connections per minute from one network.
 const CONNECTIONS_PER_MINUTE: u32 = 60;
+/// Maximum number of networks that the connection rate limiter tracks.
 const MAX_TRACKED_NETWORKS: usize = 10_000;
 /// A stream is closed after this long without traffic in either direction.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
-/// Extra task capacity, beyond that for `max_streams`, for connections that are in the handshake or not yet paired.
+/// Number of tasks allowed beyond those for `max_streams` transfers. They serve clients that are not yet paired.
 const SPARE_TASK_SLOTS: usize = 1024;
 /// Size of the copy buffer.
 const BUFFER_BYTES: usize = 32 * 1024;
@@ -53,7 +54,7 @@ struct RelayState {
     config: ReloadableSettings<RelayConfig>,
     /// One task for each waiting client, and one for each active stream.
     tasks: TaskScope,
-    /// Connections that await activation, by stream hash: the target's and the sender's.
+    /// SOCKS5 connections that await activation, by stream hash. A stream has two: the receiver's and the sender's.
     waiting: Mutex<HashMap<String, Vec<TcpStream>>>,
     streams: Gauge,
     bytes: Counter,
@@ -122,7 +123,7 @@ impl Socks5Relay {
                 () = drain.draining() => return,
             };
             if let Some((socket, peer)) = handle_accept(outcome, "relay").await {
-                // Connections are unauthenticated, so one address must not be able to take all slots.
+                // SOCKS5 is unauthenticated, so limit the connection rate, or one address could use up `max_streams`.
                 if !limiter.admit(peer.ip(), Instant::now()) {
                     tracing::debug!(%peer, "relay connection refused: too many connections from this address");
                     continue;
@@ -159,7 +160,7 @@ impl Socks5Relay {
         Ok(stream)
     }
 
-    /// Accepts a client and registers it as waiting. Returns the socket if there is no slot.
+    /// Accepts a SOCKS5 client and lets it wait for activation. Returns the socket if a limit refuses the client.
     fn register_waiting(&self, socket: TcpStream, stream: &str) -> io::Result<Option<TcpStream>> {
         let mut waiting = self.shared.waiting.lock();
         if !self.has_slot(&waiting, stream) {

@@ -17,8 +17,9 @@ use crate::pair::DomainPair;
 const MAX_TRACKED_NETWORKS: usize = 4096;
 const MINUTE: Duration = Duration::from_secs(60);
 
-/// Maximum concurrent dialback verifications, in total and per network.
+/// Maximum number of dialback keys that are verified at the same time.
 const MAX_VERIFICATIONS: usize = 1024;
+/// Maximum number of dialback keys from one network that are verified at the same time.
 const MAX_VERIFICATIONS_PER_NETWORK: usize = 16;
 
 /// Counts inbound connections against the configured limits.

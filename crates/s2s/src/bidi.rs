@@ -11,8 +11,8 @@ use crate::pair::DomainPair;
 pub(crate) const FEATURE: &str = "urn:xmpp:features:bidi";
 pub(crate) const NAMESPACE: &str = "urn:xmpp:bidi";
 
-/// The inbound bidirectional streams that are free for our stanzas, by remote domain. Each serves one outbound
-/// queue at a time.
+/// The bidirectional streams (XEP-0288) that remote servers opened and that we are not yet sending on, by remote
+/// domain. Each can send for one outbound queue at a time.
 #[derive(Debug, Default)]
 pub(crate) struct BidiStreams {
     free: Mutex<HashMap<String, Vec<BidiStream>>>,
@@ -34,7 +34,7 @@ pub(crate) struct BidiStream {
 // === impl BidiStreams ===
 
 impl BidiStreams {
-    /// Registers a free stream from `remote`.
+    /// Registers a bidirectional stream from `remote` as available for sending our stanzas.
     pub(crate) fn add(&self, remote: &str, carrier: BidiStream) {
         self.remove(remote, &carrier.send_requests);
         let mut free = self.free.lock();
@@ -57,8 +57,10 @@ impl BidiStreams {
         }
     }
 
-    /// Passes a send request to a free stream that is authenticated for `pair`, or returns the request if there is
-    /// none. With `id`, only the stream with that resumption id qualifies.
+    /// Asks an unused bidirectional stream that is authenticated for `pair` to send a queue's stanzas. Returns the
+    /// request if there is no such stream.
+    ///
+    /// With `id`, only the stream with that resumption id qualifies.
     pub(crate) fn assign(
         &self,
         pair: &DomainPair,
@@ -85,7 +87,8 @@ impl BidiStreams {
         }
     }
 
-    /// Waits until the stream `id` is free or, without `id`, until `remote` has a newly added free stream.
+    /// Waits until the bidirectional stream `id` is available for sending. Without `id`, waits until any stream from
+    /// `remote` newly becomes available.
     pub(crate) async fn free(&self, remote: &str, id: Option<&str>) {
         let mut counts = id.is_some();
         loop {

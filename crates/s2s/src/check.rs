@@ -13,7 +13,7 @@ use crate::opening::OutboundStreamPurpose;
 use crate::pair::DomainPair;
 use crate::resolver::ServerLookupError;
 
-/// The made-up stream id in the dialback key with which the check recognises this server. No real stream has it.
+/// Dummy stream id for the dialback key that `rookery s2s check` sends to this server itself. No real stream has it.
 const STREAM_ID: &str = "s2s-check";
 
 /// Opens a stream from `local` to `remote`, then connects to `local` as `remote` would.
@@ -90,7 +90,8 @@ async fn outbound(
     Ok(())
 }
 
-/// Looks up our own domain, connects, and has the server there verify a dialback key that only our nodes know.
+/// Checks that other servers can reach us: connects to our own domain through DNS, and has the server that answers
+/// verify a dialback key that only our nodes know.
 async fn return_path(
     connector: &S2sConnector,
     pair: &DomainPair,

@@ -27,9 +27,11 @@ use crate::socket::BufferedTlsSocket;
 use crate::stream::{DialbackClaim, S2sStream};
 use crate::targets::ConnectTargetQueue;
 
-/// Happy Eyeballs (RFC 8305 §5): delay between attempts, number of parallel attempts, and timeout of each.
+/// Delay between connection attempts to a server's addresses (Happy Eyeballs, RFC 8305 §5).
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
+/// Maximum number of a server's addresses that are tried at the same time.
 const MAX_PARALLEL_ATTEMPTS: usize = 3;
+/// Timeout of the TCP connection attempt to one address.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Negotiation timeout for one server while other addresses remain to be tried.

@@ -47,7 +47,7 @@ pub(crate) struct S2sContext {
 // === impl S2sContext ===
 
 impl S2sContext {
-    /// Sends a federation notice (a suspension or a block list update) to the other cluster nodes.
+    /// Tells the other cluster nodes that a remote sender is temporarily blocked, or that a block list has changed.
     pub(crate) fn notify_peers(&self, notice: &FederationNotice) {
         let Some(nodes) = &self.nodes else { return };
         for node in nodes.others() {

@@ -16,8 +16,9 @@ use tokio::time::Instant;
 
 use crate::pair::{DomainPair, DomainPairSet};
 
-/// Messages remembered per domain pair, and for how long: longer than it takes to detect a crashed node.
+/// Maximum number of received messages that are remembered per domain pair, to detect duplicates.
 const MAX_MESSAGES_PER_PAIR: usize = 2048;
+/// How long a resent message is recognised as a duplicate. This is longer than it takes to detect a crashed node.
 const DUPLICATE_WINDOW: Duration = Duration::from_secs(180);
 /// Maximum number of domain pairs whose recent messages are remembered.
 const MAX_PAIRS: usize = 4096;
@@ -36,7 +37,7 @@ struct RecentMessages {
     last_used: Instant,
 }
 
-/// When and on which stream a message last arrived, how often it was sent before, and whether it is still in flight.
+/// A received message as the duplicate filter remembers it: its last arrival, and whether it is still being processed.
 #[derive(Clone, Debug)]
 struct SeenMessage {
     at: Instant,
@@ -45,8 +46,9 @@ struct SeenMessage {
     in_flight: WeakInFlightCounter,
 }
 
-/// The stanzas to dispatch, and the in-flight originals of dropped duplicates. The batch is acknowledged only after
-/// those originals are delivered, stored or bounced.
+/// A received batch without its duplicates: the stanzas to route, and handles to the duplicates' originals.
+///
+/// The batch is acknowledged only after those originals are delivered, stored or bounced.
 pub(crate) type DeduplicatedStanzas = (Vec<(Stanza, Option<IngressId>)>, Vec<WeakInFlightCounter>);
 
 // === impl DuplicateMessageFilter ===
@@ -140,8 +142,8 @@ impl RecentMessages {
         }
     }
 
-    /// Records a message and returns how often it was sent before. For a duplicate, returns `Err` with a handle that
-    /// shows whether the original is still in flight.
+    /// Records a message, and returns how often the user has sent an identical one before. If the remote server
+    /// has only retransmitted it, returns `Err` with a handle that shows whether the original is still in flight.
     fn record(
         &mut self,
         message: u64,

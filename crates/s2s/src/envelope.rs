@@ -8,7 +8,7 @@ use crate::header;
 
 const ROUTING_ATTRIBUTES: [&[u8]; 4] = [b"from", b"to", b"id", b"type"];
 
-/// Longer attributes are left out. A JID has at most 3071 bytes, and escaping can make it six times as long.
+/// Maximum length of an attribute read from a rejected stanza. It fits the longest JID (3071 bytes), fully escaped.
 const MAX_ATTRIBUTE_BYTES: usize = 20 * 1024;
 
 /// The addresses, id and type of a rejected stanza, without its payload.
@@ -73,8 +73,10 @@ pub(crate) fn error_in_place_of(response: &Stanza, condition: Condition) -> Stan
     stanza
 }
 
-/// Parses an address. `Err` holds the domain of an address that another server may consider valid: servers differ in
-/// the characters they allow, and users choose their nicknames and resources. `None` is not an address by any rules.
+/// Parses a JID from a remote server. Returns `None` if no server could consider it valid.
+///
+/// Returns `Err` with the domain if only the localpart or resourcepart is invalid here. Servers differ in the
+/// characters that they allow, and users choose their nicknames and resources.
 fn address(text: &str) -> Option<Result<Jid, Jid>> {
     let fault = match Jid::parse(text) {
         Ok(jid) => return Some(Ok(jid)),

@@ -1,7 +1,7 @@
 //! Logs why streams with other servers fail.
 //!
-//! Logging is rate-limited per call site. Frequent events are logged from other call sites, so that they cannot use
-//! up the allowance of these failures.
+//! Logging is rate-limited per call site. Failures have a call site of their own here, so that more frequent events
+//! cannot cause them to be suppressed.
 
 use std::fmt::Display;
 use std::net::SocketAddr;

@@ -9,7 +9,7 @@ use rookery_xml::{Element, StreamNamespaces, XmlLimits, escape_attribute, read_h
 
 use crate::dialback;
 
-/// Longer language tags are ignored (RFC 5646 §4.4.1).
+/// Maximum length of the header's `xml:lang`. Longer language tags are ignored (RFC 5646 §4.4.1).
 const MAX_LANGUAGE_TAG_BYTES: usize = 35;
 
 /// The peer's stream header.

@@ -21,32 +21,35 @@ use crate::pubsub_block_lists;
 use crate::received::{RESUME_TIMEOUT, ReceivedStanzaCounts, settled};
 use crate::stream::S2sStream;
 
-/// How far a bidirectional stream keeps reading beyond its in-flight limit. The peer's acks may be queued behind its
-/// stanzas, so reading must not stop at once.
+/// Bytes that a bidirectional stream still reads while too many of its stanzas are being processed. Reading must go
+/// on for a while, because the acks for our own stanzas may arrive behind them.
 const MAX_READ_AHEAD_BYTES: usize = 1024 * 1024;
 
-/// Stanzas dispatched per batch, which bounds how far a stream can exceed its in-flight limit.
+/// Received stanzas routed per batch. The limit on stanzas in processing is checked only between batches.
 const DISPATCH_BATCH_SIZE: usize = 64;
 
-/// How long after its last stanza a peer is expected to send more.
+/// If our bidirectional stream breaks within this time of the peer's last stanza, we resume it to receive any more.
 const ACTIVE_PEER_WINDOW: Duration = Duration::from_secs(60);
 
 /// The receiving half of a stream.
 pub(crate) struct StreamReceiveHalf {
     context: Arc<S2sContext>,
     credit: Arc<SenderCredit>,
-    /// Whether stream management is enabled. `resumable` is the id for resumption.
+    /// Whether stream management (XEP-0198) is enabled.
     pub(crate) has_stream_management: bool,
+    /// The id by which the peer can resume this stream.
     resumable: Option<String>,
     pub(crate) received: Arc<Mutex<ReceivedStanzaCounts>>,
-    /// The stream's number, for duplicate detection.
+    /// A node-local number for this stream. A message that arrives again under another number is a duplicate.
     stream_number: u64,
     /// Stanzas that were read but not yet dispatched.
     buffered: VecDeque<InboundStanza>,
     buffered_bytes: usize,
-    /// The rate limiters, and until when reading is paused.
+    /// Limits the stanzas read per second.
     stanzas: Option<TokenBucket>,
+    /// Limits the bytes read per second.
     bytes: Option<TokenBucket>,
+    /// Reading is paused until this time, because the peer has exceeded a rate limit.
     paused_until: Option<Instant>,
     /// When the peer last sent a stanza.
     pub(crate) last_stanza_at: Instant,
@@ -194,7 +197,7 @@ impl StreamReceiveHalf {
         drop(received);
         (brought.len()..new).for_each(|_| self.context.metrics.duplicates.increment());
         if self.context.nodes.is_none() {
-            // Without a cluster, no other node can have received a duplicate.
+            // Deduplication ids only detect a duplicate that reached another node, so a single node needs none.
             for (_, id) in &mut brought {
                 *id = None;
             }
@@ -203,7 +206,7 @@ impl StreamReceiveHalf {
             stanzas: brought.len(),
             bytes: brought.iter().map(|(stanza, _)| stanza.size()).sum(),
         };
-        // Start the processing deadline now: homes refuse overdue stanzas, and these may have waited long.
+        // Count the stanzas' age from now, not from when they were read, or their homes might refuse them as too old.
         let permit = self.credit.take(load, self.context.clock.now().into_std());
         let permit = permit.counted_on(&tracker);
         drop(tracker);
@@ -303,7 +306,7 @@ impl StreamReceiveHalf {
         count
     }
 
-    /// Takes a new stream number after resumption failed, so that stanzas which the peer resends count as duplicates.
+    /// After a failed resumption, makes the duplicate filter treat this as a new stream, so it drops resent messages.
     pub(crate) fn reset_after_failed_resume(&mut self) {
         (self.has_stream_management, self.stream_number) =
             (false, self.context.duplicates.new_stream_number());

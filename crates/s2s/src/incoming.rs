@@ -43,7 +43,7 @@ pub(crate) async fn accept_loop(listener: TcpListener, is_direct: bool, context:
                 match outcome {
                     Ok((socket, peer)) => admit(&context, socket, peer, is_direct),
                     Err(error) => {
-                        tracing::warn!(%proxy, %error, "s2s connection from a trusted proxy refused");
+                        tracing::warn!(%proxy, %error, "s2s connection from a trusted proxy refused: it sent no valid PROXY header");
                         refuse(S2sAttemptOutcome::ProxyHeader);
                     }
                 }

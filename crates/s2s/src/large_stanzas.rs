@@ -1,9 +1,9 @@
 //! Tracks large outgoing stanzas, for peers that have a size limit and do not advertise it (XEP-0478).
 //!
-//! Such a peer closes the stream when it meets a stanza that is too large, after processing the earlier ones. To
-//! bounce only that stanza and to send the later ones exactly once, the link has to know which one it was. With stream
-//! management, an ack request goes before each large stanza. Without it, the link holds a large stanza and its
-//! successors for a while after writing them.
+//! Such a peer processes stanzas until it meets one that is too large, and then closes the stream. We must know which
+//! one it was, to bounce only that stanza and to send the later ones exactly once. With stream management, an ack
+//! request goes before each large stanza. Without it, a large stanza and those after it are kept for a while after
+//! they are written.
 
 use std::time::Duration;
 
@@ -13,16 +13,17 @@ use tokio::time::Instant;
 /// Every server accepts stanzas of this size (RFC 6120 §13.12, rule 4).
 pub(crate) const ALWAYS_ACCEPTED_BYTES: usize = 10_000;
 
-/// Stanza size limits in practice are at least this large. A stanza of up to this size is therefore not suspected,
-/// and larger ones need not wait for its hold to end.
+/// In practice, servers accept stanzas of up to this size. After writing one, the stream sends a larger stanza without
+/// waiting to see whether the peer rejects the first.
 const USUALLY_ACCEPTED_BYTES: usize = 128 * 1024;
 
-/// A large stanza is kept after writing, in case the peer refuses it. The hold lasts this long, plus the time to read
-/// the stanza at 100 kB per second, the rate of ejabberd's shaper.
+/// Minimum time to keep a copy of a large stanza after writing it, in case the peer rejects it as too large.
+///
+/// The time to read the stanza at 100 kB per second, the rate of ejabberd's traffic shaper, is added.
 const BASE_HOLD: Duration = Duration::from_secs(2);
 const HOLD_PER_BYTE: Duration = Duration::from_micros(10);
 
-/// How long a size that the peer has refused is remembered.
+/// After a peer rejects a stanza as too large, stanzas of at least that size bounce unsent for this long.
 const REFUSAL_TTL: Duration = Duration::from_secs(600);
 
 /// The peer's stanza size limit, as far as it is known.
@@ -38,7 +39,7 @@ pub(crate) struct LargeStanzaTracker {
 }
 
 impl LargeStanzaTracker {
-    /// Whether the peer has recently refused a stanza no larger than this.
+    /// Whether a stanza of this size is too large, because the peer recently rejected one of the same size or smaller.
     pub(crate) fn is_refused(&self, size: usize, now: Instant) -> bool {
         (self.refused).is_some_and(|(refused, until)| size >= refused && now < until)
     }
@@ -48,8 +49,8 @@ impl LargeStanzaTracker {
         self.accepted = 0;
     }
 
-    /// Whether a stanza of this size must wait, because the peer may still refuse an earlier large one and a stream
-    /// error would not show which of the two was too large.
+    /// Whether to delay a stanza of this size until the peer has accepted an earlier large one. If both were sent, a
+    /// stream error would not show which of them was too large.
     pub(crate) fn must_wait(&self, size: usize) -> bool {
         self.held > USUALLY_ACCEPTED_BYTES && size > self.held
     }
@@ -61,8 +62,8 @@ impl LargeStanzaTracker {
         }
     }
 
-    /// Whether written stanzas must still be kept in case the peer refuses a large one. The first call after a large
-    /// stanza starts the timer.
+    /// Whether copies of the written stanzas are still needed, because the peer may yet reject one as too large. The
+    /// first call after a large stanza starts the waiting period.
     pub(crate) fn is_holding(&mut self, now: Instant) -> bool {
         let hold = BASE_HOLD + HOLD_PER_BYTE * u32::try_from(self.held).unwrap_or(u32::MAX);
         let holds = self.held > 0 && now < *self.held_until.get_or_insert(now + hold);

@@ -301,7 +301,7 @@ impl OutboundNegotiation {
         self.supports_piggybacking |= has("dialback", dialback::FEATURE);
         self.supports_dialback |= self.supports_piggybacking;
         self.supports_stream_management |= has("sm", ns::STREAM_MANAGEMENT);
-        // The limit advertised before authentication may be lower than the real one.
+        // Use the peer's stanza size limit only after authentication: before, it may advertise a lower one.
         let features_of_known = features.filter(|_| self.has_authenticated);
         self.max_stanza_size = features_of_known.and_then(header::max_stanza_size);
         let wants_bidi = matches!(

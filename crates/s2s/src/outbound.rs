@@ -20,17 +20,17 @@ use crate::servers::{FederationService, count};
 use crate::socket::BufferedTlsSocket;
 use crate::stream::{S2sStream, S2sStreamEffect};
 
-/// How long the peer may stop reading, or take to respond.
+/// How long a remote server may stall our writes, or leave a stream management or dialback request unanswered.
 pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Asks a stream to send the queued stanzas of a route.
+/// Asks an s2s stream to send the stanzas that are queued for a remote domain.
 #[derive(Debug)]
 pub(crate) struct SendQueueRequest {
     pub(crate) servers: FederationService,
     pub(crate) route: OutboundRoute,
     /// The local domain that has stanzas queued.
     pub(crate) local: String,
-    /// Receives the outcome when the stream stops carrying the route.
+    /// Receives the outcome when the stream stops sending for this outbound queue.
     pub(crate) ended: oneshot::Sender<OutboundStreamEnd>,
 }
 
@@ -50,13 +50,15 @@ pub(crate) struct StreamSendHalf {
     context: Arc<S2sContext>,
     request: SendQueueRequest,
     wake: Arc<Notify>,
-    /// Waiting for the response to `<resume/>` or `<enable/>`.
+    /// Whether our `<resume/>` (XEP-0198) awaits a response.
     is_resuming: bool,
+    /// Whether our `<enable/>` (XEP-0198) awaits a response.
     is_enabling: bool,
     /// Stream management is enabled.
     has_stream_management: bool,
-    /// Since when this server has waited for a stream management response, and for a dialback result.
+    /// Since when this server has waited for a stream management response.
     response_pending_since: Option<Instant>,
+    /// Since when this server has waited for a dialback result.
     dialback_pending_since: Option<Instant>,
     /// When stanzas were last written to the stream.
     pub(crate) last_write_at: Instant,
@@ -316,7 +318,7 @@ impl StreamSendHalf {
         self.end = OutboundStreamEnd::Progress;
     }
 
-    /// When a large written stanza counts as accepted, unless the peer refuses it before then.
+    /// The time at which a large written stanza counts as delivered, unless the peer rejects its size before then.
     pub(crate) fn held_until(&self) -> Option<Instant> {
         self.link(|link| link.held_until()).flatten()
     }
@@ -355,7 +357,7 @@ impl StreamSendHalf {
         self.link(|link| !link.has_unacknowledged()).unwrap_or(true)
     }
 
-    /// Whether the stream should stop sending for its route now, which it does only with no stanza unacknowledged.
+    /// Whether this stream should stop sending for its outbound queue. Never true while a stanza is unacknowledged.
     pub(crate) fn should_release_route(&self, stream: &S2sStream) -> bool {
         let is_over = self.link(|link| {
             let has_to_go = link.needs_own_stream && !stream.is_outbound();
@@ -412,7 +414,7 @@ impl StreamSendHalf {
         if !has_unread {
             self.response_pending_since = None;
         } else if !through.is_empty() {
-            // The remaining stanzas belong to a later ack request, so restart the timeout.
+            // The peer has acknowledged some stanzas, so restart the ack timeout for the remaining ones.
             self.response_pending_since = Some(self.context.clock.now());
         }
         self.mark_delivered(&through);

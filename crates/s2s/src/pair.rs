@@ -1,4 +1,4 @@
-//! Domain pairs and routes. Each pair is authenticated separately (XEP-0220 §2).
+//! Pairs of a local and a remote domain, authenticated separately (XEP-0220 §2), and the keys of outbound queues.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -91,7 +91,7 @@ impl FederationPolicy {
             && (rules.allow.0.is_empty() || rules.allow.matches(domain))
     }
 
-    /// Whether the sender is on a block list or suspended.
+    /// Whether the sender is on a block list, or temporarily blocked for writing to many nonexistent accounts.
     pub(crate) fn blocks(&self, sender: &Jid) -> bool {
         self.is_on_block_list(sender) || self.suspended.is_user_suspended(sender)
     }

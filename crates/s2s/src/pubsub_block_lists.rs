@@ -20,18 +20,21 @@ use crate::servers::count;
 
 const PUBSUB: &str = "http://jabber.org/protocol/pubsub";
 
-/// Fixed request ids, so that any node can tell what a response is for.
+/// IQ id of a block list subscription. The ids are fixed, because the response may arrive at any cluster node.
 const SUBSCRIBE: &str = "block-list-subscribe";
 const FIRST_PAGE_ID: &str = "block-list-beginning";
 const NEXT_PAGE_ID: &str = "block-list-rest";
 
-/// How often to check for due requests, to retry an unanswered one, and to fetch a whole list again.
+/// How often to check whether a block list needs to be requested.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
+/// How long to wait before requesting a block list again that has not loaded.
 const RETRY_INTERVAL: Duration = Duration::from_secs(20);
+/// How often a loaded block list is fetched again in full.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(3600);
 
-/// Items per page, and maximum entries per list.
+/// Number of block list items requested per page.
 const PAGE_SIZE: u32 = 500;
+/// Maximum number of entries in one block list.
 const MAX_ENTRIES: usize = 1_000_000;
 
 /// The subscribed block lists, keyed by `service/node` as in the configuration.
@@ -51,8 +54,9 @@ struct SubscribedBlockList {
 struct BlockListItems {
     list: String,
     items: Vec<Element>,
-    /// The request for the next page, if there may be one. `count` is the total number of items.
+    /// The request for the next page, if there may be one.
     next: Option<Stanza>,
+    /// The total number of items in the block list, if the service reports it.
     count: Option<u64>,
 }
 
@@ -276,8 +280,9 @@ pub(crate) async fn refresh_loop(context: Arc<S2sContext>) {
     }
 }
 
-/// Builds the requests that subscribe to a block list and fetch its items. Only the node that owns the stream to the
-/// service sends them, unless this node has not received the list.
+/// Builds the requests that subscribe to a block list and fetch its items.
+///
+/// Normally only the node with the stream to the service sends them. Any node does if it is missing the list.
 fn build_requests(context: &S2sContext, list: &str, is_missing: bool) -> Option<[Stanza; 2]> {
     let (service, node) = list.split_once('/')?;
     let service = Jid::parse(service).ok()?;

@@ -37,8 +37,8 @@ impl OutboundQueues {
         route
     }
 
-    /// Moves the queued stanzas of `local` to their own route. Returns it and whether it is new; `None` without
-    /// stanzas.
+    /// Moves the queued stanzas of the domain `local` from a shared queue to one of its own. Returns that queue's key
+    /// and whether it is new, or `None` if there are no such stanzas.
     pub(crate) fn move_to_own_route(
         &mut self,
         route: &OutboundRoute,
@@ -62,7 +62,7 @@ impl OutboundQueues {
         Some((own, is_new))
     }
 
-    /// Queues a stanza. Returns whether the route is new.
+    /// Queues a stanza for its remote domain. Returns whether that created a new queue.
     pub(crate) fn push(
         &mut self,
         route: &OutboundRoute,

@@ -1,6 +1,6 @@
 //! Stream management (XEP-0198) for received stanzas: the counts for acks, and the resumable streams.
 //!
-//! A stanza is *settled* once it can no longer be lost in this server. Only settled stanzas are acknowledged.
+//! A stanza is acknowledged only once it is delivered, stored or bounced. The code calls such a stanza *settled*.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -14,8 +14,9 @@ use tokio::time::{Instant, timeout};
 /// How long a stream stays resumable after its connection has ended.
 pub(crate) const RESUME_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// How often to check whether received stanzas are delivered, stored or bounced, and how long a closing stream waits.
+/// How often to check whether received stanzas have been delivered, stored or bounced.
 pub(crate) const SETTLE_POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// How long a closing or resuming stream waits for received stanzas to be delivered, stored or bounced.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Maximum number of resumable streams.
@@ -24,15 +25,15 @@ const MAX_RESUMABLE_STREAMS: usize = 100_000;
 /// Counts of the stanzas received on one stream.
 #[derive(Debug, Default)]
 pub(crate) struct ReceivedStanzaCounts {
-    /// The stream's number, for duplicate detection.
+    /// A node-local number for this stream. A message that arrives again under another number is a duplicate.
     pub(crate) stream_number: u64,
     /// Number of stanzas dispatched.
     count: u32,
     /// How many of the dispatched stanzas, from the first on, are delivered, stored or bounced.
     settled: u32,
-    /// Batches still being processed: the stanza count after each batch, and the in-flight stanzas that it waits for.
+    /// Received batches that cannot be acknowledged yet: each one's ack count, and the deliveries that it waits for.
     pending: VecDeque<(u32, Vec<WeakInFlightCounter>)>,
-    /// The stanza count at each unanswered ack request.
+    /// For each unanswered ack request (`<r/>`), the number of stanzas received before it.
     ack_requests: VecDeque<u32>,
     /// Another connection has resumed the stream; `resumed_elsewhere_signal` notifies the previous one.
     is_resumed_elsewhere: bool,

@@ -26,15 +26,16 @@ use crate::targets::{AddressLookupRank, ConnectTargetQueue, PREFERRED_LOOKUP_WAI
 /// The default s2s port (RFC 6120 §14.7).
 const PORT: u16 = 5269;
 
-/// Timeout per name server, and number of attempts.
+/// Timeout of a query to one name server.
 const NAME_SERVER_TIMEOUT: Duration = Duration::from_secs(2);
+/// Number of attempts per DNS query.
 const ATTEMPTS: usize = 3;
 
 /// The most SRV records of one domain that are followed.
 const MAX_SRV_RECORDS: usize = 8;
 
-/// How long a negative answer is cached at most, whatever the zone says. It expires before a failed domain is tried
-/// again.
+/// Maximum time to cache a negative DNS answer, regardless of its TTL. It is shorter than the reconnect back-off, so
+/// that each retry makes a fresh lookup.
 const MAX_NEGATIVE_TTL: Duration = Duration::from_secs(5);
 
 /// Non-public ranges: loopback, private, link-local, documentation, test, multicast and translation (RFC 6890).

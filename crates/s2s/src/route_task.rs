@@ -1,4 +1,4 @@
-//! The task that serves one route: picks or opens a stream, retries, and bounces undeliverable stanzas.
+//! The task that empties one outbound s2s queue: picks or opens a stream, retries, and bounces undeliverable stanzas.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,12 +18,13 @@ use crate::pair::{DomainPair, OutboundRoute};
 use crate::received::settled;
 use crate::servers::{FederationService, FederationState, count};
 
-/// Retries for a server that was reachable recently, and the delay before each but the first.
+/// Number of reconnect attempts to a remote server that was reachable recently.
 const RETRIES: u32 = 8;
+/// Delay before each reconnect attempt but the first.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 /// Back-off after a server could not be reached. Its stanzas bounce at once meanwhile.
 const BACK_OFF: Duration = Duration::from_secs(10);
-/// How long to wait for a peer to resume its stream, since it may have handled stanzas without acknowledging them.
+/// How long to wait for a peer to resume its broken stream. Resending on a new stream instead could cause duplicates.
 const RESUME_WAIT: Duration = Duration::from_secs(3);
 /// How long a server counts as recently reachable.
 const RECENTLY_REACHABLE_TTL: Duration = Duration::from_secs(60);
@@ -31,7 +32,7 @@ const RECENTLY_REACHABLE_TTL: Duration = Duration::from_secs(60);
 // === impl FederationService ===
 
 impl FederationService {
-    /// Sends the queued stanzas of a route until it has been idle for a while.
+    /// Sends the stanzas of one outbound queue, until the queue has been idle for a while.
     pub(crate) async fn run(self, context: Arc<S2sContext>, route: OutboundRoute) {
         let Some(wake) = self.shared().with(&route, |link| Arc::clone(&link.wake)) else {
             return;
@@ -228,8 +229,9 @@ impl FederationService {
 // === impl FederationState ===
 
 impl FederationState {
-    /// Waits a while for new stanzas after the peer's stream ended, so that a restarting server keeps its retries.
-    /// False if none came; the route is then removed.
+    /// Waits a while for new stanzas after a stream has ended. Returns false, and removes the queue, if none came.
+    ///
+    /// Keeping the task alive means that a restarting server gets several reconnect attempts, not just one.
     async fn wait_for_more_stanzas(&self, route: &OutboundRoute, wake: &Arc<Notify>) -> bool {
         let over = Instant::now() + RECENTLY_REACHABLE_TTL;
         while self.with(route, |link| link.is_idle()) == Some(true) {
@@ -240,7 +242,7 @@ impl FederationState {
         !self.queues.lock().remove_if_done(route)
     }
 
-    /// Waits out the back-off, unless an operator ends it. False if the route has no stanzas by then.
+    /// Waits until the reconnect back-off expires or an operator ends it. False if the queue is empty by then.
     async fn back_off(
         &self,
         route: &OutboundRoute,
@@ -254,7 +256,7 @@ impl FederationState {
             let woken = async {
                 tokio::select! {
                     () = wake.notified() => false,
-                    // The peer has connected to us.
+                    // The remote server has opened a bidirectional stream to us, so it is reachable again.
                     () = bidi_streams.free(&route.remote, None) => true,
                 }
             };

@@ -40,7 +40,7 @@ pub(crate) struct FederationState {
     pub(crate) settings: ReloadableSettings<FederationConfig>,
     pub(crate) block_lists: Arc<BlockListFiles>,
     pub(crate) queues: Mutex<OutboundQueues>,
-    /// Closes the streams. It starts after the node's drain, during which clients and rooms still send stanzas.
+    /// Closes all s2s streams. It fires after the node's drain, during which clients and rooms still send stanzas.
     drain: DrainTrigger,
     pub(crate) signal: DrainSignal,
 }
@@ -201,7 +201,7 @@ impl DomainService for FederationService {
                 let suspended = &context.connector.policy.suspended;
                 suspended.suspend(name.as_str(), context.clock.now());
             }
-            // Drop the follow-up requests: the node that received the stanza from the service asks for the next page.
+            // Apply the forwarded block list page, but do not request the next one: the forwarding node does that.
             FederationNotice::BlockList(stanza) => {
                 drop(pubsub_block_lists::apply_stanza(context, stanza));
             }

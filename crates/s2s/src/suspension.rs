@@ -14,13 +14,13 @@ use crate::context::S2sContext;
 const MINUTE: Duration = Duration::from_secs(60);
 const SUSPENSION_DURATION: Duration = Duration::from_secs(600);
 
-/// A server's limit, as a multiple of the limit per user.
+/// A whole remote server may write to this many times as many nonexistent accounts as a single user.
 const SERVER_LIMIT_FACTOR: usize = 10;
 
-/// Maximum number of users and servers tracked.
+/// Maximum number of remote users and servers whose messages to nonexistent accounts are counted.
 const MAX_TRACKED_SENDERS: usize = 10_000;
 
-/// Messages to nonexistent accounts and the resulting suspensions, by bare JID for users and by domain for servers.
+/// Counts the nonexistent accounts that each remote user and server writes to, and remembers who exceeded the limit.
 #[derive(Debug, Default)]
 pub(crate) struct SenderSuspensions {
     attempts: Mutex<HashMap<String, UnknownRecipientWindow>>,
@@ -37,7 +37,7 @@ struct UnknownRecipientWindow {
 // === impl SenderSuspensions ===
 
 impl SenderSuspensions {
-    /// Whether the user is suspended.
+    /// Whether the remote user is temporarily blocked for writing to too many nonexistent accounts.
     pub(crate) fn is_user_suspended(&self, somebody: &Jid) -> bool {
         somebody.local().is_some() && self.is_suspended(somebody.bare_str())
     }
@@ -57,7 +57,7 @@ impl SenderSuspensions {
         }
     }
 
-    /// Records a message to a nonexistent account. Returns the user or server that this takes over the limit.
+    /// Counts a message to a nonexistent account. Returns the sending user or server that now exceeds its limit.
     fn record_attempt(&self, account: &Jid, by: &Jid, most: usize, now: Instant) -> Vec<Jid> {
         let server = (by.domain(), most.saturating_mul(SERVER_LIMIT_FACTOR));
         let mut tries = self.attempts.lock();

@@ -12,9 +12,9 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::resolver::{ConnectTarget, ServerLookupError};
 
-/// How long to delay connecting to a known address while the lookup of a preferred SRV target, or any other lookup,
-/// is still running.
+/// How long to delay connecting to a known address while the DNS lookup of a preferred SRV target is still running.
 pub(crate) const PREFERRED_LOOKUP_WAIT: Duration = Duration::from_secs(1);
+/// How long to delay connecting to a known address while only lookups of equal or lower priority are still running.
 const SPARE_LOOKUP_WAIT: Duration = Duration::from_millis(100);
 
 /// The most addresses that are tried.

@@ -42,8 +42,8 @@ impl ActorFuture<ComponentConnection> for ComponentConnectionDriver {
             ctx.stop();
             return Poll::Ready(());
         }
-        // Check for a newer connection after the read, which may complete the handshake, and before writing queued
-        // stanzas.
+        // Close this connection if a newer one has replaced it. Do so after reading, which may complete the handshake,
+        // and before writing, because the queued stanzas then belong to the newer connection.
         connection.close_if_replaced(cx);
         let wrote_first = connection.output.unwritten() >= MAX_UNWRITTEN_BYTES;
         let written = connection.poll_write(cx);

@@ -33,7 +33,7 @@ const READ_BUFFER_BYTES: usize = 64 * 1024;
 const MAX_READS_PER_POLL: usize = 4;
 /// Approximate size of one write.
 const WRITE_BATCH_BYTES: usize = 64 * 1024;
-/// Reading pauses while this many bytes are unwritten, so that the component has to read first.
+/// The server stops reading from a component while this many bytes for it are unwritten, which bounds the buffer.
 const MAX_UNWRITTEN_BYTES: usize = 256 * 1024;
 /// Timeout for writing the final bytes and for the component to close its side.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -262,7 +262,7 @@ impl ComponentConnection {
         }
         if let ComponentCloseReason::Error(error) = ending {
             let component = self.component.as_deref();
-            tracing::warn!(peer = %self.peer, component, %error, "a component's stream ends");
+            tracing::warn!(peer = %self.peer, component, %error, "closing a component's connection with a stream error");
         }
         self.phase = ComponentConnectionPhase::Closing;
         self.release_queue();

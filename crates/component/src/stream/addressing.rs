@@ -9,7 +9,7 @@ use rookery_stanza::{Condition, InvalidStanza, Jid, Stanza, StanzaError, StreamC
 /// Why a stanza's addresses are rejected.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum AddressingError {
-    /// The sender is a user of the component whose name was not escaped.
+    /// The `from` address contains a user name with a `/` that the component did not escape (XEP-0106).
     UnescapedSender,
     /// The stream is closed with this condition.
     Stream(StreamCondition),
@@ -29,8 +29,8 @@ pub(super) fn check(stanza: &Stanza, component: &str) -> Result<(), AddressingEr
     }
 }
 
-/// Whether a foreign-looking JID is an unescaped name with a `/`, followed by `@` and the component's domain.
-/// For example, `either/or@irc.example.org` parses as a resource of `either`.
+/// Whether a JID only seems to be from another domain, because its user name contains an unescaped `/`.
+/// For example, `either/or@irc.example.org` parses as a resource of the domain `either`.
 fn is_unescaped(from: &Jid, component: &str) -> bool {
     let mut parts = from.resource().unwrap_or_default().split('/');
     parts.any(|part| {

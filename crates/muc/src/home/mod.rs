@@ -1,5 +1,6 @@
-//! Wraps a room with timestamps and delivery checkpoints, without I/O. Each input yields a step, whose writes are
-//! stored before its stanzas are sent.
+//! The I/O-free part of a room's home: timestamps stanzas, and records how far their delivery has progressed.
+//!
+//! Each input yields a step: store writes, and the stanzas to send once those writes are durable.
 //!
 //! *Room time* is the timestamp that the room gives each stanza: unix milliseconds, made strictly increasing.
 
@@ -19,7 +20,7 @@ use crate::room::{
 /// How far the timestamps that a room assigns to stanzas may run ahead of the clock, in milliseconds.
 const MAX_CLOCK_LEAD_MS: u64 = 10_000;
 
-/// A busy room writes a checkpoint after this many messages, which keeps the replay after a crash short.
+/// A busy room stores its delivery progress after this many messages, so that few need resending after a crash.
 const CHECKPOINT_MESSAGES: usize = 100;
 
 /// A loaded room, with the state needed to store its changes and to track which of its stanzas were delivered.
@@ -28,17 +29,17 @@ pub(crate) struct RoomHome {
     pub(crate) room: Room,
     /// The room is not in the store yet.
     is_new: bool,
-    /// Timestamp of the last handled stanza. No two stanzas get the same one, so comparing it with join times shows
-    /// who was present for each message.
+    /// Timestamp of the last stanza that the room handled. It is unique, so comparing a message's timestamp with the
+    /// join times shows who was in the room for it.
     room_time: u64,
     /// Archive id of the newest message that, like all earlier ones, has been sent to all occupants.
     newest_sent: Option<RowId>,
     /// Archive id of the newest message in the last write to the store.
     newest_written: Option<RowId>,
-    /// Id of this node process. Checkpoints record it, to show which process is sending for the room.
+    /// Id of this node process. It is stored with the room, so that other nodes can see who sends the room's stanzas.
     holder: u64,
     progress: FanOutProgress,
-    /// Messages appended since the last checkpoint.
+    /// Number of messages archived since the room last stored its delivery progress.
     messages_since_checkpoint: usize,
 }
 
@@ -46,12 +47,12 @@ pub(crate) struct RoomHome {
 #[derive(Debug, Default)]
 pub(crate) struct RoomHomeStep {
     write: RoomWrite,
-    /// Timestamp up to which the room has sent everything, once this step has been performed.
+    /// Timestamp of the input that caused this step. Once the step is performed, all output up to then has been sent.
     time: Option<u64>,
-    /// Whether this step's message is being written, and is waiting for the store to assign its archive id.
+    /// Whether the store has yet to assign an archive id to the groupchat message that this step writes.
     awaits_row: bool,
     row: Option<RowId>,
-    /// No further input is handled until this step is written.
+    /// Whether the room handles no further input until these writes are stored.
     ends_batch: bool,
     pub(crate) destroys_room: bool,
     effects: Vec<RoomEffect>,
@@ -61,9 +62,9 @@ pub(crate) struct RoomHomeStep {
 #[derive(Debug)]
 pub(crate) struct LoadedRoom {
     pub(crate) room: Room,
-    /// Timestamp of the last checkpoint. Occupants may have missed stanzas that the room sent after it.
+    /// Timestamp up to which delivery is known to be complete. Occupants may have missed the room's later stanzas.
     pub(crate) unsettled_after: u64,
-    /// The archived messages since the last checkpoint, which are resent to the occupants.
+    /// Archived messages whose delivery was not confirmed before the room was unloaded. They are resent to occupants.
     pub(crate) messages_to_resend: Vec<HistoryMessage>,
     /// Archive id of the room's newest stored message.
     pub(crate) newest: Option<RowId>,
@@ -91,7 +92,7 @@ pub(crate) struct PendingArchiveMessage {
     pub(crate) received: u64,
 }
 
-/// An output of the room, ready to be carried out.
+/// A stanza to send, or an archive operation to start, after the room's changes have been stored.
 #[derive(Debug)]
 pub(crate) enum RoomOutput {
     One(Stanza),
@@ -178,8 +179,8 @@ impl RoomHome {
             newest_sent: newest,
             ..Self::new(room, false, holder)
         };
-        // Store a checkpoint that names this node before handling any stanza. Otherwise the room's next home could
-        // find no holder, skip waiting for this one, and resend the stanza.
+        // Record in the store that this node hosts the room before handling any stanza. If the room moves again, its
+        // next node then waits for this one to finish, instead of resending stanzas that this one is still sending.
         let mut claim = RoomHomeStep::default();
         if home.room.occupants() > 0 && !home.holds_checkpoint() {
             home.write_checkpoint(holder, &mut claim);
@@ -197,12 +198,12 @@ impl RoomHome {
         (home, steps)
     }
 
-    /// Whether the room has sent stanzas that the stored checkpoint does not cover yet.
+    /// Whether the room has sent stanzas whose delivery is not yet recorded in the store.
     pub(crate) fn needs_checkpoint(&self) -> bool {
         self.holds_checkpoint() && self.room.checkpoint.settled_until != self.progress.sent_until()
     }
 
-    /// Whether the room is occupied and its checkpoint names this node process as the one that sends for it.
+    /// Whether the room has occupants, and its checkpoint record names this node process as the room's host.
     pub(crate) fn holds_checkpoint(&self) -> bool {
         self.room.occupants() > 0 && self.room.checkpoint.holder == self.holder
     }
@@ -212,8 +213,9 @@ impl RoomHome {
         self.progress.is_settled()
     }
 
-    /// Builds the step that stores up to which time all stanzas were delivered. `is_last` also releases the room, so
-    /// that its next home need not wait for this one.
+    /// Builds the write that records the time up to which all of the room's stanzas were delivered.
+    ///
+    /// With `is_last`, it also records that this node no longer hosts the room, so the next node need not wait for it.
     pub(crate) fn checkpoint(&mut self, is_last: bool) -> RoomHomeStep {
         self.messages_since_checkpoint = 0;
         let (settled_until, mut step) = (self.progress.settled_until(), RoomHomeStep::default());
@@ -278,7 +280,7 @@ impl RoomHome {
         self.room_time
     }
 
-    /// Converts a result of the room's state machine into a step of the home, and adds a checkpoint if one is due.
+    /// Converts the state machine's result into store writes and actions. Also stores the delivery progress, if due.
     pub(crate) fn wrap_step(&mut self, decided: RoomTransition) -> RoomHomeStep {
         let message = decided.append.map(|append| PendingArchiveMessage {
             append,
@@ -298,8 +300,8 @@ impl RoomHome {
             effects: decided.effects,
             ..RoomHomeStep::default()
         };
-        // Store a checkpoint that names this node before sending anything, so that the room's next home waits for this
-        // one to finish.
+        // Record in the store that this node hosts the room before sending anything. If the room moves, its next node
+        // then waits for this one to finish.
         if (step.has_writes() || step.sends())
             && self.room.occupants() > 0
             && !self.holds_checkpoint()
@@ -314,7 +316,7 @@ impl RoomHome {
         step
     }
 
-    /// Merges the writes of these steps into one.
+    /// Merges the store writes of several inputs to the room into one write.
     pub(crate) fn write(&mut self, steps: Vec<&mut RoomHomeStep>) -> RoomWrite {
         let mut all = RoomWrite {
             creates: std::mem::take(&mut self.is_new),
@@ -333,7 +335,7 @@ impl RoomHome {
 
     /// Records that the write of these steps is durable. `rows` are the archive ids assigned to the written messages.
     pub(crate) fn written(&mut self, steps: Vec<&mut RoomHomeStep>, rows: &[RowId]) {
-        // The messages of the previous write have been sent by now.
+        // A write starts only after the previous write's messages were sent to the occupants, so count those as sent.
         self.newest_sent = self.newest_sent.max(self.newest_written);
         self.newest_written = rows.iter().max().copied();
         for (step, row) in steps.into_iter().filter(|step| step.awaits_row).zip(rows) {
@@ -387,8 +389,8 @@ impl RoomHome {
                 mut is_history,
             } => {
                 if let Some(row) = row.filter(|row| Some(*row) <= self.newest_sent) {
-                    // The sender resent this message after a crash, and the occupants already got it from the replay.
-                    // Reflect it only to sender clients that rejoined later, which the replay missed.
+                    // This is a duplicate: the sender resent the message after a node crash, and the reloaded room has
+                    // already resent it to the occupants. Only the sender's clients that rejoined since still need it.
                     (to, is_history) = (self.room.rejoined_senders(&stanza, row.time()), false);
                     if to.is_empty() {
                         return;

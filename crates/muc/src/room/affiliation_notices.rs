@@ -23,7 +23,7 @@ impl Room {
         if let Some(nick) = self.affiliations.get(account).nick {
             item.set_attribute("nick", nick);
         }
-        // Without the hints, the recipients' servers would archive, copy and push it like an invitation.
+        // Add no-store and no-copy hints, or the recipients' servers would archive, carbon-copy and push this notice.
         let notice = Stanza::message(MessageType::Normal)
             .with_from(self.jid.to_jid())
             .with_payload(user(item))

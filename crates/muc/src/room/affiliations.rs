@@ -12,7 +12,7 @@ pub(crate) struct RoomAffiliations {
     list: BTreeMap<BareJid, AffiliationEntry>,
     /// The owner of each reserved nickname.
     nicks: HashMap<String, BareJid>,
-    /// Accounts that are notified of every message while absent.
+    /// Accounts that asked to be notified of every room message while they are not in the room.
     notified_of_all: BTreeSet<BareJid>,
 }
 
@@ -26,7 +26,7 @@ pub(crate) struct AffiliationEntry {
     pub(crate) reason: Option<String>,
     /// The role that a moderator has granted in a moderated room.
     pub(crate) role: Option<Role>,
-    /// The user is notified of every message while absent.
+    /// Whether the user asked to be notified of every room message while not in the room.
     pub(crate) notifies_all: bool,
 }
 
@@ -101,7 +101,7 @@ impl RoomAffiliations {
         self.nicks.get(nick)
     }
 
-    /// Accounts that are notified of every message while absent.
+    /// Accounts that asked to be notified of every room message while they are not in the room.
     pub(crate) fn notified_of_all(&self) -> impl Iterator<Item = &BareJid> {
         self.notified_of_all.iter()
     }

@@ -225,7 +225,7 @@ impl Room {
             .with_attribute("affiliation", Affiliation::None.as_str())
             .with_attribute("role", Role::None.as_str());
         let x = presence::user(item).with_child(told);
-        // Clients and sessions recognise their own departure by this code. Prosody sends it too.
+        // Status code 110 (self-presence) tells a client, and its session, that it has left. Prosody sends it too.
         let x = x.with_child(status_element(status::SELF));
         for (occupant, client) in self.occupants.clients() {
             let gone = presence::unavailable().with_from(occupant.address.clone());

@@ -45,7 +45,7 @@ impl Room {
             .and_then(|jid| self.account_of(jid));
         let account = match account {
             Some(account) => account,
-            // Answer `forbidden` here too: `bad-payload` would reveal to outsiders which nicknames are in use.
+            // The user is unknown. Outsiders get `forbidden`, as for a known one, so they cannot probe for nicknames.
             None if !self.has_occupant_access(from) => return refuse(Condition::Forbidden),
             None => return bad_payload(),
         };

@@ -29,7 +29,7 @@ const JID: &str = "hats#jid";
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RoomHats(BTreeMap<Box<str>, Hat>);
 
-/// A hat and its wearers.
+/// A hat (XEP-0317: a badge shown next to an occupant), and the accounts that it is assigned to.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Hat {
     pub(crate) title: String,
@@ -65,7 +65,7 @@ impl RoomHats {
         (!own.is_empty()).then(|| own.into_iter().fold(hats, Element::with_child))
     }
 
-    /// A hash that changes when the list of hats does (§2).
+    /// A hash of the room's hat definitions, by which clients detect that they changed (XEP-0317 §2).
     pub(crate) fn hash(&self) -> Option<String> {
         let mut hash = Sha1::new();
         for (uri, Hat { title, hue, .. }) in &self.0 {

@@ -65,7 +65,7 @@ impl DiscussionHistory {
             let mut written = Vec::new();
             stanza.write(&mut written);
             bytes += written.len();
-            // §7.2.13 lets a room send less than was asked for.
+            // Stop at the server's byte limit: XEP-0045 §7.2.13 lets a room send less history than was requested.
             if bytes > MAX_ANSWER_BYTES && !chosen.is_empty() {
                 break;
             }
@@ -105,8 +105,9 @@ impl Room {
         step
     }
 
-    /// The sender's clients that joined after this message was received. The replay after a crash skips them, so they
-    /// have not seen its reflection.
+    /// The clients of a message's sender that joined after the room received the message.
+    ///
+    /// After a crash, messages are resent only to clients that were present at the time, so these have not seen it.
     pub(crate) fn rejoined_senders(&self, message: &Stanza, received: u64) -> Vec<Jid> {
         let nick = message.from.as_ref().and_then(Jid::resource);
         let clients = self.occupants.clients();

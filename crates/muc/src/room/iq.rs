@@ -132,7 +132,7 @@ impl Room {
         } else {
             client.jid.clone()
         };
-        // The id prefix routes the response to the requesting client, without revealing its JID.
+        // Prefix the id with a keyed hash of the requester's JID, so the response can be routed back anonymously.
         let id = stanza.id.as_deref().unwrap_or_default();
         let passed = stanza
             .clone()

@@ -13,7 +13,7 @@ use super::{Room, StanzaResult, refuse};
 use crate::affiliation::{Affiliation, Role};
 use crate::ns;
 
-/// Maximum number of recent joins that are announced again when a room is reopened.
+/// Maximum number of recent joins that a reloaded room announces again, in case a crash lost their presence.
 const MAX_REPEATED_JOINS: usize = 100;
 
 /// How many admins may join beyond the occupant limit (§7.2.9).
@@ -101,7 +101,7 @@ impl Room {
         };
         write_occupant(&occupant, &client, step);
         if self.occupants.is_empty() {
-            // Reset the checkpoint for the first occupant. The room's home stores it, so no write is needed here.
+            // The room was empty, so nothing earlier is undelivered: reset the progress. The room's home stores it.
             self.checkpoint = RoomCheckpointRecord {
                 settled_until: now.saturating_sub(1),
                 ..RoomCheckpointRecord::default()

@@ -15,7 +15,7 @@ use super::step::{MessageRetraction, RoomArchiveEntry, RoomEffect, RoomTransitio
 use super::{Room, StanzaResult, refuse};
 use crate::affiliation::Role;
 
-/// The burst size, in seconds' worth of the average message rate.
+/// An occupant may send a burst of this many seconds' worth of `muc.messages_per_second`.
 const BURST_SECONDS: u64 = 10;
 
 /// Limits each occupant's message rate. Maps an occupant id to the time, in unix milliseconds, at which the occupant's

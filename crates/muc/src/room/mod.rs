@@ -103,7 +103,7 @@ pub struct Room {
     /// Deleted accounts whose affiliations and hats are still to be removed.
     deleted_accounts: Vec<BareJid>,
     rate_limiter: message::MessageRateLimiter,
-    /// The room's delivery checkpoint, as stored or about to be stored.
+    /// How far delivery of the room's stanzas has progressed, and which node sends them; as stored or about to be.
     pub(crate) checkpoint: record::RoomCheckpointRecord,
 }
 

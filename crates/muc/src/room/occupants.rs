@@ -38,8 +38,8 @@ pub(crate) struct OccupantClient {
     pub(crate) joined_at: u64,
     /// The id of the client's session; 0 if unknown.
     pub(crate) session: u64,
-    /// Whether the client was sent a private message. If so, a bounce may concern only that message and does not prove
-    /// that the client is gone. This flag is not stored.
+    /// Whether the client was sent a private message. If so, an error from it may only mean that it blocks private
+    /// messages, not that it is offline. This flag is not stored.
     pub(crate) has_private_messages: bool,
 }
 

@@ -81,11 +81,11 @@ pub(crate) struct OccupantRecord {
     session: u64,
 }
 
-/// The delivery checkpoint of an occupied room. The record also lets other nodes find and reopen the room if its node
-/// fails.
+/// Records how far delivery of an occupied room's stanzas has progressed, and which node sends them. If that node
+/// fails, other nodes find the room by this record and load it.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct RoomCheckpointRecord {
-    /// The number of occupants when the checkpoint was written. Currently always written as 1.
+    /// Nominally the number of occupants. It is always written as 1, which only marks the room as occupied.
     #[prost(uint32, tag = "1")]
     pub(crate) occupants: u32,
     /// Timestamp up to which all of the room's stanzas were delivered. 0 if written by a version without this field.

@@ -16,7 +16,7 @@ const NICK: &str = "muc#register_roomnick";
 const NOTIFY_FIELD: &str = "muc#register_notify";
 const ALL: &str = "all";
 const ALLOW: &str = "muc#register_allow";
-/// The requester's JID, added to the fields of §16.5.1 so that the room need not store pending requests.
+/// Extra field of the registration approval form. It holds the requester's JID, so the room need not store requests.
 const REQUESTER_FIELD: &str = "muc#jid";
 
 impl Room {

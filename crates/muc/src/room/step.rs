@@ -37,7 +37,7 @@ pub enum RoomEffect {
     Send(Stanza),
     /// Sends a stanza to each of these JIDs.
     FanOut(Stanza, Vec<Jid>),
-    /// Broadcasts the step's message, with its stanza id if it was archived.
+    /// Broadcasts a groupchat message to the occupants, with its stanza id if it was archived.
     Reflect {
         /// The message to broadcast.
         stanza: Stanza,
@@ -46,7 +46,7 @@ pub enum RoomEffect {
         /// Whether to add the message to the discussion history.
         is_history: bool,
     },
-    /// Notifies these absent members of the step's message.
+    /// Notifies these members, who are not in the room, of a groupchat message.
     NotifyAbsent(Stanza, Vec<Jid>),
     /// Sends the discussion history to a joining client.
     History(Jid, HistoryLimits),

@@ -108,8 +108,8 @@ async fn read_log(
     })
 }
 
-/// Truncates an archive page to the byte limit of a response. Keeps the messages at the requested end, and at least
-/// one (XEP-0313 §4.3.1).
+/// Truncates an archive page to the byte limit of a response, but keeps at least one message. Keeps the oldest
+/// messages when paging forwards, and the newest when paging backwards (XEP-0313 §4.3.1).
 fn truncate_to_fit(page: &mut ArchiveRowPage, end: PageStart) {
     let mut bytes = 0;
     let fits = |row: &&MessageRow| {

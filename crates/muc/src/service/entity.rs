@@ -24,21 +24,21 @@ use crate::metrics::RoomGaugeContribution;
 use crate::ns;
 use crate::room::{MessageErasureRequest, ModerationRequest, Room, record};
 
-/// Delay between a broadcast and the checkpoint that records its delivery. After a crash, about this much of the
-/// room's traffic is resent.
+/// Delay after a broadcast until the room stores its delivery progress. After a crash, the room resends the messages
+/// of about this much time.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(5);
 
-/// How long a closing room waits for its stanzas to be delivered. Shorter than the time that the room's next home
-/// waits for the handover.
+/// How long a room that is being unloaded waits for its stanzas to be delivered. It must be shorter than
+/// `HANDOVER_TIMEOUT`, after which another node takes the room over.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The actor state of a room JID whose home is on this node.
+/// The state of the actor that serves one room address on this node. The room itself may not exist yet.
 pub(super) struct RoomEntity {
     context: Arc<RoomContext>,
     handle: FencedEntityWriter,
     /// The loaded room; `None` while the room does not exist.
     home: Option<Box<RoomHome>>,
-    /// When the closing room began to wait for its stanzas to be delivered.
+    /// When the room, which is being unloaded, began to wait for its stanzas to be delivered.
     closing_since: Option<Instant>,
     has_checkpoint_timer: bool,
     /// The next deduplication id for messages that arrive without one.
@@ -254,8 +254,10 @@ impl ServiceEntity for RoomEntity {
         output.stanzas.append(&mut batch);
     }
 
-    /// Bounces a stanza after a store failure. Unavailable presence and errors cannot bounce, so they are handed back
-    /// for a retry; if one is lost, the next bounce removes its occupant.
+    /// Bounces a stanza that the room could not handle because the store failed.
+    ///
+    /// Unavailable presence and errors cannot be bounced, so they are returned for a retry. If the retry fails too,
+    /// the departed occupant is removed when the room's next stanza to it bounces.
     fn refuse(
         _: &RoomContext,
         mut arrived: ServiceStanza,

@@ -64,7 +64,7 @@ struct MucSharedState {
     hosts: BTreeSet<String>,
     clock: Clock,
     metrics: MucMetrics,
-    /// Flow-control account for stanzas that rooms send on their own initiative, which no client is charged for.
+    /// Backpressure counter for stanzas that rooms send by themselves, which count against no client's limit.
     credit: Arc<SenderCredit>,
 }
 
@@ -153,7 +153,7 @@ impl MucSharedState {
         }
     }
 
-    /// Creates a flow-control permit for a stanza that no client is charged for.
+    /// Creates the backpressure token for a stanza that a room sends by itself, rather than for a client.
     fn permit(&self) -> CreditPermit {
         self.credit.take(NO_LOAD, self.clock.now().into_std())
     }
@@ -162,7 +162,7 @@ impl MucSharedState {
 // === impl RoomContext ===
 
 impl RoomContext {
-    /// The id by which room checkpoints identify this node process.
+    /// The id of this node process, which is stored with each occupied room that it hosts.
     fn holder(&self) -> u64 {
         self.nodes
             .as_ref()

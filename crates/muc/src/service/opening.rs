@@ -13,8 +13,8 @@ use super::RoomContext;
 use crate::home::{RoomHome, RoomHomeStep};
 use crate::room::Room;
 
-/// How long to wait for a room's previous home on a live node to close. After that, the store rejects the previous
-/// home's writes, and its last messages are resent.
+/// When a room moves here from a live node, how long to wait for that node to unload it. After that, the store rejects
+/// the old node's writes, and this node resends the room's last messages.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// How often to check the store while waiting for a room's previous home to close.
@@ -62,7 +62,7 @@ pub(super) async fn reopen(
     Ok(Some(RoomHome::reopened(stored, &lost, context.holder())))
 }
 
-/// The clients whose sessions have ended, given the sessions that their addresses have now.
+/// The room's clients whose sessions have ended. `bound` tells which session, if any, now has each client's JID.
 pub(super) fn lost_clients(room: &Room, clients: Vec<Jid>, bound: Vec<BindStatus>) -> Vec<Jid> {
     let clients = clients.into_iter().zip(bound);
     let lost = clients.filter(|(client, now)| room.is_stale_session(client, *now));

@@ -22,9 +22,10 @@ const MAX_RECORD_BYTES: u64 = 64 << 20;
 /// Maximum number of messages that are resent to the occupants when a room is reopened.
 const MAX_REPLAY: usize = 1000;
 
-/// Limits for resending when the checkpoint names no node: at most this many messages, from at most this many
-/// milliseconds. An older version that writes no checkpoints may have hosted the room.
+/// Maximum number of messages resent when a room is loaded and the store names no node that was hosting it. That node
+/// may have run an older version, which did not record its delivery progress.
 const MAX_REPLAY_WITHOUT_CHECKPOINT: usize = 50;
+/// Maximum age of the messages that are resent when a room is loaded without a record of its delivery progress.
 const REPLAY_WINDOW_WITHOUT_CHECKPOINT_MS: u64 = 60_000;
 
 /// The store for room records, and the message log for room archives.
@@ -61,7 +62,7 @@ impl RoomStore {
         })
     }
 
-    /// Reads the history of a room, and the messages since its checkpoint.
+    /// Reads a room's discussion history, and the recent messages whose delivery is not recorded as complete.
     pub(super) async fn load_history(
         &self,
         mut loaded: Room,

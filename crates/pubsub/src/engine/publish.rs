@@ -178,8 +178,8 @@ impl PubsubEngine<'_> {
         Ok(change)
     }
 
-    /// Starts a change to a PEP node on behalf of its account, to mirror data that a client set through a legacy
-    /// protocol.
+    /// Starts a change to a PEP node on behalf of its account. This copies data into PEP that a client
+    /// set through a legacy protocol.
     ///
     /// A missing node is created with `settings`. Set the items with [`Change::replacing`].
     ///

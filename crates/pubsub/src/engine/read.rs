@@ -36,7 +36,7 @@ pub struct PubsubItemQuery {
 enum ItemSelection {
     /// The items with these ids.
     Ids(Vec<Box<str>>),
-    /// A page, optionally of only the newest `max_items`.
+    /// One result page (XEP-0059). The number, if given, restricts the result to that many of the newest items.
     Page(ResultSetRequest, Option<u32>),
     /// Only the ids, for service discovery (§5.5).
     Names,

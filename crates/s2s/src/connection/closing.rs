@@ -11,8 +11,9 @@ use crate::outbound::{OutboundStreamEnd, RESPONSE_TIMEOUT, StreamSendHalf};
 use crate::received::SETTLE_POLL_INTERVAL;
 use crate::stream::S2sStreamEffect;
 
-/// When closing: how long the peer has to acknowledge our stanzas, and then to close its side.
+/// How long a closing stream waits for the remote server to acknowledge our stanzas.
 const FINAL_ACK_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long the remote server has to close its side of the stream, after we have closed ours.
 const PEER_CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long a closing stream waits for all received stanzas to be delivered, stored or bounced.
@@ -27,8 +28,8 @@ impl S2sConnection {
         self.close_by = Some(self.context.clock.now() + FINAL_ACK_TIMEOUT);
     }
 
-    /// Closes the stream when its closing time has come, or stops sending if its outbound queue no longer needs it.
-    /// Returns true if it did either.
+    /// Closes the stream if its scheduled close is due. Also detaches it from an outbound queue that no longer needs
+    /// it. Returns true if it did either.
     pub(super) fn close_if_due(&mut self, effects: &mut Vec<S2sStreamEffect>) -> bool {
         if let Some(outbound) = self
             .outbound

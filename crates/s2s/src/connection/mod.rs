@@ -40,11 +40,12 @@ pub(crate) struct S2sConnection {
     idle_signal: Arc<Notify>,
     /// Counts an inbound connection against the connection limits; `None` for an outbound one.
     slot: Option<ConnectionSlot>,
-    /// The certificate of an incoming peer until it has authenticated, to explain a failure.
+    /// The certificate of an inbound peer that has not authenticated yet. It is kept to log why authentication failed.
     identity: Option<PeerCertificateChain>,
-    /// Requests to send our stanzas on this inbound stream. `read` counts those that the peer has acknowledged.
+    /// Requests from outbound queues to send their stanzas on this inbound bidirectional stream (XEP-0288).
     send_requests: LazyChannel<SendQueueRequest>,
     is_offered: bool,
+    /// Number of our stanzas that the peer has acknowledged on this stream.
     peer_acked_count: u32,
     /// A pending `<resume/>`: the stream id, and how many of our stanzas the peer has handled on it.
     pending_resume: Option<(String, u32)>,
@@ -56,8 +57,9 @@ pub(crate) struct S2sConnection {
     /// Set if the stream is to close gracefully: the latest time to do so.
     close_by: Option<Instant>,
     is_closing: bool,
-    /// Reading has stopped. After a graceful close, `last` holds the final bytes to send.
+    /// Whether the stream has ended, so that nothing more is read.
     has_ended: bool,
+    /// The last bytes to send after a graceful close.
     final_bytes: Option<Vec<u8>>,
 }
 
@@ -332,7 +334,7 @@ impl S2sConnection {
         }
     }
 
-    /// Offers an inbound bidirectional stream for our stanzas, once the peer has begun to use it (XEP-0288).
+    /// Makes an inbound bidirectional stream (XEP-0288) available to our outbound queues, once the peer is using it.
     fn offer_for_sending(&mut self) {
         let is_free = !self.is_offered && self.outbound.is_none() && self.close_by.is_none();
         if !is_free || !self.stream.is_bidirectional() || !self.inbound.has_begun() {

@@ -18,11 +18,12 @@ use crate::received::ReceivedStanzaCounts;
 /// Approximate size of one write.
 const BATCH_BYTES: usize = 64 * 1024;
 
-/// A stanza bounces after the peer has closed the stream over it this many times.
+/// A stanza bounces once it is suspected of making the remote server close the stream this many times.
 const MAX_STREAM_ERRORS_PER_STANZA: u32 = 2;
 
-/// Stanzas written after a large one are kept in case the peer refuses it, but only up to this many stanzas and bytes.
+/// Maximum number of written stanzas kept for resending, in case the peer closes the stream because one is too large.
 const MAX_HELD_STANZAS: usize = 256;
+/// Maximum total size of the written stanzas kept for resending, in case the peer rejects one as too large.
 const MAX_HELD_BYTES: usize = 2 * 1024 * 1024;
 
 /// The stream management ack request (XEP-0198 §4).
@@ -68,10 +69,10 @@ pub(crate) struct OutboundLink {
     pub(crate) was_reachable: bool,
     /// Why the last connection attempt failed. Set during the back-off, when new stanzas bounce with this reason.
     pub(crate) backoff_reason: Option<UnreachableReason>,
-    /// The local domains that have sent stanzas on this route.
+    /// The local domains that have sent stanzas through this queue.
     local_domains: BTreeSet<String>,
-    /// Whether the queue needs an outbound stream, because the peer's bidirectional streams are not authenticated for
-    /// all local domains that send to it.
+    /// Whether we must open a stream ourselves. The bidirectional streams that the peer opened are not authenticated
+    /// for all the local domains that use this queue.
     pub(crate) needs_own_stream: bool,
     /// The stream is bidirectional.
     pub(crate) is_bidirectional: bool,
@@ -81,16 +82,16 @@ pub(crate) struct OutboundLink {
     last_used: Moment,
     /// The stream is to close once the queue is empty.
     pub(crate) close_when_empty: bool,
-    /// How often the peer has closed the stream over the first unacknowledged stanza.
+    /// Number of stream errors from the peer that the first unacknowledged stanza may have caused.
     stream_error_count: u32,
     /// How many of the next stanzas get an ack request each, to find the one that caused a stream error.
     suspect_count: usize,
     /// Whether the current stream has stream management.
     pub(crate) has_stream_management: bool,
-    /// How many stanzas of `sent` were flushed to the socket but are kept, in case the peer refuses a large one.
+    /// Number of stanzas in `sent` that have left the socket, but are kept in case the peer rejects one as too large.
     flushed: usize,
     large: LargeStanzaTracker,
-    /// The peer's domain with A-labels, if it names itself that way.
+    /// The peer's domain in punycode, if the peer writes it that way rather than in Unicode.
     pub(crate) ascii_domain: Option<String>,
 }
 
@@ -206,14 +207,14 @@ impl OutboundLink {
         piece
     }
 
-    /// The local domain of the oldest stanza, or else any local domain that has used this route.
+    /// The sender domain of the oldest queued stanza, or else any local domain that has used this queue.
     pub(crate) fn first_sender(&self) -> Option<String> {
         let mut all = self.sent.iter().chain(&self.waiting);
         let first = all.next().map(|outward| sender(outward).to_owned());
         first.or_else(|| self.local_domains.first().cloned())
     }
 
-    /// Each local domain that has used this route, with its number of undelivered stanzas.
+    /// Each local domain that has used this queue, with its number of undelivered stanzas.
     pub(crate) fn local_domains(&self) -> impl Iterator<Item = (&str, usize)> {
         let waiting = |local_domain: &str| {
             let all = self.sent.iter().chain(&self.waiting);
@@ -302,7 +303,7 @@ impl OutboundLink {
         Vec::new()
     }
 
-    /// Stops keeping the flushed stanzas in case of a refusal, and returns them as delivered.
+    /// Removes and returns the written stanzas that were kept in case one was too large. They now count as delivered.
     pub(crate) fn release_flushed(&mut self) -> Vec<ServiceStanza> {
         self.large.end_hold();
         let flushed = std::mem::take(&mut self.flushed).min(self.sent.len());
@@ -332,7 +333,7 @@ impl OutboundLink {
         }
     }
 
-    /// Finds the stanza over which the peer closed the stream as too large. `None` if it cannot be identified.
+    /// Finds the stanza whose size made the peer close the stream. `None` if it cannot be identified.
     ///
     /// Returns that stanza and the ones before it, which the peer has processed. The later ones are queued again.
     pub(crate) fn take_too_large(
@@ -351,8 +352,8 @@ impl OutboundLink {
         Some((self.take_first()?, through))
     }
 
-    /// The peer has closed the stream with an error that the first unacknowledged stanza may have caused. Returns that
-    /// stanza if it happens again, because no later one would ever get through.
+    /// Counts a stream error that the first unacknowledged stanza may have caused. On the second such error, removes
+    /// and returns that stanza, because resending it would block the queue forever.
     pub(crate) fn record_stream_error(&mut self) -> Option<ServiceStanza> {
         self.suspect_count = self.sent.len();
         self.stream_error_count += 1;
@@ -362,7 +363,7 @@ impl OutboundLink {
         self.take_first()
     }
 
-    /// Removes the first unacknowledged stanza. The stream cannot be resumed then, because its count no longer fits.
+    /// Removes the first unacknowledged stanza. This rules out resumption: the two sides' stanza counts would differ.
     fn take_first(&mut self) -> Option<ServiceStanza> {
         self.send_again();
         (self.stream_error_count, self.resumable) = (0, None);
@@ -380,9 +381,10 @@ impl OutboundLink {
         std::mem::take(&mut self.waiting).into()
     }
 
-    /// Removes all stanzas if no stream has been established yet, because another node now owns the remote domain.
+    /// Removes all stanzas for rerouting to the remote domain's new node, unless sending has already begun here.
     pub(crate) fn take_unstarted(&mut self) -> Vec<ServiceStanza> {
-        // A stanza without an in-flight permit was written before, so its sender has no copy left to resend.
+        // Reroute only if all stanzas still count against their senders' in-flight limits. Any other stanza was
+        // written before, so its sender has no copy left to resend.
         let is_unstarted = self.peer.is_none()
             && self.resumable.is_none()
             && self.sent.is_empty()

@@ -10,8 +10,9 @@ use crate::dialback::{self, DialbackAddresses, DialbackVerdict};
 use crate::header;
 use crate::pair::DomainPair;
 
-/// Per stream: maximum concurrent verifications, and maximum authenticated pairs.
+/// Maximum number of dialback keys from one stream that are verified at the same time.
 const MAX_VERIFICATIONS: usize = 8;
+/// Maximum number of domain pairs that a peer may authenticate on one stream.
 const MAX_PAIRS: usize = 1000;
 
 /// A peer's dialback request to send as the domain `remote`.

@@ -42,7 +42,7 @@ pub(crate) enum S2sStreamEffect {
     Stanza(Stanza),
     /// A stanza that is rejected without closing the stream.
     Fault(Box<InvalidStanza>),
-    /// Log that a received stanza was rejected for this reason. The next action carries its error or replacement.
+    /// Log that a received stanza was rejected for this reason. A separate action counts and answers the stanza.
     Rejected(String),
     /// The stream or an authentication attempt failed for this reason, which the operator should see.
     Failed(String),
@@ -104,7 +104,7 @@ pub(crate) struct S2sStream {
     has_ended: bool,
     /// The stream error that the peer sent.
     peer_error: Option<StreamError>,
-    /// The peer's domain with A-labels, if it names itself that way.
+    /// The peer's domain in punycode, if the peer writes it that way rather than in Unicode.
     ascii_peer: Option<String>,
     /// Whether a disconnect needs no log line: a failure was reported, or the peer came only to verify a dialback key.
     is_end_explained: bool,
@@ -214,7 +214,7 @@ impl S2sStream {
         self.peer_error.as_ref()
     }
 
-    /// The peer's domain with A-labels, if it names itself that way.
+    /// The peer's domain in punycode, if the peer writes it that way rather than in Unicode.
     pub(crate) fn ascii_peer(&self) -> Option<&str> {
         self.ascii_peer.as_deref()
     }

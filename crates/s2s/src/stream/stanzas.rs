@@ -60,7 +60,8 @@ impl S2sStream {
         self.peer_header.is_some() && !self.pairs.is_empty()
     }
 
-    /// Rejects the stanza that begins with `head` and continues, where RFC 6120 allows that.
+    /// Handles an XML error in the stanza that begins with `head`. Rejects only that stanza where RFC 6120 allows it,
+    /// and otherwise returns a stream error.
     pub(super) fn reject_xml(
         &self,
         head: &[u8],
@@ -71,8 +72,8 @@ impl S2sStream {
             _ if !is_stanza(head) => return Err(stream_error(cause)),
             // RFC 6120 §13.12, rule 4: a stanza over a limit may be answered with a stanza error.
             _ if cause.is_over_limit() => Condition::PolicyViolation,
-            // §11.3, rule 4. The fifth edition of XML 1.0 allows names that we refuse because the parsers of clients
-            // do.
+            // Reject only the stanza (RFC 6120 §11.3, rule 4). Some names are legal in the fifth edition of XML 1.0,
+            // but we refuse them because they would break the parsers of clients.
             XmlError::UnboundPrefix | XmlError::BadNamespace(_) | XmlError::ILLEGAL_NAME => {
                 Condition::NotAcceptable
             }
@@ -90,7 +91,7 @@ impl S2sStream {
         effects: &mut Vec<S2sStreamEffect>,
     ) -> Result<(), StreamError> {
         let envelope = StanzaEnvelope::read(head).ok_or(StreamCondition::BadFormat)?;
-        // A huge attribute may have pushed the addresses out of the head of a skipped stanza.
+        // Only the start of an oversized stanza is kept, so a huge attribute may have cut off `from` or `to`.
         let is_cut_off = head.len() >= self.framing.limits().max_stanza_bytes
             && (envelope.stanza.from.is_none() || envelope.stanza.to.is_none());
         if !is_cut_off {
@@ -124,8 +125,8 @@ impl S2sStream {
     /// Checks that the sender's domain is authenticated on this stream and the recipient's is local (§8.1.1.2,
     /// §8.1.2.2).
     ///
-    /// Any local domain is accepted, as in Prosody and ejabberd. Prosody sends the replies for a piggybacked domain on
-    /// its stream to the domain that opened ours.
+    /// Any local recipient domain is accepted, as in Prosody and ejabberd. This is needed because Prosody sends the
+    /// replies for all local domains that share our stream over its one stream to the first of them.
     fn check(&self, stanza: &Stanza) -> Result<(), StreamError> {
         let (Some(from), Some(to)) = (&stanza.from, &stanza.to) else {
             return Err(StreamCondition::ImproperAddressing.into());

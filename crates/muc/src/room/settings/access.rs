@@ -39,7 +39,8 @@ const OCCUPANT_LIMITS: [&str; 7] = ["10", "20", "50", "100", "500", "1000", "500
 // === impl RoomAccessSettings ===
 
 impl RoomAccessSettings {
-    /// Sets the password from the two fields that describe it. Dino may submit the password alone, as Prosody expects.
+    /// Sets the room password from the form's password field and its password-protected flag. The flag is optional,
+    /// because Prosody accepts the password alone and the Dino client relies on that.
     pub(super) fn apply_password(&mut self, form: &DataForm) -> Result<(), InvalidFieldValue> {
         if let Some(field) = form.field(SECRET) {
             self.password = field.value().filter(|it| !it.is_empty()).map(str::to_owned);
