@@ -12,7 +12,8 @@ use crate::classification::{CarbonEligibility, ConversationSide, MessageHandling
 /// An account's most recent carbon-copied messages.
 #[derive(Debug)]
 pub struct RecentCarbonCopies {
-    /// A hash of each message, oldest first. A collision only causes one extra error to be copied.
+    /// A hash of each recently carbon-copied message, oldest first. A hash collision is harmless: an unrelated error
+    /// message is carbon-copied too.
     marks: VecDeque<u64>,
     capacity: usize,
 }
@@ -28,7 +29,7 @@ impl RecentCarbonCopies {
         }
     }
 
-    /// Restores a list for up to `most` messages from the hashes of another instance.
+    /// Rebuilds the list of recently carbon-copied messages from their saved hashes. `most` is its capacity.
     pub fn of(most: usize, marks: Vec<u64>) -> Self {
         let marks = marks.into();
         Self {
@@ -75,8 +76,8 @@ impl RecentCarbonCopies {
     }
 }
 
-/// Hashes what a message and its error share: the contact's bare JID and the id. The function is FNV-1a and must
-/// not change, because other nodes read the hashes.
+/// Hashes the contact's bare JID and the stanza id, which a message and an error reply to it have in common. The hash
+/// (FNV-1a) must not change, because the hashes are passed between cluster nodes.
 fn message_hash(contact: Option<&Jid>, id: Option<&str>) -> Option<u64> {
     let texts = [contact?.bare_str(), "\0", id?];
     let bytes = texts.iter().flat_map(|text| text.bytes());

@@ -14,7 +14,7 @@ pub fn retracts(message: &Stanza) -> Option<RetractionRequest> {
         message.kind,
         StanzaType::Message(MessageType::Normal | MessageType::Chat)
     );
-    // A tombstone must refer to the retraction's own id (§4).
+    // Ignore a retraction that has no id itself, because the tombstone must cite that id (XEP-0424 §4).
     if !in_conversation
         || message.id.is_none()
         || !message.has(RetractionRequest::NAME, ns::RETRACTION)

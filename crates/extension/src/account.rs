@@ -36,7 +36,8 @@ pub struct FeatureStateMap {
 #[derive(Clone)]
 struct FeatureStateEntry {
     type_id: TypeId,
-    /// Serialises session data when the home moves. `None` for account data, which is reloaded from the store.
+    /// Serialises per-session state when the account moves to another node. `None` for per-account state, which is
+    /// reloaded from the store instead.
     serializer: Option<&'static SessionDataSerializer>,
     data: Arc<dyn Any + Send + Sync>,
 }
@@ -157,7 +158,7 @@ impl FeatureStateMap {
         self.entries.shrink_to_fit();
     }
 
-    /// Replaces the account data with a copy that was reloaded from the store. Session data is preserved.
+    /// Replaces the features' stored per-account state with a freshly loaded copy. In-memory session state is kept.
     pub fn replace_account_data(&mut self, recorded: Self) {
         self.entries.retain(|item| item.serializer.is_some());
         self.entries.extend(recorded.entries);
@@ -169,7 +170,7 @@ impl FeatureStateMap {
         self.entries.is_empty()
     }
 
-    /// Takes over the state of each feature that has state in `other` but none in `self`.
+    /// Merges `other` into this map. Where both have state for a feature, this map's state wins.
     pub fn add_missing(&mut self, other: Self) {
         let is_here =
             |item: &FeatureStateEntry| self.entries.iter().any(|here| here.type_id == item.type_id);

@@ -195,7 +195,7 @@ impl InstalledFeatures {
     }
 
     /// Whether any filter needs to check this stanza for each session separately, through
-    /// [`allows_delivery`](Self::reaches). If a filter panics, the result is true.
+    /// [`allows_delivery`](Self::allows_delivery). If a filter panics, the result is true.
     pub fn filters_per_session(&self, stanza: &Stanza, account: AccountView<'_>) -> bool {
         self.inner.filters.iter().any(|filter| {
             let asked = || filter.filters_per_session(stanza, account);
@@ -362,7 +362,8 @@ impl InstalledFeatures {
             .collect()
     }
 
-    /// Notifies the features of messages that have reached no actively used client, and returns their actions.
+    /// Tells the features about messages that no active client has received, so that they can send push notifications.
+    /// Returns the actions that they request.
     pub fn on_messages_waiting(
         &self,
         messages: &[WaitingMessage<'_>],
@@ -391,7 +392,8 @@ impl InstalledFeatures {
         self.dispatch_to_waiting_handlers(|waiting| waiting.on_iq_reply(from, id, answer, account))
     }
 
-    /// Collects the actions of all handlers for waiting messages, and skips the handlers that panic.
+    /// Calls each [`WaitingMessageHandler`] (such as push notifications) and collects the actions. Skips any that
+    /// panics.
     fn dispatch_to_waiting_handlers(
         &self,
         ask: impl Fn(&dyn WaitingMessageHandler) -> Vec<FeatureAction>,

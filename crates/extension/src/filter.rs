@@ -31,8 +31,9 @@ pub trait StanzaFilter: Send + Sync + 'static {
         FilterVerdict::Pass
     }
 
-    /// Whether the filter checks this message or presence to the bare JID for each session separately. If so,
-    /// [`inbound`](Self::inbound) must pass the stanza, and [`allows_delivery`](Self::reaches) decides.
+    /// Whether the filter checks this message or presence to the bare JID for each session separately.
+    ///
+    /// If so, [`inbound`](Self::inbound) must pass the stanza, and [`allows_delivery`](Self::allows_delivery) decides.
     fn filters_per_session(&self, _stanza: &Stanza, _account: AccountView<'_>) -> bool {
         false
     }

@@ -49,8 +49,8 @@ pub enum IqAddressee {
 pub struct IqHandlerScope {
     /// Whether the handler answers requests that are addressed to a host.
     pub host: bool,
-    /// The most distant kind of sender that the handler answers on behalf of an account. `None` if it does not answer
-    /// requests to accounts.
+    /// Who may send this request to an account: only the owner, also presence subscribers, or anybody. `None` if the
+    /// handler does not answer requests to accounts.
     pub account: Option<SenderRelation>,
 }
 
@@ -77,8 +77,8 @@ pub enum IqAnswer {
     Now(Result<Option<Element>, StanzaError>),
     /// The answer is computed asynchronously, while the account continues to handle other stanzas.
     Later(BoxFuture<'static, Result<Option<Element>, StanzaError>>),
-    /// The answer needs the store. The account handles nothing else meanwhile, so the client's next stanza sees the
-    /// change (RFC 6120 §10.1).
+    /// The answer is computed asynchronously, and the account processes no other stanza until then. The client's next
+    /// stanza therefore sees any change that this request stored (RFC 6120 §10.1).
     Ordered(BoxFuture<'static, IqOutcome>),
     /// The answer is sent after a series of result messages, without blocking the account. Only the account's own
     /// sessions can receive results; other senders get `service-unavailable`.
@@ -90,8 +90,8 @@ pub enum IqAnswer {
 
 /// Builds an IQ answer from an account's offline messages: the stored messages that no client has received, in order.
 ///
-/// The home supplies the list, because the message log still marks a delivered message as pending until shortly
-/// after the client confirms it.
+/// The account's home supplies the list, because only it knows which messages were just delivered: the store is
+/// updated a little later.
 pub type OfflineMessagesCallback = Box<dyn FnOnce(Vec<MessageRowHeader>) -> IqAnswer + Send>;
 
 /// The payload of a request that a handler understands.
@@ -112,16 +112,16 @@ pub trait IqHandler: Send + Sync + 'static {
     type Request: IqRequest;
     /// The addressees (hosts, accounts) that this handler answers for.
     const SCOPE: IqHandlerScope;
-    /// The error for all senders other than the account itself, whatever the payload. With `None`, the handler checks
-    /// the sender.
+    /// If set, every sender except the account's owner gets this error, whatever the payload. With `None`, the handler
+    /// must check the sender itself.
     const NON_OWNER_ERROR: Option<Condition> = None;
 
     /// Answers a parsed request.
     fn handle(&self, request: Self::Request, context: IqContext<'_>) -> IqAnswer;
 }
 
-/// Describes a request with an empty payload, which a function answers
-/// ([`FeatureRegistry::answer`](crate::Registry::answer)).
+/// Describes an IQ request whose payload element has no content, such as a ping. A plain function can answer it
+/// ([`FeatureRegistry::answer`](crate::FeatureRegistry::answer)).
 #[derive(Clone, Copy, Debug)]
 pub struct EmptyIqRequest {
     /// The IQ type that the request must have. The other type gets `bad-request`.

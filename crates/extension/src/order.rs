@@ -36,9 +36,10 @@ pub enum FeatureAction {
     HidePresence(Vec<Jid>),
     /// Send these addresses the presence of every available resource, as far as they may see it.
     ShowPresence(Vec<Jid>),
-    /// Send an IQ get to a session's client. The reply goes to the [`SessionEventHandler`](crate::SessionEvents) handlers.
+    /// Send an IQ get to a session's client. The reply goes to the [`SessionEventHandler`](crate::SessionEventHandler)
+    /// handlers.
     QueryClient(IqToClient),
-    /// Notify all features of the newly discovered disco features of a session's client.
+    /// Tell all server features, such as PEP, that the client at this JID supports these disco features (XEP-0030).
     FeaturesDiscovered(Jid, Vec<Box<str>>),
     /// Send a stanza from the account, with its `from` already set. A subscription request is recorded in the
     /// roster, as if a client had sent it.
@@ -66,8 +67,8 @@ pub struct IqToClient {
     pub session: Jid,
     /// The payload of the IQ get.
     pub payload: Element,
-    /// Lets the feature recognise the reply, and starts with the feature's name. The query is not sent while another
-    /// with the same tag is unanswered.
+    /// Identifies the query when its reply is passed to the features; starts with the sending feature's name. The
+    /// query is skipped while another with the same tag awaits its reply.
     pub tag: String,
 }
 

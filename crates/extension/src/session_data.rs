@@ -10,7 +10,7 @@ use rookery_storage::record::VersionedRecord;
 ///
 /// Session data is not in the store, and survives a reload of the account. The feature drops the state of a session
 /// that ends. When the home moves, the data is serialised under a name that is unique among features, and read through
-/// [`FeatureRegistry::session_data`](crate::Registry::session_data).
+/// [`FeatureRegistry::session_data`](crate::FeatureRegistry::session_data).
 pub trait SessionData: VersionedRecord + Any + Send + Sync + fmt::Debug {
     /// Whether a stanza filter depends on this data. If so, a session whose data cannot be read is closed, because
     /// its stanzas could not be filtered.
@@ -35,7 +35,7 @@ pub(crate) struct SessionDataSerializer {
     write: fn(&(dyn Any + Send + Sync)) -> Option<Vec<u8>>,
 }
 
-/// Provides the static serialiser for `T`.
+/// Holds the `'static` serialiser of the session data type `T`, because Rust has no generic statics.
 struct StaticSessionDataSerializer<T>(PhantomData<T>);
 
 // === impl StaticSessionDataSerializer ===

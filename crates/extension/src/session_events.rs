@@ -19,8 +19,8 @@ pub struct PresenceEvent<'a> {
 
 /// Reacts to events of an account's sessions.
 pub trait SessionEventHandler: Send + Sync + 'static {
-    /// Called after a session's presence was broadcast. The view shows the account after the change, so it is not
-    /// available if its last resource has just become unavailable.
+    /// Called after a session's presence was broadcast. The account view already reflects that presence: `available`
+    /// is false if the last session has just gone offline.
     fn on_presence(
         &self,
         _event: PresenceEvent<'_>,
@@ -84,7 +84,7 @@ pub trait SessionEventHandler: Send + Sync + 'static {
         Vec::new()
     }
 
-    /// Called when a session's client answers the [`IqToClient`](crate::ClientQuery) with this tag. All features are
+    /// Called when a session's client answers the [`IqToClient`](crate::IqToClient) with this tag. All features are
     /// called, so the query may be another feature's.
     fn on_client_reply(
         &self,

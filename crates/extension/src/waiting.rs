@@ -14,12 +14,12 @@ pub struct WaitingMessage<'a> {
     pub count: u64,
 }
 
-/// Handles messages that wait for the user, for example by sending push notifications.
+/// Reacts to messages that no active client of the user has received, for example by sending push notifications.
 pub trait WaitingMessageHandler: Send + Sync + 'static {
     /// Handles messages that no reachable client has received, in arrival order. They are in the message log, or
     /// queued in a session that lost its connection.
     ///
-    /// An incoming call is reported even if another client has it, because the user may be at another device. The
+    /// An incoming call is reported even if one client has received it, so that the user's other devices ring too. The
     /// returned actions run immediately. A stored message is not reported again once a feature has acted on it.
     fn on_messages_waiting(
         &self,

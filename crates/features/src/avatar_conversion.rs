@@ -21,13 +21,15 @@ pub(crate) const DATA: &str = "urn:xmpp:avatar:data";
 /// Configuration of the avatar nodes when the server creates them. Access is open, because a vCard photo is public.
 const SETTINGS: &[(&str, &str)] = &[("access_model", "open")];
 
-/// Returns the avatar hash in the metadata, which is the item id in the data node (§"From PEP to vCard").
+/// Returns the image hash from XEP-0084 avatar metadata (§"From PEP to vCard"). The image is stored under this item id
+/// in the PEP avatar data node.
 pub(crate) fn hash(metadata: Option<&Element>) -> Option<PhotoHash> {
     let info = metadata.and_then(info)?;
     Some(PhotoHash::from_id(info.attribute("id")?))
 }
 
-/// Returns the `<info/>` of the image in the data node, that is, the one without a URL.
+/// Returns the avatar metadata's `<info/>` for the image that is stored in PEP. Entries with a `url` are hosted
+/// elsewhere.
 fn info(metadata: &Element) -> Option<&Element> {
     let mut all = metadata.children().filter(|it| it.is("info", METADATA));
     all.find(|info| info.attribute("url").is_none())

@@ -14,7 +14,7 @@ pub(crate) const NODE: &str = "urn:xmpp:bookmarks:1";
 /// The namespace of legacy XEP-0048 bookmarks, which is also the name of their PEP node.
 pub(crate) const LEGACY: &str = "storage:bookmarks";
 
-/// The node configuration that a client would set (§3.3).
+/// Configuration of the bookmarks PEP node when the server creates it: the same that a client would set (§3.3).
 const SETTINGS: &[(&str, &str)] = &[
     ("access_model", "whitelist"),
     ("max_items", "max"),
@@ -136,7 +136,7 @@ pub(crate) async fn storage(
     Ok(storage)
 }
 
-/// Starts a change of the bookmarks node, and raises its item limit to `count` if a client set a lower one.
+/// Begins an update of the bookmarks PEP node. Raises the node's item limit if needed, so that `count` bookmarks fit.
 pub(crate) fn node(
     service: PubsubEngine<'_>,
     count: usize,

@@ -16,7 +16,8 @@ use rookery_xml::Element;
 use crate::bookmarks;
 
 const NAMESPACE: &str = "urn:xmpp:notification-settings:1";
-/// COMPAT: Movim writes version 0.1, which has `client-type` in place of the identity.
+/// COMPAT: the namespace of XEP-0492 version 0.1, which Movim writes. It selects devices by `client-type`, not by
+/// disco identity.
 const NAMESPACE_0: &str = "urn:xmpp:notification-settings:0";
 /// The store's record kind for notification settings. Each record is named by the chat's address.
 const KIND: &str = "chat_notifications";
@@ -46,7 +47,7 @@ struct ChatPushSettingProto {
 // === impl ChatPushSetting ===
 
 impl ChatPushSetting {
-    /// Returns the most specific setting in a bookmark that applies to phones (§4).
+    /// Reads the notification setting for phones from a bookmark. One that names phones wins over a general one (§4).
     fn of(bookmark: &Element) -> Option<Self> {
         let extensions = bookmark.child("extensions", bookmarks::NODE)?;
         let notify = [NAMESPACE, NAMESPACE_0]

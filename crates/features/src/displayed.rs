@@ -18,7 +18,8 @@ pub(crate) fn displayed_action(
 ) -> Option<FeatureAction> {
     let chat = Jid::parse(chat).ok()?;
     let last = displayed.child(StanzaId::NAME, ns::STANZA_ID)?;
-    // A room's stanza id is not in the account's message log, so treat all messages from the room as displayed.
+    // An id that a room assigned cannot be compared with the ids of the account's stored messages. In that case, use
+    // the highest id, which marks all messages from the room as displayed.
     let row = if last.attribute("by") == Some(account.as_str()) {
         last.attribute("id")?.parse().ok()?
     } else {

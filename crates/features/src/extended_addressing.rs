@@ -125,7 +125,7 @@ impl ExtendedAddressingFeature {
         let open = with_addresses(&stripped, &addresses, None);
         let mut seen = BTreeSet::new();
         let mut copies = Vec::new();
-        // A recipient who is listed twice gets one copy, without a `bcc` entry if also listed openly.
+        // Handle `to` and `cc` before `bcc`: a recipient listed in both gets one copy, without a `bcc` entry.
         let blind_last = |blind: bool| {
             let of_kind = addresses.iter();
             of_kind.filter(move |address| (address.role == MulticastAddressType::Bcc) == blind)

@@ -205,11 +205,13 @@ impl ExternalServicesFeature {
     }
 }
 
-/// The account's part of a TURN username. It is stable, so that coturn's `user-quota` applies.
+/// Derives the pseudonym that stands for an account in TURN usernames. It never changes, so that coturn can enforce
+/// its per-user quota (`user-quota`).
 ///
 /// The JID itself is unsuitable: TURN sends usernames in clear text, and coturn refuses backslashes and quotes.
 fn pseudonym(secret: &str, account: &BareJid) -> Option<String> {
-    // Use HMAC-SHA256, because an HMAC-SHA1 output under this secret would be a valid TURN password.
+    // TURN passwords are HMAC-SHA1 values under this same secret. Use SHA-256, so that the pseudonym, which is sent in
+    // clear text, is not a valid password.
     let mut hash = Hmac::<Sha256>::new_from_slice(secret.as_bytes()).ok()?;
     hash.update(account.as_str().as_bytes());
     Some(HEXLOWER.encode(hash.finalize().into_bytes().get(..16)?))

@@ -38,7 +38,7 @@ pub(crate) struct TestHost {
     home: Mutex<FakeHome>,
 }
 
-/// Fake home of juliet's account: its state and the orders that it received.
+/// Stands in for the home of the test account (juliet): holds its state and records the `FeatureAction`s requested.
 #[derive(Default)]
 struct FakeHome {
     kept: FeatureStateMap,
@@ -106,7 +106,8 @@ impl TestHost {
         self.home.lock().now = now;
     }
 
-    /// Takes the orders since the last call. `UpdateState` and `Store` orders are applied at once and not returned.
+    /// Takes the actions that features requested since the last call. `UpdateState` and `Store` actions are applied at
+    /// once and not returned.
     pub(crate) fn orders(&self) -> Vec<FeatureAction> {
         std::mem::take(&mut self.home.lock().orders)
     }
@@ -252,7 +253,7 @@ impl TestHost {
         self.request(IqMethod::Set, payload, &IqAddressee::Host)
     }
 
-    /// Sends an IQ get to juliet's account from a requester with this relation.
+    /// Sends an IQ get to the test account (juliet) from itself, a subscriber or a stranger, as `relation` says.
     pub(crate) fn get_on_account(&self, payload: &str, relation: SenderRelation) -> IqReply {
         self.request(IqMethod::Get, payload, &to_juliet(relation))
     }
@@ -273,7 +274,7 @@ impl TestHost {
         self.with_view(|view| self.features.should_archive(&contact, &self.host, view))
     }
 
-    /// Sends an IQ set to juliet's account from a requester with this relation.
+    /// Sends an IQ set to the test account (juliet) from itself, a subscriber or a stranger, as `relation` says.
     pub(crate) fn set_on_account(&self, payload: &str, relation: SenderRelation) -> IqReply {
         self.request(IqMethod::Set, payload, &to_juliet(relation))
     }
@@ -318,7 +319,7 @@ impl TestHost {
         answer.map(|answer| self.finish(answer))
     }
 
-    /// Completes an answer as the home would. No session holds any row.
+    /// Drives an `IqAnswer` to its result, as an account's home would. All undelivered messages count as offline.
     fn finish(&self, answer: IqAnswer) -> Result<Option<Element>, StanzaError> {
         match answer {
             IqAnswer::Now(answer) => answer,
@@ -364,7 +365,7 @@ pub(crate) fn parts_on(store: Arc<MemoryStore>) -> FeatureDependencies {
     }
 }
 
-/// Builds the account service. It hashes passwords only while the caller's runtime lives, and never without one.
+/// Builds the account manager for tests. Its password hashing works only inside the caller's Tokio runtime.
 fn accounts(store: Arc<MemoryStore>) -> rookery_auth::AccountManager {
     let runtime = Handle::try_current().unwrap_or_else(|_| {
         let runtime = tokio::runtime::Builder::new_current_thread()

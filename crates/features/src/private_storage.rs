@@ -180,7 +180,8 @@ impl PrivateStorageFeature {
     }
 }
 
-/// Reads the XEP-0048 element from private storage. Its rooms are outdated once the account has the XEP-0402 node.
+/// Reads the legacy XEP-0048 bookmarks from private XML storage. If the account has a XEP-0402 bookmarks node, that
+/// node supersedes the room bookmarks returned here.
 pub(crate) async fn bookmarks(
     records: &AccountRecords,
     account: &BareJid,
@@ -194,7 +195,7 @@ pub(crate) async fn bookmarks(
     Ok(read.map_or_else(bookmarks::empty_storage, |StoredElement(it)| it))
 }
 
-/// Stores the part of a XEP-0048 element that the XEP-0402 node does not hold.
+/// Builds the write that stores legacy bookmarks without their room entries, which live in the XEP-0402 PEP node.
 pub(crate) fn without_rooms(mut storage: Element) -> RecordWrite {
     bookmarks::remove_rooms(&mut storage);
     write(storage)

@@ -1,6 +1,6 @@
 //! XEP-0356: Privileged Entity: IQ requests that a component makes on behalf of an account (§5).
 //!
-//! Roster and message privileges are in `rookery_accounts`, because they involve no features.
+//! Roster and message privileges are implemented in `rookery_accounts`, because they need no handler of this crate.
 
 use futures_util::FutureExt;
 use rookery_extension::{
@@ -77,7 +77,8 @@ impl IqHandler for PrivilegedEntityFeature {
     }
 }
 
-/// Converts the answer for the account into the answer for the component.
+/// Wraps the answer to an IQ that a component sent on an account's behalf, so that it can be forwarded to the
+/// component.
 fn forwarded(answer: IqAnswer, account: BareJid, id: String) -> IqAnswer {
     match answer {
         IqAnswer::Now(answer) => IqAnswer::Now(Ok(Some(wrapped(&account, &id, answer)))),
@@ -92,7 +93,7 @@ fn forwarded(answer: IqAnswer, account: BareJid, id: String) -> IqAnswer {
             });
             IqAnswer::Ordered(wrapped.boxed())
         }
-        // Replies that come with separate result messages are for clients only.
+        // Components may not make queries that stream result messages, such as MAM queries.
         IqAnswer::Results(_) => IqAnswer::Now(Err(Condition::Forbidden.into())),
         IqAnswer::Offline(answer) => {
             IqAnswer::Offline(Box::new(|offline| forwarded(answer(offline), account, id)))

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::FeatureDependencies;
 
-/// Maximum number of strangers that an account is remembered to have written to.
+/// Maximum number of non-contacts that an account remembers having written to. Their replies are accepted.
 const MAX_CORRESPONDENTS: usize = 500;
 
 /// `[features.strangers]`: messages from strangers. A stranger is a user of another server who is not in the
@@ -47,8 +47,10 @@ pub(crate) struct StrangerFilter {
     refused: Counter,
 }
 
-/// Bare JIDs of strangers that an account has written to, with the time in unix milliseconds. Each is the name of a
-/// record that holds the time as a big-endian `u64`.
+/// The non-contacts that an account has written to, so that their replies are accepted.
+///
+/// Maps bare JID to time in unix milliseconds. Each is stored as a record named by the JID, with the time as a
+/// big-endian `u64`.
 #[derive(Clone, Debug, Default)]
 struct ContactedStrangers(BTreeMap<String, u64>);
 

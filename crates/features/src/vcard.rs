@@ -114,7 +114,7 @@ impl VCardFeature {
             }
             let mut vcard = vcard.unwrap_or_else(empty);
             if has_avatar_node {
-                // The avatar node supersedes an image stored in the vCard before PEP was supported.
+                // Older server versions stored the photo inside the vCard. Drop that copy: the PEP avatar wins.
                 vcard.retain_children(|child| {
                     child.child("BINVAL", NAMESPACE).is_none() || child.name() != "PHOTO"
                 });
@@ -141,7 +141,8 @@ impl VCardFeature {
             let error = StanzaError::new(Condition::NotAcceptable);
             return IqAnswer::Now(Err(error.with_text("the vCard is too large")));
         }
-        // A photo stored before PEP was supported is not in the nodes yet.
+        // Older server versions stored the photo inside the vCard. Without a PEP avatar node, treat the photo as new,
+        // so that it gets published.
         let has_node = PepFeature::has_node(context.account, avatar_conversion::METADATA);
         let before = before.filter(|_| has_node);
         let changes = self.eventing.with_service(context.account, |service| {
@@ -185,7 +186,8 @@ pub(crate) async fn read(
     Ok(read.map(|StoredElement(vcard)| vcard))
 }
 
-/// Replaces the vCard by the conversion of a vCard4, or removes it. Keeps a photo that predates PEP support.
+/// Builds the write that replaces the vcard-temp with a converted vCard4, or removes it for `None`. A photo stored
+/// inside the old vCard is kept.
 pub(crate) async fn replace_from_vcard4(
     newer: Option<&Element>,
     records: &AccountRecords,

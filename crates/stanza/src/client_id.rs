@@ -6,8 +6,8 @@ use std::str::FromStr;
 /// Length of an id in hexadecimal digits.
 const HEX_LEN: usize = 32;
 
-/// Identifies a client among those of its account. It is derived from the client's own id, which is secret, and
-/// does not reveal that id.
+/// Identifies one client installation of an account. It is a one-way derivation of the secret id that the client sends
+/// at login, so it is safe to show.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClientId([u8; 16]);
 

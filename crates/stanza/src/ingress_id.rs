@@ -10,17 +10,18 @@ pub struct IngressId {
     pub count: u64,
 }
 
-/// Flag in `count` for an id derived from the message's content.
+/// Bit of `IngressId::count` that marks a deduplication id as derived from the message's content, not from a session.
 const CONTENT_FLAG: u64 = 1 << 63;
 
-/// How long equal content-derived ids count as duplicates, in milliseconds.
+/// A message from another server counts as a duplicate only within this many milliseconds of an identical one.
 const DUPLICATE_WINDOW_MS: u64 = 60_000;
 
 // === impl IngressId ===
 
 impl IngressId {
-    /// Derives the id of a message from another server, the same on every node. `hash` is the hash of its content,
-    /// and `count` is how often that server has sent the same content before.
+    /// Derives a deduplication id from the content of a message from another server. Every node computes the same id.
+    ///
+    /// `hash` is the content's hash, and `count` is how often that server has sent the same content before.
     pub fn of_content(hash: u64, count: u64) -> Self {
         Self {
             session: hash,
@@ -33,8 +34,8 @@ impl IngressId {
         self.count & CONTENT_FLAG != 0
     }
 
-    /// Whether a stanza with this id duplicates one received `milliseconds` earlier. If another server sends the
-    /// same content much later, it is a new message.
+    /// Whether a stanza is a duplicate, given that the same id was seen `milliseconds` ago. Content-derived ids
+    /// expire, because another server may legitimately send the same content again later.
     pub fn is_duplicate_after(self, milliseconds: u64) -> bool {
         !self.is_of_content() || milliseconds <= DUPLICATE_WINDOW_MS
     }

@@ -3,11 +3,11 @@
 use std::fmt;
 use std::str::FromStr;
 
-/// Number of low bits of an id's sort key that count the log entries within one millisecond. If they overflow, the
-/// time in the ids runs ahead of the clock.
+/// Number of low bits of a message id's sort key that number the messages within one millisecond. On overflow the
+/// counter carries into the timestamp bits, so ids stay ordered.
 const SEQUENCE_BITS: u32 = 20;
-/// The latest clock time that an id uses, in unix milliseconds (the year 2109). The cap keeps a wrong clock from
-/// exhausting the remaining ids.
+/// Upper limit for the timestamp in a message id, in unix milliseconds (the year 2109). Ids only ever increase, so
+/// without it a clock far in the future could use up all remaining ids.
 const MAX_TIME_MS: u64 = 1 << 42;
 /// Length of an id in hexadecimal digits.
 const HEX_LEN: usize = 32;

@@ -7,8 +7,8 @@ pub fn is_xml_text(text: &str) -> bool {
     has_controls_in_xml(text).is_some()
 }
 
-/// Whether `text` has control characters, which can only be tabs and line ends. `None` if it has a character that
-/// XML does not allow.
+/// Checks the characters of `text`. Returns `None` if XML forbids one of them, and otherwise whether the text contains
+/// tabs or line ends.
 pub(crate) fn has_controls_in_xml(text: &str) -> Option<bool> {
     // No early exit, so that the compiler can vectorise the loop.
     let (lowest, highest) = text

@@ -18,7 +18,7 @@ pub enum XmlError {
     #[error("the stream uses an encoding other than UTF-8")]
     UnsupportedEncoding,
     /// A prefix that no declaration in scope binds.
-    #[error("unbound namespace prefix")]
+    #[error("unbound namespace prefix: the XML uses a prefix that it does not declare")]
     UnboundPrefix,
     /// A declaration or use that Namespaces in XML forbids.
     #[error("bad namespace: {0}")]
@@ -29,19 +29,20 @@ pub enum XmlError {
     /// Text other than white space between the first-level elements of a stream.
     #[error("text between stanzas is not allowed")]
     TextBetweenStanzas,
-    /// A stanza or stream header has more bytes than [`XmlLimits::max_stanza_bytes`](crate::Limits::max_stanza_bytes).
+    /// A stanza or stream header has more bytes than
+    /// [`XmlLimits::max_stanza_bytes`](crate::XmlLimits::max_stanza_bytes).
     #[error("the stanza is too large")]
     TooLarge,
-    /// Elements are nested deeper than [`XmlLimits::max_depth`](crate::Limits::max_depth).
+    /// Elements are nested deeper than [`XmlLimits::max_depth`](crate::XmlLimits::max_depth).
     #[error("XML elements are nested too deep")]
     TooDeep,
-    /// An element has more attributes than [`XmlLimits::max_attributes`](crate::Limits::max_attributes).
+    /// An element has more attributes than [`XmlLimits::max_attributes`](crate::XmlLimits::max_attributes).
     #[error("an XML element has too many attributes")]
     TooManyAttributes,
-    /// More namespaces are in scope than [`XmlLimits::max_namespaces`](crate::Limits::max_namespaces).
+    /// More namespaces are in scope than [`XmlLimits::max_namespaces`](crate::XmlLimits::max_namespaces).
     #[error("too many namespaces in scope")]
     TooManyNamespaces,
-    /// A name or namespace is longer than [`XmlLimits::max_name_bytes`](crate::Limits::max_name_bytes).
+    /// A name or namespace is longer than [`XmlLimits::max_name_bytes`](crate::XmlLimits::max_name_bytes).
     #[error("XML name too long")]
     NameTooLong,
 }
@@ -50,7 +51,7 @@ impl XmlError {
     /// An element or attribute name with characters that are not allowed.
     pub const ILLEGAL_NAME: Self = Self::NotWellFormed("illegal name");
 
-    /// Whether the XML exceeds one of the [`XmlLimits`](crate::Limits), and may be correct otherwise.
+    /// Whether the XML exceeds one of the [`XmlLimits`](crate::XmlLimits), and may be correct otherwise.
     pub fn is_over_limit(self) -> bool {
         matches!(
             self,

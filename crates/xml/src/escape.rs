@@ -138,14 +138,14 @@ fn push_literal(raw: &str, value: &mut String) -> Result<(), XmlError> {
     Ok(())
 }
 
-/// Whether a raw attribute value has no literal tabs or line ends, and numeric references only for those
-/// characters.
+/// Whether an attribute value is already in the form that this crate writes: tabs and line ends appear only as numeric
+/// references, and no other character does.
 pub(crate) fn is_usual_value(raw: &str) -> bool {
     let is_needed = |after: &str| ["9;", "10;", "13;"].iter().any(|it| after.starts_with(it));
     !raw.contains(['\t', '\n', '\r']) && raw.split("&#").skip(1).all(is_needed)
 }
 
-/// Whether a reference in text is one that servers write: the predefined entities, and a carriage return.
+/// Whether an XML reference in text needs no normalising: it is a named entity such as `&amp;`, or `&#13;`.
 pub(crate) fn is_usual_reference(reference: &str) -> bool {
     !reference.starts_with("&#") || reference == "&#13;"
 }

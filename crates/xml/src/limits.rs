@@ -18,8 +18,8 @@ pub struct XmlLimits {
     pub max_attributes: usize,
     /// Maximum namespace bindings in scope at once, including those of the stream header.
     pub max_namespaces: usize,
-    /// Maximum bytes of an element or attribute name with its prefix. `usize::MAX` marks stored XML that was
-    /// already accepted.
+    /// Maximum bytes of an element or attribute name with its prefix. `usize::MAX` also tells the parser that it is
+    /// rereading stored XML, whose illegal names it then repairs.
     pub max_name_bytes: usize,
 }
 

@@ -35,7 +35,7 @@ const fn is_ascii_name_start(b: u8) -> bool {
 }
 
 fn is_ascii_name(b: u8) -> bool {
-    // Every tag has names, and a lookup table is faster than comparisons.
+    // This runs for every tag, so use a lookup table, which is faster than comparisons.
     #[expect(clippy::indexing_slicing, reason = "happens when this is compiled")]
     const IN_NAMES: [bool; 256] = {
         let mut table = [false; 256];

@@ -25,7 +25,7 @@ pub struct StreamNamespaces {
 pub(crate) struct NamespaceScope<'a> {
     outer: &'a StreamNamespaces,
     bindings: SmallVec<[NamespaceBinding<'a>; 4]>,
-    /// The distinct prefixes used so far that the stream header binds.
+    /// The prefixes that the stanza has used so far and that are declared in the stream header, not in the stanza.
     pub(crate) borrowed: SmallVec<[&'a str; 2]>,
     /// Whether a descendant inherits its default namespace from the stanza's own tag or from the stream header.
     pub(crate) inherits_default: bool,
@@ -185,7 +185,7 @@ impl<'a> NamespaceScope<'a> {
         })
     }
 
-    /// Converts the current declarations into the outer scope for every stanza.
+    /// Turns the declarations read from a stream header into the namespaces that every stanza of the stream inherits.
     pub(crate) fn into_stream(self) -> StreamNamespaces {
         let mut default = Box::default();
         let mut prefixes = Vec::new();

@@ -14,11 +14,11 @@ use crate::tag::XmlStartTag;
 impl Element {
     /// Parses exactly one element.
     ///
-    /// An unlimited `max_name_bytes` marks XML that was accepted before, possibly by an earlier version. Names now
-    /// illegal are then replaced with [`repair_names`].
+    /// If `max_name_bytes` is `usize::MAX`, the input is taken to be stored XML. An earlier server version may have
+    /// accepted names that are now illegal; those are replaced with [`repair_names`].
     ///
     /// # Errors
-    /// As [`read_outline`](crate::read_top).
+    /// As [`read_outline`](crate::read_outline).
     pub fn parse(
         bytes: &[u8],
         namespaces: &StreamNamespaces,
@@ -36,7 +36,7 @@ impl Element {
     /// Parses exactly one standalone element, with no outer namespaces and the default limits.
     ///
     /// # Errors
-    /// As [`read_outline`](crate::read_top).
+    /// As [`read_outline`](crate::read_outline).
     pub fn parse_str(text: &str) -> Result<Self, XmlError> {
         Self::parse(
             text.as_bytes(),

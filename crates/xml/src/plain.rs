@@ -15,7 +15,7 @@ use crate::tag::XmlStartTag;
 /// The canonical form of the element stays the same: names keep their prefixes, and declarations their places.
 ///
 /// # Errors
-/// As [`read_outline`](crate::read_top).
+/// As [`read_outline`](crate::read_outline).
 pub fn write_normalised(
     element: &[u8],
     namespaces: &StreamNamespaces,

@@ -25,14 +25,14 @@ pub(crate) struct StrictXmlReader<'a> {
     has_controls: bool,
     /// Number of open elements.
     depth: usize,
-    /// Where the last token began, and the next one begins.
+    /// Byte offset at which the last token began.
     start: usize,
     position: usize,
     /// The top-level element has ended.
     complete: bool,
     /// The last start tag was that of an empty element, so the next token is its end.
     is_self_closing: bool,
-    /// The input so far has unusual syntax: see [`write_normalised`](crate::write_plainly).
+    /// The input so far has unusual syntax: see [`write_normalised`](crate::write_normalised).
     pub(crate) is_unusual: bool,
     pub(crate) scope: NamespaceScope<'a>,
 }
@@ -170,7 +170,7 @@ impl<'a> StrictXmlReader<'a> {
         if self.depth > self.limits.depth() {
             return Err(XmlError::TooDeep);
         }
-        // Slice the tag from the input, which outlives the event.
+        // Borrow the tag from the input text, not from quick-xml's event, whose lifetime is too short.
         let begin = self.start + 1;
         let end = begin + found.len();
         let (name, rest) = self

@@ -83,10 +83,10 @@ enum ScannerState {
     Quoted(u8),
     /// In an end tag.
     EndTag,
-    /// After `<!`. The next state is after `<!-`.
+    /// After `<!`, which begins a CDATA section, a comment or a DTD declaration.
     Bang,
     Dash,
-    /// The remaining expected bytes of `<![CDATA[` or of `<?xml `.
+    /// Inside the opening `<![CDATA[`; holds the bytes of it that are still expected.
     Section(&'static [u8]),
     Declaration(&'static [u8]),
     /// In a CDATA section.
@@ -112,7 +112,8 @@ impl FrameScanner {
         *self = Self::new(&self.limits);
     }
 
-    /// Forgets the frame under construction. The caller discards its bytes, with a [`ElementSkipper`](crate::Skipper).
+    /// Gives up on the partly scanned stanza, for example an oversized one. The caller discards its bytes with an
+    /// [`ElementSkipper`](crate::ElementSkipper).
     pub fn abandon_frame(&mut self) {
         self.state = ScannerState::Text;
         self.position = 0;
@@ -208,7 +209,7 @@ impl FrameScanner {
         Ok(None)
     }
 
-    /// Advances past the byte found and returns it, or advances to the end of the input.
+    /// Moves past the byte at offset `found` in `rest` and returns that byte. For `None`, moves to the end of `rest`.
     fn skip_to(&mut self, found: Option<usize>, rest: &[u8]) -> Option<u8> {
         self.position += found.map_or(rest.len(), |at| at + 1);
         found.and_then(|at| rest.get(at)).copied()

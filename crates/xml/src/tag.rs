@@ -26,7 +26,7 @@ pub(crate) struct XmlStartTag<'a> {
     pub(crate) namespace: Cow<'a, str>,
     pub(crate) attributes: SmallVec<[ResolvedAttribute<'a>; 5]>,
     pub(crate) declarations: SmallVec<[NamespaceDeclaration<'a>; 2]>,
-    /// The tag has unusual syntax: see [`write_normalised`](crate::write_plainly).
+    /// The tag has unusual syntax: see [`write_normalised`](crate::write_normalised).
     pub(crate) is_unusual: bool,
 }
 
@@ -34,9 +34,9 @@ pub(crate) struct XmlStartTag<'a> {
 #[derive(Debug)]
 pub(crate) struct AttributeParser<'a> {
     rest: &'a str,
-    /// Where `rest` ends, in bytes of the whole stanza.
+    /// Byte offset in the stanza at which the tag's attribute text ends.
     end: usize,
-    /// There may be tabs or line ends in `rest`.
+    /// Whether the unparsed attribute text may contain tabs or line ends, which values must have normalised.
     has_controls: bool,
     /// Whether an attribute was not written in the usual form ` key='value'`, or has needless references.
     is_unusual: bool,
@@ -167,7 +167,8 @@ fn checked_name<'a>(name: &'a str, limits: &XmlLimits) -> Result<(&'a str, &'a s
 // === impl AttributeParser ===
 
 impl<'a> AttributeParser<'a> {
-    /// `rest` is what follows the name of the tag, up to its closing bracket, and ends at the byte `end`.
+    /// Creates a parser for `rest`, the text between a tag's name and its `>`. `end` is the byte offset in the stanza
+    /// at which that text ends.
     pub(crate) fn new(rest: &'a str, end: usize, has_controls: bool) -> Self {
         Self {
             rest,

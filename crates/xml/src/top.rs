@@ -31,14 +31,14 @@ pub struct StanzaOutline<'a> {
     pub has_text: bool,
     /// Prefixes that are used in names anywhere in the stanza and bound by the stream header.
     pub borrowed_prefixes: SmallVec<[&'a str; 2]>,
-    /// Whether `content` keeps its meaning under an unprefixed element with `namespace` as the default namespace
-    /// and the same prefix `declarations`.
+    /// Whether the stanza's inner XML can be copied unchanged under a new start tag. That tag is unprefixed, has
+    /// `namespace` as its default namespace, and repeats the prefix `declarations`.
     ///
     /// False if unprefixed elements in the content inherit another default namespace. `borrowed_prefixes` are not
     /// considered.
     pub is_self_contained: bool,
     /// Whether the stanza has rare syntax that some clients reject, and that
-    /// [`write_normalised`](crate::write_plainly) normalises.
+    /// [`write_normalised`](crate::write_normalised) normalises.
     pub is_unusual: bool,
 }
 

@@ -105,8 +105,8 @@ struct ContentHandlingRule {
 /// The properties of a message that follow from its payload names.
 struct MessageFlags {
     content: MessageContentKind,
-    /// The message has a typical conversation payload or an invitation. That makes a message of any type but
-    /// `groupchat` eligible for carbon copies (XEP-0280 §6.1).
+    /// The message has a payload that is typical of chat, such as a receipt or chat state, or an invitation. It is
+    /// then eligible for carbon copies unless its type is `groupchat` (XEP-0280 §6.1).
     conversational: bool,
     /// The message has a MUC `<x/>` element (XEP-0280 §6.1).
     room: bool,
@@ -133,7 +133,7 @@ impl ContentHandlingRule {
         const YES: bool = true;
         const NO: bool = false;
         match content {
-            //                                 archived  owed  copied  push
+            //                           columns: archived, stored offline, carbon-copied, push
             MessageContentKind::Nothing      => Self::new(NO,       YES,  NO,     PushUrgency::No),
             MessageContentKind::Ephemeral    => Self::new(NO,       NO,   NO,     PushUrgency::No),
             MessageContentKind::Other        => Self::new(NO,       YES,  NO,     PushUrgency::No),

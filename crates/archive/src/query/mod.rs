@@ -28,8 +28,8 @@ pub struct ArchiveQueryLimits {
     pub largest_page: usize,
     /// Maximum number of ids in a query (§4.1.3).
     pub ids: usize,
-    /// Limit for counting messages when a client asks for the count (XEP-0059 §2.7). A count that reaches it is
-    /// omitted.
+    /// Maximum number of messages to count when a client asks for the total (XEP-0059 §2.7). If counting stops here,
+    /// the true total is unknown, so the reply has no count.
     pub count: usize,
 }
 
@@ -60,9 +60,10 @@ enum ArchiveQueryState {
     Fetching(Vec<RowId>, bool),
     /// Reading a page of the messages that match the query's filter.
     Paging,
-    /// Reading one message to see whether any matches. The messages that match this filter are counted next.
+    /// For a count-only query: reading one message to learn whether the result is empty. Counting with this filter
+    /// follows.
     Probing(ArchiveFilter),
-    /// Counting the matching messages. The flag is true if none match, so that the empty page is the complete result.
+    /// Counting the matching messages. The flag is true if none match; the reply then says `complete='true'`.
     Counting(bool),
 }
 
@@ -103,11 +104,11 @@ pub enum ArchiveQueryStep {
 struct ArchiveIdLookup {
     /// The ids still to look up.
     ids: Vec<RowId>,
-    /// The messages found so far. Payloads are kept only if one read returned all messages, because together they
-    /// may exceed the memory allowed for a query.
+    /// The messages found so far. If the lookup takes several reads, their XML is dropped to bound memory, and is
+    /// fetched again for the page that is sent.
     found: Vec<MessageRow>,
-    /// How many of the ids, from the start, are requested messages; the others only bound the page. If 0, a page is
-    /// read after the lookup.
+    /// Number of leading `ids` that the client asked to retrieve. The rest are `before`/`after` paging anchors, which
+    /// only have to exist. If 0, an ordinary page is read after the lookup.
     requested_count: usize,
     page: ArchivePageQuery,
 }
@@ -223,7 +224,7 @@ impl ArchiveQuery {
         }
     }
 
-    /// Continues after a read that looked up message ids which the query names.
+    /// Continues the query after a store read that checked whether the message ids in the query exist.
     fn on_ids_checked(
         results: ArchiveResults,
         count: usize,
@@ -242,7 +243,8 @@ impl ArchiveQuery {
                 return Ok(ArchiveQueryStep::Send(results.with_page(rows, complete)));
             }
             let mut ids: Vec<RowId> = rows.into_iter().map(|row| row.id).collect();
-            // Paging backwards: fetch the newest first, so that those that do not fit go to the next page.
+            // The store may return only the first of these ids, to limit the size of a read. When paging backwards,
+            // ask for the newest first, so that the older ones are left for the next page.
             if named.page.end == PageStart::Newest {
                 ids.reverse();
             }
@@ -355,8 +357,8 @@ impl ArchiveIdLookup {
         (ArchiveQueryState::Checking(self), question)
     }
 
-    /// Adds the messages that a read returned for the first of the remaining ids. Returns whether a single read
-    /// returned all messages.
+    /// Records the result of a store read, which may cover only a prefix of the remaining ids. Returns whether this
+    /// one read covered the whole lookup.
     fn add_rows(&mut self, rows: Vec<Option<MessageRow>>) -> Result<bool, StanzaError> {
         let rows = require_all_rows(rows)?;
         if rows.is_empty() {
@@ -396,8 +398,8 @@ impl ArchiveIdBounds {
         self.after.into_iter().chain(self.before).flatten()
     }
 
-    /// Narrows a count's time filter to the form's id bounds. This also excludes messages from the same millisecond
-    /// as a bound, which is allowed because a count may be approximate (XEP-0059 §2.7).
+    /// Approximates the query's `after-id` and `before-id` by timestamps, for counting. This misses messages in the
+    /// same millisecond as either id, but a count may be approximate (XEP-0059 §2.7).
     fn narrow(self, filter: &mut ArchiveFilter) {
         let ([after, _], [before, _]) = (self.after, self.before);
         let start = after.map(|id| id.time().saturating_add(1));
@@ -406,7 +408,8 @@ impl ArchiveIdBounds {
         filter.end = filter.end.into_iter().chain(end).min();
     }
 
-    /// Whether the page read already uses every bounding id, so that no separate read must check that they exist.
+    /// Whether all of the query's `before`/`after` ids are anchors of the page read. That read fails for an unknown
+    /// anchor, so no separate existence check is needed.
     fn are_covered_by(self, page: &ArchivePageQuery) -> bool {
         self.all()
             .all(|id| page.after == Some(id) || page.before == Some(id))

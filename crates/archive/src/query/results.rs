@@ -71,7 +71,8 @@ impl ArchiveResults {
         }
     }
 
-    /// Sets the number of matching messages, for a query that asks only for that. A count at the limit is omitted.
+    /// Sets the total for a count-only query. Counting stops at `limit`, so a count that reaches it may be too low and
+    /// is left out of the reply.
     pub(super) fn with_count(self, count: usize, limit: usize, complete: bool) -> Self {
         Self {
             finish: MamFin {

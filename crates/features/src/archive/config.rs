@@ -47,7 +47,7 @@ pub struct ArchiveConfigError {
     pub text: &'static str,
 }
 
-/// Retention limits of a message log.
+/// How long and how many archived and offline messages an account keeps before they are deleted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct MessageRetentionLimits {
     /// Maximum age of an archived message, in milliseconds.

@@ -46,8 +46,8 @@ pub struct ArchiveFeature {
     preferences: ArchivePreferencesHandler,
 }
 
-/// The archive handlers accept requests from any sender, so that they can answer unauthorised ones with the error of
-/// §8.1. That error is the same whether or not the account exists.
+/// The archive handlers accept requests from any sender, so that they can answer other users with `forbidden`
+/// (XEP-0313 §8.1). That error is the same whether or not the account exists.
 const SCOPE: IqHandlerScope = IqHandlerScope {
     host: false,
     account: Some(SenderRelation::Stranger),
@@ -57,7 +57,7 @@ const SCOPE: IqHandlerScope = IqHandlerScope {
 
 impl ArchiveFeature {
     pub(crate) fn new(records: &AccountRecords, parts: &FeatureDependencies) -> Self {
-        // Register the metrics of the retention task before it runs.
+        // Register the retention task's metrics now, so that they are exported even before that task starts.
         drop(retention::RetentionMetrics::register(&parts.metrics));
         Self {
             query: ArchiveQueryHandler::new(parts),
@@ -81,8 +81,8 @@ fn require_archive(context: &IqContext<'_>) -> Result<(), StanzaError> {
     Ok(())
 }
 
-/// Disco features of a host's accounts (§7; XEP-0359 §3; XEP-0424 §4). Without an archive, messages still have
-/// stanza ids until they are delivered.
+/// The archive-related disco features of a host's accounts (§7; XEP-0359 §3; XEP-0424 §4). Stanza ids are announced
+/// even with archiving off, because a message gets one when it is stored for delivery.
 fn account_features(host: &VirtualHost) -> &'static [&'static str] {
     if host.archive {
         &[

@@ -20,19 +20,22 @@ use super::config::MessageRetentionLimits;
 /// Number of message logs listed per store request.
 const LOGS_PER_PAGE: usize = 100;
 
-/// Messages removed per store request. One such step takes a few milliseconds.
+/// Maximum number of expired messages deleted per store request, so that a request takes only a few milliseconds.
 const ROWS_PER_STEP: usize = 500;
 
-/// Pause between steps. Limits the task to 25 000 removed messages, or 50 checked message logs, per second.
+/// Pause between the retention task's store requests. Limits it to 25 000 deleted messages, or 50 checked accounts,
+/// per second.
 const STEP_PAUSE: Duration = Duration::from_millis(20);
 
-/// Lower bound for the cap on how much history one retention round removes from a message log, in milliseconds.
+/// One retention round (a pass over all accounts) may delete up to three days of an account's history. In
+/// milliseconds.
 ///
-/// The cap is [`CATCH_UP_FACTOR`] times the duration of a round if that is longer. More history expires at once after
-/// long downtime, after retention was shortened, or when the clock is wrong. The cap gives operators time to notice.
+/// If rounds are slow, the cap rises to [`CATCH_UP_FACTOR`] times the duration of a round. Much history expires at
+/// once after long downtime, after retention was shortened, or when the clock is wrong. The cap gives operators time
+/// to notice before it is all deleted.
 const MIN_SPAN_MS: u64 = 3 * 24 * 60 * 60 * 1000;
 
-/// How many times faster than real time a backlog of expired messages is removed.
+/// Speed at which a backlog of expired messages is deleted: this many hours of history per hour of real time.
 const CATCH_UP_FACTOR: u32 = 72;
 
 /// Pause between retention rounds, each of which trims all message logs.
@@ -53,14 +56,15 @@ pub struct RetentionTaskContext {
     pub metrics: MetricRegistry,
 }
 
-/// Trims all message logs in rounds.
+/// Background task that periodically deletes the expired messages of all accounts.
 pub(super) struct MessageLogTrimmer {
     log: Arc<dyn MessageLog>,
     hosts: ReloadableSettings<Vec<(String, ArchiveConfig)>>,
     clock: Clock,
     metrics: RetentionMetrics,
     delivery_metrics: rookery_delivery::DeliveryMetrics,
-    /// Maximum time span of expired messages that this round removes from one message log, in milliseconds.
+    /// Caps the history that one pass deletes per account: the time between its oldest and newest deleted message, in
+    /// milliseconds.
     max_span_ms: u64,
 }
 
@@ -74,17 +78,17 @@ pub(super) struct RetentionMetrics {
 }
 
 label! {
-    /// Why a removed message had been stored.
+    /// Whether a deleted, expired message was an archived message or an undelivered offline message.
     enum ExpiredMessageKind("kept") {
         /// The message was archived.
         Archived = "archived",
-        /// The message was undelivered and is now lost.
+        /// An offline message that expired before any client received it.
         Undelivered = "owed",
     }
 }
 
 label! {
-    /// How a round ended.
+    /// How a pass of the retention task over all accounts ended.
     enum RetentionRoundResult("result") {
         /// All message logs were checked.
         Done = "done",
@@ -99,7 +103,7 @@ pub(super) struct RetentionRoundStats {
     pub(super) logs: usize,
     pub(super) removed: usize,
     pub(super) lost: usize,
-    /// Number of message logs with more expired messages than one round may remove.
+    /// Number of accounts that still have expired messages, because one pass deletes only a limited time span.
     pub(super) held_back: usize,
 }
 
@@ -258,8 +262,8 @@ impl MessageLogTrimmer {
                 .rows
                 .of(ExpiredMessageKind::Undelivered)
                 .add(lost as u64);
-            // The delivery metrics counted these messages as done when they were stored. Count them as accepted
-            // again before counting them as lost, so that the totals still balance.
+            // The delivery metrics count each accepted message once as done or lost. These were counted as done
+            // when they were stored, so counting them as lost requires counting them as accepted a second time.
             self.delivery_metrics.count_accepted(lost as u64);
             self.delivery_metrics
                 .count_lost(MessageLossReason::Expired, lost as u64);
@@ -276,8 +280,8 @@ impl MessageLogTrimmer {
         }
     }
 
-    /// Returns the latest time that this round may use as "now" for a message log: the time at which its oldest
-    /// message expires, plus the maximum span that a round may remove.
+    /// Caps the "current time" by which an account's messages expire, so that a clock jump cannot delete them all at
+    /// once. The cap is the expiry time of the oldest message plus `max_span_ms`.
     async fn capped_now(
         &self,
         account: &BareJid,

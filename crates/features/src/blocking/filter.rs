@@ -47,7 +47,7 @@ fn is_blocked(account: AccountView<'_>, jid: &Jid) -> bool {
     list.is_some_and(|list| list.blocks(jid)) && !is_own(account.jid, jid)
 }
 
-/// Whether the stanza is a room invitation mediated for a blocked user (XEP-0045 §7.8.2).
+/// Whether the stanza is an invitation that a room forwards on behalf of a blocked user (XEP-0045 §7.8.2).
 fn has_blocked_inviter(stanza: &Stanza, account: AccountView<'_>) -> bool {
     let inviter = || {
         let payload = stanza.child("x", MUC_USER).ok()??;
@@ -130,8 +130,8 @@ pub(crate) fn blocked_sender_verdict(stanza: &Stanza, account: AccountView<'_>) 
         StanzaType::Message(_) if is_from_room() => FilterVerdict::Ignore,
         StanzaType::Message(MessageType::Normal | MessageType::Chat) => unavailable(),
         StanzaType::Iq(_) if stanza.is_request() => unavailable(),
-        // Drop presence, replies and the other messages. An error in reply to one occupant would remove the account
-        // from the room, and a headline to an offline user is dropped too (RFC 6121 §8.5.2.2).
+        // Drop everything else from a blocked sender silently. Bouncing a groupchat message would get the account
+        // kicked from the room, and headlines to offline users are dropped too (RFC 6121 §8.5.2.2).
         _ => FilterVerdict::Ignore,
     }
 }

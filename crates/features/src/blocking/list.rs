@@ -42,8 +42,8 @@ pub(super) fn clear() -> RecordWrite {
     RecordWrite::Clear { kind: KIND }
 }
 
-/// Whether an address belongs to the account or is its server. Neither can be blocked: not the account itself (§5,
-/// note), nor the server that acts for it.
+/// Whether an address is the account's own or its server's. An account cannot block itself (XEP-0191 §5, note) or its
+/// server.
 pub(crate) fn is_own(account: &BareJid, jid: &Jid) -> bool {
     jid.bare_str() == account.as_str() || jid.bare_str() == account.domain()
 }

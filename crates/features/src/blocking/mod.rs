@@ -260,7 +260,7 @@ impl IqHandler for UnblockHandler {
     }
 }
 
-/// Builds the block and unblock pushes for a change made through privacy lists (§5).
+/// Builds the XEP-0191 `<block/>` and `<unblock/>` pushes after a privacy list edit has changed the block list (§5).
 pub(crate) fn changed_pushes(blocked: &[Jid], unblocked: &[Jid]) -> Vec<FeatureAction> {
     let block = (!blocked.is_empty()).then(|| push(block_push(blocked)));
     let unblock = (!unblocked.is_empty()).then(|| push(unblock_push(unblocked)));
@@ -286,8 +286,8 @@ fn ordered(
     IqAnswer::Ordered(outcome.boxed())
 }
 
-/// Updates the account's available resources: newly blocked contacts become unavailable (XEP-0016 §2.10), and
-/// unblocked contacts are probed.
+/// Builds the presence updates for the account's own sessions after a block list change. They get unavailable presence
+/// from newly blocked contacts (XEP-0016 §2.10), and probe unblocked contacts.
 fn contacts_changed(
     account: AccountView<'_>,
     before: &BlockList,
@@ -304,8 +304,8 @@ fn contacts_changed(
     orders
 }
 
-/// Returns the blocked or unblocked addresses that need a presence update from the account. Excludes the account
-/// itself and addresses that the rest of the block list still blocks.
+/// Selects which of the just blocked or unblocked `items` must be sent a presence update. Skips the account itself,
+/// and addresses that another block list entry (in `rest`) blocks anyway.
 fn audience(account: &BareJid, items: &[Jid], rest: &BlockList) -> Vec<Jid> {
     let others = items
         .iter()

@@ -21,8 +21,8 @@ pub(super) struct CapsAnnouncement {
     pub(super) ext: Box<str>,
 }
 
-/// Cache key: a verification string that can be checked against a disco#info reply, and so stands for the same
-/// features for every client.
+/// Key of the entity capabilities cache: a XEP-0115 hash (`ver`) and its algorithm. Clients that announce the same key
+/// have the same features.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct CapsKey {
     pub(super) algorithm: CapsHashAlgorithm,
@@ -56,8 +56,8 @@ impl CapsAnnouncement {
             .all(|value| value.len() <= MAX_ATTRIBUTE_BYTES)
     }
 
-    /// Returns the key for verifying the reply. `None` for unknown hash functions (§5.4, step 2) and for the legacy
-    /// format.
+    /// Returns the announced hash and algorithm, against which the client's disco#info reply is verified. `None` for
+    /// unknown hash functions (XEP-0115 §5.4, step 2) and for the legacy format.
     pub(super) fn key(&self) -> Option<CapsKey> {
         let algorithm = CapsHashAlgorithm::named(self.hash.as_deref()?)?;
         let ver = self.ver.clone();
@@ -75,7 +75,7 @@ impl CapsAnnouncement {
     }
 }
 
-/// Formats the tag that matches a disco#info reply to this announcement.
+/// Formats the announcement as the tag of its disco#info query, by which the client's reply is recognised.
 impl fmt::Display for CapsAnnouncement {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self {

@@ -1,5 +1,7 @@
-//! Tracks the online clients of remote contacts, so that only initial presence or a new announcement triggers
-//! delivery of the last PEP items (XEP-0163 §4.3.3).
+//! Tracks the online clients of contacts on other servers.
+//!
+//! They get the last PEP items only on initial presence or changed capabilities (XEP-0163 §4.3.3), not on every
+//! presence update.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -33,7 +35,8 @@ impl RemoteContactClients {
         clients.iter().find(|it| it.0 == *client).map(|it| &it.1)
     }
 
-    /// Returns the account's list with a client's announcement replaced, or for `None`, with the client removed.
+    /// Returns a copy of the account's list of remote clients with `client`'s caps announcement set; `None` removes
+    /// it.
     pub(super) fn updated(
         account: AccountView<'_>,
         client: &Jid,
@@ -51,7 +54,7 @@ impl RemoteContactClients {
 
 impl SessionData for RemoteContactClients {}
 
-/// Nothing is serialised, so a home that moves to another node forgets the remote clients.
+/// The list of remote clients is not serialised: it starts empty when the account's home moves to another node.
 impl VersionedRecord for RemoteContactClients {
     const NAME: &'static str = "clients of remote contacts";
     const VERSION: u32 = 1;

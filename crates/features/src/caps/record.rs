@@ -56,7 +56,7 @@ impl VersionedRecord for CapsBySession {
 impl SessionData for CapsBySession {}
 
 impl CapsBySession {
-    /// Replaces each entry's capabilities by the cache's equal copy, to save memory.
+    /// Saves memory after deserialising: sessions whose capabilities are also in the cache share the cached `Arc`.
     pub(super) fn shared_with(self, cache: &CapsCache) -> Self {
         let known = self.iter().map(|known| {
             let cached = known.announcement.key().and_then(|key| cache.get(&key));

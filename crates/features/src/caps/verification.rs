@@ -16,7 +16,8 @@ const FORM_TYPE: &str = "FORM_TYPE";
 /// The category of the identities of clients.
 const CLIENT: &str = "client";
 
-/// The only form type that clients use (XEP-0232). It is never a feature.
+/// `FORM_TYPE` of the software information form (XEP-0232), the only form that clients put in disco#info. No disco
+/// feature has this name.
 const SOFTWARE_INFO: &str = "urn:xmpp:dataforms:softwareinfo";
 
 /// Maximum total number of identities, features and forms in a reply.
@@ -170,8 +171,8 @@ impl<'a> SortedDiscoInfo<'a> {
             && self.forms.iter().all(is_of_one_kind)
     }
 
-    /// Whether every reply with the same hash input has the same features, so that this one is safe to cache for
-    /// other clients.
+    /// Whether this disco#info reply is safe to cache for other clients: no reply with different features could
+    /// produce the same hash input.
     ///
     /// The hash input does not mark where identities end and features begin, where features end and forms begin, or
     /// whether a `<` is a separator or part of a name. An attacker can therefore announce another client's hash and
@@ -249,7 +250,7 @@ fn is_hidden(form: &DataForm) -> bool {
     fields.all(|field| field.field_type == Some(FormFieldType::Hidden))
 }
 
-/// Whether the text could be a serialised client identity.
+/// Whether a disco feature name looks like a client identity (`client/...`) in the caps hash input.
 fn is_like_client(text: &str) -> bool {
     let rest = text.strip_prefix(CLIENT);
     rest.is_some_and(|rest| rest.starts_with('/'))

@@ -116,7 +116,7 @@ impl HostDiscoNodes for AdHocCommandsFeature {
     fn items(&self, node: &str, context: &IqContext<'_>) -> Option<Element> {
         let items = Element::new("query", ns::DISCO_ITEMS).with_attribute("node", node.to_owned());
         if node != ns::COMMANDS {
-            // A command has no items.
+            // disco#items on the node of a single command returns an empty list.
             return context.features.command(node).map(|_| items);
         }
         if !is_own(context) {

@@ -7,7 +7,8 @@ use rookery_stanza::ns;
 
 use self::login::{AUTHENTICATION, PASSWORDS, SASL2, TOKENS};
 
-/// The specs of the standards that other crates implement, ordered by crate from the lowest layer up.
+/// Declares the standards that other crates implement, for service discovery and the support table. Low-level crates
+/// come first.
 pub const SPECS: &[FeatureSpec] = &[
     ADDRESSES,
     PAYLOADS,

@@ -33,8 +33,10 @@ struct DiscoItemsRequest(QueriedDiscoNode);
 /// The queried node (§3.2, §4.2), or `None` for the entity itself.
 struct QueriedDiscoNode(Option<String>);
 
-/// The disco handlers answer any sender, for hosts and accounts. A sender who may not see an account's presence must
-/// not learn whether it exists (§8), so disco#info gets `service-unavailable` and disco#items is empty either way.
+/// The disco handlers answer any sender, for hosts and accounts.
+///
+/// Senders without a presence subscription get the same answer whether or not an account exists (XEP-0030 §8):
+/// `service-unavailable` for disco#info, and an empty disco#items.
 const SCOPE: IqHandlerScope = IqHandlerScope {
     host: true,
     account: Some(SenderRelation::Stranger),
@@ -116,7 +118,7 @@ impl IqHandler for DiscoInfoHandler {
         {
             return IqAnswer::Now(Ok(Some(info)));
         }
-        // No feature provides this node, so it is valid only as the virtual caps node of XEP-0115 §6.2.
+        // No feature provides this disco node. It is valid only if it is our caps `node#ver` (XEP-0115 §6.2).
         IqAnswer::Now(match node.0 {
             None => Ok(Some(info)),
             Some(node) if caps_node.as_ref() == Some(&node) => {
@@ -235,8 +237,10 @@ impl QueriedDiscoNode {
         }
     }
 
-    /// Finds the feature that provides this account node. Other users get `forbidden` for such a node, and
-    /// strangers get `service-unavailable` for any other.
+    /// Finds the handler if the queried disco node is one that only the account's owner may query.
+    ///
+    /// Other users get `forbidden` for such a node. For any other node, senders without a presence subscription get
+    /// `service-unavailable`.
     fn of_account<'a>(
         &self,
         context: &IqContext<'a>,

@@ -35,7 +35,7 @@ pub struct UploadServiceContext {
     pub store: Arc<dyn AccountDataStore>,
     /// The hosts whose users may upload.
     pub hosts: VirtualHosts,
-    /// Passes the service's replies to the homes of the requesters.
+    /// Routes the upload service's replies back to the requesting accounts.
     pub inlet: Arc<dyn ServiceInlet>,
     /// The task scope that runs the upload slot requests and limits their number.
     pub scope: TaskScope,
@@ -44,7 +44,7 @@ pub struct UploadServiceContext {
 // === impl UploadService ===
 
 impl UploadService {
-    /// Creates a service for these normalised domains. It refuses stanzas until it is opened.
+    /// Creates the upload service for these normalised domains. It refuses stanzas until [`open`](Self::open).
     pub fn new(domains: Vec<String>) -> Self {
         Self {
             domains: domains.into(),
@@ -81,7 +81,8 @@ impl DomainService for UploadService {
         let overloaded = stanza.error_reply(&Condition::ResourceConstraint.into());
         let task = Arc::clone(context).reply(stanza, permit);
         if context.scope.spawn("upload request", task).is_err() {
-            // No task could be spawned, so nothing can wait for an overloaded home. The error reply is best effort.
+            // Too busy to spawn a task for the request. Try once to send `resource-constraint`, without waiting; that
+            // reply is dropped if the requester's home is overloaded too.
             drop(
                 context
                     .inlet

@@ -39,8 +39,9 @@ struct OfflineRetrievalHandler(FlexibleOfflineFeature);
 /// Answers service discovery (§2.2, §2.3).
 struct OfflineDiscoNode;
 
-/// The action that every offline retrieval request performs first. While a session is subscribed to this topic, the
-/// account's offline messages are not delivered automatically (§2.2, §2.6).
+/// Turns off automatic delivery of offline messages while the requesting session lasts (XEP-0013 §2.2, §2.6).
+///
+/// Every retrieval request performs this action first. It is implemented as a subscription to a push topic.
 const SUSPEND_DELIVERY: FeatureAction = FeatureAction::SubscribeToPushes(ns::FLEXIBLE_OFFLINE);
 
 // === impl FlexibleOfflineFeature ===
@@ -115,7 +116,7 @@ impl OwnerOnlyDiscoNode for OfflineDiscoNode {
     }
 }
 
-/// Replies with this payload after suspending automatic delivery.
+/// Stops automatic delivery of offline messages, then replies with this payload.
 fn answer(payload: Element) -> IqAnswer {
     let outcome = IqOutcome {
         answer: Ok(Some(payload)),

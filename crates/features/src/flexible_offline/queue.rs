@@ -58,7 +58,8 @@ impl OfflineMessageQueue {
                 return None;
             }
         };
-        // A message that is excluded from the archive has no archive id (XEP-0313 §3.5).
+        // Add a `<stanza-id/>`, unless the account has an archive that excludes this message: the client would take
+        // it for an archive id (XEP-0313 §3.5).
         if row.purpose.is_archived() || !self.has_archive {
             let stanza_id = StanzaId {
                 id: id.as_str().into(),

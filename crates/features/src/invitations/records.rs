@@ -28,14 +28,15 @@ pub(crate) struct ContactInvitation {
     pub(super) token: String,
     /// Expiry time, in unix milliseconds.
     pub(super) expires: u64,
-    /// Whether an account was registered with this invitation. If so, it is valid only for the presence subscription.
+    /// Whether an account was already registered with this invitation. If so, its token can still approve a presence
+    /// subscription, but not register another account.
     pub(super) has_registered: bool,
 }
 
 /// An account's invitations that no subscription request has redeemed yet.
 pub(super) struct OpenInvitations(pub(super) Vec<ContactInvitation>);
 
-/// The inviter, to whom the account sends a subscription request at its first presence.
+/// The subscription request that a newly registered account will send to its inviter when it first comes online.
 pub(super) struct PendingInviterSubscription {
     pub(super) inviter: BareJid,
     /// The `<preauth/>` element with the invitation token, to include in the subscription request.
@@ -223,8 +224,8 @@ impl Invitee {
         self.invitation.token == other.invitation.token
     }
 
-    /// Records that the invitee has registered. The invitation allows no further registration, and the inviter
-    /// becomes a contact at the invitee's first presence.
+    /// Marks the invitation as used for registration, so that it cannot create a second account. The new account will
+    /// add the inviter as a contact when it first comes online.
     pub(crate) async fn record_registration(
         self,
         account: &BareJid,

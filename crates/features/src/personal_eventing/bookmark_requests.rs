@@ -1,7 +1,8 @@
 //! XEP-0402 §5.3: handles an account's bookmark requests that need conversion from or to the legacy XEP-0048 format.
 //!
-//! The `storage:bookmarks` node is a view of the XEP-0402 node. Bookmarks that are still in private storage alone,
-//! or in a `storage:bookmarks` node that an older version stored, are imported before the first request.
+//! The `storage:bookmarks` node is a view of the XEP-0402 node. Before the first request, legacy bookmarks are
+//! imported into the XEP-0402 node. They come from private XML storage, or from a `storage:bookmarks` node of an older
+//! version.
 
 use futures_util::FutureExt;
 use rookery_extension::{IqAnswer, IqContext, IqOutcome};
@@ -170,7 +171,8 @@ impl BookmarkRequest {
         }
     }
 
-    /// Replaces all bookmarks, and applies `other` in the same write.
+    /// Replaces all bookmarks with those in `storage`. `other`, a change of another PEP node, is stored atomically
+    /// too.
     async fn store(
         &mut self,
         storage: Element,

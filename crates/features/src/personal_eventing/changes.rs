@@ -19,7 +19,7 @@ pub(crate) struct PepSideEffects {
     pub(crate) writes: Vec<RecordWrite>,
     /// Actions that the home performs after the write, before any PEP notification is sent.
     pub(crate) actions: Vec<FeatureAction>,
-    /// Whether no legacy copies need updating, because the change came through a legacy protocol.
+    /// Skips updating the legacy copies (vcard-temp, XEP-0048 bookmarks), because the change came from one of them.
     pub(crate) skip_legacy_sync: bool,
 }
 
@@ -54,7 +54,8 @@ impl PepState {
     }
 }
 
-/// Applies changes atomically, together with their legacy equivalents, and updates `kept`.
+/// Stores PEP node changes atomically with the matching vCard and legacy bookmark updates. Then updates the in-memory
+/// state `kept`.
 pub(super) async fn apply_changes(
     account: &BareJid,
     changes: Vec<PubsubNodeChange>,
@@ -135,7 +136,7 @@ async fn legacy_notification(
     Ok(message.with_id(random_id()).with_payload(event))
 }
 
-/// Returns the updates to legacy data that a node change implies.
+/// Returns the updates that keep the vCard, the avatar hash and the legacy bookmarks in sync with a PEP node change.
 async fn legacy_updates(
     change: &PubsubNodeChange,
     records: &AccountRecords,

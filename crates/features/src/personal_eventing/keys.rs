@@ -1,5 +1,5 @@
-//! PEP nodes that hold encryption keys. They may exceed the account's limits by a reserve, because a device that
-//! cannot publish its keys receives no messages.
+//! Extra storage quota for PEP nodes that hold encryption keys. A device that cannot publish its keys receives no
+//! messages, so these nodes may exceed the account's normal limits.
 
 use super::PepFeature;
 
@@ -19,7 +19,8 @@ const RESERVED_NODES: usize = 64;
 // === impl PepFeature ===
 
 impl PepFeature {
-    /// Returns a copy of the feature with the limits that apply to `node`.
+    /// Returns a copy of the PEP feature for a request to `node`, with raised quotas if that node holds encryption
+    /// keys.
     pub(super) fn for_node(&self, node: Option<&str>) -> Self {
         let has_keys = |node: &str| PREFIXES.iter().any(|prefix| node.starts_with(prefix));
         if !node.is_some_and(has_keys) {

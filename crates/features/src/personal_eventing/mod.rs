@@ -204,8 +204,8 @@ impl PepFeature {
             Ok(PubsubAction::Read(reading)) => {
                 let records = self.records.clone();
                 let read = async move { reading.perform(&records).await };
-                // Block the account during the read, so that the reply does not include the same client's later
-                // changes (RFC 6120 §10.1).
+                // For the owner, pause the account's stanza processing during the read. Otherwise the reply could
+                // include changes that the same client sent after this request (RFC 6120 §10.1).
                 if context.is_own() {
                     IqAnswer::Ordered(read.map(IqOutcome::from).boxed())
                 } else {
@@ -229,15 +229,15 @@ impl PepFeature {
         self.with_service(context.account, |service| service.may_read(node, &asker))
     }
 
-    /// Whether the sender may read the legacy copy of a node's item, such as the vcard-temp copy of a vCard4. If the
-    /// node's items expire, only the owner may, because the copy would outlive them.
+    /// Whether the sender may read data that mirrors a PEP node in a legacy format, such as the vcard-temp copy of a
+    /// vCard4. The copy never expires, so if the node's items do, only the owner may read it.
     pub(crate) fn may_read_legacy_copy(&self, node: &str, context: &IqContext<'_>) -> bool {
         nodes(context.account).get(node).is_none_or(|it| {
             context.is_own() || (it.configuration.is_permanent() && self.may_read(node, context))
         })
     }
 
-    /// Applies these node changes atomically, and replies with the answer of the last.
+    /// Applies these PEP node changes atomically. The IQ reply is the one that the last change produces.
     pub(crate) fn apply_changes(
         &self,
         account: AccountView<'_>,

@@ -16,8 +16,8 @@ use crate::caps;
 
 /// Suffix of the disco features that request notifications for a node.
 const NOTIFY: &str = "+notify";
-/// Namespace of the probe payload with which one home asks another for its last published PEP items. Any entity may
-/// send it, but gets only the items that it may read.
+/// Namespace of the `<last/>` element in a presence probe, which asks a contact for its last published PEP items. Any
+/// entity may send it, but gets only the items that it may read.
 const LAST_ITEMS_NAMESPACE: &str = PERSONAL_EVENTING;
 
 /// Sends the last published items to sessions that come online and to newly approved subscribers.
@@ -44,8 +44,9 @@ impl PepLastItemSender {
 }
 
 impl SessionEventHandler for PepLastItemSender {
-    /// Sends a contact's client the last items of the PEP nodes that it wants (§4.3.4). If the client is the
-    /// account's own, asks the homes of the account's contacts for their last items instead.
+    /// Sends the last PEP items once a client's `+notify` interests are known (XEP-0163 §4.3.4).
+    ///
+    /// A contact's client gets this account's items. For the account's own client, the contacts are asked for theirs.
     fn on_features_discovered(
         &self,
         session: &Jid,
@@ -76,7 +77,8 @@ impl SessionEventHandler for PepLastItemSender {
         let ask = probe.child("last", LAST_ITEMS_NAMESPACE).ok()??;
         let from = probe.from.as_ref()?;
         if caps::knows_contact(account, from) {
-            // The client's presence arrived before this probe, and already causes the last items to be sent.
+            // This remote client has already sent us its presence, which triggers the last PEP items. Do not send them
+            // a second time.
             return Some(Vec::new());
         }
         Some(self.last_items(ask.children().map(Element::text), from, account))
@@ -137,8 +139,8 @@ impl StanzaFilter for PepNotifyFilter {
     }
 }
 
-/// Whether a PEP notification is due only to a presence subscription, and so is filtered by `+notify`. Notifications
-/// for an explicit pubsub subscription reach all clients.
+/// Whether a PEP notification was sent because of a presence subscription, not an explicit pubsub subscription. If so,
+/// only clients that announce `+notify` get it; otherwise all clients do.
 fn is_implicit(stanza: &Stanza) -> bool {
     stanza.kind == StanzaType::Message(MessageType::Headline)
         && stanza.has(IMPLICIT, PERSONAL_EVENTING)

@@ -71,8 +71,8 @@ impl StanzaFilter for PrivacyListFilter {
         decide(incoming(stanza.kind), from, session, account) == PrivacyAction::Allow
     }
 
-    /// An account neither sends nor answers probes for an address that it denies entirely, unless a session has an
-    /// active list, which may allow it.
+    /// Whether presence probes may be exchanged with an address. False if the default privacy list denies it all
+    /// traffic, unless some session uses its own (active) list, which might allow the address.
     fn shares_presence(&self, with: &Jid, account: AccountView<'_>) -> bool {
         decide(PrivacyTrafficKind::Other, with, None, account) == PrivacyAction::Allow
             || is_any_active(account)
@@ -102,8 +102,8 @@ fn incoming(kind: StanzaType) -> PrivacyTrafficKind {
     }
 }
 
-/// Whether filtering is deferred to each session: true for messages and presence to the account as a whole while
-/// any session has an active list.
+/// Whether privacy lists must be checked for each receiving session separately. That is so for messages and presence
+/// to the bare JID when a session has chosen its own (active) list.
 pub(crate) fn is_filtered_per_session(stanza: &Stanza, account: AccountView<'_>) -> bool {
     let is_for_sessions = matches!(
         stanza.kind,

@@ -128,8 +128,8 @@ impl PrivacyList {
         first.map_or(PrivacyAction::Allow, |item| item.action)
     }
 
-    /// Removes and returns the addresses that are denied everything regardless of other items, which is what a
-    /// block list can express (XEP-0191 §5).
+    /// Removes and returns the addresses that this privacy list blocks completely, whatever its other items say. These
+    /// are the entries that a XEP-0191 block list can express (§5).
     ///
     /// The block list followed by the remaining items is equivalent to the original list.
     pub(super) fn take_blocked(&mut self) -> Vec<Jid> {
@@ -227,7 +227,8 @@ impl PrivacyListItem {
         self.action == PrivacyAction::Deny && self.traffic.is_empty()
     }
 
-    /// Whether a deny-all item for this address can move in front of this item without changing any result.
+    /// Whether a later item that blocks `denied` completely can be moved ahead of this item without changing what the
+    /// privacy list allows.
     fn allows_reordering(&self, denied: &Jid) -> bool {
         self.action == PrivacyAction::Deny
             || matches!(&self.matcher, PrivacyItemMatcher::Jid(jid) if !covers(jid, denied) && !covers(denied, jid))

@@ -1,8 +1,8 @@
 //! An account's privacy lists, combined with its block list (XEP-0191 §5).
 //!
-//! The block list is the head of the default list, so both share one store. The addresses that the default list
-//! denies entirely are stored as the block list, and its other items as the privacy list. An account with a block
-//! list but no privacy lists has an implicit default list with just those addresses.
+//! XEP-0191 defines the block list as a view of the default privacy list. Addresses that the default list blocks
+//! completely are stored as the block list, and its other items as the privacy list. An account with a block list but
+//! no privacy lists has an implicit default list with just those addresses.
 
 use std::collections::BTreeMap;
 
@@ -185,7 +185,8 @@ impl PrivacyRules {
         self.lists.lists.remove(name);
     }
 
-    /// Sets an existing list as the default, or clears the default. The old default keeps the block list's entries.
+    /// Makes an existing privacy list the default, or clears the default. The block list belongs to the default list:
+    /// its entries move into the old default, and it is rebuilt from the new one.
     pub(super) fn set_default(&mut self, name: Option<&str>) {
         if let Some(before) = self.default_name()
             && let Some(list) = self.list(&before)
@@ -199,7 +200,8 @@ impl PrivacyRules {
         }
     }
 
-    /// Whether presence in this direction passes between a contact and a session with this active list.
+    /// Whether the rules allow inbound or outbound presence between a contact and a session whose active privacy list
+    /// is given.
     pub(super) fn passes(
         &self,
         presence: PrivacyTrafficKind,

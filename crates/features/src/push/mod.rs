@@ -64,7 +64,7 @@ label! {
         Deferred = "deferred",
         /// The service failed permanently and was disabled.
         Disabled = "disabled",
-        /// The service did not reply before newer notifications displaced this one.
+        /// The push service never replied, and the notification was evicted from the list of those awaiting a reply.
         Unanswered = "unanswered",
     }
 }
@@ -378,8 +378,8 @@ impl PushNotifier {
 }
 
 impl WaitingMessageHandler for PushNotifier {
-    /// Sends each device one notification, about the last message that concerns it. A room message concerns only
-    /// the device whose session is in the room.
+    /// Sends each offline device one push notification, about the newest message for it. A groupchat message is only
+    /// for the device whose session has joined that room.
     fn on_messages_waiting(
         &self,
         messages: &[WaitingMessage<'_>],
@@ -398,7 +398,8 @@ impl WaitingMessageHandler for PushNotifier {
         })
     }
 
-    /// Sends a push notification to the device of an expired session, so that it reconnects and rejoins its rooms.
+    /// Wakes a device by push after its session expired without being resumed, so that it logs in and rejoins its
+    /// rooms.
     fn on_session_expired(&self, session: &Jid, account: AccountView<'_>) -> Vec<FeatureAction> {
         self.notify(account, |device| {
             device.has_session(session).then(empty_summary)

@@ -118,7 +118,8 @@ impl PendingPushNotifications {
         is_full
     }
 
-    /// Removes the notification with this id and returns its target, if `from` is that target.
+    /// Matches an IQ reply to the pending notification with this id: removes it and returns its push service. `None`
+    /// if the reply does not come from that service.
     pub(super) fn take_answered(&mut self, from: &Jid, id: &str) -> Option<PushTarget> {
         let is_asked = |(asked, target): &(String, PushTarget)| asked == id && target.jid == *from;
         let at = self.awaiting_reply.iter().position(is_asked)?;

@@ -107,7 +107,7 @@ impl PushServices {
         self.enabled.remove(target);
     }
 
-    /// Returns the targets with this address and, if given, this node (§6).
+    /// Returns the enabled push services that have this JID and, if given, this pubsub node (§6).
     pub(super) fn of(&self, jid: &Jid, node: Option<&str>) -> Vec<PushTarget> {
         let is_meant = |target: &&PushTarget| {
             target.jid == *jid && node.is_none_or(|node| target.node == node)

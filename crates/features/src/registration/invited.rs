@@ -68,7 +68,8 @@ impl InvitedConnections {
         has_room
     }
 
-    /// Takes a connection's invitation for registration. Other connections with the same token lose theirs.
+    /// Removes and returns the invitation that this connection presented. Other connections that presented the same
+    /// token can no longer register with it.
     pub(super) fn take(&self, peer: SocketAddr, now: Instant) -> Option<Invitee> {
         let mut guests = self.connections.lock();
         let InvitedConnection { contact, until } = guests.remove(&peer)?;

@@ -234,7 +234,8 @@ impl SignupState {
         )
     }
 
-    /// Counts an attempt by the peer's IP address, and fails if it exceeds `times` × `accounts_per_address` attempts.
+    /// Counts a registration attempt from the peer's IP address. Fails if the address has used up its allowance, which
+    /// is `times` × the `accounts_per_address` setting.
     fn check_rate_limit(
         &self,
         limiter: &Mutex<IpRateLimiter>,

@@ -188,7 +188,8 @@ impl AbuseReportsFeature {
 impl HostStanzaHandler for AbuseReportsFeature {
     /// Handles another server's report about an account of this host (§5).
     fn receive(&self, message: &Stanza, host: &Arc<VirtualHost>) -> Option<Vec<Stanza>> {
-        // Only servers may report. Otherwise any user could use reports to get past the operators' block lists.
+        // Accept reports only from server JIDs. They are forwarded to the operators from the host's address, so a
+        // user could otherwise reach an operator who has blocked them.
         let reporter = message
             .from
             .as_ref()

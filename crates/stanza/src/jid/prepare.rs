@@ -154,14 +154,14 @@ fn precis<Profile: PrecisFastInvocation>(text: &str) -> Option<String> {
     None
 }
 
-/// Runs the output of an RFC 6122 stringprep profile through the PRECIS profile, if PRECIS accepts it, so that
-/// preparing the result again does not change it.
+/// Makes JID normalisation idempotent after the RFC 6122 fallback: applies the PRECIS profile to the stringprep
+/// output, as a second parse would. Keeps the text if PRECIS rejects it.
 fn reapply_precis<Profile: PrecisFastInvocation>(prepared: String) -> String {
     precis::<Profile>(&prepared).unwrap_or(prepared)
 }
 
-/// Nodeprep (RFC 6122 Appendix A). Code points newer than its tables are rejected before mapping, because the
-/// tables do not case-fold what they map to today.
+/// Applies Nodeprep (RFC 6122 Appendix A). Rejects code points that its Unicode 3.2 tables do not know: they could
+/// normalise to upper-case letters, which would then not be case-folded.
 fn nodeprep(text: &str) -> Option<String> {
     let known = !text.contains(tables::unassigned_code_point);
     if known {

@@ -1,6 +1,7 @@
 //! XEP-0050: Ad-Hoc Commands.
 //!
-//! A command here has at most one form. It therefore keeps no state between stages, and any session id is accepted.
+//! Every command of this server has at most one form. The server therefore keeps no state between a command's
+//! requests, and accepts any `sessionid`.
 
 use rookery_xml::Element;
 
@@ -36,7 +37,7 @@ pub enum AdHocCommandStatus {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AdHocCommandError {
     /// The request has no `node`, so it names no command.
-    #[error("the command has no node")]
+    #[error("the ad-hoc command has no 'node' attribute")]
     NoNode,
     /// The request's `action` attribute is unknown.
     #[error("the command's action is unknown")]

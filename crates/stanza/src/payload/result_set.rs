@@ -62,7 +62,7 @@ pub enum ResultSetError {
     #[error("<{0}/> is given twice in the result set element")]
     Repeated(&'static str),
     /// The request has more than one of `after`, `before` and `index`, which XEP-0059 leaves undefined.
-    #[error("only one of after, before and index is allowed")]
+    #[error("in a result set request, only one of after, before and index is allowed")]
     SeveralPositions,
     /// Only one of `<first/>` and `<last/>` is present.
     #[error("in a result set, <first/> and <last/> must both be present")]

@@ -31,10 +31,10 @@ pub enum RetractionError {
     #[error("the retraction has no id")]
     NoId,
     /// `by` is not a valid JID.
-    #[error("the attribute 'by' is not a valid JID")]
+    #[error("in the retraction, the attribute 'by' is not a valid JID")]
     BadBy,
     /// `stamp` is not a valid timestamp.
-    #[error("the attribute 'stamp' is not a valid timestamp")]
+    #[error("in the retraction, the attribute 'stamp' is not a valid timestamp")]
     BadStamp,
 }
 

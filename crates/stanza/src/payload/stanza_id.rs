@@ -29,7 +29,7 @@ pub enum StanzaIdError {
     #[error("the <stanza-id/> or <origin-id/> element has no id")]
     NoId,
     /// `by` is missing or not a valid JID.
-    #[error("the attribute 'by' is missing or not a valid JID")]
+    #[error("in <stanza-id/>, the attribute 'by' is missing or not a valid JID")]
     BadBy,
     /// The element has children or text.
     #[error("a <stanza-id/> or <origin-id/> element must be empty")]
@@ -71,7 +71,8 @@ impl StanzaId {
         stanza.payload().get(id)
     }
 
-    /// Parses the message log id in the room's `<stanza-id/>`, if it has the format of [`add`](Self::add).
+    /// Returns the id under which a room stored this groupchat message, from its `<stanza-id/>`. `None` unless that
+    /// element has exactly the format that [`add`](Self::add) writes.
     pub fn row_of_room(stanza: &Stanza) -> Option<RowId> {
         let rest =
             Self::of_room(stanza)?.strip_prefix(b"<stanza-id xmlns='urn:xmpp:sid:0' id='")?;

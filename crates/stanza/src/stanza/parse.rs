@@ -34,8 +34,8 @@ pub enum StanzaParseError {
 /// An invalid stanza, as far as it could be parsed, and its error.
 #[derive(Debug)]
 pub struct InvalidStanza {
-    /// The kind, id and valid addresses, without payload. An unknown type is replaced by one that may be answered
-    /// with an error.
+    /// The stanza's kind, id and valid addresses, without its payload. An unknown `type` is replaced by a valid one,
+    /// so that an error reply can be built.
     pub stanza: Stanza,
     /// The error to reply with.
     pub error: StanzaError,
@@ -70,17 +70,17 @@ impl Stanza {
         }
         let written = Element::parse(&frame, namespaces, limits)?.to_bytes(ns::CLIENT);
         if written.len() > limits.max_stanza_bytes {
-            // The stanza has outgrown the limit, because each use of a stream header prefix now has a declaration.
+            // Declaring the stream header's namespace prefixes inside the stanza has pushed it over the size limit.
             return Err(XmlError::TooLarge.into());
         }
-        // Only declarations were added; the rest has already passed the stream's limits.
+        // Reparse without limits: the original passed them, and rewriting only added namespace declarations.
         Self::parse_trusted(written)
     }
 
     /// Parses the output of [`write`](Self::write), without limits.
     ///
-    /// The stanza has passed the limits of its original stream, and the server's additions, such as the sender,
-    /// must not make it unreadable. Names that only an earlier version accepted are replaced.
+    /// The stanza was checked when it arrived. Limits are not applied again, because additions by the server, such as
+    /// `from`, could exceed them. XML names that only an earlier server version accepted are repaired.
     ///
     /// # Errors
     /// See [`StanzaParseError`].
@@ -101,7 +101,7 @@ impl Stanza {
         }
     }
 
-    /// Rewrites the output of [`write`](Self::write), possibly from an earlier version, in the current form.
+    /// Normalises the XML of a stored stanza, which an earlier server version may have written with unusual syntax.
     /// Returns empty bytes if it cannot be parsed.
     pub(crate) fn normalise_stored(written: &Bytes) -> Bytes {
         let namespaces = StreamNamespaces::with_default(ns::CLIENT);
@@ -160,7 +160,8 @@ impl<'a> RawStanzaAttributes<'a> {
     }
 }
 
-/// Builds a stanza from a self-contained top element, after normalising any unusual syntax.
+/// Builds a stanza from its outline, after normalising unusual XML syntax such as CDATA. The stanza must not depend on
+/// namespace prefixes from the stream header.
 fn read_normalised(
     frame: &Bytes,
     top: &StanzaOutline<'_>,
@@ -173,7 +174,7 @@ fn read_normalised(
     read(&again, &read_outline(&again, namespaces, &NO_LIMITS)?)
 }
 
-/// Builds a stanza from a self-contained top element.
+/// Builds a stanza from its outline. The stanza must not depend on namespace prefixes from the stream header.
 fn read(frame: &Bytes, top: &StanzaOutline<'_>) -> Result<Stanza, StanzaParseError> {
     let attributes = RawStanzaAttributes::of(top);
     let (kind, known_type) = kind(top, attributes.type_name)?;
@@ -181,7 +182,7 @@ fn read(frame: &Bytes, top: &StanzaOutline<'_>) -> Result<Stanza, StanzaParseErr
     stanza.id = attributes.id.map(Into::into);
     let lacks_id = matches!(kind, StanzaType::Iq(_)) && stanza.id.is_none();
     if lacks_id {
-        // RFC 6120 §8.2.3, rule 3: the error reply needs an id, so use an empty one.
+        // An IQ without an id is invalid, but its error reply must have one (RFC 6120 §8.2.3, rule 3): use "".
         stanza.id = Some("".into());
     }
     stanza.lang = attributes.lang.map(Into::into);

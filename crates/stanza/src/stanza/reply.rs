@@ -64,7 +64,8 @@ impl Stanza {
     }
 }
 
-/// Whether a server may have added this child. The sender must not learn when and where a message was stored.
+/// Whether this child is a `<delay/>` or `<stanza-id/>`, which servers add. Error replies omit them, because they
+/// would tell the sender when and where the message was stored.
 fn is_added_by_server(child: &PayloadName) -> bool {
     child.is(DelayedDelivery::NAME, ns::DELAY) || child.is(StanzaId::NAME, ns::STANZA_ID)
 }

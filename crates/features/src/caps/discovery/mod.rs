@@ -36,9 +36,10 @@ label! {
     enum CapsQueryOutcome("outcome") {
         /// The reply matches the hash and is cached for all clients.
         Verified = "verified",
-        /// The hash matches, but other feature sets have the same hash. Used for this session only.
+        /// The reply matches the hash, but so could a reply with other features. It is used for this session, not
+        /// cached.
         Ambiguous = "ambiguous",
-        /// There is no hash to verify. Used for this session only.
+        /// The client announced no verifiable hash. Its reply is used for this session, not cached.
         Unverifiable = "unverifiable",
         /// The reply does not match the hash.
         Mismatched = "mismatched",
@@ -144,7 +145,7 @@ impl CapsDiscovery {
     }
 }
 
-/// Notifies the other features of the disco features that are new for a session.
+/// Builds the action that tells other server modules, such as PEP, which disco features a session's client has gained.
 fn learned(
     session: &Jid,
     sessions: &CapsBySession,
@@ -176,8 +177,8 @@ impl From<CapsVerificationError> for CapsQueryOutcome {
 // === impl CapsDiscovery ===
 
 impl SessionEventHandler for CapsDiscovery {
-    /// Acts only on a changed caps announcement. Presence without one leaves the last in effect (§8.4), and the
-    /// capabilities of a repeated one are already known or being queried.
+    /// Looks up or queries a client's capabilities when the `<c/>` element in its presence changes. Presence that
+    /// omits (XEP-0115 §8.4) or repeats the element changes nothing.
     fn on_presence(
         &self,
         event: PresenceEvent<'_>,

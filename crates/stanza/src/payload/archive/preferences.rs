@@ -32,13 +32,13 @@ pub enum MamPreferencesError {
     #[error("expected a MAM <prefs/> element")]
     OtherElement,
     /// `default` is missing or unknown.
-    #[error("default must be always, never or roster")]
+    #[error("in the archive preferences, default must be always, never or roster")]
     BadDefault,
     /// The `<always/>` or `<never/>` list occurs twice.
     #[error("the <{0}/> list is given twice in the archive preferences")]
     Repeated(&'static str),
     /// A list entry is not a valid JID.
-    #[error("an entry of {0} is not a valid JID")]
+    #[error("an entry of the <{0}/> list in the archive preferences is not a valid JID")]
     BadJid(&'static str),
 }
 

@@ -39,19 +39,19 @@ pub enum MamQueryError {
     #[error("expected a MAM <query/> element")]
     OtherElement,
     /// The query's data form is not a submitted form of the type `urn:xmpp:mam:2` (§4.1).
-    #[error("the form is not of type urn:xmpp:mam:2")]
+    #[error("the archive query's form is not of type urn:xmpp:mam:2")]
     OtherForm,
     /// The form has an unknown field (§4.1.5).
-    #[error("the field {0} is not known")]
+    #[error("in the archive query, the field {0} is not known")]
     UnknownField(Box<str>),
     /// A field occurs twice, or has several values.
-    #[error("the field {0} has more than one value")]
+    #[error("in the archive query, the field {0} has more than one value")]
     MultipleValues(&'static str),
     /// `with` is not a valid JID (§4.1.1).
-    #[error("the field 'with' is not a valid JID")]
+    #[error("in the archive query, the field 'with' is not a valid JID")]
     BadJid,
     /// A time does not follow XEP-0082 (§4.1.2).
-    #[error("the field {0} is not a valid timestamp")]
+    #[error("in the archive query, the field {0} is not a valid timestamp")]
     BadTime(&'static str),
     /// `include-groupchat` is neither true nor false.
     #[error("the field include-groupchat is not a boolean")]
