@@ -57,7 +57,8 @@ impl ClusterNode {
 
     /// Returns when this node process was declared dead while the node is still a member. It then needs a restart.
     pub async fn until_declared_dead(&self) {
-        // A node that is being removed is declared dead just before it loses its membership, so check several times.
+        // Removing a node first declares it dead and then ends its membership. Check several times, so that a removal
+        // in progress is not mistaken for a member that needs a restart.
         let mut looks = 0;
         while looks < REQUIRED_CONFIRMATIONS {
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -72,7 +73,7 @@ impl ClusterNode {
         self.member.readiness.lock().closed_gates = gates;
     }
 
-    /// Records that this node was told to stop, so that it is not promoted to voter during its grace period.
+    /// Records that this node was told to stop, so that the leader does not promote it to voter while it shuts down.
     pub fn report_stopping(&self) {
         self.member.readiness.lock().is_stopping = true;
     }

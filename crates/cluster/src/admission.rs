@@ -23,10 +23,10 @@ use crate::retry::StartupRetry;
 /// Key in the shared store whose value is the id of the cluster that owns the store.
 pub(crate) const CLUSTER_CLAIM_KEY: &str = "cluster";
 
-/// Timeout for reading a cluster claim from the store.
+/// Timeout for reading from the shared store which cluster owns it.
 pub(crate) const STORE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Member id of the founder.
+/// Member id of the node that founds a cluster.
 const FOUNDER: u64 = 1;
 
 /// Returns the id of the cluster that owns this store; `None` if there is none or the store does not answer in time.
@@ -35,8 +35,10 @@ pub async fn cluster_of(claims: &dyn ClaimStore) -> Option<String> {
     claimed.ok()?.ok()?
 }
 
-/// Reads this node's identity. If the node has left its cluster, was removed while offline, or its cluster was
-/// replaced, archives its files so that it starts as a new member.
+/// Reads this node's identity file. If the identity is obsolete, archives the node's files so that it starts as a new
+/// member.
+///
+/// An identity is obsolete if the node has left its cluster, was removed while offline, or its cluster was replaced.
 pub(crate) async fn load_valid_identity(
     settings: &ClusterNodeSettings,
     others: &PeerDirectory,
@@ -81,13 +83,13 @@ pub(crate) async fn load_valid_identity(
     Ok(None)
 }
 
-/// Returns this node's identity: the stored one, a founder's, or one assigned by the leader.
+/// Returns this node's stored cluster identity. A new node gets one by founding a cluster or from the leader.
 pub(crate) async fn identify(
     settings: &ClusterNodeSettings,
     others: &PeerDirectory,
     known: Option<NodeIdentity>,
 ) -> Result<NodeIdentity, ClusterError> {
-    // Discard a pending admission to a cluster that `cluster.replaces` names as lost.
+    // Discard an unfinished attempt to join a cluster that the operator has declared lost in `cluster.replaces`.
     let is_lost =
         |it: &NodeIdentity| it.member == 0 && settings.replaces.as_ref() == Some(&it.cluster);
     let mut identity = match known.filter(|it| !is_lost(it)) {
@@ -98,8 +100,8 @@ pub(crate) async fn identify(
         Some(identity) => identity,
         None => create_identity(settings, others).await?,
     };
-    // Save the identity before requesting admission: a retry after a crash then sends the same admission number, and
-    // gets the same member id.
+    // Save the identity before asking to join. A retry after a crash then sends the same random request id, and gets
+    // the same member id.
     identity.write(&settings.directory)?;
     let store = claim(settings, &identity).await?;
     if store != identity.cluster {
@@ -149,7 +151,7 @@ async fn create_identity(
     }
 }
 
-/// Creates the identity of a founder. Another node may still claim the store first.
+/// Creates the identity of a node that tries to found a cluster. Another node may still found one first.
 pub(crate) fn founder_identity(
     settings: &ClusterNodeSettings,
 ) -> Result<NodeIdentity, ClusterError> {
@@ -165,7 +167,7 @@ fn unadmitted_identity(
 ) -> Result<NodeIdentity, ClusterError> {
     Ok(NodeIdentity {
         cluster,
-        // TOML integers are signed.
+        // Drop one bit, so that the number fits the signed 64-bit integers of the TOML identity file.
         admission: random()? >> 1,
         member: 0,
         founder,
@@ -198,7 +200,7 @@ async fn check_store(
     Err(ClusterError::OtherStore { store, theirs })
 }
 
-/// Returns the cluster id recorded in the store. A founder first tries to claim the store for its own.
+/// Returns the cluster id recorded in the store. A founding node first writes its own cluster id, if none is there.
 async fn claim(
     settings: &ClusterNodeSettings,
     identity: &NodeIdentity,

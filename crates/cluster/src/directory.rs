@@ -67,14 +67,15 @@ impl PeerDirectory {
         &self.resolver
     }
 
-    /// Queries all peers. Each also reports whether member `about` was removed; pass 0 for no member.
+    /// Asks all peers for their status, and whether the member with id `about` was removed. Pass 0 to skip the latter.
     pub(crate) async fn query_peers(&self, about: u64) -> PeerStatuses {
         let mut announced = self.resolver.announcements.all().await;
         let own = announced
             .remove(&self.own_address)
             .unwrap_or_default()
             .sockets;
-        // Another deployment may have been given this store by mistake. It must not join through the store alone.
+        // Trust an announced node only if it has the same `cluster.peers` or is listed there. Another deployment may
+        // share this store by mistake, and the two must not merge.
         let peers = peers_digest(&self.peer_names);
         announced
             .retain(|address, it| it.peers_digest == peers || self.peer_names.contains(address));
@@ -144,7 +145,8 @@ impl PeerDirectory {
             .await
     }
 
-    /// Returns the first socket whose node satisfies `is_wanted`, or fails the TLS handshake and so cannot be checked.
+    /// Returns the first socket address whose node satisfies `is_wanted`. A node that fails the TLS handshake cannot
+    /// be checked, and counts as a match.
     async fn find_running(
         &self,
         sockets: Vec<SocketAddr>,
@@ -225,7 +227,7 @@ impl PeerStatuses {
         clusters.collect()
     }
 
-    /// Discards the replies from a cluster that has been replaced.
+    /// Discards the status replies of nodes that belong to `cluster`, a lost cluster that a new one has replaced.
     pub(crate) fn ignore(&mut self, cluster: &str) {
         let over = self.answers.extract_if(.., |one| one.cluster == cluster);
         self.unreachable.extend(over.map(|one| {

@@ -88,7 +88,7 @@ pub enum ClusterError {
         /// The socket address at which the other node responded.
         socket: SocketAddr,
     },
-    /// A quorum has registered the node, but the node was not able to serve within the join timeout.
+    /// The node registered with the cluster, but did not become able to serve clients within the join timeout.
     #[error(
         "timed out {0}; check cluster.advertise, and that all nodes reach each other in both directions on the port of cluster.listen"
     )]

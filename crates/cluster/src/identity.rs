@@ -23,7 +23,7 @@ pub struct ClusterSecret(pub [u8; 32]);
 pub(crate) struct NodeIdentity {
     /// Id of the cluster that this node belongs to.
     pub(crate) cluster: String,
-    /// The random number that makes this node's admission request idempotent.
+    /// Random id of this node's request to join the cluster. A retry with the same id gets the same member id.
     pub(crate) admission: u64,
     /// This node's member id; 0 until the node is admitted.
     pub(crate) member: u64,
@@ -32,7 +32,7 @@ pub(crate) struct NodeIdentity {
     /// Whether this node has left the cluster, which invalidates this identity.
     #[serde(default)]
     pub(crate) left: bool,
-    /// The cluster secret; the node's own secret until it is admitted.
+    /// The secret shared by all nodes. Until this node has joined a cluster, it holds the node's own secret.
     pub(crate) secret: ClusterSecret,
 }
 
@@ -91,10 +91,10 @@ impl NodeIdentity {
         }
     }
 
-    /// The base of this cluster's epochs (the fencing tokens of homes): its founding time in microseconds.
+    /// The cluster's founding time in microseconds, which is the base of its epochs (fencing tokens for store writes).
     ///
-    /// This exceeds any epoch that an earlier cluster left in the store, since an epoch is the base plus a Raft log
-    /// index, and no Raft log grows by one entry per microsecond.
+    /// An epoch is this base plus a Raft log index. No Raft log grows by one entry per microsecond, so the base
+    /// exceeds every epoch that an earlier cluster left in the store.
     pub(crate) fn first_epoch(&self) -> u64 {
         let founded = self.cluster.split_once('-').map(|(founded, _)| founded);
         let founded = founded.and_then(|founded| u64::from_str_radix(founded, 16).ok());
@@ -137,7 +137,7 @@ impl NodeIdentity {
         let away = directory.join(format!("member-{}", self.member));
         let put = || {
             fs::create_dir_all(&away)?;
-            // Move the identity last, so that a start after a crash finds it and completes the move.
+            // Move the identity file last. After a crash halfway, the next start still finds it and archives the rest.
             let mut files: Vec<_> = fs::read_dir(directory)?.collect::<Result<_, _>>()?;
             files.sort_by_key(|file| file.file_name() == FILE);
             for file in files {

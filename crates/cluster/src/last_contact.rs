@@ -18,7 +18,7 @@ pub(crate) struct LastRaftContact {
 // === impl LastRaftContact ===
 
 impl LastRaftContact {
-    /// Starts tracking a member that this node begins to call as leader or candidate.
+    /// Starts tracking the reply times of a member. Called when this node, as leader or candidate, first contacts it.
     pub(crate) fn track_follower(&self, member: u64) {
         let mut followers = self.followers.lock();
         followers.entry(member).or_insert_with(Instant::now);

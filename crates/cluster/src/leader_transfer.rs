@@ -43,7 +43,7 @@ pub enum LeaderTransferError {
     Refused(String),
 }
 
-/// Whether proposals are paused for a leadership transfer.
+/// Whether new Raft proposals are paused, so that the next leader can catch up during a leadership transfer.
 #[derive(Debug, Default)]
 pub(crate) struct ProposalPause(AtomicBool);
 
@@ -105,7 +105,7 @@ impl RaftMember {
             request.set_timeout(RPC_TIMEOUT);
             Some(async move { client.append(request).await })
         });
-        // A voter that misses the new term votes against the successor, which is no worse than being unreachable.
+        // Ignore failures: a voter that misses the new term votes against the next leader, but so would an absent one.
         futures_util::future::join_all(told).await;
         let own = AppendEntriesRequest {
             vote: next,

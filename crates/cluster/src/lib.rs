@@ -6,7 +6,7 @@
 //! * `raft`: the replicated log; `autopilot`: voter selection; `leader_transfer`: leadership transfer; `reform`:
 //!   recovery from permanent quorum loss;
 //! * `lease`: leases and failure detection;
-//! * `admission`: founding and joining; `identity`: the persistent member id; `registration`: the start of a run;
+//! * `admission`: founding and joining; `identity`: the persistent member id; `registration`: registering a process;
 //!   `directory`: peer discovery; `addresses`: address resolution; `transport`: connections and mutual TLS;
 //! * `admin`: status and operations for operators.
 //!

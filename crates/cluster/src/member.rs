@@ -34,7 +34,7 @@ use crate::view::rebalancing::RebalanceState;
 /// How long a proposal is retried while there is no leader. Longer than an election.
 const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How long openraft may take to commit an entry before it is proposed again.
+/// How long to wait for openraft to commit an entry before proposing it again.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Pause between attempts.
@@ -43,8 +43,9 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// Milliseconds without contact after which the leader is considered lost. An election takes about as long.
 const LEADER_TIMEOUT_MS: u64 = 3_000;
 
-/// Maximum number of proposals inside openraft on the leader. It syncs them one by one and sends no heartbeat
-/// meanwhile, so a longer queue would make the followers start an election.
+/// Maximum number of proposals that the leader passes to openraft at once.
+///
+/// openraft syncs them to disk one by one and sends no heartbeat meanwhile. A longer queue would cause an election.
 pub(crate) const MAX_CONCURRENT_PROPOSALS: usize = 4;
 
 /// This node's state as a cluster member.
@@ -106,8 +107,9 @@ impl RaftMember {
         Some((leader, self.peers.address(leader, address)))
     }
 
-    /// Whether there is a leader with a quorum, as far as this node knows. A learner never starts an election and
-    /// would trust its last leader for ever, so it requires a recent message.
+    /// Whether there is a leader with a quorum, as far as this node knows.
+    ///
+    /// A learner never starts an election, so it would not notice a lost leader. It requires a recent message instead.
     pub(crate) fn has_leader(&self) -> bool {
         let metrics = self.raft.metrics().borrow().clone();
         let is_confirmed = match metrics.state {
@@ -157,7 +159,7 @@ impl RaftMember {
         proposed
     }
 
-    /// Proposes a command with retries, and returns its index and answer.
+    /// Proposes a command with retries, and returns its Raft log index and result.
     async fn propose_with_retries(
         &self,
         command: &RoutingCommand,
@@ -176,7 +178,7 @@ impl RaftMember {
         }
     }
 
-    /// Appends a command as the leader, and returns its index and answer.
+    /// Appends a command to the Raft log as the leader, and returns its log index and result.
     pub(crate) async fn append_as_leader(
         &self,
         command: Bytes,
@@ -186,7 +188,7 @@ impl RaftMember {
         if self.pause.is_paused() {
             return Err(LeaderAppendError::NotLeader);
         }
-        // openraft never replies if the entry was truncated after a leader change and replaced by a snapshot.
+        // Use a timeout: openraft never replies if a new leader truncates the entry and a snapshot replaces it.
         let written = timeout(
             COMMIT_TIMEOUT,
             self.raft.client_write(raft::EncodedCommand(command)),
@@ -215,7 +217,7 @@ impl RaftMember {
         }
         let remove = RoutingCommand::Remove(member);
         if member.0 == self.identity.member {
-            // A removed member receives no more entries, so do not wait to apply this one.
+            // This node is removing itself and will receive no more Raft entries, so do not wait to apply this one.
             return Ok(self.propose_with_retries(&remove).await?.1);
         }
         self.propose(&remove).await
@@ -234,16 +236,16 @@ impl RaftMember {
         }
         let applied = self.table.applied();
         let members = self.table.members();
-        // A member was removed if its admission entry is applied but it is not in the table, which is empty before
-        // the founding.
+        // A member was removed if the Raft entry that admitted it is applied, yet the routing table does not list it.
+        // An empty table proves nothing, because the cluster has not been founded yet.
         let admitted = (1..=applied).contains(&about) && !members.is_empty();
         let removed = admitted && members.get(MemberId(about)).is_none();
         let metrics = self.raft.metrics().borrow().clone();
-        // Not every Raft entry changes the table.
+        // Use Raft's applied index if it is higher: some Raft entries do not advance the routing table's index.
         let applied = metrics
             .last_applied
             .map_or(applied, |id| applied.max(id.index));
-        // Report no leader until the founder is in the table, so that no node is admitted before it.
+        // Report no leader until the founding node is in the routing table, so that no other node joins before it.
         let leads = self.has_leader() && !members.is_empty();
         let leader = self.leader().filter(|_| leads);
         let (leader, leader_address) = leader.unwrap_or_default();
@@ -265,7 +267,7 @@ impl RaftMember {
         })
     }
 
-    /// Proposes a command once to the known leader, and returns its index and answer on success.
+    /// Proposes a command once to the known leader, and returns its Raft log index and result on success.
     pub(crate) async fn try_once(
         &self,
         command: &Bytes,

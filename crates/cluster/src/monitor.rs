@@ -226,7 +226,7 @@ fn log_reachability(members: &ClusterMembers, before: &ReachablePeers, up: &Reac
     }
 }
 
-/// Zeroes the metrics of removed members, so that their alerts clear.
+/// Zeroes the metrics of removed members, so that the Prometheus alerts about them clear.
 fn reset_removed_members(
     members: &ClusterMembers,
     now: &RaftMetrics,

@@ -52,7 +52,7 @@ pub struct ClusterNodeSettings {
     pub directory: PathBuf,
     /// This node's advertised address, as `host:port`.
     pub address: String,
-    /// Seed nodes. An empty list does not mean that the node is alone.
+    /// Addresses of the nodes to ask for an existing cluster. Even if empty, the store may reveal other nodes.
     pub peers: Vec<String>,
     /// Whether this node may found a cluster.
     pub bootstrap: BootstrapMode,
@@ -60,9 +60,9 @@ pub struct ClusterNodeSettings {
     pub claims: Arc<dyn ClaimStore>,
     /// Id of a permanently lost cluster that a new one may replace.
     pub replaces: Option<String>,
-    /// This node's own secret. The founder's becomes the cluster secret.
+    /// This node's own secret. If this node founds the cluster, it becomes the secret that all nodes share.
     pub secret: ClusterSecret,
-    /// The clock that peers' clocks are compared with.
+    /// This node's wall clock, used to measure the clock skew of its peers.
     pub clock: Clock,
     /// The registry for the cluster's metrics.
     pub registry: MetricRegistry,
@@ -72,7 +72,7 @@ pub struct ClusterNodeSettings {
     pub max_voters: usize,
     /// The leader's heartbeat interval.
     pub heartbeat: Duration,
-    /// How long a node that a quorum has registered may be unable to serve before its start fails.
+    /// Time limit for becoming able to serve clients, counted from registration with the cluster. Start-up then fails.
     pub join_timeout: Duration,
     /// Where start-up reports the step that it is waiting for.
     pub wait: NodeWaitStatus,
@@ -88,7 +88,7 @@ async fn discover_peers(
     let resolver = PeerAddressResolver::start(Arc::clone(&settings.claims), dialer, scope);
     let resolver = resolver.map_err(|_| ClusterError::stopping())?;
     let others = PeerDirectory::new(&settings.peers, &settings.address, resolver.clone());
-    // A new node with a member's address would replace that member, so check that the member is not running.
+    // A new node that advertises an existing member's address evicts that member. Check that no such node is running.
     if NodeIdentity::read(&settings.directory)?.is_none_or(|identity| identity.member == 0) {
         others.check_address_is_free().await?;
     }
@@ -134,7 +134,7 @@ async fn open(
     let machine = machine.map_err(|error| disk(&error))?;
     let identity = identify(settings, others, known).await?;
     if log.is_empty() {
-        // Write an empty vote first, so that an identity never exists without a log, even after a crash.
+        // Create the Raft log with an empty vote first, so that a crash never leaves an identity file without a log.
         let none = raft::Vote::default();
         log.save_vote(&none).await.map_err(|error| disk(&error))?;
         identity.write(directory)?;
@@ -147,7 +147,7 @@ async fn open(
     })
 }
 
-/// Starts the autopilot and the metrics monitor.
+/// Starts the tasks that manage the Raft membership and update the cluster metrics.
 fn start_background_tasks(
     member: &Arc<RaftMember>,
     metrics: ClusterMetrics,
@@ -287,8 +287,9 @@ impl ClusterNode {
         self.member.propose(command).await
     }
 
-    /// Marks the node as serving. If that makes it a voter, waits briefly for the promotion, so that a ready node counts towards
-    /// the quorum.
+    /// Marks the node as serving in the routing table.
+    ///
+    /// If the leader will promote it to voter, waits briefly for that, so that a ready node counts towards the quorum.
     ///
     /// # Errors
     /// As [`propose`](Self::propose).
@@ -347,8 +348,7 @@ impl ClusterNode {
         forwarder
     }
 
-    /// The members that vote in both the old and the new configuration of any pending change, as far as this node
-    /// knows.
+    /// The Raft voters, as far as this node knows. During a change of voters, only those in both the old and new set.
     pub fn voters(&self) -> Vec<MemberId> {
         let metrics = self.member.raft.metrics().borrow().clone();
         let group = metrics.membership_config.membership();
@@ -449,7 +449,7 @@ impl ClusterNode {
     /// Shuts down Raft. To the peers this looks like a crash, but everything is written to disk.
     pub async fn stop(&self) {
         if self.member.raft.shutdown().await.is_err() {
-            tracing::error!("the Raft task panicked");
+            tracing::error!("the Raft task panicked; shutdown continues");
         }
     }
 }

@@ -50,7 +50,7 @@ pub trait PeerApi: Send + Sync + fmt::Debug {
         ))))
     }
 
-    /// Relays a client's request to the member that hosts its HTTP session.
+    /// Forwards a client's HTTP request to the member that hosts its BOSH session.
     fn relay(
         &self,
         _member: MemberId,

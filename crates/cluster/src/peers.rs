@@ -34,7 +34,7 @@ use crate::metrics::ClusterMetrics;
 use crate::peer_api::{PeerApi, ProgressReportStream};
 use crate::rpc_metrics::{PeerRpcMetrics, RpcMethod};
 
-/// Maximum size of a gRPC message. 64 entries with 256 binds each take a few MiB.
+/// Maximum size of a gRPC message. A Raft request of 64 entries with 256 resource binds each takes a few MiB.
 pub(crate) const MAX_MESSAGE_BYTES: usize = 64 << 20;
 
 /// Timeout of a session transfer RPC.
@@ -43,7 +43,7 @@ const TRANSFER_TIMEOUT: Duration = Duration::from_secs(15);
 /// Timeout of a relayed HTTP request, which may long-poll for up to a minute.
 const RELAY_TIMEOUT: Duration = Duration::from_secs(90);
 
-/// Timeout of one short RPC, such as a proposal. A leader that cannot commit never replies, and may be replaced.
+/// Timeout of one short RPC, such as a Raft proposal. It is needed because a leader that cannot commit never replies.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(crate) type RaftRpcClient = RaftClient<InterceptedService<Channel, TargetedRpcCaller>>;
@@ -137,7 +137,7 @@ impl PeerChannels {
         moved.unwrap_or_else(|| known.to_owned())
     }
 
-    /// A Raft client for a member. Another member at the same address rejects its calls.
+    /// A Raft client for a member. Its RPCs name the member id, so a different node at that address rejects them.
     pub(crate) fn raft_client(&self, member: u64, known: &str) -> RaftRpcClient {
         self.client(member, self.channel(member, known))
     }

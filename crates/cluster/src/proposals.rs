@@ -42,14 +42,15 @@ pub struct ProposalQueue {
 #[derive(Debug)]
 struct QueuedProposal {
     change: RouteChange,
-    /// Sends the result to the caller that waits for it; `None` for a background change.
+    /// Sends the result to the waiting caller; `None` if no caller waits for this change.
     answer: Option<oneshot::Sender<Result<RouteChangeOutcome, RouteChangeError>>>,
     /// The caller's span, if it is traced.
     span: Option<TraceSpan>,
 }
 
-/// Changes that no caller waits for but that must be committed: removals, at most one per table entry, and component
-/// connections.
+/// Routing table changes that no caller waits for, and that are retried until they are committed.
+///
+/// These are removals (at most one per table entry) and connections of external components.
 #[derive(Debug, Default)]
 struct BackgroundRouteChanges {
     changes: Mutex<Vec<RouteChange>>,
@@ -162,7 +163,7 @@ async fn run(
         if batch.is_empty() {
             continue;
         }
-        // An RPC carries one `traceparent`, so only the first traced change of the batch is traced on the leader.
+        // The RPC to the leader can carry only one trace context, so use that of the batch's first traced change.
         let span = batch.iter().find_map(|proposal| proposal.span.clone());
         let (changes, answers): (Vec<_>, Vec<_>) = batch
             .drain(..)
@@ -190,7 +191,7 @@ async fn run(
     }
 }
 
-/// The changes that no caller waits for.
+/// Extracts from a batch the routing table changes that no caller waits for.
 fn background_changes<T>(command: RoutingCommand, answers: &[Option<T>]) -> Vec<RouteChange> {
     let RoutingCommand::Batch { changes, .. } = command else {
         return Vec::new();

@@ -37,7 +37,8 @@ pub fn cluster_in(directory: &Path) -> Result<Option<String>, NodeIdentityError>
     Ok(identity.map(|identity| identity.cluster))
 }
 
-/// Marks `cluster` as lost. This takes effect at the next start of the node that owns `directory`.
+/// Marks `cluster` as having permanently lost its quorum. The node that owns `directory` replaces it with a new
+/// cluster at its next start.
 ///
 /// # Errors
 /// When the marker file cannot be written.
@@ -51,7 +52,7 @@ pub fn mark_lost(directory: &Path, cluster: &str) -> Result<(), NodeIdentityErro
     write().map_err(|source| io_error(&path, source))
 }
 
-/// Whether an operator has marked this cluster as lost on this node.
+/// Whether an operator has declared, on this node, that `cluster` has permanently lost its quorum.
 fn is_marked_lost(directory: &Path, cluster: &str) -> Result<bool, NodeIdentityError> {
     let path = directory.join(LOST_MARKER_FILE);
     match fs::read_to_string(&path) {
@@ -61,12 +62,12 @@ fn is_marked_lost(directory: &Path, cluster: &str) -> Result<bool, NodeIdentityE
     }
 }
 
-/// Key of the store claim that marks a cluster as replaced.
+/// The store key which records that `cluster` was replaced by a new cluster after losing its quorum.
 fn replaced_claim_key(cluster: &str) -> String {
     format!("{CLUSTER_CLAIM_KEY}-over-{cluster}")
 }
 
-/// Whether a cluster was replaced.
+/// Whether the store records that `cluster` was replaced by a new cluster after losing its quorum.
 pub(crate) async fn is_replaced(
     claims: &dyn ClaimStore,
     cluster: &str,
@@ -75,7 +76,7 @@ pub(crate) async fn is_replaced(
     Ok(claimed.is_some())
 }
 
-/// Returns when the cluster has been replaced.
+/// Waits until the store records that `cluster` was replaced by a new cluster.
 pub(crate) async fn until_replaced(claims: &dyn ClaimStore, cluster: &str) {
     loop {
         sleep(POLL_INTERVAL).await;
@@ -99,7 +100,7 @@ pub(crate) async fn check_not_replaced(
     }
 }
 
-/// Drops the replies from replaced clusters, whose nodes may not have noticed yet.
+/// Discards status replies from nodes whose cluster was replaced by a new one. They may not have noticed yet.
 pub(crate) async fn without_replaced_clusters(
     claims: &dyn ClaimStore,
     mut heard: PeerStatuses,
@@ -114,7 +115,8 @@ pub(crate) async fn without_replaced_clusters(
 
 /// If the cluster was replaced or marked as lost, leaves it and archives this member's files.
 ///
-/// Returns the identity to continue with: the unchanged one, none, or that of the new cluster's founder.
+/// Returns the unchanged identity if the node stays, `None` if it must join the new cluster, or a new identity if it
+/// founds that cluster.
 pub(crate) async fn leave_if_replaced(
     settings: &ClusterNodeSettings,
     others: &PeerDirectory,
@@ -160,7 +162,7 @@ pub(crate) async fn leave_if_replaced(
     Ok(None)
 }
 
-/// Records in the store that a cluster was replaced, and releases its claim on the store.
+/// Records in the store that a cluster was replaced, and releases the store for a new cluster to own.
 async fn record_replacement(settings: &ClusterNodeSettings, cluster: &str) {
     let claims = &settings.claims;
     let mut retry = StartupRetry::new(

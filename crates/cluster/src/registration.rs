@@ -1,6 +1,6 @@
-//! Registers a new process (*run*) of an admitted member in the Raft log, catches up, and obtains the first lease.
+//! Registers a starting node process in the Raft log, waits until it has caught up, and obtains its first lease.
 //!
-//! The run can be declared dead at any of these steps. It has not served yet, so the node simply registers a new one.
+//! The process can be declared dead at any of these steps. It has not served yet, so it registers again with a new id.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -22,7 +22,8 @@ use crate::raft::NodeAddress;
 use crate::retry::StartupRetry;
 use crate::{lease, reform};
 
-/// After this time without a commit, the leader and addresses on disk may be outdated, so the peers are asked for them.
+/// If a start-up command is not committed within this time, the node asks its peers for the current leader and
+/// addresses. Those on its disk may be outdated.
 const ASK_PEERS_AFTER: Duration = Duration::from_millis(250);
 
 /// How long start-up waits for the followers when it announces this node's address to them.
@@ -65,7 +66,7 @@ impl RunRegistration<'_> {
                 Some(lease) if proposed_at.elapsed() < lease::UNREACHABLE_AFTER => {
                     return Ok((run, lease));
                 }
-                // Peers may have reported this node as unreachable, and the leader may already be declaring it dead.
+                // Start-up took so long that the leader may be about to declare this process dead as unreachable.
                 Some(_) => {
                     tracing::info!(%run, "this node was slow to connect to its peers; registering it again");
                 }
@@ -119,10 +120,11 @@ impl RunRegistration<'_> {
         }
     }
 
-    /// Announces this node's address to the followers by sending them the registration, which they refuse.
+    /// Tells the followers this node's address by sending them its registration. They refuse the command, as only
+    /// the leader accepts it, but record the caller's address.
     ///
-    /// A node of revision `1ca6625` learns a member's new address only from a Raft call by that member, and would
-    /// otherwise keep dialling the old address.
+    /// Older nodes (Git revision `1ca6625`) learn a member's new address only from a Raft RPC by that member, and
+    /// would otherwise keep dialling the old address.
     async fn announce_to_followers(&self, register: &RoutingCommand) {
         let member = self.member;
         let (command, members) = (Bytes::from(register.encode()), member.table.members());
@@ -156,7 +158,8 @@ impl RunRegistration<'_> {
             }
             let (mut done, mut heard) = (None, PeerStatuses::default());
             let attempt = Instant::now();
-            // A restarted former leader still acts as leader without a quorum, and would block the command for seconds.
+            // Check for a quorum first: a restarted former leader still considers itself leader, and would block the
+            // command for seconds.
             if member.has_leader() {
                 done = member.try_once(&command).await?;
             }
@@ -171,7 +174,7 @@ impl RunRegistration<'_> {
                 }
             }
             match done {
-                // Do not wait to catch up: the leader does not replicate to a node that it refuses.
+                // The command was refused, so the leader will not replicate to this node. Do not wait to catch up.
                 Some((_, refused @ CommandAnswer::Refused(_))) => return Ok((refused, attempt)),
                 Some((index, answer)) => {
                     return self.catch_up(index).await.map(|()| (answer, attempt));
@@ -203,8 +206,9 @@ impl RunRegistration<'_> {
         reasons.join("; ")
     }
 
-    /// Waits until this node has applied the committed entry. A large snapshot may take long, so only silence of the leader
-    /// times out.
+    /// Waits until this node has applied the Raft log entry at `index`.
+    ///
+    /// It times out only if the leader goes silent, because receiving a large snapshot may take long.
     async fn catch_up(&self, index: u64) -> Result<(), ClusterError> {
         let member = self.member;
         // Disable elections: without this entry the node cannot win one, and starting one would depose the leader.

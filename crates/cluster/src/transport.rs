@@ -49,8 +49,8 @@ impl PeerDialer {
         self.channel(&socket.to_string(), move || ready(Ok(socket)))
     }
 
-    /// A channel that notices within seconds that the other end is gone. It connects when it is first used, and calls `locate`
-    /// before each connection.
+    /// A gRPC channel that detects a dead peer within seconds. It connects on first use, and calls `locate` to find
+    /// the peer's socket address before each connection.
     pub(crate) fn channel<F>(
         &self,
         address: &str,

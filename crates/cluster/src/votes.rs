@@ -7,7 +7,7 @@ use tokio::time::timeout;
 use crate::autopilot::voters::{VoterAvailability, VoterCandidates};
 use crate::node::ClusterNode;
 
-/// How long a node that starts to serve waits for its promotion.
+/// How long a node that starts to serve waits for its promotion to Raft voter.
 const PROMOTION_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long a draining node waits for the leader to choose voters that have a quorum without it.
@@ -41,7 +41,7 @@ impl ClusterNode {
         .is_err()
         {
             tracing::warn!(
-                "the other nodes have no quorum without this one, and the votes were not moved in time: logins fail while it is away"
+                "the other nodes have no quorum without this one, and the voters were not changed in time: logins fail while it is down"
             );
         }
         let Some(successor) = self.successor() else {
@@ -52,7 +52,7 @@ impl ClusterNode {
         }
     }
 
-    /// Whether the other voters are a quorum, or no node is left that would need one.
+    /// Whether this node can stop safely: the other voters form a quorum without it, or no other node is serving.
     fn can_stop_without_quorum_loss(&self) -> bool {
         let mut others = self.voter_candidates();
         others.members.remove(&self.id().0);
@@ -65,13 +65,14 @@ impl ClusterNode {
         }
         let metrics = self.member.raft.metrics().borrow().clone();
         let group = &metrics.membership_config;
-        // A membership takes effect here as soon as it is in this log, but the others can rely on it only once it is committed.
+        // Require the change of voters to be committed. This node uses it as soon as it is in the local Raft log, but
+        // the other nodes may not have it yet.
         let is_committed = *group.log_id() <= metrics.last_applied;
         let mut sets = group.membership().get_joint_config().iter();
         is_committed && sets.all(|voters| others.tolerance(voters).is_some())
     }
 
-    /// The serving voter with the longest log, if this node leads.
+    /// If this node is the Raft leader, picks the next one: the serving voter with the longest log.
     fn successor(&self) -> Option<u64> {
         let metrics = self.member.raft.metrics().borrow().clone();
         let members = self.table().members();

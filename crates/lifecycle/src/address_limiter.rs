@@ -8,11 +8,11 @@ use tokio::time::Instant;
 
 use crate::network::ClientNetwork;
 
-/// A rate limiter by network, which stores the time at which each network's events will have expired.
+/// Limits the rate of events per client network: an IPv4 address or an IPv6 /64 prefix.
 ///
-/// The owner decides what to count: failed logins, registrations or connections. Each event adds `window / events`,
-/// and a network is blocked while another event would put its time beyond the window. At most `networks` are tracked;
-/// beyond that, the half that expires soonest is dropped.
+/// The owner decides what to count: failed logins, registrations or connections. Each network has an expiry time,
+/// which each event moves `window / events` later. A network is blocked while another event would put that time more
+/// than `window` ahead. At most `networks` are tracked; beyond that, the half that expires soonest is dropped.
 #[derive(Debug)]
 pub struct IpRateLimiter {
     expires_at: HashMap<ClientNetwork, Instant>,
@@ -71,7 +71,7 @@ impl IpRateLimiter {
         self.expires_at.len()
     }
 
-    /// Drops expired entries; if there are none, the half that expires soonest.
+    /// Frees space by dropping expired networks. If none has expired, drops the half of them that expires soonest.
     fn make_room(&mut self, now: Instant) {
         self.expires_at.retain(|_, at| *at > now);
         if self.expires_at.len() < self.networks {

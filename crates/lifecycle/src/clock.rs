@@ -7,9 +7,9 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use tokio::time::Instant;
 
-/// Interval between checks of the system clock, in milliseconds. The check runs when the time is read.
+/// Interval between checks for a jump of the system clock, in milliseconds. A check runs only when the time is read.
 const CHECK_INTERVAL_MS: u64 = 5000;
-/// A change of the system clock by this many milliseconds counts as a jump, which the wall time then follows.
+/// If the system clock shifts by at least this many milliseconds, the server's timestamps adopt the new time.
 const JUMP_THRESHOLD_MS: u64 = 100;
 
 /// The source of monotonic and wall time, shared by all clones. Monotonic time is tokio's, so tests can pause it.
@@ -18,7 +18,7 @@ pub struct Clock {
     inner: Arc<ClockState>,
 }
 
-/// Returns the wall time of the clock's creation, as derived from the current system time.
+/// Returns the Unix time at which the `Clock` was created: the current system time minus the time elapsed since.
 type WallTimeSource = Box<dyn Fn() -> Duration + Send + Sync>;
 
 struct ClockState {
@@ -115,7 +115,8 @@ impl ClockState {
             .store(elapsed.saturating_add(CHECK_INTERVAL_MS), Relaxed);
         let before = self.epoch.load(Relaxed);
         let now = millis((self.source)());
-        // Read twice to rule out a false jump: preemption between reading the two clocks does not repeat exactly.
+        // Read twice and compare: a thread that is preempted between reading the system and monotonic clocks sees a
+        // false jump, but not the same one twice.
         let again = millis((self.source)());
         if now.abs_diff(before) < JUMP_THRESHOLD_MS || now.abs_diff(again) >= JUMP_THRESHOLD_MS {
             return;

@@ -7,10 +7,10 @@ use std::time::Duration;
 use rustix::time::{ClockId, clock_gettime};
 use tokio::sync::Notify;
 
-/// The right of a node to act for its clients. Cheap to clone.
+/// A node's time-limited right to serve clients, which a quorum of the cluster renews. Cheap to clone.
 ///
-/// Check that the lease [holds](Self::holds) right after reading from a client and right before writing to one, so
-/// that a process that was frozen past its lease does nothing when it resumes.
+/// Check that the lease [holds](Self::holds) right after reading from a client and right before writing to one. A
+/// process that was frozen until after its lease expired then does nothing when it resumes.
 #[derive(Clone, Debug, Default)]
 pub struct Lease(
     /// `None` for a standalone node.

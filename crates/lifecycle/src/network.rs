@@ -1,4 +1,4 @@
-//! The unit that per-address limits apply to.
+//! Groups client IP addresses into the networks that rate and connection limits apply to.
 
 use std::net::IpAddr;
 

@@ -46,8 +46,9 @@ impl TaskScope {
         }
     }
 
-    /// Returns the same scope, spawning on another runtime. Running tasks where their results are used avoids waking
-    /// another thread.
+    /// Returns a handle to the same scope that spawns its tasks on `runtime`.
+    ///
+    /// Use it to run a task on the thread that consumes its result, which avoids waking another thread.
     #[must_use]
     pub fn on(&self, runtime: Handle) -> Self {
         Self {
@@ -64,14 +65,15 @@ impl TaskScope {
         task: &'static str,
         future: impl Future<Output = ()> + Send + 'static,
     ) -> Result<(), TaskSpawnError> {
-        // Box the future, because each wrapper around it moves it, and some wrappers reserve its size twice.
+        // Box the future to keep the task small: each wrapping future holds it inline, some of them twice.
         let task = self.track(task, Box::pin(future))?;
         drop(self.tasks.spawn_on(task, &self.runtime));
         Ok(())
     }
 
-    /// Starts a task on the current actor's thread, for work that waits on other threads. When many such tasks
-    /// complete at once, the thread is woken only once.
+    /// Starts a task on the current actor's thread. Use it for tasks that mostly wait for other threads.
+    ///
+    /// When many such tasks complete at once, the actor's thread is woken only once.
     ///
     /// # Panics
     /// When the current thread runs no actors.

@@ -1,4 +1,4 @@
-//! A token bucket: a rate that may be exceeded for a moment.
+//! Token bucket rate limiting, which allows short bursts.
 
 use std::time::Duration;
 
@@ -51,7 +51,8 @@ impl TokenBucket {
 
     /// Spends tokens, overdrawing the bucket if necessary, and returns how long the caller must pause.
     ///
-    /// A caller that pauses as told spends at most the burst, plus the rate over time, plus one overdraft.
+    /// If the caller pauses as told, its total stays within the burst size plus the refill, plus the tokens of one
+    /// call.
     pub fn spend(&mut self, rate: RefillRate, tokens: usize, now: Instant) -> Option<Duration> {
         let tokens = i64::try_from(tokens).unwrap_or(i64::MAX);
         // The burst may have been lowered since the last call.

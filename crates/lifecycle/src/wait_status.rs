@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// The step that a node is currently waiting for, shown in its log, readiness probe and supervisor. Cheap to clone.
+/// Publishes what a node is waiting for, to its log, readiness probe and service manager. Cheap to clone.
 ///
 /// Start-up, drain and shutdown are sequences of steps, so there is one wait at a time.
 #[derive(Clone, Debug, Default)]
@@ -26,7 +26,7 @@ pub struct AwaitedStep {
 // === impl NodeWaitStatus ===
 
 impl NodeWaitStatus {
-    /// Starts a wait and ends the previous one. `target` is the text that follows "waiting for" in the status.
+    /// Records that the node now waits for `target`, such as "the store". This replaces the previous wait.
     pub fn begin(&self, target: &'static str) {
         self.0.send_replace(Some(AwaitedStep {
             target,

@@ -11,7 +11,9 @@ use crate::scope::{TaskScope, TaskSpawnError};
 /// Kubernetes volume's `..data` link.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Starts a task that calls `look` periodically, until the drain starts or the scope ends. `look` may block.
+/// Starts a task that periodically calls `look` to check files for changes. `look` may block.
+///
+/// The task stops when the node starts to drain or the scope ends.
 pub fn watch_files(
     task: &'static str,
     scope: &TaskScope,

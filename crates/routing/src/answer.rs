@@ -1,4 +1,4 @@
-//! Protobuf encoding of the leader's answers to proposers.
+//! Protobuf encoding of a routing command's result, which the Raft leader returns to the proposing node.
 
 use prost::{Message, Oneof};
 use rookery_delivery::SessionId;
@@ -100,7 +100,7 @@ enum CommandRefusalKind {
 // === impl CommandAnswer ===
 
 impl CommandAnswer {
-    /// Encodes the answer.
+    /// Encodes the command's result as protobuf.
     pub fn encode(&self) -> Vec<u8> {
         let kind = match self {
             Self::Admitted(member) => AnswerKindMessage::Admitted(member.0),

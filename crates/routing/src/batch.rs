@@ -1,4 +1,4 @@
-//! Applies the changes of a batch.
+//! Applies a batch of session, room and component changes to the routing table.
 
 use std::sync::Arc;
 
@@ -72,7 +72,7 @@ impl<'a> RouteBatchApplier<'a> {
         outcome
     }
 
-    /// Removes a session, and promotes the one that waits for its resource.
+    /// Removes a session. If another session waits for its resource, that one gets the resource.
     fn unbind(&mut self, named: SessionName) -> RouteChangeOutcome {
         let found = self.route_matcher(&named);
         let promoted = self.routes(&named.account, |routes| {
@@ -105,7 +105,7 @@ impl<'a> RouteBatchApplier<'a> {
                 route.hosting_run() == by && route.moved_to.replace(custodian) != Some(custodian);
         });
         if !is_new {
-            // A duplicate proposal after a lost answer: the session has already moved, perhaps more than once.
+            // The proposer missed the reply and repeated the move. The session has already moved, so emit no event.
             return outcome;
         }
         let routes = self.table.routes(&named.account);
@@ -122,7 +122,8 @@ impl<'a> RouteBatchApplier<'a> {
             session,
             to: custodian,
         });
-        // Repeat the displacement event for the new node: the session may have moved before it was asked to stop.
+        // If another session waits for this resource, ask the moved session again to close. It may have left its old
+        // node before the first request arrived.
         if let (Some(owner), Some(by)) = (owner, waiting) {
             self.events.push(RoutingEvent::Displaced {
                 account,
@@ -149,7 +150,9 @@ impl<'a> RouteBatchApplier<'a> {
         })
     }
 
-    /// Changes an account's routes, and emits an event if its home, the node of the oldest session, moves.
+    /// Changes an account's session entries, and emits an event if that moves its home to another node.
+    ///
+    /// The home is on the node of the account's oldest session.
     fn routes<T>(&mut self, account: &BareJid, change: impl FnOnce(&mut RouteList) -> T) -> T {
         let (table, members) = (self.table, self.members);
         let mut concerned = false;
@@ -266,7 +269,7 @@ impl<'a> RouteBatchApplier<'a> {
         SessionRef { run, session }
     }
 
-    /// Matches the route of the named session, which the proposer has bound or now hosts.
+    /// Returns a predicate that finds the routing table entry of a session that the proposing node has bound or hosts.
     fn route_matcher(&self, named: &SessionName) -> impl Fn(&SessionRoute) -> bool + use<> {
         let (by, session, resource) = (self.by, named.session, named.resource.clone());
         move |route| {

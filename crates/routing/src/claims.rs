@@ -19,7 +19,7 @@ pub struct RoomOwnership {
     pub owner: RunId,
     /// The node process that takes over the room if the owner goes down.
     pub standby: Option<RunId>,
-    /// Raft log index at which the owner got the room. It is a fencing token against writes of earlier owners.
+    /// Raft log index at which the owner got the room. Used as a fencing token, so that former owners cannot write.
     pub epoch: u64,
 }
 

@@ -13,14 +13,14 @@ use crate::sessions::SessionRef;
 pub enum RoutingCommand {
     /// Founds a cluster, with this node as member 1. A second founder is refused.
     Found {
-        /// A random number that the node has persisted. It makes the command idempotent.
+        /// A random request id that the founding node has saved to disk, so that a retry is recognised.
         admission: u64,
         /// The founding node's advertised address.
         address: Arc<str>,
         /// The protocol versions that the founding node supports.
         versions: ProtocolVersionRange,
     },
-    /// Assigns a member id to a new node. A retry with the same `admission` gets the same id.
+    /// Assigns a member id to a new node. A retry with the same request id (`admission`) gets the same member id.
     Admit {
         /// A random number that the new node has persisted. It identifies retries of this command.
         admission: u64,
@@ -64,13 +64,13 @@ pub enum RoutingCommand {
 pub enum RouteChange {
     /// Claims a resource for a session.
     Bind(SessionName, OnResourceConflict),
-    /// A session has stopped, or gives up its claim.
+    /// Removes a session that has ended or no longer waits for its resource.
     Unbind(SessionName),
     /// A session became available with a priority, or unavailable (RFC 6121 §4).
     Presence(SessionName, Option<i8>),
-    /// Moves a session without a connection to another node process, which must not be draining.
+    /// Moves a disconnected, resumable session to another node process, which must not be draining.
     MoveSession(SessionName, RunId),
-    /// Claims a room for the proposing node. If that node already owns the room, the epoch is kept.
+    /// Makes the proposing node the owner of a room. If it already is, its fencing token (epoch) stays the same.
     ClaimRoom {
         /// JID of the room to claim.
         room: BareJid,
@@ -88,7 +88,8 @@ pub enum RouteChange {
         room: BareJid,
         /// The epoch (fencing token) under which the proposing node owns the room.
         epoch: u64,
-        /// The room's next owner, if any, which gets a new epoch.
+        /// The node process that takes over the room with a new fencing token; `None` leaves the room without an
+        /// owner.
         to: Option<RunId>,
     },
     /// A component has connected to the proposing node.
@@ -107,7 +108,9 @@ pub enum RouteChange {
     },
 }
 
-/// Identifies a session that the proposer has bound or now hosts.
+/// Identifies a session in a routing table change: account, resource and session id.
+///
+/// The proposing node must have bound the session, or host it now.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SessionName {
     /// The account that the session belongs to.
@@ -174,13 +177,13 @@ pub enum CommandRefusal {
 pub enum RouteChangeOutcome {
     /// The change was applied, now or earlier.
     Done,
-    /// The session gets the resource once this current holder has stopped.
+    /// The bind is pending: the new session gets the resource once the session named here has closed.
     Pending(SessionRef),
     /// This other session holds the resource and keeps it.
     Conflict(SessionRef),
     /// The account has the maximum number of sessions.
     Full,
-    /// The proposing node has no such session, room or stream: the change came too late.
+    /// The change was ignored, because the proposing node no longer has the session, room or component stream.
     Unknown,
     /// The proposing node now owns the room.
     Claimed {
@@ -191,7 +194,7 @@ pub enum RouteChangeOutcome {
     Elsewhere {
         /// The node process that owns the room.
         owner: RunId,
-        /// The owner's epoch.
+        /// The fencing token of the room's owner.
         epoch: u64,
     },
 }
@@ -199,8 +202,9 @@ pub enum RouteChangeOutcome {
 /// An effect of a command that nodes other than the proposer must handle.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RoutingEvent {
-    /// A session must stop and then `Unbind`, because another session wants its resource. The waiting session's node
-    /// asks it to stop, and asks again if it moves to another node.
+    /// A new session wants the resource of an existing one, which must close and then propose `Unbind`.
+    ///
+    /// The new session's node asks it to close, and asks again if it moves to another node.
     Displaced {
         /// The session's account.
         account: BareJid,
@@ -244,9 +248,9 @@ pub enum RoutingEvent {
     },
     /// A node process has registered with the cluster.
     Up(RunId),
-    /// A node process has ended. Binds that waited for its sessions are granted.
+    /// A node process has ended. Sessions that waited for a resource held on that node now get it.
     Down(RunId),
-    /// The members or their states have changed, so homes placed by hashing may have moved.
+    /// The members or their states have changed. Homes whose node is chosen by hashing the JID may have moved.
     MembersChanged,
     /// A component has connected, so its streams on other nodes must be closed.
     Attached {
@@ -261,7 +265,7 @@ pub enum RoutingEvent {
         room: BareJid,
         /// The node process that now owns the room.
         owner: RunId,
-        /// The new owner's epoch.
+        /// The fencing token of the room's new owner.
         epoch: u64,
     },
 }

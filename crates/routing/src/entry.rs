@@ -15,7 +15,7 @@ use crate::members::{MemberId, ProtocolVersionRange, RunId};
 /// The version of entries that this node writes, and the newest that it reads.
 pub const VERSION: u32 = 1;
 
-/// Why an entry or answer cannot be decoded.
+/// Why a routing command, or the leader's reply to it, cannot be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CommandDecodeError {
     /// The bytes are not the expected protobuf message.
@@ -395,8 +395,9 @@ impl ComponentChangeMessage {
     }
 }
 
-/// Decodes a bare JID without normalising it again. The proposer has done that, and nodes with different Unicode
-/// tables must all get the same JID.
+/// Decodes a bare JID without normalising it: the node that proposed the command has already done so.
+///
+/// Normalising again could give different JIDs on nodes with different Unicode tables.
 fn address(text: &str) -> Result<BareJid, CommandDecodeError> {
     if text.is_empty() || text.len() > 2047 {
         return Err(CommandDecodeError::Field("address"));

@@ -3,15 +3,16 @@
 //! Every node holds the whole table and reads it locally. A replicated log of [`RoutingCommand`]s changes all copies alike.
 //! The table holds only state that can be rebuilt from the nodes and the store:
 //!
-//! * [`members`]: the nodes, with their live processes (*runs*), supported versions and states;
-//! * [`sessions`]: full JID → run, session and priority. Each shard is one arena, so a session takes less than a
-//!   hundred bytes and a snapshot copies only pointers;
-//! * [`claims`]: room → owner, standby and fencing epoch; and the streams of components;
-//! * [`rendezvous`]: placement of homes that no session pins to a node.
+//! * [`members`]: the nodes, with their live processes, supported versions and states;
+//! * [`sessions`]: full JID → node process, session and priority. Each partition is one byte buffer, so a session
+//!   takes less than a hundred bytes and a snapshot copies only pointers;
+//! * [`claims`]: room → owner, standby and fencing token; and the streams of components;
+//! * [`rendezvous`]: chooses a node, by hashing, for homes that no session pins to one.
 //!
-//! Only [`ClusterRoutingTable::apply`] changes it, and deterministically. Each route names its run, so ending a run invalidates all
-//! its routes in one step; [`ClusterRoutingTable::sweep`] frees the memory later, independently on each node. A late `Unbind` names
-//! its session and run, and so matches nothing.
+//! Only [`ClusterRoutingTable::apply`] changes it, and deterministically. Each entry names its node process, so ending
+//! a process invalidates all its entries in one step. [`ClusterRoutingTable::sweep`] frees the memory later,
+//! independently on each node. A late `Unbind` names its session and node process, and so cannot remove a newer
+//! session.
 //!
 //! [`entry`] and [`snapshot`] define the versioned protobuf formats of commands and tables, on the wire and on disk.
 //!

@@ -8,7 +8,7 @@ use std::sync::Arc;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MemberId(pub u64);
 
-/// Identifies one lifetime of a node's process, called a *run*. Ids are cluster-wide, increase with each start, and
+/// Identifies one process of a node, from its start to its exit. Ids are cluster-wide, increase with each start, and
 /// are never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RunId(pub u32);
@@ -36,7 +36,7 @@ pub enum MemberState {
 /// A node's entry in the routing table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterMember {
-    /// The random number of the node's admission request, which identifies retries.
+    /// Random id of the node's request to join the cluster, by which retries are recognised.
     pub admission: u64,
     /// The node's advertised address, as `host:port`.
     pub address: Arc<str>,
@@ -53,7 +53,7 @@ pub struct ClusterMember {
 pub struct LiveNodeRun {
     /// The cluster-wide id of the process.
     pub run_id: RunId,
-    /// The random number of the process's registration request, which identifies retries.
+    /// Random id of the process's registration request, by which retries are recognised.
     pub nonce: u64,
 }
 
@@ -65,7 +65,7 @@ pub struct ClusterMembers {
     pub(crate) runs: BTreeMap<RunId, MemberId>,
     /// The id of the most recently registered node process.
     pub(crate) last_run_id: u32,
-    /// The cluster's active version; 0 before the first node registered.
+    /// The protocol version that the cluster uses; 0 before the first node registered.
     pub(crate) version: u32,
 }
 

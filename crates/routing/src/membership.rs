@@ -1,4 +1,4 @@
-//! Applies membership commands: admission, runs, node states and the protocol version.
+//! Applies membership commands: joining and leaving, process registration, node states and the protocol version.
 
 use std::sync::Arc;
 
@@ -7,7 +7,8 @@ use crate::members::{
     ClusterMember, ClusterMembers, LiveNodeRun, MemberId, MemberState, ProtocolVersionRange, RunId,
 };
 
-/// Member id of the founder. Other ids are Raft log indexes of admissions, which are always higher.
+/// Member id of the node that founds a cluster. Later members get a higher id: the Raft log index at which they
+/// joined.
 const FOUNDER: MemberId = MemberId(1);
 
 /// Applies a membership command.
@@ -153,7 +154,7 @@ fn remove(
     CommandAnswer::Done
 }
 
-/// Refuses a version that any node does not support, as that node could not read the next entry.
+/// Activates a protocol version for the cluster. Refuses if any node lacks support and could not read new log entries.
 fn finalize(members: &mut ClusterMembers, version: u32) -> CommandAnswer {
     let unable = members
         .iter()

@@ -5,7 +5,7 @@
 
 use crate::members::MemberId;
 
-/// Picks the node that owns `name`.
+/// Picks the node for `name`, such as an account's JID, by rendezvous hashing.
 pub fn place(name: &str, nodes: impl Iterator<Item = MemberId>) -> Option<MemberId> {
     let name = digest(name.as_bytes());
     nodes.max_by_key(|node| (mix(name ^ mix(node.0)), node.0))

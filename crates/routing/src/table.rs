@@ -26,7 +26,7 @@ pub struct ClusterRoutingTable {
     pub(crate) applied: AtomicU64,
     /// Held while the table is changed.
     pub(crate) writing: Mutex<()>,
-    /// The node that holds this copy.
+    /// Member id of the local node.
     own: OnceLock<MemberId>,
 }
 
@@ -90,7 +90,7 @@ impl ClusterRoutingTable {
         rendezvous::place(account.as_str(), self.members.read().hosting())
     }
 
-    /// If `member` is the account's home, returns a Raft log index at which that was true, for use as a fencing token.
+    /// Returns a fencing token if `member` hosts the account's home. The token is the last applied Raft log index.
     ///
     /// No two members get the same index for an account, and a later home gets a greater one.
     pub fn is_home(&self, account: &BareJid, member: MemberId) -> Option<u64> {
@@ -98,7 +98,7 @@ impl ClusterRoutingTable {
         (self.home(account) == Some(member)).then(|| self.applied())
     }
 
-    /// Sets the member that holds this copy, so that events are filtered for it.
+    /// Sets the member id of the local node, so that the table can omit events that do not concern it.
     pub fn set_own_member(&self, member: MemberId) {
         // A node never changes its id, so a second call passes the same one.
         self.own.get_or_init(|| member);
@@ -178,7 +178,7 @@ impl ClusterRoutingTable {
         };
         let (from, to) = (home(before), home(after));
         let is_here = |route: &SessionRoute| members.owner(route.hosting_run()) == Some(*own);
-        // An account that had no sessions has none to notify.
+        // If the account had no sessions before this change, none needs to be told that its home has moved.
         let has_sessions = || before.is_some() && routes.iter().any(is_here);
         from != to && (from == Some(*own) || has_sessions())
     }
@@ -205,8 +205,8 @@ impl ClusterRoutingTable {
         answer
     }
 
-    /// Removes and returns the routes of dead nodes in one part of the table, below [`PARTS`](Self::PARTS). Lookups
-    /// already ignore these routes.
+    /// Removes and returns the sessions of dead nodes in partition `part`, which must be less than
+    /// [`PARTS`](Self::PARTS). Lookups already ignore these sessions.
     pub fn sweep(&self, part: usize) -> Vec<SweptSession> {
         let _writing = self.writing.lock();
         let members = self.members();

@@ -23,7 +23,9 @@ pub struct LabeledMetric<M, L> {
     labels: PhantomData<fn(L)>,
 }
 
-/// Metric families keyed by a configured name, such as the host. At most 32 names; the rest share the label `other`.
+/// A metric with a label whose values come from the configuration, such as host names.
+///
+/// The first 32 values get their own series; the rest share the value `other`.
 #[derive(Clone, Debug)]
 pub struct MetricsByName<M, L> {
     families: Arc<HashMap<Box<str>, LabeledMetric<M, L>>>,
@@ -129,7 +131,7 @@ impl<M: MetricHandle, A: MetricLabel, B: MetricLabel, C: MetricLabel, D: MetricL
 }
 
 impl<A: MetricLabel> GaugeFamily<A> {
-    /// Sets one label value to 1 and the others to 0: a state set.
+    /// Sets the gauge of `label` to 1 and all others to 0, to show which of several states is current.
     pub fn set_only(&self, label: A) {
         for (index, member) in self.members().enumerate() {
             member.set(i64::from(index == label.index()));

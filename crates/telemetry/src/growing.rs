@@ -1,4 +1,4 @@
-//! Families by a label whose values appear at run time, such as the peers of a cluster.
+//! Metrics with a label whose values appear at run time, such as the peers of a cluster.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,8 +11,9 @@ use crate::family::{LabeledMetric, MAX_LABEL_VALUES, MetricFamilyCollector, OVER
 use crate::labels::MetricLabelSet;
 use crate::measure::{Gauge, MetricHandle};
 
-/// Families by a label whose values appear at run time: at most 32, and `other` for later ones. Only
-/// [`set_all`](Self::set_all) removes values.
+/// A metric with a label whose values appear at run time. The first 32 get their own series; the rest share `other`.
+///
+/// Only [`set_all`](Self::set_all) removes values.
 #[derive(Clone, Debug)]
 pub struct DynamicLabelMetric<M, L> {
     families: Arc<Mutex<FamiliesByLabelValue<M, L>>>,
@@ -36,7 +37,7 @@ impl<M: MetricHandle, L: MetricLabelSet> DynamicLabelMetric<M, L> {
         }
     }
 
-    /// The family of one value, created at zero on first use. This takes a lock, so keep the handle.
+    /// The metric handles for one label value, created at zero on first use. This takes a lock, so keep the result.
     pub fn of(&self, value: &str) -> LabeledMetric<M, L> {
         let mut families = self.families.lock();
         let is_new = !families.contains_key(value);
@@ -65,7 +66,9 @@ impl<M: MetricHandle, L: MetricLabelSet> DynamicLabelMetric<M, L> {
 }
 
 impl DynamicLabelMetric<Gauge, ()> {
-    /// Replaces all series with these label values and readings. Beyond 32, `other` gets the minimum of the rest.
+    /// Replaces all series with these pairs of label value and reading.
+    ///
+    /// Pairs after the 32nd are merged into the series `other`, which reports their lowest reading.
     pub fn set_all(&self, values: &[(&str, i64)]) {
         let mut least = BTreeMap::new();
         for &(value, measured) in values {

@@ -10,7 +10,9 @@ use crate::measure::MetricHandle;
 /// Number of power-of-two buckets, for values up to 2^30.
 const CLASSES: usize = 32;
 
-/// The maximum of many values, rounded up to a power of two. An update is free unless it crosses a power of two.
+/// A gauge for the maximum of many changing values, rounded up to a power of two.
+///
+/// An update writes to shared memory only when a value crosses a power of two.
 #[derive(Clone, Debug)]
 pub struct MaxGauge(Arc<[AtomicI64; CLASSES]>);
 

@@ -86,7 +86,9 @@ tuple_of_labels!(A a, B b);
 tuple_of_labels!(A a, B b, C c);
 tuple_of_labels!(A a, B b, C c, D d);
 
-/// Declares a label: `label! { /// Who ended it. pub enum Reason("reason") { /// The client. Client = "client" } }`.
+/// Declares an enum whose variants are the values of a metric label.
+///
+/// Example: `label! { pub enum Reason("reason") { Client = "client", Server = "server" } }`.
 #[macro_export]
 macro_rules! label {
     ($(#[$meta:meta])* $vis:vis enum $name:ident($label:literal) {

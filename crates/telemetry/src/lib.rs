@@ -5,8 +5,8 @@
 //! is known at start-up, and each series exists at zero. Only the peers of a cluster are added at run time
 //! ([`DynamicLabelMetric`]), up to a limit.
 //!
-//! A trace follows one login, or one read of stanzas, through all nodes. [`Tracer`] makes the sampling decision, and a
-//! [`TraceSpan`] is one operation in the trace. Exporting spans is outside this crate.
+//! A trace follows one login, or the stanzas of one socket read, through all nodes. [`Tracer`] makes the sampling
+//! decision, and a [`TraceSpan`] is one operation in the trace. Exporting spans is outside this crate.
 //!
 //! This crate does not know what is measured.
 

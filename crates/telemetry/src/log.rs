@@ -113,7 +113,7 @@ pub fn init(config: &LogConfig) -> Result<(), LogSetupError> {
     let lines = layer(config.format, writer);
     let log = tracing_subscriber::registry().with(filter).with(lines);
     log.try_init()?;
-    // `try_init` succeeded, so this is the first call.
+    // `try_init` succeeds only once per process, so the filter is not set yet.
     FILTER.get_or_init(|| handle);
     Ok(())
 }
@@ -129,7 +129,7 @@ where
 {
     let lines = fmt::layer()
         .with_writer(writer)
-        // The layer would report a failed write to standard error with another such write, which panics.
+        // Do not report failed log writes: the report would also go to standard error, and panic when that fails.
         .log_internal_errors(false)
         .with_ansi(false);
     match format {

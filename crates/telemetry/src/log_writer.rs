@@ -14,10 +14,13 @@ use crate::escape;
 const MAX_LINES: u64 = 100;
 const MAX_BYTES: usize = 64 * 1024;
 
-/// Prefix of the audit log's target. It is not rate-limited: it must be complete, and only operators cause its lines.
+/// Log target prefix of the audit log, which is exempt from the rate limit. It must be complete, and only operators
+/// can cause its lines.
 const AUDIT_TARGET: &str = "rookery_admin";
 
-/// Counts the lines and bytes that each log statement has written. The statements in the binary bound the map's size.
+/// Counts the lines and bytes that each log statement has written, to limit its rate.
+///
+/// The map cannot grow beyond the number of log statements in the binary.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LogRateLimit(Arc<Mutex<HashMap<&'static str, LogStatementUsage>>>);
 
@@ -32,7 +35,7 @@ struct LogStatementUsage {
 pub(crate) struct RateLimitedLogWriter<M> {
     pub(crate) destination: M,
     pub(crate) limit: LogRateLimit,
-    /// Whether to colour warnings and errors. The formatter must not, because its colours would be escaped.
+    /// Whether this writer colours warnings and errors. It would escape colour codes that the formatter added.
     pub(crate) colour: bool,
 }
 

@@ -45,7 +45,8 @@ pub struct SizeHistogram(Arc<HistogramBuckets>);
 #[derive(Clone, Debug)]
 pub struct CountHistogram(Arc<HistogramBuckets>);
 
-/// Bucket bounds of every duration histogram, in nanoseconds. 0.25 and 2 seconds are service-level objectives.
+/// Bucket bounds of every duration histogram, in nanoseconds. They include 0.25 s and 2 s, which are the thresholds of
+/// service-level objectives.
 const NANOSECONDS: [u64; 12] = [
     500_000,
     1_000_000,
@@ -66,7 +67,7 @@ const BYTES: [u64; 12] = [
     64, 128, 256, 512, 1024, 2048, 4096, 8192, 16_384, 65_536, 262_144, 1_048_576,
 ];
 
-/// Boundaries of every histogram of numbers.
+/// Bucket bounds of every histogram of counts.
 const NUMBERS: [u64; 12] = [1, 2, 5, 10, 20, 50, 100, 200, 500, 1000, 5000, 20_000];
 
 /// Non-cumulative counts per bucket, with a last one for values above all bounds.

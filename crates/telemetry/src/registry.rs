@@ -192,7 +192,8 @@ impl MetricRegistry {
         self.add(name, help, described, family.series(labels));
     }
 
-    /// Returns handles that several crates share. `make` creates them on the first call.
+    /// Returns the registry's single instance of `T`, such as metrics that several crates share. `make` creates it on
+    /// the first call.
     pub fn shared<T: Clone + Send + 'static>(&self, make: impl FnOnce(&Self) -> T) -> T {
         let known = |shared: &HashMap<TypeId, Box<dyn Any + Send>>| {
             let handles = shared.get(&TypeId::of::<T>())?;

@@ -1,4 +1,4 @@
-//! Starts traces, each of which follows one login or one read of stanzas across all nodes.
+//! Starts traces. A trace follows one login, or the stanzas of one socket read, across all nodes.
 //!
 //! Sampling is decided where a trace begins. Unsampled work has no [`TraceSpan`] and no further cost.
 
@@ -47,7 +47,7 @@ impl Tracer {
         })))
     }
 
-    /// The tracer of a node. It traces nothing, unless another one was [installed](Self::install) before.
+    /// Returns the tracer that was [installed](Self::install) in `registry`, or else one that traces nothing.
     pub fn of(registry: &MetricRegistry) -> Self {
         registry.shared(|_| Self::default())
     }

@@ -90,7 +90,8 @@ pub fn start(
         return Ok(());
     }
     let collector = {
-        // The gRPC channel runs on the runtime on which it is created, so create it on the control runtime.
+        // Enter the runtime for background work (`control`), because a gRPC channel runs on the runtime that creates
+        // it.
         let _entered = control.enter();
         collector(config)
     };
@@ -111,7 +112,7 @@ pub fn start(
     let provider = SdkTracerProvider::builder()
         .with_span_processor(queue)
         .with_resource(resource)
-        // Sample every span here: the tracer makes the sampling decision before it creates one.
+        // Let the SDK record every span: Rookery's `Tracer` has already sampled before it creates one.
         .with_sampler(Sampler::AlwaysOn)
         .build();
     Tracer::new(&provider, config.one_in).install(registry);

@@ -16,7 +16,7 @@ const ADDRESS: &str = "rookery-address";
 const VERSION_KEY: &str = "rookery-version";
 const TARGET_KEY: &str = "rookery-for";
 
-/// The calling node. As a client interceptor, it adds itself to every call's metadata.
+/// Identifies the node that makes an RPC. As a gRPC client interceptor, it adds its fields to every call's metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RpcCaller {
     /// The cluster that the caller belongs to.
@@ -29,7 +29,8 @@ pub struct RpcCaller {
     pub address: String,
 }
 
-/// Client interceptor that also names the target member, so that another member at the same address rejects the call.
+/// gRPC client interceptor that adds the caller's identity and the target's member id. A different node at the
+/// target's address then rejects the call.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TargetedRpcCaller {
     /// The calling node.

@@ -16,13 +16,13 @@ use super::dns::DnsResolver;
 /// How long an address announcement stays in the store after its node last refreshed it.
 const ANNOUNCEMENT_TTL: Duration = Duration::from_secs(60);
 
-/// How often a node repeats its announcement: the store may have lost it.
+/// How often a node rewrites its address announcement, in case the store has lost it.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 
-/// How soon a failed announcement is tried again.
+/// Delay before retrying a failed write of this node's address announcement.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The least time between two reads of the store by one node.
+/// Minimum interval between two reads of the address announcements from the store.
 const READ_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Maximum number of socket addresses that one node announces.
@@ -43,7 +43,7 @@ type AnnouncementsByAddress = BTreeMap<String, AddressAnnouncement>;
 #[derive(Clone, Debug)]
 pub(crate) struct AddressAnnouncements {
     store: Arc<dyn ClaimStore>,
-    /// Asks the reader task for a read. Concurrent lookups share one.
+    /// Asks the reader task to reload the announcements from the store. Concurrent lookups share one read.
     read_requested: Arc<Notify>,
     last_read: watch::Receiver<AnnouncementsByAddress>,
 }
@@ -142,7 +142,7 @@ async fn read(
             }
             Err(error) => {
                 tracing::debug!(%error, "the addresses of the nodes were not read from the store");
-                // Lookups continue with the last successful read.
+                // The store read failed. Wake the waiting lookups, which then use the previously read announcements.
                 last.send_modify(|_| {});
             }
         }

@@ -62,7 +62,7 @@ impl DnsResolver {
         last.unwrap_or_else(|| Err("the name server has not answered yet".to_owned()))
     }
 
-    /// Forgets the names that are not in use.
+    /// Discards the cached DNS results of names that are no longer in use.
     pub(super) fn retain(&self, is_in_use: impl Fn(&str) -> bool) {
         let mut names = self.names.lock();
         names.retain(|name, state| is_in_use(name) || state.borrow().is_running);

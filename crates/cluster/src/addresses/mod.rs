@@ -35,7 +35,7 @@ use dns::DnsResolver;
 /// How long a lookup in DNS or in the store is waited for.
 pub(crate) const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How often the store is read again while a candidate does not answer: the node may be starting at another address.
+/// How often a peer's announced addresses are reread while it does not answer. It may be restarting at a new address.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Resolves advertised addresses. Cheap to clone.
@@ -65,10 +65,10 @@ impl PeerAddressResolver {
         })
     }
 
-    /// Finds the node of `cluster` that advertises `address`. The caller bounds the wait for candidates that do not answer.
+    /// Finds the socket address of the node of `cluster` that advertises `address`. The caller must apply a timeout.
     ///
     /// # Errors
-    /// When every candidate has failed, with the reason of each.
+    /// When no candidate socket address leads to that node. The error lists why each one failed.
     pub(crate) async fn locate(&self, cluster: &str, address: &str) -> io::Result<SocketAddr> {
         if let Ok(literal) = address.parse() {
             return Ok(literal);

@@ -22,17 +22,19 @@ use voters::{VoterAvailability, VoterCandidates};
 /// Interval between the leader's membership checks.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// How long the leader waits before it demotes a voter, so that nodes that are all stopped at once stay voters.
+/// Delay before the leader demotes a voter. If the whole cluster is being stopped at once, no voter is then demoted.
 const DEMOTION_DELAY: Duration = Duration::from_secs(1);
 
 /// How long the leader waits for a Raft membership change to commit. The change may still commit later.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long an old member has to show that it is still running after a newer member registers the same address. The
-/// leader may have to reconnect to it first, and needs a new entry to replicate.
+/// Delay before a member is removed because a newer member has registered the same address.
+///
+/// The old member is kept if it replicates a new Raft entry in this time. The leader may have to reconnect to it
+/// first.
 const REPLACEMENT_DELAY: Duration = Duration::from_secs(5);
 
-/// A learner that lacks more entries than this has not caught up.
+/// Maximum number of Raft log entries by which a learner may lag and still be promoted to voter.
 const MAX_LEARNER_LAG: u64 = 16;
 
 /// Two members that advertise the same address.
@@ -67,7 +69,8 @@ pub(crate) async fn run(member: Arc<RaftMember>, max_voters: usize) {
         member
             .peers
             .retain(|id| members.get(MemberId(id)).is_some());
-        // Without a quorum nothing commits, and a change begun now could lose the quorum permanently.
+        // Only a leader with a quorum changes the membership. Without a quorum, a change could not commit, and could
+        // make the loss of quorum permanent.
         if metrics.current_leader != Some(own) || !member.has_leader() {
             (conflict, demotion_due) = (None, None);
             continue;
@@ -95,8 +98,9 @@ pub(crate) async fn run(member: Arc<RaftMember>, max_voters: usize) {
     }
 }
 
-/// Removes a member that lost its disk, once a newer member has its address. If the old member still replicates, the
-/// address is a configuration error instead, which is logged once per pair.
+/// Removes a member whose address a newer member has taken, which happens when a node loses its disk.
+///
+/// If the old member still replicates, two running nodes share one address. That is logged once per pair instead.
 async fn remove_replaced_member(
     member: &RaftMember,
     members: &ClusterMembers,
@@ -118,7 +122,7 @@ async fn remove_replaced_member(
     if is_replicating(member, former, successor) {
         if !std::mem::replace(&mut conflict.is_logged, true) {
             let address = members.get(former).map(|member| &*member.address);
-            tracing::warn!(%former, %successor, address, "two nodes have the same cluster.advertise");
+            tracing::warn!(%former, %successor, address, "two nodes have the same cluster.advertise; change one");
         }
         return;
     }
@@ -148,7 +152,9 @@ async fn remove_replaced_member(
     }
 }
 
-/// Whether `former` has replicated past the entry that admitted `successor`. A member id is that entry's index.
+/// Whether member `former` has replicated Raft entries written after `successor` joined, and so is still running.
+///
+/// A member id is the index of the Raft entry that admitted the member.
 fn is_replicating(member: &RaftMember, former: MemberId, successor: MemberId) -> bool {
     let metrics = member.raft.metrics().borrow().clone();
     let has = metrics.replication.iter().flatten();
@@ -172,7 +178,8 @@ fn next_membership_change(
     members: &BTreeMap<u64, NodeAddress>,
 ) -> Option<MembershipChange> {
     if let [_, .., target] = group.get_joint_config().as_slice() {
-        // A change of voters takes two log entries (joint consensus), and the previous leader wrote only the first.
+        // Complete an interrupted change of voters: the previous leader wrote only the first of its two Raft entries
+        // (joint consensus).
         return Some(MembershipChange::SetVoters(target.clone()));
     }
     let mut changed = members.clone();
@@ -199,7 +206,7 @@ async fn choose_verified(
     mut electorate: VoterCandidates,
     voters: &BTreeSet<u64>,
 ) -> Option<BTreeSet<u64>> {
-    // Each round but the last marks at least one member as unavailable.
+    // Choose again whenever a chosen voter proves ineligible. Each retry excludes a member, which bounds the loop.
     for _ in 0..=electorate.members.len() {
         let chosen = electorate.choose(voters)?;
         let checks = chosen

@@ -1,7 +1,7 @@
-//! Chooses the voters: the set that tolerates the most further failures.
+//! Chooses which members are Raft voters, so that the cluster tolerates as many node failures as possible.
 //!
-//! The set changes only if that raises the failure tolerance, or if it is not a valid set. So one restarting node of three changes
-//! nothing, while a second one that leaves in order hands its vote over instead of taking the quorum with it.
+//! The voters change only if that raises the failure tolerance, or if the current set is invalid. So nothing changes
+//! when one node of three restarts. If a second node then drains, it is demoted first, which preserves the quorum.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -60,7 +60,8 @@ impl VoterCandidates {
         (!is_valid || self.tolerance(&best) > self.tolerance(voters)).then_some(best)
     }
 
-    /// Picks the largest allowed odd number of serving members, preferring current voters and the leader.
+    /// Picks the ideal voters: the largest allowed odd number of serving members, preferring current voters and the
+    /// leader.
     fn best(&self, voters: &BTreeSet<u64>) -> BTreeSet<u64> {
         let serving = self
             .members

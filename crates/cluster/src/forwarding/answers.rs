@@ -1,4 +1,4 @@
-//! Progress reports to the node that sends peer messages.
+//! Progress reports: acknowledgements that tell another node which of its messages this node has received and handled.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -20,9 +20,9 @@ use super::receiving::{PeerInbox, caller_dead_status};
 /// Tracks which messages from one process of another node were received and handled. It survives reconnects.
 #[derive(Debug)]
 pub(super) struct PeerReceiveState {
-    /// The id of this node's process. The first report names it, so that the sender can detect a restart.
+    /// The id of this node's process. The first acknowledgement includes it, so that the peer can detect a restart.
     run: u32,
-    /// Number of the last peer message that was dispatched.
+    /// Sequence number of the last message from the peer that was dispatched on this node.
     received: AtomicU64,
     pub(super) settled: Arc<SettledStanzaNumbers>,
     reported: Mutex<ProgressReportState>,
@@ -33,16 +33,16 @@ pub(super) struct PeerReceiveState {
 #[derive(Debug, Default)]
 struct ProgressReportState {
     settled: CompletedRanges,
-    /// Number of the newest gRPC stream from the peer. Only that stream sends reports.
+    /// Sequence number of the newest gRPC stream from the peer. Only that stream carries acknowledgements.
     stream: u64,
 }
 
-/// The progress reports of one stream.
+/// Produces the acknowledgements for one incoming gRPC stream of messages from another node.
 pub(super) struct ProgressReporter {
     receive_state: Arc<PeerReceiveState>,
     stream: u64,
     has_sent_first_report: bool,
-    /// Passes incoming batches to the inbox.
+    /// The future that reads message batches from the peer's stream and queues them for dispatch.
     reading: Fuse<BoxFuture<'static, Result<(), Status>>>,
     pace: SendPacer,
 }
@@ -74,7 +74,8 @@ impl PeerReceiveState {
         told.stream
     }
 
-    /// Polls for the next report: the full state at first, then only changes. `None` ends the stream.
+    /// Polls for the next acknowledgement to send to the peer; `None` ends the stream. The first one lists all handled
+    /// messages, later ones only the newly handled.
     fn poll(
         &self,
         stream: u64,
@@ -89,7 +90,8 @@ impl PeerReceiveState {
         if has_greeted && settled.is_pending() {
             return Poll::Pending;
         }
-        // Checked after polling: messages that the shutdown dropped must not be acknowledged as handled.
+        // Shutdown drops messages, which makes them look handled. Check for it after polling, so that none of them is
+        // acknowledged.
         if self.stopped_acknowledging.load(Ordering::SeqCst) {
             return Poll::Ready(None);
         }

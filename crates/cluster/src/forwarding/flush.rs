@@ -1,5 +1,7 @@
-//! The flush: the last exchange with each peer before a node exits. Without it, a peer would resend messages that
-//! this node has handled but not yet acknowledged, and would bounce the requests that are still in transit.
+//! The flush: a last exchange with each peer before a node exits, which waits until no messages are in flight.
+//!
+//! Without it, a peer would resend messages that this node has handled but not yet acknowledged. It would also bounce
+//! the requests that are still in transit.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -21,8 +23,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 impl PeerForwarder {
     /// Waits until `peers` have no messages in flight to this node, or are exiting too.
     ///
-    /// The peers must already know that this node is draining. If no node serves (`none_serves`), homes stay on the
-    /// draining nodes, so this waits until all peers are exiting.
+    /// The peers must already know that this node is draining. If all nodes are draining (`none_serves`), homes cannot
+    /// move away and keep receiving messages. This function then waits until all peers are exiting.
     pub(crate) async fn flush(&self, peers: Vec<NodeId>, none_serves: impl Fn() -> bool) {
         let queues: Vec<_> = peers.into_iter().filter_map(|it| self.queue(it)).collect();
         for queue in &queues {
@@ -44,7 +46,7 @@ impl PeerForwarder {
         }
     }
 
-    /// Acknowledges the flush message of an exiting node as soon as the queue to that node is empty.
+    /// Tells an exiting node that it may exit, once it has acknowledged everything that this node queued for it.
     pub(super) fn answer_flush(&self, from: NodeId, permit: CreditPermit) {
         let Some(queue) = self.queue(from) else {
             return;

@@ -9,7 +9,7 @@ use rookery_stanza::StanzaType;
 /// About how many bytes of memory a peer message takes besides its stanzas.
 const MESSAGE_OVERHEAD_BYTES: usize = 200;
 
-/// Returns the multiple of the queue limit at which a message is refused.
+/// How full the queue to a peer must be before this message is refused, as a multiple of the configured queue limit.
 ///
 /// Stanzas that can be bounced are refused first, other stanzas much later. `None` means never: the number of sessions
 /// already bounds such messages.
@@ -21,14 +21,15 @@ pub(super) fn limit_factor(envelope: &PeerEnvelope) -> Option<usize> {
         {
             Some(1)
         }
-        // Never refuse errors and responses: without its error, a sender would assume delivery. The sender's limit on
-        // in-flight stanzas bounds them.
+        // Never refuse error replies and IQ results: a sender that misses an error would assume delivery. Their number
+        // is bounded by the sender's limit on in-flight stanzas.
         PeerMessage::Stanzas(RoutedPayload::One(stanza, _))
             if envelope.permit.is_some() && !matches!(stanza.kind, StanzaType::Presence(_)) =>
         {
             None
         }
-        // Responses and presence cannot be bounced, so they would be lost. The session's in-flight limit bounds them.
+        // Refuse a client's batch only if all its stanzas can be bounced. Responses and presence cannot, and would be
+        // lost. Their number is bounded by the session's limit on in-flight stanzas.
         PeerMessage::FromSession(_, SessionToHomeMessage::Submit(batch)) => {
             let is_answerable = batch.iter().all(|sent| sent.stanza.kind.gets_error_reply());
             is_answerable.then_some(1)

@@ -18,7 +18,7 @@ label! {
 }
 
 label! {
-    /// Result of a probe.
+    /// Result of a probe that measures the round-trip time of forwarding to another node.
     pub(super) enum ForwardingProbeResult("result") {
         /// The other node acknowledged the probe in time.
         Ok = "ok",
@@ -118,7 +118,7 @@ impl ForwardingMetrics {
         }
     }
 
-    /// Returns the handles for the node at `address`, and creates its series.
+    /// Returns the forwarding metrics for the peer at `address`, and creates them on first use.
     pub(crate) fn peer(&self, address: &str) -> PeerForwardingMetrics {
         let forwarded = self.forwarded.of(address);
         PeerForwardingMetrics {

@@ -1,9 +1,9 @@
 //! Forwards peer messages between the homes of two nodes, in order and exactly once. The sender keeps a message until
 //! it is *settled*: the receiver has delivered, stored or bounced its stanzas.
 //!
-//! Each peer process (a *run*) has a queue of numbered messages. `sending` keeps one gRPC stream to the peer, and
-//! resumes after a reconnect. `receiving` dispatches each message with a guard (a *permit*); `answers` acknowledges
-//! the message when that guard is dropped.
+//! Each peer process has a queue of numbered messages. `sending` keeps one gRPC stream to the peer, and resumes after
+//! a reconnect. `receiving` dispatches each message with a drop guard (`CreditPermit`); `answers` acknowledges the
+//! message when that guard is dropped.
 //!
 //! When the routing table shows that a peer's process has ended, its queue is closed and the homes reroute the
 //! unacknowledged messages.
@@ -47,8 +47,10 @@ use peer_queue::PeerQueue;
 pub(crate) use receiving::ForwardingService;
 use receiving::PeerInbox;
 
-/// Limits of the queue to one node. At the limit, messages, requests and client submissions for homes on that node are
-/// refused. Other stanzas are refused at four times the limit.
+/// Size limits of the queue of messages to one other node.
+///
+/// At the limit, the queue refuses stanzas that can be bounced: messages, IQ requests, and client batches of them.
+/// It refuses other stanzas at four times the limit.
 #[derive(Clone, Copy, Debug)]
 pub struct PeerQueueLimits {
     /// Maximum number of queued peer messages.
@@ -57,7 +59,7 @@ pub struct PeerQueueLimits {
     pub bytes: usize,
 }
 
-/// The part of the routing table that the queues read.
+/// Read access to the routing table for forwarding: node addresses and the last applied Raft index.
 pub trait RoutingTableView: Send + Sync + fmt::Debug {
     /// Index of the last Raft log entry applied to this node's routing table.
     fn applied(&self) -> u64;
@@ -69,7 +71,7 @@ pub trait RoutingTableView: Send + Sync + fmt::Debug {
     fn address(&self, node: NodeId) -> Option<Arc<str>>;
 }
 
-/// The queues to all other nodes. Cheap to clone.
+/// Forwards messages to the other nodes, with one ordered queue per node. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct PeerForwarder {
     shared: Arc<PeerForwarderState>,
@@ -172,13 +174,14 @@ impl PeerForwarder {
         }
     }
 
-    /// The sequence number up to which a node has acknowledged all messages; 0 if the node is down, since its
-    /// unacknowledged messages are being rerouted.
+    /// The sequence number up to which node `by` has acknowledged all messages from this node.
+    ///
+    /// Returns 0 if that node is down, because its unacknowledged messages are being rerouted.
     pub fn settled(&self, by: NodeId) -> u64 {
         self.existing_queue(by).map_or(0, |queue| queue.settled())
     }
 
-    /// Removes and returns the queued messages that a node has reported as unprocessed.
+    /// Removes and returns the queued messages that node `from` has reported it will not process.
     pub fn take_back(&self, from: NodeId, unbegun: &[UnprocessedItems]) -> Vec<PeerEnvelope> {
         let queue = self.existing_queue(from);
         queue.map_or_else(Vec::new, |queue| queue.take_back(unbegun))
@@ -221,7 +224,8 @@ impl PeerForwarder {
             scope,
             ..
         } = &*self.shared;
-        // Look up the address under the lock, so that `close` finds the queue of a peer that is going down right now.
+        // Look up the address while holding the lock. Otherwise a concurrent `close` for this peer could miss the new
+        // queue.
         let address = table.address(node)?;
         let (metrics, table) = (metrics.peer(&address), Arc::clone(table));
         let queue = Arc::new(PeerQueue::new(node, address, *settings, table, metrics));

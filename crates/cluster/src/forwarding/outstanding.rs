@@ -22,7 +22,7 @@ pub(super) struct QueuedPeerMessage {
     pub(super) envelope: PeerEnvelope,
     /// Estimated memory use of the message, in bytes.
     pub(super) bytes: usize,
-    /// Original indexes of the message's items that the peer returned unprocessed, and that were removed from it.
+    /// Positions, in the original message, of the items that were removed because the peer will not process them.
     pub(super) taken: Vec<u32>,
 }
 
@@ -36,7 +36,7 @@ pub(super) struct OutgoingPeerBatch {
     pub(super) more_follows: bool,
 }
 
-/// The send window of one queue.
+/// The messages to one peer that await its acknowledgement, and how many of them the current stream has sent.
 #[derive(Debug)]
 pub(super) struct SendWindow {
     /// The messages in sequence order. `None` marks a message that the peer has acknowledged.
@@ -54,8 +54,9 @@ pub(super) struct SendWindow {
 // === impl QueuedPeerMessage ===
 
 impl QueuedPeerMessage {
-    /// Removes these items from the message, and returns them and whether the message is now empty. Each recipient of
-    /// a fan-out returns its item separately.
+    /// Splits off the items at these original positions. Returns them, and whether the message is now empty.
+    ///
+    /// This may be called repeatedly, because each recipient of a fan-out reports its unprocessed item separately.
     fn take(&mut self, items: &[u32]) -> (PeerMessage, bool) {
         let left = |item: &u32| {
             let before = self.taken.iter().filter(|taken| *taken < item).count();
@@ -101,7 +102,7 @@ impl SendWindow {
         self.is_open
     }
 
-    /// Lets `stream` send, starting after message number `received`, the last that the peer already has.
+    /// Lets gRPC stream number `stream` start sending, after sequence number `received`, which the peer already has.
     pub(super) fn open(&mut self, stream: u64, received: u64) {
         if self.stream == stream {
             self.sent = self.index(received.saturating_add(1));
@@ -109,7 +110,7 @@ impl SendWindow {
         }
     }
 
-    /// Whether there is something to send.
+    /// Whether the window holds messages that the current stream can send.
     pub(super) fn has_more(&self) -> bool {
         self.is_open && self.sent < self.messages.len()
     }
@@ -124,7 +125,7 @@ impl SendWindow {
         self.messages.extend(messages.map(Some));
     }
 
-    /// Builds the next batch. `table` is the routing table index that the receiver must reach first.
+    /// Builds the next batch of messages. The receiver must apply Raft log index `table` before it dispatches them.
     pub(super) fn batch(&mut self, table: u64) -> OutgoingPeerBatch {
         self.writer.set_send_time(Instant::now().into_std());
         let settled = self.messages.range(self.sent..);
@@ -143,7 +144,7 @@ impl SendWindow {
         }
         self.sent += messages.len();
         OutgoingPeerBatch {
-            // A batch also ends early at a message that the peer has already acknowledged, and more may follow that.
+            // A batch holds consecutive messages only, so it stops at an acknowledged one even if unsent ones follow.
             more_follows: messages.len() == MAX_BATCH_MESSAGES
                 || bytes >= MAX_BATCH_BYTES
                 || self.has_more(),
@@ -161,7 +162,7 @@ impl SendWindow {
         let mut settled = Vec::new();
         for range in ranges.chunks_exact(2) {
             let &[first, last] = range else { continue };
-            // Includes messages that this stream has not resent yet: the peer already had them.
+            // An acknowledged range may include messages not yet resent on this stream: an earlier one delivered them.
             let end = self.index(last.saturating_add(1));
             let start = self.index(first).min(end);
             settled.extend(self.messages.range_mut(start..end).filter_map(Option::take));

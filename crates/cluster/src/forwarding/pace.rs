@@ -9,8 +9,9 @@ use tokio::time::{Instant, Sleep};
 /// Pause after a send. Timers round up to a whole millisecond, so it may last twice as long.
 const SEND_PAUSE: Duration = Duration::from_millis(1);
 
-/// Enforces a short pause after each send. Light traffic is sent at once, while heavy traffic accumulates into a few
-/// large batches, which matters because each batch wakes three tasks.
+/// Enforces a short pause after each send to a peer, so that heavy traffic accumulates into large batches.
+///
+/// Light traffic is sent at once. Fewer batches save CPU time, because each batch wakes three tasks.
 #[derive(Debug)]
 pub(super) struct SendPacer(Pin<Box<Sleep>>);
 

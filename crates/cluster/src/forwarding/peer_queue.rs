@@ -16,8 +16,9 @@ use super::{PeerQueueLimits, RoutingTableView, load};
 
 /// The ordered queue of messages to one process of another node.
 ///
-/// A message is first `posted`, then `outstanding`, and is removed once the peer acknowledges it. Senders lock only
-/// `posted`, so they never wait for encoding. Lock order: `outstanding`, then `posted`.
+/// A new message waits in `posted`, moves to `outstanding` for sending, and is removed once the peer acknowledges it.
+/// Callers that queue messages lock only `posted`, so they never wait for encoding. Lock order: `outstanding`, then
+/// `posted`.
 #[derive(Debug)]
 pub(super) struct PeerQueue {
     pub(super) node: NodeId,
@@ -29,7 +30,7 @@ pub(super) struct PeerQueue {
     posted: Mutex<PostedPeerMessages>,
     /// The peer has acknowledged all messages up to this sequence number.
     settled: AtomicU64,
-    /// Sequence number of the flush message that this node sends before it exits; 0 until then.
+    /// Sequence number of the message that tells the peer that this node is about to exit; 0 until it is queued.
     pub(super) flush: AtomicU64,
     /// Whether the peer has sent a flush message, which means that it is about to exit.
     pub(super) is_peer_exiting: AtomicBool,
@@ -37,7 +38,7 @@ pub(super) struct PeerQueue {
     closed: Notify,
 }
 
-/// Posted messages that are not in a batch yet.
+/// Messages that are queued for a peer but not yet in a batch.
 #[derive(Debug, Default)]
 struct PostedPeerMessages {
     queue: VecDeque<QueuedPeerMessage>,
@@ -46,7 +47,7 @@ struct PostedPeerMessages {
     /// Number of messages that the peer has not acknowledged, including those in transit.
     messages: usize,
     bytes: usize,
-    /// Wakes the stream when it is idle.
+    /// Wakes the gRPC stream that waits for new messages to send.
     waker: Option<Waker>,
     /// Set when the peer's process has ended. New messages are then refused.
     is_closed: bool,
@@ -144,7 +145,9 @@ impl PeerQueue {
         })
     }
 
-    /// Whether the peer has acknowledged all messages except the flush, for which two exiting nodes would deadlock.
+    /// Whether the peer has acknowledged all messages, ignoring this node's exit notice (the flush message).
+    ///
+    /// If it counted, two exiting nodes would each wait for the other to acknowledge first.
     pub(super) fn is_empty(&self) -> bool {
         let flush = self.flush.load(Ordering::Acquire);
         let depth = self.depth();
@@ -176,7 +179,7 @@ impl PeerQueue {
         back.into_iter().map(|entry| entry.envelope).collect()
     }
 
-    /// Releases queue entries that the peer acknowledged or returned, and updates the queue's size.
+    /// Drops queue entries that the peer has acknowledged or declined to process, and updates the queue's size.
     fn release_entries(
         &self,
         outstanding: MutexGuard<'_, SendWindow>,
@@ -203,12 +206,13 @@ impl PeerQueue {
         self.closed.notified().await;
     }
 
-    /// Registers a new stream, which replaces the previous one. It may not send until it is opened.
+    /// Registers a new gRPC stream to the peer, which replaces the previous one. It may not send until `open` is
+    /// called.
     pub(super) fn new_stream(&self) -> u64 {
         self.outstanding.lock().new_stream()
     }
 
-    /// Lets `stream` send, starting after message number `received`, the last that the peer already has.
+    /// Lets gRPC stream number `stream` start sending, after sequence number `received`, which the peer already has.
     pub(super) fn open(&self, stream: u64, received: u64) {
         self.outstanding.lock().open(stream, received);
         let waker = self.posted.lock().waker.take();
@@ -242,14 +246,15 @@ impl PeerQueue {
             return Poll::Pending;
         }
         drop(posted);
-        // Read after taking the messages, so that none of them was routed with a newer table.
+        // Read the routing table's index after taking the messages, so that it is at least as new as the table that
+        // routed them.
         let filled = outstanding.batch(self.table.applied());
         drop(outstanding);
         self.metrics.sent.add(filled.stanzas);
         Poll::Ready(Some(filled))
     }
 
-    /// Applies a progress report from the peer.
+    /// Removes the messages that the peer's progress report acknowledges.
     pub(super) fn progress(&self, progress: &wire::Progress) {
         let mut outstanding = self.outstanding.lock();
         let settled = outstanding.settle(&progress.settled);

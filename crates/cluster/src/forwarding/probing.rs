@@ -13,7 +13,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 use super::PeerForwarder;
 use super::metrics::ForwardingProbeResult;
 
-/// How often each other node gets a probe.
+/// Interval between the probes that measure the round-trip time to each other node.
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A probe that the peer has not acknowledged within this time counts as lost.
@@ -27,8 +27,9 @@ const NO_LOAD: TrafficLoad = TrafficLoad {
     bytes: 0,
 };
 
-/// A presence probe without recipients. It takes the same path as stanzas, and every node version decodes and ignores
-/// it.
+/// Builds the message that measures round-trip time: a presence probe without recipients.
+///
+/// It takes the same path as stanzas, and every node version decodes and ignores it.
 fn probe() -> Option<PeerMessage> {
     let nobody = Jid::parse(PROBE_SENDER).ok()?;
     Some(PeerMessage::Stanzas(RoutedPayload::Probe(
@@ -40,7 +41,7 @@ fn probe() -> Option<PeerMessage> {
 // === impl PeerForwarder ===
 
 impl PeerForwarder {
-    /// Periodically probes each of the `others`.
+    /// Periodically measures the round-trip time to each node that `others` returns.
     #[expect(clippy::infinite_loop, reason = "its scope ends it")]
     pub(crate) async fn probe_all(&self, others: impl Fn() -> Vec<NodeId>) {
         let mut rounds = interval(PROBE_INTERVAL);
@@ -57,7 +58,7 @@ impl PeerForwarder {
             return;
         };
         let begun = Instant::now();
-        // The permit is dropped when the peer acknowledges the probe, which wakes `settlements`.
+        // Detect the acknowledgement with a drop guard: the queue drops `permit` then, which wakes `settlements`.
         let settlements = SettledStanzaNumbers::new();
         let permit = SenderCredit::new(NO_LOAD).take(NO_LOAD, begun.into_std());
         let permit = Some(permit.report_when_settled(&settlements, 0..1));

@@ -23,10 +23,10 @@ use crate::peer_api::ProgressReportStream;
 /// Maximum number of queued batches per peer. Further batches are not read from the stream.
 const MAX_QUEUED_BATCHES: usize = 8;
 
-/// Consecutive peer messages whose ages differ by less than this share one start time and flow-control permit.
+/// Consecutive peer messages whose timestamps differ by less than this are tracked as one unit by flow control.
 const AGE_TOLERANCE: Duration = Duration::from_millis(10);
 
-/// The gRPC service that receives peer messages. It refuses calls until it has a forwarder.
+/// The gRPC service that receives messages from other nodes. It refuses calls until `open` is called at start-up.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ForwardingService(Arc<SetOnce<PeerForwarder>>);
 
@@ -82,7 +82,7 @@ impl Forwarding for ForwardingService {
 // === impl PeerForwarderState ===
 
 impl PeerForwarderState {
-    /// Returns the caller's inbox, and creates it on first use.
+    /// Returns the queue for message batches from the calling node, and creates it on first use.
     pub(super) fn inbox(self: &Arc<Self>, caller: &RpcCaller) -> Result<PeerInbox, Status> {
         let from = NodeId(caller.run_id.into());
         let mut inboxes = self.inboxes.lock();
@@ -120,7 +120,7 @@ impl PeerForwarderState {
     }
 }
 
-/// The status for a caller that was declared dead.
+/// The gRPC error returned to a calling node that the cluster has declared dead.
 pub(super) fn caller_dead_status() -> Status {
     Status::failed_precondition("the calling node was declared dead by the cluster")
 }
@@ -216,7 +216,7 @@ impl PeerMessageDispatcher {
     }
 }
 
-/// A flow-control cost of zero, because the sending node already limits the peer messages in flight.
+/// Received peer messages count as zero towards flow control, because the sending node already limits their number.
 const NO_LOAD: TrafficLoad = TrafficLoad {
     stanzas: 0,
     bytes: 0,

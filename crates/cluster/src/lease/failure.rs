@@ -17,10 +17,14 @@ use super::{RENEW_INTERVAL, RPC_TIMEOUT, with_rpc_timeout};
 use crate::member::RaftMember;
 use crate::rpc_metrics::RpcMethod;
 
-/// How long the voters' confirmation of a node's death stays valid. No voter can restart and register again this fast.
+/// How long the voters' confirmation that a node is dead stays valid.
+///
+/// A voter forgets its confirmation when it restarts, but cannot restart and register again within this time.
 const INQUIRY_VALIDITY: Duration = Duration::from_secs(1);
 
-/// Consecutive checks that must pick the same node to evict, as nodes notice a partial partition at different times.
+/// How many consecutive checks must pick the same partly partitioned node before it is declared dead.
+///
+/// One check is not enough, because nodes notice a partition at different times.
 const REQUIRED_CONFIRMATIONS: u32 = 4;
 
 /// Checks for failed nodes while this node is the leader, until it stops.
@@ -60,8 +64,9 @@ pub(crate) async fn run(member: Arc<RaftMember>) {
     }
 }
 
-/// Declares a node process dead if a majority of the voters confirms it. For a partly partitioned node (`is_odd`), the
-/// voters first stop renewing its lease.
+/// Declares a node process dead if a majority of the voters confirms it.
+///
+/// `is_odd` marks a node that only some peers can reach. The voters must first stop renewing its lease.
 async fn declare_dead(member: &RaftMember, run: RunId, is_odd: bool) {
     if !is_odd && !majority_considers_dead(member, run, false).await {
         return;
@@ -131,7 +136,7 @@ async fn majority_considers_dead(member: &RaftMember, run: RunId, give_up: bool)
 // === impl RaftMember ===
 
 impl RaftMember {
-    /// Picks a node to evict that a majority can reach but some peers cannot.
+    /// Picks a node to declare dead because some peers cannot reach it, although a majority can.
     fn partitioned_run(&self, own: RunId) -> Option<RunId> {
         let unreachable = self.leases.unreachable.lock().clone();
         let witness = self.leases.renewals.lock();
@@ -161,8 +166,8 @@ fn partitioned_run(
         (*run != own, joining.contains(run), missed_by.count(), *run)
     };
     let pairs = reports.iter().flat_map(|(by, whom)| {
-        // A node that nobody reaches is left to the lease timeout. Consider only nodes that the leader or a follower
-        // reaches.
+        // Consider only nodes that the leader or a follower can reach. A node that nobody reaches is declared dead
+        // anyway when its lease expires.
         let is_reached = |run: &&RunId| {
             let mut others = reports.iter().filter(|(other, _)| **other != own);
             reports.contains_key(run) || (*by == own && others.any(|(_, whom)| !whom.contains(run)))

@@ -36,14 +36,16 @@ enum LeaseRenewalReply {
 struct LeaseRenewalReplies {
     /// For each voter, when the newest request that it granted was sent.
     granted: BTreeMap<u64, Duration>,
-    /// For each peer process, when the last answered request was sent, or the first request if it never replied.
+    /// For each peer process, the send time of the last lease renewal that it answered. If it never answered, the send
+    /// time of the first one.
     last_answered: BTreeMap<RunId, Duration>,
     /// The last reply from each peer process.
     last: BTreeMap<RunId, LeaseRenewalReply>,
 }
 
-/// Renews the lease of the node process `own` until it is declared dead. While `obstacle` has a receiver, it reports
-/// why the node cannot serve yet.
+/// Renews the lease of this node process (`own`) until it is declared dead.
+///
+/// During start-up, it publishes on `obstacle` why the node cannot serve clients yet.
 pub(crate) async fn run(
     member: Arc<RaftMember>,
     own: RunId,
@@ -147,7 +149,8 @@ async fn request_renewal(
     ((id, run), sent, reply)
 }
 
-/// The latest time at which a majority of each voter set had granted the lease.
+/// The most recent time at which a quorum had granted the lease. During a change of voters, both the old and the
+/// new voters must have a majority.
 fn majority_grant_time(
     voters: &[BTreeSet<u64>],
     granted: &BTreeMap<u64, Duration>,
@@ -201,7 +204,8 @@ impl LeaseRenewalReplies {
         format!("{granted} of {} voters have granted it", all.len())
     }
 
-    /// Describes a peer with sessions that is connected to this node in one direction only, or was not tried yet.
+    /// Describes a connectivity problem that must delay start-up: a serving or draining peer is connected to this node
+    /// in one direction only, or has not been contacted yet.
     ///
     /// A peer that is silent in both directions may be dead, and is not waited for.
     fn one_way_connection(&self, member: &RaftMember, own: RunId) -> Option<String> {
@@ -236,7 +240,7 @@ impl LeaseRenewalReplies {
 // === impl super ===
 
 impl super::ClusterLeaseState {
-    /// Casts this node's own vote for its lease.
+    /// Grants this node's own lease renewal in its role as a voter, and returns whether it was granted.
     fn grant_own_lease(&self, own: RunId) -> bool {
         self.renewals
             .lock()

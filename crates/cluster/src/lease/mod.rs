@@ -2,12 +2,12 @@
 //!
 //! * [`holder`]: renews this node's right to serve, the [`Lease`](rookery_lifecycle::Lease);
 //! * [`renewals`]: grants renewals to other nodes, and tracks how long each has been silent;
-//! * [`failure`]: the leader declares failed node processes (*runs*) dead in the Raft log.
+//! * [`failure`]: the leader declares failed node processes dead in the Raft log.
 //!
-//! No node takes over from one that may still be serving. A run is declared dead only when a majority of the voters
-//! has granted it no renewal for longer than a lease lasts, or when its port refuses connections. From then on the
-//! voters refuse its renewals. Renewals need neither disk nor leader. They use the machine's boot time, which keeps
-//! running while a process is frozen.
+//! No node takes over from one that may still be serving. A node process is declared dead only when a majority of the
+//! voters has granted it no renewal for longer than a lease lasts, or when its port refuses connections. From then on
+//! the voters refuse its renewals. Renewals need neither disk nor leader. They use the machine's boot time, which
+//! keeps running while a process is frozen.
 
 pub(crate) mod failure;
 pub(crate) mod holder;
@@ -31,7 +31,7 @@ use witness::LeaseRenewalTracker;
 /// Interval between renewals, and between the leader's failure checks.
 const RENEW_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Lease duration, counted from sending the requests that a majority granted.
+/// How long a lease lasts. It starts when the node sent the renewal requests that a majority then granted.
 const LEASE_DURATION: Duration = Duration::from_secs(10);
 
 /// Timeout of a lease RPC.
@@ -50,14 +50,16 @@ async fn with_rpc_timeout<T>(answer: impl Future<Output = Result<T, Status>>) ->
 #[derive(Debug, Default)]
 pub(crate) struct ClusterLeaseState {
     renewals: Mutex<LeaseRenewalTracker>,
-    /// This node's process id, once it is in the local routing table. Until then the node grants no leases, because
-    /// the restart may have erased its record of whom it refused.
+    /// This node's process id, set once the local routing table lists it.
+    ///
+    /// Until then the node grants no leases: after a restart, it has forgotten which peers it must refuse.
     own_run: Mutex<Option<RunId>>,
-    /// A process of this node that so many voters refuse that it can never get a lease again.
+    /// This node's process id, once so many voters refuse its renewals that it can never get a lease again.
     refused: Mutex<Option<RunId>>,
     /// The peer processes that do not answer this node's renewal requests.
     unreachable: Mutex<BTreeSet<RunId>>,
-    /// Signalled when a peer requests its first renewal. That peer serves only after this node has called it back.
+    /// Signalled when a peer requests its first lease renewal. This node must then contact that peer, which waits for
+    /// a connection in both directions before it serves.
     new_caller: Notify,
 }
 
@@ -72,7 +74,8 @@ pub(crate) fn detect_failures(
 
 /// Obtains the first lease of this registered node process, and keeps renewing it. `None` if it is declared dead first.
 ///
-/// It also waits until no peer is connected in one direction only: such a node would be declared dead soon after its first logins.
+/// It also waits until every connection to a peer works in both directions. Otherwise this node would be declared dead
+/// soon after its first logins.
 pub(crate) async fn acquire(
     member: &Arc<RaftMember>,
     run: RunId,

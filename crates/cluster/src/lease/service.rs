@@ -22,7 +22,7 @@ pub(crate) struct LeaseService(pub(crate) Arc<RaftMember>);
 // === impl LeaseService ===
 
 impl LeaseService {
-    /// Rejects a call for another member that had this address before.
+    /// Rejects an RPC that is addressed to another member id, such as a former member at this node's address.
     fn check_target<T>(&self, request: &Request<T>) -> Result<(), Status> {
         Ok(TargetedRpcCaller::check_target(
             self.0.identity.member,
@@ -57,7 +57,7 @@ impl Leases for LeaseService {
             ));
         }
         drop(witness);
-        // Update the caller's address: followers exchange no Raft calls, so an old address would stay for ever.
+        // Record the caller's address. Followers send each other no Raft RPCs, so they learn new addresses only here.
         member.peers.record_address(caller.member, &caller.address);
         if is_new {
             member.leases.new_caller.notify_one();
@@ -80,7 +80,8 @@ impl Leases for LeaseService {
 // === impl RaftMember ===
 
 impl RaftMember {
-    /// Whether this voter considers a node process dead. With `give_up`, it also refuses its renewals from now on.
+    /// Whether this voter considers a node process dead. If `give_up` is set, it also refuses that process's lease
+    /// renewals from now on.
     pub(super) async fn considers_dead(&self, run: RunId, give_up: bool) -> bool {
         if !self.votes() || self.leases.own_run.lock().is_none() {
             return false;

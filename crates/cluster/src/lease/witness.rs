@@ -7,22 +7,23 @@ use rookery_routing::RunId;
 
 use super::LEASE_DURATION;
 
-/// A node that has not renewed for this long is dead. Longer than the lease that its last renewal may have granted.
+/// A node that has not renewed its lease for this long is considered dead. By then its last lease has expired.
 const DEAD_AFTER: Duration = Duration::from_secs(15);
 
-/// Time without a renewal after which a node is dead if this voter refuses its renewals. Just longer than a lease.
+/// Once this voter refuses a node's lease renewals, it considers the node dead this long after the last granted one.
+/// Slightly longer than a lease.
 const DEAD_AFTER_REFUSAL: Duration = LEASE_DURATION.saturating_add(Duration::from_millis(500));
 
 /// Time without a renewal after which a node is dead if its port refuses connections. Three renewal intervals.
 const DEAD_AFTER_EXIT: Duration = Duration::from_millis(1500);
 
-/// A voter that had no request for this long, not even its own, was frozen and missed renewals.
+/// If a voter sees no lease request for this long, not even its own, it assumes that its own process was frozen.
 const FREEZE_THRESHOLD: Duration = Duration::from_secs(2);
 
 /// The lease renewals that a voter has seen. All times are measured since the machine's boot.
 #[derive(Debug)]
 pub(crate) struct LeaseRenewalTracker {
-    /// Since when this node has been running without a freeze.
+    /// When this process started, or last resumed after being frozen.
     running_since: Duration,
     /// Time of the last request.
     last_request: Duration,
@@ -54,7 +55,7 @@ impl LeaseRenewalTracker {
         }
     }
 
-    /// Starts tracking the node processes that are alive in the routing table. This starts a new one's grace period.
+    /// Records when each live node process first appeared, so that a new one gets time to request its first lease.
     pub(crate) fn track_runs(&mut self, runs: impl Iterator<Item = RunId>, now: Duration) {
         for run in runs {
             self.first_seen.entry(run).or_insert(now);
@@ -78,7 +79,7 @@ impl LeaseRenewalTracker {
         true
     }
 
-    /// Whether a node has not renewed for so long that its port should be checked.
+    /// Whether a node's lease renewal is so overdue that its port should be probed to see if the process has exited.
     pub(crate) fn is_suspect(&mut self, run: RunId, now: Duration) -> bool {
         self.detect_freeze(now);
         self.silence(run, now) >= DEAD_AFTER_EXIT
@@ -120,7 +121,7 @@ impl LeaseRenewalTracker {
         self.refused.retain(|run| !is_over(*run));
     }
 
-    /// Detects a freeze of this process, so that it does not mistake its peers for silent afterwards.
+    /// Detects that this process was frozen, so that it does not blame its peers for the renewals that it missed.
     fn detect_freeze(&mut self, now: Duration) {
         if now.saturating_sub(self.last_request) >= FREEZE_THRESHOLD {
             self.running_since = now;

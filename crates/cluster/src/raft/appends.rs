@@ -14,11 +14,13 @@ use tonic::Status;
 
 use super::{Raft, RaftTypeConfig};
 
-/// Maximum number of requests inside openraft. While one waits for the disk a second must be queued, so that openraft
-/// sees the leader before it checks its election timer.
+/// Maximum number of `AppendEntries` requests passed to openraft at once.
+///
+/// One is not enough: while it waits for the disk, a second must be queued. openraft then hears from the leader before
+/// it checks its election timer.
 const MAX_CONCURRENT_APPENDS: usize = 2;
 
-/// Maximum number of heartbeats inside openraft.
+/// Maximum number of the leader's heartbeats passed to openraft at once.
 ///
 /// They are small, and openraft must see each at once: it answers nothing while it installs a snapshot, and without
 /// heartbeats this node would start an election.
@@ -71,7 +73,7 @@ impl AppendEntriesLimiter {
     }
 }
 
-/// The status for a call after openraft has stopped, which is permanent in this process.
+/// The gRPC error for RPCs that arrive after openraft has stopped. Only a restart of the node revives it.
 pub(crate) fn stopped(error: impl Display) -> Status {
     Status::unavailable(error.to_string())
 }

@@ -33,8 +33,8 @@ impl SnapshotReceiver {
 
     /// Writes a received snapshot to disk, and returns it with the sender's vote.
     ///
-    /// The next snapshot waits until this one is dropped, because openraft keeps installing it when the sender times
-    /// out and resends.
+    /// The next transfer waits until the returned snapshot is dropped. If the sender times out and resends, openraft
+    /// may still be installing this one.
     pub(crate) async fn receive(
         &self,
         mut chunks: impl Stream<Item = Result<SnapshotChunk, Status>> + Unpin,
@@ -59,8 +59,8 @@ impl SnapshotReceiver {
             return Err(MissingRaftField("end").into());
         }
         let (directory, id) = (self.directory.clone(), meta.snapshot_id.clone());
-        // Move the file into place before openraft purges the entries that it covers: the node may be killed in
-        // between.
+        // Give the snapshot file its final name now. openraft next purges the log entries that it covers, and a crash
+        // must not leave the node with neither.
         let kept = tokio::task::spawn_blocking(move || {
             writer.finish()?;
             let path = snapshot_file::move_into_place(&path, &directory, &id)?;

@@ -28,7 +28,7 @@ use super::{
 pub struct AppliedRaftEntry {
     /// The index of the entry.
     pub index: u64,
-    /// The events for nodes other than the proposer.
+    /// The events caused by the entry, which nodes other than its proposer must handle too.
     pub events: Vec<RoutingEvent>,
 }
 
@@ -98,7 +98,7 @@ impl RoutingStateMachine {
     /// Applies one command. An undecodable command is fatal: skipping it would make the tables diverge.
     async fn command(&mut self, id: LogId, bytes: &Bytes) -> Result<CommandAnswer, StorageError> {
         let command = RoutingCommand::decode(bytes).map_err(|error| {
-            tracing::error!(index = id.index, %error, "cannot apply a Raft log entry");
+            tracing::error!(index = id.index, %error, "cannot apply a Raft log entry; Raft stops on this node");
             StorageIOError::apply(id, AnyError::new(&error))
         })?;
         let mut events = Vec::new();
@@ -225,7 +225,7 @@ impl RaftStateMachine<RaftTypeConfig> for RoutingStateMachine {
         })?;
         self.set_restored_from(restored.map_err(failed)?);
         done();
-        // Emit the events of the entries that the snapshot replaces.
+        // The snapshot skips log entries, so emit the node-down and membership events that they would have caused.
         let now = self.table.members();
         let runs = before.iter().filter_map(|(_, member)| member.run);
         let over = runs.filter(|run| !now.is_alive(run.run_id));

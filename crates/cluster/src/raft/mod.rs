@@ -47,7 +47,7 @@ pub(crate) struct NodeAddress(pub(crate) String);
 #[derive(Debug)]
 pub(crate) struct RaftSnapshotFile {
     pub(crate) path: PathBuf,
-    /// Held for a received snapshot, so that the next one cannot overwrite it.
+    /// A lock held while a received snapshot is in use, so that the next incoming snapshot cannot overwrite its file.
     pub(crate) _receive_guard: Option<OwnedMutexGuard<()>>,
 }
 
@@ -72,15 +72,15 @@ pub(crate) type RaftMetrics = openraft::RaftMetrics<u64, NodeAddress>;
 
 /// The openraft configuration.
 ///
-/// An entry holds a whole batch, so few entries are sent at once. openraft measures lag in entries, whatever their
-/// size, so snapshots are frequent and older entries are purged early.
+/// A log entry holds a whole batch of changes and can be large. openraft's limits count entries, not bytes, so they
+/// are set low: few entries per request, frequent snapshots, and early purging.
 pub(crate) fn config(heartbeat: Duration) -> Config {
     let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
     Config {
         cluster_name: "rookery".to_owned(),
         heartbeat_interval: millis(heartbeat),
-        // Voters reject candidates for the maximum timeout after a heartbeat, so an election begins after 10 to 12
-        // heartbeats.
+        // An election begins after 10 to 12 missed heartbeats: openraft first waits out the leader's lease, which is
+        // the maximum timeout (6), and then the election timeout (4 to 6).
         election_timeout_min: millis(heartbeat * 4),
         election_timeout_max: millis(heartbeat * 6),
         install_snapshot_timeout: 600_000,

@@ -230,7 +230,7 @@ fn frames(
             Ok(Some(frame)) => (Chunk::Frame(frame), Some((reader, count + 1))),
             Ok(None) => (Chunk::End(count), None),
             Err(error) => {
-                tracing::error!(%error, "a snapshot of the routing table cannot be read");
+                tracing::error!(%error, "a snapshot of the routing table cannot be read; its transfer fails");
                 return None;
             }
         };

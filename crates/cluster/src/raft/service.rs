@@ -25,8 +25,10 @@ pub(crate) struct RaftRpcService {
 }
 
 impl RaftRpcService {
-    /// Checks that the call is for this member, and records the caller's address. A node that lost its disk is a new
-    /// member at the same address, and must not answer for the old member's log.
+    /// Checks that the RPC is addressed to this node's member id, and records the caller's address.
+    ///
+    /// A node that lost its disk keeps its address but gets a new member id. It must not answer Raft RPCs for the old
+    /// id.
     fn check_caller<T>(&self, request: &Request<T>) -> Result<(), Status> {
         TargetedRpcCaller::check_target(self.member.identity.member, request.metadata())?;
         if let Some(caller) = request.extensions().get::<RpcCaller>() {

@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 use rookery_delivery::{SessionId, SessionKey};
 use tokio::sync::oneshot;
 
-/// This node's resource binds that wait for another session to stop. There is at most one per connecting client.
+/// The resource binds on this node that wait for another session to release the resource. At most one per client.
 #[derive(Debug, Default)]
 pub(super) struct PendingBinds(Mutex<BTreeMap<SessionId, PendingBind>>);
 

@@ -12,12 +12,13 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use super::{ClusterSessionTransfer, ClusterView, node_id};
 
-/// Minimum number of sessions moved per [`TICK`], which makes 500 a second. Each client logs in again, at a cost of
-/// milliseconds for its new node.
+/// Minimum number of sessions that a draining node moves per [`TICK`], which makes 500 a second.
+///
+/// The rate is limited because each moved client logs in again, which takes milliseconds on its new node.
 const MIN_MOVES_PER_TICK: usize = 25;
 const TICK: Duration = Duration::from_millis(50);
 
-/// Maximum number of passes over the remaining sessions.
+/// How many times a draining node tries to move the sessions that remain on it.
 const MAX_ROUNDS: usize = 5;
 
 /// The result of moving the resumable sessions.
@@ -63,7 +64,7 @@ impl ClusterSessionTransfer {
                     break;
                 }
                 let give = |((account, stream), to): (&(_, Box<str>), &NodeId)| {
-                    // The move starts with this call, before the future is polled.
+                    // This call starts moving the session immediately; the returned future only waits for the result.
                     let given = local_sessions.hand_over(
                         account,
                         stream,
@@ -77,7 +78,7 @@ impl ClusterSessionTransfer {
             let answers = join_all(under_way).await;
             let gone = answers.iter().filter(|answer| answer.is_ok()).count();
             given.moved += gone;
-            // A session that is unknown by now has ended, or another node has fetched it.
+            // Do not count an unknown session as remaining here: it has ended, or another node has fetched it.
             let stays = |answer: &&Result<(), SessionMoveError>| {
                 **answer == Err(SessionMoveError::NotMoved)
             };

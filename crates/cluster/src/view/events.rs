@@ -15,8 +15,9 @@ use tokio::time::sleep;
 use super::{ClusterView, node_id};
 use crate::raft::machine::AppliedRaftEntry;
 
-/// Pause after removing dead nodes' sessions from one part of the routing table. Announcing their departure loads
-/// their accounts from the store, and the pause leaves store capacity for other work.
+/// Pause after removing dead nodes' sessions from one partition of the routing table.
+///
+/// Sending unavailable presence for them loads their accounts from the store. The pause avoids overloading it.
 const SWEEP_PAUSE: Duration = Duration::from_millis(2);
 
 impl ClusterView {
@@ -30,11 +31,11 @@ impl ClusterView {
         // Catch up on changes from before this task started.
         self.publish_own_state();
         if !self.others().is_empty() {
-            // Silently drop sessions of nodes that died earlier: the serving nodes have announced their departure, and
-            // this node would announce it again when the next node goes down.
+            // Drop the sessions of nodes that died before this one started. Other nodes have sent their unavailable
+            // presence, and this node would otherwise repeat it when the next node dies.
             (0..ClusterRoutingTable::PARTS).for_each(|part| drop(self.table.sweep(part)));
         }
-        // The next part of the table to sweep, and the delay before it.
+        // The next routing table partition to clear of dead nodes' sessions, and the delay before doing so.
         let (mut unswept, mut pause) = (ClusterRoutingTable::PARTS, Duration::ZERO);
         loop {
             let applied = tokio::select! {
@@ -58,14 +59,16 @@ impl ClusterView {
         }
     }
 
-    /// Frees the routes of dead nodes in one part of the routing table, and returns the sessions whose departure this
-    /// node must announce. Exactly one node announces each, wherever its client is now.
+    /// Removes dead nodes' sessions from one partition of the routing table. Returns those for which this node must
+    /// send unavailable presence.
+    ///
+    /// Exactly one node does so for each session, wherever its client is now.
     fn sweep(&self, part: usize) -> Vec<Jid> {
         let over = self.table.sweep(part).into_iter();
         if part == 0 {
             self.table.sweep_rooms();
         }
-        // A surviving home has already notified the contacts.
+        // If the account's home survived, it has already sent the session's unavailable presence.
         let untold = over.filter(|it| it.lost_home);
         let here = untold.filter(|it| self.table.hashed_home(&it.account) == Some(self.own));
         here.filter_map(|it| it.account.with_resource(&it.route.resource).ok())
@@ -79,8 +82,8 @@ impl ClusterView {
         services: &DomainServices,
     ) {
         match event {
-            // The waiting session asks the old one to close only while its client still waits, so a refused login
-            // closes no session.
+            // Close the session that holds the resource only if the new session's client is still waiting for it.
+            // A login that was already refused must not close another session.
             RoutingEvent::Displaced {
                 account,
                 session,
@@ -135,7 +138,7 @@ impl ClusterView {
         }
     }
 
-    /// Publishes this node's current state from the table.
+    /// Publishes this node's state in the routing table (joining, serving or draining) to its watchers.
     fn publish_own_state(&self) {
         let members = self.table.members();
         if let Some(member) = members.get(self.own) {
@@ -145,7 +148,7 @@ impl ClusterView {
         }
     }
 
-    /// Asks a session to close, on whichever node it runs.
+    /// Asks a session, on any node, to close because another session has claimed its resource.
     async fn displace(&self, account: &BareJid, place: SessionRef, homes: &dyn ClusterHandler) {
         let routes = self.table.routes(account);
         let Some(route) = routes.iter().find(|route| route.session_ref == place) else {
@@ -183,11 +186,12 @@ impl ClusterView {
         let id = session.id;
         if let Some(written) = self.sessions_service.arriving.get(id) {
             homes.session_arrived(session.clone(), written).await;
-            // The waiting session's node asks too, but its request may have come before the session.
+            // If another session has claimed this resource, close the arrived session. An earlier close request may
+            // have reached this node before the session did.
             if let Some(displaced) = self.displaced_ref(&session) {
                 self.displace(&session.jid.bare(), displaced, homes).await;
             }
-            // Remove the saved session only after the home has it, because a stopping node waits for the removal.
+            // Remove the saved session only after its home has received it: shutdown waits until none are left here.
             return self.sessions_service.arriving.remove(id);
         }
         // The sending node took too long to commit the move.
@@ -204,7 +208,7 @@ impl ClusterView {
         same.next().map(|_| owner.session_ref)
     }
 
-    /// Completes the binds that waited for a session on a node that is now dead.
+    /// Completes the resource binds that were waiting for a session on a dead node to release the resource.
     fn complete_unblocked_binds(&self) {
         for waiting in self.pending_binds.all() {
             let resource = waiting.jid.resource().unwrap_or_default();

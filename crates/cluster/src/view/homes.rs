@@ -1,8 +1,8 @@
 //! Gives this node's sessions access to account homes on any node.
 //!
-//! A session calls its account's local shard, which routes to the home. Only binding goes through the log first (RFC
-//! 6120 §7.7.2.2): log order decides which session gets a resource, and a displaced session stops before its
-//! replacement starts.
+//! A session calls the local actor for its account (a *shard*), which routes to the home. Only resource binding goes
+//! through the Raft log first (RFC 6120 §7.7.2.2). Log order decides which session gets a resource, and a displaced
+//! session stops before its replacement starts.
 
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ use tokio::sync::oneshot;
 use super::{ClusterView, session_name};
 use crate::proposals::RouteChangeError;
 
-/// Retry interval for a shard whose mailbox is full.
+/// Delay before retrying an unbind that the account's actor refused because its mailbox was full.
 const RETRY_INTERVAL: std::time::Duration = std::time::Duration::from_millis(20);
 /// How long a bind waits for the cluster. Short enough to tell the client to retry before its stream times out.
 const BIND_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(15);
@@ -42,7 +42,7 @@ pub enum ResourceConflictPolicy {
 #[derive(Clone, Debug)]
 pub struct ClusterHomes {
     view: Arc<ClusterView>,
-    /// The shards of this node.
+    /// The actors on this node that host account homes, or route to homes on other nodes.
     shards: Arc<dyn AccountHomes>,
     conflict_policy: ResourceConflictPolicy,
     scope: TaskScope,
@@ -51,7 +51,9 @@ pub struct ClusterHomes {
 // === impl ClusterHomes ===
 
 impl ClusterHomes {
-    /// Wraps the local `shards`. Binds run on tasks of `scope`, and complete even if the client disconnects.
+    /// Wraps this node's account actors (`shards`) so that resource binds go through the Raft log.
+    ///
+    /// Binds run on tasks of `scope`, and complete even if the client disconnects.
     pub fn new(
         view: Arc<ClusterView>,
         shards: Arc<dyn AccountHomes>,
@@ -76,7 +78,8 @@ impl ClusterHomes {
         if bound.is_err() {
             self.release_resource(&key);
         } else if self.view.displaced_ref(&key).is_some() {
-            // The close request may have reached the home before it knew the session.
+            // A newer session has claimed this resource. Close this session directly, because the home ignores a close
+            // request that arrives before the bind.
             port.close(SessionCloseReason::Conflict);
         }
         bound.map_err(|BindRefused(error)| error)
@@ -114,7 +117,7 @@ impl ClusterHomes {
                 }
                 Ok(it @ (RouteChangeOutcome::Pending(_) | RouteChangeOutcome::Conflict(_))) => {
                     if let RouteChangeOutcome::Pending(_) = it {
-                        // The bind may have timed out for the client, so withdraw the claim.
+                        // The routing table may still list this session as waiting, if the bind timed out. Remove it.
                         self.release_resource(&key);
                     }
                     // RFC 6120 §7.7.2.2: another session keeps the resource.
@@ -188,7 +191,7 @@ impl AccountHomes for ClusterHomes {
             let Err(Ok(BoundResource { jid, .. })) = answer.send(bound) else {
                 return;
             };
-            // The client disconnected while it waited.
+            // The client disconnected before the bind completed, so unbind the resource again.
             let key = SessionKey { jid, id: session };
             while sessions.shards.unbind(&key, Vec::new()).is_err() {
                 tokio::time::sleep(RETRY_INTERVAL).await;
@@ -201,7 +204,8 @@ impl AccountHomes for ClusterHomes {
             if let Ok(Ok(bound)) = tokio::time::timeout(BIND_TIMEOUT, answered).await {
                 return bound;
             }
-            // Cancel the pending bind, so that a late grant is released again and displaces no other session.
+            // The bind timed out. Cancel it, so that it closes no other session and releases the resource if it gets
+            // it.
             view.pending_binds.cancel(session);
             Err(busy())
         }

@@ -9,10 +9,11 @@ use rookery_delivery::SessionId;
 use rookery_stanza::BareJid;
 use tokio::time::Instant;
 
-/// Maximum total size. Beyond it, transfers are refused and the sessions stay on their nodes.
+/// Maximum total size of the saved sessions that are moving to this node. Beyond it, further transfers are refused.
 const MAX_BYTES: usize = 256 << 20;
 
-/// A session whose move is not committed within this time has stayed on its node.
+/// How long an incoming session's saved state is held. If the move is not committed by then, it is assumed to have
+/// failed.
 const EXPIRY: Duration = Duration::from_secs(300);
 
 /// The saved sessions that are moving to this node.
@@ -29,7 +30,7 @@ struct IncomingSession {
 // === impl IncomingSessions ===
 
 impl IncomingSessions {
-    /// Stores a saved session; returns false if the size limit is reached.
+    /// Stores the saved state of a session that is moving here; returns false if that would exceed [`MAX_BYTES`].
     pub(super) fn insert(&self, account: BareJid, session: SessionId, written: Bytes) -> bool {
         let since = Instant::now();
         let mut waiting = self.0.lock();

@@ -48,7 +48,7 @@ pub struct ClusterViewParts {
     pub member: MemberId,
     /// The id under which this node process is registered in the cluster.
     pub run: RunId,
-    /// The base of the homes' fencing tokens. It exceeds those of any earlier cluster in the same store.
+    /// The base of the fencing tokens with which homes write to the store. It exceeds all tokens of earlier clusters.
     pub first_epoch: u64,
     /// This node's copy of the routing table.
     pub table: Arc<ClusterRoutingTable>,
@@ -74,7 +74,7 @@ pub struct ClusterView {
     peers: Arc<dyn PeerApi>,
     sessions_service: SessionTransferService,
     pending_binds: PendingBinds,
-    /// This node's state in the table.
+    /// Publishes whether the routing table lists this node as joining, serving or draining.
     own_state: watch::Sender<MemberState>,
 }
 
@@ -140,7 +140,7 @@ impl ClusterView {
         self.sessions_service.open(local_sessions);
     }
 
-    /// The route of a session.
+    /// Looks up a session's entry in the routing table.
     fn route(&self, session: &SessionKey) -> Option<SessionRoute> {
         let mut routes = self.table.routes(&session.jid.bare()).into_iter();
         routes.find(|route| route.session_ref.session == session.id)
@@ -176,7 +176,7 @@ impl ClusterNodes for ClusterView {
             let Ok(jid) = account.with_resource(&route.resource) else {
                 continue;
             };
-            // A second route with the same resource is still waiting for it.
+            // List only the first session per resource: a second one is still waiting for the first to release it.
             if sessions.iter().all(|(session, _)| session.jid != jid) {
                 let node = node_id(route.hosting_run());
                 let id = route.session_ref.session;

@@ -30,7 +30,7 @@ const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long to retry when no node knows the session: the local table may lag, or the session may be in transit.
 const UNKNOWN_SESSION_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long a node that starts waits for other members to restore their sessions.
+/// How long a starting node waits for the other members to restore their saved sessions and start serving.
 const RETURN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Pause between attempts.
@@ -55,7 +55,7 @@ impl ClusterSessionTransfer {
         self.view.others().is_empty()
     }
 
-    /// Relays a client's request to the node that hosts its HTTP session; `None` if that node is unreachable.
+    /// Forwards a client's HTTP request to the node that hosts its BOSH session; `None` if that node is unreachable.
     pub async fn relay(&self, run: NodeId, request: Bytes) -> Option<Bytes> {
         let members = self.view.table.members();
         let id = members.owner(run_of(run)?)?;
@@ -68,7 +68,7 @@ impl ClusterSessionTransfer {
             .ok()
     }
 
-    /// Registers this node's HTTP sessions for relayed requests.
+    /// Registers this node's BOSH sessions, so that other nodes can forward HTTP requests to them.
     pub fn open_http(&self, over_http: Arc<dyn HttpSessions>) {
         self.view.sessions_service.open_http(over_http);
     }
@@ -78,7 +78,7 @@ impl ClusterSessionTransfer {
         self.view.own_id()
     }
 
-    /// Asks the peers for a session until one sends it or the result is final.
+    /// Asks the peers for a session that a client wants to resume, until one sends it or retrying is pointless.
     async fn fetch_from_peers(
         self,
         account: BareJid,
@@ -204,7 +204,8 @@ impl ClusterSessionTransfer {
             let change = RouteChange::MoveSession(named.clone(), run);
             match proposals.change(change).await {
                 Ok(RouteChangeOutcome::Done) => return Ok(()),
-                // An earlier attempt was committed, and the session has since moved on or ended with that node.
+                // The session is no longer here, so an earlier attempt to move it was committed. It has since moved
+                // again, or ended with the target node.
                 Ok(_) if !self.is_hosted_here(&session) => return Ok(()),
                 Ok(_) | Err(RouteChangeError::Refused(_) | RouteChangeError::Stopped) => {
                     return Err(SessionMoveError::NotMoved);

@@ -25,10 +25,10 @@ use tonic::{Code, Status};
 
 use super::{ClusterSessionTransfer, node_id};
 
-/// A node moves no sessions unless it exceeds the average by more than this percentage.
+/// A node is rebalanced only if its session count exceeds the cluster's average by more than this percentage.
 const THRESHOLD_PERCENT: u64 = 10;
 
-/// Upper limit of the rate, in sessions per second.
+/// Maximum rate of rebalancing, in sessions moved per second.
 const MAX_RATE: u32 = 1000;
 
 /// Maximum number of concurrent moves.
@@ -63,7 +63,7 @@ pub(crate) struct RebalanceState {
 struct RebalanceParameters {
     /// Interval between moves.
     pause: Duration,
-    /// Minimum time that a session has been on this node.
+    /// Only sessions that have been on this node for at least this long are moved.
     age: Duration,
 }
 
@@ -138,7 +138,7 @@ fn shares(own: u64, others: &BTreeMap<RunId, u64>) -> Vec<(RunId, u64)> {
     {
         return Vec::new();
     }
-    // Other nodes may have a surplus too; each contributes in proportion.
+    // Other nodes may be above the average too. Each fills the emptier nodes in proportion to its own surplus.
     let surplus = |has: u64| has.saturating_sub(average);
     let surpluses: u64 = others.values().copied().map(surplus).sum::<u64>() + surplus(own);
     let share = |(run, has): (&RunId, &u64)| {
@@ -149,7 +149,9 @@ fn shares(own: u64, others: &BTreeMap<RunId, u64>) -> Vec<(RunId, u64)> {
     others.iter().map(share).collect()
 }
 
-/// Yields each node as often as its share, round-robin, because there may be fewer movable sessions than shares.
+/// Yields each target node once per session that it should get, in round-robin order.
+///
+/// The nodes then get sessions evenly even if fewer sessions can be moved than planned.
 fn round_robin(shares: Vec<(RunId, u64)>) -> impl Iterator<Item = RunId> {
     let mut left: VecDeque<_> = shares.into();
     left.retain(|(_, share)| *share > 0);
@@ -198,7 +200,7 @@ impl ClusterSessionTransfer {
         let metrics = RebalanceMetrics::of(registry);
         let rebalancing = &self.view.sessions_service.rebalancing;
         let mut wanted = rebalancing.parameters.subscribe();
-        // A request may have arrived already.
+        // Process a rebalancing request that arrived before this task started.
         wanted.mark_changed();
         while wanted.changed().await.is_ok() {
             let pace = *wanted.borrow_and_update();
@@ -233,7 +235,7 @@ impl ClusterSessionTransfer {
         let mut all: BTreeMap<RunId, u64> = serving
             .map(|run| (run, counts.get(&run).copied().unwrap_or_default()))
             .collect();
-        // A draining node is not in this map, and moves its sessions anyway.
+        // If this node is draining, it is not in the map and counts as empty: the drain moves its sessions anyway.
         let own = all.remove(&self.view.run).unwrap_or_default();
         let places = round_robin(shares(own, &all)).map(node_id);
         local_sessions

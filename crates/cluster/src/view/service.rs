@@ -29,7 +29,7 @@ pub struct SessionTransferService {
 // === impl SessionTransferService ===
 
 impl SessionTransferService {
-    /// Registers this node's sessions.
+    /// Registers this node's sessions, so that other nodes can fetch them.
     pub(super) fn open(&self, local_sessions: Arc<dyn LocalSessions>) {
         if self.local_sessions.set(local_sessions).is_err() {
             tracing::error!(
@@ -38,7 +38,7 @@ impl SessionTransferService {
         }
     }
 
-    /// Registers this node's HTTP sessions.
+    /// Registers this node's BOSH sessions, so that other nodes can forward HTTP requests to them.
     pub fn open_http(&self, over_http: Arc<dyn HttpSessions>) {
         if self.http_sessions.set(over_http).is_err() {
             tracing::error!(

@@ -210,7 +210,7 @@ fn read_addresses(family: u8, rest: &[u8]) -> Option<(ConnectionOrigin, &[u8])> 
         0x12 => Some((ConnectionOrigin::Proxy, rest.get(12..)?)),
         0x22 => Some((ConnectionOrigin::Proxy, rest.get(36..)?)),
         0x31 | 0x32 => Some((ConnectionOrigin::Proxy, rest.get(216..)?)),
-        // The address length is unknown, so the TLVs cannot be found.
+        // For other address families, the length of the addresses is unknown. Skip the extension fields (TLVs) too.
         _ => Some((ConnectionOrigin::Proxy, &[])),
     }
 }

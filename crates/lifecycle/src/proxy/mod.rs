@@ -14,13 +14,13 @@ use tokio::net::TcpStream;
 use crate::AddressRange;
 pub use header::{ConnectionOrigin, ProxyHeaderError, ProxyHeaderParser, ProxyHeaderProgress};
 
-/// Timeout for the header. A proxy sends it at once, and at least 3 seconds allow for a TCP retransmission
-/// (`proxy-protocol.txt` §2).
+/// Timeout for receiving the PROXY header. A proxy sends it at once, but `proxy-protocol.txt` §2 recommends at least
+/// 3 seconds to allow for a TCP retransmission.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(5);
-/// Size of the peek buffer.
+/// How many bytes are peeked from the socket at a time while parsing the PROXY header.
 const PEEK_BYTES: usize = 512;
 
-/// Maximum number of connections per listener that wait for their header.
+/// Maximum number of connections per listener whose PROXY header has not arrived yet.
 pub const MAX_PENDING: usize = 4096;
 
 /// `proxy_protocol`: load balancers that report the client's address with the PROXY protocol (version 1 or 2). Limits,

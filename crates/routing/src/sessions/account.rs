@@ -1,4 +1,4 @@
-//! Arena encoding of an account's routes.
+//! Compact in-memory encoding of an account's session entries in the routing table.
 //!
 //! A record holds the host number, the localpart, the number of routes, and for each route the resource, node process,
 //! session id, priority and, if the session has moved, its new node. Numbers are varints, and strings are
@@ -12,7 +12,7 @@ use rookery_stanza::BareJid;
 use super::{SessionRef, SessionRoute};
 use crate::members::RunId;
 
-/// An account as host number and localpart.
+/// Identifies an account in the session table: the index of its domain in the list of domains, and its localpart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct AccountRecordKey<'a> {
     domain: u32,
@@ -20,18 +20,19 @@ pub(crate) struct AccountRecordKey<'a> {
     local: &'a str,
 }
 
-/// The routes in a record, in the order in which they were bound.
+/// Iterates over the session entries in an account's encoded record, in the order in which they were bound.
 #[derive(Clone, Debug)]
 pub(crate) struct EncodedRoutes<'a> {
     left: u64,
     reader: AccountRecordReader<'a>,
 }
 
-/// Cursor over a record. Past the end it yields zeros and empty strings, as only this module writes records.
+/// Cursor over an account's encoded record. Reading past the end yields zeros and empty strings instead of an error,
+/// because only this module writes records.
 #[derive(Clone, Copy, Debug)]
 struct AccountRecordReader<'a>(&'a [u8]);
 
-/// Flags in the byte before the priority.
+/// Bits of an encoded session's flag byte: whether the session is available, and whether it has moved to another node.
 const AVAILABLE: u8 = 1;
 const MOVED: u8 = 2;
 
@@ -43,12 +44,12 @@ impl<'a> AccountRecordKey<'a> {
         Self { domain, local }
     }
 
-    /// The account's host number and localpart, which is empty for a bare domain.
+    /// The index of the account's domain, and its localpart, which is empty for a bare domain.
     pub(crate) fn parts(self) -> (u32, &'a str) {
         (self.domain, self.local)
     }
 
-    /// The account's JID, given the host names.
+    /// Rebuilds the account's JID by looking up its domain index in `domains`.
     pub(crate) fn account(self, domains: &[Box<str>]) -> Option<BareJid> {
         let domain = domains.get(usize::try_from(self.domain).ok()?)?;
         let text = match self.local {

@@ -1,7 +1,7 @@
 //! The session table: which session holds each resource, and on which node.
 //!
-//! Accounts are spread over many shards, each with its own lock and `Arc`. A snapshot clones the `Arc`s, and a writer
-//! copies a shard only if a snapshot still holds it. A copy is always two allocations.
+//! Accounts are spread over many partitions, each with its own lock and `Arc`. A snapshot clones the `Arc`s, and a
+//! writer copies a partition only if a snapshot still holds it. A copy is always two allocations.
 
 mod account;
 mod shard;
@@ -21,7 +21,7 @@ pub(crate) use shard::SessionTablePartition;
 
 use crate::members::{ClusterMembers, RunId};
 
-/// Number of shards. No stored or wire format depends on it.
+/// Number of partitions of the session table. No stored or wire format depends on it.
 pub(crate) const SHARDS: usize = 1024;
 
 /// Maximum number of sessions of one account across all nodes. Homes enforce a lower limit of their own.
@@ -56,7 +56,7 @@ pub struct SweptSession {
     pub account: BareJid,
     /// The session's removed entry in the routing table.
     pub route: SessionRoute,
-    /// Whether the account's home was on a dead node too, so that no home knows the session.
+    /// Whether the account's home died too. If so, no home is left to send the session's unavailable presence.
     pub lost_home: bool,
 }
 
@@ -68,7 +68,7 @@ pub(crate) struct SessionTable {
     hasher: RandomState,
 }
 
-/// Host names, indexed by the numbers in the records. There are few, and none is ever removed.
+/// The XMPP domains, which account records refer to by index. There are few, and none is ever removed.
 pub(crate) type DomainNames = Arc<[Box<str>]>;
 
 /// The decoded routes of one account.
@@ -107,7 +107,7 @@ impl SessionTable {
         Some(read(shard.get(hash, key)?))
     }
 
-    /// Changes an account's live routes, which stay in bind order.
+    /// Changes the entries of an account's sessions on live nodes. They stay in the order in which they were bound.
     pub(crate) fn change<T>(
         &self,
         account: &BareJid,
@@ -122,7 +122,7 @@ impl SessionTable {
         let (mut live, mut dead): (RouteList, RouteList) =
             before.iter().cloned().partition(is_alive);
         let answer = change(&mut live);
-        // Keep the first route first, even if its node is dead: it determines where the account's home is or was.
+        // Keep the oldest session first, even if its node is dead: its node is, or was, the account's home.
         let after = if before.first().is_some_and(is_alive) {
             live.append(&mut dead);
             live
@@ -207,14 +207,15 @@ impl SessionTable {
         reason = "there are SHARDS of them, and the remainder is below that"
     )]
     fn shard(&self, key: AccountRecordKey<'_>) -> &RwLock<Arc<SessionTablePartition>> {
-        // Use a fixed hash, not the random one: partitions are swept in order, and simulations must be repeatable.
+        // Choose the partition with an unseeded hash. Partitions are cleaned up in order, and simulation tests need
+        // the same order each time.
         let (domain, local) = key.parts();
         let fnv = |hash: u32, byte: u8| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
         let hash = local.bytes().fold(0x811c_9dc5 ^ domain, fnv);
         &self.shards[(hash ^ hash >> 16) as usize % SHARDS]
     }
 
-    /// The number of a host, assigned on first use.
+    /// The index of an XMPP domain in the list of domains, to which it is added on first use.
     fn number(&self, domain: &str) -> u32 {
         if let Some(number) = number(&self.domains.read(), domain) {
             return number;

@@ -1,4 +1,4 @@
-//! One shard of the session table: an arena of records, and an index of their offsets.
+//! One partition of the session table: a byte buffer (arena) of account records, and an index of their offsets.
 //!
 //! A changed record is appended, and its old copy becomes garbage. The arena is compacted when an eighth of it is
 //! garbage.

@@ -87,10 +87,10 @@ pub(super) struct SnapshotComponentMessage {
 
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct SnapshotAccountMessage {
-    /// Index into the frame's domains.
+    /// The account's domain, as an index into the list of domains in the same snapshot frame.
     #[prost(uint32, tag = "1")]
     pub(super) domain: u32,
-    /// Empty when the account is the domain.
+    /// The account's localpart; empty if its JID is a bare domain.
     #[prost(string, tag = "2")]
     pub(super) local: String,
     #[prost(message, repeated, tag = "3")]

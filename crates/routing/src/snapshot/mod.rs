@@ -82,8 +82,8 @@ impl ClusterRoutingTable {
             .header
             .ok_or(SnapshotDecodeError::Field("the first frame is missing"))?;
         let _writing = self.writing.lock();
-        // Replace the members last. Readers ignore routes of nodes that are not yet members, so meanwhile they may see
-        // fewer routes but no wrong ones.
+        // Replace the member list last. Readers ignore sessions on unknown nodes, so during the switch they may miss a
+        // session, but never see a wrong one.
         *self.sessions.write() = Arc::new(restoring.sessions);
         *self.rooms.write() = Arc::new(restoring.rooms);
         *self.components.write() = Arc::new(header.components);

@@ -37,7 +37,7 @@ pub struct DecodedPeerMessage {
     pub message: PeerMessage,
     /// Whether the sender waits until the message is delivered, stored or bounced.
     pub is_awaited: bool,
-    /// When the sending node read the input that caused this message.
+    /// When the sending node read the input, such as a client's stanza, that caused this message.
     pub since: Instant,
 }
 

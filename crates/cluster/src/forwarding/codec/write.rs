@@ -47,7 +47,7 @@ pub struct PeerMessageEncoder {
 // === impl PeerMessageEncoder ===
 
 impl PeerMessageEncoder {
-    /// Creates a writer that computes ages relative to `now`.
+    /// Creates an encoder. It encodes each timestamp as the time elapsed between that timestamp and `now`.
     pub fn new(now: Instant) -> Self {
         Self {
             now,
@@ -55,7 +55,7 @@ impl PeerMessageEncoder {
         }
     }
 
-    /// Sets the send time of the following messages.
+    /// Sets the time against which the ages of subsequently encoded timestamps are measured.
     pub fn set_send_time(&mut self, now: Instant) {
         self.now = now;
     }

@@ -25,8 +25,9 @@ use super::{EncodedCommand, LogId, RaftEntry, RaftTypeConfig, StorageError, Vote
 use record::RaftLogRecord;
 use writer::{RaftLogWrite, RaftLogWriter, RaftWriteCompletion};
 
-/// Size limit of one replication read. The follower must receive it before the next heartbeat, or openraft resends it
-/// for ever. This size fits a link of 10 Mbit/s.
+/// Maximum bytes of log entries read for one replication request. This size suits a link of 10 Mbit/s.
+///
+/// The follower must receive the request before the next heartbeat, or openraft resends it for ever.
 const READ_BYTES: usize = 256 << 10;
 
 /// A node's Raft log. Clones share the same state.
@@ -246,7 +247,8 @@ impl RaftLogContents {
         }
     }
 
-    /// Caps the commit index, which may have reached the disk before its entry did.
+    /// Lowers the commit index to the last entry in the log. After a crash, it may name an entry that was never
+    /// synced.
     fn cap_commit_index(&mut self) {
         let last = self.entries.values().next_back().map(|entry| entry.log_id);
         self.committed = self.committed.min(last.or(self.purged));

@@ -55,9 +55,9 @@ impl RaftLogSegment {
 
 /// Reads all segments in order. A torn write at the very end is ignored, and the next record overwrites it.
 ///
-/// Older segments end in complete records. Earlier versions did not ensure that: a power loss could drop trailing
-/// records that needed no sync. The next segment repeats their state, so this is harmless unless an entry was among
-/// them.
+/// Only the newest segment should end in a torn write. In files from earlier server versions, a power loss could also
+/// cut off an older segment. That is accepted unless a log entry was lost, because the next segment repeats all other
+/// state.
 pub(crate) fn read_all(
     directory: &Path,
     mut take: impl FnMut(RaftLogRecord),

@@ -17,7 +17,7 @@ use super::segment::{RaftLogSegment, io_error};
 use super::{RaftLogContents, RaftLogError};
 use crate::raft::RaftTypeConfig;
 
-/// Maximum number of queued writes. openraft has few in flight.
+/// Maximum number of writes queued for the Raft log's writer thread. openraft issues only a few at a time.
 const MAX_QUEUED_WRITES: usize = 256;
 
 /// Size at which a new segment is started.
@@ -28,7 +28,7 @@ pub(crate) struct RaftLogWrite {
     bytes: Vec<u8>,
     /// The highest Raft log index among the records.
     last: Option<u64>,
-    /// The index up to which the records purge the Raft log.
+    /// The index up to which this write purges entries from the Raft log, if it does.
     purged: Option<u64>,
     done: RaftWriteCompletion,
 }
@@ -152,7 +152,7 @@ impl Drop for RaftLogWriter {
     }
 }
 
-/// The error of a log whose thread has ended.
+/// The error returned for writes after the Raft log's writer thread has stopped.
 pub(crate) fn stopped() -> io::Error {
     io::Error::other("cannot write the Raft log: its writer thread has stopped")
 }
@@ -178,7 +178,7 @@ impl RaftLogWriterThread {
                 job.done.notify(&result);
             }
             if let (None, Err(error)) = (&failure, result) {
-                tracing::error!(%error, "cannot write the Raft log");
+                tracing::error!(%error, "cannot write the Raft log; check the disk and restart this node");
                 failure = Some(error);
             }
         }
