@@ -88,7 +88,7 @@ impl AcmeClient {
         if let Ok(Err(AcmeError::Authority(Error::Api(problem)))) = &result
             && problem.r#type.as_deref() == Some(ACCOUNT_DOES_NOT_EXIST)
         {
-            // The next attempt registers a new account.
+            // The CA no longer knows this ACME account. Delete its file, so that the next order registers a new one.
             std::fs::remove_file(&self.account_file).map_err(|error| self.file_error(error))?;
         }
         result.unwrap_or(Err(AcmeError::Timeout))

@@ -133,7 +133,7 @@ impl CertificateRenewalTask {
                 self.certificates.reload();
                 self.schedule.record_issued(self.now(), lifetime.as_secs());
                 if let Err(error) = self.store_due_time() {
-                    tracing::error!(%error, "cannot save the renewal time; a restart will order again");
+                    tracing::error!(%error, "cannot save the renewal time; a restart will order another certificate");
                 }
                 self.orders.of(AcmeOrderOutcome::Issued).increment();
                 let days = lifetime.as_secs() / 86_400;
@@ -149,8 +149,8 @@ impl CertificateRenewalTask {
     }
 
     async fn order(&self, client: &AcmeClient) -> Result<IssuedCertificate, AcmeError> {
-        // Write the renewal time first, to find an unwritable directory before an order uses up a rate limit. After a
-        // change of CA, this also marks the old certificate as due before the new account replaces the old one.
+        // Save the renewal time before ordering, so that an unwritable directory wastes none of the CA's rate limit.
+        // After a change of CA, this also keeps the old certificate due for renewal once the account file is replaced.
         self.store_due_time()?;
         let current = self.current();
         let pem = client.order(&self.names, current.as_ref(), &self.challenges);
@@ -169,7 +169,7 @@ impl CertificateRenewalTask {
         };
         let window = window.unwrap_or_else(|error| {
             let directory = &self.config.directory;
-            tracing::warn!(%error, directory, "cannot fetch ACME renewal information");
+            tracing::warn!(%error, directory, "cannot fetch ACME renewal information; renewal time unchanged");
             None
         });
         tracing::debug!(?window, "ACME renewal information");

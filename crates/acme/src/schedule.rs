@@ -28,7 +28,7 @@ pub(super) enum RenewalStep {
 pub(super) struct RenewalSchedule {
     /// When the certificate is due for renewal; 0 if there is no certificate.
     renew_at: u64,
-    /// No order is placed before this time.
+    /// The earliest time for the next ACME certificate order, in Unix seconds.
     not_before: u64,
     next_info: u64,
     failures: u32,
@@ -41,7 +41,7 @@ impl RenewalSchedule {
         self.renew_at
     }
 
-    /// Sets the renewal time after the names have changed. The back-off after failed orders is kept.
+    /// Sets the renewal time after the certificate's DNS names have changed. A wait after failed orders still applies.
     pub(super) fn set_due(&mut self, renew_at: u64) {
         self.renew_at = renew_at;
     }
@@ -80,8 +80,9 @@ impl RenewalSchedule {
         delay
     }
 
-    /// Moves the renewal to a random time within the CA's suggested window, if there is one (RFC 9773 §4.2).
-    /// It only ever moves earlier, because the default time is safe whatever the CA suggests.
+    /// Moves the certificate's renewal to a random time in the window that the CA suggests, if any (RFC 9773 §4.2).
+    ///
+    /// The renewal is never postponed: the default, after two thirds of the lifetime, is always safe.
     pub(super) fn apply_renewal_info(&mut self, now: u64, window: Option<Range<u64>>, random: u64) {
         self.next_info = now + INFO_INTERVAL;
         if let Some(window) = window.filter(|window| self.renew_at > window.end) {

@@ -25,7 +25,7 @@ const IMPORT_BATCH: usize = 512;
 const HASH_BATCH: usize = 8;
 /// Number of contacts updated concurrently when an account is removed.
 const CONCURRENT_CONTACT_WRITES: usize = 64;
-/// Maximum number of pre-approvals looked up for one account.
+/// Maximum number of subscription pre-approvals (RFC 6121 §3.4) that are looked up when an account is removed.
 const MAX_APPROVALS: usize = 100_000;
 
 /// Manages the accounts of the served hosts. Cheap to clone.
@@ -43,12 +43,12 @@ pub struct AccountManager {
     lists: AccountReferenceLists,
 }
 
-/// Records at service domains that refer to accounts, such as the affiliation lists of rooms.
+/// Where to find the lists from which a removed account must be deleted, such as the affiliation lists of rooms.
 #[derive(Clone, Debug, Default)]
 pub struct AccountReferenceLists {
-    /// The normalised service domains to search for such records.
+    /// The normalised domains to search for lists that name an account, such as the domain of the rooms.
     pub domains: Vec<String>,
-    /// The record kinds to search. Records that refer to an account are indexed under [`removal::account_search_term`].
+    /// The kinds of store record to search for an account. They are indexed under [`removal::account_search_term`].
     pub kinds: Vec<&'static str>,
 }
 
@@ -103,8 +103,8 @@ impl AccountManager {
     /// contact.
     pub const PRE_APPROVAL_KIND: &'static str = "approved_contact";
 
-    /// Builds the write that indexes a subscription pre-approval of `contact`, so that it is found if `contact` is
-    /// removed.
+    /// Builds the store write that indexes an account's subscription pre-approval of `contact`. If the account of
+    /// `contact` is deleted later, the index finds the pre-approvals to cancel.
     pub fn pre_approval_record(contact: &BareJid) -> RecordWrite {
         RecordWrite::Put {
             kind: Self::PRE_APPROVAL_KIND,
@@ -150,7 +150,7 @@ impl AccountManager {
         Self { log, ..self }
     }
 
-    /// Sets the holder of account data outside the store, so that this data is removed with the account.
+    /// Sets the component that keeps account data outside the store. Deleting an account then deletes that data too.
     #[must_use]
     pub fn with_external_data(self, belongings: Arc<dyn ExternalAccountData>) -> Self {
         let belongings = Some(belongings);
@@ -160,7 +160,7 @@ impl AccountManager {
         }
     }
 
-    /// Enables listing the clients of accounts.
+    /// Sets the registry of the client apps that have logged in to each account, so that they can be listed.
     #[must_use]
     pub fn with_clients(mut self, clients: ClientRegistry) -> Self {
         self.clients = Some(clients);
@@ -204,8 +204,10 @@ impl AccountManager {
         require_account_existed(self.store.set_credentials(&account, credentials).await?)
     }
 
-    /// Removes an account and all its data. Writes removal records for its contacts first, so that even after a crash a
-    /// later owner of the name inherits no subscriptions.
+    /// Removes an account and all its data.
+    ///
+    /// First stores a "contact removed" record for each of its contacts. Even after a crash, someone who registers the
+    /// same name later then inherits no presence subscriptions.
     pub async fn delete(&self, jid: &str) -> Result<BareJid, AccountError> {
         let account = BareJid::parse(jid)?;
         self.write_removal_records(&account).await?;
@@ -217,8 +219,8 @@ impl AccountManager {
         require_account_existed(existed).map(|()| account)
     }
 
-    /// Builds the stanzas that notify an account's contacts on components and remote servers of its removal. Only
-    /// local contacts get removal records in the store.
+    /// Builds the stanzas that cancel a removed account's subscriptions with contacts on components and remote
+    /// servers. Local contacts are notified through the store instead.
     pub async fn removal_notifications(
         &self,
         account: &BareJid,
@@ -231,7 +233,7 @@ impl AccountManager {
             .collect())
     }
 
-    /// Writes a removal record for every local contact and list that refers to the account.
+    /// Stores a "contact removed" record for every local contact and list, such as a room's, that names the account.
     async fn write_removal_records(&self, account: &BareJid) -> Result<(), StoreError> {
         let Some(state) = self.store.load_account(account, &[]).await? else {
             return Ok(());
@@ -281,8 +283,9 @@ impl AccountManager {
         Ok(approving.map(|(contact, _)| contact).collect())
     }
 
-    /// Erases messages left by an interrupted removal of an account with this name. Must run before the new account
-    /// is created, because that can receive messages immediately.
+    /// Erases the messages that an earlier account of this name left behind because its deletion was interrupted.
+    ///
+    /// Must run before the new account is created, because the new account can receive messages immediately.
     async fn erase_leftover_messages(&self, account: &BareJid) -> Result<(), StoreError> {
         if self.store.account_exists(account).await? {
             return Ok(());

@@ -8,8 +8,8 @@ use crate::saslprep::is_bidi_ordered;
 /// Maximum length of the trace information in a SASL ANONYMOUS message, in characters (RFC 4505 §2).
 const MAX_TRACE: usize = 255;
 
-/// Checks the trace information, which is then dropped: it is not authenticated, and a privacy concern
-/// (RFC 4505 §5).
+/// Validates the optional "trace" text of a SASL ANONYMOUS login. The text is then discarded, because it is not
+/// authenticated and may be personal data (RFC 4505 §5).
 pub(crate) fn check_trace(message: &[u8]) -> Result<(), SaslCondition> {
     let trace = std::str::from_utf8(message).map_err(|_| SaslCondition::MalformedRequest)?;
     let fits = trace.chars().take(MAX_TRACE + 1).count() <= MAX_TRACE;

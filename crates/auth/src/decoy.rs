@@ -9,7 +9,7 @@ use crate::identity::ClaimedIdentity;
 use crate::password::SALT_BYTES;
 use crate::scram::hash;
 
-/// Derives decoy keys from the server secret. A name always gets the same keys, on every node.
+/// Derives fake SCRAM keys for accounts that do not exist. A user name always gets the same keys, on every node.
 pub(crate) struct DecoyKeyGenerator {
     secret: Zeroizing<[u8; 32]>,
     iterations: u32,
@@ -28,7 +28,7 @@ impl DecoyKeyGenerator {
 
     /// Derives the decoy SCRAM keys for a user name. Without the server secret, their salt looks random.
     ///
-    /// No known client key hashes to this `StoredKey`, and the login would be refused anyway.
+    /// No password is known to match these fake keys, and a login to an unknown account is refused in any case.
     pub(crate) fn keys(&self, hash: ScramHash, host: &str, claim: &ClaimedIdentity) -> ScramKeys {
         let label = match hash {
             ScramHash::Sha1 => "SHA-1",

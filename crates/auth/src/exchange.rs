@@ -1,8 +1,8 @@
 //! One SASL exchange (RFC 4422 §3) without I/O, clock and randomness.
 //!
-//! The client's messages go in, an [`SaslOutcome`] comes out. When it is [`SaslOutcome::FindKeys`] or
-//! [`SaslOutcome::Verify`], the exchange waits for [`SaslExchange::on_keys_found`] or [`SaslExchange::on_password_verified`], not for the
-//! client.
+//! Each message of the client yields a [`SaslOutcome`]. Two outcomes ask the caller for work before the exchange can
+//! continue: answer [`SaslOutcome::FindKeys`] with [`SaslExchange::on_keys_found`], and [`SaslOutcome::Verify`] with
+//! [`SaslExchange::on_password_verified`].
 
 use std::fmt;
 
@@ -27,7 +27,7 @@ use crate::plain;
 use crate::saslprep::SaslprepMode;
 use crate::scram::{ScramChannelBindingInputs, ScramError, ScramServerFinal, ScramServerFirst};
 
-/// Host, offer and TLS details, shared by all exchanges of one stream.
+/// The host, offered SASL mechanisms and TLS details that all authentication attempts on one stream share.
 #[derive(Clone, Debug)]
 pub struct SaslContext {
     /// The normalised domain that the client logs in to.
@@ -70,7 +70,7 @@ enum SaslExchangeState {
     Finished,
 }
 
-/// The mechanism state that is waiting for the account's keys.
+/// The SASL mechanism in use, with the client's data, while the account's SCRAM keys are loaded from the store.
 #[derive(Debug)]
 enum PendingMechanism {
     Scram(Box<ScramServerFirst>),
@@ -93,7 +93,7 @@ pub enum SaslOutcome {
     Success(SaslSuccess),
     /// The credentials are valid, but the client must first complete an upgrade task (XEP-0480).
     Task {
-        /// Additional data with success.
+        /// The SASL mechanism's final data for the client ("additional data with success", RFC 4422 §3.6).
         data: Option<Vec<u8>>,
         /// The name of the task.
         task: &'static str,
@@ -107,13 +107,13 @@ pub enum SaslOutcome {
 /// A request for an account's SCRAM keys.
 #[derive(Clone, Debug)]
 pub struct ScramKeyRequest {
-    /// The claimed identity.
+    /// The user name and account that the client claims, whose keys are to be loaded.
     pub claim: ClaimedIdentity,
     /// The hash of the SCRAM mechanism. `None` for PLAIN and EXTERNAL, which can use any.
     pub hash: Option<ScramHash>,
 }
 
-/// The requested keys, or decoys if the account does not exist.
+/// An account's SCRAM keys as loaded for a login. If the account does not exist, they are fakes that hide this.
 #[derive(Debug)]
 pub struct ScramKeyLookup {
     /// The account's SCRAM keys, or decoy keys.
@@ -137,7 +137,7 @@ pub struct PasswordCheck {
 pub struct SaslSuccess {
     /// The authenticated account.
     pub account: BareJid,
-    /// Additional data with success (RFC 4422 §3.6).
+    /// The SASL mechanism's final data for the client ("additional data with success", RFC 4422 §3.6).
     pub data: Option<Vec<u8>>,
     /// The SASL mechanism that the client used.
     pub mechanism: SaslMechanism,
@@ -162,7 +162,7 @@ impl SaslExchange {
     /// Starts an exchange with an offered mechanism.
     ///
     /// Pass the client's initial response to [`receive`](Self::receive). If it sent none, call
-    /// [`start_without_response`](Self::invite).
+    /// [`start_without_response`](Self::start_without_response).
     pub fn new(mechanism: SaslMechanism, entropy: SaslEntropy) -> Self {
         Self {
             mechanism,
@@ -232,8 +232,10 @@ impl SaslExchange {
         }
     }
 
-    /// Continues after [`SaslOutcome::FindTokens`]. On success, also returns the slot of the matching token. Checks every
-    /// candidate, so that timing does not reveal which one matched.
+    /// Checks the client's proof against the FAST tokens that [`SaslOutcome::FindTokens`] requested. On success, also
+    /// returns which token matched.
+    ///
+    /// Always checks every token, so that timing does not reveal which one matched.
     pub(crate) fn on_tokens_found(
         &mut self,
         tokens: &[TokenCandidate],

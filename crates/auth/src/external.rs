@@ -29,7 +29,7 @@ pub(crate) fn account(
     }
     match (identities.next(), identities.next()) {
         (Some(only), None) => Ok(only.clone()),
-        // With several identities, the client must name one.
+        // The certificate names several accounts, and the client sent no authorization identity to choose one.
         (Some(_), Some(_)) => Err(SaslCondition::InvalidAuthzid),
         (None, _) => Err(SaslCondition::NotAuthorized),
     }

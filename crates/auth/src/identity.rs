@@ -31,7 +31,7 @@ impl ClaimedIdentity {
         }
     }
 
-    /// A claim to an account that was identified without a user name, such as by a certificate.
+    /// Creates the claimed identity of a client that sends no user name, such as one that logs in with a certificate.
     pub(crate) fn from_account(account: BareJid) -> Self {
         Self {
             name: account.local().unwrap_or_default().into(),
@@ -44,8 +44,9 @@ impl ClaimedIdentity {
         self.account.as_ref()
     }
 
-    /// The name from which a decoy salt derives: the prepared localpart, so that all spellings get the same salt, or
-    /// else the name as received.
+    /// The user name from which the fake SCRAM salt of an unknown account is derived.
+    ///
+    /// It is the normalised localpart, so that all spellings get the same salt. An invalid name is used as received.
     pub(crate) fn name(&self) -> &str {
         self.account
             .as_ref()

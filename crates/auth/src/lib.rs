@@ -6,8 +6,8 @@
 //!    [`Authenticator::begin`] creates the login once TLS is established or skipped.
 //! 2. [`Authenticator::step`] takes the login and the client's request, and returns the login with a [`LoginReply`]:
 //!    at once, or as a future if it needs the store or password hashing.
-//! 3. [`LoginReply::SaslSuccess`] ends the login. After [`LoginReply::SaslFailure`] the client may retry, within the stream's retry
-//!    limit, unless the reply closes the stream.
+//! 3. [`LoginReply::Success`] ends the login. After [`LoginReply::Failure`] the client may retry, within the stream's
+//!    retry limit, unless the reply closes the stream.
 //!
 //! [`ClientRegistry`] records SASL2 clients (XEP-0388) and issues their tokens.
 //!

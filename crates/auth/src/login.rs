@@ -12,7 +12,7 @@ use crate::metrics::{LoginTransport, SaslProfile};
 use crate::offer::SaslOffer;
 use crate::upgrade::ScramUpgradeTask;
 
-/// Login state of one stream, from the features until success, when it can be dropped. Cheap to move.
+/// SASL state of one stream, from the offer of mechanisms until the client has authenticated. Cheap to move.
 #[derive(Debug)]
 pub struct SaslLogin(Box<SaslLoginState>);
 
@@ -41,7 +41,7 @@ struct SaslLoginState {
 /// Details of an account's stored keys at the time of the login.
 #[derive(Debug, Default)]
 pub(crate) struct StoredKeyInfo {
-    /// The salt of the password that the account had.
+    /// The salt of the account's password when the login read its keys. A different salt later reveals a new password.
     pub(crate) salt: Option<Vec<u8>>,
     /// The hashes whose keys are missing or have too few iterations.
     pub(crate) outdated: Vec<ScramHash>,
@@ -90,7 +90,7 @@ pub enum LoginReply {
     Success(SaslSuccess),
     /// `<continue/>`: the client must complete a task before the login succeeds (XEP-0388 §"Continue").
     Continue {
-        /// Additional data with success of the mechanism.
+        /// The SASL mechanism's final data for the client ("additional data with success", RFC 4422 §3.6).
         data: Option<Vec<u8>>,
         /// The name of the SASL2 task that the client must complete.
         task: &'static str,
@@ -156,7 +156,8 @@ impl SaslLogin {
         &self.0.stored_key_info
     }
 
-    /// Updates the remembered salt after a key upgrade.
+    /// Remembers the account's new salt after a SCRAM key upgrade (XEP-0480), so that it is not taken for a new
+    /// password.
     pub(crate) fn update_salt(&mut self, salt: &[u8]) {
         self.0.stored_key_info.salt = Some(salt.to_vec());
     }
@@ -188,7 +189,8 @@ impl SaslLogin {
         self.0.exchange = exchange;
     }
 
-    /// Runs `step` on the current exchange. Without one, the request is malformed (§6.4.3).
+    /// Runs `step` on the SASL exchange in progress. If there is none, fails with `malformed-request`
+    /// (RFC 6120 §6.4.3).
     pub(crate) fn with_exchange(
         &mut self,
         step: impl FnOnce(&mut SaslExchange, &SaslContext) -> SaslOutcome,

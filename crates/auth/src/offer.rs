@@ -21,7 +21,8 @@ pub struct TlsAuthDetails {
     pub identities: Vec<BareJid>,
 }
 
-/// The TLS details that determine the offer: channel binding types, without their data, and identities.
+/// The properties of a TLS session that decide which SASL mechanisms are offered: its channel binding types, and the
+/// accounts in the client's certificate.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TlsAuthCapabilities {
     /// The channel binding types that the TLS session supports.
@@ -97,7 +98,7 @@ impl TlsAuthDetails {
 // === impl SaslOffer ===
 
 impl SaslOffer {
-    /// Builds the offer of `host`. `protection` is `None` without TLS.
+    /// Selects the SASL mechanisms that `host` offers on a stream. `protection` is `None` without TLS.
     pub fn new(
         host: &str,
         policy: &HostAuthConfig,
@@ -150,7 +151,8 @@ impl SaslOffer {
         &self.tokens
     }
 
-    /// The upgrade tasks (XEP-0480). They are the same for all accounts, so they reveal nothing about any.
+    /// The names of the offered SCRAM upgrade tasks (XEP-0480). They are the same for all accounts, so they do not
+    /// reveal which keys an account has.
     pub fn upgrades(&self) -> Vec<&'static str> {
         if self.encrypted {
             upgrade::HASHES.map(upgrade::name).to_vec()

@@ -46,8 +46,8 @@ impl Authenticator {
             slot = found;
             outcome
         });
-        // §"Server responsibilities": a revoked or replaced token is deleted, so it looks like an unknown one. Every
-        // invalid token gets the same error, whether or not the account exists.
+        // Every invalid FAST token gets the same error, whether or not the account exists. A revoked or replaced token
+        // is deleted, so it looks like an unknown one (XEP-0484 §"Server responsibilities").
         let (SaslOutcome::Success(mut success), Some(slot)) = (outcome, slot) else {
             return Err(SaslCondition::CredentialsExpired.into());
         };
@@ -126,7 +126,7 @@ impl Authenticator {
             let salt = after.salt().to_vec();
             let kept = store.replace_credentials(account, before, after).await;
             if kept.map_err(failed)? {
-                // The salt may have changed, but the password has not.
+                // The new keys have a new salt. Remember it, or the rest of the login would assume a new password.
                 login.update_salt(&salt);
             }
         }
@@ -173,8 +173,9 @@ fn check_from(login: &SaslLogin, account: &BareJid) -> Result<(), LoginFailure> 
     Ok(())
 }
 
-/// The outdated hashes that the client can upgrade, the next one last. Only password logins may upgrade: a token must
-/// not be enough to set new keys.
+/// The SCRAM hashes whose stored keys are outdated and that the client offers to upgrade (XEP-0480), in reverse order.
+///
+/// Empty unless the client logged in with its password: a FAST token must not be enough to set new keys.
 fn requested_upgrades(login: &SaslLogin, mechanism: SaslMechanism) -> Vec<ScramHash> {
     let Some(wishes) = login
         .sasl2_options()

@@ -1,4 +1,4 @@
-//! Admission control: limits connections in total and per network, and rejects them when memory is low.
+//! Admission control: limits client connections in total and per IP network, and rejects them when memory is low.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -36,7 +36,7 @@ struct ConnectionAdmissionState {
     rate_limiter: Mutex<IpRateLimiter>,
 }
 
-/// Connection counts of one network.
+/// Connection counts of one client network: an IPv4 address or an IPv6 /64.
 #[derive(Debug, Default)]
 struct ClientNetworkConnectionCounts {
     all: usize,
@@ -164,7 +164,8 @@ impl ConnectionAdmissionState {
 // === impl ConnectionPermit ===
 
 impl ConnectionPermit {
-    /// Releases the login permit and removes the connection from its network's unauthenticated count.
+    /// Marks the connection as authenticated. It then no longer counts against the limits on concurrent logins and on
+    /// unauthenticated connections per IP network.
     pub(crate) fn authenticated(&mut self) {
         if self.login_permit.take().is_some() {
             self.change(|count| count.unauthenticated = count.unauthenticated.saturating_sub(1));

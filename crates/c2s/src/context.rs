@@ -20,7 +20,7 @@ use crate::service::ClientStreamService;
 /// Settings and services shared by all client connections of a node.
 #[derive(Debug)]
 pub(crate) struct ClientConnectionContext {
-    /// The worker threads, in the order of the indexes that `homes` uses.
+    /// The worker threads. `homes` refers to the thread of an account's home by its index in this list.
     pub(crate) arbiters: Vec<ArbiterHandle>,
     pub(crate) admission: ConnectionAdmission,
     pub(crate) login_limit: ConcurrentLoginLimit,
@@ -52,7 +52,7 @@ pub(crate) struct ClientConnectionContext {
 // === impl ClientConnectionContext ===
 
 impl ClientConnectionContext {
-    /// Counts an error reply to a stanza that did not reach a session.
+    /// Counts, in the metrics, an error reply to a client's stanza that was rejected before it reached the session.
     pub(crate) fn count_error_reply(&self, kind: StanzaType, condition: Condition) {
         self.session_metrics
             .shared

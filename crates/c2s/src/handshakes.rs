@@ -1,12 +1,14 @@
 //! Handshake scheduler: keeps new connections from starving authenticated ones of CPU time.
 //!
-//! A TLS handshake costs as much CPU time as a hundred messages, and a login storm brings many at once. On each
-//! worker thread, unauthenticated connections share an allowance. When it is used up, they wait in FIFO order until all
-//! ready connections have run and the sockets have been polled. So a stanza waits for at most one allowance of their
-//! work, however many new connections there are, and logins progress however busy the sessions are.
+//! A TLS handshake costs as much CPU time as a hundred messages, and a login storm brings many at once. So the
+//! unauthenticated connections of a worker thread share a CPU allowance per pass of the event loop.
 //!
-//! Connections that have finished the key exchange have priority. Under overload, the first clients log in before
-//! they time out, and the rest have cost nothing. If all progressed together, none would finish.
+//! When the allowance is used up, they wait in FIFO order until all other ready connections have run and the sockets
+//! have been polled. This bounds the delay that logins add to a stanza, however many clients connect. Logins still
+//! make progress, however busy the sessions are.
+//!
+//! Connections that have finished the TLS key exchange go first. Under overload, the earliest clients then log in
+//! before they time out, and no CPU time is wasted on the others. With equal shares, all of them would time out.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -18,21 +20,22 @@ use rookery_telemetry::{Counter, MetricRegistry};
 use tokio::sync::{Notify, Semaphore, SemaphorePermit};
 use tokio::task::yield_now;
 
-/// Work that unauthenticated connections may do per event loop pass, in units of one small read. This much takes less
-/// than half a millisecond.
+/// CPU time that the unauthenticated connections of a worker thread may use per event loop pass: under half a
+/// millisecond. The unit is the time to process one small socket read.
 const ALLOWANCE_PER_PASS: u32 = 16;
-/// CPU cost of a TLS key exchange, in units of one small read.
+/// CPU time of a TLS key exchange, as a multiple of the time to process one small socket read.
 const KEY_EXCHANGE_COST: u32 = 8;
 
 /// Schedules the reads of unauthenticated connections on all worker threads.
 #[derive(Debug)]
 pub(crate) struct HandshakeScheduler {
-    /// The handshake allowance of each worker thread, by thread index.
+    /// For each worker thread, by index, the CPU time that its unauthenticated connections may use per event loop
+    /// pass.
     allowances: Vec<Arc<HandshakeAllowance>>,
     waits: Counter,
 }
 
-/// Cost class of one read on an unauthenticated connection.
+/// How much CPU time the next socket read of an unauthenticated connection is expected to take.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum HandshakeReadCost {
     /// A TLS key exchange and signature.
@@ -41,24 +44,25 @@ pub(crate) enum HandshakeReadCost {
     Small,
 }
 
-/// Completes when a waiting connection may read.
+/// A future that completes when it is an unauthenticated connection's turn to read from its socket.
 pub(crate) type HandshakeReadTurn = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// The CPU allowance that the unauthenticated connections of one worker thread share per event loop pass.
 #[derive(Debug)]
 struct HandshakeAllowance {
-    /// Lets only one key exchange at a time queue for `remaining`. The others wait here in FIFO order.
+    /// Admits one TLS key exchange at a time to the wait for CPU time in `remaining`, so that cheaper reads go first.
     key_exchange_queue: Semaphore,
-    /// Handshake allowance remaining in this event loop pass.
+    /// CPU time that unauthenticated connections may still use in this event loop pass, counted in small socket reads.
     remaining: Semaphore,
-    /// Handshake allowance used in this event loop pass.
+    /// CPU time that unauthenticated connections have used in this event loop pass, counted in small socket reads.
     used: AtomicUsize,
-    /// Wakes the refill actor when the remaining allowance is too small.
+    /// Signals that unauthenticated connections have used up their CPU time for this event loop pass.
     exhausted: Notify,
     is_exhausted: AtomicBool,
 }
 
-/// Actor on each worker thread that refills the handshake allowance one event loop pass after it ran out.
+/// Actor on each worker thread that grants unauthenticated connections new CPU time, one event loop pass after they
+/// have used theirs up.
 struct AllowanceRefillActor(Arc<HandshakeAllowance>);
 
 // === impl HandshakeScheduler ===
@@ -142,7 +146,7 @@ impl HandshakeAllowance {
         })
     }
 
-    /// Waits in FIFO order for enough allowance.
+    /// Waits in FIFO order until unauthenticated connections have enough CPU time left for this socket read.
     async fn turn(self: Arc<Self>, step: HandshakeReadCost) {
         // Acquiring cannot fail here: neither semaphore is closed while connections exist.
         let _queued = match step {
@@ -155,7 +159,8 @@ impl HandshakeAllowance {
         }
     }
 
-    /// Consumes handshake allowance. If none remains, requests a refill, because other connections may be waiting.
+    /// Deducts one socket read from the CPU time of unauthenticated connections. If none remains, asks for more in the
+    /// next event loop pass, because other connections may be waiting.
     fn consume(&self, permit: SemaphorePermit<'_>) {
         self.used.fetch_add(permit.num_permits(), Ordering::Relaxed);
         permit.forget();
@@ -170,7 +175,7 @@ impl HandshakeAllowance {
         }
     }
 
-    /// Refills the allowance each time it is exhausted.
+    /// Grants unauthenticated connections new CPU time whenever they have used theirs up.
     async fn refill(self: Arc<Self>) {
         while !self.remaining.is_closed() {
             self.exhausted.notified().await;

@@ -67,7 +67,7 @@ pub struct C2sConfig {
 
 /// Dependencies of the client listeners.
 pub struct C2sServices {
-    /// The worker threads, in the order of the indexes that `homes` uses.
+    /// The worker threads. `homes` refers to the thread of an account's home by its index in this list.
     pub arbiters: Vec<ArbiterHandle>,
     /// Authenticates clients with SASL.
     pub authenticator: Authenticator,
@@ -95,7 +95,8 @@ pub struct C2sServices {
     pub drain: DrainSignal,
 }
 
-/// Bound client listeners that do not accept yet. Connections wait in the backlog until [`start_accepting`](Self::let_in).
+/// Client listeners whose sockets are bound. Connections wait in the kernel's backlog until
+/// [`start_accepting`](Self::start_accepting) is called.
 #[derive(Debug)]
 pub struct BoundClientListeners {
     context: Arc<context::ClientConnectionContext>,

@@ -25,7 +25,7 @@ pub(crate) struct ClientOutputQueue {
     passed_bytes: usize,
     // Stanzas that were passed to the transport and that the socket may not have accepted yet.
     in_transport: Vec<SessionDelivery>,
-    // Stanzas that were withheld from the closing connection, to be returned to the session.
+    // Stanzas that will not be sent because the connection is closing. They are handed back to the session.
     withheld: Vec<SessionDelivery>,
 }
 
@@ -34,7 +34,7 @@ pub(crate) struct ClientOutputQueue {
 pub(crate) enum ClientOutputItem {
     /// Stream-level output: headers, features, errors, keepalives and stream management.
     Raw(Bytes),
-    /// A stanza that is returned to the session if it cannot be sent.
+    /// A stanza for the client. If the connection closes before sending it, it is handed back to the session.
     Delivery(SessionDelivery),
     /// A stanza of which the session retains a copy until the client acknowledges it (XEP-0198).
     Retained(Stanza),
@@ -112,7 +112,7 @@ impl ClientOutputQueue {
         }
     }
 
-    /// Withholds the queued stanzas, so that they do not delay the stream error to a slow client.
+    /// Sets the queued stanzas aside unsent, so that a slow client gets the stream error without reading them first.
     ///
     /// [`undelivered`](Self::undelivered) returns them. Stream-level output, such as acknowledgements (XEP-0198 §4),
     /// stays queued.
@@ -146,7 +146,8 @@ impl ClientOutputItem {
         }
     }
 
-    /// Returns the delivery to hand back to the session if this item is not sent.
+    /// The stanza that the session must get back if this item is never sent. `None` for stream-level output, and for a
+    /// stanza of which the session has a copy.
     pub(crate) fn delivery(self) -> Option<SessionDelivery> {
         match self {
             Self::Delivery(delivery) => Some(delivery),

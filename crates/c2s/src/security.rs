@@ -1,4 +1,5 @@
-//! Session counts by TLS version, mechanism and channel binding. They show whom a stricter setting would lock out.
+//! Session counts by TLS version, SASL mechanism and channel binding. They show operators how many clients would be
+//! locked out by disabling one of these.
 
 use rookery_auth::{ChannelBinding, MechanismLabel, SaslSuccess};
 use rookery_telemetry::{Gauge, GaugeFamily3, MetricRegistry, label};

@@ -76,7 +76,7 @@ impl ClientStreamService {
             write_features(&announced)
         };
         let binding = self.features.stream_features(Binding, host);
-        // Omit the legacy session feature for Bind 2: it is only requested right after RFC 6120 binding (RFC 3921 §3).
+        // Bind 2 clients are not offered `<session/>` (RFC 3921 §3), which only follows classic resource binding.
         let mut bound = binding.clone();
         bound.retain(|feature| feature.namespace() != ns::SESSION);
         let offers = channel_binding_subsets().map(|channel_bindings| {

@@ -180,7 +180,7 @@ impl ClientTransport {
             self.poll_plaintext(cx, &mut received)
         };
         let read = match read {
-            // The peer may have sent data before closing.
+            // Decode the received WebSocket data even at end of input: the peer may have sent it just before closing.
             Poll::Ready(Ok(read)) if read == TransportReadOutcome::Some || !received.is_empty() => {
                 let mut answer = BytesMut::new();
                 let subprotocol = &mut messages.subprotocol;

@@ -25,7 +25,7 @@ pub struct WebClientAcceptor {
     next: Arc<AtomicUsize>,
 }
 
-/// Permit for one admitted WebSocket or BOSH client to open its connection.
+/// Proof that a WebSocket or BOSH client is within the connection limits. It is consumed to open the connection.
 #[derive(Debug)]
 pub struct WebClientPermit {
     clients: WebClientAcceptor,

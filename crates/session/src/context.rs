@@ -17,7 +17,7 @@ use crate::stream_management;
 pub struct SessionContext {
     /// The account homes, which bind sessions and route their stanzas.
     pub homes: Arc<dyn AccountHomes>,
-    /// Moves or saves sessions that leave this node, if that is possible.
+    /// Moves sessions to other nodes, or saves them in the store when this node stops. `None` if neither is available.
     pub session_transfer: Option<Arc<dyn SessionTransfer>>,
     /// The current `[session]` settings.
     pub config: ReloadableSettings<SessionConfig>,
@@ -58,7 +58,7 @@ impl SessionContext {
         })
     }
 
-    /// Applies reloaded settings. The stream features keep offering resumption, or not, as they did at startup.
+    /// Applies reloaded `[session]` settings. Whether the stream features offer resumption stays as it was at startup.
     pub fn configure(&self, config: SessionConfig) {
         self.config.set(config.with_capped_held_bytes());
     }

@@ -1,4 +1,4 @@
-//! XEP-0198 §5, §7: detached sessions and their resumption.
+//! Detached sessions, which have lost their connection and wait for the client to resume them (XEP-0198 §5, §7).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,7 +28,7 @@ pub(crate) struct DetachedSessionState {
     pub(crate) is_reported_to_home: bool,
 }
 
-/// Ends the oldest detached session of an account that has too many.
+/// Ends an account's oldest session that waits for resumption, because the account has too many of them.
 #[derive(Debug, actix::Message)]
 #[rtype(result = "()")]
 struct EvictDetachedSession;
@@ -48,7 +48,8 @@ impl DetachedSessionState {
 // === impl SessionActor ===
 
 impl SessionActor {
-    /// Reserves room for a batch if the session is detached, and returns whether it may be queued.
+    /// Returns whether these stanzas may be queued. If the session has no connection, they are counted against
+    /// `session.max_detached_bytes`.
     pub(crate) fn reserve_detached_bytes(&mut self, batch: &[SessionDelivery]) -> bool {
         let bytes = batch.iter().map(|delivery| delivery.stanza.size()).sum();
         let has_place = self
@@ -57,7 +58,7 @@ impl SessionActor {
         has_place || self.defer_end(DetachedSessionEndReason::Full)
     }
 
-    /// Frees `bytes` in the node's limit on bytes queued for detached sessions.
+    /// Subtracts `bytes` from the node's total of bytes queued for sessions without a connection.
     pub(crate) fn release_detached_bytes(&mut self, bytes: usize) {
         if let Some(place) = self.detached_permit() {
             place.give_back(bytes);
@@ -69,8 +70,9 @@ impl SessionActor {
         Some(&mut detached.permit)
     }
 
-    /// Handles a lost connection, and returns whether the session stays resumable (§7). Stanzas held for an inactive
-    /// client stay held, and newer ones still replace them (XEP-0352).
+    /// Handles the loss of the client's connection, and returns whether the session stays resumable (XEP-0198 §7).
+    ///
+    /// If the client was inactive (XEP-0352), unimportant stanzas continue to be held back.
     pub(crate) fn detach(&mut self, ctx: &mut SessionActixContext) -> bool {
         let shared = &self.shared;
         let (Some(managed), Some(key)) = (&mut self.managed, self.session.key()) else {
@@ -100,8 +102,11 @@ impl SessionActor {
         true
     }
 
-    /// Requeues unsent stanzas that the connection got before stream management was enabled. They stay ahead of the
-    /// rest (RFC 6120 §10.1), unless the client has resumed and may have counted later ones.
+    /// Requeues the stanzas that a closed connection did not send. They date from before stream management was
+    /// enabled.
+    ///
+    /// They go to the front of the queue, to keep the order (RFC 6120 §10.1). If the client has already resumed, they
+    /// go to the back, because it may have counted the later stanzas.
     pub(crate) fn requeue_undelivered(
         &mut self,
         closed: ConnectionClosed,
@@ -129,8 +134,10 @@ impl SessionActor {
         }
     }
 
-    /// Notifies the home that the session is detached and which messages are queued, unless the client is about to
-    /// resume.
+    /// Tells the account's home that the session has lost its connection, and which messages wait for the client, for
+    /// push notifications.
+    ///
+    /// Does nothing while a resumption or a move to another node is pending.
     pub(crate) fn report_detached(&mut self, ctx: &mut SessionActixContext) {
         let Some(managed) = &mut self.managed else {
             return;
@@ -152,7 +159,8 @@ impl SessionActor {
         ctx: &mut SessionActixContext,
     ) {
         let detached = (self.managed.as_ref()).and_then(|managed| managed.detached.as_ref());
-        // Skip the report if the session is moving or not yet reported as detached. A later report covers the batch.
+        // The account's home is told of queued messages only once it knows that the connection is lost, and not during
+        // a move to another node. A later `report_detached` includes these messages.
         if self.is_moving() || detached.is_some_and(|detached| !detached.is_reported_to_home) {
             return;
         }
@@ -163,7 +171,7 @@ impl SessionActor {
     }
 
     fn report_messages(&mut self, messages: Vec<SessionDelivery>, ctx: &mut SessionActixContext) {
-        // Do not report while the session is moving: the home would conclude that it stays on this node.
+        // Do not report the lost connection during a move: the account's home would take it for a cancelled move.
         let returns = self.is_moving()
             || self
                 .managed
@@ -171,8 +179,8 @@ impl SessionActor {
                 .is_some_and(|managed| managed.takeover.is_some());
         let is_detached = matches!(self.attachment, SessionConnectionState::Detached);
         let (Some(key), true, false) = (self.session.key(), is_detached, returns) else {
-            // This may be the retry of a report that the home was too busy for. Mark the session as unreported, so that
-            // the report is repeated on whichever node the session ends up.
+            // The account's home may not have been told yet that the connection is lost, if its mailbox was full.
+            // Clear the flag, so that it is told later, from whichever node then has the session.
             if let Some(detached) = self.managed.as_mut().and_then(|it| it.detached.as_mut()) {
                 detached.is_reported_to_home = false;
             }
@@ -186,7 +194,8 @@ impl SessionActor {
                 .increment();
             let link = self.connection_id;
             ctx.run_later(RETRY_INTERVAL, move |act, ctx| {
-                // If the client resumed in the meantime, the next detach reports everything again.
+                // Retry only if the client has not resumed. If it loses its connection again, all messages are
+                // reported.
                 if act.connection_id == link {
                     act.report_messages(busy.0, ctx);
                 }
@@ -282,7 +291,8 @@ impl SessionActor {
         }
     }
 
-    /// Queues a resume request until it can be decided. It replaces any earlier request.
+    /// Keeps a resume request until the old connection's stanzas are processed or the session's move has ended. An
+    /// earlier waiting request is refused.
     fn queue_takeover(&mut self, takeover: SessionTakeoverRequest) {
         let Some(managed) = &mut self.managed else {
             return;
@@ -332,7 +342,7 @@ impl SessionActor {
         ctx: &mut SessionActixContext,
     ) {
         for delivery in &mut again {
-            // Exclude resent stanzas from the latency metric.
+            // A resent stanza has waited for the client to resume, so leave it out of the delivery latency metric.
             delivery.since = None;
         }
         self.send_retained(again, ctx);

@@ -16,11 +16,13 @@ use crate::stream_management::DetachedSessionEndReason;
 
 type SessionActixContext = Context<SessionActor>;
 
-/// How long an ended session keeps its resource while its client's stanzas are in flight.
+/// How long an ended session keeps its resource bound while the server is still processing its client's stanzas.
 const IN_FLIGHT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Stanzas in flight from a closed connection. The session keeps its resource until they are delivered or stored.
-/// Otherwise the client could log in on another node and overtake them.
+/// Stanzas from a closed connection that the server is still processing.
+///
+/// The session keeps its resource bound until they are delivered or stored. Otherwise the client could log in on
+/// another node, and its new stanzas could overtake them.
 #[derive(Debug)]
 pub(crate) struct InFlightStanzas {
     credit: Arc<SenderCredit>,
@@ -55,8 +57,9 @@ impl SessionActor {
         }
     }
 
-    /// Whether the stopping node will save this session. Needed for a session that has just arrived from another node,
-    /// which has not been asked to move yet.
+    /// Whether this node is stopping and will save the session for later resumption.
+    ///
+    /// A session that has just arrived from another node has to ask, because it has not been told to move yet.
     fn will_be_saved(&self) -> bool {
         let asked = self
             .shared
@@ -74,8 +77,9 @@ impl SessionActor {
         }
     }
 
-    /// Ends the session, and returns all undelivered stanzas to the home, including those still in the mailbox. The
-    /// home queues later ones behind them (RFC 6120 §10.1).
+    /// Ends the session, and hands all stanzas that the client did not get back to the account's home for rerouting.
+    ///
+    /// That includes stanzas still in the actor's mailbox. The home keeps them ahead of newer ones (RFC 6120 §10.1).
     pub(crate) fn finish(
         &mut self,
         mut undelivered: Vec<SessionDelivery>,
@@ -91,7 +95,8 @@ impl SessionActor {
         ctx.notify(SessionMailboxDrained);
     }
 
-    /// Starts tracking the stanzas of a closed connection that are still in flight, if there are any.
+    /// Remembers the stanzas from a closed connection that are still being processed, so that unbinding waits for
+    /// them.
     pub(crate) fn track_in_flight(&mut self, credit: Option<&Arc<SenderCredit>>) {
         if let Some(credit) = credit.filter(|it| it.in_flight().stanzas > 0) {
             self.in_flight = Some(Box::new(InFlightStanzas {
@@ -107,7 +112,7 @@ impl SessionActor {
         })
     }
 
-    /// Releases the resource, and retries if the home is busy.
+    /// Asks the account's home to unbind the session's resource. Retries if the home's mailbox is full.
     fn unbind(&mut self, undelivered: Vec<SessionDelivery>, ctx: &mut SessionActixContext) {
         let Some(key) = self.session.key() else {
             return;
@@ -124,7 +129,7 @@ impl Handler<SessionMailboxDrained> for SessionActor {
     type Result = ();
 
     fn handle(&mut self, _: SessionMailboxDrained, ctx: &mut SessionActixContext) {
-        // A session whose bind is pending calls `finish` again when it completes.
+        // No resource is bound, so there is nothing to unbind. If a bind is pending, `finish` runs again after it.
         if self.session.key().is_none() {
             return;
         }
@@ -139,8 +144,8 @@ impl Handler<SessionMailboxDrained> for SessionActor {
     }
 }
 
-/// Whether an undelivered stanza goes back to the home: messages are rerouted, and requests need a reply. Presence and
-/// results were for this client only.
+/// Whether a stanza that the client never got must be rerouted by the account's home. That holds for messages, except
+/// copies such as carbons, and for IQ requests, which need a reply.
 fn needs_rerouting(delivery: &SessionDelivery) -> bool {
     let is_wanted = match delivery.stanza.kind {
         StanzaType::Message(_) => true,
@@ -153,7 +158,7 @@ fn needs_rerouting(delivery: &SessionDelivery) -> bool {
 // === impl DetachedSessionEndReason ===
 
 impl DetachedSessionEndReason {
-    /// The end reason of a detached session, given the message that its connection would have received.
+    /// Maps a request to close the connection to the end reason of a session that has no connection, for metrics.
     fn of(last: &SessionToConnection) -> Self {
         match last {
             SessionToConnection::Close(SessionCloseReason::SystemShutdown) => Self::Stopped,

@@ -51,8 +51,8 @@ pub enum SessionToConnection {
     Resumed(Result<Box<ResumedSession>, ResumeRefusal>),
     /// Stanzas for the client, in order.
     Deliver(Vec<SessionDelivery>),
-    /// Stanzas for the client, in order, that the session retains until they are acknowledged (XEP-0198 §4). The
-    /// connection neither confirms nor returns them.
+    /// Stanzas for the client, in order. The session keeps a copy until the client acknowledges them (XEP-0198 §4), so
+    /// the connection need not report whether it has sent them.
     DeliverRetained(Vec<SessionDelivery>),
     /// A serialised element that the session generated, such as `<a/>`.
     Reply(Bytes),
@@ -67,7 +67,7 @@ pub enum SessionToConnection {
 /// A session that was resumed on a new connection (XEP-0198 §5).
 #[derive(Debug)]
 pub struct ResumedSession {
-    /// The claim through which the new connection attaches the session.
+    /// The handle with which the new connection attaches the session. Dropping it reports the connection as lost.
     pub claim: ResumedSessionClaim,
     /// The session's output limit, which its unacknowledged stanzas count against.
     pub budget: Arc<QueueBudget>,
@@ -77,8 +77,8 @@ pub struct ResumedSession {
     pub reply: Element,
 }
 
-/// A resumed session that its new connection has yet to attach. If the claim is dropped instead, the session is
-/// notified that the connection was lost.
+/// Handle to a resumed session that its new connection has yet to attach. If the handle is dropped unused, the session
+/// is notified that the connection was lost.
 #[derive(Debug)]
 pub struct ResumedSessionClaim {
     /// The session's address; `None` once the connection has attached it.
@@ -135,8 +135,8 @@ pub enum ClientInput {
 #[rtype(result = "()")]
 pub struct MessagesWrittenToSocket(pub Vec<RowId>);
 
-/// Notifies the session that its connection has closed, and returns the unwritten stanzas. Stanzas that reach the
-/// connection later are returned in a further message.
+/// Notifies the session that its connection has closed, and hands back the stanzas that were not sent to the client.
+/// Stanzas that reach the connection later are handed back in a further message.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct ConnectionClosed {
@@ -159,7 +159,7 @@ pub struct SessionTakeoverRequest {
     pub connection: Recipient<SessionToConnection>,
     /// The client's `<resume/>`.
     pub request: SmResumeRequest,
-    /// Where the session was at the time of the request.
+    /// Where the session was when the client asked to resume it: on this node, on another node or in the store.
     pub origin: ResumedSessionOrigin,
     /// The time of the request.
     pub since: Instant,

@@ -1,4 +1,4 @@
-//! Gives the cluster access to this node's sessions, to move them out and in.
+//! Gives the cluster access to this node's sessions, to send them to other nodes and to restore those that arrive.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,8 +25,8 @@ use crate::state::Session;
 use crate::stream_management::{DetachedSessionEndReason, ResumeRequester, ResumptionId};
 use crate::transfer::MoveSessionRequest;
 
-/// Time for a client to resume a session that has just moved to this node. Only after that is the home notified that
-/// the session is detached.
+/// Time for a client to resume a session that has just moved to this node. Only after that is the account's home told
+/// that the client is disconnected, which can trigger push notifications.
 const RESUME_GRACE_PERIOD: Duration = Duration::from_secs(5);
 
 /// All sessions of a node. Cheap to clone.
@@ -87,12 +87,12 @@ impl LocalSessions for NodeSessions {
             Ok(_) => {
                 tracing::error!(
                     jid = %session.jid,
-                    "incoming session dropped: its saved state belongs to a different session"
+                    "cannot restore a transferred session: its saved state belongs to a different session"
                 );
                 None
             }
             Err(error) => {
-                tracing::error!(jid = %session.jid, %error, "incoming session dropped: cannot decode its saved state");
+                tracing::error!(jid = %session.jid, %error, "cannot restore a transferred session: unreadable state");
                 None
             }
         }

@@ -49,7 +49,7 @@ impl SessionContext {
             metrics.resumed(ResumedSessionOrigin::SameNode, ResumeResult::NotFound);
             return Err(SmFailure::new(Condition::ItemNotFound));
         };
-        // Register before fetching, so that the session's arrival is not missed.
+        // Start waiting for the session before requesting it from another node, so that its arrival is not missed.
         let mut expected = self.resumable.expect(id);
         if let Some(session) = self.resumable.find(asker, id)? {
             return Ok(SessionLocation::Here(session));
@@ -89,8 +89,8 @@ impl SessionContext {
                 };
                 metrics.resumed(origin, how);
                 if error == SessionMoveError::NotMoved {
-                    // The session still exists, so the client must not start a new one or resend stanzas that are in
-                    // flight.
+                    // The session still exists on another node, so make the client retry. `<failed/>` would make it
+                    // start a new session and resend stanzas that are still being processed.
                     let error = StreamError::new(StreamCondition::ResourceConstraint);
                     let error = error.with_text("your session is busy; resume it in a moment");
                     return ResumeRefusal::Error(Box::new(error));

@@ -41,7 +41,7 @@ label! {
         ReadBytes = "read_bytes",
         /// A client exceeds its stanza rate.
         ReadStanzas = "read_stanzas",
-        /// A client has the maximum of stanzas or bytes in flight, so reading pauses.
+        /// Reading from a client pauses, because too many of its stanzas or bytes are still being processed.
         InFlight = "in_flight",
         /// Reading pauses until the client has read its queued output.
         UnreadBytes = "unread_bytes",

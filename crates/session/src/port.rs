@@ -22,7 +22,8 @@ pub struct SessionActorPort {
     budget: Arc<QueueBudget>,
     metrics: Arc<SessionMetrics>,
     closing: AtomicBool,
-    /// Whether a batch was refused. All later batches are then refused too, so that none is delivered out of order.
+    /// Whether the session's queue has overflowed. All later stanzas are then refused too, so that the client gets
+    /// none out of order.
     is_overrun: AtomicBool,
 }
 
@@ -43,7 +44,8 @@ impl SessionActorPort {
         }
     }
 
-    /// Ends a session that had to refuse a batch, even if it was already asked to close so that it can be saved.
+    /// Ends a session whose queue has overflowed. This overrides an earlier close request, after which the session
+    /// could have been saved for resumption.
     fn overrun(&self) {
         if !self.is_overrun.swap(true, Ordering::Relaxed) {
             self.closing.store(false, Ordering::Relaxed);
@@ -121,8 +123,8 @@ impl SessionPort for SessionActorPort {
 
 impl Drop for SessionActorPort {
     fn drop(&mut self) {
-        // actix reserves a mailbox slot for each sender, so this fails only if the session has ended. It then has no
-        // stanzas left to return to the home.
+        // Sending fails only if the session has ended, so no stanzas are left to reroute. Its mailbox cannot be full,
+        // because actix reserves a slot for each clone of an address.
         if self.session.clone().try_send(SessionPortDropped).is_err() {
             tracing::trace!("the session had already ended when its home released it");
         }

@@ -1,7 +1,7 @@
 //! Tracks the newest stored message delivered to a session from its account and from each of this server's rooms.
 //!
-//! After a crash, the next home resends messages that may not have arrived. Stored messages come in order, so one that
-//! is not newer than the tracked position is a duplicate.
+//! After a node crash, the new home of an account or room resends messages that may not have arrived. Stored messages
+//! come in order, so a resent one is a duplicate unless it is newer than the last one delivered.
 
 use rookery_delivery::{RoomPositions, SessionDelivery, StanzaCustody};
 use rookery_stanza::RowId;
@@ -15,8 +15,8 @@ pub struct DeliveredLogPositions {
 }
 
 impl DeliveredLogPositions {
-    /// Records a delivery, and returns whether it is a duplicate. `has_rooms` says whether a domain has rooms of this
-    /// server.
+    /// Records a stanza for the client, and returns whether the client has already been sent it. `has_rooms` says
+    /// whether this server hosts the rooms of a domain.
     pub(crate) fn is_duplicate(
         &mut self,
         delivery: &SessionDelivery,
@@ -24,8 +24,8 @@ impl DeliveredLogPositions {
     ) -> bool {
         match delivery.custody {
             StanzaCustody::RepeatedCopy(row) if self.account >= Some(row) => true,
-            // An older message is otherwise no duplicate: another session may have returned it undelivered, or offline
-            // messages may have overtaken it.
+            // Only a carbon that was resent after a crash can be a duplicate. Other messages may just be late:
+            // rerouted from another session, or overtaken by offline messages.
             StanzaCustody::Log(row)
             | StanzaCustody::Copy(Some(row))
             | StanzaCustody::RepeatedCopy(row) => {

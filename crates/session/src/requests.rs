@@ -14,8 +14,8 @@ const MAX_REQUESTS: usize = 64;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RecentIqRequests {
     latest: VecDeque<RecentIqRequest>,
-    /// Number of requests that were evicted while unanswered. That many unmatched responses are let through, because
-    /// the client may reuse ids and they could look like duplicates.
+    /// Number of unanswered IQ requests that no longer fit into the list. That many responses skip the duplicate
+    /// check: if the client reuses ids, a response to such a request could look like a duplicate.
     forgotten: u32,
 }
 

@@ -20,7 +20,7 @@ use crate::stream_management::{
     StreamManagementMetrics, may_resume,
 };
 
-/// Number of ended streams that are remembered, to tell their clients the handled count.
+/// Number of ended streams to remember. A client that tries to resume one learns how many of its stanzas were handled.
 const MAX_ENDED_STREAMS: usize = 10_000;
 /// How long an ended stream is remembered.
 const ENDED_STREAM_LIFETIME: Duration = Duration::from_secs(3600);
@@ -71,7 +71,7 @@ enum RegisteredStreamState {
     Ended(u32),
 }
 
-/// A session's share of the limits on detached sessions, released on drop.
+/// Counts one session without a connection, and its queued bytes, against the node's limits until it is dropped.
 #[derive(Debug)]
 pub(crate) struct DetachedSessionPermit {
     registry: Arc<ResumableStreams>,
@@ -200,8 +200,10 @@ impl ResumableStreams {
         known.remove_expired(now);
     }
 
-    /// Reserves room for a detached session with `bytes` queued. Returns the reservation, and the account's oldest
-    /// detached session if that must be evicted.
+    /// Counts a session that has lost its connection, with `bytes` queued, against the limits on such sessions.
+    ///
+    /// Returns the reservation. If the account now has too many such sessions, also returns the oldest, which must
+    /// end.
     pub(crate) fn detach(
         self: &Arc<Self>,
         account: BareJid,
@@ -324,14 +326,14 @@ impl RegisteredStream {
 // === impl DetachedSessionPermit ===
 
 impl DetachedSessionPermit {
-    /// Reserves `bytes` more in the node's limit on bytes queued for detached sessions.
+    /// Adds `bytes` to the node's total queued for sessions without a connection. Fails if that exceeds its limit.
     pub(crate) fn take(&mut self, bytes: usize) -> Result<(), DetachedLimitReached> {
         self.registry.take_bytes(bytes)?;
         self.bytes += bytes;
         Ok(())
     }
 
-    /// Frees `bytes` in the node's limit on bytes queued for detached sessions.
+    /// Subtracts `bytes` from the node's total queued for sessions without a connection.
     pub(crate) fn give_back(&mut self, bytes: usize) {
         let bytes = bytes.min(self.bytes);
         self.bytes -= bytes;

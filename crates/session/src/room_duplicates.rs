@@ -1,7 +1,7 @@
 //! Recognises room messages that come twice, by hashes of their ids (XEP-0359).
 //!
-//! [`DeliveredLogPositions`](crate::positions::LogPositions) does this for the rooms of this server. The hashes remain for
-//! rooms of other servers, and for sessions that move to or from a node whose version has no positions.
+//! For this server's own rooms, [`DeliveredLogPositions`](crate::positions::DeliveredLogPositions) detects duplicates
+//! instead. Hashes serve the rooms of other servers, and sessions that move to or from a node of an older version.
 
 use std::collections::VecDeque;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -35,14 +35,14 @@ impl RecentRoomMessages {
         self.last.iter().copied()
     }
 
-    /// Records a room message, and returns whether it is a duplicate. Room history never counts as one: it has a delay
-    /// element after its id.
+    /// Records a room message, and returns whether the client has already been sent it. Room history, recognised by a
+    /// `<delay/>` after the stanza id, never counts as a duplicate.
     pub(crate) fn check_duplicate(&mut self, stanza: &Stanza) -> bool {
         let Some(id) = StanzaId::of_room(stanza) else {
             return false;
         };
         let mut hash = DefaultHasher::new();
-        // Hashing the sender keeps others from making a room's message look like a duplicate.
+        // Include the sender in the hash, so that nobody can suppress a room's message by sending its id first.
         (&stanza.from, id).hash(&mut hash);
         let hash = hash.finish();
         if self.last.contains(&hash) {

@@ -13,7 +13,8 @@ use crate::requests::RecentIqRequests;
 use crate::room_duplicates::RecentRoomMessages;
 use crate::stream_management::{StreamManagement, UnacknowledgedMessage, UnacknowledgedStanza};
 
-/// The saved state of a detached session that has no stanzas in flight.
+/// The state of a session as it is sent to another node or saved in the store. The session has no connection, and all
+/// of its client's stanzas are processed.
 #[derive(Debug)]
 pub struct SavedSession {
     /// The session's full JID and id.
@@ -26,8 +27,9 @@ pub struct SavedSession {
     pub is_away: bool,
     /// Whether the session must end on arrival, because it was closed during the move.
     pub ends_on_arrival: bool,
-    /// The home's state for this session ([`SessionPort::suspended`](rookery_delivery::SessionPort::suspended)); empty
-    /// if saved by an older version.
+    /// The serialised state that the account's home kept for this session. Empty if saved by an older version.
+    ///
+    /// See [`SessionPort::suspended`](rookery_delivery::SessionPort::suspended).
     pub state: Bytes,
     /// The newest stored messages that were delivered to the session, for dropping duplicates.
     pub positions: DeliveredLogPositions,

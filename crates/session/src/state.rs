@@ -1,9 +1,9 @@
-//! The pure core of a session, which stamps the client's stanzas with their sender.
+//! The part of a session that does no I/O: it holds the bound JID and sets the `from` of the client's stanzas.
 
 use rookery_delivery::{SessionId, SessionKey};
 use rookery_stanza::{Jid, PresenceType, Stanza, StanzaType};
 
-/// A session's id and bound JID, independent of its clock, connection and home.
+/// A session's id and, once a resource is bound, its full JID.
 #[derive(Debug)]
 pub struct Session {
     id: SessionId,

@@ -17,7 +17,8 @@ use crate::stream_management::DetachedSessionEndReason;
 
 type SessionActixContext = Context<SessionActor>;
 
-/// Timeout for the home to suspend deliveries. Longer than the store's timeout for the home's pending work.
+/// How long a moving session waits for the account's home to pause deliveries to it. The home may have to wait for the
+/// store first, so this exceeds the store's timeout.
 const SUSPEND_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The state of a session's move to another node.
@@ -25,8 +26,8 @@ const SUSPEND_TIMEOUT: Duration = Duration::from_secs(20);
 pub(crate) struct OutgoingSessionMove {
     to: NodeId,
     stage: SessionMoveStage,
-    /// Why the session would have ended during the move. If the reason is only this node's shutdown, it continues on
-    /// the new node.
+    /// Set if the session was told to end while it was moving, with the reason. If the reason is only this node's
+    /// shutdown, the session continues on the new node.
     end: Option<DetachedSessionEndReason>,
     answers: Vec<oneshot::Sender<Result<(), SessionMoveError>>>,
 }
@@ -37,7 +38,7 @@ enum SessionMoveStage {
     Settling,
     /// Waiting for the cluster's transfer service to report that the session can be sent.
     Waiting,
-    /// Waiting for the home to suspend deliveries.
+    /// Waiting for the account's home to stop sending stanzas to this session for the duration of the move.
     Suspending,
     /// The session is serialised and in transit.
     InTransit,
@@ -52,7 +53,8 @@ pub(crate) struct MoveSessionRequest {
     pub(crate) answer: oneshot::Sender<Result<(), SessionMoveError>>,
 }
 
-/// The home has suspended deliveries. Carries the home's state for this session.
+/// Tells a moving session that the account's home has paused deliveries to it. Carries the home's serialised state for
+/// the session, which moves with it.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(crate) struct DeliveriesSuspended(pub(crate) Bytes);
@@ -156,7 +158,7 @@ impl SessionActor {
         );
     }
 
-    /// Asks the home to suspend deliveries.
+    /// Asks the account's home to stop sending stanzas to this session, so that it can be serialised and moved.
     fn begin_suspend(&mut self, ctx: &mut SessionActixContext) {
         let waiting =
             |leaving: &&mut OutgoingSessionMove| leaving.stage == SessionMoveStage::Waiting;
@@ -170,7 +172,7 @@ impl SessionActor {
             if stage == Some(SessionMoveStage::Suspending) {
                 tracing::warn!(
                     session = act.session.id().0,
-                    "session move cancelled: its home did not suspend deliveries in time"
+                    "session not moved to another node: timed out waiting for its account's home to pause deliveries"
                 );
                 act.cancel_transfer(ctx);
             }
@@ -182,7 +184,8 @@ impl SessionActor {
         let (Some(SessionMoveStage::Suspending), Some(key)) = (stage, self.session.key()) else {
             return;
         };
-        // Wait for pending delivery confirmations, or the next home would deliver those stored messages again.
+        // Wait until the account's home has been told which stored messages the client received. Otherwise they would
+        // be sent again after the move.
         if self.retried_confirmations > 0 || self.shared.homes.suspend(&key).is_err() {
             ctx.run_later(RETRY_INTERVAL, Self::suspend);
         }
@@ -297,7 +300,8 @@ impl SessionActor {
         }
     }
 
-    /// Makes the home resume deliveries, even if the client's resume request failed.
+    /// After a cancelled move, tells the account's home to send stanzas to this session again. Needed if the client's
+    /// resume request failed, so that the session still has no connection.
     fn resume_deliveries(&mut self, ctx: &mut SessionActixContext) {
         let is_detached =
             matches!(self.attachment, SessionConnectionState::Detached) && !self.is_moving();

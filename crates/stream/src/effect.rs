@@ -15,27 +15,32 @@ pub enum StreamEffect {
     Send(Bytes),
     /// Write all earlier output, then start a TLS handshake as the server. All further input is TLS.
     ///
-    /// If the client sends no SNI, use [`StreamNegotiation::host`](crate::Negotiation::host) (§5.4.3.1, rule 4). Report with
-    /// [`StreamInput::TlsEstablished`](crate::Input::TlsEstablished). If the handshake fails, just close the connection
-    /// (RFC 6120 §5.4.3.2).
+    /// If the client sends no SNI, use [`StreamNegotiation::host`](crate::StreamNegotiation::host) (§5.4.3.1, rule 4).
+    /// Report with [`StreamInput::TlsEstablished`](crate::StreamInput::TlsEstablished). If the handshake fails, just
+    /// close the connection (RFC 6120 §5.4.3.2).
     StartTls,
-    /// Pass this SASL request to the authenticator, and report its reply with [`StreamInput::Sasl`](crate::Input::Sasl).
-    /// Reading pauses until then.
+    /// Pass this SASL request to the authenticator, and report its reply with
+    /// [`StreamInput::Sasl`](crate::StreamInput::Sasl). Reading pauses until then.
     Sasl(SaslRequest),
     /// Handle this IQ request from an unauthenticated client, and report the reply with
-    /// [`StreamInput::PreAuthReply`](crate::Input::Answered). Reading pauses until then.
+    /// [`StreamInput::PreAuthReply`](crate::StreamInput::PreAuthReply). Reading pauses until then.
     ///
-    /// [`StreamService::answers_before_login`](crate::Service::answers_before_login) has accepted its namespace.
+    /// [`StreamService::answers_before_login`](crate::StreamService::answers_before_login) has accepted its namespace.
     BeforeLogin(PreAuthRequest),
-    /// The peer has authenticated as this account. The connection may now move to another thread. The owner must call
-    /// [`receive`](crate::Negotiation::receive), with no bytes if necessary, to continue.
+    /// The client has authenticated as this account. The connection may now move to another thread.
+    ///
+    /// To continue, the connection must call [`receive`](crate::StreamNegotiation::receive), even with no bytes.
     Authenticated(BareJid),
-    /// Bind a resource (RFC 6120 §7, XEP-0386), and report with [`StreamInput::Bound`](crate::Input::Bound) or
-    /// [`StreamInput::BindRefused`](crate::Input::BindRefused). Nothing is read in the meantime.
+    /// Bind a resource (RFC 6120 §7, XEP-0386). Reading pauses until the result is reported.
+    ///
+    /// Report it with [`StreamInput::Bound`](crate::StreamInput::Bound) or
+    /// [`StreamInput::BindRefused`](crate::StreamInput::BindRefused).
     Bind(BindOptions),
-    /// Resume another stream of the account, as this `<resume/>` asks (XEP-0198 §5), and report with
-    /// [`StreamInput::Resumed`](crate::Input::Resumed) or [`StreamInput::ResumeRefused`](crate::Input::ResumeRefused).
-    /// Nothing is read in the meantime.
+    /// Resume the earlier stream that this `<resume/>` names (XEP-0198 §5). Reading pauses until the result is
+    /// reported.
+    ///
+    /// Report it with [`StreamInput::Resumed`](crate::StreamInput::Resumed) or
+    /// [`StreamInput::ResumeRefused`](crate::StreamInput::ResumeRefused).
     Resume(Element),
     /// A stanza from the bound client. Its `from` is unchecked. If it has no `xml:lang`, it gets the stream's
     /// (RFC 6120 §4.7.4).
@@ -141,7 +146,7 @@ pub enum StreamEndReason {
     Error(StreamError),
     /// A stream error is sent to the peer, since it has exceeded this limit.
     Exceeded(StreamLimitKind, StreamError),
-    /// The server closed the stream without an error, through [`StreamInput::Close`](crate::Input::Close).
+    /// The server closed the stream without an error, through [`StreamInput::Close`](crate::StreamInput::Close).
     Requested,
     /// STARTTLS was refused (RFC 6120 §5.4.2.2).
     StartTlsRefused,

@@ -175,12 +175,12 @@ impl StreamFramer {
             .advance(self.buffer.iter().take_while(is_space).count());
     }
 
-    /// Total size of the frames returned since the start, or since [`reset_byte_count`](Self::count_anew).
+    /// Total size of the frames returned since the start, or since [`reset_byte_count`](Self::reset_byte_count).
     pub fn taken(&self) -> usize {
         self.taken as usize
     }
 
-    /// Resets the count of [`taken`](Self::taken).
+    /// Resets the count of bytes that were returned as frames, which [`taken`](Self::taken) reports.
     pub fn reset_byte_count(&mut self) {
         self.taken = 0;
     }

@@ -73,8 +73,8 @@ impl ClientStreamHeader {
         )
     }
 
-    /// The account that the client claims (§4.7.1). A bare domain is ignored, because alerting tools put their host
-    /// name there.
+    /// The account in the `from` of the client's stream header (RFC 6120 §4.7.1). A bare domain is ignored, because
+    /// some alerting tools wrongly put their host name there.
     pub(crate) fn account(&self) -> Option<BareJid> {
         let from = self.from.as_ref().map(Jid::bare);
         from.filter(|from| from.local().is_some())

@@ -35,7 +35,7 @@ pub enum StreamInput {
     },
     /// Resumption failed with this `<failed/>` (XEP-0198 §5). The client may bind a resource.
     ResumeRefused(Element),
-    /// A timer event, to be sent when [`deadline`](crate::Negotiation::deadline) is reached.
+    /// A timer event, to be sent when [`deadline`](crate::StreamNegotiation::deadline) is reached.
     Tick,
     /// Redirect the client to another host as soon as the stream is encrypted (RFC 6120 §4.9.3.19).
     SeeOtherHost(Box<str>),
@@ -52,7 +52,7 @@ pub enum SaslReply {
     Challenge(Vec<u8>),
     /// Authentication succeeded.
     Success {
-        /// Additional data with success (RFC 6120 §6.4.6).
+        /// The SASL mechanism's final data for the client ("additional data with success", RFC 6120 §6.4.6).
         data: Option<Vec<u8>>,
         /// The account, which is the authorization identity.
         jid: BareJid,
@@ -61,7 +61,7 @@ pub enum SaslReply {
     },
     /// The credentials are valid, but the client must first complete a task (XEP-0388 §"Continue").
     Continue {
-        /// Additional data with success of the mechanism.
+        /// The SASL mechanism's final data for the client ("additional data with success", RFC 6120 §6.4.6).
         data: Option<Vec<u8>>,
         /// The name of the SASL2 task that the client must complete.
         task: &'static str,

@@ -10,7 +10,7 @@ use crate::offer::SerializedSaslOffer;
 
 /// Provides a stream with the served hosts, their features and random stream ids.
 ///
-/// Names of hosts are prepared domainparts (RFC 7622 §3.2).
+/// Host names are normalised JID domainparts (RFC 7622 §3.2).
 pub trait StreamService: Send + Sync + fmt::Debug {
     /// The host to use when the client names none, or one that is not served (RFC 6120 §4.9.1.3).
     fn default_host(&self) -> &str;
@@ -61,7 +61,7 @@ pub struct StreamTlsDetails {
     /// The types of channel binding that this session has data for, strongest first, by their names in
     /// the IANA registry.
     pub channel_bindings: Vec<&'static str>,
-    /// The XMPP addresses in the client's verified certificate (RFC 6120 §13.7.1.4), unprepared.
+    /// The JIDs in the client's verified certificate (RFC 6120 §13.7.1.4), not yet normalised.
     pub client_addresses: Vec<String>,
 }
 

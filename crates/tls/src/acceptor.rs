@@ -46,8 +46,8 @@ impl ClientTlsAcceptor {
                 cached_configs: made,
             }),
         };
-        // Warm up: the first secret that a process generates takes tenths of a second, and no client should wait for
-        // that. Any error recurs with the first real session, whose owner reports it.
+        // Create and drop one TLS session now: generating a process's first secret takes tenths of a second, and no
+        // client should wait for that. An error can be ignored, because the first real session reports it again.
         drop(acceptor.session());
         acceptor
     }

@@ -135,7 +135,8 @@ impl PeerCertificateChain {
         authorities.find(|authority| published.matches(authority))
     }
 
-    /// Returns a copy of the peer's chain that is verified against this CA only.
+    /// Returns a copy of the peer's certificate chain whose verifier trusts only `authority`, the CA from a TLSA
+    /// record.
     fn trusting(&self, authority: &CertificateDer<'static>) -> Result<Self, Error> {
         let mut roots = RootCertStore::empty();
         roots.add(authority.clone())?;

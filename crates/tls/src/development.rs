@@ -26,9 +26,9 @@ const RENEWAL_MARGIN: u64 = 30 * DAY;
 /// Paths of the development certificate, its key and its CA.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DevelopmentCertificateFiles {
-    /// The certificate chain, for [`TlsConfig::certificate`](crate::Config::certificate).
+    /// The certificate chain, for [`TlsConfig::certificate`](crate::TlsConfig::certificate).
     pub certificate: PathBuf,
-    /// The certificate's private key, for [`TlsConfig::key`](crate::Config::key).
+    /// The certificate's private key, for [`TlsConfig::key`](crate::TlsConfig::key).
     pub key: PathBuf,
     /// The authority's certificate: a client that trusts it accepts the server.
     pub ca: PathBuf,

@@ -14,7 +14,7 @@ use crate::error::CertificateError;
 const MAX_FILE_BYTES: u64 = 4 * 1024 * 1024;
 /// Number of retries when files change while they are being read.
 const ATTEMPTS: usize = 4;
-/// Seconds after a change during which a second change may not alter the file's timestamps.
+/// Assumed resolution of file timestamps, in seconds. Two writes this close together may get the same timestamp.
 const TIMESTAMP_GRANULARITY: i64 = 2;
 
 /// The contents of several files, in the order of their paths. Zeroed on drop, because one may be a private key.
@@ -25,7 +25,8 @@ pub(crate) struct FileContents(Vec<Zeroizing<Vec<u8>>>);
 #[derive(Debug)]
 pub(crate) struct LastValidValue<T> {
     paths: Vec<PathBuf>,
-    /// File metadata from before the last read, if it is reliable enough to skip rereading.
+    /// The files' metadata at the last read; while it is unchanged, they are not read again. `None` if it might miss a
+    /// change, such as when the files were modified just before.
     stamp: Option<FileMetadataStamp>,
     /// Digest of the contents last read, or `None` if that read failed.
     last_digest: Option<[u8; 32]>,
@@ -39,8 +40,8 @@ struct FileMetadataStamp(Vec<(u64, u64, u64, i64, i64)>);
 // === impl FileContents ===
 
 impl FileContents {
-    /// Reads the files until two consecutive reads agree, so that certificate and key never come from opposite sides
-    /// of an update, such as the swap of a Kubernetes volume's `..data` link.
+    /// Reads the files until two consecutive reads agree. This avoids pairing an old certificate with a new key while
+    /// the files are replaced, such as when Kubernetes updates a mounted Secret.
     pub(crate) fn read(paths: &[PathBuf]) -> Result<Self, CertificateError> {
         let mut last = Self::read_once(paths)?;
         for _ in 0..ATTEMPTS {

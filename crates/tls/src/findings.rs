@@ -37,7 +37,7 @@ pub fn certificate_warnings(
         .collect())
 }
 
-/// Returns a warning for each of the service `domains` that no configured certificate names.
+/// Returns a warning for each of `domains`, such as the subdomain of the rooms, that no configured certificate covers.
 ///
 /// # Errors
 /// When a certificate cannot be used.
@@ -157,9 +157,9 @@ fn name_mismatch(host: &str, facts: &CertificateFields) -> String {
 
 /// Returns a warning if the chain file lacks the certificate of the leaf's issuer.
 ///
-/// The file need not contain the root CA, and the server cannot know which roots clients trust. Two signs make the
-/// refusal certain: the file contains an unrelated CA, or the certificate has a URL for its issuer. Public CAs add
-/// that URL, and always issue host certificates through an intermediate.
+/// A missing root CA is normal, and the server cannot know which roots clients trust. So the warning is marked as
+/// certain only if the file contains an unrelated CA, or the certificate has a URL for its issuer. That URL indicates
+/// a public CA, which always issues through an intermediate certificate that the file must contain.
 fn missing_issuer_warning(path: &Path, pair: &CertifiedChain) -> Option<CertificateWarning> {
     let own = &pair.leaf;
     // The chain is ordered, so the issuer is either the certificate itself or the next one.

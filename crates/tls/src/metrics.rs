@@ -61,8 +61,8 @@ impl CertificateMetrics {
         }
     }
 
-    /// Sets the expiry metric, in Unix seconds, of each configuration table's certificate. If there are more
-    /// certificates than the metric may have series, those that expire first are reported.
+    /// Sets the metric of each certificate's expiry time, in Unix seconds. If there are too many certificates for the
+    /// metric's limit on series, only those that expire first are reported.
     pub(crate) fn set_expiry_times(&self, mut certificates: Vec<(&str, i64)>) {
         certificates.sort_by_key(|(_, not_after)| *not_after);
         self.not_after.set_all(&certificates);

@@ -252,7 +252,7 @@ impl NodeRustlsConfigs {
     }
 }
 
-/// Why a node with these authorities refuses this certificate, if it does.
+/// Why a cluster node that trusts these CAs would refuse this certificate. `None` if it would accept it.
 fn refusal(
     pair: &CertifiedChain,
     authorities: &Arc<RootCertStore>,

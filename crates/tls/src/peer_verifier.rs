@@ -37,7 +37,8 @@ impl S2sHandshakeVerifier {
         self.signature.get().cloned()
     }
 
-    /// Records the result. Only a signature that was checked and is wrong aborts the handshake (RFC 8446 §4.4.3).
+    /// Records the result of checking the peer's handshake signature. A wrong signature aborts the handshake
+    /// (RFC 8446 §4.4.3); one that rustls cannot check does not.
     fn record(
         &self,
         certificate: &CertificateDer<'_>,

@@ -42,7 +42,7 @@ pub struct TlsSessionInfo {
     pub server_end_point: Option<Vec<u8>>,
     /// The client's verified certificate chain as DER, its own certificate first; empty without one.
     pub peer_certificates: Vec<Vec<u8>>,
-    /// The XMPP addresses in the client's certificate (RFC 6120 §13.7.1.4), unprepared.
+    /// The JIDs in the client's certificate (RFC 6120 §13.7.1.4), not yet normalised.
     pub peer_addresses: Vec<String>,
 }
 
@@ -203,8 +203,8 @@ impl TlsSession {
 
     /// The channel binding `tls-exporter` (RFC 9266 §2); none before the handshake is complete.
     ///
-    /// It is unique for TLS 1.3, and for TLS 1.2 with an extended master secret, without which no
-    /// handshake succeeds here.
+    /// The value is unique to the session in TLS 1.3. In TLS 1.2 that needs the extended master secret extension,
+    /// which this server requires.
     pub fn export_channel_binding(&self) -> Option<[u8; 32]> {
         self.connection
             .export_keying_material([0; 32], b"EXPORTER-Channel-Binding", Some(b""))

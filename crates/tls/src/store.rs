@@ -36,7 +36,7 @@ pub struct CertificateStore {
 /// Summary of a loaded certificate, for operators.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CertificateInfo {
-    /// The configuration table that names the certificate.
+    /// The section of the configuration file that names the certificate, such as `tls`.
     pub table: String,
     /// The path of the certificate chain file.
     pub path: PathBuf,
@@ -49,9 +49,10 @@ pub struct CertificateInfo {
 /// Result of a certificate reload. Unchanged files are not listed.
 #[derive(Debug, Default)]
 pub struct CertificateReloadReport {
-    /// The configuration tables whose new files are in use.
+    /// The configuration sections, such as `tls`, whose changed certificate files are now in use.
     pub changed: Vec<String>,
-    /// The configuration tables whose new files are invalid, with the errors. Their previous files stay in use.
+    /// The configuration sections whose changed certificate files are invalid, with the errors. Their previous
+    /// certificates stay in use.
     pub refused: Vec<(String, CertificateError)>,
 }
 
@@ -85,7 +86,7 @@ struct CertificateFiles {
     sources: Vec<CertificateSource>,
     client_trust: Option<LastValidValue<SharedClientCertVerifier>>,
     nodes: Option<NodeTls>,
-    /// The configuration tables whose latest files are invalid.
+    /// The configuration sections, such as `tls`, whose certificate files were invalid at the last reload.
     invalid_tables: BTreeSet<String>,
 }
 
@@ -157,7 +158,7 @@ impl CertificateStore {
         let mut new = CertificateFiles::load(default, hosts, &self.provider)?;
         *self.current.write() = Arc::new(new.snapshot()?);
         new.nodes = files.nodes.take();
-        // These settings do not cover the cluster's TLS files, so keep their error state.
+        // `[cluster.tls]` is not reloaded here. If its files were invalid before, keep them marked as invalid.
         new.invalid_tables
             .extend(files.invalid_tables.take(nodes::TABLE));
         *files = new;
@@ -267,7 +268,7 @@ impl CertificateStore {
         self.clock.unix_seconds()
     }
 
-    /// Updates the set of invalid tables and the reload status metric.
+    /// Records which configuration sections have invalid certificate files after a reload, and updates the metric.
     fn update_reload_status(&self, files: &mut CertificateFiles, report: &CertificateReloadReport) {
         files
             .invalid_tables

@@ -1,4 +1,4 @@
-//! Builds the failures of a login.
+//! Constructors of `LoginFailure`, the SASL failure that a refused login gets.
 
 use super::LoginFailure;
 use crate::exchange::SaslFailure;

@@ -62,7 +62,8 @@ pub struct AuthenticatorServices {
     pub clock: Clock,
     /// The metrics registry.
     pub registry: MetricRegistry,
-    /// Server secret, stable across restarts and equal on all nodes. Decoy salts for unknown accounts derive from it.
+    /// Server secret, stable across restarts and equal on all nodes. The fake SCRAM salts that hide whether an account
+    /// exists are derived from it.
     pub secret: [u8; 32],
 }
 
@@ -71,7 +72,8 @@ pub struct AuthenticatorServices {
 pub enum LoginStep {
     /// The step completed synchronously.
     Done(SaslLogin, LoginReply),
-    /// The step needs the store. The future owns the login, so no other step can run, and dropping it drops the login.
+    /// The step waits for the store or for password hashing. The future owns the login state, so no other step can run
+    /// meanwhile. Dropping the future abandons the login.
     Pending(Pin<Box<dyn Future<Output = (SaslLogin, LoginReply)> + Send>>),
 }
 
@@ -134,7 +136,7 @@ impl Authenticator {
         self.inner.settings.set(config);
     }
 
-    /// The password hashing pool, to share with [`AccountManager`](crate::Accounts).
+    /// The password hashing pool, to share with [`AccountManager`](crate::AccountManager).
     pub fn hashing(&self) -> &PasswordHashingPool {
         &self.inner.hashing
     }
@@ -147,7 +149,8 @@ impl Authenticator {
     /// Returns the SASL mechanisms and channel bindings that `host`, a normalised domain, offers on a stream with
     /// these TLS capabilities.
     ///
-    /// A login on the stream must begin with the same TLS details, because clients verify the offer (XEP-0474).
+    /// Pass the same TLS details to [`begin`](Self::begin). Clients verify a hash of the offered mechanisms
+    /// (XEP-0474), so the login must compute the same offer.
     pub fn offer(&self, host: &str, protection: Option<&TlsAuthCapabilities>) -> SaslOffer {
         let unknown = HostAuthConfig::default();
         SaslOffer::new(
@@ -221,7 +224,7 @@ impl Authenticator {
         }
     }
 
-    /// Returns the guard that records a successful authentication in the metrics.
+    /// Returns a guard that counts this login in the metrics when it is dropped, as a success if it got a session.
     pub fn authenticated(&self, login: &SaslLogin, mechanism: SaslMechanism) -> LoginMetricGuard {
         self.inner.metrics.authenticated(login, mechanism)
     }
@@ -287,7 +290,8 @@ impl Authenticator {
         })
     }
 
-    /// Looks up the requested keys and advances the exchange, verifying the password if there is one.
+    /// Loads the account's SCRAM keys and continues the SASL exchange with them. For PLAIN, also verifies the
+    /// password.
     async fn find_keys_and_verify(
         &self,
         login: &mut SaslLogin,
@@ -389,7 +393,7 @@ impl Authenticator {
         ) {
             self.remember_failure(login.origin().address);
         }
-        // A retry would present the same certificate, so close the stream (XEP-0178 step 11).
+        // After a failed SASL EXTERNAL, close the stream: a retry would present the same certificate (XEP-0178).
         let certified = mechanism == Some(SaslMechanism::External);
         let close = refusal.close || (certified && refusal.result == LoginResult::AuthFailed);
         tracing::debug!(

@@ -12,7 +12,8 @@ use crate::scram::hash;
 /// Length of the server-generated part of a resource, in bytes.
 const RESOURCE_BYTES: usize = 9;
 
-/// The secret from which ids, resources and tokens derive. Equal on all nodes and stable across restarts.
+/// The server secret from which client ids, XMPP resources and FAST tokens are derived. It is equal on all nodes and
+/// stable across restarts.
 pub(super) struct ClientSecret(Zeroizing<[u8; 32]>);
 
 // === impl ClientSecret ===
@@ -22,7 +23,8 @@ impl ClientSecret {
         Self(Zeroizing::new(secret))
     }
 
-    /// Derives the client id. It does not reveal `agent`, which must stay private (XEP-0388 §"Initiation").
+    /// Derives a client's public id from its SASL2 user agent id, `agent`. The result does not reveal `agent`, which
+    /// must stay private (XEP-0388 §"Initiation").
     pub(super) fn client(&self, account: &BareJid, agent: &str) -> ClientId {
         let made = self.derive_bytes("client", &[account.as_str(), agent], &[]);
         ClientId::new(made.first_chunk().copied().unwrap_or_default())
@@ -35,7 +37,7 @@ impl ClientSecret {
         URL_SAFE_NO_PAD.encode(made)
     }
 
-    /// Derives a token from its stored record. The record alone is not enough to compute it.
+    /// Derives a FAST token from its stored record and the server secret, so that a leaked store reveals no tokens.
     pub(super) fn token(
         &self,
         account: &BareJid,

@@ -33,7 +33,7 @@ use crate::metrics::TokenEvent;
 
 /// The record kind under which an account's client records are stored.
 const CLIENT_RECORD_KIND: &str = "client";
-/// Number of striped write locks. Clients that map to the same lock wait for each other.
+/// Number of locks that serialise writes to client records. Clients that map to the same lock wait for each other.
 const WRITE_LOCKS: usize = 64;
 /// Minimum interval between updates of a client's `last_seen`, in seconds.
 const LAST_SEEN_INTERVAL: u64 = 3600;
@@ -53,30 +53,30 @@ struct ClientRegistryState {
     write_locks: [Mutex<()>; WRITE_LOCKS],
 }
 
-/// A client record that is locked for a token login.
+/// A client's stored record, locked against other writes while a login with a FAST token is verified.
 pub(crate) struct LockedClient<'a> {
     _writing: MutexGuard<'a, ()>,
     account: BareJid,
     id: ClientId,
     client: StoredClient,
     salt: Vec<u8>,
-    /// The client's FAST tokens, with decoys for empty slots.
+    /// The client's two FAST tokens. A missing one is replaced by a fake, so that every login takes the same time.
     pub(crate) tokens: [TokenCandidate; 2],
 }
 
-/// A real or decoy token to compare the client's proof with.
+/// A FAST token to check a login against: a real one, or a fake that hides that the client has none.
 pub(crate) struct TokenCandidate {
     /// The real or decoy token value.
     pub(crate) secret: FastTokenSecret,
-    /// The token's slot, or `None` for a decoy.
+    /// Which of the client's two stored FAST tokens this is, or `None` for a fake token.
     pub(crate) slot: Option<TokenSlot>,
 }
 
-/// A successful login that did not use a token.
+/// A successful login without a FAST token, to be saved in the client's record.
 pub(crate) struct ClientLogin<'a> {
     /// The account that the client logged in to.
     pub(crate) account: &'a BareJid,
-    /// The salt of the password that the account had when its keys were read.
+    /// The salt of the account's password at the time of the login. A different salt later reveals a password change.
     pub(crate) salt: Option<&'a [u8]>,
     /// Whether the client has shown that it knows the password.
     pub(crate) knows_password: bool,
@@ -91,7 +91,7 @@ pub(crate) struct ClientLogin<'a> {
 pub(crate) enum TokenFailure {
     /// The token is expired or replayed.
     Rejected(TokenRejection),
-    /// The use of the token could not be stored.
+    /// The store failed to save the client's record after the login with the FAST token.
     Store(StoreError),
 }
 
@@ -127,8 +127,8 @@ impl ClientRegistry {
         }
     }
 
-    /// Locks a client's record and loads its tokens for a mechanism. Does the same work for an unknown account or
-    /// client, so that timing reveals nothing.
+    /// Locks a client's record and loads its FAST tokens for one SASL mechanism. Does the same work for an unknown
+    /// account or client, so that timing does not reveal whether they exist.
     pub(crate) async fn lock_for_token_login(
         &self,
         account: &BareJid,
@@ -169,7 +169,7 @@ impl ClientRegistry {
         })
     }
 
-    /// Records a login with the token in this slot. The record is stored before the client gets the reply.
+    /// Records a login with the FAST token in `slot`. The client's record is stored before the client gets the reply.
     pub(crate) async fn record_token_login(
         &self,
         held: LockedClient<'_>,
@@ -219,7 +219,8 @@ impl ClientRegistry {
         }
     }
 
-    /// Records a login without a token. If the record cannot be stored, the login succeeds but no token is issued.
+    /// Updates a client's record after a login without a FAST token. If the store fails, the login still succeeds, but
+    /// the client is issued no token.
     pub(crate) async fn record_login(&self, arrival: ClientLogin<'_>) -> LoginGrants {
         let Some(agent) = arrival.sasl2_options.agent.as_deref() else {
             return LoginGrants::default();
@@ -302,7 +303,8 @@ impl ClientRegistry {
         Ok(())
     }
 
-    /// Returns the writes that remove expired clients and evict enough others to make room for a new one.
+    /// Returns the store writes that delete an account's expired client records. At the account's limit of clients,
+    /// they also delete the least recently seen ones, to make room for a new client.
     async fn eviction_writes(
         &self,
         account: &BareJid,

@@ -8,7 +8,7 @@ use rookery_stream::FastTokenUse;
 
 use crate::config::FastConfig;
 
-/// One of a client's two token slots.
+/// Names one of the two FAST tokens that a client can have: the newly issued one, or the one in use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TokenSlot {
     /// The most recently issued token. Checked first.
@@ -17,7 +17,7 @@ pub(crate) enum TokenSlot {
     Current,
 }
 
-/// Why a matching token is rejected.
+/// Why a FAST token is rejected although the client has proved that it has the token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TokenRejection {
     /// The token has expired, or the password has changed since it was issued.
@@ -26,7 +26,7 @@ pub(crate) enum TokenRejection {
     Replayed,
 }
 
-/// A token to be issued.
+/// The inputs for issuing a FAST token to a client.
 pub(crate) struct NewToken<'a> {
     /// The mechanism that the token is valid for.
     pub(crate) mechanism: &'a str,
@@ -36,10 +36,10 @@ pub(crate) struct NewToken<'a> {
     pub(crate) now: u64,
 }
 
-/// Both token slots of a client, in the order in which a login checks them.
+/// The two FAST tokens that a client can have, in the order in which a login checks them.
 pub(crate) const SLOTS: [TokenSlot; 2] = [TokenSlot::Fresh, TokenSlot::Current];
 
-/// The token in this slot, if it was issued for this mechanism.
+/// The client's newly issued or current FAST token, as `slot` selects, if it was issued for this SASL mechanism.
 pub(crate) fn token_in_slot<'a>(
     client: &'a StoredClient,
     slot: TokenSlot,
@@ -52,8 +52,8 @@ pub(crate) fn token_in_slot<'a>(
     token.filter(|token| token.mechanism == mechanism)
 }
 
-/// Validates and records a login with the token in this slot. Using a new token invalidates the previous one
-/// (§"Server initiates token rotation").
+/// Validates and records a login with the FAST token that `slot` selects. The first use of a newly issued token
+/// invalidates the previous one (XEP-0484 §"Server initiates token rotation").
 pub(crate) fn validate_and_use(
     client: &mut StoredClient,
     slot: TokenSlot,
@@ -82,14 +82,14 @@ pub(crate) fn validate_and_use(
         client.current_token = client.unused_token.take();
     }
     if used.invalidate {
-        // Logging out also invalidates a fresh token that the client never received.
+        // The client is logging out. Delete both FAST tokens, because it may never have received the newer one.
         client.current_token = None;
         client.unused_token = None;
     }
     Ok(())
 }
 
-/// Returns the current token's mechanism if the token is due for rotation.
+/// If the client's current FAST token is old enough to be replaced, returns the SASL mechanism that it was issued for.
 pub(crate) fn due_for_rotation(
     client: &StoredClient,
     config: &FastConfig,
@@ -100,7 +100,7 @@ pub(crate) fn due_for_rotation(
     (age >= config.rotation_seconds).then(|| token.mechanism.clone())
 }
 
-/// Stores a new token in the fresh slot, replacing any unused one.
+/// Adds a newly issued FAST token to the client's record. It replaces an earlier one that the client never used.
 pub(crate) fn issue(client: &mut StoredClient, issue: &NewToken<'_>, config: &FastConfig) {
     client.unused_token = Some(StoredFastToken {
         seed: issue.seed.to_vec(),
@@ -111,7 +111,7 @@ pub(crate) fn issue(client: &mut StoredClient, issue: &NewToken<'_>, config: &Fa
     });
 }
 
-/// Whether the client has an unexpired token for the password with this salt.
+/// Whether the client has an unexpired FAST token that was issued under the current password, identified by `salt`.
 pub(crate) fn has_valid_token(client: &StoredClient, salt: &[u8], now: u64) -> bool {
     let good = |token: &StoredFastToken| token.expires > now;
     client.salt == salt

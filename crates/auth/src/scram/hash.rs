@@ -58,7 +58,8 @@ fn mac<M: Mac + KeyInit>(key: &[u8], text: &[u8]) -> Vec<u8> {
     mac.finalize().into_bytes().to_vec()
 }
 
-/// No-op outside tests. In tests it counts operations, to show that an unknown account costs as many as a real one.
+/// Counts a hash operation in tests, which check that a login to an unknown account hashes as much as a real one. Does
+/// nothing outside tests.
 #[cfg(not(test))]
 mod work {
     pub(super) fn count() {}

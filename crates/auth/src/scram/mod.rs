@@ -13,20 +13,21 @@ pub use server::{ScramChannelBindingInputs, ScramServerFinal, ScramServerFirst};
 
 use rookery_stream::SaslCondition;
 
-/// Why a SCRAM exchange failed. Messages follow `server-error-value` (RFC 5802 §7) where that defines one.
+/// Why a SCRAM exchange failed. Most variants correspond to a `server-error-value` of RFC 5802 §7.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ScramError {
     /// A message does not follow the syntax.
     #[error("invalid encoding of a SCRAM message")]
     Syntax,
     /// The client sent a mandatory extension (`m=`). None are defined yet (RFC 5802 §5.1).
-    #[error("extensions not supported")]
+    #[error("the client requires a SCRAM extension, but the server supports none")]
     Extension,
     /// The channel binding flag contradicts the mechanism: `p` is required with `-PLUS` and forbidden otherwise (§6).
-    #[error("the channel binding flag does not go with the mechanism")]
+    #[error("the SCRAM channel binding flag must be `p` with a -PLUS mechanism, and only then")]
     Flag,
-    /// The client assumes that the server has no channel binding, so the mechanism list was tampered with (§6).
-    #[error("the server does support channel binding")]
+    /// The client believes that the server offers no channel binding, but it does. An attacker may have removed the
+    /// `-PLUS` mechanisms from the list (RFC 5802 §6).
+    #[error("possible downgrade attack: channel binding was offered, but the client saw none")]
     Downgrade,
     /// A type of channel binding that this connection does not have (§6).
     #[error("unsupported channel binding type")]
@@ -35,7 +36,7 @@ pub enum ScramError {
     #[error("channel bindings don't match")]
     Mismatch,
     /// The nonce is not the one that the server sent (§5.1).
-    #[error("the nonce is not that of this exchange")]
+    #[error("the client's SCRAM nonce differs from the one that the server sent")]
     Nonce,
     /// The proof is wrong, or there is no such user.
     #[error("invalid proof in the SCRAM exchange: wrong password or unknown user")]

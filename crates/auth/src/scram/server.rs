@@ -41,7 +41,8 @@ pub struct ScramServerFinal {
     hash: ScramHash,
     channel_binding: String,
     nonce: String,
-    /// `AuthMessage` up to its last comma.
+    /// The start of SCRAM's `AuthMessage`, the text that both sides sign. The client's final message is appended
+    /// later.
     auth_message: String,
     keys: ScramKeys,
     account_exists: bool,
@@ -50,7 +51,7 @@ pub struct ScramServerFinal {
 // === impl ScramChannelBindingInputs ===
 
 impl ScramChannelBindingInputs<'_> {
-    /// Validates the client's flag (§6). Returns the channel binding type and its data.
+    /// Validates the client's SCRAM channel binding flag (RFC 5802 §6). Returns the binding type and its data.
     fn bind(
         &self,
         flag: ChannelBindingFlag<'_>,
@@ -85,7 +86,7 @@ impl ScramServerFirst {
     ) -> Result<Self, ScramError> {
         let first = ScramClientFirst::parse(message)?;
         let bound = channel.bind(first.flag)?;
-        // §5.1: `c` is the GS2 header followed by the data, in base 64.
+        // The client's attribute `c` must be the GS2 header plus the channel binding data, in base64 (RFC 5802 §5.1).
         let mut input = first.gs2_header.as_bytes().to_vec();
         input.extend_from_slice(bound.map_or(&[], |(_, data)| data));
         Ok(Self {
@@ -99,12 +100,12 @@ impl ScramServerFirst {
         })
     }
 
-    /// The authentication identity, decoded but not prepared.
+    /// The user name that the client sent, unescaped but not yet normalised with SASLprep.
     pub fn username(&self) -> &str {
         &self.username
     }
 
-    /// The authorization identity, decoded but not prepared.
+    /// The authorization identity that the client sent, unescaped but not yet normalised.
     pub fn authzid(&self) -> Option<&str> {
         self.authzid.as_deref()
     }

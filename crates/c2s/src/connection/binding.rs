@@ -30,7 +30,7 @@ pub(super) struct AttachedSession {
     pub(super) credit: Arc<SenderCredit>,
     /// Whether the client has been sent its bound resource.
     pub(super) bound: bool,
-    /// Counts the session in the security metrics once it is bound.
+    /// Counts the bound session in the gauge of sessions by TLS version, SASL mechanism and channel binding.
     pub(super) security_gauge: Option<SessionGaugeGuard>,
     /// Whether the session was notified that this connection sends nothing more to the client.
     pub(super) is_close_reported: bool,
@@ -41,7 +41,7 @@ pub(super) struct AttachedSession {
 // === impl AttachedSession ===
 
 impl AttachedSession {
-    /// Attaches `session` to this connection, with a new allowance of in-flight stanzas.
+    /// Attaches `session` to this connection, with a new counter for the client's stanzas that are being processed.
     fn new(
         session: Addr<SessionActor>,
         link: ConnectionId,
@@ -74,8 +74,10 @@ impl AttachedSession {
         Some(Self::new(session, link, budget, context))
     }
 
-    /// Notifies the session that the connection has closed, and returns the undelivered stanzas to it. `finished`
-    /// means that the stream has ended too, not only the connection.
+    /// Notifies the session that the connection has closed, and hands back the stanzas that were not sent to the
+    /// client.
+    ///
+    /// `finished` means that the XMPP stream has ended too, so the session cannot be resumed.
     pub(super) fn return_undelivered(
         &mut self,
         mut undelivered: Vec<SessionDelivery>,
@@ -83,8 +85,8 @@ impl AttachedSession {
     ) {
         self.is_close_reported = true;
         undelivered.extend(self.held.drain(..).filter_map(ClientOutputItem::delivery));
-        // actix reserves a mailbox slot for each sender, so a fresh clone of the address can always send. This fails
-        // only if the session has panicked.
+        // Sending to the session fails only if it has panicked. Its mailbox cannot be full, because actix reserves a
+        // slot for each clone of an address.
         let closed = ConnectionClosed {
             connection_id: self.connection_id,
             undelivered,
@@ -92,7 +94,7 @@ impl AttachedSession {
             credit: Some(Arc::clone(&self.credit)),
         };
         if self.session.clone().try_send(closed).is_err() {
-            tracing::error!("cannot return undelivered stanzas: the session actor has stopped");
+            tracing::error!("unsent stanzas of a closed connection dropped: its session stopped unexpectedly");
         }
     }
 }
@@ -155,7 +157,7 @@ impl C2sConnection {
                 self.handle_input(StreamInput::Bound { jid, outcomes }, ctx);
                 self.mark_session_bound();
                 if self.context.drain.is_draining() {
-                    // The home may have announced the node's shutdown before this session was bound, so end it here.
+                    // The node is draining. Its shutdown notice to sessions may predate this one, so close it here.
                     self.shut_down(SessionCloseReason::SystemShutdown, ctx);
                 }
             }

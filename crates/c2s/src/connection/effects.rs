@@ -44,7 +44,7 @@ impl C2sConnection {
         ctx: &mut ConnectionActorContext,
     ) {
         let mut batch = SessionInputBatch::default();
-        // Usually every effect carries one stanza, so their number estimates the size of the batch.
+        // Most actions of the stream negotiation carry one stanza, so their number estimates the number of stanzas.
         let stanzas = effects.len();
         for effect in effects {
             match effect {
@@ -84,7 +84,7 @@ impl C2sConnection {
     /// Builds the error reply to an invalid stanza. The session sends it, because stream management must count both
     /// the stanza and the reply.
     fn invalid_stanza_reply(&self, fault: &InvalidStanza) -> ClientInput {
-        // Reply to the client itself, whatever `from` it claimed (RFC 6120 §8.1.1.1).
+        // Drop the `from` that the client claimed, so that the error goes back to the client (RFC 6120 §8.1.1.1).
         let mut stanza = fault.stanza.clone();
         stanza.from = None;
         let reply = stanza.error_reply(&fault.error);
@@ -132,7 +132,7 @@ impl C2sConnection {
         if attached.session.try_send(from_client).is_err() {
             // The limit on in-flight stanzas keeps the session's mailbox far below its capacity, so this fails only if
             // the session has panicked. The client has to reconnect.
-            tracing::error!(peer = %self.info.peer, "closing the stream: the session actor has stopped");
+            tracing::error!(peer = %self.info.peer, "client disconnected: its session stopped unexpectedly");
             self.mark_closing(ConnectionCloseReason::Internal);
             let error = StreamError::new(StreamCondition::InternalServerError);
             self.handle_input(StreamInput::Shutdown(error), ctx);

@@ -41,7 +41,7 @@ impl C2sConnection {
         }
     }
 
-    /// Processes buffered input when the actor starts after a migration.
+    /// Processes the client's input that was already buffered when the connection moved to this worker thread.
     pub(super) fn process_buffered_input(&mut self, ctx: &mut ConnectionActorContext) {
         if self.negotiation.account().is_some() {
             self.receive(&[], ctx);

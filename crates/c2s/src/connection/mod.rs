@@ -90,7 +90,7 @@ struct C2sConnection {
 struct PendingLogin {
     /// TLS details for the authenticator.
     tls: Option<rookery_auth::TlsAuthDetails>,
-    /// The wait for the handshake scheduler, which must complete before the next socket read.
+    /// Completes when this unauthenticated connection may read again. Such connections take turns, to limit CPU use.
     turn: Option<HandshakeReadTurn>,
 }
 
@@ -111,7 +111,8 @@ struct ClientConnectionInfo {
     login_span: Option<TraceSpan>,
 }
 
-/// Counts an open connection, and records its close on drop, even if that happens during migration.
+/// Counts a connection as open in the metrics. Dropping it records the close, even while the connection is moving
+/// between worker threads.
 #[derive(Debug)]
 struct OpenConnectionGuard {
     context: Arc<ClientConnectionContext>,
@@ -245,12 +246,12 @@ impl C2sConnection {
         }
         self.mark_closing(reason);
         if close == SessionCloseReason::NotAuthorized {
-            // Send the reply to an account removal before the stream error (XEP-0077 §3.2).
+            // The client may have just deleted its account. Send it the IQ result before the stream error (XEP-0077).
             self.send_chunk();
         }
         if close != SessionCloseReason::SystemShutdown {
-            // Detach the session now and let the connection close later: another session may be waiting for this
-            // resource, and this client may never read again.
+            // Detach the session without waiting for the connection to close. Another session may be waiting for the
+            // same resource, and an unresponsive client could delay the close.
             self.detach_session();
         }
         self.handle_input(StreamInput::Shutdown(error), ctx);
@@ -273,8 +274,8 @@ impl C2sConnection {
         self.wake();
     }
 
-    /// Detaches the session and returns the undelivered stanzas to it. If the stream has not ended, another
-    /// connection can resume the session.
+    /// Detaches the session from this connection, and hands back the stanzas that were not sent to the client. If the
+    /// stream has not ended, another connection can resume the session.
     fn detach_session(&mut self) {
         if let Some(attached) = &mut self.attached
             && !attached.is_close_reported

@@ -35,10 +35,10 @@ const BACKPRESSURE_BYTES: usize = 256 * 1024;
 pub(super) struct ConnectionIoLoop {
     timer: Option<Pin<Box<Sleep>>>,
     graceful_close: GracefulClose,
-    /// Completes when the node starts draining. Dropped once a session is bound, because from then on the account's
-    /// home announces the shutdown.
+    /// Completes when the node starts draining, so that a connection without a session can close. Dropped once a
+    /// session is bound, because the account's home closes sessions on shutdown.
     drain_started: Option<BoxFuture<'static, ()>>,
-    /// Wakes an idle connection when the node loses its lease.
+    /// Wakes an idle connection when the node loses its cluster lease, without which it must not serve clients.
     lease_lost: Option<BoxFuture<'static, ()>>,
 }
 
@@ -61,8 +61,8 @@ impl ActorFuture<ClientConnectionActor> for ConnectionIoLoop {
         self.poll_timer(connection, ctx, cx);
         connection.poll_read(ctx, cx);
         if !connection.context.lease.holds() {
-            // The node lost its lease, so another node may have taken over its accounts. Drop the connection without
-            // ending the stream, so that the client can resume.
+            // The node lost its cluster lease, so another node may now serve its accounts. Drop the connection without
+            // ending the stream, so that the client can try to resume it.
             connection.mark_closing(ConnectionCloseReason::CutOff);
             ctx.stop();
             return Poll::Ready(());
@@ -77,7 +77,8 @@ impl ActorFuture<ClientConnectionActor> for ConnectionIoLoop {
         let was_backpressured = connection.is_backpressured();
         connection.poll_write(ctx, cx);
         if was_backpressured && !connection.is_backpressured() {
-            // Reading may continue. The socket has already reported readiness and will not wake the task again.
+            // The output backlog has cleared, so reading may continue. Wake the task, because the socket will not
+            // signal input that is already waiting.
             cx.waker().wake_by_ref();
         }
         if let ConnectionPhase::Disconnecting(reason) = connection.phase
@@ -86,7 +87,7 @@ impl ActorFuture<ClientConnectionActor> for ConnectionIoLoop {
             ctx.stop();
             return Poll::Ready(());
         }
-        // Reading may have moved the deadline, so set the timer again.
+        // Input from the client may have postponed the stream's next timeout or keepalive, so set the timer again.
         self.poll_timer(connection, ctx, cx);
         Poll::Pending
     }
@@ -105,7 +106,8 @@ impl ConnectionIoLoop {
         }
     }
 
-    /// Registers the waker for the loss of the lease. The lease itself is checked on every poll.
+    /// Arranges for the task to wake when the node loses its cluster lease. The I/O loop checks the lease on every
+    /// poll.
     fn watch_lease(&mut self, lease: &Lease, cx: &mut TaskContext<'_>) {
         while let Some(lost) = &mut self.lease_lost
             && lost.as_mut().poll(cx).is_ready()
@@ -122,7 +124,7 @@ impl ConnectionIoLoop {
     ) {
         match &connection.attached {
             Some(attached) if attached.bound => self.drain_started = None,
-            // A bind is in progress; its reply handler checks for a drain.
+            // Resource binding is in progress. `on_bind_result` closes the stream if the node is draining by then.
             Some(_) => {}
             None => {
                 if let Some(stops) = &mut self.drain_started
@@ -251,8 +253,8 @@ impl C2sConnection {
         cx.waker().wake_by_ref(); // More input may be ready; yield to other connections first.
     }
 
-    /// Returns `Ready` when the socket may be read. An unauthenticated connection first waits for the handshake
-    /// scheduler.
+    /// Returns `Ready` when the socket may be read. Unauthenticated connections must wait for their turn, so that TLS
+    /// handshakes cannot take all CPU time.
     fn poll_turn(&mut self, cx: &mut TaskContext<'_>) -> Poll<()> {
         let Some(pending_login) = &mut self.pending_login else {
             return Poll::Ready(());
@@ -273,13 +275,14 @@ impl C2sConnection {
         Poll::Ready(())
     }
 
-    /// Whether the connection is queued in the handshake scheduler.
+    /// Whether this unauthenticated connection is waiting for its turn to read from the socket.
     fn is_waiting(&self) -> bool {
         let pending_login = self.pending_login.as_ref();
         pending_login.is_some_and(|pending_login| pending_login.turn.is_some())
     }
 
-    /// Leaves the handshake scheduler's queue, so that a connection that is not reading blocks no others.
+    /// Gives up this unauthenticated connection's place in the queue for reading, so that it does not delay the
+    /// others.
     fn cancel_turn(&mut self) {
         if let Some(pending_login) = &mut self.pending_login {
             pending_login.turn = None;
@@ -378,8 +381,8 @@ impl C2sConnection {
         true
     }
 
-    /// Frees the written bytes in the session's output limit, and reports the written stored messages to the session.
-    /// Called once the socket has accepted all pending output.
+    /// Called once the socket has accepted all pending output. Subtracts it from the session's queued bytes, and tells
+    /// the session which stored messages were sent, so that they count as delivered.
     fn confirm(&mut self) {
         let flushed = self.outgoing.flushed();
         let Some(attached) = &self.attached else {
@@ -392,7 +395,7 @@ impl C2sConnection {
                 .try_send(MessagesWrittenToSocket(flushed.rows))
                 .is_err()
         {
-            // The stored messages stay unconfirmed, so they will be delivered again.
+            // The session cannot mark these messages as delivered in the store, so they will be sent again.
             tracing::debug!(peer = %self.info.peer, "cannot confirm delivery to the session; messages will be resent");
         }
     }

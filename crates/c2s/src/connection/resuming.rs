@@ -27,7 +27,7 @@ impl C2sConnection {
         }
     }
 
-    /// Locates the session, on this node or another, and requests the takeover.
+    /// Finds the session that the client wants to resume, on any node, and asks it to switch to this connection.
     fn locate_session(&mut self, request: SmResumeRequest, ctx: &mut ConnectionActorContext) {
         let asker = ResumeRequester {
             account: self.negotiation.account(),
@@ -69,8 +69,8 @@ impl C2sConnection {
         takeover: SessionTakeoverRequest,
         ctx: &mut ConnectionActorContext,
     ) {
-        // actix reserves a mailbox slot for each sender, so a fresh clone of the address can always send. This fails
-        // only if the session has just ended.
+        // Sending to the session fails only if it has just ended. Its mailbox cannot be full, because actix reserves a
+        // slot for each clone of an address.
         if session.try_send(takeover).is_err() {
             self.refuse_resume(SmFailure::new(Condition::ItemNotFound), ctx);
         }
@@ -81,7 +81,7 @@ impl C2sConnection {
         self.handle_input(StreamInput::ResumeRefused(reply), ctx);
     }
 
-    /// Handles the session's reply to the takeover.
+    /// Handles the session's reply to this connection's request to resume it (XEP-0198).
     pub(super) fn on_resume_result(
         &mut self,
         answer: Result<Box<ResumedSession>, ResumeRefusal>,
@@ -90,7 +90,7 @@ impl C2sConnection {
         match answer {
             Ok(resumed) => {
                 if self.phase != ConnectionPhase::Open || self.negotiation.is_ending() {
-                    // This connection is closing. Dropping `resumed` makes the session wait for another resumption.
+                    // This connection is already closing. Dropping `resumed` tells the session, which stays resumable.
                     return;
                 }
                 let ResumedSession {

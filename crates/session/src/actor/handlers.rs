@@ -111,7 +111,8 @@ impl Handler<SessionPortDropped> for SessionActor {
     type Result = ();
 
     fn handle(&mut self, _: SessionPortDropped, ctx: &mut Self::Context) {
-        // The home learns that a session has moved before this node does, so do not end a session that is in transit.
+        // The account's home also drops its handle when the session has moved to another node, before this actor
+        // learns of the move. So a session that is being transferred must not be ended here.
         if !self.undelivered.is_empty() && !self.is_in_transit() {
             self.finish(Vec::new(), ctx);
         }

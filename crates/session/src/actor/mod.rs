@@ -35,14 +35,14 @@ use crate::stream_management::DetachedSessionEndReason;
 
 /// Capacity of a session's mailbox.
 pub(crate) const MAILBOX_CAPACITY: usize = 4096;
-/// Pause before retrying a call to a busy home.
+/// Pause before retrying a call to the account's home after its mailbox was full.
 pub(crate) const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The actor that runs a session.
 ///
-/// It requests its resource from the home itself, so it can release the resource even if the connection closes in the
-/// meantime. It stops once it is unreachable: its connection is closed and the home has dropped its port. Deliveries
-/// that arrive in between are returned to the home.
+/// The actor itself asks the account's home to bind the resource, so it can unbind it even if the connection closes
+/// meanwhile. It stops once its connection has closed and the home has dropped its handle to it. Stanzas that arrive
+/// after the session has ended go back to the home for rerouting.
 ///
 /// With stream management (`managed.rs`) it keeps what the client has not acknowledged, and can outlive its
 /// connection (`detached.rs`).
@@ -61,9 +61,9 @@ pub struct SessionActor {
     pub(crate) gate: InactiveClientGate,
     /// Stanzas that could not be sent because the connection or session had ended, or the session was moving.
     pub(crate) undelivered: Vec<SessionDelivery>,
-    /// Number of delivery confirmations that wait for a retry because the home was busy.
+    /// Number of pending retries to tell the account's home that stored messages were delivered. Its mailbox was full.
     pub(crate) retried_confirmations: u32,
-    /// The client's stanzas that were in flight when its connection closed.
+    /// The client's stanzas that the server was still processing when the connection closed.
     pub(crate) in_flight: Option<Box<InFlightStanzas>>,
     pub(crate) positions: DeliveredLogPositions,
     pub(crate) requests: RecentIqRequests,
@@ -135,8 +135,8 @@ impl SessionActor {
         })
     }
 
-    /// Requests the resource from the home. Stream management that is enabled inline counts every delivery from the
-    /// start.
+    /// Asks the account's home to bind the resource. If Bind 2 also enables stream management, that counts stanzas
+    /// from the very first one.
     fn bind(&mut self, wanted: SessionBindRequest, ctx: &mut Context<Self>) {
         let SessionBindRequest {
             account,
@@ -186,8 +186,8 @@ impl SessionActor {
 
     /// Sends a message to the connection, if there is one.
     ///
-    /// The connection's mailbox cannot grow without bound: the session's output limit bounds it, and so does the pause
-    /// in reading from a client that leaves its replies unread.
+    /// The connection's mailbox cannot grow without bound. Stanzas are limited by `session.max_outgoing_bytes`.
+    /// Replies are limited because the server stops reading from a client that does not read.
     pub(crate) fn send_to_connection(&mut self, message: SessionToConnection) {
         let SessionConnectionState::Connected(connection) = &self.attachment else {
             return;
@@ -209,7 +209,7 @@ impl SessionActor {
             }
             Err(SendError::Closed(message)) => message,
         };
-        // The connection has stopped. Keep its stanzas until its `ConnectionClosed` message arrives.
+        // The connection has stopped. Keep this batch until `ConnectionClosed` hands back the earlier unsent stanzas.
         if let SessionToConnection::Deliver(batch) = refused {
             self.undelivered.extend(batch);
         }
@@ -244,8 +244,9 @@ impl SessionActor {
         self.submit_to_home(stamped, permit, ctx);
     }
 
-    /// Submits stanzas to the home, and bounces them if it is busy. IQ responses are retried instead, because the
-    /// requester would otherwise never get a response (RFC 6120 §8.2.3).
+    /// Passes the client's stanzas to the account's home. If its mailbox is full, they bounce with an error.
+    ///
+    /// IQ responses are retried instead, because the requester would otherwise never get a response (RFC 6120 §8.2.3).
     fn submit_to_home(
         &mut self,
         stanzas: Vec<Stanza>,
@@ -299,7 +300,7 @@ impl SessionActor {
         match what {
             ClientInput::Nonza(element) => match ClientState::parse(&element) {
                 Some(state) => {
-                    // A repeated `<active/>` still shows that the user is present.
+                    // Report `<active/>` to the account's home even if the state is unchanged: it shows user activity.
                     let is_news = state != self.gate.state() || state == ClientState::Active;
                     let waited = self.gate.indicate(state);
                     self.update_ack_timeout(ctx);
@@ -319,7 +320,8 @@ impl SessionActor {
         }
     }
 
-    /// Accepts deliveries from the home. For a detached session they are queued if the limits allow.
+    /// Accepts stanzas for the client from the account's home. Without a connection, they are queued until the client
+    /// resumes, within the memory limits for such sessions.
     fn accept_deliveries(&mut self, mut batch: Vec<SessionDelivery>, ctx: &mut Context<Self>) {
         self.drop_duplicates(&mut batch);
         if self.is_in_transit() {
@@ -346,7 +348,8 @@ impl SessionActor {
         self.send(passed.send, ctx);
     }
 
-    /// Sends the held stanzas, since a client starts each connection as active (XEP-0352 §5.2).
+    /// Marks the client as active, as each new connection starts (XEP-0352 §5.2), and sends the stanzas held back so
+    /// far.
     pub(crate) fn open_gate(&mut self, ctx: &mut Context<Self>) {
         let waited = self.gate.open();
         self.update_ack_timeout(ctx);

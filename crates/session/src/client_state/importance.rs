@@ -18,7 +18,7 @@ pub(super) enum StanzaImportance {
     High,
     /// The stanza may be held back, but must be delivered eventually.
     Low,
-    /// The stanza may be held back, and a later one with the same replacement key supersedes it.
+    /// The stanza may be held back. A later presence or chat state of the same sender replaces it.
     Latest(ReplacementKey),
 }
 
@@ -57,8 +57,10 @@ impl StanzaImportance {
         }
     }
 
-    /// Classifies presence. Room presence reports events, so it is never replaced. The user's own room presence is
-    /// urgent, because the client may be waiting for it.
+    /// Decides whether a presence can be held back from an inactive client.
+    ///
+    /// Room presence reports joins and leaves, so a later one never replaces it. The user's own room presence is sent
+    /// at once, because the client may be waiting for it.
     fn of_presence(stanza: &Stanza, from: &Jid) -> Self {
         if !stanza.has("x", ROOM_USER) {
             Self::Latest(ReplacementKey::Presence(from.clone()))

@@ -5,9 +5,9 @@ use rookery_telemetry::{CounterFamily, MetricRegistry, label};
 use super::InactiveClientGateOutput;
 
 label! {
-    /// The outcome of a stanza for an inactive client.
+    /// What happened to a stanza addressed to an inactive client (XEP-0352), as a metric label.
     pub(crate) enum InactiveStanzaOutcome("fate") {
-        /// A later stanza replaced the held one.
+        /// The stanza was held back and then dropped, because a newer presence or chat state superseded it.
         Replaced = "replaced",
         /// The stanza was important, or was sent ahead of an important one.
         Sent = "sent",

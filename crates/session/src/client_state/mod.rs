@@ -1,9 +1,11 @@
 //! XEP-0352 Client State Indication: holds back stanzas from inactive clients.
 //!
-//! A [`InactiveClientGate`] filters the home's deliveries before stream management (XEP-0198) numbers them, so held stanzas do not
-//! count as sent. It is open while the client is active. Otherwise it holds back presence and chat states
-//! (`importance.rs`), and keeps only the latest of each sender (`queue.rs`). An important stanza flushes everything
-//! before it, so the order is preserved.
+//! An [`InactiveClientGate`] filters the stanzas for a client. It runs before stream management (XEP-0198) numbers
+//! them, so held stanzas do not count as sent.
+//!
+//! The gate is open while the client is active. Otherwise it holds back presence and chat states (`importance.rs`),
+//! and keeps only the latest of each sender (`queue.rs`). An important stanza flushes everything before it, so the
+//! order is preserved.
 //!
 //! The gate keeps its state when the connection is lost, and continues to filter. A client that resumes counts as
 //! active (§5.2), which opens the gate.
@@ -26,8 +28,8 @@ pub use metrics::ClientStateMetrics;
 use self::importance::StanzaImportance;
 use self::queue::HeldStanzaQueue;
 
-/// Filter that holds back unimportant stanzas while a client is inactive (XEP-0352). While the client is active, the
-/// gate is open and costs one pointer.
+/// Filter that holds back unimportant stanzas while a client is inactive (XEP-0352). For an active client it passes
+/// everything and allocates nothing.
 #[derive(Debug, Default)]
 pub struct InactiveClientGate {
     /// The stanzas held back from the inactive client; `None` while the client is active.
@@ -50,7 +52,8 @@ pub struct InactiveClientGateOutput {
 // === impl InactiveClientGate ===
 
 impl InactiveClientGate {
-    /// Restores the gate of an inactive client, with the stanzas that were held back on another node.
+    /// Rebuilds the filter of an inactive client whose session came from another node, with the stanzas held back
+    /// there.
     pub(crate) fn restore_closed(
         waiting: Vec<SessionDelivery>,
         config: &ClientStateConfig,
@@ -138,7 +141,7 @@ fn deliver(
 ) {
     let importance = StanzaImportance::of(&delivery, config);
     if importance != StanzaImportance::High {
-        // Exclude held stanzas from the latency metric.
+        // Holding this stanza back is deliberate, so leave it out of the delivery latency metric.
         delivery.since = None;
     }
     match importance {

@@ -12,7 +12,7 @@ use super::importance::ReplacementKey;
 pub(super) struct HeldStanzaQueue {
     /// The held stanzas, keyed by arrival number.
     deliveries: BTreeMap<u64, SessionDelivery>,
-    /// Arrival number of the latest held stanza with each replacement key.
+    /// For each sender's presence and chat state, the key in `deliveries` of the latest such stanza.
     latest: HashMap<ReplacementKey, u64>,
     /// The arrival number that the next held stanza gets.
     next_number: u64,
@@ -40,7 +40,7 @@ impl HeldStanzaQueue {
         self.next_number += 1;
     }
 
-    /// Appends a stanza, and removes and returns the earlier one with the same replacement key.
+    /// Appends a presence or chat state. Removes and returns the same sender's earlier one, which it supersedes.
     pub(super) fn replace(
         &mut self,
         topic: ReplacementKey,

@@ -28,8 +28,8 @@ use crate::transfer::OutgoingSessionMove;
 
 type SessionActixContext = Context<SessionActor>;
 
-/// How long the reply to `<r/>` waits for the client's latest stanzas to be delivered, stored or bounced. Longer than a
-/// typical disk write.
+/// Maximum delay of the `<a/>` that answers a client's `<r/>`, while its latest stanzas are still being processed.
+/// Longer than a typical disk write, so that the `<a/>` usually covers them.
 const ACK_DELAY: Duration = Duration::from_millis(100);
 
 /// A session's stream management state machine, with its timers and any resumption or move in progress.
@@ -243,7 +243,8 @@ impl SessionActor {
         }
     }
 
-    /// Assigns stream management numbers to the client's stanzas. They count as handled once `permit` is dropped.
+    /// Numbers the client's stanzas for stream management (XEP-0198). They count as handled once `permit` is dropped,
+    /// which happens when they are delivered, stored or bounced.
     pub(crate) fn number_stanzas(&mut self, count: usize, permit: CreditPermit) -> CreditPermit {
         let Some(managed) = &mut self.managed else {
             return permit;
@@ -269,7 +270,7 @@ impl SessionActor {
         }
     }
 
-    /// Sends stanzas, and retains them until the client acknowledges them. A detached session only queues them.
+    /// Sends stanzas, and keeps them until the client acknowledges them. Without a connection, only queues them.
     pub(crate) fn send_and_retain(
         &mut self,
         batch: Vec<SessionDelivery>,
@@ -296,8 +297,8 @@ impl SessionActor {
         }
     }
 
-    /// Ends a session whose queue is over its limit, which reroutes all its stanzas. Dropping only some would break
-    /// resumption.
+    /// Ends a session that has too many unacknowledged stanzas, which are then rerouted. Dropping only some of them
+    /// would make the counts of client and server differ on resumption.
     fn end_for_queue_limit(&mut self, ctx: &mut SessionActixContext) {
         self.shared.stream_management.queue_limit.increment();
         let error = StreamError::new(StreamCondition::PolicyViolation)
@@ -379,8 +380,8 @@ impl SessionActor {
     }
 }
 
-/// Prepares a stanza for rerouting: a message gets a delay stamp with its first send time (XEP-0198 §4). Stored
-/// messages are skipped, because they get their stamp from the message log.
+/// Prepares an unacknowledged stanza for rerouting: a message gets a `<delay/>` with its first send time
+/// (XEP-0198 §4). A stored message is left unchanged, because its `<delay/>` comes from the store.
 fn prepare_for_rerouting(
     UnacknowledgedStanza { mut delivery, sent }: UnacknowledgedStanza,
     bound: Option<&Jid>,

@@ -1,7 +1,7 @@
 //! XEP-0198 §4: counts the client's stanzas that the server has taken responsibility for.
 //!
-//! A stanza counts when it is *settled*: stored, delivered or answered. Stanzas settle in any order. The count
-//! reported to the client covers only the prefix without gaps.
+//! A stanza counts as handled ("settled") once it is stored, delivered or answered. That happens in any order, but the
+//! count reported to the client stops before the first stanza that is not handled yet.
 
 use std::collections::VecDeque;
 
@@ -12,19 +12,19 @@ pub struct InboundStanzaCounter {
     pub(super) received: u64,
     /// Number of stanzas, from the first and without a gap, that are delivered, stored or bounced.
     pub(super) settled: u64,
-    /// For each stanza after the first gap, whether it is delivered, stored or bounced. The first flag is always false,
-    /// and `received` bounds the length.
+    /// For each received stanza, whether it is delivered, stored or bounced. The list starts at the oldest stanza that
+    /// is still being processed, so the first flag is always false.
     ahead: VecDeque<bool>,
-    /// The value of `received` at the client's last `<r/>`.
+    /// Number of stanzas that had been received when the client last sent `<r/>`.
     pub(super) asked: u64,
     /// The handled count that was last sent to the client.
     pub(super) answered: u64,
 }
 
-/// Sanity limit on a saved session's stanzas in flight.
+/// Most stanzas that a saved session may list after its first unhandled one. A record with more is corrupt.
 const MAX_UNSETTLED: u64 = 1 << 20;
 
-/// Sanity limit on a saved session's stanza count.
+/// Upper bound on a saved session's count of received stanzas. A record that reaches it is corrupt.
 const MAX_COUNT: u64 = 1 << 62;
 
 // === impl InboundStanzaCounter ===
@@ -47,8 +47,8 @@ impl InboundStanzaCounter {
         owes
     }
 
-    /// Marks a stanza as handled, and advances the count as far as there is no gap. Ignores numbers that are already
-    /// handled or not yet received.
+    /// Marks a stanza as handled, and advances the handled count up to the first stanza that is still being processed.
+    /// Ignores numbers that are already handled or not yet received.
     fn mark(&mut self, number: u64) {
         if number <= self.settled || number > self.received {
             return;
@@ -74,8 +74,8 @@ impl InboundStanzaCounter {
         (waits || self.unsettled() == 0).then(|| self.report_count())
     }
 
-    /// The count for a deferred `<a/>` that can wait no longer. Another `<a/>` follows once the remaining stanzas are
-    /// handled.
+    /// The handled count for an `<a/>` that was delayed for unfinished stanzas and must be sent now. Another `<a/>`
+    /// follows once those stanzas are handled.
     pub fn overdue(&mut self) -> Option<u32> {
         (self.answered < self.asked).then(|| self.report_count())
     }
@@ -96,7 +96,7 @@ impl InboundStanzaCounter {
         self.received - self.settled
     }
 
-    /// Numbers of the stanzas that were handled out of order, after a gap, in ascending order.
+    /// Numbers of the client's stanzas that are handled although an earlier one is not, in ascending order.
     pub(super) fn ahead(&self) -> impl Iterator<Item = u64> {
         let first = self.settled + 1;
         let marks = (first..).zip(&self.ahead);
@@ -116,7 +116,7 @@ impl InboundStanzaCounter {
             asked,
             answered,
         };
-        // Bound the gap, so that a corrupt record cannot cause a huge allocation.
+        // One flag is allocated per stanza up to the last handled one. Limit that, in case the record is corrupt.
         let gaps_fit = ahead
             .last()
             .is_none_or(|last| last.saturating_sub(settled) <= MAX_UNSETTLED && *last <= received);

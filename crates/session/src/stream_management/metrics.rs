@@ -8,7 +8,7 @@ use rookery_telemetry::{
 use super::resumption::{PreviousStream, ResumeRequester};
 
 label! {
-    /// What stream management is used for.
+    /// Whether a stream uses XEP-0198 for acknowledgements only or also for resumption, as a metric label.
     pub enum StreamManagementMode("mode") {
         /// The stream uses acknowledgements only, and cannot be resumed.
         Acknowledging = "ack_only",
@@ -82,13 +82,13 @@ pub struct StreamManagementMetrics {
     pub resume_seconds: HistogramFamily<ResumedSessionOrigin>,
     /// Stanzas that were sent again when a stream was resumed.
     pub replayed: Counter,
-    /// Sessions that became detached.
+    /// Sessions that lost their connection and began to wait for resumption.
     pub lost: Counter,
     /// Clients that did not answer `<r/>` in time.
     pub ack_timeouts: Counter,
     /// Detached sessions that ended without being resumed.
     pub ended: CounterFamily<DetachedSessionEndReason>,
-    /// Sessions that ended with their connection because a limit on detached sessions was reached.
+    /// Sessions that ended when their connection was lost, because the node had no room to keep them for resumption.
     pub detach_refused: Counter,
     /// Streams that ended because the client did not acknowledge.
     pub queue_limit: Counter,

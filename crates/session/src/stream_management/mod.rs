@@ -185,7 +185,8 @@ impl StreamManagement {
         }
     }
 
-    /// Returns a deferred `<a/>` with the current count, if the client still waits for one.
+    /// Returns the `<a/>` for a client's `<r/>` whose reply was delayed and must be sent now. `None` if none is
+    /// pending.
     pub fn overdue(&mut self) -> Option<SmServerElement> {
         let inbound = &mut self.managed.as_mut()?.inbound;
         inbound.overdue().map(SmServerElement::Ack)
@@ -249,8 +250,8 @@ impl StreamManagement {
         }
     }
 
-    /// Moves the last `count` queued stanzas, which predate `<enable/>`, to the front, so that a resuming client gets
-    /// them first.
+    /// Moves the last `count` unacknowledged stanzas to the front of the queue. They date from before `<enable/>`, so
+    /// a resuming client must get them first.
     pub fn put_first(&mut self, count: usize) {
         if let Some(managed) = &mut self.managed {
             managed.outbound.put_first(count);

@@ -19,14 +19,14 @@ pub struct StreamManagementLimits {
     pub stanzas: usize,
     /// Maximum total size of the unacknowledged stanzas, in bytes.
     pub bytes: usize,
-    /// Queue length that triggers `<r/>` even if the queue holds no stored message that needs confirmation.
+    /// Number of unacknowledged stanzas at which the server sends `<r/>`. A stored message triggers `<r/>` earlier.
     pub request_ack_after_stanzas: usize,
     /// Queue size in bytes that triggers `<r/>`. Large outputs, such as query results, continue only once an
     /// acknowledgement has freed room.
     pub request_ack_after_bytes: usize,
     /// Timeout for the answer to `<r/>`, after which the connection counts as lost.
     pub ack_timeout: Duration,
-    /// Delay before repeating `<r/>` when the client's `<a/>` left stanzas unacknowledged that need confirmation.
+    /// Delay before sending another `<r/>` when the client's `<a/>` did not cover all stanzas that need acknowledging.
     pub ack_request_interval: Duration,
 }
 
@@ -185,8 +185,10 @@ impl UnacknowledgedQueue {
         behind <= self.acknowledged.min(HALF)
     }
 
-    /// Whether to send `<r/>` after a batch: none is pending, and the queue is long or needs an acknowledgement. Sent
-    /// along with stanzas, it causes no extra wake-up of a sleeping client (§8.2).
+    /// Whether to send `<r/>` after a batch of stanzas. True if no `<r/>` is unanswered, and the queue is long, large
+    /// or holds a stored message.
+    ///
+    /// Sending `<r/>` along with stanzas avoids waking a sleeping client a second time (XEP-0198 §8.2).
     pub fn try_request_ack(&mut self, now: Instant, limits: &StreamManagementLimits) -> bool {
         let open = self.last_ack_request.is_some_and(|asked| !asked.answered);
         let reason =
@@ -207,8 +209,8 @@ impl UnacknowledgedQueue {
         self.awaited > 0 || self.bytes >= limits.request_ack_after_bytes.min(limits.bytes / 2)
     }
 
-    /// Whether to send another `<r/>` right after an answer: the client keeps up, and more was sent since. A client
-    /// that lags is given time.
+    /// Whether to send another `<r/>` right after the client's `<a/>`. True if the client acknowledged all stanzas up
+    /// to the last `<r/>`, and newer ones need acknowledging too.
     pub fn try_request_next_ack(&mut self, now: Instant, limits: &StreamManagementLimits) -> bool {
         let keeps_up = self
             .last_ack_request

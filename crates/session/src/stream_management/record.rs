@@ -66,8 +66,8 @@ pub(crate) struct UnacknowledgedMessage {
     copy: bool,
 }
 
-/// The record omits the limits, which the reading server supplies ([`StreamManagement::with_limits`]), and any pending
-/// `<r/>`.
+/// The serialised state omits any unanswered `<r/>` and the queue limits. The node that reads it applies its own
+/// limits with [`StreamManagement::with_limits`].
 impl VersionedRecord for StreamManagement {
     const NAME: &'static str = "stream management";
     const VERSION: u32 = 1;

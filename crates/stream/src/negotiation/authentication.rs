@@ -157,7 +157,7 @@ impl StreamNegotiation {
         now: Instant,
         effects: &mut Vec<StreamEffect>,
     ) {
-        // Check `from` only under TLS: a plain-text header may have been tampered with.
+        // The stream header's `from` must match the account. Check only under TLS: plain text may have been altered.
         let claimed = self.stream.as_ref().and_then(|stream| stream.from.as_ref());
         if self.tls.is_some() && claimed.is_some_and(|from| *from != account) {
             return self.fail(StreamCondition::InvalidFrom.into(), now, effects);
@@ -176,7 +176,8 @@ impl StreamNegotiation {
         self.state = StreamNegotiationState::Features;
     }
 
-    /// Aborts the authenticator's exchange, if it is waiting for a response.
+    /// Tells the authenticator to abort the SASL exchange, if that is waiting for the client's response to a
+    /// challenge.
     pub(super) fn abort_exchange(&mut self, effects: &mut Vec<StreamEffect>) {
         if matches!(self.state, StreamNegotiationState::Challenged) {
             effects.push(StreamEffect::Sasl(SaslRequest::Abort));

@@ -14,19 +14,21 @@ use crate::effect::{PreAuthRequest, StreamEffect};
 /// Extra negotiation time for a user to fill in a registration form (XEP-0077 §3.1) before the next request or login.
 const FORM_TIME_EXTENSION: Duration = Duration::from_secs(180);
 
-/// Maximum number of requests that extend the negotiation timeout without a registration. Keeps clients from holding a
-/// connection forever.
+/// How many times registration requests may extend the login timeout without creating an account. The cap keeps an
+/// unauthenticated client from holding a connection forever.
 const MAX_FORM_EXTENSIONS: u8 = 10;
 
 impl StreamNegotiation {
-    /// Handles a request that the host serves before authentication. Any other stanza violates RFC 6120 §4.3.5.
+    /// Handles a stanza from an unauthenticated client. Only IQ requests such as in-band registration are allowed; any
+    /// other stanza violates RFC 6120 §4.3.5.
     pub(super) fn before_login(
         &mut self,
         mut request: Stanza,
         now: Instant,
         effects: &mut Vec<StreamEffect>,
     ) {
-        // RFC 6120 §8.1.2.1: ignore the client's `from`. Conversations sets it to the account being registered.
+        // Ignore the client's `from` (RFC 6120 §8.1.2.1). The Conversations app sets it to the account being
+        // registered.
         request.from = None;
         let Some((is_set, payload)) = self.parse_pre_auth_request(&request) else {
             return self.fail(StreamCondition::NotAuthorized.into(), now, effects);
@@ -38,8 +40,8 @@ impl StreamNegotiation {
         self.state = StreamNegotiationState::AwaitingReply(Box::new(request));
     }
 
-    /// Handles an invalid stanza. A request that the host would serve gets a stanza error, as after login
-    /// (RFC 6120 §8.3), and may be retried.
+    /// Handles an invalid stanza from an unauthenticated client. If it is a request that is allowed before login, such
+    /// as registration, it gets a stanza error (RFC 6120 §8.3) and may be retried.
     pub(super) fn pre_auth_fault(
         &mut self,
         fault: InvalidStanza,

@@ -65,7 +65,7 @@ impl StreamNegotiation {
         now: Instant,
         effects: &mut Vec<StreamEffect>,
     ) {
-        // Reply to the client itself, whatever `from` it claimed (RFC 6120 §8.1.1.1).
+        // Drop the `from` that the client claimed, so that the reply goes back to the client (RFC 6120 §8.1.1.1).
         request.from = None;
         self.bind_attempts = self.bind_attempts.saturating_add(1);
         if u32::from(self.bind_attempts) > 1 + self.config.bind_retries {

@@ -73,7 +73,8 @@ pub struct StreamNegotiation {
     redirect: Option<Box<str>>,
     /// Whether frames may remain in the buffer because the last call stopped at `MAX_EFFECTS_PER_CALL`.
     has_more: bool,
-    /// Time of the last input or keepalive. Before binding, the start of the negotiation timeout.
+    /// The time from which the next timeout or keepalive is measured. Once a resource is bound, it is the last input
+    /// or keepalive. Before that, it is the start of the negotiation timeout.
     since: Instant,
 }
 
@@ -274,8 +275,10 @@ impl StreamNegotiation {
         }
     }
 
-    /// Whether the input exceeds its byte limit. Before authentication all bytes count (§13.12). Afterwards each frame
-    /// has its own limit, so only input buffered while reading is paused needs a bound.
+    /// Whether the client has sent too many bytes.
+    ///
+    /// Before authentication all bytes count (RFC 6120 §13.12). Afterwards each stanza has its own size limit, so only
+    /// the input that is buffered while reading is paused counts.
     fn exceeds_input_limit(&self) -> bool {
         let (taken, buffered) = (self.framing.taken(), self.framing.buffered());
         match self.account {
@@ -334,7 +337,7 @@ impl StreamNegotiation {
                 self.open(&bytes, now, effects);
             }
             (_, StreamFrame::End) => self.peer_closed(effects),
-            // Without a stream restart, a header is just an unsupported first-level element.
+            // No stream restart is expected here, so treat a second stream header as an unsupported element.
             (_, StreamFrame::Header(_)) => self.unsupported(now, effects),
             (_, StreamFrame::Element(bytes)) => self.element(bytes, now, effects),
         }

@@ -96,7 +96,8 @@ impl StreamNegotiation {
 
     /// Checks that a header after authentication names the same host and no other account (§4.9.3.9, §6.4.6).
     ///
-    /// Under TLS, a `from` of another domain is refused even earlier (XEP-0388 §"SASL mechanism negotiation").
+    /// Under TLS, a `from` in another domain than the host is refused even before authentication
+    /// (XEP-0388 §"SASL mechanism negotiation").
     fn check_identity(
         &self,
         greeting: &ClientStreamHeader,

@@ -24,7 +24,7 @@ pub(super) struct Sasl2State {
     inactive: bool,
     /// Results of the inline requests so far.
     outcomes: Vec<Element>,
-    /// Additional data with success.
+    /// The SASL mechanism's final data, to be sent to the client in `<success/>`.
     data: Option<Vec<u8>>,
     /// Client id, resource and token from the authenticator.
     pub(super) grants: LoginGrants,
@@ -133,8 +133,10 @@ impl StreamNegotiation {
         effects.push(StreamEffect::Send(sasl2::failure(condition, text)));
     }
 
-    /// Records a successful authentication. `<success/>` is sent after the inline requests, which need the connection
-    /// to have moved to the account's home.
+    /// Records a successful SASL2 authentication without sending `<success/>` yet.
+    ///
+    /// `<success/>` carries the results of inline binding or resumption. Those run only after the connection has moved
+    /// to the worker thread of the account's home.
     pub(super) fn record_sasl2_success(
         &mut self,
         data: Option<Vec<u8>>,
