@@ -17,7 +17,8 @@ use crate::summary::{BackupHostTotals, BackupSummary};
 
 /// Number of accounts listed per page.
 const ACCOUNTS_PER_PAGE: usize = 512;
-/// Maximum attempts to read an account consistently. An attempt fails if the password changes during it.
+/// Maximum attempts to back up one account. If its password changes meanwhile, the account may have been deleted and
+/// recreated, so it is read again.
 const MAX_ATTEMPTS: usize = 8;
 
 /// The stores from which a backup is created.
@@ -162,8 +163,8 @@ impl<W: Write, P: FnMut(&BackupSummary)> BackupWriter<'_, W, P> {
         Ok(())
     }
 
-    /// Writes an account's message log up to its current end. Without that bound, the backup of a busy account might
-    /// never finish.
+    /// Backs up an account's messages, up to the last one that exists at the start. Otherwise the backup of a busy
+    /// account might never finish.
     async fn log(&mut self, account: &BareJid) -> Result<Option<RowId>, BackupError> {
         let logs = self.from.logs;
         let end = logs.last_row_id(account).await?;

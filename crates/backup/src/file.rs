@@ -69,7 +69,7 @@ impl Write for AtomicFile {
 impl Drop for AtomicFile {
     fn drop(&mut self) {
         if !self.is_committed {
-            // Drop cannot report errors. The next attempt with this name removes the file.
+            // `drop` cannot report errors. A leftover `.part` file is removed when the same path is written again.
             drop(fs::remove_file(&self.temporary_path));
         }
     }

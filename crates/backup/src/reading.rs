@@ -154,7 +154,8 @@ impl<R: Read> BackupReader<R> {
         Ok(())
     }
 
-    /// Finishes an account, and checks that the preceding messages and files belonged to it.
+    /// Called at an account's record, which follows its messages and files. Checks that those belonged to this
+    /// account.
     fn close(&mut self, account: &BareJid) -> Result<(), BackupError> {
         let reading = self.current_account.take();
         if reading.is_some_and(|(reading, _)| reading != *account) {

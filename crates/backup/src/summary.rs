@@ -44,7 +44,7 @@ impl BackupSummary {
         self.hosts.values().fold(self.pending, add)
     }
 
-    /// Counts stored messages of an account whose own record is still to come.
+    /// Counts messages of the account in progress. They are added to the host's totals when the account is complete.
     pub(crate) fn count_messages(&mut self, rows: usize, missing: u64) {
         self.pending.messages += rows as u64;
         self.pending_missing += missing;

@@ -117,7 +117,7 @@ fn has_legacy_messages(connection: &Connection) -> rusqlite::Result<bool> {
     Ok(connection.prepare(table)?.exists([])? && connection.prepare(message)?.exists([])?)
 }
 
-/// Opens a SQLite file read-only while another process writes it. Leaves checkpoints to that process.
+/// Opens a SQLite file read-only while another process writes it. This connection never runs a WAL checkpoint.
 pub(crate) fn open_concurrent_reader(path: &Path) -> Result<Connection, EmbeddedOpenError> {
     let connection = open::open_reader(path)?;
     let keep = DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE;

@@ -19,8 +19,8 @@ use crate::store::EmbeddedStore;
 /// Messages migrated per batch.
 const MIGRATION_BATCH: usize = 256;
 
-/// Session id in the deduplication ids of migrated messages, so that a retry recognises those that are already in the
-/// message log.
+/// Fixed pseudo session id for migrated messages. It becomes part of their deduplication ids, so that a restarted
+/// migration can tell which messages it has already copied.
 const MIGRATION_SESSION: u64 = u64::from_be_bytes(*b"offline:");
 
 /// A row of the legacy `offline_messages` table.
@@ -98,8 +98,10 @@ fn read(connection: &Connection) -> Result<Option<Vec<LegacyOfflineRow>>, Embedd
     Ok(Some(page))
 }
 
-/// Skips messages that an interrupted migration has already appended. The message log's own deduplication misses them:
-/// it covers only the last hour, and they keep their original receive time.
+/// Skips messages that an interrupted migration has already appended.
+///
+/// The message log cannot detect these duplicates itself: it checks only messages received in the last hour, and
+/// migrated messages keep their old receive time.
 async fn skip_migrated(
     page: &mut Vec<LegacyOfflineRow>,
     log: &dyn MessageLog,

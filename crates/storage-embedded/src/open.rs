@@ -153,8 +153,8 @@ pub(crate) fn open_writer(
     schema::migrate(&mut connection, version).map_err(|(step, error)| {
         failed(&format!("migrating it to schema version {step}"), error)
     })?;
-    // A write-ahead log left by an earlier process may not be on disk if a sync failed. Checkpoint it before writing
-    // anything that depends on it.
+    // If a sync failed in an earlier process, the write-ahead log that it left may be readable but not on disk. New
+    // writes would build on it, so checkpoint it into the database file first.
     let emptied = connection.query_row("PRAGMA wal_checkpoint(TRUNCATE)", [], |_| Ok(()));
     match emptied {
         // Open the store even though the disk is full, because reads still work.
@@ -235,7 +235,7 @@ pub(crate) fn check(
         IntegrityCheckDepth::Pages => "PRAGMA quick_check(1)",
         IntegrityCheckDepth::Contents => "PRAGMA integrity_check(1)",
     };
-    // Each page is read once, so a large cache is useless.
+    // The integrity check reads each page only once, so a large page cache would not help.
     let finding: String = connection
         .pragma_update(None, "cache_size", -READER_CACHE_KIB)
         .and_then(|()| connection.query_row(sql, [], |row| row.get(0)))

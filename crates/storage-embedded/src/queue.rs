@@ -168,7 +168,7 @@ impl<Job> Drop for JobReceiver<Job> {
         }
         state.is_open = false;
         let undone = std::mem::take(&mut state.jobs);
-        // Dropping the jobs notifies their callers.
+        // Dropping a job drops its reply channel, so its caller gets an error instead of waiting forever.
         drop(state);
         drop(undone);
     }

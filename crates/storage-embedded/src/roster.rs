@@ -19,7 +19,7 @@ fn column(version: u64) -> i64 {
     version.cast_signed()
 }
 
-/// A roster write with its record already encoded, because it may be retried.
+/// A roster change in its stored encoding. It is encoded once in advance, because its transaction may be retried.
 enum EncodedRosterWrite {
     Put { jid: BareJid, record: Vec<u8> },
     RemoveUnlisted(BareJid),

@@ -113,7 +113,7 @@ impl EmbeddedStore {
         for reader in readers {
             reader.join().await;
         }
-        // The last connection to close checkpoints the write-ahead log, and only the writer can. So it stops last.
+        // Stop the writer last: SQLite checkpoints when the last connection closes, which needs write access.
         self.writes.close();
         let writer = self.writer.lock().take();
         if let Some(writer) = writer {

@@ -17,7 +17,8 @@ use crate::store::EmbeddedBackendLabel;
 
 /// How often an idle writer retries after a failure.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
-/// Size of the test write that checks a failed store. It matches an ordinary write, so that both fail alike.
+/// Size of the test write that checks whether a failed store works again. It is as large as an ordinary write, so that
+/// it does not succeed where those would fail.
 const PROBE_BYTES: i64 = 16 << 10;
 
 /// Result of the store's last write.
@@ -43,7 +44,8 @@ struct PendingSqliteWrite<T, Work> {
     caller: oneshot::Sender<Result<T, StoreError>>,
 }
 
-/// State of the writer thread. Fields drop in declaration order, so the lock is released last.
+/// State of the writer thread. The store's lock file must be released last, so it is the last field: fields drop in
+/// declaration order.
 pub(crate) struct SqliteWriter {
     pub(crate) connection: Connection,
     pub(crate) jobs: JobReceiver<Box<dyn SqliteWriteJob>>,
@@ -99,7 +101,7 @@ impl SqliteWriter {
         drop(lock);
     }
 
-    /// Waits for a job, and probes a failed store while idle.
+    /// Waits for the next write job. After a failed write, periodically tests whether the store works again.
     fn next(&mut self) -> Option<Box<dyn SqliteWriteJob>> {
         loop {
             if self.health.check().is_ok() {

@@ -16,7 +16,8 @@ use crate::{reply, terms};
 
 /// Number of accounts created concurrently.
 const CONCURRENT_CREATES: usize = 64;
-/// Maximum attempts to delete an account. An attempt fails if the account concurrently gains a new kind of record.
+/// Maximum attempts to delete an account. Deletion first lists the account's record kinds (one Redis key each), and
+/// must start over if a concurrent write adds a kind.
 const MAX_ATTEMPTS: usize = 8;
 
 #[async_trait]
@@ -162,7 +163,7 @@ impl RedisStore {
         // have been interrupted at this point.
         terms::reconcile(&self.dispatcher, account, &[]).await?;
         directory::remove(&self.dispatcher, HostListKind::Accounts, account).await?;
-        // The account may have been created again in the meantime.
+        // If the account was created again in the meantime, put it back on the host's list.
         if self.exists(account).await? {
             directory::add(&self.dispatcher, HostListKind::Accounts, account).await?;
         }

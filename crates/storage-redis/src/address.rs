@@ -57,7 +57,7 @@ impl RedisAddress {
             return Err(RedisAddressError::Path);
         }
         let address = Self::of(rest, tls)?;
-        // Any other host with a colon may contain a password.
+        // Only an IPv6 address may contain a colon. Anything else may be `user:password`, so reject it.
         if address.host.contains(':') && address.host.parse::<Ipv6Addr>().is_err() {
             return Err(RedisAddressError::Host);
         }

@@ -21,7 +21,8 @@ use crate::{reply, rosters};
 
 /// `COUNT` argument of each `SCAN` call.
 const SCAN_COUNT: usize = 1000;
-/// Maximum attempts to read an account. A read is repeated if the account concurrently gains a new kind of record.
+/// Maximum attempts to export an account. The export first lists the account's record kinds (one Redis key each), and
+/// must start over if a concurrent write adds a kind.
 const MAX_ATTEMPTS: usize = 8;
 
 /// Stored form of a record's search terms ([`SearchTermsProto`]).
@@ -44,7 +45,7 @@ impl ExportAccounts for RedisStore {
     async fn hosts(&self) -> Result<Vec<String>, StoreError> {
         let mut hosts = Vec::new();
         for host in self.listed_hosts().await? {
-            // The list may contain accounts that do not exist.
+            // A host's account list can have stale entries, so check that at least one of its accounts exists.
             if !self.list_accounts(&host, None, 1).await?.is_empty() {
                 hosts.push(host);
             }
@@ -84,7 +85,7 @@ impl ImportAccounts for RedisStore {
 }
 
 impl RedisStore {
-    /// Scans for the hosts that have an account list. No single key lists them.
+    /// Finds the hosts that have an account list. This needs a `SCAN`, because no Redis key lists the hosts.
     async fn listed_hosts(&self) -> Result<BTreeSet<String>, StoreError> {
         let prefix = &self.dispatcher.dialer.config().prefix;
         let (before, after) = (format!("{prefix}:{{"), "}:accounts");
@@ -119,7 +120,8 @@ impl RedisStore {
         Ok(hosts)
     }
 
-    /// Reads an account's record kinds, and the account with its records of `kinds`, in one transaction.
+    /// Reads an account with its records of `kinds`, in one transaction. Also returns the record kinds that it has
+    /// now, so that the caller can detect a concurrent change.
     async fn read_account(
         &self,
         account: &BareJid,
@@ -179,7 +181,7 @@ impl RedisStore {
         if reply::int(&reply::one(answer)?)? == 1 {
             return Ok(CreateOutcome::New);
         }
-        // Remove the index entries of the records that were not written.
+        // The account already exists, so nothing was imported. Remove the search index entries that were added above.
         terms::reconcile(&self.dispatcher, account, &kinds).await?;
         Ok(CreateOutcome::Exists)
     }

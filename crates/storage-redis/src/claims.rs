@@ -1,4 +1,5 @@
-//! `ClaimStore` implementation: one Redis key per claim or announcement, and a set with the announcements' names.
+//! `ClaimStore` implementation: the shared values through which nodes form a cluster. Each value is one Redis key, and
+//! a set lists the names of those that expire (announcements).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,7 +13,8 @@ use crate::queue::FullQueuePolicy;
 use crate::reply;
 use crate::store::RedisStore;
 
-/// The set of announced names. The value of each is in `announced:NAME`, which expires.
+/// Key of the Redis set that lists the names passed to `ClaimStore::announce`. Each name's value is in the expiring
+/// key `announced:NAME`.
 const ANNOUNCED: &str = "announced";
 
 #[async_trait]
@@ -24,7 +26,7 @@ impl ClaimStore for RedisStore {
         put.arg(&key).arg(value).arg("NX");
         let mut get = cmd("GET");
         get.arg(&key);
-        // Idempotent: a retry finds the value already set.
+        // Safe to retry: the value is set only if the key is absent, and `GET` returns whichever value won.
         let answers = self
             .dispatcher
             .write(&keys, vec![put, get], FullQueuePolicy::Reject)

@@ -1,9 +1,10 @@
-//! Write acknowledgement. Each batch ends with a write that always changes data (the mark), followed by a wait until
-//! the configured number of replicas have it.
+//! Decides when a Redis write is acknowledged. Each batch ends with a dummy write (the *mark*), and then waits until
+//! the configured number of replicas have that write.
 //!
-//! `WAIT` and `WAITAOF` cover the last write of their own connection and everything before it. They do not cover
-//! existing data that another connection wrote later, and they return at once on a connection that has written
-//! nothing. Without the mark, a wait therefore proves nothing.
+//! The dummy write is needed because `WAIT` and `WAITAOF` wait only for the last write of their own connection and
+//! everything before it. A batch may change nothing, for example on a retry that finds its data already written by
+//! another connection. The wait would then not cover that data, and returns at once if the connection has never
+//! written.
 
 use redis::{Pipeline, Value};
 
@@ -28,10 +29,10 @@ impl WriteAckRequirement {
         }
     }
 
-    /// Appends the commands that wait for this connection's last write.
+    /// Appends `WAIT` and `WAITAOF`, as configured, which block until this connection's last write is replicated.
     ///
-    /// `WAIT` is sent before `WAITAOF`, so that the replica has synced by the time `WAITAOF` asks. Otherwise a replica
-    /// answers with the offset that it had synced before the request, and then stays silent for a second.
+    /// `WAIT` comes first, so that the replica has synced the write to disk before `WAITAOF` asks. Otherwise the
+    /// replica reports an older offset, and its next report comes only a second later.
     pub(crate) fn add_wait_commands(self, pipe: &mut Pipeline) {
         let Self {
             durability,
@@ -46,7 +47,8 @@ impl WriteAckRequirement {
         }
     }
 
-    /// Describes the unmet condition, if any, given the reply to the last wait command.
+    /// Checks the reply to `WAIT` or `WAITAOF`. Returns what is lacking, such as replicas, or `None` if the write can
+    /// be acknowledged.
     pub(crate) fn unmet_condition(self, waited: &Value) -> Option<String> {
         let enough = i64::from(self.replicas);
         let short = |had: i64| {

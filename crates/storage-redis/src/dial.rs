@@ -157,7 +157,7 @@ impl RedisConnector {
         })
     }
 
-    /// Builds `AUTH` and `SELECT`. The library's own handshake would hide why a server rejects them.
+    /// Builds `AUTH` and `SELECT`. The `redis` crate could send them itself, but would hide why a server rejects them.
     fn login(&self, key: &str, password: Option<&str>) -> Pipeline {
         // A Sentinel has no databases and has its own users, so it gets neither `SELECT` nor the configured user name.
         let is_sentinel = key == SENTINEL_PASSWORD;
@@ -250,8 +250,8 @@ impl RedisConnector {
                 pipe.add_command(cluster("SLOTS"));
                 pipe.add_command(cluster("INFO"));
                 let mut answers = send(&mut connection, &pipe).await?;
-                // A partitioned node may have a stale slot map. The check is skipped if the user may not run `CLUSTER
-                // INFO`.
+                // Do not trust the slot map of a Redis node that reports its cluster as down: it may be partitioned.
+                // This check is skipped if the Redis user may not run `CLUSTER INFO`.
                 let state = answers.pop().map(reply::text).and_then(Result::ok);
                 if state.is_some_and(|state| state.contains("cluster_state:fail")) {
                     return Err(RedisFailure::Temporary(format!(

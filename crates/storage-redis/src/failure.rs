@@ -76,9 +76,11 @@ impl From<&ServerError> for RedisFailure {
                 | ServerErrorKind::MasterDown,
             ) => Self::Temporary(text),
             _ if error.code() == "NOREPLICAS" || error.code() == "BUSY" => Self::Temporary(text),
-            // The server closes the connection, and accepts a new one when another client has left.
+            // Redis is at its client limit and closes this connection. Reconnecting works once another client has
+            // left.
             _ if text.contains("max number of clients") => Self::ConnectionLost(text),
-            // The server became a replica during the wait. Before 7.0, a script's error code is inside the text.
+            // The primary was demoted to a replica: `UNBLOCKED` interrupts a `WAIT`, and `READONLY` rejects a write.
+            // Before Redis 7.0, a script reports the error code only inside its error text.
             _ if error.code() == "UNBLOCKED" || text.contains("-READONLY ") => {
                 Self::ConnectionLost(text)
             }

@@ -1,4 +1,4 @@
-//! Encoding of home epochs for comparison in Lua scripts.
+//! Encodes a home's epoch (fencing token) as text, so that Lua scripts can compare epochs.
 
 use data_encoding::HEXLOWER;
 

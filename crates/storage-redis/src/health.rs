@@ -88,7 +88,7 @@ impl RedisHealth {
         let mut known = self.fault.lock();
         if *known != fault {
             if let Some(fault) = &fault {
-                tracing::error!(fault, "the store in Redis is not ready");
+                tracing::error!(fault, "the store in Redis is not ready, nor is this node");
             } else {
                 tracing::info!("the store in Redis is ready");
             }
@@ -166,7 +166,7 @@ async fn query_health(
     let mut connection = server.read_connection(dialer).await?;
     let mut pipe = Pipeline::new();
     pipe.cmd("INFO");
-    // Check that the user may run the wait command.
+    // Send a `WAIT` or `WAITAOF` that returns at once, to check that the Redis user is allowed to run it.
     let wait = match config.durability {
         RedisDurability::Reply => None,
         RedisDurability::Wait | RedisDurability::WaitMemory => {
@@ -193,7 +193,8 @@ async fn query_health(
     }
     let mut findings = preflight::check_info(&info, config);
     match (wait, failure::first_error(answers.next().as_slice())) {
-        // An old server lacks the wait command, but then its version is already reported as a fault.
+        // Report a rejected `WAIT` or `WAITAOF` only if there is no other fault. An old Redis lacks the command, but
+        // is already reported as too old.
         (Some(wait), Some(RedisFailure::Permanent(why))) if findings.faults.is_empty() => {
             findings.add_refused_command(wait, &why);
         }

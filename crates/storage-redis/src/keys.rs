@@ -35,13 +35,13 @@ impl HashTagKeys {
         Self::tagged(prefix, &format!("{}/{part}", slot::tag(host)))
     }
 
-    /// The Redis keys of the cluster's claims and announcements, which belong to no host.
+    /// The Redis keys of the shared values through which nodes form a cluster (`ClaimStore`).
     pub(crate) fn of_claims(prefix: &str) -> Self {
         Self::tagged(prefix, "/claims")
     }
 
-    /// The Redis keys for a batch mark (the write that ends each batch), which belong to no account. `tag` selects the
-    /// slot.
+    /// The Redis keys for the dummy write that ends each batch, so that `WAIT` has a write to wait for. Different
+    /// values of `tag` give different hash slots.
     pub(crate) fn of_mark(prefix: &str, tag: usize) -> Self {
         Self::tagged(prefix, &format!("/{tag}"))
     }

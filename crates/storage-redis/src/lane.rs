@@ -28,8 +28,8 @@ use crate::route::SlotRouter;
 const INITIAL_BACKOFF: Duration = Duration::from_millis(20);
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
 
-/// How often the wait for lagging replicas is repeated before reconnecting. A reconnect helps if the primary was
-/// replaced in a failover and has not noticed.
+/// How many times `WAIT` is repeated for lagging replicas before reconnecting. The server may be a former primary that
+/// has not noticed a failover, and then only a reconnect helps.
 const MAX_EXTRA_WAITS: usize = 2;
 
 /// Number of write connections per Redis server.
@@ -64,13 +64,13 @@ pub(crate) struct WriteConnection {
     pub(crate) mark: BatchMarkKey,
 }
 
-/// The key that is written after each batch, so that `WAIT` has a write to wait for. The key is in a slot that this
-/// server owns, whatever the batch contains.
+/// The Redis key of the dummy write (the *mark*) that ends each batch, so that `WAIT` has a write to wait for. It is
+/// chosen from a hash slot that this server owns.
 #[derive(Debug, Default)]
 pub(crate) struct BatchMarkKey {
-    /// The mark's Redis key; `None` while the server owns no slot.
+    /// The Redis key for the dummy write that ends each batch; `None` while the server owns no hash slot.
     key: Option<String>,
-    /// Number of mark keys rejected because their slots moved.
+    /// Number of keys that Redis has rejected because their hash slots moved. Used to pick the next candidate key.
     refused: usize,
 }
 
@@ -201,17 +201,18 @@ impl WriteConnection {
         self.mark.key = self.routes.mark_key(&self.target, self.mark.refused);
     }
 
-    /// Appends the mark (a write that always changes data) and the wait for replication to a batch.
+    /// Ends a batch with a dummy write (the *mark*) and the commands that wait until replicas have that write.
     fn append_mark_and_wait(&self, mut batch: WritePipelineBatch) -> WritePipelineBatch {
         let Some(first) = batch.requests.first() else {
             return batch;
         };
         let mark = self.mark.key.clone().unwrap_or_else(|| {
-            // A server that owns no slot yet accepts the mark only after `ASKING`.
+            // This server owns no hash slot yet and is importing one, so it accepts a write only after `ASKING`.
             batch.pipe.cmd("ASKING");
             format!("{}mark", first.key_prefix)
         });
-        // Write the mark even without a wait: a primary that has become a replica rejects it.
+        // Add the dummy write even if no `WAIT` follows. It reveals a primary that was demoted to a replica, because a
+        // replica rejects it.
         batch
             .pipe
             .add_command(self.dialer.scripts().mark.call(&[mark]));
@@ -234,8 +235,8 @@ impl WriteConnection {
         for asked in batch.requests {
             let answers: Vec<Value> = values.by_ref().take(asked.commands.len()).collect();
             let own = failure::first_error(&answers);
-            // In Redis Cluster a temporary error lasts as long as the slot migrates. Return it to the caller, so that
-            // it does not hold up the other requests.
+            // In Redis Cluster a temporary error can last for a whole slot migration. Retrying here would hold up the
+            // other requests, so return the error to the caller instead.
             let is_stuck =
                 self.dialer.is_cluster() && matches!(own, Some(RedisFailure::Temporary(_)));
             match own.or_else(|| confirmed.clone().err()) {
@@ -249,7 +250,7 @@ impl WriteConnection {
         left
     }
 
-    /// Checks from the replies to the mark write and the wait command that enough replicas have the batch.
+    /// Checks that enough replicas have the batch. `end` holds the replies to its final dummy write and `WAIT`.
     fn check_replication(&mut self, end: &[Value]) -> Result<(), RedisFailure> {
         match failure::first_error(end) {
             None => {}
@@ -337,7 +338,7 @@ impl WritePipelineBatch {
 
 impl SentWriteRequest {
     fn reply(self, answer: CommandReplies) {
-        // The caller may have dropped the receiver; the write stands anyway.
+        // Sending fails if the caller has stopped waiting. That does not undo the write.
         drop(self.caller.send(answer));
     }
 }

@@ -110,8 +110,8 @@ impl RedisHealthReport {
         }
     }
 
-    /// Checks `appendfsync` for `waitaof`. With `everysec`, each write waits for the next sync, and some Redis
-    /// versions do not wait at all.
+    /// Checks Redis's `appendfsync` setting, which must be `always` for the durability mode `waitaof`. With
+    /// `everysec`, each write waits up to a second, or in some Redis versions not at all.
     pub(crate) fn check_fsync_policy(&mut self, policy: Option<&str>) {
         let needs = "store.redis.durability = \"waitaof\" needs appendfsync always";
         match policy {

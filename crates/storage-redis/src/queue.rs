@@ -1,7 +1,7 @@
 //! Write queue that is fair between accounts.
 //!
 //! Each account's writes stay in order, and accounts are served round-robin, so a busy account delays only itself.
-//! While one write connection is sending requests of an account, the other connections get none of that account's.
+//! Only one connection at a time sends an account's requests, so that they cannot overtake each other.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -12,7 +12,8 @@ use tokio::sync::Notify;
 
 use crate::lane::RedisWriteJob;
 
-/// Multiplier of the queue limit for writes whose senders are under backpressure.
+/// Writes with `FullQueuePolicy::Overfill` may fill the queue to this multiple of its limit. Their senders are slowed
+/// down by backpressure instead of being rejected.
 const BACKPRESSURE_FACTOR: usize = 16;
 
 /// What to do with a write when the queue is at its limit.
@@ -123,7 +124,8 @@ impl FairWriteQueue {
         }
     }
 
-    /// Releases these accounts after a write connection has finished their requests.
+    /// Lets any write connection send these accounts' requests again. Called when one connection has finished its
+    /// batch for them.
     pub(crate) fn release_accounts(&self, accounts: &[Arc<str>]) {
         let mut waiting = self.state.lock();
         for account in accounts {
@@ -163,7 +165,8 @@ impl FairWriteQueueState {
                 continue;
             };
             row.is_scheduled = false;
-            // The account rejoins `turns` when the other write connection releases it.
+            // Another connection is sending this account's requests, so skip the account to keep them in order. It is
+            // scheduled again when that connection has finished.
             if row.connection.is_some_and(|other| other != lane) {
                 continue;
             }

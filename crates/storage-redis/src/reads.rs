@@ -23,7 +23,7 @@ pub(crate) struct ReadConnection {
 
 #[derive(Debug, Default)]
 struct ReadConnectionState {
-    /// The connection, with the value of `renewed` when it was opened.
+    /// The connection, with the value of `reconnect_requests` when it was opened. A higher value means it is outdated.
     connection: Option<(u64, MultiplexedConnection)>,
     failed: Option<(Instant, RedisFailure)>,
 }

@@ -50,7 +50,8 @@ impl RosterStore for RedisStore {
     }
 }
 
-/// Reads a roster from its version, floor, items, and tombstones with their versions.
+/// Builds a roster from four Redis replies: its version, the oldest version that supports incremental updates
+/// (`floor`), its items, and its removed contacts.
 pub(crate) fn read(
     version: Value,
     floor: Value,

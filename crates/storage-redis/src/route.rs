@@ -25,8 +25,8 @@ use crate::slot::SLOTS;
 /// Minimum interval between refreshes of the slot map.
 const SLOT_MAP_TTL: Duration = Duration::from_millis(200);
 
-/// Number of hash tags that are tried to find a key for the batch mark in a given server's slots. Enough even for a
-/// server with a single slot.
+/// Each write batch ends with a dummy write, whose key must be in a hash slot of the batch's server. This many hash
+/// tags are tried to find one: enough even if the server has a single slot.
 const MAX_MARK_TAGS: usize = 200_000;
 
 /// Routes each hash slot to its Redis server: holds the known servers and the slot map.
@@ -238,8 +238,8 @@ impl SlotRouter {
         !table.ranges.iter().any(|(_, _, other)| other == address)
     }
 
-    /// The `nth` candidate key for the batch mark that lies in a slot of this server; `None` if the server owns no
-    /// slot.
+    /// Finds a key for the dummy write that ends each batch: the `nth` candidate in a hash slot that this server owns.
+    /// `None` if the server owns no slot.
     pub(crate) fn mark_key(&self, target: &RedisTarget, nth: usize) -> Option<String> {
         let own: Vec<(u16, u16)> = match target {
             RedisTarget::At(address) if self.dialer.is_cluster() => {

@@ -47,7 +47,7 @@ impl LuaScript {
 
     /// Builds the `EVALSHA` command with these keys. The caller appends the script's arguments.
     pub(crate) fn call<K: ToRedisArgs>(&self, keys: &[K]) -> Cmd {
-        // Reserve room for a message of usual size, because most calls append one.
+        // Most script calls append a message, so reserve enough room for a typical one.
         let mut cmd = Cmd::with_capacity(16, 1024);
         cmd.arg("EVALSHA").arg(&self.digest).arg(keys.len());
         for key in keys {

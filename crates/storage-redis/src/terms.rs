@@ -163,7 +163,8 @@ pub(crate) async fn reconcile_entries(
     entries: &BTreeSet<SearchIndexEntry>,
 ) -> Result<(), StoreError> {
     let current = current_among(wire, account, entries).await?;
-    // Add the valid entries again: a concurrent update may have removed them before this update wrote its records.
+    // Add the valid search index entries again. A concurrent update may have removed them as stale, after this update
+    // added them but before it wrote their records.
     add_entries(wire, account, &current).await?;
     let stale = entries - &current;
     if stale.is_empty() {
@@ -218,7 +219,8 @@ async fn change(
     for entry in entries {
         let by_account = command(part.key("entries"), entry.by_account(local));
         let by_text = command(part.of_kind("found", &entry.kind), entry.by_text(local));
-        // Order the two commands so that the list by account contains an entry for as long as the search list does.
+        // Cleanup finds entries through the per-account list. So add to that list first and remove from it last, or an
+        // interruption could leave a search entry that is never cleaned up.
         if how == "ZADD" {
             commands.extend([by_account, by_text]);
         } else {

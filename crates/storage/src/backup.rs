@@ -42,7 +42,7 @@ pub struct RecordBackup {
 pub struct MessageRowBackup {
     /// The stored message with its id and metadata.
     pub row: MessageRow,
-    /// Digest of the `id` that the sender gave the message; `None` if the message is not archived.
+    /// Digest of the stanza's `id` attribute, by which a retraction finds the message; `None` if it is not archived.
     pub origin: Option<MessageIdDigest>,
 }
 
@@ -77,13 +77,15 @@ pub trait ExportAccounts: Send + Sync {
 #[async_trait]
 pub trait ExportMessageLogs: Send + Sync {
     /// The id of the last message ever appended to the account's message log, even if that message has been removed.
-    /// Call this before exporting pages.
+    ///
+    /// Call this before [`Self::export_page`], which may otherwise miss recent messages.
     async fn last_row_id(&self, account: &BareJid) -> Result<Option<RowId>, StoreError>;
 
-    /// Exports the next page ([`PAGE_BYTES`](crate::message_log::PAGE_BYTES)) of archived or undelivered messages
-    /// after the id `after`. The page is empty at the end of the message log.
+    /// Exports the next page of archived or undelivered messages, starting after the id `after`.
     ///
-    /// The pages include every retained message whose append was acknowledged before the call to [`Self::last_row_id`].
+    /// A page has about [`PAGE_BYTES`](crate::message_log::PAGE_BYTES), and is empty at the end of the message log.
+    ///
+    /// The pages include every message that was stored before the call to [`Self::last_row_id`] and still exists.
     async fn export_page(
         &self,
         account: &BareJid,
@@ -101,8 +103,10 @@ pub trait ImportAccounts: Send + Sync {
 /// Restores message logs from a backup.
 #[async_trait]
 pub trait ImportMessageLogs: Send + Sync {
-    /// Imports messages with their original ids, in order. Later ids will be above these and above `end`. No home may
-    /// have the account's message log open.
+    /// Imports messages with their original ids, in order. The account must not be in use: no home may have its
+    /// message log open.
+    ///
+    /// `end` is the last id that the original log assigned. New messages get ids above it and above the imported ones.
     async fn import_rows(
         &self,
         account: &BareJid,
@@ -142,7 +146,7 @@ pub trait UploadBackupStore: Send + Sync {
         name: &str,
     ) -> Result<Option<UploadedFileBackup<'static>>, StoreError>;
 
-    /// Stores a file, whole or not at all. Returns false if it exists or has expired.
+    /// Restores an uploaded file atomically. Returns false if the file already exists or has expired.
     async fn write(
         &self,
         account: &BareJid,
@@ -150,7 +154,7 @@ pub trait UploadBackupStore: Send + Sync {
         file: UploadedFileBackup<'_>,
     ) -> Result<bool, StoreError>;
 
-    /// Removes a file.
+    /// Removes one of an account's uploaded files.
     async fn remove(&self, account: &BareJid, name: &str) -> Result<(), StoreError>;
 }
 

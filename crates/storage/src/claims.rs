@@ -8,24 +8,27 @@ use async_trait::async_trait;
 
 use crate::error::StoreError;
 
-/// Named values that all nodes of a shared store see. A claim keeps the value of its first writer; an announcement has
-/// the value of its last writer and expires.
+/// Key-value store that all nodes share in order to form a cluster.
+///
+/// It has two kinds of entry. A *claim* is write-once: the first writer wins. An *announcement* can be overwritten,
+/// and expires.
 #[async_trait]
 pub trait ClaimStore: fmt::Debug + Send + Sync {
-    /// Sets the claim `name` unless it already has a value, and returns the claim's current value. All callers get the
-    /// same result.
+    /// Sets the write-once key `name` (a *claim*) unless it is already set. Returns the stored value, so that all
+    /// competing callers learn which value won.
     async fn claim(&self, name: &str, value: &str) -> Result<String, StoreError>;
 
-    /// The value of a claim, if it is set.
+    /// Reads the write-once key `name` (a *claim*); `None` if no node has set it.
     async fn claimed(&self, name: &str) -> Result<Option<String>, StoreError>;
 
-    /// Deletes the claim if it has this value.
+    /// Deletes the write-once key `name` (a *claim*) if it has this value, so that it can be set again.
     async fn release_claim(&self, name: &str, value: &str) -> Result<(), StoreError>;
 
-    /// Sets the announcement of this name. It expires after `lifetime`, by the store's clock.
+    /// Publishes a value (an *announcement*) to all nodes under `name`. It expires after `lifetime`, by the store's
+    /// clock.
     async fn announce(&self, name: &str, value: &str, lifetime: Duration)
     -> Result<(), StoreError>;
 
-    /// All announcements that have not expired, by name.
+    /// All values that nodes have published with [`Self::announce`] and that have not expired, by name.
     async fn announcements(&self) -> Result<BTreeMap<String, String>, StoreError>;
 }

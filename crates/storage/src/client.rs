@@ -8,8 +8,9 @@ use std::fmt;
 /// Times are seconds since 1970-01-01T00:00:00Z.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StoredClient {
-    /// Salt of the account's password when the client last authenticated with it or got a token. A password change
-    /// alters the salt, which invalidates that authentication and those tokens.
+    /// The account's password salt at the time when the client last used the password or got a login token.
+    ///
+    /// A new password has a new salt. So if the salts differ, the client's password login and tokens are outdated.
     pub salt: Vec<u8>,
     /// Time of the client's first login.
     pub first_seen: u64,
@@ -19,7 +20,7 @@ pub struct StoredClient {
     pub software: Option<String>,
     /// The name of the device, as the client gave it.
     pub device: Option<String>,
-    /// Whether the client has authenticated with the password that `salt` identifies.
+    /// Whether the client has logged in with the account's password. Valid only while `salt` is the current salt.
     pub knows_password: bool,
     /// The current login token: the one with which the client has already logged in.
     pub current_token: Option<StoredFastToken>,

@@ -24,8 +24,8 @@ pub struct ScramKeys {
     pub server_key: Vec<u8>,
 }
 
-/// An account's SCRAM keys for all hashes. An imported account may lack some until its client upgrades them
-/// (XEP-0480).
+/// An account's SCRAM keys, one set per hash function. An account imported from another server may lack some sets
+/// until its client supplies them (XEP-0480).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ScramCredentials {
     /// Keys for SCRAM-SHA-1.
@@ -39,7 +39,8 @@ pub struct ScramCredentials {
 // === impl ScramCredentials ===
 
 impl ScramCredentials {
-    /// The salt of the first hash that has keys. The salt changes with the password, and so identifies the password.
+    /// The salt of the first available set of SCRAM keys. Each new password gets a new salt, so comparing salts
+    /// detects a password change.
     pub fn salt(&self) -> &[u8] {
         let mut all = [&self.sha1, &self.sha256, &self.sha512].into_iter();
         let first = all.find(|keys| !keys.is_missing());

@@ -17,7 +17,7 @@ pub struct AccountRecord {
     pub kind: String,
     /// The record's name, unique within its kind; empty for kinds with one record per account.
     pub name: String,
-    /// The record's content, which the feature has encoded as a [`VersionedRecord`](crate::record::Record).
+    /// The record's content, which the feature has encoded as a [`VersionedRecord`](crate::record::VersionedRecord).
     pub value: Vec<u8>,
 }
 
@@ -109,8 +109,8 @@ pub trait RecordStore: Send + Sync {
         name: Option<&str>,
     ) -> Result<Vec<AccountRecord>, StoreError>;
 
-    /// Applies an update to an account's records, unless `fence` shows that the writer is an outdated home. A
-    /// single-node store ignores `fence`.
+    /// Applies an update to an account's records. It is rejected if a newer home has taken over the account, which the
+    /// fencing token `fence` reveals. A single-node store ignores `fence`.
     async fn update_data(
         &self,
         update: RecordUpdate,
@@ -119,8 +119,8 @@ pub trait RecordStore: Send + Sync {
 
     /// Searches the records of a kind across the accounts of `host`. Returns up to `limit`, sorted by localpart.
     ///
-    /// A record matches if each of `terms` is a prefix of one of its terms in the same field. With no `terms`, every
-    /// record that has a term matches.
+    /// A record matches if, for each of `terms`, it has a search term in the same field that starts with that text.
+    /// If `terms` is empty, every record with at least one search term matches.
     async fn find_data(
         &self,
         host: &str,

@@ -1,7 +1,8 @@
 //! Opens an account, room or pubsub service (an *entity*) for its home, and locks out the entity's earlier homes.
 //!
-//! Every write carries a [`WriteFence`]. A home gets its fence by opening the entity. The store rejects the write once a
-//! home with a later epoch has opened the entity, because that home has already read it.
+//! Each new home of an entity has a higher *epoch* number, which its writes carry as a fencing token ([`WriteFence`]).
+//! Once a newer home has opened and read the entity, the store rejects writes from older homes, since the newer home
+//! would not see them.
 
 use std::sync::Arc;
 
@@ -17,8 +18,8 @@ use crate::{
     StoredAccountState, StoredEntityKind,
 };
 
-/// Fencing token of a write: the epoch of the writing home. The store rejects the write if a newer home has taken
-/// over.
+/// Fencing token of a write: the epoch (generation number) of the writing home. The store rejects the write if a newer
+/// home has taken over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WriteFence(u64);
 
@@ -34,7 +35,8 @@ pub struct EntityStorage {
 /// Result of opening an account, room or pubsub service for its home.
 #[derive(Debug)]
 pub enum EntityOpenOutcome {
-    /// The stored roster and records, and the end of the message log. No earlier home can change them any more.
+    /// The entity exists: its roster and records, and a summary of its message log. Earlier homes can no longer
+    /// change them.
     Found(StoredAccountState, MessageLogTail),
     /// No account, room or pubsub service has this address. Nothing was written.
     Missing,
@@ -56,15 +58,16 @@ struct FencedEntityWriterState {
     entity: BareJid,
     kind: StoredEntityKind,
     fence: WriteFence,
-    /// Assigns ids and the epoch to appended messages. A node without a cluster adopts the epoch that a former cluster
-    /// left in the message log.
+    /// Assigns a message id and the epoch (fencing token) to each appended message. If a single node uses data that a
+    /// cluster wrote, it continues with the epoch stored there.
     writer: Mutex<RowIdAssigner>,
 }
 
 // === impl WriteFence ===
 
 impl WriteFence {
-    /// Disables fencing: for a node without a cluster, and for writers that are not the home of the data they write.
+    /// No fencing token: the write is not checked against newer homes. Used on a single node, and by writers other
+    /// than the data's home.
     pub const NONE: Self = Self(0);
 
     /// The fencing token for writes by the home with this epoch. Epochs start at 1.
@@ -105,7 +108,8 @@ impl EntityStorage {
         fence: WriteFence,
         kinds: &[&'static str],
     ) -> Result<EntityOpenOutcome, StoreError> {
-        // Read the message log first, so that a missing account costs the same store calls as an existing one.
+        // Read the message log even if the account turns out not to exist, so that both cases make the same store
+        // calls.
         let tail = match fence.epoch() {
             None => self.log.tail(entity).await?,
             Some(epoch) => match self.log.open(entity, epoch).await? {
@@ -235,8 +239,8 @@ impl FencedEntityWriter {
             }
             match fenced {
                 None => return Ok(appended),
-                // After a failover the store may have an older epoch than this home. Opening the message log again
-                // restores the epoch.
+                // No newer home exists: the store lost this home's epoch (fencing token) in a failover. Opening the
+                // message log again stores the epoch anew.
                 Some(epoch) if epoch <= own => {
                     return Err(unavailable("the message log has lost this home's epoch"));
                 }

@@ -37,7 +37,7 @@ label! {
         ReadLog = "read_log",
         /// Replace a stored message, remove expired messages, or erase a message log.
         ChangeLog = "change_log",
-        /// Read or write a claim or an announcement of the cluster.
+        /// Read or write one of the shared keys through which nodes form a cluster.
         Claim = "claim",
     }
 }
@@ -66,7 +66,7 @@ label! {
     }
 }
 
-/// The gauges that a storage backend sets itself. [`MeteredStore`](crate::Measured) counts the backend's operations.
+/// The gauges that a storage backend sets itself. [`MeteredStore`](crate::MeteredStore) counts its operations.
 ///
 /// The type parameter is a metric label whose only value is the name of the backend.
 #[derive(Clone, Debug)]

@@ -14,8 +14,10 @@ pub trait ExternalAccountData: Send + Sync {
     async fn remove_account_data(&self, account: &BareJid) -> Result<(), StoreError>;
 }
 
-/// Record kind that notifies an account or room that the account in the record's name was deleted. The home drops its
-/// references to that account and removes the record.
+/// Kind of the record that tells an account or room that another account was deleted.
+///
+/// The record's name is the deleted account's JID. The recipient's home drops its references to that JID, and then
+/// removes the record.
 pub const REMOVED_CONTACT_KIND: &str = "removed_contact";
 
 /// The search term that finds the records that other accounts and rooms keep about `account`.

@@ -37,14 +37,14 @@ pub struct RosterItem {
     pub approved: bool,
     /// The contact's pending subscription request, as a whole `<presence/>` (pending in).
     pub pending_in: Option<Vec<u8>>,
-    /// Whether the item is part of the roster that clients see; an item that is only a request is not
-    /// (RFC 6121 §3.1.3).
+    /// Whether clients see this item in the roster. False for an item that only stores an incoming subscription
+    /// request (RFC 6121 §3.1.3).
     pub listed: bool,
     /// The roster's version when the item was last changed.
     pub changed: u64,
 }
 
-/// A contact that was removed, so that a client with an older version learns of it (RFC 6121 §2.6).
+/// Marker for a removed contact. It lets a client with an older roster version learn of the removal (RFC 6121 §2.6).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RosterTombstone {
     /// The bare JID of the removed contact.
@@ -58,7 +58,7 @@ pub struct RosterTombstone {
 pub struct Roster {
     /// The roster version (RFC 6121 §2.6), which rises with each change that clients can see.
     pub version: u64,
-    /// The oldest version from which incremental changes can still be sent.
+    /// The oldest roster version for which a client can get only the changes. An older client gets the whole roster.
     pub floor: u64,
     /// Contacts and requests, in the order of their JIDs.
     pub items: Vec<RosterItem>,
@@ -71,7 +71,7 @@ pub struct Roster {
 pub enum RosterWrite {
     /// Inserts an item, replacing any item or tombstone with its JID.
     Put(RosterItem),
-    /// Removes an unlisted item, which no client has seen. Leaves no tombstone.
+    /// Removes an item that clients never saw, because it was only a subscription request. It needs no tombstone.
     RemoveUnlisted(BareJid),
     /// Removes an item and leaves a tombstone.
     Remove(RosterTombstone),
@@ -84,7 +84,7 @@ pub struct RosterUpdate {
     pub account: BareJid,
     /// The roster version after the changes.
     pub version: u64,
-    /// Tombstones below this version are dropped.
+    /// Tombstones (markers of removed contacts) from before this roster version are dropped.
     pub floor: u64,
     /// The roster changes, which are applied in this order.
     pub writes: Vec<RosterWrite>,

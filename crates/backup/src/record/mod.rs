@@ -26,14 +26,14 @@ pub struct BackupHeader {
 pub(crate) enum BackupRecord {
     /// The header, which is the first record of a backup.
     Heading(BackupHeader),
-    /// Message log entries, in order, of an account whose own record follows later.
+    /// A batch of an account's stored messages, in order. The `Account` record comes later in the backup.
     Rows {
         account: BareJid,
         rows: Vec<MessageRowBackup>,
         /// Number of log entries in this range that could not be read from the store.
         missing: u64,
     },
-    /// An uploaded file of an account whose record follows later. Chunks with `size` bytes in total follow.
+    /// Start of an uploaded file. `Chunk` records with `size` bytes in total follow, and later the `Account` record.
     File {
         account: BareJid,
         name: String,
@@ -41,9 +41,10 @@ pub(crate) enum BackupRecord {
     },
     /// The next bytes of the current uploaded file.
     Chunk(Bytes),
-    /// An account, and the last id that its message log assigned.
+    /// An account's data, and the id of the last message that was ever appended to its message log.
     Account(Box<AccountBackup>, Option<RowId>),
-    /// Cancels the preceding messages and files of this account, which was deleted or changed while they were read.
+    /// Tells a restore to discard the preceding messages and files of this account. The account was deleted, or its
+    /// password changed, while they were being backed up.
     Void(BareJid),
     /// The last record, with the totals.
     End(BackupSummary),

@@ -31,7 +31,7 @@ use crate::queue::JobSubmitError;
 const ROWS_PER_READ: usize = 1000;
 /// When this many changes are buffered, the exporter drops those that the server has indexed in the meantime.
 const MAX_BUFFERED_CHANGES: usize = 1 << 14;
-/// Retries of a failed read, which may only have raced with the server's writes.
+/// Maximum attempts of a backup read. It can fail merely because the running server writes at the same time.
 const MAX_ATTEMPTS: usize = 50;
 const RETRY_DELAY: Duration = Duration::from_millis(10);
 
@@ -61,8 +61,9 @@ impl MessageLogExporter {
         Ok(files)
     }
 
-    /// Fails if acknowledged messages follow a damaged record. With a running server, apparent damage may be a write
-    /// in progress, so this retries to see whether the message log advances.
+    /// Fails if reading stopped at a damaged record instead of the true end of the message log.
+    ///
+    /// A write in progress on a running server also looks like damage, so this retries for a while before it fails.
     fn check_end(&mut self) -> Result<(), StoreError> {
         self.read_new_records()?;
         let Some((_, end)) = self.buffered_range else {
@@ -93,8 +94,8 @@ impl MessageLogExporter {
             };
             let end = self.buffer_records(from)?;
             self.buffered_range = Some((begin, end));
-            // The server may have indexed and then overwritten records before we read them, which looks like the end
-            // of the message log. So repeat until the index is no longer ahead of us.
+            // Meanwhile the server may have indexed some records and then erased them. Reading can stop at such a
+            // record as if the log ended there. So repeat until we have read at least as far as the index reaches.
             let indexed = index::position(&self.connection).map_err(failure::of_sqlite)?;
             if indexed.is_none_or(|indexed| indexed.place <= end.place) {
                 return Ok(());
@@ -104,8 +105,8 @@ impl MessageLogExporter {
 
     /// Returns the start of the buffered range and the position to resume reading at.
     ///
-    /// Reading resumes at the end of the last read. It skips to the index position instead if that is later, or if
-    /// skipping frees many buffered changes.
+    /// Normally reading resumes where it last stopped. It restarts at the end of the indexed records, with an empty
+    /// buffer, if the index has overtaken the reader or if that shrinks a full buffer.
     fn resume_position(
         &mut self,
         indexed: Option<JournalPosition>,
@@ -282,8 +283,8 @@ impl ImportMessageLogs for EmbeddedMessageLog {
         if self.tail(account).await?.last >= Some(end) {
             return Ok(());
         }
-        // Append a placeholder that is neither archived nor awaiting delivery, to preserve the account's last message
-        // id.
+        // The account's newest messages were deleted before the backup, but their ids must not be reused. So append
+        // an invisible placeholder (neither archived nor awaiting delivery) with the last id.
         let row = MessageRowEntry {
             account: account.as_str().to_owned(),
             order: end.order(),

@@ -18,13 +18,15 @@ use super::index::{IndexedAccount, RowLocation};
 use super::journal::{JournalError, JournalPosition, JournalRecord, SegmentFiles};
 use super::write_queue::LogWriteQueue;
 
-/// Messages copied per step. Limited because the writer looks each one up while appends wait.
+/// Messages copied per compaction step. Small, because the writer thread looks up each one in the index, which delays
+/// new messages.
 const MESSAGES_PER_STEP: usize = 256;
 
 /// Receives the writer's result for an event that compaction copies to the end of the message log.
 pub(crate) type CarryForwardReceiver = oneshot::Receiver<Result<(), StoreError>>;
 
-/// Queues copies of the next live messages of a segment. Returns the position to resume at, or `None` at its end.
+/// Queues a segment's next still-needed messages for copying to the end of the log. Returns the position to resume at,
+/// or `None` at the end of the segment.
 pub(crate) fn queue_live_messages(
     connection: &Connection,
     segments: &SegmentFiles,
@@ -52,8 +54,8 @@ pub(crate) fn queue_live_messages(
     Ok(Some(records.position()))
 }
 
-/// Decodes a message record and keeps only its live rows: the per-account entries for which the index still points to
-/// this record. `None` if no row is live.
+/// Decodes a message record, and drops the entries of accounts that no longer need it: the index does not point to
+/// this record for them. `None` if no account needs it.
 fn live_rows(
     connection: &Connection,
     record: JournalRecord,
@@ -86,8 +88,10 @@ pub(crate) fn row_pointing_to(
     Ok(found.filter(|found| found.place == place))
 }
 
-/// Queues copies of a segment's "log opened" events, and of its "log erased" events whose erased records may still
-/// exist. Returns the pending replies, or `None` if the write queue is full.
+/// Before a segment is removed, queues its "log opened" and "log erased" events for copying to the end of the log.
+///
+/// A "log erased" event is skipped if no segment with the erased messages remains. Returns the writer's pending
+/// replies, or `None` if the write queue is full.
 pub(crate) fn carry_events_forward(
     segments: &SegmentFiles,
     write_queue: &LogWriteQueue,

@@ -15,7 +15,7 @@ pub(crate) trait SegmentDirectory: Send + Sync + fmt::Debug {
     /// Creates or truncates a segment. Its directory entry is durable on return.
     fn create(&self, number: u32) -> io::Result<Arc<dyn SegmentFile>>;
 
-    /// Creates or truncates the spare file, which has no segment number yet.
+    /// Creates or truncates the spare file, in which the next segment is preallocated before it gets its number.
     fn create_spare(&self) -> io::Result<Arc<dyn SegmentFile>>;
 
     /// Renames the spare (preallocated) file to an unused segment number. The rename is durable on return.
@@ -103,7 +103,7 @@ impl FileSystemDirectory {
             let kept = self.path.join(format!("{name}.damaged{count}"));
             (!kept.exists()).then_some(kept)
         });
-        // Link, then rename, so that the segment exists at all times.
+        // Hard-link the old file to its `.damaged` name instead of renaming it, so that the segment is never missing.
         fs::hard_link(&segment, kept.unwrap_or_else(|| self.path.join(name)))?;
         fs::rename(repaired, segment)?;
         self.sync()

@@ -27,7 +27,7 @@ pub(crate) enum MessageLogEvent {
     /// Clients have confirmed stored messages, which therefore no longer await delivery.
     #[prost(message, tag = "2")]
     Confirmed(RowsConfirmedEvent),
-    /// A home has opened an account's message log with its epoch.
+    /// A home has taken over an account's message log. Records the home's epoch (fencing token).
     #[prost(message, tag = "3")]
     Opened(LogOpenedEvent),
     /// An account's message log was erased.
@@ -50,8 +50,8 @@ pub(crate) struct MessageEntry {
     pub(crate) payload: Bytes,
     #[prost(message, repeated, tag = "5")]
     pub(crate) rows: Vec<MessageRowEntry>,
-    /// Position of the earlier record that this one supersedes, if any. The messages are then already indexed, and the
-    /// index is pointed to this record.
+    /// Set if this record rewrites an earlier one, for compaction or to replace its payload: the earlier record's
+    /// position. The index then updates its existing entries instead of adding new ones.
     #[prost(message, optional, tag = "6")]
     pub(crate) supersedes: Option<RecordPositionProto>,
     /// Hash of the id that the sender gave the message.
@@ -77,7 +77,8 @@ pub(crate) struct MessageRowEntry {
     pub(crate) routed: Vec<String>,
 }
 
-/// Stored position of a superseded record. Index entries that no longer point to that position are left unchanged.
+/// Protobuf form of a record's segment and offset. A rewritten record uses it to name its original, and only index
+/// entries that still point to the original are updated.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(crate) struct RecordPositionProto {
     #[prost(uint32, tag = "1")]
@@ -108,8 +109,8 @@ pub(crate) struct LogOpenedEvent {
 pub(crate) struct LogErasedEvent {
     #[prost(string, tag = "1")]
     pub(crate) account: String,
-    /// Set when compaction copies this event to a later segment because older segments remain. The erasure then
-    /// applies only to records before this position.
+    /// Only the account's records before this position are erased. Set when compaction copies this event to the end
+    /// of the log, where it would otherwise also erase newer messages.
     #[prost(message, optional, tag = "2")]
     pub(crate) before: Option<RecordPositionProto>,
 }
@@ -191,7 +192,7 @@ impl MessageEntry {
         }
     }
 
-    /// Builds an entry that replaces the payload of one account's copy of the message, and supersedes the record at
+    /// Builds a record that gives one account's copy of the message a new payload. It supersedes the record at
     /// `place`.
     pub(crate) fn replaced(
         self,
@@ -254,7 +255,7 @@ impl MessageRowEntry {
         }
     }
 
-    /// Copies the message's current archived and owed (undelivered) flags from the index entry `found`.
+    /// Copies the message's current flags ("archived", "awaiting delivery") from the index entry `found`.
     pub(crate) fn copy_flags(&mut self, found: RowLocation) {
         self.archived = found.archived;
         self.owed = found.owed;

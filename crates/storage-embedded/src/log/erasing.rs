@@ -31,7 +31,8 @@ pub(crate) fn step(
     let some =
         index::erased(connection, ROWS_PER_STEP, SEGMENTS_PER_STEP).map_err(failure::of_sqlite)?;
     let Some(some) = some else { return Ok(()) };
-    // Checkpoint the index first, so that recovery never replays a record that is half overwritten.
+    // Make the index durable first. Crash recovery then starts after these records, and never reads one that is half
+    // overwritten.
     if some.places.iter().max() >= durable.as_ref() {
         let position = index::position(connection).map_err(failure::of_sqlite)?;
         let moved = index::checkpoint(connection).map_err(failure::of_sqlite)?;
@@ -76,7 +77,8 @@ fn overwrite(
     Ok(())
 }
 
-/// Whether a record must stay: it is not a message, or another account has it archived or awaiting delivery.
+/// Whether a record must not be overwritten: it is not a message, or another account still has the message in its
+/// archive or awaiting delivery.
 fn is_needed(
     connection: &Connection,
     record: Bytes,

@@ -11,11 +11,13 @@ use super::journal::SegmentFiles;
 /// The CRC-32 polynomial, in reflected (least significant bit first) form.
 const POLYNOMIAL: u32 = 0xedb8_8320;
 
-/// Encoded length of a filler event that has only its `patch` field. The next possible length is two bytes more.
+/// Encoded size of the smallest filler event, which has only the checksum correction (`patch`). No filler is exactly
+/// one byte longer.
 const MIN_EVENT_LEN: usize = 7;
 
 impl SegmentFiles {
-    /// Overwrites a record with a filler, and returns whether one fits. Durable after the segment's next sync.
+    /// Overwrites a record with a filler (dummy record) of the same length. Returns false if no filler of that length
+    /// can be built. Durable after the segment's next sync.
     pub(crate) fn overwrite_with_filler(&self, place: RecordPosition) -> io::Result<bool> {
         let header = self.header(place)?;
         let Some(body) = header.and_then(|header| body(header, place)) else {
@@ -27,7 +29,8 @@ impl SegmentFiles {
     }
 }
 
-/// Builds a filler body that matches this header and position. Returns `None` for very short lengths.
+/// Builds the body of a filler (dummy record) with the length and checksum in `header`, for the position `place`.
+/// `None` if that length is too short.
 pub(crate) fn body(header: RecordHeader, place: RecordPosition) -> Option<Vec<u8>> {
     let mut body = unpatched(header.length)?;
     let patched = body.len().checked_sub(4)?;
@@ -50,8 +53,8 @@ fn unpatched(length: usize) -> Option<Vec<u8>> {
     if let Some(body) = event(length, Some(0)) {
         return Some(body);
     }
-    // One length is unreachable where the varint length prefix grows by a byte. Encode it as two concatenated
-    // messages, which protobuf decoders merge.
+    // Padding cannot produce every length: when protobuf's length prefix grows by a byte, one total length is skipped.
+    // Produce that length from two concatenated messages, which protobuf decoders merge into one.
     let last = event(MIN_EVENT_LEN, Some(0))?;
     let first = event(length.checked_sub(MIN_EVENT_LEN)?, None)?;
     Some([first, last].concat())
@@ -60,7 +63,8 @@ fn unpatched(length: usize) -> Option<Vec<u8>> {
 /// Encodes a filler event of exactly this length; `None` if no padding gives that length.
 fn event(length: usize, patch: Option<u32>) -> Option<Vec<u8>> {
     let mut body = Vec::new();
-    // Where the padding's length prefix grows by a byte, a varint of suitable size fills the gap.
+    // One more byte of padding can also lengthen its varint prefix, and so overshoot `length`. In that case an extra
+    // integer field of the right size makes up the difference.
     for more in [0, 1, 1 << 7, 1 << 14] {
         for padding in (0..=length).rev().take(24) {
             let padding = vec![0; padding].into();
@@ -78,7 +82,7 @@ fn event(length: usize, patch: Option<u32>) -> Option<Vec<u8>> {
     None
 }
 
-/// Rewinds the CRC state over four zero bytes.
+/// Runs CRC-32 backwards over four zero bytes. Used to compute the four bytes that give a filler a chosen checksum.
 fn rewind_crc(mut state: u32) -> u32 {
     for _ in 0..32 {
         state = if state & 0x8000_0000 == 0 {

@@ -108,7 +108,8 @@ pub(crate) fn version(bytes: &[u8]) -> Option<u8> {
     bytes.strip_prefix(MAGIC)?.first().copied()
 }
 
-/// The previous record's checksum from a preamble; `None` if the preamble is invalid.
+/// Reads from a segment's preamble (file header) the checksum of the last record before that segment. `None` if the
+/// preamble is invalid.
 pub(crate) fn read_preamble(bytes: &[u8], segment: u32) -> Option<u32> {
     let ours = version(bytes)? == VERSION && number(bytes, 8)? == segment;
     number(bytes, 12).filter(|_| ours)

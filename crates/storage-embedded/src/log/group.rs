@@ -109,7 +109,7 @@ impl CommitGroup {
             .map(MessageRowEntry::id)
     }
 
-    /// Whether the group changes the message log of any account that has this message.
+    /// Whether a job in this commit group changes the log of an account that has a copy of `message`.
     pub(crate) fn touches_accounts_of(&self, message: &MessageEntry) -> bool {
         let mut accounts = self
             .changes
@@ -118,7 +118,8 @@ impl CommitGroup {
         accounts.any(|account| message.rows.iter().any(|row| row.account == account))
     }
 
-    /// Replies at once to a job that has failed. Otherwise holds the reply until the group is written.
+    /// Replies at once to a job that has failed. The reply of a successful job waits until its commit group is
+    /// written.
     pub(crate) fn finish<T, U>(
         &mut self,
         result: Result<U, StoreError>,

@@ -26,7 +26,7 @@ struct LogHealthState {
     failure: Option<StoreError>,
     /// Start time of the write in progress.
     write_started: Option<Instant>,
-    /// Whether the current stall has been logged.
+    /// Whether the write in progress has already been logged as stalled, so that it is logged only once.
     stalled: bool,
 }
 
@@ -113,7 +113,7 @@ impl MessageLogHealth {
         }
     }
 
-    /// Counts a sync.
+    /// Counts a disk sync of the message log in the metrics.
     pub(crate) fn count_sync(&self) {
         self.metrics.syncs.increment();
     }

@@ -1,4 +1,4 @@
-//! The message log writer's per-account cache: epoch, last message id and recent deduplication ids.
+//! The message log writer's per-account cache: epoch (fencing token), last message id and recent deduplication ids.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -15,7 +15,8 @@ use super::view::{self, AccountAppendState, AccountLogSnapshot};
 
 /// Maximum cached accounts.
 const MAX_CACHED_ACCOUNTS: usize = 1 << 16;
-/// After this many new sending sessions, an account's cache entry is reloaded with only the sessions of the last hour.
+/// To detect duplicates, an account's cache entry tracks each session that sent it a message. After this many new
+/// sessions it is reloaded, which drops those inactive for an hour.
 const MAX_NEW_SESSIONS: usize = 256;
 
 /// Cache of per-account write state, backed by the index.
@@ -24,16 +25,16 @@ pub(crate) struct AppendStateCache {
     tail: Arc<UnindexedChanges>,
     connection: Connection,
     entries: HashMap<BareJid, CachedAppendState>,
-    /// Accounts to evict because they have accumulated too many sessions.
+    /// Accounts whose cache entry tracks too many sender sessions for deduplication. The next sweep evicts them.
     stale: Vec<BareJid>,
 }
 
 #[derive(Debug)]
 struct CachedAppendState {
     state: AccountAppendState,
-    /// Whether this cache entry was used since the last sweep.
+    /// Whether this cache entry was used since the last eviction pass (`sweep`).
     used: bool,
-    /// Number of remembered sending sessions at which this cache entry is reloaded.
+    /// When the entry tracks this many sender sessions for deduplication, it is reloaded to drop the old ones.
     reload_at_sessions: usize,
 }
 
@@ -49,7 +50,7 @@ impl AppendStateCache {
         }
     }
 
-    /// Returns an account's state, loading it as of `now` if it is not cached.
+    /// Returns an account's cached state, and loads it on a cache miss. `now` sets the time window for deduplication.
     pub(crate) fn get(
         &mut self,
         account: &BareJid,
@@ -128,8 +129,8 @@ impl AppendStateCache {
         self.entries.clear();
     }
 
-    /// Evicts unused accounts if the cache is too large. Must not run while a commit group is being built: only the
-    /// cache knows that group's changes.
+    /// Evicts unused accounts if the cache is too large. Call this only between commits: uncommitted changes exist
+    /// only in the cache, and eviction would lose them.
     pub(crate) fn sweep(&mut self) {
         for account in self.stale.drain(..) {
             self.entries.remove(&account);

@@ -21,14 +21,15 @@ use super::tail::{IndexBatch, UnindexedChanges};
 use super::write_queue::LogWriteQueue;
 use crate::lock::StoreLock;
 
-/// State of the indexer thread, which exits last. Fields drop in declaration order, so the lock is released last.
+/// State of the indexer thread, the last thread of the message log to exit. The lock file must be released last, so
+/// it is the last field: fields drop in declaration order.
 pub(crate) struct MessageLogIndexer {
     pub(crate) connection: Connection,
     /// Target number of index pages written per transaction and checkpoint.
     pub(crate) pages: usize,
     pub(crate) tail: Arc<UnindexedChanges>,
     pub(crate) segments: Arc<SegmentFiles>,
-    /// The writer's queue, which receives the live records of segments under compaction.
+    /// The log writer's queue. Compaction sends it the still-needed records of a segment, to be appended again.
     pub(crate) write_queue: Arc<LogWriteQueue>,
     pub(crate) metrics: MessageLogMetrics,
     /// Interval between cleanup steps.
@@ -42,8 +43,8 @@ pub(crate) struct MessageLogIndexer {
 pub(crate) struct SegmentCleanupState {
     /// Next position to read in the segment under compaction.
     compaction_position: Option<JournalPosition>,
-    /// Per segment to be removed: the writer's pending replies for the "log opened" and "log erased" events that are
-    /// being copied out of it.
+    /// Before a segment is removed, its "log opened" and "log erased" events are copied to the end of the log. This
+    /// holds the writer's pending replies for those copies, by segment.
     carry_forward_replies: HashMap<u32, Vec<CarryForwardReceiver>>,
     /// The position up to which the index is known to survive a power loss.
     durable: Option<RecordPosition>,
@@ -82,7 +83,7 @@ impl MessageLogIndexer {
                 cleared = Instant::now();
                 self.clean_up();
             }
-            // Checkpoint the changes of the tasks and the cleanup.
+            // Make durable what the maintenance tasks and the cleanup above changed in the index.
             if let Err(error) = index::checkpoint(&self.connection) {
                 tracing::warn!(%error, "cannot checkpoint the message log index; will retry");
             }
@@ -171,8 +172,8 @@ impl MessageLogIndexer {
         self.compact(spare.sparse)
     }
 
-    /// Whether a segment's "log opened" and "log erased" events are durable in a later segment. Starts copying them if
-    /// not.
+    /// Whether a segment's "log opened" and "log erased" events have been durably copied to a later segment, so that
+    /// removing it cannot lose them. Starts copying them if not.
     fn is_carried_forward(&mut self, number: u32, oldest: u32) -> Result<bool, StoreError> {
         let keeping = &mut self.cleanup.carry_forward_replies;
         let Some(answers) = keeping.get_mut(&number) else {

@@ -14,7 +14,7 @@ use super::index::{JournalChange, RowLocation};
 pub(crate) struct UnindexedOverlay {
     /// Whether the account's message log was erased, which invalidates its rows in the index.
     pub(crate) erased: bool,
-    /// The new epoch, if a home has opened the account's message log since the last indexing.
+    /// The epoch (fencing token) of a home that has taken over the account's log, if the index does not have it yet.
     pub(crate) epoch: Option<u64>,
     rows: BTreeMap<RowId, UnindexedRow>,
     /// Ids of indexed messages that a client has confirmed since the last indexing.
@@ -111,7 +111,7 @@ impl UnindexedOverlay {
         &self.confirmed
     }
 
-    /// Applies unindexed confirmations and relocations to a message found in the index.
+    /// Updates a message's index entry with changes that are not indexed yet: a confirmed delivery, or a moved record.
     pub(crate) fn apply_to(&self, mut found: RowLocation) -> RowLocation {
         found.owed &= !self.confirmed.contains(&found.id);
         for (from, to) in self.moved.get(&found.id).into_iter().flatten() {

@@ -1,5 +1,5 @@
-//! Throttling of the indexer. The index may lag by seconds and needs only a fraction of a second of work, so the
-//! indexer yields CPU and disk to message traffic.
+//! Throttles the indexer, so that it leaves CPU and disk to message traffic. This is safe because the index may lag by
+//! seconds, and catching up takes only a fraction of a second.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +14,7 @@ const WORK_SLICE: Duration = Duration::from_millis(1);
 const SLEEP_BETWEEN_SLICES: Duration = Duration::from_millis(2);
 /// Sleep after a sync, to leave the disk to the writer.
 const SLEEP_AFTER_SYNC: Duration = Duration::from_millis(4);
-/// Number of changes between clock readings.
+/// The indexer reads the clock once per this many changes, to see whether it is time to sleep.
 const CHANGES_PER_CLOCK_CHECK: u32 = 16;
 
 /// Makes the indexer sleep periodically, unless a caller is waiting for it.
@@ -23,7 +23,7 @@ pub(crate) struct IndexerPacer {
     tail: Arc<UnindexedChanges>,
     /// Changes applied since the clock was last read.
     changes: u32,
-    /// When the current slice of work started.
+    /// When the indexer last resumed work after a sleep.
     slice_started: Instant,
 }
 
@@ -38,7 +38,7 @@ impl IndexerPacer {
         }
     }
 
-    /// Counts a change, and sleeps if the current slice of work is over.
+    /// Counts one indexed change, and sleeps if the indexer has worked for `WORK_SLICE` without a pause.
     pub(crate) fn step(&mut self) {
         self.changes += 1;
         if self.changes < CHANGES_PER_CLOCK_CHECK {

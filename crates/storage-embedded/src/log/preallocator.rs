@@ -48,8 +48,10 @@ impl SegmentPreallocator {
         Ok((preallocator, thread))
     }
 
-    /// Requests the next segment when this one is half full, or earlier if it was not preallocated. If it is not
-    /// ready in time, the writer continues in a segment that grows.
+    /// Requests preallocation of the next segment once the current one is half full.
+    ///
+    /// It does so earlier if the current one was not preallocated (`grows`). If the next segment is not ready in time,
+    /// the writer creates an empty file instead, which grows with each write.
     pub(crate) fn request_if_due(&mut self, end: RecordPosition, grows: bool) {
         let next = end.segment.saturating_add(1);
         let half = self.segment_bytes / 2;

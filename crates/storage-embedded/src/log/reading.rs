@@ -176,8 +176,8 @@ impl AccountLogReader<'_> {
         Ok(rows)
     }
 
-    /// Reads an undelivered message. A damaged record yields an empty payload, so that delivery drops it and the
-    /// account's other messages are not blocked.
+    /// Reads an undelivered message. If its record is damaged, returns it with an empty payload instead of failing.
+    /// Delivery then drops it, and continues with the account's other messages.
     fn owed_row(&self, found: RowLocation) -> Result<MessageRow, LogReadError> {
         let place = match self.row(found) {
             Err(LogReadError::Journal(JournalError::Damaged(place))) => place,

@@ -110,7 +110,8 @@ fn check(
         }
     }
     if found == IndexFileState::Copied {
-        // The segments were also copied one by one, so one may be truncated even though a later one exists.
+        // The index was copied from a running server, and so were the segment files, one at a time. Any segment may
+        // therefore be truncated, not only the last.
         for last in index::last_record_positions(connection)? {
             if segments.header(last)?.is_none() {
                 return Err(LogRecoveryError::unusable_index(
@@ -129,7 +130,7 @@ fn log_missing_end(connection: &Connection, from: RecordPosition) {
         file = disk::file_name(from.segment),
         byte = from.offset,
         messages = lost.map_or(0, |rows| rows.len()),
-        "the end of the message log is missing"
+        "the end of the message log is missing: the messages in it are lost, unless a backup has them"
     );
 }
 
@@ -153,7 +154,8 @@ fn replay(
     if indexed.is_none() {
         tracing::warn!("rebuilding the message log index; this may take a while");
     }
-    // The records may not be durable yet, and later writes depend on them.
+    // The previous process may have exited before it synced these records. Sync them now, because the index and new
+    // records will depend on them.
     segments.make_durable(from)?;
     applier.rebuilding = indexed.is_none();
     let mut changes = Vec::new();

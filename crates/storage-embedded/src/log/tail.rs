@@ -18,11 +18,11 @@ use super::journal::{JournalPosition, PendingSegmentSync};
 const MAX_BUFFERED_CHANGES: usize = 1 << 17;
 /// Number of buffered changes that starts indexing without delay.
 const INDEXING_THRESHOLD: usize = 1 << 15;
-/// Number of one account's buffered changes at which a read starts indexing without delay.
+/// If a read finds this many unindexed changes for its account, it triggers indexing at once.
 const ACCOUNT_INDEXING_THRESHOLD: usize = 1 << 10;
 /// How often an idle indexer wakes up for cleanup.
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
-/// How many tasks wait for the indexer at most.
+/// Maximum number of maintenance tasks queued for the indexer.
 const MAX_TASKS: usize = 64;
 
 /// A maintenance task that runs on the indexer's connection.
@@ -36,7 +36,8 @@ pub(crate) struct UnindexedChanges {
     work_available: Condvar,
     /// Notified when the indexer has made progress or has failed.
     progress_made: Condvar,
-    /// How long a small batch waits before it is indexed. A longer delay lets more changes share index pages.
+    /// How long changes are collected before they are indexed. With a longer delay, more of them fall on the same
+    /// SQLite page, which saves disk writes.
     index_delay: Duration,
 }
 
@@ -225,7 +226,7 @@ impl UnindexedChanges {
         load
     }
 
-    /// Sleeps between slices of indexing work, unless a caller waits for the indexer or the backlog is large.
+    /// Pauses the indexer to leave CPU time to message traffic, unless a caller waits for it or its backlog is large.
     pub(crate) fn sleep_between_slices(&self, time: Duration) {
         let mut state = self.state.lock();
         let is_awaited = state.is_urgent || state.closed || !state.tasks.is_empty();
@@ -234,7 +235,7 @@ impl UnindexedChanges {
         }
     }
 
-    /// Sleeps after a sync, unless the buffer is half full.
+    /// Pauses the indexer after a disk sync, to leave the disk to the writer. Skipped if the buffer is half full.
     pub(crate) fn sleep_after_sync(&self, time: Duration) {
         let mut state = self.state.lock();
         if !state.closed && state.changes.len() < MAX_BUFFERED_CHANGES / 2 {

@@ -202,8 +202,8 @@ impl AccountLogSnapshot<'_> {
         self.overlay.last().max(self.indexed_account.last)
     }
 
-    /// The start of the deduplication window as an id sort key: one hour before `now`, or before the time of the last
-    /// message id if that is later.
+    /// The lowest message id sort key that duplicate detection considers. The window is one hour long, and ends at
+    /// `now` or at the newest id's timestamp, whichever is later.
     fn dedup_window_start(&self, now: u64) -> u64 {
         let now = self.last().map_or(now, |last| now.max(last.time()));
         RowId::order_at(now.saturating_sub(DEDUP_WINDOW_MS))

@@ -12,7 +12,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use super::group::LogWriteJob;
 use crate::queue::{BlockingJobQueue, JobReceiver, JobSubmitError};
 
-/// Limits queued delivery confirmations: this many message ids for each job that the queue can hold.
+/// Queue capacity for delivery confirmations, in message ids, as a multiple of the queue's job limit.
 const CONFIRMED_ROWS_PER_JOB: usize = 64;
 
 /// The writer's queue, with its limits on jobs and bytes.
@@ -51,7 +51,7 @@ impl LogWriteQueue {
         waiting: Gauge,
     ) -> (Arc<Self>, JobReceiver<(LogWriteJob, WriteQueuePermit)>) {
         let bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
-        // Confirmations have separate capacity, so the queue must hold both kinds.
+        // Delivery confirmations and other jobs may each use `jobs` slots, so the shared queue needs twice that many.
         let (queue, receiver) =
             BlockingJobQueue::new("message log", jobs.saturating_mul(2), waiting);
         let write_queue = Self {
@@ -65,7 +65,8 @@ impl LogWriteQueue {
         (Arc::new(write_queue), receiver)
     }
 
-    /// Waits for capacity and queues a job. A job larger than the byte limit takes the whole limit.
+    /// Waits for capacity and queues a job. A job larger than the queue's byte limit is still accepted: it reserves
+    /// all of the queue's bytes.
     pub(crate) async fn enqueue(&self, job: LogWriteJob, bytes: usize) -> Result<(), StoreError> {
         let room = self.general.take(bytes).await?;
         Ok(self.queue.submit((job, WriteQueuePermit { _room: room }))?)

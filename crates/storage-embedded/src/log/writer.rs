@@ -29,14 +29,14 @@ use super::write_queue::WriteQueuePermit;
 use crate::config::EmbeddedDurability;
 use crate::queue::{JobReceiver, JobWaitOutcome};
 
-/// How long a commit with only senders' archive copies waits for the recipients' copies of the same messages, so that
-/// one sync covers both.
+/// A message is stored first for its sender and then for its recipient. A commit with only senders' copies waits this
+/// long, so that one disk sync covers both.
 const GROUP_COMMIT_DELAY: Duration = Duration::from_millis(2);
 
 /// Minimum interval between commits under load. Without it, threads would wake each other every few messages on a fast
 /// disk.
 const MIN_GROUP_INTERVAL: Duration = Duration::from_millis(2);
-/// Messages per commit from which the writer counts as under load.
+/// The writer counts as under load when a commit has at least this many messages.
 const BUSY_GROUP_ROWS: u64 = 8;
 
 /// How often an idle writer retries a failed disk.
@@ -107,8 +107,9 @@ impl MessageLogWriter {
         }
     }
 
-    /// Waits for a job. While idle, probes a failed disk and syncs unsynced data: if the indexer's sync failed, only
-    /// the writer can rewrite that data.
+    /// Waits for the next job. While idle, tests whether a failed disk works again, and syncs any unsynced data.
+    ///
+    /// The indexer's own sync of that data may have failed, and only the writer has the copy needed to write it again.
     fn next(&mut self) -> Option<(LogWriteJob, WriteQueuePermit)> {
         loop {
             let is_well = self.health.check().is_ok();
@@ -163,7 +164,7 @@ impl MessageLogWriter {
                     group.permits = room;
                 }
                 if let Err(error) = self.relocate(group, message) {
-                    tracing::warn!(%error, "cannot move a message during log compaction");
+                    tracing::warn!(%error, "cannot move a message during log compaction; it stays in its old segment");
                 }
             }
             LogWriteJob::AppendVerbatim { event, caller } => {
@@ -200,7 +201,7 @@ impl MessageLogWriter {
         group: &mut CommitGroup,
         rows: Vec<NewMessageRow>,
     ) -> Result<Vec<AppendOutcome>, StoreError> {
-        // A duplicate also needs the sync, because its original may not be durable yet.
+        // A duplicate is not written, but its reply must also wait for a sync: the original may not be on disk yet.
         group.needs_sync = true;
         let mut appended = Vec::with_capacity(rows.len());
         for row in rows {
@@ -327,7 +328,8 @@ impl MessageLogWriter {
         self.stage(group, MessageLogEvent::Message(message))
     }
 
-    /// Appends an event verbatim, except that a "log opened" event gets the account's current epoch.
+    /// Appends an event that compaction or a restore has copied. A "log opened" event is updated to the account's
+    /// current epoch (fencing token); others are unchanged.
     fn append_verbatim(
         &mut self,
         group: &mut CommitGroup,

@@ -17,15 +17,16 @@ use crate::store::RedisStore;
 /// Number of index entries read per request.
 pub(super) const INDEX_PAGE_SIZE: usize = 512;
 
-/// Inclusive range of message id orders. An order is the sortable half of an id, derived from the time of the append.
+/// Inclusive range of message id sort keys. The sort key is the first half of an id, derived from the time of the
+/// append.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct RowOrderRange {
     pub(super) from: u64,
     pub(super) to: u64,
 }
 
-/// An archived message as read from the Redis stream. Its delivery state and any replacement payload are in other
-/// keys.
+/// An archived message as read from the Redis stream. Other Redis keys say whether it awaits delivery, and whether its
+/// payload was replaced, for example by a retraction.
 #[derive(Debug)]
 pub(super) struct ArchivedRow {
     pub(super) order: u64,
@@ -56,12 +57,14 @@ impl ArchivedRow {
 // === impl RowOrderRange ===
 
 impl RowOrderRange {
-    /// The id range of all messages that match `filter`, assuming that each id contains its message's receive time.
+    /// Converts the filter's time bounds to a range of message ids. Exact only if each id's timestamp is its message's
+    /// receive time.
     pub(super) fn of(filter: &ArchiveFilter) -> Self {
         Self::with_lead(filter, 0)
     }
 
-    /// Like [`Self::of`], for ids that are up to `ahead` milliseconds later than the receive time.
+    /// Converts the filter's time bounds to a range of message ids, and extends its end by `ahead` milliseconds. An
+    /// id's timestamp may exceed its message's receive time by that much.
     pub(super) fn with_lead(filter: &ArchiveFilter, ahead: u64) -> Self {
         let until = ArchiveFilter {
             end: filter.end.map(|end| end.saturating_add(ahead)),
@@ -73,7 +76,8 @@ impl RowOrderRange {
         }
     }
 
-    /// The part of the range that is still unread after the message with sort key `order`, when reading from `end`.
+    /// The rest of the range after the message with sort key `order`. `end` is the side, oldest or newest, where
+    /// reading started.
     pub(super) fn beyond(self, order: u64, end: PageStart) -> Self {
         match end {
             PageStart::Oldest => Self {
@@ -103,7 +107,8 @@ impl RowOrderRange {
         command
     }
 
-    /// The name of the command that reads this range of a stream from `end`, with its start and stop stream ids.
+    /// Returns the command (`XRANGE` or `XREVRANGE`) and the two stream ids that read this range, oldest or newest
+    /// first as `end` says.
     fn of_stream(self, end: PageStart) -> (&'static str, String, String) {
         let (from, to) = (place::stream_id(self.from), place::stream_id(self.to));
         match end {
@@ -115,7 +120,7 @@ impl RowOrderRange {
     /// The `ZRANGEBYLEX` bounds that select this range in the correspondent index, for the correspondent `with`.
     pub(super) fn of_index(self, with: &BareJid) -> (String, String) {
         let digest = place::bare_jid_digest(with);
-        // `g` sorts after every hex digit.
+        // `g` sorts after every hex digit, so a bound that ends in `g` is above all entries that share its prefix.
         (
             format!("[{digest}{:016x}", self.from),
             format!("({digest}{:016x}g", self.to),
@@ -160,8 +165,8 @@ impl RedisStore {
         Ok(ScannedRows { rows, is_last })
     }
 
-    /// Reads the archived messages in an id range, starting at `end` and optionally only those exchanged with `with`.
-    /// Also returns whether the result is complete.
+    /// Reads the archived messages in an id range, oldest or newest first as `end` says. `with` restricts them to one
+    /// correspondent. Also returns whether the result is complete.
     pub(super) async fn read_range(
         &self,
         keys: &HashTagKeys,
@@ -178,8 +183,8 @@ impl RedisStore {
         Ok((found, more == 0))
     }
 
-    /// Reads the messages exchanged with `with` through the correspondent index, starting at `end`. Also returns
-    /// whether the result is complete.
+    /// Reads the messages exchanged with `with`, using the per-correspondent index, oldest or newest first as `end`
+    /// says. Also returns whether the result is complete.
     async fn by_index(
         &self,
         keys: &HashTagKeys,
@@ -206,7 +211,8 @@ impl RedisStore {
         Ok((found, complete && left == 0))
     }
 
-    /// Builds the script call that reads an id range from `end`, up to `limit` messages and the page size in bytes.
+    /// Builds the script call that reads one page of an id range, oldest or newest first as `end` says. The page is
+    /// limited to `limit` messages, and in bytes.
     pub(super) fn range_command(
         &self,
         keys: &HashTagKeys,
@@ -242,7 +248,7 @@ impl RedisStore {
         )?)
     }
 
-    /// Visits a correspondent's index entries from one end until `look` returns false.
+    /// Calls `look` on a correspondent's index entries, oldest or newest first, until it returns false.
     pub(super) async fn visit_index(
         &self,
         keys: &HashTagKeys,
@@ -286,8 +292,8 @@ impl RedisStore {
 
     /// Brings the correspondent index up to date, then queries it.
     ///
-    /// Indexing does not wait for replicas: a failover that loses index entries also loses the indexing position, so
-    /// those messages are indexed again.
+    /// The index update does not wait for replicas. If a failover loses new index entries, it also loses the record of
+    /// how far indexing got, so those messages are indexed again.
     pub(super) async fn query_index(
         &self,
         keys: &HashTagKeys,
@@ -353,7 +359,8 @@ impl RedisStore {
         are_archived.collect()
     }
 
-    /// Completes archived messages with their delivery state and replacement payload, which are in other keys.
+    /// Adds to each archived message whether it awaits delivery, and its new payload if that was replaced. Both are
+    /// stored outside the Redis stream.
     async fn complete_rows(
         &self,
         keys: &HashTagKeys,

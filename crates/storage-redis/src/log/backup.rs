@@ -55,7 +55,8 @@ impl ExportMessageLogs for RedisStore {
         rows.extend(waiting.map(|row| MessageRowBackup { row, origin: None }));
         rows.sort_by_key(|copy| copy.row.id);
         rows.dedup_by_key(|copy| copy.row.id);
-        // Keep only the range that both reads covered.
+        // The archived and the undelivered page may end at different ids. Cut at the lower one, or the next page would
+        // skip messages.
         let ends = [archived_to, owed_to].into_iter().flatten();
         if let Some(end) = ends.min() {
             rows.retain(|copy| copy.row.id <= end);
@@ -90,7 +91,8 @@ impl ImportMessageLogs for RedisStore {
         command.arg(include_str!("../scripts/backup_rows.lua"));
         command.arg(names.len()).arg(&names);
         command.arg(end.map(|end| end.to_string()).unwrap_or_default());
-        // Record how far ids are ahead of receive times: queries filter by receive time.
+        // Store the most by which an id's timestamp exceeds its message's receive time. Queries by time need that to
+        // widen their id range.
         let ahead = rows.iter().map(|MessageRowBackup { row, .. }| row);
         let ahead = ahead.map(|row| row.id.time().saturating_sub(row.received));
         command.arg(ahead.max().unwrap_or_default());

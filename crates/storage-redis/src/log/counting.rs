@@ -25,7 +25,8 @@ impl RedisStore {
         if ahead == 0 {
             return self.count_in(&keys, filter, range, limit).await;
         }
-        // Messages in this id range certainly match the time filter. Those at the edges must be checked one by one.
+        // An id's timestamp can be up to `ahead` ms after the receive time. Ids well inside the time range certainly
+        // match, and are just counted. Those near its bounds must be checked one by one.
         let start = filter.start.map(|start| start.saturating_add(ahead));
         let sure = RowOrderRange::of(&ArchiveFilter {
             start,

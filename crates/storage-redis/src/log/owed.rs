@@ -1,4 +1,4 @@
-//! Reading and confirming stored messages that no client has confirmed yet (*owed* messages).
+//! Reads the stored messages that await delivery (called *owed* in the code), and marks them as delivered.
 
 use redis::{Cmd, Value};
 use rookery_stanza::BareJid;
@@ -56,7 +56,8 @@ impl RedisStore {
         Ok(ScannedRows { rows, is_last })
     }
 
-    /// Reads undelivered messages in order, up to `bytes`. Also returns how many of `limit` were left unread.
+    /// Reads up to `limit` undelivered messages in order, and stops early at `bytes`. Also returns how many it left
+    /// unread for that reason.
     pub(super) async fn read_owed_page(
         &self,
         account: &BareJid,
@@ -66,7 +67,8 @@ impl RedisStore {
     ) -> Result<(Vec<MessageRow>, usize), StoreError> {
         let keys = self.dispatcher.keys(account);
         let mut command = self.owed_command(&keys);
-        // Compare only the sortable first half of the ids: `g` sorts after every hex digit of the second half.
+        // Start after every id with the same sort key (first half) as `after`. The suffix `g` does that, because it
+        // sorts after every hex digit.
         let from = after.map_or_else(
             || "-".to_owned(),
             |after| format!("({:016x}g", after.order()),

@@ -13,7 +13,7 @@ use rookery_storage::message_log::{
 use crate::directory::{self, HostListKind};
 use crate::store::RedisStore;
 
-/// Maximum rows fetched by id in one call.
+/// Maximum messages fetched by id in one call.
 const MAX_IDS_PER_READ: usize = 32;
 
 #[async_trait]

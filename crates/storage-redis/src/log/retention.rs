@@ -133,8 +133,8 @@ impl RedisStore {
         let mut owed: Vec<RowId> = ids.map(|id| place::id(&id?)).collect::<Result<_, _>>()?;
         let ahead = reply::stored_number(ahead)?;
         if ahead > 0 {
-            // Some ids are later than their message's receive time, so find the expired messages by receive time
-            // instead.
+            // The clock was once set back, so some ids have a timestamp later than their message's receive time. Ids
+            // then do not show a message's age, so find the expired messages by receive time.
             (gone, more) = self
                 .expired_archive_rows(&keys, retention, ahead, some)
                 .await?;

@@ -15,8 +15,8 @@ use crate::reply;
 use crate::store::RedisStore;
 
 impl RedisStore {
-    /// The most by which the time in a message id is ahead of that message's receive time, in milliseconds; 0 if the
-    /// filter has no time bounds.
+    /// Reads the largest difference between a message id's timestamp and the message's receive time, in milliseconds.
+    /// Only time filters need it, so it is 0 if `filter` has no time bounds.
     pub(super) async fn max_id_lead(
         &self,
         keys: &HashTagKeys,
@@ -32,8 +32,8 @@ impl RedisStore {
         )?)
     }
 
-    /// Reads the archived messages that match `filter`, starting at `end`, up to `limit` and the page size. Also
-    /// returns whether the result is complete.
+    /// Reads one page of up to `limit` archived messages that match `filter`, oldest or newest first as `end` says.
+    /// Also returns whether the result is complete.
     pub(super) async fn read_matching(
         &self,
         keys: &HashTagKeys,

@@ -71,7 +71,8 @@ impl ImportAccounts for MemoryStore {
         account.items = items.map(|item| (item.jid.clone(), item)).collect();
         let gone = roster.tombstones.into_iter();
         account.tombstones = gone.map(|gone| (gone.jid, gone.removed)).collect();
-        // Leak kind and field names to get `&'static str`. Tests use only a few.
+        // The store needs kind and field names as `&'static str`, so leak them. This is harmless: only tests use this
+        // store, with few names.
         account.data = copy
             .data
             .into_iter()

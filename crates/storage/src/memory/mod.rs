@@ -33,7 +33,7 @@ struct MemoryStoreState {
     failure: Option<StoreError>,
     accounts: BTreeMap<AccountSortKey, MemoryAccount>,
     claims: BTreeMap<String, String>,
-    /// The value and expiry time of each announcement, by name.
+    /// Values that nodes have published with `ClaimStore::announce`, by name, each with its expiry time.
     announcements: BTreeMap<String, (String, Instant)>,
 }
 

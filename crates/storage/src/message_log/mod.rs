@@ -1,5 +1,5 @@
-//! The message log: one ordered log per account that holds its archive (XEP-0313), its offline messages (XEP-0160)
-//! and the unacknowledged messages of lost sessions (XEP-0198).
+//! The message log: one ordered log per account. It holds the archive (XEP-0313), offline messages (XEP-0160), and
+//! messages that a disconnected client never acknowledged (XEP-0198).
 //!
 //! A stored message (a *row*) is retained while it is archived, *owed* (not yet delivered), or both. It stops being
 //! owed when a resource that it was routed to confirms it. A message that is neither is no longer readable, but its
@@ -39,8 +39,8 @@ pub const DEDUP_WINDOW_MS: u64 = 60 * 60 * 1000;
 /// exceeds this size by at most one payload.
 pub const PAGE_BYTES: usize = 1 << 20;
 
-/// How many of the newest messages with a correspondent are searched for a retracted message. Retracting an older
-/// message leaves it in the archive.
+/// Search limit for a retraction: only this many of the newest messages of a conversation are searched. An older
+/// message is not found, and stays in the archive.
 pub const MAX_ORIGIN_SCAN: usize = 10_000;
 
 /// Result of opening an account's message log for a home.
@@ -94,7 +94,8 @@ pub trait MessageLog: Send + Sync + fmt::Debug {
     /// sent again.
     async fn append(&self, rows: Vec<NewMessageRow>) -> Result<Vec<AppendOutcome>, StoreError>;
 
-    /// Whether one commit covers the messages of all accounts and rooms, so that callers should batch their appends.
+    /// Whether the backend writes messages of different accounts and rooms in a single commit. If so, callers should
+    /// combine such messages into one `append` call.
     fn commits_across_entities(&self) -> bool {
         false
     }
@@ -114,10 +115,11 @@ pub trait MessageLog: Send + Sync + fmt::Debug {
         bytes: usize,
     ) -> Result<ScannedRows, StoreError>;
 
-    /// Reads stored messages by id, in the given order; `None` for an id that is not in `set`.
+    /// Reads stored messages by id, in the given order. `set` selects archived or undelivered messages; any other id
+    /// yields `None`.
     ///
-    /// It may cover only a prefix of `ids`, but at least the first, and must stop soon after the payloads reach
-    /// `bytes`.
+    /// The result may be shorter than `ids`: it must end soon after the payloads reach `bytes`. It always covers the
+    /// first id.
     async fn get(
         &self,
         account: &BareJid,
@@ -126,8 +128,8 @@ pub trait MessageLog: Send + Sync + fmt::Debug {
         bytes: usize,
     ) -> Result<Vec<Option<MessageRow>>, StoreError>;
 
-    /// Total size of the messages that no client has confirmed, accurate to a few hundred bytes each. The cost is
-    /// linear in their number.
+    /// Total size in bytes of the account's undelivered messages. It may be off by a few hundred bytes per message,
+    /// and takes time proportional to their number.
     async fn owed_bytes(&self, account: &BareJid) -> Result<u64, StoreError>;
 
     /// Counts the archived messages that match `filter`, up to `limit`.

@@ -9,8 +9,10 @@ use super::{MessageIdDigest, MessageRow, RowId};
 pub struct ArchiveFilter {
     /// Only messages exchanged with this JID; a bare JID matches all of its resources (XEP-0313 §4.1.1).
     pub with: Option<Jid>,
-    /// Only messages received at or after this time, in milliseconds since the Unix epoch (XEP-0313 §4.1.2). This is
-    /// the time that clients see; the time in an id is later if the clock was set back.
+    /// Only messages received at or after this time, in milliseconds since the Unix epoch (XEP-0313 §4.1.2).
+    ///
+    /// The filter uses the receive time, which clients see. The timestamp inside a message id can be later than that,
+    /// because ids keep rising when the clock is set back.
     pub start: Option<u64>,
     /// Only messages received at or before this time, in milliseconds since the Unix epoch.
     pub end: Option<u64>,
@@ -35,7 +37,8 @@ pub enum MessageRowSet {
     Owed,
 }
 
-/// Which stored messages a backend reads, and in which order. The ids are exclusive bounds, and need not exist.
+/// Selects the stored messages that a backend reads, and their order. `after` and `before` are exclusive bounds, and
+/// need not be ids of existing messages.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MessageLogScan {
     /// Messages that no client has confirmed, oldest first.
@@ -57,7 +60,7 @@ pub enum MessageLogScan {
     /// Archived messages whose `id` attribute has the given digest, newest first.
     ///
     /// Only the [`MAX_ORIGIN_SCAN`](super::MAX_ORIGIN_SCAN) newest messages with the correspondent are searched. This
-    /// scan cannot be continued, so it must not end early.
+    /// scan has no paging cursor, so a backend must not return a partial result.
     Origin {
         /// The bare JID with which the messages were exchanged.
         with: BareJid,
@@ -185,8 +188,8 @@ impl ArchiveFilter {
         self.start.map_or(0, RowId::order_at)
     }
 
-    /// Exclusive upper bound of the sort keys ([`RowId::order`]) of matching messages, assuming that each id contains
-    /// its message's receive time. At most 2^63 - 1.
+    /// Converts the filter's end time to an exclusive upper bound for message id sort keys ([`RowId::order`]), at most
+    /// 2^63 - 1. Exact only if each id's timestamp is its message's receive time.
     pub fn end_order(&self) -> u64 {
         let above = |end: u64| RowId::order_at(end.saturating_add(1));
         self.end.map_or(i64::MAX.unsigned_abs(), above)

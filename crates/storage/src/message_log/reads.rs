@@ -14,7 +14,7 @@ use crate::error::StoreError;
 
 /// Paged reads, implemented for every [`MessageLog`].
 ///
-/// A page ends at its message limit, or with the message that brings its payloads to [`PAGE_BYTES`].
+/// A page ends when it has the requested number of messages, or when their total size reaches [`PAGE_BYTES`].
 #[async_trait]
 pub trait MessageLogPaging: MessageLog {
     /// Reads one page of an account's archive.
@@ -60,8 +60,8 @@ pub trait MessageLogPaging: MessageLog {
         Ok(page.await?.rows)
     }
 
-    /// Lists the headers of up to `limit` undelivered messages (XEP-0013 §2.3). The size of their payloads does not
-    /// shorten the list.
+    /// Lists the headers of up to `limit` undelivered messages (XEP-0013 §2.3). Unlike a page of messages, the list
+    /// has no size limit in bytes.
     async fn list_owed(
         &self,
         account: &BareJid,

@@ -42,15 +42,17 @@ pub struct MessageToStore {
 // === impl MessageToStore ===
 
 impl MessageToStore {
-    /// Whether this message is a duplicate of the stored message `earlier`, which has the same deduplication id. Equal
-    /// content alone does not make a duplicate.
+    /// Whether this message duplicates the stored message `earlier`, which has the same deduplication id.
+    ///
+    /// An id that was derived from the content counts only briefly: the same content sent much later is a new message.
     pub fn is_duplicate_of(&self, earlier: RowId) -> bool {
         let since = self.received.saturating_sub(earlier.time());
         self.ingress.is_duplicate_after(since)
     }
 }
 
-/// A message that is ready to be appended, with the id and epoch that a [`RowIdAssigner`](super::LogWriter) assigned.
+/// A message that is ready to be appended. A [`RowIdAssigner`](super::RowIdAssigner) has given it an id and the home's
+/// epoch (fencing token).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NewMessageRow {
     /// The account, room or pubsub service that owns the message log.
@@ -70,12 +72,14 @@ pub enum AppendOutcome {
     Stored(RowId),
     /// The message is a duplicate of the one stored under this id within the last hour. Nothing was appended.
     Duplicate(RowId),
-    /// The caller is no longer the home: the message log was opened with another epoch. Nothing was appended.
+    /// Nothing was appended: the caller's epoch (fencing token) is not the one that the message log was last opened
+    /// with. Usually a newer home has taken over.
     Fenced {
         /// The epoch (fencing token) with which the message log was last opened.
         epoch: u64,
     },
-    /// The id is not above the last id in the message log, because the home missed a write. Nothing was appended.
+    /// Nothing was appended: ids must rise, but the log already has this id or a higher one. The home's view of the
+    /// log is out of date.
     OutOfOrder {
         /// The last id in the message log.
         last: RowId,
@@ -154,8 +158,8 @@ impl MessageRow {
 // === impl RetentionReason ===
 
 impl RetentionReason {
-    /// Combines the archived flag with the resources that an undelivered message was routed to; `None` if the message
-    /// is neither archived nor awaiting delivery.
+    /// Builds the reason from its two parts. `routed` lists the target resources if the message awaits delivery.
+    /// Returns `None` if the message is neither archived nor awaiting delivery.
     pub fn of(archived: bool, routed: Option<Vec<String>>) -> Option<Self> {
         match (archived, routed) {
             (true, None) => Some(Self::Archive),
@@ -170,7 +174,7 @@ impl RetentionReason {
         !matches!(self, Self::Delivery(_))
     }
 
-    /// Whether the message is owed: no client has confirmed it yet.
+    /// Whether the message still awaits delivery: no client has confirmed it yet.
     pub fn is_owed(&self) -> bool {
         self.routed().is_some()
     }

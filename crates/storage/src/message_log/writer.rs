@@ -1,4 +1,4 @@
-//! Assigns ids and the home's epoch to the messages that are appended to one message log.
+//! Prepares messages for a message log: gives each an ascending id and the home's epoch (fencing token).
 
 use rookery_stanza::BareJid;
 
@@ -10,8 +10,8 @@ use crate::WriteFence;
 #[derive(Clone, Debug, Default)]
 pub struct RowIdAssigner {
     epoch: u64,
-    /// The highest id that the message log has reported or that was generated here, even if that message was never
-    /// stored.
+    /// The highest message id known so far, read from the log or generated here. New ids are above it, even if its
+    /// append failed.
     last: Option<RowId>,
 }
 
@@ -32,7 +32,7 @@ impl RowIdAssigner {
         self.epoch = epoch;
     }
 
-    /// Makes later ids higher than `last`. Used after the end of the message log was read again.
+    /// Makes new message ids higher than `last`. Call this after re-reading the last id from the message log.
     pub fn continue_after(&mut self, last: Option<RowId>) {
         self.last = self.last.max(last);
     }

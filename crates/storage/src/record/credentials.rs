@@ -61,7 +61,7 @@ impl CredentialsProto {
     }
 
     fn into_credentials(self) -> Result<ScramCredentials, RecordError> {
-        // Missing keys are never written, so empty ones indicate corruption.
+        // A hash function without keys is stored as an absent field. A field that is present but empty is corrupt.
         let read = |keys: Option<ScramKeysProto>| match keys.map(ScramKeys::from) {
             Some(keys) if keys.is_missing() => {
                 Err(RecordError::Field("the SCRAM keys are incomplete"))
@@ -123,7 +123,7 @@ impl StoredEntityKind {
     pub fn from_record(address: &BareJid, record: &[u8]) -> Result<Self, StoreError> {
         let message = CredentialsProto::from_record(record)?;
         let entity = match EntityKindProto::try_from(message.kind) {
-            // Earlier versions wrote no kind. Their rooms and services have no keys.
+            // Earlier versions stored no kind. An entry without SCRAM keys is then a room or a pubsub service.
             Ok(EntityKindProto::Unspecified) if !message.has_keys() => Ok(match address.local() {
                 Some(_) => Self::Room,
                 None => Self::PubSub,

@@ -32,7 +32,8 @@ pub(crate) struct JournalChange {
 #[derive(Debug, Default)]
 pub(crate) struct IndexUpdater {
     accounts: HashMap<String, CachedIndexAccount>,
-    /// Whether the index is being rebuilt. No position is saved until the end, so an interrupted rebuild starts over.
+    /// Whether the index is being rebuilt from scratch. Progress is not saved until the end, so an interrupted rebuild
+    /// starts over.
     pub(crate) rebuilding: bool,
     /// Slows indexing down so that it does not delay appends. Set only while the server is running.
     pub(crate) throttle: Option<IndexThrottle>,
@@ -44,7 +45,7 @@ pub(crate) struct IndexThrottle {
     pacer: IndexerPacer,
     /// Target number of changed pages per transaction.
     pages: usize,
-    /// Estimated number of changes that touch the target number of pages.
+    /// Number of changes for the next transaction, estimated so that it modifies about `pages` SQLite pages.
     changes: usize,
     /// Size of SQLite's write-ahead log at the last checkpoint, in pages.
     wal_pages: i64,
@@ -61,7 +62,7 @@ struct CachedIndexAccount {
 #[derive(Debug, Default)]
 struct RowChangeBatch {
     steps: Vec<IndexRowChange>,
-    /// Index into `steps` of each new row.
+    /// For each row that this batch inserts: the position of that insert in `steps`, by account and message sort key.
     fresh: HashMap<(i64, u64), usize>,
 }
 
@@ -189,8 +190,8 @@ impl IndexUpdater {
             let mut account = self.find_or_create_account(connection, &row.account)?;
             let lead = row.id().time().saturating_sub(message.received);
             if account.lead < signed(lead) {
-                // `lead` is how far an id's time can be ahead of the receive time. Round it up, so that it rarely
-                // needs an update.
+                // `lead` is the most by which a message id's timestamp exceeds the message's receive time. Queries by
+                // time widen their id range by it. Round it up, so that it rarely needs an update.
                 account.lead = signed(lead.checked_next_power_of_two().unwrap_or(lead));
                 let sql = "UPDATE accounts SET lead = ?2 WHERE number = ?1";
                 let mut update = connection.prepare_cached(sql)?;
@@ -266,7 +267,7 @@ impl IndexUpdater {
         Ok(found)
     }
 
-    /// Counts a change, and sleeps if the pacer requires it.
+    /// Counts one indexed change. If indexing is throttled, sleeps periodically to leave CPU time to message traffic.
     fn pace(&mut self) {
         if let Some(throttle) = &mut self.throttle {
             throttle.pacer.step();
@@ -285,7 +286,8 @@ pub(super) fn save_position(
     Ok(())
 }
 
-/// Records that accounts numbered below `below` are already indexed up to `place`.
+/// Saves the progress within a batch: accounts whose SQL id is less than `below` are indexed up to the log position
+/// `place`.
 fn save_partial_position(
     connection: &Connection,
     place: RecordPosition,
@@ -329,7 +331,8 @@ impl IndexThrottle {
         if changes == 0 {
             return Ok(());
         }
-        // SQLite restarts its write-ahead log when no reader uses it.
+        // Work out how many pages this transaction wrote. If the write-ahead log did not grow, SQLite has restarted
+        // it, and all its pages are new.
         let new = if pages > self.wal_pages {
             pages - self.wal_pages
         } else {
@@ -337,7 +340,8 @@ impl IndexThrottle {
         };
         self.wal_pages = pages;
         let new = usize::try_from(new).unwrap_or_default().max(1);
-        // Keep a minimum size even if each change touches many pages: every sync has a fixed cost.
+        // Keep a minimum number of changes per transaction, even if each touches many pages: every transaction costs
+        // a disk sync.
         let least = (self.pages / 2).max(1);
         self.changes = (changes.saturating_mul(self.pages) / new).clamp(
             least.min(MAX_CHANGES_PER_TRANSACTION),
@@ -373,8 +377,8 @@ impl RowChangeBatch {
         }
     }
 
-    /// Clears the archived and owed (undelivered) flags of an erased account's messages, which would otherwise
-    /// reappear when the index is rebuilt.
+    /// Marks an erased account's messages as neither archived nor awaiting delivery. Otherwise they would reappear
+    /// when the index is rebuilt.
     fn clear_erased_rows(
         &mut self,
         connection: &Connection,

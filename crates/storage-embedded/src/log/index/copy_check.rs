@@ -42,14 +42,15 @@ impl IndexFileState {
         })
     }
 
-    /// Marks the index as in use, and checkpoints the mark before any other change.
+    /// Records in the index that this very file is in use, so that a copy of it can be recognised. Makes that record
+    /// durable before any other change.
     pub(crate) fn mark_in_use(connection: &Connection, path: &Path) -> rusqlite::Result<()> {
         let file = identity(path).unwrap_or_default();
         connection.execute("UPDATE state SET file = ?1", [file])?;
         checkpoint(connection).map(drop)
     }
 
-    /// Checkpoints, then clears the in-use mark.
+    /// Checkpoints the index, then clears its in-use flag: from now on a copy of the file is consistent.
     pub(crate) fn mark_closed(connection: &Connection) -> rusqlite::Result<()> {
         checkpoint(connection)?;
         connection.execute("UPDATE state SET file = NULL", [])?;
@@ -57,7 +58,8 @@ impl IndexFileState {
     }
 }
 
-/// Checks for corruption, unless the file is too large. A copy that is too large to check is rejected.
+/// Checks the index for corruption. A file that is too large to check is trusted, unless it was copied from a running
+/// server.
 pub(crate) fn check(path: &Path, found: IndexFileState) -> Result<(), EmbeddedOpenError> {
     let reader = open::open_reader(path)?;
     if found == IndexFileState::Original {

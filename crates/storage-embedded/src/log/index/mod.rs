@@ -1,7 +1,7 @@
 //! SQLite index of the message log: one row per account and message, with search keys and the position of its record.
 //!
-//! The index lags behind the message log and is derived entirely from it. The index stores its position, and recovery
-//! replays the message log from there. An unusable index (`copy_check.rs`) is rebuilt.
+//! The index is derived entirely from the message log, and lags behind it. It stores how far it has read the log (the
+//! *index position*), and recovery replays the log from there. An unusable index (`copy_check.rs`) is rebuilt.
 
 mod apply;
 mod copy_check;
@@ -39,8 +39,8 @@ pub(crate) use trim::{
 const APPLICATION_ID: i32 = 0x524c_6f67;
 /// The version of the schema.
 const VERSION: i32 = 2;
-/// Page cache of the write connection, in KiB. Beyond it, pages spill to disk during a transaction instead of all at
-/// its end.
+/// SQLite page cache of the index's write connection, in KiB. A transaction that outgrows it writes pages to disk
+/// early, instead of all at commit.
 const CACHE_KIB: i64 = 8 << 10;
 /// SQLite's automatic checkpoint threshold, in pages. It matters only for a rebuild at startup: a running server
 /// checkpoints in small steps ([`checkpoint`]).
@@ -155,8 +155,8 @@ pub(crate) fn position(connection: &Connection) -> rusqlite::Result<Option<Journ
     statement.query_row([], position).optional()
 }
 
-/// The message log position up to which this account is indexed. While a batch is being applied, that position differs
-/// between accounts.
+/// The message log position up to which this account is indexed. It can differ between accounts, because a batch of
+/// changes is indexed a few accounts at a time.
 pub(crate) fn indexed_position(
     connection: &Connection,
     account: Option<i64>,

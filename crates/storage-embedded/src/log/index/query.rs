@@ -14,7 +14,7 @@ use rusqlite::{Connection, OptionalExtension, Row, params_from_iter};
 use super::{account, hash, signed, split_jid};
 use crate::log::frame::RecordPosition;
 
-/// Where a stored message is: its id and the position of its record, with its archived and owed (undelivered) flags.
+/// Index entry of a stored message: its id, the position of its record, and whether it is archived or awaits delivery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct RowLocation {
     pub(crate) id: RowId,
@@ -32,7 +32,8 @@ pub(crate) struct IndexedAccount {
     pub(crate) epoch: u64,
     /// The id of the last message that was ever appended for the account.
     pub(crate) last: Option<RowId>,
-    /// The most by which the time in a message id is ahead of that message's receive time, in milliseconds.
+    /// Largest difference between a message id's timestamp and the message's receive time, in milliseconds. Ids run
+    /// ahead when the clock is set back.
     max_id_lead: u64,
 }
 
@@ -73,7 +74,7 @@ impl RowLocation {
         })
     }
 
-    /// Points this message to its rewritten record at `to`, unless it no longer points to `from`.
+    /// Updates the position of the message's record from `from` to `to`. Does nothing if the position is not `from`.
     pub(crate) fn relocate(&mut self, from: RecordPosition, to: RecordPosition) {
         if self.place == from {
             self.place = to;
@@ -133,8 +134,8 @@ impl IndexedAccount {
         Ok(count.cast_unsigned())
     }
 
-    /// The highest stanza sequence number of each sending session, among messages whose id has a sort key of at least
-    /// `since`.
+    /// For duplicate detection: maps each sender's session to the highest stanza sequence number stored from it.
+    /// Covers only messages whose id sort key is at least `since`.
     pub(crate) fn highest_counts(
         &self,
         connection: &Connection,
@@ -316,8 +317,8 @@ impl ArchiveIndexQuery {
         let mut received = "";
         let mut times = Vec::new();
         if let Some((start, end)) = self.received {
-            // The time in an id is never before the message's receive time, and at most `lead` after it. So the time
-            // range also bounds the ids.
+            // Turn the time range into an id range, which SQLite can search efficiently. An id's timestamp is between
+            // the message's receive time and `lead` milliseconds after it.
             let order = |time: i64| RowId::order_at(time.cast_unsigned());
             after = after.max(signed(order(start)) - 1);
             let last = end.saturating_add(signed(of.max_id_lead)).saturating_add(1);

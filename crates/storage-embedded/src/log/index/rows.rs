@@ -40,7 +40,7 @@ pub(super) struct NewIndexRow {
 pub(super) struct IndexRowWriter<'a> {
     connection: &'a Connection,
     insert: CachedStatement<'a>,
-    /// Per segment: the changes to its counts of all messages and of those that the index still refers to.
+    /// Pending changes to each segment's two message counters: all its messages, and those that the index refers to.
     segments: HashMap<u32, (i64, i64)>,
 }
 
@@ -51,7 +51,8 @@ impl IndexRowChange {
         self.row().0
     }
 
-    /// Sort key: the account, then the message id's order. A stable sort keeps the changes to one message in sequence.
+    /// Sort key of this change: the account, then the message id. Use a stable sort, so that several changes to one
+    /// message stay in sequence.
     pub(super) fn row(&self) -> (i64, u64) {
         match self {
             Self::Add(row) | Self::Move(_, row) => (row.account, row.id.order()),
@@ -74,8 +75,10 @@ impl<'a> IndexRowWriter<'a> {
         })
     }
 
-    /// Applies one change. During a rebuild, moving an unknown row inserts it, because the original record may be
-    /// gone. At other times such a move is ignored: retention has removed the row.
+    /// Applies one change to the index.
+    ///
+    /// A move can refer to a message that the index does not have. Normally retention has removed it, and the move is
+    /// ignored. During a rebuild the message is inserted, because compaction may have removed its original record.
     pub(super) fn change(
         &mut self,
         step: &IndexRowChange,
@@ -93,7 +96,7 @@ impl<'a> IndexRowWriter<'a> {
         }
     }
 
-    /// Writes the accumulated segment counts.
+    /// Writes the accumulated changes to the per-segment message counters into the index.
     pub(super) fn finish(self) -> rusqlite::Result<()> {
         count(self.connection, self.segments)
     }

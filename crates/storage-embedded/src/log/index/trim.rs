@@ -10,13 +10,13 @@ use super::rows;
 use super::signed;
 use crate::log::frame::RecordPosition;
 
-/// A segment is compacted when the index still refers to fewer than one in this many of its messages.
+/// A segment is compacted when less than 1/`COMPACTION_RATIO` of its messages are still needed.
 const COMPACTION_RATIO: i64 = 4;
 
 /// A batch of index rows that belong to erased message logs and are still to be deleted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ErasedRows {
-    /// Per account number: the sort key below which that account's index rows are deleted.
+    /// Pairs of an account's SQL id and a message id sort key. The account's index rows below that key are deleted.
     ends: Vec<(i64, i64)>,
     /// Positions of the erased messages' records.
     pub(crate) places: Vec<RecordPosition>,
@@ -31,7 +31,8 @@ pub(crate) struct ReclaimableSegments {
     pub(crate) sparse: Option<u32>,
 }
 
-/// Selects an account's index rows by their archived and owed (undelivered) flags, and names the SQL index for them.
+/// Selects an account's index rows by whether the message is archived or awaits delivery. Each variant also determines
+/// the SQL index to use.
 #[derive(Clone, Copy, Debug)]
 enum RetentionRowFilter {
     Archived,
@@ -84,7 +85,8 @@ pub(crate) fn trim(
     Ok(trimmed)
 }
 
-/// The sort key below which messages must leave the archive, because of their age or the limit on their number.
+/// The archive's retention cutoff: messages whose id has a lower sort key are too old, or exceed the maximum archive
+/// size in messages.
 fn archive_end(
     connection: &Connection,
     account: i64,
@@ -103,7 +105,8 @@ fn archive_end(
     Ok(surplus.map_or(by_age, |newest| by_age.max(newest.saturating_add(1))))
 }
 
-/// Clears the flags that `which` selects on the account's oldest index rows.
+/// Marks the account's oldest messages as no longer archived, no longer awaiting delivery, or both, as `which`
+/// selects.
 fn clear_flags(
     connection: &Connection,
     which: RetentionRowFilter,
@@ -154,8 +157,8 @@ fn has_rows_below(
     statement.query_row((account, below), |row| row.get(0))
 }
 
-/// Deletes the oldest selected index rows. Saves the highest deleted id with the account, so that later ids stay above
-/// it.
+/// Deletes the account's oldest index rows that match `which`. Remembers the highest deleted message id, so that new
+/// messages still get higher ids.
 fn delete_rows(
     connection: &Connection,
     which: RetentionRowFilter,

@@ -1,9 +1,10 @@
 //! Distinguishes corruption from the end of the message log.
 //!
-//! A write torn by a crash is the end. But each record stores how far its segment was durable when it was written,
-//! and a segment is started only when its predecessor is durable. If an intact record after the apparent end shows
-//! that the end position was durable, acknowledged records are lost, and the log must not be used as if they had
-//! never existed.
+//! Reading stops at the first invalid record. If a crash interrupted that record's write, it is the true end of the
+//! log. If the record had been synced before, it is corrupt, and acknowledged messages are lost.
+//!
+//! Later data tells the two cases apart. Each record stores how far its segment was synced when it was written, and a
+//! segment is started only when its predecessor is synced. A corrupt log must not be used as if it simply ended there.
 
 use std::io;
 
@@ -12,15 +13,16 @@ use crate::log::frame::{HEADER_LEN, RecordHeader, RecordPosition};
 
 /// Bytes that are scanned for intact records after the apparent end of the message log, in each segment.
 const SCAN_WINDOW: usize = 8 << 20;
-/// Maximum number of zero bytes at the start of a header.
+/// A record header starts with at most this many zero bytes. So a search for records can skip a run of zeros, except
+/// for this many at its end.
 const LEADING_ZEROS: usize = 3;
-/// A record never ends with this many zero bytes.
+/// A record never ends with this many zero bytes, so that many zeros before a position mean that no record ends there.
 const TRAILING_ZEROS: usize = 8;
 
 /// Whether the message log reaches a given position, such as the one stored in the index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum JournalPositionCheck {
-    /// The message log contains the data written just before the position.
+    /// The message log extends at least to the position.
     Reached,
     /// The message log ends at this earlier position.
     EndsEarly(RecordPosition),
@@ -65,8 +67,8 @@ impl SegmentFiles {
         if end.place >= position.place {
             return Ok(JournalPositionCheck::Diverged);
         }
-        // If the bytes just before the position are not zeros, the message log did reach it: reading stopped at a
-        // damaged record, not at the end.
+        // Reading stopped before the position. Unwritten space is all zeros, so other bytes just before the position
+        // show that the log does extend that far, and that reading stopped at a damaged record.
         let mut last = [0; TRAILING_ZEROS];
         let place = u64::from(offset).saturating_sub(TRAILING_ZEROS as u64);
         self.get(segment)?.read_at(&mut last, place)?;
@@ -77,7 +79,8 @@ impl SegmentFiles {
         })
     }
 
-    /// Whether a later record proves that the segment was durable beyond `from`.
+    /// Whether the segment had been synced beyond offset `from`, according to the header of an intact later record. If
+    /// so, an unreadable record at `from` is corruption and not an interrupted write.
     pub(crate) fn was_durable(&self, number: u32, from: u32) -> io::Result<bool> {
         let mut bytes = vec![0; SCAN_WINDOW];
         let read = self.get(number)?.read_at(&mut bytes, from.into())?;
@@ -99,7 +102,8 @@ impl SegmentFiles {
     }
 }
 
-/// Whether `bytes` start with an intact record for `place` that was written when data beyond `from` was durable.
+/// Whether `bytes` start with an intact record whose header says that the segment had been synced beyond offset
+/// `from`. `place` is the position of `bytes`.
 fn proves_durable(bytes: &[u8], place: RecordPosition, from: u32) -> bool {
     let Some(header) = RecordHeader::from_bytes(bytes) else {
         return false;

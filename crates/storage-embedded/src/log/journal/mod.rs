@@ -42,7 +42,7 @@ pub(crate) enum JournalError {
     #[error("the record at offset {} of segment {} is damaged", .0.offset, .0.segment)]
     Damaged(RecordPosition),
     /// A newer server version wrote the segment.
-    #[error("segment {segment} has unsupported format version {version}")]
+    #[error("segment {segment} has unsupported format version {version}: use a newer rookery")]
     Newer {
         /// The number of the segment.
         segment: u32,
@@ -60,8 +60,8 @@ pub(crate) struct JournalWriter {
     file: Arc<SharedSegment>,
     /// Whether the segment file was not preallocated, so that it grows with each write.
     grows: bool,
-    /// End offset of the bytes that failed writes left behind. They are zeroed before the next segment starts: a
-    /// reader could mistake them for records, and would then not continue in the next segment.
+    /// End offset of the garbage that failed writes left in this segment. It is zeroed before the next segment starts,
+    /// or a reader could take it for records and miss the next segment.
     dirty_end: u32,
     end: JournalPosition,
     /// Where the staged records (added, but not yet committed) end.
@@ -171,8 +171,8 @@ impl JournalWriter {
         self.grows
     }
 
-    /// Starts the next segment. The current one must be clean and durable first, because recovery reaches the next
-    /// segment by reading through it.
+    /// Starts the next segment. First zeroes any garbage in the current one and syncs it, because crash recovery can
+    /// reach the next segment only by reading this one to its end.
     fn next_segment(&mut self) -> io::Result<()> {
         self.zero_leftovers()?;
         self.sync()?;
@@ -227,8 +227,9 @@ impl JournalWriter {
     /// Syncs all written data.
     pub(crate) fn sync(&mut self) -> io::Result<()> {
         if !self.synced {
-            // Rewrite the data of a failed sync only if no group is staged. `unsynced` has no copy of the staged
-            // group, so if a sync failed after that group was written, this sync must fail too.
+            // After a failed sync, the kernel may have dropped the data, so it is written again from `unsynced`. That
+            // copy lacks the staged (uncommitted) records. So if any are staged, skip the rewrite: this sync then
+            // fails too.
             if self.group.is_empty() {
                 self.file.rewrite_after_failed_sync(&self.unsynced)?;
             }

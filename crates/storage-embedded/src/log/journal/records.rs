@@ -108,7 +108,7 @@ impl JournalRecordReader<'_> {
         Ok(())
     }
 
-    /// Moves to the next segment, if it continues this one.
+    /// Moves the reader to the next segment. Returns false if there is none that continues the current one.
     fn next_segment(&mut self) -> io::Result<bool> {
         let number = self.next_position.place.segment;
         let later = self
@@ -122,8 +122,8 @@ impl JournalRecordReader<'_> {
         let Some(beginning) = self.segments.first_record_position(next)? else {
             return Ok(false);
         };
-        // Compare checksums only if the segment numbers are consecutive: compaction may have removed the segments in
-        // between.
+        // A segment starts with the checksum of the record before it. Verify that only if the segment numbers are
+        // consecutive: otherwise compaction has removed that record's segment.
         if beginning.chain != self.next_position.chain && next == number.saturating_add(1) {
             return Ok(false);
         }

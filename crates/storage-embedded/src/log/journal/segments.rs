@@ -26,7 +26,7 @@ pub(crate) struct SegmentFiles {
     /// Held while a segment file is created or renamed, so that the writer and the preallocator do not use the same
     /// number.
     naming: Mutex<()>,
-    /// Size of the zero-filled spare file, if it is ready.
+    /// Size of the spare file, which is preallocated with zeros to become the next segment; `None` if it is not ready.
     spare: Mutex<Option<u32>>,
     /// The number of the last segment that was preallocated.
     last_preallocated: AtomicU32,
@@ -45,10 +45,10 @@ impl SegmentFiles {
         })
     }
 
-    /// Makes all records from a position on durable. Fails if the message log seems to end only because of corruption.
+    /// Syncs all records from the position `from` on. Fails if it finds a corrupt record before the end of the log.
     ///
-    /// Rewrites the data in the last segment: if a sync failed before the process exited, another sync alone would
-    /// not write it.
+    /// The records in the last segment are written again first. A sync may have failed before the previous process
+    /// exited, and the kernel does not retry such pages on a later sync.
     pub(crate) fn make_durable(&self, from: JournalPosition) -> Result<(), JournalError> {
         let mut records = self.records(from);
         while records.next()?.is_some() {}
@@ -93,7 +93,7 @@ impl SegmentFiles {
         Ok(file)
     }
 
-    /// Caches an open segment. At the limit the cache is cleared, and the files close when their readers finish.
+    /// Caches an open segment file. A full cache is cleared first; its files close when their readers finish.
     fn keep_open(&self, number: u32, file: &Arc<dyn SegmentFile>) {
         let mut open = self.open.lock();
         if open.len() >= MAX_OPEN_SEGMENTS {
@@ -173,8 +173,9 @@ impl SegmentFiles {
         )
     }
 
-    /// Preallocates a segment with `bytes` zeros, unless it exists. The file gets its number only when complete, so
-    /// the writer never waits for it. Stops early if `go_on` returns false.
+    /// Preallocates a segment with `bytes` zeros, unless it exists. Stops early if `go_on` returns false.
+    ///
+    /// The file is filled under a temporary name, so the writer never has to wait for a half-filled segment.
     pub(crate) fn preallocate(
         &self,
         number: u32,
@@ -221,7 +222,7 @@ impl SegmentFiles {
     pub(super) fn open_or_create(&self, number: u32) -> io::Result<Arc<dyn SegmentFile>> {
         let _naming = self.naming.lock();
         if self.list()?.contains(&number) {
-            // The server may have been killed before the rename was synced.
+            // A preallocated segment gets its name by a rename, which a killed process may not have synced.
             self.disk.sync_directory()?;
             return self.get(number);
         }

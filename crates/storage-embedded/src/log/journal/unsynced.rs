@@ -14,7 +14,8 @@ use crate::log::disk::SegmentFile;
 /// Maximum unsynced bytes kept in memory. At this limit the writer syncs before its next write.
 const MAX_UNSYNCED_BYTES: usize = 1 << 20;
 
-/// How long the indexer waits for the writer's next sync before it syncs itself, which would delay appends.
+/// The indexer needs records on disk before it indexes them. It waits this long for the writer to sync them, because
+/// an extra sync of its own would delay appends.
 const SYNC_GRACE_PERIOD: Duration = Duration::from_millis(250);
 
 /// A segment that several threads sync. The kernel reports a sync failure to only one of them; this type reports it
@@ -36,11 +37,11 @@ struct SegmentSyncState {
     count: u64,
 }
 
-/// The writes made to a segment up to some moment, which still need a sync.
+/// Handle with which another thread can make sure that the writes made to a segment so far are on disk.
 #[derive(Clone, Debug)]
 pub(crate) struct PendingSegmentSync {
     file: Arc<SharedSegment>,
-    /// The segment's number of successful syncs when the writes were made. Any later sync covers them.
+    /// The segment's sync counter at the time of the writes. Once the counter is higher, the writes are on disk.
     count: u64,
 }
 
@@ -66,7 +67,7 @@ impl SharedSegment {
         &*self.file
     }
 
-    /// Syncs the file. After a failure, keeps failing until the data has been rewritten.
+    /// Syncs the file. A failed sync may drop the unsynced data, so later syncs also fail until it is written again.
     pub(crate) fn sync(&self) -> io::Result<()> {
         let mut syncs = self.syncs.lock();
         if syncs.failed {
@@ -87,7 +88,7 @@ impl SharedSegment {
         }
     }
 
-    /// Rewrites the unsynced bytes if a sync has failed.
+    /// If a sync has failed, writes the unsynced bytes again, because the kernel may have dropped them.
     pub(super) fn rewrite_after_failed_sync(&self, unsynced: &UnsyncedBytes) -> io::Result<()> {
         let mut syncs = self.syncs.lock();
         if syncs.failed {
@@ -128,13 +129,13 @@ impl UnsyncedBytes {
         self.bytes.extend_from_slice(bytes);
     }
 
-    /// Drops the bytes after a successful sync.
+    /// Clears the in-memory copy of the unsynced bytes, which is no longer needed after a successful sync.
     pub(super) fn clear(&mut self) {
         self.bytes.clear();
         self.bytes.shrink_to(MAX_UNSYNCED_BYTES / 16);
     }
 
-    /// Whether the buffer has reached its limit.
+    /// Whether the copy of the unsynced bytes has reached `MAX_UNSYNCED_BYTES`, so that the writer must sync.
     pub(super) fn is_full(&self) -> bool {
         self.bytes.len() >= MAX_UNSYNCED_BYTES
     }

@@ -26,15 +26,16 @@ pub(crate) struct SegmentGap {
     pub(crate) at: JournalPosition,
     /// Offset of the next readable record.
     pub(crate) to: u32,
-    /// The checksum that the next readable record expects its previous record to have.
+    /// The previous-record checksum stored in the first readable record after the gap. A repair must reproduce it.
     pub(crate) chain: u32,
-    /// Whether the gap includes the segment's preamble.
+    /// Whether the segment's preamble (file header) is unreadable too.
     pub(crate) preamble: bool,
     /// End offset of the lost records. Greater than `to` if the rest of the segment is missing.
     pub(crate) lost_end: u32,
 }
 
-/// Minimum length of a gap at the end of a segment, so that a filler fits.
+/// An unreadable range at the end of a segment is extended to this length, so that a repair can put a filler (dummy
+/// record) in it.
 const MIN_GAP_LEN: u32 = 64;
 
 /// State of the scan of one segment.
@@ -47,7 +48,8 @@ struct SegmentScanner<'a> {
     scan: &'a mut SegmentGapScan,
 }
 
-/// Scans all segments. `indexed` is the index position, which the message log must have reached.
+/// Scans all segments for unreadable ranges. `indexed` is how far the index has read the log; if the log ends before
+/// that, records are missing.
 pub(crate) fn scan(
     segments: &SegmentFiles,
     list: &[u32],
@@ -66,8 +68,8 @@ pub(crate) fn scan(
         let bytes = read_all(segments, *number)?;
         let next = begun.get(index + 1).copied();
         let went = match next {
-            // Use the next segment only if its number is consecutive. Otherwise compaction removed the segments in
-            // between.
+            // The next segment's header has the checksum of this segment's last record, but only if their numbers are
+            // consecutive. Otherwise compaction has removed segments in between.
             Some(next) if next == number.saturating_add(1) => {
                 let chain = segments
                     .first_record_position(next)?
@@ -170,8 +172,10 @@ fn write(bytes: &mut Vec<u8>, at: usize, what: &[u8]) {
 // === impl SegmentScanner ===
 
 impl SegmentScanner<'_> {
-    /// Scans to the end of the segment. If a later segment exists (`goes_on`), every intact record counts as part of
-    /// the message log, because this segment cannot end in a torn write.
+    /// Scans to the end of the segment, and records its unreadable ranges.
+    ///
+    /// Only the last segment can end in a write that a crash interrupted. So if a later segment exists (`goes_on`),
+    /// every intact record counts, even one that follows an unreadable range.
     fn run(&mut self, goes_on: bool) {
         loop {
             let from = self.at.place.offset;

@@ -44,7 +44,7 @@ pub struct UnreadableLogRange {
     pub bytes: u64,
     /// The messages that were in this range, according to the index.
     pub rows: Vec<LostMessage>,
-    /// Whether more messages may be lost, because the index had not reached the end of the range.
+    /// Whether `rows` may be incomplete: part of the range was never indexed, so its messages are unknown.
     pub uncertain: bool,
 }
 
@@ -104,7 +104,8 @@ impl<'a> MessageLogRepair<'a> {
         let known = segments.check_versions().map_err(LogRecoveryError::from);
         known.map_err(|error| error.into_open_error(&file))?;
         let connection = match index::open(&file) {
-            // The next start rebuilds the corrupt index. Until then, lost messages cannot be identified.
+            // The index is corrupt, and the next start rebuilds it. Continue with an empty one, which means that the
+            // report cannot name the lost messages.
             Err(EmbeddedOpenError::Corrupt { .. }) => index::open(Path::new(":memory:"))?,
             other => other?,
         };
@@ -170,8 +171,10 @@ impl<'a> MessageLogRepair<'a> {
         })
     }
 
-    /// Deletes the index rows in the gaps, then writes the fillers. In this order an interrupted repair finds the
-    /// gaps again, and no row points into them.
+    /// Deletes the index rows that point into unreadable ranges, then overwrites those ranges with filler records.
+    ///
+    /// The order matters: if the repair is interrupted, the next one still finds the ranges, and no index row points
+    /// to a filler.
     fn repair(
         &mut self,
         SegmentGapScan { gaps, end, .. }: &SegmentGapScan,

@@ -37,8 +37,8 @@ struct MemoryAccountLog {
     rows: BTreeMap<RowId, MemoryMessageRow>,
 }
 
-/// A stored message with its archived and owed (undelivered) flags. If neither is set, it remains only to detect
-/// duplicates.
+/// A stored message, with flags for "archived" and "awaiting delivery". With neither flag it is unreadable, and serves
+/// only to detect a duplicate of it.
 #[derive(Clone, Debug)]
 struct MemoryMessageRow {
     row: MessageRow,
