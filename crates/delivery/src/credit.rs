@@ -31,9 +31,10 @@ pub struct TrafficLoad {
     pub bytes: usize,
 }
 
-/// Holds a sender's credit while its stanzas are in flight.
+/// Makes stanzas count against their sender's flow-control limit (its *credit*) while they are in flight.
 ///
-/// Dropping the last clone releases the credit and *settles* the stanzas: they count as delivered, stored or answered.
+/// Dropping the last clone releases the credit, and *settles* the stanzas: from then on they count as delivered,
+/// stored or answered.
 #[derive(Clone, Debug)]
 pub struct CreditPermit {
     held: Arc<CreditGuard>,
@@ -41,15 +42,17 @@ pub struct CreditPermit {
     observers: Option<Arc<PermitObserverList>>,
 }
 
-/// Counts the stanzas in flight on one route. A sender waits until none is left before it switches routes.
+/// Counts the stanzas in flight to one home. After the home has moved, a sender waits for zero before it uses the new
+/// one, which keeps its stanzas in order.
 #[derive(Clone, Debug, Default)]
 pub struct InFlightCounter(Arc<()>);
 
-/// A weak [`InFlightCounter`], which observes a route without keeping it in use. The default value observes no route.
+/// A weak [`InFlightCounter`]: it reads the number of stanzas in flight without adding to it. The default value
+/// observes no counter.
 #[derive(Clone, Debug, Default)]
 pub struct WeakInFlightCounter(Weak<()>);
 
-/// An entry in the linked list of a permit's observers.
+/// An entry in the linked list of things to notify or release when a flow-control permit is dropped.
 #[derive(Debug)]
 struct PermitObserverList {
     observer: PermitObserver,
@@ -60,7 +63,7 @@ struct PermitObserverList {
 enum PermitObserver {
     /// Reports the stanzas' sequence numbers to the session or peer queue that assigned them.
     Numbered(SettlementGuard),
-    /// The in-flight counter of a route.
+    /// Counts the stanzas as in flight to one home until the permit is dropped.
     InFlight { _counted: InFlightCounter },
     /// Other permits that were merged into this one.
     Merged(Vec<CreditPermit>),
@@ -86,7 +89,7 @@ struct CreditGuard {
 // === impl SenderCredit ===
 
 impl SenderCredit {
-    /// Creates the credit of a sender that may have up to `limit` in flight.
+    /// Creates the flow-control state of a sender that may have up to `limit` stanzas and bytes in flight.
     pub fn new(limit: TrafficLoad) -> Arc<Self> {
         Arc::new(Self {
             stanzas: AtomicUsize::new(0),
@@ -105,7 +108,8 @@ impl SenderCredit {
         self.is_within_limit()
     }
 
-    /// Takes credit for a batch that was read at `since`. The limit may be exceeded by one batch.
+    /// Counts a batch that was read at `since` as in flight, until the returned permit is dropped. Never fails, so one
+    /// batch may exceed the sender's limit.
     pub fn take(self: &Arc<Self>, load: TrafficLoad, since: Instant) -> CreditPermit {
         self.stanzas.fetch_add(load.stanzas, Ordering::AcqRel);
         self.bytes.fetch_add(load.bytes, Ordering::AcqRel);
@@ -211,7 +215,7 @@ impl CreditPermit {
         self.numbered(settlements, number..number + 1, is_awaited)
     }
 
-    /// Counts the stanzas as in flight on a route.
+    /// Adds the stanzas to an in-flight counter until the permit is dropped.
     #[must_use]
     pub fn counted_on(self, way: &InFlightCounter) -> Self {
         self.observed_by(PermitObserver::InFlight {
@@ -219,7 +223,8 @@ impl CreditPermit {
         })
     }
 
-    /// Stops counting the stanzas on their last route, because they were returned.
+    /// Removes the stanzas from the in-flight counter that they were last added to, because the receiving node has sent
+    /// them back unprocessed.
     #[must_use]
     pub fn leave_route(self) -> Self {
         match self.observers.as_deref() {
@@ -269,12 +274,12 @@ impl CreditPermit {
 // === impl InFlightCounter ===
 
 impl InFlightCounter {
-    /// Whether no stanza is in flight on this route.
+    /// Whether none of the counted stanzas is still in flight.
     pub fn is_drained(&self) -> bool {
         Arc::strong_count(&self.0) == 1
     }
 
-    /// Returns a weak handle, which can tell when the route has drained but does not count as a stanza in flight.
+    /// Returns a weak handle, which can tell when all counted stanzas are done but does not count as one itself.
     pub fn downgrade(&self) -> WeakInFlightCounter {
         WeakInFlightCounter(Arc::downgrade(&self.0))
     }
@@ -283,7 +288,7 @@ impl InFlightCounter {
 // === impl WeakInFlightCounter ===
 
 impl WeakInFlightCounter {
-    /// Whether the route's counter was dropped and none of its stanzas is still in flight.
+    /// Whether the observed counter was dropped and none of its stanzas is still in flight.
     pub fn is_drained(&self) -> bool {
         self.0.strong_count() == 0
     }

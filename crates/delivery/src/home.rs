@@ -23,7 +23,7 @@ pub struct BindRequest {
     pub resource: Option<String>,
     /// The id of the session that requests the resource.
     pub session: SessionId,
-    /// The port through which the home delivers stanzas to the session.
+    /// The handle through which the home delivers stanzas to the session.
     pub port: Arc<dyn SessionPort>,
     /// Options of the bind request.
     pub params: BindParams,
@@ -114,7 +114,7 @@ pub trait AccountHomes: Send + Sync + fmt::Debug {
     /// Stops deliveries to a session that is about to move to another node.
     ///
     /// The home confirms with [`SessionPort::suspended`]. If the move is cancelled, the session restarts deliveries by
-    /// calling [`detached`](Self::detached) or [`connected_at`](Self::connected).
+    /// calling [`detached`](Self::detached) or [`connected`](Self::connected).
     fn suspend(&self, session: &SessionKey) -> Result<(), HomeOverloaded<()>>;
 
     /// Reports that the client is connected, and whether it is active or inactive (XEP-0352). Called on resumption and

@@ -1,15 +1,15 @@
 //! Interfaces and flow control for passing stanzas between sessions, homes, services and nodes.
 //!
-//! Sessions and account homes meet only at two traits: [`SessionPort`] (home to session) and [`AccountHomes`] (session to
-//! home). Passing a batch never blocks and never loses a stanza: the receiver either accepts the batch, or returns all
-//! of it with a reason.
+//! Sessions and account homes meet only at two traits: [`SessionPort`] (home to session) and [`AccountHomes`] (session
+//! to home). Passing a batch never blocks and never loses a stanza: the receiver either accepts the batch, or returns
+//! all of it with a reason.
 //!
 //! Stanzas for a component go to its [`DomainService`], and its stanzas enter through a [`ServiceInlet`]. Messages for
 //! other nodes leave through [`ClusterNodes`] and arrive at the [`ClusterHandler`]. A moving session leaves through
 //! [`SessionTransfer`] and arrives at [`LocalSessions`].
 //!
-//! [`SenderCredit`] limits what a sender has in flight, and [`QueueBudget`] limits the queue of a slow reader. [`DeliveryMetrics`] holds
-//! the metrics that all sides share.
+//! [`SenderCredit`] limits what a sender has in flight, and [`QueueBudget`] limits the queue of a slow reader.
+//! [`DeliveryMetrics`] holds the metrics that all sides share.
 //!
 //! This crate does not know actors, sockets, the store or the routing table.
 

@@ -220,7 +220,7 @@ impl DeliveryMetrics {
             return;
         }
         let (now, durations) = (now(), self.durations.of(DeliveryPath::Local));
-        // Messages from one read share a timestamp, so they are recorded together.
+        // Messages from one socket read share a timestamp, so their latency is recorded in one update.
         while let Some(since) = fresh.next() {
             let mut times = 1;
             while fresh.next_if_eq(&since).is_some() {

@@ -1,4 +1,4 @@
-//! Notices between the federation services of the nodes.
+//! Notices that the nodes of a cluster exchange about remote servers, such as which senders to refuse.
 
 use rookery_stanza::{IqType, Jid, Stanza, StanzaType};
 
@@ -8,9 +8,9 @@ const SUSPEND_ID: &str = "suspend";
 /// Information about a remote server that every node needs.
 #[derive(Clone, Debug)]
 pub enum FederationNotice {
-    /// This remote user or domain has probed for existing accounts, so its stanzas are refused for a while.
+    /// This remote user or domain has tried to find out which accounts exist, so its stanzas are refused for a while.
     Suspended(Jid),
-    /// A pubsub service has sent a page of a block list, or a change to one.
+    /// A pubsub service has sent part of a subscribed list of blocked servers and users, or a change to that list.
     BlockList(Stanza),
 }
 

@@ -26,13 +26,14 @@ use crate::session::{
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct NodeId(pub u64);
 
-/// Where an input came from, so that it can be returned if the recipient's home is not on this node.
+/// The node and peer message that a stanza came from, so that it can be sent back if the recipient's home is not on
+/// this node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum InputSource {
     /// The input originated on this node, and has no sequence number.
     #[default]
     Here,
-    /// The input came from the outbox of a node.
+    /// The input came in a numbered peer message, which its sender can resend.
     Node {
         /// The node that sent the input.
         node: NodeId,
@@ -79,8 +80,10 @@ pub struct PeerEnvelope {
 /// A message from the homes of one node to another node.
 #[derive(Clone, Debug)]
 pub enum PeerMessage {
-    /// Stanzas for accounts whose homes are on the receiving node. Nodes of the previous version also send stanzas for
-    /// services this way, and cannot accept those back.
+    /// Stanzas for accounts whose homes are on the receiving node.
+    ///
+    /// Nodes of the previous version also use this for stanzas to rooms and other services. Those must not be returned
+    /// to such a node, because it cannot resend them.
     Stanzas(RoutedPayload),
     /// A stanza for a room, a pubsub service, a remote domain or a component.
     ForService(Stanza, Option<IngressId>),
@@ -101,8 +104,8 @@ pub enum PeerMessage {
     Returned(ReturnedMessages),
     /// The account was removed or its password changed: its sessions end, and its data are read again.
     CloseAccount(BareJid, SessionCloseReason),
-    /// Sent by a node that is about to exit. The receiver acknowledges it once nothing is in flight to that node, and
-    /// passes it to no home.
+    /// Sent by a node that is about to exit, to learn when it is safe to do so. The receiver acknowledges it once it
+    /// has nothing in flight to that node, and passes it to no home.
     Flush,
 }
 
@@ -113,7 +116,7 @@ pub struct ReturnedMessages {
     pub key: BareJid,
     /// The unprocessed peer messages, in the order in which they were sent.
     pub unprocessed: Vec<UnprocessedItems>,
-    /// The number of the last peer message that the node has examined.
+    /// The sequence number of the last peer message that the node has either processed or returned.
     pub last_examined: u64,
 }
 
@@ -150,11 +153,11 @@ pub struct ClientStanza {
     pub ingress: Option<IngressId>,
 }
 
-/// A message from a session to a remote home: a call of [`AccountHomes`](crate::Homes), or the result of a call of
-/// [`SessionPort`](crate::SessionPort).
+/// A message from a session to its home on another node. It carries a call of [`crate::AccountHomes`], or the result of
+/// a call of [`crate::SessionPort`].
 #[derive(Clone, Debug)]
 pub enum SessionToHomeMessage {
-    /// Binds the resource in the session's key, which the routing table has granted.
+    /// Binds the session's resource, which the cluster's routing table has already reserved for it.
     Bind(BindParams),
     /// Stanzas from the client, in order.
     Submit(Vec<ClientStanza>),
@@ -183,11 +186,11 @@ pub enum HomeToSessionMessage {
     Deliver(Vec<SessionDelivery>),
     /// Closes the session.
     Close(SessionCloseReason),
-    /// The home has unbound the session: see [`ClusterNodes::released`].
+    /// The home has unbound the session, so the session's node may free its resource ([`ClusterNodes::released`]).
     Released,
     /// The home's state for the session, which the session's node passes to the next home.
     State(Bytes),
-    /// The home delivers nothing more until the session resumes.
+    /// The home has paused deliveries, so the session may move to another node.
     Suspended,
 }
 
@@ -204,14 +207,17 @@ pub trait ClusterNodes: Send + Sync + fmt::Debug {
     /// The node that has the home of an account; `None` if it is this node.
     fn home(&self, account: &BareJid) -> Option<NodeId>;
 
-    /// The epoch that fences earlier homes of an account. `None` if its home is not on this node.
+    /// The epoch (generation number) of an account's home, with which the store rejects writes of earlier homes. `None`
+    /// if the home is not on this node.
     fn epoch(&self, account: &BareJid) -> Option<u64>;
 
     /// The bound sessions of an account, with their nodes.
     fn sessions(&self, account: &BareJid) -> Vec<(SessionKey, NodeId)>;
 
-    /// The sessions of an account that have moved between nodes. Such a session is known to be bound, whereas any
-    /// other session in the routing table may still be binding.
+    /// The sessions of an account that have moved between nodes.
+    ///
+    /// Only bound sessions move, so these are certainly bound. Any other session in the routing table may still be
+    /// binding.
     fn moved_sessions(&self, account: &BareJid) -> Vec<SessionId>;
 
     /// Whether any node is serving. If none is, all are stopping or starting, and sessions may be saved.
@@ -232,8 +238,8 @@ pub trait ClusterNodes: Send + Sync + fmt::Debug {
     /// The sequence number up to which the node `by` has acknowledged all peer messages as processed.
     fn settled_up_to(&self, by: NodeId) -> u64;
 
-    /// Removes returned messages from the queue to the node `from`, and returns them in order. That node is no longer
-    /// expected to acknowledge them.
+    /// Takes the messages that the node `from` has declined to process out of the send queue, so that the caller can
+    /// resend them in order. That node is no longer expected to acknowledge them.
     fn take_back(&self, from: NodeId, unbegun: &[UnprocessedItems]) -> Vec<PeerEnvelope>;
 
     /// Frees the resource of a local session that its home has unbound. Called by the account's shard on the
@@ -243,8 +249,8 @@ pub trait ClusterNodes: Send + Sync + fmt::Debug {
 
 /// Handles peer messages and cluster events for the homes of this node.
 pub trait ClusterHandler: Send + Sync + fmt::Debug {
-    /// Handles peer messages from a node, in order, each with a permit. The caller awaits the future before it passes
-    /// more.
+    /// Handles peer messages from a node, in order. Dropping a message's permit acknowledges it. The caller awaits the
+    /// future before it passes more.
     fn receive(&self, from: NodeId, messages: Vec<PeerEnvelope>) -> BoxFuture<'_, ()>;
 
     /// Handles a node going down: reroutes, in order, the peer messages that the node has not acknowledged.

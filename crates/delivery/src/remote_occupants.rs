@@ -9,7 +9,8 @@ use rookery_stanza::{Jid, MessageType, PresenceType, Stanza, StanzaType};
 
 use crate::RoomPositions;
 
-/// Occupants in one generation of the cache. An occupant that gets no message during a whole generation is evicted.
+/// How many remote occupants fit into one generation of the cache before a new generation starts. An occupant that
+/// gets no message during a whole generation is evicted.
 const GENERATION_SIZE: usize = 32_768;
 
 /// The newest message sent from each room, for every remote occupant that was recently sent a room message.

@@ -4,7 +4,7 @@ use rookery_stanza::{IngressId, Jid, Stanza, StanzaType};
 
 use crate::credit::CreditPermit;
 
-/// A stanza on its way to the home of its recipient, with its originator's credit.
+/// A stanza on its way to the home of its recipient, with its sender's flow-control permit.
 #[derive(Debug)]
 pub struct RoutedStanzas {
     /// The stanza and its recipients.

@@ -1,8 +1,8 @@
 //! Services: the handlers of domains other than the hosts, such as external components (XEP-0114).
 //!
-//! Each kind implements [`DomainService`], and a node keeps them in its [`DomainServices`]. Homes deliver stanzas for those
-//! domains there, and receive stanzas from them through a [`ServiceInlet`]. If a service runs only on some nodes, the
-//! routing table records which ([`ServiceDirectory`]).
+//! Each kind implements [`DomainService`], and a node keeps them in its [`DomainServices`]. Homes deliver stanzas for
+//! those domains there, and receive stanzas from them through a [`ServiceInlet`]. If a service runs only on some nodes,
+//! the routing table records which ([`ServiceDirectory`]).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
@@ -20,7 +20,8 @@ use crate::peer_message::InputSource;
 use crate::routed::RoutedStanzas;
 use crate::session::SessionId;
 
-/// A stanza addressed to a service, with its originator's credit.
+/// A stanza addressed to a room, a pubsub service, a component or a remote server, with its sender's flow-control
+/// permit.
 #[derive(Clone, Debug)]
 pub struct ServiceStanza {
     /// The stanza, with sender and recipient.
@@ -29,7 +30,7 @@ pub struct ServiceStanza {
     pub permit: Option<CreditPermit>,
     /// Deduplicates a message that is resent after a node crash. For presence, it identifies the available session.
     pub ingress: Option<IngressId>,
-    /// The outbox that the stanza came from, to which it returns if its recipient's home has moved.
+    /// The node and peer message that the stanza came from, so that it can be sent back if its recipient's home moves.
     pub source: InputSource,
 }
 
@@ -52,7 +53,7 @@ pub enum ServicePlacement {
 pub enum UnreachableReason {
     /// The component is not connected.
     NotConnected,
-    /// The service is not reading, or disconnected before it read the stanza.
+    /// The component or remote server is not reading its stream, or disconnected before it read the stanza.
     NotReading,
     /// The remote domain has no server, or none that this server federates with.
     NoServer,
@@ -70,10 +71,10 @@ pub enum UnreachableReason {
     NodeDown,
 }
 
-/// A stanza that a service has rejected.
+/// A stanza that could not be passed to its room, pubsub service, component or remote server.
 #[derive(Debug)]
 pub struct RejectedStanza {
-    /// The rejected stanza, with its sender's credit.
+    /// The rejected stanza, with its sender's flow-control permit.
     pub service_stanza: ServiceStanza,
     /// Why the service rejected the stanza.
     pub why: UnreachableReason,
@@ -90,7 +91,7 @@ pub enum BindStatus {
     Unknown,
 }
 
-/// Handles the stanzas for domains other than the hosts.
+/// Handles the stanzas for domains other than the hosts. Implemented by rooms, pubsub, components and federation.
 pub trait DomainService: Send + Sync + fmt::Debug {
     /// The service's normalised domains, connected or not; the same on every node. The hosts list them in service
     /// discovery (XEP-0030 §4).
@@ -147,8 +148,9 @@ pub trait DomainService: Send + Sync + fmt::Debug {
     /// their nodes.
     fn nodes_changed(&self) {}
 
-    /// Removes and returns the queued stanzas that the server read before `before`. A stanza that may be partly
-    /// written stays queued, and only its sender's credit is released.
+    /// Removes and returns the stanzas that have been queued since before `before`, for the caller to bounce.
+    ///
+    /// A stanza that may be partly written stays queued, and only stops counting against its sender's flow control.
     fn take_overdue(&self, before: Instant) -> Vec<ServiceStanza> {
         let _ = before;
         Vec::new()
@@ -164,7 +166,7 @@ pub trait ServiceDirectory: Send + Sync + fmt::Debug {
     fn detached(&self, domain: &str, stream: u64);
 }
 
-/// The entry point for stanzas from services.
+/// The entry point through which rooms, pubsub, components and federation pass their stanzas to the router.
 pub trait ServiceInlet: Send + Sync + fmt::Debug {
     /// Routes stanzas from a service, in order, and bounces the undeliverable ones. Each has a `from` on the
     /// service's domain, a `to`, and an id for deduplication if it may be resent.
@@ -184,7 +186,7 @@ pub trait ServiceInlet: Send + Sync + fmt::Debug {
         false
     }
 
-    /// Reports that a stanza of this kind was written to its service.
+    /// Reports, for the metrics, that a stanza of this kind was written to its component or other service.
     fn written(&self, kind: StanzaType);
 
     /// Returns unprocessed stanzas, whose home has moved, to the outboxes that sent them.
@@ -196,7 +198,7 @@ pub trait ServiceInlet: Send + Sync + fmt::Debug {
     -> BoxFuture<'static, ()>;
 }
 
-/// All services of a node, by their domains. Cheap to clone.
+/// A node's handlers for rooms, pubsub, components and federation, by their domains. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct DomainServices {
     all: Arc<[Arc<dyn DomainService>]>,
@@ -210,7 +212,7 @@ pub struct DomainServices {
 // === impl ServiceStanza ===
 
 impl ServiceStanza {
-    /// Creates a stanza for a service that has not passed through an outbox yet.
+    /// Creates a stanza for a room, component or other service that originates on this node.
     pub fn new(stanza: Stanza, ingress: Option<IngressId>, permit: Option<CreditPermit>) -> Self {
         Self {
             stanza,

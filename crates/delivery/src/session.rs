@@ -30,7 +30,7 @@ pub struct SessionDelivery {
     pub since: Option<Instant>,
 }
 
-/// Which component is responsible for a stanza until the client has received it.
+/// How a stanza is recovered if the client does not receive it: from the session, from the message log, or not at all.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum StanzaCustody {
     /// The session holds the only copy, and returns the stanza to the home if the client does not receive it.
@@ -38,8 +38,8 @@ pub enum StanzaCustody {
     Session,
     /// The stanza is stored in the account's message log under this id.
     ///
-    /// The session reports the id through [`AccountHomes::confirmed`](crate::Homes::confirmed) once the client has the
-    /// stanza, or else returns the stanza.
+    /// The session reports the id through [`crate::AccountHomes::confirmed`] once the client has the stanza, or else
+    /// returns the stanza.
     Log(RowId),
     /// The stanza may be lost: it is a carbon (XEP-0280), or the result of a repeatable query. A carbon of an archived
     /// message carries that message's id.
@@ -92,8 +92,10 @@ pub trait SessionPort: Send + Sync + fmt::Debug {
     /// Asks the session to end, after which the session unbinds itself. Repeating the request has no effect.
     fn close(&self, reason: SessionCloseReason);
 
-    /// Confirms that the home delivers nothing more until the session [continues](crate::AccountHomes::detached), here or on
-    /// another node. `state` is the home's state for the session.
+    /// Tells a session that is about to move that the home has paused deliveries. `state` is the home's state for the
+    /// session.
+    ///
+    /// Deliveries resume when the session [reports to the home](crate::AccountHomes::detached), from any node.
     fn suspended(&self, state: Bytes);
 
     /// Bytes queued for the client: delivered to the session, and not yet written or acknowledged.
@@ -109,7 +111,7 @@ pub trait SessionPort: Send + Sync + fmt::Debug {
 // === impl StanzaCustody ===
 
 impl StanzaCustody {
-    /// Whether the stanza is a copy that may be lost.
+    /// Whether the stanza is delivered best-effort, like a carbon, and is not rerouted if the client misses it.
     pub fn is_copy(self) -> bool {
         matches!(self, Self::Copy(_) | Self::RepeatedCopy(_))
     }

@@ -3,12 +3,12 @@
 //! A session moves when its client resumes on another node (XEP-0198 §5), or when its node stops. From node A to node
 //! B:
 //!
-//! 1. B requests the stream ([`SessionTransfer::fetch`]), or A hands it over ([`LocalSessions::hand_over`]). The session
-//!    drops its connection, and waits until all stanzas of its client are delivered, stored or bounced.
-//! 2. Its home stops delivering ([`AccountHomes::suspend`](crate::Homes::suspend)), and sends its state for the session.
+//! 1. B requests the stream ([`SessionTransfer::fetch`]), or A hands it over ([`LocalSessions::hand_over`]). The
+//!    session drops its connection, and waits until all stanzas of its client are delivered, stored or bounced.
+//! 2. Its home stops delivering ([`crate::AccountHomes::suspend`]), and sends its state for the session.
 //! 3. A serialises the session and sends it to B. The routing table then places the session on B
-//!    ([`SessionTransfer::transfer`]). It ends on A, and B restores it ([`LocalSessions::restore`]) and registers it with its
-//!    home.
+//!    ([`SessionTransfer::transfer`]). It ends on A, and B restores it ([`LocalSessions::restore`]) and registers it
+//!    with its home.
 //!
 //! If anything fails before the table changes, the session stays on A, detached.
 
@@ -108,7 +108,7 @@ pub trait SessionRestorePeers: SessionTransfer {
 /// A session that was transferred from another node, or restored after a restart of this one.
 #[derive(Debug)]
 pub struct ReceivedSession {
-    /// The port through which the home delivers stanzas to the session.
+    /// The handle through which the home delivers stanzas to the session.
     pub port: Arc<dyn SessionPort>,
     /// The serialised session state that the account's previous home last sent.
     pub state: Bytes,
@@ -136,7 +136,7 @@ pub trait LocalSessions: Send + Sync + fmt::Debug {
         why: SessionMoveReason,
     ) -> BoxFuture<'static, Result<(), SessionMoveError>>;
 
-    /// Restores a session from another node, detached. Called on the arbiter of its account. `None` if `written`
-    /// cannot be decoded.
+    /// Restores a session from another node, without a connection until its client resumes. Called on the worker thread
+    /// of its account. `None` if `written` cannot be decoded.
     fn restore(&self, session: &SessionKey, written: &[u8]) -> Option<ReceivedSession>;
 }

@@ -12,7 +12,7 @@ use rookery_delivery::NodeId;
 #[derive(Debug)]
 pub struct HomeOutbox<T> {
     owner: NodeId,
-    /// The number of the last peer message to the owner.
+    /// The sequence number of the last peer message sent to the node that has the home.
     last: u64,
     moving: Option<Box<OutboxMoveState<T>>>,
 }
@@ -20,7 +20,8 @@ pub struct HomeOutbox<T> {
 #[derive(Debug)]
 struct OutboxMoveState<T> {
     recall: RecallState,
-    /// Items that the former owner returned or never acknowledged, in the order in which they came back.
+    /// Stanzas to resend, because the home's former node returned them unprocessed or never acknowledged them. They
+    /// are in the order in which they came back.
     returned: Vec<(SendPosition, T)>,
     /// New items that are held until the move ends, each with its size in bytes.
     held: VecDeque<(usize, T)>,
@@ -38,8 +39,8 @@ enum RecallState {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct SendPosition {
     number: u64,
-    /// Returned items sort after unacknowledged items of the same peer message, because an owner processes a message's
-    /// items in order and returns only the rest.
+    /// Whether the receiver sent the item back unprocessed. Such items sort after the unacknowledged ones of the same
+    /// peer message, because a receiver processes items in order and returns only the rest.
     was_returned: bool,
 }
 
@@ -65,7 +66,7 @@ impl<T> HomeOutbox<T> {
         self.last = number;
     }
 
-    /// Whether new items must be [held](Self::hold).
+    /// Whether the home is moving to another node, so that new stanzas must be [held back](Self::hold).
     pub fn is_moving(&self) -> bool {
         self.moving.is_some()
     }
@@ -86,7 +87,8 @@ impl<T> HomeOutbox<T> {
         })
     }
 
-    /// Records that the owner node has changed. Returns true if the caller must now send a recall to the former owner.
+    /// Records that the home has moved to another node. Returns true if the caller must now send a *recall*, which asks
+    /// the former node to return the unprocessed stanzas.
     #[must_use]
     pub fn recall(&mut self) -> bool {
         let moving = self.moving();
@@ -107,19 +109,20 @@ impl<T> HomeOutbox<T> {
         }
     }
 
-    /// Skips the recall, because the former owner is down or is this node.
+    /// Continues a move without asking the home's former node for unprocessed stanzas, because it is down or is this
+    /// node.
     pub fn skip_recall(&mut self) {
         self.moving().recall = RecallState::Answered;
     }
 
-    /// Whether the former owner has answered the recall, and so has returned all items that it did not process.
+    /// Whether the home's former node has returned all the stanzas that it did not process.
     pub fn is_recalled(&self) -> bool {
         let moving = self.moving.as_ref();
         moving.is_some_and(|it| it.recall == RecallState::Answered)
     }
 
-    /// Records an item that the owner returned from peer message `number`. The owner also returns all later items,
-    /// until it gets the next recall.
+    /// Records a stanza of peer message `number` that the receiving node sent back, because it no longer has the home.
+    /// That node also sends back all later stanzas, until this one asks for the rest with a recall.
     pub fn returned(&mut self, number: u64, item: T) {
         let moving = self.moving();
         if moving.recall == RecallState::Answered {
@@ -143,7 +146,7 @@ impl<T> HomeOutbox<T> {
         self.moving().returned.push((position, item));
     }
 
-    /// Whether one more item of this size stays within the limits. An item that exceeds `max_bytes` may be held alone.
+    /// Whether the outbox can hold one more stanza of this size. One that exceeds `max_bytes` fits an empty outbox.
     pub fn has_room(&self, size: usize, max_items: usize, max_bytes: usize) -> bool {
         self.moving.as_ref().is_none_or(|moving| {
             let fits = moving.held_bytes.saturating_add(size) <= max_bytes;

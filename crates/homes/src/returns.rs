@@ -13,14 +13,15 @@ use rookery_stanza::BareJid;
 pub struct PendingReturns {
     /// The items to return, by sender and recipient, collected until the next [`post`](Self::post).
     batches: BTreeMap<(NodeId, BareJid), ReturnBatch>,
-    /// Senders to which an item was returned, and that have not yet recalled their remaining items.
+    /// Pairs of a sending node and a recipient for which a stanza was sent back. All later stanzas are sent back too,
+    /// until that node asks for its remaining ones with a recall.
     unrecalled: BTreeSet<(NodeId, BareJid)>,
 }
 
 #[derive(Debug, Default)]
 struct ReturnBatch {
     unprocessed: Vec<UnprocessedItems>,
-    /// The number of the last peer message that was examined.
+    /// The sequence number of the last peer message that this node has either processed or sent back.
     last_examined: u64,
     /// Delays the acknowledgement of the peer messages until their sender has received them back.
     permits: Vec<CreditPermit>,
@@ -35,7 +36,7 @@ impl PendingReturns {
         !self.unrecalled.is_empty() && self.unrecalled.contains(&(sender, key.clone()))
     }
 
-    /// Returns an item to the node that sent it.
+    /// Queues an unprocessed stanza to be sent back to the node that it came from, because its home is not here.
     pub fn return_item(
         &mut self,
         key: &BareJid,
@@ -58,7 +59,8 @@ impl PendingReturns {
         }
     }
 
-    /// Queues the answer to a recall. The caller must have processed or returned all earlier messages of its sender.
+    /// Queues the answer to a recall, a node's request for its unprocessed stanzas. The caller must have processed or
+    /// sent back all earlier messages of that node.
     pub fn answer_recall(&mut self, key: &BareJid, recall: InputSource) {
         if let InputSource::Node { node, number, .. } = recall {
             self.unrecalled.remove(&(node, key.clone()));

@@ -33,17 +33,18 @@ use crate::shard::{
     UnbindSession,
 };
 
-/// The capacity of a shard's mailbox, in actor messages. One message carries a batch.
+/// The mailbox capacity of a shard (the actor that runs one thread's accounts), in actor messages. One actor message
+/// carries a batch of stanzas.
 const MAILBOX_CAPACITY: usize = 16_384;
 
-/// The dependencies of a [`AccountRouter`].
+/// The dependencies of an [`AccountRouter`].
 #[derive(Debug)]
 pub struct AccountRouterDeps {
     /// The `[router]` limits and policies for accounts.
     pub config: RouterConfig,
     /// The hosts that are served.
     pub hosts: VirtualHosts,
-    /// The services for domains other than the hosts.
+    /// The handlers of domains other than the hosts: rooms, pubsub, components and federation.
     pub services: DomainServices,
     /// The installed features.
     pub features: InstalledFeatures,
@@ -72,21 +73,24 @@ pub struct AccountRouter {
     clock: Clock,
 }
 
-/// The addresses of the shards, one for each worker thread. All senders share these addresses, because each clone of
-/// an actix address would raise the bound of its mailbox.
+/// The actix addresses of the shards: the actors that run the accounts, one on each worker thread.
+///
+/// All senders share these addresses, because each clone of an actix address would raise the bound of its mailbox.
 pub(crate) struct ShardDirectory {
     addresses: OnceLock<Box<[Addr<HomeShard>]>>,
     /// Gauge of the actor messages that are queued in the shards' mailboxes.
     pub(crate) waiting: Gauge,
-    /// The services of this node.
+    /// This node's handlers for rooms, pubsub, components and federation.
     pub(crate) services: DomainServices,
     /// The other nodes of the cluster; `None` on a single node.
     pub(crate) nodes: Option<Arc<dyn ClusterNodes>>,
-    /// Routes stanzas for services to the node that owns their recipient; `None` on a single node.
+    /// Routes stanzas for rooms, pubsub, components and remote servers to the responsible node; `None` on a single
+    /// node.
     pub(crate) service_router: Option<Arc<ServiceRouter>>,
-    /// Write-locked while saved sessions may still be restored.
+    /// Write-locked during startup, while sessions that were saved at shutdown may still be restored. Lookups of
+    /// whether a JID has a session check this lock.
     pub(crate) restoring: Arc<RwLock<()>>,
-    /// Counts the registrations of sessions that moved to this node, until their homes on other nodes have them.
+    /// Counts the sessions that have moved to this node and whose homes on other nodes have not yet been told so.
     pub(crate) registering: InFlightCounter,
     /// Restores the sessions that move to this node.
     pub(crate) local_sessions: OnceLock<Arc<dyn LocalSessions>>,
@@ -95,7 +99,7 @@ pub(crate) struct ShardDirectory {
 // === impl AccountRouter ===
 
 impl AccountRouter {
-    /// Starts a shard on each of the worker threads in `arbiters`.
+    /// Starts one shard, an actor that runs a share of the accounts, on each of the worker threads in `arbiters`.
     pub fn start(parts: AccountRouterDeps, arbiters: &[ArbiterHandle]) -> Self {
         Self::with_mailboxes(MAILBOX_CAPACITY, parts, arbiters)
     }
@@ -147,7 +151,7 @@ impl AccountRouter {
             })
         };
         let addresses = arbiters.iter().enumerate().map(address).collect();
-        // Nobody else has the shards yet, so the cell is empty.
+        // `set` cannot fail: this is the only place that sets the addresses, and the directory was just created.
         drop(shards.addresses.set(addresses));
         let router = Self {
             shards,
@@ -163,8 +167,9 @@ impl AccountRouter {
         router
     }
 
-    /// Returns a guard to hold while saved sessions may still be restored, here or on another node. Meanwhile rooms
-    /// are not informed that an occupant has no session.
+    /// Returns a guard to hold during startup, while any node may still restore sessions saved at shutdown.
+    ///
+    /// While it is held, rooms are not told that an occupant has no session, so they do not remove that occupant.
     pub async fn expect_saved_sessions(&self) -> OwnedRwLockWriteGuard<()> {
         Arc::clone(&self.shards.restoring).write_owned().await
     }
@@ -177,7 +182,7 @@ impl AccountRouter {
     /// Connects the router to this node's sessions, so that sessions can move here from other nodes.
     pub fn set_local_sessions(&self, local_sessions: Arc<dyn LocalSessions>) {
         if self.shards.local_sessions.set(local_sessions).is_err() {
-            tracing::error!("internal error: the router was connected to the local sessions twice");
+            tracing::error!("internal error: local sessions set twice on the router; call ignored");
         }
     }
 
@@ -418,7 +423,7 @@ impl ShardDirectory {
     pub(crate) fn index_of(&self, jid: &Jid) -> usize {
         let shards = self.all().len().max(1);
         let hash = foldhash::quality::FixedState::default().hash_one(jid.bare_str());
-        // The remainder is less than the number of shards.
+        // The conversion cannot fail, because the remainder is less than the number of shards, which is a `usize`.
         usize::try_from(hash % shards as u64).unwrap_or_default()
     }
 }

@@ -4,13 +4,13 @@
 //! runs on the thread of its home, so only the hop from the sender's home to the recipient's may cross threads. Every
 //! stanza from or to an account passes through its home, strictly in order.
 //!
-//! * `shard`: the actor that runs [`rookery_accounts::Home`]s;
+//! * `shard`: the actor that runs [`rookery_accounts::AccountHome`]s;
 //! * `saving`, `saved`: saves sessions across a restart of the node;
 //! * `removal`: notifies the contacts of a removed account;
 //! * `service_inlet`: the entry point for stanzas from services; `peers`: for messages from other nodes;
-//! * [`AccountRouter`]: the entry point for sessions ([`Homes`](rookery_delivery::Homes)) and administration.
+//! * [`AccountRouter`]: the entry point for sessions ([`rookery_delivery::AccountHomes`]) and administration.
 //!
-//! This crate knows neither connections nor sessions, only their ports.
+//! This crate knows nothing of connections, and reaches sessions only through a trait.
 
 mod homes;
 mod metrics;

@@ -45,7 +45,7 @@ label! {
 label! {
     /// The queue whose length is measured.
     pub(crate) enum MeasuredQueue("actor") {
-        /// Batches in the mailboxes of account shards.
+        /// Batches of stanzas in the mailboxes of the actors that run the accounts.
         Shard = "account_shard",
         /// Inputs of accounts that wait for the store; counted once a second.
         Account = "account",
@@ -65,7 +65,7 @@ label! {
 label! {
     /// The queue that rejected an item because it was full.
     pub(crate) enum FullQueueLabel("actor") {
-        /// The mailbox of an account shard.
+        /// The mailbox of the actor that runs one worker thread's accounts.
         Shard = "account_shard",
         /// The input queue of one account.
         Account = "account",
@@ -83,9 +83,9 @@ label! {
     pub(crate) enum HomeMoveOutcome("outcome") {
         /// A home left this node.
         Left = "left",
-        /// A home arrived with the complete state of its predecessor.
+        /// A home moved to this node, and received the state of all the account's sessions.
         Arrived = "arrived",
-        /// A home started without its predecessor's state, which did not arrive in time.
+        /// A home moved to this node, and started without some session state, which did not arrive in time.
         TimedOut = "given_up",
     }
 }
@@ -101,8 +101,8 @@ label! {
         Rerouted = "rerouted",
         /// The node went down and may have executed the request, so the request was bounced.
         Bounced = "bounced",
-        /// The stanza was a carbon for a session that moved together with its home, so it was left in the archive
-        /// only.
+        /// The stanza was a carbon for a session that moved together with its home. It was not resent, because the
+        /// client can find the message in the archive.
         Archived = "archived",
     }
 }
@@ -132,7 +132,8 @@ pub(crate) struct RouterMetrics {
     /// Messages that were forwarded without a copy in their sender's archive.
     pub(crate) archive_copies_lost: Counter,
     settled: CounterFamily<MessageOutcomeLabel>,
-    /// Messages in transit between shards or to components, plus those in shards at the last sample.
+    /// Gauge of the messages being routed: those between threads or on their way to components, plus those that were
+    /// queued for accounts at the last sample.
     pub(crate) in_flight: Gauge,
 }
 

@@ -1,4 +1,5 @@
-//! Distributes peer messages and cluster events to the shards and the service router.
+//! Distributes messages from other nodes, and cluster events, to the actors that run accounts and to the service
+//! router.
 
 use bytes::Bytes;
 use futures_util::FutureExt;
@@ -14,7 +15,7 @@ use crate::shard::{
 };
 
 impl AccountRouter {
-    /// Splits peer messages into those for services, and those for each shard.
+    /// Splits messages from another node into those for services (such as rooms), and one list for each account shard.
     fn partition(
         &self,
         messages: Vec<PeerEnvelope>,
@@ -62,7 +63,8 @@ impl AccountRouter {
         };
         let index = match (account, &envelope.message) {
             (Some(account), _) => Some(self.shards.index_of(account)),
-            // A probe without recipients measures latency, so it queues at a shard like other messages, round-robin.
+            // A presence probe without recipients is a latency measurement between nodes. Spread these over the shards,
+            // so that they include the queueing time of real messages.
             (None, PeerMessage::Stanzas(RoutedPayload::Probe(..))) => {
                 usize::try_from(envelope.number % shards.len().max(1) as u64).ok()
             }

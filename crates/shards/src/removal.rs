@@ -30,7 +30,8 @@ const CONTACT_BATCH_SIZE: usize = 256;
 /// How many attempts are made to notify the contacts.
 const MAX_ATTEMPTS: usize = 3;
 
-/// How long to wait for the contacts' homes to process a removal: the store's timeout plus that of the input queues.
+/// How long to wait for the contacts' homes to process an account's removal. It is the sum of the store timeout and
+/// the time for which a stanza may be queued.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Sends removal notices to the contacts of an account.
@@ -94,7 +95,7 @@ impl RemovalNotifier {
                 self.store
                     .find_data(domain, removal::REMOVED_CONTACT_KIND, terms, usize::MAX);
             let found = found.await?;
-            // The search matches terms by prefix.
+            // The store matches search terms by prefix, so keep only the records that name exactly this account.
             let noted = found
                 .into_iter()
                 .filter(|(_, note)| note.name == account.as_str());

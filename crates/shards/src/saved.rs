@@ -20,8 +20,8 @@ pub struct SavedAccount {
     pub account: BareJid,
     /// The state of all the account's sessions, in the legacy format of earlier versions.
     pub legacy_state: Bytes,
-    /// The serialised sessions, as [`LocalSessions::handle_dequeued`](rookery_delivery::LocalSessions::take) reads them. A
-    /// session that is not listed has ended.
+    /// The serialised sessions, in the form that [`rookery_delivery::LocalSessions::restore`] reads. A session that is
+    /// not listed has ended.
     pub sessions: Vec<(SessionKey, Bytes)>,
 }
 
@@ -62,7 +62,7 @@ impl AccountRouter {
             Vec::new()
         } else {
             decode_legacy_sessions(&known).unwrap_or_else(|error| {
-                tracing::error!(%account, %error, "cannot decode the session state that an earlier version saved");
+                tracing::error!(%account, %error, "discarding session state of an earlier version: cannot decode it");
                 Vec::new()
             })
         };

@@ -27,22 +27,23 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::{AccountRouter, SavedAccount};
 
-/// The destination that means "save to disk". No node has this id.
+/// A pseudo node id: a session that is handed over to it is saved to disk instead. No real node has this id.
 const SAVE_TO_DISK: NodeId = NodeId(0);
 
 /// How often to check whether the sessions are ready to be saved, or have registered after being restored.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// When all nodes stop at once, each keeps its homes this long to handle the last stanzas from the other nodes'
-/// clients.
+/// How long a node keeps its homes running when the whole cluster stops. This lets them handle the last stanzas from
+/// clients of the other nodes.
 const LINGER: Duration = Duration::from_secs(1);
 
-/// Accounts that are restored concurrently, so that the cluster can commit many in one round.
+/// How many accounts have their saved sessions restored concurrently, so that one Raft round can commit many.
 const RESTORE_CONCURRENCY: usize = 1024;
 
-/// For this long after startup, a resumption of an unknown stream waits while another node may still restore it.
+/// How long after startup a client's request to resume an unknown stream is kept waiting. Another node may still be
+/// restoring that stream.
 ///
-/// After a stop of all nodes, they return seconds apart. The value is less than the default of
+/// After a stop of the whole cluster, the nodes start seconds apart. The value is less than the default of
 /// `stream.negotiation_timeout_seconds`.
 const RESTORE_WINDOW: Duration = Duration::from_secs(20);
 
@@ -64,10 +65,10 @@ pub struct SavedSessions {
 struct SessionSavingState {
     /// Set when this node is stopping and no other node is serving, so that sessions must be saved.
     has_begun: AtomicBool,
-    /// Counts the sessions that are ready to be saved: each holds a clone once it has dropped its connection and has
-    /// no stanza in flight.
+    /// Its reference count is the number of sessions that are ready to be saved. A session takes a clone once it has
+    /// dropped its connection and has no stanza in flight.
     settled: Arc<()>,
-    /// Set when the sessions that are not saved have ended on all nodes, so that homes no longer move.
+    /// Set during shutdown once all nodes have closed the sessions that will not be saved. From then on no home moves.
     are_homes_final: SetOnce<()>,
     /// Set when no stanza is in flight any more, so that the sessions can be serialised.
     is_quiet: SetOnce<()>,
@@ -136,8 +137,10 @@ impl SavedSessions {
         tracing::info!(count, "restored saved sessions; their clients can resume");
     }
 
-    /// Drops the guard `expected` once the other nodes have restored their sessions too. After a stop of all nodes,
-    /// they return seconds apart.
+    /// Holds the guard `expected`, which keeps rooms from removing occupants without a session, until the other nodes
+    /// have restored their sessions too.
+    ///
+    /// After a stop of the whole cluster, the nodes start seconds apart.
     pub fn await_others(
         &self,
         expected: impl Send + 'static,
@@ -194,7 +197,7 @@ impl SessionTransfer for SavedSessions {
         })
     }
 
-    /// A session whose home is on another node is not saved, because its state is there.
+    /// Saves only sessions whose home is on this node, because the home holds part of a session's state.
     fn saves(&self, account: &BareJid) -> bool {
         let is_home = |others: &Arc<dyn SessionRestorePeers>| others.is_home_here(account);
         self.state.has_begun.load(Ordering::Acquire) && self.peers.as_ref().is_none_or(is_home)
@@ -212,7 +215,8 @@ impl SessionTransfer for SavedSessions {
         let settled = Arc::clone(&self.state.settled);
         async move {
             saved.state.are_homes_final.wait().await;
-            // The home moves away when the oldest session of its account ends.
+            // Check again, because the home may have moved to another node while we waited. It does so when the oldest
+            // session of its account ends.
             if !saved.saves(&account) {
                 return Err(SessionMoveError::NotMoved);
             }
@@ -285,7 +289,8 @@ impl SessionsToSave {
 
     /// Requests a save from each resumable session that has not been asked yet, or has refused.
     fn request_saves(&mut self) {
-        // An answer before `finish` is a refusal: the session was about to move to another node.
+        // Saves complete only in `finish`, so a request that is already answered was refused: the session was about to
+        // move to another node. Drop such requests, so that they are made again below.
         self.save_requests
             .retain(|_, answer| answer.now_or_never().is_none());
         for (account, stream) in self.local_sessions.streams(Duration::ZERO) {

@@ -1,4 +1,5 @@
-//! Routes stanzas from services to the shards, and bounces those that a service did not get.
+//! Routes stanzas from services (rooms, pubsub, components, federation) to accounts, and bounces the stanzas that a
+//! service did not get.
 
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all};
@@ -15,7 +16,7 @@ use crate::metrics::{FullQueueLabel, MeasuredQueue, RouterMetrics, RoutingOutcom
 use crate::shard::{FindSessionByJid, ShardBatch};
 use rookery_accounts::{StanzaDestination, destination_of};
 
-/// One batch of routed stanzas for each shard, by shard index.
+/// One batch of stanzas for each shard (the actor that runs one thread's accounts), by shard index.
 type ShardBatches = Vec<Vec<RoutedStanzas>>;
 
 // === impl ShardDirectory ===
@@ -159,7 +160,7 @@ impl AccountRouter {
             } in error.into_inner().0
             {
                 if let RoutedPayload::One(stanza, _) = content {
-                    // The sender is a component, so the error goes to no shard.
+                    // The error goes back to a component and not to an account, so this list of batches stays empty.
                     let mut none = ShardBatches::new();
                     self.bounce(&stanza, &error_to_sender, permit.as_ref(), &mut none);
                 }
@@ -198,7 +199,7 @@ impl AccountRouter {
         refused
     }
 
-    /// Routes a stanza with several recipients, once to each shard.
+    /// Routes a stanza with several recipients. Each shard (actor that runs accounts) gets one copy for all of its own.
     fn route_inbound_many(
         &self,
         stanza: &Stanza,

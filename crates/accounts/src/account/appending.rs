@@ -405,7 +405,7 @@ impl Account {
                 };
                 step.next_effects().settled(stanza.kind, outcome);
                 if purpose.is_owed() && !self.sessions.have_row(row) {
-                    // The recipient sessions ended during the write, so another session will get this as an offline message.
+                    // The recipient sessions ended during the write, so another one gets this as an offline message.
                     // Count that session as a recipient, so that it does not get a carbon too.
                     gets_it.extend(self.next_offline_recipient());
                 }

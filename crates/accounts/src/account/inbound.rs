@@ -18,8 +18,8 @@ impl Account {
         verdict == FilterVerdict::Pass
     }
 
-    /// Passes the presence of a subscriber on another server to the features, so that they learn its client's
-    /// capabilities.
+    /// Passes presence and IQ results from a subscriber on another server to the features, so that they learn its
+    /// client's capabilities.
     fn follow_contact(&mut self, stanza: &Stanza, cx: &AccountContext<'_>, step: &mut AccountStep) {
         let is_of_interest = matches!(
             stanza.kind,

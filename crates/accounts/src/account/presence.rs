@@ -384,8 +384,8 @@ impl Account {
                 (StanzaType::Presence(PresenceType::Unavailable), Some(from)) => {
                     session.remove_directed_recipient(from);
                 }
-                // A room's self-presence shows that the session is an occupant, so record the room as a recipient of its
-                // directed presence. The join did that too, but the room's unavailable presence for an earlier session with
+                // A room's self-presence shows that the session is an occupant, so record the room as a recipient of
+                // its directed presence. The join did that too, but unavailable presence for an earlier session with
                 // this JID may have removed the entry since.
                 (StanzaType::Presence(PresenceType::Available), Some(from))
                     if cx.env.hosts.is_component(from.domain())

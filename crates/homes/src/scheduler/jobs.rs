@@ -14,7 +14,7 @@ const MAX_JOBS: usize = 4;
 #[derive(Debug)]
 pub(super) struct RunningJobs<S, A> {
     running: VecDeque<RunningJob<S, A>>,
-    /// Steps of finished jobs that need the store again, once all jobs are done.
+    /// Steps of finished jobs that need another store operation. They start once all running jobs are done.
     retries: Vec<S>,
     /// Later steps that do more than append, and so must wait until all running jobs are done.
     blocked: Vec<S>,
@@ -35,7 +35,8 @@ struct RunningJob<S, A> {
 impl<S: ScheduledStep, A> RunningJobs<S, A> {
     pub(super) fn new() -> Self {
         Self {
-            // Usually there is one job. Capacity for four would miss the allocator's fast path.
+            // Reserve room for just one job, the usual case. The default of four is too large for the allocator's fast
+            // path.
             running: VecDeque::with_capacity(1),
             retries: Vec::new(),
             blocked: Vec::new(),
@@ -60,7 +61,7 @@ impl<S: ScheduledStep, A> RunningJobs<S, A> {
         });
     }
 
-    /// Queues steps behind the running jobs. Returns them instead if they may start as a job of their own.
+    /// Queues pending writes behind the running jobs. Returns them instead if they may start at once, as a new job.
     pub(super) fn join(&mut self, mut steps: Vec<S>) -> Option<Vec<S>> {
         let Some(job) = self.running.back_mut() else {
             return Some(steps);

@@ -1,13 +1,15 @@
 //! Schedules the loading, store writes and outgoing stanzas of a home, for accounts, rooms and pubsub alike. No I/O.
 //!
-//! A home is *opening*, *open* with or without running store jobs, or *leaving*. Its shell works in turns:
+//! A home is *opening*, *open* with or without running store jobs, or *leaving*. The actor that runs it works in
+//! *turns*, each a batch of inputs:
 //!
 //! 1. [`HomeScheduler::begin`] a turn.
-//! 2. While the scheduler [`admits`](Scheduler::admits) an input, let the entity turn it into a step. Perform the
-//!    step at once if it has no writes and nothing [waits](SchedulerTurn::is_waiting) before it. Otherwise [`SchedulerTurn::hold`] it.
+//! 2. While the scheduler [`admits`](HomeScheduler::admits) an input, let the account or room turn it into a *step*:
+//!    store writes and actions. Perform the step at once if it has no writes and nothing
+//!    [waits](SchedulerTurn::is_waiting) before it. Otherwise [`SchedulerTurn::hold`] it.
 //! 3. [`HomeScheduler::end`] the turn, and do what [`SchedulerAction`] says.
-//! 4. When the store has [`answered`](Scheduler::answered), perform the steps of [`HomeScheduler::take_done`], and begin
-//!    the next turn.
+//! 4. When the store has [`answered`](HomeScheduler::answered), perform the steps of [`HomeScheduler::take_done`], and
+//!    begin the next turn.
 
 mod jobs;
 #[cfg(test)]
@@ -15,7 +17,7 @@ mod tests;
 
 use jobs::RunningJobs;
 
-/// Maximum steps that one turn may batch into a store job.
+/// Maximum inputs of one home whose writes are combined into one store job.
 const MAX_BATCH: usize = 256;
 
 /// The store writes, and the actions that follow them, that result from one input of a home.
@@ -57,15 +59,15 @@ enum HomePhase<S, A> {
 pub struct SchedulerTurn<S> {
     /// The steps that wait for the store.
     pub steps: Vec<S>,
-    /// Whether jobs of earlier turns are running.
+    /// Whether store jobs of earlier batches of inputs are still running.
     is_writing: bool,
-    /// Whether a held step or a running job sends a stanza.
+    /// Whether an earlier input will send a stanza once its write is done. Later stanzas must not overtake that one.
     sends: bool,
     /// No further input may be handled until the store has answered.
     is_closed: bool,
 }
 
-/// The shell's next action after a turn.
+/// What the actor that runs a home must do after it has handled a batch of inputs.
 #[derive(Debug, PartialEq, Eq)]
 pub enum SchedulerAction<S> {
     /// Start a store job for these steps, and pass them to [`HomeScheduler::start_job`].
@@ -135,8 +137,8 @@ impl<S: ScheduledStep, A> HomeScheduler<S, A> {
         self.phase = HomePhase::Idle;
     }
 
-    /// Begins a turn that continues `steps`, which already wait for the store. Returns `None` if the running jobs must
-    /// finish first.
+    /// Begins a batch of inputs. `steps` are the results of earlier inputs that already wait for the store. Returns
+    /// `None` if the running store jobs must finish first.
     ///
     /// With `is_paused`, the turn admits no input.
     pub fn begin(&mut self, steps: Vec<S>, is_paused: bool) -> Option<SchedulerTurn<S>> {
@@ -160,12 +162,12 @@ impl<S: ScheduledStep, A> HomeScheduler<S, A> {
         }
     }
 
-    /// Whether the home may handle another input in this turn.
+    /// Whether the home may handle another input in the current batch.
     pub fn admits(&self, turn: &SchedulerTurn<S>) -> bool {
         !turn.is_closed && !self.is_stale && turn.steps.len() < MAX_BATCH
     }
 
-    /// Ends a turn, and returns what the caller must do next.
+    /// Ends a batch of inputs, and returns what the caller must do next.
     pub fn end(&mut self, turn: SchedulerTurn<S>) -> SchedulerAction<S> {
         if !turn.steps.is_empty() {
             let steps = match &mut self.phase {
@@ -243,7 +245,8 @@ impl<S: ScheduledStep, A> HomeScheduler<S, A> {
 // === impl SchedulerTurn ===
 
 impl<S: ScheduledStep> SchedulerTurn<S> {
-    /// Creates a turn that holds `steps` and admits no new input. Used to continue the steps of a finished job.
+    /// Creates a batch that contains only `steps` and accepts no new input. Used for the work that remains after a
+    /// store job has finished.
     pub fn closed(steps: Vec<S>) -> Self {
         Self {
             sends: steps.iter().any(S::sends),

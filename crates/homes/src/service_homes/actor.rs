@@ -1,4 +1,4 @@
-//! The actor of one home: it runs an [`ServiceEntity`] on the [`HomeScheduler`], and does the I/O.
+//! The actor of one room or pubsub service: it runs a [`ServiceEntity`] on the [`HomeScheduler`], and does the I/O.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -16,7 +16,8 @@ use rookery_storage::{FencedEntityWriter, StoreError, WriteFence};
 use super::{CloseProgress, EntityOutput, EntityUsage, OpenedEntity, ServiceEntity, ServiceHomes};
 use crate::{HomeScheduler, ScheduledStep, SchedulerAction, SchedulerTurn};
 
-/// An unused home ends after one to two of these intervals without input.
+/// How often the actor of an unused room or pubsub service checks for activity. It stops after a whole interval without
+/// input.
 const IDLE_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The delay before the home retries loading a room or pubsub service from the store.
@@ -28,7 +29,7 @@ const CLOSE_INTERVAL: Duration = Duration::from_millis(5);
 /// Maximum stanzas that are deferred while the store is failing. Further ones are dropped.
 const MAX_DEFERRED: usize = 10_000;
 
-/// How long a stanza that is deferred by a store failure holds its sender's flow-control credit.
+/// How long a stanza that waits for a failing store keeps counting against its sender's flow-control limit.
 const CREDIT_TIMEOUT: Duration = Duration::from_secs(15);
 
 #[derive(Message)]
@@ -55,7 +56,7 @@ pub(super) struct ServiceHomeActor<E: ServiceEntity> {
     entity: Option<E>,
     scheduler: HomeScheduler<StepWithCause<E>, Result<E::Written, StoreError>>,
     queue: VecDeque<HomeActorInput<E::Event>>,
-    /// Stanzas that cannot be refused, and wait until the store works again.
+    /// Stanzas that must not be bounced during a store failure, and so wait until the store works again.
     deferred: Vec<ServiceStanza>,
     output: EntityOutput<E>,
     /// Actor messages received so far; the next field has the count at the last idle check.
@@ -208,7 +209,8 @@ impl<E: ServiceEntity> ServiceHomeActor<E> {
             let epoch = environment.nodes.map(|nodes| nodes.epoch(&key));
             let fence = match epoch {
                 None => WriteFence::NONE,
-                // The routing table gives an epoch only to the owner node, so having none means being fenced.
+                // In a cluster, writes need an epoch (fencing number), which only the owner node gets from the routing
+                // table. Without one, another node owns the home.
                 Some(epoch) => WriteFence::at(epoch.ok_or(StoreError::Fenced)?),
             };
             let (handle, state) =
@@ -308,8 +310,8 @@ impl<E: ServiceEntity> ServiceHomeActor<E> {
         }
     }
 
-    /// Returns the queued stanzas to their senders' outboxes. The result is the steps that must run before the home
-    /// can close.
+    /// Sends the queued stanzas back to their senders, because the home is moving to another node. Returns the work
+    /// that must still be done before the home can close.
     fn leave(&mut self, context: &mut Context<Self>) -> Vec<E::Step> {
         let mut stanzas = std::mem::take(&mut self.deferred);
         let mut steps = Vec::new();
@@ -325,7 +327,8 @@ impl<E: ServiceEntity> ServiceHomeActor<E> {
         if !stanzas.is_empty() {
             self.homes.environment.inlet.not_owner(stanzas);
         }
-        // The routing table of this node may not show the move yet, or may place the home here again.
+        // Clear the flag so that the home can reopen. The store has seen a newer home, but this node's routing table
+        // may not show the move yet, or may place the home here again.
         self.scheduler.is_fenced = false;
         if !self.scheduler.is_leaving && !self.homes.is_stopping() {
             self.retry_after(REOPEN_DELAY, context);

@@ -1,4 +1,4 @@
-//! The contract between [`ServiceHomes`](super::ServiceHomes) and the entities of a service.
+//! The trait that a room or pubsub service implements in order to be run by [`ServiceHomes`](super::ServiceHomes).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,7 +36,8 @@ pub trait ServiceEntity: Sized + Unpin + 'static {
     /// Maximum stanzas queued for one room or pubsub service. Further ones bounce with `remote-server-timeout`.
     const MAX_QUEUED: usize;
 
-    /// Waits until the previous home of this address has finished its work. Called before that home is fenced.
+    /// Waits until the previous home of this address has finished its work. Called before the new home takes over in
+    /// the store, which blocks further writes of the previous one.
     fn await_former_home(_: &Arc<Self::Service>, _: &BareJid) -> StoreFuture<()> {
         ready(Ok(())).boxed()
     }

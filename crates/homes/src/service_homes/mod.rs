@@ -30,7 +30,7 @@ pub use entity::{
 /// How often a stopping node checks whether its homes have closed.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// The store, threads and routing that a running node provides to a service.
+/// The store, threads and routing that a running node provides to the room or pubsub service.
 #[derive(Clone, Debug)]
 pub struct ServiceEnvironment {
     /// The store and message log of rooms and pubsub services.
@@ -45,7 +45,7 @@ pub struct ServiceEnvironment {
     pub clock: Clock,
 }
 
-/// The homes of one service on this node.
+/// The homes on this node of either the rooms or the pubsub domains: one actor for each that is in use.
 pub struct ServiceHomes<E: ServiceEntity> {
     environment: ServiceEnvironment,
     homes: Mutex<BTreeMap<BareJid, ServiceHomeEntry<E>>>,
@@ -105,7 +105,8 @@ impl<E: ServiceEntity> ServiceHomes<E> {
         key.hash(&mut hash);
         let arbiters = &self.environment.arbiters;
         let at = usize::try_from(hash.finish() % arbiters.len().max(1) as u64).unwrap_or(0);
-        // `start_in_arbiter` would begin with a mailbox of 16, and refuse what arrives before the actor runs.
+        // Create the mailbox by hand. `start_in_arbiter` starts with a capacity of 16, and would refuse further stanzas
+        // until the actor runs.
         let (address, mailbox) = channel(E::MAX_QUEUED);
         let (homes, service, key) = (Arc::clone(self), Arc::clone(service), key.clone());
         let run = move || {

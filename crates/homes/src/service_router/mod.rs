@@ -25,7 +25,7 @@ use tokio::time::Instant;
 
 use crate::{HomeOutbox, PendingReturns};
 
-/// Idle outboxes are dropped only once the router has at least this many outboxes.
+/// The number of outboxes (one for each recipient room or domain) below which the router does not drop idle ones.
 const MIN_ROUTES: usize = 1024;
 
 const NO_LOAD: TrafficLoad = TrafficLoad {
@@ -52,7 +52,7 @@ pub struct ServiceRouterDeps {
     pub services: DomainServices,
     /// The other nodes of the cluster.
     pub nodes: Arc<dyn ClusterNodes>,
-    /// Owns the task that watches moving outboxes.
+    /// Owns the task that resends stanzas once their recipient's home has moved.
     pub scope: TaskScope,
     /// The source of the current time.
     pub clock: Clock,
@@ -66,7 +66,7 @@ pub struct ServiceRouterDeps {
 pub struct ServiceRouter {
     deps: ServiceRouterDeps,
     accounting: OnceLock<Arc<dyn RouterAccounting>>,
-    /// Issues permits for stanzas that have none, so that they can be counted as in flight.
+    /// Issues flow-control permits for stanzas that have none, because in-flight stanzas are counted by their permits.
     credit: Arc<SenderCredit>,
     /// Locked while a stanza is sent, which keeps stanzas in order. So services must not call the router from
     /// `deliver`.
@@ -76,13 +76,13 @@ pub struct ServiceRouter {
 #[derive(Debug, Default)]
 struct ServiceRouterState {
     routes: HashMap<BareJid, ServiceRoute>,
-    /// The number of routes that remained after idle ones were last dropped.
+    /// The number of outboxes that remained after the idle ones were last dropped.
     routes_after_sweep: usize,
     /// The addresses whose outboxes are waiting for a home to move.
     moving: BTreeSet<BareJid>,
-    /// The number of stanzas that wait in moving outboxes.
+    /// The number of stanzas that are held back until their recipient's home has moved.
     held: usize,
-    /// Whether the task that polls moving outboxes is running.
+    /// Whether the task is running that resends held stanzas after a home move.
     is_watched: bool,
     /// The sequence number of the last stanza that was sent to a home on this node.
     last_local: u64,
@@ -197,8 +197,9 @@ impl ServiceRouter {
         if route.outbox.owner() != owner || route.outbox.is_moving() {
             return self.hold(state, key, stanza);
         }
-        // A bounce carries the permit of the fan-out that caused it. Holding it would deadlock: the room's former
-        // home waits for the fan-out, and the next home waits for the former.
+        // Drop the permit of an error that is sent to a room: it belongs to the room's own broadcast, which caused the
+        // error. Keeping it could deadlock a move, because the room's former home waits for the broadcast to finish,
+        // while this error waits for the next home, which waits for the former.
         let is_bounce = stanza.stanza.is_error() && self.deps.services.has_rooms(key.domain());
         let permit = stanza.permit.take().filter(|_| !is_bounce);
         let now = || self.deps.clock.now().into_std();

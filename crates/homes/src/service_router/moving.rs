@@ -1,4 +1,5 @@
-//! Outboxes whose owner has changed: they hold new stanzas, recall the old ones, and resend both.
+//! Keeps stanzas in order while their recipient's home moves: holds back new ones, gets the unprocessed ones back from
+//! the former node, and sends both to the new node.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,20 +10,21 @@ use tokio::time::{Instant, sleep};
 
 use super::{HeldStanza, ServiceRoute, ServiceRouter, ServiceRouterState};
 
-/// How many stanzas all outboxes together may hold.
+/// How many stanzas may be held back in total while their recipients' homes move.
 const MAX_HELD_STANZAS: usize = 100_000;
 
-/// How many bytes one outbox may hold.
+/// How many bytes of stanzas may be held back for one room or domain while its home moves.
 const MAX_HELD_BYTES: usize = 64 << 20;
 
-/// How long a stanza is held before it bounces. Longer than it takes to declare a frozen node dead.
+/// How long a stanza waits for its recipient's home to move before it bounces. Longer than it takes to declare a frozen
+/// node dead.
 const HOLD_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// How long after it was read a stanza may still be resent. Without this limit, a stanza that every node returns
 /// would circulate forever.
 const RESEND_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// How often moving outboxes are polled.
+/// How often the router checks whether a home move has finished, so that the held stanzas can be sent.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 // === impl HeldStanza ===
@@ -30,8 +32,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 impl HeldStanza {
     pub(super) fn new(mut stanza: ServiceStanza, since: Instant) -> Self {
         if stanza.stanza.kind.is_response() {
-            // An IQ result or error carries the permit of the stanza that it answers. This outbox may be waiting for
-            // that stanza, so holding the permit could deadlock.
+            // Release the flow-control permit of an IQ result or error, which is that of the request it answers. This
+            // outbox may be waiting for that request to finish, so keeping the permit could deadlock.
             stanza.permit = None;
         }
         Self { stanza, since }
@@ -85,7 +87,8 @@ impl ServiceRouter {
         }
     }
 
-    /// Starts the task that polls moving outboxes and bounces rejected stanzas, if it is needed and not running.
+    /// Starts the task that resends held stanzas after a home move and bounces rejected ones, unless it is running or
+    /// has nothing to do.
     pub(super) fn watch(self: &Arc<Self>, state: &mut ServiceRouterState) {
         if state.is_watched || state.moving.is_empty() && state.refused.is_empty() {
             return;
@@ -112,7 +115,8 @@ impl ServiceRouter {
             let Some(route) = state.routes.get_mut(&key) else {
                 continue;
             };
-            // After `RESEND_TIMEOUT` the former owner has delivered or bounced every stanza that it had started.
+            // Wait for the former owner at most `RESEND_TIMEOUT`. By then it has delivered or bounced every stanza
+            // that it had begun to process.
             let is_late = || {
                 route
                     .outbox

@@ -13,7 +13,7 @@ use super::{
 };
 
 impl ServiceRouter {
-    /// Whether a peer message is for this router, and not for an account shard.
+    /// Whether a peer message is for this router (rooms, pubsub, components, federation), and not for an account.
     pub fn handles(&self, message: &PeerMessage) -> bool {
         let domain = match message {
             PeerMessage::ForService(..) | PeerMessage::Notice(_) => return true,
@@ -109,7 +109,7 @@ impl ServiceRouter {
         services.deliver(stanza)
     }
 
-    /// Handles the stanzas that a former owner node has returned, or its answer to a recall.
+    /// Handles the unprocessed stanzas that a home's former node has sent back, unasked or on request.
     fn take_back(self: &Arc<Self>, from: NodeId, returned: &ReturnedMessages) {
         let (state, key) = (&mut *self.state.lock(), &returned.key);
         for envelope in self.deps.nodes.take_back(from, &returned.unprocessed) {
@@ -192,7 +192,8 @@ impl ServiceRouter {
         self.watch(state);
     }
 
-    /// Stops counting a stanza as in flight to `owner`, and returns it with its route, ready to be held for resending.
+    /// Prepares a stanza that came back from the node `owner` for resending: stops counting it as in flight, and
+    /// returns it with the outbox of its recipient.
     fn prepare_returned<'a>(
         &self,
         state: &'a mut ServiceRouterState,

@@ -1,4 +1,4 @@
-//! Checks whether probed accounts that are not in memory exist.
+//! Checks whether the recipients of presence probes exist, if their accounts are not in memory.
 //!
 //! A login probes the user's contacts (RFC 6121 §4.3.1), and no answer means offline. But a subscription to a
 //! nonexistent account must end (§4.3.2), so the store is queried once for each account.
@@ -20,7 +20,7 @@ use crate::removal::RemovalNotifier;
 /// The capacity of the cache of existing accounts. A full cache is cleared.
 const MAX_CACHED_ACCOUNTS: usize = 65_536;
 
-/// Probed accounts that are not in memory, and may not exist.
+/// Recipients of presence probes whose accounts are not in memory, and must be looked up in the store.
 #[derive(Debug, Default)]
 pub(super) struct ExistenceChecks {
     /// The accounts to check, each with the sender of the probe.

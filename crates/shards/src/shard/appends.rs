@@ -16,11 +16,11 @@ use super::message::{JobFinished, JobsFinished};
 use super::slots::HomeSlotIndex;
 use super::store_jobs::{STORE_TIMEOUT, StoreJobs};
 
-/// The size in bytes at which a batch of appends is closed. Kept small, because all its messages are delivered at once
-/// and may be for one session.
+/// The size in bytes at which a batch of message log appends is full. It is small, because all its messages are
+/// delivered at once after the write, and could flood a single session.
 const MAX_BATCH_BYTES: usize = 64 * 1024;
 
-/// The collected appends: one batch for each task that has not started.
+/// Batches of messages that wait to be appended to the message log. Each has a write task that has not started yet.
 #[derive(Debug, Default)]
 pub(super) struct PendingAppendBatches(Mutex<VecDeque<AppendBatch>>);
 
@@ -108,7 +108,7 @@ impl PendingAppendBatches {
         false
     }
 
-    /// Takes the oldest batch, because tasks start in order.
+    /// Takes the oldest batch for a write task that is starting. Tasks start in the order in which batches were made.
     fn first(&self) -> Option<AppendBatch> {
         self.0.lock().pop_front()
     }
@@ -123,7 +123,8 @@ fn size(rows: &[NewMessageRow]) -> usize {
     rows.iter().map(|row| row.message.payload.len()).sum()
 }
 
-/// Splits the result of a batch among its jobs. If `appended` is `None`, every job's outcome is unknown.
+/// Splits the result of a shared write among the accounts' jobs that it covered. If `appended` is `None`, it is
+/// unknown whether any of them was written.
 fn split_results(
     parts: Vec<AppendBatchPart>,
     appended: Option<Vec<AppendOutcome>>,

@@ -20,10 +20,11 @@ use super::slot::HomeSlot;
 use super::store_jobs::StoreJobs;
 use super::todo::{FollowUpQueue, ShardFollowUp};
 
-/// How long confirmations are batched. After a crash, clients get the messages confirmed in this window again.
+/// How long clients' delivery confirmations are collected for one write. A crash loses the collected ones, so clients
+/// get those messages again.
 const BATCH_DELAY: Duration = Duration::from_millis(20);
 
-/// The confirmations that wait for the next write task, by account.
+/// Clients' delivery confirmations that wait to be written to the message log together, by account.
 #[derive(Debug, Default)]
 pub(super) struct ConfirmationBatch {
     accounts: Mutex<BTreeMap<BareJid, PendingConfirmation>>,
@@ -43,7 +44,7 @@ struct PendingConfirmation {
 // === impl ConfirmationBatch ===
 
 impl ConfirmationBatch {
-    /// Flushes the batch early, because a read waits for it.
+    /// Writes the collected delivery confirmations without further delay, because a read waits for them.
     pub(super) fn hurry(&self) {
         if !self.accounts.lock().is_empty() {
             self.hurry.notify_one();
@@ -132,7 +133,8 @@ impl LocalHomes {
         }
     }
 
-    /// Handles a confirmation write that failed, that succeeded on retry, or that a queued input waits for.
+    /// Handles the result of writing delivery confirmations. It is reported only after a failure, after a successful
+    /// retry, or if a queued input waits for the write.
     pub(super) fn handle_confirmation_result(&mut self, noted: ConfirmationResult) {
         let Some(slot) = self.slots.of(&noted.account) else {
             return;
@@ -155,8 +157,8 @@ impl LocalHomes {
             if rows.is_empty() {
                 continue;
             }
-            // Do not retry during another write or a read: a message whose confirmation is persisted in between would
-            // be delivered again.
+            // Do not retry during another write or a read. The read could still see the message as undelivered after
+            // the retry has cleared it from the list in memory, and the message would be delivered twice.
             if !slot.home.scheduler.is_busy() && !slot.is_persisting_confirmations() {
                 self.store.persist_now(slot, rows, true);
             }
@@ -176,8 +178,9 @@ impl PendingConfirmation {
         }
     }
 
-    /// Writes the confirmations to the message log. A first failure or a successful retry is reported to the account
-    /// before it can read unconfirmed messages again.
+    /// Writes delivery confirmations to the message log.
+    ///
+    /// A first failure or a successful retry is reported to the account before it next reads undelivered messages.
     async fn persist<T: Future<Output = ()>>(
         self,
         account: BareJid,

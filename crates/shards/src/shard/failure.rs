@@ -12,8 +12,8 @@ use super::slots::HomeSlotIndex;
 use crate::metrics::{RestartCause, StateMachineLabel};
 
 impl LocalHomes {
-    /// Resets an account that panicked: closes its sessions and reloads it from the store. Refuses `input` and the
-    /// steps that had not reached the store.
+    /// Resets an account whose state machine panicked: closes its sessions and reloads it from the store. Bounces
+    /// `input`, and the stanzas whose store writes had not started.
     pub(super) fn recover_from_panic(
         &mut self,
         place: HomeSlotIndex,
@@ -74,7 +74,7 @@ impl LocalHomes {
             );
             self.perform(account, AccountEffect::Forget(*session), None);
         }
-        // A bound session may not have received its bind result yet.
+        // Include the bound sessions: one of them may still be waiting for the answer to its bind request.
         for session in sessions.into_iter().chain(binding) {
             let error = StanzaError::new(Condition::InternalServerError);
             self.perform(

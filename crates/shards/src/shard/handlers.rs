@@ -1,4 +1,4 @@
-//! The actor message handlers of a shard.
+//! The actix message handlers of a shard, the actor that runs the accounts of one worker thread.
 
 use std::time::Duration;
 
@@ -21,15 +21,16 @@ use super::{
 };
 use crate::metrics::MeasuredQueue;
 
-/// The delay before a batch is resent to a shard whose mailbox was full.
+/// The delay before stanzas are resent to another worker thread whose mailbox was full.
 const RETRY_DELAY: Duration = Duration::from_millis(5);
 
 /// Minimum actor messages that a shard handles before it yields. Yielding lets sessions on the same thread write out
 /// their deliveries, so that these do not pile up.
 const MIN_MESSAGES_PER_TURN: usize = 64;
 
-/// The number of messages to handle before yielding: a quarter of the queue. Senders thus run out of credit before
-/// the mailbox fills.
+/// How many actor messages to handle before yielding the thread: a quarter of those queued.
+///
+/// A long queue thus gets more of the thread, and senders reach their flow-control limit before the mailbox fills.
 fn messages_per_turn(waiting: i64) -> usize {
     usize::try_from(waiting / 4).map_or(MIN_MESSAGES_PER_TURN, |part| {
         part.max(MIN_MESSAGES_PER_TURN)

@@ -40,14 +40,14 @@ impl LocalHomes {
                 self.process_queue(place, None, PendingSteps::new());
             }
             Err(error) => {
-                tracing::warn!(%account, %error, "cannot load an account from the store");
+                tracing::warn!(%account, %error, "cannot load an account from the store; its queued stanzas bounce");
                 self.load_failed(&account, place);
             }
         }
     }
 
-    /// Handles a failed load of an account: refuses the queued inputs, and handles the unrefusable ones with the state
-    /// in memory. The next input retries the load.
+    /// Handles a failed load of an account. Queued inputs get an error if they allow one; the others are handled with
+    /// the state in memory. The next input retries the load.
     fn load_failed(&mut self, account: &BareJid, place: HomeSlotIndex) {
         let Some(slot) = self.slots.get_mut(place) else {
             return;
@@ -59,13 +59,14 @@ impl LocalHomes {
             is_only_home: self.remote.is_none(),
         };
         if slot.is_leaving() {
-            // The next home handles the queue.
+            // The home is moving to another node, which will load the account and handle the queued inputs.
             return;
         }
         let is_suspend = |input: &AccountInput| matches!(input, AccountInput::Suspend(_));
         let is_moving = self.remote.is_some() && slot.home.queue.find(is_suspend).is_some();
         if is_moving && slot.is_persisting_confirmations() {
-            // A session must not move ahead of its confirmations. The load is retried afterwards.
+            // A session waits to move to another node. Write its delivery confirmations first, or the next home would
+            // deliver those messages again. The load is retried afterwards.
             return self.store.resume_after_confirmations(slot);
         }
         if self.remote.is_some() && !slot.home.account.is_loaded() {
@@ -91,7 +92,8 @@ impl LocalHomes {
             }
             permits.extend(cause.permit);
         }
-        // These inputs may have changed a session's state. Its node needs that state before it stops resending them.
+        // These inputs may have changed a session's state. Send the state to the session's node before acknowledging
+        // them, because that node keeps unacknowledged inputs for resending and drops them afterwards.
         if let Some(slot) = self.slots.get_mut(place).filter(|_| self.remote.is_some()) {
             slot.shared().changed.extend(permits);
             self.sessions.send_states(slot);

@@ -22,7 +22,7 @@ use super::tasks::ShardTasks;
 use crate::homes::ShardDirectory;
 use crate::metrics::RouterMetrics;
 
-/// The accounts of one shard whose home is on this node, with their dependencies.
+/// The accounts that one worker thread runs and whose home is on this node, with their dependencies.
 pub(super) struct LocalHomes {
     pub(super) env: Arc<AccountEnv>,
     pub(super) shards: Arc<ShardDirectory>,
@@ -42,7 +42,7 @@ pub(super) struct LocalHomes {
     pub(super) failed_loads: BTreeSet<BareJid>,
     /// Wall time at which the current actor message began, in unix milliseconds.
     pub(super) now: u64,
-    /// An empty step, kept to reuse its allocation.
+    /// An empty buffer for the actions and writes that an input produces, reused to avoid allocations.
     pub(super) scratch: AccountStep,
     /// The cluster state; `None` on a single node.
     pub(super) remote: Option<Box<ShardClusterState>>,

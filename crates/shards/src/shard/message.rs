@@ -1,4 +1,4 @@
-//! The actor messages of a shard.
+//! The actix messages of a shard, the actor that runs the accounts of one worker thread.
 
 use actix::Message;
 use bytes::Bytes;
@@ -39,7 +39,7 @@ pub(crate) struct UnbindSession {
     pub(crate) undelivered: Vec<SessionDelivery>,
 }
 
-/// A session has lost its connection, or has received messages while detached.
+/// A session has lost its connection, or has received more messages while it waits to be resumed.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(crate) struct SessionDetached {
@@ -96,9 +96,9 @@ pub(crate) struct JobsFinished(pub(super) Vec<JobFinished>);
 /// The result of one store job.
 #[derive(Debug)]
 pub(super) struct JobFinished {
-    /// The slot of the job's account.
+    /// The index of the job's account in the table of loaded accounts.
     pub(super) slot_index: HomeSlotIndex,
-    /// The job's unique number, so that another account that has since reused the slot ignores the result.
+    /// The job's unique number. If the account was unloaded and another has its index now, that one ignores the result.
     pub(super) number: u64,
     pub(super) answers: JobResults,
 }
@@ -168,7 +168,7 @@ pub(crate) struct HomeMoved(pub(crate) BareJid);
 #[rtype(result = "()")]
 pub(crate) struct NodesChanged;
 
-/// A node is down. Holds this shard's peer messages that the node has not acknowledged, in order.
+/// A node is down. Carries the messages for this actor's accounts that the node had not acknowledged, in order.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(crate) struct NodeDown {

@@ -60,7 +60,7 @@ pub(crate) use message::{
 use remote::HomeRoutingProtocol;
 use todo::ShardFollowUp;
 
-/// How often the shard checks for sessions that do not unbind, and for idle accounts.
+/// How often to check for closed sessions that have failed to unbind, and for idle accounts to unload.
 const TICK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long an account without a session is kept in memory.
@@ -69,15 +69,15 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The actor that runs the accounts of one worker thread.
 pub(crate) struct HomeShard {
     local: LocalHomes,
-    /// Whether the timer is set that retries work which waits for another shard or node.
+    /// Whether the retry timer is running. It retries work that waits for another worker thread or node.
     has_timer: bool,
-    /// Messages handled since the shard last yielded.
+    /// Actor messages handled since this actor last yielded its thread.
     handled: usize,
-    /// This shard's last contribution to the gauges.
+    /// The values that this actor last added to the gauges, which sum over all worker threads.
     measured: GaugeSample,
 }
 
-/// The dependencies of a shard.
+/// The dependencies of a shard, the actor that runs the accounts of one worker thread.
 pub(crate) struct ShardDeps {
     pub(crate) index: usize,
     pub(crate) env: Arc<AccountEnv>,
@@ -89,7 +89,7 @@ pub(crate) struct ShardDeps {
     pub(crate) nodes: Option<Arc<dyn ClusterNodes>>,
 }
 
-/// A sample of a shard's gauges.
+/// One worker thread's share of the routing gauges, such as queue lengths.
 #[derive(Clone, Copy, Debug, Default)]
 struct GaugeSample {
     accounts: usize,
@@ -184,7 +184,8 @@ impl HomeShard {
         slots + self.local.dispatcher.messages() + posted
     }
 
-    /// Runs all follow-up work, and sends the resulting batches.
+    /// Completes an actor message: runs the work that it queued, then sends the collected stanzas to sessions and to
+    /// other worker threads.
     fn finish(&mut self) {
         loop {
             while let Some(todo) = self.local.dispatcher.follow_ups.pop_front() {

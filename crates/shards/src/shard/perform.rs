@@ -23,7 +23,7 @@ impl LocalHomes {
     ) {
         match effect {
             AccountEffect::Deliver(session, mut delivery) => {
-                // Delayed stanzas do not count towards delivery latency.
+                // Exclude stanzas with a delay stamp (XEP-0203), such as offline messages, from the latency metric.
                 if !delivery.stanza.has(DelayedDelivery::NAME, ns::DELAY) {
                     delivery.since = permit.map(CreditPermit::since);
                 }
@@ -47,7 +47,7 @@ impl LocalHomes {
                         .deliver(account, session, reply.into(), permit, todo);
                 }
             }
-            // Deferred until the account's pending deliveries are sent.
+            // Close the account's sessions later, once their pending stanzas have been sent.
             AccountEffect::End(reason) => self.ending.push((account.clone(), reason)),
             AccountEffect::Revoke => self.revoked.revoke(account, self.now),
             AccountEffect::Expire(session) => {
@@ -106,13 +106,13 @@ impl LocalHomes {
         self.sessions.bound(account, session, bound, permit, todo);
     }
 
-    /// Flushes a session's batch, then asks it to close.
+    /// Sends a session its pending stanzas, then asks it to close.
     pub(super) fn close(&mut self, session: SessionId, reason: SessionCloseReason) {
         self.flush_session(session);
         self.sessions.close(session, reason);
     }
 
-    /// Suspends a session for a move: sends its batch and its state, and then nothing more.
+    /// Prepares a session's move to another node: sends it its pending stanzas and its state, then pauses deliveries.
     fn suspend(&mut self, account: &BareJid, session: SessionId, permit: Option<&CreditPermit>) {
         self.flush_session(session);
         let slot = self.slots.of(account);
@@ -136,7 +136,7 @@ impl LocalHomes {
         }
     }
 
-    /// Sends every session its batch of deliveries. A session that rejects its batch gets nothing more.
+    /// Sends every session its pending stanzas. A session that cannot accept them gets no further ones.
     pub(super) fn flush_sessions(&mut self) {
         let mut touched = std::mem::take(&mut self.sessions.unflushed);
         for session in touched.drain(..) {

@@ -27,15 +27,16 @@ const HIGH_WATER_BYTES: usize = 128 * 1024;
 /// resumption need not wait for them.
 const DETACHED_HIGH_WATER_BYTES: usize = 512 * 1024;
 
-/// Below this queue size a batch is always sent. A client with stream management (XEP-0198) is not asked to
-/// acknowledge fewer bytes, so such a queue might never drain.
+/// While a client has fewer bytes than this queued, more query results are always sent to it.
+///
+/// Waiting could stall the query: a client is not asked to acknowledge (XEP-0198) so few bytes, so they stay queued.
 const LOW_WATER_BYTES: usize = 32 * 1024;
 
 /// Bytes in one batch of results.
 const BATCH_BYTES: usize = 16 * 1024;
 
-/// The first delay before a full queue is checked again: the time of one batch at 100 Mbit/s. It doubles with each
-/// check.
+/// The first delay before a query checks a client's full queue again. It is the time to send one batch of results at
+/// 100 Mbit/s, and doubles with each check.
 const MIN_POLL_DELAY: Duration = Duration::from_millis(1);
 
 /// The longest delay between checks.
@@ -176,7 +177,7 @@ impl ResultMessageSink for QueryResultSender {
     }
 }
 
-/// Wraps a result as a delivery that may be lost.
+/// Wraps a query result as a best-effort delivery, which is not rerouted if the client does not get it.
 fn copy(stanza: Stanza) -> SessionDelivery {
     SessionDelivery {
         stanza,

@@ -7,12 +7,13 @@ use std::collections::HashMap;
 
 use rookery_stanza::BareJid;
 
-/// How long a revocation is remembered, in milliseconds. No connection takes longer to bind.
+/// How long an account removal or password change is remembered in order to reject earlier logins, in milliseconds.
+/// No connection takes longer to bind a resource.
 const RETENTION_MILLIS: u64 = 5 * 60 * 1000;
 /// The tolerated clock skew between nodes, in milliseconds.
 const MAX_CLOCK_SKEW_MILLIS: u64 = 250;
 
-/// The time of each account's recent revocation, in unix milliseconds.
+/// When each account was last removed or had its password changed, in unix milliseconds. Earlier logins may not bind.
 #[derive(Debug, Default)]
 pub(super) struct RevokedLogins(HashMap<BareJid, u64>);
 
@@ -32,7 +33,7 @@ impl RevokedLogins {
         })
     }
 
-    /// Drops expired revocations.
+    /// Forgets the account removals and password changes that are too old to affect a login in progress.
     pub(super) fn forget(&mut self, now: u64) {
         self.0
             .retain(|_, since| now < since.saturating_add(RETENTION_MILLIS));

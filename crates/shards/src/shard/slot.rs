@@ -11,7 +11,7 @@ use tokio::sync::RwLock;
 /// The cluster state of a home. Not allocated on a single node.
 #[derive(Debug, Default)]
 pub(super) struct HomeClusterState {
-    /// The epoch of a newer home that has opened the account's message log; 0 if none was seen.
+    /// The epoch (generation number) of a newer home that has taken over the account's message log; 0 if none was seen.
     pub(super) fenced_by: u64,
     /// The registrations that the home waits for; `None` once all sessions of the account have registered.
     pub(super) pending_registrations: Option<PendingRegistrations>,
@@ -19,7 +19,8 @@ pub(super) struct HomeClusterState {
     pub(super) sent: InFlightCounter,
     /// Whether session state has changed and must be sent to the sessions' nodes.
     pub(super) is_changed: bool,
-    /// The senders' credit for the inputs that changed session state, held until that state has been sent.
+    /// The flow-control permits of the inputs that changed session state. Holding them delays their acknowledgement
+    /// until that state has been sent to the sessions' nodes.
     pub(super) changed: Vec<CreditPermit>,
 }
 
@@ -59,8 +60,8 @@ impl HomeSlot {
         }
     }
 
-    /// Begins a batch of inputs, unless running store jobs must finish first. The batch admits no input while sessions
-    /// are registering.
+    /// Begins a batch of inputs, unless running store jobs must finish first. While a new home waits to learn the
+    /// account's sessions, the batch accepts no input.
     pub(super) fn begin(&mut self, steps: PendingSteps) -> Option<AccountTurn> {
         let is_gathering = self.awaits_registrations();
         self.home.scheduler.begin(steps, is_gathering)

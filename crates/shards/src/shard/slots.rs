@@ -13,18 +13,20 @@ use super::slot::HomeSlot;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct HomeSlotIndex(u32);
 
-/// The accounts of a shard.
+/// The accounts that one worker thread has in memory.
 #[derive(Debug, Default)]
 pub(super) struct HomeSlots {
     indices: HashMap<BareJid, HomeSlotIndex>,
     /// The slots by index. Each is boxed, so that empty slots are small.
     list: Vec<Option<Box<HomeSlot>>>,
     free: Vec<HomeSlotIndex>,
-    /// Caches the last two lookups. A batch is mostly for one account, and an IQ request goes to a second one and
-    /// back.
+    /// Caches the last two account lookups. A batch of stanzas is mostly for one account, and an IQ exchange alternates
+    /// between two.
     last: [Option<HomeSlotIndex>; 2],
-    /// Accounts that were active since the last [`sweep`](Self::sweep), wait for the store, or have no session. The
-    /// others hold no messages and cannot be unloaded, so sweeps skip them.
+    /// The accounts that the periodic [`sweep`](Self::sweep) checks: those that were recently active, wait for the
+    /// store, or have no session.
+    ///
+    /// The others have no queued messages and cannot be unloaded, so they need no check.
     watched: Vec<HomeSlotIndex>,
 }
 
@@ -64,7 +66,8 @@ impl HomeSlots {
         self.indices.len()
     }
 
-    /// The accounts that may hold messages.
+    /// The accounts that may have queued messages: those that were recently active, wait for the store, or have no
+    /// session.
     pub(super) fn watched(&self) -> impl Iterator<Item = &HomeSlot> {
         self.watched.iter().filter_map(|place| self.get(*place))
     }
@@ -136,7 +139,7 @@ impl HomeSlots {
     pub(super) fn remove(&mut self, place: HomeSlotIndex) {
         if let Some(slot) = self.list.get_mut(place.0 as usize).and_then(Option::take) {
             self.indices.remove(slot.home.account.jid());
-            // The next sweep frees a watched slot.
+            // If the index is on the sweep's list, the next sweep frees it for reuse. Otherwise free it now.
             if !slot.watched {
                 self.free.push(place);
             }

@@ -1,4 +1,4 @@
-//! Runs store jobs for the accounts of a shard, and reports their results to it.
+//! Runs the store reads and writes of one worker thread's accounts in the background, and reports their results.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -111,7 +111,8 @@ impl StoreJobs {
         } else {
             None
         };
-        // An unbatched job is a store request of its own, so it runs alone and later inputs collect into the next job.
+        // A job that is too large or complex to share a write with other accounts costs a store request of its own. Run
+        // only one such job at a time, so that later inputs are collected into one next job.
         let is_exclusive = small.is_none();
         slot.home.scheduler.start_job(number, steps, is_exclusive);
         let failed = match small {

@@ -1,4 +1,4 @@
-//! Starts the background tasks of a shard.
+//! Starts the background tasks of a shard, the actor that runs the accounts of one worker thread.
 
 use std::sync::Arc;
 
@@ -36,7 +36,7 @@ impl ShardTasks {
         self.count(self.scope.spawn_here(name, task).is_ok())
     }
 
-    /// All shards, and the index of this one.
+    /// The addresses of all actors that run accounts, and the index of the one that a task reports to.
     pub(super) fn address(&self) -> (Arc<ShardDirectory>, usize) {
         (Arc::clone(&self.shards), self.index)
     }

@@ -1,4 +1,4 @@
-//! Follow-up work that a shard does before it takes its next message.
+//! Work that the actor of a worker thread queues for itself, and does before it takes its next actor message.
 
 use std::collections::VecDeque;
 
@@ -62,7 +62,7 @@ impl FollowUpQueue {
         self.push_back(ShardFollowUp::Input(account.clone(), refused, None));
     }
 
-    /// Reports the end of a session that cannot report it itself.
+    /// Queues the unbind of a session that has ended and can no longer send one itself.
     pub(super) fn unbound(&mut self, session: SessionKey) {
         let account = session.jid.bare();
         let unbound = AccountInput::Unbound {

@@ -85,7 +85,7 @@ impl LocalHomes {
         }
     }
 
-    /// Whether the input may concern remote sessions that have yet to register with a home here.
+    /// Whether an input may be for sessions on other nodes, which a home on this node does not know yet.
     fn concerns_elsewhere(&self, account: &BareJid, input: &AccountInput) -> bool {
         let is_over = matches!(
             input,
@@ -144,7 +144,8 @@ impl LocalHomes {
                     }
                     continue;
                 }
-                // The home may move with the session, and the next home would deliver these messages again.
+                // Write the delivery confirmations before a session moves. The home may move with it, and the next home
+                // would deliver the confirmed messages again.
                 AccountInput::Suspend(_)
                     if self.remote.is_some() && slot.is_persisting_confirmations() =>
                 {
@@ -225,7 +226,7 @@ impl LocalHomes {
             if slot.is_idle() {
                 return self.slots.remove(place);
             }
-            // The account may be created before its next input.
+            // The account is not in the store now, but may be created at any time, so reload it on its next input.
             slot.home.scheduler.is_stale |= account.jid().local().is_some();
         }
         slot.mark_idle(self.now);
@@ -305,7 +306,7 @@ impl LocalHomes {
         ) else {
             return;
         };
-        // Stanzas read before a node was declared dead may have waited for that node.
+        // Stanzas read before the last failover get the longer timeout, because they may have waited for the dead node.
         let failover = self.remote.as_ref().and_then(|it| it.last_failover);
         let has_failed_over =
             failover.is_some_and(|at| at + FAILOVER_TIMEOUT > now + QUEUE_TIMEOUT);
@@ -372,7 +373,7 @@ impl LocalHomes {
             AccountInput::Probed { from } => {
                 self.store.queue_existence_check(account, from, &self.env);
             }
-            // The session's home may have crashed with another node, but its resource must still be freed.
+            // No home has this session, because the one that bound it may have crashed. Free its resource anyway.
             AccountInput::Unbound { session, .. } => {
                 self.perform(account, AccountEffect::Forget(session.id), permit);
             }

@@ -1,4 +1,5 @@
-//! Batches the stanzas for other shards, and sends each shard one batch after every actor message.
+//! Batches the stanzas for accounts on other worker threads. Each thread's actor (shard) gets one batch after every
+//! actor message.
 
 use std::sync::Arc;
 
@@ -10,7 +11,7 @@ use crate::metrics::{FullQueueLabel, MeasuredQueue, MessageLossReason, RoutingOu
 use crate::shard::message::ShardBatch;
 use crate::shard::todo::ShardFollowUp;
 
-/// Maximum stanzas buffered for a shard whose mailbox is full.
+/// Maximum stanzas buffered for the accounts of another worker thread while that thread's mailbox is full.
 const MAX_BUFFERED_STANZAS: usize = 65_536;
 
 /// The initial capacity of a batch.
@@ -26,7 +27,8 @@ impl StanzaDispatcher {
             .sum()
     }
 
-    /// Queues stanzas for the shard with the index `home`. They hold the sender's credit through a clone of `permit`.
+    /// Queues stanzas for the shard with the index `home`. They count against their sender's flow-control limit,
+    /// through a clone of `permit`, until they are processed.
     pub(super) fn enqueue(
         &mut self,
         content: RoutedPayload,
@@ -57,7 +59,8 @@ impl StanzaDispatcher {
         }
     }
 
-    /// Sends every other shard its batch. If a mailbox is full, answerable stanzas bounce and the rest is buffered.
+    /// Sends every other shard its batch of stanzas. If a mailbox is full, stanzas that allow an error reply bounce,
+    /// and the rest is buffered.
     pub(in crate::shard) fn send_batches(&mut self) {
         let shards = Arc::clone(&self.tasks.shards);
         self.is_waiting = false;
@@ -100,7 +103,7 @@ impl StanzaDispatcher {
             }
         }
         if let Some(hop) = self.batches.get_mut(index) {
-            // Bounces that were just queued for the same shard go after the buffered stanzas.
+            // Keep the order: the errors that the bounces above queued for this same shard go after the older stanzas.
             waiting.append(hop);
             *hop = waiting;
         }

@@ -1,4 +1,5 @@
-//! Routes the stanzas that leave an account: to an account of this shard, to another shard, or to a service.
+//! Routes the stanzas that leave an account: to an account on the same worker thread, to another thread, or to a
+//! service such as a room.
 
 mod hops;
 mod services;
@@ -15,13 +16,13 @@ use super::tasks::ShardTasks;
 use super::todo::{FollowUpQueue, ShardFollowUp};
 use crate::metrics::{MessageLossReason, RouterMetrics, RoutingOutcome};
 
-/// Routes the outgoing stanzas of one shard's accounts to shards and services.
+/// Routes the outgoing stanzas of one worker thread's accounts to other accounts and to services such as rooms.
 pub(super) struct StanzaDispatcher {
     env: Arc<AccountEnv>,
     tasks: ShardTasks,
     clock: Clock,
     metrics: RouterMetrics,
-    /// The batch for each other shard.
+    /// The stanzas that wait to be sent to the accounts of each other worker thread.
     batches: Vec<Vec<RoutedStanzas>>,
     /// Whether a batch must be retried, because the mailbox of its shard was full.
     pub(super) is_waiting: bool,
@@ -133,7 +134,7 @@ impl StanzaDispatcher {
         }
     }
 
-    /// Fans a stanza out to several accounts, once to each shard.
+    /// Sends a stanza to several accounts. Each worker thread gets one copy, with the list of its recipients.
     pub(super) fn fan_out(
         &mut self,
         to: Vec<Jid>,
@@ -220,7 +221,7 @@ impl StanzaDispatcher {
         }
     }
 
-    /// Routes a feature's answer.
+    /// Sends a feature's answer to an IQ request back to the requester.
     pub(super) fn replied(&mut self, replied: FeatureReply) {
         let FeatureReply {
             request,

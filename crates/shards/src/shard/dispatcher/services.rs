@@ -1,4 +1,4 @@
-//! Sends stanzas from a shard's accounts to services.
+//! Sends stanzas from accounts to services: rooms, pubsub, components and remote servers.
 
 use std::time::Instant;
 
@@ -23,7 +23,7 @@ impl StanzaDispatcher {
         }
     }
 
-    /// Bounces the stanzas that services did not read in time.
+    /// Bounces the stanzas that have been queued too long for a component, a remote server or another service.
     pub(in crate::shard) fn bounce_overdue(&mut self, before: Instant) {
         // All shards share the services' queues, so only the first shard checks them.
         if self.tasks.index > 0 {
@@ -40,7 +40,8 @@ impl StanzaDispatcher {
         }
     }
 
-    /// Fans a stanza out to service addresses. Contacts there are probed with a real stanza (RFC 6121 §4.3.1).
+    /// Sends a stanza to several addresses outside the local accounts, such as remote contacts. For a presence probe
+    /// this builds the stanza (RFC 6121 §4.3.1), which local accounts do not need.
     pub(super) fn fan_out_to_services(
         &mut self,
         content: RoutedPayload,

@@ -20,8 +20,8 @@ pub(super) struct RemoteHome {
     pub(super) outbox: HomeOutbox<QueuedInput>,
     /// The account's sessions that are on this node.
     pub(super) sessions: Vec<SessionId>,
-    /// Ended sessions whose unbind the home has not confirmed. If the unbind is returned, the next home needs their
-    /// state to send their unavailable presence.
+    /// The state of ended sessions whose unbind the home has not confirmed. If the home moves first, the next home
+    /// needs this state to send their unavailable presence.
     pub(super) ended: Vec<SessionRegistration>,
     /// Counts the local sessions' stanzas that are in flight to the remote home.
     pub(super) sent: InFlightCounter,
@@ -56,7 +56,8 @@ impl RemoteHome {
 // === impl ShardClusterState ===
 
 impl ShardClusterState {
-    /// The destination of a local input, if this shard has sent to a remote home of the account before.
+    /// Where to send an input for an account whose home was last known to be on another node. `None` if no such home
+    /// is known.
     pub(super) fn known_location(&mut self, account: &BareJid) -> Option<HomeLocation> {
         let home = self.homes.get(account)?;
         if home.outbox.is_moving() {
@@ -83,7 +84,7 @@ impl ShardClusterState {
             return;
         }
         let recall = PeerEnvelope::from(PeerMessage::Recall(account.clone()));
-        // If that node is down, all its unacknowledged messages come back without a recall.
+        // A failed send needs no handling: the node is down, and its unacknowledged messages are resent anyway.
         if let Ok(number) = self.nodes.post(home.outbox.owner(), recall) {
             home.outbox.posted(number);
         }
@@ -109,7 +110,7 @@ impl ShardClusterState {
 // === impl HomeRoutingProtocol ===
 
 impl HomeRoutingProtocol<'_> {
-    /// Holds an input until the former home has answered the recall.
+    /// Holds back an input until the account's former home has returned the earlier ones, so that order is preserved.
     pub(super) fn hold_until_recalled(
         &mut self,
         account: &BareJid,
@@ -166,7 +167,8 @@ impl HomeRoutingProtocol<'_> {
         }
     }
 
-    /// Puts a peer message that has come back from a node into the outboxes of its accounts.
+    /// Queues a peer message for resending, in the outbox of each account that it is for. Its node has returned it
+    /// unprocessed, or is down.
     fn requeue_returned(
         &mut self,
         from: NodeId,
@@ -224,12 +226,14 @@ impl HomeRoutingProtocol<'_> {
             let is_its =
                 |(input, _): &&QueuedInput| matches!(input, AccountInput::Suspend(it) if it == id);
             if let Some(port) = self.local.sessions.ports.get_mut(id) {
-                // The former home sends no more answers, so only the suspension requests being resent are open.
+                // The former home will not answer the session's requests to pause deliveries. So count as unanswered
+                // only those requests that are now resent to the new home.
                 port.suspension.unanswered = waiting.iter().filter(is_its).count();
             }
         }
         match remote.homes.get_mut(account) {
-            // A local home opened and closed during a recall. The sessions register when the recall is answered.
+            // The home was briefly on this node while an earlier home has yet to return our unprocessed stanzas. The
+            // sessions register with the new home once those are back.
             Some(home) if home.outbox.is_moving() => {
                 home.sessions.retain(|id| !sessions.contains(id));
                 home.sessions.extend(sessions);
@@ -241,7 +245,8 @@ impl HomeRoutingProtocol<'_> {
         }
     }
 
-    /// Releases the held inputs of accounts that no longer have stanzas in flight through former homes.
+    /// Sends the inputs that were held back after a home move, for each account whose earlier stanzas have finished
+    /// passing through its former homes.
     pub(super) fn release_held_inputs(&mut self) {
         let Some(remote) = &mut self.local.remote else {
             return;

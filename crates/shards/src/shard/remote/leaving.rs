@@ -14,8 +14,8 @@ use super::HomeRoutingProtocol;
 use super::ShardClusterState;
 use crate::metrics::{HomeMoveOutcome, RoutingOutcome};
 
-/// A session's unsent deliveries, with the permits that delay their senders' acknowledgements until the next home has
-/// them.
+/// A session's unsent stanzas, with their senders' flow-control permits. The senders are not acknowledged until the
+/// account's next home has the stanzas.
 type UnsentDeliveries = (Vec<SessionDelivery>, Vec<CreditPermit>);
 
 // === impl ShardClusterState ===
@@ -25,8 +25,8 @@ impl ShardClusterState {
         let Some(slot) = slots.of(account) else {
             return;
         };
-        // A home that left with a moving session may be back before this node sees the move. It must reopen, or it
-        // would wait for that session forever.
+        // The home may have followed a moving session to another node and come back, before this node saw it leave. A
+        // newer epoch shows this. The home must then be reloaded, or it would wait for that session forever.
         let home = &slot.home.account;
         let was_away = || home.has_suspended() && home.epoch() < self.epoch(account);
         if self.nodes.home(account).is_some() || was_away() {
@@ -61,7 +61,7 @@ impl ShardClusterState {
         self.leaving.insert(slot.home.account.jid().clone());
     }
 
-    /// Returns the queued inputs of the node that has sent a recall, and answers the recall.
+    /// Answers a node that has asked for its unprocessed inputs after a home move, by sending the queued ones back.
     pub(in crate::shard) fn answer_recall(
         &mut self,
         slot: &mut HomeSlot,
@@ -101,7 +101,8 @@ impl ShardClusterState {
             .return_item(account, cause.source, cause.permit);
     }
 
-    /// Returns the queued inputs of a leaving home to the nodes that sent them. The result is this node's own inputs.
+    /// Sends the queued inputs of a home that is moving away back to the nodes that sent them. Returns to the caller
+    /// the inputs that came from this node.
     fn return_queue(
         &mut self,
         account: &BareJid,
@@ -128,7 +129,7 @@ impl ShardClusterState {
 // === impl HomeRoutingProtocol ===
 
 impl HomeRoutingProtocol<'_> {
-    /// Handles a node's recall of its unprocessed messages for an account.
+    /// Handles a node's request to get back its unprocessed messages for an account whose home has moved.
     pub(super) fn recalled(&mut self, account: &BareJid, cause: InputCause) {
         let Some(remote) = &mut self.local.remote else {
             return;
@@ -136,8 +137,8 @@ impl HomeRoutingProtocol<'_> {
         remote.mark_if_leaving(account, &mut self.local.slots);
         match self.local.slots.of(account) {
             None => remote.returns.answer_recall(account, cause.source),
-            // Answer at once: the home may be waiting for that node's registrations, which follow only after the
-            // answer.
+            // Answer at once, to avoid a deadlock: the home may be waiting for that node to register its sessions,
+            // which the node does only after it has this answer.
             Some(slot) if slot.awaits_registrations() => {
                 remote.answer_recall(slot, cause.source, &mut self.local.sessions);
             }
@@ -191,7 +192,7 @@ impl HomeRoutingProtocol<'_> {
             if !slot.may_leave() || epoch < fenced_by {
                 return false;
             }
-            // The home was elsewhere for a while, and must reopen here.
+            // The home was on another node for a while, so the state in memory is stale. Close it, to be reloaded.
             self.close_home(account);
             return true;
         }
@@ -271,7 +272,7 @@ impl HomeRoutingProtocol<'_> {
         }
     }
 
-    /// Removes the port of a session that is on another node, and returns its unsent deliveries.
+    /// Removes the entry of a session that is on another node, and returns the stanzas not yet sent to it.
     fn remove_remote_session(
         &mut self,
         account: &BareJid,
@@ -294,8 +295,8 @@ impl HomeRoutingProtocol<'_> {
         (rest, permits)
     }
 
-    /// Carries queued registrations over to the next home. Returns the unsent deliveries of the remote sessions among
-    /// them.
+    /// Passes the session registrations that a closing home has not handled on to the next home. Returns the unsent
+    /// stanzas of those sessions that are on other nodes.
     fn register_again(
         &mut self,
         account: &BareJid,

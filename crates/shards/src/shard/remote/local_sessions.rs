@@ -20,7 +20,8 @@ const BACKPRESSURE_BYTES: usize = 64 * 1024;
 // === impl ShardClusterState ===
 
 impl ShardClusterState {
-    /// Starts to watch a local session with a long queue, if its home is remote.
+    /// Starts to monitor a local session whose client reads slowly, so that its home on another node can be told to
+    /// slow down.
     pub(in crate::shard) fn watch_backpressure(
         &mut self,
         session: SessionId,
@@ -173,8 +174,8 @@ impl HomeRoutingProtocol<'_> {
         }
     }
 
-    /// Turns unsent deliveries into inputs. Skips stored messages, which the next home finds in the message log, and
-    /// carbons, which stay in the archive.
+    /// Turns a session's unsent stanzas into inputs for its account's home, to be routed again. Skips stored messages,
+    /// which the home finds in the message log, and carbons, which stay in the archive.
     pub(super) fn deliveries_to_inputs(
         &self,
         batch: Vec<SessionDelivery>,
@@ -304,7 +305,7 @@ impl HomeRoutingProtocol<'_> {
             let Some(port) = self.local.sessions.ports.get(&session) else {
                 continue;
             };
-            // The queue of a detached session must not block further deliveries.
+            // Report 0 for a disconnected session. Its queue cannot drain, so the home would pause forever.
             let queued = if port.port.is_detached() {
                 0
             } else {

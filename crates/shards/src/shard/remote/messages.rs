@@ -75,7 +75,7 @@ impl HomeRoutingProtocol<'_> {
                 why,
                 batch,
             } => (by(session), SessionToHomeMessage::Refused(why, batch)),
-            // These inputs are local to a home.
+            // These inputs arise inside a home, and are never sent to another node.
             AccountInput::Registered(_)
             | AccountInput::Recall
             | AccountInput::Expired(_)
@@ -114,7 +114,8 @@ impl HomeRoutingProtocol<'_> {
         sent
     }
 
-    /// Sends a peer message to a node, and records it in the outbox of each account in `about`.
+    /// Sends a peer message to a node. Records it for each account in `about`, so that it can be resent in order if
+    /// that account's home moves.
     pub(super) fn post(
         &mut self,
         node: NodeId,
@@ -245,7 +246,8 @@ impl HomeRoutingProtocol<'_> {
         self.route_with_indices(content, cause, None);
     }
 
-    /// Like [`Self::route_stanzas`]. `items` has the original indices, if these are only some of the recipients.
+    /// Like [`Self::route_stanzas`], for a part of a peer message. `items` has the positions that these recipients had
+    /// in the whole message.
     fn route_with_indices(
         &mut self,
         content: RoutedPayload,
@@ -385,7 +387,7 @@ impl HomeRoutingProtocol<'_> {
 
     /// Records the pending bind of a remote session.
     fn expect_binding(&mut self, key: &SessionKey, source: InputSource) {
-        // A bound session repeats its request after a node crash, and must not be answered twice.
+        // After a node crash, a session that is already bound may resend its bind request. Do not answer it twice.
         let is_known = self.local.sessions.binding.contains_key(&key.id)
             || self.local.sessions.ports.contains_key(&key.id);
         if let (InputSource::Node { node, .. }, false) = (source, is_known)
@@ -400,7 +402,8 @@ impl HomeRoutingProtocol<'_> {
     }
 }
 
-/// The kind and number of the routed stanzas in a peer message. A client's own stanzas are counted by its home.
+/// The kind and number of the stanzas in a peer message, for the metrics. Excludes stanzas that come straight from a
+/// client, because the account's home counts those.
 fn stanzas(message: &PeerMessage) -> Option<(StanzaType, i64)> {
     match message {
         PeerMessage::Stanzas(RoutedPayload::One(stanza, _)) => Some((stanza.kind, 1)),

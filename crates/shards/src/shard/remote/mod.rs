@@ -47,12 +47,12 @@ pub(super) use remote_session::RemoteSession;
 
 /// Routes the inputs of accounts to their homes, on this node or another, and moves homes between nodes.
 ///
-/// It calls the local homes, and they never call it. Its state is [`ShardClusterState`], which they consult.
+/// It calls the local homes, and they never call it. Its state is [`ShardClusterState`], which they also read.
 pub(super) struct HomeRoutingProtocol<'a> {
     pub(super) local: &'a mut LocalHomes,
 }
 
-/// A shard's state about other nodes.
+/// One worker thread's state about other nodes: remote homes, homes that are moving, and nodes that are down.
 pub(super) struct ShardClusterState {
     nodes: Arc<dyn ClusterNodes>,
     services: DomainServices,
@@ -62,15 +62,16 @@ pub(super) struct ShardClusterState {
     ingress: IngressIdGenerator,
     /// The remote homes that were recently sent to, or that have sessions here.
     homes: HashMap<BareJid, RemoteHome>,
-    /// Inputs of local sessions, held until their earlier stanzas through the former home are fully processed.
+    /// Inputs of local sessions that are held back after a home move, so that they do not overtake earlier stanzas that
+    /// are still passing through the former home.
     held_inputs: BTreeMap<BareJid, HeldInputs>,
     /// Homes on this node that are moving to another node, or may have to.
     leaving: BTreeSet<BareJid>,
     /// New homes on this node that wait for the account's sessions to register.
     awaiting_registrations: BTreeSet<BareJid>,
-    /// Inputs to return to their senders after the current message.
+    /// Unprocessed inputs whose home has moved. They are sent back to their nodes after the current actor message.
     pub(super) returns: PendingReturns,
-    /// Accounts whose homes wait for this node's registration, even an empty one.
+    /// Accounts whose new homes have asked this node to list its sessions. They need an answer even if it has none.
     registration_requests: BTreeSet<BareJid>,
     /// Nodes that are down. Their late messages are ignored.
     down_nodes: BTreeSet<NodeId>,
@@ -78,13 +79,14 @@ pub(super) struct ShardClusterState {
     pub(super) last_failover: Option<Instant>,
     /// Unbound sessions whose resources are not freed yet.
     released: Vec<ReleasedSession>,
-    /// Accounts whose sessions must be closed once their homes are known.
+    /// Accounts whose sessions must be closed, but whose home is moving or does not know all its sessions yet.
     closing: Vec<(BareJid, SessionCloseReason)>,
     /// Sessions with a long queue and a remote home, and whether that home was informed.
     congested: Vec<(SessionId, bool)>,
 }
 
-/// Inputs that an account's sessions sent after its home moved. Their number is bounded by the sessions' flow control.
+/// Inputs that an account's sessions sent after its home moved, held back so that they do not overtake earlier ones.
+/// The sessions' flow control bounds their number.
 #[derive(Debug, Default)]
 struct HeldInputs {
     /// Counts the sessions' earlier stanzas that are still in flight through each former home.
@@ -99,7 +101,7 @@ enum HomeLocation {
     Here,
     /// The home is on this other node.
     OnNode(NodeId),
-    /// Hold the input, because earlier ones may still be returned.
+    /// Hold the input back, because the former home may still return earlier ones, which must be resent first.
     Hold,
     /// Return the input to the node that sent it, because the home is elsewhere.
     ReturnToSender,
@@ -154,7 +156,7 @@ impl ShardClusterState {
             return HomeLocation::ReturnToSender;
         }
         let there = self.nodes.home(account);
-        // A leaving home still queues inputs, so that all go to the next home in order.
+        // A home that is about to move still queues inputs, so that they all reach the next home in order.
         if slots.find(account).is_some() {
             if there.is_some() {
                 self.mark_if_leaving(account, slots);
@@ -194,7 +196,8 @@ impl ShardClusterState {
         waiting.sum::<i64>() + behind.sum::<i64>()
     }
 
-    /// The fencing epoch for a home that opens on this node; 0 if another node owns the account.
+    /// The epoch (generation number) for a home that opens on this node, with which the store rejects writes of older
+    /// homes. 0 if another node owns the account.
     pub(super) fn epoch(&self, account: &BareJid) -> u64 {
         self.nodes.epoch(account).unwrap_or_default()
     }
@@ -307,7 +310,7 @@ impl HomeRoutingProtocol<'_> {
             {
                 self.local.close_account(account, reason);
             }
-            // Not all sessions are known yet.
+            // The home is moving, or does not know all of the account's sessions yet, so close them later.
             HomeLocation::Here | HomeLocation::Hold => {
                 if let Some(remote) = &mut self.local.remote {
                     remote.closing.push((account.clone(), reason));

@@ -12,7 +12,7 @@ use super::HomeRoutingProtocol;
 use super::{HomeLocation, ShardClusterState};
 use crate::metrics::HomeMoveOutcome;
 
-/// How long a home waits for a session that has moved to register, in milliseconds.
+/// How long a home waits to hear from a session that is moving between nodes, in milliseconds.
 const ARRIVAL_TIMEOUT: u64 = 20_000;
 
 // === impl ShardClusterState ===
@@ -27,7 +27,7 @@ impl ShardClusterState {
                 return false;
             };
             let there = self.nodes.sessions(account);
-            // A node's answer omits a session that is still moving there.
+            // A session that is still moving to a node is missing from that node's list, so wait for it separately.
             let mut moved = self.nodes.moved_sessions(account);
             moved.retain(|id| slot.home.queue.find(|it| it.ends(*id)).is_none());
             let Some(gathering) = &mut slot.shared().pending_registrations else {
@@ -141,7 +141,7 @@ impl HomeRoutingProtocol<'_> {
         };
         remote.registration_requests.insert(account.clone());
         if self.local.slots.find(account).is_some() {
-            // The local home must leave first.
+            // This node still runs the account's old home. Close that first; its sessions then register with the new.
             return self.moved(account);
         }
         if self.location(account, InputSource::Here) == HomeLocation::Hold {
@@ -177,7 +177,8 @@ impl HomeRoutingProtocol<'_> {
         let is_elsewhere = |it: &ShardClusterState| it.nodes.home(account).is_some();
         if self.local.slots.find(account).is_none() {
             if self.local.remote.as_deref().is_some_and(is_elsewhere) {
-                // The sender registers with the real home once it sees the move.
+                // The home is on another node. Ignore the registration: the sender repeats it there once its routing
+                // table shows the move.
                 return;
             }
             self.local.open(account);
@@ -194,8 +195,8 @@ impl HomeRoutingProtocol<'_> {
                 port.is_suspended = session.is_suspended;
             }
         }
-        // A session that has just moved here registers ahead of the other local sessions, which wait for the former
-        // home to answer the recall. So this node's registration is not complete yet.
+        // A session that has just moved here registers on its own. This node's other sessions follow once the former
+        // home has returned their unprocessed stanzas, so keep waiting for this node.
         let is_first =
             |it: &ShardClusterState| from == it.nodes.own_id() && it.homes.contains_key(account);
         let is_first = self.local.remote.as_deref().is_some_and(is_first);

@@ -12,7 +12,7 @@ use rookery_stanza::{BareJid, Jid, Stanza};
 use super::{RemoteSession, ShardClusterState};
 use crate::shard::slots::HomeSlots;
 
-/// How long the resource of an ended session stays taken while its rooms have not confirmed its departure, in
+/// How long the resource of an ended session stays reserved, waiting for its rooms to process its departure, in
 /// milliseconds.
 const DEPARTURE_TIMEOUT: u64 = 3000;
 
@@ -24,7 +24,7 @@ pub(super) struct ReleasedSession {
     permit: Option<CreditPermit>,
     /// Counts the session's unavailable presence that is in flight to rooms.
     departures: InFlightCounter,
-    /// The deadline for those rooms, in unix milliseconds.
+    /// When to stop waiting for the rooms to process the session's departure, in unix milliseconds.
     until: u64,
 }
 

@@ -13,8 +13,8 @@ use rookery_delivery::{
 };
 use rookery_lifecycle::Clock;
 
-/// Maximum bytes in transit to one remote session or queued at it. More means that the session's node has been
-/// unresponsive for a long time.
+/// Maximum bytes in transit to one remote session or queued at it. Reaching this limit means that the session's node
+/// has been unresponsive for a long time.
 const MAX_QUEUED_BYTES: usize = 8 * 1024 * 1024;
 
 /// A handle to a session on another node.
@@ -60,7 +60,8 @@ impl RemoteSession {
         self.waiting.store(bytes, Ordering::Relaxed);
     }
 
-    /// Sends a batch of deliveries to the session, in order. `permits` hold the senders' credit for the unstored ones.
+    /// Sends a batch of stanzas to the session, in order. `permits` delay the acknowledgement to the senders of those
+    /// stanzas that are not in the message log.
     pub(in crate::shard) fn send_batch(
         &self,
         batch: Vec<SessionDelivery>,

@@ -59,7 +59,7 @@ impl HomeRoutingProtocol<'_> {
                 };
                 return vec![(account, input, cause)];
             }
-            // Other messages are regenerated for the next home, or have no recipient left.
+            // Other messages need no resending: they are created afresh for the next home, or their recipient is gone.
             _ => return Vec::new(),
         };
         let account = key.jid.bare();
@@ -120,8 +120,8 @@ impl HomeRoutingProtocol<'_> {
     }
 }
 
-/// Converts a session's message into an input of its home. `None` for batches, which the caller splits, and for queue
-/// reports.
+/// Converts a remote session's message into an input of its home. `None` for a batch of stanzas, which the caller
+/// splits, and for a report of the session's queue size.
 pub(super) fn input_of(
     key: SessionKey,
     from_session: SessionToHomeMessage,

@@ -33,7 +33,8 @@ impl ShardClusterState {
         sessions.any(|(key, node)| key.id == session && node != self.nodes.own_id())
     }
 
-    /// Whether a local home accepts an input. False for a report from a node that the session has since left.
+    /// Whether a home on this node accepts an input. It does not accept a session's status report that comes from a
+    /// node which the session has since left.
     pub(in crate::shard) fn admits(
         &self,
         account: &BareJid,

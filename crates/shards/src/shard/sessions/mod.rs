@@ -1,4 +1,5 @@
-//! The sessions that a shard delivers to: their ports, and the batch that each gets when a message has been handled.
+//! The sessions that one worker thread delivers to: their handles, and the stanzas collected for each while an actor
+//! message is handled.
 
 mod moving;
 mod port;
@@ -23,8 +24,8 @@ pub(super) use port::{BindReply, BindingSession, SessionPortEntry};
 /// Maximum deliveries queued for a session that is moving to another node.
 const MAX_SUSPENDED_DELIVERIES: usize = 10_000;
 
-/// How long a closed or vanished session has to unbind. A client that waits for its resource has 30 seconds for the
-/// whole negotiation, and must not time out over this.
+/// How long a session that was told to close, or has disappeared, gets to unbind. It is well below the 30 seconds in
+/// which a new client that waits for the same resource must finish its login.
 const UNBIND_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The sessions of one shard's accounts: those on this node, and remote ones whose home is on this node.
@@ -43,10 +44,11 @@ pub(super) struct ShardSessions {
 
 /// The result of sending a session its batch of deliveries.
 pub(super) enum SessionFlushResult {
-    /// The session has no batch, or is suspended.
+    /// Nothing was sent: the session has no pending stanzas, or is moving to another node.
     Nothing,
     Taken,
-    /// The session rejected the batch. Includes the senders' credit for the unstored stanzas in it.
+    /// The session could not accept the stanzas. The permit delays the acknowledgement to the senders of those that
+    /// are not in the message log.
     Refused(BareJid, RejectedBatch, Option<CreditPermit>),
 }
 
@@ -93,7 +95,7 @@ impl ShardSessions {
         }
     }
 
-    /// Answers a session's request to bind a resource, and on success creates the session's port.
+    /// Answers a session's request to bind a resource, and on success creates the entry for delivering to it.
     pub(super) fn bound(
         &mut self,
         account: Option<&BareJid>,
@@ -198,7 +200,7 @@ impl ShardSessions {
             return;
         };
         port.close(reason);
-        // A remote session's own node repeats the request.
+        // Only local sessions are asked repeatedly to close. For a remote session, its own node does that.
         if !is_remote {
             self.closing.entry(session).or_insert(reason);
         }
@@ -215,7 +217,7 @@ impl ShardSessions {
         }
     }
 
-    /// Removes the port of a session.
+    /// Removes and returns a session's entry, so that nothing more is delivered to it.
     pub(super) fn remove(&mut self, session: SessionId) -> Option<SessionPortEntry> {
         let port = self.ports.remove(&session)?;
         if port.is_local() {

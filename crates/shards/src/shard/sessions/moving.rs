@@ -21,7 +21,7 @@ use crate::shard::todo::FollowUpQueue;
 const MAX_CONFIRMED_ROWS: usize = 200;
 
 impl ShardSessions {
-    /// Records that a local session requests suspension, or cancels the request.
+    /// Records that a local session has asked to pause deliveries for a move to another node, or has cancelled that.
     pub(in crate::shard) fn wants_suspension(&mut self, session: SessionId, is_wanted: bool) {
         if let Some(SessionPortEntry { suspension, .. }) = self.ports.get_mut(&session) {
             suspension.unanswered += usize::from(is_wanted);
@@ -29,8 +29,8 @@ impl ShardSessions {
         }
     }
 
-    /// Records the state that a session with a remote home has reported, and resumes deliveries: the report means that
-    /// the session is not moving.
+    /// Resumes deliveries to a session whose home is remote, and records its `state`. Called when the session reports
+    /// that state, which it does only if it is not moving to another node.
     pub(in crate::shard) fn cancel_move(&mut self, session: SessionId, state: SessionStateLabel) {
         self.count_as(session, state);
         self.resume_port(session);
@@ -58,7 +58,8 @@ impl ShardSessions {
             return port.suspended(state);
         };
         port.is_suspended = true;
-        // If this node crashes before the answer has arrived, the request is resent.
+        // The permit leaves the session's request unacknowledged until this answer arrives. So if this node crashes
+        // first, the session's node resends the request.
         remote_port.suspend(state, permit.cloned());
     }
 
@@ -152,7 +153,8 @@ impl ShardSessions {
         }
     }
 
-    /// Adds the port of a session that has moved here, detached, and returns its registration.
+    /// Adds the entry of a session that has moved to this node and has no connection yet. Returns the registration to
+    /// send to its home.
     pub(in crate::shard) fn move_in(
         &mut self,
         key: &SessionKey,
@@ -193,7 +195,7 @@ impl ShardSessions {
             }
             return self.resume_port(key.id);
         };
-        // The session has moved away before this node's shutdown closed it.
+        // The session has moved to another node, so this node's shutdown no longer needs to close it.
         if self.closing.get(&key.id) == Some(&SessionCloseReason::SystemShutdown) {
             self.closing.remove(&key.id);
         }

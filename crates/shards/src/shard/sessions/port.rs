@@ -23,12 +23,12 @@ pub(in crate::shard) struct SessionPortEntry {
     pub(in crate::shard) state: SessionStateLabel,
     /// The deliveries that the session gets after the current actor message.
     pub(in crate::shard) outgoing: Vec<SessionDelivery>,
-    /// The senders' credit for the IQ requests in `outgoing`. For a remote or moving session, also that for the other
-    /// unstored stanzas.
+    /// The senders' flow-control permits for the IQ requests in `outgoing`. If the session is remote or moving, also
+    /// the permits for the other stanzas that are not in the message log.
     pub(in crate::shard) permits: Vec<CreditPermit>,
     /// Whether the session is moving to another node, and so gets no deliveries until it resumes.
     pub(in crate::shard) is_suspended: bool,
-    /// The session's requests to be suspended, if the session is local.
+    /// A local session's requests to pause deliveries, so that it can move to another node.
     pub(in crate::shard) suspension: SuspensionRequests,
     /// The session's cached state, if the session is local and its home is remote.
     pub(in crate::shard) cached_state: Option<Box<CachedHomeState>>,
@@ -36,12 +36,12 @@ pub(in crate::shard) struct SessionPortEntry {
     pub(in crate::shard) results: Option<Arc<Semaphore>>,
 }
 
-/// A session's requests to be suspended for a move. There can be several, because a session may cancel a move and
-/// begin another before the home has answered.
+/// A session's requests to pause deliveries while it moves to another node. There can be several, because it may
+/// cancel a move and begin another before the home has answered.
 #[derive(Debug, Default)]
 pub(in crate::shard) struct SuspensionRequests {
     pub(in crate::shard) unanswered: usize,
-    /// Whether the session has not cancelled its latest suspension request.
+    /// Whether the session still wants deliveries paused, that is, has not cancelled its latest move.
     pub(in crate::shard) is_requested: bool,
 }
 
@@ -60,7 +60,8 @@ pub(in crate::shard) struct CachedHomeState {
 pub(in crate::shard) struct BindingSession {
     pub(in crate::shard) port: Arc<dyn SessionPort>,
     pub(in crate::shard) answer: BindReply,
-    /// Deliveries that precede the bind result: messages to other clients that became durable during the bind.
+    /// Stanzas that arrived for the session before its bind result: messages to the account's other clients whose
+    /// store write finished during the bind.
     pub(in crate::shard) early: Vec<SessionDelivery>,
     /// The serialised session state that the home last sent, if the home is remote.
     pub(in crate::shard) state: Bytes,
@@ -91,7 +92,7 @@ impl BindingSession {
 // === impl SessionPortEntry ===
 
 impl SessionPortEntry {
-    /// The port of a local session.
+    /// Creates the entry for a session on this node.
     pub(in crate::shard) fn local(
         port: Arc<dyn SessionPort>,
         jid: Jid,
@@ -111,7 +112,7 @@ impl SessionPortEntry {
         }
     }
 
-    /// The port of a session on another node.
+    /// Creates the entry for a session on another node.
     pub(in crate::shard) fn remote(remote_port: Arc<RemoteSession>, jid: Jid) -> Self {
         Self {
             remote_port: Some(remote_port.clone()),
@@ -119,8 +120,9 @@ impl SessionPortEntry {
         }
     }
 
-    /// Handles the home's confirmation of a suspension. Only the answer to the latest request lets the session leave,
-    /// because deliveries continue after an earlier one.
+    /// Handles the home's confirmation that it has paused deliveries for a move.
+    ///
+    /// The session may leave only once its latest request is confirmed, because deliveries resume after an earlier one.
     pub(in crate::shard) fn suspended(&mut self, state: Bytes) {
         let suspension = &mut self.suspension;
         suspension.unanswered = suspension.unanswered.saturating_sub(1);
