@@ -223,8 +223,8 @@ impl CreditPermit {
         })
     }
 
-    /// Removes the stanzas from the in-flight counter that they were last added to, because the receiving node has sent
-    /// them back unprocessed.
+    /// Removes the stanzas from the in-flight counter that they were last added to, because the receiving node has
+    /// sent them back unprocessed.
     #[must_use]
     pub fn leave_route(self) -> Self {
         match self.observers.as_deref() {

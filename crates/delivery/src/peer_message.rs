@@ -153,8 +153,8 @@ pub struct ClientStanza {
     pub ingress: Option<IngressId>,
 }
 
-/// A message from a session to its home on another node. It carries a call of [`crate::AccountHomes`], or the result of
-/// a call of [`crate::SessionPort`].
+/// A message from a session to its home on another node. It carries a call of [`crate::AccountHomes`], or the result
+/// of a call of [`crate::SessionPort`].
 #[derive(Clone, Debug)]
 pub enum SessionToHomeMessage {
     /// Binds the session's resource, which the cluster's routing table has already reserved for it.
@@ -207,8 +207,8 @@ pub trait ClusterNodes: Send + Sync + fmt::Debug {
     /// The node that has the home of an account; `None` if it is this node.
     fn home(&self, account: &BareJid) -> Option<NodeId>;
 
-    /// The epoch (generation number) of an account's home, with which the store rejects writes of earlier homes. `None`
-    /// if the home is not on this node.
+    /// The epoch (generation number) of an account's home, with which the store rejects writes of earlier homes.
+    /// `None` if the home is not on this node.
     fn epoch(&self, account: &BareJid) -> Option<u64>;
 
     /// The bound sessions of an account, with their nodes.

@@ -1,8 +1,8 @@
 //! Services: the handlers of domains other than the hosts, such as external components (XEP-0114).
 //!
 //! Each kind implements [`DomainService`], and a node keeps them in its [`DomainServices`]. Homes deliver stanzas for
-//! those domains there, and receive stanzas from them through a [`ServiceInlet`]. If a service runs only on some nodes,
-//! the routing table records which ([`ServiceDirectory`]).
+//! those domains there, and receive stanzas from them through a [`ServiceInlet`]. If a service runs only on some
+//! nodes, the routing table records which ([`ServiceDirectory`]).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;

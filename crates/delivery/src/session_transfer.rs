@@ -136,7 +136,7 @@ pub trait LocalSessions: Send + Sync + fmt::Debug {
         why: SessionMoveReason,
     ) -> BoxFuture<'static, Result<(), SessionMoveError>>;
 
-    /// Restores a session from another node, without a connection until its client resumes. Called on the worker thread
-    /// of its account. `None` if `written` cannot be decoded.
+    /// Restores a session from another node, without a connection until its client resumes. Called on the worker
+    /// thread of its account. `None` if `written` cannot be decoded.
     fn restore(&self, session: &SessionKey, written: &[u8]) -> Option<ReceivedSession>;
 }

@@ -87,8 +87,8 @@ impl<T> HomeOutbox<T> {
         })
     }
 
-    /// Records that the home has moved to another node. Returns true if the caller must now send a *recall*, which asks
-    /// the former node to return the unprocessed stanzas.
+    /// Records that the home has moved to another node. Returns true if the caller must now send a *recall*, which
+    /// asks the former node to return the unprocessed stanzas.
     #[must_use]
     pub fn recall(&mut self) -> bool {
         let moving = self.moving();
@@ -122,6 +122,7 @@ impl<T> HomeOutbox<T> {
     }
 
     /// Records a stanza of peer message `number` that the receiving node sent back, because it no longer has the home.
+    ///
     /// That node also sends back all later stanzas, until this one asks for the rest with a recall.
     pub fn returned(&mut self, number: u64, item: T) {
         let moving = self.moving();

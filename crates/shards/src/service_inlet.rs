@@ -199,7 +199,8 @@ impl AccountRouter {
         refused
     }
 
-    /// Routes a stanza with several recipients. Each shard (actor that runs accounts) gets one copy for all of its own.
+    /// Routes a stanza with several recipients. Each shard (actor that runs accounts) gets one copy for all of its
+    /// own.
     fn route_inbound_many(
         &self,
         stanza: &Stanza,

@@ -218,7 +218,8 @@ impl Account {
     ) {
         let mut ended = self.sessions.remove(key.id);
         let mut returned = undelivered;
-        // Free the resource even if this home does not know the session: it may have been bound at a home that crashed.
+        // Free the resource even if this home does not know the session: it may have been bound at a home that
+        // crashed.
         step.next_effects().push(AccountEffect::Forget(key.id));
         if let Some(session) = &mut ended {
             returned.extend(session.take_unlogged());

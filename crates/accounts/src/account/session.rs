@@ -41,7 +41,8 @@ pub(crate) struct AccountSession {
     pub(crate) presence: Option<AvailablePresence>,
     /// The highest presence priority that the session has ever had.
     pub(super) highest_priority: i8,
-    /// When the session first became available, on a logical clock that ticks with each presence change of the account.
+    /// When the session first became available, on a logical clock that ticks with each presence change of the
+    /// account.
     pub(super) available_since: Option<u64>,
     /// The recipients of the session's directed presence (RFC 6121 §4.6).
     pub(super) directed_recipients: BTreeSet<Jid>,

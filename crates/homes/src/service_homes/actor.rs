@@ -16,8 +16,8 @@ use rookery_storage::{FencedEntityWriter, StoreError, WriteFence};
 use super::{CloseProgress, EntityOutput, EntityUsage, OpenedEntity, ServiceEntity, ServiceHomes};
 use crate::{HomeScheduler, ScheduledStep, SchedulerAction, SchedulerTurn};
 
-/// How often the actor of an unused room or pubsub service checks for activity. It stops after a whole interval without
-/// input.
+/// How often the actor of an unused room or pubsub service checks for activity. It stops after a whole interval
+/// without input.
 const IDLE_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The delay before the home retries loading a room or pubsub service from the store.

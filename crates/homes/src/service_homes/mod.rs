@@ -105,8 +105,8 @@ impl<E: ServiceEntity> ServiceHomes<E> {
         key.hash(&mut hash);
         let arbiters = &self.environment.arbiters;
         let at = usize::try_from(hash.finish() % arbiters.len().max(1) as u64).unwrap_or(0);
-        // Create the mailbox by hand. `start_in_arbiter` starts with a capacity of 16, and would refuse further stanzas
-        // until the actor runs.
+        // Create the mailbox by hand. `start_in_arbiter` starts with a capacity of 16, and would refuse further
+        // stanzas until the actor runs.
         let (address, mailbox) = channel(E::MAX_QUEUED);
         let (homes, service, key) = (Arc::clone(self), Arc::clone(service), key.clone());
         let run = move || {

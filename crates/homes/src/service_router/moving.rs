@@ -16,8 +16,8 @@ const MAX_HELD_STANZAS: usize = 100_000;
 /// How many bytes of stanzas may be held back for one room or domain while its home moves.
 const MAX_HELD_BYTES: usize = 64 << 20;
 
-/// How long a stanza waits for its recipient's home to move before it bounces. Longer than it takes to declare a frozen
-/// node dead.
+/// How long a stanza waits for its recipient's home to move before it bounces. Longer than it takes to declare a
+/// frozen node dead.
 const HOLD_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// How long after it was read a stanza may still be resent. Without this limit, a stanza that every node returns

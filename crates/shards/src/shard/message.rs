@@ -98,7 +98,8 @@ pub(crate) struct JobsFinished(pub(super) Vec<JobFinished>);
 pub(super) struct JobFinished {
     /// The index of the job's account in the table of loaded accounts.
     pub(super) slot_index: HomeSlotIndex,
-    /// The job's unique number. If the account was unloaded and another has its index now, that one ignores the result.
+    /// The job's unique number. If the account was unloaded and another has its index now, that one ignores the
+    /// result.
     pub(super) number: u64,
     pub(super) answers: JobResults,
 }

@@ -11,7 +11,8 @@ use tokio::sync::RwLock;
 /// The cluster state of a home. Not allocated on a single node.
 #[derive(Debug, Default)]
 pub(super) struct HomeClusterState {
-    /// The epoch (generation number) of a newer home that has taken over the account's message log; 0 if none was seen.
+    /// The epoch (generation number) of a newer home that has taken over the account's message log; 0 if none was
+    /// seen.
     pub(super) fenced_by: u64,
     /// The registrations that the home waits for; `None` once all sessions of the account have registered.
     pub(super) pending_registrations: Option<PendingRegistrations>,

@@ -20,8 +20,8 @@ pub(super) struct HomeSlots {
     /// The slots by index. Each is boxed, so that empty slots are small.
     list: Vec<Option<Box<HomeSlot>>>,
     free: Vec<HomeSlotIndex>,
-    /// Caches the last two account lookups. A batch of stanzas is mostly for one account, and an IQ exchange alternates
-    /// between two.
+    /// Caches the last two account lookups. A batch of stanzas is mostly for one account, and an IQ exchange
+    /// alternates between two.
     last: [Option<HomeSlotIndex>; 2],
     /// The accounts that the periodic [`sweep`](Self::sweep) checks: those that were recently active, wait for the
     /// store, or have no session.

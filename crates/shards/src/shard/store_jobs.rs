@@ -111,8 +111,8 @@ impl StoreJobs {
         } else {
             None
         };
-        // A job that is too large or complex to share a write with other accounts costs a store request of its own. Run
-        // only one such job at a time, so that later inputs are collected into one next job.
+        // A job that is too large or complex to share a write with other accounts costs a store request of its own.
+        // Run only one such job at a time, so that later inputs are collected into one next job.
         let is_exclusive = small.is_none();
         slot.home.scheduler.start_job(number, steps, is_exclusive);
         let failed = match small {

@@ -144,8 +144,8 @@ impl LocalHomes {
                     }
                     continue;
                 }
-                // Write the delivery confirmations before a session moves. The home may move with it, and the next home
-                // would deliver the confirmed messages again.
+                // Write the delivery confirmations before a session moves. The home may move with it, and the next
+                // home would deliver the confirmed messages again.
                 AccountInput::Suspend(_)
                     if self.remote.is_some() && slot.is_persisting_confirmations() =>
                 {
@@ -306,7 +306,8 @@ impl LocalHomes {
         ) else {
             return;
         };
-        // Stanzas read before the last failover get the longer timeout, because they may have waited for the dead node.
+        // Stanzas read before the last failover get the longer timeout, because they may have waited for the dead
+        // node.
         let failover = self.remote.as_ref().and_then(|it| it.last_failover);
         let has_failed_over =
             failover.is_some_and(|at| at + FAILOVER_TIMEOUT > now + QUEUE_TIMEOUT);

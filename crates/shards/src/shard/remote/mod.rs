@@ -62,8 +62,8 @@ pub(super) struct ShardClusterState {
     ingress: IngressIdGenerator,
     /// The remote homes that were recently sent to, or that have sessions here.
     homes: HashMap<BareJid, RemoteHome>,
-    /// Inputs of local sessions that are held back after a home move, so that they do not overtake earlier stanzas that
-    /// are still passing through the former home.
+    /// Inputs of local sessions that are held back after a home move, so that they do not overtake earlier stanzas
+    /// that are still passing through the former home.
     held_inputs: BTreeMap<BareJid, HeldInputs>,
     /// Homes on this node that are moving to another node, or may have to.
     leaving: BTreeSet<BareJid>,

@@ -122,7 +122,8 @@ impl SessionPortEntry {
 
     /// Handles the home's confirmation that it has paused deliveries for a move.
     ///
-    /// The session may leave only once its latest request is confirmed, because deliveries resume after an earlier one.
+    /// The session may leave only once its latest request is confirmed, because deliveries resume after an earlier
+    /// one.
     pub(in crate::shard) fn suspended(&mut self, state: Bytes) {
         let suspension = &mut self.suspension;
         suspension.unanswered = suspension.unanswered.saturating_sub(1);
