@@ -112,7 +112,7 @@ async fn measure(load: Load, node: u64, proposals: &ProposalQueue) -> Result<Str
     let end = begin + Duration::from_secs(load.seconds);
     let changes = AtomicU64::new(0);
     let sessions = (0..load.sessions)
-        .map(|session| come_and_go(load, (node, session), proposals, &changes, end));
+        .map(|session| come_and_go(load, node, session, proposals, &changes, end));
     let mut all = Histogram::<u64>::new(3)?;
     for taken in join_all(sessions).await {
         all.add(taken?)?;
@@ -128,7 +128,8 @@ async fn measure(load: Load, node: u64, proposals: &ProposalQueue) -> Result<Str
 /// Runs one session, and returns its bind latencies in microseconds.
 async fn come_and_go(
     load: Load,
-    (node, session): (u64, u64),
+    node: u64,
+    session: u64,
     proposals: &ProposalQueue,
     changes: &AtomicU64,
     end: Instant,

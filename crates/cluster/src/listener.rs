@@ -56,7 +56,8 @@ pub(crate) fn serve(
     member: &Arc<RaftMember>,
     listener: TcpListener,
     settings: &ClusterNodeSettings,
-    (forwarding_service, exit): (ForwardingService, SessionTransferService),
+    forwarding_service: ForwardingService,
+    sessions_service: SessionTransferService,
     scope: &TaskScope,
 ) -> Result<(), ClusterError> {
     let service = RaftRpcService {
@@ -67,7 +68,8 @@ pub(crate) fn serve(
     let leases = lease::service::LeaseService(Arc::clone(member));
     let cluster = member.identity.cluster.clone();
     let raft = RaftServer::new(service.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES);
-    let sessions = SessionsServer::new(exit).max_decoding_message_size(MAX_MESSAGE_BYTES);
+    let sessions =
+        SessionsServer::new(sessions_service).max_decoding_message_size(MAX_MESSAGE_BYTES);
     let checking = SameClusterInterceptor { cluster };
     let server = server()
         .add_service(DirectoryServer::new(service))

@@ -205,10 +205,8 @@ impl ClusterNode {
         let config = Arc::new(raft::config(settings.heartbeat));
         let raft = Raft::new(identity.member, config, network, log, machine).await;
         let raft = raft.map_err(|error| ClusterError::Stopped(error.to_string()))?;
-        let services = (
-            ForwardingService::default(),
-            SessionTransferService::default(),
-        );
+        let forwarding_service = ForwardingService::default();
+        let sessions_service = SessionTransferService::default();
         let member = Arc::new(RaftMember {
             raft,
             peers,
@@ -220,11 +218,12 @@ impl ClusterNode {
             last_contact: unresponsive,
             proposal_slots: Semaphore::new(MAX_CONCURRENT_PROPOSALS),
             leases: ClusterLeaseState::default(),
-            rebalancing: Arc::clone(&services.1.rebalancing),
+            rebalancing: Arc::clone(&sessions_service.rebalancing),
             tracer: Tracer::of(&settings.registry),
             readiness: Mutex::default(),
         });
-        listener::serve(&member, listener, &settings, services.clone(), scope)?;
+        let (forwarding, sessions) = (forwarding_service.clone(), sessions_service.clone());
+        listener::serve(&member, listener, &settings, forwarding, sessions, scope)?;
         let registration = RunRegistration {
             member: &member,
             settings: &settings,
@@ -235,8 +234,8 @@ impl ClusterNode {
         Ok(Self {
             member,
             run_id,
-            forwarding_service: services.0,
-            sessions_service: services.1,
+            forwarding_service,
+            sessions_service,
             directory: settings.directory,
             claims: settings.claims,
             lease,
@@ -342,8 +341,8 @@ impl ClusterNode {
         scope: &TaskScope,
     ) -> PeerForwarder {
         let member = Arc::clone(&self.member);
-        let peers = (self.run_id, self.peers());
-        let forwarder = PeerForwarder::new(settings, member, peers, registry, scope);
+        let peers = self.peers();
+        let forwarder = PeerForwarder::new(settings, member, self.run_id, peers, registry, scope);
         self.forwarding_service.open(forwarder.clone());
         forwarder
     }

@@ -93,8 +93,8 @@ impl FeatureRegistry {
 
     /// Attaches a handler of IQ requests.
     pub fn iq<H: IqHandler>(&mut self, handler: H) {
-        let name = (H::Request::NAMESPACE, H::Request::NAME);
-        self.add_iq_handler(name, Box::new(IqHandlerAdapter(handler)));
+        let (namespace, name) = (H::Request::NAMESPACE, H::Request::NAME);
+        self.add_iq_handler(namespace, name, Box::new(IqHandlerAdapter(handler)));
     }
 
     /// Attaches a function that answers a request with an empty payload.
@@ -103,13 +103,14 @@ impl FeatureRegistry {
         request: EmptyIqRequest,
         answer: impl Fn(IqContext<'_>) -> IqAnswer + Send + Sync + 'static,
     ) {
-        let name = (request.namespace, request.name);
-        self.add_iq_handler(name, Box::new(EmptyIqHandler(request, answer)));
+        let (namespace, name) = (request.namespace, request.name);
+        self.add_iq_handler(namespace, name, Box::new(EmptyIqHandler(request, answer)));
     }
 
     fn add_iq_handler(
         &mut self,
-        (namespace, name): (&'static str, &'static str),
+        namespace: &'static str,
+        name: &'static str,
         handler: Box<dyn ErasedIqHandler>,
     ) {
         if self.inner.iq.insert((namespace, name), handler).is_some() {

@@ -57,7 +57,8 @@ pub(crate) type AppliedEntryReceiver = mpsc::Receiver<AppliedRaftEntry>;
 async fn start(
     settings: ClusterNodeSettings,
     listener: TcpListener,
-    (applied, events): (mpsc::Sender<AppliedRaftEntry>, &mut AppliedEntryReceiver),
+    applied: mpsc::Sender<AppliedRaftEntry>,
+    events: &mut AppliedEntryReceiver,
     scope: &TaskScope,
 ) -> Result<ClusterNode, ClusterError> {
     let table = Arc::new(ClusterRoutingTable::new());
@@ -114,7 +115,7 @@ impl ClusterMembership {
                     if settings.address.is_empty() {
                         settings.address = bound.to_string();
                     }
-                    let node = start(settings, listener, (applied, &mut events), &scope).await;
+                    let node = start(settings, listener, applied, &mut events, &scope).await;
                     node.and_then(|node| {
                         let view = node.cluster_view(&registry, &scope)?;
                         Ok((view, node))

@@ -29,7 +29,8 @@ impl<'a> RouteBatchApplier<'a> {
     pub(crate) fn new(
         table: &'a ClusterRoutingTable,
         members: &'a ClusterMembers,
-        (index, by): (u64, RunId),
+        index: u64,
+        by: RunId,
         events: &'a mut Vec<RoutingEvent>,
     ) -> Self {
         Self {

@@ -38,7 +38,7 @@ pub(crate) fn apply(
             nonce,
             address,
             versions,
-        } => register(members, member, nonce, (address, versions), events),
+        } => register(members, member, nonce, address, versions, events),
         RoutingCommand::Serve(member) => set_state(members, member, MemberState::Serving, events),
         RoutingCommand::Drain(member) => set_state(members, member, MemberState::Draining, events),
         RoutingCommand::Down(run) => {
@@ -84,7 +84,8 @@ fn register(
     members: &mut ClusterMembers,
     id: MemberId,
     nonce: u64,
-    (address, versions): (Arc<str>, ProtocolVersionRange),
+    address: Arc<str>,
+    versions: ProtocolVersionRange,
     events: &mut Vec<RoutingEvent>,
 ) -> CommandAnswer {
     let Some(before) = members.get(id).map(|member| member.run) else {

@@ -231,7 +231,7 @@ impl ClusterRoutingTable {
         if !members.is_alive(by) {
             return CommandAnswer::Refused(CommandRefusal::NoRun);
         }
-        let mut applying = RouteBatchApplier::new(self, &members, (index, by), events);
+        let mut applying = RouteBatchApplier::new(self, &members, index, by, events);
         let changed = changes.into_iter().map(|change| applying.change(change));
         CommandAnswer::Changed(changed.collect())
     }

@@ -30,6 +30,13 @@ pub(crate) struct DuplicateMessageFilter {
     next_stream_number: AtomicU64,
 }
 
+/// The inbound stream on which stanzas arrived, and the time of their arrival.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct StanzaArrival {
+    pub(crate) stream_number: u64,
+    pub(crate) at: Instant,
+}
+
 #[derive(Debug)]
 struct RecentMessages {
     messages: HashMap<u64, SeenMessage>,
@@ -76,8 +83,9 @@ impl DuplicateMessageFilter {
         &self,
         stanzas: Vec<Stanza>,
         tracker: &InFlightCounter,
-        (by, now): (u64, Instant),
+        arrival: StanzaArrival,
     ) -> DeduplicatedStanzas {
+        let now = arrival.at;
         let known = stanzas
             .into_iter()
             .map(|stanza| (message_key(&stanza), stanza));
@@ -98,7 +106,7 @@ impl DuplicateMessageFilter {
             let recent = pairs
                 .entry(pair)
                 .or_insert_with(|| RecentMessages::new(now));
-            match recent.record(message, tracker, (by, now)) {
+            match recent.record(message, tracker, arrival) {
                 Ok(count) => Some((stanza, Some(IngressId::of_content(message, count)))),
                 Err(settling) => {
                     earlier.push(settling);
@@ -148,14 +156,18 @@ impl RecentMessages {
         &mut self,
         message: u64,
         tracker: &InFlightCounter,
-        (by, now): (u64, Instant),
+        arrival: StanzaArrival,
     ) -> Result<u64, WeakInFlightCounter> {
+        let (stream_number, now) = (arrival.stream_number, arrival.at);
         self.last_used = now;
         let earlier = self.messages.get_mut(&message);
         if let Some(earlier) = earlier {
             let is_recent = now.saturating_duration_since(earlier.at) < DUPLICATE_WINDOW;
-            let is_repeat = is_recent && earlier.stream_number.is_some_and(|before| before != by);
-            (earlier.at, earlier.stream_number) = (now, Some(by));
+            let is_repeat = is_recent
+                && earlier
+                    .stream_number
+                    .is_some_and(|before| before != stream_number);
+            (earlier.at, earlier.stream_number) = (now, Some(stream_number));
             if is_repeat {
                 return Err(earlier.in_flight.clone());
             }
@@ -165,7 +177,7 @@ impl RecentMessages {
         }
         let brought = SeenMessage {
             at: now,
-            stream_number: Some(by),
+            stream_number: Some(stream_number),
             times_sent_before: 0,
             in_flight: tracker.downgrade(),
         };
@@ -201,7 +213,11 @@ mod tests {
         pairs.insert(DomainPair::new("capulet.example", "montague.example"));
         let left = |ids: &[&str], stream, now| {
             let stanzas = ids.iter().map(|id| message(id)).collect();
-            let (passed, _) = repeats.filter_batch(stanzas, &tracker, (stream, now));
+            let arrival = StanzaArrival {
+                stream_number: stream,
+                at: now,
+            };
+            let (passed, _) = repeats.filter_batch(stanzas, &tracker, arrival);
             passed.len()
         };
         let [first, second, third] = [(); 3].map(|()| repeats.new_stream_number());
@@ -241,8 +257,11 @@ mod tests {
             InFlightCounter::default(),
         );
         let bring = |tracker: &InFlightCounter| {
-            let by = (repeats.new_stream_number(), Instant::now());
-            repeats.filter_batch(vec![message("1")], tracker, by)
+            let arrival = StanzaArrival {
+                stream_number: repeats.new_stream_number(),
+                at: Instant::now(),
+            };
+            repeats.filter_batch(vec![message("1")], tracker, arrival)
         };
         bring(&tracker);
         let (passed, settling) = bring(&InFlightCounter::default());
@@ -258,8 +277,11 @@ mod tests {
                 DuplicateMessageFilter::default(),
                 ["1", "1", "2"].map(message).to_vec(),
             );
-            let by = (repeats.new_stream_number(), Instant::now());
-            let (passed, _) = repeats.filter_batch(stanzas, &InFlightCounter::default(), by);
+            let arrival = StanzaArrival {
+                stream_number: repeats.new_stream_number(),
+                at: Instant::now(),
+            };
+            let (passed, _) = repeats.filter_batch(stanzas, &InFlightCounter::default(), arrival);
             passed
                 .into_iter()
                 .map(|(_, id)| id.unwrap())

@@ -16,6 +16,7 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 
 use crate::context::S2sContext;
+use crate::duplicates::StanzaArrival;
 use crate::metrics::S2sDirection;
 use crate::pubsub_block_lists;
 use crate::received::{RESUME_TIMEOUT, ReceivedStanzaCounts, settled};
@@ -189,9 +190,12 @@ impl StreamReceiveHalf {
             // The peer has resumed the stream on another connection and resends these stanzas there.
             return false;
         }
-        let by = (self.stream_number, self.last_stanza_at);
+        let arrival = StanzaArrival {
+            stream_number: self.stream_number,
+            at: self.last_stanza_at,
+        };
         let (mut brought, mut settling) =
-            (self.context.duplicates).filter_batch(stanzas, &tracker, by);
+            (self.context.duplicates).filter_batch(stanzas, &tracker, arrival);
         settling.push(tracker.downgrade());
         received.record_batch(all, settling);
         drop(received);

@@ -190,10 +190,13 @@ fn read_account(
 ) -> Result<Option<AccountBackup>, EmbeddedStoreError> {
     let sql = "SELECT id, roster_version, roster_floor, record FROM accounts
                JOIN credentials ON credentials.account = id WHERE host = ?1 AND local = ?2";
-    let found: Option<(i64, (i64, i64), Vec<u8>)> = connection
+    let found: Option<(i64, roster::RosterVersionColumns, Vec<u8>)> = connection
         .prepare_cached(sql)?
         .query_row([account.domain(), local(account)], |row| {
-            let versions = (row.get(1)?, row.get(2)?);
+            let versions = roster::RosterVersionColumns {
+                version: row.get(1)?,
+                floor: row.get(2)?,
+            };
             Ok((row.get(0)?, versions, row.get(3)?))
         })
         .optional()?;

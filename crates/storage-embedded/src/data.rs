@@ -105,10 +105,13 @@ fn load(
     let snapshot = connection.unchecked_transaction()?;
     let sql = "SELECT id, roster_version, roster_floor, data_bytes FROM accounts
                WHERE host = ?1 AND local = ?2";
-    let found: Option<(i64, (i64, i64), i64)> = snapshot
+    let found: Option<(i64, roster::RosterVersionColumns, i64)> = snapshot
         .prepare_cached(sql)?
         .query_row([account.domain(), local(account)], |row| {
-            let versions = (row.get(1)?, row.get(2)?);
+            let versions = roster::RosterVersionColumns {
+                version: row.get(1)?,
+                floor: row.get(2)?,
+            };
             Ok((row.get(0)?, versions, row.get(3)?))
         })
         .optional()?;

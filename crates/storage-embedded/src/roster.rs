@@ -19,6 +19,13 @@ fn column(version: u64) -> i64 {
     version.cast_signed()
 }
 
+/// A roster's [`version`](Roster::version) and [`floor`](Roster::floor), as SQLite stores them.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct RosterVersionColumns {
+    pub(crate) version: i64,
+    pub(crate) floor: i64,
+}
+
 /// A roster change in its stored encoding. It is encoded once in advance, because its transaction may be retried.
 enum EncodedRosterWrite {
     Put { jid: BareJid, record: Vec<u8> },
@@ -79,11 +86,11 @@ fn set_version(
 pub(crate) fn load(
     connection: &Connection,
     id: i64,
-    (version, floor): (i64, i64),
+    versions: RosterVersionColumns,
 ) -> Result<Roster, EmbeddedStoreError> {
     Ok(Roster {
-        version: version.cast_unsigned(),
-        floor: floor.cast_unsigned(),
+        version: versions.version.cast_unsigned(),
+        floor: versions.floor.cast_unsigned(),
         items: items(connection, id)?,
         tombstones: tombstones(connection, id)?,
     })

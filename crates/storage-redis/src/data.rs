@@ -218,7 +218,7 @@ impl RedisStore {
         let candidates = terms::find(&self.dispatcher, host, kind, &terms).await?;
         let terms = &terms;
         let looked_at = candidates.into_iter().map(|(local, name)| async move {
-            self.fetch_if_matching(host, &local, (kind, name), terms)
+            self.fetch_if_matching(host, &local, kind, name, terms)
                 .await
         });
         let mut looked_at = stream::iter(looked_at).buffered(CONCURRENT_FETCHES);
@@ -236,7 +236,8 @@ impl RedisStore {
         &self,
         host: &str,
         local: &str,
-        (kind, name): (&str, String),
+        kind: &str,
+        name: String,
         terms: &[SearchTerm],
     ) -> Result<Option<(BareJid, AccountRecord)>, StoreError> {
         let account = directory::address(host, local)?;

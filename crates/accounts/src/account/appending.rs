@@ -15,6 +15,7 @@ use rookery_stanza::payload::stanza_id::StanzaId;
 use rookery_stanza::{Condition, Jid, RowId, Stanza, StanzaError};
 use rookery_storage::message_log::{IngressId, MessageIdDigest, MessageToStore, RetentionReason};
 
+use super::carbons::CarbonSource;
 use super::effect::{
     AccountEffect, AccountEffects, AccountStep, AccountStoreOperation, AccountWrite,
 };
@@ -234,7 +235,10 @@ impl Account {
             }
             _ => {
                 self.send_carbons(
-                    (&stanza, StanzaCustody::Copy(None)),
+                    CarbonSource {
+                        message: &stanza,
+                        custody: StanzaCustody::Copy(None),
+                    },
                     treatment,
                     ConversationSide::Sender,
                     &[],
@@ -356,7 +360,8 @@ impl Account {
     pub(super) fn appended(
         &mut self,
         append: LogAppend,
-        (row, is_repeat): (RowId, bool),
+        row: RowId,
+        is_repeat: bool,
         cx: &AccountContext<'_>,
         step: &mut AccountStep,
     ) {
@@ -369,7 +374,7 @@ impl Account {
             ..
         } = append;
         self.owed.last = self.owed.last.max(Some(row));
-        let copy = if is_repeat {
+        let custody = if is_repeat {
             StanzaCustody::RepeatedCopy(row)
         } else {
             StanzaCustody::Copy(Some(row))
@@ -384,9 +389,9 @@ impl Account {
         match plan {
             AfterAppend::Forward(_) | AfterAppend::SendCarbons => {
                 if self.wants_carbons() {
-                    let own = own(self);
+                    let message = &own(self);
                     let (side, out) = (ConversationSide::Sender, step.next_effects());
-                    self.send_carbons((&own, copy), treatment, side, &[], out);
+                    self.send_carbons(CarbonSource { message, custody }, treatment, side, &[], out);
                 }
                 if let AfterAppend::Forward(_) = plan {
                     step.next_effects().forward(stanza, ingress);
@@ -409,8 +414,9 @@ impl Account {
                     // Count that session as a recipient, so that it does not get a carbon too.
                     gets_it.extend(self.next_offline_recipient());
                 }
-                let out = step.next_effects();
-                self.send_received_carbons((&own, copy), treatment, &gets_it, cx, out);
+                let (message, out) = (&own, step.next_effects());
+                let source = CarbonSource { message, custody };
+                self.send_received_carbons(source, treatment, &gets_it, cx, out);
                 // Also send a push notification if the offline storage was full and the message was only archived.
                 let may_call = purpose.is_owed() || treatment.push != PushUrgency::No;
                 if may_call

@@ -16,6 +16,14 @@ use super::{Account, AccountContext};
 /// How many carbon-copied messages an account remembers, so that error replies to them are copied too (XEP-0280 §6.1).
 pub(super) const MAX_COPIED_MESSAGES: usize = 64;
 
+/// A message from which carbons are made.
+#[derive(Clone, Copy)]
+pub(super) struct CarbonSource<'a> {
+    pub(super) message: &'a Stanza,
+    /// The custody with which each carbon is delivered.
+    pub(super) custody: StanzaCustody,
+}
+
 impl Account {
     /// Whether a client has enabled carbons.
     pub(super) fn wants_carbons(&self) -> bool {
@@ -34,7 +42,7 @@ impl Account {
     /// filter blocks it.
     pub(super) fn send_received_carbons(
         &mut self,
-        (message, custody): (&Stanza, StanzaCustody),
+        source: CarbonSource<'_>,
         treatment: MessageHandling,
         to: &[SessionId],
         cx: &AccountContext<'_>,
@@ -43,19 +51,13 @@ impl Account {
         if treatment.copies == CarbonEligibility::No || !self.wants_carbons() {
             return;
         }
-        let mut without = self.hidden_from(message, cx);
+        let mut without = self.hidden_from(source.message, cx);
         if without.is_empty() {
-            return self.send_carbons(
-                (message, custody),
-                treatment,
-                ConversationSide::Recipient,
-                to,
-                out,
-            );
+            return self.send_carbons(source, treatment, ConversationSide::Recipient, to, out);
         }
         without.extend_from_slice(to);
         self.send_carbons(
-            (message, custody),
+            source,
             treatment,
             ConversationSide::Recipient,
             &without,
@@ -66,12 +68,13 @@ impl Account {
     /// Sends a carbon to each client that enabled carbons, except the sender and the sessions in `but`.
     pub(super) fn send_carbons(
         &mut self,
-        (message, custody): (&Stanza, StanzaCustody),
+        source: CarbonSource<'_>,
         treatment: MessageHandling,
         side: ConversationSide,
         but: &[SessionId],
         out: &mut AccountEffects,
     ) {
+        let CarbonSource { message, custody } = source;
         let wants = |session: &AccountSession| {
             session.follows(ns::CARBONS)
                 && !but.contains(&session.key.id)

@@ -6,6 +6,7 @@ use rookery_stanza::payload::stanza_id::StanzaId;
 use rookery_stanza::{Condition, MessageType, RowId, Stanza, StanzaType, ns};
 use rookery_storage::message_log::RetentionReason;
 
+use super::carbons::CarbonSource;
 use super::effect::{AccountEffects, AccountStep};
 use super::session::AccountSession;
 use super::{Account, AccountContext};
@@ -26,7 +27,10 @@ impl Account {
             self.choose_offline_recipient();
         }
         self.send_received_carbons(
-            (&stanza, StanzaCustody::Copy(None)),
+            CarbonSource {
+                message: &stanza,
+                custody: StanzaCustody::Copy(None),
+            },
             treatment,
             to,
             cx,

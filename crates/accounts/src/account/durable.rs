@@ -72,10 +72,10 @@ impl Account {
                 );
             }
             (AccountStoreOperation::Append(append), StoreResult::Appended(row)) => {
-                self.appended(*append, (row, false), cx, step);
+                self.appended(*append, row, false, cx, step);
             }
             (AccountStoreOperation::Append(append), StoreResult::Duplicate(row)) => {
-                self.appended(*append, (row, true), cx, step);
+                self.appended(*append, row, true, cx, step);
             }
             (AccountStoreOperation::Append(append), StoreResult::Fenced) => append.fenced(step),
             (AccountStoreOperation::Append(append), _) => append.failed(step.next_effects()),

@@ -188,7 +188,8 @@ impl AccountHome {
     pub fn handle(
         &mut self,
         turn: &mut AccountTurn,
-        (input, cause): (AccountInput, &InputCause),
+        input: AccountInput,
+        cause: &InputCause,
         cx: &AccountContext<'_>,
         step: &mut AccountStep,
     ) -> Result<(), AccountPanic> {

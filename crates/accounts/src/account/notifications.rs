@@ -115,7 +115,8 @@ impl Account {
     pub(super) fn handle_external_reply(
         &mut self,
         stanza: &Stanza,
-        (from, id): (&Jid, &str),
+        from: &Jid,
+        id: &str,
         cx: &AccountContext<'_>,
         step: &mut AccountStep,
     ) {

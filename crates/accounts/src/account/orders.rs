@@ -204,7 +204,7 @@ impl Account {
             return;
         };
         if !self.is_own(from) {
-            return self.handle_external_reply(&stanza, (from, id), cx, step);
+            return self.handle_external_reply(&stanza, from, id, cx, step);
         }
         let session = self.sessions.at_mut(from);
         let Some(tag) = session.and_then(|session| session.take_pending_query(id)) else {

@@ -60,8 +60,8 @@ pub async fn exchange(
 ) -> Result<[MessageFlowResult; 2], BenchError> {
     let ([one, other], [here, there]) = (accounts, nodes);
     let mut ends = [
-        NodeCheckClient::log_in((one, other), security, here).await?,
-        NodeCheckClient::log_in((other, one), security, there).await?,
+        NodeCheckClient::log_in(one, other, security, here).await?,
+        NodeCheckClient::log_in(other, one, security, there).await?,
     ];
     // Both clients stamp their messages from one harness, so that send times and the check's id are comparable.
     let clock = ends[0].harness.clone();
@@ -107,7 +107,8 @@ async fn all_received(
 impl NodeCheckClient {
     /// Logs in and waits until the session is available.
     async fn log_in(
-        (own, other): (&CheckAccount, &CheckAccount),
+        own: &CheckAccount,
+        other: &CheckAccount,
         security: &CheckTlsOptions,
         node: SocketAddr,
     ) -> Result<Self, BenchError> {

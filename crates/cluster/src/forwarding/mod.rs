@@ -112,7 +112,8 @@ impl PeerForwarder {
     pub fn new(
         settings: PeerQueueLimits,
         table: Arc<dyn RoutingTableView>,
-        (run, peers): (RunId, Arc<dyn PeerApi>),
+        run: RunId,
+        peers: Arc<dyn PeerApi>,
         registry: &MetricRegistry,
         scope: &TaskScope,
     ) -> Self {

@@ -18,6 +18,14 @@ use crate::member::RaftMember;
 use crate::peers::PeerChannels;
 use crate::rpc_metrics::RpcMethod;
 
+/// A peer process that is asked to renew the lease.
+#[derive(Clone, Copy, Debug)]
+struct LeasePeer {
+    /// The peer's member id.
+    id: u64,
+    run: RunId,
+}
+
 /// The outcome of a renewal request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum LeaseRenewalReply {
@@ -74,14 +82,15 @@ pub(crate) async fn run(
                     let Some(run) = other.run.map(|run| run.run_id) else { continue };
                     if run != own && asked.insert(run) {
                         answers.last_answered.entry(run).or_insert_with(boot_time);
-                        under_way.push(request_renewal(&member, &peers, (id.0, run), Arc::clone(&other.address)));
+                        let peer = LeasePeer { id: id.0, run };
+                        under_way.push(request_renewal(&member, &peers, peer, Arc::clone(&other.address)));
                     }
                 }
                 *member.leases.unreachable.lock() = answers.unreachable(boot_time());
             }
-            Some((of, sent, reply)) = under_way.next() => {
-                asked.remove(&of.1);
-                answers.record(of, sent, reply);
+            Some((peer, sent, reply)) = under_way.next() => {
+                asked.remove(&peer.run);
+                answers.record(peer, sent, reply);
             }
             () = member.leases.new_caller.notified() => ticks.reset_immediately(),
         }
@@ -124,15 +133,15 @@ fn log_lease_change(member: &RaftMember, lease: &Lease, held: bool) -> bool {
 async fn request_renewal(
     member: &RaftMember,
     peers: &PeerChannels,
-    (id, run): (u64, RunId),
+    peer: LeasePeer,
     address: Arc<str>,
-) -> ((u64, RunId), Duration, LeaseRenewalReply) {
+) -> (LeasePeer, Duration, LeaseRenewalReply) {
     let unreachable = member.leases.unreachable.lock().clone();
     let mut request = Request::new(RenewRequest {
         unreachable: unreachable.iter().map(|run| run.0).collect(),
     });
     request.set_timeout(RPC_TIMEOUT);
-    let mut client = peers.leases(id, &address);
+    let mut client = peers.leases(peer.id, &address);
     let sent = boot_time();
     let answer = with_rpc_timeout(client.renew(request));
     let answer = member
@@ -146,7 +155,7 @@ async fn request_renewal(
         Err(status) if status.code() == Code::Aborted => LeaseRenewalReply::Refused,
         Err(_) => LeaseRenewalReply::Missing,
     };
-    ((id, run), sent, reply)
+    (peer, sent, reply)
 }
 
 /// The most recent time at which a quorum had granted the lease. During a change of voters, both the old and the
@@ -173,13 +182,13 @@ impl LeaseRenewalReplies {
         self.last.retain(|run, _| members.is_alive(*run));
     }
 
-    fn record(&mut self, (id, run): (u64, RunId), sent: Duration, reply: LeaseRenewalReply) {
-        self.last.insert(run, reply);
+    fn record(&mut self, peer: LeasePeer, sent: Duration, reply: LeaseRenewalReply) {
+        self.last.insert(peer.run, reply);
         if reply != LeaseRenewalReply::Missing {
-            self.last_answered.insert(run, sent);
+            self.last_answered.insert(peer.run, sent);
         }
         if reply == LeaseRenewalReply::Granted {
-            self.granted.insert(id, sent);
+            self.granted.insert(peer.id, sent);
         }
     }
 
@@ -278,12 +287,13 @@ mod tests {
     #[test]
     fn unreachability_is_tracked_per_run_not_per_node() {
         let (at, run) = (Duration::from_secs, RunId);
+        let peer = |run| LeasePeer { id: 2, run };
         let mut answers = LeaseRenewalReplies::default();
-        answers.record((2, run(5)), at(10), LeaseRenewalReply::NoVote);
+        answers.record(peer(run(5)), at(10), LeaseRenewalReply::NoVote);
         assert_eq!(answers.unreachable(at(15)), BTreeSet::new());
-        answers.record((2, run(5)), at(15), LeaseRenewalReply::Missing);
+        answers.record(peer(run(5)), at(15), LeaseRenewalReply::Missing);
         assert_eq!(answers.unreachable(at(16)), BTreeSet::from([run(5)]));
-        answers.record((2, run(6)), at(17), LeaseRenewalReply::NoVote);
+        answers.record(peer(run(6)), at(17), LeaseRenewalReply::NoVote);
         assert_eq!(answers.unreachable(at(18)), BTreeSet::from([run(5)]));
     }
 }

@@ -212,7 +212,7 @@ impl ClusterSessionTransfer {
                     "rebalancing: moving sessions to nodes that have fewer"
                 );
                 let is_wanted = || !wanted.has_changed().unwrap_or(true);
-                self.move_sessions(local_sessions, (moves, pace.pause), is_wanted, &metrics)
+                self.move_sessions(local_sessions, moves, pace.pause, is_wanted, &metrics)
                     .await;
             }
             if !wanted.has_changed().unwrap_or(true) {
@@ -249,7 +249,8 @@ impl ClusterSessionTransfer {
     async fn move_sessions(
         &self,
         local_sessions: &dyn LocalSessions,
-        (moves, pause): (Vec<PlannedSessionMove>, Duration),
+        moves: Vec<PlannedSessionMove>,
+        pause: Duration,
         is_wanted: impl Fn() -> bool,
         metrics: &RebalanceMetrics,
     ) {

@@ -7,7 +7,8 @@ use rookery_stanza::payload::data_form::DataForm;
 use rookery_stanza::{Condition, Jid, Stanza, StanzaError, ns as names};
 use rookery_xml::Element;
 
-use super::step::RoomTransition;
+use super::erasure::EraseCommand;
+use super::step::{RoomTransition, SplitRoomTransition};
 use super::{Room, StanzaResult, refuse};
 use crate::affiliation::{Affiliation, Role};
 
@@ -105,15 +106,25 @@ impl Room {
         let answer = if command.is_canceled {
             command.answer(AdHocCommandStatus::Canceled, &session, None)
         } else {
-            let stage = match known {
-                RoomCommand::EraseMessages => match &command.form {
+            let stage = if known == RoomCommand::EraseMessages {
+                match &command.form {
                     None => CommandStage::NeedsForm(super::erasure::form(from)),
                     Some(form) => {
                         let done = command.answer(AdHocCommandStatus::Completed, &session, None);
-                        return self.erase(form, (request, done), from, now, step);
+                        let erasure = EraseCommand {
+                            form,
+                            request,
+                            response_payload: done,
+                        };
+                        return self.erase(erasure, from, now, step);
                     }
-                },
-                _ => self.manage_hats(known, command.form.as_ref(), (step, &mut after))?,
+                }
+            } else {
+                let mut split = SplitRoomTransition {
+                    main: step,
+                    deferred: &mut after,
+                };
+                self.manage_hats(known, command.form.as_ref(), &mut split)?
             };
             match stage {
                 CommandStage::NeedsForm(form) => {

@@ -9,7 +9,7 @@ use super::lists::ActorAndReason;
 use super::presence::{self, PresenceDetails, status, status_element};
 use super::record::RoomConfigRecord;
 use super::settings::{AdminAndOwnerLists, RoomSettings};
-use super::step::RoomTransition;
+use super::step::{RoomTransition, SplitRoomTransition};
 use super::{Room, StanzaResult, refuse};
 use crate::affiliation::{Affiliation, Role};
 use crate::ns;
@@ -78,6 +78,10 @@ impl Room {
         self.write_settings(step);
         step.send(request.result_reply(None));
         let mut after = RoomTransition::default();
+        let mut split = SplitRoomTransition {
+            main: step,
+            deferred: &mut after,
+        };
         for (account, affiliation) in changes {
             let mut entry = self.affiliations.get(&account);
             entry.affiliation = affiliation;
@@ -85,10 +89,10 @@ impl Room {
                 &account,
                 entry,
                 &ActorAndReason::without_actor(true),
-                (step, &mut after),
+                &mut split,
             );
         }
-        self.apply_settings_to_occupants(&before, (step, &mut after));
+        self.apply_settings_to_occupants(&before, &mut split);
         step.effects.append(&mut after.effects);
         if !was_locked {
             self.announce_settings(&before, step);
@@ -136,7 +140,7 @@ impl Room {
     fn apply_settings_to_occupants(
         &mut self,
         before: &RoomSettings,
-        (step, after): (&mut RoomTransition, &mut RoomTransition),
+        split: &mut SplitRoomTransition<'_>,
     ) {
         let is_moderated = self.settings.messaging.is_moderated;
         let is_closed = self.settings.access.is_members_only && !before.access.is_members_only;
@@ -157,13 +161,13 @@ impl Room {
                     codes: vec![status::MEMBERS_ONLY],
                     ..PresenceDetails::default()
                 };
-                self.expel(&nick, &note, (step, after));
+                self.expel(&nick, &note, split);
             } else if before.messaging.is_moderated && !is_moderated && role == Role::Visitor {
                 // Everybody has voice in a room that is not moderated.
                 let mut rest = RoomTransition::default();
                 self.set_role(&nick, Role::Participant, None, &mut rest);
-                step.records.append(&mut rest.records);
-                after.effects.append(&mut rest.effects);
+                split.main.records.append(&mut rest.records);
+                split.deferred.effects.append(&mut rest.effects);
             }
         }
     }

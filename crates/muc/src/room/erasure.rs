@@ -19,6 +19,14 @@ const AUTHOR_FIELD: &str = "jid";
 /// the newest.
 const MAX_ANNOUNCED_RETRACTIONS: usize = 100;
 
+/// A submitted command to erase a user's messages.
+pub(super) struct EraseCommand<'a> {
+    pub(super) form: &'a DataForm,
+    pub(super) request: &'a Stanza,
+    /// The payload with which `request` is answered on completion.
+    pub(super) response_payload: Element,
+}
+
 /// Builds the form of the erase command, prefilled with the requester's JID.
 pub(super) fn form(from: &Jid) -> DataForm {
     let whose = FormField::new(AUTHOR_FIELD)
@@ -30,17 +38,17 @@ pub(super) fn form(from: &Jid) -> DataForm {
 }
 
 impl Room {
-    /// Starts to erase a user's archived messages. On completion, the request is answered with the payload `done`.
+    /// Starts to erase a user's archived messages.
     pub(super) fn erase(
         &mut self,
-        form: &DataForm,
-        (request, done): (&Stanza, Element),
+        command: EraseCommand<'_>,
         from: &Jid,
         now: u64,
         step: &mut RoomTransition,
     ) -> StanzaResult {
         let own = self.affiliation(from);
-        let account = form
+        let account = command
+            .form
             .value(AUTHOR_FIELD)
             .and_then(|jid| self.account_of(jid));
         let account = match account {
@@ -63,8 +71,8 @@ impl Room {
                 tombstone: tombstone("", now, Some(moderated.clone())),
                 moderated,
                 by,
-                request: request.clone(),
-                response_payload: done,
+                request: command.request.clone(),
+                response_payload: command.response_payload,
             })));
         Ok(())
     }

@@ -11,7 +11,7 @@ use sha1::{Digest, Sha1};
 use super::commands::{CommandStage, RoomCommand, bad_payload};
 use super::presence::{PresenceDetails, status};
 use super::record::HatRecord;
-use super::step::RoomTransition;
+use super::step::{RoomTransition, SplitRoomTransition};
 use super::{Room, refuse};
 use crate::ns;
 
@@ -121,12 +121,12 @@ impl RoomHats {
 // === impl Room ===
 
 impl Room {
-    /// Executes a hat command. Notifications to the occupants go into `after`.
+    /// Executes a hat command. Notifications to the occupants are deferred.
     pub(super) fn manage_hats(
         &mut self,
         command: RoomCommand,
         form: Option<&DataForm>,
-        (step, after): (&mut RoomTransition, &mut RoomTransition),
+        split: &mut SplitRoomTransition<'_>,
     ) -> Result<CommandStage, Box<StanzaError>> {
         let form = match (command, form) {
             (RoomCommand::ListHats, _) => return Ok(CommandStage::Done(Some(self.hats.table()))),
@@ -144,9 +144,9 @@ impl Room {
                 return refuse(Condition::ResourceConstraint);
             }
             let wearers = hat.wearers.clone();
-            self.write_hat(uri, hat, step);
-            self.broadcast_codes(&[status::CONFIGURATION_CHANGED], after);
-            self.broadcast_hats(&wearers, after);
+            self.write_hat(uri, hat, split.main);
+            self.broadcast_codes(&[status::CONFIGURATION_CHANGED], split.deferred);
+            self.broadcast_hats(&wearers, split.deferred);
             return Ok(CommandStage::Done(None));
         }
         let Some(mut hat) = known else {
@@ -154,9 +154,9 @@ impl Room {
         };
         if command == RoomCommand::DestroyHat {
             self.hats.0.remove(uri);
-            step.remove(HatRecord::KIND, uri);
-            self.broadcast_codes(&[status::CONFIGURATION_CHANGED], after);
-            self.broadcast_hats(&hat.wearers, after);
+            split.main.remove(HatRecord::KIND, uri);
+            self.broadcast_codes(&[status::CONFIGURATION_CHANGED], split.deferred);
+            self.broadcast_hats(&hat.wearers, split.deferred);
             return Ok(CommandStage::Done(None));
         }
         let Some(account) = form.value(JID).and_then(|jid| self.account_of(jid)) else {
@@ -171,8 +171,8 @@ impl Room {
             hat.wearers.remove(&account)
         };
         if has_changed {
-            self.write_hat(uri, hat, step);
-            self.broadcast_hats(&BTreeSet::from([account]), after);
+            self.write_hat(uri, hat, split.main);
+            self.broadcast_hats(&BTreeSet::from([account]), split.deferred);
         }
         Ok(CommandStage::Done(None))
     }

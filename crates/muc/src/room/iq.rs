@@ -5,20 +5,19 @@ use rookery_stanza::payload::command::AdHocCommandPayload;
 use rookery_stanza::{Condition, IqType, Jid, Stanza, StanzaError, StanzaType, ns as names};
 
 use super::step::{RoomEffect, RoomTransition};
-use super::{Room, StanzaResult, refuse};
+use super::{IncomingRoomStanza, Room, StanzaResult, refuse};
 use crate::affiliation::Affiliation;
 use crate::ns;
 
 impl Room {
     pub(super) fn handle_iq(
         &mut self,
-        stanza: &Stanza,
-        (from, to): (&Jid, &Jid),
-        now: u64,
+        incoming: IncomingRoomStanza<'_>,
         step: &mut RoomTransition,
     ) -> StanzaResult {
-        if to.is_full() {
-            return self.iq_to_occupant(stanza, (from, to), step);
+        let IncomingRoomStanza { stanza, from, .. } = incoming;
+        if incoming.to.is_full() {
+            return self.iq_to_occupant(incoming, step);
         }
         let StanzaType::Iq(kind @ (IqType::Get | IqType::Set)) = stanza.kind else {
             return Ok(()); // The room sends no requests, so this is unsolicited.
@@ -46,10 +45,10 @@ impl Room {
             ("query", names::DISCO_INFO) if !is_set => Some(self.info(&payload, from)?),
             ("query", names::DISCO_ITEMS) if !is_set => Some(self.items(&payload, from)),
             ("moderate", ns::MODERATION) | ("apply-to", ns::FASTENING) if is_set => {
-                return self.moderate(&payload, stanza, from, now, step);
+                return self.moderate(&payload, stanza, from, incoming.now, step);
             }
             (AdHocCommandPayload::NAME, names::COMMANDS) if is_set => {
-                return self.execute(&payload, stanza, from, now, step);
+                return self.execute(&payload, stanza, from, incoming.now, step);
             }
             ("vCard", ns::VCARD) if is_set => return self.set_card(&payload, stanza, from, step),
             ("vCard", ns::VCARD) => Some(self.card()),
@@ -84,16 +83,15 @@ impl Room {
     /// Forwards an IQ to one client of an occupant, without revealing either side's real JID (§17.4, rule 3).
     fn iq_to_occupant(
         &self,
-        stanza: &Stanza,
-        (from, to): (&Jid, &Jid),
+        incoming: IncomingRoomStanza<'_>,
         step: &mut RoomTransition,
     ) -> StanzaResult {
+        let IncomingRoomStanza { stanza, from, .. } = incoming;
         let is_request = stanza.kind.is_request();
-        let nick = to.resource().unwrap_or_default();
+        let nick = incoming.to.resource().unwrap_or_default();
         let Some(asker) = self.occupants.of(from) else {
-            let is_answer = !is_request;
-            if is_answer {
-                self.forward_bare_jid_response(stanza, (from, to), step);
+            if !is_request {
+                self.forward_bare_jid_response(incoming, step);
                 return Ok(());
             }
             // A non-occupant gets `bad-request` for disco (§6.6), and otherwise `not-acceptable`, which tells a
@@ -109,7 +107,7 @@ impl Room {
             });
         };
         if !is_request {
-            self.forward_response(stanza, &asker.address, to, step);
+            self.forward_response(stanza, &asker.address, incoming.to, step);
             return Ok(());
         }
         let Some(asked) = self.occupants.named(nick) else {
@@ -144,14 +142,14 @@ impl Room {
     /// Forwards a response that came from an occupant's bare JID.
     fn forward_bare_jid_response(
         &self,
-        stanza: &Stanza,
-        (from, to): (&Jid, &Jid),
+        incoming: IncomingRoomStanza<'_>,
         step: &mut RoomTransition,
     ) {
+        let IncomingRoomStanza { stanza, from, .. } = incoming;
         if let Some(occupant) = self.occupants.of_account(&from.bare()).next()
             && from.is_bare()
         {
-            self.forward_response(stanza, &occupant.address, to, step);
+            self.forward_response(stanza, &occupant.address, incoming.to, step);
         }
     }
 

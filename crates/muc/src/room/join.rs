@@ -1,15 +1,15 @@
 //! XEP-0045 §7.2: joining a room.
 
-use rookery_stanza::{Condition, Jid, Stanza, StanzaError, StanzaErrorType};
+use rookery_stanza::{Condition, Jid, StanzaError, StanzaErrorType};
 use rookery_xml::Element;
 
 use super::affiliations::AffiliationEntry;
 use super::history::HistoryLimits;
 use super::occupants::{Occupant, OccupantClient};
-use super::presence::{self, PresenceDetails, status};
+use super::presence::{self, PresenceDetails, PresenceRecipient, PresenceSource, status};
 use super::record::{OccupantRecord, RoomCheckpointRecord};
 use super::step::{RoomEffect, RoomTransition};
-use super::{Room, StanzaResult, refuse};
+use super::{IncomingRoomStanza, Room, StanzaResult, refuse};
 use crate::affiliation::{Affiliation, Role};
 use crate::ns;
 
@@ -23,11 +23,16 @@ impl Room {
     /// Handles available presence: a join, a nickname change or a presence update.
     pub(super) fn handle_available_presence(
         &mut self,
-        stanza: &Stanza,
-        (from, to): (&Jid, &Jid),
-        (session, now): (u64, u64),
+        incoming: IncomingRoomStanza<'_>,
         step: &mut RoomTransition,
     ) -> StanzaResult {
+        let IncomingRoomStanza {
+            stanza,
+            from,
+            to,
+            now,
+            ..
+        } = incoming;
         let x = stanza.child("x", ns::MUC).ok().flatten();
         let nick = to.resource().unwrap_or_default();
         // §17.1: a nickname must have a visible character.
@@ -37,9 +42,9 @@ impl Room {
         if let Some(occupant) = self.occupants.of(from) {
             if occupant.nick() == nick {
                 let occupant = occupant.clone();
-                self.change_presence(&occupant, (from, session), stanza, step);
+                self.change_presence(&occupant, incoming, step);
             } else {
-                self.change_nick(stanza, (from, to, session), x.is_some(), step)?;
+                self.change_nick(incoming, x.is_some(), step)?;
             }
             // §7.2.2: the client has lost its state and needs the full join sequence.
             if let Some(x) = x {
@@ -54,20 +59,21 @@ impl Room {
             return Ok(());
         };
         self.check_may_join(from, nick, &x)?;
-        let is_created = self.add_client(stanza, (from, to), (session, now), step);
+        let is_created = self.add_client(incoming, step);
         let codes = is_created.then_some(status::CREATED);
         self.send_join_sequence(from, &x, codes.as_slice(), now, step);
         Ok(())
     }
 
     /// Adds the client to the room. Returns whether this join created the room.
-    fn add_client(
-        &mut self,
-        stanza: &Stanza,
-        (from, to): (&Jid, &Jid),
-        (session, now): (u64, u64),
-        step: &mut RoomTransition,
-    ) -> bool {
+    fn add_client(&mut self, incoming: IncomingRoomStanza<'_>, step: &mut RoomTransition) -> bool {
+        let IncomingRoomStanza {
+            stanza,
+            from,
+            to,
+            session,
+            now,
+        } = incoming;
         let nick = to.resource().unwrap_or_default();
         let is_new = std::mem::take(&mut self.is_new);
         let account = from.bare();
@@ -203,8 +209,9 @@ impl Room {
                 && self.is_announced(other.role)
             {
                 let note = PresenceDetails::default();
-                let seen = (sees_jids, false);
-                let presence = self.presence(other, (client, other.role), &note, seen);
+                let recipient = PresenceRecipient::Other { sees_jids };
+                let source = PresenceSource::present(other, client);
+                let presence = self.presence(source, &note, recipient);
                 step.send(presence.with_to(to.clone()));
             }
         }
@@ -221,7 +228,8 @@ impl Room {
             ..PresenceDetails::default()
         };
         if let Some(client) = own.clients.iter().find(|it| it.jid == *to) {
-            let presence = self.presence(own, (client, own.role), &note, (true, true));
+            let source = PresenceSource::present(own, client);
+            let presence = self.presence(source, &note, PresenceRecipient::Own);
             step.send(presence.with_to(to.clone()));
         }
     }
@@ -230,10 +238,15 @@ impl Room {
     fn change_presence(
         &mut self,
         occupant: &Occupant,
-        (from, session): (&Jid, u64),
-        stanza: &Stanza,
+        incoming: IncomingRoomStanza<'_>,
         step: &mut RoomTransition,
     ) {
+        let IncomingRoomStanza {
+            stanza,
+            from,
+            session,
+            ..
+        } = incoming;
         let Some(before) = occupant.clients.iter().find(|it| it.jid == *from) else {
             return;
         };

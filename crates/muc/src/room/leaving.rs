@@ -4,9 +4,9 @@ use rookery_stanza::{Condition, Jid, MessageType, Stanza, StanzaError, ns as nam
 
 use super::Room;
 use super::occupants::OccupantClient;
-use super::presence::{self, PresenceDetails, status};
+use super::presence::{self, PresenceDetails, PresenceRecipient, PresenceSource, status};
 use super::record::{OccupantRecord, RoomCheckpointRecord};
-use super::step::RoomTransition;
+use super::step::{RoomTransition, SplitRoomTransition};
 use crate::affiliation::Affiliation;
 
 impl Room {
@@ -77,12 +77,16 @@ impl Room {
             let mut occupant = left;
             occupant.clients.push(last);
             let mut rest = RoomTransition::default();
-            self.announce_leaving(&occupant, &goodbye, note, (step, &mut rest));
+            let mut split = SplitRoomTransition {
+                main: step,
+                deferred: &mut rest,
+            };
+            self.announce_leaving(&occupant, &goodbye, note, &mut split);
             step.effects.append(&mut rest.effects);
         } else {
             // The occupant's other clients stay under the same nickname.
-            let role = crate::affiliation::Role::None;
-            let own = self.presence(&left, (&last, role), note, (true, true));
+            let source = PresenceSource::leaving(&left, &last);
+            let own = self.presence(source, note, PresenceRecipient::Own);
             step.send(own.with_to(from.clone()));
             if let Some(shown) = left.displayed_client()
                 && !presence::is_same(&shown.presence, &client.presence)

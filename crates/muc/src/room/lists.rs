@@ -9,7 +9,7 @@ use super::join::write_occupant;
 use super::occupants::Occupant;
 use super::presence::{PresenceDetails, status};
 use super::record::AffiliationRecord;
-use super::step::RoomTransition;
+use super::step::{RoomTransition, SplitRoomTransition};
 use super::{Room, StanzaResult, refuse};
 use crate::affiliation::{Affiliation, Role};
 use crate::ns;
@@ -118,10 +118,14 @@ impl Room {
             }
         }
         let mut after = RoomTransition::default();
+        let mut split = SplitRoomTransition {
+            main: step,
+            deferred: &mut after,
+        };
         for (change, decision) in &changes {
             match change {
                 AdminItemChange::Role(nick, role) => {
-                    self.apply_role_change((nick, *role), decision, (step, &mut after));
+                    self.apply_role_change(nick, *role, decision, &mut split);
                 }
                 AdminItemChange::Affiliation(account, affiliation, nick) => {
                     let mut entry = self.affiliations.get(account);
@@ -129,7 +133,7 @@ impl Room {
                         entry.nick = Some(nick.clone()).filter(|it| !it.is_empty());
                     }
                     entry.affiliation = *affiliation;
-                    self.affiliate(account, entry, decision, (step, &mut after));
+                    self.affiliate(account, entry, decision, &mut split);
                 }
             }
         }
@@ -186,7 +190,7 @@ impl Room {
         account: &BareJid,
         mut entry: AffiliationEntry,
         decision: &ActorAndReason,
-        (step, after): (&mut RoomTransition, &mut RoomTransition),
+        split: &mut SplitRoomTransition<'_>,
     ) {
         let before = self.affiliations.of(account);
         entry.reason = None;
@@ -198,7 +202,7 @@ impl Room {
         if entry.affiliation != before {
             entry.role = None;
         }
-        self.write_affiliation(account, entry, step);
+        self.write_affiliation(account, entry, split.main);
         let present = self.occupants.iter();
         let present = present.filter(|it| {
             it.account == *account
@@ -206,13 +210,13 @@ impl Room {
         });
         let present: Vec<String> = present.map(|it| it.nick().to_owned()).collect();
         if present.is_empty() && self.affiliations.of(account) != before {
-            self.announce_affiliation(account, after);
+            self.announce_affiliation(account, split.deferred);
             if decision.is_by_others {
-                self.notify_absent(account, before, after);
+                self.notify_absent(account, before, split.deferred);
             }
         }
         for nick in present {
-            self.apply_affiliation_to_occupant(&nick, before, decision, (step, after));
+            self.apply_affiliation_to_occupant(&nick, before, decision, split);
         }
     }
 
@@ -222,7 +226,7 @@ impl Room {
         nick: &str,
         before: Affiliation,
         decision: &ActorAndReason,
-        (step, after): (&mut RoomTransition, &mut RoomTransition),
+        split: &mut SplitRoomTransition<'_>,
     ) {
         let Some(occupant) = self.occupants.named(nick) else {
             return;
@@ -240,7 +244,7 @@ impl Room {
                 codes: vec![code],
                 ..decision.presence_details()
             };
-            self.expel(nick, &note, (step, after));
+            self.expel(nick, &note, split);
             return;
         }
         let usual = now.initial_role(self.settings.messaging.is_moderated);
@@ -268,8 +272,8 @@ impl Room {
                 self.announce(occupant, client, &note, &mut rest);
             }
         }
-        step.records.append(&mut rest.records);
-        after.effects.append(&mut rest.effects);
+        split.main.records.append(&mut rest.records);
+        split.deferred.effects.append(&mut rest.effects);
     }
 
     pub(super) fn write_affiliation(

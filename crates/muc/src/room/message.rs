@@ -12,7 +12,7 @@ use rookery_stanza::{
 use super::occupants::Occupant;
 use super::presence::{is_reserved_namespace, occupant_id, user};
 use super::step::{MessageRetraction, RoomArchiveEntry, RoomEffect, RoomTransition};
-use super::{Room, StanzaResult, refuse};
+use super::{IncomingRoomStanza, Room, StanzaResult, refuse};
 use crate::affiliation::Role;
 
 /// An occupant may send a burst of this many seconds' worth of `muc.messages_per_second`.
@@ -26,18 +26,23 @@ pub(super) struct MessageRateLimiter(HashMap<Box<str>, u64>);
 impl Room {
     pub(super) fn handle_message(
         &mut self,
-        stanza: &Stanza,
-        (from, to): (&Jid, &Jid),
-        now: u64,
+        incoming: IncomingRoomStanza<'_>,
         step: &mut RoomTransition,
     ) -> StanzaResult {
+        let IncomingRoomStanza {
+            stanza,
+            from,
+            to,
+            now,
+            ..
+        } = incoming;
         match stanza.kind {
             StanzaType::Message(MessageType::Error) => {
                 self.handle_client_error(from, stanza, step);
                 Ok(())
             }
             _ if self.is_locked && self.role(from) == Role::None => refuse(Condition::ItemNotFound),
-            _ if to.is_full() => self.private_message(stanza, (from, to), step),
+            _ if to.is_full() => self.private_message(incoming, step),
             StanzaType::Message(MessageType::Groupchat) => self.groupchat(stanza, from, now, step),
             _ => self.handle_room_message(stanza, from, step),
         }

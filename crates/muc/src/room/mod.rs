@@ -107,6 +107,18 @@ pub struct Room {
     pub(crate) checkpoint: record::RoomCheckpointRecord,
 }
 
+/// A stanza that a room is handling, with its addresses and the circumstances of its arrival.
+#[derive(Clone, Copy)]
+struct IncomingRoomStanza<'a> {
+    stanza: &'a Stanza,
+    from: &'a Jid,
+    to: &'a Jid,
+    /// The sender's session id.
+    session: u64,
+    /// The current time, in unix milliseconds.
+    now: u64,
+}
+
 // === impl Room ===
 
 impl Room {
@@ -242,12 +254,17 @@ impl Room {
         let (Some(from), Some(to)) = (stanza.from.clone(), stanza.to.clone()) else {
             return step;
         };
+        let incoming = IncomingRoomStanza {
+            stanza: &stanza,
+            from: &from,
+            to: &to,
+            session,
+            now,
+        };
         let refused = match stanza.kind {
-            StanzaType::Presence(kind) => {
-                self.handle_presence(kind, &stanza, (&from, &to), (session, now), &mut step)
-            }
-            StanzaType::Message(_) => self.handle_message(&stanza, (&from, &to), now, &mut step),
-            StanzaType::Iq(_) => self.handle_iq(&stanza, (&from, &to), now, &mut step),
+            StanzaType::Presence(kind) => self.handle_presence(kind, incoming, &mut step),
+            StanzaType::Message(_) => self.handle_message(incoming, &mut step),
+            StanzaType::Iq(_) => self.handle_iq(incoming, &mut step),
         };
         if let Err(error) = refused {
             self.refuse(&stanza, *error, &mut step);
@@ -258,19 +275,23 @@ impl Room {
     fn handle_presence(
         &mut self,
         kind: PresenceType,
-        stanza: &Stanza,
-        (from, to): (&Jid, &Jid),
-        by: (u64, u64),
+        incoming: IncomingRoomStanza<'_>,
         step: &mut RoomTransition,
     ) -> StanzaResult {
+        let IncomingRoomStanza {
+            stanza,
+            from,
+            session,
+            ..
+        } = incoming;
         match kind {
-            PresenceType::Available if to.is_bare() => refuse(Condition::JidMalformed), // §7.2.1
-            PresenceType::Available => self.handle_available_presence(stanza, (from, to), by, step),
+            PresenceType::Available if incoming.to.is_bare() => refuse(Condition::JidMalformed), // §7.2.1
+            PresenceType::Available => self.handle_available_presence(incoming, step),
             // Ignore a late unavailable presence from an earlier session: the same JID has already rejoined with a new
             // session.
             PresenceType::Unavailable
-                if by.0 > 0
-                    && self.is_stale_session(from, BindStatus::Session(SessionId(by.0))) =>
+                if session > 0
+                    && self.is_stale_session(from, BindStatus::Session(SessionId(session))) =>
             {
                 Ok(())
             }

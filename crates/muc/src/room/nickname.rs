@@ -1,12 +1,12 @@
 //! XEP-0045 §7.6: nickname changes, and nickname conflicts (§7.2.8, §7.10).
 
-use rookery_stanza::{BareJid, Condition, Jid, Stanza};
+use rookery_stanza::{BareJid, Condition};
 
 use super::join::write_occupant;
 use super::occupants::{Occupant, OccupantClient};
-use super::presence::{self, PresenceDetails, status};
+use super::presence::{self, PresenceDetails, PresenceRecipient, PresenceSource, status};
 use super::step::RoomTransition;
-use super::{Room, StanzaResult, refuse};
+use super::{IncomingRoomStanza, Room, StanzaResult, refuse};
 
 impl Room {
     /// Checks that no other account uses or has reserved the nickname.
@@ -23,11 +23,17 @@ impl Room {
     /// self-presence later, in the join sequence (§7.2.2).
     pub(super) fn change_nick(
         &mut self,
-        stanza: &Stanza,
-        (from, to, session): (&Jid, &Jid, u64),
+        incoming: IncomingRoomStanza<'_>,
         is_joining: bool,
         step: &mut RoomTransition,
     ) -> StanzaResult {
+        let IncomingRoomStanza {
+            stanza,
+            from,
+            to,
+            session,
+            ..
+        } = incoming;
         let nick = to.resource().unwrap_or_default();
         self.check_nick_available(&from.bare(), nick)?;
         let Some(former) = self.occupants.of(from).map(|it| it.nick().to_owned()) else {
@@ -62,7 +68,8 @@ impl Room {
             self.announce_to_others(occupant, client, &note, step);
             let mut own = occupant.jids();
             own.retain(|jid| !is_joining || jid != from);
-            let presence = self.presence(occupant, (client, occupant.role), &note, (true, true));
+            let source = PresenceSource::present(occupant, client);
+            let presence = self.presence(source, &note, PresenceRecipient::Own);
             step.fan_out(presence, own);
         }
         Ok(())

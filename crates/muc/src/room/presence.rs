@@ -6,7 +6,7 @@ use rookery_xml::Element;
 
 use super::Room;
 use super::occupants::{Occupant, OccupantClient};
-use super::step::RoomTransition;
+use super::step::{RoomTransition, SplitRoomTransition};
 use crate::affiliation::{Affiliation, Role};
 use crate::ns;
 
@@ -43,6 +43,56 @@ pub(crate) struct PresenceDetails {
     pub(crate) reason: Option<String>,
 }
 
+/// The occupant and client that a presence describes, and the role that it shows.
+#[derive(Clone, Copy)]
+pub(crate) struct PresenceSource<'a> {
+    occupant: &'a Occupant,
+    client: &'a OccupantClient,
+    role: Role,
+}
+
+/// The recipient of an occupant's presence.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum PresenceRecipient {
+    /// The occupant itself.
+    Own,
+    /// Another occupant.
+    Other { sees_jids: bool },
+}
+
+// === impl PresenceSource ===
+
+impl<'a> PresenceSource<'a> {
+    /// Shows the occupant's current role.
+    pub(crate) fn present(occupant: &'a Occupant, client: &'a OccupantClient) -> Self {
+        Self {
+            occupant,
+            client,
+            role: occupant.role,
+        }
+    }
+
+    /// Shows the role `none`, for a client that leaves the room.
+    pub(crate) fn leaving(occupant: &'a Occupant, client: &'a OccupantClient) -> Self {
+        Self {
+            occupant,
+            client,
+            role: Role::None,
+        }
+    }
+}
+
+// === impl PresenceRecipient ===
+
+impl PresenceRecipient {
+    fn sees_jid(self) -> bool {
+        match self {
+            Self::Own => true,
+            Self::Other { sees_jids } => sees_jids,
+        }
+    }
+}
+
 // === impl Room ===
 
 impl Room {
@@ -59,13 +109,18 @@ impl Room {
     /// Builds an occupant's presence, with the real JID if the recipient may see it.
     pub(crate) fn presence(
         &self,
-        occupant: &Occupant,
-        (client, role): (&OccupantClient, Role),
+        source: PresenceSource<'_>,
         note: &PresenceDetails,
-        (sees_jids, is_own): (bool, bool),
+        recipient: PresenceRecipient,
     ) -> Stanza {
+        let PresenceSource {
+            occupant,
+            client,
+            role,
+        } = source;
+        let is_own = recipient == PresenceRecipient::Own;
         let mut item = self.item(occupant, role);
-        if sees_jids || is_own {
+        if recipient.sees_jid() {
             item.set_attribute("jid", client.jid.to_string());
         }
         if let Some(nick) = &note.nick {
@@ -120,7 +175,8 @@ impl Room {
         note: &PresenceDetails,
         step: &mut RoomTransition,
     ) {
-        let own = self.presence(occupant, (client, occupant.role), note, (true, true));
+        let source = PresenceSource::present(occupant, client);
+        let own = self.presence(source, note, PresenceRecipient::Own);
         step.fan_out(own, occupant.jids());
     }
 
@@ -134,47 +190,48 @@ impl Room {
         if !self.is_announced(occupant.role) {
             return;
         }
-        self.send_to_others(occupant, (client, occupant.role), note, step);
+        let source = PresenceSource::present(occupant, client);
+        self.send_to_others(source, note, step);
     }
 
     /// Sends the presence to all other occupants.
     fn send_to_others(
         &self,
-        occupant: &Occupant,
-        (client, role): (&OccupantClient, Role),
+        source: PresenceSource<'_>,
         note: &PresenceDetails,
         step: &mut RoomTransition,
     ) {
         let others = self.occupants.clients();
-        let others = others.filter(|(it, _)| it.address != occupant.address);
+        let others = others.filter(|(it, _)| it.address != source.occupant.address);
         let (seeing, others): (Vec<_>, Vec<_>) =
             others.partition(|(it, _)| self.sees_jids(it.role));
         for (sees_jids, list) in [(true, seeing), (false, others)] {
             if list.is_empty() {
                 continue;
             }
-            let presence = self.presence(occupant, (client, role), note, (sees_jids, false));
+            let presence = self.presence(source, note, PresenceRecipient::Other { sees_jids });
             let list = list.into_iter().map(|(_, client)| client.jid.clone());
             step.fan_out(presence, list.collect());
         }
     }
 
-    /// Announces that an occupant has been removed. The occupant's own presence goes into `before`, which is sent
-    /// before the actor's IQ result, and the others' into `after` (§8.2).
+    /// Announces that an occupant has been removed. The occupant's own presence is sent before the actor's IQ result,
+    /// and the others' is deferred (§8.2).
     pub(crate) fn announce_leaving(
         &self,
         occupant: &Occupant,
         goodbye: &Stanza,
         note: &PresenceDetails,
-        (before, after): (&mut RoomTransition, &mut RoomTransition),
+        split: &mut SplitRoomTransition<'_>,
     ) {
         for client in &occupant.clients {
             let last = OccupantClient {
                 presence: goodbye.clone(),
                 ..client.clone()
             };
-            let own = self.presence(occupant, (&last, Role::None), note, (true, true));
-            before.send(own.with_to(client.jid.clone()));
+            let source = PresenceSource::leaving(occupant, &last);
+            let own = self.presence(source, note, PresenceRecipient::Own);
+            split.main.send(own.with_to(client.jid.clone()));
         }
         if let Some(client) = occupant.displayed_client()
             && self.is_announced(occupant.role)
@@ -183,7 +240,8 @@ impl Room {
                 presence: goodbye.clone(),
                 ..client.clone()
             };
-            self.send_to_others(occupant, (&last, Role::None), note, after);
+            let source = PresenceSource::leaving(occupant, &last);
+            self.send_to_others(source, note, split.deferred);
         }
     }
 }

@@ -1,24 +1,24 @@
 //! XEP-0045 §7.5: messages to single occupants.
 
-use rookery_stanza::{Condition, Jid, MessageType, Stanza, StanzaType};
+use rookery_stanza::{Condition, MessageType, StanzaType};
 use rookery_xml::Element;
 
 use super::step::RoomTransition;
-use super::{Room, StanzaResult, refuse};
+use super::{IncomingRoomStanza, Room, StanzaResult, refuse};
 use crate::ns;
 
 impl Room {
     pub(super) fn private_message(
         &mut self,
-        stanza: &Stanza,
-        (from, to): (&Jid, &Jid),
+        incoming: IncomingRoomStanza<'_>,
         step: &mut RoomTransition,
     ) -> StanzaResult {
+        let IncomingRoomStanza { stanza, from, .. } = incoming;
         if stanza.kind == StanzaType::Message(MessageType::Groupchat) {
             return refuse(Condition::BadRequest);
         }
         let sender = self.occupant(from)?;
-        let nick = to.resource().unwrap_or_default();
+        let nick = incoming.to.resource().unwrap_or_default();
         let Some(recipient) = self.occupants.named(nick) else {
             return refuse(Condition::ItemNotFound);
         };

@@ -6,7 +6,7 @@ use rookery_xml::Element;
 
 use super::affiliations::AffiliationEntry;
 use super::lists::ActorAndReason;
-use super::step::RoomTransition;
+use super::step::{RoomTransition, SplitRoomTransition};
 use super::{Room, StanzaResult, refuse};
 use crate::affiliation::Affiliation;
 use crate::ns;
@@ -18,6 +18,14 @@ const ALL: &str = "all";
 const ALLOW: &str = "muc#register_allow";
 /// Extra field of the registration approval form. It holds the requester's JID, so the room need not store requests.
 const REQUESTER_FIELD: &str = "muc#jid";
+
+/// The choices that a user submits in the registration form.
+#[derive(Clone, Copy)]
+struct MemberRegistration<'a> {
+    nick: &'a str,
+    /// Whether the absent member is notified of all messages, rather than only of mentions.
+    notifies_all: bool,
+}
 
 impl Room {
     /// Builds the registration form.
@@ -79,11 +87,12 @@ impl Room {
             return refuse(Condition::BadRequest);
         };
         let nick = address.resource().unwrap_or_default();
+        let registration = MemberRegistration { nick, notifies_all };
         // In members-only and moderated rooms, membership grants entry or voice, so an admin must approve it.
         let needs_approval =
             self.settings.access.is_members_only || self.settings.messaging.is_moderated;
         if needs_approval && affiliation < Affiliation::Member {
-            self.request_registration_approval(&account, (nick, notifies_all), step);
+            self.request_registration_approval(&account, registration, step);
             step.send(request.result_reply(None));
             return Ok(());
         }
@@ -93,7 +102,7 @@ impl Room {
             return refuse(Condition::ResourceConstraint);
         }
         step.send(request.result_reply(None));
-        self.enroll(&account, (nick, notifies_all), false, step);
+        self.enroll(&account, registration, false, step);
         Ok(())
     }
 
@@ -113,10 +122,11 @@ impl Room {
     fn enroll(
         &mut self,
         account: &BareJid,
-        (nick, notifies_all): (&str, bool),
+        registration: MemberRegistration<'_>,
         is_by_others: bool,
         step: &mut RoomTransition,
     ) {
+        let MemberRegistration { nick, notifies_all } = registration;
         let entry = self.affiliations.get(account);
         let entry = AffiliationEntry {
             affiliation: entry.affiliation.max(Affiliation::Member),
@@ -125,11 +135,15 @@ impl Room {
             ..entry
         };
         let mut after = RoomTransition::default();
+        let mut split = SplitRoomTransition {
+            main: step,
+            deferred: &mut after,
+        };
         self.affiliate(
             account,
             entry,
             &ActorAndReason::without_actor(is_by_others),
-            (step, &mut after),
+            &mut split,
         );
         step.effects.append(&mut after.effects);
     }
@@ -156,11 +170,15 @@ impl Room {
             ..entry
         };
         let mut after = RoomTransition::default();
+        let mut split = SplitRoomTransition {
+            main: step,
+            deferred: &mut after,
+        };
         self.affiliate(
             account,
             entry,
             &ActorAndReason::without_actor(false),
-            (step, &mut after),
+            &mut split,
         );
         step.effects.append(&mut after.effects);
         Ok(())
@@ -170,9 +188,10 @@ impl Room {
     fn request_registration_approval(
         &self,
         account: &BareJid,
-        (nick, notifies_all): (&str, bool),
+        registration: MemberRegistration<'_>,
         step: &mut RoomTransition,
     ) {
+        let MemberRegistration { nick, notifies_all } = registration;
         let field = |name, kind, label| FormField::new(name).with_type(kind).with_label(label);
         let form = DataForm::of_kind(FormType::Form, ns::REGISTER_FORM)
             .with_title("Registration request")
@@ -218,7 +237,8 @@ impl Room {
         self.may_affiliate(&from.bare(), &account, Affiliation::Member)?;
         self.check_nick_available(&account, nick)?;
         let notifies_all = form.value(NOTIFY_FIELD) == Some(ALL);
-        self.enroll(&account, (nick, notifies_all), true, step);
+        let registration = MemberRegistration { nick, notifies_all };
+        self.enroll(&account, registration, true, step);
         Ok(())
     }
 }

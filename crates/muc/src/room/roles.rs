@@ -8,7 +8,7 @@ use super::lists::ActorAndReason;
 use super::occupants::Occupant;
 use super::presence::{self, PresenceDetails, status};
 use super::record::OccupantRecord;
-use super::step::RoomTransition;
+use super::step::{RoomTransition, SplitRoomTransition};
 use super::{Room, StanzaResult, refuse};
 use crate::affiliation::{Affiliation, Role};
 use crate::ns;
@@ -98,40 +98,41 @@ impl Room {
         }
     }
 
-    /// Removes an occupant from the room. The presence for the others goes into `after`.
+    /// Removes an occupant from the room. The presence for the others is deferred.
     pub(super) fn expel(
         &mut self,
         nick: &str,
         note: &PresenceDetails,
-        (step, after): (&mut RoomTransition, &mut RoomTransition),
+        split: &mut SplitRoomTransition<'_>,
     ) -> Option<Occupant> {
         let occupant = self.occupants.remove_all(nick)?;
         for client in &occupant.clients {
-            step.remove(OccupantRecord::KIND, client.jid.as_str());
+            split.main.remove(OccupantRecord::KIND, client.jid.as_str());
         }
         let goodbye = presence::unavailable();
-        self.announce_leaving(&occupant, &goodbye, note, (step, after));
+        self.announce_leaving(&occupant, &goodbye, note, split);
         Some(occupant)
     }
 
     /// Applies a moderator's role change. The role `None` kicks the occupant.
     pub(super) fn apply_role_change(
         &mut self,
-        (nick, role): (&str, Role),
+        nick: &str,
+        role: Role,
         decision: &ActorAndReason,
-        (step, after): (&mut RoomTransition, &mut RoomTransition),
+        split: &mut SplitRoomTransition<'_>,
     ) {
         if role == Role::None {
             let note = PresenceDetails {
                 codes: vec![status::KICKED],
                 ..decision.presence_details()
             };
-            self.expel(nick, &note, (step, after));
+            self.expel(nick, &note, split);
             return;
         }
         let mut rest = RoomTransition::default();
         self.set_role(nick, role, decision.reason.clone(), &mut rest);
-        step.records.append(&mut rest.records);
-        after.effects.append(&mut rest.effects);
+        split.main.records.append(&mut rest.records);
+        split.deferred.effects.append(&mut rest.effects);
     }
 }

@@ -102,6 +102,16 @@ pub struct MessageErasureRequest {
     pub response_payload: rookery_xml::Element,
 }
 
+/// A [`RoomTransition`] whose effects are collected in two parts, so that the caller can order them, for example around
+/// an IQ result (§8.2).
+#[derive(Debug)]
+pub(crate) struct SplitRoomTransition<'a> {
+    /// Receives all writes, and the effects that are performed first.
+    pub(crate) main: &'a mut RoomTransition,
+    /// Receives the effects that the caller appends to `main` afterwards.
+    pub(crate) deferred: &'a mut RoomTransition,
+}
+
 // === impl RoomTransition ===
 
 impl RoomTransition {

@@ -352,7 +352,8 @@ impl NodeContext {
     /// Opens federation, rooms, pubsub and the file transfer proxy.
     pub(crate) fn open_services(
         &self,
-        (stores, arbiters): (&OpenedStores, &WorkerThreads),
+        stores: &OpenedStores,
+        arbiters: &WorkerThreads,
         certificates: &Arc<CertificateStore>,
         router: &AccountRouter,
         cluster: Option<&ClusterMembership>,

@@ -150,8 +150,7 @@ impl ServerNode {
         let clients = context.clients(arbiters, authenticator, certificates, features, shared)?;
         router.set_local_sessions(clients.local_sessions());
         let expected = router.expect_saved_sessions().await;
-        let parts = (&*stores, &*arbiters);
-        context.open_services(parts, certificates, &router, cluster.as_ref())?;
+        context.open_services(stores, arbiters, certificates, &router, cluster.as_ref())?;
         context.open_upload(files.clone(), stores, &router);
         let component = context.components(arbiters, &router, cluster.as_ref())?;
         saved_sessions::restore(&saved_sessions, expected, &router, context).await?;

@@ -112,7 +112,10 @@ impl RoutingTableSnapshot {
             domains: self.domains.iter().map(ToString::to_string).collect(),
             accounts: shard
                 .iter()
-                .filter_map(|(key, routes)| self.account(key.parts(), routes))
+                .filter_map(|(key, routes)| {
+                    let (domain, local) = key.parts();
+                    self.account(domain, local, routes)
+                })
                 .collect(),
             ..SnapshotFrameMessage::default()
         });
@@ -160,7 +163,8 @@ impl RoutingTableSnapshot {
 
     fn account(
         &self,
-        (domain, local): (u32, &str),
+        domain: u32,
+        local: &str,
         routes: impl Iterator<Item = SessionRoute>,
     ) -> Option<SnapshotAccountMessage> {
         let routes: Vec<_> = routes

@@ -21,6 +21,15 @@ pub struct InboundStanzaCounter {
     pub(super) answered: u64,
 }
 
+/// The counts of a saved [`InboundStanzaCounter`], not yet checked for consistency.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct SavedInboundCounts {
+    pub(super) received: u64,
+    pub(super) settled: u64,
+    pub(super) asked: u64,
+    pub(super) answered: u64,
+}
+
 /// Most stanzas that a saved session may list after its first unhandled one. A record with more is corrupt.
 const MAX_UNSETTLED: u64 = 1 << 20;
 
@@ -104,11 +113,13 @@ impl InboundStanzaCounter {
     }
 
     /// Restores the counts of a saved session; `None` if they are inconsistent.
-    pub(super) fn restore(
-        (received, settled): (u64, u64),
-        ahead: &[u64],
-        (asked, answered): (u64, u64),
-    ) -> Option<Self> {
+    pub(super) fn restore(counts: SavedInboundCounts, ahead: &[u64]) -> Option<Self> {
+        let SavedInboundCounts {
+            received,
+            settled,
+            asked,
+            answered,
+        } = counts;
         let mut inbound = Self {
             received,
             settled,
@@ -154,6 +165,15 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+
+    fn counts(received: u64, settled: u64, asked: u64, answered: u64) -> SavedInboundCounts {
+        SavedInboundCounts {
+            received,
+            settled,
+            asked,
+            answered,
+        }
+    }
 
     #[test]
     fn a_stanza_counts_as_handled_when_all_earlier_ones_are_settled_s4() {
@@ -216,7 +236,8 @@ mod tests {
     #[test]
     fn count_wraps_at_2_to_the_32_s4() {
         let near = u64::from(u32::MAX) - 1;
-        let mut inbound = InboundStanzaCounter::restore((near, near), &[], (near, near)).unwrap();
+        let mut inbound =
+            InboundStanzaCounter::restore(counts(near, near, near, near), &[]).unwrap();
         let mut heard = Vec::new();
         for _ in 0..3 {
             let number = inbound.received();
@@ -228,30 +249,30 @@ mod tests {
 
     #[test]
     fn counts_that_contradict_each_other_are_refused() {
-        assert!(InboundStanzaCounter::restore((5, 3), &[5], (5, 3)).is_some());
+        assert!(InboundStanzaCounter::restore(counts(5, 3, 5, 3), &[5]).is_some());
         assert!(
-            InboundStanzaCounter::restore((3, 5), &[], (0, 0)).is_none(),
+            InboundStanzaCounter::restore(counts(3, 5, 0, 0), &[]).is_none(),
             "more settled than received"
         );
         assert!(
-            InboundStanzaCounter::restore((5, 3), &[4], (0, 0)).is_none(),
+            InboundStanzaCounter::restore(counts(5, 3, 0, 0), &[4]).is_none(),
             "no gap before a number settled ahead"
         );
         assert!(
-            InboundStanzaCounter::restore((5, 3), &[6], (0, 0)).is_none(),
+            InboundStanzaCounter::restore(counts(5, 3, 0, 0), &[6]).is_none(),
             "settled but never received"
         );
         assert!(
-            InboundStanzaCounter::restore((5, 0), &[4, 3], (0, 0)).is_none(),
+            InboundStanzaCounter::restore(counts(5, 0, 0, 0), &[4, 3]).is_none(),
             "out of order"
         );
         assert!(
-            InboundStanzaCounter::restore((u64::MAX, 0), &[u64::MAX], (0, 0)).is_none(),
+            InboundStanzaCounter::restore(counts(u64::MAX, 0, 0, 0), &[u64::MAX]).is_none(),
             "too far ahead"
         );
-        assert!(InboundStanzaCounter::restore((u64::MAX, u64::MAX), &[], (0, 0)).is_none());
-        assert!(InboundStanzaCounter::restore((5, 3), &[], (6, 0)).is_none());
-        assert!(InboundStanzaCounter::restore((5, 3), &[], (0, 4)).is_none());
+        assert!(InboundStanzaCounter::restore(counts(u64::MAX, u64::MAX, 0, 0), &[]).is_none());
+        assert!(InboundStanzaCounter::restore(counts(5, 3, 6, 0), &[]).is_none());
+        assert!(InboundStanzaCounter::restore(counts(5, 3, 0, 4), &[]).is_none());
     }
 
     proptest! {
@@ -271,7 +292,7 @@ mod tests {
                 prop_assert_eq!(u64::from(inbound.handled()), count as u64);
                 let beyond: Vec<u64> = model.iter().copied().filter(|number| *number > count as u64).collect();
                 prop_assert_eq!(inbound.ahead().collect::<Vec<_>>(), beyond.clone());
-                let again = InboundStanzaCounter::restore((inbound.received, inbound.settled), &beyond, (inbound.asked, inbound.answered));
+                let again = InboundStanzaCounter::restore(counts(inbound.received, inbound.settled, inbound.asked, inbound.answered), &beyond);
                 prop_assert_eq!(again, Some(inbound.clone()));
             }
         }

@@ -5,6 +5,7 @@ use rookery_delivery::{SessionDelivery, StanzaCustody};
 use rookery_stanza::{RowId, Stanza};
 use rookery_storage::record::{RecordError, VersionedRecord};
 
+use super::inbound::SavedInboundCounts;
 use super::outbound::UnacknowledgedQueue;
 use super::{
     EnabledSmState, InboundStanzaCounter, ResumptionId, SmResumptionState, StreamManagement,
@@ -108,9 +109,13 @@ impl EnabledSmState {
     }
 
     fn from_message(message: EnabledSmStateMessage) -> Result<Self, RecordError> {
-        let counts = (message.received, message.settled);
-        let told = (message.asked, message.answered);
-        let inbound = InboundStanzaCounter::restore(counts, &message.ahead, told);
+        let counts = SavedInboundCounts {
+            received: message.received,
+            settled: message.settled,
+            asked: message.asked,
+            answered: message.answered,
+        };
+        let inbound = InboundStanzaCounter::restore(counts, &message.ahead);
         let queue = message
             .queue
             .into_iter()

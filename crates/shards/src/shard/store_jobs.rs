@@ -117,7 +117,7 @@ impl StoreJobs {
         slot.home.scheduler.start_job(number, steps, is_exclusive);
         let failed = match small {
             Some(messages) => self.append(place, number, messages, span),
-            None => self.run((place, number), job, span, confirming),
+            None => self.run(place, number, job, span, confirming),
         };
         if let Some(written) = failed {
             todo.push_back(ShardFollowUp::Written(written));
@@ -127,7 +127,8 @@ impl StoreJobs {
     /// Starts a store job as a task. Returns failed results if the task cannot be started.
     fn run(
         &self,
-        (place, number): (HomeSlotIndex, u64),
+        place: HomeSlotIndex,
+        number: u64,
         job: AccountStoreJob,
         span: Option<TraceSpan>,
         confirming: Option<Arc<RwLock<()>>>,

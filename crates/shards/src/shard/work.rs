@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use rookery_accounts::{
     AccountContext, AccountEffect, AccountInput, AccountNextAction, AccountPanic, AccountStep,
-    FinishedAccountJob, InputCause, JobContinuation, PendingSteps, QueuedInput,
+    AccountTurn, FinishedAccountJob, InputCause, JobContinuation, PendingSteps, QueuedInput,
 };
 use rookery_delivery::{CreditPermit, ExceededLimit, InputSource};
 use rookery_stanza::{BareJid, Condition, StanzaType};
@@ -177,7 +177,7 @@ impl LocalHomes {
             if super::tests::breaks_account(&input) {
                 return self.recover_from_panic(place, spare, cause.permit, turn.steps);
             }
-            let handled = (slot.home).handle(&mut turn, (input, &cause), &cx, &mut step);
+            let handled = (slot.home).handle(&mut turn, input, &cause, &cx, &mut step);
             if let Err(AccountPanic) = handled {
                 return self.recover_from_panic(place, spare, cause.permit, turn.steps);
             }
@@ -185,6 +185,11 @@ impl LocalHomes {
             self.perform_all(&account, &mut step, &cause);
         }
         self.scratch = step;
+        self.end_turn(place, turn, first);
+    }
+
+    /// Ends the account's turn, and starts its next action. `first` is an input that the turn did not handle.
+    fn end_turn(&mut self, place: HomeSlotIndex, turn: AccountTurn, first: Option<QueuedInput>) {
         let Some(slot) = self.slots.get_mut(place) else {
             return;
         };

@@ -30,7 +30,7 @@ impl EmbeddedMessageLog {
     ) -> Result<T, StoreError> {
         let (account, tail) = (account.clone(), Arc::clone(&self.tail));
         self.read(move |connection, segments| {
-            reading::read((connection, &*tail, segments), account.as_str(), work)
+            reading::read(connection, &tail, segments, account.as_str(), work)
         })
         .await
     }

@@ -43,7 +43,9 @@ pub(crate) enum LogReadError {
 
 /// Runs `work` on a snapshot of an account's message log, and retries if compaction removed a segment meanwhile.
 pub(crate) fn read<T>(
-    (connection, tail, segments): (&Connection, &UnindexedChanges, &SegmentFiles),
+    connection: &Connection,
+    tail: &UnindexedChanges,
+    segments: &SegmentFiles,
     account: &str,
     work: impl Fn(&AccountLogReader<'_>) -> Result<T, LogReadError>,
 ) -> Result<T, EmbeddedStoreError> {

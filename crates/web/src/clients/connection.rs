@@ -74,8 +74,8 @@ pub(super) fn service(
                 data.insert(HttpsMarker);
             }
         })
-        .upgrade(fn_service(move |asked| {
-            handshake::upgrade(upgrades.clone(), asked)
+        .upgrade(fn_service(move |(request, framed)| {
+            handshake::upgrade(upgrades.clone(), request, framed)
         }))
         .finish(map_config(app, |()| AppConfig::default()));
     let clients = clients.clone();

@@ -38,7 +38,8 @@ pub(super) struct ForwardingHeaders<'a> {
 impl RequestOrigin {
     /// Determines the origin of a request from `peer`, following trusted proxies.
     pub(super) fn of(
-        (peer, is_https): (IpAddr, bool),
+        peer: IpAddr,
+        is_https: bool,
         headers: ForwardingHeaders<'_>,
         trusted: &[AddressRange],
     ) -> Self {
@@ -179,7 +180,7 @@ mod tests {
 
     fn origin(peer: &str, headers: ForwardingHeaders<'_>) -> (String, bool) {
         let trusted = ["10.0.0.0/8", "2001:db8::/32"].map(|range| range.parse().unwrap());
-        let origin = RequestOrigin::of((ip(peer), false), headers, &trusted);
+        let origin = RequestOrigin::of(ip(peer), false, headers, &trusted);
         (origin.client.to_string(), origin.is_https)
     }
 

@@ -34,7 +34,8 @@ pub(super) async fn upgrade_required() -> HttpResponse {
 /// Handles an HTTP upgrade request.
 pub(super) async fn upgrade(
     clients: web::Data<HttpHandlerContext>,
-    (request, framed): (Request, Framed<HttpConnection, Codec>),
+    request: Request,
+    framed: Framed<HttpConnection, Codec>,
 ) -> Result<(), Infallible> {
     let done = match validate_and_admit(&clients, &request).await {
         Ok((response, place)) => open(&clients, framed, response, place).await,

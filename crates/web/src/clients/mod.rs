@@ -350,11 +350,7 @@ impl HttpHandlerContext {
         };
         let peer = head.peer_addr.map(|address| address.ip());
         let peer = peer.unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED));
-        RequestOrigin::of(
-            (peer, is_https),
-            headers,
-            &self.config.get().trusted_proxies,
-        )
+        RequestOrigin::of(peer, is_https, headers, &self.config.get().trusted_proxies)
     }
 
     /// Returns the listener's base URL as the client sees it.

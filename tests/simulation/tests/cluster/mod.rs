@@ -82,7 +82,8 @@ impl Cluster {
         let forwarder = PeerForwarder::new(
             settings,
             member.clone(),
-            (run, peers.clone()),
+            run,
+            peers.clone(),
             registry,
             scope,
         );

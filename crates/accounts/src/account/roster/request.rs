@@ -33,7 +33,7 @@ impl Account {
         match item::parse_set(&query, &cx.env.config.get()) {
             Ok(RosterSet::Put(contact)) => {
                 let state = self.granted(&request, &query, &contact.jid);
-                self.roster_put(request, (contact, state), cx, step);
+                self.roster_put(request, contact, state, cx, step);
             }
             Ok(RosterSet::Remove(jid)) => self.roster_remove(request, &jid, cx, step),
             Err(error) => step.next_effects().bounce(request, error),
@@ -87,7 +87,8 @@ impl Account {
     fn roster_put(
         &mut self,
         request: Stanza,
-        (contact, state): (RequestedContact, Option<Subscription>),
+        contact: RequestedContact,
+        state: Option<Subscription>,
         cx: &AccountContext<'_>,
         step: &mut AccountStep,
     ) {

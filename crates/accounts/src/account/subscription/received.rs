@@ -17,6 +17,13 @@ use crate::labels::RoutingOutcome;
 /// Maximum size of a stored subscription request. For a larger one only the addresses are stored (RFC 6121 §3.1.3).
 const MAX_REQUEST_BYTES: usize = 8 * 1024;
 
+/// A contact's subscription action, and the row of the state table that applies to it.
+#[derive(Clone, Copy)]
+struct ReceivedSubscription {
+    action: SubscriptionAction,
+    row: table::InboundTransition,
+}
+
 impl Account {
     /// Handles an inbound subscription stanza.
     pub(in crate::account) fn subscription_received(
@@ -80,7 +87,8 @@ impl Account {
         if action == SubscriptionAction::Subscribe {
             after.pending_in = Some(request(&stanza));
         }
-        let mut write = self.change(before.as_ref(), after, &stanza, (action, row), cx);
+        let received = ReceivedSubscription { action, row };
+        let mut write = self.change(before.as_ref(), after, &stanza, received, cx);
         if let AccountStoreOperation::Roster(update) = &mut write.change {
             let evictions = evicted.into_iter().map(RosterWrite::RemoveUnlisted);
             update.writes.extend(evictions);
@@ -186,9 +194,10 @@ impl Account {
         before: Option<&RosterItem>,
         after: RosterItem,
         stanza: &Stanza,
-        (action, row): (SubscriptionAction, table::InboundTransition),
+        received: ReceivedSubscription,
         cx: &AccountContext<'_>,
     ) -> AccountWrite {
+        let ReceivedSubscription { action, row } = received;
         let mut then = AccountEffects::default();
         then.settled(stanza.kind, RoutingOutcome::Local);
         match action {

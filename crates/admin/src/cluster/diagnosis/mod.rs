@@ -20,7 +20,8 @@ impl Cluster {
 
     /// Whether a majority of the voters responds, so that the cluster can commit changes.
     pub fn has_quorum(&self) -> bool {
-        spare(self.voters()).is_some()
+        let (voters, answering) = self.voters();
+        spare(voters, answering).is_some()
     }
 
     /// How many voters serve clients.
@@ -34,7 +35,7 @@ impl Cluster {
     /// How many serving voters can be lost without losing the majority; `None` if the serving voters are not a
     /// majority.
     pub fn spare_voters(&self) -> Option<usize> {
-        spare((self.voters().0, self.serving_voters()))
+        spare(self.voters().0, self.serving_voters())
     }
 
     /// Problems that need action, worded for the on-call operator.
@@ -203,7 +204,7 @@ impl Cluster {
             // The only voter is being removed, as in a two-node cluster. Another node is promoted before it leaves.
             (voters, answering) = (1, 1);
         }
-        let spare = spare((voters, answering)).ok_or_else(|| {
+        let spare = spare(voters, answering).ok_or_else(|| {
             format!(
                 "without {node} {voters} voters are left, of which {answering} answer: the cluster would lose \
                  its quorum; bring others back first"
@@ -296,7 +297,7 @@ fn majority(voters: usize) -> usize {
     voters / 2 + 1
 }
 
-fn spare((voters, answering): (usize, usize)) -> Option<usize> {
+fn spare(voters: usize, answering: usize) -> Option<usize> {
     answering.checked_sub(majority(voters))
 }
 

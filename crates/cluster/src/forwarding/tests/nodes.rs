@@ -165,8 +165,7 @@ impl ForwardingNode {
         let peers = PeerChannels::new(caller, PeerAddressResolver::for_tests(), &registry);
         let table = Arc::new(view.clone());
         let peers: Arc<dyn PeerApi> = Arc::new(peers);
-        let run = (RunId(run), peers);
-        let forwarder = PeerForwarder::new(settings, table, run, &registry, &scope);
+        let forwarder = PeerForwarder::new(settings, table, RunId(run), peers, &registry, &scope);
         service.open(forwarder.clone());
         let (received, handed_in) = mpsc::channel(1 << 20);
         forwarder.open(Arc::new(RecordingHandler { received }));

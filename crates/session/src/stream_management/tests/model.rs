@@ -10,7 +10,7 @@ use proptest::prelude::*;
 use rookery_storage::record::VersionedRecord;
 use tokio::time::Instant;
 
-use super::super::inbound::wire_count;
+use super::super::inbound::{SavedInboundCounts, wire_count};
 use super::super::{
     AckTimerAction, EnabledSmState, InboundStanzaCounter, SmServerElement, StreamManagement,
     StreamManagementEffect, UnacknowledgedQueue, UnacknowledgedStanza,
@@ -70,7 +70,13 @@ impl StreamSimulation {
         let EnabledSmState {
             inbound, outbound, ..
         } = server.managed.as_mut().unwrap();
-        *inbound = InboundStanzaCounter::restore((start, start), &[], (start, start)).unwrap();
+        let counts = SavedInboundCounts {
+            received: start,
+            settled: start,
+            asked: start,
+            answered: start,
+        };
+        *inbound = InboundStanzaCounter::restore(counts, &[]).unwrap();
         *outbound = UnacknowledgedQueue::restore(start, Vec::new());
         Self {
             server,

@@ -4,6 +4,7 @@ use proptest::prelude::*;
 use rookery_storage::StoreError;
 use rookery_storage::record::VersionedRecord;
 
+use super::super::inbound::SavedInboundCounts;
 use super::super::{ResumptionId, StreamManagement, UnacknowledgedQueue};
 use super::{delivery, enabled, ids, with_queue};
 use crate::stream_management::{EnabledSmState, InboundStanzaCounter};
@@ -17,7 +18,13 @@ const GOLDEN: &[u8] = b"\x08\x01\x12\x4b\x0a\x49\
 fn golden() -> StreamManagement {
     let mut management = enabled();
     let managed = management.managed.as_mut().unwrap();
-    managed.inbound = InboundStanzaCounter::restore((3, 1), &[3], (2, 1)).unwrap();
+    let counts = SavedInboundCounts {
+        received: 3,
+        settled: 1,
+        asked: 2,
+        answered: 1,
+    };
+    managed.inbound = InboundStanzaCounter::restore(counts, &[3]).unwrap();
     managed.outbound = UnacknowledgedQueue::restore(5, Vec::new());
     managed.outbound.sent(delivery(1, Some(7)), 1001);
     management

@@ -204,14 +204,15 @@ impl HomeRoutingProtocol<'_> {
         };
         let (mut ended, waiting) = (home.ended, home.outbox.into_items());
         ended.retain(|it| waiting.iter().any(|(input, _)| input.ends(it.key.id)));
-        self.register_and_send(account, (home.sessions, ended), home.sent, waiting);
+        self.register_and_send(account, home.sessions, ended, home.sent, waiting);
     }
 
     /// Registers the local sessions with the account's new home, then sends it the queued inputs.
     pub(super) fn register_and_send(
         &mut self,
         account: &BareJid,
-        (sessions, ended): (Vec<SessionId>, Vec<SessionRegistration>),
+        sessions: Vec<SessionId>,
+        ended: Vec<SessionRegistration>,
         sent: InFlightCounter,
         waiting: VecDeque<QueuedInput>,
     ) {

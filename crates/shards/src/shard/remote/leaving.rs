@@ -263,7 +263,7 @@ impl HomeRoutingProtocol<'_> {
         if let Some(remote) = &mut self.local.remote {
             own.extend(remote.return_queue(account, waiting, &mut self.local.sessions));
         }
-        self.register_and_send(account, (sessions, Vec::new()), sent, own);
+        self.register_and_send(account, sessions, Vec::new(), sent, own);
         for (session, batch) in held {
             self.local
                 .dispatcher

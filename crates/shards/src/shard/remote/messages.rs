@@ -263,12 +263,12 @@ impl HomeRoutingProtocol<'_> {
             RoutedPayload::Many(stanza, to) => {
                 let input = |to: Jid| AccountInput::Received(stanza.clone().with_to(to), None);
                 let away = |to: Vec<Jid>| RoutedPayload::Many(stanza.clone(), to);
-                self.fan_out(to, (&cause, items), input, away);
+                self.fan_out(to, &cause, items, input, away);
             }
             RoutedPayload::Probe(from, to) => {
                 let input = |_| AccountInput::Probed { from: from.clone() };
                 let away = |to: Vec<Jid>| RoutedPayload::Probe(from.clone(), to);
-                self.fan_out(to, (&cause, items), input, away);
+                self.fan_out(to, &cause, items, input, away);
             }
         }
     }
@@ -276,7 +276,8 @@ impl HomeRoutingProtocol<'_> {
     fn fan_out(
         &mut self,
         to: Vec<Jid>,
-        (cause, items): (&InputCause, Option<&[u32]>),
+        cause: &InputCause,
+        items: Option<&[u32]>,
         input: impl Fn(Jid) -> AccountInput,
         away: impl Fn(Vec<Jid>) -> RoutedPayload,
     ) {

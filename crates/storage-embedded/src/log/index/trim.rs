@@ -41,6 +41,13 @@ enum RetentionRowFilter {
     All,
 }
 
+/// The index rows of one account whose sort key is less than `below`.
+#[derive(Clone, Copy, Debug)]
+struct AccountRowRange {
+    account: i64,
+    below: i64,
+}
+
 /// Runs one step of retention on an account's message log.
 pub(crate) fn trim(
     connection: &mut Connection,
@@ -53,20 +60,26 @@ pub(crate) fn trim(
         return Ok(RetentionOutcome::default());
     };
     let limit = i64::try_from(limit).unwrap_or(i64::MAX);
+    let rows_below = |below| AccountRowRange {
+        account: number,
+        below,
+    };
     let oldest = archive_end(&transaction, number, retention)?;
     let removed = clear_flags(
         &transaction,
         RetentionRowFilter::Archived,
-        (number, oldest, limit),
+        rows_below(oldest),
+        limit,
     )?;
     let left = limit.saturating_sub(i64::try_from(removed).unwrap_or(i64::MAX));
     let owed = signed(retention.oldest_owed());
-    let lost = expire_owed(&transaction, (number, owed, left))?;
+    let lost = expire_owed(&transaction, rows_below(owed), left)?;
     let remembered = signed(retention.oldest_deduplicated());
     delete_rows(
         &transaction,
         RetentionRowFilter::NeitherArchivedNorOwed,
-        (number, remembered, limit),
+        rows_below(remembered),
+        limit,
     )?;
     let more = [
         (RetentionRowFilter::Archived, oldest),
@@ -79,7 +92,7 @@ pub(crate) fn trim(
         has_more: false,
     };
     for (which, below) in more {
-        trimmed.has_more |= has_rows_below(&transaction, which, (number, below))?;
+        trimmed.has_more |= has_rows_below(&transaction, which, rows_below(below))?;
     }
     transaction.commit()?;
     Ok(trimmed)
@@ -110,7 +123,8 @@ fn archive_end(
 fn clear_flags(
     connection: &Connection,
     which: RetentionRowFilter,
-    (account, below, limit): (i64, i64, i64),
+    range: AccountRowRange,
+    limit: i64,
 ) -> rusqlite::Result<usize> {
     let what = match which {
         RetentionRowFilter::Archived => "archived = 0",
@@ -126,13 +140,14 @@ fn clear_flags(
     );
     connection
         .prepare_cached(&sql)?
-        .execute((account, below, limit))
+        .execute((range.account, range.below, limit))
 }
 
 /// Stops delivery of expired undelivered messages. Returns how many of them are not archived either, and thus lost.
 fn expire_owed(
     connection: &Connection,
-    (account, below, limit): (i64, i64, i64),
+    range: AccountRowRange,
+    limit: i64,
 ) -> rusqlite::Result<usize> {
     let rows = RetentionRowFilter::Owed.rows();
     let sql = format!(
@@ -141,7 +156,9 @@ fn expire_owed(
             RETURNING archived"
     );
     let mut statement = connection.prepare_cached(&sql)?;
-    let given_up = statement.query_map((account, below, limit), |row| row.get::<_, bool>(0))?;
+    let given_up = statement.query_map((range.account, range.below, limit), |row| {
+        row.get::<_, bool>(0)
+    })?;
     let archived: Vec<bool> = given_up.collect::<Result<_, _>>()?;
     Ok(archived.iter().filter(|archived| !**archived).count())
 }
@@ -149,12 +166,12 @@ fn expire_owed(
 fn has_rows_below(
     connection: &Connection,
     which: RetentionRowFilter,
-    (account, below): (i64, i64),
+    range: AccountRowRange,
 ) -> rusqlite::Result<bool> {
     let rows = which.rows();
     let sql = format!("SELECT EXISTS (SELECT 1 FROM {rows} AND ord < ?2)");
     let mut statement = connection.prepare_cached(&sql)?;
-    statement.query_row((account, below), |row| row.get(0))
+    statement.query_row((range.account, range.below), |row| row.get(0))
 }
 
 /// Deletes the account's oldest index rows that match `which`. Remembers the highest deleted message id, so that new
@@ -162,7 +179,8 @@ fn has_rows_below(
 fn delete_rows(
     connection: &Connection,
     which: RetentionRowFilter,
-    (account, below, limit): (i64, i64, i64),
+    range: AccountRowRange,
+    limit: i64,
 ) -> rusqlite::Result<()> {
     let rows = which.rows();
     let sql = format!(
@@ -171,7 +189,7 @@ fn delete_rows(
             RETURNING ord, salt, segment"
     );
     let mut statement = connection.prepare_cached(&sql)?;
-    let mut gone = statement.query((account, below, limit))?;
+    let mut gone = statement.query((range.account, range.below, limit))?;
     let mut segments: HashMap<u32, (i64, i64)> = HashMap::new();
     let mut highest: Option<RowId> = None;
     while let Some(row) = gone.next()? {
@@ -187,7 +205,7 @@ fn delete_rows(
         let (order, salt) = (signed(id.order()), id.salt().cast_signed());
         connection
             .prepare_cached(sql)?
-            .execute(params![account, order, salt])?;
+            .execute(params![range.account, order, salt])?;
     }
     Ok(())
 }
@@ -240,11 +258,11 @@ pub(crate) fn delete_erased_rows(
     let sql = "DELETE FROM accounts
         WHERE number = ?1 AND NOT EXISTS (SELECT 1 FROM rows WHERE account = ?1)";
     for (account, end) in &erased.ends {
-        delete_rows(
-            &transaction,
-            RetentionRowFilter::All,
-            (*account, *end, i64::MAX),
-        )?;
+        let range = AccountRowRange {
+            account: *account,
+            below: *end,
+        };
+        delete_rows(&transaction, RetentionRowFilter::All, range, i64::MAX)?;
         transaction.prepare_cached(sql)?.execute([account])?;
     }
     transaction.commit()

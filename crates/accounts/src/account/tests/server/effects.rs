@@ -74,7 +74,7 @@ impl TestServer {
             let (messages, waiting) = (input.messages(), home.queue.messages());
             let mut step = AccountStep::default();
             let held = turn.steps.len();
-            let handled = home.handle(&mut turn, (input, &cause), &cx, &mut step);
+            let handled = home.handle(&mut turn, input, &cause, &cx, &mut step);
             handled.expect("no panic");
             let held = turn.steps[held..].iter();
             let held: i64 = held.map(|(step, _)| step.messages()).sum();
@@ -365,6 +365,6 @@ fn a_panic_of_the_state_machine_is_reported_and_contained() {
     let (home, cx) = server.home(&account).unwrap();
     let mut turn = home.scheduler.begin(PendingSteps::new(), false).unwrap();
     let (cause, mut step) = (InputCause::default(), AccountStep::default());
-    let handled = home.handle(&mut turn, (input, &cause), &cx, &mut step);
+    let handled = home.handle(&mut turn, input, &cause, &cx, &mut step);
     assert!(handled.is_err());
 }
