@@ -33,7 +33,7 @@ label! {
         /// The newest applied entry.
         Applied = "applied",
         /// The last entry in the newest snapshot.
-        SnapshotOperation = "snapshot",
+        Snapshot = "snapshot",
         /// The newest purged entry.
         Purged = "purged",
     }
@@ -89,7 +89,7 @@ label! {
 
 label! {
     /// A snapshot operation.
-    pub(crate) enum Snapshot("operation") {
+    pub(crate) enum SnapshotOperation("operation") {
         /// Writing a snapshot to disk.
         Build = "build",
         /// Sending a snapshot to a node that needs purged log entries.
@@ -167,7 +167,7 @@ pub(crate) struct RaftDurationMetrics {
     pub(crate) proposing: Histogram,
     pub(crate) appending: Histogram,
     pub(crate) applying: Histogram,
-    pub(crate) snapshots: HistogramFamily<Snapshot>,
+    pub(crate) snapshots: HistogramFamily<SnapshotOperation>,
 }
 
 /// Metrics by peer.

@@ -94,7 +94,7 @@ fn update_raft_metrics(now: &RaftMetrics, has_stopped: bool, metrics: &ClusterMe
             now.last_log_index.unwrap_or_default(),
         ),
         (RaftLogPosition::Applied, index(now.last_applied)),
-        (RaftLogPosition::SnapshotOperation, index(now.snapshot)),
+        (RaftLogPosition::Snapshot, index(now.snapshot)),
         (RaftLogPosition::Purged, index(now.purged)),
     ] {
         set(metrics.index.of(pointer), index);

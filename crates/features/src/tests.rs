@@ -32,8 +32,9 @@ const WITHOUT_REQUEST: [(&str, &str); 11] = [
 ];
 
 /// Prefixes of disco features that name a sub-feature of a standard.
-const SUB_FEATURE_PREFIXES: [&str; 3] = [
+const SUB_FEATURE_PREFIXES: [&str; 4] = [
     "http://jabber.org/protocol/pubsub",
+    "urn:xmpp:bookmarks-conversion:0",
     "urn:xmpp:bookmarks:1#",
     "urn:xmpp:pep-vcard-conversion:0",
 ];

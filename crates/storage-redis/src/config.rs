@@ -32,9 +32,9 @@ pub struct RedisConfig {
     /// File that contains the Sentinel password, if the Sentinels require one.
     pub sentinel_password_file: Option<PathBuf>,
     /// When a write is acknowledged.
-    /// `replication_timeout`: at least `replicas` replicas have it, so it survives the loss of the primary. `waitaof`: the primary
+    /// `wait`: at least `replicas` replicas have it, so it survives the loss of the primary. `waitaof`: the primary
     /// and the replicas also have it on disk (Redis 7.2 or later, with `appendfsync always`). `waitmemory`: like
-    /// `replication_timeout`, for services without an append-only file; a primary that restarts before a replica takes over comes
+    /// `wait`, for services without an append-only file; a primary that restarts before a replica takes over comes
     /// back empty, and its replicas copy that state. `reply`: the primary has it in memory; for development, because
     /// acknowledged writes that Redis has not saved or replicated are lost with the primary. The last two log a
     /// data-loss warning at every start.

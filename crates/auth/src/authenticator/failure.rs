@@ -1,9 +1,18 @@
-//! Constructors of `LoginFailure`, the SASL failure that a refused login gets.
+//! The SASL failure that a refused login gets.
 
-use super::LoginFailure;
+use rookery_stream::SaslCondition;
+
+use crate::SaslMechanism;
 use crate::exchange::SaslFailure;
 use crate::metrics::LoginResult;
-use rookery_stream::SaslCondition;
+
+/// A SASL failure, with its metric labels and whether it closes the stream.
+pub(crate) struct LoginFailure {
+    pub(super) failure: SaslFailure,
+    pub(super) mechanism: Option<SaslMechanism>,
+    pub(super) result: LoginResult,
+    pub(super) close: bool,
+}
 
 // === impl LoginFailure ===
 

@@ -15,6 +15,7 @@ use rookery_stream::SaslCondition;
 use rookery_telemetry::{MetricLabel as _, MetricRegistry};
 use zeroize::Zeroizing;
 
+pub(crate) use self::failure::LoginFailure;
 use crate::clients::ClientRegistry;
 use crate::config::{AuthConfig, HostAuthConfig};
 use crate::decoy::DecoyKeyGenerator;
@@ -75,14 +76,6 @@ pub enum LoginStep {
     /// The step waits for the store or for password hashing. The future owns the login state, so no other step can run
     /// meanwhile. Dropping the future abandons the login.
     Pending(Pin<Box<dyn Future<Output = (SaslLogin, LoginReply)> + Send>>),
-}
-
-/// A SASL failure, with its metric labels and whether it closes the stream.
-pub(crate) struct LoginFailure {
-    failure: SaslFailure,
-    mechanism: Option<SaslMechanism>,
-    result: LoginResult,
-    close: bool,
 }
 
 // === impl Authenticator ===

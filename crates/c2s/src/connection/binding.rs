@@ -94,7 +94,9 @@ impl AttachedSession {
             credit: Some(Arc::clone(&self.credit)),
         };
         if self.session.clone().try_send(closed).is_err() {
-            tracing::error!("unsent stanzas of a closed connection dropped: its session stopped unexpectedly");
+            tracing::error!(
+                "unsent stanzas of a closed connection dropped: its session stopped unexpectedly"
+            );
         }
     }
 }

@@ -14,7 +14,7 @@ use rookery_telemetry::Histogram;
 use rookery_wire::raft as wire;
 use tokio::sync::mpsc;
 
-use crate::metrics::{ClusterMetrics, Snapshot as Operation};
+use crate::metrics::{ClusterMetrics, SnapshotOperation};
 
 use super::log::RaftLog;
 use super::snapshot_file::{self, SnapshotFileError, SnapshotFileReader};
@@ -193,7 +193,7 @@ impl RaftStateMachine<RaftTypeConfig> for RoutingStateMachine {
                 .metrics
                 .durations
                 .snapshots
-                .of(Operation::Build)
+                .of(SnapshotOperation::Build)
                 .clone(),
         }
     }
@@ -211,7 +211,12 @@ impl RaftStateMachine<RaftTypeConfig> for RoutingStateMachine {
         let failed = |error: SnapshotFileError| {
             StorageIOError::read_snapshot(signature.clone(), AnyError::new(&error))
         };
-        let done = ClusterMetrics::time(self.metrics.durations.snapshots.of(Operation::Install));
+        let done = ClusterMetrics::time(
+            self.metrics
+                .durations
+                .snapshots
+                .of(SnapshotOperation::Install),
+        );
         let before = self.table.members();
         let (table, directory) = (Arc::clone(&self.table), self.directory.clone());
         let id = meta.snapshot_id.clone();

@@ -23,7 +23,7 @@ use super::message::{self, MissingRaftField};
 use super::snapshot_file::{SnapshotFileError, SnapshotFileReader};
 use super::{NodeAddress, RaftTypeConfig, Vote};
 use crate::last_contact::LastRaftContact;
-use crate::metrics::{ClusterMetrics, Snapshot as Operation};
+use crate::metrics::{ClusterMetrics, SnapshotOperation};
 use crate::peers::{PeerChannels, RaftRpcClient};
 use crate::rpc_metrics::RpcMethod;
 
@@ -59,7 +59,11 @@ impl RaftClientFactory {
             peers: peers.clone(),
             last_contact: Arc::clone(unresponsive),
             heartbeat,
-            sending: metrics.durations.snapshots.of(Operation::Send).clone(),
+            sending: metrics
+                .durations
+                .snapshots
+                .of(SnapshotOperation::Send)
+                .clone(),
         }
     }
 }

@@ -162,7 +162,7 @@ fn node_certificate_that_peers_would_reject_causes_a_warning() {
     assert_eq!(found(&own, &certificate, &root), []);
     assert_warning(
         &found(&own, "", &root),
-        "the certificate of CN=Intermediate is missing",
+        "lacks the certificate of CN=Intermediate",
     );
     assert_warning(&found(&own, &certificate, &other), "does not lead to");
     let mut old = params(&["rookery-cluster"]);
