@@ -11,9 +11,9 @@ use rookery_lifecycle::Clock;
 use rookery_stanza::{BareJid, Condition, Jid, StreamCondition};
 use rookery_stream::{
     ClientStreamConfig, LoginGrants, OfferedSaslMechanisms, Sasl2InlineFeatures, SaslCondition,
-    SaslReply, SaslRequest, SerializedSaslOffer, StartTlsPolicy, StreamEffect, StreamInput,
-    StreamNegotiation, StreamNegotiationStage, StreamService, StreamTlsDetails, StreamTlsMode,
-    write_features,
+    SaslReply, SaslRequest, SerializedSaslOffer, StartTlsPolicy, StreamEffect,
+    StreamFeatureProvider, StreamInput, StreamNegotiation, StreamNegotiationStage,
+    StreamTlsDetails, StreamTlsMode, write_features,
 };
 use rookery_xml::{Element, FrameScanner, XmlLimits};
 
@@ -87,7 +87,7 @@ fn is_event(byte: u8) -> bool {
 
 // === impl StubService ===
 
-impl StreamService for StubService {
+impl StreamFeatureProvider for StubService {
     fn default_host(&self) -> &str {
         HOST
     }

@@ -3,7 +3,7 @@
 use std::hint::black_box;
 use std::sync::Arc;
 
-use rookery_auth::{AccountManager, Authenticator, AuthenticatorServices};
+use rookery_auth::{AccountManager, Authenticator, AuthenticatorDependencies};
 use rookery_extension::{
     AccountView, EmptyRoster, EmptySessionsView, FeatureRegistry, FeatureStateMap, FilterVerdict,
     InstalledFeatures, IqAddressee, IqAnswer, IqContext, IqMethod, VirtualHost, VirtualHosts,
@@ -45,7 +45,7 @@ pub(crate) fn host() -> VirtualHost {
 /// What features make accounts with; no case does.
 fn accounts(store: Arc<MemoryStore>, runtime: &Runtime) -> AccountManager {
     let config = rookery_auth::AuthConfig::default();
-    let services = AuthenticatorServices {
+    let services = AuthenticatorDependencies {
         store: store.clone(),
         scope: TaskScope::new("instructions", runtime.handle().clone(), 1),
         clock: Clock::system(),

@@ -8,8 +8,8 @@ use rookery_lifecycle::Clock;
 use rookery_stanza::{BareJid, Jid};
 use rookery_stream::{
     ClientStreamConfig, LoginGrants, OfferedSaslMechanisms, Sasl2InlineFeatures, SaslReply,
-    SerializedSaslOffer, StartTlsPolicy, StreamEffect, StreamInput, StreamNegotiation,
-    StreamNegotiationStage, StreamService, StreamTlsDetails, StreamTlsMode,
+    SerializedSaslOffer, StartTlsPolicy, StreamEffect, StreamFeatureProvider, StreamInput,
+    StreamNegotiation, StreamNegotiationStage, StreamTlsDetails, StreamTlsMode,
 };
 
 const HELLO: &str = "<stream:stream to='example.com' version='1.0' xml:lang='en' \
@@ -18,7 +18,7 @@ const HELLO: &str = "<stream:stream to='example.com' version='1.0' xml:lang='en'
 #[derive(Debug)]
 struct Server;
 
-impl StreamService for Server {
+impl StreamFeatureProvider for Server {
     fn default_host(&self) -> &'static str {
         "example.com"
     }

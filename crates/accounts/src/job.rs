@@ -3,10 +3,10 @@
 use std::fmt;
 
 use futures_util::future::BoxFuture;
-use rookery_extension::IqOutcome;
-use rookery_stanza::{BareJid, RowId};
+use rookery_extension::IqAnswerWithActions;
+use rookery_stanza::{BareJid, StoredMessageId};
 use rookery_storage::message_log::{
-    MessageLog, MessageLogPaging as _, MessageRowHeader, NewMessageRow, RowIdAssigner,
+    MessageIdAssigner, MessageLog, MessageLogPaging as _, MessageRowHeader, NewMessageRow,
 };
 use rookery_storage::{
     EntityOpenOutcome, EntityStorage, RecordUpdate, RosterUpdate, StoreError, WriteFence, removal,
@@ -14,8 +14,8 @@ use rookery_storage::{
 use tokio::sync::RwLock;
 
 use crate::account::{
-    Account, AccountStoreOperation, DIRECTED, JobResults, LogSummary, OwedSummary, PAGE_ROWS,
-    PendingSteps,
+    Account, AccountStoreOperation, DIRECTED, MessageLogSummary, PAGE_ROWS, StepsAwaitingStore,
+    StoreJobResults, UnconfirmedMessageSummary,
 };
 use crate::tombstones::PendingRetraction;
 
@@ -30,17 +30,17 @@ pub struct AccountStoreJob {
     roster: Option<RosterUpdate>,
     append: Vec<NewMessageRow>,
     retractions: Vec<PendingRetraction>,
-    read: Option<PageRead>,
+    read: Option<MessageLogPageRead>,
     summarizes_log: bool,
     awaits_confirmations: bool,
     data: Vec<RecordUpdate>,
-    feature_request: Option<BoxFuture<'static, IqOutcome>>,
+    feature_request: Option<BoxFuture<'static, IqAnswerWithActions>>,
 }
 
 /// A request to read a page of stored messages that no client has confirmed.
-struct PageRead {
+struct MessageLogPageRead {
     /// The page starts after the message with this id.
-    after: Option<RowId>,
+    after: Option<StoredMessageId>,
 }
 
 // === impl AccountStoreJob ===
@@ -63,7 +63,7 @@ impl AccountStoreJob {
     }
 
     /// Builds the store job that performs the writes of these steps.
-    pub fn of(account: &mut Account, steps: &mut PendingSteps) -> Self {
+    pub fn of(account: &mut Account, steps: &mut StepsAwaitingStore) -> Self {
         let mut job = Self::new(account.jid().clone(), account.epoch());
         for (write, _) in steps.iter_mut().flat_map(|(step, _)| &mut step.writes) {
             job.add(&mut write.change, &mut account.writer);
@@ -72,7 +72,11 @@ impl AccountStoreJob {
     }
 
     /// Adds a store operation. A job has at most one roster change, one read and one feature request, at its end.
-    pub(crate) fn add(&mut self, change: &mut AccountStoreOperation, writer: &mut RowIdAssigner) {
+    pub(crate) fn add(
+        &mut self,
+        change: &mut AccountStoreOperation,
+        writer: &mut MessageIdAssigner,
+    ) {
         match change {
             AccountStoreOperation::Roster(update) => self.roster = Some(update.clone()),
             AccountStoreOperation::Append(append) => {
@@ -81,7 +85,9 @@ impl AccountStoreJob {
                 self.retractions
                     .extend(PendingRetraction::in_append(append));
             }
-            AccountStoreOperation::Read(after) => self.read = Some(PageRead { after: *after }),
+            AccountStoreOperation::Read(after) => {
+                self.read = Some(MessageLogPageRead { after: *after });
+            }
             AccountStoreOperation::AwaitConfirmations => self.awaits_confirmations = true,
             AccountStoreOperation::SummarizeLog(_) | AccountStoreOperation::Offline(_) => {
                 self.summarizes_log = true;
@@ -118,17 +124,17 @@ impl AccountStoreJob {
         self,
         entities: &EntityStorage,
         confirming: Option<&RwLock<()>>,
-    ) -> JobResults {
+    ) -> StoreJobResults {
         let (store, log, fence) = (&*entities.store, &*entities.log, WriteFence::at(self.epoch));
         let roster = match self.roster {
             Some(update) => Some(store.update_roster(update, fence).await),
             None => None,
         };
         let mut answers = if self.append.is_empty() {
-            JobResults::default()
+            StoreJobResults::default()
         } else {
             let appended = log.append(self.append).await;
-            appended.map_or_else(|_| JobResults::unknown(), JobResults::appended)
+            appended.map_or_else(|_| StoreJobResults::unknown(), StoreJobResults::appended)
         };
         answers.uncertain |= roster.as_ref().is_some_and(|it| *it != Ok(true));
         answers.roster = roster;
@@ -148,19 +154,19 @@ impl AccountStoreJob {
             drop(confirming.write().await);
         }
         if self.summarizes_log {
-            let survey = LogSummary::read(log, &self.account).await;
+            let survey = MessageLogSummary::read(log, &self.account).await;
             answers.log_summary = Some(survey.map(Box::new));
         }
-        if let Some(PageRead { after }) = self.read {
+        if let Some(MessageLogPageRead { after }) = self.read {
             answers.page = Some(log.read_owed(&self.account, after, PAGE_ROWS).await);
         }
         answers
     }
 }
 
-// === impl LogSummary ===
+// === impl MessageLogSummary ===
 
-impl LogSummary {
+impl MessageLogSummary {
     /// Reads the range of an account's archive, and the headers of all stored messages that no client has confirmed.
     pub(crate) async fn read(log: &dyn MessageLog, account: &BareJid) -> Result<Self, StoreError> {
         let span = log.span(account).await?;
@@ -183,14 +189,14 @@ pub async fn open_account(
     account: &BareJid,
     fence: WriteFence,
     kinds: &[&'static str],
-) -> Result<(EntityOpenOutcome, OwedSummary), StoreError> {
+) -> Result<(EntityOpenOutcome, UnconfirmedMessageSummary), StoreError> {
     let kinds = [kinds, &[removal::REMOVED_CONTACT_KIND, DIRECTED]].concat();
     let opening = entities.open(account, fence, &kinds).await?;
     let owed_summary = match &opening {
         EntityOpenOutcome::Found(_, tail) if tail.owed > 0 => {
             read_owed_summary(&*entities.log, account, tail.owed).await?
         }
-        _ => OwedSummary::default(),
+        _ => UnconfirmedMessageSummary::default(),
     };
     Ok((opening, owed_summary))
 }
@@ -200,14 +206,16 @@ async fn read_owed_summary(
     log: &dyn MessageLog,
     account: &BareJid,
     owed: u64,
-) -> Result<OwedSummary, StoreError> {
+) -> Result<UnconfirmedMessageSummary, StoreError> {
     if owed <= PAGE_ROWS as u64
         && let Ok(rows) = log.read_owed(account, None, PAGE_ROWS).await
         && rows.len() as u64 == owed
     {
-        return Ok(OwedSummary::of_rows(rows));
+        return Ok(UnconfirmedMessageSummary::of_rows(rows));
     }
-    Ok(OwedSummary::of_bytes(log.owed_bytes(account).await?))
+    Ok(UnconfirmedMessageSummary::of_bytes(
+        log.owed_bytes(account).await?,
+    ))
 }
 
 impl fmt::Debug for AccountStoreJob {

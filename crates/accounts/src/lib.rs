@@ -17,10 +17,11 @@ mod tombstones;
 
 pub use account::{
     Account, AccountContext, AccountEffect, AccountEffects, AccountEnv, AccountHome, AccountInput,
-    AccountNextAction, AccountPanic, AccountStep, AccountTurn, AccountWrite, FinishedAccountJob,
-    IngressIdGenerator, InputCause, InputQueue, IqResult, JobContinuation, JobResults, LostSession,
-    OwedSummary, PendingSteps, QueuedInput, ResourceBind, UnconfirmedRows, decode_legacy_sessions,
-    messages, removal_notice,
+    AccountInputBatch, AccountNextAction, AccountPanic, AccountStep, AccountWrite,
+    CrashedSessionPresence, DeduplicationIdGenerator, FinishedAccountJob, InputOrigin, InputQueue,
+    IqResult, QueuedInput, ResourceBind, StepsAwaitingStore, StoreJobContinuation, StoreJobResults,
+    UnconfirmedMessageIds, UnconfirmedMessageSummary, decode_legacy_sessions, messages,
+    removal_notice,
 };
 pub use config::{BindConflictPolicy, RouterConfig, StrangerIqPolicy};
 pub use decide::{StanzaDestination, destination_of};

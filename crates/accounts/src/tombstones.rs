@@ -5,7 +5,7 @@ use rookery_stanza::{BareJid, Jid, Stanza};
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
     ArchiveFilter, ArchivePageQuery, ArchivePageResult, MessageIdDigest, MessageLog,
-    MessageLogPaging as _, MessageRow, RowId,
+    MessageLogPaging as _, MessageRow, StoredMessageId,
 };
 
 use crate::account::LogAppend;
@@ -65,7 +65,7 @@ impl PendingRetraction {
     /// Also replaces the corrections (XEP-0308) of the retracted message, which would reveal its text.
     async fn retract_corrections(
         &self,
-        of: RowId,
+        of: StoredMessageId,
         log: &dyn MessageLog,
         account: &BareJid,
     ) -> Result<(), StoreError> {

@@ -7,9 +7,9 @@ use std::sync::Arc;
 use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
 use rookery_stanza::jid::{JidError, enforce_localpart};
 use rookery_stanza::{BareJid, Stanza};
-use rookery_storage::message_log::{MessageLog, MessageLogTail};
+use rookery_storage::message_log::{MessageLog, MessageLogEndSummary};
 use rookery_storage::{
-    AccountDataStore, CreateOutcome, ExternalAccountData, RecordUpdate, RecordWrite,
+    AccountDataStore, EntityCreateOutcome, ExternalAccountData, RecordUpdate, RecordWrite,
     ScramCredentials, StoreError, WriteFence, removal,
 };
 use zeroize::Zeroizing;
@@ -40,12 +40,12 @@ pub struct AccountManager {
     iterations: u32,
     parallel_hash_jobs: usize,
     clients: Option<ClientRegistry>,
-    lists: AccountReferenceLists,
+    lists: AccountRemovalSearchScope,
 }
 
 /// Where to find the lists from which a removed account must be deleted, such as the affiliation lists of rooms.
 #[derive(Clone, Debug, Default)]
-pub struct AccountReferenceLists {
+pub struct AccountRemovalSearchScope {
     /// The normalised domains to search for lists that name an account, such as the domain of the rooms.
     pub domains: Vec<String>,
     /// The kinds of store record to search for an account. They are indexed under [`removal::account_search_term`].
@@ -133,13 +133,13 @@ impl AccountManager {
             iterations: config.iterations,
             parallel_hash_jobs: config.hashers(),
             clients: None,
-            lists: AccountReferenceLists::default(),
+            lists: AccountRemovalSearchScope::default(),
         }
     }
 
     /// Sets the lists, such as room affiliations, from which a removed account must be deleted.
     #[must_use]
-    pub fn with_lists(self, lists: AccountReferenceLists) -> Self {
+    pub fn with_lists(self, lists: AccountRemovalSearchScope) -> Self {
         Self { lists, ..self }
     }
 
@@ -296,7 +296,7 @@ impl AccountManager {
     /// Erases the messages of an account that no longer exists.
     async fn erase_messages(&self, account: &BareJid) -> Result<(), StoreError> {
         if let Some(log) = &self.log
-            && log.tail(account).await? != MessageLogTail::default()
+            && log.tail(account).await? != MessageLogEndSummary::default()
         {
             log.erase(account).await?;
         }
@@ -441,11 +441,11 @@ fn credentials(password: &str, iterations: u32) -> Result<ScramCredentials, Acco
 
 fn creation_result(
     account: BareJid,
-    created: Option<&CreateOutcome>,
+    created: Option<&EntityCreateOutcome>,
 ) -> Result<BareJid, AccountError> {
     match created {
-        Some(CreateOutcome::New) => Ok(account),
-        Some(CreateOutcome::Exists) => Err(AccountError::Exists),
+        Some(EntityCreateOutcome::New) => Ok(account),
+        Some(EntityCreateOutcome::Exists) => Err(AccountError::Exists),
         None => Err(StoreError::Unavailable("no result for the new account".to_owned()).into()),
     }
 }

@@ -55,7 +55,7 @@ enum SaslExchangeState {
     /// Waiting for the client's first message. The client starts in all supported mechanisms (RFC 4422 §3).
     AwaitingFirstMessage,
     /// Waiting for the account's SCRAM keys from the store.
-    AwaitingKeys(ClaimedIdentity, PendingMechanism),
+    AwaitingKeys(ClaimedIdentity, MechanismAwaitingKeys),
     /// Waiting for the client's FAST tokens from the store.
     AwaitingTokens(ClaimedIdentity, hashed_token::HashedTokenProof),
     /// Waiting for the result of the password check.
@@ -72,7 +72,7 @@ enum SaslExchangeState {
 
 /// The SASL mechanism in use, with the client's data, while the account's SCRAM keys are loaded from the store.
 #[derive(Debug)]
-enum PendingMechanism {
+enum MechanismAwaitingKeys {
     Scram(Box<ScramServerFirst>),
     Plain(plain::PlaintextPassword),
     External,
@@ -211,8 +211,8 @@ impl SaslExchange {
             return SaslOutcome::Failure(SaslCondition::MalformedRequest.into());
         };
         match pending {
-            PendingMechanism::Scram(scram) => self.challenge(context, claim, *scram, found),
-            PendingMechanism::Plain(plain::PlaintextPassword(password)) => {
+            MechanismAwaitingKeys::Scram(scram) => self.challenge(context, claim, *scram, found),
+            MechanismAwaitingKeys::Plain(plain::PlaintextPassword(password)) => {
                 self.state = SaslExchangeState::Verifying(claim);
                 let ScramKeyLookup {
                     keys,
@@ -226,7 +226,7 @@ impl SaslExchange {
                     account_exists: known,
                 })
             }
-            PendingMechanism::External => {
+            MechanismAwaitingKeys::External => {
                 self.success_or_not_authorized(&claim, found.account_exists)
             }
         }
@@ -294,7 +294,7 @@ impl SaslExchange {
                 Ok(self.request_keys(
                     ClaimedIdentity::from_account(account),
                     None,
-                    PendingMechanism::External,
+                    MechanismAwaitingKeys::External,
                 ))
             }
             (SaslMechanism::Anonymous, _) => {
@@ -309,7 +309,7 @@ impl SaslExchange {
                 claim.authorize(message.authzid.as_deref())?;
                 let password = password::prepare(&message.password.0, SaslprepMode::Query)
                     .map_err(|_| SaslCondition::NotAuthorized)?;
-                let pending = PendingMechanism::Plain(plain::PlaintextPassword(password));
+                let pending = MechanismAwaitingKeys::Plain(plain::PlaintextPassword(password));
                 Ok(self.request_keys(claim, None, pending))
             }
         }
@@ -348,7 +348,11 @@ impl SaslExchange {
         let scram = ScramServerFirst::new(hash, &channel, message)?;
         let claim = ClaimedIdentity::user(scram.username(), &context.host);
         claim.authorize(scram.authzid())?;
-        Ok(self.request_keys(claim, Some(hash), PendingMechanism::Scram(Box::new(scram))))
+        Ok(self.request_keys(
+            claim,
+            Some(hash),
+            MechanismAwaitingKeys::Scram(Box::new(scram)),
+        ))
     }
 
     /// Builds SCRAM's `server-first-message` as a challenge (RFC 5802 §5).
@@ -379,7 +383,7 @@ impl SaslExchange {
         &mut self,
         claim: ClaimedIdentity,
         hash: Option<ScramHash>,
-        pending: PendingMechanism,
+        pending: MechanismAwaitingKeys,
     ) -> SaslOutcome {
         self.state = SaslExchangeState::AwaitingKeys(claim.clone(), pending);
         SaslOutcome::FindKeys(ScramKeyRequest { claim, hash })

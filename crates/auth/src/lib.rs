@@ -38,9 +38,9 @@ mod stored_keys;
 mod tests;
 mod upgrade;
 
-pub use accounts::{AccountError, AccountManager, AccountReferenceLists, NewAccount};
-pub use authenticator::{Authenticator, AuthenticatorServices, LoginStep};
-pub use clients::{ClientRegistry, KnownClient, RevocationResult};
+pub use accounts::{AccountError, AccountManager, AccountRemovalSearchScope, NewAccount};
+pub use authenticator::{Authenticator, AuthenticatorDependencies, LoginStep};
+pub use clients::{ClientRegistry, KnownClient, RevokeClientAccessResult};
 pub use config::{
     AuthConfig, AuthConfigError, ClientRecordsConfig, FastConfig, HostAuthConfig, StrongestScram,
 };

@@ -6,8 +6,8 @@ use rookery_stream::SaslCondition;
 use rookery_xml::Element;
 
 use crate::authenticator::{Authenticator, LoginFailure};
-use crate::clients::tokens::TokenRejection;
-use crate::clients::{ClientLogin, TokenFailure};
+use crate::clients::tokens::FastTokenRejection;
+use crate::clients::{ClientLogin, FastLoginError};
 use crate::exchange::{SaslOutcome, SaslSuccess};
 use crate::identity::ClaimedIdentity;
 use crate::login::{SaslLogin, UpgradeTasks};
@@ -56,9 +56,9 @@ impl Authenticator {
             .record_token_login(held, slot, &wishes, wanted.as_deref())
             .await;
         success.grants = granted.map_err(|failure| match failure {
-            TokenFailure::Rejected(TokenRejection::Expired) => SaslCondition::CredentialsExpired.into(),
-            TokenFailure::Rejected(TokenRejection::Replayed) => SaslCondition::NotAuthorized.into(),
-            TokenFailure::Store(error) => {
+            FastLoginError::Rejected(FastTokenRejection::Expired) => SaslCondition::CredentialsExpired.into(),
+            FastLoginError::Rejected(FastTokenRejection::Replayed) => SaslCondition::NotAuthorized.into(),
+            FastLoginError::Store(error) => {
                 tracing::warn!(%account, %error, "token login failed: cannot update the client record");
                 LoginFailure::temporary(LoginResult::StoreError)
             }

@@ -3,7 +3,7 @@
 use std::io::Write;
 
 use futures_util::TryStreamExt;
-use rookery_stanza::{BareJid, RowId};
+use rookery_stanza::{BareJid, StoredMessageId};
 use rookery_storage::backup::{
     AccountBackup, ExportAccounts, ExportMessageLogs, MessageLogExportPage, UploadBackupStore,
 };
@@ -125,7 +125,11 @@ impl<W: Write, P: FnMut(&BackupSummary)> BackupWriter<'_, W, P> {
         Err(StoreError::Unavailable(busy).into())
     }
 
-    fn complete(&mut self, copy: AccountBackup, end: Option<RowId>) -> Result<(), BackupError> {
+    fn complete(
+        &mut self,
+        copy: AccountBackup,
+        end: Option<StoredMessageId>,
+    ) -> Result<(), BackupError> {
         self.summary.count_account(&copy.account);
         self.write(&BackupRecord::Account(Box::new(copy), end))?;
         (self.progress)(&self.summary);
@@ -165,10 +169,10 @@ impl<W: Write, P: FnMut(&BackupSummary)> BackupWriter<'_, W, P> {
 
     /// Backs up an account's messages, up to the last one that exists at the start. Otherwise the backup of a busy
     /// account might never finish.
-    async fn log(&mut self, account: &BareJid) -> Result<Option<RowId>, BackupError> {
+    async fn log(&mut self, account: &BareJid) -> Result<Option<StoredMessageId>, BackupError> {
         let logs = self.from.logs;
         let end = logs.last_row_id(account).await?;
-        let is_later = |id: RowId| end.is_some_and(|end| id > end);
+        let is_later = |id: StoredMessageId| end.is_some_and(|end| id > end);
         let mut after = None;
         loop {
             let part = logs.export_page(account, after).await?;

@@ -3,7 +3,7 @@
 use std::io::Read;
 
 use bytes::Bytes;
-use rookery_stanza::{BareJid, RowId};
+use rookery_stanza::{BareJid, StoredMessageId};
 use rookery_storage::StoreError;
 use rookery_storage::backup::MessageRowBackup;
 use rookery_storage::record::VersionedRecord;
@@ -20,7 +20,7 @@ pub struct BackupReader<R> {
     heading: BackupHeader,
     summary: BackupSummary,
     /// The account whose messages are being read, and the id of the last message read.
-    current_account: Option<(BareJid, Option<RowId>)>,
+    current_account: Option<(BareJid, Option<StoredMessageId>)>,
     /// Number of bytes of the current uploaded file that are still to be read.
     remaining: u64,
 }

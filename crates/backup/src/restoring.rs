@@ -8,8 +8,8 @@ use rookery_stanza::BareJid;
 use rookery_storage::backup::{
     ImportAccounts, ImportMessageLogs, UploadBackupStore, UploadedFileBackup,
 };
-use rookery_storage::message_log::{MessageLog, MessageLogTail};
-use rookery_storage::{AccountStore, CreateOutcome, StoreError};
+use rookery_storage::message_log::{MessageLog, MessageLogEndSummary};
+use rookery_storage::{AccountStore, EntityCreateOutcome, StoreError};
 
 use crate::error::BackupError;
 use crate::reading::BackupReader;
@@ -148,13 +148,13 @@ impl BackupRestorer<'_> {
                 let logs = self.into.put_logs;
                 logs.import_rows(&copy.account, Vec::new(), end).await?;
                 match self.into.put_accounts.import_account(*copy).await? {
-                    CreateOutcome::New => {
+                    EntityCreateOutcome::New => {
                         self.restored.accounts += 1;
                         self.restored.messages += current.messages;
                         self.restored.files += current.files.len() as u64;
                         self.restored.skipped_files += current.skipped_files;
                     }
-                    CreateOutcome::Exists => self.restored.existing += 1,
+                    EntityCreateOutcome::Exists => self.restored.existing += 1,
                 }
             }
             BackupRecord::Void(account) => self.discard(&account).await?,
@@ -217,7 +217,7 @@ impl BackupRestorer<'_> {
         if self.into.accounts.account_exists(account).await? {
             self.restored.existing += 1;
             current.is_skipped = true;
-        } else if self.into.logs.tail(account).await? != MessageLogTail::default() {
+        } else if self.into.logs.tail(account).await? != MessageLogEndSummary::default() {
             self.into.logs.erase(account).await?;
         }
         Ok(current)

@@ -1,10 +1,10 @@
 //! Tests of backup, restore and damage detection with an in-memory store.
 
 use proptest::prelude::*;
-use rookery_stanza::{BareJid, Jid, RowId};
+use rookery_stanza::{BareJid, Jid, StoredMessageId};
 use rookery_storage::backup::{ExportAccounts, ExportMessageLogs, MessageLogExportPage};
 use rookery_storage::memory::MemoryStore;
-use rookery_storage::message_log::{IngressId, MemoryMessageLog, MessageLog, RetentionReason};
+use rookery_storage::message_log::{MemoryMessageLog, MessageLog, RetentionReason, StanzaDedupId};
 use rookery_storage::{
     AccountStore, RecordStore, RecordUpdate, RecordWrite, ScramCredentials, ScramKeys, StoreError,
     WriteFence,
@@ -62,7 +62,7 @@ impl MemoryBackend {
 
     async fn message(&self, name: &str, count: u64, purpose: RetentionReason) {
         let message = Draft {
-            ingress: IngressId { session: 1, count },
+            ingress: StanzaDedupId { session: 1, count },
             received: 1_700_000_000_000 + count,
             origin: None,
             payload: format!("<message id='{count}'/>").into(),
@@ -208,14 +208,14 @@ enum ExportEvent {
 
 #[async_trait::async_trait]
 impl ExportMessageLogs for DisturbedExport<'_> {
-    async fn last_row_id(&self, account: &BareJid) -> Result<Option<RowId>, StoreError> {
+    async fn last_row_id(&self, account: &BareJid) -> Result<Option<StoredMessageId>, StoreError> {
         self.server.log.last_row_id(account).await
     }
 
     async fn export_page(
         &self,
         account: &BareJid,
-        after: Option<RowId>,
+        after: Option<StoredMessageId>,
     ) -> Result<MessageLogExportPage, StoreError> {
         let MemoryBackend { store, log } = self.server;
         let romeo = jid(NAMES[1]);

@@ -15,7 +15,7 @@ use crate::config::ClientConnectionLimits;
 use crate::handshakes::HandshakeScheduler;
 use crate::login_limit::ConcurrentLoginLimit;
 use crate::metrics::C2sMetrics;
-use crate::service::ClientStreamService;
+use crate::service::C2sStreamFeatureProvider;
 
 /// Settings and services shared by all client connections of a node.
 #[derive(Debug)]
@@ -36,7 +36,7 @@ pub(crate) struct ClientConnectionContext {
     pub(crate) handshakes: HandshakeScheduler,
     /// The current `[limits]` settings.
     pub(crate) limits: ReloadableSettings<ClientConnectionLimits>,
-    pub(crate) service: Arc<ClientStreamService>,
+    pub(crate) service: Arc<C2sStreamFeatureProvider>,
     /// State shared by all sessions.
     pub(crate) sessions: Arc<rookery_session::SessionContext>,
     pub(crate) session_metrics: Arc<rookery_session::SessionMetrics>,

@@ -31,13 +31,13 @@ const KEY_EXCHANGE_COST: u32 = 8;
 pub(crate) struct HandshakeScheduler {
     /// For each worker thread, by index, the CPU time that its unauthenticated connections may use per event loop
     /// pass.
-    allowances: Vec<Arc<HandshakeAllowance>>,
+    allowances: Vec<Arc<HandshakeCpuAllowance>>,
     waits: Counter,
 }
 
 /// How much CPU time the next socket read of an unauthenticated connection is expected to take.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum HandshakeReadCost {
+pub(crate) enum HandshakeStepCpuCost {
     /// A TLS key exchange and signature.
     KeyExchange,
     /// A cheap read: a few stream elements, or the end of a TLS handshake.
@@ -49,7 +49,7 @@ pub(crate) type HandshakeReadTurn = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// The CPU allowance that the unauthenticated connections of one worker thread share per event loop pass.
 #[derive(Debug)]
-struct HandshakeAllowance {
+struct HandshakeCpuAllowance {
     /// Admits one TLS key exchange at a time to the wait for CPU time in `remaining`, so that cheaper reads go first.
     key_exchange_queue: Semaphore,
     /// CPU time that unauthenticated connections may still use in this event loop pass, counted in small socket reads.
@@ -63,7 +63,7 @@ struct HandshakeAllowance {
 
 /// Actor on each worker thread that grants unauthenticated connections new CPU time, one event loop pass after they
 /// have used theirs up.
-struct AllowanceRefillActor(Arc<HandshakeAllowance>);
+struct HandshakeCpuRefillActor(Arc<HandshakeCpuAllowance>);
 
 // === impl HandshakeScheduler ===
 
@@ -71,9 +71,9 @@ impl HandshakeScheduler {
     /// Creates the scheduler, and starts a refill actor on each worker thread.
     pub(crate) fn new(arbiters: &[ArbiterHandle], registry: &MetricRegistry) -> Self {
         let start = |arbiter: &ArbiterHandle| {
-            let share = Arc::new(HandshakeAllowance::new());
-            let refill = AllowanceRefillActor(Arc::clone(&share));
-            AllowanceRefillActor::start_in_arbiter(arbiter, |_| refill);
+            let share = Arc::new(HandshakeCpuAllowance::new());
+            let refill = HandshakeCpuRefillActor(Arc::clone(&share));
+            HandshakeCpuRefillActor::start_in_arbiter(arbiter, |_| refill);
             share
         };
         Self {
@@ -89,7 +89,7 @@ impl HandshakeScheduler {
     pub(crate) fn request_turn(
         &self,
         arbiter: usize,
-        step: HandshakeReadCost,
+        step: HandshakeStepCpuCost,
     ) -> Option<HandshakeReadTurn> {
         let share = self.allowances.get(arbiter)?;
         if share.try_consume(step) {
@@ -109,9 +109,9 @@ impl Drop for HandshakeScheduler {
     }
 }
 
-// === impl HandshakeReadCost ===
+// === impl HandshakeStepCpuCost ===
 
-impl HandshakeReadCost {
+impl HandshakeStepCpuCost {
     fn cost(self) -> u32 {
         match self {
             Self::KeyExchange => KEY_EXCHANGE_COST,
@@ -120,9 +120,9 @@ impl HandshakeReadCost {
     }
 }
 
-// === impl HandshakeAllowance ===
+// === impl HandshakeCpuAllowance ===
 
-impl HandshakeAllowance {
+impl HandshakeCpuAllowance {
     fn new() -> Self {
         Self {
             key_exchange_queue: Semaphore::new(1),
@@ -133,8 +133,8 @@ impl HandshakeAllowance {
         }
     }
 
-    fn try_consume(&self, step: HandshakeReadCost) -> bool {
-        if step == HandshakeReadCost::KeyExchange
+    fn try_consume(&self, step: HandshakeStepCpuCost) -> bool {
+        if step == HandshakeStepCpuCost::KeyExchange
             && self.key_exchange_queue.available_permits() == 0
         {
             return false;
@@ -147,11 +147,11 @@ impl HandshakeAllowance {
     }
 
     /// Waits in FIFO order until unauthenticated connections have enough CPU time left for this socket read.
-    async fn turn(self: Arc<Self>, step: HandshakeReadCost) {
+    async fn turn(self: Arc<Self>, step: HandshakeStepCpuCost) {
         // Acquiring cannot fail here: neither semaphore is closed while connections exist.
         let _queued = match step {
-            HandshakeReadCost::KeyExchange => self.key_exchange_queue.acquire().await.ok(),
-            HandshakeReadCost::Small => None,
+            HandshakeStepCpuCost::KeyExchange => self.key_exchange_queue.acquire().await.ok(),
+            HandshakeStepCpuCost::Small => None,
         };
         self.request_refill();
         if let Ok(permit) = self.remaining.acquire_many(step.cost()).await {
@@ -188,9 +188,9 @@ impl HandshakeAllowance {
     }
 }
 
-// === impl AllowanceRefillActor ===
+// === impl HandshakeCpuRefillActor ===
 
-impl Actor for AllowanceRefillActor {
+impl Actor for HandshakeCpuRefillActor {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Self::Context) {
@@ -211,8 +211,8 @@ mod tests {
     type Log = Rc<RefCell<String>>;
 
     async fn pending_login(
-        share: Arc<HandshakeAllowance>,
-        steps: Vec<HandshakeReadCost>,
+        share: Arc<HandshakeCpuAllowance>,
+        steps: Vec<HandshakeStepCpuCost>,
         name: char,
         log: Log,
     ) {
@@ -225,7 +225,7 @@ mod tests {
     }
 
     /// Simulates a session that is always ready.
-    async fn session(share: Arc<HandshakeAllowance>, log: Log) {
+    async fn session(share: Arc<HandshakeCpuAllowance>, log: Log) {
         while !share.remaining.is_closed() {
             log.borrow_mut().push('.');
             yield_now().await;
@@ -233,8 +233,8 @@ mod tests {
     }
 
     /// Runs new connections with these steps next to one session, and returns the order in which they ran.
-    async fn history(handshakes: Vec<Vec<HandshakeReadCost>>) -> String {
-        let (share, log) = (Arc::new(HandshakeAllowance::new()), Log::default());
+    async fn history(handshakes: Vec<Vec<HandshakeStepCpuCost>>) -> String {
+        let (share, log) = (Arc::new(HandshakeCpuAllowance::new()), Log::default());
         let arbiter = LocalSet::new();
         arbiter.spawn_local(Arc::clone(&share).refill());
         arbiter.spawn_local(session(Arc::clone(&share), Rc::clone(&log)));
@@ -253,7 +253,7 @@ mod tests {
 
     #[tokio::test]
     async fn after_two_handshakes_every_session_that_is_ready_runs() {
-        let history = history(vec![vec![HandshakeReadCost::KeyExchange; 3]; 4]).await;
+        let history = history(vec![vec![HandshakeStepCpuCost::KeyExchange; 3]; 4]).await;
         let handshakes = history.matches(char::is_alphabetic).count();
         assert_eq!(handshakes, 12, "{history}");
         let turns = history.split('.');
@@ -263,7 +263,7 @@ mod tests {
 
     #[tokio::test]
     async fn new_connections_are_served_in_arrival_order() {
-        let history = history(vec![vec![HandshakeReadCost::KeyExchange; 2]; 3]).await;
+        let history = history(vec![vec![HandshakeStepCpuCost::KeyExchange; 2]; 3]).await;
         let order = history.replace('.', "");
         // The first connection ran its second step before the others were queued.
         assert_eq!(order, "aabcbc", "{history}");
@@ -271,8 +271,8 @@ mod tests {
 
     #[tokio::test]
     async fn started_handshakes_have_priority_over_new_ones() {
-        let mut steps = vec![HandshakeReadCost::KeyExchange];
-        steps.extend([HandshakeReadCost::Small; 6]);
+        let mut steps = vec![HandshakeStepCpuCost::KeyExchange];
+        steps.extend([HandshakeStepCpuCost::Small; 6]);
         let history = history(vec![steps; 26]).await;
         let order = history.replace('.', "");
         let ends: Vec<_> = ('a'..='z').map(|name| order.rfind(name)).collect();
@@ -285,7 +285,7 @@ mod tests {
 
     #[tokio::test]
     async fn small_reads_share_one_scheduler_pass() {
-        let history = history(vec![vec![HandshakeReadCost::Small; 20]; 4]).await;
+        let history = history(vec![vec![HandshakeStepCpuCost::Small; 20]; 4]).await;
         let turns: Vec<_> = history.split('.').map(str::len).collect();
         assert_eq!(turns.iter().sum::<usize>(), 80, "{history}");
         let most = turns.iter().max().copied();
@@ -294,13 +294,13 @@ mod tests {
 
     #[tokio::test]
     async fn cancelled_waiter_does_not_block_the_queue() {
-        let share = Arc::new(HandshakeAllowance::new());
+        let share = Arc::new(HandshakeCpuAllowance::new());
         assert!(
-            share.try_consume(HandshakeReadCost::KeyExchange)
-                && share.try_consume(HandshakeReadCost::KeyExchange)
+            share.try_consume(HandshakeStepCpuCost::KeyExchange)
+                && share.try_consume(HandshakeStepCpuCost::KeyExchange)
         );
-        let mut gone = Box::pin(Arc::clone(&share).turn(HandshakeReadCost::KeyExchange));
-        let waits = Box::pin(Arc::clone(&share).turn(HandshakeReadCost::Small));
+        let mut gone = Box::pin(Arc::clone(&share).turn(HandshakeStepCpuCost::KeyExchange));
+        let waits = Box::pin(Arc::clone(&share).turn(HandshakeStepCpuCost::Small));
         assert!(futures_util::poll!(&mut gone).is_pending());
         drop(gone);
         tokio::select! {

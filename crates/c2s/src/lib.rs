@@ -39,7 +39,7 @@ use tokio::net::TcpListener;
 use admission::ConnectionAdmission;
 use handshakes::HandshakeScheduler;
 use login_limit::ConcurrentLoginLimit;
-use service::ClientStreamService;
+use service::C2sStreamFeatureProvider;
 
 pub use config::{ClientConnectionLimits, DirectTlsListenerConfig, StartTlsListenerConfig};
 pub use metrics::{C2sMetrics, ClientListenerKind, ConnectionCloseReason, ConnectionRejectReason};
@@ -66,7 +66,7 @@ pub struct C2sConfig {
 }
 
 /// Dependencies of the client listeners.
-pub struct C2sServices {
+pub struct C2sDependencies {
     /// The worker threads. `homes` refers to the thread of an account's home by its index in this list.
     pub arbiters: Vec<ArbiterHandle>,
     /// Authenticates clients with SASL.
@@ -164,9 +164,9 @@ impl RunningClientListeners {
 /// Fails on the first address that cannot be bound.
 pub fn listen(
     config: C2sConfig,
-    services: C2sServices,
+    services: C2sDependencies,
 ) -> Result<BoundClientListeners, ListenError> {
-    let C2sServices {
+    let C2sDependencies {
         authenticator,
         hosts,
         features,
@@ -176,7 +176,7 @@ pub fn listen(
         ..
     } = services;
     let can_resume = config.session.resumption().is_some();
-    let service = ClientStreamService::new(
+    let service = C2sStreamFeatureProvider::new(
         hosts,
         default_host,
         features,

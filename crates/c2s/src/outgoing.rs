@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use rookery_delivery::SessionDelivery;
-use rookery_stanza::{RowId, Stanza};
+use rookery_stanza::{Stanza, StoredMessageId};
 
 /// Approximate size of the plaintext chunks passed to the transport: one TLS record.
 const CHUNK_BYTES: usize = 16 * 1024;
@@ -46,7 +46,7 @@ pub(crate) struct FlushedOutput {
     /// Size of the written stanzas, which no longer count against the session's output limit.
     pub(crate) bytes: usize,
     /// Ids of the stored messages that were written to the socket, in order.
-    pub(crate) rows: Vec<RowId>,
+    pub(crate) rows: Vec<StoredMessageId>,
 }
 
 // === impl ClientOutputQueue ===
@@ -158,7 +158,7 @@ impl ClientOutputItem {
 
 #[cfg(test)]
 mod tests {
-    use rookery_delivery::StanzaCustody;
+    use rookery_delivery::StanzaRecoveryMode;
     use rookery_stanza::MessageType;
 
     use super::*;
@@ -166,13 +166,15 @@ mod tests {
     fn message(id: &str, row: Option<u64>) -> ClientOutputItem {
         let stanza = Stanza::message(MessageType::Chat).with_id(id);
         ClientOutputItem::Delivery(SessionDelivery {
-            custody: row.map_or(StanzaCustody::Session, |row| StanzaCustody::Log(id_of(row))),
+            custody: row.map_or(StanzaRecoveryMode::Session, |row| {
+                StanzaRecoveryMode::Log(id_of(row))
+            }),
             ..SessionDelivery::from(stanza)
         })
     }
 
-    fn id_of(row: u64) -> RowId {
-        RowId::from_halves(row, 0)
+    fn id_of(row: u64) -> StoredMessageId {
+        StoredMessageId::from_halves(row, 0)
     }
 
     #[test]

@@ -34,7 +34,7 @@ pub(crate) struct SessionSecurityGauges(
 
 /// TLS version, mechanism and channel binding of a login.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct LoginSecurity {
+pub(crate) struct LoginSecurityLabels {
     tls: TlsVersionLabel,
     mechanism: MechanismLabel,
     binding: ChannelBindingLabel,
@@ -55,16 +55,16 @@ impl SessionSecurityGauges {
     }
 
     /// Counts one session under its security labels until the returned guard is dropped.
-    pub(crate) fn count(&self, how: LoginSecurity) -> SessionGaugeGuard {
+    pub(crate) fn count(&self, how: LoginSecurityLabels) -> SessionGaugeGuard {
         let gauge = self.0.of(how.tls, how.mechanism, how.binding).clone();
         gauge.add(1);
         SessionGaugeGuard(gauge)
     }
 }
 
-// === impl LoginSecurity ===
+// === impl LoginSecurityLabels ===
 
-impl LoginSecurity {
+impl LoginSecurityLabels {
     /// Builds the security labels of a successful login. `tls_version` is `None` for an unencrypted connection.
     pub(crate) fn new(tls_version: Option<&str>, login: &SaslSuccess) -> Self {
         Self {

@@ -1,4 +1,4 @@
-//! Implements the stream's `StreamService` trait: hosts, mechanisms, features and stream ids.
+//! Implements the stream's `StreamFeatureProvider` trait: hosts, mechanisms, features and stream ids.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -10,15 +10,15 @@ use rookery_auth::{Authenticator, ChannelBinding, TlsAuthCapabilities};
 use rookery_extension::{InstalledFeatures, VirtualHost, VirtualHosts};
 use rookery_stanza::ns;
 use rookery_stream::{
-    OfferedSaslMechanisms, Sasl2InlineFeatures, SerializedSaslOffer, StreamNegotiationStage,
-    StreamService, StreamTlsDetails, write_features,
+    OfferedSaslMechanisms, Sasl2InlineFeatures, SerializedSaslOffer, StreamFeatureProvider,
+    StreamNegotiationStage, StreamTlsDetails, write_features,
 };
 
 use crate::tls_facts;
 
 /// Provides hosts, SASL offers and stream features to client streams.
 #[derive(Debug)]
-pub(crate) struct ClientStreamService {
+pub(crate) struct C2sStreamFeatureProvider {
     pub(crate) hosts: VirtualHosts,
     pub(crate) features: InstalledFeatures,
     default_host: String,
@@ -42,9 +42,9 @@ struct HostStreamFeatures {
     offers: Vec<(Vec<&'static str>, Arc<SerializedSaslOffer>)>,
 }
 
-// === impl ClientStreamService ===
+// === impl C2sStreamFeatureProvider ===
 
-impl ClientStreamService {
+impl C2sStreamFeatureProvider {
     pub(crate) fn new(
         hosts: VirtualHosts,
         default_host: String,
@@ -152,9 +152,9 @@ fn channel_binding_subsets() -> impl Iterator<Item = Vec<ChannelBinding>> {
     })
 }
 
-// === impl ClientStreamService ===
+// === impl C2sStreamFeatureProvider ===
 
-impl StreamService for ClientStreamService {
+impl StreamFeatureProvider for C2sStreamFeatureProvider {
     fn default_host(&self) -> &str {
         &self.default_host
     }

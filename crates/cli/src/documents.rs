@@ -4,7 +4,7 @@ use std::fmt::Write;
 use std::sync::Arc;
 
 use clap_complete::Shell;
-use rookery_auth::{AccountManager, Authenticator, AuthenticatorServices};
+use rookery_auth::{AccountManager, Authenticator, AuthenticatorDependencies};
 use rookery_extension::{InstalledFeatures, VirtualHosts};
 use rookery_features::support;
 use rookery_lifecycle::{Clock, ReloadableSettings, TaskScope};
@@ -145,7 +145,7 @@ fn features() -> Result<InstalledFeatures, NodeError> {
         MetricRegistry::new(),
     );
     let store = Arc::new(MemoryStore::new());
-    let services = AuthenticatorServices {
+    let services = AuthenticatorDependencies {
         store: store.clone(),
         scope: TaskScope::new("documents", runtime.handle().clone(), 1),
         clock: clock.clone(),

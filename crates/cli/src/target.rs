@@ -16,12 +16,12 @@ pub(crate) enum AdminTarget {
     /// The running server.
     Server(AdminClient),
     /// The store, opened directly because no server runs.
-    Store(Box<LocalStore>),
+    Store(Box<DirectStoreAccess>),
 }
 
 /// The server's store, which a command opens directly while no server runs.
 #[derive(Debug)]
-pub(crate) struct LocalStore {
+pub(crate) struct DirectStoreAccess {
     runtime: Runtime,
     operations: AdminOperations,
     stores: OpenedStores,
@@ -38,7 +38,7 @@ impl AdminTarget {
         if let Some(client) = AdminClient::connect(&socket)? {
             return Ok(Self::Server(client));
         }
-        match LocalStore::open(config) {
+        match DirectStoreAccess::open(config) {
             Ok(opened) => Ok(Self::Store(Box::new(opened))),
             Err(NodeError::Store(error @ EmbeddedOpenError::InUse { .. })) => {
                 let socket = socket.display();
@@ -58,9 +58,9 @@ impl AdminTarget {
     }
 }
 
-// === impl LocalStore ===
+// === impl DirectStoreAccess ===
 
-impl LocalStore {
+impl DirectStoreAccess {
     fn open(config: &RookeryConfig) -> Result<Self, NodeError> {
         let is_new = !config.data_dir.exists();
         rookery_node::DataDirectory::switch_to_owner(&config.data_dir)?;
@@ -115,7 +115,7 @@ impl LocalStore {
     }
 }
 
-impl Drop for LocalStore {
+impl Drop for DirectStoreAccess {
     fn drop(&mut self) {
         self.runtime.block_on(self.stores.close());
     }

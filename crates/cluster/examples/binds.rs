@@ -18,7 +18,7 @@ use node::Result;
 use rookery_cluster::ProposalQueue;
 use rookery_delivery::SessionId;
 use rookery_lifecycle::TaskScope;
-use rookery_routing::{OnResourceConflict, RouteChange, RouteChangeOutcome, SessionName};
+use rookery_routing::{OnResourceConflict, RouteChange, RouteChangeOutcome, RoutedSessionKey};
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
@@ -135,7 +135,7 @@ async fn come_and_go(
     end: Instant,
 ) -> Result<Histogram<u64>> {
     let account = format!("user{session}-{node}@example.com").parse()?;
-    let named = SessionName {
+    let named = RoutedSessionKey {
         account,
         resource: "Conversations.a8Fq".into(),
         session: SessionId(session),

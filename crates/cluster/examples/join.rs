@@ -14,7 +14,7 @@ use node::{Result, start};
 use rookery_cluster::{ClusterNode, ProposalQueue};
 use rookery_delivery::SessionId;
 use rookery_lifecycle::TaskScope;
-use rookery_routing::{OnResourceConflict, RouteChange, RouteChangeOutcome, SessionName};
+use rookery_routing::{OnResourceConflict, RouteChange, RouteChangeOutcome, RoutedSessionKey};
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
@@ -81,7 +81,7 @@ async fn main() -> Result<()> {
 
 /// Binds a session of a new account, and returns the latency.
 async fn bind(proposals: &ProposalQueue, session: u64) -> Result<Duration> {
-    let named = SessionName {
+    let named = RoutedSessionKey {
         account: format!("user{session}@example.com").parse()?,
         resource: "Conversations.a8Fq".into(),
         session: SessionId(session),

@@ -6,8 +6,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use rookery_routing::{CommandAnswer, MemberId, RoutingCommand};
-use rookery_storage::ClaimStore;
+use rookery_routing::{MemberId, RoutingCommand, RoutingCommandResult};
+use rookery_storage::ClusterBootstrapStore;
 use tokio::time::timeout;
 
 use crate::config::BootstrapMode;
@@ -30,7 +30,7 @@ pub(crate) const STORE_TIMEOUT: Duration = Duration::from_secs(5);
 const FOUNDER: u64 = 1;
 
 /// Returns the id of the cluster that owns this store; `None` if there is none or the store does not answer in time.
-pub async fn cluster_of(claims: &dyn ClaimStore) -> Option<String> {
+pub async fn cluster_of(claims: &dyn ClusterBootstrapStore) -> Option<String> {
     let claimed = timeout(STORE_TIMEOUT, claims.claimed(CLUSTER_CLAIM_KEY)).await;
     claimed.ok()?.ok()?
 }
@@ -261,16 +261,18 @@ async fn request_admission(
         let mut why = heard.unreachable();
         if let Some((leader, address)) = heard.leader(&identity.cluster) {
             match peers.propose(leader, address, command.clone()).await {
-                Ok((_, answer)) => match CommandAnswer::decode(&answer)
+                Ok((_, answer)) => match RoutingCommandResult::decode(&answer)
                     .map_err(ProposeError::from)?
                 {
-                    CommandAnswer::Admitted(MemberId(id)) => {
+                    RoutingCommandResult::Admitted(MemberId(id)) => {
                         match peers.secret(leader, address).await {
                             Some(secret) => return Ok((id, secret)),
                             None => why = format!("{address} did not return the cluster secret"),
                         }
                     }
-                    CommandAnswer::Refused(refusal) => return Err(ClusterError::Refused(refusal)),
+                    RoutingCommandResult::Refused(refusal) => {
+                        return Err(ClusterError::Refused(refusal));
+                    }
                     other => why = format!("unexpected reply from the leader: {other:?}"),
                 },
                 Err(status) => why = format!("{address}: {}", status.message()),

@@ -348,7 +348,7 @@ fn is_closed_by_peer(failure: io::ErrorKind) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use rookery_storage::ClaimStore;
+    use rookery_storage::ClusterBootstrapStore;
     use rookery_storage::memory::MemoryStore;
     use tokio::net::TcpListener;
 

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use rookery_routing::CommandRefusal;
+use rookery_routing::RoutingCommandRefusal;
 
 use crate::identity::NodeIdentityError;
 use crate::member::ProposeError;
@@ -95,7 +95,7 @@ pub enum ClusterError {
     JoinTimeout(String),
     /// The cluster refused to admit, register or remove the node.
     #[error("the cluster refuses this node: {0}")]
-    Refused(CommandRefusal),
+    Refused(RoutingCommandRefusal),
     /// The last node cannot leave.
     #[error("cannot remove the only node of a cluster")]
     OnlyNode,

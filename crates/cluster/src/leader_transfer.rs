@@ -45,14 +45,14 @@ pub enum LeaderTransferError {
 
 /// Whether new Raft proposals are paused, so that the next leader can catch up during a leadership transfer.
 #[derive(Debug, Default)]
-pub(crate) struct ProposalPause(AtomicBool);
+pub(crate) struct RaftProposalPause(AtomicBool);
 
 /// Guard that pauses proposals until it is dropped.
-struct ProposalPauseGuard<'a>(&'a ProposalPause);
+struct ProposalPauseGuard<'a>(&'a RaftProposalPause);
 
-// === impl ProposalPause ===
+// === impl RaftProposalPause ===
 
-impl ProposalPause {
+impl RaftProposalPause {
     pub(crate) fn is_paused(&self) -> bool {
         self.0.load(Ordering::Acquire)
     }

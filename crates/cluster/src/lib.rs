@@ -50,13 +50,13 @@ pub use identity::{ClusterSecret, NodeIdentityError};
 pub use leader_transfer::LeaderTransferError;
 pub use member::ProposeError;
 pub use node::{ClusterNode, ClusterNodeSettings};
-pub use peer_api::{PeerApi, ProgressReportStream};
+pub use peer_api::{PeerAckStream, PeerApi};
 pub use proposals::{ProposalQueue, ReplicatedLog, RouteChangeError};
 pub use raft::machine::AppliedRaftEntry;
 pub use reform::{cluster_in, mark_lost};
 pub use view::{
-    ClusterHomes, ClusterSessionTransfer, ClusterView, ClusterViewParts, ResourceConflictPolicy,
-    SessionDrainOutcome, SessionTransferService,
+    ClusterAccountHomes, ClusterSessionTransfer, ClusterView, ClusterViewDependencies,
+    ResourceConflictPolicy, SessionDrainOutcome, SessionTransferService,
 };
 
 /// Registers all cluster metrics, for the metrics reference.

@@ -13,7 +13,9 @@ use parking_lot::Mutex;
 use rookery_delivery::NodeId;
 use rookery_lifecycle::Clock;
 use rookery_routing::entry::CommandDecodeError;
-use rookery_routing::{ClusterRoutingTable, CommandAnswer, MemberId, RoutingCommand, RunId};
+use rookery_routing::{
+    ClusterRoutingTable, MemberId, NodeProcessId, RoutingCommand, RoutingCommandResult,
+};
 use rookery_telemetry::Tracer;
 use rookery_wire::raft as wire;
 use tokio::sync::Semaphore;
@@ -23,7 +25,7 @@ use tonic::{Code, Status};
 use crate::forwarding::RoutingTableView;
 use crate::identity::NodeIdentity;
 use crate::last_contact::LastRaftContact;
-use crate::leader_transfer::ProposalPause;
+use crate::leader_transfer::RaftProposalPause;
 use crate::lease::ClusterLeaseState;
 use crate::metrics::{ClusterMetrics, ProposalResult};
 use crate::peers::PeerChannels;
@@ -56,7 +58,7 @@ pub(crate) struct RaftMember {
     pub(crate) table: Arc<ClusterRoutingTable>,
     pub(crate) metrics: ClusterMetrics,
     pub(crate) clock: Clock,
-    pub(crate) pause: ProposalPause,
+    pub(crate) pause: RaftProposalPause,
     pub(crate) proposal_slots: Semaphore,
     pub(crate) last_contact: Arc<LastRaftContact>,
     pub(crate) leases: ClusterLeaseState,
@@ -141,7 +143,7 @@ impl RaftMember {
     pub(crate) async fn propose(
         &self,
         command: &RoutingCommand,
-    ) -> Result<CommandAnswer, ProposeError> {
+    ) -> Result<RoutingCommandResult, ProposeError> {
         let done = ClusterMetrics::time(&self.metrics.durations.proposing);
         let proposed = async {
             let (index, answer) = self.propose_with_retries(command).await?;
@@ -163,7 +165,7 @@ impl RaftMember {
     async fn propose_with_retries(
         &self,
         command: &RoutingCommand,
-    ) -> Result<(u64, CommandAnswer), ProposeError> {
+    ) -> Result<(u64, RoutingCommandResult), ProposeError> {
         let bytes = Bytes::from(command.encode());
         let deadline = Instant::now() + PROPOSAL_TIMEOUT;
         loop {
@@ -182,7 +184,7 @@ impl RaftMember {
     pub(crate) async fn append_as_leader(
         &self,
         command: Bytes,
-    ) -> Result<(u64, CommandAnswer), LeaderAppendError> {
+    ) -> Result<(u64, RoutingCommandResult), LeaderAppendError> {
         let turn = self.proposal_slots.acquire().await;
         let _turn = turn.map_err(|closed| LeaderAppendError::Stopped(closed.to_string()))?;
         if self.pause.is_paused() {
@@ -191,7 +193,7 @@ impl RaftMember {
         // Use a timeout: openraft never replies if a new leader truncates the entry and a snapshot replaces it.
         let written = timeout(
             COMMIT_TIMEOUT,
-            self.raft.client_write(raft::EncodedCommand(command)),
+            self.raft.client_write(raft::EncodedRoutingCommand(command)),
         )
         .await;
         let Ok(written) = written else {
@@ -199,7 +201,7 @@ impl RaftMember {
         };
         match written {
             Ok(written) => {
-                let answer = written.data.unwrap_or(CommandAnswer::Done);
+                let answer = written.data.unwrap_or(RoutingCommandResult::Done);
                 Ok((written.log_id.index, answer))
             }
             Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_))) => {
@@ -210,7 +212,10 @@ impl RaftMember {
     }
 
     /// Removes a member that is down or about to stop.
-    pub(crate) async fn remove(&self, member: MemberId) -> Result<CommandAnswer, ProposeError> {
+    pub(crate) async fn remove(
+        &self,
+        member: MemberId,
+    ) -> Result<RoutingCommandResult, ProposeError> {
         let run = self.table.members().run(member);
         if let Some(run) = run {
             self.propose(&RoutingCommand::Down(run)).await?;
@@ -271,7 +276,7 @@ impl RaftMember {
     pub(crate) async fn try_once(
         &self,
         command: &Bytes,
-    ) -> Result<Option<(u64, CommandAnswer)>, ProposeError> {
+    ) -> Result<Option<(u64, RoutingCommandResult)>, ProposeError> {
         let Some((leader, address)) = self.leader() else {
             return Ok(None);
         };
@@ -291,9 +296,9 @@ impl RaftMember {
         leader: u64,
         address: &str,
         command: &Bytes,
-    ) -> Result<Option<(u64, CommandAnswer)>, ProposeError> {
+    ) -> Result<Option<(u64, RoutingCommandResult)>, ProposeError> {
         match self.peers.propose(leader, address, command.clone()).await {
-            Ok((index, answer)) => Ok(Some((index, CommandAnswer::decode(&answer)?))),
+            Ok((index, answer)) => Ok(Some((index, RoutingCommandResult::decode(&answer)?))),
             Err(status) => {
                 tracing::debug!(%status, leader, "proposal to the leader failed");
                 Ok(None)
@@ -316,7 +321,7 @@ impl ReplicatedLog for RaftMember {
     fn propose<'a>(
         &'a self,
         command: &'a RoutingCommand,
-    ) -> BoxFuture<'a, Result<CommandAnswer, ProposeError>> {
+    ) -> BoxFuture<'a, Result<RoutingCommandResult, ProposeError>> {
         Box::pin(self.propose(command))
     }
 }
@@ -337,7 +342,7 @@ impl RoutingTableView for RaftMember {
 
     fn address(&self, node: NodeId) -> Option<Arc<str>> {
         let members = self.table.members();
-        let run = RunId(u32::try_from(node.0).ok()?);
+        let run = NodeProcessId(u32::try_from(node.0).ok()?);
         let member = members.get(members.owner(run)?)?;
         Some(Arc::clone(&member.address))
     }

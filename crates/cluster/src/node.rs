@@ -9,16 +9,17 @@ use openraft::storage::RaftLogStorage;
 use parking_lot::Mutex;
 use rookery_lifecycle::{Clock, Lease, NodeWaitStatus, TaskScope};
 use rookery_routing::{
-    ClusterRoutingTable, CommandAnswer, MemberId, ProtocolVersionRange, RoutingCommand, RunId,
+    ClusterRoutingTable, MemberId, NodeProcessId, ProtocolVersionRange, RoutingCommand,
+    RoutingCommandResult,
 };
-use rookery_storage::ClaimStore;
+use rookery_storage::ClusterBootstrapStore;
 use rookery_telemetry::{MetricRegistry, Tracer};
 use rookery_tls::NodeTls;
 use tokio::net::TcpListener;
 use tokio::sync::{Semaphore, mpsc};
 
 use crate::addresses::PeerAddressResolver;
-use crate::addresses::announcements::AnnouncedNode;
+use crate::addresses::announcements::OwnNodeAddresses;
 use crate::admission::{identify, load_valid_identity};
 use crate::config::BootstrapMode;
 use crate::directory::PeerDirectory;
@@ -26,7 +27,7 @@ use crate::error::ClusterError;
 use crate::forwarding::{ForwardingService, PeerForwarder, PeerQueueLimits};
 use crate::identity::{ClusterSecret, NodeIdentity};
 use crate::last_contact::LastRaftContact;
-use crate::leader_transfer::ProposalPause;
+use crate::leader_transfer::RaftProposalPause;
 use crate::lease::ClusterLeaseState;
 use crate::member::{MAX_CONCURRENT_PROPOSALS, ProposeError, RaftMember};
 use crate::metrics::ClusterMetrics;
@@ -37,9 +38,9 @@ use crate::raft::log::RaftLog;
 use crate::raft::machine::{AppliedRaftEntry, RoutingStateMachine};
 use crate::raft::network::RaftClientFactory;
 use crate::raft::{self, Raft};
-use crate::registration::RunRegistration;
+use crate::registration::NodeProcessRegistration;
 use crate::transport::PeerDialer;
-use crate::view::{ClusterView, ClusterViewParts, SessionTransferService};
+use crate::view::{ClusterView, ClusterViewDependencies, SessionTransferService};
 use crate::{autopilot, listener, monitor, reform};
 
 /// The wire, log and snapshot versions that this node supports.
@@ -57,7 +58,7 @@ pub struct ClusterNodeSettings {
     /// Whether this node may found a cluster.
     pub bootstrap: BootstrapMode,
     /// The shared store, which elects the founder and holds the nodes' addresses.
-    pub claims: Arc<dyn ClaimStore>,
+    pub claims: Arc<dyn ClusterBootstrapStore>,
     /// Id of a permanently lost cluster that a new one may replace.
     pub replaces: Option<String>,
     /// This node's own secret. If this node founds the cluster, it becomes the secret that all nodes share.
@@ -93,7 +94,7 @@ async fn discover_peers(
         others.check_address_is_free().await?;
     }
     let listen = listener.local_addr();
-    let own = AnnouncedNode {
+    let own = OwnNodeAddresses {
         address: settings.address.clone(),
         listen: listen.map_err(|error| ClusterError::Stopped(error.to_string()))?,
         peers: settings.peers.clone(),
@@ -166,11 +167,11 @@ fn start_background_tasks(
 #[derive(Debug)]
 pub struct ClusterNode {
     pub(crate) member: Arc<RaftMember>,
-    run_id: RunId,
+    run_id: NodeProcessId,
     forwarding_service: ForwardingService,
     sessions_service: SessionTransferService,
     directory: PathBuf,
-    claims: Arc<dyn ClaimStore>,
+    claims: Arc<dyn ClusterBootstrapStore>,
     lease: Lease,
     pub(crate) max_voters: usize,
 }
@@ -214,7 +215,7 @@ impl ClusterNode {
             table,
             metrics: metrics.clone(),
             clock: settings.clock.clone(),
-            pause: ProposalPause::default(),
+            pause: RaftProposalPause::default(),
             last_contact: unresponsive,
             proposal_slots: Semaphore::new(MAX_CONCURRENT_PROPOSALS),
             leases: ClusterLeaseState::default(),
@@ -224,7 +225,7 @@ impl ClusterNode {
         });
         let (forwarding, sessions) = (forwarding_service.clone(), sessions_service.clone());
         listener::serve(&member, listener, &settings, forwarding, sessions, scope)?;
-        let registration = RunRegistration {
+        let registration = NodeProcessRegistration {
             member: &member,
             settings: &settings,
             others: &others,
@@ -249,7 +250,7 @@ impl ClusterNode {
     }
 
     /// The id under which this node process is registered in the cluster.
-    pub fn run_id(&self) -> RunId {
+    pub fn run_id(&self) -> NodeProcessId {
         self.run_id
     }
 
@@ -282,7 +283,10 @@ impl ClusterNode {
     ///
     /// # Errors
     /// When the command is not known to have been committed.
-    pub async fn propose(&self, command: &RoutingCommand) -> Result<CommandAnswer, ProposeError> {
+    pub async fn propose(
+        &self,
+        command: &RoutingCommand,
+    ) -> Result<RoutingCommandResult, ProposeError> {
         self.member.propose(command).await
     }
 
@@ -292,7 +296,7 @@ impl ClusterNode {
     ///
     /// # Errors
     /// As [`propose`](Self::propose).
-    pub async fn serve(&self) -> Result<CommandAnswer, ProposeError> {
+    pub async fn serve(&self) -> Result<RoutingCommandResult, ProposeError> {
         let answer = self.propose(&RoutingCommand::Serve(self.id())).await?;
         self.await_promotion().await;
         Ok(answer)
@@ -321,7 +325,7 @@ impl ClusterNode {
         registry: &MetricRegistry,
         scope: &TaskScope,
     ) -> Result<Arc<ClusterView>, ClusterError> {
-        Ok(ClusterView::new(ClusterViewParts {
+        Ok(ClusterView::new(ClusterViewDependencies {
             member: self.id(),
             run: self.run_id,
             first_epoch: self.member.identity.first_epoch(),
@@ -430,7 +434,7 @@ impl ClusterNode {
         if self.table().members().len() < 2 {
             return Err(ClusterError::OnlyNode);
         }
-        if let CommandAnswer::Refused(refusal) = self.member.remove(member).await? {
+        if let RoutingCommandResult::Refused(refusal) = self.member.remove(member).await? {
             return Err(ClusterError::Refused(refusal));
         }
         self.until(|node| !node.has_vote(member)).await

@@ -11,7 +11,7 @@ use rookery_wire::sessions::{GiveRequest, GiveResponse, RebalanceRequest, TakeRe
 use tonic::Status;
 
 /// A peer's progress reports on the messages that it receives.
-pub type ProgressReportStream = BoxStream<'static, Result<Progress, Status>>;
+pub type PeerAckStream = BoxStream<'static, Result<Progress, Status>>;
 
 /// Client interface to the other nodes.
 pub trait PeerApi: Send + Sync + fmt::Debug {
@@ -20,7 +20,7 @@ pub trait PeerApi: Send + Sync + fmt::Debug {
         &self,
         address: &str,
         messages: BoxStream<'static, Batch>,
-    ) -> BoxFuture<'static, Result<ProgressReportStream, Status>>;
+    ) -> BoxFuture<'static, Result<PeerAckStream, Status>>;
 
     /// Asks a member to transfer a session to this node.
     fn request_session(

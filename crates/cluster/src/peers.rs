@@ -31,7 +31,7 @@ use tonic::{Request, Response, Status};
 use crate::addresses::PeerAddressResolver;
 use crate::identity::ClusterSecret;
 use crate::metrics::ClusterMetrics;
-use crate::peer_api::{PeerApi, ProgressReportStream};
+use crate::peer_api::{PeerAckStream, PeerApi};
 use crate::rpc_metrics::{PeerRpcMetrics, RpcMethod};
 
 /// Maximum size of a gRPC message. A Raft request of 64 entries with 256 resource binds each takes a few MiB.
@@ -236,7 +236,7 @@ impl PeerApi for PeerChannels {
         &self,
         address: &str,
         messages: BoxStream<'static, Batch>,
-    ) -> BoxFuture<'static, Result<ProgressReportStream, Status>> {
+    ) -> BoxFuture<'static, Result<PeerAckStream, Status>> {
         let channel = self.dial(address);
         let mut client = ForwardingClient::with_interceptor(channel, self.caller.clone());
         async move {

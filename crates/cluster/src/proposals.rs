@@ -10,7 +10,8 @@ use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use rookery_lifecycle::{TaskScope, TaskSpawnError};
 use rookery_routing::{
-    CommandAnswer, CommandRefusal, RouteChange, RouteChangeOutcome, RoutingCommand, RunId,
+    NodeProcessId, RouteChange, RouteChangeOutcome, RoutingCommand, RoutingCommandRefusal,
+    RoutingCommandResult,
 };
 use rookery_telemetry::{TraceSpan, span};
 use tokio::sync::{Notify, mpsc, oneshot};
@@ -29,7 +30,7 @@ pub trait ReplicatedLog: Send + Sync + fmt::Debug {
     fn propose<'a>(
         &'a self,
         command: &'a RoutingCommand,
-    ) -> BoxFuture<'a, Result<CommandAnswer, ProposeError>>;
+    ) -> BoxFuture<'a, Result<RoutingCommandResult, ProposeError>>;
 }
 
 /// The queue of this node's changes to the routing table. Cheap to clone.
@@ -62,7 +63,7 @@ struct BackgroundRouteChanges {
 pub enum RouteChangeError {
     /// The cluster refused the change, because this node process was declared dead.
     #[error("{0}")]
-    Refused(CommandRefusal),
+    Refused(RoutingCommandRefusal),
     /// The change may or may not have been committed to the Raft log.
     #[error(transparent)]
     Unknown(#[from] ProposeError),
@@ -80,7 +81,7 @@ impl ProposalQueue {
     /// When the node is being stopped.
     pub fn start(
         log: Arc<dyn ReplicatedLog>,
-        by: RunId,
+        by: NodeProcessId,
         scope: &TaskScope,
     ) -> Result<Self, TaskSpawnError> {
         let (queue, waiting) = mpsc::channel(MAX_QUEUED_CHANGES);
@@ -148,7 +149,7 @@ impl BackgroundRouteChanges {
 
 async fn run(
     log: Arc<dyn ReplicatedLog>,
-    by: RunId,
+    by: NodeProcessId,
     mut waiting: mpsc::Receiver<QueuedProposal>,
     background: Arc<BackgroundRouteChanges>,
 ) {
@@ -172,11 +173,13 @@ async fn run(
         let command = RoutingCommand::Batch { by, changes };
         let proposed = span::instrument(span.as_ref(), log.propose(&command));
         let outcomes = match proposed.await {
-            Ok(CommandAnswer::Changed(outcomes)) => outcomes.into_iter().map(Ok).collect(),
-            Ok(CommandAnswer::Refused(refusal)) => {
+            Ok(RoutingCommandResult::Changed(outcomes)) => outcomes.into_iter().map(Ok).collect(),
+            Ok(RoutingCommandResult::Refused(refusal)) => {
                 vec![Err(RouteChangeError::Refused(refusal)); answers.len()]
             }
-            Ok(_) => vec![Err(RouteChangeError::Refused(CommandRefusal::NoRun)); answers.len()],
+            Ok(_) => {
+                vec![Err(RouteChangeError::Refused(RoutingCommandRefusal::NoRun)); answers.len()]
+            }
             Err(error) => {
                 background.requeue(background_changes(command, &answers));
                 vec![Err(RouteChangeError::Unknown(error)); answers.len()]

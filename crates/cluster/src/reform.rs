@@ -12,7 +12,7 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
-use rookery_storage::{ClaimStore, StoreError};
+use rookery_storage::{ClusterBootstrapStore, StoreError};
 use tokio::time::{sleep, timeout};
 
 use crate::admission::{CLUSTER_CLAIM_KEY, STORE_TIMEOUT, founder_identity};
@@ -69,7 +69,7 @@ fn replaced_claim_key(cluster: &str) -> String {
 
 /// Whether the store records that `cluster` was replaced by a new cluster after losing its quorum.
 pub(crate) async fn is_replaced(
-    claims: &dyn ClaimStore,
+    claims: &dyn ClusterBootstrapStore,
     cluster: &str,
 ) -> Result<bool, StoreError> {
     let claimed = claims.claimed(&replaced_claim_key(cluster)).await?;
@@ -77,7 +77,7 @@ pub(crate) async fn is_replaced(
 }
 
 /// Waits until the store records that `cluster` was replaced by a new cluster.
-pub(crate) async fn until_replaced(claims: &dyn ClaimStore, cluster: &str) {
+pub(crate) async fn until_replaced(claims: &dyn ClusterBootstrapStore, cluster: &str) {
     loop {
         sleep(POLL_INTERVAL).await;
         if matches!(is_replaced(claims, cluster).await, Ok(true)) {
@@ -91,7 +91,7 @@ pub(crate) async fn until_replaced(claims: &dyn ClaimStore, cluster: &str) {
 /// # Errors
 /// When the cluster was replaced. An unreachable store is not an error.
 pub(crate) async fn check_not_replaced(
-    claims: &dyn ClaimStore,
+    claims: &dyn ClusterBootstrapStore,
     cluster: &str,
 ) -> Result<(), ClusterError> {
     match timeout(STORE_TIMEOUT, is_replaced(claims, cluster)).await {
@@ -102,7 +102,7 @@ pub(crate) async fn check_not_replaced(
 
 /// Discards status replies from nodes whose cluster was replaced by a new one. They may not have noticed yet.
 pub(crate) async fn without_replaced_clusters(
-    claims: &dyn ClaimStore,
+    claims: &dyn ClusterBootstrapStore,
     mut heard: PeerStatuses,
 ) -> PeerStatuses {
     for cluster in heard.clusters() {

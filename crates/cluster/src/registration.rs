@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use rookery_lifecycle::{Lease, TaskScope};
-use rookery_routing::{CommandAnswer, MemberId, RoutingCommand, RunId};
+use rookery_routing::{MemberId, NodeProcessId, RoutingCommand, RoutingCommandResult};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::admission::random;
@@ -30,26 +30,29 @@ const ASK_PEERS_AFTER: Duration = Duration::from_millis(250);
 const INTRODUCTION_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A node process that is registered in the Raft log, and when its registration was proposed.
-struct RegisteredRun {
-    run: RunId,
+struct RegisteredNodeProcess {
+    run: NodeProcessId,
     proposed_at: Instant,
 }
 
 /// The steps that register this node process with the cluster at start-up.
-pub(crate) struct RunRegistration<'a> {
+pub(crate) struct NodeProcessRegistration<'a> {
     pub(crate) member: &'a Arc<RaftMember>,
     pub(crate) settings: &'a ClusterNodeSettings,
     pub(crate) others: &'a PeerDirectory,
 }
 
-// === impl RunRegistration ===
+// === impl NodeProcessRegistration ===
 
-impl RunRegistration<'_> {
+impl NodeProcessRegistration<'_> {
     /// Registers this node process, and returns its id and its lease.
     ///
     /// The wait for a quorum has no limit, since a restart would not help. Once a quorum has registered the node,
     /// `join_timeout` applies.
-    pub(crate) async fn start(&self, scope: &TaskScope) -> Result<(RunId, Lease), ClusterError> {
+    pub(crate) async fn start(
+        &self,
+        scope: &TaskScope,
+    ) -> Result<(NodeProcessId, Lease), ClusterError> {
         if self.member.identity.founder {
             self.found().await?;
         }
@@ -57,7 +60,7 @@ impl RunRegistration<'_> {
         let mut registered = self.register().await?;
         let deadline = Instant::now() + self.settings.join_timeout;
         loop {
-            let RegisteredRun { run, proposed_at } = registered;
+            let RegisteredNodeProcess { run, proposed_at } = registered;
             let acquired = lease::acquire(self.member, run, &self.settings.wait, scope);
             let Ok(acquired) = timeout_at(deadline, acquired).await else {
                 return Err(self.timed_out());
@@ -94,13 +97,13 @@ impl RunRegistration<'_> {
             versions: VERSIONS,
         };
         match self.commit(&found).await?.0 {
-            CommandAnswer::Refused(refusal) => Err(ClusterError::Refused(refusal)),
+            RoutingCommandResult::Refused(refusal) => Err(ClusterError::Refused(refusal)),
             _ => Ok(()),
         }
     }
 
     /// Registers a new process id for this member, which ends the member's previous one.
-    async fn register(&self) -> Result<RegisteredRun, ClusterError> {
+    async fn register(&self) -> Result<RegisteredNodeProcess, ClusterError> {
         let register = RoutingCommand::Register {
             member: MemberId(self.member.identity.member),
             nonce: random()?,
@@ -109,11 +112,11 @@ impl RunRegistration<'_> {
         };
         let (answer, proposed_at) = self.commit(&register).await?;
         match answer {
-            CommandAnswer::Registered(run) => {
+            RoutingCommandResult::Registered(run) => {
                 self.announce_to_followers(&register).await;
-                Ok(RegisteredRun { run, proposed_at })
+                Ok(RegisteredNodeProcess { run, proposed_at })
             }
-            CommandAnswer::Refused(refusal) => Err(ClusterError::Refused(refusal)),
+            RoutingCommandResult::Refused(refusal) => Err(ClusterError::Refused(refusal)),
             other => Err(ClusterError::Stopped(format!(
                 "unexpected reply to this node's registration: {other:?}"
             ))),
@@ -143,7 +146,7 @@ impl RunRegistration<'_> {
     async fn commit(
         &self,
         command: &RoutingCommand,
-    ) -> Result<(CommandAnswer, Instant), ClusterError> {
+    ) -> Result<(RoutingCommandResult, Instant), ClusterError> {
         let member = self.member;
         let command = Bytes::from(command.encode());
         let cluster = &member.identity.cluster;
@@ -175,7 +178,9 @@ impl RunRegistration<'_> {
             }
             match done {
                 // The command was refused, so the leader will not replicate to this node. Do not wait to catch up.
-                Some((_, refused @ CommandAnswer::Refused(_))) => return Ok((refused, attempt)),
+                Some((_, refused @ RoutingCommandResult::Refused(_))) => {
+                    return Ok((refused, attempt));
+                }
                 Some((index, answer)) => {
                     return self.catch_up(index).await.map(|()| (answer, attempt));
                 }

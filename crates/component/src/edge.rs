@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use actix::ArbiterHandle;
 use parking_lot::Mutex;
-use rookery_delivery::{ServiceDirectory, ServiceInlet, TrafficLoad};
+use rookery_delivery::{ServiceDirectory, ServiceStanzaSink, TrafficLoad};
 use rookery_lifecycle::{Clock, DrainSignal, IpRateLimiter, Lease, ReloadableSettings, TaskScope};
 
 use crate::components::ComponentRegistry;
@@ -31,7 +31,7 @@ pub(crate) struct ComponentListenerContext {
     /// The node's time-limited permission from the cluster quorum to serve. Without it, components must disconnect.
     pub(crate) lease: Lease,
     /// Receives inbound stanzas for routing.
-    pub(crate) inlet: Arc<dyn ServiceInlet>,
+    pub(crate) inlet: Arc<dyn ServiceStanzaSink>,
     /// The limit on stanzas and bytes from one component that may be in processing at once.
     pub(crate) in_flight: TrafficLoad,
     pub(crate) limiter: ComponentConnectionLimiter,

@@ -9,7 +9,7 @@
 //! * `listener`, `connection`: the I/O.
 //!
 //! This crate knows neither accounts nor routing. It reaches the homes through the traits
-//! [`Service`](rookery_delivery::Service) and [`ServiceInlet`].
+//! [`Service`](rookery_delivery::Service) and [`ServiceStanzaSink`].
 
 mod components;
 mod config;
@@ -27,7 +27,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::ArbiterHandle;
-use rookery_delivery::{ServiceDirectory, ServiceInlet, TrafficLoad};
+use rookery_delivery::{ServiceDirectory, ServiceStanzaSink, TrafficLoad};
 use rookery_lifecycle::{Clock, DrainTrigger, Lease, ReloadableSettings, TaskScope};
 
 pub use components::{ComponentCredentials, ComponentRegistry};
@@ -56,7 +56,7 @@ pub struct ComponentListenerDependencies {
     /// The node's time-limited permission from the cluster quorum to serve. Without it, components must disconnect.
     pub lease: Lease,
     /// Receives inbound stanzas for routing.
-    pub inlet: Arc<dyn ServiceInlet>,
+    pub inlet: Arc<dyn ServiceStanzaSink>,
     /// The task scope that runs the accept loops.
     pub scope: TaskScope,
     /// `[stream]`: limits and timeouts, the same as for clients.

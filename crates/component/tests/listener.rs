@@ -20,11 +20,11 @@ use rookery_component::{
     ComponentListenerHandle, ComponentRegistry, ComponentSecret, listen,
 };
 use rookery_delivery::{
-    BindStatus, CreditPermit, DomainService, RoutedStanzas, ServiceInlet, ServiceStanza,
+    BindStatus, DomainService, FlowControlPermit, RoutedStanzas, ServiceStanza, ServiceStanzaSink,
     UnreachableReason,
 };
 use rookery_lifecycle::{Clock, Lease, TaskScope};
-use rookery_stanza::{IngressId, Jid, MessageType, Stanza, StanzaType};
+use rookery_stanza::{Jid, MessageType, Stanza, StanzaDedupId, StanzaType};
 use rookery_telemetry::MetricRegistry;
 use rookery_xml::Element;
 use sha1::{Digest, Sha1};
@@ -38,7 +38,7 @@ const SECRET: &str = "correct horse";
 /// A call that the listener made to the homes.
 #[derive(Debug)]
 enum Event {
-    Submitted(Vec<Stanza>, CreditPermit),
+    Submitted(Vec<Stanza>, FlowControlPermit),
     Written(StanzaType),
     Returned(Vec<ServiceStanza>),
 }
@@ -53,12 +53,12 @@ impl FakeHomes {
     }
 }
 
-impl ServiceInlet for FakeHomes {
+impl ServiceStanzaSink for FakeHomes {
     fn not_owner(&self, batch: Vec<ServiceStanza>) {
         assert!(batch.is_empty(), "a component has no home that could move");
     }
 
-    fn submit(&self, batch: Vec<(Stanza, Option<IngressId>)>, permit: CreditPermit) {
+    fn submit(&self, batch: Vec<(Stanza, Option<StanzaDedupId>)>, permit: FlowControlPermit) {
         let stanzas = batch.into_iter().map(|(stanza, _)| stanza);
         self.record(Event::Submitted(stanzas.collect(), permit));
     }

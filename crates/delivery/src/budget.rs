@@ -6,7 +6,7 @@ use rookery_telemetry::Gauge;
 
 /// Counts the bytes queued for one session against a limit.
 #[derive(Debug)]
-pub struct QueueBudget {
+pub struct SessionQueueByteLimit {
     queued: AtomicUsize,
     limit: usize,
     /// The client has lost its connection, so the queue is not being read.
@@ -17,9 +17,9 @@ pub struct QueueBudget {
     total_queued: Gauge,
 }
 
-// === impl QueueBudget ===
+// === impl SessionQueueByteLimit ===
 
-impl QueueBudget {
+impl SessionQueueByteLimit {
     /// Creates an empty budget of `limit` bytes. Reserved bytes are also added to `all`, the gauge for all sessions.
     pub fn new(limit: usize, all: Gauge) -> Self {
         Self {
@@ -85,7 +85,7 @@ impl QueueBudget {
     }
 }
 
-impl Drop for QueueBudget {
+impl Drop for SessionQueueByteLimit {
     fn drop(&mut self) {
         self.total_queued.add(-signed(self.queued()));
     }
@@ -104,7 +104,7 @@ mod tests {
     #[test]
     fn a_full_budget_refuses_and_recovers() {
         let all = MetricRegistry::new().gauge("session_queue_bytes", "How many?");
-        let budget = QueueBudget::new(100, all.clone());
+        let budget = SessionQueueByteLimit::new(100, all.clone());
         assert!(budget.try_reserve(80));
         assert!(!budget.try_reserve(30));
         budget.release(80);

@@ -9,7 +9,7 @@ use std::time::Instant;
 use futures_util::task::AtomicWaker;
 use rookery_telemetry::TraceSpan;
 
-use crate::settlement::SettledStanzaNumbers;
+use crate::settlement::AcknowledgeableStanzas;
 
 /// Counts the stanzas, and their bytes, that one connection has in flight inside the server.
 ///
@@ -36,7 +36,7 @@ pub struct TrafficLoad {
 /// Dropping the last clone releases the credit, and *settles* the stanzas: from then on they count as delivered,
 /// stored or answered.
 #[derive(Clone, Debug)]
-pub struct CreditPermit {
+pub struct FlowControlPermit {
     held: Arc<CreditGuard>,
     /// Observers to notify when the last clone of this permit is dropped.
     observers: Option<Arc<PermitObserverList>>,
@@ -62,19 +62,19 @@ struct PermitObserverList {
 #[derive(Debug)]
 enum PermitObserver {
     /// Reports the stanzas' sequence numbers to the session or peer queue that assigned them.
-    Numbered(SettlementGuard),
+    Numbered(StanzaCompletionGuard),
     /// Counts the stanzas as in flight to one home until the permit is dropped.
     InFlight { _counted: InFlightCounter },
     /// Other permits that were merged into this one.
-    Merged(Vec<CreditPermit>),
+    Merged(Vec<FlowControlPermit>),
     /// A tracing span.
     Traced(TraceSpan),
 }
 
 /// When dropped, reports that the stanzas with these sequence numbers are delivered, stored or bounced.
 #[derive(Debug)]
-struct SettlementGuard {
-    settlements: Arc<SettledStanzaNumbers>,
+struct StanzaCompletionGuard {
+    settlements: Arc<AcknowledgeableStanzas>,
     numbers: Range<u64>,
     is_awaited: bool,
 }
@@ -110,10 +110,10 @@ impl SenderCredit {
 
     /// Counts a batch that was read at `since` as in flight, until the returned permit is dropped. Never fails, so one
     /// batch may exceed the sender's limit.
-    pub fn take(self: &Arc<Self>, load: TrafficLoad, since: Instant) -> CreditPermit {
+    pub fn take(self: &Arc<Self>, load: TrafficLoad, since: Instant) -> FlowControlPermit {
         self.stanzas.fetch_add(load.stanzas, Ordering::AcqRel);
         self.bytes.fetch_add(load.bytes, Ordering::AcqRel);
-        CreditPermit {
+        FlowControlPermit {
             held: Arc::new(CreditGuard {
                 credit: Arc::clone(self),
                 load,
@@ -138,9 +138,9 @@ impl SenderCredit {
     }
 }
 
-// === impl CreditPermit ===
+// === impl FlowControlPermit ===
 
-impl CreditPermit {
+impl FlowControlPermit {
     /// When the server read the permit's stanzas from their sender.
     pub fn since(&self) -> Instant {
         self.held.since
@@ -197,7 +197,7 @@ impl CreditPermit {
     #[must_use]
     pub fn report_when_settled(
         self,
-        settlements: &Arc<SettledStanzaNumbers>,
+        settlements: &Arc<AcknowledgeableStanzas>,
         numbers: Range<u64>,
     ) -> Self {
         self.numbered(settlements, numbers, true)
@@ -208,7 +208,7 @@ impl CreditPermit {
     #[must_use]
     pub fn for_peer_message(
         self,
-        settlements: &Arc<SettledStanzaNumbers>,
+        settlements: &Arc<AcknowledgeableStanzas>,
         number: u64,
         is_awaited: bool,
     ) -> Self {
@@ -250,12 +250,12 @@ impl CreditPermit {
 
     fn numbered(
         self,
-        settlements: &Arc<SettledStanzaNumbers>,
+        settlements: &Arc<AcknowledgeableStanzas>,
         numbers: Range<u64>,
         is_awaited: bool,
     ) -> Self {
         let settlements = Arc::clone(settlements);
-        self.observed_by(PermitObserver::Numbered(SettlementGuard {
+        self.observed_by(PermitObserver::Numbered(StanzaCompletionGuard {
             settlements,
             numbers,
             is_awaited,
@@ -294,7 +294,7 @@ impl WeakInFlightCounter {
     }
 }
 
-impl Drop for SettlementGuard {
+impl Drop for StanzaCompletionGuard {
     fn drop(&mut self) {
         self.settlements.settle(self.numbers.clone());
     }
@@ -321,12 +321,12 @@ mod tests {
         clippy::disallowed_methods,
         reason = "the test needs an arbitrary instant and never sleeps"
     )]
-    fn take(credit: &Arc<SenderCredit>, load: TrafficLoad) -> CreditPermit {
+    fn take(credit: &Arc<SenderCredit>, load: TrafficLoad) -> FlowControlPermit {
         credit.take(load, Instant::now())
     }
 
     /// The starts of the ranges that were settled since the last call.
-    fn settled(settlements: &SettledStanzaNumbers) -> Option<Vec<u64>> {
+    fn settled(settlements: &AcknowledgeableStanzas) -> Option<Vec<u64>> {
         let ranges = settlements.next().now_or_never()?;
         Some(ranges.into_iter().map(|range| range.start).collect())
     }
@@ -362,7 +362,7 @@ mod tests {
     #[test]
     fn a_peer_message_permit_is_awaited_only_if_it_was_on_the_sending_node() {
         let credit = SenderCredit::new(load(10, 1_000));
-        let settlements = SettledStanzaNumbers::new();
+        let settlements = AcknowledgeableStanzas::new();
         for is_awaited in [false, true] {
             let permit = take(&credit, load(0, 0)).for_peer_message(&settlements, 7, is_awaited);
             assert_eq!(permit.is_awaited(), is_awaited);
@@ -374,15 +374,15 @@ mod tests {
     #[test]
     fn a_returned_permit_leaves_its_route_but_stays_unsettled() {
         let credit = SenderCredit::new(load(10, 1_000));
-        let (settlements, way) = (SettledStanzaNumbers::new(), InFlightCounter::default());
+        let (settlements, way) = (AcknowledgeableStanzas::new(), InFlightCounter::default());
         let permit = take(&credit, load(1, 1)).report_when_settled(&settlements, 7..8);
         let permit = permit.counted_on(&way);
         assert!(!way.is_drained() && permit.is_awaited());
         let permit = permit.leave_route();
         assert!(way.is_drained() && permit.is_awaited());
         assert_eq!(settled(&settlements), None);
-        let all = CreditPermit::merge(vec![permit, take(&credit, load(1, 1))]);
-        assert!(all.as_ref().is_some_and(CreditPermit::is_awaited));
+        let all = FlowControlPermit::merge(vec![permit, take(&credit, load(1, 1))]);
+        assert!(all.as_ref().is_some_and(FlowControlPermit::is_awaited));
         drop(all);
         assert_eq!(settled(&settlements), Some(vec![7]));
         assert_eq!(credit.in_flight(), load(0, 0));
@@ -391,7 +391,7 @@ mod tests {
     #[test]
     fn sequence_numbers_are_settled_when_the_last_clone_is_dropped() {
         let credit = SenderCredit::new(load(10, 1_000));
-        let settlements = SettledStanzaNumbers::new();
+        let settlements = AcknowledgeableStanzas::new();
         drop(take(&credit, load(3, 300)).report_when_settled(&settlements, 1..4));
         let permit = take(&credit, load(3, 300)).report_when_settled(&settlements, 4..7);
         let copy = permit.clone();

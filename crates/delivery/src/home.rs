@@ -9,9 +9,9 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 use rookery_stanza::payload::archive::ArchiveMetadata;
 use rookery_stanza::payload::client_state::ClientState;
-use rookery_stanza::{BareJid, ClientId, Jid, RowId, Stanza, StanzaError};
+use rookery_stanza::{BareJid, ClientId, Jid, Stanza, StanzaError, StoredMessageId};
 
-use crate::credit::CreditPermit;
+use crate::credit::FlowControlPermit;
 use crate::session::{SessionDelivery, SessionId, SessionKey, SessionPort};
 
 /// A client's request to bind a resource (RFC 6120 §7).
@@ -91,15 +91,15 @@ pub trait AccountHomes: Send + Sync + fmt::Debug {
         &self,
         session: &SessionKey,
         batch: Vec<Stanza>,
-        permit: CreditPermit,
+        permit: FlowControlPermit,
     ) -> Result<(), HomeOverloaded<Vec<Stanza>>>;
 
     /// Reports that the client has received these stored messages. `rows` are their ids, in delivery order.
     fn confirmed(
         &self,
         session: &SessionKey,
-        rows: Vec<RowId>,
-    ) -> Result<(), HomeOverloaded<Vec<RowId>>>;
+        rows: Vec<StoredMessageId>,
+    ) -> Result<(), HomeOverloaded<Vec<StoredMessageId>>>;
 
     /// Reports that the session has lost its connection and stays bound for resumption (XEP-0198 §5).
     ///

@@ -4,11 +4,11 @@
 //! to home). Passing a batch never blocks and never loses a stanza: the receiver either accepts the batch, or returns
 //! all of it with a reason.
 //!
-//! Stanzas for a component go to its [`DomainService`], and its stanzas enter through a [`ServiceInlet`]. Messages for
+//! Stanzas for a component go to its [`DomainService`], and its stanzas enter through a [`ServiceStanzaSink`]. Messages for
 //! other nodes leave through [`ClusterNodes`] and arrive at the [`ClusterHandler`]. A moving session leaves through
 //! [`SessionTransfer`] and arrives at [`LocalSessions`].
 //!
-//! [`SenderCredit`] limits what a sender has in flight, and [`QueueBudget`] limits the queue of a slow reader.
+//! [`SenderCredit`] limits what a sender has in flight, and [`SessionQueueByteLimit`] limits the queue of a slow reader.
 //! [`DeliveryMetrics`] holds the metrics that all sides share.
 //!
 //! This crate does not know actors, sockets, the store or the routing table.
@@ -27,8 +27,10 @@ mod session;
 mod session_transfer;
 mod settlement;
 
-pub use budget::QueueBudget;
-pub use credit::{CreditPermit, InFlightCounter, SenderCredit, TrafficLoad, WeakInFlightCounter};
+pub use budget::SessionQueueByteLimit;
+pub use credit::{
+    FlowControlPermit, InFlightCounter, SenderCredit, TrafficLoad, WeakInFlightCounter,
+};
 pub use home::{AccountHomes, BindParams, BindRefused, BindRequest, BoundResource, HomeOverloaded};
 pub use metrics::{
     DeliveryMetrics, DeliveryPath, ErrorCondition, ExceededLimit, MessageLossReason, StanzaKind,
@@ -39,19 +41,19 @@ pub use peer_message::{
     PeerEnvelope, PeerMessage, ReturnedMessages, SessionRegistration, SessionToHomeMessage,
     UnprocessedItems,
 };
-pub use remote_occupants::RemoteOccupantPositions;
-pub use room_positions::RoomPositions;
+pub use remote_occupants::RemoteRoomDeduplicator;
+pub use room_positions::LastRoomMessageIds;
 pub use routed::{RoutedPayload, RoutedStanzas};
 pub use service::{
-    BindStatus, DomainService, DomainServices, RejectedStanza, ServiceDirectory, ServiceInlet,
-    ServicePlacement, ServiceStanza, UnreachableReason,
+    BindStatus, DomainService, DomainServices, RejectedStanza, ServiceDirectory, ServicePlacement,
+    ServiceStanza, ServiceStanzaSink, UnreachableReason,
 };
 pub use session::{
     BatchRejectReason, RejectedBatch, SessionCloseReason, SessionDelivery, SessionId, SessionKey,
-    SessionPort, StanzaCustody,
+    SessionPort, StanzaRecoveryMode,
 };
 pub use session_transfer::{
     HttpSessions, LocalSessions, ReceivedSession, SessionMoveError, SessionMoveReason,
     SessionRestorePeers, SessionTransfer,
 };
-pub use settlement::SettledStanzaNumbers;
+pub use settlement::AcknowledgeableStanzas;

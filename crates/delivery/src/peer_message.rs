@@ -12,9 +12,9 @@ use std::fmt;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use rookery_stanza::payload::client_state::ClientState;
-use rookery_stanza::{BareJid, IngressId, Jid, RowId, Stanza, StanzaError};
+use rookery_stanza::{BareJid, Jid, Stanza, StanzaDedupId, StanzaError, StoredMessageId};
 
-use crate::credit::CreditPermit;
+use crate::credit::FlowControlPermit;
 use crate::home::{BindParams, BoundResource};
 use crate::notice::FederationNotice;
 use crate::routed::RoutedPayload;
@@ -70,7 +70,7 @@ pub struct PeerEnvelope {
     pub message: PeerMessage,
     /// The original sender's flow-control credit, released when the message's stanzas are delivered, stored or
     /// bounced. Each receiving node creates its own permit.
-    pub permit: Option<CreditPermit>,
+    pub permit: Option<FlowControlPermit>,
     /// The message's sequence number between this sender and receiver; 0 until the message is sent.
     pub number: u64,
     /// If the message was split, the indices that its remaining recipients had in the original message.
@@ -86,7 +86,7 @@ pub enum PeerMessage {
     /// to such a node, because it cannot resend them.
     Stanzas(RoutedPayload),
     /// A stanza for a room, a pubsub service, a remote domain or a component.
-    ForService(Stanza, Option<IngressId>),
+    ForService(Stanza, Option<StanzaDedupId>),
     /// A notice for the federation service of the receiving node.
     Notice(FederationNotice),
     /// A message from a session on the sending node to the home of its account.
@@ -137,9 +137,9 @@ pub struct SessionRegistration {
     /// The [state](HomeToSessionMessage::State) that the previous home last sent.
     pub state: Bytes,
     /// Ids of the stored messages that were delivered to the session and that its client has not confirmed.
-    pub unconfirmed: Vec<RowId>,
+    pub unconfirmed: Vec<StoredMessageId>,
     /// Ids of the stored messages that the client has confirmed, but whose confirmation may not be persisted.
-    pub confirmed: Vec<RowId>,
+    pub confirmed: Vec<StoredMessageId>,
     /// The session is moving to another node, and accepts no deliveries until it has registered there.
     pub is_suspended: bool,
 }
@@ -150,7 +150,7 @@ pub struct ClientStanza {
     /// The stanza that the client sent.
     pub stanza: Stanza,
     /// The deduplication id, which identifies the message if it is resent to another home after a crash.
-    pub ingress: Option<IngressId>,
+    pub ingress: Option<StanzaDedupId>,
 }
 
 /// A message from a session to its home on another node. It carries a call of [`crate::AccountHomes`], or the result
@@ -164,7 +164,7 @@ pub enum SessionToHomeMessage {
     /// The session has ended with these stanzas undelivered.
     Unbind(Vec<SessionDelivery>),
     /// The client has received the stored messages with these ids.
-    Confirmed(Vec<RowId>),
+    Confirmed(Vec<StoredMessageId>),
     /// The session has lost its connection, and has these messages queued.
     Detached(Vec<SessionDelivery>),
     /// The client is connected, and is active or inactive (XEP-0352).

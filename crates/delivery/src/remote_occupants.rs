@@ -7,7 +7,7 @@ use std::collections::HashMap;
 
 use rookery_stanza::{Jid, MessageType, PresenceType, Stanza, StanzaType};
 
-use crate::RoomPositions;
+use crate::LastRoomMessageIds;
 
 /// How many remote occupants fit into one generation of the cache before a new generation starts. An occupant that
 /// gets no message during a whole generation is evicted.
@@ -15,12 +15,12 @@ const GENERATION_SIZE: usize = 32_768;
 
 /// The newest message sent from each room, for every remote occupant that was recently sent a room message.
 #[derive(Debug, Default)]
-pub struct RemoteOccupantPositions {
-    current: HashMap<Jid, RoomPositions>,
-    previous: HashMap<Jid, RoomPositions>,
+pub struct RemoteRoomDeduplicator {
+    current: HashMap<Jid, LastRoomMessageIds>,
+    previous: HashMap<Jid, LastRoomMessageIds>,
 }
 
-impl RemoteOccupantPositions {
+impl RemoteRoomDeduplicator {
     /// Records a stanza for another server, and returns whether it is a duplicate. `has_rooms` tests whether a domain
     /// hosts local rooms.
     pub fn is_duplicate(&mut self, stanza: &Stanza, has_rooms: impl Fn(&str) -> bool) -> bool {
@@ -45,7 +45,7 @@ impl RemoteOccupantPositions {
         }
     }
 
-    fn positions_of(&mut self, occupant: &Jid) -> &mut RoomPositions {
+    fn positions_of(&mut self, occupant: &Jid) -> &mut LastRoomMessageIds {
         if self.current.len() >= GENERATION_SIZE {
             self.previous = std::mem::take(&mut self.current);
         }
@@ -56,15 +56,18 @@ impl RemoteOccupantPositions {
 
 #[cfg(test)]
 mod tests {
-    use rookery_stanza::RowId;
+    use rookery_stanza::StoredMessageId;
 
     use super::*;
 
     #[test]
     fn an_active_occupant_is_remembered_and_the_number_of_others_is_bounded() {
         let jid = |number: usize| Jid::parse(&format!("u{number}@far.example/a")).unwrap();
-        let mut occupants = RemoteOccupantPositions::default();
-        let position = [("hall@rooms.example".into(), RowId::from_halves(1, 1))];
+        let mut occupants = RemoteRoomDeduplicator::default();
+        let position = [(
+            "hall@rooms.example".into(),
+            StoredMessageId::from_halves(1, 1),
+        )];
         *occupants.positions_of(&jid(0)) = position.into_iter().collect();
         for number in 1..3 * GENERATION_SIZE {
             occupants.positions_of(&jid(number));

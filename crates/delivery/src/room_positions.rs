@@ -5,27 +5,27 @@
 
 use rookery_stanza::payload::room_status;
 use rookery_stanza::payload::stanza_id::StanzaId;
-use rookery_stanza::{MessageType, PresenceType, RowId, Stanza, StanzaType};
+use rookery_stanza::{MessageType, PresenceType, Stanza, StanzaType, StoredMessageId};
 
 /// How many rooms are remembered for one occupant. Beyond that, the room that has been silent longest is forgotten.
 const MAX_ROOMS: usize = 1024;
 
 /// The id of the newest message that one occupant has received from each room.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct RoomPositions {
+pub struct LastRoomMessageIds {
     /// Each room's bare JID with the id of its newest message, sorted by JID.
-    rooms: Vec<(Box<str>, RowId)>,
+    rooms: Vec<(Box<str>, StoredMessageId)>,
 }
 
-impl FromIterator<(Box<str>, RowId)> for RoomPositions {
-    fn from_iter<I: IntoIterator<Item = (Box<str>, RowId)>>(positions: I) -> Self {
+impl FromIterator<(Box<str>, StoredMessageId)> for LastRoomMessageIds {
+    fn from_iter<I: IntoIterator<Item = (Box<str>, StoredMessageId)>>(positions: I) -> Self {
         let mut rooms: Vec<_> = positions.into_iter().collect();
         rooms.sort_unstable();
         Self { rooms }
     }
 }
 
-impl RoomPositions {
+impl LastRoomMessageIds {
     /// Records a stanza for the occupant, and returns whether it is a duplicate. `has_rooms` tests whether a domain
     /// hosts local rooms: the ids of other rooms are unordered.
     #[inline]
@@ -43,7 +43,7 @@ impl RoomPositions {
     }
 
     /// Iterates over the rooms, each with the id of its newest message.
-    pub fn iter(&self) -> impl Iterator<Item = (&str, RowId)> {
+    pub fn iter(&self) -> impl Iterator<Item = (&str, StoredMessageId)> {
         self.rooms.iter().map(|(room, row)| (&**room, *row))
     }
 
@@ -94,11 +94,11 @@ mod tests {
 
     const MUC_USER: &str = "http://jabber.org/protocol/muc#user";
 
-    fn row(order: u64) -> RowId {
-        RowId::from_halves(order, 1)
+    fn row(order: u64) -> StoredMessageId {
+        StoredMessageId::from_halves(order, 1)
     }
 
-    fn is_duplicate(positions: &mut RoomPositions, room: &str, order: u64) -> bool {
+    fn is_duplicate(positions: &mut LastRoomMessageIds, room: &str, order: u64) -> bool {
         let room = BareJid::parse(room).unwrap();
         let mut message = Stanza::message(MessageType::Groupchat).with_from(room.to_jid());
         StanzaId::add(&mut message, row(order), &room);
@@ -107,7 +107,7 @@ mod tests {
 
     #[test]
     fn a_quiet_room_is_remembered_however_busy_another_is() {
-        let positions = &mut RoomPositions::default();
+        let positions = &mut LastRoomMessageIds::default();
         assert!(!is_duplicate(positions, "quiet@own.example", 5));
         assert!((1..5000).all(|order| !is_duplicate(positions, "busy@own.example", order)));
         assert!(is_duplicate(positions, "quiet@own.example", 4));
@@ -117,7 +117,7 @@ mod tests {
 
     #[test]
     fn ids_of_a_remote_room_are_not_treated_as_ordered() {
-        let positions = &mut RoomPositions::default();
+        let positions = &mut LastRoomMessageIds::default();
         assert!(
             [9, 3]
                 .iter()
@@ -129,7 +129,7 @@ mod tests {
     fn only_leaving_a_room_forgets_it() {
         for (codes, is_remembered) in [(&[][..], true), (&["110", "303"], true), (&["110"], false)]
         {
-            let positions = &mut RoomPositions::default();
+            let positions = &mut LastRoomMessageIds::default();
             is_duplicate(positions, "a@own.example", 9);
             let status = |code: &&'static str| {
                 Element::new("status", MUC_USER).with_attribute("code", *code)
@@ -147,7 +147,7 @@ mod tests {
 
     #[test]
     fn the_number_of_rooms_is_bounded() {
-        let positions = &mut RoomPositions::default();
+        let positions = &mut LastRoomMessageIds::default();
         for order in 0..2 * MAX_ROOMS as u64 {
             is_duplicate(positions, &format!("r{order}@own.example"), order);
         }

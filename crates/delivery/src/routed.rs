@@ -1,8 +1,8 @@
 //! Stanzas in transit from one home to another.
 
-use rookery_stanza::{IngressId, Jid, Stanza, StanzaType};
+use rookery_stanza::{Jid, Stanza, StanzaDedupId, StanzaType};
 
-use crate::credit::CreditPermit;
+use crate::credit::FlowControlPermit;
 
 /// A stanza on its way to the home of its recipient, with its sender's flow-control permit.
 #[derive(Debug)]
@@ -10,14 +10,14 @@ pub struct RoutedStanzas {
     /// The stanza and its recipients.
     pub content: RoutedPayload,
     /// The sender's flow-control credit, released when the stanza is delivered, stored or bounced.
-    pub permit: Option<CreditPermit>,
+    pub permit: Option<FlowControlPermit>,
 }
 
 /// The payload of a [`RoutedStanzas`].
 #[derive(Clone, Debug)]
 pub enum RoutedPayload {
     /// A stanza for the account in its `to`. A message may have an id for deduplication, set by its sender's home.
-    One(Stanza, Option<IngressId>),
+    One(Stanza, Option<StanzaDedupId>),
     /// One stanza to be sent to each of several accounts.
     Many(Stanza, Vec<Jid>),
     /// A presence probe from one resource to several accounts.

@@ -1,7 +1,7 @@
 //! Services: the handlers of domains other than the hosts, such as external components (XEP-0114).
 //!
 //! Each kind implements [`DomainService`], and a node keeps them in its [`DomainServices`]. Homes deliver stanzas for
-//! those domains there, and receive stanzas from them through a [`ServiceInlet`]. If a service runs only on some
+//! those domains there, and receive stanzas from them through a [`ServiceStanzaSink`]. If a service runs only on some
 //! nodes, the routing table records which ([`ServiceDirectory`]).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -11,10 +11,10 @@ use std::time::Instant;
 
 use futures_util::future::{BoxFuture, join_all};
 use rookery_stanza::{
-    BareJid, Condition, IngressId, Jid, Stanza, StanzaError, StanzaErrorType, StanzaType,
+    BareJid, Condition, Jid, Stanza, StanzaDedupId, StanzaError, StanzaErrorType, StanzaType,
 };
 
-use crate::credit::CreditPermit;
+use crate::credit::FlowControlPermit;
 use crate::notice::FederationNotice;
 use crate::peer_message::InputSource;
 use crate::routed::RoutedStanzas;
@@ -27,9 +27,9 @@ pub struct ServiceStanza {
     /// The stanza, with sender and recipient.
     pub stanza: Stanza,
     /// The sender's flow-control credit, released when the stanza has been written to the service.
-    pub permit: Option<CreditPermit>,
+    pub permit: Option<FlowControlPermit>,
     /// Deduplicates a message that is resent after a node crash. For presence, it identifies the available session.
-    pub ingress: Option<IngressId>,
+    pub ingress: Option<StanzaDedupId>,
     /// The node and peer message that the stanza came from, so that it can be sent back if its recipient's home moves.
     pub source: InputSource,
 }
@@ -167,10 +167,10 @@ pub trait ServiceDirectory: Send + Sync + fmt::Debug {
 }
 
 /// The entry point through which rooms, pubsub, components and federation pass their stanzas to the router.
-pub trait ServiceInlet: Send + Sync + fmt::Debug {
+pub trait ServiceStanzaSink: Send + Sync + fmt::Debug {
     /// Routes stanzas from a service, in order, and bounces the undeliverable ones. Each has a `from` on the
     /// service's domain, a `to`, and an id for deduplication if it may be resent.
-    fn submit(&self, batch: Vec<(Stanza, Option<IngressId>)>, permit: CreditPermit);
+    fn submit(&self, batch: Vec<(Stanza, Option<StanzaDedupId>)>, permit: FlowControlPermit);
 
     /// Like [`submit`](Self::submit), but if the homes are overloaded, returns a future that resolves when they have
     /// accepted the whole batch.
@@ -213,7 +213,11 @@ pub struct DomainServices {
 
 impl ServiceStanza {
     /// Creates a stanza for a room, component or other service that originates on this node.
-    pub fn new(stanza: Stanza, ingress: Option<IngressId>, permit: Option<CreditPermit>) -> Self {
+    pub fn new(
+        stanza: Stanza,
+        ingress: Option<StanzaDedupId>,
+        permit: Option<FlowControlPermit>,
+    ) -> Self {
         Self {
             stanza,
             permit,

@@ -4,7 +4,7 @@ use std::fmt;
 use std::time::Instant;
 
 use bytes::Bytes;
-use rookery_stanza::{Jid, RowId, Stanza};
+use rookery_stanza::{Jid, Stanza, StoredMessageId};
 
 /// Identifies a session. Never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -25,14 +25,14 @@ pub struct SessionDelivery {
     /// The stanza for the client.
     pub stanza: Stanza,
     /// Who is responsible for the stanza if the client does not get it.
-    pub custody: StanzaCustody,
+    pub custody: StanzaRecoveryMode,
     /// When the server read the stanza, or the request that it answers. `None` unless it is delivered live.
     pub since: Option<Instant>,
 }
 
 /// How a stanza is recovered if the client does not receive it: from the session, from the message log, or not at all.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum StanzaCustody {
+pub enum StanzaRecoveryMode {
     /// The session holds the only copy, and returns the stanza to the home if the client does not receive it.
     #[default]
     Session,
@@ -40,13 +40,13 @@ pub enum StanzaCustody {
     ///
     /// The session reports the id through [`crate::AccountHomes::confirmed`] once the client has the stanza, or else
     /// returns the stanza.
-    Log(RowId),
+    Log(StoredMessageId),
     /// The stanza may be lost: it is a carbon (XEP-0280), or the result of a repeatable query. A carbon of an archived
     /// message carries that message's id.
-    Copy(Option<RowId>),
+    Copy(Option<StoredMessageId>),
     /// A carbon of a message that was resent after a crash. The session drops the carbon if it has already seen this
     /// message id or a newer one.
-    RepeatedCopy(RowId),
+    RepeatedCopy(StoredMessageId),
 }
 
 /// Why a session is asked to end.
@@ -108,16 +108,16 @@ pub trait SessionPort: Send + Sync + fmt::Debug {
     }
 }
 
-// === impl StanzaCustody ===
+// === impl StanzaRecoveryMode ===
 
-impl StanzaCustody {
+impl StanzaRecoveryMode {
     /// Whether the stanza is delivered best-effort, like a carbon, and is not rerouted if the client misses it.
     pub fn is_copy(self) -> bool {
         matches!(self, Self::Copy(_) | Self::RepeatedCopy(_))
     }
 
     /// The stanza's id in the account's message log, if the client has to confirm receipt of the stanza.
-    pub fn row(self) -> Option<RowId> {
+    pub fn row(self) -> Option<StoredMessageId> {
         match self {
             Self::Log(row) => Some(row),
             Self::Session | Self::Copy(_) | Self::RepeatedCopy(_) => None,
@@ -129,7 +129,7 @@ impl From<Stanza> for SessionDelivery {
     fn from(stanza: Stanza) -> Self {
         Self {
             stanza,
-            custody: StanzaCustody::Session,
+            custody: StanzaRecoveryMode::Session,
             since: None,
         }
     }

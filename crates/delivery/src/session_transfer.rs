@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use rookery_stanza::{BareJid, RowId};
+use rookery_stanza::{BareJid, StoredMessageId};
 
 use crate::peer_message::NodeId;
 use crate::session::{SessionKey, SessionPort};
@@ -113,7 +113,7 @@ pub struct ReceivedSession {
     /// The serialised session state that the account's previous home last sent.
     pub state: Bytes,
     /// Ids of the stored messages that the session's client has not confirmed.
-    pub unconfirmed: Vec<RowId>,
+    pub unconfirmed: Vec<StoredMessageId>,
 }
 
 /// The BOSH sessions (XEP-0124) of this node, whose requests may arrive at any node.

@@ -14,14 +14,14 @@ use parking_lot::Mutex;
 ///
 /// The collection is bounded, because the client's credit limits its stanzas in flight.
 #[derive(Debug, Default)]
-pub struct SettledStanzaNumbers {
+pub struct AcknowledgeableStanzas {
     settled: Mutex<Vec<Range<u64>>>,
     waker: AtomicWaker,
 }
 
-// === impl SettledStanzaNumbers ===
+// === impl AcknowledgeableStanzas ===
 
-impl SettledStanzaNumbers {
+impl AcknowledgeableStanzas {
     /// Creates an empty collector.
     pub fn new() -> Arc<Self> {
         Arc::default()

@@ -11,7 +11,7 @@ use rookery_xml::Element;
 use crate::account::AccountView;
 use crate::features::InstalledFeatures;
 use crate::host::VirtualHost;
-use crate::order::IqOutcome;
+use crate::order::IqAnswerWithActions;
 use crate::results::ResultMessageStream;
 
 /// The type of an IQ request.
@@ -79,7 +79,7 @@ pub enum IqAnswer {
     Later(BoxFuture<'static, Result<Option<Element>, StanzaError>>),
     /// The answer is computed asynchronously, and the account processes no other stanza until then. The client's next
     /// stanza therefore sees any change that this request stored (RFC 6120 §10.1).
-    Ordered(BoxFuture<'static, IqOutcome>),
+    Ordered(BoxFuture<'static, IqAnswerWithActions>),
     /// The answer is sent after a series of result messages, without blocking the account. Only the account's own
     /// sessions can receive results; other senders get `service-unavailable`.
     Results(ResultMessageStream),
@@ -123,7 +123,7 @@ pub trait IqHandler: Send + Sync + 'static {
 /// Describes an IQ request whose payload element has no content, such as a ping. A plain function can answer it
 /// ([`FeatureRegistry::answer`](crate::FeatureRegistry::answer)).
 #[derive(Clone, Copy, Debug)]
-pub struct EmptyIqRequest {
+pub struct EmptyPayloadIqSpec {
     /// The IQ type that the request must have. The other type gets `bad-request`.
     pub method: IqMethod,
     /// The name of the payload's element.
@@ -141,7 +141,7 @@ pub(crate) trait ErasedIqHandler: Send + Sync {
 }
 
 /// An IQ handler that consists of a function, for a request with an empty payload.
-pub(crate) struct EmptyIqHandler<F>(pub(crate) EmptyIqRequest, pub(crate) F);
+pub(crate) struct EmptyIqHandler<F>(pub(crate) EmptyPayloadIqSpec, pub(crate) F);
 
 /// Adapts a typed IQ handler to the type-erased trait that the registry stores.
 pub(crate) struct IqHandlerAdapter<H>(pub(crate) H);

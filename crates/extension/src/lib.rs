@@ -51,10 +51,10 @@ pub use host::{
 };
 pub use host_handler::HostStanzaHandler;
 pub use iq::{
-    EmptyIqRequest, IqAddressee, IqAnswer, IqContext, IqHandler, IqHandlerScope, IqMethod,
+    EmptyPayloadIqSpec, IqAddressee, IqAnswer, IqContext, IqHandler, IqHandlerScope, IqMethod,
     IqRequest, OfflineMessagesCallback, SenderRelation,
 };
-pub use order::{FeatureAction, IqOutcome, IqToClient};
+pub use order::{FeatureAction, IqAnswerWithActions, IqToClient};
 pub use privileges::{ComponentPrivileges, PRIVILEGE};
 pub use registry::{FeatureConflictError, FeatureRegistry};
 pub use results::{ResultMessageSink, ResultMessageStream};

@@ -1,7 +1,7 @@
 //! Actions that a feature requests from the home of an account.
 
 use rookery_delivery::SessionCloseReason;
-use rookery_stanza::{ClientId, Jid, RowId, Stanza, StanzaError};
+use rookery_stanza::{ClientId, Jid, Stanza, StanzaError, StoredMessageId};
 use rookery_storage::RecordUpdate;
 use rookery_xml::Element;
 
@@ -47,9 +47,9 @@ pub enum FeatureAction {
     /// Send a message or presence of the account, with its `from` already set, to each of these addresses.
     SendToMany(Stanza, Vec<Jid>),
     /// Record that a client has displayed the messages from this address, up to this message id (XEP-0490).
-    Displayed(Jid, RowId),
+    Displayed(Jid, StoredMessageId),
     /// Record that a client has deleted these offline messages, of this total size in bytes (XEP-0013 §2.5).
-    OfflineMessagesRemoved(Vec<RowId>, u64),
+    OfflineMessagesRemoved(Vec<StoredMessageId>, u64),
     /// End all sessions of the account.
     EndAllSessions(SessionCloseReason),
     /// End the session with this full JID.
@@ -74,7 +74,7 @@ pub struct IqToClient {
 
 /// The answer to an IQ request that needed the store, and the actions that the home performs with it.
 #[derive(Debug)]
-pub struct IqOutcome {
+pub struct IqAnswerWithActions {
     /// The payload of the result, if it has one, or an error.
     pub answer: Result<Option<Element>, StanzaError>,
     /// Actions that the home performs before it sends the answer.
@@ -83,9 +83,9 @@ pub struct IqOutcome {
     pub after: Vec<FeatureAction>,
 }
 
-// === impl IqOutcome ===
+// === impl IqAnswerWithActions ===
 
-impl From<Result<Option<Element>, StanzaError>> for IqOutcome {
+impl From<Result<Option<Element>, StanzaError>> for IqAnswerWithActions {
     fn from(answer: Result<Option<Element>, StanzaError>) -> Self {
         Self {
             answer,

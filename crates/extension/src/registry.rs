@@ -15,7 +15,7 @@ use crate::features::{InstalledFeatures, InstalledHandlers, SessionDataReader};
 use crate::filter::StanzaFilter;
 use crate::host_handler::HostStanzaHandler;
 use crate::iq::{
-    EmptyIqHandler, EmptyIqRequest, ErasedIqHandler, IqAnswer, IqContext, IqHandler,
+    EmptyIqHandler, EmptyPayloadIqSpec, ErasedIqHandler, IqAnswer, IqContext, IqHandler,
     IqHandlerAdapter, IqRequest,
 };
 use crate::session_data::SessionData;
@@ -100,7 +100,7 @@ impl FeatureRegistry {
     /// Attaches a function that answers a request with an empty payload.
     pub fn answer(
         &mut self,
-        request: EmptyIqRequest,
+        request: EmptyPayloadIqSpec,
         answer: impl Fn(IqContext<'_>) -> IqAnswer + Send + Sync + 'static,
     ) {
         let (namespace, name) = (request.namespace, request.name);

@@ -6,8 +6,9 @@
 use futures_util::FutureExt;
 use futures_util::future::ready;
 use rookery_extension::{
-    EmptyIqRequest, Feature, FeatureAction, FeatureRegistry, FeatureSpec, IqAnswer, IqHandlerScope,
-    IqMethod, IqOutcome, SenderRelation, SupportStatus, SupportedStandard,
+    EmptyPayloadIqSpec, Feature, FeatureAction, FeatureRegistry, FeatureSpec, IqAnswer,
+    IqAnswerWithActions, IqHandlerScope, IqMethod, SenderRelation, SupportStatus,
+    SupportedStandard,
 };
 use rookery_stanza::ns;
 use rookery_stanza::payload::carbon::CarbonsToggle;
@@ -20,8 +21,8 @@ const RULES: &str = "urn:xmpp:carbons:rules:0";
 pub struct CarbonsFeature;
 
 /// `<enable/>` (§4) or `<disable/>` (§5). It is addressed to the client's own account and affects only that client.
-const fn switch_request(switch: CarbonsToggle) -> EmptyIqRequest {
-    EmptyIqRequest {
+const fn switch_request(switch: CarbonsToggle) -> EmptyPayloadIqSpec {
+    EmptyPayloadIqSpec {
         method: IqMethod::Set,
         name: switch.as_str(),
         namespace: ns::CARBONS,
@@ -64,7 +65,7 @@ impl Feature for CarbonsFeature {
 
 /// Builds an answer that switches carbons on or off for the session, and then sends an empty result.
 fn apply_and_reply(order: FeatureAction) -> IqAnswer {
-    let outcome = IqOutcome {
+    let outcome = IqAnswerWithActions {
         answer: Ok(None),
         before: vec![order],
         after: Vec::new(),

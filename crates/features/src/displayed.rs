@@ -4,7 +4,7 @@
 
 use rookery_extension::FeatureAction;
 use rookery_stanza::payload::stanza_id::StanzaId;
-use rookery_stanza::{BareJid, Jid, RowId, ns};
+use rookery_stanza::{BareJid, Jid, StoredMessageId, ns};
 use rookery_xml::Element;
 
 /// The PEP node through which clients share their read position.
@@ -23,7 +23,7 @@ pub(crate) fn displayed_action(
     let row = if last.attribute("by") == Some(account.as_str()) {
         last.attribute("id")?.parse().ok()?
     } else {
-        RowId::from_halves(u64::MAX, u64::MAX)
+        StoredMessageId::from_halves(u64::MAX, u64::MAX)
     };
     Some(FeatureAction::Displayed(chat, row))
 }

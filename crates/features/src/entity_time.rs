@@ -1,7 +1,7 @@
 //! XEP-0202: Entity Time.
 
 use rookery_extension::{
-    EmptyIqRequest, Feature, FeatureRegistry, FeatureSpec, IqAnswer, IqHandlerScope, IqMethod,
+    EmptyPayloadIqSpec, Feature, FeatureRegistry, FeatureSpec, IqAnswer, IqHandlerScope, IqMethod,
     SupportStatus, SupportedStandard,
 };
 use rookery_lifecycle::Clock;
@@ -18,7 +18,7 @@ pub struct EntityTimeFeature {
 }
 
 /// The IQ request that asks a host for its time.
-const TIME: EmptyIqRequest = EmptyIqRequest {
+const TIME: EmptyPayloadIqSpec = EmptyPayloadIqSpec {
     method: IqMethod::Get,
     name: "time",
     namespace: NAMESPACE,

@@ -9,8 +9,8 @@ use parking_lot::Mutex;
 use rookery_extension::{
     AccountView, ContactAddressKind, EmptyRoster, EmptySessionsView, FeatureAction,
     FeatureRegistry, FeatureStateMap, FilterVerdict, HostContactAddresses, InstalledFeatures,
-    IqAddressee, IqAnswer, IqContext, IqMethod, IqOutcome, PresenceEvent, ResultMessageSink,
-    SenderRelation, VirtualHost, VirtualHosts, WaitingMessage,
+    IqAddressee, IqAnswer, IqAnswerWithActions, IqContext, IqMethod, PresenceEvent,
+    ResultMessageSink, SenderRelation, VirtualHost, VirtualHosts, WaitingMessage,
 };
 use rookery_lifecycle::{Clock, ReloadableSettings, TaskScope};
 use rookery_stanza::{BareJid, Jid, Stanza, StanzaError, ns};
@@ -325,7 +325,7 @@ impl TestHost {
             IqAnswer::Now(answer) => answer,
             IqAnswer::Later(answer) => resolve(answer),
             IqAnswer::Ordered(outcome) => {
-                let IqOutcome {
+                let IqAnswerWithActions {
                     answer,
                     before,
                     after,
@@ -374,7 +374,7 @@ fn accounts(store: Arc<MemoryStore>) -> rookery_auth::AccountManager {
         runtime.handle().clone()
     });
     let config = rookery_auth::AuthConfig::default();
-    let services = rookery_auth::AuthenticatorServices {
+    let services = rookery_auth::AuthenticatorDependencies {
         store: store.clone(),
         scope: TaskScope::new("test", runtime, 1),
         clock: Clock::system(),

@@ -3,7 +3,7 @@
 //! Pings to full JIDs are delivered like any other request and answered by the client.
 
 use rookery_extension::{
-    EmptyIqRequest, Feature, FeatureRegistry, FeatureSpec, IqAnswer, IqHandlerScope, IqMethod,
+    EmptyPayloadIqSpec, Feature, FeatureRegistry, FeatureSpec, IqAnswer, IqHandlerScope, IqMethod,
     SenderRelation, SupportStatus, SupportedStandard,
 };
 use rookery_stanza::ns;
@@ -14,7 +14,7 @@ pub struct PingFeature;
 
 /// A ping (§3). A ping to the sender's own account is one to the server (§4.2). The server also answers for other
 /// accounts, but only to their presence subscribers (§4.4).
-const PING: EmptyIqRequest = EmptyIqRequest {
+const PING: EmptyPayloadIqSpec = EmptyPayloadIqSpec {
     method: IqMethod::Get,
     name: "ping",
     namespace: ns::PING,

@@ -4,8 +4,8 @@
 
 use futures_util::FutureExt;
 use rookery_extension::{
-    Feature, FeatureRegistry, FeatureSpec, IqAddressee, IqAnswer, IqContext, IqHandler,
-    IqHandlerScope, IqMethod, IqOutcome, IqRequest, PRIVILEGE, SenderRelation, SupportStatus,
+    Feature, FeatureRegistry, FeatureSpec, IqAddressee, IqAnswer, IqAnswerWithActions, IqContext,
+    IqHandler, IqHandlerScope, IqMethod, IqRequest, PRIVILEGE, SenderRelation, SupportStatus,
     SupportedStandard,
 };
 use rookery_stanza::payload::forwarded::ForwardedStanza;
@@ -87,7 +87,7 @@ fn forwarded(answer: IqAnswer, account: BareJid, id: String) -> IqAnswer {
             IqAnswer::Later(wrapped.boxed())
         }
         IqAnswer::Ordered(outcome) => {
-            let wrapped = outcome.map(move |outcome| IqOutcome {
+            let wrapped = outcome.map(move |outcome| IqAnswerWithActions {
                 answer: Ok(Some(wrapped(&account, &id, outcome.answer))),
                 ..outcome
             });

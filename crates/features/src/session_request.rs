@@ -4,7 +4,7 @@
 //! for the feature and send the request; newer ones see that it is optional.
 
 use rookery_extension::{
-    EmptyIqRequest, Feature, FeatureRegistry, FeatureSpec, InstalledFeatures, IqAnswer,
+    EmptyPayloadIqSpec, Feature, FeatureRegistry, FeatureSpec, InstalledFeatures, IqAnswer,
     IqHandlerScope, IqMethod, SenderRelation, StreamFeature, StreamFeatureStage, SupportStatus,
     SupportedStandard, VirtualHost,
 };
@@ -16,7 +16,7 @@ use rookery_xml::Element;
 pub struct LegacySessionFeature;
 
 /// The session request. Without `to`, it is addressed to the sender's own account.
-const SESSION: EmptyIqRequest = EmptyIqRequest {
+const SESSION: EmptyPayloadIqSpec = EmptyPayloadIqSpec {
     method: IqMethod::Set,
     name: "session",
     namespace: ns::SESSION,

@@ -1,7 +1,7 @@
 //! XEP-0092: Software Version.
 
 use rookery_extension::{
-    EmptyIqRequest, Feature, FeatureRegistry, FeatureSpec, IqAnswer, IqHandlerScope, IqMethod,
+    EmptyPayloadIqSpec, Feature, FeatureRegistry, FeatureSpec, IqAnswer, IqHandlerScope, IqMethod,
     SupportStatus, SupportedStandard,
 };
 use rookery_stanza::ns;
@@ -24,7 +24,7 @@ pub struct SoftwareVersionFeature {
 }
 
 /// The IQ request that asks a host for its software version.
-const VERSION: EmptyIqRequest = EmptyIqRequest {
+const VERSION: EmptyPayloadIqSpec = EmptyPayloadIqSpec {
     method: IqMethod::Get,
     name: "query",
     namespace: ns::VERSION,

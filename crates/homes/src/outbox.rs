@@ -19,17 +19,17 @@ pub struct HomeOutbox<T> {
 
 #[derive(Debug)]
 struct OutboxMoveState<T> {
-    recall: RecallState,
+    recall: MessageRecallState,
     /// Stanzas to resend, because the home's former node returned them unprocessed or never acknowledged them. They
     /// are in the order in which they came back.
-    returned: Vec<(SendPosition, T)>,
+    returned: Vec<(OriginalSendOrder, T)>,
     /// New items that are held until the move ends, each with its size in bytes.
     held: VecDeque<(usize, T)>,
     held_bytes: usize,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum RecallState {
+enum MessageRecallState {
     Due,
     Posted,
     Answered,
@@ -37,7 +37,7 @@ enum RecallState {
 
 /// The position of an item in the original send order, by which returned items are sorted for resending.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct SendPosition {
+struct OriginalSendOrder {
     number: u64,
     /// Whether the receiver sent the item back unprocessed. Such items sort after the unacknowledged ones of the same
     /// peer message, because a receiver processes items in order and returns only the rest.
@@ -79,7 +79,7 @@ impl<T> HomeOutbox<T> {
     fn moving(&mut self) -> &mut OutboxMoveState<T> {
         self.moving.get_or_insert_with(|| {
             Box::new(OutboxMoveState {
-                recall: RecallState::Due,
+                recall: MessageRecallState::Due,
                 returned: Vec::new(),
                 held: VecDeque::new(),
                 held_bytes: 0,
@@ -92,9 +92,9 @@ impl<T> HomeOutbox<T> {
     #[must_use]
     pub fn recall(&mut self) -> bool {
         let moving = self.moving();
-        let is_due = moving.recall == RecallState::Due;
+        let is_due = moving.recall == MessageRecallState::Due;
         if is_due {
-            moving.recall = RecallState::Posted;
+            moving.recall = MessageRecallState::Posted;
         }
         is_due
     }
@@ -102,23 +102,23 @@ impl<T> HomeOutbox<T> {
     /// Records that the former owner has examined all peer messages up to this number.
     pub fn recall_answered(&mut self, upto: u64) {
         if let Some(moving) = &mut self.moving
-            && moving.recall == RecallState::Posted
+            && moving.recall == MessageRecallState::Posted
             && self.last <= upto
         {
-            moving.recall = RecallState::Answered;
+            moving.recall = MessageRecallState::Answered;
         }
     }
 
     /// Continues a move without asking the home's former node for unprocessed stanzas, because it is down or is this
     /// node.
     pub fn skip_recall(&mut self) {
-        self.moving().recall = RecallState::Answered;
+        self.moving().recall = MessageRecallState::Answered;
     }
 
     /// Whether the home's former node has returned all the stanzas that it did not process.
     pub fn is_recalled(&self) -> bool {
         let moving = self.moving.as_ref();
-        moving.is_some_and(|it| it.recall == RecallState::Answered)
+        moving.is_some_and(|it| it.recall == MessageRecallState::Answered)
     }
 
     /// Records a stanza of peer message `number` that the receiving node sent back, because it no longer has the home.
@@ -126,11 +126,11 @@ impl<T> HomeOutbox<T> {
     /// That node also sends back all later stanzas, until this one asks for the rest with a recall.
     pub fn returned(&mut self, number: u64, item: T) {
         let moving = self.moving();
-        if moving.recall == RecallState::Answered {
-            moving.recall = RecallState::Due;
+        if moving.recall == MessageRecallState::Answered {
+            moving.recall = MessageRecallState::Due;
         }
         let was_returned = true;
-        let position = SendPosition {
+        let position = OriginalSendOrder {
             number,
             was_returned,
         };
@@ -140,7 +140,7 @@ impl<T> HomeOutbox<T> {
     /// Records an item of peer message `number` that the owner had not acknowledged when it went down.
     pub fn unsettled(&mut self, number: u64, item: T) {
         let was_returned = false;
-        let position = SendPosition {
+        let position = OriginalSendOrder {
             number,
             was_returned,
         };

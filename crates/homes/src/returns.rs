@@ -3,33 +3,33 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use rookery_delivery::{
-    ClusterNodes, CreditPermit, InputSource, NodeId, PeerEnvelope, PeerMessage, ReturnedMessages,
-    UnprocessedItems,
+    ClusterNodes, FlowControlPermit, InputSource, NodeId, PeerEnvelope, PeerMessage,
+    ReturnedMessages, UnprocessedItems,
 };
 use rookery_stanza::BareJid;
 
 /// Collects the unprocessed peer messages that this node returns to their senders.
 #[derive(Debug, Default)]
-pub struct PendingReturns {
+pub struct PendingMessageReturns {
     /// The items to return, by sender and recipient, collected until the next [`post`](Self::post).
-    batches: BTreeMap<(NodeId, BareJid), ReturnBatch>,
+    batches: BTreeMap<(NodeId, BareJid), ReturnedMessageBatch>,
     /// Pairs of a sending node and a recipient for which a stanza was sent back. All later stanzas are sent back too,
     /// until that node asks for its remaining ones with a recall.
     unrecalled: BTreeSet<(NodeId, BareJid)>,
 }
 
 #[derive(Debug, Default)]
-struct ReturnBatch {
+struct ReturnedMessageBatch {
     unprocessed: Vec<UnprocessedItems>,
     /// The sequence number of the last peer message that this node has either processed or sent back.
     last_examined: u64,
     /// Delays the acknowledgement of the peer messages until their sender has received them back.
-    permits: Vec<CreditPermit>,
+    permits: Vec<FlowControlPermit>,
 }
 
-// === impl PendingReturns ===
+// === impl PendingMessageReturns ===
 
-impl PendingReturns {
+impl PendingMessageReturns {
     /// Whether all messages from `sender` for `key` must be returned, even if this node is the owner again. Otherwise
     /// they would overtake an item that was already returned.
     pub fn is_returning(&self, sender: NodeId, key: &BareJid) -> bool {
@@ -41,7 +41,7 @@ impl PendingReturns {
         &mut self,
         key: &BareJid,
         source: InputSource,
-        permit: Option<CreditPermit>,
+        permit: Option<FlowControlPermit>,
     ) {
         let InputSource::Node { node, number, item } = source else {
             return;
@@ -83,7 +83,7 @@ impl PendingReturns {
                 last_examined: batch.last_examined,
             });
             let envelope = PeerEnvelope {
-                permit: CreditPermit::merge(batch.permits),
+                permit: FlowControlPermit::merge(batch.permits),
                 ..message.into()
             };
             // The error is ignored: a sender that is down does not need its messages back.

@@ -28,5 +28,5 @@ pub use network::ClientNetwork;
 pub use scope::{TaskScope, TaskSpawnError};
 pub use settings::ReloadableSettings;
 pub use token_bucket::{RefillRate, TokenBucket};
-pub use wait_status::{AwaitedStep, NodeWaitStatus};
+pub use wait_status::{AwaitedLifecycleStep, NodeWaitStatus};
 pub use watch::watch_files;

@@ -10,11 +10,11 @@ use tokio::time::Instant;
 ///
 /// Start-up, drain and shutdown are sequences of steps, so there is one wait at a time.
 #[derive(Clone, Debug, Default)]
-pub struct NodeWaitStatus(watch::Sender<Option<AwaitedStep>>);
+pub struct NodeWaitStatus(watch::Sender<Option<AwaitedLifecycleStep>>);
 
 /// A start-up, drain or shutdown step that the node is waiting for.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct AwaitedStep {
+pub struct AwaitedLifecycleStep {
     /// The text that follows "waiting for" in the status, such as "the store".
     pub target: &'static str,
     /// Why the last attempt failed; empty if that is not known.
@@ -28,7 +28,7 @@ pub struct AwaitedStep {
 impl NodeWaitStatus {
     /// Records that the node now waits for `target`, such as "the store". This replaces the previous wait.
     pub fn begin(&self, target: &'static str) {
-        self.0.send_replace(Some(AwaitedStep {
+        self.0.send_replace(Some(AwaitedLifecycleStep {
             target,
             reason: String::new(),
             since: Instant::now(),
@@ -50,21 +50,21 @@ impl NodeWaitStatus {
     }
 
     /// The current wait, if there is one.
-    pub fn current(&self) -> Option<AwaitedStep> {
+    pub fn current(&self) -> Option<AwaitedLifecycleStep> {
         self.0.borrow().clone()
     }
 }
 
-// === impl AwaitedStep ===
+// === impl AwaitedLifecycleStep ===
 
-impl AwaitedStep {
+impl AwaitedLifecycleStep {
     /// How long the node has been waiting for this step.
     pub fn elapsed(&self) -> Duration {
         self.since.elapsed()
     }
 }
 
-impl fmt::Display for AwaitedStep {
+impl fmt::Display for AwaitedLifecycleStep {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,

@@ -11,7 +11,7 @@ const MAX_PERIODS: usize = 8;
 
 /// Tracks which of the stanzas that a room has sent to its occupants have been delivered.
 #[derive(Debug)]
-pub(crate) struct FanOutProgress {
+pub(crate) struct RoomDeliveryProgress {
     /// Counts the undelivered stanzas that the room has sent since its delivery progress was last computed.
     current: InFlightCounter,
     /// Timestamp of the last input whose resulting stanzas were sent.
@@ -21,9 +21,9 @@ pub(crate) struct FanOutProgress {
     settled_until: u64,
 }
 
-// === impl FanOutProgress ===
+// === impl RoomDeliveryProgress ===
 
-impl FanOutProgress {
+impl RoomDeliveryProgress {
     pub(crate) fn new(settled_until: u64) -> Self {
         Self {
             current: InFlightCounter::default(),
@@ -73,7 +73,7 @@ mod tests {
 
     #[test]
     fn a_slow_recipient_holds_back_all_later_periods() {
-        let mut progress = FanOutProgress::new(10);
+        let mut progress = RoomDeliveryProgress::new(10);
         let slow = progress.track_send(Some(11)).clone();
         for time in 12..40 {
             progress.track_send(Some(time));
@@ -87,7 +87,7 @@ mod tests {
 
     #[test]
     fn effects_without_a_time_are_waited_for_too() {
-        let mut progress = FanOutProgress::new(10);
+        let mut progress = RoomDeliveryProgress::new(10);
         let sent = progress.track_send(None).clone();
         assert!(!progress.is_settled());
         drop(sent);

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use rookery_admin::{AdminOperations, SessionControl};
-use rookery_auth::{AccountReferenceLists, Authenticator, AuthenticatorServices};
+use rookery_auth::{AccountRemovalSearchScope, Authenticator, AuthenticatorDependencies};
 use rookery_extension::{ContactAddressKind, HostContactAddresses, VirtualHost, VirtualHosts};
 use rookery_files::UploadManager;
 use rookery_lifecycle::{Clock, TaskScope};
@@ -40,7 +40,7 @@ pub struct AccountDependencies<'a> {
 impl AccountDependencies<'_> {
     /// Builds the authenticator.
     pub fn authenticator(&self) -> Authenticator {
-        let services = AuthenticatorServices {
+        let services = AuthenticatorDependencies {
             store: self.stores.store(),
             // Password hashing uses only this scope's blocking threads. The authenticator limits concurrent hashes.
             scope: TaskScope::new("auth", self.runtime.clone(), 1),
@@ -79,11 +79,11 @@ impl AccountDependencies<'_> {
     }
 
     /// Tells account deletion which stored lists can mention an account: those of rooms, pubsub and PEP nodes.
-    fn account_lists(&self) -> AccountReferenceLists {
+    fn account_lists(&self) -> AccountRemovalSearchScope {
         let hosts = self.host_names();
         let rooms = service_names::rooms(self.config, &hosts);
         let pubsub = service_names::pubsub(self.config, &hosts);
-        AccountReferenceLists {
+        AccountRemovalSearchScope {
             domains: rooms.into_iter().chain(pubsub).chain(hosts).collect(),
             kinds: MucService::LISTS
                 .iter()

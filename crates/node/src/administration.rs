@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use rookery_admin::ClusterControl;
 use rookery_admin::cluster::{Cluster, Node, State};
 use rookery_cluster::{ClusterNode, ClusterSessionTransfer, NodeProgress, ProposeError};
-use rookery_routing::{ClusterMember, CommandAnswer, MemberId, MemberState, RoutingCommand};
+use rookery_routing::{ClusterMember, MemberId, MemberState, RoutingCommand, RoutingCommandResult};
 use rookery_web::NodeHealth;
 use tokio::time::timeout;
 
@@ -119,9 +119,9 @@ fn state(member: &ClusterMember, progress: Option<&NodeProgress>) -> State {
     }
 }
 
-fn proposal_result(answer: Result<CommandAnswer, ProposeError>) -> Result<(), String> {
+fn proposal_result(answer: Result<RoutingCommandResult, ProposeError>) -> Result<(), String> {
     match answer {
-        Ok(CommandAnswer::Refused(refusal)) => Err(refusal.to_string()),
+        Ok(RoutingCommandResult::Refused(refusal)) => Err(refusal.to_string()),
         Ok(_) => Ok(()),
         Err(error) => Err(error.to_string()),
     }

@@ -41,7 +41,7 @@ impl NodeContext {
         self.settings
             .on_change(move |config| for_settings.configure(config.auth.clone()));
         let first = accounts::normalized_hosts(&self.config).next();
-        let services = rookery_c2s::C2sServices {
+        let services = rookery_c2s::C2sDependencies {
             arbiters: arbiters.handles(),
             authenticator,
             certificates: certificates.clone(),

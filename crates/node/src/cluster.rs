@@ -8,14 +8,14 @@ use std::time::Duration;
 use rookery_accounts::BindConflictPolicy;
 use rookery_c2s::RunningClientListeners;
 use rookery_cluster::{
-    AppliedRaftEntry, ClusterError, ClusterHomes, ClusterNode, ClusterNodeSettings, ClusterSecret,
-    ClusterSessionTransfer, ClusterView, ResourceConflictPolicy,
+    AppliedRaftEntry, ClusterAccountHomes, ClusterError, ClusterNode, ClusterNodeSettings,
+    ClusterSecret, ClusterSessionTransfer, ClusterView, ResourceConflictPolicy,
 };
 use rookery_delivery::{AccountHomes, ClusterNodes, ServiceDirectory};
 use rookery_lifecycle::{Lease, TaskScope};
 use rookery_routing::{ClusterRoutingTable, RoutingCommand};
 use rookery_shards::AccountRouter;
-use rookery_storage::ClaimStore;
+use rookery_storage::ClusterBootstrapStore;
 use rookery_tls::{CertificateStore, NodeTls};
 use rookery_web::NodeLifecycleState;
 use tokio::net::TcpListener;
@@ -173,7 +173,7 @@ impl ClusterMembership {
         };
         let (view, shards) = (Arc::clone(&self.view), Arc::new(router.clone()));
         let scope = context.scopes.accounts.clone();
-        let homes = ClusterHomes::new(view, shards, contest, scope);
+        let homes = ClusterAccountHomes::new(view, shards, contest, scope);
         Ok(Arc::new(homes))
     }
 
@@ -246,7 +246,7 @@ async fn bind(address: SocketAddr) -> std::io::Result<(TcpListener, SocketAddr)>
 /// The node's cluster settings. Without `advertise`, other nodes use its listen address.
 fn settings(
     context: &NodeContext,
-    claims: Arc<dyn ClaimStore>,
+    claims: Arc<dyn ClusterBootstrapStore>,
     tls: Option<NodeTls>,
 ) -> Result<ClusterNodeSettings, NodeError> {
     let config = &context.config.cluster;

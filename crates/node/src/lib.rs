@@ -68,7 +68,7 @@ pub use federation::{check as check_federation, check_files as check_federation_
 pub use files::{
     open as open_files, open_with_secret as open_files_with_secret, warning as uploads_warning,
 };
-pub use stores::{OpenedStores, StoreAdapter};
+pub use stores::{OpenedStoreBackend, OpenedStores};
 pub use threads::control_runtime;
 
 use node::ServerNode;

@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
-use rookery_delivery::ServiceInlet;
+use rookery_delivery::ServiceStanzaSink;
 use rookery_lifecycle::ListenError;
 use rookery_relay::{RelayService, Socks5Relay};
 use rookery_telemetry::MetricRegistry;
@@ -48,7 +48,10 @@ fn advertised_address(config: &RookeryConfig, host: &str) -> Option<(String, u16
 }
 
 /// Starts the SOCKS5 proxy (`[listener.relay]`). If its default address is in use, the server runs without it.
-pub(crate) fn open(context: &NodeContext, inlet: Arc<dyn ServiceInlet>) -> Result<(), NodeError> {
+pub(crate) fn open(
+    context: &NodeContext,
+    inlet: Arc<dyn ServiceStanzaSink>,
+) -> Result<(), NodeError> {
     let config = &context.config.listener.relay;
     let scope = &context.scopes.listeners;
     match context.relay.relay().listen(scope, &context.drain_signal) {

@@ -5,7 +5,7 @@ use std::io;
 use std::path::Path;
 
 use bytes::Bytes;
-use rookery_shards::{AccountRouter, SavedSessions};
+use rookery_shards::{AccountRouter, SessionSaver};
 
 use crate::context::NodeContext;
 use crate::directory::{DataDirectory, write_private};
@@ -14,7 +14,7 @@ use crate::error::NodeError;
 /// Restores the saved sessions before any client is accepted. The file is removed only afterwards, so a start that
 /// fails earlier loses no session.
 pub(crate) async fn restore(
-    sessions: &SavedSessions,
+    sessions: &SessionSaver,
     expected: impl Send + 'static,
     router: &AccountRouter,
     context: &NodeContext,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rookery_lifecycle::{AwaitedStep, NodeWaitStatus};
+use rookery_lifecycle::{AwaitedLifecycleStep, NodeWaitStatus};
 use tokio::time::{Instant, sleep};
 
 use crate::systemd;
@@ -17,7 +17,7 @@ const MAX_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// When the slow start-up, drain or shutdown step began, and when its next log line is due.
 #[derive(Debug)]
-struct ReportedWait {
+struct SlowStepLogSchedule {
     since: Instant,
     next_line: Duration,
 }
@@ -46,13 +46,13 @@ pub(crate) async fn report(status: NodeWaitStatus) {
     }
 }
 
-fn is_line_due(reported: &mut Option<ReportedWait>, wait: &AwaitedStep) -> bool {
+fn is_line_due(reported: &mut Option<SlowStepLogSchedule>, wait: &AwaitedLifecycleStep) -> bool {
     let elapsed = wait.elapsed();
-    let is_early = |it: &ReportedWait| it.since == wait.since && elapsed < it.next_line;
+    let is_early = |it: &SlowStepLogSchedule| it.since == wait.since && elapsed < it.next_line;
     if reported.as_ref().is_some_and(is_early) {
         return false;
     }
-    *reported = Some(ReportedWait {
+    *reported = Some(SlowStepLogSchedule {
         since: wait.since,
         next_line: elapsed + elapsed.min(MAX_LOG_INTERVAL),
     });

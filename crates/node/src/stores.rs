@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rookery_storage::message_log::MessageLog;
-use rookery_storage::{AccountDataStore, ClaimStore, MeteredStore, StoreError};
+use rookery_storage::{AccountDataStore, ClusterBootstrapStore, MeteredStore, StoreError};
 use rookery_storage_embedded::{EmbeddedMessageLog, EmbeddedStore};
 use rookery_storage_redis::RedisStore;
 use rookery_telemetry::MetricRegistry;
@@ -19,13 +19,13 @@ use rookery_config::{self as config, StoreKind};
 pub struct OpenedStores {
     store: Arc<dyn AccountDataStore>,
     log: Arc<dyn MessageLog>,
-    claims: Option<Arc<dyn ClaimStore>>,
-    adapter: StoreAdapter,
+    claims: Option<Arc<dyn ClusterBootstrapStore>>,
+    adapter: OpenedStoreBackend,
 }
 
 /// The concrete backend, for operations that the storage traits lack.
 #[derive(Clone, Debug)]
-pub enum StoreAdapter {
+pub enum OpenedStoreBackend {
     /// The embedded store and message log, in files in `data_dir`.
     Embedded(Arc<EmbeddedStore>, Arc<EmbeddedMessageLog>),
     /// The Redis store, which also holds the message log.
@@ -61,7 +61,7 @@ impl OpenedStores {
                     store: measured.clone(),
                     log: measured.clone(),
                     claims: Some(measured),
-                    adapter: StoreAdapter::Redis(store),
+                    adapter: OpenedStoreBackend::Redis(store),
                 })
             }
         }
@@ -88,7 +88,7 @@ impl OpenedStores {
                 log: Arc::new(measured.wrap_with_same_metrics(Arc::clone(&log))),
                 store: Arc::new(measured),
                 claims: None,
-                adapter: StoreAdapter::Embedded(store, log),
+                adapter: OpenedStoreBackend::Embedded(store, log),
             })
         };
         let opened = runtime.spawn_blocking(open).await;
@@ -98,8 +98,10 @@ impl OpenedStores {
     /// Migrates messages stored by an earlier version into the message log.
     pub(crate) async fn migrate_messages(&self) -> Result<(), NodeError> {
         match &self.adapter {
-            StoreAdapter::Embedded(store, log) => Ok(store.migrate_legacy_messages(&**log).await?),
-            StoreAdapter::Redis(_) => Ok(()),
+            OpenedStoreBackend::Embedded(store, log) => {
+                Ok(store.migrate_legacy_messages(&**log).await?)
+            }
+            OpenedStoreBackend::Redis(_) => Ok(()),
         }
     }
 
@@ -114,12 +116,12 @@ impl OpenedStores {
     }
 
     /// The named values in the shared store through which nodes form a cluster; `None` if the store cannot be shared.
-    pub fn claims(&self) -> Option<Arc<dyn ClaimStore>> {
+    pub fn claims(&self) -> Option<Arc<dyn ClusterBootstrapStore>> {
         self.claims.clone()
     }
 
     /// The concrete backend behind the storage traits.
-    pub fn adapter(&self) -> &StoreAdapter {
+    pub fn adapter(&self) -> &OpenedStoreBackend {
         &self.adapter
     }
 
@@ -129,19 +131,19 @@ impl OpenedStores {
     /// The reason why the store is unusable.
     pub fn health(&self) -> Result<(), StoreError> {
         match &self.adapter {
-            StoreAdapter::Embedded(store, log) => store.health().and_then(|()| log.health()),
-            StoreAdapter::Redis(store) => store.health(),
+            OpenedStoreBackend::Embedded(store, log) => store.health().and_then(|()| log.health()),
+            OpenedStoreBackend::Redis(store) => store.health(),
         }
     }
 
     /// Stops accepting work, and finishes the queued writes.
     pub async fn close(&self) {
         match &self.adapter {
-            StoreAdapter::Embedded(store, log) => {
+            OpenedStoreBackend::Embedded(store, log) => {
                 log.close().await;
                 store.close().await;
             }
-            StoreAdapter::Redis(store) => store.close().await,
+            OpenedStoreBackend::Redis(store) => store.close().await,
         }
     }
 }

@@ -6,7 +6,9 @@ use std::sync::Arc;
 use futures_util::FutureExt;
 use futures_util::future::ready;
 use rookery_delivery::{RoutedPayload, RoutedStanzas, ServiceStanza};
-use rookery_homes::{EntityOutput, EntityUsage, OpenedEntity, ServiceEntity, StoreFuture};
+use rookery_homes::{
+    LoadedRoomOrPubsub, RoomOrPubsubMachine, RoomOrPubsubOutput, ServiceHomeUsage, StoreFuture,
+};
 use rookery_pubsub::{
     EmptyOwnerRoster, NODES, NodeCreationPolicy, OWNER, PUBSUB, ParsedPubsubOwnerRequest,
     ParsedPubsubRequest, PubsubAction, PubsubChangeResult, PubsubEngine, PubsubItemQuery,
@@ -37,7 +39,7 @@ pub(crate) struct PubsubDomainHome {
 }
 
 /// What a pubsub domain must do in response to one stanza.
-pub(crate) enum PubsubDomainStep {
+pub(crate) enum PubsubDomainAction {
     /// The payload of the reply and the notifications, or an error.
     Answer(Result<(Option<Element>, Vec<PubsubNotification>), StanzaError>),
     Read(Box<PubsubItemQuery>),
@@ -55,13 +57,13 @@ pub(crate) enum PubsubStoreResult {
     AccountsRemoved,
 }
 
-// === impl PubsubDomainStep ===
+// === impl PubsubDomainAction ===
 
-impl PubsubDomainStep {
+impl PubsubDomainAction {
     const NOTHING: Self = Self::Answer(Ok((None, Vec::new())));
 }
 
-impl rookery_homes::ScheduledStep for PubsubDomainStep {
+impl rookery_homes::ScheduledStep for PubsubDomainAction {
     fn has_writes(&self) -> bool {
         !matches!(self, Self::Answer(_))
     }
@@ -199,10 +201,10 @@ impl PubsubDomainHome {
     }
 }
 
-impl ServiceEntity for PubsubDomainHome {
+impl RoomOrPubsubMachine for PubsubDomainHome {
     type Service = PubsubSharedState;
     type Event = Infallible;
-    type Step = PubsubDomainStep;
+    type Step = PubsubDomainAction;
     type Written = PubsubStoreResult;
 
     const KIND: rookery_storage::StoredEntityKind = rookery_storage::StoredEntityKind::PubSub;
@@ -211,8 +213,8 @@ impl ServiceEntity for PubsubDomainHome {
 
     fn open(
         shared: Arc<PubsubSharedState>,
-        opened: OpenedEntity,
-    ) -> StoreFuture<(Self, Vec<PubsubDomainStep>)> {
+        opened: LoadedRoomOrPubsub,
+    ) -> StoreFuture<(Self, Vec<PubsubDomainAction>)> {
         let open = || {
             let stopped = || StoreError::Unavailable("the node is not running".to_owned());
             let records = shared.running.get().ok_or_else(stopped)?.records.clone();
@@ -232,64 +234,64 @@ impl ServiceEntity for PubsubDomainHome {
                 .iter()
                 .filter_map(|it| BareJid::parse(&it.name).ok());
             let writes: Vec<_> = removed.flat_map(|it| domain.remove_account(&it)).collect();
-            let steps = (!writes.is_empty()).then_some(PubsubDomainStep::RemoveAccounts(writes));
+            let steps = (!writes.is_empty()).then_some(PubsubDomainAction::RemoveAccounts(writes));
             Ok((domain, steps.into_iter().collect()))
         };
         ready(open()).boxed()
     }
 
-    fn handle(&mut self, arrived: &ServiceStanza) -> PubsubDomainStep {
+    fn handle(&mut self, arrived: &ServiceStanza) -> PubsubDomainAction {
         let Some(from) = &arrived.stanza.from else {
-            return PubsubDomainStep::Answer(Err(Condition::BadRequest.into()));
+            return PubsubDomainAction::Answer(Err(Condition::BadRequest.into()));
         };
         if let Some(account) = removed_account(&arrived.stanza, from) {
-            return PubsubDomainStep::RemoveAccounts(self.remove_account(&account));
+            return PubsubDomainAction::RemoveAccounts(self.remove_account(&account));
         }
         match self.evaluate_stanza(&arrived.stanza, from) {
             Ok(PubsubAction::Answer(payload)) => {
-                PubsubDomainStep::Answer(Ok((payload, Vec::new())))
+                PubsubDomainAction::Answer(Ok((payload, Vec::new())))
             }
-            Ok(PubsubAction::Read(reading)) => PubsubDomainStep::Read(Box::from(reading)),
-            Ok(PubsubAction::Change(change)) => PubsubDomainStep::Change(change),
-            Err(error) => PubsubDomainStep::Answer(Err(error)),
+            Ok(PubsubAction::Read(reading)) => PubsubDomainAction::Read(Box::from(reading)),
+            Ok(PubsubAction::Change(change)) => PubsubDomainAction::Change(change),
+            Err(error) => PubsubDomainAction::Answer(Err(error)),
         }
     }
 
-    fn handle_event(&mut self, event: Infallible) -> Vec<PubsubDomainStep> {
+    fn handle_event(&mut self, event: Infallible) -> Vec<PubsubDomainAction> {
         match event {}
     }
 
     /// Reloads the domain after a cluster membership change, because another node may have owned and changed it in the
     /// meantime.
-    fn nodes_changed(&mut self, output: &mut EntityOutput<Self>) {
+    fn nodes_changed(&mut self, output: &mut RoomOrPubsubOutput<Self>) {
         output.is_stale = true;
     }
 
     /// Runs the store operation for a batch of pubsub requests. There is at most one, because a request that needs the
     /// store is always the last of its batch.
-    fn write(&mut self, steps: Vec<&mut PubsubDomainStep>) -> StoreFuture<PubsubStoreResult> {
+    fn write(&mut self, steps: Vec<&mut PubsubDomainAction>) -> StoreFuture<PubsubStoreResult> {
         let (handle, records) = (self.handle.clone(), self.records.clone());
         match steps
             .into_iter()
             .next()
-            .map(|it| std::mem::replace(it, PubsubDomainStep::NOTHING))
+            .map(|it| std::mem::replace(it, PubsubDomainAction::NOTHING))
         {
-            Some(PubsubDomainStep::Change(change)) => self.change(*change),
-            Some(PubsubDomainStep::Read(reading)) => Box::pin(async move {
+            Some(PubsubDomainAction::Change(change)) => self.change(*change),
+            Some(PubsubDomainAction::Read(reading)) => Box::pin(async move {
                 let read = reading.perform(&records).await;
                 Ok(read.map_or_else(PubsubStoreResult::Refused, PubsubStoreResult::Read))
             }),
-            Some(PubsubDomainStep::RemoveAccounts(writes)) => Box::pin(async move {
+            Some(PubsubDomainAction::RemoveAccounts(writes)) => Box::pin(async move {
                 let written = handle.update(writes, u64::MAX).await;
                 written.map(|_| PubsubStoreResult::AccountsRemoved)
             }),
-            Some(PubsubDomainStep::Answer(_)) | None => {
+            Some(PubsubDomainAction::Answer(_)) | None => {
                 ready(Ok(PubsubStoreResult::AccountsRemoved)).boxed()
             }
         }
     }
 
-    fn written(&mut self, steps: Vec<&mut PubsubDomainStep>, written: PubsubStoreResult) {
+    fn written(&mut self, steps: Vec<&mut PubsubDomainAction>, written: PubsubStoreResult) {
         let answer = match written {
             PubsubStoreResult::Read(payload) => Ok((payload, Vec::new())),
             PubsubStoreResult::Changed(changed) => {
@@ -301,17 +303,17 @@ impl ServiceEntity for PubsubDomainHome {
             PubsubStoreResult::AccountsRemoved => return,
         };
         if let Some(step) = steps.into_iter().next() {
-            *step = PubsubDomainStep::Answer(answer);
+            *step = PubsubDomainAction::Answer(answer);
         }
     }
 
     fn perform(
         &mut self,
-        step: PubsubDomainStep,
+        step: PubsubDomainAction,
         cause: Option<&ServiceStanza>,
-        output: &mut EntityOutput<Self>,
+        output: &mut RoomOrPubsubOutput<Self>,
     ) {
-        if let (PubsubDomainStep::Answer(answer), Some(cause)) = (step, cause) {
+        if let (PubsubDomainAction::Answer(answer), Some(cause)) = (step, cause) {
             reply(&self.shared, cause, answer, output);
         }
     }
@@ -322,7 +324,7 @@ impl ServiceEntity for PubsubDomainHome {
         shared: &PubsubSharedState,
         arrived: ServiceStanza,
         error: &StoreError,
-        output: &mut EntityOutput<Self>,
+        output: &mut RoomOrPubsubOutput<Self>,
     ) -> Option<ServiceStanza> {
         reply(
             shared,
@@ -333,11 +335,11 @@ impl ServiceEntity for PubsubDomainHome {
         None
     }
 
-    fn usage(&self) -> EntityUsage {
+    fn usage(&self) -> ServiceHomeUsage {
         if self.is_stored {
-            EntityUsage::InUse
+            ServiceHomeUsage::InUse
         } else {
-            EntityUsage::Missing
+            ServiceHomeUsage::Missing
         }
     }
 }
@@ -355,7 +357,7 @@ fn reply(
     shared: &PubsubSharedState,
     cause: &ServiceStanza,
     answer: Result<(Option<Element>, Vec<PubsubNotification>), StanzaError>,
-    output: &mut EntityOutput<PubsubDomainHome>,
+    output: &mut RoomOrPubsubOutput<PubsubDomainHome>,
 ) {
     let ServiceStanza { stanza, permit, .. } = cause;
     let (reply, notices) = match answer {

@@ -11,7 +11,7 @@ use futures_util::future::BoxFuture;
 use rookery_delivery::{
     DomainService, RejectedStanza, ServicePlacement, ServiceStanza, UnreachableReason,
 };
-use rookery_homes::{ServiceEnvironment, ServiceHomes};
+use rookery_homes::{ServiceHomes, ServiceHomesDeps};
 use rookery_lifecycle::{Clock, ReloadableSettings};
 use rookery_pubsub::PubsubConfig;
 use rookery_stanza::{BareJid, Jid};
@@ -92,7 +92,7 @@ impl PubsubService {
     }
 
     /// Starts to accept stanzas.
-    pub fn open(&self, environment: ServiceEnvironment) {
+    pub fn open(&self, environment: ServiceHomesDeps) {
         self.shared.running.get_or_init(|| RunningPubsubService {
             records: AccountRecords::new(Arc::clone(&environment.entities.store), MAX_BYTES),
             homes: ServiceHomes::new(environment),

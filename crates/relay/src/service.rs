@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 
 use data_encoding::HEXLOWER;
 use rookery_delivery::{
-    DomainService, RejectedStanza, RoutedPayload, RoutedStanzas, ServiceInlet, ServiceStanza,
+    DomainService, RejectedStanza, RoutedPayload, RoutedStanzas, ServiceStanza, ServiceStanzaSink,
     UnreachableReason,
 };
 use rookery_lifecycle::TaskScope;
@@ -30,7 +30,7 @@ struct RelayServiceState {
     stream_hosts: BTreeMap<String, (String, u16)>,
     /// The hosts whose users may use the relay.
     hosts: BTreeSet<String>,
-    running: OnceLock<(Arc<dyn ServiceInlet>, TaskScope)>,
+    running: OnceLock<(Arc<dyn ServiceStanzaSink>, TaskScope)>,
 }
 
 // === impl RelayService ===
@@ -58,7 +58,7 @@ impl RelayService {
     }
 
     /// Starts to accept stanzas.
-    pub fn open(&self, inlet: Arc<dyn ServiceInlet>, scope: TaskScope) {
+    pub fn open(&self, inlet: Arc<dyn ServiceStanzaSink>, scope: TaskScope) {
         if self.shared.running.set((inlet, scope)).is_err() {
             tracing::error!("bug: the relay service was opened twice; the second call is ignored");
         }

@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 use rookery_delivery::SessionId;
 use rookery_routing::snapshot::SnapshotDecoder;
 use rookery_routing::{
-    ClusterRoutingTable, CommandAnswer, OnResourceConflict, ProtocolVersionRange, RouteChange,
-    RoutingCommand, RunId, SessionName,
+    ClusterRoutingTable, NodeProcessId, OnResourceConflict, ProtocolVersionRange, RouteChange,
+    RoutedSessionKey, RoutingCommand, RoutingCommandResult,
 };
 use rookery_stanza::BareJid;
 
@@ -47,7 +47,7 @@ fn main() -> Result<(), Box<dyn Error>> {
 }
 
 impl Node {
-    fn apply(&mut self, command: RoutingCommand) -> CommandAnswer {
+    fn apply(&mut self, command: RoutingCommand) -> RoutingCommandResult {
         self.index += 1;
         let mut events = Vec::new();
         self.table.apply(self.index, command, &mut events)
@@ -62,7 +62,7 @@ impl Node {
                 address: Arc::clone(&address),
                 versions,
             });
-            if let CommandAnswer::Admitted(member) = admitted {
+            if let RoutingCommandResult::Admitted(member) = admitted {
                 self.apply(RoutingCommand::Register {
                     member,
                     nonce: 1,
@@ -81,7 +81,7 @@ fn bind_all(node: &mut Node, sessions: u32) -> Result<(), Box<dyn Error>> {
     let mut first = 0;
     while first < sessions {
         let last = sessions.min(first + BATCH);
-        let by = RunId(first / BATCH % NODES + 1);
+        let by = NodeProcessId(first / BATCH % NODES + 1);
         let changes = (first..last).map(bind).collect();
         let began = now();
         node.apply(RoutingCommand::Batch { by, changes });
@@ -104,7 +104,7 @@ fn snapshot(node: &mut Node, sessions: u32) -> Result<(), Box<dyn Error>> {
     let mut slowest = Duration::ZERO;
     for number in 0..1000 {
         let changes = vec![bind(sessions + number * 7)];
-        let by = RunId(1);
+        let by = NodeProcessId(1);
         let began = now();
         node.apply(RoutingCommand::Batch { by, changes });
         slowest = slowest.max(began.elapsed());
@@ -128,7 +128,7 @@ fn snapshot(node: &mut Node, sessions: u32) -> Result<(), Box<dyn Error>> {
 
 fn end_a_run(node: &mut Node) {
     let began = now();
-    node.apply(RoutingCommand::Down(RunId(2)));
+    node.apply(RoutingCommand::Down(NodeProcessId(2)));
     println!("a run down in {:?}", began.elapsed());
     let began = now();
     let swept: usize = (0..ClusterRoutingTable::PARTS)
@@ -144,7 +144,7 @@ fn bind(number: u32) -> RouteChange {
     let name = pick(NAMES).unwrap_or_default();
     let account = format!("{name}.{person:x}@example.com");
     RouteChange::Bind(
-        SessionName {
+        RoutedSessionKey {
             account: BareJid::from_prepared(&account),
             resource: pick(CLIENTS).unwrap_or_default().into(),
             session: SessionId(number.into()),

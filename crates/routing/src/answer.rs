@@ -3,9 +3,9 @@
 use prost::{Message, Oneof};
 use rookery_delivery::SessionId;
 
-use crate::command::{CommandAnswer, CommandRefusal, RouteChangeOutcome};
+use crate::command::{RouteChangeOutcome, RoutingCommandRefusal, RoutingCommandResult};
 use crate::entry::CommandDecodeError;
-use crate::members::{MemberId, RunId};
+use crate::members::{MemberId, NodeProcessId};
 use crate::sessions::SessionRef;
 
 #[derive(Clone, PartialEq, Message)]
@@ -97,9 +97,9 @@ enum CommandRefusalKind {
     Running = 5,
 }
 
-// === impl CommandAnswer ===
+// === impl RoutingCommandResult ===
 
-impl CommandAnswer {
+impl RoutingCommandResult {
     /// Encodes the command's result as protobuf.
     pub fn encode(&self) -> Vec<u8> {
         let kind = match self {
@@ -123,7 +123,7 @@ impl CommandAnswer {
         Ok(
             match CommandAnswerMessage::decode(bytes)?.kind.ok_or(unknown)? {
                 AnswerKindMessage::Admitted(member) => Self::Admitted(MemberId(member)),
-                AnswerKindMessage::Registered(run) => Self::Registered(RunId(run)),
+                AnswerKindMessage::Registered(run) => Self::Registered(NodeProcessId(run)),
                 AnswerKindMessage::Done(()) => Self::Done,
                 AnswerKindMessage::Changed(ChangeOutcomesMessage { outcomes }) => {
                     let outcomes = outcomes.into_iter().map(RouteChangeOutcome::try_from);
@@ -164,7 +164,7 @@ impl TryFrom<ChangeOutcomeMessage> for RouteChangeOutcome {
 
     fn try_from(message: ChangeOutcomeMessage) -> Result<Self, CommandDecodeError> {
         let place = |place: SessionRefMessage| SessionRef {
-            run: RunId(place.run),
+            run: NodeProcessId(place.run),
             session: SessionId(place.session),
         };
         let unknown = CommandDecodeError::Field("unknown kind of outcome");
@@ -176,23 +176,23 @@ impl TryFrom<ChangeOutcomeMessage> for RouteChangeOutcome {
             OutcomeKindMessage::Unknown(()) => Self::Unknown,
             OutcomeKindMessage::Claimed(epoch) => Self::Claimed { epoch },
             OutcomeKindMessage::Elsewhere(RoomOwnerMessage { owner, epoch }) => Self::Elsewhere {
-                owner: RunId(owner),
+                owner: NodeProcessId(owner),
                 epoch,
             },
         })
     }
 }
 
-impl From<CommandRefusal> for CommandRefusalMessage {
-    fn from(refusal: CommandRefusal) -> Self {
+impl From<RoutingCommandRefusal> for CommandRefusalMessage {
+    fn from(refusal: RoutingCommandRefusal) -> Self {
         let (kind, (active, min, max)) = match refusal {
-            CommandRefusal::NoMember => (CommandRefusalKind::NoMember, Default::default()),
-            CommandRefusal::NoRun => (CommandRefusalKind::NoRun, Default::default()),
-            CommandRefusal::Version { active, min, max } => {
+            RoutingCommandRefusal::NoMember => (CommandRefusalKind::NoMember, Default::default()),
+            RoutingCommandRefusal::NoRun => (CommandRefusalKind::NoRun, Default::default()),
+            RoutingCommandRefusal::Version { active, min, max } => {
                 (CommandRefusalKind::Version, (active, min, max))
             }
-            CommandRefusal::Founded => (CommandRefusalKind::Founded, Default::default()),
-            CommandRefusal::Running => (CommandRefusalKind::Running, Default::default()),
+            RoutingCommandRefusal::Founded => (CommandRefusalKind::Founded, Default::default()),
+            RoutingCommandRefusal::Running => (CommandRefusalKind::Running, Default::default()),
         };
         let kind = kind.into();
         Self {
@@ -204,7 +204,7 @@ impl From<CommandRefusal> for CommandRefusalMessage {
     }
 }
 
-impl TryFrom<CommandRefusalMessage> for CommandRefusal {
+impl TryFrom<CommandRefusalMessage> for RoutingCommandRefusal {
     type Error = CommandDecodeError;
 
     fn try_from(message: CommandRefusalMessage) -> Result<Self, CommandDecodeError> {

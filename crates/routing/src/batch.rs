@@ -7,9 +7,9 @@ use rookery_stanza::BareJid;
 
 use crate::claims::RoomOwnership;
 use crate::command::{
-    OnResourceConflict, RouteChange, RouteChangeOutcome, RoutingEvent, SessionName,
+    OnResourceConflict, RouteChange, RouteChangeOutcome, RoutedSessionKey, RoutingEvent,
 };
-use crate::members::{ClusterMembers, RunId};
+use crate::members::{ClusterMembers, NodeProcessId};
 use crate::sessions::{MAX_SESSIONS_OF_ACCOUNT, RouteList, SessionRef, SessionRoute};
 use crate::table::ClusterRoutingTable;
 
@@ -18,7 +18,7 @@ pub(crate) struct RouteBatchApplier<'a> {
     table: &'a ClusterRoutingTable,
     members: &'a ClusterMembers,
     index: u64,
-    by: RunId,
+    by: NodeProcessId,
     events: &'a mut Vec<RoutingEvent>,
 }
 
@@ -30,7 +30,7 @@ impl<'a> RouteBatchApplier<'a> {
         table: &'a ClusterRoutingTable,
         members: &'a ClusterMembers,
         index: u64,
-        by: RunId,
+        by: NodeProcessId,
         events: &'a mut Vec<RoutingEvent>,
     ) -> Self {
         Self {
@@ -64,7 +64,11 @@ impl<'a> RouteBatchApplier<'a> {
         }
     }
 
-    fn bind(&mut self, named: &SessionName, conflict: OnResourceConflict) -> RouteChangeOutcome {
+    fn bind(
+        &mut self,
+        named: &RoutedSessionKey,
+        conflict: OnResourceConflict,
+    ) -> RouteChangeOutcome {
         let place = self.session_ref(named.session);
         let (outcome, events) = self.routes(&named.account, |routes| {
             bind(routes, named, place, conflict)
@@ -74,7 +78,7 @@ impl<'a> RouteBatchApplier<'a> {
     }
 
     /// Removes a session. If another session waits for its resource, that one gets the resource.
-    fn unbind(&mut self, named: SessionName) -> RouteChangeOutcome {
+    fn unbind(&mut self, named: RoutedSessionKey) -> RouteChangeOutcome {
         let found = self.route_matcher(&named);
         let promoted = self.routes(&named.account, |routes| {
             let at = routes.iter().position(found)?;
@@ -99,7 +103,11 @@ impl<'a> RouteBatchApplier<'a> {
         RouteChangeOutcome::Done
     }
 
-    fn move_session(&mut self, named: SessionName, custodian: RunId) -> RouteChangeOutcome {
+    fn move_session(
+        &mut self,
+        named: RoutedSessionKey,
+        custodian: NodeProcessId,
+    ) -> RouteChangeOutcome {
         let (by, mut is_new) = (self.by, false);
         let outcome = self.update_route(&named, |route| {
             is_new =
@@ -112,7 +120,7 @@ impl<'a> RouteBatchApplier<'a> {
         let routes = self.table.routes(&named.account);
         let mut same = routes.iter().filter(|it| it.resource == named.resource);
         let (owner, waiting) = (same.next(), same.next());
-        let SessionName {
+        let RoutedSessionKey {
             account,
             resource,
             session,
@@ -138,7 +146,7 @@ impl<'a> RouteBatchApplier<'a> {
 
     fn update_route(
         &mut self,
-        named: &SessionName,
+        named: &RoutedSessionKey,
         alter: impl FnOnce(&mut SessionRoute),
     ) -> RouteChangeOutcome {
         let found = self.route_matcher(named);
@@ -196,7 +204,7 @@ impl<'a> RouteBatchApplier<'a> {
         }
     }
 
-    fn set_standby(&self, room: &BareJid, standby: Option<RunId>) -> RouteChangeOutcome {
+    fn set_standby(&self, room: &BareJid, standby: Option<NodeProcessId>) -> RouteChangeOutcome {
         let rooms = self.table.rooms.read();
         match rooms.get(room, self.members) {
             Some(found) if found.owner == self.by => {
@@ -207,7 +215,12 @@ impl<'a> RouteBatchApplier<'a> {
         }
     }
 
-    fn release(&mut self, room: BareJid, epoch: u64, to: Option<RunId>) -> RouteChangeOutcome {
+    fn release(
+        &mut self,
+        room: BareJid,
+        epoch: u64,
+        to: Option<NodeProcessId>,
+    ) -> RouteChangeOutcome {
         let rooms = self.table.rooms.read();
         let found = rooms.get(&room, self.members);
         if found.is_none_or(|found| (found.owner, found.epoch) != (self.by, epoch)) {
@@ -271,7 +284,7 @@ impl<'a> RouteBatchApplier<'a> {
     }
 
     /// Returns a predicate that finds the routing table entry of a session that the proposing node has bound or hosts.
-    fn route_matcher(&self, named: &SessionName) -> impl Fn(&SessionRoute) -> bool + use<> {
+    fn route_matcher(&self, named: &RoutedSessionKey) -> impl Fn(&SessionRoute) -> bool + use<> {
         let (by, session, resource) = (self.by, named.session, named.resource.clone());
         move |route| {
             route.session_ref.session == session
@@ -284,7 +297,7 @@ impl<'a> RouteBatchApplier<'a> {
 /// Applies a bind to an account's routes, and returns its outcome and the events for other sessions.
 fn bind(
     routes: &mut RouteList,
-    named: &SessionName,
+    named: &RoutedSessionKey,
     place: SessionRef,
     conflict: OnResourceConflict,
 ) -> (RouteChangeOutcome, Vec<RoutingEvent>) {

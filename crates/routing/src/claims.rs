@@ -6,7 +6,7 @@ use std::sync::Arc;
 use parking_lot::RwLock;
 use rookery_stanza::BareJid;
 
-use crate::members::{ClusterMembers, RunId};
+use crate::members::{ClusterMembers, NodeProcessId};
 use crate::sessions::SessionRef;
 
 /// Number of partitions of the room table.
@@ -16,9 +16,9 @@ const PARTS: usize = 64;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RoomOwnership {
     /// The node process that hosts the room.
-    pub owner: RunId,
+    pub owner: NodeProcessId,
     /// The node process that takes over the room if the owner goes down.
-    pub standby: Option<RunId>,
+    pub standby: Option<NodeProcessId>,
     /// Raft log index at which the owner got the room. Used as a fencing token, so that former owners cannot write.
     pub epoch: u64,
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use rookery_delivery::SessionId;
 use rookery_stanza::BareJid;
 
-use crate::members::{MemberId, ProtocolVersionRange, RunId};
+use crate::members::{MemberId, NodeProcessId, ProtocolVersionRange};
 use crate::sessions::SessionRef;
 
 /// A command that changes the routing table. Each is one entry of the Raft log.
@@ -45,7 +45,7 @@ pub enum RoutingCommand {
     /// The node stops accepting new sessions and homes.
     Drain(MemberId),
     /// Declares a node process dead, which frees its sessions and rooms.
-    Down(RunId),
+    Down(NodeProcessId),
     /// Removes the node from the cluster.
     Remove(MemberId),
     /// Activates this version of the log, wire and snapshot formats.
@@ -53,7 +53,7 @@ pub enum RoutingCommand {
     /// Changes proposed by one node process, applied in order.
     Batch {
         /// The node process that proposes the changes.
-        by: RunId,
+        by: NodeProcessId,
         /// The changes to sessions, rooms and components, in order.
         changes: Vec<RouteChange>,
     },
@@ -63,13 +63,13 @@ pub enum RoutingCommand {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RouteChange {
     /// Claims a resource for a session.
-    Bind(SessionName, OnResourceConflict),
+    Bind(RoutedSessionKey, OnResourceConflict),
     /// Removes a session that has ended or no longer waits for its resource.
-    Unbind(SessionName),
+    Unbind(RoutedSessionKey),
     /// A session became available with a priority, or unavailable (RFC 6121 §4).
-    Presence(SessionName, Option<i8>),
+    Presence(RoutedSessionKey, Option<i8>),
     /// Moves a disconnected, resumable session to another node process, which must not be draining.
-    MoveSession(SessionName, RunId),
+    MoveSession(RoutedSessionKey, NodeProcessId),
     /// Makes the proposing node the owner of a room. If it already is, its fencing token (epoch) stays the same.
     ClaimRoom {
         /// JID of the room to claim.
@@ -80,7 +80,7 @@ pub enum RouteChange {
         /// JID of the room whose standby is set.
         room: BareJid,
         /// The node process that takes over the room if the owner goes down, if any.
-        standby: Option<RunId>,
+        standby: Option<NodeProcessId>,
     },
     /// Releases a room, or transfers it to another node.
     ReleaseRoom {
@@ -90,7 +90,7 @@ pub enum RouteChange {
         epoch: u64,
         /// The node process that takes over the room with a new fencing token; `None` leaves the room without an
         /// owner.
-        to: Option<RunId>,
+        to: Option<NodeProcessId>,
     },
     /// A component has connected to the proposing node.
     Attach {
@@ -112,7 +112,7 @@ pub enum RouteChange {
 ///
 /// The proposing node must have bound the session, or host it now.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SessionName {
+pub struct RoutedSessionKey {
     /// The account that the session belongs to.
     pub account: BareJid,
     /// The session's resourcepart, already normalised.
@@ -132,22 +132,22 @@ pub enum OnResourceConflict {
 
 /// The result of a command, returned to its proposer.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum CommandAnswer {
+pub enum RoutingCommandResult {
     /// The node's member id.
     Admitted(MemberId),
     /// The id of the newly registered node process.
-    Registered(RunId),
+    Registered(NodeProcessId),
     /// The command was applied, now or earlier.
     Done,
     /// The answers to the changes of a batch, in their order.
     Changed(Vec<RouteChangeOutcome>),
     /// The command was refused, and changed nothing.
-    Refused(CommandRefusal),
+    Refused(RoutingCommandRefusal),
 }
 
 /// Why a command changed nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum CommandRefusal {
+pub enum RoutingCommandRefusal {
     /// The node was never a member, or was removed.
     #[error("the node does not belong to this cluster")]
     NoMember,
@@ -193,7 +193,7 @@ pub enum RouteChangeOutcome {
     /// Another node owns the room.
     Elsewhere {
         /// The node process that owns the room.
-        owner: RunId,
+        owner: NodeProcessId,
         /// The fencing token of the room's owner.
         epoch: u64,
     },
@@ -244,12 +244,12 @@ pub enum RoutingEvent {
         /// Id of the moved session.
         session: SessionId,
         /// The node process that now hosts the session.
-        to: RunId,
+        to: NodeProcessId,
     },
     /// A node process has registered with the cluster.
-    Up(RunId),
+    Up(NodeProcessId),
     /// A node process has ended. Sessions that waited for a resource held on that node now get it.
-    Down(RunId),
+    Down(NodeProcessId),
     /// The members or their states have changed. Homes whose node is chosen by hashing the JID may have moved.
     MembersChanged,
     /// A component has connected, so its streams on other nodes must be closed.
@@ -264,7 +264,7 @@ pub enum RoutingEvent {
         /// JID of the transferred room.
         room: BareJid,
         /// The node process that now owns the room.
-        owner: RunId,
+        owner: NodeProcessId,
         /// The fencing token of the room's new owner.
         epoch: u64,
     },

@@ -9,8 +9,8 @@ use prost::{DecodeError, Message, Oneof};
 use rookery_delivery::SessionId;
 use rookery_stanza::BareJid;
 
-use crate::command::{OnResourceConflict, RouteChange, RoutingCommand, SessionName};
-use crate::members::{MemberId, ProtocolVersionRange, RunId};
+use crate::command::{OnResourceConflict, RouteChange, RoutedSessionKey, RoutingCommand};
+use crate::members::{MemberId, NodeProcessId, ProtocolVersionRange};
 
 /// The version of entries that this node writes, and the newest that it reads.
 pub const VERSION: u32 = 1;
@@ -225,11 +225,11 @@ impl TryFrom<CommandMessage> for RoutingCommand {
             },
             CommandMessage::Serve(member) => Self::Serve(MemberId(member)),
             CommandMessage::Drain(member) => Self::Drain(MemberId(member)),
-            CommandMessage::Down(run) => Self::Down(RunId(run)),
+            CommandMessage::Down(run) => Self::Down(NodeProcessId(run)),
             CommandMessage::Remove(member) => Self::Remove(MemberId(member)),
             CommandMessage::Finalize(version) => Self::Finalize(version),
             CommandMessage::Batch(ChangeBatchMessage { by, changes }) => Self::Batch {
-                by: RunId(by),
+                by: NodeProcessId(by),
                 changes: changes
                     .into_iter()
                     .map(RouteChange::try_from)
@@ -321,7 +321,7 @@ impl TryFrom<RouteChangeMessage> for RouteChange {
                 Self::Presence(message.try_into()?, priority)
             }
             ChangeKindMessage::Entrust(message) => {
-                let custodian = RunId(message.custodian);
+                let custodian = NodeProcessId(message.custodian);
                 Self::MoveSession(message.try_into()?, custodian)
             }
             ChangeKindMessage::ClaimRoom(room) => Self::ClaimRoom {
@@ -330,14 +330,14 @@ impl TryFrom<RouteChangeMessage> for RouteChange {
             ChangeKindMessage::SetStandby(RoomChangeMessage { room, run, .. }) => {
                 Self::SetStandby {
                     room: address(&room)?,
-                    standby: run.map(RunId),
+                    standby: run.map(NodeProcessId),
                 }
             }
             ChangeKindMessage::ReleaseRoom(RoomChangeMessage { room, epoch, run }) => {
                 Self::ReleaseRoom {
                     room: address(&room)?,
                     epoch,
-                    to: run.map(RunId),
+                    to: run.map(NodeProcessId),
                 }
             }
             ChangeKindMessage::Attach(ComponentChangeMessage { domain, stream }) => Self::Attach {
@@ -352,8 +352,8 @@ impl TryFrom<RouteChangeMessage> for RouteChange {
     }
 }
 
-impl From<&SessionName> for SessionChangeMessage {
-    fn from(named: &SessionName) -> Self {
+impl From<&RoutedSessionKey> for SessionChangeMessage {
+    fn from(named: &RoutedSessionKey) -> Self {
         Self {
             account: named.account.as_str().to_owned(),
             resource: named.resource.to_string(),
@@ -364,7 +364,7 @@ impl From<&SessionName> for SessionChangeMessage {
     }
 }
 
-impl TryFrom<SessionChangeMessage> for SessionName {
+impl TryFrom<SessionChangeMessage> for RoutedSessionKey {
     type Error = CommandDecodeError;
 
     fn try_from(message: SessionChangeMessage) -> Result<Self, CommandDecodeError> {
@@ -377,7 +377,7 @@ impl TryFrom<SessionChangeMessage> for SessionName {
 }
 
 impl RoomChangeMessage {
-    fn of(room: &BareJid, epoch: u64, run: Option<RunId>) -> Self {
+    fn of(room: &BareJid, epoch: u64, run: Option<NodeProcessId>) -> Self {
         Self {
             room: room.as_str().to_owned(),
             epoch,

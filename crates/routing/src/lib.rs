@@ -32,13 +32,13 @@ mod table;
 
 pub use claims::{ComponentRoutes, RoomOwnership};
 pub use command::{
-    CommandAnswer, CommandRefusal, OnResourceConflict, RouteChange, RouteChangeOutcome,
-    RoutingCommand, RoutingEvent, SessionName,
+    OnResourceConflict, RouteChange, RouteChangeOutcome, RoutedSessionKey, RoutingCommand,
+    RoutingCommandRefusal, RoutingCommandResult, RoutingEvent,
 };
 pub use members::{
-    ClusterMember, ClusterMembers, MemberId, MemberState, ProtocolVersionRange, RunId,
+    ClusterMember, ClusterMembers, MemberId, MemberState, NodeProcessId, ProtocolVersionRange,
 };
-pub use sessions::{SessionRef, SessionRoute, SweptSession};
+pub use sessions::{DeadNodeSession, SessionRef, SessionRoute};
 pub use table::ClusterRoutingTable;
 
 #[cfg(test)]

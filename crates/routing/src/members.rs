@@ -11,7 +11,7 @@ pub struct MemberId(pub u64);
 /// Identifies one process of a node, from its start to its exit. Ids are cluster-wide, increase with each start, and
 /// are never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct RunId(pub u32);
+pub struct NodeProcessId(pub u32);
 
 /// The wire, log and snapshot versions that a node supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,14 +45,14 @@ pub struct ClusterMember {
     /// Whether the node is joining, serving or draining.
     pub state: MemberState,
     /// The node's registered process; `None` while the node is down.
-    pub run: Option<LiveNodeRun>,
+    pub run: Option<LiveNodeProcess>,
 }
 
 /// The registration of a node's running process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct LiveNodeRun {
+pub struct LiveNodeProcess {
     /// The cluster-wide id of the process.
-    pub run_id: RunId,
+    pub run_id: NodeProcessId,
     /// Random id of the process's registration request, by which retries are recognised.
     pub nonce: u64,
 }
@@ -62,7 +62,7 @@ pub struct LiveNodeRun {
 pub struct ClusterMembers {
     pub(crate) all: BTreeMap<MemberId, ClusterMember>,
     /// The member that each live node process belongs to.
-    pub(crate) runs: BTreeMap<RunId, MemberId>,
+    pub(crate) runs: BTreeMap<NodeProcessId, MemberId>,
     /// The id of the most recently registered node process.
     pub(crate) last_run_id: u32,
     /// The protocol version that the cluster uses; 0 before the first node registered.
@@ -93,28 +93,28 @@ impl ClusterMembers {
     }
 
     /// The member that a live node process belongs to.
-    pub fn owner(&self, run: RunId) -> Option<MemberId> {
+    pub fn owner(&self, run: NodeProcessId) -> Option<MemberId> {
         self.runs.get(&run).copied()
     }
 
     /// Whether a node process is registered and has not been declared dead.
-    pub fn is_alive(&self, run: RunId) -> bool {
+    pub fn is_alive(&self, run: NodeProcessId) -> bool {
         self.runs.contains_key(&run)
     }
 
     /// Whether a node process has ended. False for an unknown id, which may be newer than this copy of the table.
-    pub fn has_ended(&self, run: RunId) -> bool {
+    pub fn has_ended(&self, run: NodeProcessId) -> bool {
         run.0 <= self.last_run_id && !self.is_alive(run)
     }
 
     /// Whether a node process is alive and is not draining.
-    pub fn accepts_sessions(&self, run: RunId) -> bool {
+    pub fn accepts_sessions(&self, run: NodeProcessId) -> bool {
         let member = self.owner(run).and_then(|id| self.get(id));
         member.is_some_and(|member| member.state != MemberState::Draining)
     }
 
     /// The id of a node's live process, if it has one.
-    pub fn run(&self, id: MemberId) -> Option<RunId> {
+    pub fn run(&self, id: MemberId) -> Option<NodeProcessId> {
         Some(self.all.get(&id)?.run?.run_id)
     }
 
@@ -143,7 +143,7 @@ impl ClusterMembers {
     }
 
     /// Marks a node process as ended, and returns whether it was alive.
-    pub(crate) fn end(&mut self, run: RunId) -> bool {
+    pub(crate) fn end(&mut self, run: NodeProcessId) -> bool {
         let Some(id) = self.runs.remove(&run) else {
             return false;
         };
@@ -169,7 +169,7 @@ impl fmt::Display for MemberId {
     }
 }
 
-impl fmt::Display for RunId {
+impl fmt::Display for NodeProcessId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.fmt(f)
     }

@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
-use crate::command::{CommandAnswer, CommandRefusal, RoutingCommand, RoutingEvent};
+use crate::command::{RoutingCommand, RoutingCommandRefusal, RoutingCommandResult, RoutingEvent};
 use crate::members::{
-    ClusterMember, ClusterMembers, LiveNodeRun, MemberId, MemberState, ProtocolVersionRange, RunId,
+    ClusterMember, ClusterMembers, LiveNodeProcess, MemberId, MemberState, NodeProcessId,
+    ProtocolVersionRange,
 };
 
 /// Member id of the node that founds a cluster. Later members get a higher id: the Raft log index at which they
@@ -17,15 +18,19 @@ pub(crate) fn apply(
     index: u64,
     command: RoutingCommand,
     events: &mut Vec<RoutingEvent>,
-) -> CommandAnswer {
+) -> RoutingCommandResult {
     match command {
         RoutingCommand::Found {
             admission,
             address,
             versions,
         } => match members.get(FOUNDER).map(|founder| founder.admission) {
-            Some(known) if known != admission => CommandAnswer::Refused(CommandRefusal::Founded),
-            None if !members.is_empty() => CommandAnswer::Refused(CommandRefusal::Founded),
+            Some(known) if known != admission => {
+                RoutingCommandResult::Refused(RoutingCommandRefusal::Founded)
+            }
+            None if !members.is_empty() => {
+                RoutingCommandResult::Refused(RoutingCommandRefusal::Founded)
+            }
             _ => admit(members, FOUNDER.0, admission, address, versions),
         },
         RoutingCommand::Admit {
@@ -45,11 +50,11 @@ pub(crate) fn apply(
             if members.end(run) {
                 events.extend([RoutingEvent::Down(run), RoutingEvent::MembersChanged]);
             }
-            CommandAnswer::Done
+            RoutingCommandResult::Done
         }
         RoutingCommand::Remove(member) => remove(members, member, events),
         RoutingCommand::Finalize(version) => finalize(members, version),
-        RoutingCommand::Batch { .. } => CommandAnswer::Refused(CommandRefusal::NoRun),
+        RoutingCommand::Batch { .. } => RoutingCommandResult::Refused(RoutingCommandRefusal::NoRun),
     }
 }
 
@@ -59,15 +64,15 @@ fn admit(
     admission: u64,
     address: Arc<str>,
     versions: ProtocolVersionRange,
-) -> CommandAnswer {
+) -> RoutingCommandResult {
     let asked = members
         .iter()
         .find(|(_, member)| member.admission == admission);
     if let Some((id, _)) = asked {
-        return CommandAnswer::Admitted(id);
+        return RoutingCommandResult::Admitted(id);
     }
     if let Some(refusal) = check_version(members, versions) {
-        return CommandAnswer::Refused(refusal);
+        return RoutingCommandResult::Refused(refusal);
     }
     let member = ClusterMember {
         admission,
@@ -77,7 +82,7 @@ fn admit(
         run: None,
     };
     members.all.insert(MemberId(index), member);
-    CommandAnswer::Admitted(MemberId(index))
+    RoutingCommandResult::Admitted(MemberId(index))
 }
 
 fn register(
@@ -87,22 +92,22 @@ fn register(
     address: Arc<str>,
     versions: ProtocolVersionRange,
     events: &mut Vec<RoutingEvent>,
-) -> CommandAnswer {
+) -> RoutingCommandResult {
     let Some(before) = members.get(id).map(|member| member.run) else {
-        return CommandAnswer::Refused(CommandRefusal::NoMember);
+        return RoutingCommandResult::Refused(RoutingCommandRefusal::NoMember);
     };
     if let Some(run) = before.filter(|run| run.nonce == nonce) {
-        return CommandAnswer::Registered(run.run_id);
+        return RoutingCommandResult::Registered(run.run_id);
     }
     if let Some(refusal) = check_version(members, versions) {
-        return CommandAnswer::Refused(refusal);
+        return RoutingCommandResult::Refused(refusal);
     }
     if let Some(run) = before {
         members.end(run.run_id);
         events.push(RoutingEvent::Down(run.run_id));
     }
     members.last_run_id += 1;
-    let run_id = RunId(members.last_run_id);
+    let run_id = NodeProcessId(members.last_run_id);
     members.runs.insert(run_id, id);
     if members.version == 0 {
         members.version = versions.max;
@@ -111,19 +116,19 @@ fn register(
         member.address = address;
         member.versions = versions;
         member.state = MemberState::Joining;
-        member.run = Some(LiveNodeRun { run_id, nonce });
+        member.run = Some(LiveNodeProcess { run_id, nonce });
     }
     events.extend([RoutingEvent::Up(run_id), RoutingEvent::MembersChanged]);
-    CommandAnswer::Registered(run_id)
+    RoutingCommandResult::Registered(run_id)
 }
 
 fn check_version(
     members: &ClusterMembers,
     ProtocolVersionRange { min, max }: ProtocolVersionRange,
-) -> Option<CommandRefusal> {
+) -> Option<RoutingCommandRefusal> {
     let active = members.version;
     let speaks = active == 0 || ProtocolVersionRange { min, max }.contains(active);
-    (!speaks).then_some(CommandRefusal::Version { active, min, max })
+    (!speaks).then_some(RoutingCommandRefusal::Version { active, min, max })
 }
 
 fn set_state(
@@ -131,40 +136,40 @@ fn set_state(
     id: MemberId,
     standing: MemberState,
     events: &mut Vec<RoutingEvent>,
-) -> CommandAnswer {
+) -> RoutingCommandResult {
     let Some(member) = members.all.get_mut(&id) else {
-        return CommandAnswer::Refused(CommandRefusal::NoMember);
+        return RoutingCommandResult::Refused(RoutingCommandRefusal::NoMember);
     };
     if std::mem::replace(&mut member.state, standing) != standing {
         events.push(RoutingEvent::MembersChanged);
     }
-    CommandAnswer::Done
+    RoutingCommandResult::Done
 }
 
 fn remove(
     members: &mut ClusterMembers,
     id: MemberId,
     events: &mut Vec<RoutingEvent>,
-) -> CommandAnswer {
+) -> RoutingCommandResult {
     if members.run(id).is_some() {
-        return CommandAnswer::Refused(CommandRefusal::Running);
+        return RoutingCommandResult::Refused(RoutingCommandRefusal::Running);
     }
     if members.all.remove(&id).is_some() {
         events.push(RoutingEvent::MembersChanged);
     }
-    CommandAnswer::Done
+    RoutingCommandResult::Done
 }
 
 /// Activates a protocol version for the cluster. Refuses if any node lacks support and could not read new log entries.
-fn finalize(members: &mut ClusterMembers, version: u32) -> CommandAnswer {
+fn finalize(members: &mut ClusterMembers, version: u32) -> RoutingCommandResult {
     let unable = members
         .iter()
         .map(|(_, member)| member.versions)
         .find(|range| !range.contains(version));
     if let Some(ProtocolVersionRange { min, max }) = unable {
         let active = members.version;
-        return CommandAnswer::Refused(CommandRefusal::Version { active, min, max });
+        return RoutingCommandResult::Refused(RoutingCommandRefusal::Version { active, min, max });
     }
     members.version = members.version.max(version);
-    CommandAnswer::Done
+    RoutingCommandResult::Done
 }

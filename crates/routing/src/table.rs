@@ -9,11 +9,13 @@ use rookery_stanza::BareJid;
 
 use crate::batch::RouteBatchApplier;
 use crate::claims::{ComponentRoutes, RoomOwnership, RoomOwnershipTable};
-use crate::command::{CommandAnswer, CommandRefusal, RouteChange, RoutingCommand, RoutingEvent};
-use crate::members::{ClusterMembers, MemberId, RunId};
+use crate::command::{
+    RouteChange, RoutingCommand, RoutingCommandRefusal, RoutingCommandResult, RoutingEvent,
+};
+use crate::members::{ClusterMembers, MemberId, NodeProcessId};
 use crate::membership;
 use crate::rendezvous;
-use crate::sessions::{SHARDS, SessionRef, SessionRoute, SessionTable, SweptSession};
+use crate::sessions::{DeadNodeSession, SHARDS, SessionRef, SessionRoute, SessionTable};
 
 /// The routing table. One thread changes it; any thread may read it concurrently, and sees each change atomically.
 #[derive(Debug)]
@@ -72,7 +74,11 @@ impl ClusterRoutingTable {
     }
 
     /// The session that holds a resource, and the node process that hosts it.
-    pub fn session(&self, account: &BareJid, resource: &str) -> Option<(SessionRef, RunId)> {
+    pub fn session(
+        &self,
+        account: &BareJid,
+        resource: &str,
+    ) -> Option<(SessionRef, NodeProcessId)> {
         self.first(account, |found| found == resource)
     }
 
@@ -122,7 +128,7 @@ impl ClusterRoutingTable {
     }
 
     /// The number of sessions of each node process, including dead ones. This scans every session.
-    pub fn session_counts(&self) -> BTreeMap<RunId, u64> {
+    pub fn session_counts(&self) -> BTreeMap<NodeProcessId, u64> {
         let sessions = Arc::clone(&self.sessions.read());
         sessions.count()
     }
@@ -144,7 +150,7 @@ impl ClusterRoutingTable {
         &self,
         account: &BareJid,
         wanted: impl Fn(&str) -> bool,
-    ) -> Option<(SessionRef, RunId)> {
+    ) -> Option<(SessionRef, NodeProcessId)> {
         let members = self.members.read();
         let read = self.sessions.read();
         read.read(account, |mut routes| {
@@ -164,7 +170,7 @@ impl ClusterRoutingTable {
     pub(crate) fn home_move_affects_this_node(
         &self,
         account: &BareJid,
-        before: Option<RunId>,
+        before: Option<NodeProcessId>,
         routes: &[SessionRoute],
         members: &ClusterMembers,
     ) -> bool {
@@ -172,7 +178,7 @@ impl ClusterRoutingTable {
         let Some(own) = self.own.get().filter(|_| before != after) else {
             return false;
         };
-        let home = |run: Option<RunId>| match run {
+        let home = |run: Option<NodeProcessId>| match run {
             Some(run) => members.owner(run),
             None => rendezvous::place(account.as_str(), members.hosting()),
         };
@@ -189,7 +195,7 @@ impl ClusterRoutingTable {
         index: u64,
         command: RoutingCommand,
         events: &mut Vec<RoutingEvent>,
-    ) -> CommandAnswer {
+    ) -> RoutingCommandResult {
         let _writing = self.writing.lock();
         let mut members = self.members();
         let answer = match command {
@@ -207,7 +213,7 @@ impl ClusterRoutingTable {
 
     /// Removes and returns the sessions of dead nodes in partition `part`, which must be less than
     /// [`PARTS`](Self::PARTS). Lookups already ignore these sessions.
-    pub fn sweep(&self, part: usize) -> Vec<SweptSession> {
+    pub fn sweep(&self, part: usize) -> Vec<DeadNodeSession> {
         let _writing = self.writing.lock();
         let members = self.members();
         self.sessions.read().sweep(part, &members)
@@ -223,16 +229,16 @@ impl ClusterRoutingTable {
     fn batch(
         &self,
         index: u64,
-        by: RunId,
+        by: NodeProcessId,
         changes: Vec<RouteChange>,
         events: &mut Vec<RoutingEvent>,
-    ) -> CommandAnswer {
+    ) -> RoutingCommandResult {
         let members = self.members();
         if !members.is_alive(by) {
-            return CommandAnswer::Refused(CommandRefusal::NoRun);
+            return RoutingCommandResult::Refused(RoutingCommandRefusal::NoRun);
         }
         let mut applying = RouteBatchApplier::new(self, &members, index, by, events);
         let changed = changes.into_iter().map(|change| applying.change(change));
-        CommandAnswer::Changed(changed.collect())
+        RoutingCommandResult::Changed(changed.collect())
     }
 }

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use rookery_delivery::{ClusterNodes, FederationNotice, PeerMessage, ServiceInlet};
+use rookery_delivery::{ClusterNodes, FederationNotice, PeerMessage, ServiceStanzaSink};
 use rookery_lifecycle::{Clock, DrainSignal, ReloadableSettings, TaskScope};
 use rookery_tls::S2sTls;
 
@@ -28,7 +28,7 @@ pub(crate) struct S2sConnector {
 pub(crate) struct S2sContext {
     pub(crate) connector: S2sConnector,
     /// Receives inbound stanzas for routing.
-    pub(crate) inlet: Arc<dyn ServiceInlet>,
+    pub(crate) inlet: Arc<dyn ServiceStanzaSink>,
     /// The other nodes of the cluster; `None` on a single node.
     pub(crate) nodes: Option<Arc<dyn ClusterNodes>>,
     pub(crate) clock: Clock,

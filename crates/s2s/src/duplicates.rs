@@ -2,7 +2,7 @@
 //!
 //! When a remote node crashes or a stream is not resumed, the peer resends its unacknowledged stanzas, some of which
 //! had arrived. A message is a duplicate if an earlier stream delivered the same addresses, `id` and payload. If that
-//! stream went to another node, the recipient's home detects the duplicate (see [`IngressId`]).
+//! stream went to another node, the recipient's home detects the duplicate (see [`StanzaDedupId`]).
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use rookery_delivery::{InFlightCounter, WeakInFlightCounter};
-use rookery_stanza::{IngressId, Stanza, StanzaType};
+use rookery_stanza::{Stanza, StanzaDedupId, StanzaType};
 use sha2::{Digest, Sha256};
 use tokio::time::Instant;
 
@@ -56,7 +56,10 @@ struct SeenMessage {
 /// A received batch without its duplicates: the stanzas to route, and handles to the duplicates' originals.
 ///
 /// The batch is acknowledged only after those originals are delivered, stored or bounced.
-pub(crate) type DeduplicatedStanzas = (Vec<(Stanza, Option<IngressId>)>, Vec<WeakInFlightCounter>);
+pub(crate) type DeduplicatedStanzas = (
+    Vec<(Stanza, Option<StanzaDedupId>)>,
+    Vec<WeakInFlightCounter>,
+);
 
 // === impl DuplicateMessageFilter ===
 
@@ -107,7 +110,7 @@ impl DuplicateMessageFilter {
                 .entry(pair)
                 .or_insert_with(|| RecentMessages::new(now));
             match recent.record(message, tracker, arrival) {
-                Ok(count) => Some((stanza, Some(IngressId::of_content(message, count)))),
+                Ok(count) => Some((stanza, Some(StanzaDedupId::of_content(message, count)))),
                 Err(settling) => {
                     earlier.push(settling);
                     None

@@ -1,7 +1,9 @@
 //! Reads the routing attributes of a stanza that cannot be parsed as a whole, so that it can be answered with an
 //! error.
 
-use rookery_stanza::{Condition, IqType, Jid, JidFault, Stanza, StanzaParseError, StanzaType, ns};
+use rookery_stanza::{
+    Condition, IqType, Jid, JidPartProblem, Stanza, StanzaParseError, StanzaType, ns,
+};
 use rookery_xml::{Element, StreamNamespaces, XmlLimits};
 
 use crate::header;
@@ -85,7 +87,7 @@ fn address(text: &str) -> Option<Result<Jid, Jid>> {
     let bare = text.split_once('/').map_or(text, |(bare, _)| bare);
     let domain = bare.split_once('@').map_or(bare, |(_, domain)| domain);
     let domain = Jid::parse(&header::normalise_domain(domain).ok()?).ok()?;
-    (fault != JidFault::Empty).then_some(Err(domain))
+    (fault != JidPartProblem::Empty).then_some(Err(domain))
 }
 
 /// The start tag at the beginning of `bytes` as an empty element with only the routing attributes. `bytes` may end

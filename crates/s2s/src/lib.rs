@@ -54,7 +54,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rookery_delivery::{ClusterNodes, ServiceInlet};
+use rookery_delivery::{ClusterNodes, ServiceStanzaSink};
 use rookery_lifecycle::{
     Clock, ListenError, ListenerOptions, ReloadableSettings, TaskScope, TaskSpawnError, watch_files,
 };
@@ -99,7 +99,7 @@ pub struct FederationDependencies {
     /// This server's domains and credentials.
     pub identity: FederationIdentity,
     /// Receives inbound stanzas for routing.
-    pub inlet: Arc<dyn ServiceInlet>,
+    pub inlet: Arc<dyn ServiceStanzaSink>,
     /// The other nodes of the cluster; `None` on a single node.
     pub nodes: Option<Arc<dyn ClusterNodes>>,
     /// The time source for timeouts and rate limits.

@@ -13,9 +13,9 @@ use crate::context::S2sContext;
 use crate::envelope::error_in_place_of;
 use crate::inbound::StreamReceiveHalf;
 use crate::large_stanzas::is_about_size;
-use crate::link::{ACK_REQUEST, OutboundLink, ResumptionState, StanzaWriteBatch};
+use crate::link::{ACK_REQUEST, RemoteServerQueue, S2sResumptionState, StanzaWriteBatch};
 use crate::metrics::S2sDirection;
-use crate::pair::{DomainPair, OutboundRoute};
+use crate::pair::{DomainPair, OutboundQueueKey};
 use crate::servers::{FederationService, count};
 use crate::socket::BufferedTlsSocket;
 use crate::stream::{S2sStream, S2sStreamEffect};
@@ -25,9 +25,9 @@ pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Asks an s2s stream to send the stanzas that are queued for a remote domain.
 #[derive(Debug)]
-pub(crate) struct SendQueueRequest {
+pub(crate) struct FlushOutboundQueueRequest {
     pub(crate) servers: FederationService,
-    pub(crate) route: OutboundRoute,
+    pub(crate) route: OutboundQueueKey,
     /// The local domain that has stanzas queued.
     pub(crate) local: String,
     /// Receives the outcome when the stream stops sending for this outbound queue.
@@ -48,7 +48,7 @@ pub(crate) enum OutboundStreamEnd {
 /// The sending half of a stream. It sends the queued stanzas of one route (a remote domain).
 pub(crate) struct StreamSendHalf {
     context: Arc<S2sContext>,
-    request: SendQueueRequest,
+    request: FlushOutboundQueueRequest,
     wake: Arc<Notify>,
     /// Whether our `<resume/>` (XEP-0198) awaits a response.
     is_resuming: bool,
@@ -70,7 +70,7 @@ pub(crate) struct StreamSendHalf {
 impl StreamSendHalf {
     pub(crate) fn new(
         context: &Arc<S2sContext>,
-        order: SendQueueRequest,
+        order: FlushOutboundQueueRequest,
         socket: &BufferedTlsSocket,
         stream: &S2sStream,
     ) -> Self {
@@ -106,7 +106,7 @@ impl StreamSendHalf {
         });
         if !stream.supports_stream_management() {
             self.link(|link| link.attach_stream(None, 0));
-        } else if let Some(Some(ResumptionState::ByUs {
+        } else if let Some(Some(S2sResumptionState::ByUs {
             id,
             local,
             received,
@@ -121,7 +121,7 @@ impl StreamSendHalf {
             socket.queue_write(&resume);
             let received = Arc::clone(&inbound.received);
             self.link(|link| {
-                link.resumable = Some(ResumptionState::ByUs {
+                link.resumable = Some(S2sResumptionState::ByUs {
                     id,
                     local,
                     received,
@@ -147,7 +147,7 @@ impl StreamSendHalf {
             let received = inbound.restart_counting();
             (self.has_stream_management, self.response_pending_since) = (true, None);
             let local = self.request.local.clone();
-            let resumable = id.map(|id| ResumptionState::ByUs {
+            let resumable = id.map(|id| S2sResumptionState::ByUs {
                 id,
                 local,
                 received,
@@ -160,11 +160,11 @@ impl StreamSendHalf {
     /// count as delivered.
     pub(crate) fn handle_peer_enable(&mut self, id: Option<&str>) {
         let through = self
-            .link(OutboundLink::mark_all_delivered)
+            .link(RemoteServerQueue::mark_all_delivered)
             .unwrap_or_default();
         self.mark_delivered(&through);
         self.has_stream_management = true;
-        let resumable = id.map(|id| ResumptionState::ByThem(id.to_owned()));
+        let resumable = id.map(|id| S2sResumptionState::ByThem(id.to_owned()));
         self.link(|link| link.attach_stream(resumable, 0));
     }
 
@@ -176,7 +176,7 @@ impl StreamSendHalf {
             self.response_pending_since,
         ) = (false, true, None);
         self.handle_ack(count);
-        self.link(OutboundLink::send_again);
+        self.link(RemoteServerQueue::send_again);
     }
 
     /// Handles `<failed/>` in response to `<resume/>` or `<enable/>`.
@@ -195,14 +195,14 @@ impl StreamSendHalf {
     /// Starts to send on an inbound stream, possibly a resumed one, on which the peer has handled `read` stanzas.
     pub(crate) fn start_on_inbound_stream(&mut self, inbound: &StreamReceiveHalf, read: u32) {
         let id = inbound.resumable();
-        let same = |link: &mut OutboundLink| match &link.resumable {
-            Some(ResumptionState::ByThem(before)) => id == Some(before),
+        let same = |link: &mut RemoteServerQueue| match &link.resumable {
+            Some(S2sResumptionState::ByThem(before)) => id == Some(before),
             _ => false,
         };
         if self.link(same) == Some(true) {
             return self.handle_resumed(read);
         }
-        let resumable = id.map(|id| ResumptionState::ByThem(id.to_owned()));
+        let resumable = id.map(|id| S2sResumptionState::ByThem(id.to_owned()));
         self.has_stream_management = inbound.has_stream_management;
         self.link(|link| link.attach_stream(resumable, read));
     }
@@ -225,7 +225,7 @@ impl StreamSendHalf {
         if !self.has_stream_management && socket.is_fully_flushed() {
             let now = self.context.clock.now();
             let through = if leaves {
-                self.link(OutboundLink::mark_all_delivered)
+                self.link(RemoteServerQueue::mark_all_delivered)
             } else {
                 self.link(|link| link.flush(now))
             };
@@ -239,7 +239,7 @@ impl StreamSendHalf {
             link.has_stream_management = self.has_stream_management;
             let has_to_go = link.needs_own_stream && !stream.is_outbound();
             let is_authenticated = |local: &str| stream.may_send_as(local, &remote);
-            let write = |link: &mut OutboundLink| {
+            let write = |link: &mut RemoteServerQueue| {
                 link.write(is_authenticated, |bytes| stream.accepts_size(bytes))
             };
             (!has_to_go).then(|| write(link))
@@ -297,9 +297,10 @@ impl StreamSendHalf {
     /// Handles a stream error from the peer: bounces the stanza that caused the error, if it can be identified.
     pub(crate) fn handle_stream_error(&mut self, error: &StreamError) {
         let now = self.context.clock.now();
-        let too_large =
-            |link: &mut OutboundLink| is_about_size(error).then(|| link.take_too_large(now))?;
-        let objected = |link: &mut OutboundLink| {
+        let too_large = |link: &mut RemoteServerQueue| {
+            is_about_size(error).then(|| link.take_too_large(now))?
+        };
+        let objected = |link: &mut RemoteServerQueue| {
             link.has_unacknowledged()
                 .then(|| link.record_stream_error())?
         };
@@ -348,7 +349,7 @@ impl StreamSendHalf {
 
     /// Moves a local domain that the peer rejects here to its own stream, where it may be accepted.
     pub(crate) fn move_to_own_route(&self, pair: &DomainPair) {
-        let SendQueueRequest { servers, route, .. } = &self.request;
+        let FlushOutboundQueueRequest { servers, route, .. } = &self.request;
         servers.move_to_own_route(&self.context, route, &pair.local);
     }
 
@@ -438,7 +439,9 @@ impl StreamSendHalf {
     /// Stops sending and reports the outcome to the route's task. `how` is `Closed` if this server closed the stream.
     pub(crate) fn finish(mut self, how: OutboundStreamEnd) {
         self.link(|link| (link.peer, link.is_bidirectional) = (None, false));
-        let through = self.link(OutboundLink::release_flushed).unwrap_or_default();
+        let through = self
+            .link(RemoteServerQueue::release_flushed)
+            .unwrap_or_default();
         self.mark_delivered(&through);
         if how == OutboundStreamEnd::Closed {
             self.end = how;
@@ -453,7 +456,7 @@ impl StreamSendHalf {
     pub(crate) fn record_stream_end(&self, is_over: bool, is_missed: bool) {
         self.link(|link| {
             link.needs_resume = is_missed;
-            if let Some(ResumptionState::ByThem(_)) = link.resumable
+            if let Some(S2sResumptionState::ByThem(_)) = link.resumable
                 && is_over
             {
                 link.resumable = None;
@@ -461,7 +464,7 @@ impl StreamSendHalf {
         });
     }
 
-    fn link<T>(&self, act: impl FnOnce(&mut OutboundLink) -> T) -> Option<T> {
+    fn link<T>(&self, act: impl FnOnce(&mut RemoteServerQueue) -> T) -> Option<T> {
         self.request.servers.shared().with(&self.request.route, act)
     }
 }

@@ -21,7 +21,7 @@ impl DomainPair {
 
 /// The key of an outbound queue: a remote domain, and optionally a single local domain.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct OutboundRoute {
+pub(crate) struct OutboundQueueKey {
     pub(crate) remote: String,
     /// Set if this local domain needs its own stream, because the peer rejects it on the shared one.
     pub(crate) dedicated_local: Option<String>,

@@ -2,22 +2,22 @@
 
 use std::collections::HashMap;
 
-use rookery_delivery::{RejectedStanza, RemoteOccupantPositions, ServiceStanza, UnreachableReason};
+use rookery_delivery::{RejectedStanza, RemoteRoomDeduplicator, ServiceStanza, UnreachableReason};
 use tokio::time::Instant;
 
 use crate::config::FederationConfig;
-use crate::link::OutboundLink;
-use crate::pair::{DomainPair, OutboundRoute};
+use crate::link::RemoteServerQueue;
+use crate::pair::{DomainPair, OutboundQueueKey};
 
 /// The outbound queues of all remote domains that are in use or were used recently.
 #[derive(Default)]
 pub(crate) struct OutboundQueues {
-    links: HashMap<OutboundRoute, OutboundLink>,
+    links: HashMap<OutboundQueueKey, RemoteServerQueue>,
     /// Total bytes in all outbound queues.
     bytes: usize,
     /// Set at shutdown, after which no more stanzas are accepted.
     is_closed: bool,
-    pub(crate) occupants: RemoteOccupantPositions,
+    pub(crate) occupants: RemoteRoomDeduplicator,
 }
 
 // === impl OutboundQueues ===
@@ -25,9 +25,9 @@ pub(crate) struct OutboundQueues {
 impl OutboundQueues {
     /// The key of the queue for a domain pair. All local domains share one queue per remote domain, except those that
     /// the peer refuses on the shared stream.
-    pub(crate) fn route(&self, DomainPair { local, remote }: DomainPair) -> OutboundRoute {
+    pub(crate) fn route(&self, DomainPair { local, remote }: DomainPair) -> OutboundQueueKey {
         let only = Some(local);
-        let mut route = OutboundRoute {
+        let mut route = OutboundQueueKey {
             remote,
             dedicated_local: only,
         };
@@ -41,21 +41,21 @@ impl OutboundQueues {
     /// and whether it is new, or `None` if there are no such stanzas.
     pub(crate) fn move_to_own_route(
         &mut self,
-        route: &OutboundRoute,
+        route: &OutboundQueueKey,
         local: &str,
         now: Instant,
-    ) -> Option<(OutboundRoute, bool)> {
+    ) -> Option<(OutboundQueueKey, bool)> {
         let taken = self.links.get_mut(route)?.take_from_domain(local);
         if taken.is_empty() {
             return None;
         }
-        let own = OutboundRoute {
+        let own = OutboundQueueKey {
             remote: route.remote.clone(),
             dedicated_local: Some(local.to_owned()),
         };
         let is_new = !self.links.contains_key(&own);
         let link = self.links.entry(own.clone());
-        let link = link.or_insert_with(|| OutboundLink::new(now));
+        let link = link.or_insert_with(|| RemoteServerQueue::new(now));
         for outward in taken {
             link.push(outward, now);
         }
@@ -65,7 +65,7 @@ impl OutboundQueues {
     /// Queues a stanza for its remote domain. Returns whether that created a new queue.
     pub(crate) fn push(
         &mut self,
-        route: &OutboundRoute,
+        route: &OutboundQueueKey,
         outward: ServiceStanza,
         limits: &FederationConfig,
         now: Instant,
@@ -97,7 +97,7 @@ impl OutboundQueues {
             return refused(outward, UnreachableReason::QueueFull);
         }
         let link = self.links.entry(route.clone());
-        link.or_insert_with(|| OutboundLink::new(now))
+        link.or_insert_with(|| RemoteServerQueue::new(now))
             .push(outward, now);
         self.bytes = all;
         Ok(is_new)
@@ -121,8 +121,8 @@ impl OutboundQueues {
     /// Runs `act` on the outbound queue of a route, and updates the total byte count.
     pub(crate) fn with<T>(
         &mut self,
-        route: &OutboundRoute,
-        act: impl FnOnce(&mut OutboundLink) -> T,
+        route: &OutboundQueueKey,
+        act: impl FnOnce(&mut RemoteServerQueue) -> T,
     ) -> Option<T> {
         let link = self.links.get_mut(route)?;
         let before = link.bytes();
@@ -132,7 +132,7 @@ impl OutboundQueues {
     }
 
     /// Removes the route's queue if it has no stanzas and no stream to resume; true if the queue is gone.
-    pub(crate) fn remove_if_done(&mut self, route: &OutboundRoute) -> bool {
+    pub(crate) fn remove_if_done(&mut self, route: &OutboundQueueKey) -> bool {
         let link = self.links.get(route);
         let is_over = link.is_none_or(|link| link.stanzas() == 0 && !link.needs_resume);
         if is_over {
@@ -146,10 +146,10 @@ impl OutboundQueues {
         self.is_closed = true;
         self.links
             .values_mut()
-            .for_each(OutboundLink::request_close);
+            .for_each(RemoteServerQueue::request_close);
     }
 
-    pub(crate) fn all(&self) -> impl Iterator<Item = (&OutboundRoute, &OutboundLink)> {
+    pub(crate) fn all(&self) -> impl Iterator<Item = (&OutboundQueueKey, &RemoteServerQueue)> {
         self.links.iter()
     }
 
@@ -170,11 +170,11 @@ impl OutboundQueues {
     /// Runs `act` on every outbound queue, and updates the total byte count.
     pub(crate) fn each<T>(
         &mut self,
-        mut act: impl FnMut(&OutboundRoute, &mut OutboundLink) -> T,
+        mut act: impl FnMut(&OutboundQueueKey, &mut RemoteServerQueue) -> T,
     ) -> Vec<T> {
         let links = self.links.iter_mut();
         let outcomes = links.map(|(route, link)| act(route, link)).collect();
-        self.bytes = self.links.values().map(OutboundLink::bytes).sum();
+        self.bytes = self.links.values().map(RemoteServerQueue::bytes).sum();
         outcomes
     }
 }
@@ -185,8 +185,8 @@ mod tests {
 
     use super::*;
 
-    fn route(remote: &str) -> OutboundRoute {
-        OutboundRoute {
+    fn route(remote: &str) -> OutboundQueueKey {
+        OutboundQueueKey {
             remote: remote.to_owned(),
             dedicated_local: None,
         }
@@ -211,7 +211,7 @@ mod tests {
         assert_eq!(taken, [true, true, false, true, false, false]);
         assert_eq!(
             queues
-                .with(&route("b"), OutboundLink::take_all)
+                .with(&route("b"), RemoteServerQueue::take_all)
                 .unwrap()
                 .len(),
             2

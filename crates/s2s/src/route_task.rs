@@ -11,10 +11,10 @@ use crate::bidi::BidiStreams;
 use crate::connect;
 use crate::connection::S2sConnection;
 use crate::context::S2sContext;
-use crate::link::{OutboundLink, ResumptionState};
+use crate::link::{RemoteServerQueue, S2sResumptionState};
 use crate::metrics::{S2sAttemptOutcome, S2sDirection};
-use crate::outbound::{OutboundStreamEnd, SendQueueRequest};
-use crate::pair::{DomainPair, OutboundRoute};
+use crate::outbound::{FlushOutboundQueueRequest, OutboundStreamEnd};
+use crate::pair::{DomainPair, OutboundQueueKey};
 use crate::received::settled;
 use crate::servers::{FederationService, FederationState, count};
 
@@ -33,7 +33,7 @@ const RECENTLY_REACHABLE_TTL: Duration = Duration::from_secs(60);
 
 impl FederationService {
     /// Sends the stanzas of one outbound queue, until the queue has been idle for a while.
-    pub(crate) async fn run(self, context: Arc<S2sContext>, route: OutboundRoute) {
+    pub(crate) async fn run(self, context: Arc<S2sContext>, route: OutboundQueueKey) {
         let Some(wake) = self.shared().with(&route, |link| Arc::clone(&link.wake)) else {
             return;
         };
@@ -86,15 +86,15 @@ impl FederationService {
     async fn send_queued(
         &self,
         context: &Arc<S2sContext>,
-        route: &OutboundRoute,
+        route: &OutboundQueueKey,
     ) -> Result<OutboundStreamEnd, UnreachableReason> {
         let earlier = self
             .shared()
-            .with(route, OutboundLink::stream_to_resume)
+            .with(route, RemoteServerQueue::stream_to_resume)
             .flatten();
         let local = match &earlier {
             // Only the domain that opened the stream may resume it.
-            Some(ResumptionState::ByUs { local, .. }) => Some(local.clone()),
+            Some(S2sResumptionState::ByUs { local, .. }) => Some(local.clone()),
             _ => self
                 .shared()
                 .with(route, |link| link.first_sender())
@@ -106,7 +106,7 @@ impl FederationService {
         };
         let pair = DomainPair::new(&local, &route.remote);
         let (told, ended) = oneshot::channel();
-        let order = SendQueueRequest {
+        let order = FlushOutboundQueueRequest {
             servers: self.clone(),
             route: route.clone(),
             local,
@@ -115,11 +115,11 @@ impl FederationService {
         let is_separate = self.shared().with(route, |link| link.needs_own_stream) == Some(true);
         let carried = match earlier {
             // Open a new connection to resume our stream. The peer's `<resumed/>` reports how many stanzas it handled.
-            Some(ResumptionState::ByUs { received, .. }) => {
+            Some(S2sResumptionState::ByUs { received, .. }) => {
                 settled(&received).await;
                 Err(order)
             }
-            Some(ResumptionState::ByThem(id)) => {
+            Some(S2sResumptionState::ByThem(id)) => {
                 let returned = context.bidi_streams.free(&route.remote, Some(&id));
                 let has_returned = timeout(RESUME_WAIT, returned).await.is_ok();
                 if is_separate && !has_returned {
@@ -146,7 +146,7 @@ impl FederationService {
         &self,
         context: &Arc<S2sContext>,
         pair: &DomainPair,
-        order: SendQueueRequest,
+        order: FlushOutboundQueueRequest,
     ) -> Result<bool, UnreachableReason> {
         let attempts = &context.metrics.attempts;
         let wants_bidi = !context.drain.is_draining();
@@ -192,7 +192,7 @@ impl FederationService {
     pub(crate) fn move_to_own_route(
         &self,
         context: &Arc<S2sContext>,
-        route: &OutboundRoute,
+        route: &OutboundQueueKey,
         local: &str,
     ) {
         if route.dedicated_local.is_some() {
@@ -232,7 +232,7 @@ impl FederationState {
     /// Waits a while for new stanzas after a stream has ended. Returns false, and removes the queue, if none came.
     ///
     /// Keeping the task alive means that a restarting server gets several reconnect attempts, not just one.
-    async fn wait_for_more_stanzas(&self, route: &OutboundRoute, wake: &Arc<Notify>) -> bool {
+    async fn wait_for_more_stanzas(&self, route: &OutboundQueueKey, wake: &Arc<Notify>) -> bool {
         let over = Instant::now() + RECENTLY_REACHABLE_TTL;
         while self.with(route, |link| link.is_idle()) == Some(true) {
             if timeout_at(over, wake.notified()).await.is_err() {
@@ -245,13 +245,13 @@ impl FederationState {
     /// Waits until the reconnect back-off expires or an operator ends it. False if the queue is empty by then.
     async fn back_off(
         &self,
-        route: &OutboundRoute,
+        route: &OutboundQueueKey,
         wake: &Arc<Notify>,
         bidi_streams: &BidiStreams,
     ) -> bool {
         let over = Instant::now() + BACK_OFF;
         // While this task waits, its queue may be evicted and replaced by one that another task serves.
-        let is_own = |link: &mut OutboundLink| Arc::ptr_eq(&link.wake, wake);
+        let is_own = |link: &mut RemoteServerQueue| Arc::ptr_eq(&link.wake, wake);
         while self.with(route, |link| is_own(link) && link.backoff_reason.is_some()) == Some(true) {
             let woken = async {
                 tokio::select! {

@@ -18,9 +18,9 @@ use tokio::time::{Instant, sleep};
 use crate::block_list::BlockListFiles;
 use crate::config::FederationConfig;
 use crate::context::S2sContext;
-use crate::link::OutboundLink;
+use crate::link::RemoteServerQueue;
 use crate::metrics::S2sMetrics;
-use crate::pair::{DomainPair, OutboundRoute};
+use crate::pair::{DomainPair, OutboundQueueKey};
 use crate::pubsub_block_lists;
 use crate::queues::OutboundQueues;
 use crate::suspension;
@@ -77,7 +77,7 @@ impl FederationService {
         let Some(context) = self.shared.context.get() else {
             return;
         };
-        let is_any = |is: fn(&OutboundLink) -> bool| {
+        let is_any = |is: fn(&RemoteServerQueue) -> bool| {
             self.shared.queues.lock().all().any(|(_, link)| is(link))
         };
         let (share, is_sent) = (time_limit / 5, || !is_any(|link| link.stanzas() > 0));
@@ -159,7 +159,7 @@ impl DomainService for FederationService {
         if is_new && context.scope.spawn("s2s-out", running).is_err() {
             // The route's task could not be started, so nothing would send the stanza: bounce it.
             let left = queues
-                .with(&route, OutboundLink::take_all)
+                .with(&route, RemoteServerQueue::take_all)
                 .unwrap_or_default();
             queues.remove_if_done(&route);
             context.metrics.bounced.increment();
@@ -265,8 +265,8 @@ impl FederationState {
     /// Runs `act` on the outbound queue of a route; `None` if the route has no queue.
     pub(crate) fn with<T>(
         &self,
-        route: &OutboundRoute,
-        act: impl FnOnce(&mut OutboundLink) -> T,
+        route: &OutboundQueueKey,
+        act: impl FnOnce(&mut RemoteServerQueue) -> T,
     ) -> Option<T> {
         self.queues.lock().with(route, act)
     }

@@ -22,21 +22,21 @@ const MAX_TRACKED_SENDERS: usize = 10_000;
 
 /// Counts the nonexistent accounts that each remote user and server writes to, and remembers who exceeded the limit.
 #[derive(Debug, Default)]
-pub(crate) struct SenderSuspensions {
-    attempts: Mutex<HashMap<String, UnknownRecipientWindow>>,
+pub(crate) struct AccountEnumerationGuard {
+    attempts: Mutex<HashMap<String, RecentUnknownRecipients>>,
     until: Mutex<HashMap<String, Instant>>,
 }
 
 /// The nonexistent accounts that a sender has written to in the current minute.
 #[derive(Debug)]
-struct UnknownRecipientWindow {
+struct RecentUnknownRecipients {
     since: Instant,
     accounts: HashSet<String>,
 }
 
-// === impl SenderSuspensions ===
+// === impl AccountEnumerationGuard ===
 
-impl SenderSuspensions {
+impl AccountEnumerationGuard {
     /// Whether the remote user is temporarily blocked for writing to too many nonexistent accounts.
     pub(crate) fn is_user_suspended(&self, somebody: &Jid) -> bool {
         somebody.local().is_some() && self.is_suspended(somebody.bare_str())
@@ -70,7 +70,7 @@ impl SenderSuspensions {
             if tries.len() >= MAX_TRACKED_SENDERS && !tries.contains_key(name) {
                 continue;
             }
-            let begun = || UnknownRecipientWindow {
+            let begun = || RecentUnknownRecipients {
                 since: now,
                 accounts: HashSet::new(),
             };
@@ -113,7 +113,7 @@ mod tests {
 
     #[test]
     fn only_senders_that_probe_many_unknown_accounts_are_suspended() {
-        let (suspended, now) = (SenderSuspensions::default(), Instant::now());
+        let (suspended, now) = (AccountEnumerationGuard::default(), Instant::now());
         let jid = |text: &str| Jid::parse(text).unwrap();
         let tries = |by: &str, accounts: std::ops::Range<usize>, now| {
             let tried = accounts.flat_map(|number| {

@@ -2,11 +2,11 @@
 
 use bytes::Bytes;
 use criterion::{Criterion, criterion_group, criterion_main};
-use rookery_delivery::{SessionDelivery, StanzaCustody};
+use rookery_delivery::{SessionDelivery, StanzaRecoveryMode};
 use rookery_session::stream_management::{
     SmEnableRequest, StreamManagement, StreamManagementLimits,
 };
-use rookery_stanza::{RowId, Stanza};
+use rookery_stanza::{Stanza, StoredMessageId};
 use std::hint::black_box;
 
 const MESSAGE: &[u8] = b"<message from='juliet@example.com/balcony' to='romeo@example.net/orchard' \
@@ -15,7 +15,7 @@ const MESSAGE: &[u8] = b"<message from='juliet@example.com/balcony' to='romeo@ex
 fn message() -> SessionDelivery {
     let stanza = Stanza::parse_trusted(Bytes::from_static(MESSAGE));
     let mut delivery = SessionDelivery::from(stanza.unwrap_or_else(|_| std::process::abort()));
-    delivery.custody = StanzaCustody::Log(RowId::from_halves(1, 0));
+    delivery.custody = StanzaRecoveryMode::Log(StoredMessageId::from_halves(1, 0));
     delivery
 }
 

@@ -9,8 +9,8 @@ use rookery_stanza::{Condition, StanzaType};
 
 use crate::actor::{RETRY_INTERVAL, SessionActor, SessionConnectionState};
 use crate::link::{
-    ConnectionClosed, ResumeRefusal, ResumedSession, ResumedSessionClaim, SessionTakeoverRequest,
-    SessionToConnection,
+    ConnectionClosed, ResumeRefusal, ResumedSession, SessionTakeoverRequest, SessionToConnection,
+    UnattachedResumedSession,
 };
 use crate::metrics::SessionLimitLabel;
 use crate::resumable_streams::DetachedSessionPermit;
@@ -328,7 +328,7 @@ impl SessionActor {
         self.budget.set_detached(false);
         tracing::debug!(session = key.id.0, jid = %key.jid, "session resumed on a new connection");
         self.send_to_connection(SessionToConnection::Resumed(Ok(Box::new(ResumedSession {
-            claim: ResumedSessionClaim::new(ctx.address(), self.connection_id),
+            claim: UnattachedResumedSession::new(ctx.address(), self.connection_id),
             budget: Arc::clone(&self.budget),
             jid: key.jid,
             reply: reply.to_element(),

@@ -37,13 +37,13 @@ pub use config::{SessionConfig, SessionConfigError};
 pub use context::SessionContext;
 pub use link::{
     ClientInput, ClientInputBatch, ConnectionClosed, ConnectionId, MessagesWrittenToSocket,
-    PositionedClientInput, ResumeRefusal, ResumedSession, ResumedSessionClaim, SessionBindRequest,
-    SessionBindSuccess, SessionTakeoverRequest, SessionToConnection,
+    NonStanzaInputWithIndex, ResumeRefusal, ResumedSession, SessionBindRequest, SessionBindSuccess,
+    SessionTakeoverRequest, SessionToConnection, UnattachedResumedSession,
 };
 pub use local_sessions::NodeSessions;
 pub use lookup::SessionLocation;
 pub use metrics::{SessionLimitLabel, SessionMetrics, StanzaDirection};
-pub use port::SessionActorPort;
+pub use port::SessionDeliveryHandle;
 pub use resumable_streams::ResumableStreams;
 pub use saved::SavedSession;
-pub use state::{Session, StampedStanza};
+pub use state::{Session, StanzaWithVerifiedFrom};

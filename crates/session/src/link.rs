@@ -3,10 +3,10 @@
 use actix::{Addr, Message, Recipient};
 use bytes::Bytes;
 use rookery_delivery::{
-    BindParams, BindRefused, CreditPermit, QueueBudget, SenderCredit, SessionCloseReason,
-    SessionDelivery,
+    BindParams, BindRefused, FlowControlPermit, SenderCredit, SessionCloseReason, SessionDelivery,
+    SessionQueueByteLimit,
 };
-use rookery_stanza::{BareJid, Jid, RowId, Stanza, StreamError};
+use rookery_stanza::{BareJid, Jid, Stanza, StoredMessageId, StreamError};
 use rookery_xml::Element;
 use std::sync::Arc;
 use tokio::time::Instant;
@@ -68,9 +68,9 @@ pub enum SessionToConnection {
 #[derive(Debug)]
 pub struct ResumedSession {
     /// The handle with which the new connection attaches the session. Dropping it reports the connection as lost.
-    pub claim: ResumedSessionClaim,
+    pub claim: UnattachedResumedSession,
     /// The session's output limit, which its unacknowledged stanzas count against.
-    pub budget: Arc<QueueBudget>,
+    pub budget: Arc<SessionQueueByteLimit>,
     /// The full JID of the resumed session.
     pub jid: Jid,
     /// The `<resumed/>` element to send to the client.
@@ -80,7 +80,7 @@ pub struct ResumedSession {
 /// Handle to a resumed session that its new connection has yet to attach. If the handle is dropped unused, the session
 /// is notified that the connection was lost.
 #[derive(Debug)]
-pub struct ResumedSessionClaim {
+pub struct UnattachedResumedSession {
     /// The session's address; `None` once the connection has attached it.
     session: Option<Addr<SessionActor>>,
     connection_id: ConnectionId,
@@ -106,14 +106,14 @@ pub struct ClientInputBatch {
     /// The client's valid stanzas, in order.
     pub stanzas: Vec<Stanza>,
     /// Nonzas and rejected stanzas.
-    pub other_inputs: Vec<PositionedClientInput>,
+    pub other_inputs: Vec<NonStanzaInputWithIndex>,
     /// Counts the batch against the client's limit on in-flight stanzas until it is dropped.
-    pub permit: CreditPermit,
+    pub permit: FlowControlPermit,
 }
 
 /// A nonza or rejected stanza, with its position in the batch.
 #[derive(Debug)]
-pub struct PositionedClientInput {
+pub struct NonStanzaInputWithIndex {
     /// Number of stanzas in the batch that precede this input.
     pub stanzas_before: usize,
     /// The nonza or rejected stanza.
@@ -133,7 +133,7 @@ pub enum ClientInput {
 /// Notifies the session that its connection has written these stored messages to the socket.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-pub struct MessagesWrittenToSocket(pub Vec<RowId>);
+pub struct MessagesWrittenToSocket(pub Vec<StoredMessageId>);
 
 /// Notifies the session that its connection has closed, and hands back the stanzas that were not sent to the client.
 /// Stanzas that reach the connection later are handed back in a further message.
@@ -174,9 +174,9 @@ impl ConnectionId {
     }
 }
 
-// === impl ResumedSessionClaim ===
+// === impl UnattachedResumedSession ===
 
-impl ResumedSessionClaim {
+impl UnattachedResumedSession {
     pub(crate) fn new(session: Addr<SessionActor>, link: ConnectionId) -> Self {
         Self {
             session: Some(session),
@@ -190,7 +190,7 @@ impl ResumedSessionClaim {
     }
 }
 
-impl Drop for ResumedSessionClaim {
+impl Drop for UnattachedResumedSession {
     fn drop(&mut self) {
         let Some(session) = self.session.take() else {
             return;

@@ -7,19 +7,19 @@ use actix::{Actor, Addr, AsyncContext, Context};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use rookery_delivery::{
-    LocalSessions, NodeId, QueueBudget, ReceivedSession, SessionKey, SessionMoveError,
-    SessionMoveReason, SessionPort,
+    LocalSessions, NodeId, ReceivedSession, SessionKey, SessionMoveError, SessionMoveReason,
+    SessionPort, SessionQueueByteLimit,
 };
 use rookery_stanza::BareJid;
 use rookery_storage::record::VersionedRecord;
 use tokio::sync::oneshot;
 
 use crate::actor::{MAILBOX_CAPACITY, SessionActor, SessionConnectionState};
-use crate::client_state::InactiveClientGate;
+use crate::client_state::InactiveClientFilter;
 use crate::context::SessionContext;
 use crate::detached::DetachedSessionState;
 use crate::link::ConnectionId;
-use crate::port::SessionActorPort;
+use crate::port::SessionDeliveryHandle;
 use crate::saved::SavedSession;
 use crate::state::Session;
 use crate::stream_management::{DetachedSessionEndReason, ResumeRequester, ResumptionId};
@@ -105,7 +105,7 @@ impl SessionActor {
     /// Restores a session from another node on this worker thread, as a detached session.
     fn restore(mut saved: SavedSession, shared: &Arc<SessionContext>) -> Arc<dyn SessionPort> {
         let queued = shared.metrics.shared.queued.clone();
-        let budget = Arc::new(QueueBudget::new(
+        let budget = Arc::new(SessionQueueByteLimit::new(
             shared.config.get().max_outgoing_bytes,
             queued,
         ));
@@ -122,7 +122,7 @@ impl SessionActor {
                 attachment: SessionConnectionState::Detached,
                 is_connection_closed: true,
                 managed: None,
-                gate: InactiveClientGate::default(),
+                gate: InactiveClientFilter::default(),
                 undelivered: Vec::new(),
                 retried_confirmations: 0,
                 in_flight: None,
@@ -133,7 +133,7 @@ impl SessionActor {
             actor.restore_state(saved, ctx);
             actor
         });
-        Arc::new(SessionActorPort::new(
+        Arc::new(SessionDeliveryHandle::new(
             session,
             for_port,
             Arc::clone(&shared.metrics),
@@ -156,7 +156,7 @@ impl SessionActor {
         let core = management.with_limits(shared.config.get().limits());
         if let Some(waiting) = inactive {
             self.gate =
-                InactiveClientGate::restore_closed(waiting, &shared.config.get().client_state);
+                InactiveClientFilter::restore_closed(waiting, &shared.config.get().client_state);
         }
         let (count, bytes) = core.unacknowledged_size();
         let bytes = bytes + self.gate.bytes();

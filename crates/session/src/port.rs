@@ -8,18 +8,19 @@ use actix::Addr;
 use actix::dev::SendError;
 use bytes::Bytes;
 use rookery_delivery::{
-    BatchRejectReason, QueueBudget, RejectedBatch, SessionCloseReason, SessionDelivery, SessionPort,
+    BatchRejectReason, RejectedBatch, SessionCloseReason, SessionDelivery, SessionPort,
+    SessionQueueByteLimit,
 };
 
-use crate::actor::{CloseSession, DeliverStanzas, SessionActor, SessionPortDropped};
+use crate::actor::{CloseSession, DeliverStanzas, HomeDroppedSessionHandle, SessionActor};
 use crate::metrics::{SessionLimitLabel, SessionMetrics};
-use crate::transfer::DeliveriesSuspended;
+use crate::transfer::DeliveriesPausedForMove;
 
 /// The home's handle to one session. It accepts stanzas as long as they fit the session's output limit.
-pub struct SessionActorPort {
+pub struct SessionDeliveryHandle {
     // Reuse one address: actix gives every clone an extra mailbox slot, so cloning would bypass the capacity.
     session: Addr<SessionActor>,
-    budget: Arc<QueueBudget>,
+    budget: Arc<SessionQueueByteLimit>,
     metrics: Arc<SessionMetrics>,
     closing: AtomicBool,
     /// Whether the session's queue has overflowed. All later stanzas are then refused too, so that the client gets
@@ -27,12 +28,12 @@ pub struct SessionActorPort {
     is_overrun: AtomicBool,
 }
 
-// === impl SessionActorPort ===
+// === impl SessionDeliveryHandle ===
 
-impl SessionActorPort {
+impl SessionDeliveryHandle {
     pub(crate) fn new(
         session: Addr<SessionActor>,
-        budget: Arc<QueueBudget>,
+        budget: Arc<SessionQueueByteLimit>,
         metrics: Arc<SessionMetrics>,
     ) -> Self {
         Self {
@@ -54,7 +55,7 @@ impl SessionActorPort {
     }
 }
 
-impl SessionPort for SessionActorPort {
+impl SessionPort for SessionDeliveryHandle {
     fn deliver(&self, batch: Vec<SessionDelivery>) -> Result<(), RejectedBatch> {
         if self.budget.is_closed() {
             let why = BatchRejectReason::Gone;
@@ -105,7 +106,7 @@ impl SessionPort for SessionActorPort {
         if self
             .session
             .clone()
-            .try_send(DeliveriesSuspended(state))
+            .try_send(DeliveriesPausedForMove(state))
             .is_err()
         {
             tracing::debug!("the session to move has already ended");
@@ -121,19 +122,24 @@ impl SessionPort for SessionActorPort {
     }
 }
 
-impl Drop for SessionActorPort {
+impl Drop for SessionDeliveryHandle {
     fn drop(&mut self) {
         // Sending fails only if the session has ended, so no stanzas are left to reroute. Its mailbox cannot be full,
         // because actix reserves a slot for each clone of an address.
-        if self.session.clone().try_send(SessionPortDropped).is_err() {
+        if self
+            .session
+            .clone()
+            .try_send(HomeDroppedSessionHandle)
+            .is_err()
+        {
             tracing::trace!("the session had already ended when its home released it");
         }
     }
 }
 
-impl fmt::Debug for SessionActorPort {
+impl fmt::Debug for SessionDeliveryHandle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("SessionActorPort")
+        f.debug_struct("SessionDeliveryHandle")
             .field("queued", &self.budget.queued())
             .finish_non_exhaustive()
     }

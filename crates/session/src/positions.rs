@@ -3,18 +3,18 @@
 //! After a node crash, the new home of an account or room resends messages that may not have arrived. Stored messages
 //! come in order, so a resent one is a duplicate unless it is newer than the last one delivered.
 
-use rookery_delivery::{RoomPositions, SessionDelivery, StanzaCustody};
-use rookery_stanza::RowId;
+use rookery_delivery::{LastRoomMessageIds, SessionDelivery, StanzaRecoveryMode};
+use rookery_stanza::StoredMessageId;
 
 /// The newest stored messages that one session has received, for detecting duplicates.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct DeliveredLogPositions {
+pub struct LastDeliveredMessageIds {
     /// Id of the newest message or carbon that was delivered from the account's message log.
-    pub(crate) account: Option<RowId>,
-    pub(crate) rooms: RoomPositions,
+    pub(crate) account: Option<StoredMessageId>,
+    pub(crate) rooms: LastRoomMessageIds,
 }
 
-impl DeliveredLogPositions {
+impl LastDeliveredMessageIds {
     /// Records a stanza for the client, and returns whether the client has already been sent it. `has_rooms` says
     /// whether this server hosts the rooms of a domain.
     pub(crate) fn is_duplicate(
@@ -23,12 +23,12 @@ impl DeliveredLogPositions {
         has_rooms: impl Fn(&str) -> bool,
     ) -> bool {
         match delivery.custody {
-            StanzaCustody::RepeatedCopy(row) if self.account >= Some(row) => true,
+            StanzaRecoveryMode::RepeatedCopy(row) if self.account >= Some(row) => true,
             // Only a carbon that was resent after a crash can be a duplicate. Other messages may just be late:
             // rerouted from another session, or overtaken by offline messages.
-            StanzaCustody::Log(row)
-            | StanzaCustody::Copy(Some(row))
-            | StanzaCustody::RepeatedCopy(row) => {
+            StanzaRecoveryMode::Log(row)
+            | StanzaRecoveryMode::Copy(Some(row))
+            | StanzaRecoveryMode::RepeatedCopy(row) => {
                 self.account = self.account.max(Some(row));
                 false
             }
@@ -43,20 +43,20 @@ mod tests {
 
     use super::*;
 
-    fn row(order: u64) -> RowId {
-        RowId::from_halves(order, 1)
+    fn row(order: u64) -> StoredMessageId {
+        StoredMessageId::from_halves(order, 1)
     }
 
     #[test]
     fn a_repeated_carbon_is_dropped_after_its_message_and_an_older_message_is_not() {
-        let mut positions = DeliveredLogPositions::default();
+        let mut positions = LastDeliveredMessageIds::default();
         let custodies = [
-            StanzaCustody::Log(row(2)),
-            StanzaCustody::RepeatedCopy(row(2)),
-            StanzaCustody::Log(row(1)),
-            StanzaCustody::RepeatedCopy(row(3)),
-            StanzaCustody::RepeatedCopy(row(3)),
-            StanzaCustody::Copy(Some(row(1))),
+            StanzaRecoveryMode::Log(row(2)),
+            StanzaRecoveryMode::RepeatedCopy(row(2)),
+            StanzaRecoveryMode::Log(row(1)),
+            StanzaRecoveryMode::RepeatedCopy(row(3)),
+            StanzaRecoveryMode::RepeatedCopy(row(3)),
+            StanzaRecoveryMode::Copy(Some(row(1))),
         ];
         let dropped = custodies.map(|custody| {
             let delivery = SessionDelivery {

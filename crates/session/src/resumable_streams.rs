@@ -82,7 +82,7 @@ pub(crate) struct DetachedSessionPermit {
 
 /// The limit on detached sessions or on their queued bytes is reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct DetachedLimitReached;
+pub(crate) struct DetachedSessionLimitError;
 
 // === impl ResumableStreams ===
 
@@ -209,13 +209,14 @@ impl ResumableStreams {
         account: BareJid,
         id: ResumptionId,
         bytes: usize,
-    ) -> Result<(DetachedSessionPermit, Option<Addr<SessionActor>>), DetachedLimitReached> {
+    ) -> Result<(DetachedSessionPermit, Option<Addr<SessionActor>>), DetachedSessionLimitError>
+    {
         self.take_bytes(bytes)?;
         let config = self.config.get();
         let mut known = self.index.lock();
         if known.detached_count >= config.max_detached {
             self.give_back_bytes(bytes);
-            return Err(DetachedLimitReached);
+            return Err(DetachedSessionLimitError);
         }
         known.detached_count += 1;
         let of_account = known.detached.entry(account.clone()).or_default();
@@ -238,7 +239,7 @@ impl ResumableStreams {
         Ok((place, displaced))
     }
 
-    fn take_bytes(&self, bytes: usize) -> Result<(), DetachedLimitReached> {
+    fn take_bytes(&self, bytes: usize) -> Result<(), DetachedSessionLimitError> {
         let most = self.config.get().max_detached_bytes;
         let taken = |now: usize| {
             let then = now.saturating_add(bytes);
@@ -247,7 +248,7 @@ impl ResumableStreams {
         self.detached_bytes
             .fetch_update(Ordering::Relaxed, Ordering::Relaxed, taken)
             .map(|_| ())
-            .map_err(|_| DetachedLimitReached)
+            .map_err(|_| DetachedSessionLimitError)
     }
 
     fn give_back_bytes(&self, bytes: usize) {
@@ -327,7 +328,7 @@ impl RegisteredStream {
 
 impl DetachedSessionPermit {
     /// Adds `bytes` to the node's total queued for sessions without a connection. Fails if that exceeds its limit.
-    pub(crate) fn take(&mut self, bytes: usize) -> Result<(), DetachedLimitReached> {
+    pub(crate) fn take(&mut self, bytes: usize) -> Result<(), DetachedSessionLimitError> {
         self.registry.take_bytes(bytes)?;
         self.bytes += bytes;
         Ok(())

@@ -1,6 +1,6 @@
 //! Recognises room messages that come twice, by hashes of their ids (XEP-0359).
 //!
-//! For this server's own rooms, [`DeliveredLogPositions`](crate::positions::DeliveredLogPositions) detects duplicates
+//! For this server's own rooms, [`LastDeliveredMessageIds`](crate::positions::DeliveredLogPositions) detects duplicates
 //! instead. Hashes serve the rooms of other servers, and sessions that move to or from a node of an older version.
 
 use std::collections::VecDeque;
@@ -59,7 +59,7 @@ impl RecentRoomMessages {
 #[cfg(test)]
 mod tests {
     use rookery_stanza::payload::delay::DelayedDelivery;
-    use rookery_stanza::{BareJid, MessageType, RowId};
+    use rookery_stanza::{BareJid, MessageType, StoredMessageId};
 
     use super::*;
 
@@ -68,7 +68,7 @@ mod tests {
         let room = BareJid::parse("cave@rooms.example").unwrap();
         let message = |row| {
             let mut message = Stanza::message(MessageType::Groupchat).with_from(room.to_jid());
-            StanzaId::add(&mut message, RowId::from_halves(row, 1), &room);
+            StanzaId::add(&mut message, StoredMessageId::from_halves(row, 1), &room);
             message
         };
         let mut repeats = RecentRoomMessages::default();

@@ -5,13 +5,13 @@
 use bytes::Bytes;
 use prost::Message;
 use rookery_delivery::{SessionDelivery, SessionId, SessionKey};
-use rookery_stanza::{Jid, RowId};
+use rookery_stanza::{Jid, StoredMessageId};
 use rookery_storage::record::{RecordError, VersionedRecord};
 
-use crate::positions::DeliveredLogPositions;
+use crate::positions::LastDeliveredMessageIds;
 use crate::requests::RecentIqRequests;
 use crate::room_duplicates::RecentRoomMessages;
-use crate::stream_management::{StreamManagement, UnacknowledgedMessage, UnacknowledgedStanza};
+use crate::stream_management::{StreamManagement, UnackedStanzaProto, UnacknowledgedStanza};
 
 /// The state of a session as it is sent to another node or saved in the store. The session has no connection, and all
 /// of its client's stanzas are processed.
@@ -32,7 +32,7 @@ pub struct SavedSession {
     /// See [`SessionPort::suspended`](rookery_delivery::SessionPort::suspended).
     pub state: Bytes,
     /// The newest stored messages that were delivered to the session, for dropping duplicates.
-    pub positions: DeliveredLogPositions,
+    pub positions: LastDeliveredMessageIds,
     /// The client's latest IQ requests, for dropping duplicate responses.
     pub requests: RecentIqRequests,
     /// The latest room messages, for dropping duplicates.
@@ -75,10 +75,10 @@ struct LogPositionMessage {
     salt: u64,
 }
 
-fn write_positions(positions: &DeliveredLogPositions) -> Vec<LogPositionMessage> {
+fn write_positions(positions: &LastDeliveredMessageIds) -> Vec<LogPositionMessage> {
     let account = positions.account.map(|row| ("", row));
     let rooms = positions.rooms.iter();
-    let write = |(room, row): (&str, RowId)| LogPositionMessage {
+    let write = |(room, row): (&str, StoredMessageId)| LogPositionMessage {
         room: room.to_owned(),
         order: row.order(),
         salt: row.salt(),
@@ -86,10 +86,10 @@ fn write_positions(positions: &DeliveredLogPositions) -> Vec<LogPositionMessage>
     account.into_iter().chain(rooms).map(write).collect()
 }
 
-fn read_positions(messages: Vec<LogPositionMessage>) -> DeliveredLogPositions {
+fn read_positions(messages: Vec<LogPositionMessage>) -> LastDeliveredMessageIds {
     let (mut account, mut rooms) = (None, Vec::new());
     for LogPositionMessage { room, order, salt } in messages {
-        let row = RowId::from_halves(order, salt);
+        let row = StoredMessageId::from_halves(order, salt);
         if room.is_empty() {
             account = Some(row);
         } else {
@@ -97,14 +97,14 @@ fn read_positions(messages: Vec<LogPositionMessage>) -> DeliveredLogPositions {
         }
     }
     let rooms = rooms.into_iter().collect();
-    DeliveredLogPositions { account, rooms }
+    LastDeliveredMessageIds { account, rooms }
 }
 
 #[derive(Clone, PartialEq, Message)]
 struct HeldStanzasMessage {
     /// Stanzas held back from an inactive client. They were never sent, so their send time is 0.
     #[prost(message, repeated, tag = "1")]
-    waiting: Vec<UnacknowledgedMessage>,
+    waiting: Vec<UnackedStanzaProto>,
 }
 
 impl VersionedRecord for SavedSession {
@@ -115,7 +115,7 @@ impl VersionedRecord for SavedSession {
         let inactive = self.inactive.as_ref().map(|waiting| HeldStanzasMessage {
             waiting: waiting
                 .iter()
-                .map(|delivery| UnacknowledgedMessage::of(delivery, 0))
+                .map(|delivery| UnackedStanzaProto::of(delivery, 0))
                 .collect(),
         });
         SavedSessionMessage {
@@ -173,7 +173,7 @@ impl VersionedRecord for SavedSession {
 
 impl SavedSession {
     /// Ids of the session's stored messages that its client has not confirmed.
-    pub(crate) fn unconfirmed_rows(&self) -> Vec<RowId> {
+    pub(crate) fn unconfirmed_rows(&self) -> Vec<StoredMessageId> {
         let sent = self.management.unacknowledged().map(|one| &one.delivery);
         let waiting = self.inactive.iter().flatten();
         let rows = sent.chain(waiting).filter_map(|it| it.custody.row());
@@ -184,7 +184,7 @@ impl SavedSession {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
-    use rookery_delivery::StanzaCustody;
+    use rookery_delivery::StanzaRecoveryMode;
     use rookery_stanza::{MessageType, PresenceType, Stanza};
 
     use super::*;
@@ -215,7 +215,7 @@ mod tests {
         for number in 1..=messages {
             let message = Stanza::message(MessageType::Chat).with_id(number.to_string());
             let mut delivery = SessionDelivery::from(message);
-            delivery.custody = StanzaCustody::Log(RowId::from_halves(number, 9));
+            delivery.custody = StanzaRecoveryMode::Log(StoredMessageId::from_halves(number, 9));
             management.sent(&delivery, 1000 + number);
         }
         management.detach(1_000_000);
@@ -238,7 +238,7 @@ mod tests {
             is_away: messages > 0,
             ends_on_arrival: false,
             state: Bytes::new(),
-            positions: DeliveredLogPositions::default(),
+            positions: LastDeliveredMessageIds::default(),
             requests: RecentIqRequests::default(),
             recent_room_messages: None,
         }
@@ -259,9 +259,9 @@ mod tests {
     fn home_state_and_unconfirmed_rows_are_saved_with_the_session() {
         let session = SavedSession {
             state: Bytes::from_static(b"known"),
-            positions: DeliveredLogPositions {
-                account: Some(RowId::from_halves(1, 2)),
-                rooms: [("a@rooms.example".into(), RowId::from_halves(3, 4))]
+            positions: LastDeliveredMessageIds {
+                account: Some(StoredMessageId::from_halves(1, 2)),
+                rooms: [("a@rooms.example".into(), StoredMessageId::from_halves(3, 4))]
                     .into_iter()
                     .collect(),
             },

@@ -13,7 +13,7 @@ pub struct Session {
 
 /// A client's stanza whose `from` the server has set, ready for the account's home.
 #[derive(Debug)]
-pub struct StampedStanza {
+pub struct StanzaWithVerifiedFrom {
     /// The stanza, with the session's JID as `from`.
     pub stanza: Stanza,
     /// Whether the client had put another account's JID in `from`.
@@ -48,14 +48,14 @@ impl Session {
 
     /// Sets the `from` of a client's stanza to the session's JID (RFC 6120 §8.1.2.1). Returns `None` before the session
     /// is bound.
-    pub fn stamp(&self, mut stanza: Stanza) -> Option<StampedStanza> {
+    pub fn stamp(&self, mut stanza: Stanza) -> Option<StanzaWithVerifiedFrom> {
         let bound = self.bound.as_ref()?;
         let spoofed = stanza
             .from
             .as_ref()
             .is_some_and(|from| from.bare_str() != bound.bare_str());
         stanza.from = Some(sender(bound, stanza.kind));
-        Some(StampedStanza { stanza, spoofed })
+        Some(StanzaWithVerifiedFrom { stanza, spoofed })
     }
 }
 

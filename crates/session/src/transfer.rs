@@ -57,7 +57,7 @@ pub(crate) struct MoveSessionRequest {
 /// the session, which moves with it.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-pub(crate) struct DeliveriesSuspended(pub(crate) Bytes);
+pub(crate) struct DeliveriesPausedForMove(pub(crate) Bytes);
 
 // === impl OutgoingSessionMove ===
 
@@ -371,12 +371,12 @@ impl Handler<MoveSessionRequest> for SessionActor {
     }
 }
 
-impl Handler<DeliveriesSuspended> for SessionActor {
+impl Handler<DeliveriesPausedForMove> for SessionActor {
     type Result = ();
 
     fn handle(
         &mut self,
-        DeliveriesSuspended(state): DeliveriesSuspended,
+        DeliveriesPausedForMove(state): DeliveriesPausedForMove,
         ctx: &mut SessionActixContext,
     ) {
         self.send_saved_session(state, ctx);

@@ -11,15 +11,15 @@ use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all};
 use rookery_accounts::{AccountEnv, RouterConfig};
 use rookery_delivery::{
-    AccountHomes, BindRefused, BindRequest, BoundResource, ClusterNodes, CreditPermit,
-    DomainServices, HomeOverloaded, InFlightCounter, LocalSessions, SessionCloseReason,
+    AccountHomes, BindRefused, BindRequest, BoundResource, ClusterNodes, DomainServices,
+    FlowControlPermit, HomeOverloaded, InFlightCounter, LocalSessions, SessionCloseReason,
     SessionDelivery, SessionKey,
 };
 use rookery_extension::{InstalledFeatures, VirtualHosts};
 use rookery_homes::ServiceRouter;
 use rookery_lifecycle::{Clock, ReloadableSettings, TaskScope};
 use rookery_stanza::payload::client_state::ClientState;
-use rookery_stanza::{BareJid, Condition, Jid, RowId, Stanza};
+use rookery_stanza::{BareJid, Condition, Jid, Stanza, StoredMessageId};
 use rookery_storage::message_log::MessageLog;
 use rookery_storage::{AccountDataStore, EntityStorage};
 use rookery_telemetry::{Gauge, MetricRegistry};
@@ -316,7 +316,7 @@ impl AccountHomes for AccountRouter {
         &self,
         session: &SessionKey,
         batch: Vec<Stanza>,
-        permit: CreditPermit,
+        permit: FlowControlPermit,
     ) -> Result<(), HomeOverloaded<Vec<Stanza>>> {
         let message = SubmitStanzas {
             session: session.clone(),
@@ -330,8 +330,8 @@ impl AccountHomes for AccountRouter {
     fn confirmed(
         &self,
         session: &SessionKey,
-        rows: Vec<RowId>,
-    ) -> Result<(), HomeOverloaded<Vec<RowId>>> {
+        rows: Vec<StoredMessageId>,
+    ) -> Result<(), HomeOverloaded<Vec<StoredMessageId>>> {
         let message = MessagesConfirmed {
             session: session.clone(),
             rows,

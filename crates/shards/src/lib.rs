@@ -23,4 +23,4 @@ mod shard;
 
 pub use homes::{AccountRouter, AccountRouterDeps};
 pub use saved::SavedAccount;
-pub use saving::{SavedSessions, SessionsToSave};
+pub use saving::{SessionSaver, SessionsToSave};

@@ -11,7 +11,8 @@ use rookery_stanza::{BareJid, Jid};
 
 use crate::homes::AccountRouter;
 use crate::shard::{
-    HomeMoved, NodeDown, NodesChanged, PeerMessageBatch, SessionArrived, SessionLeft, SessionLost,
+    HomeMoved, NodeDown, NodesChanged, PeerMessageBatch, ReportCrashedSession, SessionMovedAway,
+    SessionMovedHere,
 };
 
 impl AccountRouter {
@@ -135,7 +136,7 @@ impl ClusterHandler for AccountRouter {
         self.shards
             .send_to_shard(
                 home,
-                SessionArrived {
+                SessionMovedHere {
                     session,
                     serialized: written,
                 },
@@ -146,7 +147,7 @@ impl ClusterHandler for AccountRouter {
     fn session_left(&self, session: SessionKey) -> BoxFuture<'_, ()> {
         let home = self.shards.index_of(&session.jid);
         self.shards
-            .send_to_shard(home, SessionLeft(session))
+            .send_to_shard(home, SessionMovedAway(session))
             .boxed()
     }
 
@@ -167,7 +168,9 @@ impl ClusterHandler for AccountRouter {
         async move {
             for session in sessions {
                 let home = self.shards.index_of(&session);
-                self.shards.send_to_shard(home, SessionLost(session)).await;
+                self.shards
+                    .send_to_shard(home, ReportCrashedSession(session))
+                    .await;
             }
         }
         .boxed()

@@ -11,8 +11,8 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use rookery_accounts::removal_notice;
 use rookery_delivery::{
-    CreditPermit, RoutedPayload, RoutedStanzas, SenderCredit, ServiceStanza, SettledStanzaNumbers,
-    TrafficLoad,
+    AcknowledgeableStanzas, FlowControlPermit, RoutedPayload, RoutedStanzas, SenderCredit,
+    ServiceStanza, TrafficLoad,
 };
 use rookery_extension::VirtualHosts;
 use rookery_lifecycle::Clock;
@@ -22,7 +22,7 @@ use tokio::time::timeout;
 
 use crate::homes::ShardDirectory;
 use crate::metrics::RouterMetrics;
-use crate::shard::ShardBatch;
+use crate::shard::ShardStanzaBatch;
 
 /// How many contacts are notified at once.
 const CONTACT_BATCH_SIZE: usize = 256;
@@ -106,7 +106,7 @@ impl RemovalNotifier {
 
     /// Sends stanzas to the homes of their recipients, and waits until the homes have processed them.
     async fn send_and_wait(&self, stanzas: impl IntoIterator<Item = Stanza>) {
-        let settlements = SettledStanzaNumbers::new();
+        let settlements = AcknowledgeableStanzas::new();
         let load = TrafficLoad {
             stanzas: 1,
             bytes: 0,
@@ -120,7 +120,7 @@ impl RemovalNotifier {
     }
 
     /// Sends a removal notice to a room. A room that misses the notice finds the removal record when it loads.
-    fn send_to_service(&self, stanza: Stanza, permit: Option<CreditPermit>) {
+    fn send_to_service(&self, stanza: Stanza, permit: Option<FlowControlPermit>) {
         let outward = ServiceStanza::new(stanza, None, permit);
         let handed = self.shards.send_to_service(outward, &self.metrics);
         if let Err(untaken) = handed {
@@ -129,7 +129,11 @@ impl RemovalNotifier {
     }
 
     /// Sends stanzas to the homes of their recipients.
-    async fn send(&self, stanzas: impl IntoIterator<Item = Stanza>, permit: Option<CreditPermit>) {
+    async fn send(
+        &self,
+        stanzas: impl IntoIterator<Item = Stanza>,
+        permit: Option<FlowControlPermit>,
+    ) {
         let mut hops: BTreeMap<usize, Vec<RoutedStanzas>> = BTreeMap::new();
         for stanza in stanzas {
             if let Some(to) = &stanza.to
@@ -147,7 +151,8 @@ impl RemovalNotifier {
         }
         drop(permit);
         let hops = hops.into_iter();
-        join_all(hops.map(|(home, hop)| self.shards.send_to_shard(home, ShardBatch(hop)))).await;
+        join_all(hops.map(|(home, hop)| self.shards.send_to_shard(home, ShardStanzaBatch(hop))))
+            .await;
     }
 }
 

@@ -55,14 +55,14 @@ const RESTORE_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Transfers departing sessions to other nodes, or saves them if none is serving. Cheap to clone.
 #[derive(Clone, Debug)]
-pub struct SavedSessions {
-    state: Arc<SessionSavingState>,
+pub struct SessionSaver {
+    state: Arc<ShutdownSaveProgress>,
     peers: Option<Arc<dyn SessionRestorePeers>>,
     started: Instant,
 }
 
 #[derive(Debug, Default)]
-struct SessionSavingState {
+struct ShutdownSaveProgress {
     /// Set when this node is stopping and no other node is serving, so that sessions must be saved.
     has_begun: AtomicBool,
     /// Its reference count is the number of sessions that are ready to be saved. A session takes a clone once it has
@@ -77,7 +77,7 @@ struct SessionSavingState {
 
 /// Sessions that are about to be saved.
 pub struct SessionsToSave {
-    saved: SavedSessions,
+    saved: SessionSaver,
     local_sessions: Arc<dyn LocalSessions>,
     /// The pending save requests, by stream id.
     save_requests: BTreeMap<Box<str>, BoxFuture<'static, Result<(), SessionMoveError>>>,
@@ -86,9 +86,9 @@ pub struct SessionsToSave {
 /// Iterates over the length-prefixed account records in the saved data.
 struct SavedAccountReader(Bytes);
 
-// === impl SavedSessions ===
+// === impl SessionSaver ===
 
-impl SavedSessions {
+impl SessionSaver {
     /// Creates the session saver. `others` is the rest of the cluster, or `None` on a single node.
     pub fn new(others: Option<Arc<dyn SessionRestorePeers>>) -> Self {
         let state = Arc::default();
@@ -173,7 +173,7 @@ impl SavedSessions {
     }
 }
 
-impl SessionTransfer for SavedSessions {
+impl SessionTransfer for SessionSaver {
     fn fetch(
         &self,
         account: &BareJid,

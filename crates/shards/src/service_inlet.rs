@@ -5,19 +5,19 @@ use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all};
 use rookery_accounts::messages;
 use rookery_delivery::{
-    BindStatus, CreditPermit, RejectedStanza, RoutedPayload, RoutedStanzas, ServiceInlet,
-    ServiceStanza, UnreachableReason,
+    BindStatus, FlowControlPermit, RejectedStanza, RoutedPayload, RoutedStanzas, ServiceStanza,
+    ServiceStanzaSink, UnreachableReason,
 };
-use rookery_homes::RouterAccounting;
-use rookery_stanza::{Condition, IngressId, Jid, Stanza, StanzaError, StanzaType};
+use rookery_homes::RoutedStanzaReporter;
+use rookery_stanza::{Condition, Jid, Stanza, StanzaDedupId, StanzaError, StanzaType};
 
 use crate::homes::{AccountRouter, ShardDirectory};
 use crate::metrics::{FullQueueLabel, MeasuredQueue, RouterMetrics, RoutingOutcome};
-use crate::shard::{FindSessionByJid, ShardBatch};
+use crate::shard::{FindSessionByJid, ShardStanzaBatch};
 use rookery_accounts::{StanzaDestination, destination_of};
 
 /// One batch of stanzas for each shard (the actor that runs one thread's accounts), by shard index.
-type ShardBatches = Vec<Vec<RoutedStanzas>>;
+type StanzaBatchesByShard = Vec<Vec<RoutedStanzas>>;
 
 // === impl ShardDirectory ===
 
@@ -82,9 +82,9 @@ impl AccountRouter {
     fn route_inbound(
         &self,
         stanza: Stanza,
-        ingress: Option<IngressId>,
-        permit: Option<&CreditPermit>,
-        hops: &mut ShardBatches,
+        ingress: Option<StanzaDedupId>,
+        permit: Option<&FlowControlPermit>,
+        hops: &mut StanzaBatchesByShard,
     ) {
         let Some(to) = &stanza.to else {
             return self.metrics.settle(stanza.kind, RoutingOutcome::Dropped);
@@ -109,7 +109,7 @@ impl AccountRouter {
         }
     }
 
-    fn send_to_service(&self, outward: ServiceStanza, hops: &mut ShardBatches) {
+    fn send_to_service(&self, outward: ServiceStanza, hops: &mut StanzaBatchesByShard) {
         if let Err(untaken) = self.shards.send_to_service(outward, &self.metrics) {
             let ServiceStanza { stanza, permit, .. } = untaken.service_stanza;
             self.bounce(&stanza, &untaken.why.error(), permit.as_ref(), hops);
@@ -121,8 +121,8 @@ impl AccountRouter {
         &self,
         stanza: &Stanza,
         error: &StanzaError,
-        permit: Option<&CreditPermit>,
-        hops: &mut ShardBatches,
+        permit: Option<&FlowControlPermit>,
+        hops: &mut StanzaBatchesByShard,
     ) {
         let Some(reply) = stanza.error_reply(error) else {
             return self.metrics.settle(stanza.kind, RoutingOutcome::Dropped);
@@ -138,14 +138,14 @@ impl AccountRouter {
     }
 
     /// Sends each shard its batch. Stanzas that a full mailbox refuses bounce to the component that sent them.
-    fn send(&self, hops: ShardBatches) {
+    fn send(&self, hops: StanzaBatchesByShard) {
         for (shard, hop) in self.shards.all().iter().zip(hops) {
             if hop.is_empty() {
                 continue;
             }
             let waiting = self.metrics.waiting.of(MeasuredQueue::Shard);
             waiting.add(1);
-            let hop = ShardBatch(hop);
+            let hop = ShardStanzaBatch(hop);
             let messages = hop.messages();
             self.metrics.in_flight.add(messages);
             let Err(error) = shard.try_send(hop) else {
@@ -161,7 +161,7 @@ impl AccountRouter {
             {
                 if let RoutedPayload::One(stanza, _) = content {
                     // The error goes back to a component and not to an account, so this list of batches stays empty.
-                    let mut none = ShardBatches::new();
+                    let mut none = StanzaBatchesByShard::new();
                     self.bounce(&stanza, &error_to_sender, permit.as_ref(), &mut none);
                 }
             }
@@ -169,11 +169,11 @@ impl AccountRouter {
     }
 
     /// Sends each shard its batch, and waits until all shards have handled theirs.
-    async fn send_and_wait(self, hops: ShardBatches) {
+    async fn send_and_wait(self, hops: StanzaBatchesByShard) {
         let sent = hops.into_iter().enumerate();
         let sent = sent.filter(|(_, hop)| !hop.is_empty());
         let tell = |(index, hop)| {
-            let hop = ShardBatch(hop);
+            let hop = ShardStanzaBatch(hop);
             self.metrics.in_flight.add(hop.messages());
             self.shards.send_to_shard(index, hop)
         };
@@ -181,13 +181,13 @@ impl AccountRouter {
     }
 
     /// Offers each shard its batch, and returns the batches that full mailboxes rejected.
-    fn offer_all(&self, hops: ShardBatches) -> ShardBatches {
+    fn offer_all(&self, hops: StanzaBatchesByShard) -> StanzaBatchesByShard {
         let mut refused = self.empty_batches();
         let offered = self.shards.all().iter().zip(hops).zip(&mut refused);
         for ((shard, hop), refused) in offered.filter(|((_, hop), _)| !hop.is_empty()) {
             let waiting = self.metrics.waiting.of(MeasuredQueue::Shard);
             waiting.add(1);
-            let hop = ShardBatch(hop);
+            let hop = ShardStanzaBatch(hop);
             let messages = hop.messages();
             self.metrics.in_flight.add(messages);
             if let Err(error) = shard.try_send(hop) {
@@ -205,8 +205,8 @@ impl AccountRouter {
         &self,
         stanza: &Stanza,
         to: Vec<Jid>,
-        permit: Option<&CreditPermit>,
-        hops: &mut ShardBatches,
+        permit: Option<&FlowControlPermit>,
+        hops: &mut StanzaBatchesByShard,
     ) {
         let mut homes: Vec<Vec<Jid>> = vec![Vec::new(); hops.len()];
         for to in to {
@@ -228,14 +228,14 @@ impl AccountRouter {
         }
     }
 
-    fn empty_batches(&self) -> ShardBatches {
+    fn empty_batches(&self) -> StanzaBatchesByShard {
         let shards = self.shards.all();
         shards.iter().map(|_| Vec::new()).collect()
     }
 }
 
-impl ServiceInlet for AccountRouter {
-    fn submit(&self, batch: Vec<(Stanza, Option<IngressId>)>, permit: CreditPermit) {
+impl ServiceStanzaSink for AccountRouter {
+    fn submit(&self, batch: Vec<(Stanza, Option<StanzaDedupId>)>, permit: FlowControlPermit) {
         let mut hops = self.empty_batches();
         for (stanza, ingress) in batch {
             if let StanzaType::Message(_) = stanza.kind {
@@ -316,7 +316,7 @@ impl ServiceInlet for AccountRouter {
     }
 }
 
-impl RouterAccounting for AccountRouter {
+impl RoutedStanzaReporter for AccountRouter {
     fn received(&self, kind: StanzaType) {
         if let StanzaType::Message(_) = kind {
             self.metrics.count_accepted();

@@ -3,22 +3,22 @@
 /// Deduplication id, by which a stanza is recognised if it arrives a second time: after a crash, by another route, or
 /// because a store command timed out but still took effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct IngressId {
+pub struct StanzaDedupId {
     /// The stream or session that received the stanza. The value is never reused.
     pub session: u64,
     /// The stanza's sequence number within that session.
     pub count: u64,
 }
 
-/// Bit of `IngressId::count` that marks a deduplication id as derived from the message's content, not from a session.
+/// Bit of `StanzaDedupId::count` that marks a deduplication id as derived from the message's content, not from a session.
 const CONTENT_FLAG: u64 = 1 << 63;
 
 /// A message from another server counts as a duplicate only within this many milliseconds of an identical one.
 const DUPLICATE_WINDOW_MS: u64 = 60_000;
 
-// === impl IngressId ===
+// === impl StanzaDedupId ===
 
-impl IngressId {
+impl StanzaDedupId {
     /// Derives a deduplication id from the content of a message from another server. Every node computes the same id.
     ///
     /// `hash` is the content's hash, and `count` is how often that server has sent the same content before.
@@ -48,8 +48,8 @@ mod tests {
     #[test]
     fn identical_content_much_later_is_not_a_duplicate() {
         let (by_content, by_count) = (
-            IngressId::of_content(7, 0),
-            IngressId {
+            StanzaDedupId::of_content(7, 0),
+            StanzaDedupId {
                 session: 7,
                 count: 0,
             },

@@ -19,9 +19,9 @@ pub mod stanza;
 
 pub use client_id::{ClientId, InvalidClientId};
 pub use error::{Condition, StanzaError, StanzaErrorType, StreamCondition, StreamError};
-pub use ingress_id::IngressId;
-pub use jid::{BareJid, Jid, JidError, JidFault};
-pub use row_id::{InvalidRowId, RowId};
+pub use ingress_id::StanzaDedupId;
+pub use jid::{BareJid, Jid, JidError, JidPartProblem};
+pub use row_id::{InvalidStoredMessageId, StoredMessageId};
 pub use stanza::{
     InvalidStanza, IqType, MessageType, PayloadName, PresenceType, Stanza, StanzaParseError,
     StanzaType,

@@ -17,7 +17,7 @@ const HEX_LEN: usize = 32;
 /// The first half is the sort key. It is the time of the append, or just above the previous entry's key if the clock
 /// stood still or went back. The second half is random, so that ids cannot be guessed.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct RowId {
+pub struct StoredMessageId {
     order: u64,
     salt: u64,
 }
@@ -25,11 +25,11 @@ pub struct RowId {
 /// Error for a string that is not a valid id of a message log entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("invalid id of a stored message")]
-pub struct InvalidRowId;
+pub struct InvalidStoredMessageId;
 
-// === impl RowId ===
+// === impl StoredMessageId ===
 
-impl RowId {
+impl StoredMessageId {
     /// Returns the id of the log entry after `last`, appended at `now` (unix milliseconds). The salt must be
     /// unpredictable.
     pub fn next(last: Option<Self>, now: u64, salt: u64) -> Self {
@@ -64,27 +64,27 @@ impl RowId {
     }
 }
 
-impl fmt::Display for RowId {
+impl fmt::Display for StoredMessageId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:016x}{:016x}", self.order, self.salt)
     }
 }
 
-impl fmt::Debug for RowId {
+impl fmt::Debug for StoredMessageId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)
     }
 }
 
-impl FromStr for RowId {
-    type Err = InvalidRowId;
+impl FromStr for StoredMessageId {
+    type Err = InvalidStoredMessageId;
 
-    fn from_str(text: &str) -> Result<Self, InvalidRowId> {
+    fn from_str(text: &str) -> Result<Self, InvalidStoredMessageId> {
         let digit = |byte: u8| byte.is_ascii_digit() || (b'a'..=b'f').contains(&byte);
         if text.len() != HEX_LEN || !text.bytes().all(digit) {
-            return Err(InvalidRowId);
+            return Err(InvalidStoredMessageId);
         }
-        let both = u128::from_str_radix(text, 16).map_err(|_| InvalidRowId)?;
+        let both = u128::from_str_radix(text, 16).map_err(|_| InvalidStoredMessageId)?;
         let half = |bits: u128| u64::try_from(bits & u128::from(u64::MAX)).unwrap_or(u64::MAX);
         Ok(Self {
             order: half(both >> 64),
@@ -101,17 +101,21 @@ mod tests {
 
     #[test]
     fn row_id_exposes_its_time_and_salt() {
-        let id = RowId::next(None, 1_700_000_000_000, 7);
+        let id = StoredMessageId::next(None, 1_700_000_000_000, 7);
         assert_eq!(id.time(), 1_700_000_000_000);
         assert_eq!(id.salt(), 7);
     }
 
     #[test]
     fn malformed_row_ids_are_rejected() {
-        let id = RowId::next(None, 1_700_000_000_000, u64::MAX).to_string();
+        let id = StoredMessageId::next(None, 1_700_000_000_000, u64::MAX).to_string();
         let rest: String = id.chars().skip(1).collect();
         for text in ["", "0", &id.to_uppercase(), &rest, &format!("+{rest}")] {
-            assert_eq!(text.parse::<RowId>(), Err(InvalidRowId), "{text:?}");
+            assert_eq!(
+                text.parse::<StoredMessageId>(),
+                Err(InvalidStoredMessageId),
+                "{text:?}"
+            );
         }
     }
 
@@ -120,7 +124,7 @@ mod tests {
         fn row_ids_increase_whatever_the_clock_does(clock in prop::collection::vec((any::<u64>(), any::<u64>()), 1..100)) {
             let mut last = None;
             for (now, salt) in clock {
-                let id = RowId::next(last, now, salt);
+                let id = StoredMessageId::next(last, now, salt);
                 prop_assert!(last < Some(id));
                 prop_assert!(id.order() < 1 << 63);
                 prop_assert!(id.time() >= now.min(MAX_TIME_MS));
@@ -130,7 +134,7 @@ mod tests {
 
         #[test]
         fn row_ids_round_trip_and_sort_like_their_text(one: (u64, u64), other: (u64, u64)) {
-            let (one, other) = (RowId::from_halves(one.0, one.1), RowId::from_halves(other.0, other.1));
+            let (one, other) = (StoredMessageId::from_halves(one.0, one.1), StoredMessageId::from_halves(other.0, other.1));
             prop_assert_eq!(one.to_string().parse(), Ok(one));
             prop_assert_eq!(one.cmp(&other), one.to_string().cmp(&other.to_string()));
         }

@@ -4,7 +4,7 @@ use async_trait::async_trait;
 use rookery_stanza::BareJid;
 use rookery_storage::record::VersionedRecord;
 use rookery_storage::{
-    AccountStore, CreateOutcome, ScramCredentials, StoreError, StoredEntityKind,
+    AccountStore, EntityCreateOutcome, ScramCredentials, StoreError, StoredEntityKind,
 };
 use rusqlite::{Connection, OptionalExtension, params};
 
@@ -26,7 +26,7 @@ impl AccountStore for EmbeddedStore {
     async fn create_entities(
         &self,
         entities: Vec<(BareJid, StoredEntityKind)>,
-    ) -> Result<Vec<CreateOutcome>, StoreError> {
+    ) -> Result<Vec<EntityCreateOutcome>, StoreError> {
         let accounts: Vec<(BareJid, Vec<u8>)> = entities
             .into_iter()
             .map(|(address, entity)| (address, entity.to_record()))
@@ -117,18 +117,18 @@ pub(crate) fn create(
     connection: &Connection,
     account: &BareJid,
     record: &[u8],
-) -> rusqlite::Result<CreateOutcome> {
+) -> rusqlite::Result<EntityCreateOutcome> {
     let sql = "INSERT INTO accounts (host, local) VALUES (?1, ?2) ON CONFLICT DO NOTHING";
     let mut statement = connection.prepare_cached(sql)?;
     if statement.execute([account.domain(), local(account)])? == 0 {
-        return Ok(CreateOutcome::Exists);
+        return Ok(EntityCreateOutcome::Exists);
     }
     let id = connection.last_insert_rowid();
     let sql = "INSERT INTO credentials (account, record) VALUES (?1, ?2)";
     connection
         .prepare_cached(sql)?
         .execute(params![id, record])?;
-    Ok(CreateOutcome::New)
+    Ok(EntityCreateOutcome::New)
 }
 
 fn entity(

@@ -12,9 +12,9 @@ use rookery_storage::backup::{
     AccountBackup, ExportAccounts, ExportMessageLogs, ImportAccounts, MessageLogExportPage,
     RecordBackup,
 };
-use rookery_storage::message_log::RowId;
+use rookery_storage::message_log::StoredMessageId;
 use rookery_storage::record::VersionedRecord;
-use rookery_storage::{AccountRecord, CreateOutcome, StoreError, StoredEntityKind};
+use rookery_storage::{AccountRecord, EntityCreateOutcome, StoreError, StoredEntityKind};
 use rusqlite::config::DbConfig;
 use rusqlite::{Connection, OptionalExtension, Row, params};
 
@@ -167,14 +167,14 @@ impl ExportAccounts for EmbeddedBackupSource {
 
 #[async_trait]
 impl ExportMessageLogs for EmbeddedBackupSource {
-    async fn last_row_id(&self, account: &BareJid) -> Result<Option<RowId>, StoreError> {
+    async fn last_row_id(&self, account: &BareJid) -> Result<Option<StoredMessageId>, StoreError> {
         self.log.lock().last_row_id(account)
     }
 
     async fn export_page(
         &self,
         account: &BareJid,
-        after: Option<RowId>,
+        after: Option<StoredMessageId>,
     ) -> Result<MessageLogExportPage, StoreError> {
         self.log.lock().rows(account, after)
     }
@@ -242,13 +242,16 @@ fn read_terms(
 
 #[async_trait]
 impl ImportAccounts for EmbeddedStore {
-    async fn import_account(&self, copy: AccountBackup) -> Result<CreateOutcome, StoreError> {
+    async fn import_account(&self, copy: AccountBackup) -> Result<EntityCreateOutcome, StoreError> {
         self.write(move |connection| put_account(connection, &copy))
             .await
     }
 }
 
-fn put_account(connection: &Connection, copy: &AccountBackup) -> rusqlite::Result<CreateOutcome> {
+fn put_account(
+    connection: &Connection,
+    copy: &AccountBackup,
+) -> rusqlite::Result<EntityCreateOutcome> {
     let AccountBackup {
         account,
         entity,
@@ -262,7 +265,7 @@ fn put_account(connection: &Connection, copy: &AccountBackup) -> rusqlite::Resul
                VALUES (?1, ?2, ?3, ?4, ?5) ON CONFLICT DO NOTHING";
     let values = params![account.domain(), local(account), version, floor, bytes];
     if connection.prepare_cached(sql)?.execute(values)? == 0 {
-        return Ok(CreateOutcome::Exists);
+        return Ok(EntityCreateOutcome::Exists);
     }
     let id = connection.last_insert_rowid();
     let sql = "INSERT INTO credentials (account, record) VALUES (?1, ?2)";
@@ -295,5 +298,5 @@ fn put_account(connection: &Connection, copy: &AccountBackup) -> rusqlite::Resul
             statement.execute(values)?;
         }
     }
-    Ok(CreateOutcome::New)
+    Ok(EntityCreateOutcome::New)
 }

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use prost::Message;
 use rookery_stanza::{BareJid, Stanza};
 use rookery_storage::message_log::{
-    IngressId, MessageIdDigest, MessageLog, MessageLogPaging as _, MessageToStore, NewMessageRow,
-    RetentionReason, RowIdAssigner,
+    MessageIdAssigner, MessageIdDigest, MessageLog, MessageLogPaging as _, MessageToStore,
+    NewMessageRow, RetentionReason, StanzaDedupId,
 };
 use rookery_storage::record::{RecordError, VersionedRecord};
 use rookery_storage::{StoreError, WriteFence};
@@ -132,11 +132,11 @@ async fn skip_migrated(
 /// Appends legacy messages to the message logs of their accounts.
 async fn append(page: Vec<LegacyOfflineRow>, log: &dyn MessageLog) -> Result<(), StoreError> {
     let mut rows: Vec<NewMessageRow> = Vec::with_capacity(page.len());
-    let mut writer = RowIdAssigner::default();
+    let mut writer = MessageIdAssigner::default();
     for earlier in page {
         let account = earlier.account.clone();
         if rows.last().is_none_or(|row| row.account != account) {
-            writer = RowIdAssigner::new(WriteFence::NONE, log.tail(&account).await?.last);
+            writer = MessageIdAssigner::new(WriteFence::NONE, log.tail(&account).await?.last);
         }
         rows.push(writer.next_row(account, earlier.into_message()));
     }
@@ -173,7 +173,7 @@ impl LegacyOfflineRow {
         let id = stanza.as_ref().and_then(|stanza| stanza.id.as_deref());
         let origin = id.map(MessageIdDigest::of);
         MessageToStore {
-            ingress: IngressId {
+            ingress: StanzaDedupId {
                 session: MIGRATION_SESSION,
                 count,
             },

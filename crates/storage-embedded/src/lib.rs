@@ -30,8 +30,8 @@ pub use backup::{BackupSourceError, EmbeddedBackupSource};
 pub use config::{EmbeddedDurability, EmbeddedStoreConfig};
 pub use lock::{StoreLock, StoreLockError};
 pub use log::{
-    EmbeddedMessageLog, LostMessage, MessageLogConfig, MessageLogConfigError, MessageLogReport,
-    UnreadableLogRange, check_log, repair_log,
+    EmbeddedMessageLog, MessageLogConfig, MessageLogConfigError, MessageLogReport,
+    UnreadableLogRange, UnreadableMessage, check_log, repair_log,
 };
 pub use open::EmbeddedOpenError;
 pub use store::{EmbeddedBackendLabel, EmbeddedStore};

@@ -12,7 +12,7 @@ use std::time::Duration;
 use rookery_stanza::{BareJid, Jid};
 use rookery_storage::backup::{ExportMessageLogs, MessageRowBackup};
 use rookery_storage::message_log::{
-    AppendOutcome, IngressId, MessageLog, MessageRetention, RetentionReason, RowId,
+    AppendOutcome, MessageLog, MessageRetention, RetentionReason, StanzaDedupId, StoredMessageId,
 };
 use rookery_storage_embedded::{
     BackupSourceError, EmbeddedBackupSource, EmbeddedMessageLog, EmbeddedStore,
@@ -86,7 +86,7 @@ fn romeo() -> BareJid {
 }
 
 /// Adds one message per mark to Romeo's archive.
-async fn fill(log: &EmbeddedMessageLog, marks: Range<u64>) -> Vec<RowId> {
+async fn fill(log: &EmbeddedMessageLog, marks: Range<u64>) -> Vec<StoredMessageId> {
     let messages = marks.map(message).collect();
     let appended = log.append_drafts(messages).await.unwrap().into_iter();
     let id = |appended| match appended {
@@ -98,7 +98,7 @@ async fn fill(log: &EmbeddedMessageLog, marks: Range<u64>) -> Vec<RowId> {
 
 fn message(mark: u64) -> Draft {
     Draft {
-        ingress: IngressId {
+        ingress: StanzaDedupId {
             session: 1,
             count: mark,
         },
@@ -113,9 +113,9 @@ fn message(mark: u64) -> Draft {
 }
 
 /// Exports the row ids of Romeo's log, up to where the log ended when the call began.
-async fn rows(files: &EmbeddedBackupSource) -> Vec<RowId> {
+async fn rows(files: &EmbeddedBackupSource) -> Vec<StoredMessageId> {
     let end = files.last_row_id(&romeo()).await.unwrap();
-    let mut ids: Vec<RowId> = Vec::new();
+    let mut ids: Vec<StoredMessageId> = Vec::new();
     loop {
         let part = files
             .export_page(&romeo(), ids.last().copied())

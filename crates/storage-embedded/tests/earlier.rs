@@ -4,7 +4,7 @@
 
 use rookery_stanza::BareJid;
 use rookery_storage::message_log::{
-    ArchiveFilter, ArchivePageQuery, ArchivePageResult, ArchiveRowPage, MessageLog,
+    ArchiveFilter, ArchivePageQuery, ArchivePageResult, ArchivedMessagePage, MessageLog,
     MessageLogPaging as _, MessageRow,
 };
 use rookery_storage::{AccountStore, RecordStore};
@@ -25,7 +25,7 @@ async fn archive(log: &EmbeddedMessageLog, name: &str, filter: ArchiveFilter) ->
         ..ArchivePageQuery::default()
     };
     match log.page(&account(name), query).await.unwrap() {
-        ArchivePageResult::Page(ArchiveRowPage { rows, .. }) => rows,
+        ArchivePageResult::Page(ArchivedMessagePage { rows, .. }) => rows,
         ArchivePageResult::NoSuchRow(id) => panic!("no row {id}"),
     }
 }

@@ -8,9 +8,9 @@ use std::sync::Arc;
 use proptest::prelude::*;
 use rookery_stanza::{BareJid, Jid};
 use rookery_storage::message_log::{
-    AppendOutcome, ArchiveFilter, ArchivePageQuery, ArchivePageResult, ArchiveRowPage, IngressId,
+    AppendOutcome, ArchiveFilter, ArchivePageQuery, ArchivePageResult, ArchivedMessagePage,
     MemoryMessageLog, MessageIdDigest, MessageLog, MessageLogPaging as _, MessageRetention,
-    MessageRow, MessageRowHeader, PageStart, RetentionReason, RowId,
+    MessageRow, MessageRowHeader, PageStart, RetentionReason, StanzaDedupId, StoredMessageId,
 };
 use rookery_storage_embedded::{EmbeddedMessageLog, MessageLogConfig};
 use rookery_storage_suite::{AppendDrafts as _, Draft};
@@ -51,7 +51,7 @@ enum LogOperation {
 struct LogAndModel {
     log: Arc<EmbeddedMessageLog>,
     model: MemoryMessageLog,
-    rows: Vec<(RowId, RowId)>,
+    rows: Vec<(StoredMessageId, StoredMessageId)>,
     epochs: [u64; 4],
     now: u64,
 }
@@ -109,7 +109,7 @@ fn address(number: usize) -> Jid {
 }
 
 /// The fields of a row that must be equal in the log and the model.
-fn comparable(row: &MessageRow) -> (u64, IngressId, u64, Jid, RetentionReason, Vec<u8>) {
+fn comparable(row: &MessageRow) -> (u64, StanzaDedupId, u64, Jid, RetentionReason, Vec<u8>) {
     let MessageRow {
         id,
         ingress,
@@ -130,7 +130,7 @@ fn comparable(row: &MessageRow) -> (u64, IngressId, u64, Jid, RetentionReason, V
 
 fn all_comparable(
     rows: &[MessageRow],
-) -> Vec<(u64, IngressId, u64, Jid, RetentionReason, Vec<u8>)> {
+) -> Vec<(u64, StanzaDedupId, u64, Jid, RetentionReason, Vec<u8>)> {
     rows.iter().map(comparable).collect()
 }
 
@@ -154,7 +154,7 @@ impl LogAndModel {
         (both, folder)
     }
 
-    fn pick(&self, number: usize) -> Option<(RowId, RowId)> {
+    fn pick(&self, number: usize) -> Option<(StoredMessageId, StoredMessageId)> {
         let number = number.checked_rem(self.rows.len())?;
         self.rows.get(number).copied()
     }
@@ -228,7 +228,7 @@ impl LogAndModel {
         count: u64,
     ) -> Vec<Draft> {
         let row = |number: &usize| Draft {
-            ingress: IngressId {
+            ingress: StanzaDedupId {
                 session: count % 3,
                 count,
             },
@@ -267,7 +267,7 @@ impl LogAndModel {
     async fn compare(&self, account: &BareJid) {
         let (ours, theirs) = (self.log.tail(account), self.model.tail(account));
         let (ours, theirs) = (ours.await.unwrap(), theirs.await.unwrap());
-        let order = |id: Option<RowId>| id.map(RowId::order);
+        let order = |id: Option<StoredMessageId>| id.map(StoredMessageId::order);
         assert_eq!(
             (ours.owed, order(ours.last)),
             (theirs.owed, order(theirs.last))
@@ -368,7 +368,7 @@ impl LogAndModel {
             match (ours, theirs) {
                 (ArchivePageResult::Page(ours), ArchivePageResult::Page(theirs)) => {
                     let comparable =
-                        |page: &ArchiveRowPage| (page.complete, all_comparable(&page.rows));
+                        |page: &ArchivedMessagePage| (page.complete, all_comparable(&page.rows));
                     assert_eq!(comparable(&ours), comparable(&theirs));
                 }
                 (ArchivePageResult::NoSuchRow(_), ArchivePageResult::NoSuchRow(_)) => {}

@@ -13,9 +13,9 @@ use futures_util::future::join_all;
 use rookery_stanza::{BareJid, Jid};
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
-    AppendOutcome, ArchiveFilter, ArchivePageQuery, ArchivePageResult, ArchiveRowPage, IngressId,
-    MessageLog, MessageLogOpenOutcome, MessageLogPaging as _, MessageLogTail, MessageRetention,
-    MessageRow, RetentionReason, RowId,
+    AppendOutcome, ArchiveFilter, ArchivePageQuery, ArchivePageResult, ArchivedMessagePage,
+    MessageLog, MessageLogEndSummary, MessageLogOpenOutcome, MessageLogPaging as _,
+    MessageRetention, MessageRow, RetentionReason, StanzaDedupId, StoredMessageId,
 };
 use rookery_storage_embedded::{
     EmbeddedMessageLog, EmbeddedOpenError, MessageLogConfig, check_log, repair_log,
@@ -94,7 +94,7 @@ fn romeo() -> BareJid {
 
 fn message(mark: u64, purpose: RetentionReason) -> Draft {
     Draft {
-        ingress: IngressId {
+        ingress: StanzaDedupId {
             session: 1,
             count: mark,
         },
@@ -108,7 +108,7 @@ fn message(mark: u64, purpose: RetentionReason) -> Draft {
     }
 }
 
-async fn add(log: &EmbeddedMessageLog, mark: u64, purpose: RetentionReason) -> RowId {
+async fn add(log: &EmbeddedMessageLog, mark: u64, purpose: RetentionReason) -> StoredMessageId {
     let appended = log
         .append_drafts(vec![message(mark, purpose)])
         .await
@@ -119,7 +119,7 @@ async fn add(log: &EmbeddedMessageLog, mark: u64, purpose: RetentionReason) -> R
     *id
 }
 
-async fn fill(log: &EmbeddedMessageLog, marks: std::ops::Range<u64>) -> Vec<RowId> {
+async fn fill(log: &EmbeddedMessageLog, marks: std::ops::Range<u64>) -> Vec<StoredMessageId> {
     let mut ids = Vec::new();
     let messages = marks.map(|mark| message(mark, RetentionReason::Archive));
     let messages: Vec<Draft> = messages.collect();
@@ -141,12 +141,12 @@ async fn archive(log: &EmbeddedMessageLog) -> Vec<MessageRow> {
         ..ArchivePageQuery::default()
     };
     match log.page(&romeo(), query).await.unwrap() {
-        ArchivePageResult::Page(ArchiveRowPage { rows, .. }) => rows,
+        ArchivePageResult::Page(ArchivedMessagePage { rows, .. }) => rows,
         ArchivePageResult::NoSuchRow(id) => panic!("no row {id}"),
     }
 }
 
-fn ids(rows: &[MessageRow]) -> Vec<RowId> {
+fn ids(rows: &[MessageRow]) -> Vec<StoredMessageId> {
     rows.iter().map(|row| row.id).collect()
 }
 
@@ -174,7 +174,7 @@ async fn a_reopened_log_keeps_its_state() {
         .await
         .unwrap();
     assert_eq!(again, [AppendOutcome::Fenced { epoch: 7 }]);
-    let tail = MessageLogTail {
+    let tail = MessageLogEndSummary {
         last: Some(delivered),
         owed: 1,
     };
@@ -381,7 +381,7 @@ async fn a_damaged_owed_row_does_not_block_delivery() {
     assert_eq!(log.tail(&romeo()).await.unwrap().owed, 3);
     assert!(log.owed_bytes(&romeo()).await.is_ok());
     let owed = log.read_owed(&romeo(), None, 10).await.unwrap();
-    let ids: Vec<RowId> = owed.iter().map(|row| row.id).collect();
+    let ids: Vec<StoredMessageId> = owed.iter().map(|row| row.id).collect();
     assert_eq!(ids, rows);
     let empty: Vec<bool> = owed.iter().map(|row| row.payload.is_empty()).collect();
     assert_eq!(empty, [false, true, false]);
@@ -407,7 +407,7 @@ async fn no_read_waits_for_the_index() {
         let payload = "a tombstone".into();
         let replaced = log.replace(&romeo(), archived[3], payload).await;
         assert_eq!(replaced, Ok(true));
-        let tail = MessageLogTail {
+        let tail = MessageLogEndSummary {
             last: Some(delivered),
             owed: 1,
         };
@@ -584,7 +584,7 @@ fn damage(folder: &Path, marks: &[&[u8]]) {
 }
 
 /// Repairs a closed, damaged log and returns the ids of the lost rows, which must all be Romeo's.
-fn repaired(folder: &Path) -> Vec<RowId> {
+fn repaired(folder: &Path) -> Vec<StoredMessageId> {
     let found = check_log(folder).unwrap();
     assert!(!found.is_intact(), "{found}");
     assert_eq!(repair_log(folder).unwrap(), found);
@@ -646,7 +646,7 @@ async fn repair_drops_only_damaged_rows() {
     })
     .await;
     assert_eq!(lost, [ids[120], ids[201], ids[202], ids[203]]);
-    let left: Vec<RowId> = ids.into_iter().filter(|id| !lost.contains(id)).collect();
+    let left: Vec<StoredMessageId> = ids.into_iter().filter(|id| !lost.contains(id)).collect();
     assert_eq!(self::ids(&archive(&log).await), left);
     let next = add(&log, 300, RetentionReason::Archive).await;
     assert!(left.iter().all(|id| *id < next));
@@ -676,7 +676,7 @@ async fn an_interrupted_repair_is_safe_and_can_be_rerun() {
     })
     .await;
     let lost = [ids[45], ids[120], ids[201]];
-    let left: Vec<RowId> = ids.into_iter().filter(|id| !lost.contains(id)).collect();
+    let left: Vec<StoredMessageId> = ids.into_iter().filter(|id| !lost.contains(id)).collect();
     assert_eq!(self::ids(&archive(&log).await), left);
     log.reopen(|folder| {
         for number in &segments[1..] {
@@ -730,7 +730,7 @@ async fn repair_reports_rows_of_truncated_and_missing_segments() {
     .await;
     lost.sort();
     assert!(lost.len() > 20 && lost.len() < 200, "{}", lost.len());
-    let left: Vec<RowId> = ids.into_iter().filter(|id| !lost.contains(id)).collect();
+    let left: Vec<StoredMessageId> = ids.into_iter().filter(|id| !lost.contains(id)).collect();
     assert_eq!(self::ids(&archive(&log).await), left);
 }
 
@@ -750,6 +750,6 @@ async fn a_log_without_its_last_segments_opens_after_repair() {
     })
     .await;
     assert!(lost.len() > 20, "{}", lost.len());
-    let left: Vec<RowId> = ids.into_iter().filter(|id| !lost.contains(id)).collect();
+    let left: Vec<StoredMessageId> = ids.into_iter().filter(|id| !lost.contains(id)).collect();
     assert_eq!(self::ids(&archive(&log).await), left);
 }

@@ -10,8 +10,8 @@ use std::sync::Arc;
 
 use rookery_stanza::{BareJid, Jid};
 use rookery_storage::message_log::{
-    AppendOutcome, ArchivePageQuery, ArchivePageResult, ArchiveRowPage, IngressId, MessageLog,
-    MessageLogPaging as _, MessageRetention, RetentionReason, RowId,
+    AppendOutcome, ArchivePageQuery, ArchivePageResult, ArchivedMessagePage, MessageLog,
+    MessageLogPaging as _, MessageRetention, RetentionReason, StanzaDedupId, StoredMessageId,
 };
 use rookery_storage_embedded::{
     EmbeddedMessageLog, EmbeddedOpenError, MessageLogConfig, check_log, repair_log,
@@ -40,9 +40,9 @@ fn account(number: u64) -> BareJid {
     BareJid::parse(&format!("user{}@montague.example", number % 20)).unwrap()
 }
 
-async fn append(log: &EmbeddedMessageLog, number: u64, received: u64) -> RowId {
+async fn append(log: &EmbeddedMessageLog, number: u64, received: u64) -> StoredMessageId {
     let message = Draft {
-        ingress: IngressId {
+        ingress: StanzaDedupId {
             session: 1,
             count: number,
         },
@@ -76,7 +76,7 @@ async fn all(log: &EmbeddedMessageLog) -> Vec<u64> {
             limit: 10_000,
             ..ArchivePageQuery::default()
         };
-        let ArchivePageResult::Page(ArchiveRowPage { rows, .. }) =
+        let ArchivePageResult::Page(ArchivedMessagePage { rows, .. }) =
             log.page(&account(number), query).await.unwrap()
         else {
             panic!("unknown page cursor");

@@ -9,8 +9,8 @@ use std::time::Duration;
 use futures_util::future::{join, join_all};
 use rookery_stanza::BareJid;
 use rookery_storage::{
-    AccountStore, CreateOutcome, MeteredStore, RecordStore, RecordUpdate, RecordUpdateOutcome,
-    RecordWrite, ScramCredentials, ScramKeys, StoreError, WriteFence,
+    AccountStore, EntityCreateOutcome, MeteredStore, RecordStore, RecordUpdate,
+    RecordUpdateOutcome, RecordWrite, ScramCredentials, ScramKeys, StoreError, WriteFence,
 };
 use rookery_storage_embedded::{EmbeddedBackendLabel, EmbeddedStore, EmbeddedStoreConfig};
 use rookery_telemetry::MetricRegistry;
@@ -209,7 +209,7 @@ async fn metrics_report_operations_and_store_size() {
     let created = measured(&fixture)
         .create_accounts(vec![(romeo(), credentials())])
         .await;
-    assert_eq!(created, Ok(vec![CreateOutcome::New]));
+    assert_eq!(created, Ok(vec![EntityCreateOutcome::New]));
     assert_eq!(fixture.health(), Ok(()));
     // The writer updates its metrics after it replies. A second write ensures that the update is done.
     fixture.delete_account(&romeo()).await.unwrap();

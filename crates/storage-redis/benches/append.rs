@@ -17,7 +17,7 @@ use std::time::Duration;
 use hdrhistogram::Histogram;
 use parking_lot::Mutex;
 use rookery_stanza::BareJid;
-use rookery_storage::message_log::{IngressId, MessageLog, RetentionReason, RowIdAssigner};
+use rookery_storage::message_log::{MessageIdAssigner, MessageLog, RetentionReason, StanzaDedupId};
 use rookery_storage_redis::{RedisConfig, RedisDurability, RedisStore};
 use rookery_storage_suite::Draft;
 use rookery_telemetry::MetricRegistry;
@@ -90,11 +90,11 @@ impl Drop for BenchRedis {
 }
 
 /// One writer serves all logs, so ids increase within each log.
-static WRITER: LazyLock<Mutex<RowIdAssigner>> = LazyLock::new(Mutex::default);
+static WRITER: LazyLock<Mutex<MessageIdAssigner>> = LazyLock::new(Mutex::default);
 
 fn message(account: &BareJid, number: u64) -> Draft {
     Draft {
-        ingress: IngressId {
+        ingress: StanzaDedupId {
             session: 1,
             count: number,
         },

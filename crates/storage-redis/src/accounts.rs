@@ -6,10 +6,10 @@ use redis::{Value, cmd};
 use rookery_stanza::BareJid;
 use rookery_storage::record::VersionedRecord;
 use rookery_storage::{
-    AccountStore, CreateOutcome, ScramCredentials, StoreError, StoredEntityKind,
+    AccountStore, EntityCreateOutcome, ScramCredentials, StoreError, StoredEntityKind,
 };
 
-use crate::directory::{self, HostListKind};
+use crate::directory::{self, PerDomainListKind};
 use crate::queue::FullQueuePolicy;
 use crate::store::RedisStore;
 use crate::{reply, terms};
@@ -25,7 +25,7 @@ impl AccountStore for RedisStore {
     async fn create_entities(
         &self,
         entities: Vec<(BareJid, StoredEntityKind)>,
-    ) -> Result<Vec<CreateOutcome>, StoreError> {
+    ) -> Result<Vec<EntityCreateOutcome>, StoreError> {
         self.create(entities).await
     }
 
@@ -79,13 +79,13 @@ impl RedisStore {
     async fn create(
         &self,
         entities: Vec<(BareJid, StoredEntityKind)>,
-    ) -> Result<Vec<CreateOutcome>, StoreError> {
+    ) -> Result<Vec<EntityCreateOutcome>, StoreError> {
         let mut created = Vec::with_capacity(entities.len());
         for some in entities.chunks(CONCURRENT_CREATES) {
             // Add the account to its host's list before creating it. This is safe, because readers skip listed
             // accounts that do not exist.
             let listed = some.iter().map(|(account, _)| {
-                directory::add(&self.dispatcher, HostListKind::Accounts, account)
+                directory::add(&self.dispatcher, PerDomainListKind::Accounts, account)
             });
             try_join_all(listed).await?;
             let made = some
@@ -100,7 +100,7 @@ impl RedisStore {
         &self,
         account: &BareJid,
         entity: &StoredEntityKind,
-    ) -> Result<CreateOutcome, StoreError> {
+    ) -> Result<EntityCreateOutcome, StoreError> {
         let keys = self.dispatcher.keys(account);
         let mut command = self
             .dispatcher
@@ -116,9 +116,9 @@ impl RedisStore {
                 .await?,
         )?;
         Ok(if reply::int(&answer)? == 1 {
-            CreateOutcome::New
+            EntityCreateOutcome::New
         } else {
-            CreateOutcome::Exists
+            EntityCreateOutcome::Exists
         })
     }
 
@@ -162,10 +162,10 @@ impl RedisStore {
         // Clean up the search index and the host's list even if the account does not exist: an earlier deletion may
         // have been interrupted at this point.
         terms::reconcile(&self.dispatcher, account, &[]).await?;
-        directory::remove(&self.dispatcher, HostListKind::Accounts, account).await?;
+        directory::remove(&self.dispatcher, PerDomainListKind::Accounts, account).await?;
         // If the account was created again in the meantime, put it back on the host's list.
         if self.exists(account).await? {
-            directory::add(&self.dispatcher, HostListKind::Accounts, account).await?;
+            directory::add(&self.dispatcher, PerDomainListKind::Accounts, account).await?;
         }
         Ok(existed)
     }
@@ -221,7 +221,7 @@ impl RedisStore {
         while found.len() < limit {
             let page = directory::page(
                 &self.dispatcher,
-                HostListKind::Accounts,
+                PerDomainListKind::Accounts,
                 host,
                 after.as_deref(),
                 limit,

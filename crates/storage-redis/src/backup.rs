@@ -8,12 +8,14 @@ use redis::{Cmd, Pipeline, Value, cmd};
 use rookery_stanza::BareJid;
 use rookery_storage::backup::{AccountBackup, ExportAccounts, ImportAccounts, RecordBackup};
 use rookery_storage::record::VersionedRecord;
-use rookery_storage::{AccountRecord, AccountStore, CreateOutcome, StoreError, StoredEntityKind};
+use rookery_storage::{
+    AccountRecord, AccountStore, EntityCreateOutcome, StoreError, StoredEntityKind,
+};
 
 use crate::dial;
-use crate::directory::{self, HostListKind};
+use crate::directory::{self, PerDomainListKind};
 use crate::failure::RedisFailure;
-use crate::keys::HashTagKeys;
+use crate::keys::RedisKeyBuilder;
 use crate::queue::FullQueuePolicy;
 use crate::store::RedisStore;
 use crate::terms::{self, SearchIndexEntry, SearchTermsProto};
@@ -79,7 +81,7 @@ impl ExportAccounts for RedisStore {
 
 #[async_trait]
 impl ImportAccounts for RedisStore {
-    async fn import_account(&self, copy: AccountBackup) -> Result<CreateOutcome, StoreError> {
+    async fn import_account(&self, copy: AccountBackup) -> Result<EntityCreateOutcome, StoreError> {
         Box::pin(self.put(copy)).await
     }
 }
@@ -156,7 +158,7 @@ impl RedisStore {
         Ok((now, Some(copy)))
     }
 
-    async fn put(&self, copy: AccountBackup) -> Result<CreateOutcome, StoreError> {
+    async fn put(&self, copy: AccountBackup) -> Result<EntityCreateOutcome, StoreError> {
         let account = &copy.account;
         let keys = self.dispatcher.keys(account);
         let mut kinds: Vec<&str> = copy.data.iter().map(|it| it.record.kind.as_str()).collect();
@@ -170,7 +172,7 @@ impl RedisStore {
             let terms = SearchTermsProto::read(&encode_terms(terms))?;
             entries.extend(terms.entries(&datum.kind, &datum.name));
         }
-        directory::add(&self.dispatcher, HostListKind::Accounts, account).await?;
+        directory::add(&self.dispatcher, PerDomainListKind::Accounts, account).await?;
         terms::add_entries(&self.dispatcher, account, &entries).await?;
         let request = format!("{:016x}", rand::random::<u64>());
         let command = import_command(&copy, &keys, &kinds, &request);
@@ -179,16 +181,16 @@ impl RedisStore {
             .write(&keys, vec![command], FullQueuePolicy::Overfill)
             .await?;
         if reply::int(&reply::one(answer)?)? == 1 {
-            return Ok(CreateOutcome::New);
+            return Ok(EntityCreateOutcome::New);
         }
         // The account already exists, so nothing was imported. Remove the search index entries that were added above.
         terms::reconcile(&self.dispatcher, account, &kinds).await?;
-        Ok(CreateOutcome::Exists)
+        Ok(EntityCreateOutcome::Exists)
     }
 }
 
 /// Builds the transaction that reads an account and its records of these kinds.
-fn read_commands(keys: &HashTagKeys, kinds: &[String]) -> Vec<Cmd> {
+fn read_commands(keys: &RedisKeyBuilder, kinds: &[String]) -> Vec<Cmd> {
     let ask = |name: &str, key: String| {
         let mut command = cmd(name);
         command.arg(key);
@@ -253,7 +255,12 @@ fn encode_terms(terms: &[(String, String)]) -> Vec<u8> {
 }
 
 /// Builds the script call that creates an account with its roster and records.
-fn import_command(copy: &AccountBackup, keys: &HashTagKeys, kinds: &[&str], request: &str) -> Cmd {
+fn import_command(
+    copy: &AccountBackup,
+    keys: &RedisKeyBuilder,
+    kinds: &[&str],
+    request: &str,
+) -> Cmd {
     let AccountBackup { roster, data, .. } = copy;
     let mut names: Vec<String> = ["account", "kinds", "roster", "tombstones"]
         .map(|name| keys.key(name))

@@ -1,4 +1,4 @@
-//! `ClaimStore` implementation: the shared values through which nodes form a cluster. Each value is one Redis key, and
+//! `ClusterBootstrapStore` implementation: the shared values through which nodes form a cluster. Each value is one Redis key, and
 //! a set lists the names of those that expire (announcements).
 
 use std::collections::BTreeMap;
@@ -6,19 +6,19 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use redis::{Value, cmd};
-use rookery_storage::{ClaimStore, StoreError};
+use rookery_storage::{ClusterBootstrapStore, StoreError};
 
-use crate::keys::HashTagKeys;
+use crate::keys::RedisKeyBuilder;
 use crate::queue::FullQueuePolicy;
 use crate::reply;
 use crate::store::RedisStore;
 
-/// Key of the Redis set that lists the names passed to `ClaimStore::announce`. Each name's value is in the expiring
+/// Key of the Redis set that lists the names passed to `ClusterBootstrapStore::announce`. Each name's value is in the expiring
 /// key `announced:NAME`.
 const ANNOUNCED: &str = "announced";
 
 #[async_trait]
-impl ClaimStore for RedisStore {
+impl ClusterBootstrapStore for RedisStore {
     async fn claim(&self, name: &str, value: &str) -> Result<String, StoreError> {
         let keys = self.claims();
         let key = keys.key(name);
@@ -121,7 +121,7 @@ impl ClaimStore for RedisStore {
 }
 
 impl RedisStore {
-    fn claims(&self) -> HashTagKeys {
-        HashTagKeys::of_claims(&self.dispatcher.dialer.config().prefix)
+    fn claims(&self) -> RedisKeyBuilder {
+        RedisKeyBuilder::of_claims(&self.dispatcher.dialer.config().prefix)
     }
 }

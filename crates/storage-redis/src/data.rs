@@ -13,7 +13,7 @@ use rookery_storage::{
 
 use crate::directory;
 use crate::fence::hex_digits;
-use crate::keys::HashTagKeys;
+use crate::keys::RedisKeyBuilder;
 use crate::queue::FullQueuePolicy;
 use crate::store::RedisStore;
 use crate::terms::{self, SearchIndexEntry, SearchTermsProto};
@@ -171,7 +171,7 @@ impl RedisStore {
         &self,
         update: &RecordUpdate,
         fence: WriteFence,
-        keys: &HashTagKeys,
+        keys: &RedisKeyBuilder,
         kinds: &[&'static str],
     ) -> (Cmd, BTreeSet<SearchIndexEntry>) {
         let mut names = vec![keys.key("account"), keys.key("kinds")];
@@ -266,7 +266,7 @@ fn kind_of(write: &RecordWrite) -> &'static str {
     }
 }
 
-fn read_kind_command(keys: &HashTagKeys, kind: &str) -> Cmd {
+fn read_kind_command(keys: &RedisKeyBuilder, kind: &str) -> Cmd {
     let mut command = cmd("HGETALL");
     command.arg(keys.of_kind("data", kind));
     command

@@ -47,7 +47,7 @@ pub enum RedisOpenError {
 
 /// Which Redis server to connect to.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum RedisTarget {
+pub(crate) enum RedisConnectTarget {
     /// The server at this address.
     At(RedisAddress),
     /// The primary that the Sentinels report.
@@ -97,11 +97,11 @@ impl RedisConnector {
     /// Opens an authenticated connection to a primary and loads the scripts.
     pub(crate) async fn dial(
         &self,
-        target: &RedisTarget,
+        target: &RedisConnectTarget,
     ) -> Result<MultiplexedConnection, RedisFailure> {
         let address = match target {
-            RedisTarget::At(address) => address.clone(),
-            RedisTarget::Primary => self.primary().await?,
+            RedisConnectTarget::At(address) => address.clone(),
+            RedisConnectTarget::Primary => self.primary().await?,
         };
         let mut connection = self.connect(&address, "password_file").await?;
         let mut pipe = Pipeline::new();

@@ -13,16 +13,16 @@ use crate::wire::RedisDispatcher;
 
 /// Selects one of the per-host lists.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum HostListKind {
+pub(crate) enum PerDomainListKind {
     /// The accounts of a host. May include accounts that do not exist.
     Accounts,
     /// The accounts that have a message log.
     Logs,
 }
 
-// === impl HostListKind ===
+// === impl PerDomainListKind ===
 
-impl HostListKind {
+impl PerDomainListKind {
     fn name(self) -> &'static str {
         match self {
             Self::Accounts => "accounts",
@@ -34,7 +34,7 @@ impl HostListKind {
 /// Adds an account to one of its host's lists.
 pub(crate) async fn add(
     wire: &RedisDispatcher,
-    list: HostListKind,
+    list: PerDomainListKind,
     account: &BareJid,
 ) -> Result<(), StoreError> {
     let local = account.local().unwrap_or_default();
@@ -49,7 +49,7 @@ pub(crate) async fn add(
 /// Removes an account from one of its host's lists.
 pub(crate) async fn remove(
     wire: &RedisDispatcher,
-    list: HostListKind,
+    list: PerDomainListKind,
     account: &BareJid,
 ) -> Result<(), StoreError> {
     let local = account.local().unwrap_or_default();
@@ -64,7 +64,7 @@ pub(crate) async fn remove(
 /// Reads up to `limit` accounts from one of a host's lists, sorted by localpart and starting after `after`.
 pub(crate) async fn page(
     wire: &RedisDispatcher,
-    list: HostListKind,
+    list: PerDomainListKind,
     host: &str,
     after: Option<&str>,
     limit: usize,

@@ -14,16 +14,16 @@ pub(crate) const PARTITIONS: u8 = 16;
 
 /// Builds the Redis keys that share one hash tag: those of an account, or of one partition of a host's lists.
 #[derive(Clone, Debug)]
-pub(crate) struct HashTagKeys {
+pub(crate) struct RedisKeyBuilder {
     /// Common key prefix: `rookery:{romeo@example.net}:`.
     pub(crate) prefix: Arc<str>,
     /// The cluster slot of all these keys.
     pub(crate) slot: u16,
 }
 
-// === impl HashTagKeys ===
+// === impl RedisKeyBuilder ===
 
-impl HashTagKeys {
+impl RedisKeyBuilder {
     /// The keys of an account.
     pub(crate) fn of(prefix: &str, account: &BareJid) -> Self {
         Self::tagged(prefix, &slot::tag(account.as_str()))
@@ -35,7 +35,7 @@ impl HashTagKeys {
         Self::tagged(prefix, &format!("{}/{part}", slot::tag(host)))
     }
 
-    /// The Redis keys of the shared values through which nodes form a cluster (`ClaimStore`).
+    /// The Redis keys of the shared values through which nodes form a cluster (`ClusterBootstrapStore`).
     pub(crate) fn of_claims(prefix: &str) -> Self {
         Self::tagged(prefix, "/claims")
     }
@@ -77,7 +77,7 @@ mod tests {
     #[test]
     fn all_keys_of_an_account_share_its_hash_tag() {
         let account = BareJid::parse("}ro{meo@montague.example").unwrap();
-        let keys = HashTagKeys::of("rookery", &account);
+        let keys = RedisKeyBuilder::of("rookery", &account);
         assert_eq!(
             keys.key("rows"),
             "rookery:{%7Dro%7Bmeo@montague.example}:rows"

@@ -17,7 +17,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::confirming::WriteAckRequirement;
-use crate::dial::{self, RedisConnector, RedisTarget};
+use crate::dial::{self, RedisConnectTarget, RedisConnector};
 use crate::failure::{self, RedisFailure};
 use crate::metrics::{RedisBackendLabel, RedisMetrics};
 use crate::queue::{self, FairWriteQueue};
@@ -52,7 +52,7 @@ pub(crate) struct RedisWriteJob {
 /// One write connection to a server, with its retry loop.
 pub(crate) struct WriteConnection {
     pub(crate) number: queue::WriteConnectionIndex,
-    pub(crate) target: RedisTarget,
+    pub(crate) target: RedisConnectTarget,
     pub(crate) dialer: Arc<RedisConnector>,
     pub(crate) routes: Arc<SlotRouter>,
     pub(crate) queue: Arc<FairWriteQueue>,
@@ -61,13 +61,13 @@ pub(crate) struct WriteConnection {
     pub(crate) connection: Option<MultiplexedConnection>,
     /// Whether this writer has connected before, so that the next connection counts as a reconnect.
     pub(crate) connected: bool,
-    pub(crate) mark: BatchMarkKey,
+    pub(crate) mark: ReplicationProbeKey,
 }
 
 /// The Redis key of the dummy write (the *mark*) that ends each batch, so that `WAIT` has a write to wait for. It is
 /// chosen from a hash slot that this server owns.
 #[derive(Debug, Default)]
-pub(crate) struct BatchMarkKey {
+pub(crate) struct ReplicationProbeKey {
     /// The Redis key for the dummy write that ends each batch; `None` while the server owns no hash slot.
     key: Option<String>,
     /// Number of keys that Redis has rejected because their hash slots moved. Used to pick the next candidate key.

@@ -7,7 +7,7 @@ use redis::aio::MultiplexedConnection;
 use tokio::sync::Mutex as AsyncMutex;
 use tokio::time::Instant;
 
-use crate::dial::{RedisConnector, RedisTarget};
+use crate::dial::{RedisConnectTarget, RedisConnector};
 use crate::failure::RedisFailure;
 
 /// After a failed connect, reads get the same error for this long before a new attempt is made.
@@ -35,7 +35,7 @@ impl ReadConnection {
     pub(crate) async fn connection(
         &self,
         dialer: &RedisConnector,
-        target: &RedisTarget,
+        target: &RedisConnectTarget,
     ) -> Result<MultiplexedConnection, RedisFailure> {
         let mut made = self.state.lock().await;
         let renewed = self.reconnect_requests.load(Ordering::Acquire);

@@ -13,10 +13,10 @@ use tokio::time::Instant;
 
 use crate::address::RedisAddress;
 use crate::config::RedisTopology;
-use crate::dial::{RedisConnector, RedisTarget};
+use crate::dial::{RedisConnectTarget, RedisConnector};
 use crate::failure::RedisFailure;
-use crate::keys::HashTagKeys;
-use crate::lane::{BatchMarkKey, WRITE_CONNECTIONS, WriteConnection};
+use crate::keys::RedisKeyBuilder;
+use crate::lane::{ReplicationProbeKey, WRITE_CONNECTIONS, WriteConnection};
 use crate::metrics::{RedisBackendLabel, RedisMetrics};
 use crate::queue::FairWriteQueue;
 use crate::reads::ReadConnection;
@@ -50,7 +50,7 @@ struct SlotTable {
 /// A server's write queue and read connection.
 #[derive(Debug)]
 pub(crate) struct RedisServerConnections {
-    pub(crate) target: RedisTarget,
+    pub(crate) target: RedisConnectTarget,
     /// The queue from which the server's write connections take requests.
     pub(crate) queue: Arc<FairWriteQueue>,
     /// The shared read connection.
@@ -83,9 +83,9 @@ impl SlotRouter {
         match self.dialer.config().mode {
             RedisTopology::Standalone => self.server(None, || {
                 let address = self.dialer.config().addresses().into_iter().next();
-                address.map_or(RedisTarget::Primary, RedisTarget::At)
+                address.map_or(RedisConnectTarget::Primary, RedisConnectTarget::At)
             }),
-            RedisTopology::Sentinel => self.server(None, || RedisTarget::Primary),
+            RedisTopology::Sentinel => self.server(None, || RedisConnectTarget::Primary),
             RedisTopology::Cluster => {
                 if let Some(address) = self.slot_owner(slot) {
                     return self.server_at(address);
@@ -104,7 +104,7 @@ impl SlotRouter {
         self: &Arc<Self>,
         address: RedisAddress,
     ) -> Result<Arc<RedisServerConnections>, RedisFailure> {
-        self.server(Some(address.clone()), || RedisTarget::At(address))
+        self.server(Some(address.clone()), || RedisConnectTarget::At(address))
     }
 
     /// All servers that are known to have data.
@@ -139,7 +139,7 @@ impl SlotRouter {
     fn server(
         self: &Arc<Self>,
         name: Option<RedisAddress>,
-        target: impl FnOnce() -> RedisTarget,
+        target: impl FnOnce() -> RedisConnectTarget,
     ) -> Result<Arc<RedisServerConnections>, RedisFailure> {
         if let Some(server) = self.table.read().servers.get(&name) {
             return Ok(Arc::clone(server));
@@ -179,7 +179,7 @@ impl SlotRouter {
                 metrics: self.metrics.clone(),
                 connection: None,
                 connected: false,
-                mark: BatchMarkKey::default(),
+                mark: ReplicationProbeKey::default(),
             };
             self.scope
                 .spawn("redis-writes", lane.run())
@@ -227,8 +227,8 @@ impl SlotRouter {
     }
 
     /// Whether a Redis Cluster server no longer owns any slot, for example after a failover.
-    pub(crate) async fn has_lost_all_slots(&self, target: &RedisTarget) -> bool {
-        let RedisTarget::At(address) = target else {
+    pub(crate) async fn has_lost_all_slots(&self, target: &RedisConnectTarget) -> bool {
+        let RedisConnectTarget::At(address) = target else {
             return false;
         };
         if self.refresh_slot_map().await.is_err() {
@@ -240,9 +240,9 @@ impl SlotRouter {
 
     /// Finds a key for the dummy write that ends each batch: the `nth` candidate in a hash slot that this server owns.
     /// `None` if the server owns no slot.
-    pub(crate) fn mark_key(&self, target: &RedisTarget, nth: usize) -> Option<String> {
+    pub(crate) fn mark_key(&self, target: &RedisConnectTarget, nth: usize) -> Option<String> {
         let own: Vec<(u16, u16)> = match target {
-            RedisTarget::At(address) if self.dialer.is_cluster() => {
+            RedisConnectTarget::At(address) if self.dialer.is_cluster() => {
                 let table = self.table.read();
                 let own = table.ranges.iter().filter(|(_, _, at)| at == address);
                 own.map(|(from, to, _)| (*from, *to)).collect()
@@ -252,8 +252,8 @@ impl SlotRouter {
         if own.is_empty() {
             return None;
         }
-        let all =
-            (0..MAX_MARK_TAGS).map(|tag| HashTagKeys::of_mark(&self.dialer.config().prefix, tag));
+        let all = (0..MAX_MARK_TAGS)
+            .map(|tag| RedisKeyBuilder::of_mark(&self.dialer.config().prefix, tag));
         let has = |slot| own.iter().any(|(from, to)| (*from..=*to).contains(&slot));
         let mark = all.filter(|keys| has(keys.slot)).nth(nth);
         mark.map(|keys| keys.key("mark"))

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use crate::address::RedisAddress;
 use crate::dial::{self, RedisConnector};
 use crate::failure::{self, RedisFailure};
-use crate::keys::HashTagKeys;
+use crate::keys::RedisKeyBuilder;
 use crate::lane::RedisWriteJob;
 use crate::metrics::{RedisBackendLabel, RedisMetrics};
 use crate::queue::{FullQueuePolicy, WriteQueuePushError};
@@ -56,19 +56,19 @@ impl RedisDispatcher {
     }
 
     /// The Redis keys of an account.
-    pub(crate) fn keys(&self, account: &rookery_stanza::BareJid) -> HashTagKeys {
-        HashTagKeys::of(&self.dialer.config().prefix, account)
+    pub(crate) fn keys(&self, account: &rookery_stanza::BareJid) -> RedisKeyBuilder {
+        RedisKeyBuilder::of(&self.dialer.config().prefix, account)
     }
 
     /// The Redis keys of one partition of a host's lists.
-    pub(crate) fn partition_keys(&self, host: &str, part: u8) -> HashTagKeys {
-        HashTagKeys::of_partition(&self.dialer.config().prefix, host, part)
+    pub(crate) fn partition_keys(&self, host: &str, part: u8) -> RedisKeyBuilder {
+        RedisKeyBuilder::of_partition(&self.dialer.config().prefix, host, part)
     }
 
     /// Runs write commands. They must be idempotent, because they may be retried.
     pub(crate) async fn write(
         &self,
-        keys: &HashTagKeys,
+        keys: &RedisKeyBuilder,
         commands: Vec<Cmd>,
         crowded: FullQueuePolicy,
     ) -> Result<Vec<Value>, StoreError> {
@@ -108,7 +108,7 @@ impl RedisDispatcher {
 
     async fn submit(
         &self,
-        keys: &HashTagKeys,
+        keys: &RedisKeyBuilder,
         commands: &mut Option<Vec<Cmd>>,
         asked: Option<RedisAddress>,
         crowded: FullQueuePolicy,
@@ -162,7 +162,7 @@ impl RedisDispatcher {
     /// Runs read-only commands.
     pub(crate) async fn read(
         &self,
-        keys: &HashTagKeys,
+        keys: &RedisKeyBuilder,
         commands: Vec<Cmd>,
     ) -> Result<Vec<Value>, StoreError> {
         let permit = self.reads.try_acquire();
@@ -180,7 +180,7 @@ impl RedisDispatcher {
 
     async fn read_with_retries(
         &self,
-        keys: &HashTagKeys,
+        keys: &RedisKeyBuilder,
         commands: Vec<Cmd>,
     ) -> Result<Vec<Value>, StoreError> {
         let deadline = Instant::now() + self.dialer.config().retry_timeout();
@@ -205,7 +205,7 @@ impl RedisDispatcher {
 
     async fn read_once(
         &self,
-        keys: &HashTagKeys,
+        keys: &RedisKeyBuilder,
         pipe: &Pipeline,
     ) -> Result<Vec<Value>, RedisFailure> {
         let server = self.routes.server_for_slot(keys.slot).await?;

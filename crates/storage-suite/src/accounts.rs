@@ -1,7 +1,7 @@
 //! Conformance tests for accounts.
 
 use super::{account, credentials, jid, roster};
-use rookery_storage::CreateOutcome;
+use rookery_storage::EntityCreateOutcome;
 use rookery_storage::StoreError;
 use rookery_storage::{AccountDataStore, WriteFence};
 use rookery_storage::{RecordUpdate, RecordUpdateOutcome, RecordWrite};
@@ -31,7 +31,7 @@ pub async fn creating_an_existing_account_changes_nothing(
     let created = store
         .create_accounts(vec![(romeo.clone(), credentials(2))])
         .await?;
-    assert_eq!(created, [CreateOutcome::Exists]);
+    assert_eq!(created, [EntityCreateOutcome::Exists]);
     assert_eq!(store.credentials(&romeo).await?, Some(credentials(1)));
     Ok(())
 }
@@ -51,9 +51,9 @@ pub async fn account_creation_results_are_in_request_order(
     assert_eq!(
         created,
         [
-            CreateOutcome::New,
-            CreateOutcome::Exists,
-            CreateOutcome::Exists
+            EntityCreateOutcome::New,
+            EntityCreateOutcome::Exists,
+            EntityCreateOutcome::Exists
         ]
     );
     assert_eq!(store.credentials(&juliet).await?, Some(credentials(2)));

@@ -4,7 +4,7 @@ use rookery_stanza::{BareJid, Jid};
 
 use super::{credentials, jid};
 use crate::{AppendDrafts as _, Draft};
-use rookery_storage::CreateOutcome;
+use rookery_storage::EntityCreateOutcome;
 use rookery_storage::ScramCredentials;
 use rookery_storage::StoreError;
 use rookery_storage::backup::{
@@ -12,9 +12,9 @@ use rookery_storage::backup::{
     MessageLogExportPage, MessageRowBackup,
 };
 use rookery_storage::message_log::{
-    AppendOutcome, ArchiveFilter, ArchivePageQuery, IngressId, MessageIdDigest, MessageLog,
-    MessageLogOpenOutcome, MessageLogPaging as _, MessageLogTail, PAGE_BYTES, RetentionReason,
-    RowId,
+    AppendOutcome, ArchiveFilter, ArchivePageQuery, MessageIdDigest, MessageLog,
+    MessageLogEndSummary, MessageLogOpenOutcome, MessageLogPaging as _, PAGE_BYTES,
+    RetentionReason, StanzaDedupId, StoredMessageId,
 };
 use rookery_storage::{AccountDataStore, WriteFence};
 use rookery_storage::{RecordUpdate, RecordUpdateOutcome, RecordWrite, SearchTerm};
@@ -72,7 +72,7 @@ fn romeo() -> BareJid {
 fn message(mark: u64, purpose: RetentionReason) -> Draft {
     let from = "juliet@capulet.example/balcony";
     Draft {
-        ingress: IngressId {
+        ingress: StanzaDedupId {
             session: 7,
             count: mark,
         },
@@ -86,7 +86,7 @@ fn message(mark: u64, purpose: RetentionReason) -> Draft {
     }
 }
 
-async fn add(log: &dyn MessageLog, message: Draft) -> Result<RowId, StoreError> {
+async fn add(log: &dyn MessageLog, message: Draft) -> Result<StoredMessageId, StoreError> {
     match log.append_drafts(vec![message]).await?.as_slice() {
         [AppendOutcome::Stored(id)] => Ok(*id),
         other => Err(StoreError::Corrupt(format!("not appended: {other:?}"))),
@@ -192,7 +192,7 @@ pub async fn an_account_is_restored_unchanged(
     let copy = read_account(from).await?;
     assert_eq!((copy.roster.items.len(), copy.data.len()), (2, 3));
     let put = into.import.0.import_account(copy.clone()).await?;
-    assert_eq!(put, CreateOutcome::New);
+    assert_eq!(put, EntityCreateOutcome::New);
     assert_eq!(read_account(into).await?, copy);
 
     let kinds = ["client", "vcard"];
@@ -241,7 +241,7 @@ pub async fn a_restore_skips_an_existing_account(
     let before = read_account(into).await?;
     assert_eq!(
         into.import.0.import_account(copy).await?,
-        CreateOutcome::Exists
+        EntityCreateOutcome::Exists
     );
     assert_eq!(read_account(into).await?, before);
     Ok(())
@@ -266,10 +266,10 @@ pub async fn a_log_is_restored_unchanged(
     early.received = START - HOUR;
     add(from.log, early).await?;
     let some = |from: usize| ids.iter().copied().skip(from).step_by(4);
-    let had: Vec<RowId> = some(2).take(2).chain(some(3).take(3)).collect();
+    let had: Vec<StoredMessageId> = some(2).take(2).chain(some(3).take(3)).collect();
     from.log.confirm(&romeo(), had).await?;
     for id in [some(0).nth(5), some(2).nth(5), some(3).nth(5)] {
-        let id = id.unwrap_or(RowId::from_halves(0, 0));
+        let id = id.unwrap_or(StoredMessageId::from_halves(0, 0));
         assert!(from.log.replace(&romeo(), id, "a tombstone".into()).await?);
     }
     let rows = read_log(from).await?;
@@ -317,7 +317,7 @@ pub async fn a_restored_log_continues_above_its_last_id(
     from.log.confirm(&romeo(), vec![last]).await?;
     from.log.open(&romeo(), 12).await?;
     copy_log(from, into).await?;
-    let tail = MessageLogTail {
+    let tail = MessageLogEndSummary {
         last: Some(last),
         owed: 0,
     };
@@ -326,11 +326,11 @@ pub async fn a_restored_log_continues_above_its_last_id(
     early.received = 0;
     let next = add(into.log, early).await?;
     assert!(next > last, "{next} comes after {last}");
-    let ids: Vec<RowId> = read_log(into).await?.iter().map(|it| it.row.id).collect();
+    let ids: Vec<StoredMessageId> = read_log(into).await?.iter().map(|it| it.row.id).collect();
     assert_eq!(ids, [kept, next]);
     assert!(matches!(
         into.log.open(&romeo(), 1).await?,
-        MessageLogOpenOutcome::Home(MessageLogTail { owed: 0, .. })
+        MessageLogOpenOutcome::Home(MessageLogEndSummary { owed: 0, .. })
     ));
     Ok(())
 }
@@ -400,7 +400,7 @@ pub async fn entities_without_keys_or_localpart_are_exported_and_restored(
         let copy = copy.ok_or_else(|| StoreError::Corrupt(format!("{entity} is missing")))?;
         assert_eq!(
             into.import.0.import_account(copy.clone()).await?,
-            CreateOutcome::New
+            EntityCreateOutcome::New
         );
         assert_eq!(into.export.0.account(entity).await?, Some(copy));
     }

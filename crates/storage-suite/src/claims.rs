@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use rookery_storage::ClaimStore;
+use rookery_storage::ClusterBootstrapStore;
 use rookery_storage::StoreError;
 
 /// All callers get the first caller's value.
-pub async fn the_first_claim_wins(store: &impl ClaimStore) -> Result<(), StoreError> {
+pub async fn the_first_claim_wins(store: &impl ClusterBootstrapStore) -> Result<(), StoreError> {
     assert_eq!(store.claimed("cluster").await?, None);
     assert_eq!(store.claim("cluster", "verona").await?, "verona");
     assert_eq!(store.claimed("cluster").await?.as_deref(), Some("verona"));
@@ -17,7 +17,9 @@ pub async fn the_first_claim_wins(store: &impl ClaimStore) -> Result<(), StoreEr
 }
 
 /// Releasing a claim frees only that name. Releasing another value does nothing.
-pub async fn a_released_claim_is_free(store: &impl ClaimStore) -> Result<(), StoreError> {
+pub async fn a_released_claim_is_free(
+    store: &impl ClusterBootstrapStore,
+) -> Result<(), StoreError> {
     store.release_claim("cluster", "verona").await?;
     store.claim("cluster", "verona").await?;
     store.claim("another", "verona").await?;
@@ -31,7 +33,7 @@ pub async fn a_released_claim_is_free(store: &impl ClaimStore) -> Result<(), Sto
 
 /// The last writer of a name decides, an expired name can be announced again, and claims are not affected.
 pub async fn an_announcement_holds_until_it_is_replaced_or_expires(
-    store: &impl ClaimStore,
+    store: &impl ClusterBootstrapStore,
 ) -> Result<(), StoreError> {
     let (long, short) = (Duration::from_secs(3600), Duration::from_millis(1));
     let all = async || -> Result<Vec<String>, StoreError> {

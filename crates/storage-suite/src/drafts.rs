@@ -8,15 +8,15 @@ use rookery_stanza::{BareJid, Jid};
 
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
-    AppendOutcome, IngressId, MessageIdDigest, MessageLog, MessageToStore, NewMessageRow,
-    RetentionReason, RowIdAssigner,
+    AppendOutcome, MessageIdAssigner, MessageIdDigest, MessageLog, MessageToStore, NewMessageRow,
+    RetentionReason, StanzaDedupId,
 };
 
 /// A [`NewMessageRow`] without its id.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the fields are those of NewRow and NewMessage")]
 pub struct Draft {
-    pub ingress: IngressId,
+    pub ingress: StanzaDedupId,
     pub received: u64,
     pub origin: Option<MessageIdDigest>,
     pub payload: Bytes,
@@ -28,7 +28,7 @@ pub struct Draft {
 
 impl Draft {
     /// Converts the draft into a row with an id from `writer`.
-    pub fn into_row(self, writer: &mut RowIdAssigner) -> NewMessageRow {
+    pub fn into_row(self, writer: &mut MessageIdAssigner) -> NewMessageRow {
         let message = MessageToStore {
             ingress: self.ingress,
             received: self.received,
@@ -47,7 +47,7 @@ impl Draft {
 pub trait AppendDrafts: MessageLog {
     /// Appends drafts without reading the log first. Retries with a higher id if a draft's id is too low.
     async fn append_drafts(&self, drafts: Vec<Draft>) -> Result<Vec<AppendOutcome>, StoreError> {
-        let mut writers: BTreeMap<BareJid, RowIdAssigner> = BTreeMap::new();
+        let mut writers: BTreeMap<BareJid, MessageIdAssigner> = BTreeMap::new();
         let row = |draft: &Draft| {
             let writer = writers.entry(draft.account.clone()).or_default();
             draft.clone().into_row(writer)
@@ -55,7 +55,7 @@ pub trait AppendDrafts: MessageLog {
         let mut results = self.append(drafts.iter().map(row).collect()).await?;
         for (result, draft) in results.iter_mut().zip(drafts) {
             while let AppendOutcome::OutOfOrder { last } = *result {
-                let mut writer = RowIdAssigner::default();
+                let mut writer = MessageIdAssigner::default();
                 writer.continue_after(Some(last));
                 let again = self.append(vec![draft.clone().into_row(&mut writer)]);
                 let missing = || StoreError::Corrupt("no result for a row".to_owned());

@@ -15,7 +15,7 @@ use rookery_stanza::BareJid;
 use rookery_storage::AccountDataStore;
 use rookery_storage::Roster;
 use rookery_storage::StoreError;
-use rookery_storage::{AccountStore, CreateOutcome};
+use rookery_storage::{AccountStore, EntityCreateOutcome};
 use rookery_storage::{ScramCredentials, ScramKeys};
 
 /// Generates one `#[tokio::test]` for each account, roster and record test case.
@@ -107,6 +107,6 @@ async fn account(store: &impl AccountStore, text: &str) -> Result<BareJid, Store
     let created = store
         .create_accounts(vec![(account.clone(), credentials(1))])
         .await?;
-    assert_eq!(created, [CreateOutcome::New], "{text} is new");
+    assert_eq!(created, [EntityCreateOutcome::New], "{text} is new");
     Ok(account)
 }

@@ -9,7 +9,7 @@ use crate::error::StoreError;
 
 /// Result of creating an account, room or pubsub service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum CreateOutcome {
+pub enum EntityCreateOutcome {
     /// The account, room or pubsub service was created.
     New,
     /// The address is already in use; nothing was changed.
@@ -23,7 +23,7 @@ pub trait AccountStore: Send + Sync {
     async fn create_entities(
         &self,
         entities: Vec<(BareJid, StoredEntityKind)>,
-    ) -> Result<Vec<CreateOutcome>, StoreError>;
+    ) -> Result<Vec<EntityCreateOutcome>, StoreError>;
 
     /// Looks up whether an account, a room or a pubsub service has this address; `None` if the address is unused.
     async fn entity(&self, address: &BareJid) -> Result<Option<StoredEntityKind>, StoreError>;
@@ -32,7 +32,7 @@ pub trait AccountStore: Send + Sync {
     async fn create_accounts(
         &self,
         accounts: Vec<(BareJid, ScramCredentials)>,
-    ) -> Result<Vec<CreateOutcome>, StoreError> {
+    ) -> Result<Vec<EntityCreateOutcome>, StoreError> {
         let entity = |(address, credentials)| (address, StoredEntityKind::Account(credentials));
         let entities = accounts.into_iter().map(entity).collect();
         self.create_entities(entities).await

@@ -8,11 +8,11 @@ use bytes::Bytes;
 use futures_util::stream::BoxStream;
 use rookery_stanza::BareJid;
 
-use crate::account::CreateOutcome;
+use crate::account::EntityCreateOutcome;
 use crate::data::AccountRecord;
 use crate::entity::StoredEntityKind;
 use crate::error::StoreError;
-use crate::message_log::{MessageIdDigest, MessageRow, RowId};
+use crate::message_log::{MessageIdDigest, MessageRow, StoredMessageId};
 use crate::roster::Roster;
 
 /// All stored data of an account, except its message log.
@@ -52,7 +52,7 @@ pub struct MessageLogExportPage {
     /// The exported messages, oldest first.
     pub rows: Vec<MessageRowBackup>,
     /// Ids of the messages that cannot be read, oldest first.
-    pub damaged: Vec<RowId>,
+    pub damaged: Vec<StoredMessageId>,
 }
 
 /// Reads accounts for a backup.
@@ -79,7 +79,7 @@ pub trait ExportMessageLogs: Send + Sync {
     /// The id of the last message ever appended to the account's message log, even if that message has been removed.
     ///
     /// Call this before [`Self::export_page`], which may otherwise miss recent messages.
-    async fn last_row_id(&self, account: &BareJid) -> Result<Option<RowId>, StoreError>;
+    async fn last_row_id(&self, account: &BareJid) -> Result<Option<StoredMessageId>, StoreError>;
 
     /// Exports the next page of archived or undelivered messages, starting after the id `after`.
     ///
@@ -89,7 +89,7 @@ pub trait ExportMessageLogs: Send + Sync {
     async fn export_page(
         &self,
         account: &BareJid,
-        after: Option<RowId>,
+        after: Option<StoredMessageId>,
     ) -> Result<MessageLogExportPage, StoreError>;
 }
 
@@ -97,7 +97,10 @@ pub trait ExportMessageLogs: Send + Sync {
 #[async_trait]
 pub trait ImportAccounts: Send + Sync {
     /// Imports an account: atomically creates it with all its data.
-    async fn import_account(&self, account: AccountBackup) -> Result<CreateOutcome, StoreError>;
+    async fn import_account(
+        &self,
+        account: AccountBackup,
+    ) -> Result<EntityCreateOutcome, StoreError>;
 }
 
 /// Restores message logs from a backup.
@@ -111,7 +114,7 @@ pub trait ImportMessageLogs: Send + Sync {
         &self,
         account: &BareJid,
         rows: Vec<MessageRowBackup>,
-        end: Option<RowId>,
+        end: Option<StoredMessageId>,
     ) -> Result<(), StoreError>;
 }
 
@@ -119,7 +122,7 @@ pub trait ImportMessageLogs: Send + Sync {
 
 impl MessageLogExportPage {
     /// The highest message id in this page, which is the cursor for the next page.
-    pub fn last(&self) -> Option<RowId> {
+    pub fn last(&self) -> Option<StoredMessageId> {
         let read = self.rows.last().map(|copy| copy.row.id);
         read.max(self.damaged.last().copied())
     }

@@ -13,7 +13,7 @@ use crate::error::StoreError;
 /// It has two kinds of entry. A *claim* is write-once: the first writer wins. An *announcement* can be overwritten,
 /// and expires.
 #[async_trait]
-pub trait ClaimStore: fmt::Debug + Send + Sync {
+pub trait ClusterBootstrapStore: fmt::Debug + Send + Sync {
     /// Sets the write-once key `name` (a *claim*) unless it is already set. Returns the stored value, so that all
     /// competing callers learn which value won.
     async fn claim(&self, name: &str, value: &str) -> Result<String, StoreError>;

@@ -10,12 +10,12 @@ use parking_lot::Mutex;
 use rookery_stanza::BareJid;
 
 use crate::message_log::{
-    AppendOutcome, MessageLog, MessageLogOpenOutcome, MessageLogTail, MessageToStore, RowId,
-    RowIdAssigner,
+    AppendOutcome, MessageIdAssigner, MessageLog, MessageLogEndSummary, MessageLogOpenOutcome,
+    MessageToStore, StoredMessageId,
 };
 use crate::{
-    AccountDataStore, CreateOutcome, RecordUpdate, RecordUpdateOutcome, RecordWrite, StoreError,
-    StoredAccountState, StoredEntityKind,
+    AccountDataStore, EntityCreateOutcome, RecordUpdate, RecordUpdateOutcome, RecordWrite,
+    StoreError, StoredAccountState, StoredEntityKind,
 };
 
 /// Fencing token of a write: the epoch (generation number) of the writing home. The store rejects the write if a newer
@@ -37,7 +37,7 @@ pub struct EntityStorage {
 pub enum EntityOpenOutcome {
     /// The entity exists: its roster and records, and a summary of its message log. Earlier homes can no longer
     /// change them.
-    Found(StoredAccountState, MessageLogTail),
+    Found(StoredAccountState, MessageLogEndSummary),
     /// No account, room or pubsub service has this address. Nothing was written.
     Missing,
     /// A newer home has already taken over the account, room or pubsub service.
@@ -60,7 +60,7 @@ struct FencedEntityWriterState {
     fence: WriteFence,
     /// Assigns a message id and the epoch (fencing token) to each appended message. If a single node uses data that a
     /// cluster wrote, it continues with the epoch stored there.
-    writer: Mutex<RowIdAssigner>,
+    writer: Mutex<MessageIdAssigner>,
 }
 
 // === impl WriteFence ===
@@ -156,7 +156,7 @@ impl FencedEntityWriter {
             entity,
             kind,
             fence,
-            writer: Mutex::new(RowIdAssigner::new(fence, last)),
+            writer: Mutex::new(MessageIdAssigner::new(fence, last)),
         };
         Ok((Self(Arc::new(inner)), state))
     }
@@ -175,7 +175,7 @@ impl FencedEntityWriter {
         self.0.writer.lock().continue_after(tail.last);
         let entity = vec![(self.0.entity.clone(), self.0.kind.clone())];
         match self.0.entities.store.create_entities(entity).await?[..] {
-            [CreateOutcome::New] => Ok(()),
+            [EntityCreateOutcome::New] => Ok(()),
             _ => Err(unavailable("another writer has already created this JID")),
         }
     }
@@ -217,7 +217,7 @@ impl FencedEntityWriter {
     pub async fn append(
         &self,
         messages: Vec<MessageToStore>,
-    ) -> Result<Vec<(RowId, bool)>, StoreError> {
+    ) -> Result<Vec<(StoredMessageId, bool)>, StoreError> {
         loop {
             let (own, rows) = {
                 let mut writer = self.0.writer.lock();
@@ -250,7 +250,7 @@ impl FencedEntityWriter {
         }
     }
 
-    async fn renew_fence(&self) -> Result<MessageLogTail, StoreError> {
+    async fn renew_fence(&self) -> Result<MessageLogEndSummary, StoreError> {
         let log = &self.0.entities.log;
         let Some(epoch) = self.0.fence.epoch() else {
             return log.tail(&self.0.entity).await;
@@ -270,7 +270,7 @@ fn unavailable(why: &str) -> StoreError {
 mod tests {
     use super::*;
     use crate::memory::MemoryStore;
-    use crate::message_log::{IngressId, MemoryMessageLog, RetentionReason};
+    use crate::message_log::{MemoryMessageLog, RetentionReason, StanzaDedupId};
 
     fn room() -> BareJid {
         BareJid::parse("hall@rooms.example").unwrap()
@@ -296,7 +296,7 @@ mod tests {
 
     async fn append(handle: &FencedEntityWriter, count: u64) -> Result<usize, StoreError> {
         let message = MessageToStore {
-            ingress: IngressId { session: 1, count },
+            ingress: StanzaDedupId { session: 1, count },
             received: 1000,
             origin: None,
             payload: "<message/>".into(),

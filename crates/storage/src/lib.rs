@@ -24,8 +24,8 @@ mod roster;
 
 use std::fmt;
 
-pub use account::{AccountStore, CreateOutcome};
-pub use claims::ClaimStore;
+pub use account::{AccountStore, EntityCreateOutcome};
+pub use claims::ClusterBootstrapStore;
 pub use client::{StoredClient, StoredFastToken};
 pub use credentials::{ScramCredentials, ScramHash, ScramKeys};
 pub use data::{

@@ -11,15 +11,15 @@ use rookery_telemetry::{CounterFamily3, HistogramFamily2, MetricLabel, MetricReg
 use tokio::time::Instant;
 
 use crate::message_log::{
-    AppendOutcome, ArchiveFilter, ArchiveIdRange, MessageLog, MessageLogOpenOutcome,
-    MessageLogScan, MessageLogTail, MessageRetention, MessageRow, MessageRowSet, NewMessageRow,
-    RetentionOutcome, RowId, ScannedRows,
+    AppendOutcome, ArchiveFilter, ArchiveIdRange, ArchivedOrUndelivered, MessageLog,
+    MessageLogEndSummary, MessageLogOpenOutcome, MessageLogScan, MessageLogScanResult,
+    MessageRetention, MessageRow, NewMessageRow, RetentionOutcome, StoredMessageId,
 };
 use crate::metrics::{StoreOperationLabel, StoreOperationOutcome};
 use crate::{
-    AccountRecord, AccountStore, ClaimStore, CreateOutcome, RecordStore, RecordUpdate,
-    RecordUpdateOutcome, RosterStore, RosterUpdate, ScramCredentials, SearchTerm, StoreError,
-    StoredAccountState, StoredEntityKind, WriteFence,
+    AccountRecord, AccountStore, ClusterBootstrapStore, EntityCreateOutcome, RecordStore,
+    RecordUpdate, RecordUpdateOutcome, RosterStore, RosterUpdate, ScramCredentials, SearchTerm,
+    StoreError, StoredAccountState, StoredEntityKind, WriteFence,
 };
 
 type Result<T> = std::result::Result<T, StoreError>;
@@ -96,7 +96,7 @@ impl<S: AccountStore + ?Sized, B: MetricLabel> AccountStore for MeteredStore<S, 
     async fn create_entities(
         &self,
         entities: Vec<(BareJid, StoredEntityKind)>,
-    ) -> Result<Vec<CreateOutcome>> {
+    ) -> Result<Vec<EntityCreateOutcome>> {
         self.measure(
             StoreOperationLabel::CreateAccounts,
             self.inner.create_entities(entities),
@@ -239,7 +239,7 @@ impl<S: MessageLog + ?Sized, B: MetricLabel> MessageLog for MeteredStore<S, B> {
         .await
     }
 
-    async fn tail(&self, account: &BareJid) -> Result<MessageLogTail> {
+    async fn tail(&self, account: &BareJid) -> Result<MessageLogEndSummary> {
         self.measure(StoreOperationLabel::ReadLog, self.inner.tail(account))
             .await
     }
@@ -249,7 +249,7 @@ impl<S: MessageLog + ?Sized, B: MetricLabel> MessageLog for MeteredStore<S, B> {
             .await
     }
 
-    async fn confirm(&self, account: &BareJid, rows: Vec<RowId>) -> Result<()> {
+    async fn confirm(&self, account: &BareJid, rows: Vec<StoredMessageId>) -> Result<()> {
         self.measure(
             StoreOperationLabel::ConfirmLog,
             self.inner.confirm(account, rows),
@@ -263,7 +263,7 @@ impl<S: MessageLog + ?Sized, B: MetricLabel> MessageLog for MeteredStore<S, B> {
         scan: MessageLogScan,
         limit: usize,
         bytes: usize,
-    ) -> Result<ScannedRows> {
+    ) -> Result<MessageLogScanResult> {
         self.measure(
             StoreOperationLabel::ReadLog,
             self.inner.scan(account, scan, limit, bytes),
@@ -274,8 +274,8 @@ impl<S: MessageLog + ?Sized, B: MetricLabel> MessageLog for MeteredStore<S, B> {
     async fn get(
         &self,
         account: &BareJid,
-        set: MessageRowSet,
-        ids: &[RowId],
+        set: ArchivedOrUndelivered,
+        ids: &[StoredMessageId],
         bytes: usize,
     ) -> Result<Vec<Option<MessageRow>>> {
         self.measure(
@@ -303,7 +303,12 @@ impl<S: MessageLog + ?Sized, B: MetricLabel> MessageLog for MeteredStore<S, B> {
             .await
     }
 
-    async fn replace(&self, account: &BareJid, row: RowId, payload: Bytes) -> Result<bool> {
+    async fn replace(
+        &self,
+        account: &BareJid,
+        row: StoredMessageId,
+        payload: Bytes,
+    ) -> Result<bool> {
         self.measure(
             StoreOperationLabel::ChangeLog,
             self.inner.replace(account, row, payload),
@@ -348,7 +353,9 @@ impl<S: MessageLog + ?Sized, B: MetricLabel> MessageLog for MeteredStore<S, B> {
 }
 
 #[async_trait]
-impl<S: ClaimStore + ?Sized, B: MetricLabel> ClaimStore for MeteredStore<S, B> {
+impl<S: ClusterBootstrapStore + ?Sized, B: MetricLabel> ClusterBootstrapStore
+    for MeteredStore<S, B>
+{
     async fn claim(&self, name: &str, value: &str) -> Result<String> {
         self.measure(StoreOperationLabel::Claim, self.inner.claim(name, value))
             .await

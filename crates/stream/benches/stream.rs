@@ -9,8 +9,9 @@ use rookery_lifecycle::Clock;
 use rookery_stanza::{BareJid, Jid, Stanza};
 use rookery_stream::{
     ClientStreamConfig, LoginGrants, OfferedSaslMechanisms, Sasl2InlineFeatures, SaslReply,
-    SerializedSaslOffer, StartTlsPolicy, StreamEffect, StreamFrame, StreamFramer, StreamInput,
-    StreamNegotiation, StreamNegotiationStage, StreamService, StreamTlsDetails, StreamTlsMode,
+    SerializedSaslOffer, StartTlsPolicy, StreamEffect, StreamFeatureProvider, StreamFrame,
+    StreamFramer, StreamInput, StreamNegotiation, StreamNegotiationStage, StreamTlsDetails,
+    StreamTlsMode,
 };
 use rookery_xml::StreamNamespaces;
 
@@ -26,7 +27,7 @@ const MESSAGE: &str = "<message type='chat' to='romeo@im.example.com/orchard' \
 #[derive(Debug)]
 struct Server;
 
-impl StreamService for Server {
+impl StreamFeatureProvider for Server {
     fn default_host(&self) -> &'static str {
         "im.example.com"
     }

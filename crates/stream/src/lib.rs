@@ -10,7 +10,7 @@
 //!
 //! With XEP-0388 and XEP-0386, authentication and resource binding are one step, without a stream restart.
 //!
-//! A [`StreamService`] supplies the hosts, their features and random stream ids. [`StreamFramer`] splits bytes into frames, and
+//! A [`StreamFeatureProvider`] supplies the hosts, their features and random stream ids. [`StreamFramer`] splits bytes into frames, and
 //! [`stream_error`] maps XML errors to stream errors.
 //!
 //! This crate does not know sockets, TLS, passwords, sessions or what stanzas mean.
@@ -44,7 +44,7 @@ pub use negotiation::{StreamNegotiation, StreamTlsMode};
 pub use offer::SerializedSaslOffer;
 pub use sasl::SaslCondition;
 pub use service::{
-    OfferedSaslMechanisms, Sasl2InlineFeatures, StreamNegotiationStage, StreamService,
+    OfferedSaslMechanisms, Sasl2InlineFeatures, StreamFeatureProvider, StreamNegotiationStage,
     StreamTlsDetails,
 };
 pub use subprotocol::TransportFraming;

@@ -11,7 +11,7 @@ use crate::offer::SerializedSaslOffer;
 /// Provides a stream with the served hosts, their features and random stream ids.
 ///
 /// Host names are normalised JID domainparts (RFC 7622 §3.2).
-pub trait StreamService: Send + Sync + fmt::Debug {
+pub trait StreamFeatureProvider: Send + Sync + fmt::Debug {
     /// The host to use when the client names none, or one that is not served (RFC 6120 §4.9.1.3).
     fn default_host(&self) -> &str;
 

@@ -49,7 +49,7 @@ pub type HistogramFamily<A> = LabeledMetric<Histogram, (A,)>;
 /// Histograms by two labels.
 pub type HistogramFamily2<A, B> = LabeledMetric<Histogram, (A, B)>;
 /// Duration gauges by one label.
-pub type SecondsFamily<A> = LabeledMetric<DurationGauge, (A,)>;
+pub type DurationGaugeFamily<A> = LabeledMetric<DurationGauge, (A,)>;
 
 /// The Prometheus collector of a family.
 pub(crate) struct MetricFamilyCollector<M> {

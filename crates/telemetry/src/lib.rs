@@ -26,8 +26,8 @@ mod tracer;
 
 pub use escape::escape;
 pub use family::{
-    CounterFamily, CounterFamily2, CounterFamily3, CounterFamily4, GaugeFamily, GaugeFamily3,
-    HistogramFamily, HistogramFamily2, LabeledMetric, MetricsByName, SecondsFamily,
+    CounterFamily, CounterFamily2, CounterFamily3, CounterFamily4, DurationGaugeFamily,
+    GaugeFamily, GaugeFamily3, HistogramFamily, HistogramFamily2, LabeledMetric, MetricsByName,
 };
 pub use growing::DynamicLabelMetric;
 pub use highest::MaxGauge;

@@ -10,9 +10,9 @@ use prometheus::proto::MetricType;
 use prometheus::{Encoder, TextEncoder};
 
 use crate::family::{
-    CounterFamily, CounterFamily2, CounterFamily3, CounterFamily4, GaugeFamily, GaugeFamily3,
-    HistogramFamily, HistogramFamily2, LabeledMetric, LabeledSeries, MetricFamilyCollector,
-    MetricsByName, SecondsFamily,
+    CounterFamily, CounterFamily2, CounterFamily3, CounterFamily4, DurationGaugeFamily,
+    GaugeFamily, GaugeFamily3, HistogramFamily, HistogramFamily2, LabeledMetric, LabeledSeries,
+    MetricFamilyCollector, MetricsByName,
 };
 use crate::growing::DynamicLabelMetric;
 use crate::labels::{MetricLabel, MetricLabelSet};
@@ -131,7 +131,7 @@ impl MetricRegistry {
         &self,
         name: &'static str,
         help: &'static str,
-    ) -> SecondsFamily<A> {
+    ) -> DurationGaugeFamily<A> {
         self.family(name, help)
     }
 

@@ -7,7 +7,7 @@ use rustls::crypto::CryptoProvider;
 
 use crate::certificate::CertifiedChain;
 use crate::error::CertificateError;
-use crate::files::LastValidValue;
+use crate::files::ReloadableFileValue;
 use crate::findings::{self, CertificateWarning};
 use crate::store::CertificateInfo;
 
@@ -17,7 +17,7 @@ pub(crate) struct CertificateSource {
     pub(crate) table: String,
     /// The hosts that use the certificate, in lower-case ASCII.
     pub(crate) hosts: Vec<String>,
-    pub(crate) pair: LastValidValue<Arc<CertifiedChain>>,
+    pub(crate) pair: ReloadableFileValue<Arc<CertifiedChain>>,
 }
 
 // === impl CertificateSource ===
@@ -29,7 +29,7 @@ impl CertificateSource {
         paths: Vec<PathBuf>,
         provider: &CryptoProvider,
     ) -> Result<Self, CertificateError> {
-        let pair = LastValidValue::load(paths, |paths, contents| {
+        let pair = ReloadableFileValue::load(paths, |paths, contents| {
             CertifiedChain::make(paths, contents, provider).map(Arc::new)
         })?;
         Ok(Self { table, hosts, pair })

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use rookery_lifecycle::NodeWaitStatus;
-use rookery_telemetry::{GaugeFamily, MetricLabel, MetricRegistry, SecondsFamily, label};
+use rookery_telemetry::{DurationGaugeFamily, GaugeFamily, MetricLabel, MetricRegistry, label};
 use tokio::time::Instant;
 
 use crate::heartbeats::ThreadHeartbeats;
@@ -74,7 +74,7 @@ pub struct NodeHealth {
 struct NodeHealthInner {
     state: GaugeFamily<NodeLifecycleState>,
     gates: GaugeFamily<ReadinessGate>,
-    startup: SecondsFamily<StartupPhase>,
+    startup: DurationGaugeFamily<StartupPhase>,
     heartbeats: ThreadHeartbeats,
     failure: OnceLock<&'static str>,
     wait: NodeWaitStatus,

@@ -20,7 +20,7 @@ use rookery_admin::{
     AdminClient, AdminOperations, AdminRole, AdminTokens, MAX_USERS_PER_BATCH, NewUser, Request,
     Response, Secret, SessionControl,
 };
-use rookery_auth::{AccountManager, Authenticator, AuthenticatorServices};
+use rookery_auth::{AccountManager, Authenticator, AuthenticatorDependencies};
 use rookery_lifecycle::{Clock, TaskScope};
 use rookery_stanza::BareJid;
 use rookery_storage::memory::MemoryStore;
@@ -210,7 +210,7 @@ fn operations(
         iterations: 4096,
         ..rookery_auth::AuthConfig::default()
     };
-    let services = AuthenticatorServices {
+    let services = AuthenticatorDependencies {
         store: store.clone(),
         scope: TaskScope::new("hashing", runtime.handle().clone(), 4),
         clock: Clock::system(),

@@ -15,7 +15,7 @@ const SCENES: (&str, &str) = ("tests/conformance/scenes/", ".scene");
 
 /// The conformance scenes and Rust tests that the requirements table may cite as evidence.
 #[derive(Debug, Default)]
-struct KnownScenesAndTests {
+struct KnownConformanceTests {
     /// Scene names: paths below the scene directory, without the extension.
     scenes: BTreeSet<String>,
     /// Names of test functions, for each crate by the name of its folder.
@@ -43,8 +43,8 @@ pub(crate) fn run(repository: &GitRepository) -> Result<CheckReport, RepositoryE
     Ok(CheckReport { summary, findings })
 }
 
-fn collect_evidence(repository: &GitRepository) -> Result<KnownScenesAndTests, RepositoryError> {
-    let mut shown = KnownScenesAndTests::default();
+fn collect_evidence(repository: &GitRepository) -> Result<KnownConformanceTests, RepositoryError> {
+    let mut shown = KnownConformanceTests::default();
     let (folder, ending) = SCENES;
     let scene = |path: &str| {
         path.strip_prefix(folder)?
@@ -89,7 +89,7 @@ fn declared_function(line: &str) -> Option<&str> {
         .next()
 }
 
-fn check(table: &str, shown: &KnownScenesAndTests) -> Vec<CheckViolation> {
+fn check(table: &str, shown: &KnownConformanceTests) -> Vec<CheckViolation> {
     let mut findings = Vec::new();
     let mut named = BTreeSet::new();
     let mut seen = BTreeSet::new();
@@ -133,7 +133,10 @@ fn check(table: &str, shown: &KnownScenesAndTests) -> Vec<CheckViolation> {
 /// A row of the requirements table: its standard, section and demand, and the conformance scripts that it cites.
 type RequirementRow<'a> = ([&'a str; 3], Vec<&'a str>);
 
-fn check_row<'a>(line: &'a str, shown: &KnownScenesAndTests) -> Result<RequirementRow<'a>, String> {
+fn check_row<'a>(
+    line: &'a str,
+    shown: &KnownConformanceTests,
+) -> Result<RequirementRow<'a>, String> {
     let columns: Vec<&str> = line.split('\t').map(str::trim).collect();
     let [standard, section, demand, evidence] = columns.as_slice() else {
         return Err(format!(
@@ -155,7 +158,7 @@ fn check_row<'a>(line: &'a str, shown: &KnownScenesAndTests) -> Result<Requireme
 /// Returns the cited scenes (conformance scripts).
 fn check_evidence<'a>(
     evidence: &'a str,
-    shown: &KnownScenesAndTests,
+    shown: &KnownConformanceTests,
 ) -> Result<Vec<&'a str>, String> {
     if let Some(reason) = evidence.strip_prefix("none:") {
         let told = !reason.trim().is_empty();
@@ -183,7 +186,7 @@ fn check_evidence<'a>(
 }
 
 /// Checks that the test named by `crate::path::to::function` exists in that crate.
-fn check_test(path: &str, shown: &KnownScenesAndTests) -> Result<(), String> {
+fn check_test(path: &str, shown: &KnownConformanceTests) -> Result<(), String> {
     let name = path
         .split("::")
         .next()
@@ -205,10 +208,10 @@ fn check_test(path: &str, shown: &KnownScenesAndTests) -> Result<(), String> {
 
 #[cfg(test)]
 mod tests {
-    use super::{HEADER, KnownScenesAndTests, check, test_functions};
+    use super::{HEADER, KnownConformanceTests, check, test_functions};
 
     fn found(rows: &str) -> Vec<String> {
-        let mut shown = KnownScenesAndTests::default();
+        let mut shown = KnownConformanceTests::default();
         shown.scenes.insert("ping".to_owned());
         let tests = shown
             .tests
@@ -268,7 +271,7 @@ mod tests {
 
     #[test]
     fn unreferenced_scene_is_reported() {
-        let mut shown = KnownScenesAndTests::default();
+        let mut shown = KnownConformanceTests::default();
         shown.scenes.insert("roster/push".to_owned());
         let found = check(HEADER, &shown);
         assert!(
@@ -280,9 +283,9 @@ mod tests {
 
     #[test]
     fn missing_table_header_is_reported() {
-        assert_eq!(check("", &KnownScenesAndTests::default()).len(), 1);
+        assert_eq!(check("", &KnownConformanceTests::default()).len(), 1);
         assert_eq!(
-            check("standard\tsection\n", &KnownScenesAndTests::default()).len(),
+            check("standard\tsection\n", &KnownConformanceTests::default()).len(),
             1
         );
     }

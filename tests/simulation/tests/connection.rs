@@ -10,14 +10,14 @@ use std::sync::Arc;
 use actix::{Actor, Addr, Context, Handler, Recipient};
 use bytes::Bytes;
 use rookery_delivery::{
-    QueueBudget, SenderCredit, SessionCloseReason, SessionDelivery, TrafficLoad,
+    SenderCredit, SessionCloseReason, SessionDelivery, SessionQueueByteLimit, TrafficLoad,
 };
 use rookery_session::stream_management::{
     ResumeRequester, ResumedSessionOrigin, ResumptionId, SmFailure, SmResumeRequest,
 };
 use rookery_session::{
     ClientInput, ClientInputBatch, ConnectionClosed, ConnectionId, MessagesWrittenToSocket,
-    PositionedClientInput, ResumeRefusal, ResumedSession, SessionActor, SessionContext,
+    NonStanzaInputWithIndex, ResumeRefusal, ResumedSession, SessionActor, SessionContext,
     SessionLocation, SessionTakeoverRequest, SessionToConnection,
 };
 use rookery_stanza::{BareJid, Condition, Stanza, ns};
@@ -92,7 +92,7 @@ pub(crate) struct Connection {
 struct ConnectedSession {
     address: Addr<SessionActor>,
     link: ConnectionId,
-    budget: Arc<QueueBudget>,
+    budget: Arc<SessionQueueByteLimit>,
 }
 
 /// Receives a session's messages for its connection.
@@ -131,7 +131,7 @@ impl Connection {
         &mut self,
         address: Addr<SessionActor>,
         link: ConnectionId,
-        budget: Arc<QueueBudget>,
+        budget: Arc<SessionQueueByteLimit>,
     ) {
         self.session = Some(ConnectedSession {
             address,
@@ -153,7 +153,7 @@ impl Connection {
         for one in written {
             match one {
                 ToServer::Stanza(stanza) => stanzas.push(stanza),
-                ToServer::Nonza(element) => asides.push(PositionedClientInput {
+                ToServer::Nonza(element) => asides.push(NonStanzaInputWithIndex {
                     stanzas_before: stanzas.len(),
                     input: ClientInput::Nonza(element),
                 }),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use futures_util::FutureExt as _;
 use parking_lot::Mutex;
-use rookery_stanza::{BareJid, RowId, Stanza};
+use rookery_stanza::{BareJid, Stanza, StoredMessageId};
 use rookery_storage::message_log::{
     AppendOutcome, ArchivePageQuery, ArchivePageResult, MemoryMessageLog, MessageLog as _,
     MessageLogPaging as _, MessageRow, NewMessageRow,
@@ -23,7 +23,7 @@ struct DiskState {
     journal: Vec<JournalEntry>,
     /// Number of durable journal entries: all of them, unless a mutant is active.
     durable: usize,
-    rows: BTreeMap<(BareJid, RowId), RowInfo>,
+    rows: BTreeMap<(BareJid, StoredMessageId), RowInfo>,
 }
 
 /// The checker's view of a row in the log.
@@ -39,7 +39,7 @@ pub(crate) struct RowInfo {
 #[derive(Clone, Debug)]
 enum JournalEntry {
     Append(Vec<NewMessageRow>),
-    Confirm(BareJid, Vec<RowId>),
+    Confirm(BareJid, Vec<StoredMessageId>),
 }
 
 // === impl Disk ===
@@ -60,7 +60,7 @@ impl Disk {
             .change(JournalEntry::Append(messages), is_durable)
     }
 
-    pub(crate) fn confirm(&self, account: &BareJid, rows: Vec<RowId>) {
+    pub(crate) fn confirm(&self, account: &BareJid, rows: Vec<StoredMessageId>) {
         let change = JournalEntry::Confirm(account.clone(), rows);
         self.0.lock().change(change, true);
     }
@@ -68,7 +68,7 @@ impl Disk {
     pub(crate) fn read_owed(
         &self,
         account: &BareJid,
-        after: Option<RowId>,
+        after: Option<StoredMessageId>,
         limit: usize,
     ) -> Vec<MessageRow> {
         ready(self.log().read_owed(account, after, limit))
@@ -95,12 +95,12 @@ impl Disk {
         }
     }
 
-    pub(crate) fn has(&self, account: &BareJid, row: RowId) -> bool {
+    pub(crate) fn has(&self, account: &BareJid, row: StoredMessageId) -> bool {
         self.0.lock().rows.contains_key(&(account.clone(), row))
     }
 
     /// The rows in the archive of a room, with the numbers of their messages.
-    pub(crate) fn archive(&self, room: &BareJid) -> Vec<(RowId, u64)> {
+    pub(crate) fn archive(&self, room: &BareJid) -> Vec<(StoredMessageId, u64)> {
         let all = ArchivePageQuery {
             limit: usize::MAX,
             ..ArchivePageQuery::default()
@@ -116,7 +116,7 @@ impl Disk {
     }
 
     /// Returns the rows of all accounts, in log order.
-    pub(crate) fn rows(&self) -> Vec<(BareJid, RowId, RowInfo)> {
+    pub(crate) fn rows(&self) -> Vec<(BareJid, StoredMessageId, RowInfo)> {
         let state = self.0.lock();
         let rows = state.rows.iter();
         rows.map(|((account, row), info)| (account.clone(), *row, info.clone()))

@@ -1,7 +1,7 @@
 //! Helpers that extract message numbers, row ids and carbon directions from stanzas.
 
 use rookery_delivery::{PeerMessage, RoutedPayload};
-use rookery_stanza::{BareJid, Jid, PresenceType, RowId, Stanza, StanzaType, ns};
+use rookery_stanza::{BareJid, Jid, PresenceType, Stanza, StanzaType, StoredMessageId, ns};
 
 use crate::checker::StreamId;
 
@@ -39,7 +39,7 @@ pub(crate) fn carbon(stanza: &Stanza) -> Option<bool> {
 }
 
 /// Returns the row id in the `<stanza-id/>` that the account added.
-pub(crate) fn row(stanza: &Stanza, account: &BareJid) -> Option<RowId> {
+pub(crate) fn row(stanza: &Stanza, account: &BareJid) -> Option<StoredMessageId> {
     if !stanza.has("stanza-id", ns::STANZA_ID) {
         return None;
     }
@@ -57,7 +57,7 @@ fn attribute<'a>(attributes: &'a str, name: &str) -> Option<&'a str> {
 }
 
 /// Returns the row id inside a carbon copy.
-pub(crate) fn row_in(payload: &[u8]) -> Option<RowId> {
+pub(crate) fn row_in(payload: &[u8]) -> Option<StoredMessageId> {
     let text = std::str::from_utf8(payload).ok()?;
     let (_, after) = text.split_once("<stanza-id ")?;
     let (_, after) = after.split_once(" id='")?;

@@ -2,23 +2,23 @@
 
 use std::collections::VecDeque;
 
-use rookery_extension::IqOutcome;
+use rookery_extension::IqAnswerWithActions;
 use rookery_storage::message_log::{AppendOutcome, MessageRow};
 use rookery_storage::{RecordUpdateOutcome, StoreError};
 
-use super::{AccountStoreOperation, LogSummary, StoreResult};
+use super::{AccountStoreOperation, MessageLogSummary, StoreResult};
 
 /// The results of one batch of store reads and writes for an account.
 #[derive(Debug, Default)]
-pub struct JobResults {
+pub struct StoreJobResults {
     pub(crate) roster: Option<Result<bool, StoreError>>,
     /// The result of each append to the message log, in order and consumed from the front. Empty if the write failed.
     pub appended: std::vec::IntoIter<AppendOutcome>,
     pub(crate) page: Option<Result<Vec<MessageRow>, StoreError>>,
-    pub(crate) log_summary: Option<Result<Box<LogSummary>, StoreError>>,
+    pub(crate) log_summary: Option<Result<Box<MessageLogSummary>, StoreError>>,
     /// Results of the feature data updates, in order.
     pub data: VecDeque<Result<RecordUpdateOutcome, StoreError>>,
-    pub(crate) outcome: Option<Box<IqOutcome>>,
+    pub(crate) outcome: Option<Box<IqAnswerWithActions>>,
     /// Set if the message log rejected an append because a newer home has taken over the account. Holds the epoch
     /// (generation number) of that home.
     pub fenced: Option<u64>,
@@ -26,7 +26,7 @@ pub struct JobResults {
     pub(crate) uncertain: bool,
 }
 
-impl JobResults {
+impl StoreJobResults {
     /// Creates the results of a job that failed or timed out, so that its writes may or may not have been made.
     pub fn unknown() -> Self {
         Self {

@@ -10,10 +10,12 @@
 
 use bytes::Bytes;
 use rookery_archive::{ConversationSide, MessageHandling, PushUrgency};
-use rookery_delivery::{ExceededLimit, SessionId, SessionKey, StanzaCustody};
+use rookery_delivery::{ExceededLimit, SessionId, SessionKey, StanzaRecoveryMode};
 use rookery_stanza::payload::stanza_id::StanzaId;
-use rookery_stanza::{Condition, Jid, RowId, Stanza, StanzaError};
-use rookery_storage::message_log::{IngressId, MessageIdDigest, MessageToStore, RetentionReason};
+use rookery_stanza::{Condition, Jid, Stanza, StanzaError, StoredMessageId};
+use rookery_storage::message_log::{
+    MessageIdDigest, MessageToStore, RetentionReason, StanzaDedupId,
+};
 
 use super::carbons::CarbonSource;
 use super::effect::{
@@ -29,19 +31,19 @@ use crate::labels::RoutingOutcome;
 pub(crate) struct LogAppend {
     /// The message, without the account's stanza id.
     stanza: Stanza,
-    ingress: IngressId,
+    ingress: StanzaDedupId,
     /// When the server received the message, in unix milliseconds.
     received: u64,
     /// The other party of the conversation.
     with: Jid,
     purpose: RetentionReason,
     treatment: MessageHandling,
-    next_action: AfterAppend,
+    next_action: ActionAfterLogAppend,
 }
 
 /// The action to take once an appended message is durable.
 #[derive(Debug)]
-enum AfterAppend {
+enum ActionAfterLogAppend {
     /// Forward the message, which this session sent, to its recipient.
     Forward(SessionId),
     /// Only send carbons: the message was forwarded already.
@@ -50,18 +52,18 @@ enum AfterAppend {
     DeliverTo(Vec<SessionId>),
 }
 
-/// Generates the deduplication ids of the messages that the account sends (see [`IngressId`]).
+/// Generates the deduplication ids of the messages that the account sends (see [`StanzaDedupId`]).
 #[derive(Debug)]
-pub struct IngressIdGenerator {
+pub struct DeduplicationIdGenerator {
     session: u64,
     count: u64,
     /// The deduplication id of the message that is being handled, if it arrived with one.
-    pub(super) current: Option<IngressId>,
+    pub(super) current: Option<StanzaDedupId>,
 }
 
-// === impl IngressIdGenerator ===
+// === impl DeduplicationIdGenerator ===
 
-impl IngressIdGenerator {
+impl DeduplicationIdGenerator {
     /// Creates a generator with a globally unique prefix.
     pub fn new(session: u64) -> Self {
         Self {
@@ -77,12 +79,12 @@ impl IngressIdGenerator {
     }
 
     /// Returns the deduplication id that the current message arrived with, or else generates a new one.
-    pub fn next_id(&mut self) -> IngressId {
+    pub fn next_id(&mut self) -> StanzaDedupId {
         if let Some(given) = self.current.take() {
             return given;
         }
         self.count += 1;
-        IngressId {
+        StanzaDedupId {
             session: self.session,
             count: self.count,
         }
@@ -106,7 +108,7 @@ impl LogAppend {
 
     /// Whether this is a new message that merely has the same content as the stored message `row`. It is new if it
     /// arrived too long after that message to be a resend.
-    pub(crate) fn is_distinct_from(&self, row: RowId) -> bool {
+    pub(crate) fn is_distinct_from(&self, row: StoredMessageId) -> bool {
         let since = self.received.saturating_sub(row.time());
         !self.ingress.is_duplicate_after(since)
     }
@@ -119,14 +121,14 @@ impl LogAppend {
     /// This append's contribution (0 or 1) to the metric of messages in flight, until the append is durable.
     pub(super) fn messages(&self) -> i64 {
         match self.next_action {
-            AfterAppend::SendCarbons => 0,
-            AfterAppend::Forward(_) | AfterAppend::DeliverTo(_) => 1,
+            ActionAfterLogAppend::SendCarbons => 0,
+            ActionAfterLogAppend::Forward(_) | ActionAfterLogAppend::DeliverTo(_) => 1,
         }
     }
 
     /// Whether the message is forwarded to another account once it is durable.
     pub(super) fn sends(&self) -> bool {
-        matches!(self.next_action, AfterAppend::Forward(_))
+        matches!(self.next_action, ActionAfterLogAppend::Forward(_))
     }
 
     /// Handles an append that the message log rejected because a newer home has opened it.
@@ -134,14 +136,14 @@ impl LogAppend {
     /// The message has had no effect here, so the new home redoes it. The deduplication id keeps an inbound message
     /// from being stored twice.
     pub(super) fn fenced(self, step: &mut AccountStep) {
-        if let AfterAppend::SendCarbons = self.next_action {
+        if let ActionAfterLogAppend::SendCarbons = self.next_action {
             // Only an unclustered node forwards a message before storing it, so there is no newer home. The rejection
             // came from an old epoch (fencing number), which this home has just updated, so retry the append.
             return step.append_row(self);
         }
         let out = step.next_effects();
         let input = match (self.next_action, &self.stanza.from) {
-            (AfterAppend::Forward(id), Some(from)) => {
+            (ActionAfterLogAppend::Forward(id), Some(from)) => {
                 // The new home will count this message as accepted again. Count it as forwarded here, so that the
                 // metrics of accepted and finished messages still balance.
                 out.settled(self.stanza.kind, RoutingOutcome::Node);
@@ -161,8 +163,10 @@ impl LogAppend {
     /// fate, and only the sender's archive copy is lost.
     pub(super) fn failed(self, out: &mut AccountEffects) {
         match self.next_action {
-            AfterAppend::SendCarbons => out.push(AccountEffect::ArchiveCopyLost(self.stanza)),
-            AfterAppend::Forward(_) | AfterAppend::DeliverTo(_) => {
+            ActionAfterLogAppend::SendCarbons => {
+                out.push(AccountEffect::ArchiveCopyLost(self.stanza));
+            }
+            ActionAfterLogAppend::Forward(_) | ActionAfterLogAppend::DeliverTo(_) => {
                 out.bounce(self.stanza, Condition::ResourceConstraint);
             }
         }
@@ -219,9 +223,9 @@ impl Account {
                     && !self.has_other_carbon_clients(session)
                 {
                     step.next_effects().forward(stanza.clone(), ingress);
-                    AfterAppend::SendCarbons
+                    ActionAfterLogAppend::SendCarbons
                 } else {
-                    AfterAppend::Forward(session)
+                    ActionAfterLogAppend::Forward(session)
                 };
                 step.append_row(LogAppend {
                     with: to.clone(),
@@ -237,7 +241,7 @@ impl Account {
                 self.send_carbons(
                     CarbonSource {
                         message: &stanza,
-                        custody: StanzaCustody::Copy(None),
+                        custody: StanzaRecoveryMode::Copy(None),
                     },
                     treatment,
                     ConversationSide::Sender,
@@ -255,7 +259,7 @@ impl Account {
         &mut self,
         to: Vec<SessionId>,
         stanza: Stanza,
-        ingress: Option<IngressId>,
+        ingress: Option<StanzaDedupId>,
         cx: &AccountContext<'_>,
         step: &mut AccountStep,
     ) {
@@ -302,7 +306,7 @@ impl Account {
             stanza,
             purpose,
             treatment,
-            next_action: AfterAppend::DeliverTo(to),
+            next_action: ActionAfterLogAppend::DeliverTo(to),
         });
     }
 
@@ -341,11 +345,13 @@ impl Account {
     ///
     /// Only messages that this home delivered live count. A crashed home may not have delivered its messages, and a
     /// message whose write timed out has not reached all clients.
-    pub(super) fn has_delivered(&self, append: &LogAppend, row: RowId) -> bool {
+    pub(super) fn has_delivered(&self, append: &LogAppend, row: StoredMessageId) -> bool {
         let row = Some(row);
         let is_from_others = append.ingress.is_of_content();
         let was_here = row > self.owed.last_at_open && row <= self.owed.last_delivered;
-        matches!(append.next_action, AfterAppend::DeliverTo(_)) && is_from_others && was_here
+        matches!(append.next_action, ActionAfterLogAppend::DeliverTo(_))
+            && is_from_others
+            && was_here
     }
 
     /// Appends a message again under a new deduplication id. The message log took it for a duplicate, but it is a new
@@ -360,7 +366,7 @@ impl Account {
     pub(super) fn appended(
         &mut self,
         append: LogAppend,
-        row: RowId,
+        row: StoredMessageId,
         is_repeat: bool,
         cx: &AccountContext<'_>,
         step: &mut AccountStep,
@@ -375,9 +381,9 @@ impl Account {
         } = append;
         self.owed.last = self.owed.last.max(Some(row));
         let custody = if is_repeat {
-            StanzaCustody::RepeatedCopy(row)
+            StanzaRecoveryMode::RepeatedCopy(row)
         } else {
-            StanzaCustody::Copy(Some(row))
+            StanzaRecoveryMode::Copy(Some(row))
         };
         let own = |account: &Self| {
             let mut own = account.with_stanza_id(stanza.clone(), row, &purpose, cx);
@@ -387,17 +393,17 @@ impl Account {
             own
         };
         match plan {
-            AfterAppend::Forward(_) | AfterAppend::SendCarbons => {
+            ActionAfterLogAppend::Forward(_) | ActionAfterLogAppend::SendCarbons => {
                 if self.wants_carbons() {
                     let message = &own(self);
                     let (side, out) = (ConversationSide::Sender, step.next_effects());
                     self.send_carbons(CarbonSource { message, custody }, treatment, side, &[], out);
                 }
-                if let AfterAppend::Forward(_) = plan {
+                if let ActionAfterLogAppend::Forward(_) = plan {
                     step.next_effects().forward(stanza, ingress);
                 }
             }
-            AfterAppend::DeliverTo(mut gets_it) => {
+            ActionAfterLogAppend::DeliverTo(mut gets_it) => {
                 let own = own(self);
                 self.owed.last_delivered = self.owed.last_delivered.max(Some(row));
                 let outcome = if !purpose.is_owed() {

@@ -7,7 +7,7 @@
 
 use rookery_delivery::SessionId;
 use rookery_stanza::payload::client_state::ClientState;
-use rookery_stanza::{RowId, Stanza, ns};
+use rookery_stanza::{Stanza, StoredMessageId, ns};
 
 use super::effect::{AccountEffect, AccountStep};
 use super::session::AccountSession;
@@ -18,16 +18,16 @@ const ACTIVITY_ELEMENTS: [&str; 4] = ["body", "encrypted", "composing", "display
 
 /// The evidence that the user is actively using a client.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct UserAttention {
+pub(super) struct ClientActivityState {
     /// The client has sent `<inactive/>` (XEP-0352) at least once, so it is trusted to report whether it is in use.
     pub(super) reports_state: bool,
     /// Until when the user counts as active on the client, in unix milliseconds.
     until: u64,
 }
 
-// === impl UserAttention ===
+// === impl ClientActivityState ===
 
-impl UserAttention {
+impl ClientActivityState {
     /// Records user activity.
     fn record_activity(&mut self, cx: &AccountContext<'_>) {
         let seconds = cx.env.config.get().attention_seconds;
@@ -41,7 +41,7 @@ impl UserAttention {
 impl AccountSession {
     /// Whether the user is actively using this session's client, and so sees its messages.
     pub(super) fn is_attended(&self, cx: &AccountContext<'_>) -> bool {
-        let UserAttention {
+        let ClientActivityState {
             reports_state,
             until,
         } = self.attention;
@@ -78,7 +78,12 @@ impl Account {
 
     /// Marks messages that a client has acknowledged as seen, if the user is actively using that client. Seen messages
     /// cause no push notification.
-    pub(super) fn mark_seen(&mut self, id: SessionId, rows: &[RowId], cx: &AccountContext<'_>) {
+    pub(super) fn mark_seen(
+        &mut self,
+        id: SessionId,
+        rows: &[StoredMessageId],
+        cx: &AccountContext<'_>,
+    ) {
         if self.owed.unseen.is_empty() {
             return;
         }

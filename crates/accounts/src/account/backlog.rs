@@ -9,13 +9,13 @@
 
 use std::collections::BTreeMap;
 
-use rookery_delivery::{SessionDelivery, SessionId, StanzaCustody};
-use rookery_stanza::{RowId, Stanza, ns};
+use rookery_delivery::{SessionDelivery, SessionId, StanzaRecoveryMode};
+use rookery_stanza::{Stanza, StoredMessageId, ns};
 use rookery_storage::message_log::{self, MessageRow};
 
 use super::effect::{AccountEffect, AccountStep, AccountStoreOperation, AccountWrite};
 use super::session::AccountSession;
-use super::unlogged::UnloggedQueue;
+use super::unlogged::UnstoredMessageQueue;
 use super::{Account, AccountContext, AccountExistence, durable};
 
 /// The number of stored messages that are read from the message log at once.
@@ -31,16 +31,16 @@ const MAX_BACKLOG_ROWS: usize = 10_000;
 #[derive(Debug, Default)]
 pub(super) struct SessionBacklog {
     /// The id of the last stored message that was read for the session.
-    pub(super) after: Option<RowId>,
+    pub(super) after: Option<StoredMessageId>,
     /// The id of the last stored message that was delivered to the session.
-    pub(super) last_delivered: Option<RowId>,
+    pub(super) last_delivered: Option<StoredMessageId>,
     /// Ids of stored messages that wait for this session to catch up. The value is true if another client of the
     /// account has already confirmed receipt.
     ///
     /// They go to no other session, and stay unconfirmed in the message log until this session has them.
-    pub(super) routed_rows: BTreeMap<RowId, bool>,
+    pub(super) routed_rows: BTreeMap<StoredMessageId, bool>,
     /// Messages that arrived while the session was behind, and that are not stored in the message log.
-    pub(super) unlogged: UnloggedQueue,
+    pub(super) unlogged: UnstoredMessageQueue,
     /// Whether the session was bound before the account's home moved here. If so, it also gets the stored messages
     /// that the previous home routed to its full JID.
     pub(super) has_registered: bool,
@@ -55,14 +55,14 @@ impl AccountSession {
     }
 
     /// Whether this stored message was delivered to the session, or waits in its backlog.
-    pub(super) fn has(&self, row: RowId) -> bool {
+    pub(super) fn has(&self, row: StoredMessageId) -> bool {
         let backlog = self.backlog.as_ref();
         self.unconfirmed.contains(row)
             || backlog.is_some_and(|it| it.routed_rows.contains_key(&row))
     }
 
     /// The ids of the unconfirmed stored messages that were delivered to the session or wait in its backlog.
-    pub(super) fn unconfirmed_rows(&self) -> impl Iterator<Item = RowId> {
+    pub(super) fn unconfirmed_rows(&self) -> impl Iterator<Item = StoredMessageId> {
         let own = self
             .backlog
             .iter()
@@ -82,7 +82,7 @@ impl AccountSession {
 
     /// Whether the session's client has confirmed the previous pages, so that the next page may be sent.
     fn is_ready(&self) -> bool {
-        let has_read = |last: RowId| !self.unconfirmed.has_any_up_to(last);
+        let has_read = |last: StoredMessageId| !self.unconfirmed.has_any_up_to(last);
         let backlog = self.backlog.as_ref();
         let backlog = backlog.filter(|_| !self.is_held() && !self.suspended);
         backlog.is_some_and(|backlog| backlog.last_delivered.is_none_or(has_read))
@@ -103,7 +103,7 @@ impl AccountSession {
 
     /// Queues a stored message if the session still has older ones to receive, and returns whether it was queued.
     /// `None` if the session's backlog is full.
-    pub(super) fn queue_if_behind(&mut self, row: RowId) -> Option<bool> {
+    pub(super) fn queue_if_behind(&mut self, row: StoredMessageId) -> Option<bool> {
         let Some(backlog) = self.backlog.as_mut().filter(|_| self.held.is_none()) else {
             return Some(false);
         };
@@ -120,7 +120,7 @@ impl AccountSession {
     pub(super) fn deliver_row(
         &mut self,
         stanza: Stanza,
-        row: RowId,
+        row: StoredMessageId,
         step: &mut AccountStep,
     ) -> bool {
         if self.is_held() {
@@ -135,7 +135,7 @@ impl AccountSession {
         }
         let delivery = SessionDelivery {
             stanza,
-            custody: StanzaCustody::Log(row),
+            custody: StanzaRecoveryMode::Log(row),
             since: None,
         };
         self.deliver(delivery, step.next_effects());
@@ -391,7 +391,7 @@ impl Account {
     /// any session waits for it.
     ///
     /// If one does, the message stays unconfirmed in the message log until those sessions have it too.
-    pub(super) fn mark_confirmed_in_backlogs(&mut self, row: RowId) -> bool {
+    pub(super) fn mark_confirmed_in_backlogs(&mut self, row: StoredMessageId) -> bool {
         let backlogs = self
             .sessions
             .iter_mut()
@@ -407,7 +407,7 @@ impl Account {
     /// waits for them.
     ///
     /// A home that moves must record these as delivered in the message log, because the next home would not know.
-    pub fn take_confirmed_by_others(&mut self) -> Vec<RowId> {
+    pub fn take_confirmed_by_others(&mut self) -> Vec<StoredMessageId> {
         let mut rows = Vec::new();
         for session in self.sessions.iter_mut().filter(|it| it.suspended) {
             if let Some(backlog) = &mut session.backlog {
@@ -447,9 +447,9 @@ fn accepts_bare_jid_messages(session: &AccountSession) -> bool {
 }
 
 /// Records as delivered those messages of a discarded backlog that another client of the account has received.
-fn confirm_received_by_others(own: BTreeMap<RowId, bool>, step: &mut AccountStep) {
+fn confirm_received_by_others(own: BTreeMap<StoredMessageId, bool>, step: &mut AccountStep) {
     let had = own.into_iter().filter(|(_, had)| *had);
-    let had: Vec<RowId> = had.map(|(row, _)| row).collect();
+    let had: Vec<StoredMessageId> = had.map(|(row, _)| row).collect();
     if !had.is_empty() {
         step.next_effects().push(AccountEffect::Confirm(had));
     }

@@ -5,7 +5,7 @@
 
 use rookery_archive::copied::RecentCarbonCopies;
 use rookery_archive::{CarbonEligibility, ConversationSide, MessageHandling};
-use rookery_delivery::{SessionDelivery, SessionId, StanzaCustody};
+use rookery_delivery::{SessionDelivery, SessionId, StanzaRecoveryMode};
 use rookery_stanza::payload::carbon::{CarbonDirection, CarbonPayload};
 use rookery_stanza::{Stanza, StanzaType, ns};
 
@@ -21,7 +21,7 @@ pub(super) const MAX_COPIED_MESSAGES: usize = 64;
 pub(super) struct CarbonSource<'a> {
     pub(super) message: &'a Stanza,
     /// The custody with which each carbon is delivered.
-    pub(super) custody: StanzaCustody,
+    pub(super) custody: StanzaRecoveryMode,
 }
 
 impl Account {
@@ -114,7 +114,7 @@ impl Account {
 pub(super) fn as_copy(stanza: Stanza) -> SessionDelivery {
     SessionDelivery {
         stanza,
-        custody: StanzaCustody::Copy(None),
+        custody: StanzaRecoveryMode::Copy(None),
         since: None,
     }
 }

@@ -1,9 +1,9 @@
 //! Delivers messages to sessions, either immediately or once they are durable in the message log.
 
 use rookery_archive::{MessageContentKind, MessageHandling, PushUrgency};
-use rookery_delivery::{BatchRejectReason, SessionId, StanzaCustody};
+use rookery_delivery::{BatchRejectReason, SessionId, StanzaRecoveryMode};
 use rookery_stanza::payload::stanza_id::StanzaId;
-use rookery_stanza::{Condition, MessageType, RowId, Stanza, StanzaType, ns};
+use rookery_stanza::{Condition, MessageType, Stanza, StanzaType, StoredMessageId, ns};
 use rookery_storage::message_log::RetentionReason;
 
 use super::carbons::CarbonSource;
@@ -29,7 +29,7 @@ impl Account {
         self.send_received_carbons(
             CarbonSource {
                 message: &stanza,
-                custody: StanzaCustody::Copy(None),
+                custody: StanzaRecoveryMode::Copy(None),
             },
             treatment,
             to,
@@ -92,7 +92,7 @@ impl Account {
     pub(super) fn with_stanza_id(
         &self,
         mut message: Stanza,
-        row: RowId,
+        row: StoredMessageId,
         purpose: &RetentionReason,
         cx: &AccountContext<'_>,
     ) -> Stanza {
@@ -108,7 +108,7 @@ impl Account {
         &mut self,
         to: &[SessionId],
         stanza: &Stanza,
-        row: RowId,
+        row: StoredMessageId,
         cx: &AccountContext<'_>,
         step: &mut AccountStep,
     ) -> RoutingOutcome {
@@ -142,7 +142,7 @@ impl Account {
     /// Returns the sessions that have the message or may get it.
     pub(super) fn deliver_from_log(
         &mut self,
-        row: RowId,
+        row: StoredMessageId,
         step: &mut AccountStep,
     ) -> Vec<SessionId> {
         self.release_undelivered(row);

@@ -10,7 +10,7 @@ use rookery_stanza::{BareJid, Jid};
 use rookery_storage::{AccountRecord, RecordUpdate, RecordWrite};
 
 use super::effect::{AccountStep, AccountStoreOperation, AccountWrite};
-use super::{Account, AccountContext, LostSession};
+use super::{Account, AccountContext, CrashedSessionPresence};
 
 /// The store's record kind for directed presence. Each record has an empty value, and is named by the session's
 /// resource and the recipient's JID, separated by a line feed.
@@ -87,7 +87,7 @@ impl Account {
         let lost: BTreeSet<&Jid> = sessions
             .filter(|it| self.sessions.at(it).is_none())
             .collect();
-        let fallen = lost.into_iter().map(|jid| LostSession {
+        let fallen = lost.into_iter().map(|jid| CrashedSessionPresence {
             jid: jid.clone(),
             was_available: false,
             directed_recipients: BTreeSet::new(),

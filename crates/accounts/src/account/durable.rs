@@ -1,12 +1,12 @@
 //! Applies the results of store writes to the account.
 
 use bytes::Bytes;
-use rookery_extension::IqOutcome;
-use rookery_stanza::{RowId, Stanza, StanzaParseError};
+use rookery_extension::IqAnswerWithActions;
+use rookery_stanza::{Stanza, StanzaParseError, StoredMessageId};
 use rookery_storage::message_log::MessageRow;
 
 use super::effect::{AccountEffects, AccountStep, AccountStoreOperation, AccountWrite};
-use super::log_summary::LogSummary;
+use super::log_summary::MessageLogSummary;
 use super::{Account, AccountContext};
 
 /// The store's result for one operation of an account.
@@ -15,9 +15,9 @@ pub(crate) enum StoreResult {
     /// The write is durable.
     Done,
     /// The message is durable in the message log under this id.
-    Appended(RowId),
+    Appended(StoredMessageId),
     /// The message is a duplicate of the stored message with this id.
-    Duplicate(RowId),
+    Duplicate(StoredMessageId),
     /// The store refused the write, because a quota is exceeded or the account does not exist.
     Refused,
     /// Another node is the home of the account by now. Nothing was appended.
@@ -27,9 +27,9 @@ pub(crate) enum StoreResult {
     /// The requested page of stored messages.
     Page(Vec<MessageRow>),
     /// The requested summary of the account's message log.
-    LogSummary(Box<LogSummary>),
+    LogSummary(Box<MessageLogSummary>),
     /// The result of an IQ request whose handler accessed the store itself.
-    Outcome(Box<IqOutcome>),
+    Outcome(Box<IqAnswerWithActions>),
 }
 
 impl Account {

@@ -6,16 +6,16 @@ use futures_util::future::BoxFuture;
 use rookery_delivery::{
     BoundResource, ExceededLimit, SessionCloseReason, SessionDelivery, SessionId, SessionKey,
 };
-use rookery_extension::{IqOutcome, ResultMessageStream};
+use rookery_extension::{IqAnswerWithActions, ResultMessageStream};
 use rookery_stanza::payload::archive::ArchiveMetadata;
-use rookery_stanza::{Condition, Jid, RowId, Stanza, StanzaError, StanzaType};
-use rookery_storage::message_log::IngressId;
+use rookery_stanza::{Condition, Jid, Stanza, StanzaError, StanzaType, StoredMessageId};
+use rookery_storage::message_log::StanzaDedupId;
 use rookery_storage::{RecordUpdate, RosterUpdate};
 use rookery_xml::Element;
 
 use super::appending::LogAppend;
 use super::input::AccountInput;
-use super::offline::OfflineRequest;
+use super::offline::OfflineMessagesRequest;
 use crate::labels::{RoutingOutcome as Counted, SessionStateLabel};
 
 /// The result of an IQ request: the payload of the answer, if it has one, or an error.
@@ -28,7 +28,7 @@ pub enum AccountEffect {
     /// Send a stanza to the address in its `to`.
     Route(Stanza),
     /// Forward the account's message to its recipient, with an id for deduplication.
-    Forward(Stanza, IngressId),
+    Forward(Stanza, StanzaDedupId),
     /// Send a session's presence to a service such as a room. The session id lets the service tell this session from a
     /// later one with the same JID.
     SendSessionPresence(Stanza, SessionId),
@@ -65,7 +65,7 @@ pub enum AccountEffect {
     /// Count a message that was forwarded, but could not be written to its sender's archive.
     ArchiveCopyLost(Stanza),
     /// Record in the message log that a client has received the messages with these ids.
-    Confirm(Vec<RowId>),
+    Confirm(Vec<StoredMessageId>),
     /// Count in the metrics that something was refused because it exceeded this limit.
     Limited(ExceededLimit),
     /// Answer a session's request to bind a resource.
@@ -119,13 +119,13 @@ pub(crate) enum AccountStoreOperation {
     /// Append a message to the account's message log.
     Append(Box<LogAppend>),
     /// Read a page of stored messages that no client has confirmed, starting after this id.
-    Read(Option<RowId>),
+    Read(Option<StoredMessageId>),
     /// Wait until all earlier delivery confirmations are persisted.
     AwaitConfirmations,
     /// Read the archive's range and the undelivered messages, for a session that has just bound (XEP-0386).
     SummarizeLog(SessionKey),
     /// Summarise the message log for a request about offline messages (XEP-0013).
-    Offline(OfflineRequest),
+    Offline(OfflineMessagesRequest),
 }
 
 /// An IQ request whose handler needs the store.
@@ -133,7 +133,7 @@ pub(crate) struct FeatureRequest {
     /// The IQ request to answer.
     pub(crate) request: Box<Stanza>,
     /// The future of the IQ handler; `None` once the store job that runs it has started.
-    pub(crate) outcome: Option<BoxFuture<'static, IqOutcome>>,
+    pub(crate) outcome: Option<BoxFuture<'static, IqAnswerWithActions>>,
 }
 
 /// The result of handling one input of an account: actions to perform at once, and store writes with the actions that
@@ -162,7 +162,7 @@ impl AccountEffects {
         self.push(AccountEffect::Route(stanza));
     }
 
-    pub(crate) fn forward(&mut self, message: Stanza, ingress: IngressId) {
+    pub(crate) fn forward(&mut self, message: Stanza, ingress: StanzaDedupId) {
         self.push(AccountEffect::Forward(message, ingress));
     }
 
@@ -226,7 +226,7 @@ impl AccountWrite {
     /// A write that runs a feature's store access before the request is answered.
     pub(crate) fn for_feature_request(
         request: Stanza,
-        outcome: BoxFuture<'static, IqOutcome>,
+        outcome: BoxFuture<'static, IqAnswerWithActions>,
     ) -> Self {
         let write = Self::new(AccountStoreOperation::FeatureRequest(FeatureRequest {
             request: Box::new(request.clone()),

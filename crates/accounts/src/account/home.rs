@@ -6,24 +6,25 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use rookery_extension::FeatureStateMap;
 use rookery_homes::HomeScheduler;
 use rookery_storage::StoredAccountState;
-use rookery_storage::message_log::MessageLogTail;
+use rookery_storage::message_log::MessageLogEndSummary;
 
 use super::effect::{AccountEffect, AccountEffects, AccountStep};
 use super::subscription::removed_contacts;
 use super::{
-    Account, AccountContext, AccountInput, InputCause, InputQueue, JobResults, OwedSummary,
-    QueuedInput,
+    Account, AccountContext, AccountInput, InputOrigin, InputQueue, QueuedInput, StoreJobResults,
+    UnconfirmedMessageSummary,
 };
 
 /// The outputs of handled inputs that wait for store writes, each with the origin of its input.
-pub type PendingSteps = Vec<(AccountStep, InputCause)>;
+pub type StepsAwaitingStore = Vec<(AccountStep, InputOrigin)>;
 
 /// A batch of an account's inputs that are handled together.
-pub type AccountTurn = rookery_homes::SchedulerTurn<(AccountStep, InputCause)>;
+pub type AccountInputBatch = rookery_homes::HomeInputBatch<(AccountStep, InputOrigin)>;
 /// What to do after a batch of an account's inputs, such as starting a store write or loading the account.
-pub type AccountNextAction = rookery_homes::SchedulerAction<(AccountStep, InputCause)>;
+pub type AccountNextAction = rookery_homes::SchedulerAction<(AccountStep, InputOrigin)>;
 /// A finished store job of an account.
-pub type FinishedAccountJob = rookery_homes::FinishedJob<(AccountStep, InputCause), JobResults>;
+pub type FinishedAccountJob =
+    rookery_homes::FinishedJob<(AccountStep, InputOrigin), StoreJobResults>;
 
 /// An account with its queued inputs and pending writes.
 #[derive(Debug)]
@@ -33,7 +34,7 @@ pub struct AccountHome {
     /// The inputs that the account has not handled yet.
     pub queue: InputQueue,
     /// Tracks the home's lifecycle and pending store writes.
-    pub scheduler: HomeScheduler<(AccountStep, InputCause), JobResults>,
+    pub scheduler: HomeScheduler<(AccountStep, InputOrigin), StoreJobResults>,
 }
 
 /// The account's state machine has panicked.
@@ -42,11 +43,11 @@ pub struct AccountPanic;
 
 /// The work that an account has left to do after a batch of its store operations has finished.
 #[derive(Debug)]
-pub struct JobContinuation {
+pub struct StoreJobContinuation {
     /// The actions and further writes that follow from the store's results.
-    pub steps: PendingSteps,
+    pub steps: StepsAwaitingStore,
     /// The batch of steps that need another store operation. The writes of `steps` are queued after them.
-    pub turn: AccountTurn,
+    pub turn: AccountInputBatch,
     /// The account's state machine has panicked.
     pub has_panicked: bool,
 }
@@ -72,12 +73,12 @@ impl AccountHome {
     /// Initialises the account from the store.
     pub fn loaded(
         &mut self,
-        stored: Option<(StoredAccountState, FeatureStateMap, MessageLogTail)>,
-        owed_summary: OwedSummary,
+        stored: Option<(StoredAccountState, FeatureStateMap, MessageLogEndSummary)>,
+        owed_summary: UnconfirmedMessageSummary,
     ) {
         if let Some((state, ..)) = &stored {
             for removed in removed_contacts(self.account.jid(), &state.data) {
-                self.queue.push_front((removed, InputCause::default()));
+                self.queue.push_front((removed, InputOrigin::default()));
             }
         }
         self.account.load(stored);
@@ -86,7 +87,7 @@ impl AccountHome {
             // Registering an empty list of sessions makes the existing ones read their stored messages right away.
             // Otherwise they would get the next live message from the message log too, wrongly marked as delayed.
             let nobody_new = AccountInput::Registered(Vec::new());
-            self.queue.push_front((nobody_new, InputCause::default()));
+            self.queue.push_front((nobody_new, InputOrigin::default()));
         }
         self.scheduler.is_stale = false;
     }
@@ -97,7 +98,7 @@ impl AccountHome {
     pub fn load_failed(
         &mut self,
         cx: &AccountContext<'_>,
-    ) -> (Vec<QueuedInput>, Vec<(AccountEffects, InputCause)>) {
+    ) -> (Vec<QueuedInput>, Vec<(AccountEffects, InputOrigin)>) {
         let waiting = self.queue.take().into_iter();
         let is_refused = |(input, _): &QueuedInput| {
             input.may_be_refused()
@@ -123,7 +124,7 @@ impl AccountHome {
     #[inline]
     pub fn next(
         &mut self,
-        turn: &AccountTurn,
+        turn: &AccountInputBatch,
         first: &mut Option<QueuedInput>,
     ) -> Option<QueuedInput> {
         if !self.scheduler.admits(turn) {
@@ -160,7 +161,7 @@ impl AccountHome {
     /// their senders in order.
     fn next_while_paused(
         &mut self,
-        turn: &AccountTurn,
+        turn: &AccountInputBatch,
         first: &mut Option<QueuedInput>,
     ) -> Option<QueuedInput> {
         if let Some(first) = first.take() {
@@ -187,9 +188,9 @@ impl AccountHome {
     #[inline]
     pub fn handle(
         &mut self,
-        turn: &mut AccountTurn,
+        turn: &mut AccountInputBatch,
         input: AccountInput,
-        cause: &InputCause,
+        cause: &InputOrigin,
         cx: &AccountContext<'_>,
         step: &mut AccountStep,
     ) -> Result<(), AccountPanic> {
@@ -205,7 +206,12 @@ impl AccountHome {
 
     /// Splits an input's output: actions that depend on no pending write stay in `step`, and the rest waits in `turn`.
     #[inline]
-    pub fn hold(&mut self, turn: &mut AccountTurn, step: &mut AccountStep, cause: &InputCause) {
+    pub fn hold(
+        &mut self,
+        turn: &mut AccountInputBatch,
+        step: &mut AccountStep,
+        cause: &InputOrigin,
+    ) {
         let (mut effects, redo) = (AccountEffects::default(), step.redo.take());
         if turn.is_waiting() {
             let now = take_unordered(step, turn.sends() || redo.is_some());
@@ -230,7 +236,11 @@ impl AccountHome {
 
     /// Ends a batch of inputs. Puts the input `first` back into the queue if it was not handled.
     #[inline]
-    pub fn end(&mut self, turn: AccountTurn, first: Option<QueuedInput>) -> AccountNextAction {
+    pub fn end(
+        &mut self,
+        turn: AccountInputBatch,
+        first: Option<QueuedInput>,
+    ) -> AccountNextAction {
         if let Some(first) = first {
             self.queue.push_front(first);
         }
@@ -242,7 +252,7 @@ impl AccountHome {
         &mut self,
         done: FinishedAccountJob,
         cx: &AccountContext<'_>,
-    ) -> JobContinuation {
+    ) -> StoreJobContinuation {
         let FinishedAccountJob {
             steps,
             answer: mut answers,
@@ -257,7 +267,7 @@ impl AccountHome {
             Some(_) => self.scheduler.is_fenced = true,
             None => {}
         }
-        let (mut next, mut is_broken) = (PendingSteps::with_capacity(steps.len()), false);
+        let (mut next, mut is_broken) = (StepsAwaitingStore::with_capacity(steps.len()), false);
         for (step, cause) in steps {
             let mut then = AccountStep::default();
             then.append(step.effects);
@@ -277,9 +287,9 @@ impl AccountHome {
                 }
             }
         }
-        JobContinuation {
+        StoreJobContinuation {
             steps: next,
-            turn: AccountTurn::closed(retries),
+            turn: AccountInputBatch::closed(retries),
             has_panicked: is_broken,
         }
     }
@@ -315,7 +325,7 @@ pub(crate) fn catch_panic(run: impl FnOnce()) -> bool {
 #[cfg(test)]
 mod tests {
     use rookery_delivery::SessionId;
-    use rookery_stanza::RowId;
+    use rookery_stanza::StoredMessageId;
 
     use super::*;
 
@@ -324,7 +334,7 @@ mod tests {
         let mut step = AccountStep::default();
         step.next_effects()
             .push(AccountEffect::Forget(SessionId(1)));
-        let rows = vec![RowId::from_halves(1, 1)];
+        let rows = vec![StoredMessageId::from_halves(1, 1)];
         step.next_effects().push(AccountEffect::Confirm(rows));
         let passed = take_unordered(&mut step, true);
         assert!(matches!(passed[..], [AccountEffect::Confirm(_)]));

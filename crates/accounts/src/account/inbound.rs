@@ -2,7 +2,7 @@
 
 use rookery_extension::FilterVerdict;
 use rookery_stanza::{Condition, IqType, Jid, PresenceType, Stanza, StanzaType};
-use rookery_storage::message_log::IngressId;
+use rookery_storage::message_log::StanzaDedupId;
 
 use super::effect::AccountStep;
 use super::input::{is_departure, is_from_foreign_client};
@@ -45,7 +45,7 @@ impl Account {
     pub(super) fn received(
         &mut self,
         mut stanza: Stanza,
-        ingress: Option<IngressId>,
+        ingress: Option<StanzaDedupId>,
         cx: &AccountContext<'_>,
         step: &mut AccountStep,
     ) {

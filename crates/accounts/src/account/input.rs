@@ -4,12 +4,14 @@ use std::collections::BTreeSet;
 use std::time::Instant;
 
 use rookery_delivery::{
-    BatchRejectReason, BindParams, CreditPermit, SessionDelivery, SessionId, SessionKey,
+    BatchRejectReason, BindParams, FlowControlPermit, SessionDelivery, SessionId, SessionKey,
     SessionRegistration,
 };
 use rookery_stanza::payload::client_state::ClientState;
-use rookery_stanza::{IqType, Jid, MessageType, PresenceType, RowId, Stanza, StanzaType, ns};
-use rookery_storage::message_log::IngressId;
+use rookery_stanza::{
+    IqType, Jid, MessageType, PresenceType, Stanza, StanzaType, StoredMessageId, ns,
+};
+use rookery_storage::message_log::StanzaDedupId;
 
 use super::effect::messages;
 
@@ -25,10 +27,10 @@ pub enum AccountInput {
         /// The stanza that the client sent.
         stanza: Stanza,
         /// The id for deduplication, if the message was sent to another home before.
-        ingress: Option<IngressId>,
+        ingress: Option<StanzaDedupId>,
     },
     /// A stanza addressed to the account. A message may have an id for deduplication, set by its sender's home.
-    Received(Stanza, Option<IngressId>),
+    Received(Stanza, Option<StanzaDedupId>),
     /// The server of a contact asks for presence, since the contact became available (RFC 6121 §4.3.1).
     Probed {
         /// The resource that became available.
@@ -57,7 +59,7 @@ pub enum AccountInput {
         /// The session of the confirming client.
         session: SessionId,
         /// The ids of the confirmed messages in the message log.
-        rows: Vec<RowId>,
+        rows: Vec<StoredMessageId>,
     },
     /// A session could not accept a batch of stanzas, because its queue is full or it has ended.
     Refused {
@@ -76,12 +78,12 @@ pub enum AccountInput {
     /// so that it can resend them to the new home.
     Recall,
     /// These sessions were lost when the account's state machine panicked.
-    SessionsLost(Vec<LostSession>),
+    SessionsLost(Vec<CrashedSessionPresence>),
 }
 
 /// A session that was lost in a crash, with the recipients of its presence.
 #[derive(Debug)]
-pub struct LostSession {
+pub struct CrashedSessionPresence {
     /// The full JID of the lost session.
     pub jid: Jid,
     /// Whether the session was available, so that subscribers must get unavailable presence.
@@ -222,7 +224,7 @@ impl AccountInput {
 
     /// Whether this input is a stanza that has been queued since before `before`, and may be answered with an error.
     /// Such a stanza bounces, so that its sender learns of the failure.
-    pub fn is_overdue(&self, permit: Option<&CreditPermit>, before: Instant) -> bool {
+    pub fn is_overdue(&self, permit: Option<&FlowControlPermit>, before: Instant) -> bool {
         self.may_be_refused() && permit.is_some_and(|permit| permit.since() < before)
     }
 

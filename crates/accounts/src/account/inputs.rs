@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::time::Instant;
 
 use rookery_delivery::{
-    CreditPermit, InputSource, SessionDelivery, SessionId, SessionRegistration,
+    FlowControlPermit, InputSource, SessionDelivery, SessionId, SessionRegistration,
 };
 use rookery_stanza::Jid;
 use rookery_telemetry::TraceSpan;
@@ -13,15 +13,15 @@ use super::AccountInput;
 
 /// Where an input came from, and the sender's flow-control credit that it holds.
 #[derive(Clone, Debug, Default)]
-pub struct InputCause {
+pub struct InputOrigin {
     /// The sender's flow-control credit, released when the input and all resulting stanzas are fully processed.
-    pub permit: Option<CreditPermit>,
+    pub permit: Option<FlowControlPermit>,
     /// The node and peer message that the input came from, so that it can be sent back if the home moves.
     pub source: InputSource,
 }
 
 /// An input of an account, with its origin.
-pub type QueuedInput = (AccountInput, InputCause);
+pub type QueuedInput = (AccountInput, InputOrigin);
 
 /// The input queue of an account, with the size of its stanzas.
 #[derive(Debug, Default)]
@@ -32,17 +32,19 @@ pub struct InputQueue {
     redo_count: usize,
 }
 
-// === impl InputCause ===
+// === impl InputOrigin ===
 
-impl InputCause {
+impl InputOrigin {
     /// Whether the sender may get an acknowledgement once the input is fully processed.
     pub fn is_awaited(&self) -> bool {
-        self.permit.as_ref().is_none_or(CreditPermit::is_awaited)
+        self.permit
+            .as_ref()
+            .is_none_or(FlowControlPermit::is_awaited)
     }
 }
 
-impl From<Option<CreditPermit>> for InputCause {
-    fn from(permit: Option<CreditPermit>) -> Self {
+impl From<Option<FlowControlPermit>> for InputOrigin {
+    fn from(permit: Option<FlowControlPermit>) -> Self {
         let source = InputSource::Here;
         Self { permit, source }
     }
@@ -75,7 +77,7 @@ impl InputQueue {
         if let Some((AccountInput::Registered(registered), _)) = self.list.front_mut() {
             return registered.extend(sessions);
         }
-        self.push_front((AccountInput::Registered(sessions), InputCause::default()));
+        self.push_front((AccountInput::Registered(sessions), InputOrigin::default()));
     }
 
     /// The session with this full JID, if its registration is still queued.
@@ -169,7 +171,7 @@ impl InputQueue {
     }
 
     /// Removes and returns the inputs whose origin matches the predicate.
-    pub fn take_if(&mut self, is_such: impl Fn(&InputCause) -> bool) -> Vec<QueuedInput> {
+    pub fn take_if(&mut self, is_such: impl Fn(&InputOrigin) -> bool) -> Vec<QueuedInput> {
         let inputs = self.take().into_iter();
         let (taken, left): (Vec<_>, Vec<_>) = inputs.partition(|(_, cause)| is_such(cause));
         for waiting in left {
@@ -232,7 +234,7 @@ mod tests {
         for second in [0, 10, 20] {
             inputs.push_back((message(), Some(credit.take(load, at(second))).into()));
         }
-        inputs.push_back((AccountInput::Expired(SessionId(1)), InputCause::default()));
+        inputs.push_back((AccountInput::Expired(SessionId(1)), InputOrigin::default()));
         assert_eq!(inputs.take_overdue(|_| at(0)).len(), 0);
         assert_eq!(inputs.take_overdue(|_| at(11)).len(), 2);
         assert_eq!(credit.in_flight().stanzas, 1, "their credit is returned");
@@ -252,7 +254,7 @@ mod tests {
         };
         let mut inputs = InputQueue::default();
         for input in [refused(1), refused(2), refused(1)] {
-            inputs.push_back((input, InputCause::default()));
+            inputs.push_back((input, InputOrigin::default()));
         }
         assert_eq!(inputs.take_refused(SessionId(1)).len(), 2);
         assert_eq!(

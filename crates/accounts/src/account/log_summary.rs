@@ -5,8 +5,8 @@
 
 use rookery_archive::query::metadata;
 use rookery_delivery::{SessionId, SessionKey};
-use rookery_stanza::RowId;
-use rookery_storage::message_log::{ArchiveIdRange, MessageLogTail, MessageRowHeader};
+use rookery_stanza::StoredMessageId;
+use rookery_storage::message_log::{ArchiveIdRange, MessageLogEndSummary, MessageRowHeader};
 
 use super::effect::{AccountStep, AccountStoreOperation, AccountWrite};
 use super::session::AccountSession;
@@ -14,7 +14,7 @@ use super::{Account, AccountContext, AccountExistence};
 
 /// The range of an account's archive, and its stored messages that no client has confirmed.
 #[derive(Debug)]
-pub(crate) struct LogSummary {
+pub(crate) struct MessageLogSummary {
     /// The first and last message of the archive; `None` if it is empty.
     pub(crate) span: Option<ArchiveIdRange>,
     /// The headers of all stored messages that no client has confirmed.
@@ -47,10 +47,10 @@ impl Account {
     pub(super) fn finish_bind(
         &mut self,
         session: SessionKey,
-        survey: LogSummary,
+        survey: MessageLogSummary,
         step: &mut AccountStep,
     ) {
-        let LogSummary { span, owed } = survey;
+        let MessageLogSummary { span, owed } = survey;
         if !self.sessions.iter().any(AccountSession::is_behind) {
             let left = owed
                 .into_iter()
@@ -60,7 +60,7 @@ impl Account {
             if !archived.is_empty() {
                 self.confirmed(archived.into_iter().map(|row| row.id).collect(), step);
             }
-            self.owed.update_from_tail(MessageLogTail {
+            self.owed.update_from_tail(MessageLogEndSummary {
                 last: None,
                 owed: others.len() as u64,
             });
@@ -71,7 +71,7 @@ impl Account {
 
     /// Whether a session of another client has this stored message. Earlier sessions of the same client do not count:
     /// they are ending, and the client reads their messages from the archive.
-    fn others_have(&self, row: RowId, session: SessionId) -> bool {
+    fn others_have(&self, row: StoredMessageId, session: SessionId) -> bool {
         let client = self.sessions.get(session).and_then(|it| it.client);
         let is_earlier =
             |it: &AccountSession| it.is_held() && client.is_some() && it.client == client;

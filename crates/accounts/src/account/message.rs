@@ -3,7 +3,7 @@
 use rookery_delivery::SessionId;
 use rookery_stanza::payload::stanza_id::StanzaId;
 use rookery_stanza::{Condition, MessageType, Stanza};
-use rookery_storage::message_log::IngressId;
+use rookery_storage::message_log::StanzaDedupId;
 
 use super::effect::{AccountEffect, AccountEffects, AccountStep};
 use super::session::AccountSession;
@@ -25,7 +25,7 @@ impl Account {
         &mut self,
         mut stanza: Stanza,
         kind: MessageType,
-        ingress: Option<IngressId>,
+        ingress: Option<StanzaDedupId>,
         cx: &AccountContext<'_>,
         step: &mut AccountStep,
     ) {

@@ -61,10 +61,10 @@ use rookery_extension::{FeatureStateMap, InstalledFeatures, VirtualHost, Virtual
 use rookery_lifecycle::ReloadableSettings;
 use rookery_stanza::{BareJid, Jid};
 use rookery_storage::StoredAccountState;
-use rookery_storage::message_log::{MessageLogTail, RowIdAssigner};
+use rookery_storage::message_log::{MessageIdAssigner, MessageLogEndSummary};
 
-pub use answers::JobResults;
-pub use appending::IngressIdGenerator;
+pub use answers::StoreJobResults;
+pub use appending::DeduplicationIdGenerator;
 pub(crate) use appending::LogAppend;
 pub(crate) use backlog::PAGE_ROWS;
 pub(crate) use directed::DIRECTED;
@@ -72,20 +72,20 @@ pub(crate) use durable::StoreResult;
 pub(crate) use effect::AccountStoreOperation;
 pub use effect::{AccountEffect, AccountEffects, AccountStep, AccountWrite, IqResult, messages};
 pub use home::{
-    AccountHome, AccountNextAction, AccountPanic, AccountTurn, FinishedAccountJob, JobContinuation,
-    PendingSteps,
+    AccountHome, AccountInputBatch, AccountNextAction, AccountPanic, FinishedAccountJob,
+    StepsAwaitingStore, StoreJobContinuation,
 };
-pub use input::{AccountInput, LostSession, ResourceBind};
-pub use inputs::{InputCause, InputQueue, QueuedInput};
-pub use owed::{OwedSummary, UnconfirmedRows};
+pub use input::{AccountInput, CrashedSessionPresence, ResourceBind};
+pub use inputs::{InputOrigin, InputQueue, QueuedInput};
+pub use owed::{UnconfirmedMessageIds, UnconfirmedMessageSummary};
 pub use registration::decode_legacy_sessions;
 
-pub(crate) use log_summary::LogSummary;
+pub(crate) use log_summary::MessageLogSummary;
 pub use subscription::removal_notice;
 
 use crate::config::RouterConfig;
 use bind::PendingBind;
-use owed::OwedRows;
+use owed::OfflineMessageState;
 use roster::AccountRoster;
 use sessions::AccountSessions;
 
@@ -136,14 +136,14 @@ pub struct Account {
     roster: AccountRoster,
     sessions: AccountSessions,
     pending: Vec<PendingBind>,
-    owed: OwedRows,
+    owed: OfflineMessageState,
     directed: directed::DirectedPresence,
     /// Recent messages that were sent as carbons. Allocated on first use.
     copied: Option<Box<RecentCarbonCopies>>,
-    ingress: IngressIdGenerator,
+    ingress: DeduplicationIdGenerator,
     /// Assigns ids to the entries that the account appends to its message log, and holds the home's epoch (its
     /// generation number, with which the log rejects writes of older homes).
-    pub(crate) writer: RowIdAssigner,
+    pub(crate) writer: MessageIdAssigner,
     /// The features' state for the account.
     feature_state: FeatureStateMap,
     /// The number of roster pushes and server queries sent so far, from which their ids are made.
@@ -164,11 +164,11 @@ impl Account {
             roster: AccountRoster::default(),
             sessions: AccountSessions::default(),
             pending: Vec::new(),
-            owed: OwedRows::default(),
+            owed: OfflineMessageState::default(),
             directed: directed::DirectedPresence::default(),
             copied: None,
-            ingress: IngressIdGenerator::new(ingress),
-            writer: RowIdAssigner::default(),
+            ingress: DeduplicationIdGenerator::new(ingress),
+            writer: MessageIdAssigner::default(),
             feature_state: FeatureStateMap::default(),
             pushes: 0,
             last_unavailable: None,
@@ -181,7 +181,10 @@ impl Account {
     }
 
     /// Loads the account's stored state; `None` if there is no such account.
-    pub fn load(&mut self, stored: Option<(StoredAccountState, FeatureStateMap, MessageLogTail)>) {
+    pub fn load(
+        &mut self,
+        stored: Option<(StoredAccountState, FeatureStateMap, MessageLogEndSummary)>,
+    ) {
         let is_removed = stored.is_none() && self.existence == AccountExistence::Stored;
         self.existence = match (&stored, self.existence) {
             (Some(_), _) => AccountExistence::Stored,

@@ -4,7 +4,9 @@ use std::cell::LazyCell;
 
 use rookery_archive::{ConversationSide, MessageHandling, PushUrgency};
 use rookery_extension::WaitingMessage;
-use rookery_stanza::{Condition, IqType, Jid, RowId, Stanza, StanzaError, StanzaType, ns};
+use rookery_stanza::{
+    Condition, IqType, Jid, Stanza, StanzaError, StanzaType, StoredMessageId, ns,
+};
 use smallvec::SmallVec;
 
 use super::effect::AccountStep;
@@ -22,7 +24,7 @@ impl Account {
     /// calls, and the messages that reach no client that the user is actively using.
     pub(super) fn report_pending(
         &mut self,
-        messages: &[(Stanza, Option<RowId>)],
+        messages: &[(Stanza, Option<StoredMessageId>)],
         cx: &AccountContext<'_>,
         step: &mut AccountStep,
     ) {
@@ -37,7 +39,7 @@ impl Account {
         }
         let unkept = readable.iter().filter(|(_, row)| row.is_none()).count();
         let count = LazyCell::new(|| self.unread_count().saturating_add(unkept as u64).max(1));
-        let is_new = |(stanza, row): &&(Stanza, Option<RowId>)| {
+        let is_new = |(stanza, row): &&(Stanza, Option<StoredMessageId>)| {
             let waits = |row| is_call(stanza) || !self.reaches_attended_client(row, cx);
             row.is_none_or(|row| !self.owed.is_notified(row) && waits(row))
         };
@@ -82,7 +84,7 @@ impl Account {
     }
 
     /// Whether a client that the user is actively using has this stored message, or is about to get it.
-    fn reaches_attended_client(&self, row: RowId, cx: &AccountContext<'_>) -> bool {
+    fn reaches_attended_client(&self, row: StoredMessageId, cx: &AccountContext<'_>) -> bool {
         let takes = |session: &AccountSession| session.takes_messages() && !session.is_held();
         let mut reached = self.sessions.iter().filter(|it| it.is_attended(cx));
         if self.sessions.have_row(row) {

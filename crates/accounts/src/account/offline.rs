@@ -13,7 +13,7 @@ use super::effect::{AccountStep, AccountStoreOperation, AccountWrite};
 use super::{Account, AccountContext};
 
 /// A request about offline messages, with the function that answers it from their list.
-pub(crate) struct OfflineRequest {
+pub(crate) struct OfflineMessagesRequest {
     request: Box<Stanza>,
     answer: OfflineMessagesCallback,
 }
@@ -23,7 +23,7 @@ pub(crate) struct OfflineRequest {
 impl AccountStep {
     /// Lists the unconfirmed stored messages, so that the request can be answered from that list.
     pub(super) fn list_offline(&mut self, request: Stanza, answer: OfflineMessagesCallback) {
-        let write = AccountWrite::new(AccountStoreOperation::Offline(OfflineRequest {
+        let write = AccountWrite::new(AccountStoreOperation::Offline(OfflineMessagesRequest {
             request: Box::new(request.clone()),
             answer,
         }));
@@ -37,7 +37,7 @@ impl Account {
     /// Answers a request about offline messages from the list of unconfirmed stored messages.
     pub(super) fn answer_offline(
         &mut self,
-        OfflineRequest { request, answer }: OfflineRequest,
+        OfflineMessagesRequest { request, answer }: OfflineMessagesRequest,
         mut owed: Vec<MessageRowHeader>,
         cx: &AccountContext<'_>,
         step: &mut AccountStep,
@@ -47,9 +47,9 @@ impl Account {
     }
 }
 
-impl fmt::Debug for OfflineRequest {
+impl fmt::Debug for OfflineMessagesRequest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("OfflineRequest")
+        f.debug_tuple("OfflineMessagesRequest")
             .field(&self.request)
             .finish()
     }

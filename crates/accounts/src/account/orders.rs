@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use rookery_extension::{AccountView, FeatureAction, FilterVerdict, IqOutcome, IqToClient};
+use rookery_extension::{
+    AccountView, FeatureAction, FilterVerdict, IqAnswerWithActions, IqToClient,
+};
 use rookery_stanza::{Condition, IqType, Jid, PresenceType, Stanza, StanzaError, StanzaType, ns};
 use rookery_storage::WriteFence;
 use rookery_xml::Element;
@@ -55,12 +57,12 @@ impl Account {
     pub(super) fn finish_request(
         &mut self,
         request: Stanza,
-        outcome: IqOutcome,
+        outcome: IqAnswerWithActions,
         cx: &AccountContext<'_>,
         step: &mut AccountStep,
     ) {
         let from = request.from.clone();
-        let IqOutcome {
+        let IqAnswerWithActions {
             answer,
             before,
             after,

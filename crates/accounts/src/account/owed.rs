@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use rookery_delivery::SessionId;
-use rookery_stanza::{BareJid, Jid, RowId, Stanza};
-use rookery_storage::message_log::{MessageLogTail, MessageRow};
+use rookery_stanza::{BareJid, Jid, Stanza, StoredMessageId};
+use rookery_storage::message_log::{MessageLogEndSummary, MessageRow};
 
 use super::effect::{AccountEffect, AccountStep};
 use super::session::AccountSession;
@@ -31,17 +31,17 @@ const MAX_UNPERSISTED_ROWS: usize = 1000;
 
 /// Ids of the stored messages that were delivered to a session and not confirmed by its client, in log order.
 #[derive(Debug, Default)]
-pub struct UnconfirmedRows(VecDeque<RowId>);
+pub struct UnconfirmedMessageIds(VecDeque<StoredMessageId>);
 
 /// The state of the account's offline messages: stored, unconfirmed messages that no session has.
 #[derive(Debug, Default)]
-pub(super) struct OwedRows {
+pub(super) struct OfflineMessageState {
     /// The id of the newest entry in the account's message log.
-    pub(super) last: Option<RowId>,
+    pub(super) last: Option<StoredMessageId>,
     /// The id of the newest entry in the message log when this home opened it.
-    pub(super) last_at_open: Option<RowId>,
+    pub(super) last_at_open: Option<StoredMessageId>,
     /// The id of the newest stored message that this home delivered live.
-    pub(super) last_delivered: Option<RowId>,
+    pub(super) last_delivered: Option<StoredMessageId>,
     /// Whether the message log may hold offline messages that are not yet assigned to any session.
     pub(super) has_unclaimed: bool,
     /// The session that receives offline messages.
@@ -55,35 +55,35 @@ pub(super) struct OwedRows {
     /// The approximate size of the offline messages in bytes. May omit those stored before the account was loaded.
     pub(super) bytes: u64,
     /// Recent stored messages without readable content, such as receipts.
-    pub(super) quiet: BTreeSet<RowId>,
+    pub(super) quiet: BTreeSet<StoredMessageId>,
     /// The senders of recent stored messages with readable content.
-    pub(super) senders: BTreeMap<RowId, BareJid>,
+    pub(super) senders: BTreeMap<StoredMessageId, BareJid>,
     /// Stored messages for which features have sent push notifications.
-    pub(super) notified: BTreeSet<RowId>,
+    pub(super) notified: BTreeSet<StoredMessageId>,
     /// Stored messages that the user has not seen yet. They caused no push notification, because all devices seemed
     /// connected.
     ///
     /// A device that turns out to be disconnected is notified, even if another client has the messages.
-    pub(super) unseen: BTreeSet<RowId>,
+    pub(super) unseen: BTreeSet<StoredMessageId>,
     /// The latest messages whose push notification was skipped, because a client in active use was about to get them.
     /// If that client's session ends first, the notification may still be sent.
-    pub(super) expected: VecDeque<(Stanza, Option<RowId>)>,
+    pub(super) expected: VecDeque<(Stanza, Option<StoredMessageId>)>,
     /// Stored messages that clients have confirmed, but whose confirmation is not persisted yet.
-    pub(super) unpersisted: BTreeSet<RowId>,
+    pub(super) unpersisted: BTreeSet<StoredMessageId>,
 }
 
 /// A summary of an account's unconfirmed stored messages, read when the account is loaded.
 #[derive(Debug, Default)]
-pub struct OwedSummary {
+pub struct UnconfirmedMessageSummary {
     /// The total size of the unconfirmed messages, in bytes.
     bytes: u64,
     /// The unconfirmed messages that are known to have no readable content.
-    quiet: BTreeSet<RowId>,
+    quiet: BTreeSet<StoredMessageId>,
 }
 
-// === impl OwedSummary ===
+// === impl UnconfirmedMessageSummary ===
 
-impl OwedSummary {
+impl UnconfirmedMessageSummary {
     /// Creates a summary that has only the total size of the messages.
     pub(crate) fn of_bytes(bytes: u64) -> Self {
         Self {
@@ -106,16 +106,16 @@ impl OwedSummary {
     }
 }
 
-// === impl UnconfirmedRows ===
+// === impl UnconfirmedMessageIds ===
 
-impl UnconfirmedRows {
+impl UnconfirmedMessageIds {
     /// Iterates over the ids of the unconfirmed messages, oldest first.
-    pub fn iter(&self) -> impl Iterator<Item = RowId> {
+    pub fn iter(&self) -> impl Iterator<Item = StoredMessageId> {
         self.0.iter().copied()
     }
 
     /// Adds the id of a delivered message, and returns whether the id is new.
-    pub fn add(&mut self, row: RowId) -> bool {
+    pub fn add(&mut self, row: StoredMessageId) -> bool {
         // Fast path: the message is usually newer than all others.
         if self.0.back().is_none_or(|last| *last < row) {
             self.0.push_back(row);
@@ -129,7 +129,7 @@ impl UnconfirmedRows {
     }
 
     /// Removes the id of a message that the client has confirmed.
-    pub fn remove(&mut self, row: RowId) {
+    pub fn remove(&mut self, row: StoredMessageId) {
         // Fast path: clients usually confirm the oldest message first.
         if self.0.front() == Some(&row) {
             self.0.pop_front();
@@ -138,7 +138,7 @@ impl UnconfirmedRows {
         }
     }
 
-    pub(super) fn contains(&self, row: RowId) -> bool {
+    pub(super) fn contains(&self, row: StoredMessageId) -> bool {
         self.0.binary_search(&row).is_ok()
     }
 
@@ -147,16 +147,16 @@ impl UnconfirmedRows {
     }
 
     /// Whether any unconfirmed message has the id `row` or an earlier one.
-    pub(super) fn has_any_up_to(&self, row: RowId) -> bool {
+    pub(super) fn has_any_up_to(&self, row: StoredMessageId) -> bool {
         self.0.front().is_some_and(|first| *first <= row)
     }
 }
 
-// === impl OwedRows ===
+// === impl OfflineMessageState ===
 
-impl OwedRows {
+impl OfflineMessageState {
     /// Updates the number of offline messages and the newest id from the tail of the message log.
-    pub(super) fn update_from_tail(&mut self, tail: MessageLogTail) {
+    pub(super) fn update_from_tail(&mut self, tail: MessageLogEndSummary) {
         if self.last.is_none() {
             self.last_at_open = tail.last;
         }
@@ -176,14 +176,14 @@ impl OwedRows {
         &mut self,
         is_first: bool,
         sessions: &AccountSessions,
-        confirmed: &[RowId],
+        confirmed: &[StoredMessageId],
     ) {
         if !is_first {
             self.has_unclaimed = true;
             return;
         }
         let handed = sessions.iter().flat_map(AccountSession::unconfirmed_rows);
-        let known: BTreeSet<RowId> = handed.chain(confirmed.iter().copied()).collect();
+        let known: BTreeSet<StoredMessageId> = handed.chain(confirmed.iter().copied()).collect();
         self.has_unclaimed = self.rows > 0;
         self.rows = self.rows.saturating_sub(known.len() as u64);
     }
@@ -219,7 +219,7 @@ impl OwedRows {
     }
 
     /// Records the sender of a stored message with readable content.
-    pub(super) fn record_sender(&mut self, row: RowId, sender: BareJid) {
+    pub(super) fn record_sender(&mut self, row: StoredMessageId, sender: BareJid) {
         self.senders.insert(row, sender);
         while self.senders.len() > MAX_QUIET_ROWS {
             self.senders.pop_first();
@@ -227,16 +227,16 @@ impl OwedRows {
     }
 
     /// Marks the messages of a chat as read up to the id `last`, because another client has displayed them.
-    pub(super) fn displayed(&mut self, chat: &Jid, last: RowId) {
+    pub(super) fn displayed(&mut self, chat: &Jid, last: StoredMessageId) {
         let read = self.senders.iter().take_while(|(row, _)| **row <= last);
         let read = read.filter(|(_, sender)| sender.as_str() == chat.bare_str());
-        let read: Vec<RowId> = read.map(|(row, _)| *row).collect();
+        let read: Vec<StoredMessageId> = read.map(|(row, _)| *row).collect();
         self.senders.retain(|row, _| !read.contains(row));
         self.record_quiet(read);
     }
 
     /// Records stored messages that have no readable content, so that they do not count as unread.
-    pub(super) fn record_quiet(&mut self, rows: impl IntoIterator<Item = RowId>) {
+    pub(super) fn record_quiet(&mut self, rows: impl IntoIterator<Item = StoredMessageId>) {
         self.quiet.extend(rows);
         while self.quiet.len() > MAX_QUIET_ROWS {
             self.quiet.pop_first();
@@ -244,7 +244,7 @@ impl OwedRows {
     }
 
     /// Records stored messages that the user has not seen and that caused no push notification.
-    pub(super) fn record_unseen(&mut self, rows: impl IntoIterator<Item = RowId>) {
+    pub(super) fn record_unseen(&mut self, rows: impl IntoIterator<Item = StoredMessageId>) {
         self.unseen.extend(rows);
         while self.unseen.len() > MAX_NOTIFIED_ROWS {
             self.unseen.pop_first();
@@ -252,12 +252,12 @@ impl OwedRows {
     }
 
     /// Whether this stored message has caused a push notification.
-    pub(super) fn is_notified(&self, row: RowId) -> bool {
+    pub(super) fn is_notified(&self, row: StoredMessageId) -> bool {
         self.notified.contains(&row)
     }
 
     /// Records stored messages that caused a push notification.
-    pub(super) fn record_notified(&mut self, rows: impl IntoIterator<Item = RowId>) {
+    pub(super) fn record_notified(&mut self, rows: impl IntoIterator<Item = StoredMessageId>) {
         self.notified.extend(rows);
         while self.notified.len() > MAX_NOTIFIED_ROWS {
             self.notified.pop_first();
@@ -275,7 +275,7 @@ impl OwedRows {
     }
 
     /// Whether a client has confirmed this stored message, but the confirmation is not persisted yet.
-    pub(super) fn is_unpersisted(&self, row: RowId) -> bool {
+    pub(super) fn is_unpersisted(&self, row: StoredMessageId) -> bool {
         self.unpersisted.contains(&row)
     }
 }
@@ -283,7 +283,7 @@ impl OwedRows {
 impl Account {
     /// Turns a stored message into an offline message. If the session that receives offline messages has already read
     /// past it in the message log, the log is scanned again.
-    pub(super) fn make_offline(&mut self, row: RowId) {
+    pub(super) fn make_offline(&mut self, row: StoredMessageId) {
         let offline_recipient = self
             .owed
             .offline_recipient
@@ -294,7 +294,7 @@ impl Account {
     }
 
     /// Makes an undelivered stored message an offline message, unless another session has it.
-    pub(super) fn release_undelivered(&mut self, row: RowId) {
+    pub(super) fn release_undelivered(&mut self, row: StoredMessageId) {
         if !self.sessions.have_row(row) {
             self.make_offline(row);
         }
@@ -312,7 +312,7 @@ impl Account {
     }
 
     /// Sets the summary of the unconfirmed stored messages, as read from the message log.
-    pub(crate) fn set_owed(&mut self, owed_summary: OwedSummary) {
+    pub(crate) fn set_owed(&mut self, owed_summary: UnconfirmedMessageSummary) {
         self.set_owed_bytes(owed_summary.bytes);
         self.owed.quiet = owed_summary.quiet;
     }
@@ -328,7 +328,7 @@ impl Account {
     }
 
     /// Forgets offline messages that a client has deleted (XEP-0013 §2.5). `bytes` is their total size.
-    pub(super) fn removed(&mut self, rows: &[RowId], bytes: u64) {
+    pub(super) fn removed(&mut self, rows: &[StoredMessageId], bytes: u64) {
         for row in rows {
             self.owed.quiet.remove(row);
             self.owed.senders.remove(row);
@@ -341,7 +341,7 @@ impl Account {
     }
 
     /// Handles a client's confirmation that it received these stored messages, so that they are not delivered again.
-    pub(super) fn confirmed(&mut self, mut rows: Vec<RowId>, step: &mut AccountStep) {
+    pub(super) fn confirmed(&mut self, mut rows: Vec<StoredMessageId>, step: &mut AccountStep) {
         for row in &rows {
             self.owed.quiet.remove(row);
             self.owed.senders.remove(row);
@@ -360,7 +360,7 @@ impl Account {
 
     /// Records delivery confirmations that could not be persisted, so that their messages are not delivered again.
     /// Beyond a limit the oldest are forgotten, and those messages may be delivered twice.
-    pub fn confirmations_failed(&mut self, rows: Vec<RowId>) {
+    pub fn confirmations_failed(&mut self, rows: Vec<StoredMessageId>) {
         let unnoted = &mut self.owed.unpersisted;
         unnoted.extend(rows);
         while unnoted.len() > MAX_UNPERSISTED_ROWS {
@@ -369,7 +369,7 @@ impl Account {
     }
 
     /// Records that the delivery confirmations of these messages are now persisted.
-    pub fn confirmations_persisted(&mut self, rows: &[RowId]) {
+    pub fn confirmations_persisted(&mut self, rows: &[StoredMessageId]) {
         for row in rows {
             self.owed.unpersisted.remove(row);
         }
@@ -381,7 +381,7 @@ impl Account {
     }
 
     /// The ids of the messages whose delivery confirmation could not be written to the store, and must be retried.
-    pub fn unpersisted_confirmations(&self) -> Vec<RowId> {
+    pub fn unpersisted_confirmations(&self) -> Vec<StoredMessageId> {
         self.owed.unpersisted.iter().copied().collect()
     }
 }

@@ -9,11 +9,11 @@ use rookery_stanza::{Condition, Jid, PresenceType, Stanza, StanzaType, ns};
 
 use super::effect::{AccountEffect, AccountEffects, AccountStep};
 use super::session::AccountSession;
-use super::{Account, AccountContext, LostSession};
+use super::{Account, AccountContext, CrashedSessionPresence};
 use crate::labels::RoutingOutcome;
 
 /// The presence state of a session that has become unavailable.
-struct EndedPresence {
+struct UnavailableSessionState {
     was_available: bool,
     /// The recipients of the session's directed presence.
     directed_recipients: BTreeSet<Jid>,
@@ -21,9 +21,9 @@ struct EndedPresence {
     feature_state: FeatureStateMap,
 }
 
-// === impl EndedPresence ===
+// === impl UnavailableSessionState ===
 
-impl EndedPresence {
+impl UnavailableSessionState {
     fn of(session: &mut AccountSession) -> Self {
         let kept = session.view().feature_state.clone();
         let (was_available, shared) = session.end_presence();
@@ -129,7 +129,7 @@ impl Account {
         let Some(session) = self.sessions.get_mut(key.id) else {
             return;
         };
-        let ended = EndedPresence::of(session);
+        let ended = UnavailableSessionState::of(session);
         if ended.was_available {
             session.deliver(
                 stanza.clone().with_to(self.jid.to_jid()),
@@ -147,7 +147,7 @@ impl Account {
         step: &mut AccountStep,
     ) {
         let stanza = Stanza::presence(PresenceType::Unavailable);
-        let mut ended = EndedPresence::of(session);
+        let mut ended = UnavailableSessionState::of(session);
         let jid = &session.key.jid;
         let next = self.sessions.at_mut(jid);
         if let Some(next) = next.filter(|next| next.presence.is_some()) {
@@ -162,11 +162,11 @@ impl Account {
     }
 
     /// Consumes an account that has panicked, and returns its sessions that have sent presence.
-    pub fn into_lost_sessions(mut self) -> Vec<LostSession> {
+    pub fn into_lost_sessions(mut self) -> Vec<CrashedSessionPresence> {
         let fallen = |session: &mut AccountSession| {
             let (was_available, shared) = session.end_presence();
             let jid = session.key.jid.clone();
-            (was_available || !shared.is_empty()).then_some(LostSession {
+            (was_available || !shared.is_empty()).then_some(CrashedSessionPresence {
                 jid,
                 was_available,
                 directed_recipients: shared,
@@ -178,11 +178,11 @@ impl Account {
     /// Sends unavailable presence for sessions that were lost in a crash (§4.5.2).
     pub(super) fn announce_lost_sessions(
         &mut self,
-        sessions: Vec<LostSession>,
+        sessions: Vec<CrashedSessionPresence>,
         cx: &AccountContext<'_>,
         step: &mut AccountStep,
     ) {
-        for LostSession {
+        for CrashedSessionPresence {
             jid,
             was_available,
             directed_recipients: mut shared,
@@ -199,7 +199,7 @@ impl Account {
                 continue;
             }
             let stanza = Stanza::presence(PresenceType::Unavailable).with_from(jid.clone());
-            let ended = EndedPresence {
+            let ended = UnavailableSessionState {
                 was_available,
                 directed_recipients: shared,
                 feature_state: FeatureStateMap::default(),
@@ -217,7 +217,7 @@ impl Account {
         cx: &AccountContext<'_>,
         step: &mut AccountStep,
     ) {
-        let fallen = LostSession {
+        let fallen = CrashedSessionPresence {
             jid,
             was_available: true,
             directed_recipients: BTreeSet::new(),
@@ -231,7 +231,7 @@ impl Account {
         &mut self,
         session: &Jid,
         stanza: Stanza,
-        ended: EndedPresence,
+        ended: UnavailableSessionState,
         cx: &AccountContext<'_>,
         step: &mut AccountStep,
     ) {

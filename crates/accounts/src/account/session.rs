@@ -4,15 +4,15 @@ use std::borrow::Cow;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use rookery_delivery::{SessionDelivery, SessionKey, StanzaCustody};
+use rookery_delivery::{SessionDelivery, SessionKey, StanzaRecoveryMode};
 use rookery_extension::{FeatureStateMap, FeatureStateUpdate, SessionView};
 use rookery_stanza::payload::client_state::ClientState;
-use rookery_stanza::{ClientId, Jid, RowId, Stanza, StanzaType};
+use rookery_stanza::{ClientId, Jid, Stanza, StanzaType, StoredMessageId};
 
-use super::attention::UserAttention;
+use super::attention::ClientActivityState;
 use super::backlog::SessionBacklog;
 use super::effect::{AccountEffect, AccountEffects};
-use super::owed::UnconfirmedRows;
+use super::owed::UnconfirmedMessageIds;
 use crate::labels::{RoutingOutcome, SessionStateLabel};
 
 /// Maximum recipients of one session's directed presence. Further presence bounces, because its recipient could not
@@ -47,13 +47,13 @@ pub(crate) struct AccountSession {
     /// The recipients of the session's directed presence (RFC 6121 §4.6).
     pub(super) directed_recipients: BTreeSet<Jid>,
     /// The stanzas that arrived since the session began to close; they are rerouted when it unbinds.
-    pub(super) held: Option<Box<HeldDeliveries>>,
+    pub(super) held: Option<Box<ClosingSessionDeliveries>>,
     /// Whether the session has lost its connection, and waits for its client to resume (XEP-0198 §5).
     pub(super) detached: bool,
     /// Whether the connected client is active or inactive (XEP-0352).
     pub(super) client_state: ClientState,
     /// Evidence, besides the client state, that the user is actively using the client.
-    pub(super) attention: UserAttention,
+    pub(super) attention: ClientActivityState,
     /// Whether the session is moving to another node. Its messages wait in the message log until it has registered
     /// there, or the move is cancelled.
     pub(super) suspended: bool,
@@ -61,16 +61,16 @@ pub(crate) struct AccountSession {
     pub(super) features: Option<Box<SessionFeatures>>,
     /// The id of the newest entry in the message log when the session was bound. Only later entries can have been
     /// routed to this session.
-    pub(super) after: Option<RowId>,
+    pub(super) after: Option<StoredMessageId>,
     /// Stored messages that were delivered to the session and that its client has not confirmed.
-    pub(super) unconfirmed: UnconfirmedRows,
+    pub(super) unconfirmed: UnconfirmedMessageIds,
     /// Stored messages that the session has yet to receive from the message log.
     pub(super) backlog: Option<Box<SessionBacklog>>,
 }
 
 /// Deliveries for a closing session, which are rerouted once it has unbound.
 #[derive(Debug, Default)]
-pub(super) struct HeldDeliveries {
+pub(super) struct ClosingSessionDeliveries {
     deliveries: Vec<SessionDelivery>,
     bytes: usize,
 }
@@ -112,11 +112,11 @@ impl AccountSession {
             held: None,
             detached: false,
             client_state: ClientState::Active,
-            attention: UserAttention::default(),
+            attention: ClientActivityState::default(),
             suspended: false,
             features: None,
             after: None,
-            unconfirmed: UnconfirmedRows::default(),
+            unconfirmed: UnconfirmedMessageIds::default(),
             backlog: None,
         }
     }
@@ -133,7 +133,7 @@ impl AccountSession {
             return;
         };
         match delivery.stanza.kind {
-            _ if delivery.custody != StanzaCustody::Session => {}
+            _ if delivery.custody != StanzaRecoveryMode::Session => {}
             StanzaType::Iq(kind) if kind.is_request() => refuse_request(delivery.stanza, out),
             StanzaType::Message(_) | StanzaType::Iq(_) if held.has_room(&delivery) => {
                 held.push(delivery);
@@ -305,9 +305,9 @@ impl AccountSession {
     }
 }
 
-// === impl HeldDeliveries ===
+// === impl ClosingSessionDeliveries ===
 
-impl HeldDeliveries {
+impl ClosingSessionDeliveries {
     fn has_room(&self, delivery: &SessionDelivery) -> bool {
         let bytes = self.bytes.saturating_add(delivery.stanza.size());
         self.deliveries.len() < MAX_HELD_DELIVERIES && bytes <= MAX_HELD_BYTES

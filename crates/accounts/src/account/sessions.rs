@@ -2,7 +2,7 @@
 
 use rookery_delivery::{SessionId, SessionKey};
 use rookery_extension::SessionView;
-use rookery_stanza::{Jid, RowId, Stanza};
+use rookery_stanza::{Jid, Stanza, StoredMessageId};
 
 use super::effect::AccountEffects;
 use super::session::{AccountSession, AvailablePresence};
@@ -86,7 +86,7 @@ impl AccountSessions {
     }
 
     /// Whether this stored message was delivered to any session, or waits in any backlog.
-    pub(super) fn have_row(&self, row: RowId) -> bool {
+    pub(super) fn have_row(&self, row: StoredMessageId) -> bool {
         self.list.iter().any(|session| session.has(row))
     }
 

@@ -1,8 +1,8 @@
 //! Reroutes the stanzas that an ending session returns undelivered.
 
-use rookery_delivery::{SessionDelivery, StanzaCustody};
+use rookery_delivery::{SessionDelivery, StanzaRecoveryMode};
 use rookery_stanza::payload::delay::DelayedDelivery;
-use rookery_stanza::{Jid, MessageType, RowId, Stanza, StanzaType, ns};
+use rookery_stanza::{Jid, MessageType, Stanza, StanzaType, StoredMessageId, ns};
 
 use super::effect::{AccountEffect, AccountStep};
 use super::session::{AccountSession, refuse_request};
@@ -19,7 +19,7 @@ impl Account {
         step: &mut AccountStep,
     ) {
         // Skip a stored message that the client of another session has confirmed in the meantime.
-        let is_owed = |row: &RowId| ended.is_none_or(|it| it.unconfirmed.contains(*row));
+        let is_owed = |row: &StoredMessageId| ended.is_none_or(|it| it.unconfirmed.contains(*row));
         let row = |delivery: &SessionDelivery| {
             let row = delivery.custody.row().filter(is_owed)?;
             Some((delivery.stanza.clone(), Some(row)))
@@ -45,13 +45,13 @@ impl Account {
     ) {
         let stanza = delivery.stanza;
         match delivery.custody {
-            StanzaCustody::Session => {}
+            StanzaRecoveryMode::Session => {}
             // The message is still in the message log, and will be read from there again.
-            StanzaCustody::Log(row) => {
+            StanzaRecoveryMode::Log(row) => {
                 self.release_undelivered(row);
                 return self.returned_before(row);
             }
-            StanzaCustody::Copy(_) | StanzaCustody::RepeatedCopy(_) => return,
+            StanzaRecoveryMode::Copy(_) | StanzaRecoveryMode::RepeatedCopy(_) => return,
         }
         match stanza.kind {
             StanzaType::Message(kind) => {

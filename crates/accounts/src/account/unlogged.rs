@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 
 use rookery_delivery::SessionDelivery;
-use rookery_stanza::{MessageType, RowId, Stanza, StanzaType};
+use rookery_stanza::{MessageType, Stanza, StanzaType, StoredMessageId};
 
 use super::Account;
 use super::effect::AccountEffects;
@@ -17,17 +17,17 @@ const MAX_BYTES: usize = 1024 * 1024;
 
 /// Messages that are not in the message log, and wait until a session has received the older stored ones. In order.
 #[derive(Debug, Default)]
-pub(super) struct UnloggedQueue {
+pub(super) struct UnstoredMessageQueue {
     /// Each queued message, with the id of the next stored message for the session. `None` until one arrives.
-    messages: VecDeque<(Option<RowId>, Stanza)>,
+    messages: VecDeque<(Option<StoredMessageId>, Stanza)>,
     bytes: usize,
 }
 
-// === impl UnloggedQueue ===
+// === impl UnstoredMessageQueue ===
 
-impl UnloggedQueue {
+impl UnstoredMessageQueue {
     /// Restores a saved queue.
-    pub(super) fn of(messages: impl Iterator<Item = (Option<RowId>, Stanza)>) -> Self {
+    pub(super) fn of(messages: impl Iterator<Item = (Option<StoredMessageId>, Stanza)>) -> Self {
         let messages: VecDeque<_> = messages.collect();
         Self {
             bytes: messages.iter().map(|(_, message)| message.size()).sum(),
@@ -35,7 +35,7 @@ impl UnloggedQueue {
         }
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = &(Option<RowId>, Stanza)> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = &(Option<StoredMessageId>, Stanza)> {
         self.messages.iter()
     }
 
@@ -53,14 +53,14 @@ impl UnloggedQueue {
     }
 
     /// Records that the stored message `row` follows all messages that are queued now.
-    pub(super) fn precede(&mut self, row: RowId) {
+    pub(super) fn precede(&mut self, row: StoredMessageId) {
         let unmarked = self.messages.iter_mut().rev();
         let unmarked = unmarked.take_while(|(before, _)| before.is_none());
         unmarked.for_each(|(before, _)| *before = Some(row));
     }
 
     /// Takes the next queued message, if it must be delivered before the stored message `row`.
-    fn next_before(&mut self, row: RowId) -> Option<Stanza> {
+    fn next_before(&mut self, row: StoredMessageId) -> Option<Stanza> {
         let (before, _) = self.messages.front()?;
         before.filter(|before| *before <= row)?;
         let (_, message) = self.messages.pop_front()?;
@@ -95,7 +95,11 @@ impl AccountSession {
     }
 
     /// Delivers the queued messages that precede the stored message `row`.
-    pub(super) fn deliver_unlogged_before(&mut self, row: RowId, out: &mut AccountEffects) {
+    pub(super) fn deliver_unlogged_before(
+        &mut self,
+        row: StoredMessageId,
+        out: &mut AccountEffects,
+    ) {
         while let Some(message) = self
             .backlog
             .as_mut()
@@ -121,7 +125,7 @@ impl AccountSession {
 impl Account {
     /// Records that the unstored messages rerouted from an ended session precede the stored message `row`, so that the
     /// session that takes them over gets them in the original order.
-    pub(super) fn returned_before(&mut self, row: RowId) {
+    pub(super) fn returned_before(&mut self, row: StoredMessageId) {
         let offline_recipient = self
             .owed
             .offline_recipient

@@ -103,7 +103,7 @@ struct ContentHandlingRule {
 }
 
 /// The properties of a message that follow from its payload names.
-struct MessageFlags {
+struct MessagePayloadFlags {
     content: MessageContentKind,
     /// The message has a payload that is typical of chat, such as a receipt or chat state, or an invitation. It is
     /// then eligible for carbon copies unless its type is `groupchat` (XEP-0280 §6.1).
@@ -169,7 +169,7 @@ impl MessageContentKind {
     /// Classifies a message by its payload names. A MUC `<x/>` (XEP-0045) counts as an invitation if there is no
     /// other known content, and otherwise marks a private message.
     pub fn of(names: &[PayloadName]) -> Self {
-        MessageFlags::of(names).content
+        MessagePayloadFlags::of(names).content
     }
 
     /// Whether a person is expected to read this content, so that the sender should be told of a failed delivery.
@@ -228,9 +228,9 @@ impl MessageContentKind {
     }
 }
 
-// === impl MessageFlags ===
+// === impl MessagePayloadFlags ===
 
-impl MessageFlags {
+impl MessagePayloadFlags {
     fn of(names: &[PayloadName]) -> Self {
         let mut marks = Self {
             content: MessageContentKind::Nothing,
@@ -303,7 +303,7 @@ impl MessageHandling {
         let StanzaType::Message(kind) = stanza.kind else {
             return Self::NONE;
         };
-        let marks = MessageFlags::of(stanza.names());
+        let marks = MessagePayloadFlags::of(stanza.names());
         let treatment = match kind {
             // Groupchat messages are never stored for the account (RFC 6121 §8.5.2). The room archives them
             // (XEP-0313 §6.1.2).
@@ -346,7 +346,7 @@ impl MessageHandling {
     }
 
     /// Applies the rule for the message's content. Headlines are never stored (XEP-0160 §3, XEP-0313 §6.1.1).
-    fn of_content(kind: MessageType, marks: &MessageFlags) -> Self {
+    fn of_content(kind: MessageType, marks: &MessagePayloadFlags) -> Self {
         let row = ContentHandlingRule::of(marks.content);
         let copied = match kind {
             MessageType::Chat => true,
@@ -371,7 +371,7 @@ impl MessageHandling {
     fn with_private_muc_rules(
         self,
         stanza: &Stanza,
-        marks: &MessageFlags,
+        marks: &MessagePayloadFlags,
         side: ConversationSide,
     ) -> Self {
         let occupant = match side {
@@ -390,7 +390,7 @@ impl MessageHandling {
     }
 
     /// Applies processing hints. Restrictive hints override `<store/>` (XEP-0334 §4).
-    fn with_hints(mut self, kind: MessageType, marks: &MessageFlags) -> Self {
+    fn with_hints(mut self, kind: MessageType, marks: &MessagePayloadFlags) -> Self {
         if marks.private || marks.no_copy {
             self.copies = CarbonEligibility::No;
         }

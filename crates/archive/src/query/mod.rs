@@ -1,7 +1,7 @@
 //! XEP-0313: state machine that answers a query of an account's archive.
 //!
-//! [`ArchiveQuery`] turns a client's query into a sequence of message log reads ([`ArchiveRead`]), and their
-//! results ([`ArchiveReadResult`]) into the reply ([`ArchiveResults`]). It reads only by key and by page, so its cost
+//! [`ArchiveQuery`] turns a client's query into a sequence of message log reads ([`ArchiveStoreRead`]), and their
+//! results ([`ArchiveStoreReadResult`]) into the reply ([`ArchiveResults`]). It reads only by key and by page, so its cost
 //! does not depend on the size of the archive. It does no I/O: the caller reads the message log, and sends the
 //! results as fast as the client accepts them.
 
@@ -14,7 +14,7 @@ use rookery_stanza::payload::archive::MamQuery;
 use rookery_stanza::payload::result_set::PagePosition;
 use rookery_stanza::{BareJid, Condition, Jid, StanzaError};
 use rookery_storage::message_log::{
-    ArchiveFilter, ArchivePageQuery, ArchivePageResult, MessageRow, PageStart, RowId,
+    ArchiveFilter, ArchivePageQuery, ArchivePageResult, MessageRow, PageStart, StoredMessageId,
 };
 
 pub use results::{ArchiveResults, metadata};
@@ -35,7 +35,7 @@ pub struct ArchiveQueryLimits {
 
 /// The requester and the archive of a query.
 #[derive(Clone, Copy, Debug)]
-pub struct ArchiveQueryParties<'a> {
+pub struct ArchiveOwnerAndRequester<'a> {
     /// The account that the archive belongs to.
     pub archive: &'a BareJid,
     /// The full JID of the requesting client.
@@ -57,7 +57,7 @@ enum ArchiveQueryState {
     /// Checking that the message ids in the query exist in the archive.
     Checking(Box<ArchiveIdLookup>),
     /// Fetching the messages of a page by id. The flag is true if this is the last page of the results.
-    Fetching(Vec<RowId>, bool),
+    Fetching(Vec<StoredMessageId>, bool),
     /// Reading a page of the messages that match the query's filter.
     Paging,
     /// For a count-only query: reading one message to learn whether the result is empty. Counting with this filter
@@ -70,9 +70,9 @@ enum ArchiveQueryState {
 /// A read of the account's message log. Each variant corresponds to a method of
 /// [`MessageLog`](rookery_storage::message_log::MessageLog).
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ArchiveRead {
+pub enum ArchiveStoreRead {
     /// Read the stored messages with these ids, with `rows`.
-    Rows(Vec<RowId>),
+    Rows(Vec<StoredMessageId>),
     /// Read a page of stored messages, with `page`.
     Page(ArchivePageQuery),
     /// Count the matching messages up to a limit, with `count`.
@@ -81,12 +81,12 @@ pub enum ArchiveRead {
 
 /// The result of a message log read for an archive query.
 #[derive(Debug)]
-pub enum ArchiveReadResult {
-    /// The result of [`ArchiveRead::Rows`].
+pub enum ArchiveStoreReadResult {
+    /// The result of [`ArchiveStoreRead::Rows`].
     Rows(Vec<Option<MessageRow>>),
-    /// The result of [`ArchiveRead::Page`].
+    /// The result of [`ArchiveStoreRead::Page`].
     Page(ArchivePageResult),
-    /// The result of [`ArchiveRead::Count`].
+    /// The result of [`ArchiveStoreRead::Count`].
     Count(usize),
 }
 
@@ -94,7 +94,7 @@ pub enum ArchiveReadResult {
 #[derive(Debug)]
 pub enum ArchiveQueryStep {
     /// Perform this message log read, and pass the result to the query.
-    Read(ArchiveQuery, ArchiveRead),
+    Read(ArchiveQuery, ArchiveStoreRead),
     /// The query is finished: send its results to the client.
     Send(ArchiveResults),
 }
@@ -103,7 +103,7 @@ pub enum ArchiveQueryStep {
 #[derive(Debug)]
 struct ArchiveIdLookup {
     /// The ids still to look up.
-    ids: Vec<RowId>,
+    ids: Vec<StoredMessageId>,
     /// The messages found so far. If the lookup takes several reads, their XML is dropped to bound memory, and is
     /// fetched again for the page that is sent.
     found: Vec<MessageRow>,
@@ -117,9 +117,9 @@ struct ArchiveIdLookup {
 #[derive(Clone, Copy, Debug, Default)]
 struct ArchiveIdBounds {
     /// Results must come after each of these message ids.
-    after: [Option<RowId>; 2],
+    after: [Option<StoredMessageId>; 2],
     /// Results must come before each of these message ids.
-    before: [Option<RowId>; 2],
+    before: [Option<StoredMessageId>; 2],
 }
 
 // === impl ArchiveQuery ===
@@ -133,9 +133,9 @@ impl ArchiveQuery {
     /// counting; `not-acceptable` for too many ids.
     pub fn new(
         query: MamQuery,
-        context: ArchiveQueryParties<'_>,
+        context: ArchiveOwnerAndRequester<'_>,
         limits: &ArchiveQueryLimits,
-    ) -> Result<(Self, ArchiveRead), StanzaError> {
+    ) -> Result<(Self, ArchiveStoreRead), StanzaError> {
         if context.requester.bare() != *context.archive {
             return Err(Condition::Forbidden.into());
         }
@@ -177,7 +177,7 @@ impl ArchiveQuery {
     /// `item-not-found` if a message that the query names is not in the archive (§4.1.3, §4.3.2).
     pub fn on_read_result(
         self,
-        answer: ArchiveReadResult,
+        answer: ArchiveStoreReadResult,
     ) -> Result<ArchiveQueryStep, StanzaError> {
         let Self {
             results,
@@ -185,27 +185,28 @@ impl ArchiveQuery {
             count,
         } = self;
         match (state, answer) {
-            (ArchiveQueryState::Checking(named), ArchiveReadResult::Rows(rows)) => {
+            (ArchiveQueryState::Checking(named), ArchiveStoreReadResult::Rows(rows)) => {
                 Self::on_ids_checked(results, count, named, rows)
             }
-            (ArchiveQueryState::Fetching(ids, complete), ArchiveReadResult::Rows(rows)) => {
+            (ArchiveQueryState::Fetching(ids, complete), ArchiveStoreReadResult::Rows(rows)) => {
                 let complete = complete && rows.len() == ids.len();
                 let mut rows = require_all_rows(rows)?;
                 rows.sort_by_key(|row| row.id);
                 Ok(ArchiveQueryStep::Send(results.with_page(rows, complete)))
             }
-            (ArchiveQueryState::Paging, ArchiveReadResult::Page(ArchivePageResult::Page(page))) => {
-                Ok(ArchiveQueryStep::Send(
-                    results.with_page(page.rows, page.complete),
-                ))
-            }
+            (
+                ArchiveQueryState::Paging,
+                ArchiveStoreReadResult::Page(ArchivePageResult::Page(page)),
+            ) => Ok(ArchiveQueryStep::Send(
+                results.with_page(page.rows, page.complete),
+            )),
             (
                 ArchiveQueryState::Paging | ArchiveQueryState::Probing(_),
-                ArchiveReadResult::Page(ArchivePageResult::NoSuchRow(_)),
+                ArchiveStoreReadResult::Page(ArchivePageResult::NoSuchRow(_)),
             ) => Err(Condition::ItemNotFound.into()),
             (
                 ArchiveQueryState::Probing(filter),
-                ArchiveReadResult::Page(ArchivePageResult::Page(page)),
+                ArchiveStoreReadResult::Page(ArchivePageResult::Page(page)),
             ) => {
                 let query = Self {
                     results,
@@ -214,10 +215,10 @@ impl ArchiveQuery {
                 };
                 Ok(ArchiveQueryStep::Read(
                     query,
-                    ArchiveRead::Count(filter, count),
+                    ArchiveStoreRead::Count(filter, count),
                 ))
             }
-            (ArchiveQueryState::Counting(complete), ArchiveReadResult::Count(number)) => Ok(
+            (ArchiveQueryState::Counting(complete), ArchiveStoreReadResult::Count(number)) => Ok(
                 ArchiveQueryStep::Send(results.with_count(number, count, complete)),
             ),
             _ => Err(Condition::InternalServerError.into()),
@@ -242,7 +243,7 @@ impl ArchiveQuery {
             if at_once {
                 return Ok(ArchiveQueryStep::Send(results.with_page(rows, complete)));
             }
-            let mut ids: Vec<RowId> = rows.into_iter().map(|row| row.id).collect();
+            let mut ids: Vec<StoredMessageId> = rows.into_iter().map(|row| row.id).collect();
             // The store may return only the first of these ids, to limit the size of a read. When paging backwards,
             // ask for the newest first, so that the older ones are left for the next page.
             if named.page.end == PageStart::Newest {
@@ -250,7 +251,7 @@ impl ArchiveQuery {
             }
             (
                 ArchiveQueryState::Fetching(ids.clone(), complete),
-                ArchiveRead::Rows(ids),
+                ArchiveStoreRead::Rows(ids),
             )
         };
         let query = Self {
@@ -296,15 +297,15 @@ fn page_query(
 }
 
 /// Requests a page. If the client wants only the count (XEP-0059 §2.7), requests one message to see if any match.
-fn page_or_probe(page: ArchivePageQuery) -> (ArchiveQueryState, ArchiveRead) {
+fn page_or_probe(page: ArchivePageQuery) -> (ArchiveQueryState, ArchiveStoreRead) {
     if page.limit == 0 {
         let filter = page.filter.clone();
         (
             ArchiveQueryState::Probing(filter),
-            ArchiveRead::Page(ArchivePageQuery { limit: 1, ..page }),
+            ArchiveStoreRead::Page(ArchivePageQuery { limit: 1, ..page }),
         )
     } else {
-        (ArchiveQueryState::Paging, ArchiveRead::Page(page))
+        (ArchiveQueryState::Paging, ArchiveStoreRead::Page(page))
     }
 }
 
@@ -335,14 +336,18 @@ fn require_all_rows(rows: Vec<Option<MessageRow>>) -> Result<Vec<MessageRow>, St
 }
 
 /// Parses the archive id of a message. A malformed id gets `item-not-found`.
-fn row_id(text: &str) -> Result<RowId, StanzaError> {
+fn row_id(text: &str) -> Result<StoredMessageId, StanzaError> {
     text.parse().map_err(|_| Condition::ItemNotFound.into())
 }
 
 // === impl ArchiveIdLookup ===
 
 impl ArchiveIdLookup {
-    fn new(ids: impl Iterator<Item = RowId>, wanted: usize, page: ArchivePageQuery) -> Box<Self> {
+    fn new(
+        ids: impl Iterator<Item = StoredMessageId>,
+        wanted: usize,
+        page: ArchivePageQuery,
+    ) -> Box<Self> {
         Box::new(Self {
             ids: ids.collect(),
             found: Vec::new(),
@@ -352,8 +357,8 @@ impl ArchiveIdLookup {
     }
 
     /// Returns the message log read for the ids that are not looked up yet.
-    fn next_read(self: Box<Self>) -> (ArchiveQueryState, ArchiveRead) {
-        let question = ArchiveRead::Rows(self.ids.clone());
+    fn next_read(self: Box<Self>) -> (ArchiveQueryState, ArchiveStoreRead) {
+        let question = ArchiveStoreRead::Rows(self.ids.clone());
         (ArchiveQueryState::Checking(self), question)
     }
 
@@ -394,7 +399,7 @@ impl ArchiveIdBounds {
         })
     }
 
-    fn all(self) -> impl Iterator<Item = RowId> {
+    fn all(self) -> impl Iterator<Item = StoredMessageId> {
         self.after.into_iter().chain(self.before).flatten()
     }
 

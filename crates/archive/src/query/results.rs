@@ -3,15 +3,15 @@
 use std::vec;
 
 use rookery_stanza::payload::archive::{
-    ArchiveBoundary, ArchiveExtent, ArchiveMetadata, MamFin, MamQuery, MamResult,
+    ArchiveMetadata, ArchivedMessageIdAndTime, FirstAndLastArchived, MamFin, MamQuery, MamResult,
 };
 use rookery_stanza::payload::delay::DelayedDelivery;
 use rookery_stanza::payload::forwarded::ForwardedStanza;
 use rookery_stanza::payload::result_set::{PageBounds, PagePosition, ResultSetReply};
 use rookery_stanza::{BareJid, Jid, Stanza};
-use rookery_storage::message_log::{ArchiveIdRange, MessageRow, RowId};
+use rookery_storage::message_log::{ArchiveIdRange, MessageRow, StoredMessageId};
 
-use super::ArchiveQueryParties;
+use super::ArchiveOwnerAndRequester;
 
 /// Iterator over the result messages of a query, in order.
 ///
@@ -34,7 +34,7 @@ pub struct ArchiveResults {
 
 impl ArchiveResults {
     /// Creates empty results for a query.
-    pub(super) fn new(query: MamQuery, context: ArchiveQueryParties<'_>) -> Self {
+    pub(super) fn new(query: MamQuery, context: ArchiveOwnerAndRequester<'_>) -> Self {
         Self {
             archive: context.archive.clone(),
             requester: context.requester.clone(),
@@ -134,12 +134,12 @@ impl ExactSizeIterator for ArchiveResults {}
 
 /// Builds the metadata of an archive from its first and last ids (§5).
 pub fn metadata(span: Option<ArchiveIdRange>) -> ArchiveMetadata {
-    let mark = |id: RowId| ArchiveBoundary {
+    let mark = |id: StoredMessageId| ArchivedMessageIdAndTime {
         id: id.to_string().into(),
         timestamp: unix(id.time()),
     };
     ArchiveMetadata {
-        extent: span.map(|span| ArchiveExtent {
+        extent: span.map(|span| FirstAndLastArchived {
             start: mark(span.first),
             end: mark(span.last),
         }),

@@ -54,7 +54,7 @@ pub(crate) struct AuthenticatorState {
 }
 
 /// Dependencies of an [`Authenticator`].
-pub struct AuthenticatorServices {
+pub struct AuthenticatorDependencies {
     /// The store of accounts and client records.
     pub store: Arc<dyn AccountDataStore>,
     /// The task scope whose runtime hashes passwords on its blocking threads.
@@ -85,7 +85,7 @@ impl Authenticator {
     pub fn new(
         config: &AuthConfig,
         hosts: impl IntoIterator<Item = (String, HostAuthConfig)>,
-        services: AuthenticatorServices,
+        services: AuthenticatorDependencies,
     ) -> Self {
         let metrics = AuthMetrics::new(&services.registry);
         let settings = ReloadableSettings::new(config.clone());

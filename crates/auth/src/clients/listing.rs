@@ -28,7 +28,7 @@ pub struct KnownClient {
 
 /// Result of revoking a client's access.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RevocationResult {
+pub enum RevokeClientAccessResult {
     /// Access was revoked.
     Done,
     /// The account has no client with this id.
@@ -80,14 +80,14 @@ impl ClientRegistry {
         &self,
         account: &BareJid,
         id: ClientId,
-    ) -> Result<RevocationResult, StoreError> {
+    ) -> Result<RevokeClientAccessResult, StoreError> {
         let _writing = self.lock_client(id).await;
         let salt = self.salt(account).await?;
         let Some(client) = self.read(account, id).await? else {
-            return Ok(RevocationResult::Unknown);
+            return Ok(RevokeClientAccessResult::Unknown);
         };
         if client.knows_password && client.salt == salt {
-            return Ok(RevocationResult::KnowsPassword);
+            return Ok(RevokeClientAccessResult::KnowsPassword);
         }
         let name = id.to_string();
         let remove = RecordWrite::Remove {
@@ -96,7 +96,7 @@ impl ClientRegistry {
         };
         self.write(account, vec![remove]).await?;
         self.count(TokenEvent::Revoked);
-        Ok(RevocationResult::Done)
+        Ok(RevokeClientAccessResult::Done)
     }
 
     /// The salt of the account's password.

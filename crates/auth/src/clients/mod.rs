@@ -25,8 +25,8 @@ use rookery_telemetry::CounterFamily;
 use tokio::sync::{Mutex, MutexGuard};
 
 use self::identity::ClientSecret;
-pub use self::listing::{KnownClient, RevocationResult};
-use self::tokens::{NewToken, SLOTS, TokenRejection, TokenSlot};
+pub use self::listing::{KnownClient, RevokeClientAccessResult};
+use self::tokens::{FastTokenRejection, NewToken, SLOTS, TokenSlot};
 use crate::config::AuthConfig;
 use crate::hashed_token::FastTokenSecret;
 use crate::metrics::TokenEvent;
@@ -54,7 +54,7 @@ struct ClientRegistryState {
 }
 
 /// A client's stored record, locked against other writes while a login with a FAST token is verified.
-pub(crate) struct LockedClient<'a> {
+pub(crate) struct LockedClientRecord<'a> {
     _writing: MutexGuard<'a, ()>,
     account: BareJid,
     id: ClientId,
@@ -88,9 +88,9 @@ pub(crate) struct ClientLogin<'a> {
 
 /// Why a FAST login fails although the client presented a matching token.
 #[derive(Debug)]
-pub(crate) enum TokenFailure {
+pub(crate) enum FastLoginError {
     /// The token is expired or replayed.
-    Rejected(TokenRejection),
+    Rejected(FastTokenRejection),
     /// The store failed to save the client's record after the login with the FAST token.
     Store(StoreError),
 }
@@ -134,7 +134,7 @@ impl ClientRegistry {
         account: &BareJid,
         agent: &str,
         mechanism: &str,
-    ) -> Result<LockedClient<'_>, StoreError> {
+    ) -> Result<LockedClientRecord<'_>, StoreError> {
         let inner = &self.inner;
         let id = inner.client_secret.client(account, agent);
         let writing = self.lock_client(id).await;
@@ -157,7 +157,7 @@ impl ClientRegistry {
                 slot: slot.filter(|_| credentials.is_some()),
             }
         });
-        Ok(LockedClient {
+        Ok(LockedClientRecord {
             _writing: writing,
             account: account.clone(),
             id,
@@ -172,20 +172,20 @@ impl ClientRegistry {
     /// Records a login with the FAST token in `slot`. The client's record is stored before the client gets the reply.
     pub(crate) async fn record_token_login(
         &self,
-        held: LockedClient<'_>,
+        held: LockedClientRecord<'_>,
         slot: TokenSlot,
         wishes: &Sasl2Options,
         wanted: Option<&str>,
-    ) -> Result<LoginGrants, TokenFailure> {
+    ) -> Result<LoginGrants, FastLoginError> {
         let now = self.now();
         let used = wishes.fast.unwrap_or_default();
         let mut client = held.client.clone();
         if let Err(refused) = tokens::validate_and_use(&mut client, slot, used, &held.salt, now) {
             self.count(match refused {
-                TokenRejection::Expired => TokenEvent::Expired,
-                TokenRejection::Replayed => TokenEvent::Replayed,
+                FastTokenRejection::Expired => TokenEvent::Expired,
+                FastTokenRejection::Replayed => TokenEvent::Replayed,
             });
-            return Err(TokenFailure::Rejected(refused));
+            return Err(FastLoginError::Rejected(refused));
         }
         let settings = self.inner.settings.snapshot();
         let due =
@@ -209,7 +209,7 @@ impl ClientRegistry {
             return Ok(grants);
         }
         let written = self.write(&held.account, vec![put(held.id, &client)]).await;
-        match written.map_err(TokenFailure::Store)? {
+        match written.map_err(FastLoginError::Store)? {
             RecordUpdateOutcome::Done => Ok(grants),
             // The account is being removed, so a new token would be useless.
             RecordUpdateOutcome::NoSuchAccount | RecordUpdateOutcome::QuotaExceeded => {

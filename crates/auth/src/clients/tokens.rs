@@ -19,7 +19,7 @@ pub(crate) enum TokenSlot {
 
 /// Why a FAST token is rejected although the client has proved that it has the token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum TokenRejection {
+pub(crate) enum FastTokenRejection {
     /// The token has expired, or the password has changed since it was issued.
     Expired,
     /// The login's replay counter is not higher than one already used with this token.
@@ -60,21 +60,21 @@ pub(crate) fn validate_and_use(
     used: FastTokenUse,
     salt: &[u8],
     now: u64,
-) -> Result<(), TokenRejection> {
+) -> Result<(), FastTokenRejection> {
     let is_old = client.salt != salt;
     let token = match slot {
         TokenSlot::Fresh => &mut client.unused_token,
         TokenSlot::Current => &mut client.current_token,
     };
     let Some(token) = token else {
-        return Err(TokenRejection::Expired);
+        return Err(FastTokenRejection::Expired);
     };
     if is_old || token.expires <= now {
-        return Err(TokenRejection::Expired);
+        return Err(FastTokenRejection::Expired);
     }
     if let Some(count) = used.count {
         if count <= token.replay_counter {
-            return Err(TokenRejection::Replayed);
+            return Err(FastTokenRejection::Replayed);
         }
         token.replay_counter = count;
     }
@@ -163,7 +163,7 @@ mod tests {
         client: &mut StoredClient,
         slot: TokenSlot,
         now: u64,
-    ) -> Result<(), TokenRejection> {
+    ) -> Result<(), FastTokenRejection> {
         validate_and_use(client, slot, FastTokenUse::default(), SALT, now)
     }
 
@@ -197,12 +197,12 @@ mod tests {
         let mut late = client.clone();
         assert_eq!(
             use_token(&mut late, TokenSlot::Fresh, 100),
-            Err(TokenRejection::Expired)
+            Err(FastTokenRejection::Expired)
         );
         let used = FastTokenUse::default();
         let mut changed = client.clone();
         let refused = validate_and_use(&mut changed, TokenSlot::Fresh, used, b"other", 1);
-        assert_eq!(refused, Err(TokenRejection::Expired));
+        assert_eq!(refused, Err(FastTokenRejection::Expired));
         assert!(has_valid_token(&client, SALT, 99));
         assert!(!has_valid_token(&client, SALT, 100) && !has_valid_token(&client, b"other", 1));
     }
@@ -216,13 +216,13 @@ mod tests {
         };
         assert_eq!(
             validate_and_use(&mut client, TokenSlot::Fresh, count(0), SALT, 1),
-            Err(TokenRejection::Replayed),
+            Err(FastTokenRejection::Replayed),
             "a positive integer"
         );
         validate_and_use(&mut client, TokenSlot::Fresh, count(5), SALT, 1).unwrap();
         for seen in [4, 5] {
             let refused = validate_and_use(&mut client, TokenSlot::Current, count(seen), SALT, 1);
-            assert_eq!(refused, Err(TokenRejection::Replayed), "{seen}");
+            assert_eq!(refused, Err(FastTokenRejection::Replayed), "{seen}");
         }
         validate_and_use(&mut client, TokenSlot::Current, count(6), SALT, 1).unwrap();
     }

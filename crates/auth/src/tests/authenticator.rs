@@ -13,7 +13,7 @@ use tokio::runtime::Handle;
 
 use super::client::Client;
 use super::{ITERATIONS, PASSWORD, certified, credentials, tls};
-use crate::authenticator::{Authenticator, AuthenticatorServices, LoginStep};
+use crate::authenticator::{Authenticator, AuthenticatorDependencies, LoginStep};
 use crate::config::{AuthConfig, HostAuthConfig};
 use crate::login::{LoginOrigin, LoginReply, LoginRequest, SaslLogin};
 use crate::mechanism::SaslMechanism;
@@ -39,7 +39,7 @@ impl Server {
             .await
             .unwrap();
         let registry = MetricRegistry::new();
-        let services = AuthenticatorServices {
+        let services = AuthenticatorDependencies {
             store: store.clone(),
             scope: TaskScope::new("test", Handle::current(), 8),
             clock: Clock::system(),

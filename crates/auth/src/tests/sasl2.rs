@@ -16,8 +16,8 @@ use rookery_xml::Element;
 use tokio::runtime::Handle;
 
 use super::{ITERATIONS, PASSWORD, credentials, tls};
-use crate::authenticator::{Authenticator, AuthenticatorServices, LoginStep};
-use crate::clients::{KnownClient, RevocationResult};
+use crate::authenticator::{Authenticator, AuthenticatorDependencies, LoginStep};
+use crate::clients::{KnownClient, RevokeClientAccessResult};
 use crate::config::{AuthConfig, ClientRecordsConfig, FastConfig, HostAuthConfig};
 use crate::exchange::SaslSuccess;
 use crate::hashed_token::tests::initiate;
@@ -53,7 +53,7 @@ impl Server {
             .await
             .unwrap();
         let registry = MetricRegistry::new();
-        let services = AuthenticatorServices {
+        let services = AuthenticatorDependencies {
             store: store.clone(),
             scope: TaskScope::new("test", Handle::current(), 8),
             clock: Clock::system(),
@@ -459,11 +459,11 @@ async fn client_can_be_revoked_only_if_it_lacks_the_current_password_xep_0494() 
         panic!("expected one client");
     };
     let revoke = async || clients.revoke(&juliet(), known.id).await.unwrap();
-    assert_eq!(revoke().await, RevocationResult::KnowsPassword);
+    assert_eq!(revoke().await, RevokeClientAccessResult::KnowsPassword);
     server.change_password().await;
     assert!(!server.clients().await[0].knows_password);
-    assert_eq!(revoke().await, RevocationResult::Done);
-    assert_eq!(revoke().await, RevocationResult::Unknown);
+    assert_eq!(revoke().await, RevokeClientAccessResult::Done);
+    assert_eq!(revoke().await, RevokeClientAccessResult::Unknown);
     assert_eq!(server.clients().await, []);
     let records = server.store.read_data(&juliet(), "client", None).await;
     assert_eq!(records.unwrap(), []);
@@ -484,7 +484,7 @@ async fn client_that_changed_the_password_cannot_be_revoked_xep_0494() {
     let known = &server.clients().await[0];
     assert!(known.knows_password && !known.has_token);
     let revoked = clients.revoke(&juliet(), id).await.unwrap();
-    assert_eq!(revoked, RevocationResult::KnowsPassword);
+    assert_eq!(revoked, RevokeClientAccessResult::KnowsPassword);
 }
 
 fn upgrading(upgrades: &[&str]) -> Sasl2Options {

@@ -6,7 +6,7 @@ use super::{
     RosterTombstoneProto, bare, inner,
 };
 use crate::summary::{BackupHostTotals, BackupSummary};
-use rookery_stanza::{IngressId, Jid, RowId};
+use rookery_stanza::{Jid, StanzaDedupId, StoredMessageId};
 use rookery_storage::backup::{AccountBackup, MessageRowBackup, RecordBackup};
 use rookery_storage::message_log::{MessageIdDigest, MessageRow, RetentionReason};
 use rookery_storage::record::{RecordError, VersionedRecord};
@@ -37,8 +37,8 @@ impl BackupLogEntryProto {
     pub(super) fn read(self) -> Result<MessageRowBackup, RecordError> {
         let purpose = RetentionReason::of(self.archived, self.owed.then_some(self.routed));
         let row = MessageRow {
-            id: RowId::from_halves(self.order, self.salt),
-            ingress: IngressId {
+            id: StoredMessageId::from_halves(self.order, self.salt),
+            ingress: StanzaDedupId {
                 session: self.session,
                 count: self.count,
             },
@@ -58,7 +58,7 @@ impl BackupLogEntryProto {
 // === impl BackupAccountProto ===
 
 impl BackupAccountProto {
-    pub(super) fn of(copy: &AccountBackup, end: Option<RowId>) -> Self {
+    pub(super) fn of(copy: &AccountBackup, end: Option<StoredMessageId>) -> Self {
         let roster = &copy.roster;
         let tombstone = |gone: &RosterTombstone| RosterTombstoneProto {
             jid: gone.jid.as_str().to_owned(),
@@ -110,7 +110,9 @@ impl BackupAccountProto {
                 .map(BackupAccountDataProto::read)
                 .collect(),
         };
-        let end = self.end.map(|end| RowId::from_halves(end.order, end.salt));
+        let end = self
+            .end
+            .map(|end| StoredMessageId::from_halves(end.order, end.salt));
         Ok(BackupRecord::Account(Box::new(copy), end))
     }
 }

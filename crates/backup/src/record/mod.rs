@@ -4,7 +4,7 @@ mod convert;
 
 use bytes::Bytes;
 use prost::{Message, Oneof};
-use rookery_stanza::{BareJid, RowId};
+use rookery_stanza::{BareJid, StoredMessageId};
 use rookery_storage::backup::{AccountBackup, MessageRowBackup};
 use rookery_storage::record::{RecordError, VersionedRecord};
 
@@ -42,7 +42,7 @@ pub(crate) enum BackupRecord {
     /// The next bytes of the current uploaded file.
     Chunk(Bytes),
     /// An account's data, and the id of the last message that was ever appended to its message log.
-    Account(Box<AccountBackup>, Option<RowId>),
+    Account(Box<AccountBackup>, Option<StoredMessageId>),
     /// Tells a restore to discard the preceding messages and files of this account. The account was deleted, or its
     /// password changed, while they were being backed up.
     Void(BareJid),

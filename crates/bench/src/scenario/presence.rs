@@ -20,19 +20,19 @@ use crate::stamp::StanzaStamp;
 
 /// Counts deliveries of one sender's status updates, and wakes that sender when the count changes.
 #[derive(Debug, Default)]
-struct DeliveryFeedback {
+struct PresenceDeliveryCounter {
     /// How many of the sender's status updates its contacts have received in total.
     count: AtomicU64,
     changed: Notify,
 }
 
 /// One client of the presence benchmark, which sends status updates and receives those of its contacts.
-struct PresenceRingMember {
+struct PresenceBenchClient {
     harness: BenchHarness,
     window: MeasurementWindow,
     session: BenchSession,
     index: u32,
-    ring: Arc<[DeliveryFeedback]>,
+    ring: Arc<[PresenceDeliveryCounter]>,
     sent: u64,
     done: u64,
     ledgers: HashMap<u32, SequenceTracker>,
@@ -40,7 +40,7 @@ struct PresenceRingMember {
 }
 
 /// The results of one account in the presence scenario.
-struct PresenceMemberResult {
+struct PresenceClientResult {
     index: u32,
     sent: u64,
     done: u64,
@@ -60,11 +60,13 @@ pub(super) async fn run(
         session.flush().await?;
     }
     sleep(Duration::from_secs(command.options.settle)).await;
-    let ring: Arc<[DeliveryFeedback]> = (0..users).map(|_| DeliveryFeedback::default()).collect();
+    let ring: Arc<[PresenceDeliveryCounter]> = (0..users)
+        .map(|_| PresenceDeliveryCounter::default())
+        .collect();
     let window = harness.window();
     let mut tasks = JoinSet::new();
     for (index, session) in (0..).zip(sessions) {
-        let member = PresenceRingMember {
+        let member = PresenceBenchClient {
             harness: harness.clone(),
             window,
             session,
@@ -100,7 +102,7 @@ pub(super) async fn run(
 /// Sums the delivery counts of every account and contact.
 fn sum_results(
     harness: &BenchHarness,
-    all: &[PresenceMemberResult],
+    all: &[PresenceClientResult],
 ) -> (DeliveryCounts, LatencyHistogram) {
     let mut balance = DeliveryCounts::default();
     let mut latency = LatencyHistogram::new();
@@ -119,10 +121,10 @@ fn sum_results(
     (balance, latency)
 }
 
-// === impl PresenceRingMember ===
+// === impl PresenceBenchClient ===
 
-impl PresenceRingMember {
-    async fn run(mut self) -> Result<PresenceMemberResult, BenchError> {
+impl PresenceBenchClient {
+    async fn run(mut self) -> Result<PresenceClientResult, BenchError> {
         let contacts = u64::from(self.harness.options().contacts);
         let ring = self.ring.clone();
         let place = usize::try_from(self.index).ok();
@@ -203,8 +205,8 @@ impl PresenceRingMember {
         Ok(())
     }
 
-    fn into_result(self) -> PresenceMemberResult {
-        PresenceMemberResult {
+    fn into_result(self) -> PresenceClientResult {
+        PresenceClientResult {
             index: self.index,
             sent: self.sent,
             done: self.done,

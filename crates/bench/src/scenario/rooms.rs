@@ -29,7 +29,7 @@ pub(super) struct RoomScenarioOptions<'a> {
 
 /// Counts the messages sent and delivered in one room, so that its sender knows when to send the next.
 #[derive(Debug, Default)]
-struct RoomDeliveryFeedback {
+struct RoomDeliveryCounter {
     /// How many of the sender's messages the occupants have received in total.
     count: AtomicU64,
     /// How many messages the sender has sent.
@@ -46,7 +46,7 @@ struct BenchOccupant {
     room: String,
     /// The number of occupants in the room.
     size: u64,
-    feedback: Arc<RoomDeliveryFeedback>,
+    feedback: Arc<RoomDeliveryCounter>,
     is_sender: bool,
     ledger: SequenceTracker,
     latency: LatencyHistogram,
@@ -66,7 +66,7 @@ pub(super) async fn run(
     let (mut sessions, _) = harness.log_in(0..users).await?;
     enter(harness, &mut sessions, rooms).await?;
     let window = harness.window();
-    let mut heard = Arc::new(RoomDeliveryFeedback::default());
+    let mut heard = Arc::new(RoomDeliveryCounter::default());
     let mut tasks = JoinSet::new();
     for (index, session) in (0..).zip(sessions) {
         let speaks = index % size == 0;

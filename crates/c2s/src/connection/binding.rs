@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use actix::{Addr, AsyncContext};
 use rookery_delivery::{
-    BindParams, BindRefused, QueueBudget, SenderCredit, SessionCloseReason, SessionDelivery,
-    SessionId, TrafficLoad,
+    BindParams, BindRefused, SenderCredit, SessionCloseReason, SessionDelivery, SessionId,
+    SessionQueueByteLimit, TrafficLoad,
 };
 use rookery_session::{
-    ConnectionClosed, ConnectionId, ResumedSessionClaim, SessionActor, SessionBindRequest,
-    SessionBindSuccess,
+    ConnectionClosed, ConnectionId, SessionActor, SessionBindRequest, SessionBindSuccess,
+    UnattachedResumedSession,
 };
 use rookery_stanza::{Condition, IqType, StanzaError, StanzaType};
 use rookery_stream::{BindOptions, StreamInput};
@@ -26,7 +26,7 @@ pub(super) struct AttachedSession {
     pub(super) session: Addr<SessionActor>,
     /// Identifies this connection among the session's successive connections.
     pub(super) connection_id: ConnectionId,
-    pub(super) budget: Arc<QueueBudget>,
+    pub(super) budget: Arc<SessionQueueByteLimit>,
     pub(super) credit: Arc<SenderCredit>,
     /// Whether the client has been sent its bound resource.
     pub(super) bound: bool,
@@ -45,7 +45,7 @@ impl AttachedSession {
     fn new(
         session: Addr<SessionActor>,
         link: ConnectionId,
-        budget: Arc<QueueBudget>,
+        budget: Arc<SessionQueueByteLimit>,
         context: &ClientConnectionContext,
     ) -> Self {
         let limits = context.sessions.config.get();
@@ -66,8 +66,8 @@ impl AttachedSession {
 
     /// Attaches a session that the client has resumed on this connection (XEP-0198 §5).
     pub(super) fn resumed(
-        claim: ResumedSessionClaim,
-        budget: Arc<QueueBudget>,
+        claim: UnattachedResumedSession,
+        budget: Arc<SessionQueueByteLimit>,
         context: &ClientConnectionContext,
     ) -> Option<Self> {
         let (session, link) = claim.take()?;
@@ -112,7 +112,7 @@ impl C2sConnection {
         let Some(session) = random_session_id() else {
             return self.refuse_bind(Condition::InternalServerError.into(), ctx);
         };
-        let budget = Arc::new(QueueBudget::new(
+        let budget = Arc::new(SessionQueueByteLimit::new(
             self.context.sessions.config.get().max_outgoing_bytes,
             self.context.session_metrics.shared.queued.clone(),
         ));

@@ -2,7 +2,7 @@
 
 use actix::ActorContext;
 use rookery_delivery::TrafficLoad;
-use rookery_session::{ClientInput, ClientInputBatch, PositionedClientInput};
+use rookery_session::{ClientInput, ClientInputBatch, NonStanzaInputWithIndex};
 use rookery_stanza::{InvalidStanza, Stanza, StreamCondition, StreamError};
 use rookery_stream::{StreamEffect, StreamEndReason, StreamInput};
 use rookery_telemetry::TraceSpan;
@@ -15,7 +15,7 @@ use crate::metrics::ConnectionCloseReason;
 #[derive(Default)]
 struct SessionInputBatch {
     stanzas: Vec<Stanza>,
-    other_inputs: Vec<PositionedClientInput>,
+    other_inputs: Vec<NonStanzaInputWithIndex>,
 }
 
 impl SessionInputBatch {
@@ -29,7 +29,7 @@ impl SessionInputBatch {
 
     fn push_other_input(&mut self, what: ClientInput) {
         let behind = self.stanzas.len();
-        self.other_inputs.push(PositionedClientInput {
+        self.other_inputs.push(NonStanzaInputWithIndex {
             stanzas_before: behind,
             input: what,
         });

@@ -16,7 +16,7 @@ use rookery_xml::Element;
 use super::actor::ClientConnectionActor;
 use super::{C2sConnection, ConnectionActorContext};
 use crate::metrics::{ClientListenerKind, ConnectionCloseReason};
-use crate::security::{HTTPS, LoginSecurity};
+use crate::security::{HTTPS, LoginSecurityLabels};
 use crate::tls_facts::EstablishedTls;
 use crate::transport::ClientTransportError;
 
@@ -219,7 +219,7 @@ impl C2sConnection {
                 }
                 let version = self.transport.tls().map(TlsSession::version);
                 let version = version.or(self.negotiation.tls().map(|_| HTTPS));
-                self.info.login_security = Some(LoginSecurity::new(version, &success));
+                self.info.login_security = Some(LoginSecurityLabels::new(version, &success));
                 SaslReply::Success {
                     data: success.data,
                     jid: success.account,

@@ -41,7 +41,7 @@ use crate::context::ClientConnectionContext;
 use crate::handshakes::HandshakeReadTurn;
 use crate::metrics::{ClientListenerKind, ConnectionCloseReason};
 use crate::outgoing::{ClientOutputItem, ClientOutputQueue};
-use crate::security::LoginSecurity;
+use crate::security::LoginSecurityLabels;
 use crate::throttle::ReadThrottle;
 use crate::transport::{ClientTransport, UnregisteredTransport};
 use actor::ClientConnectionActor;
@@ -103,7 +103,7 @@ struct ClientConnectionInfo {
     accepted: Instant,
     gauge_guard: OpenConnectionGuard,
     /// TLS version, mechanism and channel binding of the login, once it has succeeded.
-    login_security: Option<LoginSecurity>,
+    login_security: Option<LoginSecurityLabels>,
     /// Records the login's result in the metrics. Held until the session is bound.
     authenticated: Option<Box<LoginMetricGuard>>,
     profile: SaslProfile,

@@ -21,7 +21,7 @@ use super::actor::ClientConnectionActor;
 use super::binding::AttachedSession;
 use super::graceful_close::GracefulClose;
 use super::{C2sConnection, ConnectionActorContext, ConnectionPhase};
-use crate::handshakes::HandshakeReadCost;
+use crate::handshakes::HandshakeStepCpuCost;
 use crate::metrics::ConnectionCloseReason;
 use crate::throttle::ReadRateLimits;
 use crate::transport::{ClientTransportError, TransportReadOutcome};
@@ -262,9 +262,9 @@ impl C2sConnection {
         if pending_login.turn.is_none() {
             ready!(self.transport.poll_readable(cx));
             let step = if self.transport.awaits_key_exchange() {
-                HandshakeReadCost::KeyExchange
+                HandshakeStepCpuCost::KeyExchange
             } else {
-                HandshakeReadCost::Small
+                HandshakeStepCpuCost::Small
             };
             pending_login.turn = self.context.handshakes.request_turn(self.arbiter, step);
         }

@@ -18,16 +18,17 @@ use futures_util::future::{BoxFuture, FutureExt};
 use parking_lot::Mutex;
 use rookery_auth::{Authenticator, HostAuthConfig};
 use rookery_c2s::{
-    C2sConfig, C2sServices, DirectTlsListenerConfig, RunningClientListeners, StartTlsListenerConfig,
+    C2sConfig, C2sDependencies, DirectTlsListenerConfig, RunningClientListeners,
+    StartTlsListenerConfig,
 };
 use rookery_delivery::{
-    AccountHomes, BindRefused, BindRequest, BoundResource, CreditPermit, HomeOverloaded,
+    AccountHomes, BindRefused, BindRequest, BoundResource, FlowControlPermit, HomeOverloaded,
     LocalSessions, SessionDelivery, SessionKey, SessionPort, SessionTransfer,
 };
 use rookery_extension::{InstalledFeatures, VirtualHost, VirtualHosts};
 use rookery_lifecycle::{Clock, DrainTrigger, Lease, TaskScope};
 use rookery_stanza::payload::client_state::ClientState;
-use rookery_stanza::{BareJid, RowId, Stanza};
+use rookery_stanza::{BareJid, Stanza, StoredMessageId};
 use rookery_stream::StartTlsPolicy;
 use rookery_telemetry::MetricRegistry;
 use rookery_tls::CertificateStore;
@@ -52,7 +53,7 @@ const PASSWORD: &str = "wherefore";
 pub(crate) enum Event {
     Bound(Arc<dyn SessionPort>),
     Submitted(Vec<Stanza>),
-    Confirmed(Vec<RowId>),
+    Confirmed(Vec<StoredMessageId>),
     Unbound(Vec<SessionDelivery>),
     Detached(Vec<SessionDelivery>),
     Connected(ClientState),
@@ -61,7 +62,7 @@ pub(crate) enum Event {
 struct FakeHomes {
     events: SyncSender<Event>,
     hold: AtomicBool,
-    held: Mutex<Vec<CreditPermit>>,
+    held: Mutex<Vec<FlowControlPermit>>,
     submitted: AtomicUsize,
     // One permit for each bind request that may be answered.
     binds: Arc<Semaphore>,
@@ -132,7 +133,7 @@ impl AccountHomes for FakeHomes {
         &self,
         _: &SessionKey,
         batch: Vec<Stanza>,
-        permit: CreditPermit,
+        permit: FlowControlPermit,
     ) -> Result<(), HomeOverloaded<Vec<Stanza>>> {
         if self.hold.load(Ordering::SeqCst) {
             self.held.lock().push(permit);
@@ -145,8 +146,8 @@ impl AccountHomes for FakeHomes {
     fn confirmed(
         &self,
         _: &SessionKey,
-        rows: Vec<RowId>,
-    ) -> Result<(), HomeOverloaded<Vec<RowId>>> {
+        rows: Vec<StoredMessageId>,
+    ) -> Result<(), HomeOverloaded<Vec<StoredMessageId>>> {
         self.record(Event::Confirmed(rows));
         Ok(())
     }
@@ -378,7 +379,7 @@ async fn services(
     homes: Arc<FakeHomes>,
     drain: rookery_lifecycle::DrainSignal,
     registry: MetricRegistry,
-) -> C2sServices {
+) -> C2sDependencies {
     let clock = Clock::system();
     let scope = TaskScope::new("test", tokio::runtime::Handle::current(), 100);
     let names = vec!["localhost".to_owned()];
@@ -393,7 +394,7 @@ async fn services(
         ..HostAuthConfig::default()
     };
     let store = Arc::new(rookery_storage::memory::MemoryStore::new());
-    let logins = rookery_auth::AuthenticatorServices {
+    let logins = rookery_auth::AuthenticatorDependencies {
         store: store.clone(),
         scope: scope.clone(),
         clock: clock.clone(),
@@ -412,7 +413,7 @@ async fn services(
         rookery_auth::AccountManager::new(&config, names, store, authenticator.hashing().clone());
     let juliet = format!("{JULIET}@localhost");
     accounts.create(&juliet, PASSWORD.to_owned()).await.unwrap();
-    C2sServices {
+    C2sDependencies {
         arbiters: (0..2).map(|_| Arbiter::new().handle()).collect(),
         authenticator,
         certificates: CertificateStore::load(&tls, &[], clock.clone(), &registry).unwrap(),

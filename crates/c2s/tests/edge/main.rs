@@ -8,8 +8,10 @@ mod stream_management;
 use std::time::Duration;
 
 use fixture::{Event, Fixture};
-use rookery_delivery::{BatchRejectReason, SessionCloseReason, SessionDelivery, StanzaCustody};
-use rookery_stanza::{MessageType, RowId, Stanza};
+use rookery_delivery::{
+    BatchRejectReason, SessionCloseReason, SessionDelivery, StanzaRecoveryMode,
+};
+use rookery_stanza::{MessageType, Stanza, StoredMessageId};
 use rookery_xml::Element;
 
 fn chat(id: &str, size: usize) -> SessionDelivery {
@@ -262,9 +264,9 @@ fn logged_messages_are_confirmed_once_written_to_the_socket() {
     let mut client = fixture.client();
     client.log_in();
     let port = fixture.port();
-    let rows = [3, 4].map(|order| RowId::from_halves(order, 0));
+    let rows = [3, 4].map(|order| StoredMessageId::from_halves(order, 0));
     let deliveries = rows.map(|row| SessionDelivery {
-        custody: StanzaCustody::Log(row),
+        custody: StanzaRecoveryMode::Log(row),
         ..chat("m", 5)
     });
     port.deliver(deliveries.into()).unwrap();

@@ -3,9 +3,9 @@
 
 use std::sync::Arc;
 
-use rookery_delivery::{SessionCloseReason, SessionDelivery, SessionPort, StanzaCustody};
+use rookery_delivery::{SessionCloseReason, SessionDelivery, SessionPort, StanzaRecoveryMode};
 use rookery_stanza::payload::client_state::ClientState;
-use rookery_stanza::{MessageType, RowId, Stanza, StanzaType};
+use rookery_stanza::{MessageType, Stanza, StanzaType, StoredMessageId};
 use rookery_xml::Element;
 
 use crate::fixture::{Client, Event, Fixture};
@@ -20,13 +20,13 @@ pub(crate) fn message(id: &str) -> SessionDelivery {
         .into()
 }
 
-pub(crate) fn row(order: u64) -> RowId {
-    RowId::from_halves(order, 0)
+pub(crate) fn row(order: u64) -> StoredMessageId {
+    StoredMessageId::from_halves(order, 0)
 }
 
 pub(crate) fn owed(id: &str, order: u64) -> SessionDelivery {
     SessionDelivery {
-        custody: StanzaCustody::Log(row(order)),
+        custody: StanzaRecoveryMode::Log(row(order)),
         ..message(id)
     }
 }

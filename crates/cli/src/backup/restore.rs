@@ -27,7 +27,7 @@ use super::{counts, failed, verify};
 use crate::exit::CliError;
 use crate::output;
 use rookery_config::{self as config, RookeryConfig, StoreKind};
-use rookery_node::{DataDirectory, NodeError, OpenedStores, StoreAdapter};
+use rookery_node::{DataDirectory, NodeError, OpenedStoreBackend, OpenedStores};
 
 /// The staging directory, inside `data_dir`.
 const STAGING_DIRECTORY: &str = "restoring";
@@ -149,14 +149,14 @@ impl<'a> RestoreJob<'a> {
         directory: &DataDirectory,
     ) -> Result<RestoreSummary, CliError> {
         let target = match stores.adapter() {
-            StoreAdapter::Embedded(store, log) => RestoreTarget {
+            OpenedStoreBackend::Embedded(store, log) => RestoreTarget {
                 accounts: &**store,
                 logs: &**log,
                 put_accounts: &**store,
                 put_logs: &**log,
                 files: None,
             },
-            StoreAdapter::Redis(redis) => {
+            OpenedStoreBackend::Redis(redis) => {
                 let hosts = redis.hosts().await;
                 let hosts = hosts.map_err(|error| CliError::Failed(error.to_string()))?;
                 if self.scope == RestoreScope::All && !hosts.is_empty() {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rookery_lifecycle::{TaskScope, TaskSpawnError};
-use rookery_storage::ClaimStore;
+use rookery_storage::ClusterBootstrapStore;
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 
@@ -42,7 +42,7 @@ type AnnouncementsByAddress = BTreeMap<String, AddressAnnouncement>;
 /// Reads the announcements of all nodes. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct AddressAnnouncements {
-    store: Arc<dyn ClaimStore>,
+    store: Arc<dyn ClusterBootstrapStore>,
     /// Asks the reader task to reload the announcements from the store. Concurrent lookups share one read.
     read_requested: Arc<Notify>,
     last_read: watch::Receiver<AnnouncementsByAddress>,
@@ -50,7 +50,7 @@ pub(crate) struct AddressAnnouncements {
 
 /// The addresses of this node from which its announcement is built.
 #[derive(Debug)]
-pub(crate) struct AnnouncedNode {
+pub(crate) struct OwnNodeAddresses {
     /// This node's advertised address, as `host:port`.
     pub(crate) address: String,
     /// The address of this node's cluster listener. The IP address may be a wildcard.
@@ -64,7 +64,7 @@ pub(crate) struct AnnouncedNode {
 impl AddressAnnouncements {
     /// Starts the task that reads the announcements from the store on demand. The task runs in `scope`.
     pub(super) fn start(
-        store: Arc<dyn ClaimStore>,
+        store: Arc<dyn ClusterBootstrapStore>,
         scope: &TaskScope,
     ) -> Result<Self, TaskSpawnError> {
         let (sender, last) = watch::channel(AnnouncementsByAddress::new());
@@ -83,7 +83,7 @@ impl AddressAnnouncements {
     /// Starts a task in `scope` that periodically writes this node's addresses to the store.
     pub(crate) fn announce(
         &self,
-        own: AnnouncedNode,
+        own: OwnNodeAddresses,
         dns: &DnsResolver,
         scope: &TaskScope,
     ) -> Result<(), TaskSpawnError> {
@@ -109,7 +109,7 @@ impl AddressAnnouncements {
 }
 
 #[expect(clippy::infinite_loop, reason = "its scope ends it")]
-async fn announce(store: Arc<dyn ClaimStore>, own: AnnouncedNode, dns: DnsResolver) {
+async fn announce(store: Arc<dyn ClusterBootstrapStore>, own: OwnNodeAddresses, dns: DnsResolver) {
     loop {
         let sockets = own.sockets(&dns).await;
         let mut words: Vec<String> = sockets.iter().map(ToString::to_string).collect();
@@ -129,7 +129,7 @@ async fn announce(store: Arc<dyn ClaimStore>, own: AnnouncedNode, dns: DnsResolv
 
 #[expect(clippy::infinite_loop, reason = "its scope ends it")]
 async fn read(
-    store: Arc<dyn ClaimStore>,
+    store: Arc<dyn ClusterBootstrapStore>,
     wanted: Arc<Notify>,
     last: watch::Sender<AnnouncementsByAddress>,
 ) {
@@ -169,9 +169,9 @@ pub(crate) fn peers_digest(peers: &[String]) -> String {
     format!("{:08x}", crc32fast::hash(peers.join(" ").as_bytes()))
 }
 
-// === impl AnnouncedNode ===
+// === impl OwnNodeAddresses ===
 
-impl AnnouncedNode {
+impl OwnNodeAddresses {
     /// The socket addresses at which other nodes may reach this one.
     async fn sockets(&self, dns: &DnsResolver) -> Vec<SocketAddr> {
         if let Ok(literal) = self.address.parse() {

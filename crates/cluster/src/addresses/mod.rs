@@ -23,7 +23,7 @@ use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use parking_lot::Mutex;
 use rookery_lifecycle::{TaskScope, TaskSpawnError};
-use rookery_storage::ClaimStore;
+use rookery_storage::ClusterBootstrapStore;
 use rookery_wire::raft::StatusRequest;
 use rookery_wire::raft::directory_client::DirectoryClient;
 use tokio::time::{Instant, interval_at};
@@ -53,7 +53,7 @@ pub(crate) struct PeerAddressResolver {
 impl PeerAddressResolver {
     /// Creates a resolver, and starts its task that reads announcements from the store in `scope`.
     pub(crate) fn start(
-        store: Arc<dyn ClaimStore>,
+        store: Arc<dyn ClusterBootstrapStore>,
         dialer: PeerDialer,
         scope: &TaskScope,
     ) -> Result<Self, TaskSpawnError> {

@@ -9,12 +9,12 @@ use futures_util::future::{BoxFuture, Fuse};
 use futures_util::stream::BoxStream;
 use futures_util::{FutureExt, Stream, TryStreamExt};
 use parking_lot::Mutex;
-use rookery_delivery::SettledStanzaNumbers;
+use rookery_delivery::AcknowledgeableStanzas;
 use rookery_wire::forwarding as wire;
 use tonic::Status;
 
 use super::pace::SendPacer;
-use super::progress::{CompletedRanges, merge_ranges};
+use super::progress::{CompletedSequenceRanges, merge_ranges};
 use super::receiving::{PeerInbox, caller_dead_status};
 
 /// Tracks which messages from one process of another node were received and handled. It survives reconnects.
@@ -24,21 +24,21 @@ pub(super) struct PeerReceiveState {
     run: u32,
     /// Sequence number of the last message from the peer that was dispatched on this node.
     received: AtomicU64,
-    pub(super) settled: Arc<SettledStanzaNumbers>,
-    reported: Mutex<ProgressReportState>,
+    pub(super) settled: Arc<AcknowledgeableStanzas>,
+    reported: Mutex<PeerAckState>,
     /// Set when this node stops acknowledging peer messages, at shutdown.
     stopped_acknowledging: Arc<AtomicBool>,
 }
 
 #[derive(Debug, Default)]
-struct ProgressReportState {
-    settled: CompletedRanges,
+struct PeerAckState {
+    settled: CompletedSequenceRanges,
     /// Sequence number of the newest gRPC stream from the peer. Only that stream carries acknowledgements.
     stream: u64,
 }
 
 /// Produces the acknowledgements for one incoming gRPC stream of messages from another node.
-pub(super) struct ProgressReporter {
+pub(super) struct PeerAckReporter {
     receive_state: Arc<PeerReceiveState>,
     stream: u64,
     has_sent_first_report: bool,
@@ -54,7 +54,7 @@ impl PeerReceiveState {
         Self {
             run,
             received: AtomicU64::new(0),
-            settled: SettledStanzaNumbers::new(),
+            settled: AcknowledgeableStanzas::new(),
             reported: Mutex::default(),
             stopped_acknowledging: silent,
         }
@@ -114,9 +114,9 @@ impl PeerReceiveState {
     }
 }
 
-// === impl ProgressReporter ===
+// === impl PeerAckReporter ===
 
-impl ProgressReporter {
+impl PeerAckReporter {
     pub(super) fn new(
         inbox: PeerInbox,
         mut messages: BoxStream<'static, Result<wire::Batch, Status>>,
@@ -145,7 +145,7 @@ impl ProgressReporter {
     }
 }
 
-impl Stream for ProgressReporter {
+impl Stream for PeerAckReporter {
     type Item = Result<wire::Progress, Status>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use rookery_delivery::{CreditPermit, NodeId, PeerMessage};
+use rookery_delivery::{FlowControlPermit, NodeId, PeerMessage};
 use tokio::time::{sleep, timeout};
 
 use super::PeerForwarder;
@@ -47,7 +47,7 @@ impl PeerForwarder {
     }
 
     /// Tells an exiting node that it may exit, once it has acknowledged everything that this node queued for it.
-    pub(super) fn answer_flush(&self, from: NodeId, permit: CreditPermit) {
+    pub(super) fn answer_flush(&self, from: NodeId, permit: FlowControlPermit) {
         let Some(queue) = self.queue(from) else {
             return;
         };

@@ -2,7 +2,7 @@
 //! it is *settled*: the receiver has delivered, stored or bounced its stanzas.
 //!
 //! Each peer process has a queue of numbered messages. `sending` keeps one gRPC stream to the peer, and resumes after
-//! a reconnect. `receiving` dispatches each message with a drop guard (`CreditPermit`); `answers` acknowledges the
+//! a reconnect. `receiving` dispatches each message with a drop guard (`FlowControlPermit`); `answers` acknowledges the
 //! message when that guard is dropped.
 //!
 //! When the routing table shows that a peer's process has ended, its queue is closed and the homes reroute the
@@ -34,14 +34,14 @@ use futures_util::stream::BoxStream;
 use parking_lot::{Mutex, RwLock};
 use rookery_delivery::{ClusterHandler, NodeId, PeerEnvelope, UnprocessedItems};
 use rookery_lifecycle::TaskScope;
-use rookery_routing::RunId;
+use rookery_routing::NodeProcessId;
 use rookery_telemetry::{MetricRegistry, Tracer};
 use rookery_wire::RpcCaller;
 use rookery_wire::forwarding::Batch;
 use tokio::sync::SetOnce;
 use tonic::Status;
 
-use crate::peer_api::{PeerApi, ProgressReportStream};
+use crate::peer_api::{PeerAckStream, PeerApi};
 pub(crate) use metrics::ForwardingMetrics;
 use peer_queue::PeerQueue;
 pub(crate) use receiving::ForwardingService;
@@ -83,7 +83,7 @@ struct PeerForwarderState {
     table: Arc<dyn RoutingTableView>,
     peers: Arc<dyn PeerApi>,
     /// The id of this node's process.
-    run: RunId,
+    run: NodeProcessId,
     metrics: ForwardingMetrics,
     scope: TaskScope,
     /// The queue to each peer. A `Vec`, because there are few peers and it is searched for every message.
@@ -112,7 +112,7 @@ impl PeerForwarder {
     pub fn new(
         settings: PeerQueueLimits,
         table: Arc<dyn RoutingTableView>,
-        run: RunId,
+        run: NodeProcessId,
         peers: Arc<dyn PeerApi>,
         registry: &MetricRegistry,
         scope: &TaskScope,
@@ -151,9 +151,9 @@ impl PeerForwarder {
         &self,
         caller: &RpcCaller,
         messages: BoxStream<'static, Result<Batch, Status>>,
-    ) -> Result<ProgressReportStream, Status> {
+    ) -> Result<PeerAckStream, Status> {
         let inbox = self.shared.inbox(caller)?;
-        Ok(answers::ProgressReporter::new(inbox, messages).boxed())
+        Ok(answers::PeerAckReporter::new(inbox, messages).boxed())
     }
 
     /// Stops acknowledging incoming messages. Call it before stopping this node's homes: messages that the homes drop

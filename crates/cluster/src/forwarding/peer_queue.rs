@@ -27,7 +27,7 @@ pub(super) struct PeerQueue {
     limits: PeerQueueLimits,
     table: Arc<dyn RoutingTableView>,
     outstanding: Mutex<SendWindow>,
-    posted: Mutex<PostedPeerMessages>,
+    posted: Mutex<UnbatchedPeerMessages>,
     /// The peer has acknowledged all messages up to this sequence number.
     settled: AtomicU64,
     /// Sequence number of the message that tells the peer that this node is about to exit; 0 until it is queued.
@@ -40,7 +40,7 @@ pub(super) struct PeerQueue {
 
 /// Messages that are queued for a peer but not yet in a batch.
 #[derive(Debug, Default)]
-struct PostedPeerMessages {
+struct UnbatchedPeerMessages {
     queue: VecDeque<QueuedPeerMessage>,
     /// Sequence number of the newest queued message.
     last: u64,

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use rookery_delivery::{
-    NodeId, PeerEnvelope, PeerMessage, RoutedPayload, SenderCredit, SettledStanzaNumbers,
+    AcknowledgeableStanzas, NodeId, PeerEnvelope, PeerMessage, RoutedPayload, SenderCredit,
     TrafficLoad,
 };
 use rookery_stanza::Jid;
@@ -59,7 +59,7 @@ impl PeerForwarder {
         };
         let begun = Instant::now();
         // Detect the acknowledgement with a drop guard: the queue drops `permit` then, which wakes `settlements`.
-        let settlements = SettledStanzaNumbers::new();
+        let settlements = AcknowledgeableStanzas::new();
         let permit = SenderCredit::new(NO_LOAD).take(NO_LOAD, begun.into_std());
         let permit = Some(permit.report_when_settled(&settlements, 0..1));
         let posted = queue.post(PeerEnvelope {

@@ -5,15 +5,15 @@ use std::ops::Range;
 
 /// A set of completed sequence numbers, which start at 1. Stored as a contiguous prefix and the ranges beyond it.
 #[derive(Debug, Default)]
-pub(super) struct CompletedRanges {
+pub(super) struct CompletedSequenceRanges {
     upto: u64,
     /// Disjoint ranges beyond the prefix, as start and exclusive end.
     beyond: BTreeMap<u64, u64>,
 }
 
-// === impl CompletedRanges ===
+// === impl CompletedSequenceRanges ===
 
-impl CompletedRanges {
+impl CompletedSequenceRanges {
     /// Marks a range as completed.
     pub(super) fn add(&mut self, numbers: Range<u64>) {
         if numbers.start > self.upto + 1 {
@@ -62,7 +62,7 @@ mod tests {
     proptest! {
         #[test]
         fn completed_ranges_merge_in_any_order(order in Just((1..40_u64).collect::<Vec<_>>()).prop_shuffle()) {
-            let mut done = CompletedRanges::default();
+            let mut done = CompletedSequenceRanges::default();
             let mut reported = Vec::new();
             for (at, number) in order.iter().enumerate() {
                 done.add(*number..number + 1);

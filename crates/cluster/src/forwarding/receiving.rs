@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use rookery_delivery::{
-    CreditPermit, NodeId, PeerEnvelope, PeerMessage, SenderCredit, TrafficLoad,
+    FlowControlPermit, NodeId, PeerEnvelope, PeerMessage, SenderCredit, TrafficLoad,
 };
 use rookery_telemetry::Tracer;
 use rookery_wire::forwarding as wire;
@@ -18,7 +18,7 @@ use tonic::{Request, Response, Status, Streaming};
 use super::answers::PeerReceiveState;
 use super::metrics::PeerForwardingMetrics;
 use super::{PeerForwarder, PeerForwarderState, codec, load};
-use crate::peer_api::ProgressReportStream;
+use crate::peer_api::PeerAckStream;
 
 /// Maximum number of queued batches per peer. Further batches are not read from the stream.
 const MAX_QUEUED_BATCHES: usize = 8;
@@ -61,12 +61,12 @@ impl ForwardingService {
 
 #[tonic::async_trait]
 impl Forwarding for ForwardingService {
-    type ForwardStream = ProgressReportStream;
+    type ForwardStream = PeerAckStream;
 
     async fn forward(
         &self,
         request: Request<Streaming<wire::Batch>>,
-    ) -> Result<Response<ProgressReportStream>, Status> {
+    ) -> Result<Response<PeerAckStream>, Status> {
         let caller = request.extensions().get::<RpcCaller>();
         let caller = caller
             .ok_or_else(|| Status::unauthenticated("the RPC does not identify the calling node"))?;
@@ -168,7 +168,7 @@ impl PeerMessageDispatcher {
         let now = Instant::now().into_std();
         let mut envelope = Vec::with_capacity(batch.messages.len());
         let mut stanzas = 0;
-        let mut common: Option<CreditPermit> = None;
+        let mut common: Option<FlowControlPermit> = None;
         for (number, message) in (batch.first..).zip(batch.messages) {
             if number < start {
                 continue;

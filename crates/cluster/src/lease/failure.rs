@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use rookery_lifecycle::boot_time;
-use rookery_routing::{MemberId, MemberState, RoutingCommand, RunId};
+use rookery_routing::{MemberId, MemberState, NodeProcessId, RoutingCommand};
 use rookery_wire::leases::InquireRequest;
 use tokio::time::MissedTickBehavior;
 use tonic::Request;
@@ -67,7 +67,7 @@ pub(crate) async fn run(member: Arc<RaftMember>) {
 /// Declares a node process dead if a majority of the voters confirms it.
 ///
 /// `is_odd` marks a node that only some peers can reach. The voters must first stop renewing its lease.
-async fn declare_dead(member: &RaftMember, run: RunId, is_odd: bool) {
+async fn declare_dead(member: &RaftMember, run: NodeProcessId, is_odd: bool) {
     if !is_odd && !majority_considers_dead(member, run, false).await {
         return;
     }
@@ -96,7 +96,7 @@ async fn declare_dead(member: &RaftMember, run: RunId, is_odd: bool) {
 }
 
 /// Whether a majority of the voters considers a node process dead. Returns as soon as that majority has replied.
-async fn majority_considers_dead(member: &RaftMember, run: RunId, give_up: bool) -> bool {
+async fn majority_considers_dead(member: &RaftMember, run: NodeProcessId, give_up: bool) -> bool {
     let voters = member.voters();
     let all: BTreeSet<u64> = voters.iter().flatten().copied().collect();
     let members = member.table.members();
@@ -137,7 +137,7 @@ async fn majority_considers_dead(member: &RaftMember, run: RunId, give_up: bool)
 
 impl RaftMember {
     /// Picks a node to declare dead because some peers cannot reach it, although a majority can.
-    fn partitioned_run(&self, own: RunId) -> Option<RunId> {
+    fn partitioned_run(&self, own: NodeProcessId) -> Option<NodeProcessId> {
         let unreachable = self.leases.unreachable.lock().clone();
         let witness = self.leases.renewals.lock();
         let reports = witness.reports(boot_time());
@@ -157,18 +157,18 @@ impl RaftMember {
 /// Of two nodes that cannot reach each other, it picks the one that is still `joining`; then the one that fewer others
 /// reach; then the newer one. It never picks the leader, `own`.
 fn partitioned_run(
-    reports: &BTreeMap<RunId, BTreeSet<RunId>>,
-    joining: &BTreeSet<RunId>,
-    own: RunId,
-) -> Option<RunId> {
-    let rank = |run: &RunId| {
+    reports: &BTreeMap<NodeProcessId, BTreeSet<NodeProcessId>>,
+    joining: &BTreeSet<NodeProcessId>,
+    own: NodeProcessId,
+) -> Option<NodeProcessId> {
+    let rank = |run: &NodeProcessId| {
         let missed_by = reports.values().filter(|whom| whom.contains(run));
         (*run != own, joining.contains(run), missed_by.count(), *run)
     };
     let pairs = reports.iter().flat_map(|(by, whom)| {
         // Consider only nodes that the leader or a follower can reach. A node that nobody reaches is declared dead
         // anyway when its lease expires.
-        let is_reached = |run: &&RunId| {
+        let is_reached = |run: &&NodeProcessId| {
             let mut others = reports.iter().filter(|(other, _)| **other != own);
             reports.contains_key(run) || (*by == own && others.any(|(_, whom)| !whom.contains(run)))
         };
@@ -189,9 +189,11 @@ mod tests {
     }
 
     fn evicted_while_joining(reports: &[(u32, &[u32])], joining: &[u32]) -> Option<u32> {
-        let runs = |runs: &[u32]| runs.iter().copied().map(RunId).collect();
-        let reports = reports.iter().map(|(run, whom)| (RunId(*run), runs(whom)));
-        partitioned_run(&reports.collect(), &runs(joining), RunId(1)).map(|run| run.0)
+        let runs = |runs: &[u32]| runs.iter().copied().map(NodeProcessId).collect();
+        let reports = reports
+            .iter()
+            .map(|(run, whom)| (NodeProcessId(*run), runs(whom)));
+        partitioned_run(&reports.collect(), &runs(joining), NodeProcessId(1)).map(|run| run.0)
     }
 
     #[test]

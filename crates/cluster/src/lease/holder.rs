@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use rookery_lifecycle::{Lease, boot_time};
-use rookery_routing::{ClusterMembers, MemberId, MemberState, RunId};
+use rookery_routing::{ClusterMembers, MemberId, MemberState, NodeProcessId};
 use rookery_wire::leases::RenewRequest;
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
@@ -23,7 +23,7 @@ use crate::rpc_metrics::RpcMethod;
 struct LeasePeer {
     /// The peer's member id.
     id: u64,
-    run: RunId,
+    run: NodeProcessId,
 }
 
 /// The outcome of a renewal request.
@@ -46,9 +46,9 @@ struct LeaseRenewalReplies {
     granted: BTreeMap<u64, Duration>,
     /// For each peer process, the send time of the last lease renewal that it answered. If it never answered, the send
     /// time of the first one.
-    last_answered: BTreeMap<RunId, Duration>,
+    last_answered: BTreeMap<NodeProcessId, Duration>,
     /// The last reply from each peer process.
-    last: BTreeMap<RunId, LeaseRenewalReply>,
+    last: BTreeMap<NodeProcessId, LeaseRenewalReply>,
 }
 
 /// Renews the lease of this node process (`own`) until it is declared dead.
@@ -56,7 +56,7 @@ struct LeaseRenewalReplies {
 /// During start-up, it publishes on `obstacle` why the node cannot serve clients yet.
 pub(crate) async fn run(
     member: Arc<RaftMember>,
-    own: RunId,
+    own: NodeProcessId,
     lease: Lease,
     obstacle: watch::Sender<Option<String>>,
 ) {
@@ -217,7 +217,7 @@ impl LeaseRenewalReplies {
     /// in one direction only, or has not been contacted yet.
     ///
     /// A peer that is silent in both directions may be dead, and is not waited for.
-    fn one_way_connection(&self, member: &RaftMember, own: RunId) -> Option<String> {
+    fn one_way_connection(&self, member: &RaftMember, own: NodeProcessId) -> Option<String> {
         let members = member.table.members();
         let mut active = members
             .iter()
@@ -239,7 +239,7 @@ impl LeaseRenewalReplies {
     }
 
     /// The peer processes that have not replied within [`UNREACHABLE_AFTER`].
-    fn unreachable(&self, now: Duration) -> BTreeSet<RunId> {
+    fn unreachable(&self, now: Duration) -> BTreeSet<NodeProcessId> {
         let silent = self.last_answered.iter();
         let silent = silent.filter(|(_, last)| now.saturating_sub(**last) >= UNREACHABLE_AFTER);
         silent.map(|(run, _)| *run).collect()
@@ -250,7 +250,7 @@ impl LeaseRenewalReplies {
 
 impl super::ClusterLeaseState {
     /// Grants this node's own lease renewal in its role as a voter, and returns whether it was granted.
-    fn grant_own_lease(&self, own: RunId) -> bool {
+    fn grant_own_lease(&self, own: NodeProcessId) -> bool {
         self.renewals
             .lock()
             .renew(own, BTreeSet::new(), boot_time())
@@ -286,7 +286,7 @@ mod tests {
 
     #[test]
     fn unreachability_is_tracked_per_run_not_per_node() {
-        let (at, run) = (Duration::from_secs, RunId);
+        let (at, run) = (Duration::from_secs, NodeProcessId);
         let peer = |run| LeasePeer { id: 2, run };
         let mut answers = LeaseRenewalReplies::default();
         answers.record(peer(run(5)), at(10), LeaseRenewalReply::NoVote);

@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use rookery_lifecycle::{Lease, NodeWaitStatus, TaskScope};
-use rookery_routing::RunId;
+use rookery_routing::NodeProcessId;
 use tokio::sync::{Notify, watch};
 use tonic::Status;
 
@@ -53,11 +53,11 @@ pub(crate) struct ClusterLeaseState {
     /// This node's process id, set once the local routing table lists it.
     ///
     /// Until then the node grants no leases: after a restart, it has forgotten which peers it must refuse.
-    own_run: Mutex<Option<RunId>>,
+    own_run: Mutex<Option<NodeProcessId>>,
     /// This node's process id, once so many voters refuse its renewals that it can never get a lease again.
-    refused: Mutex<Option<RunId>>,
+    refused: Mutex<Option<NodeProcessId>>,
     /// The peer processes that do not answer this node's renewal requests.
-    unreachable: Mutex<BTreeSet<RunId>>,
+    unreachable: Mutex<BTreeSet<NodeProcessId>>,
     /// Signalled when a peer requests its first lease renewal. This node must then contact that peer, which waits for
     /// a connection in both directions before it serves.
     new_caller: Notify,
@@ -78,7 +78,7 @@ pub(crate) fn detect_failures(
 /// soon after its first logins.
 pub(crate) async fn acquire(
     member: &Arc<RaftMember>,
-    run: RunId,
+    run: NodeProcessId,
     wait: &NodeWaitStatus,
     scope: &TaskScope,
 ) -> Result<Option<Lease>, ClusterError> {
@@ -104,7 +104,7 @@ pub(crate) async fn acquire(
 
 impl RaftMember {
     /// Whether this node's process was declared dead. The voters' refusals show it even if the leader is unreachable.
-    pub(crate) fn is_declared_dead(&self, run: RunId) -> bool {
+    pub(crate) fn is_declared_dead(&self, run: NodeProcessId) -> bool {
         self.table.members().has_ended(run) || *self.leases.refused.lock() == Some(run)
     }
 }

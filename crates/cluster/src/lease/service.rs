@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 use std::sync::Arc;
 
 use rookery_lifecycle::boot_time;
-use rookery_routing::{MemberId, RunId};
+use rookery_routing::{MemberId, NodeProcessId};
 use rookery_wire::leases::leases_server::Leases;
 use rookery_wire::leases::{InquireRequest, InquireResponse, RenewRequest, RenewResponse};
 use rookery_wire::{RpcCaller, TargetedRpcCaller};
@@ -41,9 +41,9 @@ impl Leases for LeaseService {
         let caller = request.extensions().get::<RpcCaller>().cloned();
         let caller = caller
             .ok_or_else(|| Status::unauthenticated("the RPC does not identify the calling node"))?;
-        let run = RunId(caller.run_id);
+        let run = NodeProcessId(caller.run_id);
         let unreachable = request.into_inner().unreachable;
-        let unreachable = unreachable.into_iter().map(RunId).collect();
+        let unreachable = unreachable.into_iter().map(NodeProcessId).collect();
         let member = &self.0;
         if member.leases.own_run.lock().is_none() {
             return Err(Status::unavailable("this node is still starting"));
@@ -72,7 +72,7 @@ impl Leases for LeaseService {
     ) -> Result<Response<InquireResponse>, Status> {
         self.check_target(&request)?;
         let InquireRequest { run, give_up } = request.into_inner();
-        let gone = self.0.considers_dead(RunId(run), give_up).await;
+        let gone = self.0.considers_dead(NodeProcessId(run), give_up).await;
         Ok(Response::new(InquireResponse { gone }))
     }
 }
@@ -82,7 +82,7 @@ impl Leases for LeaseService {
 impl RaftMember {
     /// Whether this voter considers a node process dead. If `give_up` is set, it also refuses that process's lease
     /// renewals from now on.
-    pub(super) async fn considers_dead(&self, run: RunId, give_up: bool) -> bool {
+    pub(super) async fn considers_dead(&self, run: NodeProcessId, give_up: bool) -> bool {
         if !self.votes() || self.leases.own_run.lock().is_none() {
             return false;
         }
@@ -111,7 +111,7 @@ impl RaftMember {
     }
 
     /// Whether the last known address of a node process refuses connections, which means that the process has exited.
-    async fn refuses_connections(&self, run: RunId) -> bool {
+    async fn refuses_connections(&self, run: NodeProcessId) -> bool {
         // Do not resolve the address through DNS: a stale answer would make a live node look dead.
         let known = self.member_and_address(run);
         let Some(socket) = known.and_then(|(_, at)| self.peers.resolver.last_known(&at)) else {
@@ -122,7 +122,7 @@ impl RaftMember {
     }
 
     /// Whether the node of this process responds to a status request.
-    async fn responds_to_status(&self, run: RunId) -> bool {
+    async fn responds_to_status(&self, run: NodeProcessId) -> bool {
         let Some((id, address)) = self.member_and_address(run) else {
             return false;
         };
@@ -131,7 +131,7 @@ impl RaftMember {
     }
 
     /// Member id and address of the node that a process belongs to.
-    fn member_and_address(&self, run: RunId) -> Option<(MemberId, Arc<str>)> {
+    fn member_and_address(&self, run: NodeProcessId) -> Option<(MemberId, Arc<str>)> {
         let members = self.table.members();
         let id = members.owner(run)?;
         Some((id, Arc::clone(&members.get(id)?.address)))

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use rookery_routing::RunId;
+use rookery_routing::NodeProcessId;
 
 use super::LEASE_DURATION;
 
@@ -28,17 +28,17 @@ pub(crate) struct LeaseRenewalTracker {
     /// Time of the last request.
     last_request: Duration,
     /// When each node process first appeared in this node's routing table.
-    first_seen: BTreeMap<RunId, Duration>,
-    last_renewals: BTreeMap<RunId, GrantedRenewal>,
-    refused: BTreeSet<RunId>,
+    first_seen: BTreeMap<NodeProcessId, Duration>,
+    last_renewals: BTreeMap<NodeProcessId, GrantedLeaseRenewal>,
+    refused: BTreeSet<NodeProcessId>,
 }
 
 /// The last lease renewal granted to a node process.
 #[derive(Debug)]
-struct GrantedRenewal {
+struct GrantedLeaseRenewal {
     at: Duration,
     /// The peers that the renewing node reported as unreachable.
-    unreachable: BTreeSet<RunId>,
+    unreachable: BTreeSet<NodeProcessId>,
 }
 
 // === impl LeaseRenewalTracker ===
@@ -56,7 +56,7 @@ impl LeaseRenewalTracker {
     }
 
     /// Records when each live node process first appeared, so that a new one gets time to request its first lease.
-    pub(crate) fn track_runs(&mut self, runs: impl Iterator<Item = RunId>, now: Duration) {
+    pub(crate) fn track_runs(&mut self, runs: impl Iterator<Item = NodeProcessId>, now: Duration) {
         for run in runs {
             self.first_seen.entry(run).or_insert(now);
         }
@@ -65,8 +65,8 @@ impl LeaseRenewalTracker {
     /// Records a renewal request, and returns whether it is granted.
     pub(crate) fn renew(
         &mut self,
-        run: RunId,
-        unreachable: BTreeSet<RunId>,
+        run: NodeProcessId,
+        unreachable: BTreeSet<NodeProcessId>,
         now: Duration,
     ) -> bool {
         self.detect_freeze(now);
@@ -75,18 +75,18 @@ impl LeaseRenewalTracker {
         }
         let at = now;
         self.last_renewals
-            .insert(run, GrantedRenewal { at, unreachable });
+            .insert(run, GrantedLeaseRenewal { at, unreachable });
         true
     }
 
     /// Whether a node's lease renewal is so overdue that its port should be probed to see if the process has exited.
-    pub(crate) fn is_suspect(&mut self, run: RunId, now: Duration) -> bool {
+    pub(crate) fn is_suspect(&mut self, run: NodeProcessId, now: Duration) -> bool {
         self.detect_freeze(now);
         self.silence(run, now) >= DEAD_AFTER_EXIT
     }
 
     /// Whether a node process is dead. `refused` means that its port refuses connections.
-    pub(crate) fn is_dead(&mut self, run: RunId, refused: bool, now: Duration) -> bool {
+    pub(crate) fn is_dead(&mut self, run: NodeProcessId, refused: bool, now: Duration) -> bool {
         self.detect_freeze(now);
         let enough = match (refused, self.refused.contains(&run)) {
             (true, _) => DEAD_AFTER_EXIT,
@@ -97,17 +97,20 @@ impl LeaseRenewalTracker {
     }
 
     /// Refuses all further lease renewals of a node process.
-    pub(crate) fn refuse_renewals(&mut self, run: RunId) {
+    pub(crate) fn refuse_renewals(&mut self, run: NodeProcessId) {
         self.refused.insert(run);
     }
 
     /// Whether a node process has ever renewed its lease with this voter.
-    pub(crate) fn has_renewed(&self, run: RunId) -> bool {
+    pub(crate) fn has_renewed(&self, run: NodeProcessId) -> bool {
         self.last_renewals.contains_key(&run)
     }
 
     /// The unreachable peers that each node has recently reported.
-    pub(crate) fn reports(&self, now: Duration) -> impl Iterator<Item = (RunId, &BTreeSet<RunId>)> {
+    pub(crate) fn reports(
+        &self,
+        now: Duration,
+    ) -> impl Iterator<Item = (NodeProcessId, &BTreeSet<NodeProcessId>)> {
         let recent = self.last_renewals.iter();
         let recent =
             recent.filter(move |(_, heard)| now.saturating_sub(heard.at) < DEAD_AFTER_EXIT);
@@ -115,7 +118,7 @@ impl LeaseRenewalTracker {
     }
 
     /// Discards the records of node processes that have ended.
-    pub(crate) fn retain(&mut self, is_over: impl Fn(RunId) -> bool) {
+    pub(crate) fn retain(&mut self, is_over: impl Fn(NodeProcessId) -> bool) {
         self.first_seen.retain(|run, _| !is_over(*run));
         self.last_renewals.retain(|run, _| !is_over(*run));
         self.refused.retain(|run| !is_over(*run));
@@ -131,7 +134,7 @@ impl LeaseRenewalTracker {
 
     /// How long a node has not renewed its lease. Counted from this voter's start at the earliest, because the voter
     /// may have granted a lease just before it restarted.
-    fn silence(&self, run: RunId, now: Duration) -> Duration {
+    fn silence(&self, run: NodeProcessId, now: Duration) -> Duration {
         let first = || self.first_seen.get(&run).copied().unwrap_or(now);
         let last = self
             .last_renewals
@@ -151,8 +154,8 @@ impl Default for LeaseRenewalTracker {
 mod tests {
     use super::*;
 
-    const RUN: RunId = RunId(7);
-    const OWN: RunId = RunId(1);
+    const RUN: NodeProcessId = NodeProcessId(7);
+    const OWN: NodeProcessId = NodeProcessId(1);
 
     fn at(seconds: u64) -> Duration {
         Duration::from_secs(1000 + seconds)
@@ -179,7 +182,7 @@ mod tests {
 
     #[test]
     fn a_new_run_has_time_to_request_a_lease() {
-        let new = RunId(8);
+        let new = NodeProcessId(8);
         let mut witness = witness(100);
         assert!(!witness.is_suspect(new, at(100)), "the run is unknown");
         witness.track_runs([new].into_iter(), at(100));

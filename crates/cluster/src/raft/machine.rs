@@ -9,7 +9,7 @@ use openraft::{
     AnyError, EntryPayload, OptionalSend, RaftSnapshotBuilder, Snapshot, StorageIOError,
 };
 use rookery_routing::snapshot::SnapshotDecoder;
-use rookery_routing::{ClusterRoutingTable, CommandAnswer, RoutingCommand, RoutingEvent};
+use rookery_routing::{ClusterRoutingTable, RoutingCommand, RoutingCommandResult, RoutingEvent};
 use rookery_telemetry::Histogram;
 use rookery_wire::raft as wire;
 use tokio::sync::mpsc;
@@ -96,7 +96,11 @@ impl RoutingStateMachine {
     }
 
     /// Applies one command. An undecodable command is fatal: skipping it would make the tables diverge.
-    async fn command(&mut self, id: LogId, bytes: &Bytes) -> Result<CommandAnswer, StorageError> {
+    async fn command(
+        &mut self,
+        id: LogId,
+        bytes: &Bytes,
+    ) -> Result<RoutingCommandResult, StorageError> {
         let command = RoutingCommand::decode(bytes).map_err(|error| {
             tracing::error!(index = id.index, %error, "cannot apply a Raft log entry; Raft stops on this node");
             StorageIOError::apply(id, AnyError::new(&error))
@@ -158,7 +162,10 @@ impl RaftStateMachine<RaftTypeConfig> for RoutingStateMachine {
         Ok((self.last, self.membership.clone()))
     }
 
-    async fn apply<I>(&mut self, entries: I) -> Result<Vec<Option<CommandAnswer>>, StorageError>
+    async fn apply<I>(
+        &mut self,
+        entries: I,
+    ) -> Result<Vec<Option<RoutingCommandResult>>, StorageError>
     where
         I: IntoIterator<Item = RaftEntry> + OptionalSend,
         I::IntoIter: OptionalSend,

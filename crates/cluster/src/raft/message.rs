@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use openraft::{CommittedLeaderId, EntryPayload, LeaderId};
 use rookery_wire::raft as wire;
 
-use super::{EncodedCommand, LogId, Membership, NodeAddress, RaftEntry, Vote};
+use super::{EncodedRoutingCommand, LogId, Membership, NodeAddress, RaftEntry, Vote};
 
 /// A message lacks a required field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -71,7 +71,7 @@ pub(crate) fn read_membership(membership: wire::Membership) -> Membership {
 pub(crate) fn entry(entry: &RaftEntry) -> wire::Entry {
     let payload = match &entry.payload {
         EntryPayload::Blank => None,
-        EntryPayload::Normal(EncodedCommand(bytes)) => {
+        EntryPayload::Normal(EncodedRoutingCommand(bytes)) => {
             Some(wire::entry::Payload::Command(bytes.clone()))
         }
         EntryPayload::Membership(group) => {
@@ -87,7 +87,9 @@ pub(crate) fn entry(entry: &RaftEntry) -> wire::Entry {
 pub(crate) fn read_entry(entry: wire::Entry) -> Result<RaftEntry, MissingRaftField> {
     let payload = match entry.payload {
         None => EntryPayload::Blank,
-        Some(wire::entry::Payload::Command(bytes)) => EntryPayload::Normal(EncodedCommand(bytes)),
+        Some(wire::entry::Payload::Command(bytes)) => {
+            EntryPayload::Normal(EncodedRoutingCommand(bytes))
+        }
         Some(wire::entry::Payload::Membership(group)) => {
             EntryPayload::Membership(read_membership(group))
         }

@@ -22,14 +22,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use openraft::{Config, SnapshotPolicy};
-use rookery_routing::CommandAnswer;
+use rookery_routing::RoutingCommandResult;
 use tokio::sync::OwnedMutexGuard;
 
 openraft::declare_raft_types!(
     /// The type configuration of the cluster's Raft group.
     pub(crate) RaftTypeConfig:
-        D = EncodedCommand,
-        R = Option<CommandAnswer>,
+        D = EncodedRoutingCommand,
+        R = Option<RoutingCommandResult>,
         NodeId = u64,
         Node = NodeAddress,
         SnapshotData = RaftSnapshotFile,
@@ -37,7 +37,7 @@ openraft::declare_raft_types!(
 
 /// A routing table command in encoded form. The proposer encodes it once, and each node decodes it to apply it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct EncodedCommand(pub(crate) Bytes);
+pub(crate) struct EncodedRoutingCommand(pub(crate) Bytes);
 
 /// A node's advertised address, as `host:port`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -7,7 +7,7 @@ use rookery_delivery::{
     ClusterHandler, ClusterNodes as _, DomainServices, HomeToSessionMessage, PeerMessage,
     SessionCloseReason, SessionKey,
 };
-use rookery_routing::{ClusterRoutingTable, RoutingEvent, RunId, SessionRef};
+use rookery_routing::{ClusterRoutingTable, NodeProcessId, RoutingEvent, SessionRef};
 use rookery_stanza::{BareJid, Jid};
 use tokio::sync::mpsc;
 use tokio::time::sleep;
@@ -177,7 +177,7 @@ impl ClusterView {
     async fn handle_session_move(
         &self,
         session: SessionKey,
-        to: RunId,
+        to: NodeProcessId,
         homes: &dyn ClusterHandler,
     ) {
         if to != self.run {

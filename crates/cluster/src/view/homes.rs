@@ -9,13 +9,15 @@ use std::sync::Arc;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use rookery_delivery::{
-    AccountHomes, BindRefused, BindRequest, BoundResource, CreditPermit, HomeOverloaded,
+    AccountHomes, BindRefused, BindRequest, BoundResource, FlowControlPermit, HomeOverloaded,
     SessionCloseReason, SessionDelivery, SessionKey,
 };
 use rookery_lifecycle::TaskScope;
 use rookery_routing::{OnResourceConflict, RouteChange, RouteChangeOutcome};
 use rookery_stanza::payload::client_state::ClientState;
-use rookery_stanza::{BareJid, Condition, Jid, RowId, Stanza, StanzaError, StanzaErrorType};
+use rookery_stanza::{
+    BareJid, Condition, Jid, Stanza, StanzaError, StanzaErrorType, StoredMessageId,
+};
 use rookery_telemetry::span;
 use tokio::sync::oneshot;
 
@@ -40,7 +42,7 @@ pub enum ResourceConflictPolicy {
 
 /// The homes of all accounts, for the sessions of this node.
 #[derive(Clone, Debug)]
-pub struct ClusterHomes {
+pub struct ClusterAccountHomes {
     view: Arc<ClusterView>,
     /// The actors on this node that host account homes, or route to homes on other nodes.
     shards: Arc<dyn AccountHomes>,
@@ -48,9 +50,9 @@ pub struct ClusterHomes {
     scope: TaskScope,
 }
 
-// === impl ClusterHomes ===
+// === impl ClusterAccountHomes ===
 
-impl ClusterHomes {
+impl ClusterAccountHomes {
     /// Wraps this node's account actors (`shards`) so that resource binds go through the Raft log.
     ///
     /// Binds run on tasks of `scope`, and complete even if the client disconnects.
@@ -172,7 +174,7 @@ fn random_resource(account: &BareJid) -> Result<Jid, StanzaError> {
     account.with_resource(&resource).map_err(|_| failed())
 }
 
-impl AccountHomes for ClusterHomes {
+impl AccountHomes for ClusterAccountHomes {
     fn has_rooms(&self, domain: &str) -> bool {
         self.shards.has_rooms(domain)
     }
@@ -224,7 +226,7 @@ impl AccountHomes for ClusterHomes {
         &self,
         session: &SessionKey,
         batch: Vec<Stanza>,
-        permit: CreditPermit,
+        permit: FlowControlPermit,
     ) -> Result<(), HomeOverloaded<Vec<Stanza>>> {
         self.shards.submit(session, batch, permit)
     }
@@ -232,8 +234,8 @@ impl AccountHomes for ClusterHomes {
     fn confirmed(
         &self,
         session: &SessionKey,
-        rows: Vec<RowId>,
-    ) -> Result<(), HomeOverloaded<Vec<RowId>>> {
+        rows: Vec<StoredMessageId>,
+    ) -> Result<(), HomeOverloaded<Vec<StoredMessageId>>> {
         self.shards.confirmed(session, rows)
     }
 

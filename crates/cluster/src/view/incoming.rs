@@ -18,18 +18,18 @@ const EXPIRY: Duration = Duration::from_secs(300);
 
 /// The saved sessions that are moving to this node.
 #[derive(Debug, Default)]
-pub(super) struct IncomingSessions(Mutex<HashMap<SessionId, IncomingSession>>);
+pub(super) struct MigratingSessions(Mutex<HashMap<SessionId, MigratingSession>>);
 
 #[derive(Debug)]
-struct IncomingSession {
+struct MigratingSession {
     account: BareJid,
     saved_state: Bytes,
     since: Instant,
 }
 
-// === impl IncomingSessions ===
+// === impl MigratingSessions ===
 
-impl IncomingSessions {
+impl MigratingSessions {
     /// Stores the saved state of a session that is moving here; returns false if that would exceed [`MAX_BYTES`].
     pub(super) fn insert(&self, account: BareJid, session: SessionId, written: Bytes) -> bool {
         let since = Instant::now();
@@ -38,7 +38,7 @@ impl IncomingSessions {
         let kept: usize = waiting.values().map(|it| it.saved_state.len()).sum();
         let has_room = kept.saturating_add(written.len()) <= MAX_BYTES;
         if has_room {
-            let written = IncomingSession {
+            let written = MigratingSession {
                 account,
                 saved_state: written,
                 since,
@@ -79,7 +79,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn incoming_sessions_are_bounded_in_size_and_expire() {
-        let arriving = IncomingSessions::default();
+        let arriving = MigratingSessions::default();
         let juliet = BareJid::parse("juliet@capulet.example").unwrap();
         let large = Bytes::from(vec![0; MAX_BYTES]);
         assert!(arriving.insert(juliet.clone(), SessionId(1), large.clone()));

@@ -1,7 +1,7 @@
 //! The cluster as this node's homes and sessions see it.
 //!
 //! * [`ClusterView`] connects homes to other nodes: it looks up homes in the routing table and queues peer messages;
-//! * [`ClusterHomes`] connects sessions to homes: the log grants a resource before the home binds it, and frees it
+//! * [`ClusterAccountHomes`] connects sessions to homes: the log grants a resource before the home binds it, and frees it
 //!   after the home releases the session;
 //! * [`ClusterSessionTransfer`] moves sessions between nodes; `service` handles the peers' requests, `draining` moves all
 //!   sessions away, and `rebalancing` some;
@@ -25,7 +25,8 @@ use rookery_delivery::{
 };
 use rookery_lifecycle::{TaskScope, TaskSpawnError};
 use rookery_routing::{
-    ClusterRoutingTable, MemberId, MemberState, RouteChange, RunId, SessionName, SessionRoute,
+    ClusterRoutingTable, MemberId, MemberState, NodeProcessId, RouteChange, RoutedSessionKey,
+    SessionRoute,
 };
 use rookery_stanza::BareJid;
 use tokio::sync::{mpsc, watch};
@@ -37,17 +38,17 @@ use crate::raft::machine::AppliedRaftEntry;
 
 use binding::PendingBinds;
 pub use draining::SessionDrainOutcome;
-pub use homes::{ClusterHomes, ResourceConflictPolicy};
+pub use homes::{ClusterAccountHomes, ResourceConflictPolicy};
 pub use peer_sessions::ClusterSessionTransfer;
 pub use service::SessionTransferService;
 
 /// The parts from which a node builds its [`ClusterView`].
 #[derive(Debug)]
-pub struct ClusterViewParts {
+pub struct ClusterViewDependencies {
     /// This node's member id.
     pub member: MemberId,
     /// The id under which this node process is registered in the cluster.
-    pub run: RunId,
+    pub run: NodeProcessId,
     /// The base of the fencing tokens with which homes write to the store. It exceeds all tokens of earlier clusters.
     pub first_epoch: u64,
     /// This node's copy of the routing table.
@@ -66,7 +67,7 @@ pub struct ClusterViewParts {
 #[derive(Debug)]
 pub struct ClusterView {
     own: MemberId,
-    run: RunId,
+    run: NodeProcessId,
     first_epoch: u64,
     table: Arc<ClusterRoutingTable>,
     forwarder: PeerForwarder,
@@ -82,7 +83,7 @@ pub struct ClusterView {
 
 impl ClusterView {
     /// Creates this node's view of the cluster.
-    pub fn new(run: ClusterViewParts) -> Arc<Self> {
+    pub fn new(run: ClusterViewDependencies) -> Arc<Self> {
         run.table.set_own_member(run.member);
         Arc::new(Self {
             own: run.member,
@@ -240,17 +241,17 @@ impl ServiceDirectory for ClusterView {
     }
 }
 
-fn node_id(run: RunId) -> NodeId {
+fn node_id(run: NodeProcessId) -> NodeId {
     NodeId(run.0.into())
 }
 
-fn run_of(node: NodeId) -> Option<RunId> {
-    u32::try_from(node.0).ok().map(RunId)
+fn run_of(node: NodeId) -> Option<NodeProcessId> {
+    u32::try_from(node.0).ok().map(NodeProcessId)
 }
 
 /// Converts a session key to the table's form.
-fn session_name(session: &SessionKey) -> Option<SessionName> {
-    Some(SessionName {
+fn session_name(session: &SessionKey) -> Option<RoutedSessionKey> {
+    Some(RoutedSessionKey {
         account: session.jid.bare(),
         resource: session.jid.resource()?.into(),
         session: session.id,

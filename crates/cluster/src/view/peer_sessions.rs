@@ -14,7 +14,7 @@ use rookery_delivery::{
     SessionRestorePeers, SessionTransfer,
 };
 use rookery_routing::{
-    MemberState, OnResourceConflict, RouteChange, RouteChangeOutcome, RunId, SessionRoute,
+    MemberState, NodeProcessId, OnResourceConflict, RouteChange, RouteChangeOutcome, SessionRoute,
 };
 use rookery_stanza::BareJid;
 use rookery_wire::sessions::{GiveRequest, GiveResponse, Given, TakeRequest};
@@ -88,7 +88,7 @@ impl ClusterSessionTransfer {
         let (mut unknown_since, mut is_sure) = (None, false);
         loop {
             let routes = self.view.table.routes(&account);
-            let mut nodes: Vec<RunId> = routes
+            let mut nodes: Vec<NodeProcessId> = routes
                 .iter()
                 .map(SessionRoute::hosting_run)
                 .filter(|run| *run != self.view.run)
@@ -127,7 +127,7 @@ impl ClusterSessionTransfer {
     /// Asks one node for a session. An RPC failure causes a retry for as long as the table lists the node.
     async fn fetch_from_node(
         &self,
-        run: RunId,
+        run: NodeProcessId,
         account: &BareJid,
         stream: &str,
     ) -> Result<(), SessionMoveError> {

@@ -15,7 +15,7 @@ use futures_util::stream::FuturesUnordered;
 use rookery_delivery::{
     ClusterNodes as _, LocalSessions, NodeId, SessionMoveError, SessionMoveReason,
 };
-use rookery_routing::{MemberId, RunId};
+use rookery_routing::{MemberId, NodeProcessId};
 use rookery_stanza::BareJid;
 use rookery_telemetry::{CounterFamily, Gauge, MetricRegistry, label};
 use rookery_wire::sessions::RebalanceRequest;
@@ -131,7 +131,7 @@ impl RebalanceState {
 }
 
 /// How many of this node's `own` sessions each other node gets, so that all end up equal.
-fn shares(own: u64, others: &BTreeMap<RunId, u64>) -> Vec<(RunId, u64)> {
+fn shares(own: u64, others: &BTreeMap<NodeProcessId, u64>) -> Vec<(NodeProcessId, u64)> {
     let all = own.saturating_add(others.values().sum());
     let average = all / (others.len() as u64 + 1);
     if own.saturating_sub(average).saturating_mul(100) <= average.saturating_mul(THRESHOLD_PERCENT)
@@ -141,7 +141,7 @@ fn shares(own: u64, others: &BTreeMap<RunId, u64>) -> Vec<(RunId, u64)> {
     // Other nodes may be above the average too. Each fills the emptier nodes in proportion to its own surplus.
     let surplus = |has: u64| has.saturating_sub(average);
     let surpluses: u64 = others.values().copied().map(surplus).sum::<u64>() + surplus(own);
-    let share = |(run, has): (&RunId, &u64)| {
+    let share = |(run, has): (&NodeProcessId, &u64)| {
         let lacks = u128::from(average.saturating_sub(*has));
         let part = lacks * u128::from(surplus(own)) / u128::from(surpluses);
         (*run, u64::try_from(part).unwrap_or(u64::MAX))
@@ -152,7 +152,7 @@ fn shares(own: u64, others: &BTreeMap<RunId, u64>) -> Vec<(RunId, u64)> {
 /// Yields each target node once per session that it should get, in round-robin order.
 ///
 /// The nodes then get sessions evenly even if fewer sessions can be moved than planned.
-fn round_robin(shares: Vec<(RunId, u64)>) -> impl Iterator<Item = RunId> {
+fn round_robin(shares: Vec<(NodeProcessId, u64)>) -> impl Iterator<Item = NodeProcessId> {
     let mut left: VecDeque<_> = shares.into();
     left.retain(|(_, share)| *share > 0);
     iter::from_fn(move || {
@@ -232,7 +232,7 @@ impl ClusterSessionTransfer {
         let counts = counted.await.unwrap_or_default();
         let members = self.view.table.members();
         let serving = members.serving().filter_map(|id| members.run(id));
-        let mut all: BTreeMap<RunId, u64> = serving
+        let mut all: BTreeMap<NodeProcessId, u64> = serving
             .map(|run| (run, counts.get(&run).copied().unwrap_or_default()))
             .collect();
         // If this node is draining, it is not in the map and counts as empty: the drain moves its sessions anyway.
@@ -287,7 +287,10 @@ mod tests {
     use super::*;
 
     fn shares(own: u64, others: &[u64]) -> Vec<u64> {
-        let others = (1..).map(RunId).zip(others.iter().copied()).collect();
+        let others = (1..)
+            .map(NodeProcessId)
+            .zip(others.iter().copied())
+            .collect();
         let shares = super::shares(own, &others).into_iter();
         shares.map(|(_, share)| share).collect()
     }
@@ -301,7 +304,7 @@ mod tests {
 
     #[test]
     fn nodes_get_sessions_in_turn() {
-        let shares = [(1, 3), (2, 0), (3, 1)].map(|(run, share)| (RunId(run), share));
+        let shares = [(1, 3), (2, 0), (3, 1)].map(|(run, share)| (NodeProcessId(run), share));
         let places: Vec<u32> = round_robin(shares.to_vec()).map(|run| run.0).collect();
         assert_eq!(places, [1, 3, 1, 1]);
     }

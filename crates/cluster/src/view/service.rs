@@ -14,14 +14,14 @@ use rookery_wire::sessions::{
 use tokio::sync::SetOnce;
 use tonic::{Request, Response, Status};
 
-use super::incoming::IncomingSessions;
+use super::incoming::MigratingSessions;
 use super::rebalancing::RebalanceState;
 
 /// Handles session RPCs from other nodes. It refuses them until this node can host sessions.
 #[derive(Clone, Debug, Default)]
 pub struct SessionTransferService {
     local_sessions: Arc<SetOnce<Arc<dyn LocalSessions>>>,
-    pub(super) arriving: Arc<IncomingSessions>,
+    pub(super) arriving: Arc<MigratingSessions>,
     http_sessions: Arc<SetOnce<Arc<dyn HttpSessions>>>,
     pub(crate) rebalancing: Arc<RebalanceState>,
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use rookery_cluster::{BootstrapMode, ClusterError};
-use rookery_storage::ClaimStore;
+use rookery_storage::ClusterBootstrapStore;
 use rookery_storage::memory::MemoryStore;
 use tempfile::TempDir;
 

@@ -20,7 +20,8 @@ use std::time::Duration;
 use rookery_cluster::{ClusterError, NodeIdentityError};
 use rookery_delivery::SessionId;
 use rookery_routing::{
-    CommandAnswer, MemberId, RouteChange, RouteChangeOutcome, RoutingCommand, RunId, SessionName,
+    MemberId, NodeProcessId, RouteChange, RouteChangeOutcome, RoutedSessionKey, RoutingCommand,
+    RoutingCommandResult,
 };
 
 use tempfile::TempDir;
@@ -33,7 +34,7 @@ async fn three_nodes_share_a_table_and_survive_a_leader_crash() {
     assert_eq!(first.node.id(), MemberId(1));
     let second = new(&[&first.address]).await;
     let third = new(&[&first.address, &second.address]).await;
-    assert_eq!(third.node.run_id(), RunId(3));
+    assert_eq!(third.node.run_id(), NodeProcessId(3));
     for node in [&second, &third] {
         assert_eq!(node.node.secret(), first.node.secret());
     }
@@ -75,8 +76,11 @@ async fn three_nodes_share_a_table_and_survive_a_leader_crash() {
             .leader()
             .is_some_and(|leader| leader == a || leader == b)
     );
-    let down = RoutingCommand::Down(RunId(1));
-    assert_eq!(third.node.propose(&down).await, Ok(CommandAnswer::Done));
+    let down = RoutingCommand::Down(NodeProcessId(1));
+    assert_eq!(
+        third.node.propose(&down).await,
+        Ok(RoutingCommandResult::Done)
+    );
     second
         .until("its routes are gone", |table| {
             !has(table, "user0@example.com", 0)
@@ -176,7 +180,7 @@ async fn a_restarted_node_is_the_same_member_with_a_new_run() {
     let directory = first.stop().await;
     let again = start(directory, &[]).await.unwrap();
     assert_eq!(again.node.id(), MemberId(1));
-    assert_eq!(again.node.run_id(), RunId(2));
+    assert_eq!(again.node.run_id(), NodeProcessId(2));
     assert!(
         !has(again.node.table(), "juliet@example.com", 1),
         "sessions of the earlier run are removed"
@@ -300,7 +304,7 @@ async fn changes_of_one_run_are_applied_in_order() {
     let mut waiting = Vec::new();
     for session in 0..500 {
         let account = "juliet@example.com";
-        let named = SessionName {
+        let named = RoutedSessionKey {
             account: account.parse().unwrap(),
             resource: "balcony".into(),
             session: SessionId(session),

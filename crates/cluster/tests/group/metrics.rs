@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rookery_routing::{RoutingCommand, RunId};
+use rookery_routing::{NodeProcessId, RoutingCommand};
 
 use crate::running::{GroupNode, NodeBuilder, new};
 
@@ -37,7 +37,7 @@ async fn metrics_show_silent_followers_and_a_missing_leader() {
     assert!(second.metric(&silent) == 0.0, "it does not lead");
 
     first.stop().await;
-    let nothing = RoutingCommand::Down(RunId(u32::MAX));
+    let nothing = RoutingCommand::Down(NodeProcessId(u32::MAX));
     tokio::select! {
         _ = second.node.propose(&nothing) => panic!("there is no leader"),
         () = until(&second, "rookery_raft_proposal_retries_total", 1.0) => {}

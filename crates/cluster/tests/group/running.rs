@@ -12,8 +12,8 @@ use rookery_cluster::{
 use rookery_delivery::SessionId;
 use rookery_lifecycle::{Clock, NodeWaitStatus, TaskScope};
 use rookery_routing::{
-    ClusterRoutingTable, CommandAnswer, OnResourceConflict, RouteChange, RouteChangeOutcome,
-    SessionName,
+    ClusterRoutingTable, OnResourceConflict, RouteChange, RouteChangeOutcome, RoutedSessionKey,
+    RoutingCommandResult,
 };
 use rookery_storage::memory::MemoryStore;
 use rookery_telemetry::MetricRegistry;
@@ -102,7 +102,7 @@ impl NodeBuilder {
                 return Err(error);
             }
         };
-        assert_eq!(node.serve().await, Ok(CommandAnswer::Done));
+        assert_eq!(node.serve().await, Ok(RoutingCommandResult::Done));
         let proposals = node.proposals(&scope)?;
         Ok(GroupNode {
             node,
@@ -167,7 +167,7 @@ impl GroupNode {
 }
 
 pub(crate) fn bind(account: &str, session: u64) -> RouteChange {
-    let named = SessionName {
+    let named = RoutedSessionKey {
         account: account.parse().unwrap(),
         resource: "balcony".into(),
         session: SessionId(session),

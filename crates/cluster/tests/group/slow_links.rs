@@ -11,8 +11,8 @@ use rookery_delivery::{
     ClusterHandler, HomeToSessionMessage, NodeId, PeerEnvelope, PeerMessage, SessionId, SessionKey,
 };
 use rookery_routing::{
-    ClusterRoutingTable, CommandAnswer, OnResourceConflict, RouteChange, RouteChangeOutcome,
-    RoutingCommand, SessionName,
+    ClusterRoutingTable, OnResourceConflict, RouteChange, RouteChangeOutcome, RoutedSessionKey,
+    RoutingCommand, RoutingCommandResult,
 };
 use rookery_stanza::{BareJid, Jid};
 use tokio::time::Instant;
@@ -156,7 +156,7 @@ async fn a_change_of_five_megabytes_reaches_every_node() {
     let mut second = plan(&first).await;
     second.settings.heartbeat = heartbeat;
     let second = second.start().await.unwrap();
-    let named = SessionName {
+    let named = RoutedSessionKey {
         account: "juliet@example.com".parse().unwrap(),
         resource: "o".repeat(5 << 20).into(),
         session: SessionId(1),
@@ -165,7 +165,7 @@ async fn a_change_of_five_megabytes_reaches_every_node() {
         by: second.node.run_id(),
         changes: vec![RouteChange::Bind(named, OnResourceConflict::Displace)],
     };
-    let done = CommandAnswer::Changed(vec![RouteChangeOutcome::Done]);
+    let done = RoutingCommandResult::Changed(vec![RouteChangeOutcome::Done]);
     // The entry is applied locally before the answer, so it went to the leader and back.
     assert_eq!(second.node.propose(&long).await, Ok(done));
     second.stop().await;

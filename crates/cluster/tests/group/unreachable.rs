@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use rookery_cluster::ClusterError;
-use rookery_routing::{ClusterRoutingTable, RouteChangeOutcome, RoutingCommand, RunId};
+use rookery_routing::{ClusterRoutingTable, NodeProcessId, RouteChangeOutcome, RoutingCommand};
 use rookery_testkit::Wire;
 use tokio::time::timeout;
 
@@ -27,7 +27,7 @@ async fn runs_declared_dead_while_joining_get_no_vote_and_are_replaced_by_new_ru
     let wait = plans[0].settings.wait.clone();
     let joining = join_all(plans.into_iter().map(NodeBuilder::start));
     let outage = async {
-        let runs = [RunId(2), RunId(3)];
+        let runs = [NodeProcessId(2), NodeProcessId(3)];
         let are_alive =
             |table: &ClusterRoutingTable| runs.iter().all(|run| table.members().is_alive(*run));
         first.until("both are registered", are_alive).await;
@@ -63,7 +63,7 @@ async fn runs_declared_dead_while_joining_get_no_vote_and_are_replaced_by_new_ru
     assert!(
         joined
             .iter()
-            .all(|it| it.node.run_id() > RunId(3) && it.node.lease().holds())
+            .all(|it| it.node.run_id() > NodeProcessId(3) && it.node.lease().holds())
     );
     wait_for_voters(&[&first, &joined[0], &joined[1]]).await;
     join_all(joined.into_iter().chain([first]).map(GroupNode::stop)).await;
@@ -75,7 +75,7 @@ async fn a_run_that_was_reported_as_unreachable_is_replaced_before_it_serves() {
     const OUTAGE: Duration = Duration::from_secs(7);
     let first = new(&[]).await;
     let (plan, wire) = unreachable(&first).await;
-    let reported = RunId(2);
+    let reported = NodeProcessId(2);
     let outage = async {
         let is_alive = |table: &ClusterRoutingTable| table.members().is_alive(reported);
         first.until("it is registered", is_alive).await;

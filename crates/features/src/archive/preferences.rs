@@ -5,7 +5,7 @@ use prost::Message;
 use rookery_archive::preferences::should_archive;
 use rookery_extension::{
     AccountData, AccountView, ArchivingPolicy, FeatureAction, FeatureStateUpdate, IqAnswer,
-    IqContext, IqHandler, IqHandlerScope, IqMethod, IqOutcome, IqRequest, VirtualHost,
+    IqAnswerWithActions, IqContext, IqHandler, IqHandlerScope, IqMethod, IqRequest, VirtualHost,
 };
 use rookery_lifecycle::ReloadableSettings;
 use rookery_stanza::payload::archive::{ArchivePolicy, MamPreferences};
@@ -91,13 +91,14 @@ impl ArchivePreferencesHandler {
                 .write(account, fence, vec![write(kept.as_ref())])
                 .await?;
             // Update the state before replying, so that the new preferences apply to the next stanza.
-            Ok(IqOutcome {
+            Ok(IqAnswerWithActions {
                 answer: Ok(Some(answer)),
                 before: vec![FeatureAction::UpdateState(FeatureStateUpdate::new(kept))],
                 after: Vec::new(),
             })
         };
-        let outcome = change.map(|done| done.unwrap_or_else(|error| IqOutcome::from(Err(error))));
+        let outcome =
+            change.map(|done| done.unwrap_or_else(|error| IqAnswerWithActions::from(Err(error))));
         IqAnswer::Ordered(outcome.boxed())
     }
 }

@@ -7,7 +7,7 @@ use futures_util::FutureExt;
 use rookery_archive::ArchiveQuery;
 use rookery_archive::query::ArchiveResults as QueryResults;
 use rookery_archive::query::{
-    ArchiveQueryParties, ArchiveQueryStep, ArchiveRead, ArchiveReadResult, metadata,
+    ArchiveOwnerAndRequester, ArchiveQueryStep, ArchiveStoreRead, ArchiveStoreReadResult, metadata,
 };
 use rookery_extension::{
     IqAnswer, IqContext, IqHandler, IqHandlerScope, IqMethod, IqRequest, ResultMessageStream,
@@ -93,7 +93,7 @@ impl ArchiveQueryHandler {
     /// Sends the page of results, then the `<fin/>` that describes it (§4.3).
     fn answer(&self, query: MamQuery, context: &IqContext<'_>) -> IqAnswer {
         let account = context.account.jid.clone();
-        let parties = ArchiveQueryParties {
+        let parties = ArchiveOwnerAndRequester {
             archive: &account,
             requester: context.from,
         };
@@ -138,7 +138,7 @@ async fn run_query(
     log: &dyn MessageLog,
     account: &BareJid,
     mut query: ArchiveQuery,
-    mut question: ArchiveRead,
+    mut question: ArchiveStoreRead,
 ) -> Result<QueryResults, StanzaError> {
     loop {
         let answer = read_log(log, account, question).await;
@@ -153,13 +153,15 @@ async fn run_query(
 async fn read_log(
     log: &dyn MessageLog,
     account: &BareJid,
-    question: ArchiveRead,
-) -> Result<ArchiveReadResult, StoreError> {
+    question: ArchiveStoreRead,
+) -> Result<ArchiveStoreReadResult, StoreError> {
     Ok(match question {
-        ArchiveRead::Rows(ids) => ArchiveReadResult::Rows(log.rows(account, ids).await?),
-        ArchiveRead::Page(page) => ArchiveReadResult::Page(log.page(account, page).await?),
-        ArchiveRead::Count(filter, limit) => {
-            ArchiveReadResult::Count(log.count(account, filter, limit).await?)
+        ArchiveStoreRead::Rows(ids) => ArchiveStoreReadResult::Rows(log.rows(account, ids).await?),
+        ArchiveStoreRead::Page(page) => {
+            ArchiveStoreReadResult::Page(log.page(account, page).await?)
+        }
+        ArchiveStoreRead::Count(filter, limit) => {
+            ArchiveStoreReadResult::Count(log.count(account, filter, limit).await?)
         }
     })
 }

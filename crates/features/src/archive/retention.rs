@@ -9,7 +9,7 @@ use rookery_lifecycle::{Clock, ReloadableSettings, TaskScope, TaskSpawnError};
 use rookery_stanza::BareJid;
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
-    MessageLog, MessageLogPaging as _, MessageRetention, RetentionOutcome, RowId,
+    MessageLog, MessageLogPaging as _, MessageRetention, RetentionOutcome, StoredMessageId,
 };
 use rookery_telemetry::{Counter, CounterFamily, Gauge, MetricRegistry, label};
 use tokio::time::sleep;
@@ -287,7 +287,7 @@ impl MessageLogTrimmer {
         account: &BareJid,
         kept: MessageRetentionLimits,
     ) -> Result<u64, StoreError> {
-        let reach = |first: RowId, age: u64| {
+        let reach = |first: StoredMessageId, age: u64| {
             first
                 .time()
                 .saturating_add(age)

@@ -12,7 +12,7 @@ use rookery_stanza::payload::archive::{
 use rookery_stanza::{Condition, Stanza, ns};
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
-    AppendOutcome, ArchiveFilter, IngressId, MemoryMessageLog, MessageLog, RetentionReason,
+    AppendOutcome, ArchiveFilter, MemoryMessageLog, MessageLog, RetentionReason, StanzaDedupId,
 };
 use rookery_storage_suite::{AppendDrafts as _, Draft};
 use rookery_telemetry::MetricRegistry;
@@ -36,7 +36,7 @@ fn fixture() -> TestHost {
 fn append(log: &MemoryMessageLog, count: u64, received: u64, purpose: RetentionReason) -> String {
     let body = format!("<body>{count}</body>");
     let message = Draft {
-        ingress: IngressId { session: 1, count },
+        ingress: StanzaDedupId { session: 1, count },
         received,
         origin: None,
         payload: format!(

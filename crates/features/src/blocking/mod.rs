@@ -13,8 +13,8 @@ use futures_util::FutureExt;
 use futures_util::future::ready;
 use rookery_extension::{
     AccountView, Feature, FeatureAction, FeatureRegistry, FeatureSpec, FeatureStateMap,
-    FeatureStateUpdate, IqAnswer, IqContext, IqHandler, IqHandlerScope, IqOutcome, SenderRelation,
-    SupportStatus, SupportedStandard,
+    FeatureStateUpdate, IqAnswer, IqAnswerWithActions, IqContext, IqHandler, IqHandlerScope,
+    SenderRelation, SupportStatus, SupportedStandard,
 };
 use rookery_lifecycle::ReloadableSettings;
 use rookery_stanza::{BareJid, Condition, Jid, StanzaError};
@@ -156,7 +156,7 @@ impl IqHandler for GetBlockListHandler {
     /// Returns the list (§3.2) and subscribes the requesting session to pushes (§3.3).
     fn handle(&self, GetBlockListRequest: GetBlockListRequest, context: IqContext<'_>) -> IqAnswer {
         let list = list_element(context.account.feature_state.get::<BlockList>());
-        let outcome = IqOutcome {
+        let outcome = IqAnswerWithActions {
             answer: Ok(Some(list)),
             before: vec![FeatureAction::SubscribeToPushes(NAMESPACE)],
             after: Vec::new(),
@@ -200,7 +200,7 @@ impl IqHandler for BlockHandler {
             let reported = items.iter().filter_map(request::BlockRequestItem::reported);
             then.extend(reports.process(&account, reported));
             // Send unavailable presence first, before the new list would block it.
-            Ok(IqOutcome {
+            Ok(IqAnswerWithActions {
                 answer: Ok(None),
                 before: vec![
                     FeatureAction::HidePresence(hidden),
@@ -247,7 +247,7 @@ impl IqHandler for UnblockHandler {
             let mut then = vec![push(unblock_push(&items))];
             then.extend(default_list.map(changed_push));
             then.extend(told);
-            Ok(IqOutcome {
+            Ok(IqAnswerWithActions {
                 answer: Ok(None),
                 before: vec![
                     FeatureAction::UpdateState(FeatureStateUpdate::new(kept)),
@@ -280,9 +280,10 @@ fn push(payload: Element) -> FeatureAction {
 }
 
 fn ordered(
-    change: impl Future<Output = Result<IqOutcome, StanzaError>> + Send + 'static,
+    change: impl Future<Output = Result<IqAnswerWithActions, StanzaError>> + Send + 'static,
 ) -> IqAnswer {
-    let outcome = change.map(|done| done.unwrap_or_else(|error| IqOutcome::from(Err(error))));
+    let outcome =
+        change.map(|done| done.unwrap_or_else(|error| IqAnswerWithActions::from(Err(error))));
     IqAnswer::Ordered(outcome.boxed())
 }
 

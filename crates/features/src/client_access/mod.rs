@@ -10,11 +10,11 @@ mod tests;
 use std::collections::BTreeSet;
 
 use futures_util::FutureExt;
-use rookery_auth::{ClientRegistry, KnownClient, RevocationResult};
+use rookery_auth::{ClientRegistry, KnownClient, RevokeClientAccessResult};
 use rookery_delivery::SessionCloseReason;
 use rookery_extension::{
-    Feature, FeatureAction, FeatureRegistry, FeatureSpec, IqAnswer, IqContext, IqHandler,
-    IqHandlerScope, IqMethod, IqOutcome, IqRequest, SenderRelation, SupportStatus,
+    Feature, FeatureAction, FeatureRegistry, FeatureSpec, IqAnswer, IqAnswerWithActions, IqContext,
+    IqHandler, IqHandlerScope, IqMethod, IqRequest, SenderRelation, SupportStatus,
     SupportedStandard,
 };
 use rookery_stanza::{BareJid, ClientId, Condition, StanzaError, date};
@@ -230,15 +230,15 @@ impl IqHandler for RevokeClientHandler {
 }
 
 /// Revokes access. Ends the client's sessions after the reply, because one of them may be the requester.
-async fn revoke(clients: &ClientRegistry, account: &BareJid, id: ClientId) -> IqOutcome {
+async fn revoke(clients: &ClientRegistry, account: &BareJid, id: ClientId) -> IqAnswerWithActions {
     let answer = match clients.revoke(account, id).await {
-        Ok(RevocationResult::Done) => Ok(None),
-        Ok(RevocationResult::Unknown) => Err(Condition::ItemNotFound.into()),
-        Ok(RevocationResult::KnowsPassword) => Err(password_reset_required()),
+        Ok(RevokeClientAccessResult::Done) => Ok(None),
+        Ok(RevokeClientAccessResult::Unknown) => Err(Condition::ItemNotFound.into()),
+        Ok(RevokeClientAccessResult::KnowsPassword) => Err(password_reset_required()),
         Err(error) => Err(to_stanza_error(&error)),
     };
     let ends = answer.is_ok();
-    let mut outcome = IqOutcome::from(answer);
+    let mut outcome = IqAnswerWithActions::from(answer);
     if ends {
         outcome.after.push(FeatureAction::EndClientSessions(
             id,

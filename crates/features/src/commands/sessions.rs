@@ -1,7 +1,7 @@
 //! Ad-hoc command that lets users list and end their sessions.
 
 use rookery_delivery::SessionCloseReason;
-use rookery_extension::{AdHocCommand, FeatureAction, IqAnswer, IqContext, IqOutcome};
+use rookery_extension::{AdHocCommand, FeatureAction, IqAnswer, IqAnswerWithActions, IqContext};
 use rookery_stanza::Jid;
 use rookery_stanza::payload::command::{AdHocCommandPayload, AdHocCommandStatus};
 use rookery_stanza::payload::data_form::{DataForm, FormField, FormFieldType, FormType};
@@ -47,9 +47,9 @@ impl AdHocCommand for EndSessionsCommand {
             ended => format!("{ended} sessions have ended."),
         });
         let answer = command.answer(AdHocCommandStatus::Completed, "1", [note]);
-        let outcome = IqOutcome {
+        let outcome = IqAnswerWithActions {
             after,
-            ..IqOutcome::from(Ok(Some(answer)))
+            ..IqAnswerWithActions::from(Ok(Some(answer)))
         };
         IqAnswer::Ordered(Box::pin(std::future::ready(outcome)))
     }

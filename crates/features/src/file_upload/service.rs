@@ -7,8 +7,8 @@ use std::fmt;
 use std::sync::{Arc, OnceLock};
 
 use rookery_delivery::{
-    CreditPermit, DomainService, RejectedStanza, RoutedPayload, RoutedStanzas, ServiceInlet,
-    ServiceStanza, UnreachableReason,
+    DomainService, FlowControlPermit, RejectedStanza, RoutedPayload, RoutedStanzas, ServiceStanza,
+    ServiceStanzaSink, UnreachableReason,
 };
 use rookery_extension::{IqMethod, IqRequest, VirtualHosts};
 use rookery_files::UploadManager;
@@ -36,7 +36,7 @@ pub struct UploadServiceContext {
     /// The hosts whose users may upload.
     pub hosts: VirtualHosts,
     /// Routes the upload service's replies back to the requesting accounts.
-    pub inlet: Arc<dyn ServiceInlet>,
+    pub inlet: Arc<dyn ServiceStanzaSink>,
     /// The task scope that runs the upload slot requests and limits their number.
     pub scope: TaskScope,
 }
@@ -102,7 +102,7 @@ impl fmt::Debug for UploadService {
 // === impl UploadServiceContext ===
 
 impl UploadServiceContext {
-    async fn reply(self: Arc<Self>, request: Stanza, permit: Option<CreditPermit>) {
+    async fn reply(self: Arc<Self>, request: Stanza, permit: Option<FlowControlPermit>) {
         let reply = match self.answer(&request).await {
             Ok(payload) => Some(request.result_reply(payload)),
             Err(error) => request.error_reply(&error),
@@ -156,7 +156,7 @@ impl fmt::Debug for UploadServiceContext {
     }
 }
 
-fn routed(reply: Option<Stanza>, permit: Option<CreditPermit>) -> Vec<RoutedStanzas> {
+fn routed(reply: Option<Stanza>, permit: Option<FlowControlPermit>) -> Vec<RoutedStanzas> {
     let routed = reply.map(|reply| RoutedStanzas {
         content: RoutedPayload::One(reply, None),
         permit,

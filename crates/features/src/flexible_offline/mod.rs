@@ -15,12 +15,12 @@ use std::sync::Arc;
 
 use futures_util::FutureExt;
 use rookery_extension::{
-    Feature, FeatureAction, FeatureRegistry, FeatureSpec, IqAnswer, IqContext, IqHandler,
-    IqHandlerScope, IqOutcome, OwnerOnlyDiscoNode, ResultMessageStream, SenderRelation,
+    Feature, FeatureAction, FeatureRegistry, FeatureSpec, IqAnswer, IqAnswerWithActions, IqContext,
+    IqHandler, IqHandlerScope, OwnerOnlyDiscoNode, ResultMessageStream, SenderRelation,
     SupportStatus, SupportedStandard,
 };
 use rookery_stanza::payload::data_form::{DataForm, FormField, FormType};
-use rookery_stanza::{Condition, RowId, StanzaError, ns};
+use rookery_stanza::{Condition, StanzaError, StoredMessageId, ns};
 use rookery_storage::message_log::{MessageLog, MessageRowHeader};
 use rookery_xml::Element;
 
@@ -118,7 +118,7 @@ impl OwnerOnlyDiscoNode for OfflineDiscoNode {
 
 /// Stops automatic delivery of offline messages, then replies with this payload.
 fn answer(payload: Element) -> IqAnswer {
-    let outcome = IqOutcome {
+    let outcome = IqAnswerWithActions {
         answer: Ok(Some(payload)),
         before: vec![SUSPEND_DELIVERY],
         after: Vec::new(),
@@ -172,7 +172,10 @@ impl IqHandler for OfflineRetrievalHandler {
 type SelectedOfflineMessages = Result<Vec<MessageRowHeader>, StanzaError>;
 
 /// Selects the messages with these ids. Returns `item-not-found` if one is missing (§2.4, §2.5).
-fn select(mut offline: Vec<MessageRowHeader>, ids: &BTreeSet<RowId>) -> SelectedOfflineMessages {
+fn select(
+    mut offline: Vec<MessageRowHeader>,
+    ids: &BTreeSet<StoredMessageId>,
+) -> SelectedOfflineMessages {
     offline.retain(|header| ids.contains(&header.id));
     if offline.len() < ids.len() {
         return Err(Condition::ItemNotFound.into());
@@ -180,7 +183,7 @@ fn select(mut offline: Vec<MessageRowHeader>, ids: &BTreeSet<RowId>) -> Selected
     Ok(offline)
 }
 
-fn ids(messages: &[MessageRowHeader]) -> Vec<RowId> {
+fn ids(messages: &[MessageRowHeader]) -> Vec<StoredMessageId> {
     messages.iter().map(|header| header.id).collect()
 }
 
@@ -201,7 +204,7 @@ fn remove(queue: OfflineMessageQueue, messages: SelectedOfflineMessages) -> IqAn
         let messages = messages?;
         queue.remove(ids(&messages)).await?;
         let bytes = messages.iter().map(|header| header.bytes as u64).sum();
-        Ok(IqOutcome {
+        Ok(IqAnswerWithActions {
             answer: Ok(None),
             before: vec![
                 SUSPEND_DELIVERY,

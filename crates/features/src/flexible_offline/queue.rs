@@ -5,7 +5,7 @@ use std::sync::Arc;
 use rookery_extension::ResultMessageSink;
 use rookery_stanza::payload::delay::DelayedDelivery;
 use rookery_stanza::payload::stanza_id::StanzaId;
-use rookery_stanza::{BareJid, Jid, RowId, Stanza, StanzaError, ns};
+use rookery_stanza::{BareJid, Jid, Stanza, StanzaError, StoredMessageId, ns};
 use rookery_storage::message_log::{MessageLog, MessageLogPaging as _, MessageRow};
 use rookery_storage::records::to_stanza_error;
 use rookery_xml::Element;
@@ -27,7 +27,7 @@ impl OfflineMessageQueue {
     /// Sends these messages to the requester. Skips any that another client has removed in the meantime.
     pub(super) async fn send(
         &self,
-        mut ids: &[RowId],
+        mut ids: &[StoredMessageId],
         asker: &mut dyn ResultMessageSink,
     ) -> Result<(), StanzaError> {
         while !ids.is_empty() {
@@ -42,7 +42,7 @@ impl OfflineMessageQueue {
     }
 
     /// Marks these messages as delivered.
-    pub(super) async fn remove(&self, ids: Vec<RowId>) -> Result<(), StanzaError> {
+    pub(super) async fn remove(&self, ids: Vec<StoredMessageId>) -> Result<(), StanzaError> {
         let removed = self.log.confirm(&self.account, ids).await;
         removed.map_err(|error| to_stanza_error(&error))
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use rookery_extension::{IqMethod, IqRequest};
-use rookery_stanza::{Condition, RowId, StanzaError, ns};
+use rookery_stanza::{Condition, StanzaError, StoredMessageId, ns};
 use rookery_xml::Element;
 
 /// Maximum number of messages in one request. Equals the default size of the offline queue.
@@ -13,11 +13,11 @@ const MAX_ITEMS: usize = 1000;
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum OfflineRetrievalRequest {
     /// Sends these messages (§2.4).
-    View(BTreeSet<RowId>),
+    View(BTreeSet<StoredMessageId>),
     /// Sends all messages (§2.6).
     Fetch,
     /// Removes these messages (§2.5).
-    Remove(BTreeSet<RowId>),
+    Remove(BTreeSet<StoredMessageId>),
     /// Removes all messages (§2.7).
     Purge,
 }
@@ -45,7 +45,7 @@ impl IqRequest for OfflineRetrievalRequest {
 }
 
 /// Parses the ids in a request. Every item must have the action that matches the IQ type.
-fn items(payload: &Element, action: &str) -> Result<BTreeSet<RowId>, StanzaError> {
+fn items(payload: &Element, action: &str) -> Result<BTreeSet<StoredMessageId>, StanzaError> {
     let mut ids = BTreeSet::new();
     for item in payload
         .children()

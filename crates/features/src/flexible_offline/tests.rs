@@ -2,10 +2,10 @@
 
 use futures_util::FutureExt;
 use rookery_extension::{FeatureAction, SenderRelation};
-use rookery_stanza::{Condition, RowId, Stanza, ns};
+use rookery_stanza::{Condition, Stanza, StoredMessageId, ns};
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
-    AppendOutcome, IngressId, MessageLogPaging as _, MessageRow, RetentionReason,
+    AppendOutcome, MessageLogPaging as _, MessageRow, RetentionReason, StanzaDedupId,
 };
 use rookery_storage_suite::{AppendDrafts as _, Draft};
 use rookery_xml::Element;
@@ -18,11 +18,11 @@ const INFO: &str = "<query xmlns='http://jabber.org/protocol/disco#info' node='h
 const ITEMS: &str = "<query xmlns='http://jabber.org/protocol/disco#items' node='http://jabber.org/protocol/offline'/>";
 
 /// Stores this many offline messages for juliet, after one message that is only archived.
-fn fixture(messages: u64) -> (TestHost, Vec<RowId>) {
+fn fixture(messages: u64) -> (TestHost, Vec<StoredMessageId>) {
     let fixture = TestHost::new();
     let append = |count: u64, purpose| {
         let message = Draft {
-            ingress: IngressId { session: 1, count },
+            ingress: StanzaDedupId { session: 1, count },
             received: 1_700_000_000_000 + count * 1000,
             origin: None,
             payload: format!(
@@ -55,8 +55,8 @@ fn offline(content: &str) -> String {
     format!("<offline xmlns='http://jabber.org/protocol/offline'>{content}</offline>")
 }
 
-fn items(action: &str, ids: &[RowId]) -> String {
-    let item = |id: &RowId| format!("<item action='{action}' node='{id}'/>");
+fn items(action: &str, ids: &[StoredMessageId]) -> String {
+    let item = |id: &StoredMessageId| format!("<item action='{action}' node='{id}'/>");
     offline(&ids.iter().map(item).collect::<Vec<_>>().concat())
 }
 
@@ -83,7 +83,7 @@ fn nodes(results: &[Stanza]) -> Vec<String> {
     results.iter().map(node).collect()
 }
 
-fn texts(ids: &[RowId]) -> Vec<String> {
+fn texts(ids: &[StoredMessageId]) -> Vec<String> {
     ids.iter().map(ToString::to_string).collect()
 }
 
@@ -170,7 +170,7 @@ fn fetch_returns_all_messages_and_keeps_them_stored_s2_6() {
 }
 
 /// The removed rows that were reported to the home.
-fn removed(fixture: &TestHost) -> Vec<RowId> {
+fn removed(fixture: &TestHost) -> Vec<StoredMessageId> {
     let removed = fixture
         .orders()
         .into_iter()
@@ -196,7 +196,7 @@ fn messages_are_removed_one_by_one_or_all_s2_5_s2_7() {
 #[test]
 fn an_unknown_node_is_item_not_found_and_changes_nothing_s2_4_s2_5() {
     let (fixture, ids) = fixture(2);
-    let archived = RowId::from_halves(RowId::order_at(1_700_000_000_000), 0);
+    let archived = StoredMessageId::from_halves(StoredMessageId::order_at(1_700_000_000_000), 0);
     for unknown in [archived.to_string(), "2003-02-27T22:49:17.008Z".to_owned()] {
         let item = |action: &str| {
             offline(&format!(
@@ -258,10 +258,10 @@ fn invalid_requests_are_refused() {
         parse(IqMethod::Set, "<fetch/>"),
         Ok(OfflineRetrievalRequest::Fetch)
     );
-    let ids: Vec<RowId> = (0..1001)
-        .map(|order| RowId::from_halves(order, 0))
+    let ids: Vec<StoredMessageId> = (0..1001)
+        .map(|order| StoredMessageId::from_halves(order, 0))
         .collect();
-    let item = |id: &RowId| format!("<item node='{id}'/>");
+    let item = |id: &StoredMessageId| format!("<item node='{id}'/>");
     let many = ids.iter().map(item).collect::<Vec<_>>().concat();
     for (method, content, expected) in [
         (IqMethod::Get, "", Condition::BadRequest),

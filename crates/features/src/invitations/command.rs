@@ -4,7 +4,7 @@ use data_encoding::BASE32_NOPAD;
 use futures_util::FutureExt;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use rookery_extension::{
-    AdHocCommand, FeatureAction, FeatureStateUpdate, IqAnswer, IqContext, IqOutcome,
+    AdHocCommand, FeatureAction, FeatureStateUpdate, IqAnswer, IqAnswerWithActions, IqContext,
 };
 use rookery_stanza::payload::command::{AdHocCommandPayload, AdHocCommandStatus};
 use rookery_stanza::payload::data_form::{DataForm, FormField, FormFieldType, FormType};
@@ -57,14 +57,14 @@ impl AdHocCommand for InviteCommand {
         let fence = context.account.fence;
         let invited = async move {
             if let Err(error) = records.write(account, fence, writes).await {
-                return IqOutcome::from(Err(error));
+                return IqAnswerWithActions::from(Err(error));
             }
             let answer = command.answer(AdHocCommandStatus::Completed, "1", [link.to_element()]);
-            IqOutcome {
+            IqAnswerWithActions {
                 before: vec![FeatureAction::UpdateState(FeatureStateUpdate::new(
                     OpenInvitations::of(open),
                 ))],
-                ..IqOutcome::from(Ok(Some(answer)))
+                ..IqAnswerWithActions::from(Ok(Some(answer)))
             }
         };
         IqAnswer::Ordered(invited.boxed())

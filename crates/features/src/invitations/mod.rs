@@ -20,7 +20,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use self::command::InviteCommand;
-pub(crate) use self::records::Invitee;
+pub(crate) use self::records::RegistrationInvitation;
 use self::records::{OpenInvitations, PendingInviterSubscription};
 use crate::FeaturesConfigError;
 

@@ -45,7 +45,7 @@ pub(super) struct PendingInviterSubscription {
 
 /// The valid invitation of a user who is about to register.
 #[derive(Clone, Debug)]
-pub(crate) struct Invitee {
+pub(crate) struct RegistrationInvitation {
     inviter: BareJid,
     invitation: ContactInvitation,
 }
@@ -190,9 +190,9 @@ impl AccountData for PendingInviterSubscription {
     }
 }
 
-// === impl Invitee ===
+// === impl RegistrationInvitation ===
 
-impl Invitee {
+impl RegistrationInvitation {
     /// Finds the invitation with this token on a host, if it is still valid for registration.
     pub(crate) async fn find(
         store: &Arc<dyn AccountDataStore>,

@@ -5,7 +5,7 @@
 //! version.
 
 use futures_util::FutureExt;
-use rookery_extension::{IqAnswer, IqContext, IqOutcome};
+use rookery_extension::{IqAnswer, IqAnswerWithActions, IqContext};
 use rookery_pubsub::{
     OwnerRoster, PUBSUB, ParsedPubsubOwnerRequest, ParsedPubsubRequest, PubsubAction, PubsubEngine,
     PubsubNodeChange, PubsubRequester, PubsubServiceKind, all_items,
@@ -26,13 +26,13 @@ struct BookmarkRequest {
     now: u64,
     state: PepState,
     /// The actions that the node changes have produced so far.
-    outcome: IqOutcome,
+    outcome: IqAnswerWithActions,
 }
 
 /// An empty contact list, because only the account itself is notified of bookmarks.
-struct NoContacts<'a>(&'a BareJid);
+struct EmptyPubsubContacts<'a>(&'a BareJid);
 
-impl OwnerRoster for NoContacts<'_> {
+impl OwnerRoster for EmptyPubsubContacts<'_> {
     fn sees_presence(&self, jid: &Jid) -> bool {
         jid.bare_str() == self.0.as_str()
     }
@@ -74,11 +74,11 @@ impl PepFeature {
             session: context.from.clone(),
             now: context.account.now,
             state: PepState::of(context.account),
-            outcome: IqOutcome::from(Ok(None)),
+            outcome: IqAnswerWithActions::from(Ok(None)),
         };
         let outcome = async move {
             let answer = state.answer(request).await;
-            IqOutcome {
+            IqAnswerWithActions {
                 answer,
                 ..state.outcome
             }
@@ -209,7 +209,7 @@ impl BookmarkRequest {
             address: &self.account,
             profile: PubsubServiceKind::Personal,
             nodes: &self.state.nodes,
-            contacts: &NoContacts(&self.account),
+            contacts: &EmptyPubsubContacts(&self.account),
             limits: &self.eventing.node_limits(),
             now: self.now,
             id_prefix: &random_id(),

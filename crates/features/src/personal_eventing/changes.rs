@@ -1,6 +1,6 @@
 //! Applies PEP node changes and keeps their legacy equivalents (vCard, avatar hash, bookmarks) in sync.
 
-use rookery_extension::{AccountView, FeatureAction, FeatureStateUpdate, IqOutcome};
+use rookery_extension::{AccountView, FeatureAction, FeatureStateUpdate, IqAnswerWithActions};
 use rookery_pubsub::{PubsubNodeChange, PubsubNodeMap};
 use rookery_stanza::{BareJid, Jid, MessageType, Stanza, StanzaError, ns};
 use rookery_storage::records::AccountRecords;
@@ -62,7 +62,7 @@ pub(super) async fn apply_changes(
     records: &AccountRecords,
     kept: &mut PepState,
     besides: PepSideEffects,
-) -> Result<IqOutcome, StanzaError> {
+) -> Result<IqAnswerWithActions, StanzaError> {
     let PepSideEffects {
         mut writes,
         actions: orders,
@@ -117,7 +117,7 @@ pub(super) async fn apply_changes(
     }
     let nodes = (!kept.nodes.is_empty()).then(|| PepNodes(kept.nodes.clone()));
     before.push(FeatureAction::UpdateState(FeatureStateUpdate::new(nodes)));
-    Ok(IqOutcome {
+    Ok(IqAnswerWithActions {
         answer: Ok(answer),
         before,
         after,

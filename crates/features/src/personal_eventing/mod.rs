@@ -18,7 +18,7 @@ use std::future::ready;
 use futures_util::FutureExt;
 use rookery_extension::{
     AccountData, AccountView, Feature, FeatureAction, FeatureRegistry, FeatureSpec, IqAnswer,
-    IqContext, IqHandler, IqHandlerScope, IqMethod, IqOutcome, IqRequest, SenderRelation,
+    IqAnswerWithActions, IqContext, IqHandler, IqHandlerScope, IqMethod, IqRequest, SenderRelation,
 };
 use rookery_lifecycle::ReloadableSettings;
 use rookery_pubsub::{
@@ -207,7 +207,7 @@ impl PepFeature {
                 // For the owner, pause the account's stanza processing during the read. Otherwise the reply could
                 // include changes that the same client sent after this request (RFC 6120 §10.1).
                 if context.is_own() {
-                    IqAnswer::Ordered(read.map(IqOutcome::from).boxed())
+                    IqAnswer::Ordered(read.map(IqAnswerWithActions::from).boxed())
                 } else {
                     IqAnswer::Later(read.boxed())
                 }

@@ -1,7 +1,7 @@
 //! XEP-0163: published items, and their conversion for legacy clients.
 
 use rookery_extension::{FeatureAction, SenderRelation};
-use rookery_stanza::{Condition, RowId};
+use rookery_stanza::{Condition, StoredMessageId};
 use rookery_xml::Element;
 
 use crate::fixture::TestHost;
@@ -160,7 +160,7 @@ fn a_muted_chat_sends_no_push_notification_xep0492() {
 #[test]
 fn a_published_displayed_marker_is_reported_to_the_home_xep0490() {
     let fixture = TestHost::new();
-    let row = RowId::from_halves(1, 2);
+    let row = StoredMessageId::from_halves(1, 2);
     let shown = format!(
         "<displayed xmlns='urn:xmpp:mds:displayed:0'>\
          <stanza-id xmlns='urn:xmpp:sid:0' by='juliet@montague.lit' id='{row}'/></displayed>"

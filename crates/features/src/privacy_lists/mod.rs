@@ -14,8 +14,8 @@ mod tests;
 use futures_util::FutureExt;
 use rookery_extension::{
     AccountView, Feature, FeatureAction, FeatureRegistry, FeatureSpec, FeatureStateUpdate,
-    IqAnswer, IqContext, IqHandler, IqHandlerScope, IqOutcome, SenderRelation, SessionView,
-    SupportStatus, SupportedStandard,
+    IqAnswer, IqAnswerWithActions, IqContext, IqHandler, IqHandlerScope, SenderRelation,
+    SessionView, SupportStatus, SupportedStandard,
 };
 use rookery_lifecycle::ReloadableSettings;
 use rookery_stanza::{Condition, Jid, PresenceType, Stanza, StanzaError};
@@ -197,13 +197,13 @@ impl PrivacyListHandler {
             orders.extend(shown);
             let mut then: Vec<FeatureAction> = pushed.map(changed_push).into_iter().collect();
             then.extend(blocking::changed_pushes(&blocked, &unblocked));
-            Ok(IqOutcome {
+            Ok(IqAnswerWithActions {
                 answer: Ok(None),
                 before: orders,
                 after: then,
             })
         };
-        let failed = |error: StanzaError| IqOutcome::from(Err(error));
+        let failed = |error: StanzaError| IqAnswerWithActions::from(Err(error));
         IqAnswer::Ordered(change.map(move |done| done.unwrap_or_else(failed)).boxed())
     }
 }

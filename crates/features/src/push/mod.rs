@@ -9,8 +9,8 @@ use futures_util::FutureExt;
 use rookery_archive::{ConversationSide, MessageHandling, PushUrgency};
 use rookery_extension::{
     AccountView, Feature, FeatureAction, FeatureRegistry, FeatureSpec, FeatureStateMap,
-    FeatureStateUpdate, IqAnswer, IqContext, IqHandler, IqHandlerScope, IqMethod, IqOutcome,
-    IqRequest, SenderRelation, SupportStatus, SupportedStandard, WaitingMessage,
+    FeatureStateUpdate, IqAnswer, IqAnswerWithActions, IqContext, IqHandler, IqHandlerScope,
+    IqMethod, IqRequest, SenderRelation, SupportStatus, SupportedStandard, WaitingMessage,
     WaitingMessageHandler,
 };
 use rookery_lifecycle::ReloadableSettings;
@@ -254,7 +254,7 @@ fn change(
         if !writes.is_empty() {
             records.write(account, fence, writes).await?;
         }
-        Ok(IqOutcome {
+        Ok(IqAnswerWithActions {
             answer: Ok(None),
             before: vec![FeatureAction::UpdateState(FeatureStateUpdate::new(
                 services.or_none(),
@@ -262,8 +262,8 @@ fn change(
             after: Vec::new(),
         })
     };
-    let outcome = change.map(|done: Result<IqOutcome, StanzaError>| {
-        done.unwrap_or_else(|error| IqOutcome::from(Err(error)))
+    let outcome = change.map(|done: Result<IqAnswerWithActions, StanzaError>| {
+        done.unwrap_or_else(|error| IqAnswerWithActions::from(Err(error)))
     });
     IqAnswer::Ordered(outcome.boxed())
 }

@@ -1,7 +1,7 @@
 //! Ad-hoc command (XEP-0050) for changing the password from any client.
 
 use futures_util::FutureExt;
-use rookery_extension::{AdHocCommand, IqAnswer, IqContext, IqOutcome};
+use rookery_extension::{AdHocCommand, IqAnswer, IqAnswerWithActions, IqContext};
 use rookery_stanza::payload::command::{
     AdHocCommandError, AdHocCommandPayload, AdHocCommandStatus,
 };
@@ -47,7 +47,7 @@ impl AdHocCommand for ChangePasswordCommand {
         let submission = RegistrationFields::new(account, password);
         match self.0.change_password(context, submission) {
             IqAnswer::Ordered(change) => {
-                let changed = change.map(move |outcome| IqOutcome {
+                let changed = change.map(move |outcome| IqAnswerWithActions {
                     answer: outcome.answer.map(|_| {
                         let note = AdHocCommandPayload::note(
                             "Your password is changed. All other sessions have ended.",

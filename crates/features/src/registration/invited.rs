@@ -17,7 +17,7 @@ use rookery_xml::Element;
 use tokio::time::Instant;
 
 use super::newcomers::SignupHandler;
-use crate::invitations::{Invitee, NAMESPACE, PREAUTH};
+use crate::invitations::{NAMESPACE, PREAUTH, RegistrationInvitation};
 
 /// The stream feature that advertises registration with an invitation token (§3).
 const STREAM_FEATURE: &str = "urn:xmpp:ibr-token:0";
@@ -39,7 +39,7 @@ pub(super) struct InvitedConnections {
 
 #[derive(Clone, Debug)]
 struct InvitedConnection {
-    contact: Invitee,
+    contact: RegistrationInvitation,
     until: Instant,
 }
 
@@ -55,7 +55,12 @@ impl InvitedConnections {
     }
 
     /// Records a connection that presented a token. Returns `false` if the list is full.
-    pub(super) fn add(&self, peer: SocketAddr, contact: Invitee, now: Instant) -> bool {
+    pub(super) fn add(
+        &self,
+        peer: SocketAddr,
+        contact: RegistrationInvitation,
+        now: Instant,
+    ) -> bool {
         let mut guests = self.connections.lock();
         if guests.len() >= self.limit {
             guests.retain(|_, guest| now < guest.until);
@@ -70,7 +75,7 @@ impl InvitedConnections {
 
     /// Removes and returns the invitation that this connection presented. Other connections that presented the same
     /// token can no longer register with it.
-    pub(super) fn take(&self, peer: SocketAddr, now: Instant) -> Option<Invitee> {
+    pub(super) fn take(&self, peer: SocketAddr, now: Instant) -> Option<RegistrationInvitation> {
         let mut guests = self.connections.lock();
         let InvitedConnection { contact, until } = guests.remove(&peer)?;
         guests.retain(|_, guest| !guest.contact.has_same_token(&contact));
@@ -109,7 +114,7 @@ impl PreLoginIqHandler for InvitationTokenHandler {
         let shown = async move {
             inner.check_name_limit(peer).map_err(|(_, error)| error)?;
             let now = inner.clock.unix_millis();
-            let found = Invitee::find(&inner.store, host.name(), &token, now).await;
+            let found = RegistrationInvitation::find(&inner.store, host.name(), &token, now).await;
             let Some(contact) = found.map_err(|error| to_stanza_error(&error))? else {
                 let error = StanzaError::new(Condition::ItemNotFound);
                 return Err(error.with_text("this invitation is unknown, was used, or has expired"));

@@ -18,8 +18,8 @@ use futures_util::FutureExt;
 use rookery_auth::{AccountError, AccountManager};
 use rookery_delivery::SessionCloseReason;
 use rookery_extension::{
-    Feature, FeatureAction, FeatureRegistry, FeatureSpec, IqAnswer, IqContext, IqHandler,
-    IqHandlerScope, IqOutcome, SenderRelation, SupportStatus, SupportedStandard,
+    Feature, FeatureAction, FeatureRegistry, FeatureSpec, IqAnswer, IqAnswerWithActions, IqContext,
+    IqHandler, IqHandlerScope, SenderRelation, SupportStatus, SupportedStandard,
 };
 use rookery_lifecycle::ReloadableSettings;
 use rookery_stanza::jid::enforce_localpart;
@@ -242,13 +242,13 @@ impl AccountChangeHandler {
                 )
                 .increment();
             if let Err(error) = changed {
-                return IqOutcome::from(Err(stanza_error(&error)));
+                return IqAnswerWithActions::from(Err(stanza_error(&error)));
             }
-            IqOutcome {
+            IqAnswerWithActions {
                 after: vec![FeatureAction::EndOtherSessions(
                     SessionCloseReason::NotAuthorized,
                 )],
-                ..IqOutcome::from(Ok(None))
+                ..IqAnswerWithActions::from(Ok(None))
             }
         };
         IqAnswer::Ordered(change.boxed())
@@ -268,7 +268,7 @@ impl AccountChangeHandler {
                     counted
                         .of(RegistrationAction::Remove, RegistrationOutcome::Failed)
                         .increment();
-                    return IqOutcome::from(Err(to_stanza_error(&error)));
+                    return IqAnswerWithActions::from(Err(to_stanza_error(&error)));
                 }
             };
             let removed = accounts.delete(account.as_str()).await;
@@ -279,7 +279,7 @@ impl AccountChangeHandler {
                 )
                 .increment();
             if let Err(error) = removed {
-                return IqOutcome::from(Err(stanza_error(&error)));
+                return IqAnswerWithActions::from(Err(stanza_error(&error)));
             }
             tracing::info!(%account, "account removed by its user");
             let items = state.roster.items.iter();
@@ -289,7 +289,7 @@ impl AccountChangeHandler {
             after.push(FeatureAction::EndAllSessions(
                 SessionCloseReason::NotAuthorized,
             ));
-            IqOutcome {
+            IqAnswerWithActions {
                 answer: Ok(None),
                 before: Vec::new(),
                 after,

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use rookery_extension::{
     AccountView, EmptyRoster, EmptySessionsView, FeatureAction, FeatureStateMap, InstalledFeatures,
-    IqAddressee, IqMethod, IqOutcome, IqRequest as _, PreLoginIqHandler as _, VirtualHost,
+    IqAddressee, IqAnswerWithActions, IqMethod, IqRequest as _, PreLoginIqHandler as _,
+    VirtualHost,
 };
 use rookery_stanza::payload::data_form::DataForm;
 use rookery_stanza::{Jid, StanzaType};
@@ -70,7 +71,7 @@ impl RegistrationHost {
     }
 
     /// Sends a request from juliet.
-    async fn user(&self, method: IqMethod, query: &str) -> IqOutcome {
+    async fn user(&self, method: IqMethod, query: &str) -> IqAnswerWithActions {
         let payload = Element::parse_str(query).unwrap();
         let from = Jid::parse("juliet@montague.lit/balcony").unwrap();
         let context = IqContext {
@@ -91,11 +92,11 @@ impl RegistrationHost {
         };
         let request = match RegistrationRequest::parse(method, &payload) {
             Ok(request) => request,
-            Err(error) => return IqOutcome::from(Err(error)),
+            Err(error) => return IqAnswerWithActions::from(Err(error)),
         };
         match self.registration.changes.handle(request, context) {
-            IqAnswer::Now(answer) => IqOutcome::from(answer),
-            IqAnswer::Later(answer) => IqOutcome::from(answer.await),
+            IqAnswer::Now(answer) => IqAnswerWithActions::from(answer),
+            IqAnswer::Later(answer) => IqAnswerWithActions::from(answer.await),
             IqAnswer::Ordered(outcome) => outcome.await,
             answer => panic!("{answer:?}"),
         }
@@ -255,7 +256,7 @@ async fn registration_is_open_only_if_enabled_and_over_tls_by_s11() {
 
 #[tokio::test]
 async fn an_authenticated_get_returns_registered_by_s3_1() {
-    let IqOutcome { answer, .. } = RegistrationHost::new().user(IqMethod::Get, GET).await;
+    let IqAnswerWithActions { answer, .. } = RegistrationHost::new().user(IqMethod::Get, GET).await;
     let query = answer.unwrap().unwrap();
     assert!(query.child("registered", NAMESPACE).is_some());
     assert_eq!(query.child("username", NAMESPACE).unwrap().text(), "juliet");
@@ -271,7 +272,7 @@ async fn a_password_change_closes_other_sessions_by_s3_3() {
     ] {
         let fixture = RegistrationHost::new();
         let before = fixture.credentials().await;
-        let IqOutcome {
+        let IqAnswerWithActions {
             answer,
             before: _,
             after,
@@ -296,10 +297,11 @@ async fn invalid_password_changes_are_refused_by_s3_3() {
         "<query xmlns='jabber:iq:register'><password>new</password></query>".to_owned(),
         submitted("jabber:iq:register:cancel", "juliet", "new"),
     ] {
-        let IqOutcome { answer, .. } = fixture.user(IqMethod::Set, &query).await;
+        let IqAnswerWithActions { answer, .. } = fixture.user(IqMethod::Set, &query).await;
         assert_eq!(refused(answer), Condition::BadRequest, "{query}");
     }
-    let IqOutcome { answer, .. } = fixture.user(IqMethod::Set, &fields("romeo", "new")).await;
+    let IqAnswerWithActions { answer, .. } =
+        fixture.user(IqMethod::Set, &fields("romeo", "new")).await;
     assert_eq!(
         refused(answer),
         Condition::NotAcceptable,
@@ -362,7 +364,8 @@ async fn removal_replies_then_unsubscribes_contacts_then_ends_all_sessions_by_s3
 #[tokio::test]
 async fn remove_with_other_children_is_a_bad_request_by_s3_2() {
     let query = "<query xmlns='jabber:iq:register'><remove/><username>juliet</username></query>";
-    let IqOutcome { answer, .. } = RegistrationHost::new().user(IqMethod::Set, query).await;
+    let IqAnswerWithActions { answer, .. } =
+        RegistrationHost::new().user(IqMethod::Set, query).await;
     assert_eq!(refused(answer), Condition::BadRequest);
 }
 
@@ -375,7 +378,7 @@ async fn password_change_and_removal_can_be_disabled_by_s3_2_and_s3_3() {
     });
     let remove = "<query xmlns='jabber:iq:register'><remove/></query>";
     for query in [&fields("juliet", "new"), remove] {
-        let IqOutcome { answer, .. } = fixture.user(IqMethod::Set, query).await;
+        let IqAnswerWithActions { answer, .. } = fixture.user(IqMethod::Set, query).await;
         assert_eq!(refused(answer), Condition::NotAllowed);
     }
 }

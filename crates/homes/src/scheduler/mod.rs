@@ -6,7 +6,7 @@
 //! 1. [`HomeScheduler::begin`] a turn.
 //! 2. While the scheduler [`admits`](HomeScheduler::admits) an input, let the account or room turn it into a *step*:
 //!    store writes and actions. Perform the step at once if it has no writes and nothing
-//!    [waits](SchedulerTurn::is_waiting) before it. Otherwise [`SchedulerTurn::hold`] it.
+//!    [waits](HomeInputBatch::is_waiting) before it. Otherwise [`HomeInputBatch::hold`] it.
 //! 3. [`HomeScheduler::end`] the turn, and do what [`SchedulerAction`] says.
 //! 4. When the store has [`answered`](HomeScheduler::answered), perform the steps of [`HomeScheduler::take_done`], and
 //!    begin the next turn.
@@ -56,7 +56,7 @@ enum HomePhase<S, A> {
 
 /// A batch of inputs that are handled together.
 #[derive(Debug)]
-pub struct SchedulerTurn<S> {
+pub struct HomeInputBatch<S> {
     /// The steps that wait for the store.
     pub steps: Vec<S>,
     /// Whether store jobs of earlier batches of inputs are still running.
@@ -141,11 +141,11 @@ impl<S: ScheduledStep, A> HomeScheduler<S, A> {
     /// `None` if the running store jobs must finish first.
     ///
     /// With `is_paused`, the turn admits no input.
-    pub fn begin(&mut self, steps: Vec<S>, is_paused: bool) -> Option<SchedulerTurn<S>> {
+    pub fn begin(&mut self, steps: Vec<S>, is_paused: bool) -> Option<HomeInputBatch<S>> {
         let is_closed = is_paused || self.is_fenced || self.is_leaving;
         let takes_more = steps.is_empty() && !is_paused && self.admits_concurrent_inputs();
         match &mut self.phase {
-            HomePhase::Writing(jobs) if takes_more => Some(SchedulerTurn {
+            HomePhase::Writing(jobs) if takes_more => Some(HomeInputBatch {
                 steps,
                 is_writing: true,
                 sends: jobs.sends(),
@@ -155,20 +155,20 @@ impl<S: ScheduledStep, A> HomeScheduler<S, A> {
                 jobs.retry_later(steps);
                 None
             }
-            HomePhase::Idle | HomePhase::Opening => Some(SchedulerTurn {
+            HomePhase::Idle | HomePhase::Opening => Some(HomeInputBatch {
                 is_closed: is_closed || steps.iter().any(S::ends_batch),
-                ..SchedulerTurn::closed(steps)
+                ..HomeInputBatch::closed(steps)
             }),
         }
     }
 
     /// Whether the home may handle another input in the current batch.
-    pub fn admits(&self, turn: &SchedulerTurn<S>) -> bool {
+    pub fn admits(&self, turn: &HomeInputBatch<S>) -> bool {
         !turn.is_closed && !self.is_stale && turn.steps.len() < MAX_BATCH
     }
 
     /// Ends a batch of inputs, and returns what the caller must do next.
-    pub fn end(&mut self, turn: SchedulerTurn<S>) -> SchedulerAction<S> {
+    pub fn end(&mut self, turn: HomeInputBatch<S>) -> SchedulerAction<S> {
         if !turn.steps.is_empty() {
             let steps = match &mut self.phase {
                 HomePhase::Writing(jobs) => jobs.join(turn.steps),
@@ -242,9 +242,9 @@ impl<S: ScheduledStep, A> HomeScheduler<S, A> {
     }
 }
 
-// === impl SchedulerTurn ===
+// === impl HomeInputBatch ===
 
-impl<S: ScheduledStep> SchedulerTurn<S> {
+impl<S: ScheduledStep> HomeInputBatch<S> {
     /// Creates a batch that contains only `steps` and accepts no new input. Used for the work that remains after a
     /// store job has finished.
     pub fn closed(steps: Vec<S>) -> Self {

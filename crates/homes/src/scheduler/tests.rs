@@ -81,7 +81,11 @@ impl FakeShell {
         None
     }
 
-    fn take(&mut self, turn: &mut SchedulerTurn<(StoreAccess, usize)>, step: (StoreAccess, usize)) {
+    fn take(
+        &mut self,
+        turn: &mut HomeInputBatch<(StoreAccess, usize)>,
+        step: (StoreAccess, usize),
+    ) {
         if step.has_writes() || turn.is_waiting() {
             turn.hold(step);
         } else {
@@ -95,7 +99,7 @@ impl FakeShell {
         let mut then = None;
         while let Some(done) = self.scheduler.take_done() {
             self.performed.extend(done.steps.iter().map(|it| it.1));
-            let mut turn = SchedulerTurn::closed(done.retries);
+            let mut turn = HomeInputBatch::closed(done.retries);
             for step in done.unblocked {
                 self.take(&mut turn, step);
             }

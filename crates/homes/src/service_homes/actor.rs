@@ -1,4 +1,4 @@
-//! The actor of one room or pubsub service: it runs a [`ServiceEntity`] on the [`HomeScheduler`], and does the I/O.
+//! The actor of one room or pubsub service: it runs a [`RoomOrPubsubMachine`] on the [`HomeScheduler`], and does the I/O.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -13,8 +13,11 @@ use rookery_delivery::{InputSource, ServiceStanza, UnreachableReason};
 use rookery_stanza::BareJid;
 use rookery_storage::{FencedEntityWriter, StoreError, WriteFence};
 
-use super::{CloseProgress, EntityOutput, EntityUsage, OpenedEntity, ServiceEntity, ServiceHomes};
-use crate::{HomeScheduler, ScheduledStep, SchedulerAction, SchedulerTurn};
+use super::{
+    HomeCloseProgress, LoadedRoomOrPubsub, RoomOrPubsubMachine, RoomOrPubsubOutput,
+    ServiceHomeUsage, ServiceHomes,
+};
+use crate::{HomeInputBatch, HomeScheduler, ScheduledStep, SchedulerAction};
 
 /// How often the actor of an unused room or pubsub service checks for activity. It stops after a whole interval
 /// without input.
@@ -47,18 +50,18 @@ enum HomeActorInput<V> {
 }
 
 /// A step, with the stanza that caused it.
-type StepWithCause<E> = (<E as ServiceEntity>::Step, Option<ServiceStanza>);
+type StepWithInputStanza<E> = (<E as RoomOrPubsubMachine>::Step, Option<ServiceStanza>);
 
-pub(super) struct ServiceHomeActor<E: ServiceEntity> {
+pub(super) struct ServiceHomeActor<E: RoomOrPubsubMachine> {
     homes: Arc<ServiceHomes<E>>,
     service: Arc<E::Service>,
     key: BareJid,
     entity: Option<E>,
-    scheduler: HomeScheduler<StepWithCause<E>, Result<E::Written, StoreError>>,
+    scheduler: HomeScheduler<StepWithInputStanza<E>, Result<E::Written, StoreError>>,
     queue: VecDeque<HomeActorInput<E::Event>>,
     /// Stanzas that must not be bounced during a store failure, and so wait until the store works again.
     deferred: Vec<ServiceStanza>,
-    output: EntityOutput<E>,
+    output: RoomOrPubsubOutput<E>,
     /// Actor messages received so far; the next field has the count at the last idle check.
     received: u64,
     received_at_check: u64,
@@ -69,7 +72,7 @@ pub(super) struct ServiceHomeActor<E: ServiceEntity> {
     timer: Option<SpawnHandle>,
 }
 
-impl<E: ServiceEntity> ServiceHomeActor<E> {
+impl<E: RoomOrPubsubMachine> ServiceHomeActor<E> {
     pub(super) fn new(homes: Arc<ServiceHomes<E>>, service: Arc<E::Service>, key: BareJid) -> Self {
         Self {
             homes,
@@ -79,7 +82,7 @@ impl<E: ServiceEntity> ServiceHomeActor<E> {
             scheduler: HomeScheduler::default(),
             queue: VecDeque::new(),
             deferred: Vec::new(),
-            output: EntityOutput::default(),
+            output: RoomOrPubsubOutput::default(),
             received: 0,
             received_at_check: 0,
             is_backing_off: false,
@@ -119,7 +122,7 @@ impl<E: ServiceEntity> ServiceHomeActor<E> {
 
     fn handle_input(
         &mut self,
-        turn: &mut SchedulerTurn<StepWithCause<E>>,
+        turn: &mut HomeInputBatch<StepWithInputStanza<E>>,
         input: HomeActorInput<E::Event>,
     ) {
         let Some(entity) = &mut self.entity else {
@@ -143,8 +146,8 @@ impl<E: ServiceEntity> ServiceHomeActor<E> {
 
     fn perform_or_hold(
         &mut self,
-        turn: &mut SchedulerTurn<StepWithCause<E>>,
-        step: StepWithCause<E>,
+        turn: &mut HomeInputBatch<StepWithInputStanza<E>>,
+        step: StepWithInputStanza<E>,
     ) {
         if step.has_writes() || turn.is_waiting() {
             turn.hold(step);
@@ -153,7 +156,7 @@ impl<E: ServiceEntity> ServiceHomeActor<E> {
         }
     }
 
-    fn perform(&mut self, (step, cause): StepWithCause<E>) {
+    fn perform(&mut self, (step, cause): StepWithInputStanza<E>) {
         if let Some(entity) = &mut self.entity {
             entity.perform(step, cause.as_ref(), &mut self.output);
         }
@@ -216,7 +219,7 @@ impl<E: ServiceEntity> ServiceHomeActor<E> {
             let (handle, state) =
                 FencedEntityWriter::open(environment.entities, key, E::KIND, fence, E::RECORDS)
                     .await?;
-            let opened = OpenedEntity {
+            let opened = LoadedRoomOrPubsub {
                 handle,
                 state,
                 began,
@@ -242,7 +245,7 @@ impl<E: ServiceEntity> ServiceHomeActor<E> {
         self.process_queue(steps, cx);
     }
 
-    fn write(&mut self, mut steps: Vec<StepWithCause<E>>, context: &mut Context<Self>) {
+    fn write(&mut self, mut steps: Vec<StepWithInputStanza<E>>, context: &mut Context<Self>) {
         let Some(entity) = &mut self.entity else {
             return;
         };
@@ -342,7 +345,7 @@ impl<E: ServiceEntity> ServiceHomeActor<E> {
         if self.homes.is_stopping() {
             return self.close(context);
         }
-        if self.usage() == EntityUsage::Missing {
+        if self.usage() == ServiceHomeUsage::Missing {
             (self.entity, self.scheduler.is_stale) = (None, true);
             self.is_done = true;
         }
@@ -350,10 +353,14 @@ impl<E: ServiceEntity> ServiceHomeActor<E> {
     }
 
     fn close(&mut self, context: &mut Context<Self>) -> Vec<E::Step> {
-        match self.entity.as_mut().map_or(CloseProgress::Done, E::close) {
-            CloseProgress::Steps(steps) => return steps,
-            CloseProgress::Wait => self.retry_after(CLOSE_INTERVAL, context),
-            CloseProgress::Done => {
+        match self
+            .entity
+            .as_mut()
+            .map_or(HomeCloseProgress::Done, E::close)
+        {
+            HomeCloseProgress::Steps(steps) => return steps,
+            HomeCloseProgress::Wait => self.retry_after(CLOSE_INTERVAL, context),
+            HomeCloseProgress::Done => {
                 if self.scheduler.is_leaving {
                     self.scheduler.is_stale = true;
                     self.entity.take().into_iter().for_each(E::moved);
@@ -382,7 +389,7 @@ impl<E: ServiceEntity> ServiceHomeActor<E> {
     fn check_idle(&mut self, context: &mut Context<Self>) {
         let is_quiet =
             std::mem::replace(&mut self.received_at_check, self.received) == self.received;
-        let is_needed = self.scheduler.is_busy() || self.usage() == EntityUsage::InUse;
+        let is_needed = self.scheduler.is_busy() || self.usage() == ServiceHomeUsage::InUse;
         if is_quiet && !is_needed && self.deferred.is_empty() {
             self.end(context);
         }
@@ -398,8 +405,10 @@ impl<E: ServiceEntity> ServiceHomeActor<E> {
         }
     }
 
-    fn usage(&self) -> EntityUsage {
-        self.entity.as_ref().map_or(EntityUsage::Missing, E::usage)
+    fn usage(&self) -> ServiceHomeUsage {
+        self.entity
+            .as_ref()
+            .map_or(ServiceHomeUsage::Missing, E::usage)
     }
 
     fn has_stanzas(&self) -> bool {
@@ -418,7 +427,7 @@ impl<E: ServiceEntity> ServiceHomeActor<E> {
     }
 }
 
-impl<E: ServiceEntity> Actor for ServiceHomeActor<E> {
+impl<E: RoomOrPubsubMachine> Actor for ServiceHomeActor<E> {
     type Context = Context<Self>;
 
     fn started(&mut self, context: &mut Self::Context) {
@@ -426,7 +435,7 @@ impl<E: ServiceEntity> Actor for ServiceHomeActor<E> {
     }
 }
 
-impl<E: ServiceEntity> Handler<DeliverStanza> for ServiceHomeActor<E> {
+impl<E: RoomOrPubsubMachine> Handler<DeliverStanza> for ServiceHomeActor<E> {
     type Result = ();
 
     fn handle(&mut self, DeliverStanza(stanza): DeliverStanza, context: &mut Self::Context) {
@@ -443,7 +452,7 @@ impl<E: ServiceEntity> Handler<DeliverStanza> for ServiceHomeActor<E> {
     }
 }
 
-impl<E: ServiceEntity> Handler<NodesChanged> for ServiceHomeActor<E> {
+impl<E: RoomOrPubsubMachine> Handler<NodesChanged> for ServiceHomeActor<E> {
     type Result = ();
 
     fn handle(&mut self, _: NodesChanged, context: &mut Self::Context) {

@@ -19,7 +19,7 @@ pub type StoreFuture<T> = BoxFuture<'static, Result<T, StoreError>>;
 /// store and sends the stanzas.
 ///
 /// An entity may change its memory before the write is durable: after a failed write it is dropped and opened again.
-pub trait ServiceEntity: Sized + Unpin + 'static {
+pub trait RoomOrPubsubMachine: Sized + Unpin + 'static {
     /// State that all rooms or pubsub domains of the service share.
     type Service: Send + Sync + 'static;
     /// The value that one of the entity's timers or background tasks produces.
@@ -45,7 +45,7 @@ pub trait ServiceEntity: Sized + Unpin + 'static {
     /// Builds the room or pubsub service from its stored state. The returned steps run before any input.
     fn open(
         service: Arc<Self::Service>,
-        opened: OpenedEntity,
+        opened: LoadedRoomOrPubsub,
     ) -> StoreFuture<(Self, Vec<Self::Step>)>;
 
     /// Handles an inbound stanza, and returns the resulting writes and actions.
@@ -55,7 +55,7 @@ pub trait ServiceEntity: Sized + Unpin + 'static {
     fn handle_event(&mut self, event: Self::Event) -> Vec<Self::Step>;
 
     /// Handles a change of cluster membership after which the home is still on this node.
-    fn nodes_changed(&mut self, output: &mut EntityOutput<Self>);
+    fn nodes_changed(&mut self, output: &mut RoomOrPubsubOutput<Self>);
 
     /// Starts the writes of these steps.
     fn write(&mut self, steps: Vec<&mut Self::Step>) -> StoreFuture<Self::Written>;
@@ -68,7 +68,7 @@ pub trait ServiceEntity: Sized + Unpin + 'static {
         &mut self,
         step: Self::Step,
         cause: Option<&ServiceStanza>,
-        output: &mut EntityOutput<Self>,
+        output: &mut RoomOrPubsubOutput<Self>,
     );
 
     /// Answers a stanza that could not be handled because the store failed. May return a stanza to handle when the
@@ -77,16 +77,16 @@ pub trait ServiceEntity: Sized + Unpin + 'static {
         service: &Self::Service,
         arrived: ServiceStanza,
         error: &StoreError,
-        output: &mut EntityOutput<Self>,
+        output: &mut RoomOrPubsubOutput<Self>,
     ) -> Option<ServiceStanza>;
 
     /// Whether the home must stay open while it has no queued input.
-    fn usage(&self) -> EntityUsage;
+    fn usage(&self) -> ServiceHomeUsage;
 
     /// Closes the entity after its home has moved or when the node stops. No write is pending. Called until it
-    /// returns [`CloseProgress::Done`].
-    fn close(&mut self) -> CloseProgress<Self::Step> {
-        CloseProgress::Done
+    /// returns [`HomeCloseProgress::Done`].
+    fn close(&mut self) -> HomeCloseProgress<Self::Step> {
+        HomeCloseProgress::Done
     }
 
     /// Called after closing, if the home has moved to another node.
@@ -95,7 +95,7 @@ pub trait ServiceEntity: Sized + Unpin + 'static {
 
 /// The stored state of a room or pubsub service that was just opened, and the handle for writing it.
 #[derive(Debug)]
-pub struct OpenedEntity {
+pub struct LoadedRoomOrPubsub {
     /// The handle through which the room or pubsub service writes to the store.
     pub handle: FencedEntityWriter,
     /// The stored state; `None` if the room or pubsub service does not exist in the store.
@@ -106,7 +106,7 @@ pub struct OpenedEntity {
 
 /// Whether the home of a room or pubsub service is still needed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum EntityUsage {
+pub enum ServiceHomeUsage {
     /// The home is in use and stays open.
     InUse,
     /// The home is unused, and closes after a while without input.
@@ -115,9 +115,9 @@ pub enum EntityUsage {
     Missing,
 }
 
-/// The progress of [`ServiceEntity::close`].
+/// The progress of [`RoomOrPubsubMachine::close`].
 #[derive(Debug)]
-pub enum CloseProgress<S> {
+pub enum HomeCloseProgress<S> {
     /// These steps must run before closing continues.
     Steps(Vec<S>),
     /// Closing is not finished; the home polls again shortly.
@@ -127,7 +127,7 @@ pub enum CloseProgress<S> {
 }
 
 /// The outgoing stanzas and background tasks of a room or pubsub service.
-pub struct EntityOutput<E: ServiceEntity> {
+pub struct RoomOrPubsubOutput<E: RoomOrPubsubMachine> {
     /// Stanzas to send, in order.
     pub stanzas: Vec<RoutedStanzas>,
     /// The room or pubsub service must be reloaded from the store before its next input.
@@ -135,9 +135,9 @@ pub struct EntityOutput<E: ServiceEntity> {
     pub(super) tasks: Vec<BoxFuture<'static, Option<E::Event>>>,
 }
 
-// === impl EntityOutput ===
+// === impl RoomOrPubsubOutput ===
 
-impl<E: ServiceEntity> EntityOutput<E> {
+impl<E: RoomOrPubsubMachine> RoomOrPubsubOutput<E> {
     /// Runs a background task, which is cancelled if the home stops. The task's result is handled as an event.
     pub fn spawn(&mut self, task: impl Future<Output = Option<E::Event>> + Send + 'static) {
         self.tasks.push(task.boxed());
@@ -152,7 +152,7 @@ impl<E: ServiceEntity> EntityOutput<E> {
     }
 }
 
-impl<E: ServiceEntity> Default for EntityOutput<E> {
+impl<E: RoomOrPubsubMachine> Default for RoomOrPubsubOutput<E> {
     fn default() -> Self {
         Self {
             stanzas: Vec::new(),
@@ -162,9 +162,9 @@ impl<E: ServiceEntity> Default for EntityOutput<E> {
     }
 }
 
-impl<E: ServiceEntity> std::fmt::Debug for EntityOutput<E> {
+impl<E: RoomOrPubsubMachine> std::fmt::Debug for RoomOrPubsubOutput<E> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("EntityOutput")
+        f.debug_struct("RoomOrPubsubOutput")
             .field("stanzas", &self.stanzas.len())
             .finish_non_exhaustive()
     }

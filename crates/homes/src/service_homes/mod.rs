@@ -15,7 +15,7 @@ use actix::{Addr, ArbiterHandle, Context};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use rookery_delivery::{
-    ClusterNodes, RejectedStanza, ServiceInlet, ServiceStanza, UnreachableReason,
+    ClusterNodes, RejectedStanza, ServiceStanza, ServiceStanzaSink, UnreachableReason,
 };
 use rookery_lifecycle::Clock;
 use rookery_stanza::BareJid;
@@ -24,7 +24,8 @@ use tokio::time::sleep;
 
 use actor::{DeliverStanza, NodesChanged, ServiceHomeActor};
 pub use entity::{
-    CloseProgress, EntityOutput, EntityUsage, OpenedEntity, ServiceEntity, StoreFuture,
+    HomeCloseProgress, LoadedRoomOrPubsub, RoomOrPubsubMachine, RoomOrPubsubOutput,
+    ServiceHomeUsage, StoreFuture,
 };
 
 /// How often a stopping node checks whether its homes have closed.
@@ -32,13 +33,13 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The store, threads and routing that a running node provides to the room or pubsub service.
 #[derive(Clone, Debug)]
-pub struct ServiceEnvironment {
+pub struct ServiceHomesDeps {
     /// The store and message log of rooms and pubsub services.
     pub entities: EntityStorage,
     /// The worker threads that run the homes' actors. If empty, they run on the caller's thread.
     pub arbiters: Vec<ArbiterHandle>,
     /// The entry point through which the homes send their stanzas.
-    pub inlet: Arc<dyn ServiceInlet>,
+    pub inlet: Arc<dyn ServiceStanzaSink>,
     /// The other nodes of the cluster; `None` on a single node.
     pub nodes: Option<Arc<dyn ClusterNodes>>,
     /// The source of the current time.
@@ -46,21 +47,21 @@ pub struct ServiceEnvironment {
 }
 
 /// The homes on this node of either the rooms or the pubsub domains: one actor for each that is in use.
-pub struct ServiceHomes<E: ServiceEntity> {
-    environment: ServiceEnvironment,
+pub struct ServiceHomes<E: RoomOrPubsubMachine> {
+    environment: ServiceHomesDeps,
     homes: Mutex<BTreeMap<BareJid, ServiceHomeEntry<E>>>,
     is_stopping: AtomicBool,
 }
 
-struct ServiceHomeEntry<E: ServiceEntity> {
+struct ServiceHomeEntry<E: RoomOrPubsubMachine> {
     address: Addr<ServiceHomeActor<E>>,
     /// The number of messages sent to the actor, which does not stop before it has received them all.
     sent: u64,
 }
 
-impl<E: ServiceEntity> ServiceHomes<E> {
+impl<E: RoomOrPubsubMachine> ServiceHomes<E> {
     /// Creates an empty set of homes. Each home starts when its first stanza arrives.
-    pub fn new(environment: ServiceEnvironment) -> Arc<Self> {
+    pub fn new(environment: ServiceHomesDeps) -> Arc<Self> {
         Arc::new(Self {
             environment,
             homes: Mutex::default(),
@@ -167,7 +168,7 @@ impl<E: ServiceEntity> ServiceHomes<E> {
     }
 }
 
-impl<E: ServiceEntity> fmt::Debug for ServiceHomes<E> {
+impl<E: RoomOrPubsubMachine> fmt::Debug for ServiceHomes<E> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_set().entries(self.homes.lock().keys()).finish()
     }

@@ -14,16 +14,16 @@ use std::sync::{Arc, OnceLock};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use rookery_delivery::{
-    ClusterNodes, CreditPermit, DomainServices, InFlightCounter, InputSource, NodeId, PeerEnvelope,
-    PeerMessage, RejectedStanza, SenderCredit, ServicePlacement, ServiceStanza, TrafficLoad,
-    UnreachableReason,
+    ClusterNodes, DomainServices, FlowControlPermit, InFlightCounter, InputSource, NodeId,
+    PeerEnvelope, PeerMessage, RejectedStanza, SenderCredit, ServicePlacement, ServiceStanza,
+    TrafficLoad, UnreachableReason,
 };
 use rookery_lifecycle::{Clock, TaskScope};
 use rookery_stanza::{BareJid, Jid, StanzaType};
 use rookery_telemetry::{Counter, Gauge};
 use tokio::time::Instant;
 
-use crate::{HomeOutbox, PendingReturns};
+use crate::{HomeOutbox, PendingMessageReturns};
 
 /// The number of outboxes (one for each recipient room or domain) below which the router does not drop idle ones.
 const MIN_ROUTES: usize = 1024;
@@ -34,7 +34,7 @@ const NO_LOAD: TrafficLoad = TrafficLoad {
 };
 
 /// Counts the stanzas that the service router receives and forwards, and bounces those that it cannot deliver.
-pub trait RouterAccounting: Send + Sync + fmt::Debug {
+pub trait RoutedStanzaReporter: Send + Sync + fmt::Debug {
     /// Counts a stanza that another node sent or returned to this node.
     fn received(&self, kind: StanzaType);
 
@@ -65,7 +65,7 @@ pub struct ServiceRouterDeps {
 /// Routes this node's stanzas to rooms, pubsub services, remote domains and components, with one outbox for each.
 pub struct ServiceRouter {
     deps: ServiceRouterDeps,
-    accounting: OnceLock<Arc<dyn RouterAccounting>>,
+    accounting: OnceLock<Arc<dyn RoutedStanzaReporter>>,
     /// Issues flow-control permits for stanzas that have none, because in-flight stanzas are counted by their permits.
     credit: Arc<SenderCredit>,
     /// Locked while a stanza is sent, which keeps stanzas in order. So services must not call the router from
@@ -86,7 +86,7 @@ struct ServiceRouterState {
     is_watched: bool,
     /// The sequence number of the last stanza that was sent to a home on this node.
     last_local: u64,
-    returns: PendingReturns,
+    returns: PendingMessageReturns,
     /// Rejected stanzas that the polling task has yet to bounce.
     refused: Vec<RejectedStanza>,
 }
@@ -133,7 +133,7 @@ impl ServiceRouter {
     }
 
     /// Sets the handler that counts and bounces stanzas.
-    pub fn open(&self, accounting: Arc<dyn RouterAccounting>) {
+    pub fn open(&self, accounting: Arc<dyn RoutedStanzaReporter>) {
         self.accounting.get_or_init(|| accounting);
     }
 
@@ -219,8 +219,10 @@ impl ServiceRouter {
         let Err(mut refused) = sent else {
             return Ok(());
         };
-        refused.service_stanza.permit =
-            refused.service_stanza.permit.map(CreditPermit::leave_route);
+        refused.service_stanza.permit = refused
+            .service_stanza
+            .permit
+            .map(FlowControlPermit::leave_route);
         if self.owner(key) == owner {
             return Err(refused);
         }
@@ -262,7 +264,7 @@ impl ServiceRouter {
         }
     }
 
-    fn count(&self, count: impl FnOnce(&dyn RouterAccounting)) {
+    fn count(&self, count: impl FnOnce(&dyn RoutedStanzaReporter)) {
         if let Some(accounting) = self.accounting.get() {
             count(&**accounting);
         }

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use rookery_delivery::{
-    CreditPermit, FederationNotice, InputSource, NodeId, PeerEnvelope, PeerMessage, RejectedStanza,
-    ReturnedMessages, RoutedPayload, ServiceStanza, UnreachableReason,
+    FederationNotice, FlowControlPermit, InputSource, NodeId, PeerEnvelope, PeerMessage,
+    RejectedStanza, ReturnedMessages, RoutedPayload, ServiceStanza, UnreachableReason,
 };
 use rookery_stanza::{BareJid, Jid};
 
@@ -175,7 +175,7 @@ impl ServiceRouter {
                 let (route, held) = self.prepare_returned(state, &key, node, stanza);
                 route.outbox.unsettled(number, held);
             } else {
-                stanza.permit = stanza.permit.map(CreditPermit::leave_route);
+                stanza.permit = stanza.permit.map(FlowControlPermit::leave_route);
                 let (outward, why) = (stanza, UnreachableReason::NodeDown);
                 state.refused.push(RejectedStanza {
                     service_stanza: outward,
@@ -202,7 +202,7 @@ impl ServiceRouter {
         mut stanza: ServiceStanza,
     ) -> (&'a mut ServiceRoute, HeldStanza) {
         self.count_held(state, 1);
-        stanza.permit = stanza.permit.map(CreditPermit::leave_route);
+        stanza.permit = stanza.permit.map(FlowControlPermit::leave_route);
         let since = self.deps.clock.now();
         let route = state.routes.entry(key.clone());
         let route = route.or_insert_with(|| ServiceRoute::new(owner));

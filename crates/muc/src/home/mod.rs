@@ -7,14 +7,14 @@
 use rookery_delivery::InFlightCounter;
 use rookery_homes::ScheduledStep as _;
 use rookery_stanza::payload::stanza_id::StanzaId;
-use rookery_stanza::{IngressId, Jid, RowId, Stanza};
+use rookery_stanza::{Jid, Stanza, StanzaDedupId, StoredMessageId};
 use rookery_storage::RecordWrite;
 
-use crate::progress::FanOutProgress;
+use crate::progress::RoomDeliveryProgress;
 use crate::room::record::RoomCheckpointRecord;
 use crate::room::{
     HistoryMessage, MessageErasureRequest, MessageRetraction, ModerationRequest, Room,
-    RoomArchiveEntry, RoomEffect, RoomTransition,
+    RoomArchiveEntry, RoomEffect, RoomStateTransition,
 };
 
 /// How far the timestamps that a room assigns to stanzas may run ahead of the clock, in milliseconds.
@@ -33,25 +33,25 @@ pub(crate) struct RoomHome {
     /// join times shows who was in the room for it.
     room_time: u64,
     /// Archive id of the newest message that, like all earlier ones, has been sent to all occupants.
-    newest_sent: Option<RowId>,
+    newest_sent: Option<StoredMessageId>,
     /// Archive id of the newest message in the last write to the store.
-    newest_written: Option<RowId>,
+    newest_written: Option<StoredMessageId>,
     /// Id of this node process. It is stored with the room, so that other nodes can see who sends the room's stanzas.
     holder: u64,
-    progress: FanOutProgress,
+    progress: RoomDeliveryProgress,
     /// Number of messages archived since the room last stored its delivery progress.
     messages_since_checkpoint: usize,
 }
 
 /// The store writes that one input to a room causes, and the actions to perform once they are durable.
 #[derive(Debug, Default)]
-pub(crate) struct RoomHomeStep {
-    write: RoomWrite,
+pub(crate) struct RoomWritesAndActions {
+    write: RoomStoreWrite,
     /// Timestamp of the input that caused this step. Once the step is performed, all output up to then has been sent.
     time: Option<u64>,
     /// Whether the store has yet to assign an archive id to the groupchat message that this step writes.
     awaits_row: bool,
-    row: Option<RowId>,
+    row: Option<StoredMessageId>,
     /// Whether the room handles no further input until these writes are stored.
     ends_batch: bool,
     pub(crate) destroys_room: bool,
@@ -67,13 +67,13 @@ pub(crate) struct LoadedRoom {
     /// Archived messages whose delivery was not confirmed before the room was unloaded. They are resent to occupants.
     pub(crate) messages_to_resend: Vec<HistoryMessage>,
     /// Archive id of the room's newest stored message.
-    pub(crate) newest: Option<RowId>,
+    pub(crate) newest: Option<StoredMessageId>,
 }
 
 /// One write to the store: first the retractions, then the messages, then the records. If any part fails, the room is
 /// reloaded.
 #[derive(Debug, Default)]
-pub(crate) struct RoomWrite {
+pub(crate) struct RoomStoreWrite {
     /// Whether this write must first create the room in the store.
     pub(crate) creates: bool,
     pub(crate) records: Vec<RecordWrite>,
@@ -87,14 +87,14 @@ pub(crate) struct RoomWrite {
 #[derive(Debug)]
 pub(crate) struct PendingArchiveMessage {
     pub(crate) append: RoomArchiveEntry,
-    pub(crate) ingress: Option<IngressId>,
+    pub(crate) ingress: Option<StanzaDedupId>,
     /// When the room received the message, in unix milliseconds.
     pub(crate) received: u64,
 }
 
 /// A stanza to send, or an archive operation to start, after the room's changes have been stored.
 #[derive(Debug)]
-pub(crate) enum RoomOutput {
+pub(crate) enum ReadyRoomAction {
     One(Stanza),
     Many(Stanza, Vec<Jid>),
     /// An archive request, and whether the requester may see real JIDs.
@@ -103,9 +103,9 @@ pub(crate) enum RoomOutput {
     Erase(Box<MessageErasureRequest>),
 }
 
-// === impl RoomHomeStep ===
+// === impl RoomWritesAndActions ===
 
-impl RoomHomeStep {
+impl RoomWritesAndActions {
     /// A step that sends this stanza, if there is one, and writes nothing.
     pub(crate) fn reply(stanza: Option<Stanza>) -> Self {
         Self {
@@ -123,7 +123,7 @@ impl RoomHomeStep {
     }
 }
 
-impl rookery_homes::ScheduledStep for RoomHomeStep {
+impl rookery_homes::ScheduledStep for RoomWritesAndActions {
     fn has_writes(&self) -> bool {
         !self.write.messages.is_empty() || !self.only_appends()
     }
@@ -147,7 +147,7 @@ impl RoomHome {
     /// Wraps a room. `holder` is the non-zero id of this node process, which is recorded in checkpoints.
     pub(crate) fn new(room: Room, is_new: bool, holder: u64) -> Self {
         Self {
-            progress: FanOutProgress::new(room.checkpoint.settled_until),
+            progress: RoomDeliveryProgress::new(room.checkpoint.settled_until),
             holder,
             messages_since_checkpoint: 0,
             room,
@@ -163,7 +163,7 @@ impl RoomHome {
         stored: LoadedRoom,
         gone: &[Jid],
         holder: u64,
-    ) -> (Self, Vec<RoomHomeStep>) {
+    ) -> (Self, Vec<RoomWritesAndActions>) {
         let LoadedRoom {
             room,
             unsettled_after,
@@ -181,7 +181,7 @@ impl RoomHome {
         };
         // Record in the store that this node hosts the room before handling any stanza. If the room moves again, its
         // next node then waits for this one to finish, instead of resending stanzas that this one is still sending.
-        let mut claim = RoomHomeStep::default();
+        let mut claim = RoomWritesAndActions::default();
         if home.room.occupants() > 0 && !home.holds_checkpoint() {
             home.write_checkpoint(holder, &mut claim);
             claim.ends_batch = true;
@@ -216,9 +216,12 @@ impl RoomHome {
     /// Builds the write that records the time up to which all of the room's stanzas were delivered.
     ///
     /// With `is_last`, it also records that this node no longer hosts the room, so the next node need not wait for it.
-    pub(crate) fn checkpoint(&mut self, is_last: bool) -> RoomHomeStep {
+    pub(crate) fn checkpoint(&mut self, is_last: bool) -> RoomWritesAndActions {
         self.messages_since_checkpoint = 0;
-        let (settled_until, mut step) = (self.progress.settled_until(), RoomHomeStep::default());
+        let (settled_until, mut step) = (
+            self.progress.settled_until(),
+            RoomWritesAndActions::default(),
+        );
         if self.holds_checkpoint()
             && (is_last || settled_until != self.room.checkpoint.settled_until)
         {
@@ -228,10 +231,10 @@ impl RoomHome {
         step
     }
 
-    fn write_checkpoint(&mut self, holder: u64, into: &mut RoomHomeStep) {
+    fn write_checkpoint(&mut self, holder: u64, into: &mut RoomWritesAndActions) {
         let checkpoint = &mut self.room.checkpoint;
         (checkpoint.occupants, checkpoint.holder) = (1, holder);
-        let mut step = RoomTransition::default();
+        let mut step = RoomStateTransition::default();
         step.put_with(
             RoomCheckpointRecord::KIND,
             "",
@@ -242,9 +245,9 @@ impl RoomHome {
     }
 
     /// Removes clients whose sessions have ended from the room.
-    pub(crate) fn remove_lost_clients(&mut self, clients: &[Jid]) -> Vec<RoomHomeStep> {
+    pub(crate) fn remove_lost_clients(&mut self, clients: &[Jid]) -> Vec<RoomWritesAndActions> {
         let lose = |client| {
-            let mut step = RoomTransition::default();
+            let mut step = RoomStateTransition::default();
             self.room.remove_lost_client(client, &mut step);
             self.wrap_step(step)
         };
@@ -255,9 +258,9 @@ impl RoomHome {
     pub(crate) fn handle(
         &mut self,
         stanza: Stanza,
-        ingress: Option<IngressId>,
+        ingress: Option<StanzaDedupId>,
         now: u64,
-    ) -> RoomHomeStep {
+    ) -> RoomWritesAndActions {
         let now = self.advance_room_time(now);
         let session = ingress.map_or(0, |ingress| ingress.session);
         let decided = self.room.handle(stanza, session, now);
@@ -281,14 +284,14 @@ impl RoomHome {
     }
 
     /// Converts the state machine's result into store writes and actions. Also stores the delivery progress, if due.
-    pub(crate) fn wrap_step(&mut self, decided: RoomTransition) -> RoomHomeStep {
+    pub(crate) fn wrap_step(&mut self, decided: RoomStateTransition) -> RoomWritesAndActions {
         let message = decided.append.map(|append| PendingArchiveMessage {
             append,
             ingress: None,
             received: self.room_time,
         });
-        let mut step = RoomHomeStep {
-            write: RoomWrite {
+        let mut step = RoomWritesAndActions {
+            write: RoomStoreWrite {
                 creates: false,
                 records: decided.records,
                 messages: message.into_iter().collect(),
@@ -298,7 +301,7 @@ impl RoomHome {
             ends_batch: decided.destroys,
             destroys_room: decided.destroys,
             effects: decided.effects,
-            ..RoomHomeStep::default()
+            ..RoomWritesAndActions::default()
         };
         // Record in the store that this node hosts the room before sending anything. If the room moves, its next node
         // then waits for this one to finish.
@@ -317,10 +320,10 @@ impl RoomHome {
     }
 
     /// Merges the store writes of several inputs to the room into one write.
-    pub(crate) fn write(&mut self, steps: Vec<&mut RoomHomeStep>) -> RoomWrite {
-        let mut all = RoomWrite {
+    pub(crate) fn write(&mut self, steps: Vec<&mut RoomWritesAndActions>) -> RoomStoreWrite {
+        let mut all = RoomStoreWrite {
             creates: std::mem::take(&mut self.is_new),
-            ..RoomWrite::default()
+            ..RoomStoreWrite::default()
         };
         for step in steps {
             let mut write = std::mem::take(&mut step.write);
@@ -334,7 +337,11 @@ impl RoomHome {
     }
 
     /// Records that the write of these steps is durable. `rows` are the archive ids assigned to the written messages.
-    pub(crate) fn written(&mut self, steps: Vec<&mut RoomHomeStep>, rows: &[RowId]) {
+    pub(crate) fn written(
+        &mut self,
+        steps: Vec<&mut RoomWritesAndActions>,
+        rows: &[StoredMessageId],
+    ) {
         // A write starts only after the previous write's messages were sent to the occupants, so count those as sent.
         self.newest_sent = self.newest_sent.max(self.newest_written);
         self.newest_written = rows.iter().max().copied();
@@ -347,9 +354,9 @@ impl RoomHome {
     /// tracker to every stanza that it sends, so that checkpoints wait for their delivery.
     pub(crate) fn perform(
         &mut self,
-        step: RoomHomeStep,
+        step: RoomWritesAndActions,
         now: u64,
-    ) -> (Vec<RoomOutput>, &InFlightCounter) {
+    ) -> (Vec<ReadyRoomAction>, &InFlightCounter) {
         let mut out = Vec::new();
         for effect in step.effects {
             self.apply_effect(effect, step.row, now, &mut out);
@@ -361,11 +368,11 @@ impl RoomHome {
     #[cfg(test)]
     pub(crate) fn run(
         &mut self,
-        mut steps: Vec<RoomHomeStep>,
-        rows: &[RowId],
+        mut steps: Vec<RoomWritesAndActions>,
+        rows: &[StoredMessageId],
         now: u64,
-    ) -> Vec<RoomOutput> {
-        if steps.iter().any(RoomHomeStep::has_writes) {
+    ) -> Vec<ReadyRoomAction> {
+        if steps.iter().any(RoomWritesAndActions::has_writes) {
             self.write(steps.iter_mut().collect());
             self.written(steps.iter_mut().collect(), rows);
         }
@@ -376,13 +383,13 @@ impl RoomHome {
     fn apply_effect(
         &mut self,
         effect: RoomEffect,
-        row: Option<RowId>,
+        row: Option<StoredMessageId>,
         now: u64,
-        out: &mut Vec<RoomOutput>,
+        out: &mut Vec<ReadyRoomAction>,
     ) {
         match effect {
-            RoomEffect::Send(stanza) => out.push(RoomOutput::One(stanza)),
-            RoomEffect::FanOut(stanza, to) => out.push(RoomOutput::Many(stanza, to)),
+            RoomEffect::Send(stanza) => out.push(ReadyRoomAction::One(stanza)),
+            RoomEffect::FanOut(stanza, to) => out.push(ReadyRoomAction::Many(stanza, to)),
             RoomEffect::Reflect {
                 mut stanza,
                 mut to,
@@ -402,28 +409,28 @@ impl RoomHome {
                 if is_history {
                     self.room.add_to_history(stanza.clone(), now);
                 }
-                out.push(RoomOutput::Many(stanza, to));
+                out.push(ReadyRoomAction::Many(stanza, to));
             }
             RoomEffect::NotifyAbsent(mut stanza, to) => {
                 if let Some(row) = row {
                     StanzaId::add(&mut stanza, row, self.room.jid());
                 }
-                out.push(RoomOutput::Many(
+                out.push(ReadyRoomAction::Many(
                     self.room.mention_notification(&stanza, now),
                     to,
                 ));
             }
             RoomEffect::History(to, wanted) => {
                 let earlier = self.room.history_for_join(wanted).into_iter();
-                out.extend(earlier.map(|stanza| RoomOutput::One(stanza.with_to(to.clone()))));
+                out.extend(earlier.map(|stanza| ReadyRoomAction::One(stanza.with_to(to.clone()))));
             }
             RoomEffect::Archive { request, sees_jids } => {
-                out.push(RoomOutput::Archive(request, sees_jids));
+                out.push(ReadyRoomAction::Archive(request, sees_jids));
             }
             RoomEffect::Moderate(retraction, moderation) => {
-                out.push(RoomOutput::Moderate(retraction, moderation));
+                out.push(ReadyRoomAction::Moderate(retraction, moderation));
             }
-            RoomEffect::Erase(erasure) => out.push(RoomOutput::Erase(erasure)),
+            RoomEffect::Erase(erasure) => out.push(ReadyRoomAction::Erase(erasure)),
         }
     }
 }

@@ -21,7 +21,7 @@ fn stanza(from: &str, xml: &str) -> Stanza {
 /// A room with the steps that it has not written yet.
 struct TestRoomHome {
     home: RoomHome,
-    steps: Vec<RoomHomeStep>,
+    steps: Vec<RoomWritesAndActions>,
 }
 
 fn handle_stanza(home: &mut TestRoomHome, from: &str, xml: &str, now: u64) {
@@ -56,15 +56,15 @@ fn new_home() -> TestRoomHome {
 }
 
 /// Writes and performs all pending steps. Returns the kind and recipient of each stanza sent.
-fn flush(home: &mut TestRoomHome, rows: &[RowId]) -> Vec<(StanzaType, String)> {
+fn flush(home: &mut TestRoomHome, rows: &[StoredMessageId]) -> Vec<(StanzaType, String)> {
     let mut sent = Vec::new();
     for out in home.home.run(std::mem::take(&mut home.steps), rows, 2_000) {
         match out {
-            RoomOutput::One(stanza) => {
+            ReadyRoomAction::One(stanza) => {
                 let to = stanza.to.as_ref().map(ToString::to_string);
                 sent.push((stanza.kind, to.unwrap_or_default()));
             }
-            RoomOutput::Many(stanza, to) => {
+            ReadyRoomAction::Many(stanza, to) => {
                 sent.extend(to.iter().map(|to| (stanza.kind, to.to_string())));
             }
             _ => {}
@@ -97,7 +97,7 @@ fn a_replay_skips_an_occupant_who_joined_later_in_the_same_millisecond() {
     send_message(&mut home, "romeo", 1_000);
     let said = home.steps[1].write.messages[0].received;
     join_room(&mut home, "juliet", 1_000);
-    flush(&mut home, &[RowId::from_halves(5, 1)]);
+    flush(&mut home, &[StoredMessageId::from_halves(5, 1)]);
     let message = format!("<message to='{ROOM}' type='groupchat'><body>hello</body></message>");
     let past = HistoryMessage {
         stanza: stanza(ROOM, &message),
@@ -139,8 +139,8 @@ fn a_resent_message_is_reflected_to_a_sender_whose_join_was_lost_in_the_crash() 
     );
 }
 
-fn row_at(time: u64) -> RowId {
-    RowId::from_halves(RowId::order_at(time), 1)
+fn row_at(time: u64) -> StoredMessageId {
+    StoredMessageId::from_halves(StoredMessageId::order_at(time), 1)
 }
 
 #[test]
@@ -170,7 +170,10 @@ fn a_checkpoint_passes_a_message_only_when_its_fan_out_is_settled() {
         mut steps,
     } = home;
     home.write(steps.iter_mut().collect());
-    home.written(steps.iter_mut().collect(), &[RowId::from_halves(5, 1)]);
+    home.written(
+        steps.iter_mut().collect(),
+        &[StoredMessageId::from_halves(5, 1)],
+    );
     let in_flight = home.perform(steps.remove(0), 2_000).1.clone();
     home.checkpoint(false);
     assert!(home.room.checkpoint.settled_until < 2_000 && home.needs_checkpoint());

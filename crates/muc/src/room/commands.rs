@@ -8,7 +8,7 @@ use rookery_stanza::{Condition, Jid, Stanza, StanzaError, ns as names};
 use rookery_xml::Element;
 
 use super::erasure::EraseCommand;
-use super::step::{RoomTransition, SplitRoomTransition};
+use super::step::{RoomStateTransition, SplitRoomTransition};
 use super::{Room, StanzaResult, refuse};
 use crate::affiliation::{Affiliation, Role};
 
@@ -25,7 +25,7 @@ pub(super) enum RoomCommand {
 }
 
 /// The next stage of an ad-hoc command: a form to fill in, or completion.
-pub(super) enum CommandStage {
+pub(super) enum AdHocCommandStage {
     /// The requester must fill in this form.
     NeedsForm(DataForm),
     /// The command has completed, with an optional result.
@@ -92,7 +92,7 @@ impl Room {
         request: &Stanza,
         from: &Jid,
         now: u64,
-        step: &mut RoomTransition,
+        step: &mut RoomStateTransition,
     ) -> StanzaResult {
         let command = AdHocCommandPayload::parse(command).map_err(StanzaError::from)?;
         let Some(known) = RoomCommand::from_node(&command.node) else {
@@ -102,13 +102,13 @@ impl Room {
             return refuse(Condition::Forbidden);
         }
         let session = format!("{now:x}-{}", request.id.as_deref().unwrap_or_default());
-        let mut after = RoomTransition::default();
+        let mut after = RoomStateTransition::default();
         let answer = if command.is_canceled {
             command.answer(AdHocCommandStatus::Canceled, &session, None)
         } else {
             let stage = if known == RoomCommand::EraseMessages {
                 match &command.form {
-                    None => CommandStage::NeedsForm(super::erasure::form(from)),
+                    None => AdHocCommandStage::NeedsForm(super::erasure::form(from)),
                     Some(form) => {
                         let done = command.answer(AdHocCommandStatus::Completed, &session, None);
                         let erasure = EraseCommand {
@@ -127,10 +127,10 @@ impl Room {
                 self.manage_hats(known, command.form.as_ref(), &mut split)?
             };
             match stage {
-                CommandStage::NeedsForm(form) => {
+                AdHocCommandStage::NeedsForm(form) => {
                     command.answer(AdHocCommandStatus::Executing, &session, [form.to_element()])
                 }
-                CommandStage::Done(result) => {
+                AdHocCommandStage::Done(result) => {
                     command.answer(AdHocCommandStatus::Completed, &session, result)
                 }
             }

@@ -6,10 +6,10 @@ use rookery_storage::SearchTerm;
 use rookery_xml::Element;
 
 use super::lists::ActorAndReason;
-use super::presence::{self, PresenceDetails, status, status_element};
+use super::presence::{self, MucPresenceAnnotations, status, status_element};
 use super::record::RoomConfigRecord;
 use super::settings::{AdminAndOwnerLists, RoomSettings};
-use super::step::{RoomTransition, SplitRoomTransition};
+use super::step::{RoomStateTransition, SplitRoomTransition};
 use super::{Room, StanzaResult, refuse};
 use crate::affiliation::{Affiliation, Role};
 use crate::ns;
@@ -38,7 +38,7 @@ impl Room {
         query: &Element,
         request: &Stanza,
         from: &Jid,
-        step: &mut RoomTransition,
+        step: &mut RoomStateTransition,
     ) -> StanzaResult {
         if self.affiliation(from) != Affiliation::Owner {
             return refuse(Condition::Forbidden);
@@ -68,7 +68,7 @@ impl Room {
         &mut self,
         form: &DataForm,
         request: &Stanza,
-        step: &mut RoomTransition,
+        step: &mut RoomStateTransition,
     ) -> StanzaResult {
         let mut settings = self.settings.clone();
         let people = settings.apply_form(form)?;
@@ -77,7 +77,7 @@ impl Room {
         let was_locked = std::mem::take(&mut self.is_locked);
         self.write_settings(step);
         step.send(request.result_reply(None));
-        let mut after = RoomTransition::default();
+        let mut after = RoomStateTransition::default();
         let mut split = SplitRoomTransition {
             main: step,
             deferred: &mut after,
@@ -157,14 +157,14 @@ impl Room {
             .collect();
         for (nick, role, affiliation) in occupants {
             if is_closed && affiliation < Affiliation::Member {
-                let note = PresenceDetails {
+                let note = MucPresenceAnnotations {
                     codes: vec![status::MEMBERS_ONLY],
-                    ..PresenceDetails::default()
+                    ..MucPresenceAnnotations::default()
                 };
                 self.expel(&nick, &note, split);
             } else if before.messaging.is_moderated && !is_moderated && role == Role::Visitor {
                 // Everybody has voice in a room that is not moderated.
-                let mut rest = RoomTransition::default();
+                let mut rest = RoomStateTransition::default();
                 self.set_role(&nick, Role::Participant, None, &mut rest);
                 split.main.records.append(&mut rest.records);
                 split.deferred.effects.append(&mut rest.effects);
@@ -173,7 +173,7 @@ impl Room {
     }
 
     /// Notifies the occupants of a configuration change (§10.2.1).
-    fn announce_settings(&self, before: &RoomSettings, step: &mut RoomTransition) {
+    fn announce_settings(&self, before: &RoomSettings, step: &mut RoomStateTransition) {
         let (was, is) = (&before.visibility, &self.settings.visibility);
         let mut codes = Vec::new();
         if was.is_logged != is.is_logged {
@@ -200,7 +200,7 @@ impl Room {
     }
 
     /// Sends status codes to all occupants.
-    pub(super) fn broadcast_codes(&self, codes: &[u16], step: &mut RoomTransition) {
+    pub(super) fn broadcast_codes(&self, codes: &[u16], step: &mut RoomStateTransition) {
         if codes.is_empty() {
             return;
         }
@@ -213,7 +213,7 @@ impl Room {
     }
 
     /// Removes all occupants and destroys the room (§10.9).
-    pub fn destroy(&mut self, destroy: Option<&Element>, step: &mut RoomTransition) {
+    pub fn destroy(&mut self, destroy: Option<&Element>, step: &mut RoomStateTransition) {
         let mut told = Element::new("destroy", ns::USER);
         if let Some(destroy) = destroy {
             if let Some(venue) = destroy.attribute("jid") {
@@ -240,7 +240,7 @@ impl Room {
     }
 
     /// Stores the room's configuration. Public rooms are indexed by name, so that disco#items can list them.
-    pub(super) fn write_settings(&self, step: &mut RoomTransition) {
+    pub(super) fn write_settings(&self, step: &mut RoomStateTransition) {
         let is_found = self.settings.access.is_public && !self.is_locked;
         let term = is_found.then(|| SearchTerm {
             field: RoomConfigRecord::PUBLIC,

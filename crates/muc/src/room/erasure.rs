@@ -2,12 +2,12 @@
 
 use rookery_stanza::payload::command::AdHocCommandPayload;
 use rookery_stanza::payload::data_form::{DataForm, FormField, FormFieldType, FormType};
-use rookery_stanza::{Condition, Jid, RowId, Stanza};
+use rookery_stanza::{Condition, Jid, Stanza, StoredMessageId};
 use rookery_xml::Element;
 
 use super::commands::bad_payload;
 use super::moderation::{moderated_by, notice, tombstone};
-use super::step::{MessageErasureRequest, ModerationRequest, RoomEffect, RoomTransition};
+use super::step::{MessageErasureRequest, ModerationRequest, RoomEffect, RoomStateTransition};
 use super::{Room, StanzaResult, refuse};
 use crate::affiliation::Affiliation;
 
@@ -44,7 +44,7 @@ impl Room {
         command: EraseCommand<'_>,
         from: &Jid,
         now: u64,
-        step: &mut RoomTransition,
+        step: &mut RoomStateTransition,
     ) -> StanzaResult {
         let own = self.affiliation(from);
         let account = command
@@ -80,9 +80,9 @@ impl Room {
     /// Notifies the occupants and answers the request, after these messages were erased.
     pub(crate) fn finish_erasure(
         &mut self,
-        rows: &[RowId],
+        rows: &[StoredMessageId],
         erasure: MessageErasureRequest,
-    ) -> Vec<RoomTransition> {
+    ) -> Vec<RoomStateTransition> {
         for row in rows {
             self.remove_from_history(*row, None);
         }
@@ -99,9 +99,9 @@ impl Room {
                 },
             )
         });
-        let mut steps: Vec<RoomTransition> = told.collect();
+        let mut steps: Vec<RoomStateTransition> = told.collect();
         let note = AdHocCommandPayload::note(format!("{} messages are erased", rows.len()));
-        let mut last = RoomTransition::default();
+        let mut last = RoomStateTransition::default();
         last.send(
             erasure
                 .request

@@ -8,10 +8,10 @@ use rookery_storage::removal;
 use rookery_xml::Element;
 use sha1::{Digest, Sha1};
 
-use super::commands::{CommandStage, RoomCommand, bad_payload};
-use super::presence::{PresenceDetails, status};
+use super::commands::{AdHocCommandStage, RoomCommand, bad_payload};
+use super::presence::{MucPresenceAnnotations, status};
 use super::record::HatRecord;
-use super::step::{RoomTransition, SplitRoomTransition};
+use super::step::{RoomStateTransition, SplitRoomTransition};
 use super::{Room, refuse};
 use crate::ns;
 
@@ -127,13 +127,15 @@ impl Room {
         command: RoomCommand,
         form: Option<&DataForm>,
         split: &mut SplitRoomTransition<'_>,
-    ) -> Result<CommandStage, Box<StanzaError>> {
+    ) -> Result<AdHocCommandStage, Box<StanzaError>> {
         let form = match (command, form) {
-            (RoomCommand::ListHats, _) => return Ok(CommandStage::Done(Some(self.hats.table()))),
-            (RoomCommand::ListAssignedHats, _) => {
-                return Ok(CommandStage::Done(Some(self.hats.assignment_table())));
+            (RoomCommand::ListHats, _) => {
+                return Ok(AdHocCommandStage::Done(Some(self.hats.table())));
             }
-            (_, None) => return Ok(CommandStage::NeedsForm(self.hats_form(command))),
+            (RoomCommand::ListAssignedHats, _) => {
+                return Ok(AdHocCommandStage::Done(Some(self.hats.assignment_table())));
+            }
+            (_, None) => return Ok(AdHocCommandStage::NeedsForm(self.hats_form(command))),
             (_, Some(form)) => form,
         };
         let uri = form.value(URI).map(str::trim).unwrap_or_default();
@@ -147,7 +149,7 @@ impl Room {
             self.write_hat(uri, hat, split.main);
             self.broadcast_codes(&[status::CONFIGURATION_CHANGED], split.deferred);
             self.broadcast_hats(&wearers, split.deferred);
-            return Ok(CommandStage::Done(None));
+            return Ok(AdHocCommandStage::Done(None));
         }
         let Some(mut hat) = known else {
             return refuse(Condition::ItemNotFound);
@@ -157,7 +159,7 @@ impl Room {
             split.main.remove(HatRecord::KIND, uri);
             self.broadcast_codes(&[status::CONFIGURATION_CHANGED], split.deferred);
             self.broadcast_hats(&hat.wearers, split.deferred);
-            return Ok(CommandStage::Done(None));
+            return Ok(AdHocCommandStage::Done(None));
         }
         let Some(account) = form.value(JID).and_then(|jid| self.account_of(jid)) else {
             return bad_payload();
@@ -174,7 +176,7 @@ impl Room {
             self.write_hat(uri, hat, split.main);
             self.broadcast_hats(&BTreeSet::from([account]), split.deferred);
         }
-        Ok(CommandStage::Done(None))
+        Ok(AdHocCommandStage::Done(None))
     }
 
     fn hats_form(&self, command: RoomCommand) -> DataForm {
@@ -215,7 +217,7 @@ impl Room {
     }
 
     /// Unassigns all hats from a deleted account.
-    pub(super) fn unassign_all_hats(&mut self, account: &BareJid, step: &mut RoomTransition) {
+    pub(super) fn unassign_all_hats(&mut self, account: &BareJid, step: &mut RoomStateTransition) {
         let hats = self.hats.0.clone().into_iter();
         for (uri, mut hat) in hats.filter(|(_, hat)| hat.wearers.contains(account)) {
             hat.wearers.remove(account);
@@ -223,7 +225,7 @@ impl Room {
         }
     }
 
-    fn write_hat(&mut self, uri: &str, hat: Hat, step: &mut RoomTransition) {
+    fn write_hat(&mut self, uri: &str, hat: Hat, step: &mut RoomStateTransition) {
         let found_by = hat
             .wearers
             .iter()
@@ -234,11 +236,11 @@ impl Room {
     }
 
     /// Broadcasts the presence of these accounts with their current hats.
-    fn broadcast_hats(&self, accounts: &BTreeSet<BareJid>, after: &mut RoomTransition) {
+    fn broadcast_hats(&self, accounts: &BTreeSet<BareJid>, after: &mut RoomStateTransition) {
         let there = self.occupants.iter();
         for occupant in there.filter(|it| accounts.contains(&it.account)) {
             if let Some(client) = occupant.displayed_client() {
-                self.announce(occupant, client, &PresenceDetails::default(), after);
+                self.announce(occupant, client, &MucPresenceAnnotations::default(), after);
             }
         }
     }

@@ -7,7 +7,7 @@ use rookery_stanza::{BareJid, Jid, Stanza, date};
 use rookery_xml::Element;
 
 use super::Room;
-use super::step::RoomTransition;
+use super::step::RoomStateTransition;
 use crate::{MAX_ANSWER_BYTES, ns};
 
 /// The most recent messages of a room, in their broadcast form, which are sent to joining users.
@@ -92,8 +92,8 @@ impl Room {
 
     /// Resends messages that a crashed home may not have delivered, to the clients that were present at the time.
     /// Sessions drop the duplicates.
-    pub(crate) fn resend_messages(&self, last: Vec<HistoryMessage>) -> RoomTransition {
-        let mut step = RoomTransition::default();
+    pub(crate) fn resend_messages(&self, last: Vec<HistoryMessage>) -> RoomStateTransition {
+        let mut step = RoomStateTransition::default();
         for HistoryMessage { stanza, received } in last {
             let clients = self.occupants.clients();
             let there = clients.filter(|(_, client)| client.joined_at < received);

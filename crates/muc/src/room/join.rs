@@ -6,9 +6,9 @@ use rookery_xml::Element;
 use super::affiliations::AffiliationEntry;
 use super::history::HistoryLimits;
 use super::occupants::{Occupant, OccupantClient};
-use super::presence::{self, PresenceDetails, PresenceRecipient, PresenceSource, status};
+use super::presence::{self, MucPresenceAnnotations, PresenceRecipient, PresenceSource, status};
 use super::record::{OccupantRecord, RoomCheckpointRecord};
-use super::step::{RoomEffect, RoomTransition};
+use super::step::{RoomEffect, RoomStateTransition};
 use super::{IncomingRoomStanza, Room, StanzaResult, refuse};
 use crate::affiliation::{Affiliation, Role};
 use crate::ns;
@@ -24,7 +24,7 @@ impl Room {
     pub(super) fn handle_available_presence(
         &mut self,
         incoming: IncomingRoomStanza<'_>,
-        step: &mut RoomTransition,
+        step: &mut RoomStateTransition,
     ) -> StanzaResult {
         let IncomingRoomStanza {
             stanza,
@@ -66,7 +66,11 @@ impl Room {
     }
 
     /// Adds the client to the room. Returns whether this join created the room.
-    fn add_client(&mut self, incoming: IncomingRoomStanza<'_>, step: &mut RoomTransition) -> bool {
+    fn add_client(
+        &mut self,
+        incoming: IncomingRoomStanza<'_>,
+        step: &mut RoomStateTransition,
+    ) -> bool {
         let IncomingRoomStanza {
             stanza,
             from,
@@ -117,7 +121,7 @@ impl Room {
         if let Some(occupant) = self.occupants.of(from)
             && let Some(client) = occupant.displayed_client()
         {
-            self.announce_to_others(occupant, client, &PresenceDetails::default(), step);
+            self.announce_to_others(occupant, client, &MucPresenceAnnotations::default(), step);
         }
         is_new
     }
@@ -174,7 +178,7 @@ impl Room {
         x: &Element,
         codes: &[u16],
         now: u64,
-        step: &mut RoomTransition,
+        step: &mut RoomStateTransition,
     ) {
         self.send_occupant_list(to, codes, step);
         step.effects
@@ -184,21 +188,26 @@ impl Room {
 
     /// Announces again the joins after this timestamp, because the room's previous home may have crashed before
     /// announcing them.
-    pub(crate) fn replay_joins(&self, after: u64) -> RoomTransition {
-        let mut step = RoomTransition::default();
+    pub(crate) fn replay_joins(&self, after: u64) -> RoomStateTransition {
+        let mut step = RoomStateTransition::default();
         let mut recent: Vec<_> = self.occupants.clients().collect();
         recent.retain(|(_, client)| client.joined_at > after);
         recent.sort_by_key(|(_, client)| client.joined_at);
         let first = recent.len().saturating_sub(MAX_REPEATED_JOINS);
         for (occupant, client) in recent.into_iter().skip(first) {
-            self.announce_to_others(occupant, client, &PresenceDetails::default(), &mut step);
+            self.announce_to_others(
+                occupant,
+                client,
+                &MucPresenceAnnotations::default(),
+                &mut step,
+            );
             self.send_occupant_list(&client.jid, &[], &mut step);
             step.send(self.subject_message().with_to(client.jid.clone()));
         }
         step
     }
 
-    fn send_occupant_list(&self, to: &Jid, codes: &[u16], step: &mut RoomTransition) {
+    fn send_occupant_list(&self, to: &Jid, codes: &[u16], step: &mut RoomStateTransition) {
         let Some(own) = self.occupants.of(to) else {
             return;
         };
@@ -208,7 +217,7 @@ impl Room {
                 && other.address != own.address
                 && self.is_announced(other.role)
             {
-                let note = PresenceDetails::default();
+                let note = MucPresenceAnnotations::default();
                 let recipient = PresenceRecipient::Other { sees_jids };
                 let source = PresenceSource::present(other, client);
                 let presence = self.presence(source, &note, recipient);
@@ -223,9 +232,9 @@ impl Room {
         let shown = shown
             .into_iter()
             .filter_map(|(is, code)| is.then_some(code));
-        let note = PresenceDetails {
+        let note = MucPresenceAnnotations {
             own_codes: shown.chain(codes.iter().copied()).collect(),
-            ..PresenceDetails::default()
+            ..MucPresenceAnnotations::default()
         };
         if let Some(client) = own.clients.iter().find(|it| it.jid == *to) {
             let source = PresenceSource::present(own, client);
@@ -239,7 +248,7 @@ impl Room {
         &mut self,
         occupant: &Occupant,
         incoming: IncomingRoomStanza<'_>,
-        step: &mut RoomTransition,
+        step: &mut RoomStateTransition,
     ) {
         let IncomingRoomStanza {
             stanza,
@@ -263,7 +272,7 @@ impl Room {
         if let Some(occupant) = self.occupants.of(from)
             && let Some(client) = occupant.displayed_client()
         {
-            self.announce(occupant, client, &PresenceDetails::default(), step);
+            self.announce(occupant, client, &MucPresenceAnnotations::default(), step);
         }
     }
 }
@@ -272,7 +281,7 @@ impl Room {
 pub(super) fn write_occupant(
     occupant: &Occupant,
     client: &OccupantClient,
-    step: &mut RoomTransition,
+    step: &mut RoomStateTransition,
 ) {
     let record = OccupantRecord::of(occupant, client);
     step.put(OccupantRecord::KIND, client.jid.as_str(), &record);

@@ -4,18 +4,23 @@ use rookery_stanza::{Condition, Jid, MessageType, Stanza, StanzaError, ns as nam
 
 use super::Room;
 use super::occupants::OccupantClient;
-use super::presence::{self, PresenceDetails, PresenceRecipient, PresenceSource, status};
+use super::presence::{self, MucPresenceAnnotations, PresenceRecipient, PresenceSource, status};
 use super::record::{OccupantRecord, RoomCheckpointRecord};
-use super::step::{RoomTransition, SplitRoomTransition};
+use super::step::{RoomStateTransition, SplitRoomTransition};
 use crate::affiliation::Affiliation;
 
 impl Room {
     /// Handles unavailable presence from a client, or from its server on its behalf.
-    pub(super) fn handle_leave(&mut self, from: &Jid, goodbye: Stanza, step: &mut RoomTransition) {
+    pub(super) fn handle_leave(
+        &mut self,
+        from: &Jid,
+        goodbye: Stanza,
+        step: &mut RoomStateTransition,
+    ) {
         self.remove_client(
             from,
             presence::sanitized(goodbye, &self.jid),
-            &PresenceDetails::default(),
+            &MucPresenceAnnotations::default(),
             step,
         );
     }
@@ -25,7 +30,7 @@ impl Room {
         &mut self,
         from: &Jid,
         stanza: &Stanza,
-        step: &mut RoomTransition,
+        step: &mut RoomStateTransition,
     ) {
         let error = stanza.child("error", names::CLIENT).ok().flatten();
         match error.map(|error| StanzaError::parse(&error).condition) {
@@ -50,10 +55,10 @@ impl Room {
     }
 
     /// Removes a client that has disappeared without sending unavailable presence.
-    pub fn remove_lost_client(&mut self, client: &Jid, step: &mut RoomTransition) {
-        let note = PresenceDetails {
+    pub fn remove_lost_client(&mut self, client: &Jid, step: &mut RoomStateTransition) {
+        let note = MucPresenceAnnotations {
             codes: vec![status::REMOVED_BY_ERROR],
-            ..PresenceDetails::default()
+            ..MucPresenceAnnotations::default()
         };
         self.remove_client(client, presence::unavailable(), &note, step);
     }
@@ -62,8 +67,8 @@ impl Room {
         &mut self,
         from: &Jid,
         goodbye: Stanza,
-        note: &PresenceDetails,
-        step: &mut RoomTransition,
+        note: &MucPresenceAnnotations,
+        step: &mut RoomStateTransition,
     ) {
         let Some((left, client)) = self.occupants.remove(from) else {
             return; // §17.2, rule 5
@@ -76,7 +81,7 @@ impl Room {
         if left.clients.is_empty() {
             let mut occupant = left;
             occupant.clients.push(last);
-            let mut rest = RoomTransition::default();
+            let mut rest = RoomStateTransition::default();
             let mut split = SplitRoomTransition {
                 main: step,
                 deferred: &mut rest,
@@ -91,14 +96,14 @@ impl Room {
             if let Some(shown) = left.displayed_client()
                 && !presence::is_same(&shown.presence, &client.presence)
             {
-                self.announce(&left, shown, &PresenceDetails::default(), step);
+                self.announce(&left, shown, &MucPresenceAnnotations::default(), step);
             }
         }
         self.destroy_if_empty(from, step);
     }
 
     /// Destroys an empty room if it is temporary (§7.14), or if its owner left without configuring it (§10.1.3).
-    pub(super) fn destroy_if_empty(&self, from: &Jid, step: &mut RoomTransition) {
+    pub(super) fn destroy_if_empty(&self, from: &Jid, step: &mut RoomStateTransition) {
         if !self.occupants.is_empty() {
             return;
         }

@@ -7,9 +7,9 @@ use rookery_xml::Element;
 use super::affiliations::AffiliationEntry;
 use super::join::write_occupant;
 use super::occupants::Occupant;
-use super::presence::{PresenceDetails, status};
+use super::presence::{MucPresenceAnnotations, status};
 use super::record::AffiliationRecord;
-use super::step::{RoomTransition, SplitRoomTransition};
+use super::step::{RoomStateTransition, SplitRoomTransition};
 use super::{Room, StanzaResult, refuse};
 use crate::affiliation::{Affiliation, Role};
 use crate::ns;
@@ -94,7 +94,7 @@ impl Room {
         query: &Element,
         request: &Stanza,
         from: &Jid,
-        step: &mut RoomTransition,
+        step: &mut RoomStateTransition,
     ) -> StanzaResult {
         let actor = self.occupants.of(from).map(|it| it.nick().to_owned());
         let items = query.children().filter(|it| it.is("item", ns::ADMIN));
@@ -117,7 +117,7 @@ impl Room {
                 }
             }
         }
-        let mut after = RoomTransition::default();
+        let mut after = RoomStateTransition::default();
         let mut split = SplitRoomTransition {
             main: step,
             deferred: &mut after,
@@ -240,7 +240,7 @@ impl Room {
             _ => None,
         };
         if let Some(code) = code {
-            let note = PresenceDetails {
+            let note = MucPresenceAnnotations {
                 codes: vec![code],
                 ..decision.presence_details()
             };
@@ -258,15 +258,15 @@ impl Room {
         } else {
             occupant.role.max(usual)
         };
-        let mut rest = RoomTransition::default();
+        let mut rest = RoomStateTransition::default();
         self.occupants.set_role(nick, role);
         if let Some(occupant) = self.occupants.named(nick) {
             for client in &occupant.clients {
                 write_occupant(occupant, client, &mut rest);
             }
-            let note = PresenceDetails {
+            let note = MucPresenceAnnotations {
                 reason: decision.reason.clone(),
-                ..PresenceDetails::default()
+                ..MucPresenceAnnotations::default()
             };
             if let Some(client) = occupant.displayed_client() {
                 self.announce(occupant, client, &note, &mut rest);
@@ -280,7 +280,7 @@ impl Room {
         &mut self,
         account: &BareJid,
         entry: AffiliationEntry,
-        step: &mut RoomTransition,
+        step: &mut RoomStateTransition,
     ) {
         let kind = AffiliationRecord::KIND;
         if entry == AffiliationEntry::default() {
@@ -359,11 +359,11 @@ impl ActorAndReason {
     }
 
     /// The actor and reason, for the resulting presence.
-    pub(super) fn presence_details(&self) -> PresenceDetails {
-        PresenceDetails {
+    pub(super) fn presence_details(&self) -> MucPresenceAnnotations {
+        MucPresenceAnnotations {
             actor: self.actor.clone(),
             reason: self.reason.clone(),
-            ..PresenceDetails::default()
+            ..MucPresenceAnnotations::default()
         }
     }
 }

@@ -9,7 +9,7 @@ use rookery_xml::Element;
 
 use super::Room;
 use super::occupants::Occupant;
-use super::step::{RoomEffect, RoomTransition};
+use super::step::{RoomEffect, RoomStateTransition};
 
 const MENTIONS: &str = "urn:xmpp:mmn:0";
 /// The namespace of references (XEP-0372), with which clients mark mentions.
@@ -23,7 +23,7 @@ impl Room {
         &self,
         message: &Stanza,
         sender: &Occupant,
-        step: &mut RoomTransition,
+        step: &mut RoomStateTransition,
     ) {
         if !self.settings.messaging.forwards_mentions || !message.has("body", names::CLIENT) {
             return;

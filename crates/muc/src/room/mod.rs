@@ -1,4 +1,4 @@
-//! A room as a pure state machine: each stanza yields a [`RoomTransition`] with writes and effects. One file for each concern.
+//! A room as a pure state machine: each stanza yields a [`RoomStateTransition`] with writes and effects. One file for each concern.
 //!
 //! * `join`, `nickname`, `leaving`: occupancy; `presence`: its broadcasts;
 //! * `message`, `subject`, `private_message`, `history`: messages;
@@ -67,7 +67,7 @@ use occupants::{Occupant, Occupants};
 pub use settings::RoomSettings;
 pub use step::{
     MessageErasureRequest, MessageRetraction, ModerationRequest, RoomArchiveEntry, RoomEffect,
-    RoomTransition,
+    RoomStateTransition,
 };
 use subject::RoomSubject;
 
@@ -185,7 +185,7 @@ impl Room {
         &mut self,
         owner: &BareJid,
         name: Option<String>,
-        step: &mut RoomTransition,
+        step: &mut RoomStateTransition,
     ) {
         let owned = affiliations::AffiliationEntry {
             affiliation: Affiliation::Owner,
@@ -249,8 +249,8 @@ impl Room {
 
     /// Handles a stanza addressed to the room or to an occupant. `session` is the sender's session id, and `now` is in
     /// unix milliseconds.
-    pub fn handle(&mut self, stanza: Stanza, session: u64, now: u64) -> RoomTransition {
-        let mut step = RoomTransition::default();
+    pub fn handle(&mut self, stanza: Stanza, session: u64, now: u64) -> RoomStateTransition {
+        let mut step = RoomStateTransition::default();
         let (Some(from), Some(to)) = (stanza.from.clone(), stanza.to.clone()) else {
             return step;
         };
@@ -276,7 +276,7 @@ impl Room {
         &mut self,
         kind: PresenceType,
         incoming: IncomingRoomStanza<'_>,
-        step: &mut RoomTransition,
+        step: &mut RoomStateTransition,
     ) -> StanzaResult {
         let IncomingRoomStanza {
             stanza,
@@ -313,7 +313,7 @@ impl Room {
     }
 
     /// Answers a stanza with an error.
-    fn refuse(&self, stanza: &Stanza, error: StanzaError, step: &mut RoomTransition) {
+    fn refuse(&self, stanza: &Stanza, error: StanzaError, step: &mut RoomStateTransition) {
         let error = match stanza.kind {
             StanzaType::Iq(_) => error,
             _ => error.with_by(self.jid.to_jid()),

@@ -1,11 +1,11 @@
 //! XEP-0425: moderators retract the messages of others.
 
 use rookery_stanza::payload::retraction::RetractionTombstone;
-use rookery_stanza::{BareJid, Condition, Jid, MessageType, RowId, Stanza, ns as names};
+use rookery_stanza::{BareJid, Condition, Jid, MessageType, Stanza, StoredMessageId, ns as names};
 use rookery_xml::Element;
 
 use super::presence::occupant_id;
-use super::step::{MessageRetraction, ModerationRequest, RoomEffect, RoomTransition};
+use super::step::{MessageRetraction, ModerationRequest, RoomEffect, RoomStateTransition};
 use super::{Room, StanzaResult, refuse};
 use crate::affiliation::Role;
 use crate::ns;
@@ -17,7 +17,7 @@ impl Room {
         request: &Stanza,
         from: &Jid,
         now: u64,
-        step: &mut RoomTransition,
+        step: &mut RoomStateTransition,
     ) -> StanzaResult {
         let moderator = self.occupant(from)?;
         if moderator.role != Role::Moderator {
@@ -32,7 +32,7 @@ impl Room {
         }
         let Some(row) = moderate
             .attribute("id")
-            .and_then(|id| id.parse::<RowId>().ok())
+            .and_then(|id| id.parse::<StoredMessageId>().ok())
         else {
             return refuse(Condition::ItemNotFound);
         };
@@ -66,10 +66,10 @@ impl Room {
     /// Announces a completed moderation to the occupants, and answers the moderator.
     pub(crate) fn finish_moderation(
         &mut self,
-        row: RowId,
+        row: StoredMessageId,
         moderation: ModerationRequest,
-    ) -> RoomTransition {
-        let mut step = RoomTransition::default();
+    ) -> RoomStateTransition {
+        let mut step = RoomStateTransition::default();
         self.remove_from_history(row, None);
         step.append = Some(super::RoomArchiveEntry {
             stanza: moderation.notice.clone(),
@@ -86,7 +86,7 @@ impl Room {
     }
 
     /// Removes a retracted message from the discussion history. With `sender`, only if it has that occupant id.
-    pub(super) fn remove_from_history(&mut self, row: RowId, sender: Option<&str>) {
+    pub(super) fn remove_from_history(&mut self, row: StoredMessageId, sender: Option<&str>) {
         let id = row.to_string();
         self.history.remove_matching(|message| {
             let own = message.child("stanza-id", names::STANZA_ID).ok().flatten();
@@ -112,7 +112,7 @@ pub(super) fn moderated_by(by: &Jid, id: &str) -> Element {
 /// Builds the retraction notice for the occupants.
 pub(super) fn notice(
     room: &BareJid,
-    row: RowId,
+    row: StoredMessageId,
     moderated: &Element,
     reason: Option<Element>,
 ) -> Stanza {
@@ -129,7 +129,7 @@ pub(super) fn notice(
 }
 
 /// Builds the `<apply-to/>` of XEP-0425 version 0.2.
-fn legacy_notice(row: RowId, moderated: &Element, reason: Option<&Element>) -> Element {
+fn legacy_notice(row: StoredMessageId, moderated: &Element, reason: Option<&Element>) -> Element {
     let by = moderated.attribute("by").unwrap_or_default();
     let mut legacy = Element::new("moderated", ns::LEGACY_MODERATION)
         .with_attribute("by", by.to_owned())

@@ -4,8 +4,8 @@ use rookery_stanza::{BareJid, Condition};
 
 use super::join::write_occupant;
 use super::occupants::{Occupant, OccupantClient};
-use super::presence::{self, PresenceDetails, PresenceRecipient, PresenceSource, status};
-use super::step::RoomTransition;
+use super::presence::{self, MucPresenceAnnotations, PresenceRecipient, PresenceSource, status};
+use super::step::RoomStateTransition;
 use super::{IncomingRoomStanza, Room, StanzaResult, refuse};
 
 impl Room {
@@ -25,7 +25,7 @@ impl Room {
         &mut self,
         incoming: IncomingRoomStanza<'_>,
         is_joining: bool,
-        step: &mut RoomTransition,
+        step: &mut RoomStateTransition,
     ) -> StanzaResult {
         let IncomingRoomStanza {
             stanza,
@@ -42,10 +42,10 @@ impl Room {
         let Some(before) = self.occupants.remove_all(&former) else {
             return Ok(());
         };
-        let note = PresenceDetails {
+        let note = MucPresenceAnnotations {
             codes: vec![status::NICK_CHANGED],
             nick: Some(nick.to_owned()),
-            ..PresenceDetails::default()
+            ..MucPresenceAnnotations::default()
         };
         self.announce_former_nick(&before, &note, step);
         let after = Occupant {
@@ -64,7 +64,7 @@ impl Room {
         if let Some(occupant) = self.occupants.of(from)
             && let Some(client) = occupant.clients.iter().find(|it| it.jid == *from)
         {
-            let note = PresenceDetails::default();
+            let note = MucPresenceAnnotations::default();
             self.announce_to_others(occupant, client, &note, step);
             let mut own = occupant.jids();
             own.retain(|jid| !is_joining || jid != from);
@@ -79,8 +79,8 @@ impl Room {
     fn announce_former_nick(
         &self,
         before: &Occupant,
-        note: &PresenceDetails,
-        step: &mut RoomTransition,
+        note: &MucPresenceAnnotations,
+        step: &mut RoomStateTransition,
     ) {
         let Some(client) = before.displayed_client() else {
             return;

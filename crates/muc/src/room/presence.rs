@@ -6,7 +6,7 @@ use rookery_xml::Element;
 
 use super::Room;
 use super::occupants::{Occupant, OccupantClient};
-use super::step::{RoomTransition, SplitRoomTransition};
+use super::step::{RoomStateTransition, SplitRoomTransition};
 use crate::affiliation::{Affiliation, Role};
 use crate::ns;
 
@@ -31,7 +31,7 @@ pub(crate) mod status {
 
 /// Status codes and item details to add to an occupant's presence.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct PresenceDetails {
+pub(crate) struct MucPresenceAnnotations {
     /// Status codes for all recipients.
     pub(crate) codes: Vec<u16>,
     /// Status codes for the self-presence only.
@@ -110,7 +110,7 @@ impl Room {
     pub(crate) fn presence(
         &self,
         source: PresenceSource<'_>,
-        note: &PresenceDetails,
+        note: &MucPresenceAnnotations,
         recipient: PresenceRecipient,
     ) -> Stanza {
         let PresenceSource {
@@ -161,8 +161,8 @@ impl Room {
         &self,
         occupant: &Occupant,
         client: &OccupantClient,
-        note: &PresenceDetails,
-        step: &mut RoomTransition,
+        note: &MucPresenceAnnotations,
+        step: &mut RoomStateTransition,
     ) {
         self.announce_to_others(occupant, client, note, step);
         self.announce_to_self(occupant, client, note, step);
@@ -172,8 +172,8 @@ impl Room {
         &self,
         occupant: &Occupant,
         client: &OccupantClient,
-        note: &PresenceDetails,
-        step: &mut RoomTransition,
+        note: &MucPresenceAnnotations,
+        step: &mut RoomStateTransition,
     ) {
         let source = PresenceSource::present(occupant, client);
         let own = self.presence(source, note, PresenceRecipient::Own);
@@ -184,8 +184,8 @@ impl Room {
         &self,
         occupant: &Occupant,
         client: &OccupantClient,
-        note: &PresenceDetails,
-        step: &mut RoomTransition,
+        note: &MucPresenceAnnotations,
+        step: &mut RoomStateTransition,
     ) {
         if !self.is_announced(occupant.role) {
             return;
@@ -198,8 +198,8 @@ impl Room {
     fn send_to_others(
         &self,
         source: PresenceSource<'_>,
-        note: &PresenceDetails,
-        step: &mut RoomTransition,
+        note: &MucPresenceAnnotations,
+        step: &mut RoomStateTransition,
     ) {
         let others = self.occupants.clients();
         let others = others.filter(|(it, _)| it.address != source.occupant.address);
@@ -221,7 +221,7 @@ impl Room {
         &self,
         occupant: &Occupant,
         goodbye: &Stanza,
-        note: &PresenceDetails,
+        note: &MucPresenceAnnotations,
         split: &mut SplitRoomTransition<'_>,
     ) {
         for client in &occupant.clients {

@@ -3,7 +3,7 @@
 use rookery_stanza::{Condition, MessageType, StanzaType};
 use rookery_xml::Element;
 
-use super::step::RoomTransition;
+use super::step::RoomStateTransition;
 use super::{IncomingRoomStanza, Room, StanzaResult, refuse};
 use crate::ns;
 
@@ -11,7 +11,7 @@ impl Room {
     pub(super) fn private_message(
         &mut self,
         incoming: IncomingRoomStanza<'_>,
-        step: &mut RoomTransition,
+        step: &mut RoomStateTransition,
     ) -> StanzaResult {
         let IncomingRoomStanza { stanza, from, .. } = incoming;
         if stanza.kind == StanzaType::Message(MessageType::Groupchat) {

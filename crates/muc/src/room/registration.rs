@@ -6,7 +6,7 @@ use rookery_xml::Element;
 
 use super::affiliations::AffiliationEntry;
 use super::lists::ActorAndReason;
-use super::step::{RoomTransition, SplitRoomTransition};
+use super::step::{RoomStateTransition, SplitRoomTransition};
 use super::{Room, StanzaResult, refuse};
 use crate::affiliation::Affiliation;
 use crate::ns;
@@ -67,7 +67,7 @@ impl Room {
         query: &Element,
         request: &Stanza,
         from: &Jid,
-        step: &mut RoomTransition,
+        step: &mut RoomStateTransition,
     ) -> StanzaResult {
         let account = from.bare();
         let affiliation = self.affiliations.of(&account);
@@ -124,7 +124,7 @@ impl Room {
         account: &BareJid,
         registration: MemberRegistration<'_>,
         is_by_others: bool,
-        step: &mut RoomTransition,
+        step: &mut RoomStateTransition,
     ) {
         let MemberRegistration { nick, notifies_all } = registration;
         let entry = self.affiliations.get(account);
@@ -134,7 +134,7 @@ impl Room {
             notifies_all,
             ..entry
         };
-        let mut after = RoomTransition::default();
+        let mut after = RoomStateTransition::default();
         let mut split = SplitRoomTransition {
             main: step,
             deferred: &mut after,
@@ -152,7 +152,7 @@ impl Room {
         &mut self,
         account: &BareJid,
         request: &Stanza,
-        step: &mut RoomTransition,
+        step: &mut RoomStateTransition,
     ) -> StanzaResult {
         let entry = self.affiliations.get(account);
         if entry.affiliation < Affiliation::Member {
@@ -169,7 +169,7 @@ impl Room {
             notifies_all: false,
             ..entry
         };
-        let mut after = RoomTransition::default();
+        let mut after = RoomStateTransition::default();
         let mut split = SplitRoomTransition {
             main: step,
             deferred: &mut after,
@@ -189,7 +189,7 @@ impl Room {
         &self,
         account: &BareJid,
         registration: MemberRegistration<'_>,
-        step: &mut RoomTransition,
+        step: &mut RoomStateTransition,
     ) {
         let MemberRegistration { nick, notifies_all } = registration;
         let field = |name, kind, label| FormField::new(name).with_type(kind).with_label(label);
@@ -220,7 +220,7 @@ impl Room {
         &mut self,
         form: &DataForm,
         from: &Jid,
-        step: &mut RoomTransition,
+        step: &mut RoomStateTransition,
     ) -> StanzaResult {
         if self.affiliation(from) < Affiliation::Admin {
             return refuse(Condition::Forbidden);

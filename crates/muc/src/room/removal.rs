@@ -5,7 +5,7 @@ use rookery_storage::removal;
 
 use super::Room;
 use super::affiliations::AffiliationEntry;
-use super::step::RoomTransition;
+use super::step::RoomStateTransition;
 
 impl Room {
     /// Handles a host's notice that one of its accounts was deleted.
@@ -13,7 +13,7 @@ impl Room {
         &mut self,
         from: &Jid,
         notice: &Stanza,
-        step: &mut RoomTransition,
+        step: &mut RoomStateTransition,
     ) {
         let item = notice.child("item", names::ROSTER).ok().flatten();
         let account = item.and_then(|item| BareJid::parse(item.attribute("jid")?).ok());
@@ -24,15 +24,15 @@ impl Room {
     }
 
     /// Removes the accounts that were deleted while the room was not loaded.
-    pub(crate) fn remove_deleted_accounts(&mut self) -> RoomTransition {
-        let mut step = RoomTransition::default();
+    pub(crate) fn remove_deleted_accounts(&mut self) -> RoomStateTransition {
+        let mut step = RoomStateTransition::default();
         for account in std::mem::take(&mut self.deleted_accounts) {
             self.remove_account(&account, &mut step);
         }
         step
     }
 
-    fn remove_account(&mut self, account: &BareJid, step: &mut RoomTransition) {
+    fn remove_account(&mut self, account: &BareJid, step: &mut RoomStateTransition) {
         if self.affiliations.get(account) != AffiliationEntry::default() {
             let before = self.affiliations.of(account);
             self.write_affiliation(account, AffiliationEntry::default(), step);

@@ -6,9 +6,9 @@ use rookery_xml::Element;
 use super::join::write_occupant;
 use super::lists::ActorAndReason;
 use super::occupants::Occupant;
-use super::presence::{self, PresenceDetails, status};
+use super::presence::{self, MucPresenceAnnotations, status};
 use super::record::OccupantRecord;
-use super::step::{RoomTransition, SplitRoomTransition};
+use super::step::{RoomStateTransition, SplitRoomTransition};
 use super::{Room, StanzaResult, refuse};
 use crate::affiliation::{Affiliation, Role};
 use crate::ns;
@@ -74,7 +74,7 @@ impl Room {
         nick: &str,
         role: Role,
         reason: Option<String>,
-        step: &mut RoomTransition,
+        step: &mut RoomStateTransition,
     ) {
         self.occupants.set_role(nick, role);
         let Some(occupant) = self.occupants.named(nick).cloned() else {
@@ -89,9 +89,9 @@ impl Room {
         for client in &occupant.clients {
             write_occupant(&occupant, client, step);
         }
-        let note = PresenceDetails {
+        let note = MucPresenceAnnotations {
             reason,
-            ..PresenceDetails::default()
+            ..MucPresenceAnnotations::default()
         };
         if let Some(client) = occupant.displayed_client() {
             self.announce(&occupant, client, &note, step);
@@ -102,7 +102,7 @@ impl Room {
     pub(super) fn expel(
         &mut self,
         nick: &str,
-        note: &PresenceDetails,
+        note: &MucPresenceAnnotations,
         split: &mut SplitRoomTransition<'_>,
     ) -> Option<Occupant> {
         let occupant = self.occupants.remove_all(nick)?;
@@ -123,14 +123,14 @@ impl Room {
         split: &mut SplitRoomTransition<'_>,
     ) {
         if role == Role::None {
-            let note = PresenceDetails {
+            let note = MucPresenceAnnotations {
                 codes: vec![status::KICKED],
                 ..decision.presence_details()
             };
             self.expel(nick, &note, split);
             return;
         }
-        let mut rest = RoomTransition::default();
+        let mut rest = RoomStateTransition::default();
         self.set_role(nick, role, decision.reason.clone(), &mut rest);
         split.main.records.append(&mut rest.records);
         split.deferred.effects.append(&mut rest.effects);

@@ -1,6 +1,6 @@
 //! The result of one input to a room: store writes, and the actions to perform after them.
 
-use rookery_stanza::{Jid, RowId, Stanza};
+use rookery_stanza::{Jid, Stanza, StoredMessageId};
 use rookery_storage::record::VersionedRecord;
 use rookery_storage::{RecordWrite, SearchTerm};
 
@@ -8,7 +8,7 @@ use super::history::HistoryLimits;
 
 /// The result of one input to a room. The actions in `effects` are performed only after the writes are durable.
 #[derive(Debug, Default)]
-pub struct RoomTransition {
+pub struct RoomStateTransition {
     /// Changes to the room's records.
     pub records: Vec<RecordWrite>,
     /// A message to append to the room's archive.
@@ -67,7 +67,7 @@ pub enum RoomEffect {
 #[derive(Debug)]
 pub struct MessageRetraction {
     /// The message's id in the archive.
-    pub row: RowId,
+    pub row: StoredMessageId,
     /// If set, the message is retracted only if its sender has this occupant id.
     pub sender: Option<String>,
     /// The tombstone that replaces the message.
@@ -102,19 +102,19 @@ pub struct MessageErasureRequest {
     pub response_payload: rookery_xml::Element,
 }
 
-/// A [`RoomTransition`] whose effects are collected in two parts, so that the caller can order them, for example around
+/// A [`RoomStateTransition`] whose effects are collected in two parts, so that the caller can order them, for example around
 /// an IQ result (§8.2).
 #[derive(Debug)]
 pub(crate) struct SplitRoomTransition<'a> {
     /// Receives all writes, and the effects that are performed first.
-    pub(crate) main: &'a mut RoomTransition,
+    pub(crate) main: &'a mut RoomStateTransition,
     /// Receives the effects that the caller appends to `main` afterwards.
-    pub(crate) deferred: &'a mut RoomTransition,
+    pub(crate) deferred: &'a mut RoomStateTransition,
 }
 
-// === impl RoomTransition ===
+// === impl RoomStateTransition ===
 
-impl RoomTransition {
+impl RoomStateTransition {
     pub(crate) fn send(&mut self, stanza: Stanza) {
         self.effects.push(RoomEffect::Send(stanza));
     }

@@ -6,7 +6,7 @@ use rookery_xml::Element;
 
 use super::occupants::Occupant;
 use super::record::SubjectRecord;
-use super::step::{RoomEffect, RoomTransition};
+use super::step::{RoomEffect, RoomStateTransition};
 use super::{Room, StanzaResult, refuse};
 use crate::affiliation::Role;
 
@@ -25,7 +25,7 @@ impl Room {
         stanza: &Stanza,
         sender: &Occupant,
         now: u64,
-        step: &mut RoomTransition,
+        step: &mut RoomStateTransition,
     ) -> StanzaResult {
         let is_free = self.settings.messaging.anybody_changes_subject;
         let needed = if is_free {

@@ -7,7 +7,7 @@ use rookery_xml::{StreamNamespaces, XmlLimits};
 
 use super::join::write_occupant;
 use super::*;
-use crate::home::{RoomHome, RoomOutput};
+use crate::home::{ReadyRoomAction, RoomHome};
 
 const ROOM: &str = "cave@rooms.example";
 
@@ -92,15 +92,17 @@ impl TestRoom {
         let step = self.home.handle(stanza, None, 1_000);
         self.is_destroyed |= step.destroys_room;
         self.rows += 1;
-        let row = rookery_stanza::RowId::from_halves(self.rows, 1);
+        let row = rookery_stanza::StoredMessageId::from_halves(self.rows, 1);
         let mut sent = Vec::new();
         for out in self.home.run(vec![step], &[row], 1_000) {
             match out {
-                RoomOutput::One(stanza) => sent.push(stanza),
-                RoomOutput::Many(stanza, to) => {
+                ReadyRoomAction::One(stanza) => sent.push(stanza),
+                ReadyRoomAction::Many(stanza, to) => {
                     sent.extend(to.into_iter().map(|to| stanza.clone().with_to(to)));
                 }
-                RoomOutput::Archive(..) | RoomOutput::Moderate(..) | RoomOutput::Erase(_) => {}
+                ReadyRoomAction::Archive(..)
+                | ReadyRoomAction::Moderate(..)
+                | ReadyRoomAction::Erase(_) => {}
             }
         }
         for stanza in &sent {
@@ -261,7 +263,7 @@ fn a_room_round_trips_through_its_records() {
     let mut fixture = TestRoom::new();
     fixture.send_as(0, &action((0, 0, 0)));
     let room = &fixture.home.room;
-    let mut step = RoomTransition::default();
+    let mut step = RoomStateTransition::default();
     room.write_settings(&mut step);
     let (occupant, client) = room.occupants.clients().next().unwrap();
     write_occupant(occupant, client, &mut step);

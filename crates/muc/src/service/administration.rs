@@ -7,7 +7,7 @@ use std::time::Duration;
 use rookery_delivery::{RoutedPayload, RoutedStanzas};
 use rookery_stanza::{BareJid, IqType, Jid, Stanza};
 use rookery_storage::{
-    AccountDataStore, CreateOutcome, RecordUpdate, RecordUpdateOutcome, StoreError,
+    AccountDataStore, EntityCreateOutcome, RecordUpdate, RecordUpdateOutcome, StoreError,
     StoredEntityKind, WriteFence,
 };
 use rookery_xml::Element;
@@ -16,7 +16,7 @@ use tokio::time::{sleep, timeout};
 use super::{MucService, RoomContext};
 use crate::affiliation::Affiliation;
 use crate::ns;
-use crate::room::{Room, RoomTransition, erasure, record};
+use crate::room::{Room, RoomStateTransition, erasure, record};
 
 /// How often to check the store for the result of a request.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -121,11 +121,11 @@ impl MucService {
             return Err(RoomAdminError::NoDomain(room.domain().to_owned()));
         }
         let mut new = Room::new(room.clone(), Arc::clone(&context.shared_config));
-        let mut step = RoomTransition::default();
+        let mut step = RoomStateTransition::default();
         new.create_persistent(owner, name, &mut step);
         let store: &dyn AccountDataStore = &*context.store.store;
         let created = store.create_entities(vec![(room.clone(), StoredEntityKind::Room)]);
-        if created.await?.first() == Some(&CreateOutcome::Exists) {
+        if created.await?.first() == Some(&EntityCreateOutcome::Exists) {
             return Err(RoomAdminError::Exists(room.clone()));
         }
         let update = RecordUpdate {

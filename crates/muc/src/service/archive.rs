@@ -2,15 +2,15 @@
 
 use rookery_archive::ArchiveQuery;
 use rookery_archive::query::{
-    ArchiveQueryLimits, ArchiveQueryParties, ArchiveQueryStep, ArchiveRead, ArchiveReadResult,
-    ArchiveResults, metadata,
+    ArchiveOwnerAndRequester, ArchiveQueryLimits, ArchiveQueryStep, ArchiveResults,
+    ArchiveStoreRead, ArchiveStoreReadResult, metadata,
 };
 use rookery_delivery::{RoutedPayload, RoutedStanzas};
 use rookery_stanza::payload::archive::{MamQuery, form};
 use rookery_stanza::{BareJid, Condition, IqType, Stanza, StanzaError, StanzaType, ns as names};
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
-    ArchivePageResult, ArchiveRowPage, MessageLogPaging as _, MessageRow, PageStart,
+    ArchivePageResult, ArchivedMessagePage, MessageLogPaging as _, MessageRow, PageStart,
 };
 use rookery_xml::Element;
 
@@ -57,7 +57,7 @@ async fn answer(
     let query = MamQuery::parse(&query.ok_or_else(bad)?);
     let query = query.map_err(|error| StanzaError::new(error.condition()))?;
     // The room has already checked the requester's access.
-    let parties = ArchiveQueryParties {
+    let parties = ArchiveOwnerAndRequester {
         archive: room,
         requester: room.as_jid(),
     };
@@ -81,19 +81,19 @@ async fn answer(
 async fn read_log(
     context: &RoomContext,
     room: &BareJid,
-    question: ArchiveRead,
+    question: ArchiveStoreRead,
     sees_jids: bool,
-) -> Result<ArchiveReadResult, StoreError> {
+) -> Result<ArchiveStoreReadResult, StoreError> {
     let log = &context.store.log;
     let shown = |row: MessageRow| if sees_jids { row } else { anonymous(row) };
     Ok(match question {
-        ArchiveRead::Rows(ids) => {
+        ArchiveStoreRead::Rows(ids) => {
             let rows = log.rows(room, ids).await?.into_iter();
-            ArchiveReadResult::Rows(rows.map(|row| row.map(shown)).collect())
+            ArchiveStoreReadResult::Rows(rows.map(|row| row.map(shown)).collect())
         }
-        ArchiveRead::Page(query) => {
+        ArchiveStoreRead::Page(query) => {
             let end = query.end;
-            ArchiveReadResult::Page(match log.page(room, query).await? {
+            ArchiveStoreReadResult::Page(match log.page(room, query).await? {
                 ArchivePageResult::Page(mut page) => {
                     truncate_to_fit(&mut page, end);
                     page.rows = page.rows.into_iter().map(shown).collect();
@@ -102,15 +102,15 @@ async fn read_log(
                 none @ ArchivePageResult::NoSuchRow(_) => none,
             })
         }
-        ArchiveRead::Count(filter, limit) => {
-            ArchiveReadResult::Count(log.count(room, filter, limit).await?)
+        ArchiveStoreRead::Count(filter, limit) => {
+            ArchiveStoreReadResult::Count(log.count(room, filter, limit).await?)
         }
     })
 }
 
 /// Truncates an archive page to the byte limit of a response, but keeps at least one message. Keeps the oldest
 /// messages when paging forwards, and the newest when paging backwards (XEP-0313 §4.3.1).
-fn truncate_to_fit(page: &mut ArchiveRowPage, end: PageStart) {
+fn truncate_to_fit(page: &mut ArchivedMessagePage, end: PageStart) {
     let mut bytes = 0;
     let fits = |row: &&MessageRow| {
         bytes += row.payload.len();

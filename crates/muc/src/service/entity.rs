@@ -8,18 +8,19 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use rookery_delivery::{BindStatus, RoutedPayload, RoutedStanzas, ServiceStanza};
 use rookery_homes::{
-    CloseProgress, EntityOutput, EntityUsage, OpenedEntity, ServiceEntity, StoreFuture,
+    HomeCloseProgress, LoadedRoomOrPubsub, RoomOrPubsubMachine, RoomOrPubsubOutput,
+    ServiceHomeUsage, StoreFuture,
 };
 use rookery_stanza::{
-    BareJid, Condition, IngressId, Jid, MessageType, PresenceType, RowId, Stanza, StanzaError,
-    StanzaType,
+    BareJid, Condition, Jid, MessageType, PresenceType, Stanza, StanzaDedupId, StanzaError,
+    StanzaType, StoredMessageId,
 };
 use rookery_storage::{FencedEntityWriter, StoreError};
 use rookery_xml::Element;
 use tokio::time::Instant;
 
 use super::{RoomContext, erasure, opening};
-use crate::home::{RoomHome, RoomHomeStep, RoomOutput};
+use crate::home::{ReadyRoomAction, RoomHome, RoomWritesAndActions};
 use crate::metrics::RoomGaugeContribution;
 use crate::ns;
 use crate::room::{MessageErasureRequest, ModerationRequest, Room, record};
@@ -33,7 +34,7 @@ const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(5);
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The state of the actor that serves one room address on this node. The room itself may not exist yet.
-pub(super) struct RoomEntity {
+pub(super) struct RoomActorState {
     context: Arc<RoomContext>,
     handle: FencedEntityWriter,
     /// The loaded room; `None` while the room does not exist.
@@ -42,20 +43,27 @@ pub(super) struct RoomEntity {
     closing_since: Option<Instant>,
     has_checkpoint_timer: bool,
     /// The next deduplication id for messages that arrive without one.
-    ingress: IngressId,
+    ingress: StanzaDedupId,
     gauge_contribution: RoomGaugeContribution,
 }
 
-pub(super) enum RoomEvent {
+pub(super) enum RoomActorEvent {
     CheckpointDue,
     /// The result of a session lookup: the clients in the room, and the session now bound to each of their JIDs.
     Sessions(Vec<Jid>, Vec<BindStatus>),
     /// A moderator's retraction has finished; false if the message was not found.
-    Moderated(RowId, Result<bool, StoreError>, Box<ModerationRequest>),
-    Erased(Result<Vec<RowId>, StoreError>, Box<MessageErasureRequest>),
+    Moderated(
+        StoredMessageId,
+        Result<bool, StoreError>,
+        Box<ModerationRequest>,
+    ),
+    Erased(
+        Result<Vec<StoredMessageId>, StoreError>,
+        Box<MessageErasureRequest>,
+    ),
 }
 
-impl RoomEntity {
+impl RoomActorState {
     /// Creates the room if the stanza is a join from a user who may create rooms.
     fn create(&self, stanza: &Stanza) -> Result<Box<RoomHome>, Condition> {
         if !is_join(stanza) {
@@ -74,17 +82,21 @@ impl RoomEntity {
     }
 
     /// Returns the stanzas of a room output, or spawns a task for an output that needs the store.
-    fn start(&self, out: RoomOutput, output: &mut EntityOutput<Self>) -> Option<RoutedPayload> {
+    fn start(
+        &self,
+        out: ReadyRoomAction,
+        output: &mut RoomOrPubsubOutput<Self>,
+    ) -> Option<RoutedPayload> {
         let task = || (Arc::clone(&self.context), self.handle.entity().clone());
         match out {
-            RoomOutput::One(stanza) => return Some(RoutedPayload::One(stanza, None)),
-            RoomOutput::Many(stanza, to) => {
+            ReadyRoomAction::One(stanza) => return Some(RoutedPayload::One(stanza, None)),
+            ReadyRoomAction::Many(stanza, to) => {
                 if stanza.kind == StanzaType::Message(MessageType::Groupchat) {
                     self.context.shared.metrics.recipients.observe(to.len());
                 }
                 return Some(RoutedPayload::Many(stanza, to));
             }
-            RoomOutput::Archive(request, sees_jids) => {
+            ReadyRoomAction::Archive(request, sees_jids) => {
                 let (context, room) = task();
                 output.spawn(async move {
                     let batch = context
@@ -94,20 +106,20 @@ impl RoomEntity {
                     None
                 });
             }
-            RoomOutput::Moderate(retraction, moderation) => {
+            ReadyRoomAction::Moderate(retraction, moderation) => {
                 let (context, room) = task();
                 output.spawn(async move {
                     let row = retraction.row;
                     let found = context.store.retract(&room, retraction).await;
-                    Some(RoomEvent::Moderated(row, found, moderation))
+                    Some(RoomActorEvent::Moderated(row, found, moderation))
                 });
             }
-            RoomOutput::Erase(erasure) => {
+            ReadyRoomAction::Erase(erasure) => {
                 let (context, room) = task();
                 output.spawn(async move {
                     let erased =
                         (context.store).erase(&room, &erasure.occupant, &erasure.tombstone);
-                    Some(RoomEvent::Erased(erased.await, erasure))
+                    Some(RoomActorEvent::Erased(erased.await, erasure))
                 });
             }
         }
@@ -115,11 +127,11 @@ impl RoomEntity {
     }
 }
 
-impl ServiceEntity for RoomEntity {
+impl RoomOrPubsubMachine for RoomActorState {
     type Service = RoomContext;
-    type Event = RoomEvent;
-    type Step = RoomHomeStep;
-    type Written = Vec<RowId>;
+    type Event = RoomActorEvent;
+    type Step = RoomWritesAndActions;
+    type Written = Vec<StoredMessageId>;
 
     const KIND: rookery_storage::StoredEntityKind = rookery_storage::StoredEntityKind::Room;
     const RECORDS: &'static [&'static str] = record::KINDS;
@@ -132,8 +144,8 @@ impl ServiceEntity for RoomEntity {
 
     fn open(
         context: Arc<RoomContext>,
-        opened: OpenedEntity,
-    ) -> StoreFuture<(Self, Vec<RoomHomeStep>)> {
+        opened: LoadedRoomOrPubsub,
+    ) -> StoreFuture<(Self, Vec<RoomWritesAndActions>)> {
         Box::pin(async move {
             let (home, steps) = opening::reopen(&context, &opened).await?.unzip();
             let entity = Self {
@@ -143,7 +155,7 @@ impl ServiceEntity for RoomEntity {
                 home: home.map(Box::new),
                 closing_since: None,
                 has_checkpoint_timer: false,
-                ingress: IngressId {
+                ingress: StanzaDedupId {
                     session: RandomState::new().hash_one(()),
                     count: 0,
                 },
@@ -152,7 +164,7 @@ impl ServiceEntity for RoomEntity {
         })
     }
 
-    fn handle(&mut self, arrived: &ServiceStanza) -> RoomHomeStep {
+    fn handle(&mut self, arrived: &ServiceStanza) -> RoomWritesAndActions {
         let home = self.home.take();
         match home.map_or_else(|| self.create(&arrived.stanza), Ok) {
             Ok(home) => {
@@ -160,42 +172,45 @@ impl ServiceEntity for RoomEntity {
                 let home = self.home.insert(home);
                 home.handle(arrived.stanza.clone(), arrived.ingress, now)
             }
-            Err(condition) => RoomHomeStep::reply(refusal(&arrived.stanza, condition)),
+            Err(condition) => RoomWritesAndActions::reply(refusal(&arrived.stanza, condition)),
         }
     }
 
-    fn handle_event(&mut self, event: RoomEvent) -> Vec<RoomHomeStep> {
-        if let RoomEvent::CheckpointDue = event {
+    fn handle_event(&mut self, event: RoomActorEvent) -> Vec<RoomWritesAndActions> {
+        if let RoomActorEvent::CheckpointDue = event {
             self.has_checkpoint_timer = false;
         }
         let Some(home) = &mut self.home else {
             return Vec::new();
         };
         match event {
-            RoomEvent::CheckpointDue => vec![home.checkpoint(false)],
-            RoomEvent::Sessions(clients, bound) => {
+            RoomActorEvent::CheckpointDue => vec![home.checkpoint(false)],
+            RoomActorEvent::Sessions(clients, bound) => {
                 let lost = opening::lost_clients(&home.room, clients, bound);
                 home.remove_lost_clients(&lost)
             }
-            RoomEvent::Moderated(row, found, moderation) => {
+            RoomActorEvent::Moderated(row, found, moderation) => {
                 vec![erasure::moderated(home, row, &found, *moderation)]
             }
-            RoomEvent::Erased(rows, erasure) => erasure::erased(home, rows, *erasure),
+            RoomActorEvent::Erased(rows, erasure) => erasure::erased(home, rows, *erasure),
         }
     }
 
     /// Looks up the occupants' sessions after a cluster membership change, because some may have ended with their
     /// nodes.
-    fn nodes_changed(&mut self, output: &mut EntityOutput<Self>) {
+    fn nodes_changed(&mut self, output: &mut RoomOrPubsubOutput<Self>) {
         self.closing_since = None;
         if let Some(home) = &self.home {
             let clients = home.room.clients();
             let bound = self.context.inlet.bind_statuses(clients.clone());
-            output.spawn(bound.map(|bound| Some(RoomEvent::Sessions(clients, bound))));
+            output.spawn(bound.map(|bound| Some(RoomActorEvent::Sessions(clients, bound))));
         }
     }
 
-    fn write(&mut self, steps: Vec<&mut RoomHomeStep>) -> StoreFuture<Vec<RowId>> {
+    fn write(
+        &mut self,
+        steps: Vec<&mut RoomWritesAndActions>,
+    ) -> StoreFuture<Vec<StoredMessageId>> {
         let write = self.home.as_mut().map(|home| home.write(steps));
         let (write, ingress) = (write.unwrap_or_default(), self.ingress);
         self.ingress.count += write.messages.len() as u64;
@@ -206,7 +221,7 @@ impl ServiceEntity for RoomEntity {
         })
     }
 
-    fn written(&mut self, steps: Vec<&mut RoomHomeStep>, rows: Vec<RowId>) {
+    fn written(&mut self, steps: Vec<&mut RoomWritesAndActions>, rows: Vec<StoredMessageId>) {
         if let Some(home) = &mut self.home {
             home.written(steps, &rows);
         }
@@ -214,9 +229,9 @@ impl ServiceEntity for RoomEntity {
 
     fn perform(
         &mut self,
-        step: RoomHomeStep,
+        step: RoomWritesAndActions,
         cause: Option<&ServiceStanza>,
-        output: &mut EntityOutput<Self>,
+        output: &mut RoomOrPubsubOutput<Self>,
     ) {
         let permit = cause.and_then(|cause| cause.permit.clone());
         let Some(home) = &mut self.home else {
@@ -230,7 +245,7 @@ impl ServiceEntity for RoomEntity {
         let (out, in_flight) = home.perform(step, self.context.shared.clock.unix_millis());
         let in_flight = in_flight.clone();
         if home.needs_checkpoint() && !std::mem::replace(&mut self.has_checkpoint_timer, true) {
-            output.set_timer(CHECKPOINT_INTERVAL, RoomEvent::CheckpointDue);
+            output.set_timer(CHECKPOINT_INTERVAL, RoomActorEvent::CheckpointDue);
         }
         self.home.take_if(|_| ends_room);
         let occupants = self.home.as_ref().map(|home| home.room.occupants());
@@ -262,7 +277,7 @@ impl ServiceEntity for RoomEntity {
         _: &RoomContext,
         mut arrived: ServiceStanza,
         _: &StoreError,
-        output: &mut EntityOutput<Self>,
+        output: &mut RoomOrPubsubOutput<Self>,
     ) -> Option<ServiceStanza> {
         let kind = arrived.stanza.kind;
         if kind.is_error() || kind == StanzaType::Presence(PresenceType::Unavailable) {
@@ -283,30 +298,30 @@ impl ServiceEntity for RoomEntity {
         Some(arrived)
     }
 
-    fn usage(&self) -> EntityUsage {
+    fn usage(&self) -> ServiceHomeUsage {
         match &self.home {
-            None => EntityUsage::Missing,
-            Some(home) if home.room.occupants() == 0 => EntityUsage::Idle,
-            Some(_) => EntityUsage::InUse,
+            None => ServiceHomeUsage::Missing,
+            Some(home) if home.room.occupants() == 0 => ServiceHomeUsage::Idle,
+            Some(_) => ServiceHomeUsage::InUse,
         }
     }
 
     /// Waits until the room's stanzas are delivered and stores a final checkpoint, so that the next home resends
     /// nothing.
-    fn close(&mut self) -> CloseProgress<RoomHomeStep> {
+    fn close(&mut self) -> HomeCloseProgress<RoomWritesAndActions> {
         let Some(home) = self.home.as_mut().filter(|home| home.holds_checkpoint()) else {
-            return CloseProgress::Done;
+            return HomeCloseProgress::Done;
         };
         let now = self.context.shared.clock.now();
         if home.is_settled() || now - *self.closing_since.get_or_insert(now) >= SETTLE_TIMEOUT {
-            CloseProgress::Steps(vec![home.checkpoint(true)])
+            HomeCloseProgress::Steps(vec![home.checkpoint(true)])
         } else {
-            CloseProgress::Wait
+            HomeCloseProgress::Wait
         }
     }
 
     fn moved(self) {
-        if self.usage() == EntityUsage::InUse {
+        if self.usage() == ServiceHomeUsage::InUse {
             self.context.wake(self.handle.entity());
         }
     }

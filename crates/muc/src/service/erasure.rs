@@ -1,12 +1,12 @@
 //! Replaces archived messages with tombstones (XEP-0424 §5.1).
 
-use rookery_stanza::{BareJid, Condition, MessageType, RowId, Stanza, ns as names};
+use rookery_stanza::{BareJid, Condition, MessageType, Stanza, StoredMessageId, ns as names};
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{ArchivePageQuery, ArchivePageResult, MessageLogPaging as _};
 use rookery_xml::Element;
 
 use super::store::RoomStore;
-use crate::home::{RoomHome, RoomHomeStep};
+use crate::home::{RoomHome, RoomWritesAndActions};
 use crate::ns;
 use crate::room::{MessageErasureRequest, MessageRetraction, ModerationRequest, is_sent_by};
 
@@ -16,10 +16,10 @@ const PAGE_SIZE: usize = 500;
 /// Handles the result of a moderator's retraction: whether the message was found.
 pub(super) fn moderated(
     home: &mut RoomHome,
-    row: RowId,
+    row: StoredMessageId,
     found: &Result<bool, StoreError>,
     moderation: ModerationRequest,
-) -> RoomHomeStep {
+) -> RoomWritesAndActions {
     let condition = match found {
         Ok(true) => {
             let step = home.room.finish_moderation(row, moderation);
@@ -29,15 +29,15 @@ pub(super) fn moderated(
         Err(_) => Condition::ResourceConstraint,
     };
     let request = moderation.request;
-    RoomHomeStep::reply(request.and_then(|it| it.error_reply(&condition.into())))
+    RoomWritesAndActions::reply(request.and_then(|it| it.error_reply(&condition.into())))
 }
 
 /// Handles the result of erasing a user's messages.
 pub(super) fn erased(
     home: &mut RoomHome,
-    rows: Result<Vec<RowId>, StoreError>,
+    rows: Result<Vec<StoredMessageId>, StoreError>,
     erasure: MessageErasureRequest,
-) -> Vec<RoomHomeStep> {
+) -> Vec<RoomWritesAndActions> {
     match rows {
         Ok(rows) => {
             let steps = home.room.finish_erasure(&rows, erasure).into_iter();
@@ -46,7 +46,9 @@ pub(super) fn erased(
         Err(error) => {
             tracing::warn!(room = %home.room.jid(), %error, "cannot erase a user's messages from the room archive; the requester gets an error");
             let refusal = Condition::ResourceConstraint.into();
-            vec![RoomHomeStep::reply(erasure.request.error_reply(&refusal))]
+            vec![RoomWritesAndActions::reply(
+                erasure.request.error_reply(&refusal),
+            )]
         }
     }
 }
@@ -95,7 +97,7 @@ impl RoomStore {
         &self,
         room: &BareJid,
         id: &str,
-    ) -> Result<Vec<RowId>, StoreError> {
+    ) -> Result<Vec<StoredMessageId>, StoreError> {
         let mut said = Vec::new();
         let mut after = None;
         loop {
@@ -128,7 +130,7 @@ impl RoomStore {
         room: &BareJid,
         id: &str,
         tombstone: &Element,
-    ) -> Result<Vec<RowId>, StoreError> {
+    ) -> Result<Vec<StoredMessageId>, StoreError> {
         let said = self.messages_by(room, id).await?;
         for row in &said {
             let retraction = MessageRetraction {

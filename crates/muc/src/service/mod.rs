@@ -14,10 +14,10 @@ use std::sync::{Arc, OnceLock};
 
 use futures_util::future::BoxFuture;
 use rookery_delivery::{
-    ClusterNodes, CreditPermit, DomainService, RejectedStanza, SenderCredit, ServiceInlet,
-    ServicePlacement, ServiceStanza, TrafficLoad, UnreachableReason,
+    ClusterNodes, DomainService, FlowControlPermit, RejectedStanza, SenderCredit, ServicePlacement,
+    ServiceStanza, ServiceStanzaSink, TrafficLoad, UnreachableReason,
 };
-use rookery_homes::{ServiceEnvironment, ServiceHomes};
+use rookery_homes::{ServiceHomes, ServiceHomesDeps};
 use rookery_lifecycle::{Clock, ReloadableSettings, TaskScope};
 use rookery_stanza::Jid;
 use rookery_storage::EntityStorage;
@@ -27,7 +27,7 @@ use crate::config::{MucConfig, RoomCreationPolicy};
 use crate::metrics::MucMetrics;
 use crate::room::{SharedRoomConfig, record};
 pub use administration::RoomAdminError;
-use entity::RoomEntity;
+use entity::RoomActorState;
 use store::RoomStore;
 
 const NO_LOAD: TrafficLoad = TrafficLoad {
@@ -71,14 +71,14 @@ struct MucSharedState {
 /// The state of the MUC service that exists only once it accepts stanzas.
 struct RunningMucService {
     context: Arc<RoomContext>,
-    homes: Arc<ServiceHomes<RoomEntity>>,
+    homes: Arc<ServiceHomes<RoomActorState>>,
 }
 
 /// The dependencies that all rooms of a running node share.
 struct RoomContext {
     shared: Arc<MucSharedState>,
     store: RoomStore,
-    inlet: Arc<dyn ServiceInlet>,
+    inlet: Arc<dyn ServiceStanzaSink>,
     nodes: Option<Arc<dyn ClusterNodes>>,
     scope: TaskScope,
     shared_config: Arc<SharedRoomConfig>,
@@ -119,7 +119,7 @@ impl MucService {
 
     /// Starts to accept stanzas. `scope` runs the tasks that answer requests to the MUC domain. `secret` is the
     /// cluster-wide key from which occupant ids are derived.
-    pub fn open(&self, environment: ServiceEnvironment, scope: TaskScope, secret: Vec<u8>) {
+    pub fn open(&self, environment: ServiceHomesDeps, scope: TaskScope, secret: Vec<u8>) {
         let EntityStorage { store, log } = environment.entities.clone();
         let config = self.shared.config.clone();
         let context = Arc::new(RoomContext {
@@ -154,7 +154,7 @@ impl MucSharedState {
     }
 
     /// Creates the backpressure token for a stanza that a room sends by itself, rather than for a client.
-    fn permit(&self) -> CreditPermit {
+    fn permit(&self) -> FlowControlPermit {
         self.credit.take(NO_LOAD, self.clock.now().into_std())
     }
 }

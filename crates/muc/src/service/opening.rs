@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rookery_delivery::{BindStatus, NodeId};
-use rookery_homes::OpenedEntity;
+use rookery_homes::LoadedRoomOrPubsub;
 use rookery_stanza::{BareJid, Jid};
 use rookery_storage::StoreError;
 use tokio::time::sleep;
 
 use super::RoomContext;
-use crate::home::{RoomHome, RoomHomeStep};
+use crate::home::{RoomHome, RoomWritesAndActions};
 use crate::room::Room;
 
 /// When a room moves here from a live node, how long to wait for that node to unload it. After that, the store rejects
@@ -43,8 +43,8 @@ pub(super) async fn await_former_home(
 /// have missed.
 pub(super) async fn reopen(
     context: &RoomContext,
-    opened: &OpenedEntity,
-) -> Result<Option<(RoomHome, Vec<RoomHomeStep>)>, StoreError> {
+    opened: &LoadedRoomOrPubsub,
+) -> Result<Option<(RoomHome, Vec<RoomWritesAndActions>)>, StoreError> {
     let Some(state) = &opened.state else {
         return Ok(None);
     };

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use rookery_stanza::payload::stanza_id::StanzaId;
-use rookery_stanza::{BareJid, IngressId, RowId, Stanza, ns as names};
+use rookery_stanza::{BareJid, Stanza, StanzaDedupId, StoredMessageId, ns as names};
 use rookery_storage::message_log::{
     ArchivePageQuery, ArchivePageResult, MessageLog, MessageLogPaging as _, MessageRow,
     MessageToStore, PageStart, RetentionReason,
@@ -11,7 +11,7 @@ use rookery_storage::message_log::{
 use rookery_storage::record::VersionedRecord as _;
 use rookery_storage::{AccountDataStore, FencedEntityWriter, RecordUpdateOutcome, StoreError};
 
-use crate::home::{LoadedRoom, PendingArchiveMessage, RoomWrite};
+use crate::home::{LoadedRoom, PendingArchiveMessage, RoomStoreWrite};
 use crate::ns;
 use crate::room::record::RoomCheckpointRecord;
 use crate::room::{HistoryMessage, Room};
@@ -122,9 +122,9 @@ impl RoomStore {
     pub(super) async fn write(
         &self,
         handle: &FencedEntityWriter,
-        write: RoomWrite,
-        ingress: IngressId,
-    ) -> Result<Vec<RowId>, StoreError> {
+        write: RoomStoreWrite,
+        ingress: StanzaDedupId,
+    ) -> Result<Vec<StoredMessageId>, StoreError> {
         if write.destroys {
             return handle.destroy().await.map(|()| Vec::new());
         }
@@ -155,12 +155,12 @@ impl RoomStore {
 async fn append(
     handle: &FencedEntityWriter,
     messages: Vec<PendingArchiveMessage>,
-    first: IngressId,
-) -> Result<Vec<RowId>, StoreError> {
+    first: StanzaDedupId,
+) -> Result<Vec<StoredMessageId>, StoreError> {
     if messages.is_empty() {
         return Ok(Vec::new());
     }
-    let own_ids = (first.count..).map(|count| IngressId { count, ..first });
+    let own_ids = (first.count..).map(|count| StanzaDedupId { count, ..first });
     let messages = messages.into_iter().zip(own_ids.clone());
     let messages: Vec<MessageToStore> = messages
         .map(|(said, own)| new_message(said.ingress.unwrap_or(own), said))
@@ -182,7 +182,7 @@ async fn append(
     Ok(rows)
 }
 
-fn new_message(ingress: IngressId, said: PendingArchiveMessage) -> MessageToStore {
+fn new_message(ingress: StanzaDedupId, said: PendingArchiveMessage) -> MessageToStore {
     let PendingArchiveMessage {
         append, received, ..
     } = said;

@@ -11,7 +11,7 @@ use rookery_c2s::RunningClientListeners;
 use rookery_cluster::ClusterSessionTransfer;
 use rookery_delivery::{AccountHomes, SessionRestorePeers};
 use rookery_lifecycle::{DrainTrigger, NodeWaitStatus};
-use rookery_shards::{AccountRouter, SavedSessions};
+use rookery_shards::{AccountRouter, SessionSaver};
 use rookery_stanza::{BareJid, Stanza};
 use rookery_telemetry::MetricRegistry;
 use rookery_tls::CertificateStore;
@@ -50,7 +50,7 @@ pub(crate) struct ServerNode {
     ops: Option<OpsServer>,
     cluster: Option<ClusterMembership>,
     handover: Option<NodeHandover>,
-    saved_sessions: SavedSessions,
+    saved_sessions: SessionSaver,
 }
 
 /// The subsystems that are started before a node joins its cluster.
@@ -140,7 +140,7 @@ impl ServerNode {
         let router = context.router(&features, stores, cluster.as_ref(), arbiters);
         let homes = homes(&router, cluster.as_ref().zip(events), context)?;
         let others = cluster.as_ref().map(ClusterMembership::peer_sessions);
-        let saved_sessions = SavedSessions::new(others.clone().map(peers));
+        let saved_sessions = SessionSaver::new(others.clone().map(peers));
         watch.lap(StartupPhase::Runtime);
         let sessions = SessionAdmin(router.clone());
         let operations = accounts.operations(&authenticator, Some(Arc::new(sessions)));

@@ -10,7 +10,7 @@ use rookery_delivery::SessionId;
 use rookery_stanza::BareJid;
 
 use super::{SessionRef, SessionRoute};
-use crate::members::RunId;
+use crate::members::NodeProcessId;
 
 /// Identifies an account in the session table: the index of its domain in the list of domains, and its localpart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -22,7 +22,7 @@ pub(crate) struct AccountRecordKey<'a> {
 
 /// Iterates over the session entries in an account's encoded record, in the order in which they were bound.
 #[derive(Clone, Debug)]
-pub(crate) struct EncodedRoutes<'a> {
+pub(crate) struct EncodedSessionRoutes<'a> {
     left: u64,
     reader: AccountRecordReader<'a>,
 }
@@ -80,11 +80,11 @@ pub(crate) fn write(arena: &mut Vec<u8>, key: AccountRecordKey<'_>, routes: &[Se
 }
 
 /// Decodes the account and routes of the first record in `bytes`.
-pub(crate) fn read(bytes: &[u8]) -> (AccountRecordKey<'_>, EncodedRoutes<'_>) {
+pub(crate) fn read(bytes: &[u8]) -> (AccountRecordKey<'_>, EncodedSessionRoutes<'_>) {
     let mut reader = AccountRecordReader(bytes);
     let key = reader.key();
     let left = reader.varint();
-    (key, EncodedRoutes { left, reader })
+    (key, EncodedSessionRoutes { left, reader })
 }
 
 /// The length of the record at the front of `bytes`.
@@ -110,9 +110,9 @@ fn put_text(arena: &mut Vec<u8>, text: &str) {
     arena.extend_from_slice(text.as_bytes());
 }
 
-// === impl EncodedRoutes ===
+// === impl EncodedSessionRoutes ===
 
-impl Iterator for EncodedRoutes<'_> {
+impl Iterator for EncodedSessionRoutes<'_> {
     type Item = SessionRoute;
 
     fn next(&mut self) -> Option<SessionRoute> {
@@ -123,7 +123,7 @@ impl Iterator for EncodedRoutes<'_> {
     }
 }
 
-impl<'a> EncodedRoutes<'a> {
+impl<'a> EncodedSessionRoutes<'a> {
     /// Returns the next route with its resource as a separate borrowed string, without allocating.
     pub(crate) fn next_route(&mut self) -> Option<(&'a str, SessionRoute)> {
         self.left = self.left.checked_sub(1)?;
@@ -154,8 +154,8 @@ impl<'a> AccountRecordReader<'a> {
         AccountRecordKey { domain, local }
     }
 
-    fn run(&mut self) -> RunId {
-        RunId(u32::try_from(self.varint()).unwrap_or(u32::MAX))
+    fn run(&mut self) -> NodeProcessId {
+        NodeProcessId(u32::try_from(self.varint()).unwrap_or(u32::MAX))
     }
 
     fn byte(&mut self) -> u8 {
@@ -197,7 +197,7 @@ mod tests {
         let route = |resource: &str, session, priority, custodian| SessionRoute {
             resource: resource.into(),
             session_ref: SessionRef {
-                run: RunId(300),
+                run: NodeProcessId(300),
                 session: SessionId(session),
             },
             priority,
@@ -205,7 +205,7 @@ mod tests {
         };
         let routes = [
             route("orchard", 0, None, None),
-            route("☎", u64::MAX, Some(-128), Some(RunId(u32::MAX))),
+            route("☎", u64::MAX, Some(-128), Some(NodeProcessId(u32::MAX))),
             route(&"x".repeat(1023), 128, Some(127), None),
         ];
         let mut arena = Vec::new();
@@ -228,7 +228,7 @@ mod tests {
         let route = SessionRoute {
             resource: "Conversations.3kQx".into(),
             session_ref: SessionRef {
-                run: RunId(90),
+                run: NodeProcessId(90),
                 session: SessionId(5_000_000),
             },
             priority: Some(0),

@@ -16,10 +16,10 @@ use rookery_stanza::BareJid;
 use smallvec::SmallVec;
 
 use account::AccountRecordKey;
-pub(crate) use account::EncodedRoutes;
+pub(crate) use account::EncodedSessionRoutes;
 pub(crate) use shard::SessionTablePartition;
 
-use crate::members::{ClusterMembers, RunId};
+use crate::members::{ClusterMembers, NodeProcessId};
 
 /// Number of partitions of the session table. No stored or wire format depends on it.
 pub(crate) const SHARDS: usize = 1024;
@@ -31,7 +31,7 @@ pub const MAX_SESSIONS_OF_ACCOUNT: usize = 1000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct SessionRef {
     /// The node process on which the session was bound.
-    pub run: RunId,
+    pub run: NodeProcessId,
     /// The session's id.
     pub session: SessionId,
 }
@@ -46,12 +46,12 @@ pub struct SessionRoute {
     /// The session's presence priority; `None` while it is unavailable.
     pub priority: Option<i8>,
     /// The node process that now hosts the session, if the session has moved.
-    pub moved_to: Option<RunId>,
+    pub moved_to: Option<NodeProcessId>,
 }
 
 /// A session that was removed from the routing table because its node process has ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SweptSession {
+pub struct DeadNodeSession {
     /// The account that the session belonged to.
     pub account: BareJid,
     /// The session's removed entry in the routing table.
@@ -78,7 +78,7 @@ pub(crate) type RouteList = SmallVec<[SessionRoute; 4]>;
 
 impl SessionRoute {
     /// The node process that hosts the session now.
-    pub fn hosting_run(&self) -> RunId {
+    pub fn hosting_run(&self) -> NodeProcessId {
         self.moved_to.unwrap_or(self.session_ref.run)
     }
 }
@@ -98,7 +98,7 @@ impl SessionTable {
     pub(crate) fn read<T>(
         &self,
         account: &BareJid,
-        read: impl FnOnce(EncodedRoutes<'_>) -> T,
+        read: impl FnOnce(EncodedSessionRoutes<'_>) -> T,
     ) -> Option<T> {
         let domain = number(&self.domains.read(), account.domain())?;
         let key = AccountRecordKey::new(domain, account.local());
@@ -137,7 +137,7 @@ impl SessionTable {
     }
 
     /// Removes and returns the routes of dead nodes in one partition.
-    pub(crate) fn sweep(&self, part: usize, members: &ClusterMembers) -> Vec<SweptSession> {
+    pub(crate) fn sweep(&self, part: usize, members: &ClusterMembers) -> Vec<DeadNodeSession> {
         let Some(shard) = self.shards.get(part) else {
             return Vec::new();
         };
@@ -154,7 +154,7 @@ impl SessionTable {
             if !dead.is_empty() {
                 let hash = self.hasher.hash_one(key);
                 Arc::make_mut(&mut shard.write()).put(hash, key, &live, &self.hasher);
-                swept.extend(dead.into_iter().map(|route| SweptSession {
+                swept.extend(dead.into_iter().map(|route| DeadNodeSession {
                     account: account.clone(),
                     route,
                     lost_home: with_home,
@@ -180,7 +180,7 @@ impl SessionTable {
     }
 
     /// The number of sessions that each node process hosts.
-    pub(crate) fn count(&self) -> BTreeMap<RunId, u64> {
+    pub(crate) fn count(&self) -> BTreeMap<NodeProcessId, u64> {
         let mut counts = BTreeMap::new();
         for shard in self.freeze().0 {
             for (_, mut routes) in shard.iter() {

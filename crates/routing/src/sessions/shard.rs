@@ -8,7 +8,7 @@ use std::hash::BuildHasher;
 use hashbrown::HashTable;
 
 use super::SessionRoute;
-use super::account::{self, AccountRecordKey, EncodedRoutes};
+use super::account::{self, AccountRecordKey, EncodedSessionRoutes};
 
 /// One partition of the session table: a subset of the accounts, with their routes.
 #[derive(Clone, Debug, Default)]
@@ -26,7 +26,11 @@ const MIN_GARBAGE_BYTES: usize = 4096;
 
 impl SessionTablePartition {
     /// The routes of an account.
-    pub(crate) fn get(&self, hash: u64, key: AccountRecordKey<'_>) -> Option<EncodedRoutes<'_>> {
+    pub(crate) fn get(
+        &self,
+        hash: u64,
+        key: AccountRecordKey<'_>,
+    ) -> Option<EncodedSessionRoutes<'_>> {
         let at = self.index.find(hash, |at| self.record(*at).0 == key)?;
         Some(self.record(*at).1)
     }
@@ -54,7 +58,9 @@ impl SessionTablePartition {
     }
 
     /// All accounts and their routes.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (AccountRecordKey<'_>, EncodedRoutes<'_>)> {
+    pub(crate) fn iter(
+        &self,
+    ) -> impl Iterator<Item = (AccountRecordKey<'_>, EncodedSessionRoutes<'_>)> {
         self.index.iter().map(|at| self.record(*at))
     }
 
@@ -68,7 +74,7 @@ impl SessionTablePartition {
         self.arena.capacity() + self.index.allocation_size()
     }
 
-    fn record(&self, at: u32) -> (AccountRecordKey<'_>, EncodedRoutes<'_>) {
+    fn record(&self, at: u32) -> (AccountRecordKey<'_>, EncodedSessionRoutes<'_>) {
         account::read(bytes_from(&self.arena, at))
     }
 

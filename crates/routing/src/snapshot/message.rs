@@ -6,7 +6,8 @@ use rookery_delivery::SessionId;
 use super::{SnapshotDecodeError, VERSION};
 use crate::claims::{ComponentRoutes, RoomOwnership};
 use crate::members::{
-    ClusterMember, ClusterMembers, LiveNodeRun, MemberId, MemberState, ProtocolVersionRange, RunId,
+    ClusterMember, ClusterMembers, LiveNodeProcess, MemberId, MemberState, NodeProcessId,
+    ProtocolVersionRange,
 };
 use crate::sessions::{SessionRef, SessionRoute};
 
@@ -131,11 +132,11 @@ impl TryFrom<SnapshotRouteMessage> for SessionRoute {
         Ok(Self {
             resource: message.resource.into(),
             session_ref: SessionRef {
-                run: RunId(message.run),
+                run: NodeProcessId(message.run),
                 session: SessionId(message.session),
             },
             priority: priority.map_err(|_| SnapshotDecodeError::Field("priority"))?,
-            moved_to: message.custodian.map(RunId),
+            moved_to: message.custodian.map(NodeProcessId),
         })
     }
 }
@@ -187,8 +188,8 @@ impl TryFrom<SnapshotHeaderMessage> for TableSnapshotHeader {
             let id = MemberId(member.id);
             let standing = MemberStateMessage::try_from(member.standing)
                 .map_err(|_| SnapshotDecodeError::Field("standing"))?;
-            let run = (member.run != 0).then_some(LiveNodeRun {
-                run_id: RunId(member.run),
+            let run = (member.run != 0).then_some(LiveNodeProcess {
+                run_id: NodeProcessId(member.run),
                 nonce: member.nonce,
             });
             members.runs.extend(run.map(|run| (run.run_id, id)));
@@ -212,7 +213,7 @@ impl TryFrom<SnapshotHeaderMessage> for TableSnapshotHeader {
         } in message.components
         {
             let place = SessionRef {
-                run: RunId(run),
+                run: NodeProcessId(run),
                 session: SessionId(stream),
             };
             components.entry(domain.into()).or_default().push(place);

@@ -12,7 +12,7 @@ use prost::{DecodeError, Message};
 use rookery_stanza::BareJid;
 
 use crate::claims::{ComponentRoutes, RoomOwnership, RoomOwnershipTable, RoomPartition};
-use crate::members::{ClusterMembers, RunId};
+use crate::members::{ClusterMembers, NodeProcessId};
 use crate::sessions::{DomainNames, SessionRef, SessionRoute, SessionTable, SessionTablePartition};
 use crate::table::ClusterRoutingTable;
 use message::{
@@ -236,8 +236,8 @@ impl SnapshotDecoder {
             self.rooms.put(
                 &BareJid::from_prepared(&room.room),
                 RoomOwnership {
-                    owner: RunId(room.owner),
-                    standby: room.standby.map(RunId),
+                    owner: NodeProcessId(room.owner),
+                    standby: room.standby.map(NodeProcessId),
                     epoch: room.epoch,
                 },
             );

@@ -8,18 +8,18 @@ use rookery_delivery::SessionId;
 
 use super::{TestCluster, VERSIONS, named, parts};
 use crate::command::{
-    CommandAnswer, CommandRefusal, OnResourceConflict, RouteChange, RouteChangeOutcome,
-    RoutingCommand,
+    OnResourceConflict, RouteChange, RouteChangeOutcome, RoutingCommand, RoutingCommandRefusal,
+    RoutingCommandResult,
 };
 use crate::entry::CommandDecodeError;
-use crate::members::{MemberId, RunId};
+use crate::members::{MemberId, NodeProcessId};
 use crate::sessions::SessionRef;
 use crate::snapshot::{SnapshotDecodeError, SnapshotDecoder};
 
 /// One of each change.
 fn changes() -> Vec<RouteChange> {
     let room = parts("balcony@rooms.example.com").0;
-    let (standby, to) = (Some(RunId(4)), Some(RunId(4)));
+    let (standby, to) = (Some(NodeProcessId(4)), Some(NodeProcessId(4)));
     let juliet = || named("juliet@example.com/balcony", 300);
     let (domain, stream) = (Box::<str>::from("push.example.com"), SessionId(300));
     vec![
@@ -28,7 +28,7 @@ fn changes() -> Vec<RouteChange> {
         RouteChange::Unbind(juliet()),
         RouteChange::Presence(juliet(), Some(-5)),
         RouteChange::Presence(juliet(), None),
-        RouteChange::MoveSession(juliet(), RunId(4)),
+        RouteChange::MoveSession(juliet(), NodeProcessId(4)),
         RouteChange::ClaimRoom { room: room.clone() },
         RouteChange::SetStandby {
             room: room.clone(),
@@ -68,11 +68,11 @@ fn commands() -> Vec<RoutingCommand> {
         },
         RoutingCommand::Serve(MemberId(7)),
         RoutingCommand::Drain(MemberId(7)),
-        RoutingCommand::Down(RunId(3)),
+        RoutingCommand::Down(NodeProcessId(3)),
         RoutingCommand::Remove(MemberId(7)),
         RoutingCommand::Finalize(2),
         RoutingCommand::Batch {
-            by: RunId(3),
+            by: NodeProcessId(3),
             changes: changes(),
         },
         RoutingCommand::Found {
@@ -138,16 +138,16 @@ fn version_1_snapshots_match_the_golden_bytes_and_decode() {
 
 #[test]
 fn answers_round_trip() {
-    let (owner, epoch) = (RunId(3), 70);
+    let (owner, epoch) = (NodeProcessId(3), 70);
     let place = SessionRef {
         run: owner,
         session: SessionId(5),
     };
     let answers = [
-        CommandAnswer::Admitted(MemberId(4)),
-        CommandAnswer::Registered(owner),
-        CommandAnswer::Done,
-        CommandAnswer::Changed(vec![
+        RoutingCommandResult::Admitted(MemberId(4)),
+        RoutingCommandResult::Registered(owner),
+        RoutingCommandResult::Done,
+        RoutingCommandResult::Changed(vec![
             RouteChangeOutcome::Done,
             RouteChangeOutcome::Pending(place),
             RouteChangeOutcome::Conflict(place),
@@ -156,20 +156,20 @@ fn answers_round_trip() {
             RouteChangeOutcome::Claimed { epoch },
             RouteChangeOutcome::Elsewhere { owner, epoch },
         ]),
-        CommandAnswer::Refused(CommandRefusal::NoMember),
-        CommandAnswer::Refused(CommandRefusal::NoRun),
-        CommandAnswer::Refused(CommandRefusal::Version {
+        RoutingCommandResult::Refused(RoutingCommandRefusal::NoMember),
+        RoutingCommandResult::Refused(RoutingCommandRefusal::NoRun),
+        RoutingCommandResult::Refused(RoutingCommandRefusal::Version {
             active: 3,
             min: 1,
             max: 2,
         }),
-        CommandAnswer::Refused(CommandRefusal::Founded),
-        CommandAnswer::Refused(CommandRefusal::Running),
+        RoutingCommandResult::Refused(RoutingCommandRefusal::Founded),
+        RoutingCommandResult::Refused(RoutingCommandRefusal::Running),
     ];
     for answer in answers {
-        assert_eq!(CommandAnswer::decode(&answer.encode()), Ok(answer));
+        assert_eq!(RoutingCommandResult::decode(&answer.encode()), Ok(answer));
     }
-    assert!(CommandAnswer::decode(&[]).is_err());
+    assert!(RoutingCommandResult::decode(&[]).is_err());
 }
 
 #[test]

@@ -10,8 +10,9 @@ use rookery_delivery::SessionId;
 use rookery_stanza::BareJid;
 
 use crate::{
-    ClusterRoutingTable, CommandAnswer, MemberId, OnResourceConflict, ProtocolVersionRange,
-    RouteChange, RouteChangeOutcome, RoutingCommand, RoutingEvent, RunId, SessionName,
+    ClusterRoutingTable, MemberId, NodeProcessId, OnResourceConflict, ProtocolVersionRange,
+    RouteChange, RouteChangeOutcome, RoutedSessionKey, RoutingCommand, RoutingCommandResult,
+    RoutingEvent,
 };
 
 const VERSIONS: ProtocolVersionRange = ProtocolVersionRange { min: 1, max: 2 };
@@ -36,14 +37,14 @@ impl TestCluster {
     }
 
     /// Admits and registers a node, and marks it as serving.
-    fn start(&mut self, admission: u64) -> (MemberId, RunId) {
+    fn start(&mut self, admission: u64) -> (MemberId, NodeProcessId) {
         let address: Arc<str> = format!("node-{admission}:7000").into();
         let admit = RoutingCommand::Admit {
             admission,
             address: Arc::clone(&address),
             versions: VERSIONS,
         };
-        let CommandAnswer::Admitted(member) = self.apply(admit) else {
+        let RoutingCommandResult::Admitted(member) = self.apply(admit) else {
             panic!("not admitted");
         };
         let nonce = self.log.len() as u64;
@@ -53,14 +54,14 @@ impl TestCluster {
             address,
             versions: VERSIONS,
         };
-        let CommandAnswer::Registered(run) = self.apply(register) else {
+        let RoutingCommandResult::Registered(run) = self.apply(register) else {
             panic!("not registered");
         };
         self.apply(RoutingCommand::Serve(member));
         (member, run)
     }
 
-    fn apply(&mut self, command: RoutingCommand) -> CommandAnswer {
+    fn apply(&mut self, command: RoutingCommand) -> RoutingCommandResult {
         self.log.push(command.clone());
         let index = self.log.len() as u64;
         self.table.apply(index, command, &mut self.events)
@@ -68,12 +69,12 @@ impl TestCluster {
 
     /// Applies one change proposed by the run `by`.
     fn change(&mut self, by: u32, change: RouteChange) -> RouteChangeOutcome {
-        let by = RunId(by);
+        let by = NodeProcessId(by);
         match self.apply(RoutingCommand::Batch {
             by,
             changes: vec![change],
         }) {
-            CommandAnswer::Changed(mut outcomes) => outcomes.remove(0),
+            RoutingCommandResult::Changed(mut outcomes) => outcomes.remove(0),
             other => panic!("{other:?}"),
         }
     }
@@ -102,9 +103,9 @@ fn bind(jid: &str, session: u64, conflict: OnResourceConflict) -> RouteChange {
     RouteChange::Bind(named(jid, session), conflict)
 }
 
-fn named(jid: &str, session: u64) -> SessionName {
+fn named(jid: &str, session: u64) -> RoutedSessionKey {
     let (account, resource) = parts(jid);
-    SessionName {
+    RoutedSessionKey {
         account,
         resource,
         session: SessionId(session),

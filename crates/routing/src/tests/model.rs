@@ -7,8 +7,9 @@ use rookery_delivery::SessionId;
 use super::TestCluster;
 use crate::snapshot::{RoutingTableSnapshot, SnapshotDecoder};
 use crate::{
-    ClusterRoutingTable, CommandAnswer, CommandRefusal, MemberId, OnResourceConflict, RouteChange,
-    RouteChangeOutcome, RoutingCommand, RunId, SessionName, SessionRef, SessionRoute,
+    ClusterRoutingTable, MemberId, NodeProcessId, OnResourceConflict, RouteChange,
+    RouteChangeOutcome, RoutedSessionKey, RoutingCommand, RoutingCommandRefusal,
+    RoutingCommandResult, SessionRef, SessionRoute,
 };
 
 const ACCOUNTS: [&str; 4] = [
@@ -47,14 +48,14 @@ enum TableStep {
 }
 
 impl ChangeTarget {
-    fn named(self) -> SessionName {
+    fn named(self) -> RoutedSessionKey {
         let Self {
             account,
             resource,
             session,
             ..
         } = self;
-        SessionName {
+        RoutedSessionKey {
             account: ACCOUNTS[account].parse().unwrap(),
             resource: RESOURCES[resource].into(),
             session: SessionId(session),
@@ -63,14 +64,14 @@ impl ChangeTarget {
 
     fn place(self) -> SessionRef {
         SessionRef {
-            run: RunId(self.by),
+            run: NodeProcessId(self.by),
             session: SessionId(self.session),
         }
     }
 }
 
 impl Model {
-    fn is_alive(&self, run: RunId) -> bool {
+    fn is_alive(&self, run: NodeProcessId) -> bool {
         self.alive.contains(&run.0)
     }
 
@@ -118,7 +119,7 @@ impl Model {
     }
 
     fn find(&self, target: ChangeTarget) -> Option<usize> {
-        let by = RunId(target.by);
+        let by = NodeProcessId(target.by);
         self.routes.iter().position(|(of, route)| {
             *of == target.account
                 && &*route.resource == RESOURCES[target.resource]
@@ -142,9 +143,9 @@ impl Model {
         }
     }
 
-    fn entrust(&mut self, target: ChangeTarget, custodian: RunId) -> RouteChangeOutcome {
+    fn entrust(&mut self, target: ChangeTarget, custodian: NodeProcessId) -> RouteChangeOutcome {
         self.alter(target, |route| {
-            if route.hosting_run() == RunId(target.by) {
+            if route.hosting_run() == NodeProcessId(target.by) {
                 route.moved_to = Some(custodian);
             }
         })
@@ -172,7 +173,7 @@ impl Model {
                 Some((target, change, outcome))
             }
             TableStep::Entrust(target, custodian) => {
-                let custodian = RunId(custodian);
+                let custodian = NodeProcessId(custodian);
                 let change = RouteChange::MoveSession(target.named(), custodian);
                 let outcome = if self.is_alive(custodian) {
                     self.entrust(target, custodian)
@@ -222,7 +223,7 @@ fn take(cluster: &mut TestCluster, model: &mut Model, step: &TableStep) {
     match *step {
         TableStep::Down(run) => {
             model.alive.retain(|alive| *alive != run);
-            cluster.apply(RoutingCommand::Down(RunId(run)));
+            cluster.apply(RoutingCommand::Down(NodeProcessId(run)));
         }
         TableStep::Sweep => {
             let before = model.routes.len();
@@ -239,12 +240,15 @@ fn take(cluster: &mut TestCluster, model: &mut Model, step: &TableStep) {
         | TableStep::Unbind(target)
         | TableStep::Presence(target, _)
         | TableStep::Entrust(target, _)
-            if !model.is_alive(RunId(target.by)) =>
+            if !model.is_alive(NodeProcessId(target.by)) =>
         {
-            let by = RunId(target.by);
+            let by = NodeProcessId(target.by);
             let changes = Vec::new();
             let answer = cluster.apply(RoutingCommand::Batch { by, changes });
-            assert_eq!(answer, CommandAnswer::Refused(CommandRefusal::NoRun));
+            assert_eq!(
+                answer,
+                RoutingCommandResult::Refused(RoutingCommandRefusal::NoRun)
+            );
         }
         _ => {
             let (target, change, outcome) = model.change(step).unwrap();

@@ -7,15 +7,15 @@ use rookery_stanza::BareJid;
 
 use super::{TestCluster, VERSIONS, bind, named, parts};
 use crate::{
-    CommandAnswer, CommandRefusal, MemberId, MemberState, OnResourceConflict, ProtocolVersionRange,
-    RoomOwnership, RouteChange, RouteChangeOutcome, RoutingCommand, RoutingEvent, RunId,
-    SessionRef,
+    MemberId, MemberState, NodeProcessId, OnResourceConflict, ProtocolVersionRange, RoomOwnership,
+    RouteChange, RouteChangeOutcome, RoutingCommand, RoutingCommandRefusal, RoutingCommandResult,
+    RoutingEvent, SessionRef,
 };
 
 const BALCONY: &str = "juliet@example.com/balcony";
 
 fn place(run: u32, session: u64) -> SessionRef {
-    let (run, session) = (RunId(run), SessionId(session));
+    let (run, session) = (NodeProcessId(run), SessionId(session));
     SessionRef { run, session }
 }
 
@@ -53,11 +53,14 @@ fn a_pending_bind_succeeds_when_the_holders_node_dies() {
     cluster.bind(1, BALCONY, 10);
     cluster.bind(2, BALCONY, 20);
     cluster.events();
-    cluster.apply(RoutingCommand::Down(RunId(1)));
+    cluster.apply(RoutingCommand::Down(NodeProcessId(1)));
     assert_eq!(cluster.owner(BALCONY), Some((2, 20)));
     assert_eq!(
         cluster.events(),
-        [RoutingEvent::Down(RunId(1)), RoutingEvent::MembersChanged]
+        [
+            RoutingEvent::Down(NodeProcessId(1)),
+            RoutingEvent::MembersChanged
+        ]
     );
 }
 
@@ -139,15 +142,15 @@ fn a_change_that_is_proposed_twice_is_made_once() {
 fn a_dead_run_loses_its_routes_and_cannot_make_changes() {
     let mut cluster = TestCluster::of(2);
     cluster.bind(1, BALCONY, 10);
-    cluster.apply(RoutingCommand::Down(RunId(1)));
+    cluster.apply(RoutingCommand::Down(NodeProcessId(1)));
     assert_eq!(cluster.owner(BALCONY), None);
     let late = RoutingCommand::Batch {
-        by: RunId(1),
+        by: NodeProcessId(1),
         changes: vec![],
     };
     assert_eq!(
         cluster.apply(late),
-        CommandAnswer::Refused(CommandRefusal::NoRun)
+        RoutingCommandResult::Refused(RoutingCommandRefusal::NoRun)
     );
     let swept: Vec<_> = (0..crate::ClusterRoutingTable::PARTS)
         .flat_map(|part| cluster.table.sweep(part))
@@ -163,7 +166,7 @@ fn a_sweep_reports_whether_a_dead_session_was_on_its_home_node_despite_later_bin
     let mut cluster = TestCluster::of(3);
     cluster.bind(2, BALCONY, 10);
     cluster.bind(1, "juliet@example.com/chamber", 11);
-    cluster.apply(RoutingCommand::Down(RunId(1)));
+    cluster.apply(RoutingCommand::Down(NodeProcessId(1)));
     cluster.bind(3, "juliet@example.com/garden", 12);
     let swept: Vec<_> = (0..crate::ClusterRoutingTable::PARTS)
         .flat_map(|part| cluster.table.sweep(part))
@@ -185,11 +188,11 @@ fn a_restarted_node_ends_its_earlier_run() {
     };
     assert_eq!(
         cluster.apply(again(77)),
-        CommandAnswer::Registered(RunId(3))
+        RoutingCommandResult::Registered(NodeProcessId(3))
     );
     assert_eq!(
         cluster.apply(again(77)),
-        CommandAnswer::Registered(RunId(3)),
+        RoutingCommandResult::Registered(NodeProcessId(3)),
         "a retry gets the same answer"
     );
     assert_eq!(cluster.owner(BALCONY), None);
@@ -224,9 +227,9 @@ fn the_home_is_on_the_node_of_the_oldest_session_or_else_placed_by_hash() {
 fn an_entrusted_session_outlives_its_node() {
     let mut cluster = TestCluster::of(3);
     cluster.bind(1, BALCONY, 10);
-    let entrust = RouteChange::MoveSession(named(BALCONY, 10), RunId(2));
+    let entrust = RouteChange::MoveSession(named(BALCONY, 10), NodeProcessId(2));
     assert_eq!(cluster.change(1, entrust), RouteChangeOutcome::Done);
-    cluster.apply(RoutingCommand::Down(RunId(1)));
+    cluster.apply(RoutingCommand::Down(NodeProcessId(1)));
     assert_eq!(
         cluster.owner(BALCONY),
         Some((2, 10)),
@@ -245,7 +248,7 @@ fn entrusting_a_session_notifies_the_target_node() {
     let mut cluster = TestCluster::of(2);
     cluster.bind(1, BALCONY, 10);
     cluster.events();
-    let to = RunId(2);
+    let to = NodeProcessId(2);
     cluster.change(1, RouteChange::MoveSession(named(BALCONY, 10), to));
     let (account, resource) = parts(BALCONY);
     let session = SessionId(10);
@@ -264,7 +267,7 @@ fn entrusting_a_session_twice_is_idempotent() {
     let mut cluster = TestCluster::of(2);
     cluster.bind(1, BALCONY, 10);
     cluster.events();
-    let to = RunId(2);
+    let to = NodeProcessId(2);
     for _ in 0..2 {
         let entrust = RouteChange::MoveSession(named(BALCONY, 10), to);
         assert_eq!(cluster.change(1, entrust), RouteChangeOutcome::Done);
@@ -278,7 +281,7 @@ fn a_late_retry_does_not_undo_a_later_session_move() {
     let mut cluster = TestCluster::of(3);
     cluster.bind(1, BALCONY, 10);
     for (by, to) in [(1, 2), (2, 3), (1, 2)] {
-        let entrust = RouteChange::MoveSession(named(BALCONY, 10), RunId(to));
+        let entrust = RouteChange::MoveSession(named(BALCONY, 10), NodeProcessId(to));
         assert_eq!(cluster.change(by, entrust), RouteChangeOutcome::Done);
     }
     assert_eq!(cluster.owner(BALCONY), Some((3, 10)));
@@ -296,12 +299,12 @@ fn a_room_has_one_owner_and_each_owner_a_greater_epoch() {
         cluster.change(1, claim()),
         RouteChangeOutcome::Claimed { epoch }
     );
-    let owner = RunId(1);
+    let owner = NodeProcessId(1);
     assert_eq!(
         cluster.change(2, claim()),
         RouteChangeOutcome::Elsewhere { owner, epoch }
     );
-    let standby = Some(RunId(2));
+    let standby = Some(NodeProcessId(2));
     cluster.change(
         1,
         RouteChange::SetStandby {
@@ -323,7 +326,7 @@ fn a_room_has_one_owner_and_each_owner_a_greater_epoch() {
         panic!("not claimed");
     };
     assert!(next > epoch);
-    let to = Some(RunId(3));
+    let to = Some(NodeProcessId(3));
     let release = |epoch| RouteChange::ReleaseRoom {
         room: room.clone(),
         epoch,
@@ -336,7 +339,7 @@ fn a_room_has_one_owner_and_each_owner_a_greater_epoch() {
     );
     assert_eq!(cluster.change(2, release(next)), RouteChangeOutcome::Done);
     let given = cluster.table.room(&room).unwrap();
-    assert_eq!(given.owner, RunId(3));
+    assert_eq!(given.owner, NodeProcessId(3));
     assert!(given.epoch > next);
 }
 
@@ -353,7 +356,7 @@ fn streams_of_a_component_end_with_their_node() {
         cluster.table.component("push.example.com"),
         [place(1, 5), place(2, 6)]
     );
-    cluster.apply(RoutingCommand::Down(RunId(1)));
+    cluster.apply(RoutingCommand::Down(NodeProcessId(1)));
     assert_eq!(cluster.table.component("push.example.com"), [place(2, 6)]);
     let (domain, stream) = ("push.example.com".into(), SessionId(6));
     cluster.change(2, RouteChange::Detach { domain, stream });
@@ -370,29 +373,32 @@ fn the_cluster_version_must_be_supported_by_every_member() {
         versions,
     };
     let old = ProtocolVersionRange { min: 1, max: 1 };
-    let refused = CommandRefusal::Version {
+    let refused = RoutingCommandRefusal::Version {
         active: 2,
         min: 1,
         max: 1,
     };
-    assert_eq!(cluster.apply(admit(old)), CommandAnswer::Refused(refused));
+    assert_eq!(
+        cluster.apply(admit(old)),
+        RoutingCommandResult::Refused(refused)
+    );
     let new = ProtocolVersionRange { min: 2, max: 3 };
     assert_eq!(
         cluster.apply(admit(new)),
-        CommandAnswer::Admitted(MemberId(cluster.log.len() as u64))
+        RoutingCommandResult::Admitted(MemberId(cluster.log.len() as u64))
     );
-    let refused = CommandRefusal::Version {
+    let refused = RoutingCommandRefusal::Version {
         active: 2,
         min: 1,
         max: 2,
     };
     assert_eq!(
         cluster.apply(RoutingCommand::Finalize(3)),
-        CommandAnswer::Refused(refused)
+        RoutingCommandResult::Refused(refused)
     );
     assert_eq!(
         cluster.apply(RoutingCommand::Finalize(2)),
-        CommandAnswer::Done
+        RoutingCommandResult::Done
     );
 }
 
@@ -402,12 +408,12 @@ fn only_a_stopped_node_can_be_removed_and_it_cannot_register_again() {
     let first = MemberId(1);
     assert_eq!(
         cluster.apply(RoutingCommand::Remove(first)),
-        CommandAnswer::Refused(CommandRefusal::Running)
+        RoutingCommandResult::Refused(RoutingCommandRefusal::Running)
     );
-    cluster.apply(RoutingCommand::Down(RunId(1)));
+    cluster.apply(RoutingCommand::Down(NodeProcessId(1)));
     assert_eq!(
         cluster.apply(RoutingCommand::Remove(first)),
-        CommandAnswer::Done
+        RoutingCommandResult::Done
     );
     let (nonce, address) = (5, "node-0:7000".into());
     let register = RoutingCommand::Register {
@@ -418,7 +424,7 @@ fn only_a_stopped_node_can_be_removed_and_it_cannot_register_again() {
     };
     assert_eq!(
         cluster.apply(register),
-        CommandAnswer::Refused(CommandRefusal::NoMember)
+        RoutingCommandResult::Refused(RoutingCommandRefusal::NoMember)
     );
 }
 
@@ -432,16 +438,16 @@ fn a_cluster_is_founded_once() {
     };
     assert_eq!(
         cluster.apply(found(5)),
-        CommandAnswer::Admitted(MemberId(1))
+        RoutingCommandResult::Admitted(MemberId(1))
     );
     assert_eq!(
         cluster.apply(found(5)),
-        CommandAnswer::Admitted(MemberId(1)),
+        RoutingCommandResult::Admitted(MemberId(1)),
         "a retry gets the same answer"
     );
     assert_eq!(
         cluster.apply(found(6)),
-        CommandAnswer::Refused(CommandRefusal::Founded)
+        RoutingCommandResult::Refused(RoutingCommandRefusal::Founded)
     );
 }
 
@@ -452,7 +458,7 @@ fn a_node_is_notified_only_of_home_moves_that_involve_it() {
     let members = cluster.table.members();
     cluster
         .table
-        .set_own_member(members.owner(RunId(2)).unwrap());
+        .set_own_member(members.owner(NodeProcessId(2)).unwrap());
     cluster.bind(1, "romeo@example.com/a", 1);
     cluster.events();
     cluster.bind(2, "romeo@example.com/b", 2);

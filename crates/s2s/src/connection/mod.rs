@@ -21,7 +21,7 @@ use crate::dialback::DialbackVerdict;
 use crate::failure_log;
 use crate::inbound::StreamReceiveHalf;
 use crate::metrics::S2sAttemptOutcome;
-use crate::outbound::{SendQueueRequest, StreamSendHalf};
+use crate::outbound::{FlushOutboundQueueRequest, StreamSendHalf};
 use crate::socket::{BufferedTlsSocket, S2sSocketEvent};
 use crate::stream::{DialbackClaim, S2sStream, S2sStreamEffect, StreamManagementElement};
 
@@ -43,7 +43,7 @@ pub(crate) struct S2sConnection {
     /// The certificate of an inbound peer that has not authenticated yet. It is kept to log why authentication failed.
     identity: Option<PeerCertificateChain>,
     /// Requests from outbound queues to send their stanzas on this inbound bidirectional stream (XEP-0288).
-    send_requests: LazyChannel<SendQueueRequest>,
+    send_requests: LazyChannel<FlushOutboundQueueRequest>,
     is_offered: bool,
     /// Number of our stanzas that the peer has acknowledged on this stream.
     peer_acked_count: u32,
@@ -87,7 +87,7 @@ impl S2sConnection {
         context: &Arc<S2sContext>,
         socket: BufferedTlsSocket,
         stream: S2sStream,
-        order: SendQueueRequest,
+        order: FlushOutboundQueueRequest,
     ) -> Self {
         let mut connection = Self::new(context, socket, stream);
         let mut outbound =
@@ -368,7 +368,7 @@ impl S2sConnection {
         }
     }
 
-    fn start_sending(&mut self, order: SendQueueRequest) {
+    fn start_sending(&mut self, order: FlushOutboundQueueRequest) {
         let mut outbound = StreamSendHalf::new(&self.context, order, &self.socket, &self.stream);
         outbound.start_on_inbound_stream(&self.inbound, self.peer_acked_count);
         self.outbound = Some(outbound);

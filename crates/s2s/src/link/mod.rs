@@ -31,7 +31,7 @@ pub(crate) const ACK_REQUEST: &[u8] = b"<r xmlns='urn:xmpp:sm:3'/>";
 
 /// The id of a resumable stream, and which side would resume it.
 #[derive(Clone, Debug)]
-pub(crate) enum ResumptionState {
+pub(crate) enum S2sResumptionState {
     /// This server opened the stream for the domain `local`; `received` counts the stanzas received on it.
     ByUs {
         id: String,
@@ -53,7 +53,7 @@ pub(crate) struct StanzaWriteBatch {
 }
 
 /// The stanzas queued for one remote server, and the state of the stream that sends them.
-pub(crate) struct OutboundLink {
+pub(crate) struct RemoteServerQueue {
     waiting: VecDeque<ServiceStanza>,
     /// Stanzas that were written but that the peer has not yet acknowledged.
     sent: VecDeque<ServiceStanza>,
@@ -61,7 +61,7 @@ pub(crate) struct OutboundLink {
     acknowledged: u32,
     /// Total size of `waiting` and `sent`.
     bytes: usize,
-    pub(crate) resumable: Option<ResumptionState>,
+    pub(crate) resumable: Option<S2sResumptionState>,
     /// The connection broke and the peer may have stanzas for us, so the stream should be resumed.
     pub(crate) needs_resume: bool,
     pub(crate) wake: Arc<Notify>,
@@ -95,9 +95,9 @@ pub(crate) struct OutboundLink {
     pub(crate) ascii_domain: Option<String>,
 }
 
-// === impl OutboundLink ===
+// === impl RemoteServerQueue ===
 
-impl OutboundLink {
+impl RemoteServerQueue {
     pub(crate) fn new(now: Moment) -> Self {
         Self {
             waiting: VecDeque::new(),
@@ -241,11 +241,11 @@ impl OutboundLink {
     }
 
     /// The broken stream, if it should be resumed because either side has stanzas outstanding.
-    pub(crate) fn stream_to_resume(&mut self) -> Option<ResumptionState> {
+    pub(crate) fn stream_to_resume(&mut self) -> Option<S2sResumptionState> {
         let resumable = self.resumable.clone()?;
         let is_needed = match resumable {
-            ResumptionState::ByUs { .. } => self.stanzas() > 0 || self.needs_resume,
-            ResumptionState::ByThem(_) => self.has_unacknowledged(),
+            S2sResumptionState::ByUs { .. } => self.stanzas() > 0 || self.needs_resume,
+            S2sResumptionState::ByThem(_) => self.has_unacknowledged(),
         };
         is_needed.then_some(resumable)
     }
@@ -317,7 +317,7 @@ impl OutboundLink {
     }
 
     /// Attaches a stream on which the peer has already handled `read` stanzas. Unacknowledged stanzas are sent again.
-    pub(crate) fn attach_stream(&mut self, resumable: Option<ResumptionState>, read: u32) {
+    pub(crate) fn attach_stream(&mut self, resumable: Option<S2sResumptionState>, read: u32) {
         self.acknowledged = read;
         self.close_when_empty = false;
         self.resumable = resumable;

@@ -2,9 +2,9 @@
 
 use super::*;
 
-fn link(ids: &[&str]) -> OutboundLink {
+fn link(ids: &[&str]) -> RemoteServerQueue {
     let now = Moment::now();
-    let mut link = OutboundLink::new(now);
+    let mut link = RemoteServerQueue::new(now);
     for id in ids {
         let stanza = Stanza::message(MessageType::Chat).with_id(*id);
         link.push(ServiceStanza::new(stanza, None, None), now);
@@ -77,7 +77,7 @@ fn stanza_that_repeatedly_causes_stream_errors_bounces_alone() {
 }
 
 /// A link with messages whose bodies have these sizes. Their ids are their positions.
-fn link_with_sizes(sizes: &[usize], is_managed: bool) -> OutboundLink {
+fn link_with_sizes(sizes: &[usize], is_managed: bool) -> RemoteServerQueue {
     let mut link = link(&[]);
     link.has_stream_management = is_managed;
     for (id, size) in sizes.iter().enumerate() {
@@ -90,7 +90,7 @@ fn link_with_sizes(sizes: &[usize], is_managed: bool) -> OutboundLink {
 }
 
 /// Writes all that may be written. Returns the number of ack requests in it, and the ids of the refused stanzas.
-fn write_all(link: &mut OutboundLink) -> (usize, Vec<String>) {
+fn write_all(link: &mut RemoteServerQueue) -> (usize, Vec<String>) {
     let pieces: Vec<_> = (0..8).map(|_| link.write(|_| true, |_| true)).collect();
     let bytes = pieces.iter().flat_map(|piece| piece.bytes.clone());
     let text = String::from_utf8(bytes.collect()).unwrap();
@@ -151,7 +151,7 @@ fn after_a_stream_error_each_unacknowledged_stanza_gets_an_ack_request() {
 
 #[test]
 fn unauthenticated_domain_does_not_block_other_domains_xep0220_s2_6() {
-    let mut link = OutboundLink::new(Moment::now());
+    let mut link = RemoteServerQueue::new(Moment::now());
     for (id, from) in [("1", "a.example"), ("2", "b.example"), ("3", "a.example")] {
         let stanza = Stanza::message(MessageType::Chat).with_id(id);
         let stanza = stanza.with_from(Jid::parse(from).unwrap());

@@ -1,10 +1,10 @@
 //! Handles the messages in a session actor's mailbox.
 
 use super::{
-    CloseSession, DeliverStanzas, SessionActor, SessionConnectionState, SessionPortDropped,
+    CloseSession, DeliverStanzas, HomeDroppedSessionHandle, SessionActor, SessionConnectionState,
 };
 use crate::link::{
-    ClientInputBatch, ConnectionClosed, MessagesWrittenToSocket, PositionedClientInput,
+    ClientInputBatch, ConnectionClosed, MessagesWrittenToSocket, NonStanzaInputWithIndex,
     SessionToConnection,
 };
 use actix::Handler;
@@ -34,7 +34,7 @@ impl Handler<ClientInputBatch> for SessionActor {
             return self.submit(stanzas, permit, ctx);
         }
         let (mut rest, mut taken) = (stanzas.into_iter(), 0);
-        for PositionedClientInput {
+        for NonStanzaInputWithIndex {
             stanzas_before: behind,
             input: what,
         } in asides
@@ -107,10 +107,10 @@ impl Handler<CloseSession> for SessionActor {
     }
 }
 
-impl Handler<SessionPortDropped> for SessionActor {
+impl Handler<HomeDroppedSessionHandle> for SessionActor {
     type Result = ();
 
-    fn handle(&mut self, _: SessionPortDropped, ctx: &mut Self::Context) {
+    fn handle(&mut self, _: HomeDroppedSessionHandle, ctx: &mut Self::Context) {
         // The account's home also drops its handle when the session has moved to another node, before this actor
         // learns of the move. So a session that is being transferred must not be ended here.
         if !self.undelivered.is_empty() && !self.is_in_transit() {

@@ -9,15 +9,15 @@ use actix::dev::SendError;
 use actix::fut::wrap_future;
 use actix::{Actor, ActorFutureExt, Addr, AsyncContext, Context, Message, Recipient};
 use rookery_delivery::{
-    BindRefused, BindRequest, BoundResource, CreditPermit, QueueBudget, SessionCloseReason,
-    SessionDelivery, SessionId,
+    BindRefused, BindRequest, BoundResource, FlowControlPermit, SessionCloseReason,
+    SessionDelivery, SessionId, SessionQueueByteLimit,
 };
 use rookery_stanza::payload::client_state::ClientState;
-use rookery_stanza::{Condition, RowId, Stanza, StanzaError, StanzaType};
+use rookery_stanza::{Condition, Stanza, StanzaError, StanzaType, StoredMessageId};
 use rookery_telemetry::span;
 use rookery_xml::Element;
 
-use crate::client_state::InactiveClientGate;
+use crate::client_state::InactiveClientFilter;
 use crate::config::DEFAULT_RESUME_TIMEOUT;
 use crate::context::SessionContext;
 use crate::ending::InFlightStanzas;
@@ -26,8 +26,8 @@ use crate::link::{
 };
 use crate::managed::StreamManagementDriver;
 use crate::metrics::SessionLimitLabel;
-use crate::port::SessionActorPort;
-use crate::positions::DeliveredLogPositions;
+use crate::port::SessionDeliveryHandle;
+use crate::positions::LastDeliveredMessageIds;
 use crate::requests::RecentIqRequests;
 use crate::room_duplicates::RecentRoomMessages;
 use crate::state::Session;
@@ -49,7 +49,7 @@ pub(crate) const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 pub struct SessionActor {
     pub(crate) session: Session,
     pub(crate) shared: Arc<SessionContext>,
-    pub(crate) budget: Arc<QueueBudget>,
+    pub(crate) budget: Arc<SessionQueueByteLimit>,
     /// Id of the current or last connection.
     pub(crate) connection_id: ConnectionId,
     pub(crate) attachment: SessionConnectionState,
@@ -58,14 +58,14 @@ pub struct SessionActor {
     /// Stream management, once the client has enabled it.
     pub(crate) managed: Option<Box<StreamManagementDriver>>,
     /// Stanzas held back while the client is inactive (XEP-0352).
-    pub(crate) gate: InactiveClientGate,
+    pub(crate) gate: InactiveClientFilter,
     /// Stanzas that could not be sent because the connection or session had ended, or the session was moving.
     pub(crate) undelivered: Vec<SessionDelivery>,
     /// Number of pending retries to tell the account's home that stored messages were delivered. Its mailbox was full.
     pub(crate) retried_confirmations: u32,
     /// The client's stanzas that the server was still processing when the connection closed.
     pub(crate) in_flight: Option<Box<InFlightStanzas>>,
-    pub(crate) positions: DeliveredLogPositions,
+    pub(crate) positions: LastDeliveredMessageIds,
     pub(crate) requests: RecentIqRequests,
     /// Duplicate filter for room messages, created on first use.
     pub(crate) recent_room_messages: Option<Box<RecentRoomMessages>>,
@@ -99,7 +99,7 @@ pub(crate) struct CloseSession(pub(crate) SessionCloseReason);
 /// Notifies the session that the home has dropped its handle to it, so no more deliveries follow.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-pub(crate) struct SessionPortDropped;
+pub(crate) struct HomeDroppedSessionHandle;
 
 // === impl SessionActor ===
 
@@ -109,7 +109,7 @@ impl SessionActor {
         session: SessionId,
         wanted: SessionBindRequest,
         connection: Recipient<SessionToConnection>,
-        budget: Arc<QueueBudget>,
+        budget: Arc<SessionQueueByteLimit>,
         shared: Arc<SessionContext>,
     ) -> Addr<Self> {
         Self::create(|ctx| {
@@ -122,11 +122,11 @@ impl SessionActor {
                 attachment: SessionConnectionState::Connected(connection),
                 is_connection_closed: false,
                 managed: None,
-                gate: InactiveClientGate::default(),
+                gate: InactiveClientFilter::default(),
                 undelivered: Vec::new(),
                 retried_confirmations: 0,
                 in_flight: None,
-                positions: DeliveredLogPositions::default(),
+                positions: LastDeliveredMessageIds::default(),
                 requests: RecentIqRequests::default(),
                 recent_room_messages: None,
             };
@@ -150,7 +150,7 @@ impl SessionActor {
             account,
             resource,
             session: self.session.id(),
-            port: Arc::new(SessionActorPort::new(ctx.address(), budget, metrics)),
+            port: Arc::new(SessionDeliveryHandle::new(ctx.address(), budget, metrics)),
             params: terms,
         };
         let span = span::child("xmpp.bind");
@@ -216,7 +216,7 @@ impl SessionActor {
     }
 
     /// Sets the `from` of the client's stanzas and submits them to the account's home.
-    fn submit(&mut self, stanzas: Vec<Stanza>, permit: CreditPermit, ctx: &mut Context<Self>) {
+    fn submit(&mut self, stanzas: Vec<Stanza>, permit: FlowControlPermit, ctx: &mut Context<Self>) {
         if self.session.key().is_none() {
             return;
         }
@@ -250,7 +250,7 @@ impl SessionActor {
     fn submit_to_home(
         &mut self,
         stanzas: Vec<Stanza>,
-        permit: CreditPermit,
+        permit: FlowControlPermit,
         ctx: &mut Context<Self>,
     ) {
         let Some(key) = self.session.key() else {
@@ -378,7 +378,7 @@ impl SessionActor {
     }
 
     /// Confirms to the home that the client has received these stored messages. Retries if the home is busy.
-    pub(crate) fn confirm(&mut self, rows: Vec<RowId>, ctx: &mut Context<Self>) {
+    pub(crate) fn confirm(&mut self, rows: Vec<StoredMessageId>, ctx: &mut Context<Self>) {
         let Some(key) = self.session.key() else {
             return;
         };

@@ -19,12 +19,12 @@ pub(super) enum StanzaImportance {
     /// The stanza may be held back, but must be delivered eventually.
     Low,
     /// The stanza may be held back. A later presence or chat state of the same sender replaces it.
-    Latest(ReplacementKey),
+    Latest(PresenceOrChatStateKey),
 }
 
 /// Identifies a sender's presence or chat state, of which an inactive client needs only the latest stanza.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) enum ReplacementKey {
+pub(super) enum PresenceOrChatStateKey {
     /// The sender's presence.
     Presence(Jid),
     /// The sender's chat state, in a room or in a one-to-one chat.
@@ -63,7 +63,7 @@ impl StanzaImportance {
     /// at once, because the client may be waiting for it.
     fn of_presence(stanza: &Stanza, from: &Jid) -> Self {
         if !stanza.has("x", ROOM_USER) {
-            Self::Latest(ReplacementKey::Presence(from.clone()))
+            Self::Latest(PresenceOrChatStateKey::Presence(from.clone()))
         } else if room_status::has(stanza, room_status::SELF) {
             Self::High
         } else {
@@ -73,7 +73,7 @@ impl StanzaImportance {
 
     fn of_message(stanza: &Stanza, from: &Jid, kind: MessageType) -> Self {
         if is_chat_state(stanza.names()) {
-            return Self::Latest(ReplacementKey::ChatState(from.clone(), kind));
+            return Self::Latest(PresenceOrChatStateKey::ChatState(from.clone(), kind));
         }
         let momentary = MessageContentKind::of(stanza.names()) == MessageContentKind::Ephemeral
             || is_transient_carbon(stanza);

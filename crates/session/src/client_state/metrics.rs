@@ -2,7 +2,7 @@
 
 use rookery_telemetry::{CounterFamily, MetricRegistry, label};
 
-use super::InactiveClientGateOutput;
+use super::InactiveClientFilterOutput;
 
 label! {
     /// What happened to a stanza addressed to an inactive client (XEP-0352), as a metric label.
@@ -36,7 +36,7 @@ impl ClientStateMetrics {
     }
 
     /// Counts the stanzas that were sent or replaced when a batch was filtered for an inactive client.
-    pub fn record_output(&self, passed: &InactiveClientGateOutput) {
+    pub fn record_output(&self, passed: &InactiveClientFilterOutput) {
         let sent = if passed.overflowed {
             InactiveStanzaOutcome::Overflowed
         } else {

@@ -1,6 +1,6 @@
 //! XEP-0352 Client State Indication: holds back stanzas from inactive clients.
 //!
-//! An [`InactiveClientGate`] filters the stanzas for a client. It runs before stream management (XEP-0198) numbers
+//! An [`InactiveClientFilter`] filters the stanzas for a client. It runs before stream management (XEP-0198) numbers
 //! them, so held stanzas do not count as sent.
 //!
 //! The gate is open while the client is active. Otherwise it holds back presence and chat states (`importance.rs`),
@@ -31,14 +31,14 @@ use self::queue::HeldStanzaQueue;
 /// Filter that holds back unimportant stanzas while a client is inactive (XEP-0352). For an active client it passes
 /// everything and allocates nothing.
 #[derive(Debug, Default)]
-pub struct InactiveClientGate {
+pub struct InactiveClientFilter {
     /// The stanzas held back from the inactive client; `None` while the client is active.
     waiting: Option<Box<HeldStanzaQueue>>,
 }
 
 /// The result of filtering a batch of stanzas for an inactive client.
 #[derive(Debug, Default)]
-pub struct InactiveClientGateOutput {
+pub struct InactiveClientFilterOutput {
     /// The stanzas to send now, in order.
     pub send: Vec<SessionDelivery>,
     /// Number of stanzas that later ones replaced. The client never gets them.
@@ -49,9 +49,9 @@ pub struct InactiveClientGateOutput {
     pub overflowed: bool,
 }
 
-// === impl InactiveClientGate ===
+// === impl InactiveClientFilter ===
 
-impl InactiveClientGate {
+impl InactiveClientFilter {
     /// Rebuilds the filter of an inactive client whose session came from another node, with the stanzas held back
     /// there.
     pub(crate) fn restore_closed(
@@ -92,11 +92,11 @@ impl InactiveClientGate {
         &mut self,
         batch: Vec<SessionDelivery>,
         config: &ClientStateConfig,
-    ) -> InactiveClientGateOutput {
+    ) -> InactiveClientFilterOutput {
         let Some(waiting) = &mut self.waiting else {
-            return InactiveClientGateOutput::all(batch);
+            return InactiveClientFilterOutput::all(batch);
         };
-        let mut passed = InactiveClientGateOutput::default();
+        let mut passed = InactiveClientFilterOutput::default();
         for delivery in batch {
             deliver(waiting, delivery, config, &mut passed);
         }
@@ -137,7 +137,7 @@ fn deliver(
     waiting: &mut HeldStanzaQueue,
     mut delivery: SessionDelivery,
     config: &ClientStateConfig,
-    passed: &mut InactiveClientGateOutput,
+    passed: &mut InactiveClientFilterOutput,
 ) {
     let importance = StanzaImportance::of(&delivery, config);
     if importance != StanzaImportance::High {
@@ -163,9 +163,9 @@ fn deliver(
     }
 }
 
-// === impl InactiveClientGateOutput ===
+// === impl InactiveClientFilterOutput ===
 
-impl InactiveClientGateOutput {
+impl InactiveClientFilterOutput {
     /// Builds the output for an active client, which is sent the whole batch.
     fn all(send: Vec<SessionDelivery>) -> Self {
         Self {

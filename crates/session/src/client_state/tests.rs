@@ -1,14 +1,16 @@
-//! Tests of the XEP-0352 buffer (`InactiveClientGate`), with realistic stanzas and random event sequences.
+//! Tests of the XEP-0352 buffer (`InactiveClientFilter`), with realistic stanzas and random event sequences.
 
 use std::collections::BTreeMap;
 
 use proptest::prelude::*;
-use rookery_delivery::{SessionDelivery, StanzaCustody};
+use rookery_delivery::{SessionDelivery, StanzaRecoveryMode};
 use rookery_stanza::payload::carbon::{CarbonDirection, CarbonPayload};
 use rookery_stanza::payload::client_state::ClientState;
-use rookery_stanza::{BareJid, Jid, MessageType, PresenceType, RowId, Stanza, StanzaType};
+use rookery_stanza::{
+    BareJid, Jid, MessageType, PresenceType, Stanza, StanzaType, StoredMessageId,
+};
 
-use super::{ClientStateConfig, InactiveClientGate, InactiveClientGateOutput};
+use super::{ClientStateConfig, InactiveClientFilter, InactiveClientFilterOutput};
 
 const AVAILABLE: &str = "<presence from='romeo@montague.lit/orchard' id='available'/>";
 const AWAY: &str =
@@ -26,8 +28,8 @@ fn delivery(xml: &str) -> SessionDelivery {
     SessionDelivery::from(Stanza::parse_trusted(xml.to_owned().into()).unwrap())
 }
 
-fn inactive() -> InactiveClientGate {
-    let mut gate = InactiveClientGate::default();
+fn inactive() -> InactiveClientFilter {
+    let mut gate = InactiveClientFilter::default();
     assert!(gate.indicate(ClientState::Inactive).is_empty());
     gate
 }
@@ -37,7 +39,7 @@ fn ids(deliveries: &[SessionDelivery]) -> Vec<&str> {
     ids.map(|id| id.as_deref().unwrap()).collect()
 }
 
-fn deliver(gate: &mut InactiveClientGate, stanzas: &[&str]) -> InactiveClientGateOutput {
+fn deliver(gate: &mut InactiveClientFilter, stanzas: &[&str]) -> InactiveClientFilterOutput {
     let batch = stanzas.iter().map(|xml| delivery(xml)).collect();
     gate.deliver(batch, &ClientStateConfig::default())
 }
@@ -49,7 +51,7 @@ fn passes(xml: &str) -> bool {
 
 #[test]
 fn each_stream_begins_active_s5() {
-    let mut gate = InactiveClientGate::default();
+    let mut gate = InactiveClientFilter::default();
     assert!(gate.is_open());
     let passed = deliver(&mut gate, &[AVAILABLE, COMPOSING, BODY]);
     assert_eq!(ids(&passed.send), ["available", "composing", "body"]);
@@ -124,7 +126,7 @@ fn stanzas_are_important_unless_known_to_be_deferrable() {
 #[test]
 fn owed_messages_are_never_buffered() {
     let mut chat_state = delivery(COMPOSING);
-    chat_state.custody = StanzaCustody::Log(RowId::from_halves(7, 7));
+    chat_state.custody = StanzaRecoveryMode::Log(StoredMessageId::from_halves(7, 7));
     let passed = inactive().deliver(vec![chat_state], &ClientStateConfig::default());
     assert_eq!(passed.send.len(), 1);
 }
@@ -271,7 +273,7 @@ fn written(sender: u8, shape: StanzaShape, id: usize) -> SessionDelivery {
     let xml = format!("<{name} from='{sender}@capulet.lit/x' id='{id}'{kind}>{payload}</{name}>");
     let mut delivery = delivery(&xml);
     if shape == StanzaShape::Owed {
-        delivery.custody = StanzaCustody::Log(RowId::from_halves(id as u64, 0));
+        delivery.custody = StanzaRecoveryMode::Log(StoredMessageId::from_halves(id as u64, 0));
     }
     delivery
 }
@@ -319,7 +321,7 @@ proptest! {
         max_stanzas in 0..8_usize,
     ) {
         let config = ClientStateConfig { max_stanzas, ..ClientStateConfig::default() };
-        let mut gate = InactiveClientGate::default();
+        let mut gate = InactiveClientFilter::default();
         let (mut delivered, mut arrived) = (Vec::new(), Vec::new());
         let mut replaced = 0;
         for event in events {

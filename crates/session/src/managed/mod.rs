@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use actix::{AsyncContext, Context, SpawnHandle, StreamHandler};
 use futures_util::stream;
-use rookery_delivery::{CreditPermit, SessionDelivery, SettledStanzaNumbers};
+use rookery_delivery::{AcknowledgeableStanzas, FlowControlPermit, SessionDelivery};
 use rookery_stanza::payload::delay::DelayedDelivery;
 use rookery_stanza::{BareJid, Condition, Jid, StanzaType, StreamCondition, StreamError, ns};
 use rookery_telemetry::Gauge;
@@ -36,7 +36,7 @@ const ACK_DELAY: Duration = Duration::from_millis(100);
 pub(crate) struct StreamManagementDriver {
     pub(crate) core: StreamManagement,
     /// Reports which of the client's stanzas have been delivered, stored or bounced.
-    settlements: Arc<SettledStanzaNumbers>,
+    settlements: Arc<AcknowledgeableStanzas>,
     settling: SpawnHandle,
     /// The timer for stream management's next deadline, if there is one.
     timer: Option<(Instant, SpawnHandle)>,
@@ -184,7 +184,7 @@ impl SessionActor {
         };
         let mode = shared.stream_management.streams.of(mode).clone();
         mode.add(1);
-        let settlements = SettledStanzaNumbers::new();
+        let settlements = AcknowledgeableStanzas::new();
         let settled = stream::unfold(Arc::clone(&settlements), |settlements| async {
             let numbers = settlements.next().await;
             Some((HandledStanzaNumbers(numbers), settlements))
@@ -245,7 +245,11 @@ impl SessionActor {
 
     /// Numbers the client's stanzas for stream management (XEP-0198). They count as handled once `permit` is dropped,
     /// which happens when they are delivered, stored or bounced.
-    pub(crate) fn number_stanzas(&mut self, count: usize, permit: CreditPermit) -> CreditPermit {
+    pub(crate) fn number_stanzas(
+        &mut self,
+        count: usize,
+        permit: FlowControlPermit,
+    ) -> FlowControlPermit {
         let Some(managed) = &mut self.managed else {
             return permit;
         };

@@ -35,7 +35,7 @@ pub use outbound::{
     AckTimerAction, HandledCountTooHigh, StreamManagementLimits, UnacknowledgedQueue,
     UnacknowledgedStanza,
 };
-pub(crate) use record::UnacknowledgedMessage;
+pub(crate) use record::UnackedStanzaProto;
 pub use resumption::{PreviousStream, ResumeRequester, ResumptionId, may_resume};
 
 /// The stream management of one session.

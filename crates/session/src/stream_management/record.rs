@@ -1,8 +1,8 @@
 //! Serialisation of a session's stream management state.
 
 use prost::Message;
-use rookery_delivery::{SessionDelivery, StanzaCustody};
-use rookery_stanza::{RowId, Stanza};
+use rookery_delivery::{SessionDelivery, StanzaRecoveryMode};
+use rookery_stanza::{Stanza, StoredMessageId};
 use rookery_storage::record::{RecordError, VersionedRecord};
 
 use super::inbound::SavedInboundCounts;
@@ -36,7 +36,7 @@ struct EnabledSmStateMessage {
     #[prost(uint64, tag = "7")]
     acknowledged: u64,
     #[prost(message, repeated, tag = "8")]
-    queue: Vec<UnacknowledgedMessage>,
+    queue: Vec<UnackedStanzaProto>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -51,7 +51,7 @@ struct ResumptionMessage {
 
 /// The serialised form of a stanza that is queued for a client.
 #[derive(Clone, PartialEq, Message)]
-pub(crate) struct UnacknowledgedMessage {
+pub(crate) struct UnackedStanzaProto {
     /// The stanza as it is written to a client.
     #[prost(bytes = "vec", tag = "1")]
     xml: Vec<u8>,
@@ -103,7 +103,7 @@ impl EnabledSmState {
             queue: self
                 .outbound
                 .unacknowledged()
-                .map(|one| UnacknowledgedMessage::of(&one.delivery, one.sent))
+                .map(|one| UnackedStanzaProto::of(&one.delivery, one.sent))
                 .collect(),
         }
     }
@@ -147,7 +147,7 @@ impl SmResumptionState {
     }
 }
 
-impl UnacknowledgedMessage {
+impl UnackedStanzaProto {
     /// Serialises a stanza that was sent at `sent`, in Unix milliseconds.
     pub(crate) fn of(delivery: &SessionDelivery, sent: u64) -> Self {
         let mut xml = Vec::with_capacity(delivery.stanza.size());
@@ -155,25 +155,27 @@ impl UnacknowledgedMessage {
         let row = delivery.custody.row();
         Self {
             xml,
-            order: row.map(RowId::order),
-            salt: row.map_or(0, RowId::salt),
+            order: row.map(StoredMessageId::order),
+            salt: row.map_or(0, StoredMessageId::salt),
             copy: delivery.custody.is_copy(),
             sent,
         }
     }
 }
 
-impl TryFrom<UnacknowledgedMessage> for UnacknowledgedStanza {
+impl TryFrom<UnackedStanzaProto> for UnacknowledgedStanza {
     type Error = RecordError;
 
-    fn try_from(message: UnacknowledgedMessage) -> Result<Self, RecordError> {
+    fn try_from(message: UnackedStanzaProto) -> Result<Self, RecordError> {
         let stanza = Stanza::parse_trusted(message.xml.into())
             .map_err(|_| RecordError::Field("cannot parse a queued stanza"))?;
         let mut delivery = SessionDelivery::from(stanza);
         delivery.custody = match message.order {
-            Some(order) => StanzaCustody::Log(RowId::from_halves(order, message.salt)),
-            None if message.copy => StanzaCustody::Copy(None),
-            None => StanzaCustody::Session,
+            Some(order) => {
+                StanzaRecoveryMode::Log(StoredMessageId::from_halves(order, message.salt))
+            }
+            None if message.copy => StanzaRecoveryMode::Copy(None),
+            None => StanzaRecoveryMode::Session,
         };
         Ok(Self {
             delivery,

@@ -13,7 +13,7 @@ use rookery_delivery::{RoutedPayload, RoutedStanzas};
 use rookery_lifecycle::Clock;
 use rookery_stanza::{BareJid, Jid, PresenceType, Stanza};
 
-use super::ShardBatch;
+use super::ShardStanzaBatch;
 use super::store_jobs::StoreJobs;
 use crate::removal::RemovalNotifier;
 
@@ -121,12 +121,12 @@ impl StoreJobs {
 }
 
 /// The stanzas that end the subscriptions between `to` and a nonexistent account.
-fn unsubscribe_stanzas(account: &BareJid, to: &Jid) -> ShardBatch {
+fn unsubscribe_stanzas(account: &BareJid, to: &Jid) -> ShardStanzaBatch {
     let ends = [PresenceType::Unsubscribed, PresenceType::Unsubscribe];
     let ends = ends.map(|kind| Stanza::presence(kind).with_from(account.to_jid()));
     let routed = ends.map(|end| RoutedStanzas {
         content: RoutedPayload::One(end.with_to(to.bare().to_jid()), None),
         permit: None,
     });
-    ShardBatch(routed.into())
+    ShardStanzaBatch(routed.into())
 }

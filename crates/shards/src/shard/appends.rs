@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use rookery_accounts::JobResults;
+use rookery_accounts::StoreJobResults;
 use rookery_storage::message_log::{AppendOutcome, NewMessageRow};
 use rookery_telemetry::TraceSpan;
 use tokio::time::timeout;
@@ -132,8 +132,8 @@ fn split_results(
     let mut appended = appended.map(Vec::into_iter);
     let answered = parts.into_iter().map(|part| {
         let answers = match &mut appended {
-            Some(rows) => JobResults::appended(rows.take(part.count).collect()),
-            None => JobResults::unknown(),
+            Some(rows) => StoreJobResults::appended(rows.take(part.count).collect()),
+            None => StoreJobResults::unknown(),
         };
         JobFinished {
             slot_index: part.slot_index,

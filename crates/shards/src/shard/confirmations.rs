@@ -10,13 +10,13 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use parking_lot::Mutex;
-use rookery_stanza::{BareJid, RowId};
+use rookery_stanza::{BareJid, StoredMessageId};
 use rookery_storage::message_log::MessageLog;
 use tokio::sync::{Notify, OwnedRwLockReadGuard};
 
 use super::LocalHomes;
-use super::message::ConfirmationResult;
-use super::slot::HomeSlot;
+use super::message::ConfirmationWriteResult;
+use super::slot::LoadedAccountHome;
 use super::store_jobs::StoreJobs;
 use super::todo::{FollowUpQueue, ShardFollowUp};
 
@@ -27,14 +27,14 @@ const BATCH_DELAY: Duration = Duration::from_millis(20);
 /// Clients' delivery confirmations that wait to be written to the message log together, by account.
 #[derive(Debug, Default)]
 pub(super) struct ConfirmationBatch {
-    accounts: Mutex<BTreeMap<BareJid, PendingConfirmation>>,
+    accounts: Mutex<BTreeMap<BareJid, UnpersistedConfirmations>>,
     hurry: Notify,
 }
 
 /// One account's delivery confirmations that wait to be written to the message log.
 #[derive(Debug)]
-struct PendingConfirmation {
-    rows: Vec<RowId>,
+struct UnpersistedConfirmations {
+    rows: Vec<StoredMessageId>,
     /// Whether this is a retry of a failed write.
     is_retry: bool,
     /// Blocks reads of the account's unconfirmed messages until the write is done.
@@ -52,7 +52,7 @@ impl ConfirmationBatch {
     }
 
     /// Waits for the batching delay, then takes the batch.
-    async fn next(&self) -> BTreeMap<BareJid, PendingConfirmation> {
+    async fn next(&self) -> BTreeMap<BareJid, UnpersistedConfirmations> {
         // The timeout and an early flush both end the wait.
         drop(tokio::time::timeout(BATCH_DELAY, self.hurry.notified()).await);
         std::mem::take(&mut *self.accounts.lock())
@@ -63,7 +63,12 @@ impl ConfirmationBatch {
 
 impl StoreJobs {
     /// Persists delivery confirmations: batched on a single node, and immediately in a cluster.
-    pub(super) fn confirm(&self, slot: &mut HomeSlot, rows: Vec<RowId>, todo: &mut FollowUpQueue) {
+    pub(super) fn confirm(
+        &self,
+        slot: &mut LoadedAccountHome,
+        rows: Vec<StoredMessageId>,
+        todo: &mut FollowUpQueue,
+    ) {
         if self.is_clustered {
             return self.persist_now(slot, rows, false);
         }
@@ -72,7 +77,7 @@ impl StoreJobs {
             return pending.rows.extend(rows);
         }
         let is_first = accounts.is_empty();
-        let pending = PendingConfirmation::new(slot, rows, false);
+        let pending = UnpersistedConfirmations::new(slot, rows, false);
         accounts.insert(slot.home.account.jid().clone(), pending);
         drop(accounts);
         if !is_first {
@@ -89,16 +94,16 @@ impl StoreJobs {
         if !self.tasks.spawn_here("log-confirm", task) {
             for (account, pending) in std::mem::take(&mut *self.confirmations.accounts.lock()) {
                 todo.push_back(ShardFollowUp::ConfirmationFailed(Box::new(
-                    ConfirmationResult::failed(account, pending.rows),
+                    ConfirmationWriteResult::failed(account, pending.rows),
                 )));
             }
         }
     }
 
     /// Makes the shard continue with an account's queue once its pending confirmation writes have finished.
-    pub(super) fn resume_after_confirmations(&self, slot: &mut HomeSlot) {
+    pub(super) fn resume_after_confirmations(&self, slot: &mut LoadedAccountHome) {
         let (lock, (shards, index)) = (slot.confirming(), self.tasks.address());
-        let finished = ConfirmationResult {
+        let finished = ConfirmationWriteResult {
             account: slot.home.account.jid().clone(),
             rows: Vec::new(),
             is_persisted: true,
@@ -110,11 +115,11 @@ impl StoreJobs {
     }
 
     /// Persists the delivery confirmations of one account immediately.
-    fn persist_now(&self, slot: &mut HomeSlot, rows: Vec<RowId>, again: bool) {
+    fn persist_now(&self, slot: &mut LoadedAccountHome, rows: Vec<StoredMessageId>, again: bool) {
         let (log, (shards, index)) = (Arc::clone(&self.entities.log), self.tasks.address());
         let (account, pending) = (
             slot.home.account.jid().clone(),
-            PendingConfirmation::new(slot, rows, again),
+            UnpersistedConfirmations::new(slot, rows, again),
         );
         self.tasks.spawn_here("log-confirm", async move {
             let tell = |noted| shards.send_to_shard(index, noted);
@@ -126,7 +131,7 @@ impl StoreJobs {
 // === impl LocalHomes ===
 
 impl LocalHomes {
-    pub(super) fn confirm(&mut self, account: &BareJid, rows: Vec<RowId>) {
+    pub(super) fn confirm(&mut self, account: &BareJid, rows: Vec<StoredMessageId>) {
         if let Some(slot) = self.slots.of(account) {
             self.store
                 .confirm(slot, rows, &mut self.dispatcher.follow_ups);
@@ -135,7 +140,7 @@ impl LocalHomes {
 
     /// Handles the result of writing delivery confirmations. It is reported only after a failure, after a successful
     /// retry, or if a queued input waits for the write.
-    pub(super) fn handle_confirmation_result(&mut self, noted: ConfirmationResult) {
+    pub(super) fn handle_confirmation_result(&mut self, noted: ConfirmationWriteResult) {
         let Some(slot) = self.slots.of(&noted.account) else {
             return;
         };
@@ -167,10 +172,10 @@ impl LocalHomes {
     }
 }
 
-// === impl PendingConfirmation ===
+// === impl UnpersistedConfirmations ===
 
-impl PendingConfirmation {
-    fn new(slot: &mut HomeSlot, rows: Vec<RowId>, again: bool) -> Self {
+impl UnpersistedConfirmations {
+    fn new(slot: &mut LoadedAccountHome, rows: Vec<StoredMessageId>, again: bool) -> Self {
         Self {
             rows,
             is_retry: again,
@@ -185,7 +190,7 @@ impl PendingConfirmation {
         self,
         account: BareJid,
         log: &dyn MessageLog,
-        tell: impl Fn(ConfirmationResult) -> T,
+        tell: impl Fn(ConfirmationWriteResult) -> T,
     ) {
         let noted = log.confirm(&account, self.rows.clone()).await;
         if let Err(error) = &noted {
@@ -194,7 +199,7 @@ impl PendingConfirmation {
         let is_noted = noted.is_ok();
         if is_noted == self.is_retry {
             let rows = self.rows;
-            tell(ConfirmationResult {
+            tell(ConfirmationWriteResult {
                 account,
                 rows,
                 is_persisted: is_noted,
@@ -204,10 +209,10 @@ impl PendingConfirmation {
     }
 }
 
-// === impl ConfirmationResult ===
+// === impl ConfirmationWriteResult ===
 
-impl ConfirmationResult {
-    fn failed(account: BareJid, rows: Vec<RowId>) -> Self {
+impl ConfirmationWriteResult {
+    fn failed(account: BareJid, rows: Vec<StoredMessageId>) -> Self {
         Self {
             account,
             rows,

@@ -2,9 +2,10 @@
 //! unavailable presence.
 
 use rookery_accounts::{
-    Account, AccountEffect, AccountEffects, AccountInput, AccountWrite, InputCause, PendingSteps,
+    Account, AccountEffect, AccountEffects, AccountInput, AccountWrite, InputOrigin,
+    StepsAwaitingStore,
 };
-use rookery_delivery::{CreditPermit, SessionCloseReason, SessionId};
+use rookery_delivery::{FlowControlPermit, SessionCloseReason, SessionId};
 use rookery_stanza::{BareJid, Condition, StanzaError};
 
 use super::LocalHomes;
@@ -18,8 +19,8 @@ impl LocalHomes {
         &mut self,
         place: HomeSlotIndex,
         input: Option<AccountInput>,
-        permit: Option<CreditPermit>,
-        steps: PendingSteps,
+        permit: Option<FlowControlPermit>,
+        steps: StepsAwaitingStore,
     ) {
         self.metrics
             .restarts
@@ -38,7 +39,7 @@ impl LocalHomes {
         if !fallen.is_empty() {
             slot.home
                 .queue
-                .push_front((AccountInput::SessionsLost(fallen), InputCause::default()));
+                .push_front((AccountInput::SessionsLost(fallen), InputOrigin::default()));
         }
         tracing::error!(%account, sessions = sessions.len(), "account state machine panicked; closing its sessions");
         self.end_sessions(account, sessions, binding);
@@ -54,7 +55,7 @@ impl LocalHomes {
         if let Some(input) = input {
             self.refuse(input, Condition::InternalServerError, permit.as_ref());
         }
-        self.process_queue(place, None, PendingSteps::new());
+        self.process_queue(place, None, StepsAwaitingStore::new());
     }
 
     fn end_sessions(

@@ -5,19 +5,19 @@ use std::time::Duration;
 use actix::fut::wrap_future;
 use actix::{Actor, AsyncContext, Context, Handler};
 use bytes::Bytes;
-use rookery_accounts::{self as account, AccountInput, InputCause};
+use rookery_accounts::{self as account, AccountInput, InputOrigin};
 use rookery_delivery::{ClientStanza, SessionId};
 use rookery_stanza::Condition;
 use tokio::task::yield_now;
 
-use super::message::{AccountLoaded, ConfirmationResult, FeatureReply, JobsFinished};
+use super::message::{AccountLoaded, ConfirmationWriteResult, FeatureReply, JobsFinished};
 use super::sessions::{BindReply, BindingSession};
 use super::{
     BindSession, CheckPendingPeerWork, CloseAccount, CloseAllSessions, CountSessions,
     FindSessionByJid, HomeMoved, HomeShard, MessagesConfirmed, NodeDown, NodesChanged,
-    PeerMessageBatch, RestoreSession, SessionArrived, SessionConnected, SessionDetached,
-    SessionLeft, SessionLost, ShardBatch, SubmitStanzas, SuspendSession, TICK_INTERVAL,
-    UnbindSession,
+    PeerMessageBatch, ReportCrashedSession, RestoreSession, SessionConnected, SessionDetached,
+    SessionMovedAway, SessionMovedHere, ShardStanzaBatch, SubmitStanzas, SuspendSession,
+    TICK_INTERVAL, UnbindSession,
 };
 use crate::metrics::MeasuredQueue;
 
@@ -123,10 +123,10 @@ impl Handler<SubmitStanzas> for HomeShard {
     }
 }
 
-impl Handler<ShardBatch> for HomeShard {
+impl Handler<ShardStanzaBatch> for HomeShard {
     type Result = ();
 
-    fn handle(&mut self, hop: ShardBatch, context: &mut Self::Context) {
+    fn handle(&mut self, hop: ShardStanzaBatch, context: &mut Self::Context) {
         self.handle_dequeued(context, |shard| {
             shard.local.metrics.in_flight.add(-hop.messages());
             for routed in hop.0 {
@@ -236,10 +236,10 @@ impl Handler<MessagesConfirmed> for HomeShard {
     }
 }
 
-impl Handler<ConfirmationResult> for HomeShard {
+impl Handler<ConfirmationWriteResult> for HomeShard {
     type Result = ();
 
-    fn handle(&mut self, noted: ConfirmationResult, context: &mut Self::Context) {
+    fn handle(&mut self, noted: ConfirmationWriteResult, context: &mut Self::Context) {
         self.handle_dequeued(context, |shard| {
             shard.local.handle_confirmation_result(noted);
         });
@@ -288,7 +288,7 @@ impl Handler<CloseAccount> for HomeShard {
             let CloseAccount(account, reason) = close;
             shard
                 .protocol()
-                .close_account_anywhere(&account, reason, InputCause::default());
+                .close_account_anywhere(&account, reason, InputOrigin::default());
         });
     }
 }
@@ -356,12 +356,12 @@ impl Handler<SuspendSession> for HomeShard {
     }
 }
 
-impl Handler<SessionArrived> for HomeShard {
+impl Handler<SessionMovedHere> for HomeShard {
     type Result = ();
 
-    fn handle(&mut self, arrives: SessionArrived, context: &mut Self::Context) {
+    fn handle(&mut self, arrives: SessionMovedHere, context: &mut Self::Context) {
         self.handle_dequeued(context, |shard| {
-            let SessionArrived {
+            let SessionMovedHere {
                 session,
                 serialized: written,
             } = arrives;
@@ -370,10 +370,10 @@ impl Handler<SessionArrived> for HomeShard {
     }
 }
 
-impl Handler<SessionLeft> for HomeShard {
+impl Handler<SessionMovedAway> for HomeShard {
     type Result = ();
 
-    fn handle(&mut self, leaves: SessionLeft, context: &mut Self::Context) {
+    fn handle(&mut self, leaves: SessionMovedAway, context: &mut Self::Context) {
         self.handle_dequeued(context, |shard| shard.protocol().session_left(&leaves.0));
     }
 }
@@ -393,10 +393,10 @@ impl Handler<RestoreSession> for HomeShard {
     }
 }
 
-impl Handler<SessionLost> for HomeShard {
+impl Handler<ReportCrashedSession> for HomeShard {
     type Result = ();
 
-    fn handle(&mut self, departed: SessionLost, context: &mut Self::Context) {
+    fn handle(&mut self, departed: ReportCrashedSession, context: &mut Self::Context) {
         self.handle_dequeued(context, |shard| {
             shard.local.dispatcher.report_lost_session(departed.0);
         });

@@ -1,6 +1,6 @@
 //! Handles the result of loading an account from the store.
 
-use rookery_accounts::{AccountContext, AccountInput, PendingSteps};
+use rookery_accounts::{AccountContext, AccountInput, StepsAwaitingStore};
 use rookery_stanza::BareJid;
 use rookery_stanza::Condition;
 use rookery_storage::EntityOpenOutcome;
@@ -37,7 +37,7 @@ impl LocalHomes {
             }
             Ok(Ok((stored, debt))) => {
                 slot.home.loaded(stored, debt);
-                self.process_queue(place, None, PendingSteps::new());
+                self.process_queue(place, None, StepsAwaitingStore::new());
             }
             Err(error) => {
                 tracing::warn!(%account, %error, "cannot load an account from the store; its queued stanzas bounce");

@@ -2,13 +2,13 @@
 
 use actix::Message;
 use bytes::Bytes;
-use rookery_accounts::{IqResult, JobResults, OwedSummary};
+use rookery_accounts::{IqResult, StoreJobResults, UnconfirmedMessageSummary};
 use rookery_delivery::{
-    BindRefused, BindRequest, BoundResource, CreditPermit, NodeId, PeerEnvelope, RoutedStanzas,
-    SessionCloseReason, SessionDelivery, SessionId, SessionKey, SessionRegistration,
+    BindRefused, BindRequest, BoundResource, FlowControlPermit, NodeId, PeerEnvelope,
+    RoutedStanzas, SessionCloseReason, SessionDelivery, SessionId, SessionKey, SessionRegistration,
 };
 use rookery_stanza::payload::client_state::ClientState;
-use rookery_stanza::{BareJid, Jid, RowId, Stanza};
+use rookery_stanza::{BareJid, Jid, Stanza, StoredMessageId};
 use rookery_storage::{EntityOpenOutcome, StoreError};
 use tokio::sync::oneshot;
 
@@ -20,7 +20,7 @@ use super::slots::HomeSlotIndex;
 pub(crate) struct SubmitStanzas {
     pub(crate) session: SessionKey,
     pub(crate) batch: Vec<Stanza>,
-    pub(crate) permit: CreditPermit,
+    pub(crate) permit: FlowControlPermit,
 }
 
 /// A client asks for a resource.
@@ -57,15 +57,15 @@ pub(crate) struct SessionConnected(pub(crate) SessionKey, pub(crate) ClientState
 #[rtype(result = "()")]
 pub(crate) struct MessagesConfirmed {
     pub(crate) session: SessionKey,
-    pub(crate) rows: Vec<RowId>,
+    pub(crate) rows: Vec<StoredMessageId>,
 }
 
 /// The result of persisting an account's delivery confirmations in the message log.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-pub(super) struct ConfirmationResult {
+pub(super) struct ConfirmationWriteResult {
     pub(super) account: BareJid,
-    pub(super) rows: Vec<RowId>,
+    pub(super) rows: Vec<StoredMessageId>,
     /// Whether the write succeeded.
     pub(super) is_persisted: bool,
 }
@@ -73,7 +73,7 @@ pub(super) struct ConfirmationResult {
 /// A batch of routed stanzas for accounts of the receiving shard, in order.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-pub(crate) struct ShardBatch(pub(crate) Vec<RoutedStanzas>);
+pub(crate) struct ShardStanzaBatch(pub(crate) Vec<RoutedStanzas>);
 
 /// Looks up the session that is bound to a full JID.
 #[derive(Debug, Message)]
@@ -85,7 +85,7 @@ pub(crate) struct FindSessionByJid(pub(crate) Jid);
 #[rtype(result = "()")]
 pub(crate) struct AccountLoaded {
     pub(crate) account: BareJid,
-    pub(super) state: Result<(EntityOpenOutcome, OwedSummary), StoreError>,
+    pub(super) state: Result<(EntityOpenOutcome, UnconfirmedMessageSummary), StoreError>,
 }
 
 /// The results of finished store jobs.
@@ -101,7 +101,7 @@ pub(super) struct JobFinished {
     /// The job's unique number. If the account was unloaded and another has its index now, that one ignores the
     /// result.
     pub(super) number: u64,
-    pub(super) answers: JobResults,
+    pub(super) answers: StoreJobResults,
 }
 
 /// A feature has answered a request.
@@ -110,7 +110,7 @@ pub(super) struct JobFinished {
 pub(crate) struct FeatureReply {
     pub(crate) request: Stanza,
     pub(crate) answer: IqResult,
-    pub(crate) permit: Option<CreditPermit>,
+    pub(crate) permit: Option<FlowControlPermit>,
 }
 
 /// Closes all sessions.
@@ -139,7 +139,7 @@ pub(crate) struct SuspendSession(pub(crate) SessionKey);
 /// A session has moved to this node.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-pub(crate) struct SessionArrived {
+pub(crate) struct SessionMovedHere {
     pub(crate) session: SessionKey,
     pub(crate) serialized: Bytes,
 }
@@ -147,7 +147,7 @@ pub(crate) struct SessionArrived {
 /// A session has moved to another node.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-pub(crate) struct SessionLeft(pub(crate) SessionKey);
+pub(crate) struct SessionMovedAway(pub(crate) SessionKey);
 
 /// Restores a session that was saved when this node stopped.
 #[derive(Debug, Message)]
@@ -180,7 +180,7 @@ pub(crate) struct NodeDown {
 /// A session crashed with its node. The current home of its account must be informed.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-pub(crate) struct SessionLost(pub(crate) Jid);
+pub(crate) struct ReportCrashedSession(pub(crate) Jid);
 
 /// Asks a shard for its number of bound sessions.
 #[derive(Debug, Message)]
@@ -192,7 +192,7 @@ pub(crate) struct CountSessions;
 #[rtype(result = "bool")]
 pub(crate) struct CheckPendingPeerWork;
 
-impl ShardBatch {
+impl ShardStanzaBatch {
     /// The number of `<message/>` stanzas in the batch.
     pub(crate) fn messages(&self) -> i64 {
         self.0.iter().map(RoutedStanzas::messages).sum()
@@ -201,7 +201,7 @@ impl ShardBatch {
 
 impl JobsFinished {
     /// The result of a single job.
-    pub(super) fn one(place: HomeSlotIndex, number: u64, answers: JobResults) -> Self {
+    pub(super) fn one(place: HomeSlotIndex, number: u64, answers: StoreJobResults) -> Self {
         Self(vec![JobFinished {
             slot_index: place,
             number,

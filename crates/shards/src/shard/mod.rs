@@ -54,8 +54,8 @@ use local_homes::LocalHomes;
 pub(crate) use message::{
     BindSession, CheckPendingPeerWork, CloseAccount, CloseAllSessions, CountSessions,
     FindSessionByJid, HomeMoved, MessagesConfirmed, NodeDown, NodesChanged, PeerMessageBatch,
-    RestoreSession, SessionArrived, SessionConnected, SessionDetached, SessionLeft, SessionLost,
-    ShardBatch, SubmitStanzas, SuspendSession, UnbindSession,
+    ReportCrashedSession, RestoreSession, SessionConnected, SessionDetached, SessionMovedAway,
+    SessionMovedHere, ShardStanzaBatch, SubmitStanzas, SuspendSession, UnbindSession,
 };
 use remote::HomeRoutingProtocol;
 use todo::ShardFollowUp;

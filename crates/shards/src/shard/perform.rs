@@ -2,7 +2,7 @@
 
 use rookery_accounts::{AccountEffect, AccountInput};
 use rookery_delivery::{
-    BatchRejectReason, BoundResource, CreditPermit, RejectedBatch, SessionCloseReason,
+    BatchRejectReason, BoundResource, FlowControlPermit, RejectedBatch, SessionCloseReason,
     SessionDelivery, SessionId, SessionKey,
 };
 use rookery_stanza::payload::delay::DelayedDelivery;
@@ -19,13 +19,13 @@ impl LocalHomes {
         &mut self,
         account: &BareJid,
         effect: AccountEffect,
-        permit: Option<&CreditPermit>,
+        permit: Option<&FlowControlPermit>,
     ) {
         match effect {
             AccountEffect::Deliver(session, mut delivery) => {
                 // Exclude stanzas with a delay stamp (XEP-0203), such as offline messages, from the latency metric.
                 if !delivery.stanza.has(DelayedDelivery::NAME, ns::DELAY) {
-                    delivery.since = permit.map(CreditPermit::since);
+                    delivery.since = permit.map(FlowControlPermit::since);
                 }
                 let todo = &mut self.dispatcher.follow_ups;
                 self.sessions
@@ -92,7 +92,7 @@ impl LocalHomes {
         account: Option<&BareJid>,
         session: SessionId,
         bound: Result<BoundResource, Box<StanzaError>>,
-        permit: Option<&CreditPermit>,
+        permit: Option<&FlowControlPermit>,
     ) {
         let answer = self.sessions.binding.get(&session).map(|it| &it.answer);
         if let (Some(BindReply::Remote(remote_port)), Some(account), true) =
@@ -113,7 +113,12 @@ impl LocalHomes {
     }
 
     /// Prepares a session's move to another node: sends it its pending stanzas and its state, then pauses deliveries.
-    fn suspend(&mut self, account: &BareJid, session: SessionId, permit: Option<&CreditPermit>) {
+    fn suspend(
+        &mut self,
+        account: &BareJid,
+        session: SessionId,
+        permit: Option<&FlowControlPermit>,
+    ) {
         self.flush_session(session);
         let slot = self.slots.of(account);
         let state = slot.and_then(|slot| slot.home.account.serialize_session(session));
@@ -122,7 +127,7 @@ impl LocalHomes {
     }
 
     /// Removes a session that has unbound.
-    fn forget(&mut self, account: &BareJid, id: SessionId, permit: Option<&CreditPermit>) {
+    fn forget(&mut self, account: &BareJid, id: SessionId, permit: Option<&FlowControlPermit>) {
         let known = self.sessions.remove(id).map(|port| {
             if !port.outgoing.is_empty() {
                 self.dispatcher

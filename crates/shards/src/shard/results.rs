@@ -9,7 +9,8 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use rookery_delivery::{
-    BatchRejectReason, CreditPermit, ExceededLimit, SessionDelivery, SessionPort, StanzaCustody,
+    BatchRejectReason, ExceededLimit, FlowControlPermit, SessionDelivery, SessionPort,
+    StanzaRecoveryMode,
 };
 use rookery_extension::{ResultMessageSink, ResultMessageStream};
 use rookery_stanza::{BareJid, Condition, Stanza, StanzaError};
@@ -62,7 +63,7 @@ impl LocalHomes {
         account: &BareJid,
         request: Stanza,
         results: ResultMessageStream,
-        permit: Option<&CreditPermit>,
+        permit: Option<&FlowControlPermit>,
     ) {
         let slot = self.slots.of(account);
         let asker = slot
@@ -181,7 +182,7 @@ impl ResultMessageSink for QueryResultSender {
 fn copy(stanza: Stanza) -> SessionDelivery {
     SessionDelivery {
         stanza,
-        custody: StanzaCustody::Copy(None),
+        custody: StanzaRecoveryMode::Copy(None),
         since: None,
     }
 }

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use rookery_accounts::{Account, AccountHome, AccountTurn, PendingSteps};
-use rookery_delivery::{CreditPermit, InFlightCounter, NodeId, SessionId};
+use rookery_accounts::{Account, AccountHome, AccountInputBatch, StepsAwaitingStore};
+use rookery_delivery::{FlowControlPermit, InFlightCounter, NodeId, SessionId};
 use rookery_stanza::BareJid;
 use tokio::sync::RwLock;
 
@@ -22,7 +22,7 @@ pub(super) struct HomeClusterState {
     pub(super) is_changed: bool,
     /// The flow-control permits of the inputs that changed session state. Holding them delays their acknowledgement
     /// until that state has been sent to the sessions' nodes.
-    pub(super) changed: Vec<CreditPermit>,
+    pub(super) changed: Vec<FlowControlPermit>,
 }
 
 /// The session registrations that a new home waits for.
@@ -38,7 +38,7 @@ pub(super) struct PendingRegistrations {
 
 /// The home of an account on this node.
 #[derive(Debug)]
-pub(super) struct HomeSlot {
+pub(super) struct LoadedAccountHome {
     pub(super) home: AccountHome,
     /// Since when the home has been idle, in unix milliseconds.
     pub(super) idle_since: u64,
@@ -50,7 +50,7 @@ pub(super) struct HomeSlot {
     shared: Option<Box<HomeClusterState>>,
 }
 
-impl HomeSlot {
+impl LoadedAccountHome {
     pub(super) fn new(jid: BareJid, ingress: u64) -> Self {
         Self {
             home: AccountHome::new(Account::new(jid, ingress)),
@@ -63,7 +63,7 @@ impl HomeSlot {
 
     /// Begins a batch of inputs, unless running store jobs must finish first. While a new home waits to learn the
     /// account's sessions, the batch accepts no input.
-    pub(super) fn begin(&mut self, steps: PendingSteps) -> Option<AccountTurn> {
+    pub(super) fn begin(&mut self, steps: StepsAwaitingStore) -> Option<AccountInputBatch> {
         let is_gathering = self.awaits_registrations();
         self.home.scheduler.begin(steps, is_gathering)
     }

@@ -7,7 +7,7 @@ use rookery_accounts::QueuedInput;
 use rookery_delivery::InputSource;
 use rookery_stanza::BareJid;
 
-use super::slot::HomeSlot;
+use super::slot::LoadedAccountHome;
 
 /// The index of an account's slot. Valid while one input is handled; the slot of an unloaded account may be reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -18,7 +18,7 @@ pub(super) struct HomeSlotIndex(u32);
 pub(super) struct HomeSlots {
     indices: HashMap<BareJid, HomeSlotIndex>,
     /// The slots by index. Each is boxed, so that empty slots are small.
-    list: Vec<Option<Box<HomeSlot>>>,
+    list: Vec<Option<Box<LoadedAccountHome>>>,
     free: Vec<HomeSlotIndex>,
     /// Caches the last two account lookups. A batch of stanzas is mostly for one account, and an IQ exchange
     /// alternates between two.
@@ -33,7 +33,7 @@ pub(super) struct HomeSlots {
 impl HomeSlots {
     /// Looks up the index of an account.
     pub(super) fn find(&mut self, account: &BareJid) -> Option<HomeSlotIndex> {
-        let is_it = |slot: &HomeSlot| slot.home.account.jid() == account;
+        let is_it = |slot: &LoadedAccountHome| slot.home.account.jid() == account;
         for place in self.last.into_iter().flatten() {
             if self.get(place).is_some_and(is_it) {
                 return Some(place);
@@ -47,17 +47,17 @@ impl HomeSlots {
     }
 
     /// The account at an index.
-    pub(super) fn get(&self, place: HomeSlotIndex) -> Option<&HomeSlot> {
+    pub(super) fn get(&self, place: HomeSlotIndex) -> Option<&LoadedAccountHome> {
         self.list.get(place.0 as usize)?.as_deref()
     }
 
     /// The account at an index.
-    pub(super) fn get_mut(&mut self, place: HomeSlotIndex) -> Option<&mut HomeSlot> {
+    pub(super) fn get_mut(&mut self, place: HomeSlotIndex) -> Option<&mut LoadedAccountHome> {
         self.list.get_mut(place.0 as usize)?.as_deref_mut()
     }
 
     /// Looks up the slot of the account with this JID.
-    pub(super) fn of(&mut self, account: &BareJid) -> Option<&mut HomeSlot> {
+    pub(super) fn of(&mut self, account: &BareJid) -> Option<&mut LoadedAccountHome> {
         let place = self.find(account)?;
         self.get_mut(place)
     }
@@ -68,7 +68,7 @@ impl HomeSlots {
 
     /// The accounts that may have queued messages: those that were recently active, wait for the store, or have no
     /// session.
-    pub(super) fn watched(&self) -> impl Iterator<Item = &HomeSlot> {
+    pub(super) fn watched(&self) -> impl Iterator<Item = &LoadedAccountHome> {
         self.watched.iter().filter_map(|place| self.get(*place))
     }
 
@@ -121,7 +121,7 @@ impl HomeSlots {
     }
 
     /// Adds an account that is not in memory.
-    pub(super) fn add(&mut self, slot: HomeSlot) -> HomeSlotIndex {
+    pub(super) fn add(&mut self, slot: LoadedAccountHome) -> HomeSlotIndex {
         let account = slot.home.account.jid().clone();
         let slot = Some(Box::new(slot));
         let place = self.free.pop().unwrap_or_else(|| {
@@ -155,8 +155,8 @@ mod tests {
         BareJid::parse(name).unwrap()
     }
 
-    fn slot(name: &str) -> HomeSlot {
-        HomeSlot::new(account(name), 1)
+    fn slot(name: &str) -> LoadedAccountHome {
+        LoadedAccountHome::new(account(name), 1)
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rookery_accounts::{AccountStoreJob, JobResults, PendingSteps, open_account};
+use rookery_accounts::{AccountStoreJob, StepsAwaitingStore, StoreJobResults, open_account};
 use rookery_extension::InstalledFeatures;
 use rookery_storage::{EntityStorage, StoreError, WriteFence};
 use rookery_telemetry::TraceSpan;
@@ -14,7 +14,7 @@ use super::absent::ExistenceChecks;
 use super::appends::PendingAppendBatches;
 use super::confirmations::ConfirmationBatch;
 use super::message::{AccountLoaded, JobsFinished};
-use super::slot::HomeSlot;
+use super::slot::LoadedAccountHome;
 use super::slots::HomeSlotIndex;
 use super::tasks::ShardTasks;
 use super::todo::{FollowUpQueue, ShardFollowUp};
@@ -54,7 +54,7 @@ impl StoreJobs {
     /// Starts to load an account from the store.
     pub(super) fn open(
         &self,
-        slot: &mut HomeSlot,
+        slot: &mut LoadedAccountHome,
         features: InstalledFeatures,
         todo: &mut FollowUpQueue,
     ) {
@@ -90,8 +90,8 @@ impl StoreJobs {
     pub(super) fn write(
         &mut self,
         place: HomeSlotIndex,
-        slot: &mut HomeSlot,
-        mut steps: PendingSteps,
+        slot: &mut LoadedAccountHome,
+        mut steps: StepsAwaitingStore,
         todo: &mut FollowUpQueue,
     ) {
         self.count += 1;
@@ -136,12 +136,12 @@ impl StoreJobs {
         let (entities, (shards, index)) = (self.entities.clone(), self.tasks.address());
         let task = async move {
             let answers = timeout(STORE_TIMEOUT, job.run(&entities, confirming.as_deref())).await;
-            let answers = answers.unwrap_or_else(|_| JobResults::unknown());
+            let answers = answers.unwrap_or_else(|_| StoreJobResults::unknown());
             drop(span);
             let written = JobsFinished::one(place, number, answers);
             shards.send_to_shard(index, written).await;
         };
         let is_started = self.tasks.spawn_here("account-write", task);
-        (!is_started).then(|| JobsFinished::one(place, number, JobResults::unknown()))
+        (!is_started).then(|| JobsFinished::one(place, number, StoreJobResults::unknown()))
     }
 }

@@ -4,11 +4,11 @@ use std::collections::VecDeque;
 
 use rookery_accounts::AccountInput;
 use rookery_delivery::{
-    BatchRejectReason, CreditPermit, RoutedStanzas, SessionDelivery, SessionId, SessionKey,
+    BatchRejectReason, FlowControlPermit, RoutedStanzas, SessionDelivery, SessionId, SessionKey,
 };
 use rookery_stanza::BareJid;
 
-use super::message::{AccountLoaded, ConfirmationResult, FeatureReply, JobsFinished};
+use super::message::{AccountLoaded, ConfirmationWriteResult, FeatureReply, JobsFinished};
 
 /// An item of follow-up work. Rare variants are boxed, because every locally routed stanza is moved through this
 /// type.
@@ -17,7 +17,7 @@ pub(super) enum ShardFollowUp {
     /// Route stanzas to accounts of this shard.
     Receive(RoutedStanzas),
     /// Pass an input to an account.
-    Input(BareJid, AccountInput, Option<CreditPermit>),
+    Input(BareJid, AccountInput, Option<FlowControlPermit>),
     /// Reroute the unsent deliveries of a session that has moved to another node.
     Resend(BareJid, Vec<SessionDelivery>),
     /// Report the failure of an account load that could not be started.
@@ -25,7 +25,7 @@ pub(super) enum ShardFollowUp {
     /// Report the failure of store jobs that could not be started.
     Written(JobsFinished),
     /// Report the failure of a confirmation write that could not be started.
-    ConfirmationFailed(Box<ConfirmationResult>),
+    ConfirmationFailed(Box<ConfirmationWriteResult>),
     /// Route a feature's answer to an IQ request.
     Replied(Box<FeatureReply>),
 }

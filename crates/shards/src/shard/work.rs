@@ -3,15 +3,16 @@
 use std::time::Duration;
 
 use rookery_accounts::{
-    AccountContext, AccountEffect, AccountInput, AccountNextAction, AccountPanic, AccountStep,
-    AccountTurn, FinishedAccountJob, InputCause, JobContinuation, PendingSteps, QueuedInput,
+    AccountContext, AccountEffect, AccountInput, AccountInputBatch, AccountNextAction,
+    AccountPanic, AccountStep, FinishedAccountJob, InputOrigin, QueuedInput, StepsAwaitingStore,
+    StoreJobContinuation,
 };
-use rookery_delivery::{CreditPermit, ExceededLimit, InputSource};
+use rookery_delivery::{ExceededLimit, FlowControlPermit, InputSource};
 use rookery_stanza::{BareJid, Condition, StanzaType};
 
 use super::LocalHomes;
 use super::message::{JobFinished, JobsFinished};
-use super::slot::HomeSlot;
+use super::slot::LoadedAccountHome;
 use super::slots::HomeSlotIndex;
 use crate::metrics::{FullQueueLabel, RoutingOutcome};
 
@@ -28,7 +29,7 @@ impl LocalHomes {
         &mut self,
         account: &BareJid,
         input: AccountInput,
-        cause: InputCause,
+        cause: InputOrigin,
     ) {
         if let AccountInput::Bind(bind) = &input
             && self.revoked.includes(account, bind.params.connected_at)
@@ -47,7 +48,7 @@ impl LocalHomes {
                     session,
                     undelivered,
                 };
-                self.submit_input(account, unbound, InputCause::default());
+                self.submit_input(account, unbound, InputOrigin::default());
             }
         }
         let Some(place) = self.slots.find(account) else {
@@ -55,13 +56,13 @@ impl LocalHomes {
                 return self.drop_for_absent(account, input, cause.permit.as_ref());
             }
             let place = self.open(account);
-            return self.process_queue(place, Some((input, cause)), PendingSteps::new());
+            return self.process_queue(place, Some((input, cause)), StepsAwaitingStore::new());
         };
         let Some(slot) = self.slots.get_mut(place) else {
             return;
         };
         if !slot.home.scheduler.is_busy() && slot.home.queue.is_empty() {
-            return self.process_queue(place, Some((input, cause)), PendingSteps::new());
+            return self.process_queue(place, Some((input, cause)), StepsAwaitingStore::new());
         }
         let config = self.env.config.get();
         let (stanzas, bytes) = (config.waiting_stanzas, config.waiting_bytes);
@@ -81,7 +82,7 @@ impl LocalHomes {
         }
         slot.home.queue.push_back((input, cause));
         if !slot.home.scheduler.is_busy() || slot.admits_concurrent_inputs() {
-            self.process_queue(place, None, PendingSteps::new());
+            self.process_queue(place, None, StepsAwaitingStore::new());
         }
     }
 
@@ -97,7 +98,7 @@ impl LocalHomes {
 
     /// Creates the home of an account on this node.
     pub(super) fn open(&mut self, account: &BareJid) -> HomeSlotIndex {
-        let mut slot = HomeSlot::new(account.clone(), self.numbers.next());
+        let mut slot = LoadedAccountHome::new(account.clone(), self.numbers.next());
         if let Some(remote) = &mut self.remote {
             slot.home.account.begin_epoch(remote.epoch(account));
             remote.await_registrations(&mut slot, self.now);
@@ -126,7 +127,7 @@ impl LocalHomes {
         &mut self,
         place: HomeSlotIndex,
         mut first: Option<QueuedInput>,
-        steps: PendingSteps,
+        steps: StepsAwaitingStore,
     ) {
         self.slots.watch(place);
         let slot = self.slots.get_mut(place);
@@ -189,7 +190,12 @@ impl LocalHomes {
     }
 
     /// Ends the account's turn, and starts its next action. `first` is an input that the turn did not handle.
-    fn end_turn(&mut self, place: HomeSlotIndex, turn: AccountTurn, first: Option<QueuedInput>) {
+    fn end_turn(
+        &mut self,
+        place: HomeSlotIndex,
+        turn: AccountInputBatch,
+        first: Option<QueuedInput>,
+    ) {
         let Some(slot) = self.slots.get_mut(place) else {
             return;
         };
@@ -210,12 +216,12 @@ impl LocalHomes {
                 .get(place)
                 .is_some_and(|slot| !slot.home.scheduler.is_busy())
         {
-            self.process_queue(place, None, PendingSteps::new());
+            self.process_queue(place, None, StepsAwaitingStore::new());
         }
     }
 
     /// Performs the actions of a step that do not wait for the store.
-    fn perform_all(&mut self, account: &BareJid, step: &mut AccountStep, cause: &InputCause) {
+    fn perform_all(&mut self, account: &BareJid, step: &mut AccountStep, cause: &InputOrigin) {
         for effect in step.effects.0.drain(..) {
             self.perform(account, effect, cause.permit.as_ref());
         }
@@ -278,7 +284,7 @@ impl LocalHomes {
             must_be_durable: true,
             is_only_home: self.remote.is_none(),
         };
-        let JobContinuation {
+        let StoreJobContinuation {
             steps,
             mut turn,
             has_panicked: is_broken,
@@ -339,7 +345,7 @@ impl LocalHomes {
         &mut self,
         input: AccountInput,
         condition: Condition,
-        permit: Option<&CreditPermit>,
+        permit: Option<&FlowControlPermit>,
     ) {
         let error = || condition.into();
         match input {
@@ -367,7 +373,7 @@ impl LocalHomes {
         &mut self,
         account: &BareJid,
         input: AccountInput,
-        permit: Option<&CreditPermit>,
+        permit: Option<&FlowControlPermit>,
     ) {
         match input {
             AccountInput::Received(stanza, _) => {
@@ -389,7 +395,7 @@ impl LocalHomes {
 }
 
 /// Marks session state as changed if the input may change it, so that it is sent to the sessions' nodes.
-fn mark_state_change(slot: &mut HomeSlot, input: &AccountInput, cause: &InputCause) {
+fn mark_state_change(slot: &mut LoadedAccountHome, input: &AccountInput, cause: &InputOrigin) {
     let is_change = match input {
         AccountInput::Sent { stanza, .. } => !matches!(stanza.kind, StanzaType::Message(_)),
         AccountInput::Connected(..) | AccountInput::Detached { .. } => true,

@@ -1,6 +1,6 @@
 //! Bare addresses: an account, a room, or a host.
 
-use super::{Jid, JidError, JidFault, JidPart};
+use super::{Jid, JidError, JidPart, JidPartProblem};
 use std::borrow::Borrow;
 use std::fmt;
 use std::str::FromStr;
@@ -96,7 +96,7 @@ impl TryFrom<Jid> for BareJid {
         if jid.is_bare() {
             Ok(Self(jid))
         } else {
-            Err(JidPart::Resource.fault(JidFault::Unexpected))
+            Err(JidPart::Resource.fault(JidPartProblem::Unexpected))
         }
     }
 }

@@ -33,7 +33,7 @@ pub enum JidPart {
 
 /// What is wrong with a part of an address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum JidFault {
+pub enum JidPartProblem {
     /// The part is empty.
     Empty,
     /// The part exceeds its length limit: 1023 octets (RFC 7622 §3), for domains also those of RFC 1034 §3.1.
@@ -51,7 +51,7 @@ pub struct JidError {
     /// The part of the JID that is invalid.
     pub part: JidPart,
     /// What is wrong with the invalid part.
-    pub fault: JidFault,
+    pub fault: JidPartProblem,
 }
 
 impl fmt::Display for JidPart {
@@ -64,7 +64,7 @@ impl fmt::Display for JidPart {
     }
 }
 
-impl fmt::Display for JidFault {
+impl fmt::Display for JidPartProblem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Empty => "is empty",
@@ -76,7 +76,7 @@ impl fmt::Display for JidFault {
 }
 
 impl JidPart {
-    fn fault(self, fault: JidFault) -> JidError {
+    fn fault(self, fault: JidPartProblem) -> JidError {
         JidError { part: self, fault }
     }
 }
@@ -154,7 +154,7 @@ impl Jid {
     fn of(text: Arc<str>, domain: usize, bare: usize) -> Result<Self, JidError> {
         // Three parts of at most 1023 octets each always fit 16-bit offsets.
         let at = |offset: usize| {
-            u16::try_from(offset).map_err(|_| JidPart::Domain.fault(JidFault::TooLong))
+            u16::try_from(offset).map_err(|_| JidPart::Domain.fault(JidPartProblem::TooLong))
         };
         Ok(Self {
             domain: at(domain)?,
@@ -209,7 +209,8 @@ impl Jid {
         text.push_str(bare);
         text.push('/');
         text.push_str(&resource);
-        let end = u16::try_from(end).map_err(|_| JidPart::Resource.fault(JidFault::TooLong))?;
+        let end =
+            u16::try_from(end).map_err(|_| JidPart::Resource.fault(JidPartProblem::TooLong))?;
         Ok(Self {
             text: text.into(),
             domain: self.domain,

@@ -5,7 +5,7 @@
 //! is tried instead, so that addresses which other servers accept stay routable. A fast path skips preparation for
 //! common ASCII addresses.
 
-use super::{JidError, JidFault, JidPart};
+use super::{JidError, JidPart, JidPartProblem};
 use idna::AsciiDenyList;
 use idna::uts46::{DnsLength, Hyphens, Uts46};
 use precis_profiles::precis_core::profile::PrecisFastInvocation;
@@ -63,7 +63,7 @@ pub(super) fn localpart(text: &str) -> Result<Cow<'_, str>, JidError> {
         precis::<UsernameCaseMapped>(text)
             .or_else(|| nodeprep(text).map(reapply_precis::<UsernameCaseMapped>))
             .map(Cow::Owned)
-            .ok_or(JidPart::Local.fault(JidFault::NotAllowed))?
+            .ok_or(JidPart::Local.fault(JidPartProblem::NotAllowed))?
     };
     check_localpart(&prepared)?;
     Ok(prepared)
@@ -77,7 +77,7 @@ pub(super) fn resourcepart(text: &str) -> Result<Cow<'_, str>, JidError> {
     }
     let prepared = precis::<OpaqueString>(text)
         .or_else(|| resourceprep(text).map(reapply_precis::<OpaqueString>))
-        .ok_or(JidPart::Resource.fault(JidFault::NotAllowed))?;
+        .ok_or(JidPart::Resource.fault(JidPartProblem::NotAllowed))?;
     check_length(&prepared, JidPart::Resource)?;
     Ok(Cow::Owned(prepared))
 }
@@ -95,7 +95,7 @@ pub(super) fn domainpart(text: &str) -> Result<Cow<'_, str>, JidError> {
         return Ok(lowercase(domain));
     }
     let idna = Uts46::new();
-    let not_allowed = JidPart::Domain.fault(JidFault::NotAllowed);
+    let not_allowed = JidPart::Domain.fault(JidPartProblem::NotAllowed);
     let (unicode, valid) = idna.to_unicode(
         domain.as_bytes(),
         AsciiDenyList::STD3,
@@ -120,8 +120,8 @@ pub(super) fn domainpart(text: &str) -> Result<Cow<'_, str>, JidError> {
 /// When the localpart is empty, too long, or has characters that are not allowed.
 pub fn enforce_localpart(text: &str) -> Result<String, JidError> {
     check_length(text, JidPart::Local)?;
-    let enforced =
-        precis::<UsernameCaseMapped>(text).ok_or(JidPart::Local.fault(JidFault::NotAllowed))?;
+    let enforced = precis::<UsernameCaseMapped>(text)
+        .ok_or(JidPart::Local.fault(JidPartProblem::NotAllowed))?;
     check_localpart(&enforced)?;
     Ok(enforced)
 }
@@ -135,7 +135,7 @@ pub fn enforce_resourcepart(text: &str) -> Result<String, JidError> {
     check_length(text, JidPart::Resource)?;
     let enforced = precis::<OpaqueString>(text)
         .filter(|enforced| !enforced.starts_with(' '))
-        .ok_or(JidPart::Resource.fault(JidFault::NotAllowed))?;
+        .ok_or(JidPart::Resource.fault(JidPartProblem::NotAllowed))?;
     check_length(&enforced, JidPart::Resource)?;
     Ok(enforced)
 }
@@ -212,7 +212,7 @@ fn check_localpart(prepared: &str) -> Result<(), JidError> {
     check_length(prepared, JidPart::Local)?;
     // RFC 7622 §3.3.1 excludes these characters from a localpart.
     if prepared.contains(['"', '&', '\'', '/', ':', '<', '>', '@']) {
-        return Err(JidPart::Local.fault(JidFault::NotAllowed));
+        return Err(JidPart::Local.fault(JidPartProblem::NotAllowed));
     }
     Ok(())
 }
@@ -220,9 +220,9 @@ fn check_localpart(prepared: &str) -> Result<(), JidError> {
 /// Checks that a JID part has between 1 and 1023 octets.
 fn check_length(text: &str, part: JidPart) -> Result<(), JidError> {
     match text.len() {
-        0 => Err(part.fault(JidFault::Empty)),
+        0 => Err(part.fault(JidPartProblem::Empty)),
         1..=MAX_PART => Ok(()),
-        _ => Err(part.fault(JidFault::TooLong)),
+        _ => Err(part.fault(JidPartProblem::TooLong)),
     }
 }
 
@@ -231,15 +231,15 @@ fn check_ascii_domain(domain: &str) -> Result<(), JidError> {
     let is_ldh = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-';
     for label in domain.split('.') {
         if label.len() > MAX_LABEL {
-            return Err(JidPart::Domain.fault(JidFault::TooLong));
+            return Err(JidPart::Domain.fault(JidPartProblem::TooLong));
         }
         let ldh = !label.is_empty() && label.bytes().all(is_ldh);
         if !ldh || label.starts_with('-') || label.ends_with('-') {
-            return Err(JidPart::Domain.fault(JidFault::NotAllowed));
+            return Err(JidPart::Domain.fault(JidPartProblem::NotAllowed));
         }
     }
     if domain.len() > MAX_DOMAIN {
-        return Err(JidPart::Domain.fault(JidFault::TooLong));
+        return Err(JidPart::Domain.fault(JidPartProblem::TooLong));
     }
     Ok(())
 }
@@ -256,7 +256,7 @@ fn ipv6(text: &str) -> Result<Cow<'_, str>, JidError> {
     text.strip_suffix(']')
         .and_then(|address| address.parse::<Ipv6Addr>().ok())
         .map(|address| Cow::Owned(format!("[{address}]")))
-        .ok_or(JidPart::Domain.fault(JidFault::NotAllowed))
+        .ok_or(JidPart::Domain.fault(JidPartProblem::NotAllowed))
 }
 
 /// Converts ASCII to lower case, allocating only if something changes.

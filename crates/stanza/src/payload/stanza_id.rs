@@ -2,7 +2,7 @@
 
 use std::io::Write as _;
 
-use crate::{BareJid, Jid, MessageType, RowId, Stanza, StanzaType, ns};
+use crate::{BareJid, Jid, MessageType, Stanza, StanzaType, StoredMessageId, ns};
 use rookery_xml::Element;
 
 /// The id that an account or a room has assigned to a stanza (§2.1).
@@ -48,7 +48,7 @@ impl StanzaId {
     }
 
     /// Adds a `<stanza-id/>` to a message, with the id under which the account `by` stores it in its message log.
-    pub fn add(stanza: &mut Stanza, row: RowId, by: &BareJid) {
+    pub fn add(stanza: &mut Stanza, row: StoredMessageId, by: &BareJid) {
         stanza.add_written(ns::STANZA_ID, Self::NAME, |out| {
             // Neither the id nor an account's address needs escaping (RFC 7622 §3.3.1), and writing to a `Vec`
             // cannot fail.
@@ -73,7 +73,7 @@ impl StanzaId {
 
     /// Returns the id under which a room stored this groupchat message, from its `<stanza-id/>`. `None` unless that
     /// element has exactly the format that [`add`](Self::add) writes.
-    pub fn row_of_room(stanza: &Stanza) -> Option<RowId> {
+    pub fn row_of_room(stanza: &Stanza) -> Option<StoredMessageId> {
         let rest =
             Self::of_room(stanza)?.strip_prefix(b"<stanza-id xmlns='urn:xmpp:sid:0' id='")?;
         let id = rest.split(|byte| *byte == b'\'').next()?;
@@ -184,7 +184,7 @@ mod tests {
 
     #[test]
     fn adding_a_row_id_equals_appending_a_stanza_id_element() {
-        let row = RowId::from_halves(7, u64::MAX);
+        let row = StoredMessageId::from_halves(7, u64::MAX);
         let body = "<message><body>Call me but love</body></message>";
         let mut added = Stanza::parse_trusted(body.into()).unwrap();
         let mut appended = added.clone();

@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use rookery_stanza::BareJid;
 use rookery_storage::message_log::{
-    AppendOutcome, ArchivePageQuery, MessageLog, MessageLogPaging as _, PageStart, RowId,
+    AppendOutcome, ArchivePageQuery, MessageLog, MessageLogPaging as _, PageStart, StoredMessageId,
 };
 use rookery_storage_embedded::{EmbeddedMessageLog, MessageLogConfig};
 use rookery_telemetry::MetricRegistry;
@@ -83,7 +83,10 @@ fn argument<T: std::str::FromStr>(name: &str) -> Option<T> {
     std::env::args().find_map(|word| word.strip_prefix(name)?.strip_prefix('=')?.parse().ok())
 }
 
-async fn append(log: &EmbeddedMessageLog, traffic: &MessageGenerator) -> Option<(BareJid, RowId)> {
+async fn append(
+    log: &EmbeddedMessageLog,
+    traffic: &MessageGenerator,
+) -> Option<(BareJid, StoredMessageId)> {
     let (to, rows) = traffic.message();
     let appended = log.append(rows).await.expect("space");
     match appended.last() {
@@ -92,7 +95,7 @@ async fn append(log: &EmbeddedMessageLog, traffic: &MessageGenerator) -> Option<
     }
 }
 
-async fn confirm(log: &EmbeddedMessageLog, row: Option<(BareJid, RowId)>) {
+async fn confirm(log: &EmbeddedMessageLog, row: Option<(BareJid, StoredMessageId)>) {
     if let Some((to, id)) = row {
         log.confirm(&to, vec![id]).await.expect("space");
     }

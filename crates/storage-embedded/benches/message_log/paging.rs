@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use rookery_stanza::Jid;
 use rookery_storage::message_log::{
-    AppendOutcome, ArchiveFilter, ArchivePageQuery, ArchivePageResult, IngressId, MessageLog,
-    MessageLogPaging as _, PageStart, RetentionReason, RowId,
+    AppendOutcome, ArchiveFilter, ArchivePageQuery, ArchivePageResult, MessageLog,
+    MessageLogPaging as _, PageStart, RetentionReason, StanzaDedupId, StoredMessageId,
 };
 use rookery_storage_embedded::EmbeddedMessageLog;
 use rookery_storage_suite::{AppendDrafts as _, Draft};
@@ -17,7 +17,7 @@ use crate::{folder, open_log};
 /// A correspondent with only three messages in the archive.
 const RARE_CONTACT: &str = "rare@capulet.example";
 
-async fn fill(log: &EmbeddedMessageLog, rows: u64) -> Vec<RowId> {
+async fn fill(log: &EmbeddedMessageLog, rows: u64) -> Vec<StoredMessageId> {
     let payload = Bytes::from(vec![b'x'; PAYLOAD_BYTES]);
     let message = |number: u64| {
         let with = match number {
@@ -25,7 +25,7 @@ async fn fill(log: &EmbeddedMessageLog, rows: u64) -> Vec<RowId> {
             number => format!("friend{}@capulet.example/{}", number % 50, number % 3),
         };
         Draft {
-            ingress: IngressId {
+            ingress: StanzaDedupId {
                 session: number % 50,
                 count: number,
             },
@@ -70,7 +70,7 @@ pub(crate) async fn paging(rows: u64) {
     log.close().await;
 }
 
-fn queries(rows: u64, middle: Option<RowId>) -> [(&'static str, ArchivePageQuery); 9] {
+fn queries(rows: u64, middle: Option<StoredMessageId>) -> [(&'static str, ArchivePageQuery); 9] {
     let page = |with: &str, after, end| ArchivePageQuery {
         filter: ArchiveFilter {
             with: Jid::parse(with).ok(),

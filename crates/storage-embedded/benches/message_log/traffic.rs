@@ -5,7 +5,7 @@ use std::cell::{Cell, RefCell};
 use bytes::Bytes;
 use rookery_stanza::{BareJid, Jid};
 use rookery_storage::message_log::{
-    IngressId, MessageToStore, NewMessageRow, RetentionReason, RowIdAssigner,
+    MessageIdAssigner, MessageToStore, NewMessageRow, RetentionReason, StanzaDedupId,
 };
 use tokio::time::Instant;
 
@@ -21,7 +21,7 @@ pub(crate) struct MessageGenerator {
     accounts: Vec<BareJid>,
     addresses: Vec<Jid>,
     next: Cell<u64>,
-    writer: RefCell<RowIdAssigner>,
+    writer: RefCell<MessageIdAssigner>,
     payload: Bytes,
     begun: Instant,
 }
@@ -57,7 +57,7 @@ impl MessageGenerator {
         let received = self.begun.elapsed().as_millis();
         let row = |of: usize, with: usize, purpose| {
             let message = MessageToStore {
-                ingress: IngressId {
+                ingress: StanzaDedupId {
                     session: from as u64,
                     count: number,
                 },

@@ -10,15 +10,15 @@ use rookery_stanza::BareJid;
 use rookery_storage::StoreError;
 use rookery_storage::backup::{ImportMessageLogs, MessageLogExportPage, MessageRowBackup};
 use rookery_storage::message_log::{
-    ArchivePageQuery, IngressId, MessageIdDigest, MessageLog, PAGE_BYTES, RowId,
+    ArchivePageQuery, MessageIdDigest, MessageLog, PAGE_BYTES, StanzaDedupId, StoredMessageId,
 };
 use rusqlite::Connection;
 use tokio::sync::oneshot;
 
 use super::disk::FileSystemDirectory;
-use super::entry::{MessageEntry, MessageLogEntry, MessageLogEvent, MessageRowEntry};
+use super::entry::{AccountMessageCopyProto, MessageEntry, MessageLogEntry, MessageLogEvent};
 use super::group::LogWriteJob;
-use super::index::{self, JournalChange, RowLocation};
+use super::index::{self, JournalChange, StoredMessageLocation};
 use super::journal::{JournalError, JournalPosition, SegmentFiles};
 use super::reading::LogReadError;
 use super::tail::{CommittedLogEnd, UnindexedChanges};
@@ -155,7 +155,10 @@ impl MessageLogExporter {
     }
 
     /// The id of the last message that was ever appended to an account's message log.
-    pub(crate) fn last_row_id(&mut self, account: &BareJid) -> Result<Option<RowId>, StoreError> {
+    pub(crate) fn last_row_id(
+        &mut self,
+        account: &BareJid,
+    ) -> Result<Option<StoredMessageId>, StoreError> {
         self.read_new_records()?;
         let end = self.with_snapshot(account, |view| Ok(view.tail()?.last));
         end.map_err(|error| EmbeddedStoreError::from(error).to_store_error())
@@ -165,7 +168,7 @@ impl MessageLogExporter {
     pub(crate) fn rows(
         &self,
         account: &BareJid,
-        after: Option<RowId>,
+        after: Option<StoredMessageId>,
     ) -> Result<MessageLogExportPage, StoreError> {
         let read = || self.with_snapshot(account, |view| self.read_page(view, account, after));
         let mut part = read();
@@ -191,7 +194,7 @@ impl MessageLogExporter {
         &self,
         view: &AccountLogSnapshot<'_>,
         account: &BareJid,
-        after: Option<RowId>,
+        after: Option<StoredMessageId>,
     ) -> Result<MessageLogExportPage, LogReadError> {
         let archive = ArchivePageQuery {
             after,
@@ -222,7 +225,11 @@ impl MessageLogExporter {
         Ok(part)
     }
 
-    fn row(&self, account: &BareJid, found: RowLocation) -> Result<MessageRowBackup, LogReadError> {
+    fn row(
+        &self,
+        account: &BareJid,
+        found: StoredMessageLocation,
+    ) -> Result<MessageRowBackup, LogReadError> {
         let MessageLogEvent::Message(message) =
             MessageLogEntry::read(self.segments.read(found.place)?)?
         else {
@@ -273,7 +280,7 @@ impl ImportMessageLogs for EmbeddedMessageLog {
         &self,
         account: &BareJid,
         rows: Vec<MessageRowBackup>,
-        end: Option<RowId>,
+        end: Option<StoredMessageId>,
     ) -> Result<(), StoreError> {
         self.append_verbatim(rows.into_iter().map(|copy| entry(account, copy)))
             .await?;
@@ -285,12 +292,12 @@ impl ImportMessageLogs for EmbeddedMessageLog {
         }
         // The account's newest messages were deleted before the backup, but their ids must not be reused. So append
         // an invisible placeholder (neither archived nor awaiting delivery) with the last id.
-        let row = MessageRowEntry {
+        let row = AccountMessageCopyProto {
             account: account.as_str().to_owned(),
             order: end.order(),
             salt: end.salt(),
             with: account.as_str().to_owned(),
-            ..MessageRowEntry::default()
+            ..AccountMessageCopyProto::default()
         };
         let entry = MessageEntry {
             rows: vec![row],
@@ -302,13 +309,13 @@ impl ImportMessageLogs for EmbeddedMessageLog {
 
 /// Builds the journal entry for a message from a backup, which keeps its id.
 fn entry(account: &BareJid, MessageRowBackup { row, origin }: MessageRowBackup) -> MessageEntry {
-    let IngressId { session, count } = row.ingress;
+    let StanzaDedupId { session, count } = row.ingress;
     MessageEntry {
         session,
         count,
         received: row.received,
         payload: row.payload,
-        rows: vec![MessageRowEntry {
+        rows: vec![AccountMessageCopyProto {
             account: account.as_str().to_owned(),
             order: row.id.order(),
             salt: row.id.salt(),

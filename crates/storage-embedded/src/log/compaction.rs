@@ -9,12 +9,12 @@ use rusqlite::Connection;
 use tokio::sync::oneshot;
 
 use super::entry::{
-    LogErasedEvent, MessageEntry, MessageLogEntry, MessageLogEvent, MessageRowEntry,
+    AccountMessageCopyProto, LogErasedEvent, MessageEntry, MessageLogEntry, MessageLogEvent,
 };
 use super::failure;
 use super::frame::RecordPosition;
 use super::group::LogWriteJob;
-use super::index::{IndexedAccount, RowLocation};
+use super::index::{IndexedAccount, StoredMessageLocation};
 use super::journal::{JournalError, JournalPosition, JournalRecord, SegmentFiles};
 use super::write_queue::LogWriteQueue;
 
@@ -23,7 +23,7 @@ use super::write_queue::LogWriteQueue;
 const MESSAGES_PER_STEP: usize = 256;
 
 /// Receives the writer's result for an event that compaction copies to the end of the message log.
-pub(crate) type CarryForwardReceiver = oneshot::Receiver<Result<(), StoreError>>;
+pub(crate) type CompactionReplyReceiver = oneshot::Receiver<Result<(), StoreError>>;
 
 /// Queues a segment's next still-needed messages for copying to the end of the log. Returns the position to resume at,
 /// or `None` at the end of the segment.
@@ -78,9 +78,9 @@ fn live_rows(
 /// Looks up an account's copy of a message in the index; `None` unless it still points to the record at `place`.
 pub(crate) fn row_pointing_to(
     connection: &Connection,
-    row: &MessageRowEntry,
+    row: &AccountMessageCopyProto,
     place: RecordPosition,
-) -> Result<Option<RowLocation>, StoreError> {
+) -> Result<Option<StoredMessageLocation>, StoreError> {
     let indexed_account = IndexedAccount::read(connection, &row.account);
     let found =
         indexed_account.and_then(|indexed_account| indexed_account.by_id(connection, row.id()));
@@ -97,7 +97,7 @@ pub(crate) fn carry_events_forward(
     write_queue: &LogWriteQueue,
     number: u32,
     oldest: u32,
-) -> Result<Option<Vec<CarryForwardReceiver>>, StoreError> {
+) -> Result<Option<Vec<CompactionReplyReceiver>>, StoreError> {
     let beginning = segments
         .first_record_position(number)
         .map_err(JournalError::from);

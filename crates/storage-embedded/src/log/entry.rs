@@ -5,11 +5,12 @@ use prost::{Message, Oneof};
 use rookery_stanza::Jid;
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
-    IngressId, MessageIdDigest, MessageRow, MessageToStore, NewMessageRow, RetentionReason, RowId,
+    MessageIdDigest, MessageRow, MessageToStore, NewMessageRow, RetentionReason, StanzaDedupId,
+    StoredMessageId,
 };
 
 use super::frame::RecordPosition;
-use super::index::RowLocation;
+use super::index::StoredMessageLocation;
 
 /// The body of one record in the message log.
 #[derive(Clone, PartialEq, Message)]
@@ -26,7 +27,7 @@ pub(crate) enum MessageLogEvent {
     Message(MessageEntry),
     /// Clients have confirmed stored messages, which therefore no longer await delivery.
     #[prost(message, tag = "2")]
-    Confirmed(RowsConfirmedEvent),
+    Confirmed(MessagesDeliveredEvent),
     /// A home has taken over an account's message log. Records the home's epoch (fencing token).
     #[prost(message, tag = "3")]
     Opened(LogOpenedEvent),
@@ -35,7 +36,7 @@ pub(crate) enum MessageLogEvent {
     Erased(LogErasedEvent),
     /// Filler in place of a damaged or erased record.
     #[prost(message, tag = "5")]
-    Filler(FillerEvent),
+    Filler(ErasedRecordPadding),
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -49,7 +50,7 @@ pub(crate) struct MessageEntry {
     #[prost(bytes = "bytes", tag = "4")]
     pub(crate) payload: Bytes,
     #[prost(message, repeated, tag = "5")]
-    pub(crate) rows: Vec<MessageRowEntry>,
+    pub(crate) rows: Vec<AccountMessageCopyProto>,
     /// Set if this record rewrites an earlier one, for compaction or to replace its payload: the earlier record's
     /// position. The index then updates its existing entries instead of adding new ones.
     #[prost(message, optional, tag = "6")]
@@ -60,7 +61,7 @@ pub(crate) struct MessageEntry {
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(crate) struct MessageRowEntry {
+pub(crate) struct AccountMessageCopyProto {
     #[prost(string, tag = "1")]
     pub(crate) account: String,
     #[prost(fixed64, tag = "2")]
@@ -88,7 +89,7 @@ pub(crate) struct RecordPositionProto {
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(crate) struct RowsConfirmedEvent {
+pub(crate) struct MessagesDeliveredEvent {
     #[prost(string, tag = "1")]
     pub(crate) account: String,
     #[prost(fixed64, repeated, tag = "2")]
@@ -117,7 +118,7 @@ pub(crate) struct LogErasedEvent {
 
 /// Filler record. Its fields reproduce the length and checksum of the record that it replaces.
 #[derive(Clone, PartialEq, Message)]
-pub(crate) struct FillerEvent {
+pub(crate) struct ErasedRecordPadding {
     #[prost(bytes = "bytes", tag = "1")]
     pub(crate) padding: Bytes,
     #[prost(uint64, tag = "2")]
@@ -164,9 +165,9 @@ impl MessageLogEvent {
 
     /// The accounts whose message logs this event changes.
     pub(crate) fn accounts(&self) -> impl Iterator<Item = &str> {
-        let (rows, one): (&[MessageRowEntry], Option<&str>) = match self {
+        let (rows, one): (&[AccountMessageCopyProto], Option<&str>) = match self {
             Self::Message(message) => (&message.rows, None),
-            Self::Confirmed(RowsConfirmedEvent { account, .. })
+            Self::Confirmed(MessagesDeliveredEvent { account, .. })
             | Self::Opened(LogOpenedEvent { account, .. })
             | Self::Erased(LogErasedEvent { account, .. }) => (&[], Some(account)),
             Self::Filler(_) => (&[], None),
@@ -180,7 +181,7 @@ impl MessageLogEvent {
 impl MessageEntry {
     /// Builds the journal entry for a message that is being appended.
     pub(crate) fn of(row: NewMessageRow) -> Self {
-        let (rows, message) = (vec![MessageRowEntry::of(&row)], row.message);
+        let (rows, message) = (vec![AccountMessageCopyProto::of(&row)], row.message);
         Self {
             session: message.ingress.session,
             count: message.ingress.count,
@@ -196,7 +197,7 @@ impl MessageEntry {
     /// `place`.
     pub(crate) fn replaced(
         self,
-        id: RowId,
+        id: StoredMessageId,
         account: &str,
         payload: Bytes,
         place: RecordPosition,
@@ -215,7 +216,7 @@ impl MessageEntry {
     pub(crate) fn row(
         self,
         account: &str,
-        id: RowId,
+        id: StoredMessageId,
         archived: bool,
         owed: bool,
     ) -> Result<MessageRow, StoreError> {
@@ -227,7 +228,7 @@ impl MessageEntry {
         let purpose = RetentionReason::of(archived, owed.then_some(row.routed));
         Ok(MessageRow {
             id,
-            ingress: IngressId {
+            ingress: StanzaDedupId {
                 session: self.session,
                 count: self.count,
             },
@@ -239,9 +240,9 @@ impl MessageEntry {
     }
 }
 
-// === impl MessageRowEntry ===
+// === impl AccountMessageCopyProto ===
 
-impl MessageRowEntry {
+impl AccountMessageCopyProto {
     fn of(row: &NewMessageRow) -> Self {
         let MessageToStore { with, purpose, .. } = &row.message;
         Self {
@@ -256,24 +257,24 @@ impl MessageRowEntry {
     }
 
     /// Copies the message's current flags ("archived", "awaiting delivery") from the index entry `found`.
-    pub(crate) fn copy_flags(&mut self, found: RowLocation) {
+    pub(crate) fn copy_flags(&mut self, found: StoredMessageLocation) {
         self.archived = found.archived;
         self.owed = found.owed;
     }
 
-    pub(crate) fn id(&self) -> RowId {
-        RowId::from_halves(self.order, self.salt)
+    pub(crate) fn id(&self) -> StoredMessageId {
+        StoredMessageId::from_halves(self.order, self.salt)
     }
 
-    fn is(&self, account: &str, id: RowId) -> bool {
+    fn is(&self, account: &str, id: StoredMessageId) -> bool {
         self.id() == id && self.account == account
     }
 }
 
-// === impl RowsConfirmedEvent ===
+// === impl MessagesDeliveredEvent ===
 
-impl RowsConfirmedEvent {
-    pub(crate) fn of(account: &str, rows: &[RowId]) -> Self {
+impl MessagesDeliveredEvent {
+    pub(crate) fn of(account: &str, rows: &[StoredMessageId]) -> Self {
         Self {
             account: account.to_owned(),
             orders: rows.iter().map(|id| id.order()).collect(),
@@ -281,9 +282,9 @@ impl RowsConfirmedEvent {
         }
     }
 
-    pub(crate) fn ids(&self) -> impl Iterator<Item = RowId> {
+    pub(crate) fn ids(&self) -> impl Iterator<Item = StoredMessageId> {
         let halves = self.orders.iter().zip(&self.salts);
-        halves.map(|(order, salt)| RowId::from_halves(*order, *salt))
+        halves.map(|(order, salt)| StoredMessageId::from_halves(*order, *salt))
     }
 }
 

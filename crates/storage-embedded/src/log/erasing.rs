@@ -13,7 +13,7 @@ use super::compaction::row_pointing_to;
 use super::entry::{MessageLogEntry, MessageLogEvent};
 use super::failure;
 use super::frame::RecordPosition;
-use super::index::{self, ErasedRows};
+use super::index::{self, IndexRowsToErase};
 use super::journal::{JournalError, SegmentFiles};
 
 /// Maximum messages removed from the index per erasure step.
@@ -49,7 +49,7 @@ pub(crate) fn step(
 fn overwrite(
     connection: &Connection,
     segments: &SegmentFiles,
-    some: &ErasedRows,
+    some: &IndexRowsToErase,
 ) -> Result<(), StoreError> {
     let mut written = BTreeSet::new();
     for place in &some.places {

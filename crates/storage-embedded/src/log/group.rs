@@ -4,11 +4,11 @@ use bytes::Bytes;
 use rookery_stanza::BareJid;
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
-    AppendOutcome, IngressId, MessageLogOpenOutcome, NewMessageRow, RowId,
+    AppendOutcome, MessageLogOpenOutcome, NewMessageRow, StanzaDedupId, StoredMessageId,
 };
 use tokio::sync::oneshot;
 
-use super::entry::{MessageEntry, MessageLogEvent, MessageRowEntry};
+use super::entry::{AccountMessageCopyProto, MessageEntry, MessageLogEvent};
 use super::index::JournalChange;
 use super::write_queue::WriteQueuePermit;
 
@@ -23,7 +23,7 @@ pub(crate) enum LogWriteJob {
     },
     Confirm {
         account: BareJid,
-        rows: Vec<RowId>,
+        rows: Vec<StoredMessageId>,
         caller: JobReplySender<()>,
     },
     Open {
@@ -33,7 +33,7 @@ pub(crate) enum LogWriteJob {
     },
     Replace {
         account: BareJid,
-        row: RowId,
+        row: StoredMessageId,
         payload: Bytes,
         caller: JobReplySender<bool>,
     },
@@ -93,7 +93,11 @@ impl CommitGroup {
     }
 
     /// Finds a duplicate within this group: the id of the account's message with this deduplication id.
-    pub(crate) fn find_duplicate(&self, account: &str, ingress: IngressId) -> Option<RowId> {
+    pub(crate) fn find_duplicate(
+        &self,
+        account: &str,
+        ingress: StanzaDedupId,
+    ) -> Option<StoredMessageId> {
         let changes = self
             .changes
             .iter()
@@ -106,7 +110,7 @@ impl CommitGroup {
         };
         let mut rows = changes.filter(same).flat_map(|message| &message.rows);
         rows.find(|row| row.account == account)
-            .map(MessageRowEntry::id)
+            .map(AccountMessageCopyProto::id)
     }
 
     /// Whether a job in this commit group changes the log of an account that has a copy of `message`.

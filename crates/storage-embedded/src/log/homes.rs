@@ -5,11 +5,13 @@ use std::sync::Arc;
 
 use rookery_stanza::BareJid;
 use rookery_storage::StoreError;
-use rookery_storage::message_log::{IngressId, MessageLogTail as LogTail, RowId};
+use rookery_storage::message_log::{
+    MessageLogEndSummary as LogTail, StanzaDedupId, StoredMessageId,
+};
 use rusqlite::Connection;
 
 use super::failure;
-use super::index::RowLocation;
+use super::index::StoredMessageLocation;
 use super::tail::UnindexedChanges;
 use super::view::{self, AccountAppendState, AccountLogSnapshot};
 
@@ -87,9 +89,9 @@ impl AppendStateCache {
     pub(crate) fn find_duplicate(
         &self,
         account: &BareJid,
-        ingress: IngressId,
+        ingress: StanzaDedupId,
         now: u64,
-    ) -> Result<Option<RowId>, StoreError> {
+    ) -> Result<Option<StoredMessageId>, StoreError> {
         self.with_snapshot(account, |view| view.find_duplicate(ingress, now))
     }
 
@@ -103,7 +105,11 @@ impl AppendStateCache {
     }
 
     /// Finds a stored message that is archived or awaiting delivery.
-    pub(crate) fn find(&self, account: &str, id: RowId) -> Result<Option<RowLocation>, StoreError> {
+    pub(crate) fn find(
+        &self,
+        account: &str,
+        id: StoredMessageId,
+    ) -> Result<Option<StoredMessageLocation>, StoreError> {
         let found =
             view::with_snapshot(&self.connection, &self.tail, account, |view| view.by_id(id));
         let found = found.map_err(failure::of_sqlite)?;

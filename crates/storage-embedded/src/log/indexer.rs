@@ -9,7 +9,7 @@ use rusqlite::Connection;
 use tokio::sync::oneshot::error::TryRecvError;
 use tokio::time::Instant;
 
-use super::compaction::{self, CarryForwardReceiver};
+use super::compaction::{self, CompactionReplyReceiver};
 use super::erasing;
 use super::failure;
 use super::frame::RecordPosition;
@@ -45,7 +45,7 @@ pub(crate) struct SegmentCleanupState {
     compaction_position: Option<JournalPosition>,
     /// Before a segment is removed, its "log opened" and "log erased" events are copied to the end of the log. This
     /// holds the writer's pending replies for those copies, by segment.
-    carry_forward_replies: HashMap<u32, Vec<CarryForwardReceiver>>,
+    carry_forward_replies: HashMap<u32, Vec<CompactionReplyReceiver>>,
     /// The position up to which the index is known to survive a power loss.
     durable: Option<RecordPosition>,
 }

@@ -3,39 +3,43 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
-use rookery_storage::message_log::{ArchiveFilter, IngressId, MessageIdDigest, RowId};
+use rookery_storage::message_log::{
+    ArchiveFilter, MessageIdDigest, StanzaDedupId, StoredMessageId,
+};
 
-use super::entry::{MessageEntry, MessageLogEvent, MessageRowEntry, RowsConfirmedEvent};
+use super::entry::{
+    AccountMessageCopyProto, MessageEntry, MessageLogEvent, MessagesDeliveredEvent,
+};
 use super::frame::RecordPosition;
-use super::index::{JournalChange, RowLocation};
+use super::index::{JournalChange, StoredMessageLocation};
 
 /// The changes to one account's message log that the index does not contain yet.
 #[derive(Debug, Default)]
-pub(crate) struct UnindexedOverlay {
+pub(crate) struct UnindexedAccountChanges {
     /// Whether the account's message log was erased, which invalidates its rows in the index.
     pub(crate) erased: bool,
     /// The epoch (fencing token) of a home that has taken over the account's log, if the index does not have it yet.
     pub(crate) epoch: Option<u64>,
-    rows: BTreeMap<RowId, UnindexedRow>,
+    rows: BTreeMap<StoredMessageId, UnindexedMessage>,
     /// Ids of indexed messages that a client has confirmed since the last indexing.
-    confirmed: HashSet<RowId>,
+    confirmed: HashSet<StoredMessageId>,
     /// Indexed messages whose records were rewritten, as (old position, new position).
-    moved: HashMap<RowId, Vec<(RecordPosition, RecordPosition)>>,
+    moved: HashMap<StoredMessageId, Vec<(RecordPosition, RecordPosition)>>,
 }
 
 /// A stored message that the index does not contain yet.
 #[derive(Debug)]
-pub(crate) struct UnindexedRow {
-    pub(crate) location: RowLocation,
-    pub(crate) ingress: IngressId,
+pub(crate) struct UnindexedMessage {
+    pub(crate) location: StoredMessageLocation,
+    pub(crate) ingress: StanzaDedupId,
     received: u64,
     with: String,
     origin: Option<u32>,
 }
 
-// === impl UnindexedOverlay ===
+// === impl UnindexedAccountChanges ===
 
-impl UnindexedOverlay {
+impl UnindexedAccountChanges {
     /// Builds an account's overlay from `changes`, skipping those before `indexed`, which the index already contains.
     pub(crate) fn of(
         account: &str,
@@ -72,7 +76,8 @@ impl UnindexedOverlay {
         for row in message.rows.iter().filter(|row| row.account == account) {
             let id = row.id();
             let Some(from) = message.supersedes.map(RecordPosition::from) else {
-                self.rows.insert(id, UnindexedRow::of(place, message, row));
+                self.rows
+                    .insert(id, UnindexedMessage::of(place, message, row));
                 continue;
             };
             match self.rows.get_mut(&id) {
@@ -82,7 +87,7 @@ impl UnindexedOverlay {
         }
     }
 
-    fn confirm(&mut self, confirmed: &RowsConfirmedEvent) {
+    fn confirm(&mut self, confirmed: &MessagesDeliveredEvent) {
         for id in confirmed.ids() {
             match self.rows.get_mut(&id) {
                 Some(row) => row.location.owed = false,
@@ -92,27 +97,27 @@ impl UnindexedOverlay {
     }
 
     /// The messages that the index does not contain yet, oldest first.
-    pub(crate) fn rows(&self) -> impl DoubleEndedIterator<Item = &UnindexedRow> {
+    pub(crate) fn rows(&self) -> impl DoubleEndedIterator<Item = &UnindexedMessage> {
         self.rows.values()
     }
 
     /// Finds the message with this id among the unindexed ones.
-    pub(crate) fn row(&self, id: RowId) -> Option<RowLocation> {
+    pub(crate) fn row(&self, id: StoredMessageId) -> Option<StoredMessageLocation> {
         self.rows.get(&id).map(|row| row.location)
     }
 
     /// The id of the newest unindexed message.
-    pub(crate) fn last(&self) -> Option<RowId> {
+    pub(crate) fn last(&self) -> Option<StoredMessageId> {
         self.rows.keys().next_back().copied()
     }
 
     /// Ids of messages that a client has confirmed, but that the index may still list as undelivered.
-    pub(crate) fn confirmed(&self) -> &HashSet<RowId> {
+    pub(crate) fn confirmed(&self) -> &HashSet<StoredMessageId> {
         &self.confirmed
     }
 
     /// Updates a message's index entry with changes that are not indexed yet: a confirmed delivery, or a moved record.
-    pub(crate) fn apply_to(&self, mut found: RowLocation) -> RowLocation {
+    pub(crate) fn apply_to(&self, mut found: StoredMessageLocation) -> StoredMessageLocation {
         found.owed &= !self.confirmed.contains(&found.id);
         for (from, to) in self.moved.get(&found.id).into_iter().flatten() {
             found.relocate(*from, *to);
@@ -121,18 +126,18 @@ impl UnindexedOverlay {
     }
 }
 
-// === impl UnindexedRow ===
+// === impl UnindexedMessage ===
 
-impl UnindexedRow {
-    fn of(place: RecordPosition, message: &MessageEntry, row: &MessageRowEntry) -> Self {
+impl UnindexedMessage {
+    fn of(place: RecordPosition, message: &MessageEntry, row: &AccountMessageCopyProto) -> Self {
         Self {
-            location: RowLocation {
+            location: StoredMessageLocation {
                 id: row.id(),
                 place,
                 archived: row.archived,
                 owed: row.owed,
             },
-            ingress: IngressId {
+            ingress: StanzaDedupId {
                 session: message.session,
                 count: message.count,
             },

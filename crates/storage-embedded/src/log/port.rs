@@ -7,9 +7,9 @@ use bytes::Bytes;
 use rookery_stanza::BareJid;
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
-    AppendOutcome, ArchiveFilter, ArchiveIdRange, MessageLog, MessageLogOpenOutcome,
-    MessageLogScan, MessageLogTail, MessageRetention, MessageRow, MessageRowSet, NewMessageRow,
-    RetentionOutcome, RowId, ScannedRows,
+    AppendOutcome, ArchiveFilter, ArchiveIdRange, ArchivedOrUndelivered, MessageLog,
+    MessageLogEndSummary, MessageLogOpenOutcome, MessageLogScan, MessageLogScanResult,
+    MessageRetention, MessageRow, NewMessageRow, RetentionOutcome, StoredMessageId,
 };
 use tokio::sync::oneshot;
 
@@ -51,7 +51,7 @@ impl MessageLog for EmbeddedMessageLog {
         .await
     }
 
-    async fn tail(&self, account: &BareJid) -> Result<MessageLogTail, StoreError> {
+    async fn tail(&self, account: &BareJid) -> Result<MessageLogEndSummary, StoreError> {
         self.read_from(account, |reading| Ok(reading.tail()?)).await
     }
 
@@ -70,7 +70,11 @@ impl MessageLog for EmbeddedMessageLog {
         true
     }
 
-    async fn confirm(&self, account: &BareJid, rows: Vec<RowId>) -> Result<(), StoreError> {
+    async fn confirm(
+        &self,
+        account: &BareJid,
+        rows: Vec<StoredMessageId>,
+    ) -> Result<(), StoreError> {
         let (caller, answer) = oneshot::channel();
         let count = rows.len();
         let job = LogWriteJob::Confirm {
@@ -90,7 +94,7 @@ impl MessageLog for EmbeddedMessageLog {
         scan: MessageLogScan,
         limit: usize,
         bytes: usize,
-    ) -> Result<ScannedRows, StoreError> {
+    ) -> Result<MessageLogScanResult, StoreError> {
         self.read_from(account, move |reading| reading.scan(&scan, limit, bytes))
             .await
     }
@@ -98,8 +102,8 @@ impl MessageLog for EmbeddedMessageLog {
     async fn get(
         &self,
         account: &BareJid,
-        set: MessageRowSet,
-        ids: &[RowId],
+        set: ArchivedOrUndelivered,
+        ids: &[StoredMessageId],
         bytes: usize,
     ) -> Result<Vec<Option<MessageRow>>, StoreError> {
         let ids = ids.to_vec();
@@ -129,7 +133,7 @@ impl MessageLog for EmbeddedMessageLog {
     async fn replace(
         &self,
         account: &BareJid,
-        row: RowId,
+        row: StoredMessageId,
         payload: Bytes,
     ) -> Result<bool, StoreError> {
         self.write(payload.len() + JOB_OVERHEAD_BYTES, |caller| {

@@ -6,14 +6,15 @@ use bytes::Bytes;
 use rookery_stanza::BareJid;
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
-    ArchiveFilter, ArchiveIdRange, ArchivePageQuery, IngressId, MessageLogScan,
-    MessageLogTail as LogTail, MessageRow, MessageRowSet, RetentionReason, RowId, ScannedRows,
+    ArchiveFilter, ArchiveIdRange, ArchivePageQuery, ArchivedOrUndelivered,
+    MessageLogEndSummary as LogTail, MessageLogScan, MessageLogScanResult, MessageRow,
+    RetentionReason, StanzaDedupId, StoredMessageId,
 };
 use rusqlite::Connection;
 
 use super::entry::{MessageLogEntry, MessageLogEvent};
 use super::failure;
-use super::index::RowLocation;
+use super::index::StoredMessageLocation;
 use super::journal::{JournalError, SegmentFiles};
 use super::tail::UnindexedChanges;
 use super::view::{self, AccountLogSnapshot};
@@ -81,12 +82,12 @@ impl AccountLogReader<'_> {
         scan: &MessageLogScan,
         limit: usize,
         bytes: usize,
-    ) -> Result<ScannedRows, LogReadError> {
+    ) -> Result<MessageLogScanResult, LogReadError> {
         // Ask for one extra message to find out whether more follow.
         let wanted = limit.saturating_add(1);
         let (set, found) = match scan {
             MessageLogScan::Owed { after } => {
-                (MessageRowSet::Owed, self.view.owed(*after, wanted)?)
+                (ArchivedOrUndelivered::Owed, self.view.owed(*after, wanted)?)
             }
             MessageLogScan::Archive {
                 filter,
@@ -101,11 +102,11 @@ impl AccountLogReader<'_> {
                     end: *end,
                     limit: wanted,
                 };
-                (MessageRowSet::Archived, self.view.page(&query)?)
+                (ArchivedOrUndelivered::Archived, self.view.page(&query)?)
             }
             MessageLogScan::Origin { with, origin } => {
                 let found = self.view.by_origin(with, *origin, wanted)?;
-                (MessageRowSet::Archived, found)
+                (ArchivedOrUndelivered::Archived, found)
             }
         };
         let all = found.len();
@@ -116,20 +117,20 @@ impl AccountLogReader<'_> {
             .flatten()
             .collect();
         let is_last = rows.len() == all;
-        Ok(ScannedRows { rows, is_last })
+        Ok(MessageLogScanResult { rows, is_last })
     }
 
     pub(crate) fn get(
         &self,
-        set: MessageRowSet,
-        ids: &[RowId],
+        set: ArchivedOrUndelivered,
+        ids: &[StoredMessageId],
         bytes: usize,
     ) -> Result<Vec<Option<MessageRow>>, LogReadError> {
-        let is_in_set = |found: &RowLocation| match set {
-            MessageRowSet::Archived => found.archived,
-            MessageRowSet::Owed => found.owed,
+        let is_in_set = |found: &StoredMessageLocation| match set {
+            ArchivedOrUndelivered::Archived => found.archived,
+            ArchivedOrUndelivered::Owed => found.owed,
         };
-        let find = |id: &RowId| Ok(self.view.by_id(*id)?.filter(is_in_set));
+        let find = |id: &StoredMessageId| Ok(self.view.by_id(*id)?.filter(is_in_set));
         self.read_rows(set, ids.iter().map(find), bytes)
     }
 
@@ -144,7 +145,7 @@ impl AccountLogReader<'_> {
     /// Total size in bytes of the records of the messages that no client has confirmed.
     pub(crate) fn owed_bytes(&self) -> Result<usize, LogReadError> {
         let owed = self.view.owed(None, usize::MAX)?.into_iter();
-        let size = |found: RowLocation| match self.segments.size(found.place) {
+        let size = |found: StoredMessageLocation| match self.segments.size(found.place) {
             Err(JournalError::Damaged(_)) => Ok(0),
             size => Ok(size?),
         };
@@ -158,13 +159,13 @@ impl AccountLogReader<'_> {
     /// Loads the found messages from the segments until their payloads reach `bytes`.
     fn read_rows(
         &self,
-        set: MessageRowSet,
-        found: impl Iterator<Item = rusqlite::Result<Option<RowLocation>>>,
+        set: ArchivedOrUndelivered,
+        found: impl Iterator<Item = rusqlite::Result<Option<StoredMessageLocation>>>,
         bytes: usize,
     ) -> Result<Vec<Option<MessageRow>>, LogReadError> {
         let read = |found| match set {
-            MessageRowSet::Archived => self.row(found),
-            MessageRowSet::Owed => self.owed_row(found),
+            ArchivedOrUndelivered::Archived => self.row(found),
+            ArchivedOrUndelivered::Owed => self.owed_row(found),
         };
         let (mut rows, mut size) = (Vec::new(), 0);
         for found in found {
@@ -180,7 +181,7 @@ impl AccountLogReader<'_> {
 
     /// Reads an undelivered message. If its record is damaged, returns it with an empty payload instead of failing.
     /// Delivery then drops it, and continues with the account's other messages.
-    fn owed_row(&self, found: RowLocation) -> Result<MessageRow, LogReadError> {
+    fn owed_row(&self, found: StoredMessageLocation) -> Result<MessageRow, LogReadError> {
         let place = match self.row(found) {
             Err(LogReadError::Journal(JournalError::Damaged(place))) => place,
             row => return row,
@@ -196,7 +197,7 @@ impl AccountLogReader<'_> {
         let purpose = RetentionReason::of(found.archived, routed);
         Ok(MessageRow {
             id: found.id,
-            ingress: IngressId {
+            ingress: StanzaDedupId {
                 session: 0,
                 count: 0,
             },
@@ -207,11 +208,11 @@ impl AccountLogReader<'_> {
         })
     }
 
-    fn row(&self, found: RowLocation) -> Result<MessageRow, LogReadError> {
+    fn row(&self, found: StoredMessageLocation) -> Result<MessageRow, LogReadError> {
         let record = self.segments.read(found.place)?;
         match MessageLogEntry::read(record)? {
             MessageLogEvent::Message(message) => {
-                let RowLocation { archived, owed, .. } = found;
+                let StoredMessageLocation { archived, owed, .. } = found;
                 Ok(message.row(self.account, found.id, archived, owed)?)
             }
             _ => Err(JournalError::Damaged(found.place).into()),

@@ -4,20 +4,20 @@ use std::collections::HashMap;
 
 use rookery_stanza::BareJid;
 use rookery_storage::message_log::{
-    ArchiveFilter, ArchiveIdRange, ArchivePageQuery, DEDUP_WINDOW_MS, IngressId, MessageIdDigest,
-    MessageLogTail as LogTail, PageStart, RowId,
+    ArchiveFilter, ArchiveIdRange, ArchivePageQuery, DEDUP_WINDOW_MS, MessageIdDigest,
+    MessageLogEndSummary as LogTail, PageStart, StanzaDedupId, StoredMessageId,
 };
 use rusqlite::{Connection, Result};
 
-use super::index::{self, ArchiveIndexQuery, IndexedAccount, RowLocation};
-use super::overlay::{UnindexedOverlay, UnindexedRow};
+use super::index::{self, ArchiveIndexQuery, IndexedAccount, StoredMessageLocation};
+use super::overlay::{UnindexedAccountChanges, UnindexedMessage};
 use super::tail::UnindexedChanges;
 
 /// The state that the writer needs to append to an account's message log.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct AccountAppendState {
     pub(crate) epoch: u64,
-    pub(crate) last: Option<RowId>,
+    pub(crate) last: Option<StoredMessageId>,
     /// Highest stanza sequence number stored from each sending session. A message with a higher number cannot be a
     /// duplicate.
     pub(crate) highest_counts: HashMap<u64, u64>,
@@ -28,7 +28,7 @@ pub(crate) struct AccountAppendState {
 pub(crate) struct AccountLogSnapshot<'a> {
     connection: &'a Connection,
     indexed_account: IndexedAccount,
-    overlay: UnindexedOverlay,
+    overlay: UnindexedAccountChanges,
 }
 
 /// Runs `work` on a snapshot of an account's message log. Buffered changes that are already indexed are skipped.
@@ -46,7 +46,7 @@ pub(crate) fn with_snapshot<T, E: From<rusqlite::Error>>(
     } else {
         index::indexed_position(&snapshot, indexed_account.number)?
     };
-    let fresh = UnindexedOverlay::of(account, &changes, indexed);
+    let fresh = UnindexedAccountChanges::of(account, &changes, indexed);
     if fresh.erased {
         indexed_account = IndexedAccount::default();
     }
@@ -79,7 +79,7 @@ impl AccountLogSnapshot<'_> {
         let mut arrivals = self
             .indexed_account
             .highest_counts(self.connection, since)?;
-        for UnindexedRow {
+        for UnindexedMessage {
             location: found,
             ingress,
             ..
@@ -98,7 +98,11 @@ impl AccountLogSnapshot<'_> {
     }
 
     /// Finds a duplicate: the id of the message with this deduplication id from the hour before `now`.
-    pub(crate) fn find_duplicate(&self, ingress: IngressId, now: u64) -> Result<Option<RowId>> {
+    pub(crate) fn find_duplicate(
+        &self,
+        ingress: StanzaDedupId,
+        now: u64,
+    ) -> Result<Option<StoredMessageId>> {
         let since = self.dedup_window_start(now);
         let mut fresh = self.overlay.rows();
         let here = fresh.find(|row| row.ingress == ingress && row.location.id.order() >= since);
@@ -111,7 +115,7 @@ impl AccountLogSnapshot<'_> {
     }
 
     /// Finds the message with this id, even if it is neither archived nor awaiting delivery.
-    pub(crate) fn by_id(&self, id: RowId) -> Result<Option<RowLocation>> {
+    pub(crate) fn by_id(&self, id: StoredMessageId) -> Result<Option<StoredMessageLocation>> {
         match self.overlay.row(id) {
             Some(found) => Ok(Some(found)),
             None => Ok(self.indexed(id)?.map(|found| self.overlay.apply_to(found))),
@@ -119,13 +123,17 @@ impl AccountLogSnapshot<'_> {
     }
 
     /// Finds up to `limit` messages that no client has confirmed, oldest first, starting after the id `after`.
-    pub(crate) fn owed(&self, after: Option<RowId>, limit: usize) -> Result<Vec<RowLocation>> {
+    pub(crate) fn owed(
+        &self,
+        after: Option<StoredMessageId>,
+        limit: usize,
+    ) -> Result<Vec<StoredMessageLocation>> {
         let with_confirmed = limit.saturating_add(self.overlay.confirmed().len());
         let mut owed = self
             .indexed_account
             .owed_rows(self.connection, after, with_confirmed)?;
         self.apply_overlay(&mut owed);
-        let after = after.map(RowId::order);
+        let after = after.map(StoredMessageId::order);
         let fresh = self.overlay.rows().map(|row| row.location);
         owed.extend(fresh.filter(|found| after < Some(found.id.order())));
         owed.retain(|found| found.owed);
@@ -134,13 +142,13 @@ impl AccountLogSnapshot<'_> {
     }
 
     /// Finds the archived messages of one page, starting at the oldest or newest as the query specifies.
-    pub(crate) fn page(&self, query: &ArchivePageQuery) -> Result<Vec<RowLocation>> {
+    pub(crate) fn page(&self, query: &ArchivePageQuery) -> Result<Vec<StoredMessageLocation>> {
         let limit = query.limit;
         let mut found =
             self.indexed_account
                 .rows(self.connection, &ArchiveIndexQuery::page(query), limit)?;
         self.apply_overlay(&mut found);
-        let between = |row: &&UnindexedRow| {
+        let between = |row: &&UnindexedMessage| {
             query.after.is_none_or(|after| row.location.id > after)
                 && query.before.is_none_or(|before| row.location.id < before)
         };
@@ -170,11 +178,11 @@ impl AccountLogSnapshot<'_> {
         with: &BareJid,
         origin: MessageIdDigest,
         limit: usize,
-    ) -> Result<Vec<RowLocation>> {
+    ) -> Result<Vec<StoredMessageLocation>> {
         let archive = ArchiveFilter::default();
         let fresh = self.matching(&archive).rev();
         let fresh = fresh.filter(|row| row.is_with(with.as_str()) && row.has_origin(origin));
-        let mut found: Vec<RowLocation> = fresh.map(|row| row.location).collect();
+        let mut found: Vec<StoredMessageLocation> = fresh.map(|row| row.location).collect();
         let mut indexed = self
             .indexed_account
             .by_origin(self.connection, with, origin, limit)?;
@@ -186,7 +194,7 @@ impl AccountLogSnapshot<'_> {
 
     /// The ids of the oldest and the newest archived message.
     pub(crate) fn span(&self) -> Result<Option<ArchiveIdRange>> {
-        let end = |end| -> Result<Option<RowId>> {
+        let end = |end| -> Result<Option<StoredMessageId>> {
             let query = ArchivePageQuery {
                 end,
                 limit: 1,
@@ -198,7 +206,7 @@ impl AccountLogSnapshot<'_> {
         Ok(ends.map(|(first, last)| ArchiveIdRange { first, last }))
     }
 
-    fn last(&self) -> Option<RowId> {
+    fn last(&self) -> Option<StoredMessageId> {
         self.overlay.last().max(self.indexed_account.last)
     }
 
@@ -206,21 +214,21 @@ impl AccountLogSnapshot<'_> {
     /// `now` or at the newest id's timestamp, whichever is later.
     fn dedup_window_start(&self, now: u64) -> u64 {
         let now = self.last().map_or(now, |last| now.max(last.time()));
-        RowId::order_at(now.saturating_sub(DEDUP_WINDOW_MS))
+        StoredMessageId::order_at(now.saturating_sub(DEDUP_WINDOW_MS))
     }
 
     fn matching<'b>(
         &'b self,
         filter: &'b ArchiveFilter,
-    ) -> impl DoubleEndedIterator<Item = &'b UnindexedRow> {
+    ) -> impl DoubleEndedIterator<Item = &'b UnindexedMessage> {
         self.overlay.rows().filter(|row| row.matches(filter))
     }
 
-    fn indexed(&self, id: RowId) -> Result<Option<RowLocation>> {
+    fn indexed(&self, id: StoredMessageId) -> Result<Option<StoredMessageLocation>> {
         self.indexed_account.by_id(self.connection, id)
     }
 
-    fn apply_overlay(&self, found: &mut [RowLocation]) {
+    fn apply_overlay(&self, found: &mut [StoredMessageLocation]) {
         for found in found {
             *found = self.overlay.apply_to(*found);
         }

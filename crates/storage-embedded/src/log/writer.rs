@@ -7,13 +7,13 @@ use bytes::Bytes;
 use rookery_stanza::BareJid;
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
-    AppendOutcome, IngressId, MessageLogOpenOutcome, NewMessageRow, RowId,
+    AppendOutcome, MessageLogOpenOutcome, NewMessageRow, StanzaDedupId, StoredMessageId,
 };
 use tokio::time::Instant;
 
 use super::entry::{
     LogErasedEvent, LogOpenedEvent, MessageEntry, MessageLogEntry, MessageLogEvent,
-    RowsConfirmedEvent,
+    MessagesDeliveredEvent,
 };
 use super::failure;
 use super::frame::RecordPosition;
@@ -153,7 +153,7 @@ impl MessageLogWriter {
                 caller,
             } => {
                 let event =
-                    MessageLogEvent::Confirmed(RowsConfirmedEvent::of(account.as_str(), &rows));
+                    MessageLogEvent::Confirmed(MessagesDeliveredEvent::of(account.as_str(), &rows));
                 let staged = self.stage(group, event);
                 group.finish(staged, caller, |caller, ()| PendingJobReply::Done(caller));
             }
@@ -225,7 +225,7 @@ impl MessageLogWriter {
     ) -> Result<AppendOutcome, StoreError> {
         let (id, message) = (row.id, &row.message);
         let now = message.received;
-        let IngressId { session, count } = message.ingress;
+        let StanzaDedupId { session, count } = message.ingress;
         let home = self.append_states.get(&row.account, now)?;
         if home.epoch != row.epoch {
             return Ok(AppendOutcome::Fenced { epoch: home.epoch });
@@ -282,7 +282,7 @@ impl MessageLogWriter {
         &mut self,
         group: &mut CommitGroup,
         account: &BareJid,
-        row: RowId,
+        row: StoredMessageId,
         payload: Bytes,
     ) -> Result<bool, StoreError> {
         let Some(found) = self.append_states.find(account.as_str(), row)? else {

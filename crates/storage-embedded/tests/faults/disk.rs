@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use rookery_stanza::BareJid;
 use rookery_storage::message_log::{
-    ArchivePageQuery, ArchivePageResult, IngressId, MessageLogPaging as _, RetentionReason,
+    ArchivePageQuery, ArchivePageResult, MessageLogPaging as _, RetentionReason, StanzaDedupId,
 };
 use rookery_storage::{AccountStore, StoreError};
 use rookery_storage_embedded::{
@@ -220,7 +220,7 @@ async fn fills_the_disk_with_messages() {
 /// An archive message whose size depends on `mark`.
 fn archived(mark: u64) -> Draft {
     Draft {
-        ingress: IngressId {
+        ingress: StanzaDedupId {
             session: 1,
             count: mark,
         },

@@ -14,9 +14,9 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use rookery_stanza::{BareJid, Jid};
 use rookery_storage::message_log::{
-    AppendOutcome, ArchivePageQuery, ArchivePageResult, ArchiveRowPage, IngressId, MessageLog,
+    AppendOutcome, ArchivePageQuery, ArchivePageResult, ArchivedMessagePage, MessageLog,
     MessageLogOpenOutcome, MessageLogPaging as _, MessageRetention, MessageRow, PageStart,
-    RetentionReason, RowId,
+    RetentionReason, StanzaDedupId, StoredMessageId,
 };
 use rookery_storage_embedded::{EmbeddedMessageLog, EmbeddedOpenError, MessageLogConfig};
 use rookery_storage_suite::{AppendDrafts as _, Draft};
@@ -72,7 +72,7 @@ fn payload(sender: u64, mark: u64) -> Bytes {
 /// The message that a sender writes to the next account, with rows for both.
 fn message(sender: u64, mark: u64, epochs: &[u64]) -> [Draft; 2] {
     let row = |of: u64, with: u64, purpose| Draft {
-        ingress: IngressId {
+        ingress: StanzaDedupId {
             session: sender,
             count: mark,
         },
@@ -108,7 +108,7 @@ async fn page(
     log: &EmbeddedMessageLog,
     account: &BareJid,
     query: ArchivePageQuery,
-) -> ArchiveRowPage {
+) -> ArchivedMessagePage {
     match log.page(account, query).await.unwrap() {
         ArchivePageResult::Page(page) => page,
         ArchivePageResult::NoSuchRow(id) => panic!("{id} is not in the archive of {account}"),
@@ -195,7 +195,7 @@ async fn fill_and_erase_guest(log: &EmbeddedMessageLog, number: u64, epochs: &[u
     log.erase(&guest).await.unwrap();
 }
 
-fn id(appended: &AppendOutcome) -> RowId {
+fn id(appended: &AppendOutcome) -> StoredMessageId {
     match appended {
         AppendOutcome::Stored(id) | AppendOutcome::Duplicate(id) => *id,
         AppendOutcome::Fenced { epoch } => panic!("there is another home, of epoch {epoch}"),
@@ -206,7 +206,7 @@ fn id(appended: &AppendOutcome) -> RowId {
 /// Confirms an account's owed rows, except the last few.
 async fn confirm(log: &EmbeddedMessageLog, number: u64) {
     let owed = log.read_owed(&account(number), None, 20).await.unwrap();
-    let rows: Vec<RowId> = owed.iter().rev().skip(3).map(|row| row.id).collect();
+    let rows: Vec<StoredMessageId> = owed.iter().rev().skip(3).map(|row| row.id).collect();
     for row in &rows {
         println!("confirming {number} {row}");
     }
@@ -219,9 +219,9 @@ async fn confirm(log: &EmbeddedMessageLog, number: u64) {
 #[derive(Debug, Default)]
 struct AckedOperations {
     /// By account: the id of each row, with the sender and mark of its message.
-    appended: BTreeMap<u64, BTreeMap<RowId, (u64, u64)>>,
+    appended: BTreeMap<u64, BTreeMap<StoredMessageId, (u64, u64)>>,
     /// Rows whose confirmation has started, so they may no longer be owed.
-    confirming: BTreeSet<RowId>,
+    confirming: BTreeSet<StoredMessageId>,
     epochs: BTreeMap<u64, u64>,
 }
 
@@ -231,7 +231,7 @@ impl AckedOperations {
         for line in lines.lines() {
             let words: Vec<&str> = line.split(' ').collect();
             let number = |index: usize| words[index].parse::<u64>().unwrap();
-            let row = |index: usize| words[index].parse::<RowId>().unwrap();
+            let row = |index: usize| words[index].parse::<StoredMessageId>().unwrap();
             match words[0] {
                 "opened" => drop(self.epochs.insert(number(1), number(2))),
                 "appended" => {
@@ -276,8 +276,8 @@ impl AckedOperations {
             let owed = all_owed(log, &account(*number)).await;
             broken.extend(check_rows(*number, &archive));
             broken.extend(check_rows(*number, &owed));
-            let archived: BTreeSet<RowId> = archive.iter().map(|row| row.id).collect();
-            let owed: BTreeSet<RowId> = owed.iter().map(|row| row.id).collect();
+            let archived: BTreeSet<StoredMessageId> = archive.iter().map(|row| row.id).collect();
+            let owed: BTreeSet<StoredMessageId> = owed.iter().map(|row| row.id).collect();
             // A child may have appended a few more rows than it reported.
             let newest = rows
                 .keys()
@@ -297,7 +297,7 @@ impl AckedOperations {
     /// Reports messages that are stored under an id other than the acknowledged one.
     fn under_two_ids(&self, number: u64, archive: &[MessageRow]) -> Vec<String> {
         let rows = &self.appended[&number];
-        let ids: BTreeMap<(u64, u64), RowId> =
+        let ids: BTreeMap<(u64, u64), StoredMessageId> =
             rows.iter().map(|(id, message)| (*message, *id)).collect();
         let other = archive.iter().filter(|row| {
             let acked = ids.get(&(row.ingress.session, row.ingress.count));
@@ -317,7 +317,7 @@ fn check_rows(number: u64, rows: &[MessageRow]) -> Vec<String> {
     }
     let mut last: BTreeMap<u64, u64> = BTreeMap::new();
     for row in rows {
-        let IngressId { session, count } = row.ingress;
+        let StanzaDedupId { session, count } = row.ingress;
         let before = last.insert(session, count);
         if before.is_some_and(|before| before >= count) {
             broken.push(format!(

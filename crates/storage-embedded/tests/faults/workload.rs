@@ -6,7 +6,7 @@ use std::path::Path;
 use futures_util::future::join_all;
 use rookery_stanza::BareJid;
 use rookery_storage::{
-    AccountStore, CreateOutcome, RecordStore, RecordUpdate, RecordUpdateOutcome, RecordWrite,
+    AccountStore, EntityCreateOutcome, RecordStore, RecordUpdate, RecordUpdateOutcome, RecordWrite,
     RosterItem, RosterStore, RosterUpdate, RosterWrite, ScramCredentials, ScramKeys, StoreError,
     Subscription, WriteFence,
 };
@@ -151,7 +151,7 @@ async fn run_account(store: &EmbeddedStore, number: usize) {
             let created = store
                 .create_accounts(vec![(another.clone(), credentials())])
                 .await;
-            if created.unwrap() == [CreateOutcome::New] {
+            if created.unwrap() == [EntityCreateOutcome::New] {
                 println!("created {another}");
             }
         }

@@ -7,15 +7,16 @@ use redis::{Cmd, Value};
 use rookery_stanza::BareJid;
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
-    AppendOutcome, IngressId, MessageLogOpenOutcome, MessageLogTail, NewMessageRow, RowId,
+    AppendOutcome, MessageLogEndSummary, MessageLogOpenOutcome, NewMessageRow, StanzaDedupId,
+    StoredMessageId,
 };
 use rookery_storage::record::VersionedRecord;
 
 use super::place;
 use super::record::RedisMessageRow;
-use crate::directory::{self, HostListKind};
+use crate::directory::{self, PerDomainListKind};
 use crate::fence::hex_digits;
-use crate::keys::HashTagKeys;
+use crate::keys::RedisKeyBuilder;
 use crate::queue::FullQueuePolicy;
 use crate::reply;
 use crate::store::RedisStore;
@@ -51,17 +52,23 @@ impl RedisStore {
         if next() == Value::Nil {
             self.list_log(account, &keys).await?;
         }
-        Ok(MessageLogOpenOutcome::Home(MessageLogTail { last, owed }))
+        Ok(MessageLogOpenOutcome::Home(MessageLogEndSummary {
+            last,
+            owed,
+        }))
     }
 
     /// Reads an account's last message id and its number of undelivered messages.
-    pub(super) async fn log_tail(&self, account: &BareJid) -> Result<MessageLogTail, StoreError> {
+    pub(super) async fn log_tail(
+        &self,
+        account: &BareJid,
+    ) -> Result<MessageLogEndSummary, StoreError> {
         let keys = self.dispatcher.keys(account);
         let (mut end, mut owed) = (redis::cmd("HGET"), redis::cmd("ZCARD"));
         end.arg(keys.key("home")).arg("last");
         owed.arg(keys.key("owed"));
         let [end, owed] = reply::exactly(self.dispatcher.read(&keys, vec![end, owed]).await?)?;
-        Ok(MessageLogTail {
+        Ok(MessageLogEndSummary {
             last: last(end)?,
             owed: reply::int(&owed)?,
         })
@@ -122,8 +129,8 @@ impl RedisStore {
 
     /// Adds an account to its host's list of message logs. An append is acknowledged only after this, so that every
     /// log with messages is listed.
-    async fn list_log(&self, account: &BareJid, keys: &HashTagKeys) -> Result<(), StoreError> {
-        directory::add(&self.dispatcher, HostListKind::Logs, account).await?;
+    async fn list_log(&self, account: &BareJid, keys: &RedisKeyBuilder) -> Result<(), StoreError> {
+        directory::add(&self.dispatcher, PerDomainListKind::Logs, account).await?;
         let mut command = redis::cmd("HSET");
         command.arg(keys.key("home")).arg("listed").arg(1);
         self.dispatcher
@@ -132,7 +139,7 @@ impl RedisStore {
             .map(drop)
     }
 
-    fn append_command(&self, row: &NewMessageRow, keys: &HashTagKeys) -> Cmd {
+    fn append_command(&self, row: &NewMessageRow, keys: &RedisKeyBuilder) -> Cmd {
         let (id, message) = (row.id, &row.message);
         let mut names = vec!["home", "seen:0", "seen:1"];
         let mut index = String::new();
@@ -147,7 +154,7 @@ impl RedisStore {
         }
         let names: Vec<String> = names.into_iter().map(|name| keys.key(name)).collect();
         let mut command = self.dispatcher.scripts.append.call(&names);
-        let IngressId { session, count } = message.ingress;
+        let StanzaDedupId { session, count } = message.ingress;
         command
             .arg(hex_digits(row.epoch))
             .arg(hex_digits(session) + &hex_digits(count))
@@ -195,7 +202,7 @@ impl AppendScriptReply {
 }
 
 /// Parses the last message id from a reply; `None` if the reply is nil.
-fn last(id: Value) -> Result<Option<RowId>, StoreError> {
+fn last(id: Value) -> Result<Option<StoredMessageId>, StoreError> {
     let id = reply::maybe_bytes(id)?.map(|id| place::id(&String::from_utf8_lossy(&id)));
     id.transpose()
 }

@@ -4,13 +4,13 @@ use redis::{Cmd, Value, cmd};
 use rookery_stanza::{BareJid, Jid};
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
-    ArchiveFilter, ArchiveIdRange, ArchivePageQuery, MAX_ORIGIN_SCAN, MessageIdDigest, MessageRow,
-    PAGE_BYTES, PageStart, RowId, ScannedRows,
+    ArchiveFilter, ArchiveIdRange, ArchivePageQuery, MAX_ORIGIN_SCAN, MessageIdDigest,
+    MessageLogScanResult, MessageRow, PAGE_BYTES, PageStart, StoredMessageId,
 };
 
 use super::place::{self, CorrespondentIndexEntry};
 use super::record::RedisMessageRow;
-use crate::keys::HashTagKeys;
+use crate::keys::RedisKeyBuilder;
 use crate::reply;
 use crate::store::RedisStore;
 
@@ -20,7 +20,7 @@ pub(super) const INDEX_PAGE_SIZE: usize = 512;
 /// Inclusive range of message id sort keys. The sort key is the first half of an id, derived from the time of the
 /// append.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct RowOrderRange {
+pub(super) struct MessageSortKeyRange {
     pub(super) from: u64,
     pub(super) to: u64,
 }
@@ -28,16 +28,16 @@ pub(super) struct RowOrderRange {
 /// An archived message as read from the Redis stream. Other Redis keys say whether it awaits delivery, and whether its
 /// payload was replaced, for example by a retraction.
 #[derive(Debug)]
-pub(super) struct ArchivedRow {
+pub(super) struct ArchiveStreamEntry {
     pub(super) order: u64,
     pub(super) stored: RedisMessageRow,
 }
 
-// === impl ArchivedRow ===
+// === impl ArchiveStreamEntry ===
 
-impl ArchivedRow {
-    pub(super) fn id(&self) -> RowId {
-        RowId::from_halves(self.order, self.stored.salt)
+impl ArchiveStreamEntry {
+    pub(super) fn id(&self) -> StoredMessageId {
+        StoredMessageId::from_halves(self.order, self.stored.salt)
     }
 
     /// Parses the entries of a stream reply.
@@ -54,9 +54,9 @@ impl ArchivedRow {
     }
 }
 
-// === impl RowOrderRange ===
+// === impl MessageSortKeyRange ===
 
-impl RowOrderRange {
+impl MessageSortKeyRange {
     /// Converts the filter's time bounds to a range of message ids. Exact only if each id's timestamp is its message's
     /// receive time.
     pub(super) fn of(filter: &ArchiveFilter) -> Self {
@@ -99,7 +99,7 @@ impl RowOrderRange {
     }
 
     /// Builds the command that reads only the oldest or the newest message in the range.
-    fn end_of_stream(self, keys: &HashTagKeys, end: PageStart) -> Cmd {
+    fn end_of_stream(self, keys: &RedisKeyBuilder, end: PageStart) -> Cmd {
         let (command, from, to) = self.of_stream(end);
         let mut command = cmd(command);
         command.arg(keys.key("rows")).arg(from).arg(to);
@@ -134,10 +134,10 @@ impl RedisStore {
         &self,
         account: &BareJid,
         query: &ArchivePageQuery,
-    ) -> Result<ScannedRows, StoreError> {
+    ) -> Result<MessageLogScanResult, StoreError> {
         let keys = self.dispatcher.keys(account);
         let ahead = self.max_id_lead(&keys, &query.filter).await?;
-        let mut range = RowOrderRange::with_lead(&query.filter, ahead);
+        let mut range = MessageSortKeyRange::with_lead(&query.filter, ahead);
         if let Some(after) = query.after {
             range = range.beyond(after.order(), PageStart::Oldest);
         }
@@ -146,7 +146,7 @@ impl RedisStore {
         }
         if range.is_empty() {
             let rows = Vec::new();
-            return Ok(ScannedRows {
+            return Ok(MessageLogScanResult {
                 rows,
                 is_last: true,
             });
@@ -162,19 +162,19 @@ impl RedisStore {
                 .await?
         };
         let rows = self.complete_rows(&keys, found).await?;
-        Ok(ScannedRows { rows, is_last })
+        Ok(MessageLogScanResult { rows, is_last })
     }
 
     /// Reads the archived messages in an id range, oldest or newest first as `end` says. `with` restricts them to one
     /// correspondent. Also returns whether the result is complete.
     pub(super) async fn read_range(
         &self,
-        keys: &HashTagKeys,
+        keys: &RedisKeyBuilder,
         with: Option<&Jid>,
-        range: RowOrderRange,
+        range: MessageSortKeyRange,
         end: PageStart,
         limit: usize,
-    ) -> Result<(Vec<ArchivedRow>, bool), StoreError> {
+    ) -> Result<(Vec<ArchiveStreamEntry>, bool), StoreError> {
         if let Some(with) = with {
             return self.by_index(keys, with, range, end, limit).await;
         }
@@ -187,12 +187,12 @@ impl RedisStore {
     /// says. Also returns whether the result is complete.
     async fn by_index(
         &self,
-        keys: &HashTagKeys,
+        keys: &RedisKeyBuilder,
         with: &Jid,
-        range: RowOrderRange,
+        range: MessageSortKeyRange,
         end: PageStart,
         limit: usize,
-    ) -> Result<(Vec<ArchivedRow>, bool), StoreError> {
+    ) -> Result<(Vec<ArchiveStreamEntry>, bool), StoreError> {
         let mut orders = Vec::new();
         self.visit_index(keys, with, range, end, |entry| {
             orders.push(entry.order);
@@ -215,8 +215,8 @@ impl RedisStore {
     /// limited to `limit` messages, and in bytes.
     pub(super) fn range_command(
         &self,
-        keys: &HashTagKeys,
-        range: RowOrderRange,
+        keys: &RedisKeyBuilder,
+        range: MessageSortKeyRange,
         end: PageStart,
         limit: usize,
     ) -> Cmd {
@@ -231,10 +231,10 @@ impl RedisStore {
     /// unread.
     async fn read_by_orders(
         &self,
-        keys: &HashTagKeys,
+        keys: &RedisKeyBuilder,
         orders: &[u64],
         bytes: usize,
-    ) -> Result<(Vec<ArchivedRow>, usize), StoreError> {
+    ) -> Result<(Vec<ArchiveStreamEntry>, usize), StoreError> {
         if orders.is_empty() {
             return Ok((Vec::new(), 0));
         }
@@ -251,9 +251,9 @@ impl RedisStore {
     /// Calls `look` on a correspondent's index entries, oldest or newest first, until it returns false.
     pub(super) async fn visit_index(
         &self,
-        keys: &HashTagKeys,
+        keys: &RedisKeyBuilder,
         with: &Jid,
-        mut range: RowOrderRange,
+        mut range: MessageSortKeyRange,
         end: PageStart,
         mut look: impl FnMut(CorrespondentIndexEntry<'_>) -> bool,
     ) -> Result<(), StoreError> {
@@ -296,7 +296,7 @@ impl RedisStore {
     /// how far indexing got, so those messages are indexed again.
     pub(super) async fn query_index(
         &self,
-        keys: &HashTagKeys,
+        keys: &RedisKeyBuilder,
         question: Cmd,
     ) -> Result<Value, StoreError> {
         let names = ["home", "rows", "index"].map(|name| keys.key(name));
@@ -315,7 +315,7 @@ impl RedisStore {
     pub(super) async fn archive_rows(
         &self,
         account: &BareJid,
-        ids: &[RowId],
+        ids: &[StoredMessageId],
         bytes: usize,
     ) -> Result<Vec<Option<MessageRow>>, StoreError> {
         let keys = self.dispatcher.keys(account);
@@ -324,7 +324,7 @@ impl RedisStore {
         let rows = self.complete_rows(&keys, found).await?;
         // Compare the whole id, including its random half, so that a client cannot fetch a message by guessing its
         // time.
-        let row = |id: &RowId| rows.iter().find(|row| row.id == *id).cloned();
+        let row = |id: &StoredMessageId| rows.iter().find(|row| row.id == *id).cloned();
         Ok(ids
             .iter()
             .take(ids.len().saturating_sub(left))
@@ -335,14 +335,14 @@ impl RedisStore {
     /// For each id, whether that message is in the archive.
     pub(super) async fn are_archived(
         &self,
-        keys: &HashTagKeys,
-        ids: &[RowId],
+        keys: &RedisKeyBuilder,
+        ids: &[StoredMessageId],
     ) -> Result<Vec<bool>, StoreError> {
         if ids.is_empty() {
             return Ok(Vec::new());
         }
-        let at = |id: &RowId| {
-            let only = RowOrderRange {
+        let at = |id: &StoredMessageId| {
+            let only = MessageSortKeyRange {
                 from: id.order(),
                 to: id.order(),
             };
@@ -353,7 +353,7 @@ impl RedisStore {
             .read(keys, ids.iter().map(at).collect())
             .await?;
         let are_archived = answers.into_iter().zip(ids).map(|(answer, id)| {
-            let found = ArchivedRow::read(answer)?;
+            let found = ArchiveStreamEntry::read(answer)?;
             Ok(found.first().is_some_and(|found| found.id() == *id))
         });
         are_archived.collect()
@@ -363,8 +363,8 @@ impl RedisStore {
     /// stored outside the Redis stream.
     async fn complete_rows(
         &self,
-        keys: &HashTagKeys,
-        found: Vec<ArchivedRow>,
+        keys: &RedisKeyBuilder,
+        found: Vec<ArchiveStreamEntry>,
     ) -> Result<Vec<MessageRow>, StoreError> {
         if found.is_empty() {
             return Ok(Vec::new());
@@ -401,7 +401,7 @@ impl RedisStore {
     ) -> Result<Vec<MessageRow>, StoreError> {
         let (keys, everything) = (
             self.dispatcher.keys(account),
-            RowOrderRange::of(&ArchiveFilter::default()),
+            MessageSortKeyRange::of(&ArchiveFilter::default()),
         );
         let (mut orders, mut looked) = (Vec::new(), 0);
         let with = Jid::from(with.clone());
@@ -435,13 +435,18 @@ impl RedisStore {
     ) -> Result<Option<ArchiveIdRange>, StoreError> {
         let (keys, everything) = (
             self.dispatcher.keys(account),
-            RowOrderRange::of(&ArchiveFilter::default()),
+            MessageSortKeyRange::of(&ArchiveFilter::default()),
         );
         let ends =
             [PageStart::Oldest, PageStart::Newest].map(|end| everything.end_of_stream(&keys, end));
         let [first, last] = reply::exactly(self.dispatcher.read(&keys, ends.into()).await?)?;
-        let id =
-            |answer| Ok::<_, StoreError>(ArchivedRow::read(answer)?.first().map(ArchivedRow::id));
+        let id = |answer| {
+            Ok::<_, StoreError>(
+                ArchiveStreamEntry::read(answer)?
+                    .first()
+                    .map(ArchiveStreamEntry::id),
+            )
+        };
         let (first, last) = (id(first)?, id(last)?);
         Ok(first
             .zip(last)
@@ -450,8 +455,8 @@ impl RedisStore {
 }
 
 /// Parses a script's reply: the archived messages, and a lower bound on the number that remain.
-pub(super) fn parse_rows(answer: Value) -> Result<(Vec<ArchivedRow>, usize), StoreError> {
+pub(super) fn parse_rows(answer: Value) -> Result<(Vec<ArchiveStreamEntry>, usize), StoreError> {
     let [rows, more] = reply::exactly(reply::list(answer)?)?;
     let more = usize::try_from(reply::int(&more)?).unwrap_or(usize::MAX);
-    Ok((ArchivedRow::read(rows)?, more))
+    Ok((ArchiveStreamEntry::read(rows)?, more))
 }

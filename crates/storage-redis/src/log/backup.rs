@@ -8,15 +8,15 @@ use rookery_storage::backup::{
     ExportMessageLogs, ImportMessageLogs, MessageLogExportPage, MessageRowBackup,
 };
 use rookery_storage::message_log::{
-    ArchiveFilter, MessageLogPaging as _, MessageRow, PAGE_BYTES, PageStart, RowId,
+    ArchiveFilter, MessageLogPaging as _, MessageRow, PAGE_BYTES, PageStart, StoredMessageId,
 };
 use rookery_storage::record::VersionedRecord;
 
-use super::archive::{ArchivedRow, RowOrderRange, parse_rows};
+use super::archive::{ArchiveStreamEntry, MessageSortKeyRange, parse_rows};
 use super::place;
 use super::record::RedisMessageRow;
-use crate::directory::{self, HostListKind};
-use crate::keys::HashTagKeys;
+use crate::directory::{self, PerDomainListKind};
+use crate::keys::RedisKeyBuilder;
 use crate::queue::FullQueuePolicy;
 use crate::reply;
 use crate::store::RedisStore;
@@ -26,24 +26,27 @@ const ROWS_PER_READ: usize = 512;
 
 #[async_trait]
 impl ExportMessageLogs for RedisStore {
-    async fn last_row_id(&self, account: &BareJid) -> Result<Option<RowId>, StoreError> {
+    async fn last_row_id(&self, account: &BareJid) -> Result<Option<StoredMessageId>, StoreError> {
         Ok(self.log_tail(account).await?.last)
     }
 
     async fn export_page(
         &self,
         account: &BareJid,
-        after: Option<RowId>,
+        after: Option<StoredMessageId>,
     ) -> Result<MessageLogExportPage, StoreError> {
         let keys = self.dispatcher.keys(account);
-        let range = RowOrderRange {
+        let range = MessageSortKeyRange {
             from: after.map_or(0, |after| after.order().saturating_add(1)),
-            ..RowOrderRange::of(&ArchiveFilter::default())
+            ..MessageSortKeyRange::of(&ArchiveFilter::default())
         };
         let archived = self.range_command(&keys, range, PageStart::Oldest, ROWS_PER_READ);
         let answer = reply::one(self.dispatcher.read(&keys, vec![archived]).await?)?;
         let (archived, more) = parse_rows(answer)?;
-        let archived_to = archived.last().filter(|_| more > 0).map(ArchivedRow::id);
+        let archived_to = archived
+            .last()
+            .filter(|_| more > 0)
+            .map(ArchiveStreamEntry::id);
         let mut rows = self.to_backup_rows(&keys, archived).await?;
         // Read undelivered messages after archived ones, so that a message that leaves the archive in between is not
         // missed.
@@ -80,7 +83,7 @@ impl ImportMessageLogs for RedisStore {
         &self,
         account: &BareJid,
         rows: Vec<MessageRowBackup>,
-        end: Option<RowId>,
+        end: Option<StoredMessageId>,
     ) -> Result<(), StoreError> {
         if rows.is_empty() && end.is_none() {
             return Ok(());
@@ -118,7 +121,7 @@ impl ImportMessageLogs for RedisStore {
             command.arg(u8::from(is_owed)).arg(stored.to_record());
         }
         // Add the account to its host's list first, so that every message log with messages is listed.
-        directory::add(&self.dispatcher, HostListKind::Logs, account).await?;
+        directory::add(&self.dispatcher, PerDomainListKind::Logs, account).await?;
         let put = self
             .dispatcher
             .write(&keys, vec![command], FullQueuePolicy::Overfill);
@@ -130,8 +133,8 @@ impl RedisStore {
     /// Converts archived messages to their backup form, with their delivery state and replacement payload.
     async fn to_backup_rows(
         &self,
-        keys: &HashTagKeys,
-        found: Vec<ArchivedRow>,
+        keys: &RedisKeyBuilder,
+        found: Vec<ArchiveStreamEntry>,
     ) -> Result<Vec<MessageRowBackup>, StoreError> {
         if found.is_empty() {
             return Ok(Vec::new());
@@ -148,7 +151,8 @@ impl RedisStore {
             reply::exactly(self.dispatcher.read(keys, vec![owed, instead]).await?)?;
         let facts = reply::list(owed)?.into_iter().zip(reply::list(instead)?);
         let mut copies = Vec::with_capacity(found.len());
-        for (ArchivedRow { order, stored }, (owed, instead)) in found.into_iter().zip(facts) {
+        for (ArchiveStreamEntry { order, stored }, (owed, instead)) in found.into_iter().zip(facts)
+        {
             let (origin, instead) = (stored.origin, reply::maybe_bytes(instead)?);
             let row = stored.row(order, true, owed != Value::Nil, instead);
             copies.extend(row.map(|row| MessageRowBackup { row, origin }));

@@ -5,9 +5,9 @@ use rookery_stanza::BareJid;
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{ArchiveFilter, PageStart};
 
-use super::archive::{INDEX_PAGE_SIZE, RowOrderRange};
+use super::archive::{INDEX_PAGE_SIZE, MessageSortKeyRange};
 use super::place;
-use crate::keys::HashTagKeys;
+use crate::keys::RedisKeyBuilder;
 use crate::reply;
 use crate::store::RedisStore;
 
@@ -21,14 +21,14 @@ impl RedisStore {
     ) -> Result<usize, StoreError> {
         let keys = self.dispatcher.keys(account);
         let ahead = self.max_id_lead(&keys, filter).await?;
-        let range = RowOrderRange::with_lead(filter, ahead);
+        let range = MessageSortKeyRange::with_lead(filter, ahead);
         if ahead == 0 {
             return self.count_in(&keys, filter, range, limit).await;
         }
         // An id's timestamp can be up to `ahead` ms after the receive time. Ids well inside the time range certainly
         // match, and are just counted. Those near its bounds must be checked one by one.
         let start = filter.start.map(|start| start.saturating_add(ahead));
-        let sure = RowOrderRange::of(&ArchiveFilter {
+        let sure = MessageSortKeyRange::of(&ArchiveFilter {
             start,
             ..filter.clone()
         });
@@ -50,9 +50,9 @@ impl RedisStore {
     /// Counts the archived messages in an id range, optionally by correspondent, up to `limit`.
     async fn count_in(
         &self,
-        keys: &HashTagKeys,
+        keys: &RedisKeyBuilder,
         filter: &ArchiveFilter,
-        range: RowOrderRange,
+        range: MessageSortKeyRange,
         limit: usize,
     ) -> Result<usize, StoreError> {
         if range.is_empty() {
@@ -92,8 +92,8 @@ impl RedisStore {
     /// Counts the archived messages in an id range by scanning them: Redis cannot count a range of a stream.
     async fn count_between(
         &self,
-        keys: &HashTagKeys,
-        mut range: RowOrderRange,
+        keys: &RedisKeyBuilder,
+        mut range: MessageSortKeyRange,
         limit: usize,
     ) -> Result<usize, StoreError> {
         let mut count = 0;

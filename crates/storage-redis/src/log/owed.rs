@@ -3,11 +3,11 @@
 use redis::{Cmd, Value};
 use rookery_stanza::BareJid;
 use rookery_storage::StoreError;
-use rookery_storage::message_log::{MessageRow, RowId, ScannedRows};
+use rookery_storage::message_log::{MessageLogScanResult, MessageRow, StoredMessageId};
 
 use super::place;
 use super::record::RedisMessageRow;
-use crate::keys::HashTagKeys;
+use crate::keys::RedisKeyBuilder;
 use crate::queue::FullQueuePolicy;
 use crate::reply;
 use crate::store::RedisStore;
@@ -20,7 +20,7 @@ impl RedisStore {
     pub(super) async fn confirm_rows(
         &self,
         account: &BareJid,
-        rows: &[RowId],
+        rows: &[StoredMessageId],
     ) -> Result<(), StoreError> {
         if rows.is_empty() {
             return Ok(());
@@ -44,16 +44,16 @@ impl RedisStore {
     pub(super) async fn scan_owed(
         &self,
         account: &BareJid,
-        after: Option<RowId>,
+        after: Option<StoredMessageId>,
         limit: usize,
         bytes: usize,
-    ) -> Result<ScannedRows, StoreError> {
+    ) -> Result<MessageLogScanResult, StoreError> {
         // Ask for one extra message to find out whether more follow.
         let wanted = limit.saturating_add(1).min(MAX_SCAN);
         let (mut rows, left) = self.read_owed_page(account, after, wanted, bytes).await?;
         let is_last = left == 0 && rows.len() < wanted;
         rows.truncate(limit);
-        Ok(ScannedRows { rows, is_last })
+        Ok(MessageLogScanResult { rows, is_last })
     }
 
     /// Reads up to `limit` undelivered messages in order, and stops early at `bytes`. Also returns how many it left
@@ -61,7 +61,7 @@ impl RedisStore {
     pub(super) async fn read_owed_page(
         &self,
         account: &BareJid,
-        after: Option<RowId>,
+        after: Option<StoredMessageId>,
         limit: usize,
         bytes: usize,
     ) -> Result<(Vec<MessageRow>, usize), StoreError> {
@@ -93,7 +93,7 @@ impl RedisStore {
     pub(super) async fn read_owed_by_ids(
         &self,
         account: &BareJid,
-        ids: &[RowId],
+        ids: &[StoredMessageId],
         bytes: usize,
     ) -> Result<Vec<Option<MessageRow>>, StoreError> {
         let keys = self.dispatcher.keys(account);
@@ -104,7 +104,7 @@ impl RedisStore {
         }
         let answer = reply::one(self.dispatcher.read(&keys, vec![command]).await?)?;
         let (rows, left) = read(answer)?;
-        let found = |id: &RowId| rows.iter().find(|row| row.id == *id).cloned();
+        let found = |id: &StoredMessageId| rows.iter().find(|row| row.id == *id).cloned();
         Ok(ids
             .iter()
             .take(ids.len().saturating_sub(left))
@@ -112,7 +112,7 @@ impl RedisStore {
             .collect())
     }
 
-    fn owed_command(&self, keys: &HashTagKeys) -> Cmd {
+    fn owed_command(&self, keys: &RedisKeyBuilder) -> Cmd {
         let names = ["owed", "rows", "waiting", "replaced"].map(|name| keys.key(name));
         self.dispatcher.scripts.owed.call(&names)
     }

@@ -3,7 +3,7 @@
 use data_encoding::HEXLOWER;
 use rookery_stanza::{BareJid, Jid};
 use rookery_storage::StoreError;
-use rookery_storage::message_log::{MessageIdDigest, RowId};
+use rookery_storage::message_log::{MessageIdDigest, StoredMessageId};
 use sha2::{Digest, Sha256};
 
 /// Number of low bits in a message id's sort key that count the messages within one millisecond.
@@ -84,7 +84,7 @@ impl<'a> CorrespondentIndexEntry<'a> {
 }
 
 /// Parses a message id from its 32 hex digits.
-pub(crate) fn id(text: &str) -> Result<RowId, StoreError> {
+pub(crate) fn id(text: &str) -> Result<StoredMessageId, StoreError> {
     text.parse()
         .map_err(|error| StoreError::Corrupt(format!("{text:?} is {error}")))
 }

@@ -5,12 +5,12 @@ use bytes::Bytes;
 use rookery_stanza::BareJid;
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
-    AppendOutcome, ArchiveFilter, ArchiveIdRange, ArchivePageQuery, MessageLog,
-    MessageLogOpenOutcome, MessageLogScan, MessageLogTail, MessageRetention, MessageRow,
-    MessageRowSet, NewMessageRow, RetentionOutcome, RowId, ScannedRows,
+    AppendOutcome, ArchiveFilter, ArchiveIdRange, ArchivePageQuery, ArchivedOrUndelivered,
+    MessageLog, MessageLogEndSummary, MessageLogOpenOutcome, MessageLogScan, MessageLogScanResult,
+    MessageRetention, MessageRow, NewMessageRow, RetentionOutcome, StoredMessageId,
 };
 
-use crate::directory::{self, HostListKind};
+use crate::directory::{self, PerDomainListKind};
 use crate::store::RedisStore;
 
 /// Maximum messages fetched by id in one call.
@@ -26,7 +26,7 @@ impl MessageLog for RedisStore {
         self.open_log(account, epoch).await
     }
 
-    async fn tail(&self, account: &BareJid) -> Result<MessageLogTail, StoreError> {
+    async fn tail(&self, account: &BareJid) -> Result<MessageLogEndSummary, StoreError> {
         self.log_tail(account).await
     }
 
@@ -34,7 +34,11 @@ impl MessageLog for RedisStore {
         self.append_all(&rows).await
     }
 
-    async fn confirm(&self, account: &BareJid, rows: Vec<RowId>) -> Result<(), StoreError> {
+    async fn confirm(
+        &self,
+        account: &BareJid,
+        rows: Vec<StoredMessageId>,
+    ) -> Result<(), StoreError> {
         self.confirm_rows(account, &rows).await
     }
 
@@ -44,7 +48,7 @@ impl MessageLog for RedisStore {
         scan: MessageLogScan,
         limit: usize,
         bytes: usize,
-    ) -> Result<ScannedRows, StoreError> {
+    ) -> Result<MessageLogScanResult, StoreError> {
         match scan {
             MessageLogScan::Owed { after } => self.scan_owed(account, after, limit, bytes).await,
             MessageLogScan::Archive {
@@ -67,7 +71,7 @@ impl MessageLog for RedisStore {
                     .archive_by_origin(account, &with, origin, limit)
                     .await?;
                 let is_last = rows.len() < limit;
-                Ok(ScannedRows { rows, is_last })
+                Ok(MessageLogScanResult { rows, is_last })
             }
         }
     }
@@ -75,14 +79,14 @@ impl MessageLog for RedisStore {
     async fn get(
         &self,
         account: &BareJid,
-        set: MessageRowSet,
-        ids: &[RowId],
+        set: ArchivedOrUndelivered,
+        ids: &[StoredMessageId],
         bytes: usize,
     ) -> Result<Vec<Option<MessageRow>>, StoreError> {
         let ids = ids.get(..MAX_IDS_PER_READ).unwrap_or(ids);
         match set {
-            MessageRowSet::Owed => self.read_owed_by_ids(account, ids, bytes).await,
-            MessageRowSet::Archived => self.archive_rows(account, ids, bytes).await,
+            ArchivedOrUndelivered::Owed => self.read_owed_by_ids(account, ids, bytes).await,
+            ArchivedOrUndelivered::Archived => self.archive_rows(account, ids, bytes).await,
         }
     }
 
@@ -106,7 +110,7 @@ impl MessageLog for RedisStore {
     async fn replace(
         &self,
         account: &BareJid,
-        row: RowId,
+        row: StoredMessageId,
         payload: Bytes,
     ) -> Result<bool, StoreError> {
         self.replace_payload(account, row, &payload).await
@@ -127,7 +131,14 @@ impl MessageLog for RedisStore {
         after: Option<&str>,
         limit: usize,
     ) -> Result<Vec<BareJid>, StoreError> {
-        directory::page(&self.dispatcher, HostListKind::Logs, host, after, limit).await
+        directory::page(
+            &self.dispatcher,
+            PerDomainListKind::Logs,
+            host,
+            after,
+            limit,
+        )
+        .await
     }
 
     async fn erase(&self, account: &BareJid) -> Result<(), StoreError> {

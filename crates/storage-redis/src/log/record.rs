@@ -5,7 +5,7 @@ use prost::Message;
 use rookery_stanza::Jid;
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
-    IngressId, MessageIdDigest, MessageRow, NewMessageRow, RetentionReason, RowId,
+    MessageIdDigest, MessageRow, NewMessageRow, RetentionReason, StanzaDedupId, StoredMessageId,
 };
 use rookery_storage::record::{RecordError, VersionedRecord};
 
@@ -14,7 +14,7 @@ use rookery_storage::record::{RecordError, VersionedRecord};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct RedisMessageRow {
     pub(crate) salt: u64,
-    pub(crate) ingress: IngressId,
+    pub(crate) ingress: StanzaDedupId,
     pub(crate) received: u64,
     pub(crate) with: Jid,
     pub(crate) origin: Option<MessageIdDigest>,
@@ -72,7 +72,7 @@ impl RedisMessageRow {
     ) -> Option<MessageRow> {
         let routed = owed.then(|| self.routed.unwrap_or_default());
         Some(MessageRow {
-            id: RowId::from_halves(order, self.salt),
+            id: StoredMessageId::from_halves(order, self.salt),
             ingress: self.ingress,
             received: self.received,
             with: self.with,
@@ -110,7 +110,7 @@ impl VersionedRecord for RedisMessageRow {
         let message = MessageRowProto::decode(body)?;
         Ok(Self {
             salt: message.salt,
-            ingress: IngressId {
+            ingress: StanzaDedupId {
                 session: message.session,
                 count: message.count,
             },
@@ -132,7 +132,7 @@ mod tests {
     fn records_of_the_first_version_are_read() {
         let stored = RedisMessageRow {
             salt: 1,
-            ingress: IngressId {
+            ingress: StanzaDedupId {
                 session: 2,
                 count: 3,
             },

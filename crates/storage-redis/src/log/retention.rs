@@ -6,12 +6,12 @@ use redis::cmd;
 use rookery_stanza::BareJid;
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
-    ArchiveFilter, MessageRetention, PageStart, RetentionOutcome, RowId,
+    ArchiveFilter, MessageRetention, PageStart, RetentionOutcome, StoredMessageId,
 };
 
-use super::archive::{RowOrderRange, parse_rows};
+use super::archive::{MessageSortKeyRange, parse_rows};
 use super::place;
-use crate::directory::{self, HostListKind};
+use crate::directory::{self, PerDomainListKind};
 use crate::queue::FullQueuePolicy;
 use crate::reply;
 use crate::store::RedisStore;
@@ -30,7 +30,7 @@ impl RedisStore {
     pub(super) async fn replace_payload(
         &self,
         account: &BareJid,
-        row: RowId,
+        row: StoredMessageId,
         payload: &[u8],
     ) -> Result<bool, StoreError> {
         let keys = self.dispatcher.keys(account);
@@ -107,7 +107,7 @@ impl RedisStore {
         account: &BareJid,
         retention: MessageRetention,
         limit: usize,
-    ) -> Result<(BTreeMap<RowId, RetentionAction>, bool), StoreError> {
+    ) -> Result<(BTreeMap<StoredMessageId, RetentionAction>, bool), StoreError> {
         let (keys, some) = (self.dispatcher.keys(account), limit.saturating_add(1));
         let (mut length, mut owed) = (cmd("XLEN"), cmd("ZRANGEBYLEX"));
         length.arg(keys.key("rows"));
@@ -116,7 +116,7 @@ impl RedisStore {
         owed.arg("LIMIT").arg(0).arg(some);
         // All archived messages with a sort key below `oldest` have expired. If `oldest` is 0, the range is empty.
         let oldest = retention.oldest_archived();
-        let old = RowOrderRange {
+        let old = MessageSortKeyRange {
             from: u64::from(oldest == 0),
             to: oldest.saturating_sub(1),
         };
@@ -130,7 +130,8 @@ impl RedisStore {
         let (mut gone, left) = parse_rows(old)?;
         let mut more = left > 0;
         let ids = reply::list(owed)?.into_iter().map(reply::text);
-        let mut owed: Vec<RowId> = ids.map(|id| place::id(&id?)).collect::<Result<_, _>>()?;
+        let mut owed: Vec<StoredMessageId> =
+            ids.map(|id| place::id(&id?)).collect::<Result<_, _>>()?;
         let ahead = reply::stored_number(ahead)?;
         if ahead > 0 {
             // The clock was once set back, so some ids have a timestamp later than their message's receive time. Ids
@@ -143,14 +144,14 @@ impl RedisStore {
                 .await?;
         }
         if surplus > gone.len() {
-            let all = RowOrderRange::of(&ArchiveFilter::default());
+            let all = MessageSortKeyRange::of(&ArchiveFilter::default());
             let oldest = self.range_command(&keys, all, PageStart::Oldest, surplus.min(some));
             let oldest = reply::one(self.dispatcher.read(&keys, vec![oldest]).await?)?;
             let (oldest, _) = parse_rows(oldest)?;
             more |= surplus > oldest.len();
             gone.extend(oldest);
         }
-        let mut fates: BTreeMap<RowId, RetentionAction> = BTreeMap::new();
+        let mut fates: BTreeMap<StoredMessageId, RetentionAction> = BTreeMap::new();
         for row in gone {
             let index = place::index_entry(&row.stored.with, row.order, row.stored.origin);
             fates.entry(row.id()).or_default().unarchive = Some(index);
@@ -174,13 +175,13 @@ impl RedisStore {
         self.dispatcher
             .write(&keys, vec![command], FullQueuePolicy::Reject)
             .await?;
-        directory::remove(&self.dispatcher, HostListKind::Logs, account).await?;
+        directory::remove(&self.dispatcher, PerDomainListKind::Logs, account).await?;
         // A concurrent append may have recreated the message log, which must then be listed again.
         let mut command = cmd("EXISTS");
         command.arg(keys.key("home"));
         let answer = reply::one(self.dispatcher.read(&keys, vec![command]).await?)?;
         if reply::int(&answer)? == 1 {
-            directory::add(&self.dispatcher, HostListKind::Logs, account).await?;
+            directory::add(&self.dispatcher, PerDomainListKind::Logs, account).await?;
         }
         Ok(())
     }

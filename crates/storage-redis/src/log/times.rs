@@ -7,10 +7,12 @@
 use redis::cmd;
 use rookery_stanza::BareJid;
 use rookery_storage::StoreError;
-use rookery_storage::message_log::{ArchiveFilter, MessageRetention, PAGE_BYTES, PageStart, RowId};
+use rookery_storage::message_log::{
+    ArchiveFilter, MessageRetention, PAGE_BYTES, PageStart, StoredMessageId,
+};
 
-use super::archive::{ArchivedRow, RowOrderRange};
-use crate::keys::HashTagKeys;
+use super::archive::{ArchiveStreamEntry, MessageSortKeyRange};
+use crate::keys::RedisKeyBuilder;
 use crate::reply;
 use crate::store::RedisStore;
 
@@ -19,7 +21,7 @@ impl RedisStore {
     /// Only time filters need it, so it is 0 if `filter` has no time bounds.
     pub(super) async fn max_id_lead(
         &self,
-        keys: &HashTagKeys,
+        keys: &RedisKeyBuilder,
         filter: &ArchiveFilter,
     ) -> Result<u64, StoreError> {
         if filter.start.is_none() && filter.end.is_none() {
@@ -36,12 +38,12 @@ impl RedisStore {
     /// Also returns whether the result is complete.
     pub(super) async fn read_matching(
         &self,
-        keys: &HashTagKeys,
+        keys: &RedisKeyBuilder,
         filter: &ArchiveFilter,
-        mut range: RowOrderRange,
+        mut range: MessageSortKeyRange,
         end: PageStart,
         limit: usize,
-    ) -> Result<(Vec<ArchivedRow>, bool), StoreError> {
+    ) -> Result<(Vec<ArchiveStreamEntry>, bool), StoreError> {
         let (mut page, mut bytes) = (Vec::new(), 0);
         while !range.is_empty() {
             // Read one extra message to find out whether there are more.
@@ -72,9 +74,9 @@ impl RedisStore {
     /// Counts the matching messages in an id range, up to `limit`, by reading each one.
     pub(super) async fn count_matching(
         &self,
-        keys: &HashTagKeys,
+        keys: &RedisKeyBuilder,
         filter: &ArchiveFilter,
-        mut range: RowOrderRange,
+        mut range: MessageSortKeyRange,
         limit: usize,
     ) -> Result<usize, StoreError> {
         let mut count = 0;
@@ -93,11 +95,11 @@ impl RedisStore {
     /// Finds up to `limit` archived messages that have expired, and returns whether there are more.
     pub(super) async fn expired_archive_rows(
         &self,
-        keys: &HashTagKeys,
+        keys: &RedisKeyBuilder,
         retention: MessageRetention,
         ahead: u64,
         limit: usize,
-    ) -> Result<(Vec<ArchivedRow>, bool), StoreError> {
+    ) -> Result<(Vec<ArchiveStreamEntry>, bool), StoreError> {
         let Some(end) = expiry_cutoff(retention.now, retention.max_archived_age) else {
             return Ok((Vec::new(), false));
         };
@@ -105,7 +107,7 @@ impl RedisStore {
             end: Some(end),
             ..ArchiveFilter::default()
         };
-        let range = RowOrderRange::with_lead(&filter, ahead);
+        let range = MessageSortKeyRange::with_lead(&filter, ahead);
         let old = self.read_matching(keys, &filter, range, PageStart::Oldest, limit);
         let (old, complete) = old.await?;
         Ok((old, !complete))
@@ -118,7 +120,7 @@ impl RedisStore {
         retention: MessageRetention,
         ahead: u64,
         limit: usize,
-    ) -> Result<Vec<RowId>, StoreError> {
+    ) -> Result<Vec<StoredMessageId>, StoreError> {
         let (mut found, mut after) = (Vec::new(), None);
         let Some(end) = expiry_cutoff(retention.now, retention.max_owed_age) else {
             return Ok(found);

@@ -191,7 +191,7 @@ async fn commands_resent_after_a_timeout_take_effect_once() {
     fixture.servers[0].signal("-CONT");
     let (appended, created) = work.await.unwrap();
     appended.unwrap();
-    assert_eq!(created, Ok(vec![rookery_storage::CreateOutcome::New]));
+    assert_eq!(created, Ok(vec![rookery_storage::EntityCreateOutcome::New]));
     assert_eq!(owed(&*fixture.store, &romeo).await, 2);
     assert!(fixture.delete_account(&juliet).await.unwrap());
 }

@@ -2,7 +2,8 @@
 
 use rookery_stanza::BareJid;
 use rookery_storage::message_log::{
-    AppendOutcome, IngressId, MessageLog, MessageLogPaging as _, RetentionReason, RowId,
+    AppendOutcome, MessageLog, MessageLogPaging as _, RetentionReason, StanzaDedupId,
+    StoredMessageId,
 };
 use rookery_storage::{ScramCredentials, ScramKeys, StoreError};
 use rookery_storage_suite::{AppendDrafts as _, Draft};
@@ -17,7 +18,7 @@ pub(crate) fn account(text: &str) -> BareJid {
 /// A message that is both archived for the account and owed to it.
 pub(crate) fn message(account: &BareJid, count: u64) -> Draft {
     Draft {
-        ingress: IngressId { session: 1, count },
+        ingress: StanzaDedupId { session: 1, count },
         received: START + count,
         origin: None,
         payload: format!("<message id='{count}'/>").into(),
@@ -28,7 +29,10 @@ pub(crate) fn message(account: &BareJid, count: u64) -> Draft {
     }
 }
 
-pub(crate) async fn append(log: &impl MessageLog, message: Draft) -> Result<RowId, StoreError> {
+pub(crate) async fn append(
+    log: &impl MessageLog,
+    message: Draft,
+) -> Result<StoredMessageId, StoreError> {
     match log.append_drafts(vec![message]).await?.as_slice() {
         [AppendOutcome::Stored(id) | AppendOutcome::Duplicate(id)] => Ok(*id),
         other => panic!("{other:?}"),

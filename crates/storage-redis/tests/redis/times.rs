@@ -2,7 +2,7 @@
 
 use rookery_stanza::Jid;
 use rookery_storage::message_log::{
-    ArchiveFilter, ArchivePageQuery, ArchivePageResult, ArchiveRowPage, MessageLog,
+    ArchiveFilter, ArchivePageQuery, ArchivePageResult, ArchivedMessagePage, MessageLog,
     MessageLogPaging as _, MessageRetention, MessageRow, PageStart,
 };
 
@@ -49,7 +49,7 @@ async fn page(
     filter: ArchiveFilter,
     end: PageStart,
     limit: usize,
-) -> ArchiveRowPage {
+) -> ArchivedMessagePage {
     let query = ArchivePageQuery {
         filter,
         end,

@@ -9,8 +9,9 @@ use super::{
 use crate::{AppendDrafts as _, Draft};
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
-    AppendOutcome, ArchivePageQuery, MessageLog, MessageLogOpenOutcome, MessageLogPaging as _,
-    MessageLogTail, MessageRetention, NewMessageRow, RetentionReason, RowId, RowIdAssigner,
+    AppendOutcome, ArchivePageQuery, MessageIdAssigner, MessageLog, MessageLogEndSummary,
+    MessageLogOpenOutcome, MessageLogPaging as _, MessageRetention, NewMessageRow, RetentionReason,
+    StoredMessageId,
 };
 
 /// Every field and every payload byte is read back unchanged.
@@ -195,7 +196,7 @@ pub async fn appends_of_another_epoch_are_refused(log: &impl MessageLog) -> Resu
 
 /// The epoch of a log never decreases.
 pub async fn an_older_home_cannot_open_a_log(log: &impl MessageLog) -> Result<(), StoreError> {
-    let home = MessageLogOpenOutcome::Home(MessageLogTail::default());
+    let home = MessageLogOpenOutcome::Home(MessageLogEndSummary::default());
     assert_eq!(open(log, 5).await?, home);
     assert_eq!(
         open(log, 4).await?,
@@ -214,12 +215,12 @@ pub async fn opening_a_log_returns_its_tail(log: &impl MessageLog) -> Result<(),
     }
     assert_eq!(
         open(log, 1).await?,
-        MessageLogOpenOutcome::Home(MessageLogTail { last, owed: 4 })
+        MessageLogOpenOutcome::Home(MessageLogEndSummary { last, owed: 4 })
     );
     log.confirm(&romeo(), last.into_iter().collect()).await?;
     assert_eq!(
         open(log, 2).await?,
-        MessageLogOpenOutcome::Home(MessageLogTail { last, owed: 3 })
+        MessageLogOpenOutcome::Home(MessageLogEndSummary { last, owed: 3 })
     );
     Ok(())
 }
@@ -228,17 +229,17 @@ pub async fn opening_a_log_returns_its_tail(log: &impl MessageLog) -> Result<(),
 pub async fn the_tail_is_readable_without_opening_the_log(
     log: &impl MessageLog,
 ) -> Result<(), StoreError> {
-    assert_eq!(log.tail(&romeo()).await?, MessageLogTail::default());
+    assert_eq!(log.tail(&romeo()).await?, MessageLogEndSummary::default());
     assert_eq!(log.list_logs("montague.example", None, 10).await?, []);
     add(log, message(0)).await?;
     let first = add(log, with_purpose(message(1), &owed())).await?;
     let last = add(log, with_purpose(message(2), &owed())).await?;
-    let tail = |owed| MessageLogTail {
+    let tail = |owed| MessageLogEndSummary {
         last: Some(last),
         owed,
     };
     assert_eq!(log.tail(&romeo()).await?, tail(2));
-    assert_eq!(log.tail(&juliet()).await?, MessageLogTail::default());
+    assert_eq!(log.tail(&juliet()).await?, MessageLogEndSummary::default());
     log.confirm(&romeo(), vec![last]).await?;
     assert_eq!(log.tail(&romeo()).await?, tail(1));
     log.confirm(&romeo(), vec![first]).await?;
@@ -246,7 +247,7 @@ pub async fn the_tail_is_readable_without_opening_the_log(
         .await?;
     assert_eq!(log.tail(&romeo()).await?, tail(0));
     log.erase(&romeo()).await?;
-    assert_eq!(log.tail(&romeo()).await?, MessageLogTail::default());
+    assert_eq!(log.tail(&romeo()).await?, MessageLogEndSummary::default());
     Ok(())
 }
 
@@ -265,8 +266,8 @@ pub async fn a_duplicate_changes_nothing(log: &impl MessageLog) -> Result<(), St
 pub async fn a_row_is_refused_unless_its_id_is_above_the_last(
     log: &impl MessageLog,
 ) -> Result<(), StoreError> {
-    let first = RowId::order_at(START + 10) + 5;
-    let id = |order| RowId::from_halves(order, u64::MAX);
+    let first = StoredMessageId::order_at(START + 10) + 5;
+    let id = |order| StoredMessageId::from_halves(order, u64::MAX);
     let rows = [
         (0, first),
         (1, first),
@@ -277,7 +278,7 @@ pub async fn a_row_is_refused_unless_its_id_is_above_the_last(
     ];
     let rows = rows.map(|(mark, order)| NewMessageRow {
         id: id(order),
-        ..message(mark).into_row(&mut RowIdAssigner::default())
+        ..message(mark).into_row(&mut MessageIdAssigner::default())
     });
     let refused = AppendOutcome::OutOfOrder { last: id(first) };
     let (at, repeat) = (
@@ -295,7 +296,7 @@ pub async fn a_row_is_refused_unless_its_id_is_above_the_last(
 pub async fn logs_of_different_accounts_are_isolated(
     log: &impl MessageLog,
 ) -> Result<(), StoreError> {
-    let ids: Vec<RowId> = fill(log, 3).await?;
+    let ids: Vec<StoredMessageId> = fill(log, 3).await?;
     assert_eq!(log.span(&juliet()).await?, None);
     assert_eq!(log.read_owed(&juliet(), None, 10).await?, []);
     assert_eq!(log.rows(&juliet(), ids.clone()).await?, [None, None, None]);

@@ -5,7 +5,7 @@ use super::{
 };
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
-    MessageLog, MessageLogPaging as _, MessageRow, PAGE_BYTES, RetentionReason, RowId,
+    MessageLog, MessageLogPaging as _, MessageRow, PAGE_BYTES, RetentionReason, StoredMessageId,
 };
 
 /// Owed rows are read oldest first, in pages.
@@ -54,7 +54,7 @@ pub async fn an_owed_page_below_its_limits_is_the_last(
 
 /// Confirmations take effect at once, in any order.
 pub async fn a_confirmed_row_is_not_owed(log: &impl MessageLog) -> Result<(), StoreError> {
-    let mut waiting: Vec<RowId> = Vec::new();
+    let mut waiting: Vec<StoredMessageId> = Vec::new();
     for mark in 0..10 {
         waiting.push(add(log, with_purpose(message(mark), &owed())).await?);
     }
@@ -95,7 +95,7 @@ pub async fn a_row_that_is_only_owed_is_not_in_the_archive(
     Ok(())
 }
 
-async fn fill_after(log: &impl MessageLog) -> Result<Vec<RowId>, StoreError> {
+async fn fill_after(log: &impl MessageLog) -> Result<Vec<StoredMessageId>, StoreError> {
     Ok(vec![
         add(log, message(1)).await?,
         add(log, message(2)).await?,
@@ -158,7 +158,7 @@ pub async fn owed_rows_are_found_by_their_ids(log: &impl MessageLog) -> Result<(
     let first = add(log, waiting.clone()).await?;
     let second = add(log, both.clone()).await?;
     let archived = add(log, message(2)).await?;
-    let guessed = RowId::from_halves(first.order(), !first.salt());
+    let guessed = StoredMessageId::from_halves(first.order(), !first.salt());
     let wanted = vec![second, archived, guessed, first];
     let expected = [row(&both, second), None, None, row(&waiting, first)];
     assert_eq!(log.owed_rows(&romeo(), wanted).await?, expected);
@@ -171,11 +171,11 @@ pub async fn owed_rows_are_found_by_their_ids(log: &impl MessageLog) -> Result<(
 pub async fn confirming_an_unowed_id_changes_nothing(
     log: &impl MessageLog,
 ) -> Result<(), StoreError> {
-    let nobody = RowId::next(None, 0, 0);
+    let nobody = StoredMessageId::next(None, 0, 0);
     log.confirm(&romeo(), vec![nobody]).await?;
     let archived = fill(log, 3).await?;
     let waiting = add(log, with_purpose(message(3), &owed())).await?;
-    let guessed = RowId::from_halves(waiting.order(), !waiting.salt());
+    let guessed = StoredMessageId::from_halves(waiting.order(), !waiting.salt());
     let mut confirmed = archived.clone();
     confirmed.extend([nobody, guessed]);
     log.confirm(&romeo(), confirmed).await?;

@@ -7,8 +7,8 @@ use super::{
 use crate::{AppendDrafts as _, Draft};
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
-    AppendOutcome, MessageLog, MessageLogOpenOutcome, MessageLogPaging as _, MessageLogTail,
-    MessageRetention, RetentionOutcome, RetentionReason, RowId,
+    AppendOutcome, MessageLog, MessageLogEndSummary, MessageLogOpenOutcome, MessageLogPaging as _,
+    MessageRetention, RetentionOutcome, RetentionReason, StoredMessageId,
 };
 
 /// A retraction (XEP-0424 §5) replaces only the payload, and only in one log.
@@ -33,7 +33,7 @@ pub async fn a_tombstone_replaces_only_the_payload(
     let read = log.rows(&juliet(), vec![*juliets]).await?;
     assert_eq!(read, [row(&message(0), *juliets)]);
 
-    let nobody = RowId::next(None, 0, 0);
+    let nobody = StoredMessageId::next(None, 0, 0);
     assert!(!log.replace(&romeo(), nobody, "no row".into()).await?);
     let waiting = add(log, with_purpose(message(1), &owed())).await?;
     assert!(log.replace(&romeo(), waiting, "owed".into()).await?);
@@ -57,7 +57,7 @@ pub async fn retention_removes_rows_over_the_age_limit(
         ..RetentionOutcome::default()
     };
     assert_eq!(trimmed, expected);
-    let left: Vec<RowId> = all.iter().skip(4).copied().collect();
+    let left: Vec<StoredMessageId> = all.iter().skip(4).copied().collect();
     assert_eq!(archive(log).await?, left);
     let again = log.trim(&romeo(), retention, 100).await?;
     assert_eq!(again, RetentionOutcome::default());
@@ -75,7 +75,7 @@ pub async fn retention_removes_rows_over_the_row_limit(
         ..MessageRetention::forever(START)
     };
     assert_eq!(log.trim(&romeo(), retention, 100).await?.removed, 4);
-    let left: Vec<RowId> = all.iter().skip(4).copied().collect();
+    let left: Vec<StoredMessageId> = all.iter().skip(4).copied().collect();
     assert_eq!(archive(log).await?, left);
     let none = MessageRetention {
         max_archived_rows: 0,
@@ -219,7 +219,8 @@ pub async fn an_erased_log_is_gone(log: &impl MessageLog) -> Result<(), StoreErr
         "{answer:?}"
     );
     assert_eq!(archive(log).await?.len(), 1);
-    let MessageLogOpenOutcome::Home(MessageLogTail { owed: 0, .. }) = open(log, 1).await? else {
+    let MessageLogOpenOutcome::Home(MessageLogEndSummary { owed: 0, .. }) = open(log, 1).await?
+    else {
         return Err(StoreError::Corrupt("something is left".to_owned()));
     };
     Ok(())

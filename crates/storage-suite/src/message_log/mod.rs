@@ -16,9 +16,9 @@ use rookery_stanza::{BareJid, Jid};
 use crate::{AppendDrafts as _, Draft};
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
-    AppendOutcome, ArchiveFilter, ArchivePageQuery, ArchivePageResult, ArchiveRowPage, IngressId,
+    AppendOutcome, ArchiveFilter, ArchivePageQuery, ArchivePageResult, ArchivedMessagePage,
     MessageIdDigest, MessageLog, MessageLogOpenOutcome, MessageLogPaging as _, MessageRow,
-    RetentionReason, RowId,
+    RetentionReason, StanzaDedupId, StoredMessageId,
 };
 
 /// Generates one `#[tokio::test]` for each message log test case.
@@ -108,7 +108,7 @@ fn juliet() -> BareJid {
 /// A message for Romeo's archive, received `mark` milliseconds after the start.
 fn message(mark: u64) -> Draft {
     Draft {
-        ingress: IngressId {
+        ingress: StanzaDedupId {
             session: 7,
             count: mark,
         },
@@ -145,7 +145,7 @@ fn owed() -> RetentionReason {
 
 /// The row that a message becomes, as a lookup by id returns it.
 #[expect(clippy::unnecessary_wraps, reason = "it is compared with lookups")]
-fn row(message: &Draft, id: RowId) -> Option<MessageRow> {
+fn row(message: &Draft, id: StoredMessageId) -> Option<MessageRow> {
     Some(MessageRow {
         id,
         ingress: message.ingress,
@@ -157,7 +157,7 @@ fn row(message: &Draft, id: RowId) -> Option<MessageRow> {
 }
 
 /// Appends a new message, and returns the id of its row.
-async fn add(log: &impl MessageLog, message: Draft) -> Result<RowId, StoreError> {
+async fn add(log: &impl MessageLog, message: Draft) -> Result<StoredMessageId, StoreError> {
     match log.append_drafts(vec![message]).await?[..] {
         [AppendOutcome::Stored(id)] => Ok(id),
         ref other => Err(StoreError::Corrupt(format!("not appended: {other:?}"))),
@@ -165,7 +165,7 @@ async fn add(log: &impl MessageLog, message: Draft) -> Result<RowId, StoreError>
 }
 
 /// Appends `count` messages to Romeo's archive and returns their ids.
-async fn fill(log: &impl MessageLog, count: u64) -> Result<Vec<RowId>, StoreError> {
+async fn fill(log: &impl MessageLog, count: u64) -> Result<Vec<StoredMessageId>, StoreError> {
     let mut ids = Vec::new();
     for mark in 0..count {
         ids.push(add(log, message(mark)).await?);
@@ -177,7 +177,7 @@ async fn fill(log: &impl MessageLog, count: u64) -> Result<Vec<RowId>, StoreErro
 async fn page(
     log: &impl MessageLog,
     query: ArchivePageQuery,
-) -> Result<ArchiveRowPage, StoreError> {
+) -> Result<ArchivedMessagePage, StoreError> {
     match log.page(&romeo(), query).await? {
         ArchivePageResult::Page(page) => Ok(page),
         ArchivePageResult::NoSuchRow(id) => Err(StoreError::Corrupt(format!("no row {id}"))),
@@ -185,7 +185,10 @@ async fn page(
 }
 
 /// The ids of the rows in Romeo's archive that match `filter`.
-async fn matching(log: &impl MessageLog, filter: ArchiveFilter) -> Result<Vec<RowId>, StoreError> {
+async fn matching(
+    log: &impl MessageLog,
+    filter: ArchiveFilter,
+) -> Result<Vec<StoredMessageId>, StoreError> {
     let query = ArchivePageQuery {
         filter,
         limit: 1000,
@@ -195,16 +198,16 @@ async fn matching(log: &impl MessageLog, filter: ArchiveFilter) -> Result<Vec<Ro
 }
 
 /// The ids of all rows of Romeo's archive.
-async fn archive(log: &impl MessageLog) -> Result<Vec<RowId>, StoreError> {
+async fn archive(log: &impl MessageLog) -> Result<Vec<StoredMessageId>, StoreError> {
     matching(log, ArchiveFilter::default()).await
 }
 
 /// The ids of all rows that are owed to Romeo.
-async fn all_owed(log: &impl MessageLog) -> Result<Vec<RowId>, StoreError> {
+async fn all_owed(log: &impl MessageLog) -> Result<Vec<StoredMessageId>, StoreError> {
     Ok(ids(&log.read_owed(&romeo(), None, 1000).await?))
 }
 
-fn ids(rows: &[MessageRow]) -> Vec<RowId> {
+fn ids(rows: &[MessageRow]) -> Vec<StoredMessageId> {
     rows.iter().map(|row| row.id).collect()
 }
 

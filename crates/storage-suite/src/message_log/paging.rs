@@ -10,7 +10,7 @@ use crate::{AppendDrafts as _, Draft};
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
     ArchiveFilter, ArchiveIdRange, ArchivePageQuery, ArchivePageResult, MessageIdDigest,
-    MessageLog, MessageLogPaging as _, PAGE_BYTES, PageStart, RetentionReason, RowId,
+    MessageLog, MessageLogPaging as _, PAGE_BYTES, PageStart, RetentionReason, StoredMessageId,
 };
 
 /// Paging from either end returns every row exactly once.
@@ -18,7 +18,7 @@ pub async fn paging_covers_the_archive_in_both_directions(
     log: &impl MessageLog,
 ) -> Result<(), StoreError> {
     let all = fill(log, 7).await?;
-    let mut forward: Vec<RowId> = Vec::new();
+    let mut forward: Vec<StoredMessageId> = Vec::new();
     for (size, complete) in [(3, false), (3, false), (1, true)] {
         let query = ArchivePageQuery {
             after: forward.last().copied(),
@@ -31,7 +31,7 @@ pub async fn paging_covers_the_archive_in_both_directions(
     }
     assert_eq!(forward, all);
 
-    let mut backward: Vec<RowId> = Vec::new();
+    let mut backward: Vec<StoredMessageId> = Vec::new();
     for (size, complete) in [(3, false), (3, false), (1, true)] {
         let query = ArchivePageQuery {
             before: backward.first().copied(),
@@ -89,7 +89,7 @@ pub async fn a_page_of_large_messages_has_fewer_rows(
     }
     let all = log.list_owed(&romeo(), None, 250).await?;
     assert_eq!(all.len(), 40);
-    let all: Vec<RowId> = all.into_iter().map(|header| header.id).collect();
+    let all: Vec<StoredMessageId> = all.into_iter().map(|header| header.id).collect();
     assert_eq!(log.rows(&romeo(), all.clone()).await?.len(), 16);
     assert_eq!(log.owed_rows(&romeo(), all).await?.len(), 16);
     Ok(())
@@ -102,7 +102,7 @@ pub async fn a_page_stays_between_its_cursors(log: &impl MessageLog) -> Result<(
         return Err(StoreError::Corrupt("not six".to_owned()));
     };
     for end in [PageStart::Oldest, PageStart::Newest] {
-        let between = |after: &RowId, before: &RowId, limit| ArchivePageQuery {
+        let between = |after: &StoredMessageId, before: &StoredMessageId, limit| ArchivePageQuery {
             after: Some(*after),
             before: Some(*before),
             end,
@@ -126,7 +126,7 @@ pub async fn a_page_stays_between_its_cursors(log: &impl MessageLog) -> Result<(
 pub async fn an_unknown_page_cursor_is_rejected(log: &impl MessageLog) -> Result<(), StoreError> {
     fill(log, 3).await?;
     let waiting = add(log, with_purpose(message(3), &owed())).await?;
-    for id in [RowId::next(None, START, 1), waiting] {
+    for id in [StoredMessageId::next(None, START, 1), waiting] {
         let (after, before) = (Some(id), Some(id));
         let queries = [
             ArchivePageQuery {
@@ -153,7 +153,7 @@ pub async fn a_row_id_with_the_wrong_salt_is_not_found(
     log: &impl MessageLog,
 ) -> Result<(), StoreError> {
     let id = add(log, message(0)).await?;
-    let guessed = RowId::from_halves(id.order(), id.salt() ^ 1);
+    let guessed = StoredMessageId::from_halves(id.order(), id.salt() ^ 1);
     assert_eq!(log.rows(&romeo(), vec![guessed]).await?, [None]);
     let after = ArchivePageQuery {
         after: Some(guessed),
@@ -275,7 +275,7 @@ pub async fn time_filters_use_the_receive_time(log: &impl MessageLog) -> Result<
     for (start, end) in ends.iter().flat_map(|start| ends.map(|end| (*start, end))) {
         let is_between = |time| start <= Some(time) && end.is_none_or(|end| time <= end);
         let matching = all.iter().filter(|(time, _)| is_between(*time));
-        let expected: Vec<RowId> = matching.map(|(_, id)| *id).collect();
+        let expected: Vec<StoredMessageId> = matching.map(|(_, id)| *id).collect();
         let at = |time: Option<u64>| time.map(|time| START + time);
         for with in [
             None,
@@ -297,7 +297,7 @@ pub async fn time_filters_use_the_receive_time(log: &impl MessageLog) -> Result<
                 ..ArchivePageQuery::default()
             };
             let newest = expected.iter().skip(expected.len().saturating_sub(2));
-            let newest: Vec<RowId> = newest.copied().collect();
+            let newest: Vec<StoredMessageId> = newest.copied().collect();
             assert_eq!(ids(&page(log, query).await?.rows), newest);
         }
     }
@@ -323,7 +323,7 @@ pub async fn rows_are_counted_up_to_a_limit(log: &impl MessageLog) -> Result<(),
 /// Rows are returned in the order of the requested ids (XEP-0313 §4.1.3).
 pub async fn rows_are_found_by_their_ids(log: &impl MessageLog) -> Result<(), StoreError> {
     let all = fill(log, 3).await?;
-    let nobody = RowId::next(None, 0, 0);
+    let nobody = StoredMessageId::next(None, 0, 0);
     let wanted = all.iter().rev().copied().chain([nobody]).collect();
     let rows = log.rows(&romeo(), wanted).await?;
     let expected = (0..).zip(&all).map(|(mark, id)| row(&message(mark), *id));

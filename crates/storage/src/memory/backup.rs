@@ -4,7 +4,7 @@ use async_trait::async_trait;
 use rookery_stanza::BareJid;
 
 use super::{AccountSortKey, MemoryAccount, MemoryStore, StoredRecord, datum};
-use crate::account::{AccountStore, CreateOutcome};
+use crate::account::{AccountStore, EntityCreateOutcome};
 use crate::backup::{AccountBackup, ExportAccounts, ImportAccounts, RecordBackup};
 use crate::data::SearchTerm;
 use crate::error::StoreError;
@@ -58,11 +58,11 @@ impl ExportAccounts for MemoryStore {
 
 #[async_trait]
 impl ImportAccounts for MemoryStore {
-    async fn import_account(&self, copy: AccountBackup) -> Result<CreateOutcome, StoreError> {
+    async fn import_account(&self, copy: AccountBackup) -> Result<EntityCreateOutcome, StoreError> {
         let mut state = self.state()?;
         let key = AccountSortKey::of(&copy.account);
         if state.accounts.contains_key(&key) {
-            return Ok(CreateOutcome::Exists);
+            return Ok(EntityCreateOutcome::Exists);
         }
         let mut account = MemoryAccount::new(copy.account, copy.entity);
         let roster = copy.roster;
@@ -94,6 +94,6 @@ impl ImportAccounts for MemoryStore {
             )
             .collect();
         state.accounts.insert(key, account);
-        Ok(CreateOutcome::New)
+        Ok(EntityCreateOutcome::New)
     }
 }

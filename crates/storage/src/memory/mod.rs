@@ -11,8 +11,8 @@ use rookery_stanza::BareJid;
 use tokio::time::Instant;
 
 use crate::WriteFence;
-use crate::account::{AccountStore, CreateOutcome};
-use crate::claims::ClaimStore;
+use crate::account::{AccountStore, EntityCreateOutcome};
+use crate::claims::ClusterBootstrapStore;
 use crate::credentials::ScramCredentials;
 use crate::data::{
     AccountRecord, RecordStore, RecordUpdate, RecordUpdateOutcome, RecordWrite, SearchTerm,
@@ -33,7 +33,7 @@ struct MemoryStoreState {
     failure: Option<StoreError>,
     accounts: BTreeMap<AccountSortKey, MemoryAccount>,
     claims: BTreeMap<String, String>,
-    /// Values that nodes have published with `ClaimStore::announce`, by name, each with its expiry time.
+    /// Values that nodes have published with `ClusterBootstrapStore::announce`, by name, each with its expiry time.
     announcements: BTreeMap<String, (String, Instant)>,
 }
 
@@ -88,7 +88,7 @@ impl MemoryStore {
 }
 
 #[async_trait]
-impl ClaimStore for MemoryStore {
+impl ClusterBootstrapStore for MemoryStore {
     async fn claim(&self, name: &str, value: &str) -> Result<String, StoreError> {
         let mut state = self.state()?;
         let claim = state.claims.entry(name.to_owned());
@@ -133,15 +133,15 @@ impl AccountStore for MemoryStore {
     async fn create_entities(
         &self,
         entities: Vec<(BareJid, StoredEntityKind)>,
-    ) -> Result<Vec<CreateOutcome>, StoreError> {
+    ) -> Result<Vec<EntityCreateOutcome>, StoreError> {
         let mut state = self.state()?;
         let create = |(jid, entity): (BareJid, StoredEntityKind)| {
             let key = AccountSortKey::of(&jid);
             if state.accounts.contains_key(&key) {
-                return CreateOutcome::Exists;
+                return EntityCreateOutcome::Exists;
             }
             state.accounts.insert(key, MemoryAccount::new(jid, entity));
-            CreateOutcome::New
+            EntityCreateOutcome::New
         };
         Ok(entities.into_iter().map(create).collect())
     }

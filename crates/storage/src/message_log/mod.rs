@@ -13,16 +13,17 @@ mod writer;
 
 pub use memory::MemoryMessageLog;
 pub use query::{
-    ArchiveFilter, ArchiveIdRange, ArchivePageQuery, ArchivePageResult, ArchiveRowPage,
-    MessageLogScan, MessageRetention, MessageRowSet, PageStart, RetentionOutcome, ScannedRows,
+    ArchiveFilter, ArchiveIdRange, ArchivePageQuery, ArchivePageResult, ArchivedMessagePage,
+    ArchivedOrUndelivered, MessageLogScan, MessageLogScanResult, MessageRetention, PageStart,
+    RetentionOutcome,
 };
 pub use reads::MessageLogPaging;
-pub use rookery_stanza::{IngressId, InvalidRowId, RowId};
+pub use rookery_stanza::{InvalidStoredMessageId, StanzaDedupId, StoredMessageId};
 pub use row::{
     AppendOutcome, MessageIdDigest, MessageRow, MessageRowHeader, MessageToStore, NewMessageRow,
     RetentionReason,
 };
-pub use writer::RowIdAssigner;
+pub use writer::MessageIdAssigner;
 
 use std::fmt;
 
@@ -47,7 +48,7 @@ pub const MAX_ORIGIN_SCAN: usize = 10_000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MessageLogOpenOutcome {
     /// The caller is the account's home from now on.
-    Home(MessageLogTail),
+    Home(MessageLogEndSummary),
     /// A newer home has already opened the message log, so the caller must not write to it.
     Fenced {
         /// The epoch (fencing token) of the newer home.
@@ -57,16 +58,16 @@ pub enum MessageLogOpenOutcome {
 
 /// Summary of a message log: its last message id, and the number of undelivered messages.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct MessageLogTail {
+pub struct MessageLogEndSummary {
     /// The id of the last message that was ever appended, even if that message has been removed.
-    pub last: Option<RowId>,
+    pub last: Option<StoredMessageId>,
     /// Number of stored messages that no client has confirmed.
     pub owed: u64,
 }
 
 /// The storage trait for the message logs of all accounts, rooms and pubsub services.
 ///
-/// A backend only stores and scans. [`RowIdAssigner`] generates the ids, and [`MessageLogPaging`] turns scans into pages.
+/// A backend only stores and scans. [`MessageIdAssigner`] generates the ids, and [`MessageLogPaging`] turns scans into pages.
 ///
 /// A message log is created by its first message or when it is opened, whether or not its owner exists. Appends to one
 /// log take effect in the order in which their futures are first polled. A read sees every append that completed
@@ -85,7 +86,7 @@ pub trait MessageLog: Send + Sync + fmt::Debug {
 
     /// Reads the last message id and the number of undelivered messages of an account. Called at every login, so it
     /// writes nothing and must be cheap for an account without a message log.
-    async fn tail(&self, account: &BareJid) -> Result<MessageLogTail, StoreError>;
+    async fn tail(&self, account: &BareJid) -> Result<MessageLogEndSummary, StoreError>;
 
     /// Appends messages in order, and returns one result for each when all are durable. Waits while the backend's
     /// queue is full.
@@ -102,7 +103,11 @@ pub trait MessageLog: Send + Sync + fmt::Debug {
 
     /// Marks stored messages as delivered. The change is visible at once but durable only later, so a crash may cause
     /// a redelivery. Ignores ids that are unknown or already confirmed.
-    async fn confirm(&self, account: &BareJid, rows: Vec<RowId>) -> Result<(), StoreError>;
+    async fn confirm(
+        &self,
+        account: &BareJid,
+        rows: Vec<StoredMessageId>,
+    ) -> Result<(), StoreError>;
 
     /// Reads the first stored messages that `scan` selects, at most `limit`.
     ///
@@ -113,7 +118,7 @@ pub trait MessageLog: Send + Sync + fmt::Debug {
         scan: MessageLogScan,
         limit: usize,
         bytes: usize,
-    ) -> Result<ScannedRows, StoreError>;
+    ) -> Result<MessageLogScanResult, StoreError>;
 
     /// Reads stored messages by id, in the given order. `set` selects archived or undelivered messages; any other id
     /// yields `None`.
@@ -123,8 +128,8 @@ pub trait MessageLog: Send + Sync + fmt::Debug {
     async fn get(
         &self,
         account: &BareJid,
-        set: MessageRowSet,
-        ids: &[RowId],
+        set: ArchivedOrUndelivered,
+        ids: &[StoredMessageId],
         bytes: usize,
     ) -> Result<Vec<Option<MessageRow>>, StoreError>;
 
@@ -148,7 +153,7 @@ pub trait MessageLog: Send + Sync + fmt::Debug {
     async fn replace(
         &self,
         account: &BareJid,
-        row: RowId,
+        row: StoredMessageId,
         payload: Bytes,
     ) -> Result<bool, StoreError>;
 

@@ -2,7 +2,7 @@
 
 use rookery_stanza::{BareJid, Jid};
 
-use super::{MessageIdDigest, MessageRow, RowId};
+use super::{MessageIdDigest, MessageRow, StoredMessageId};
 
 /// Selects archived messages by correspondent and time. The default matches all messages.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -30,7 +30,7 @@ pub enum PageStart {
 
 /// The two sets that a stored message can belong to: archived, and awaiting delivery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum MessageRowSet {
+pub enum ArchivedOrUndelivered {
     /// The messages in the archive (XEP-0313).
     Archived,
     /// The stored messages that no client has confirmed.
@@ -44,16 +44,16 @@ pub enum MessageLogScan {
     /// Messages that no client has confirmed, oldest first.
     Owed {
         /// Only messages with a higher id than this.
-        after: Option<RowId>,
+        after: Option<StoredMessageId>,
     },
     /// Archived messages that match a filter.
     Archive {
         /// The correspondent and time range that messages must match.
         filter: ArchiveFilter,
         /// Only messages with a higher id than this.
-        after: Option<RowId>,
+        after: Option<StoredMessageId>,
         /// Only messages with a lower id than this.
-        before: Option<RowId>,
+        before: Option<StoredMessageId>,
         /// Whether the scan starts at the oldest or at the newest message.
         end: PageStart,
     },
@@ -71,7 +71,7 @@ pub enum MessageLogScan {
 
 /// The messages that one call of a [`MessageLogScan`] returned.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ScannedRows {
+pub struct MessageLogScanResult {
     /// The stored messages, in the order of the scan.
     pub rows: Vec<MessageRow>,
     /// Whether the scan has no further messages.
@@ -84,9 +84,9 @@ pub struct ArchivePageQuery {
     /// The correspondent and time range that messages must match.
     pub filter: ArchiveFilter,
     /// Only messages after the one with this id, which must be in the archive.
-    pub after: Option<RowId>,
+    pub after: Option<StoredMessageId>,
     /// Only messages before the one with this id, which must be in the archive.
-    pub before: Option<RowId>,
+    pub before: Option<StoredMessageId>,
     /// Whether the page starts at the oldest or at the newest matching message.
     pub end: PageStart,
     /// Maximum number of messages in the page.
@@ -97,14 +97,14 @@ pub struct ArchivePageQuery {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ArchivePageResult {
     /// The requested page of archived messages.
-    Page(ArchiveRowPage),
+    Page(ArchivedMessagePage),
     /// This cursor (`after` or `before`) is not in the archive.
-    NoSuchRow(RowId),
+    NoSuchRow(StoredMessageId),
 }
 
 /// A page of an archive.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ArchiveRowPage {
+pub struct ArchivedMessagePage {
     /// The archived messages, oldest first, whatever the paging direction.
     pub rows: Vec<MessageRow>,
     /// Whether no matching messages remain in the paging direction.
@@ -115,9 +115,9 @@ pub struct ArchiveRowPage {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ArchiveIdRange {
     /// The id of the oldest archived message.
-    pub first: RowId,
+    pub first: StoredMessageId,
     /// The id of the newest archived message.
-    pub last: RowId,
+    pub last: StoredMessageId,
 }
 
 /// Retention limits for an account's message log.
@@ -157,20 +157,20 @@ impl MessageRetention {
         }
     }
 
-    /// Expiry cutoff for archived messages: those whose id has a lower sort key ([`RowId::order`]) have expired.
+    /// Expiry cutoff for archived messages: those whose id has a lower sort key ([`StoredMessageId::order`]) have expired.
     pub fn oldest_archived(&self) -> u64 {
-        RowId::order_at(self.now.saturating_sub(self.max_archived_age))
+        StoredMessageId::order_at(self.now.saturating_sub(self.max_archived_age))
     }
 
-    /// Expiry cutoff for undelivered messages: those whose id has a lower sort key ([`RowId::order`]) have expired.
+    /// Expiry cutoff for undelivered messages: those whose id has a lower sort key ([`StoredMessageId::order`]) have expired.
     pub fn oldest_owed(&self) -> u64 {
-        RowId::order_at(self.now.saturating_sub(self.max_owed_age))
+        StoredMessageId::order_at(self.now.saturating_sub(self.max_owed_age))
     }
 
-    /// Deduplication cutoff: messages whose id has a lower sort key ([`RowId::order`]) are no longer needed to detect
+    /// Deduplication cutoff: messages whose id has a lower sort key ([`StoredMessageId::order`]) are no longer needed to detect
     /// duplicates.
     pub fn oldest_deduplicated(&self) -> u64 {
-        RowId::order_at(self.now.saturating_sub(super::DEDUP_WINDOW_MS))
+        StoredMessageId::order_at(self.now.saturating_sub(super::DEDUP_WINDOW_MS))
     }
 }
 
@@ -183,15 +183,15 @@ impl ArchiveFilter {
             && self.end.is_none_or(|end| received <= end)
     }
 
-    /// The lowest sort key ([`RowId::order`]) that the id of a matching message can have.
+    /// The lowest sort key ([`StoredMessageId::order`]) that the id of a matching message can have.
     pub fn first_order(&self) -> u64 {
-        self.start.map_or(0, RowId::order_at)
+        self.start.map_or(0, StoredMessageId::order_at)
     }
 
-    /// Converts the filter's end time to an exclusive upper bound for message id sort keys ([`RowId::order`]), at most
+    /// Converts the filter's end time to an exclusive upper bound for message id sort keys ([`StoredMessageId::order`]), at most
     /// 2^63 - 1. Exact only if each id's timestamp is its message's receive time.
     pub fn end_order(&self) -> u64 {
-        let above = |end: u64| RowId::order_at(end.saturating_add(1));
+        let above = |end: u64| StoredMessageId::order_at(end.saturating_add(1));
         self.end.map_or(i64::MAX.unsigned_abs(), above)
     }
 

@@ -6,9 +6,9 @@ use futures_util::future::try_join;
 use rookery_stanza::BareJid;
 
 use super::{
-    ArchivePageQuery, ArchivePageResult, ArchiveRowPage, MessageIdDigest, MessageLog,
-    MessageLogScan, MessageRow, MessageRowHeader, MessageRowSet, PAGE_BYTES, PageStart, RowId,
-    ScannedRows,
+    ArchivePageQuery, ArchivePageResult, ArchivedMessagePage, ArchivedOrUndelivered,
+    MessageIdDigest, MessageLog, MessageLogScan, MessageLogScanResult, MessageRow,
+    MessageRowHeader, PAGE_BYTES, PageStart, StoredMessageId,
 };
 use crate::error::StoreError;
 
@@ -30,7 +30,7 @@ pub trait MessageLogPaging: MessageLog {
             end,
             limit,
         } = query;
-        let cursors: Vec<RowId> = after.into_iter().chain(before).collect();
+        let cursors: Vec<StoredMessageId> = after.into_iter().chain(before).collect();
         let scan = MessageLogScan::Archive {
             filter,
             after,
@@ -46,14 +46,17 @@ pub trait MessageLogPaging: MessageLog {
         if end == PageStart::Newest {
             rows.reverse();
         }
-        Ok(ArchivePageResult::Page(ArchiveRowPage { rows, complete }))
+        Ok(ArchivePageResult::Page(ArchivedMessagePage {
+            rows,
+            complete,
+        }))
     }
 
     /// Reads one page of the messages that no client has confirmed, oldest first, starting after the id `after`.
     async fn read_owed(
         &self,
         account: &BareJid,
-        after: Option<RowId>,
+        after: Option<StoredMessageId>,
         limit: usize,
     ) -> Result<Vec<MessageRow>, StoreError> {
         let page = scan_page(self, account, MessageLogScan::Owed { after }, limit);
@@ -65,7 +68,7 @@ pub trait MessageLogPaging: MessageLog {
     async fn list_owed(
         &self,
         account: &BareJid,
-        after: Option<RowId>,
+        after: Option<StoredMessageId>,
         limit: usize,
     ) -> Result<Vec<MessageRowHeader>, StoreError> {
         let mut headers: Vec<MessageRowHeader> = Vec::new();
@@ -77,7 +80,7 @@ pub trait MessageLogPaging: MessageLog {
                 MessageLogScan::Owed { after },
                 limit - headers.len(),
             );
-            let ScannedRows { rows, is_last } = page.await?;
+            let MessageLogScanResult { rows, is_last } = page.await?;
             let is_last = is_last || rows.is_empty();
             headers.extend(rows.into_iter().map(MessageRow::into_header));
             if is_last || headers.len() == limit {
@@ -91,18 +94,18 @@ pub trait MessageLogPaging: MessageLog {
     async fn rows(
         &self,
         account: &BareJid,
-        ids: Vec<RowId>,
+        ids: Vec<StoredMessageId>,
     ) -> Result<Vec<Option<MessageRow>>, StoreError> {
-        get_page(self, account, MessageRowSet::Archived, &ids).await
+        get_page(self, account, ArchivedOrUndelivered::Archived, &ids).await
     }
 
     /// Like [`Self::rows`], but reads messages that no client has confirmed instead of archived ones.
     async fn owed_rows(
         &self,
         account: &BareJid,
-        ids: Vec<RowId>,
+        ids: Vec<StoredMessageId>,
     ) -> Result<Vec<Option<MessageRow>>, StoreError> {
-        get_page(self, account, MessageRowSet::Owed, &ids).await
+        get_page(self, account, ArchivedOrUndelivered::Owed, &ids).await
     }
 
     /// Finds up to `limit` archived messages whose `id` attribute has the digest `origin`, newest first. Digests can
@@ -133,7 +136,7 @@ async fn scan_page<L: MessageLog + ?Sized>(
     account: &BareJid,
     mut scan: MessageLogScan,
     limit: usize,
-) -> Result<ScannedRows, StoreError> {
+) -> Result<MessageLogScanResult, StoreError> {
     let (mut rows, mut bytes) = (Vec::new(), 0);
     let is_last = 'page: loop {
         let batch = log.scan(
@@ -164,15 +167,15 @@ async fn scan_page<L: MessageLog + ?Sized>(
             MessageLogScan::Origin { .. } => break false,
         }
     };
-    Ok(ScannedRows { rows, is_last })
+    Ok(MessageLogScanResult { rows, is_last })
 }
 
 /// Reads the messages with these ids, in the given order, until a page is full.
 async fn get_page<L: MessageLog + ?Sized>(
     log: &L,
     account: &BareJid,
-    set: MessageRowSet,
-    ids: &[RowId],
+    set: ArchivedOrUndelivered,
+    ids: &[StoredMessageId],
 ) -> Result<Vec<Option<MessageRow>>, StoreError> {
     let (mut rows, mut bytes) = (Vec::new(), 0);
     while bytes < PAGE_BYTES
@@ -197,11 +200,11 @@ async fn get_page<L: MessageLog + ?Sized>(
 async fn first_missing<L: MessageLog + ?Sized>(
     log: &L,
     account: &BareJid,
-    ids: Vec<RowId>,
-) -> Result<Option<RowId>, StoreError> {
+    ids: Vec<StoredMessageId>,
+) -> Result<Option<StoredMessageId>, StoreError> {
     for id in ids {
         let found = log
-            .get(account, MessageRowSet::Archived, &[id], PAGE_BYTES)
+            .get(account, ArchivedOrUndelivered::Archived, &[id], PAGE_BYTES)
             .await?;
         if found.iter().all(Option::is_none) {
             return Ok(Some(id));

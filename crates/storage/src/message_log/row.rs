@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use rookery_stanza::{BareJid, Jid};
 
-use super::{IngressId, RowId};
+use super::{StanzaDedupId, StoredMessageId};
 
 /// Digest of the `id` that the sender gave a message, used to find the message for retraction (XEP-0424 §4). Digests
 /// can collide.
@@ -26,7 +26,7 @@ pub enum RetentionReason {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MessageToStore {
     /// Deduplication id: a message that is sent again has the same one.
-    pub ingress: IngressId,
+    pub ingress: StanzaDedupId,
     /// When the server received the message, in milliseconds since 1970-01-01T00:00:00Z.
     pub received: u64,
     /// The digest of the message's `id` attribute, if its sender can retract the message.
@@ -45,13 +45,13 @@ impl MessageToStore {
     /// Whether this message duplicates the stored message `earlier`, which has the same deduplication id.
     ///
     /// An id that was derived from the content counts only briefly: the same content sent much later is a new message.
-    pub fn is_duplicate_of(&self, earlier: RowId) -> bool {
+    pub fn is_duplicate_of(&self, earlier: StoredMessageId) -> bool {
         let since = self.received.saturating_sub(earlier.time());
         self.ingress.is_duplicate_after(since)
     }
 }
 
-/// A message that is ready to be appended. A [`RowIdAssigner`](super::RowIdAssigner) has given it an id and the home's
+/// A message that is ready to be appended. A [`MessageIdAssigner`](super::RowIdAssigner) has given it an id and the home's
 /// epoch (fencing token).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NewMessageRow {
@@ -60,7 +60,7 @@ pub struct NewMessageRow {
     /// The epoch (fencing token) of the home that appends the message.
     pub epoch: u64,
     /// The id under which the message is stored.
-    pub id: RowId,
+    pub id: StoredMessageId,
     /// The stanza to store, with its metadata.
     pub message: MessageToStore,
 }
@@ -69,9 +69,9 @@ pub struct NewMessageRow {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AppendOutcome {
     /// The message is durably stored under this id.
-    Stored(RowId),
+    Stored(StoredMessageId),
     /// The message is a duplicate of the one stored under this id within the last hour. Nothing was appended.
-    Duplicate(RowId),
+    Duplicate(StoredMessageId),
     /// Nothing was appended: the caller's epoch (fencing token) is not the one that the message log was last opened
     /// with. Usually a newer home has taken over.
     Fenced {
@@ -82,7 +82,7 @@ pub enum AppendOutcome {
     /// log is out of date.
     OutOfOrder {
         /// The last id in the message log.
-        last: RowId,
+        last: StoredMessageId,
     },
 }
 
@@ -90,7 +90,7 @@ pub enum AppendOutcome {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MessageRowHeader {
     /// The id under which the message is stored.
-    pub id: RowId,
+    pub id: StoredMessageId,
     /// When the server received the message, in milliseconds since 1970-01-01T00:00:00Z.
     pub received: u64,
     /// The JID with which the message was exchanged.
@@ -105,9 +105,9 @@ pub struct MessageRowHeader {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MessageRow {
     /// The id under which the message is stored.
-    pub id: RowId,
+    pub id: StoredMessageId,
     /// Deduplication id: a message that is sent again has the same one.
-    pub ingress: IngressId,
+    pub ingress: StanzaDedupId,
     /// When the server received the message, in milliseconds since 1970-01-01T00:00:00Z.
     pub received: u64,
     /// The JID with which the message was exchanged.

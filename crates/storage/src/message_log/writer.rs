@@ -2,22 +2,22 @@
 
 use rookery_stanza::BareJid;
 
-use super::{MessageToStore, NewMessageRow, RowId};
+use super::{MessageToStore, NewMessageRow, StoredMessageId};
 use crate::WriteFence;
 
 /// Assigns ascending ids to the messages that a home appends. The home is the only writer of its message log, so it
 /// can generate the ids itself.
 #[derive(Clone, Debug, Default)]
-pub struct RowIdAssigner {
+pub struct MessageIdAssigner {
     epoch: u64,
     /// The highest message id known so far, read from the log or generated here. New ids are above it, even if its
     /// append failed.
-    last: Option<RowId>,
+    last: Option<StoredMessageId>,
 }
 
-impl RowIdAssigner {
+impl MessageIdAssigner {
     /// Starts assigning ids for a message log that was opened with `fence` and whose last id is `last`.
-    pub fn new(fence: WriteFence, last: Option<RowId>) -> Self {
+    pub fn new(fence: WriteFence, last: Option<StoredMessageId>) -> Self {
         let epoch = fence.epoch().unwrap_or_default();
         Self { epoch, last }
     }
@@ -33,14 +33,14 @@ impl RowIdAssigner {
     }
 
     /// Makes new message ids higher than `last`. Call this after re-reading the last id from the message log.
-    pub fn continue_after(&mut self, last: Option<RowId>) {
+    pub fn continue_after(&mut self, last: Option<StoredMessageId>) {
         self.last = self.last.max(last);
     }
 
     /// Assigns the next id to a message. Messages must be appended in the order in which they got their ids.
     pub fn next_row(&mut self, account: BareJid, message: MessageToStore) -> NewMessageRow {
         // The thread's generator is cryptographically secure, so the id cannot be guessed (XEP-0359 §6).
-        let id = RowId::next(self.last, message.received, rand::random());
+        let id = StoredMessageId::next(self.last, message.received, rand::random());
         self.last = Some(id);
         NewMessageRow {
             account,
@@ -54,12 +54,12 @@ impl RowIdAssigner {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::message_log::{IngressId, RetentionReason};
+    use crate::message_log::{RetentionReason, StanzaDedupId};
 
-    fn id_at(writer: &mut RowIdAssigner, received: u64) -> RowId {
+    fn id_at(writer: &mut MessageIdAssigner, received: u64) -> StoredMessageId {
         let account = BareJid::parse("romeo@montague.example").unwrap();
         let message = MessageToStore {
-            ingress: IngressId {
+            ingress: StanzaDedupId {
                 session: 1,
                 count: 1,
             },
@@ -74,8 +74,8 @@ mod tests {
 
     #[test]
     fn ids_rise_above_the_log_and_above_rows_that_were_not_stored() {
-        let stored = RowId::next(None, 5000, 0);
-        let mut writer = RowIdAssigner::new(WriteFence::NONE, Some(stored));
+        let stored = StoredMessageId::next(None, 5000, 0);
+        let mut writer = MessageIdAssigner::new(WriteFence::NONE, Some(stored));
         let first = id_at(&mut writer, 1000);
         writer.continue_after(Some(stored));
         let second = id_at(&mut writer, 1000);

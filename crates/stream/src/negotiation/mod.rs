@@ -28,7 +28,7 @@ use crate::framing::{StreamFrame, StreamFramer};
 use crate::input::StreamInput;
 use crate::limit::StreamLimitKind;
 use crate::offer::SerializedSaslOffer;
-use crate::service::{StreamService, StreamTlsDetails};
+use crate::service::{StreamFeatureProvider, StreamTlsDetails};
 
 /// Approximate maximum number of actions, mostly stanzas, that one call of [`StreamNegotiation::receive`] produces.
 const MAX_EFFECTS_PER_CALL: usize = 64;
@@ -49,7 +49,7 @@ pub enum StreamTlsMode {
 #[derive(Debug)]
 pub struct StreamNegotiation {
     config: Arc<ClientStreamConfig>,
-    service: Arc<dyn StreamService>,
+    service: Arc<dyn StreamFeatureProvider>,
     security: StreamTlsMode,
     /// Splits the input into frames and holds the current XML limits.
     framing: StreamFramer,
@@ -129,7 +129,7 @@ impl StreamNegotiation {
     /// Starts the negotiation on a connection that was just accepted.
     pub fn new(
         config: Arc<ClientStreamConfig>,
-        service: Arc<dyn StreamService>,
+        service: Arc<dyn StreamFeatureProvider>,
         security: StreamTlsMode,
         now: Instant,
     ) -> Self {

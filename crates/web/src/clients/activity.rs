@@ -11,7 +11,7 @@ use actix_web::HttpRequest;
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 
-use super::admission::HttpAddressPermit;
+use super::admission::AddressConnectionSlot;
 
 /// How long a client has to send the complete headers of its next request, counted from the end of the last response.
 pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(75);
@@ -24,7 +24,7 @@ pub(super) struct HttpConnectionActivity {
     /// Whether the peer is a trusted proxy. A proxy's connection counts against the limits of the client that sent its
     /// latest request.
     pub(super) is_proxy: bool,
-    permit: RefCell<Option<HttpAddressPermit>>,
+    permit: RefCell<Option<AddressConnectionSlot>>,
     /// Whether a handler is running. Handlers have timeouts of their own.
     is_handling: Cell<bool>,
     last_progress: Cell<Instant>,
@@ -37,7 +37,7 @@ pub(super) struct HttpConnectionActivity {
 impl HttpConnectionActivity {
     /// Creates the state of a new connection. `permit` counts the connection against the limits of its IP address;
     /// it is `None` for a trusted proxy.
-    pub(super) fn new(permit: Option<HttpAddressPermit>) -> Rc<Self> {
+    pub(super) fn new(permit: Option<AddressConnectionSlot>) -> Rc<Self> {
         Rc::new(Self {
             is_proxy: permit.is_none(),
             permit: RefCell::new(permit),
@@ -53,7 +53,7 @@ impl HttpConnectionActivity {
         activity.map_or_else(|| Self::new(None), Rc::clone)
     }
 
-    pub(super) fn set_permit(&self, permit: Option<HttpAddressPermit>) {
+    pub(super) fn set_permit(&self, permit: Option<AddressConnectionSlot>) {
         self.permit.replace(permit);
     }
 

@@ -35,16 +35,16 @@ pub struct WebLimits {
 }
 
 #[derive(Debug)]
-pub(super) struct HttpAdmission {
+pub(super) struct HttpConnectionLimiter {
     limits: ReloadableSettings<WebLimits>,
     capacity: usize,
-    counts: AdmissionCounters,
+    counts: HttpLimitCounters,
     metrics: WebMetrics,
 }
 
 /// Identifies a counter of connections or large request bodies, in total or for one network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum AdmissionCounterKey {
+enum HttpLimitCounterKey {
     Connections,
     ConnectionsOf(ClientNetwork),
     UnauthenticatedOf(ClientNetwork),
@@ -55,33 +55,33 @@ enum AdmissionCounterKey {
 /// Current counts of HTTP connections and large request bodies, in total and per client network.
 /// A counter is removed at zero, so the number of connections bounds the map's size.
 #[derive(Clone, Debug, Default)]
-struct AdmissionCounters(Arc<Mutex<HashMap<AdmissionCounterKey, usize>>>);
+struct HttpLimitCounters(Arc<Mutex<HashMap<HttpLimitCounterKey, usize>>>);
 
 /// Counts one connection or large request body against a limit, until it is dropped.
 #[derive(Debug)]
-pub(super) struct AdmissionPermit {
-    counts: AdmissionCounters,
-    key: AdmissionCounterKey,
+pub(super) struct HttpLimitCounterGuard {
+    counts: HttpLimitCounters,
+    key: HttpLimitCounterKey,
 }
 
 /// Counts one connection against the HTTP listener's capacity, until it is dropped.
 #[derive(Debug)]
 pub(super) struct HttpConnectionPermit {
-    _total: AdmissionPermit,
+    _total: HttpLimitCounterGuard,
     gauge: Gauge,
 }
 
 /// Counts one connection against the limits of its client address, until it is dropped.
 #[derive(Debug)]
-pub(super) struct HttpAddressPermit {
-    _connection: AdmissionPermit,
+pub(super) struct AddressConnectionSlot {
+    _connection: HttpLimitCounterGuard,
     /// Counts the connection as unauthenticated, until it has served a BOSH session or a file.
-    pub(super) unauthenticated: Option<AdmissionPermit>,
+    pub(super) unauthenticated: Option<HttpLimitCounterGuard>,
 }
 
-// === impl HttpAdmission ===
+// === impl HttpConnectionLimiter ===
 
-impl HttpAdmission {
+impl HttpConnectionLimiter {
     pub(super) fn new(
         limits: ReloadableSettings<WebLimits>,
         capacity: usize,
@@ -92,7 +92,7 @@ impl HttpAdmission {
         Self {
             limits,
             capacity,
-            counts: AdmissionCounters::default(),
+            counts: HttpLimitCounters::default(),
             metrics,
         }
     }
@@ -104,7 +104,7 @@ impl HttpAdmission {
 
     pub(super) fn connection(&self) -> Option<HttpConnectionPermit> {
         let total = self.acquire(
-            AdmissionCounterKey::Connections,
+            HttpLimitCounterKey::Connections,
             self.capacity,
             HttpRejectionReason::MaxConnections,
         )?;
@@ -120,7 +120,7 @@ impl HttpAdmission {
         &self,
         client: IpAddr,
         is_short_of_memory: bool,
-    ) -> Option<HttpAddressPermit> {
+    ) -> Option<AddressConnectionSlot> {
         let (limits, network) = (self.limits.get(), ClientNetwork::of(client));
         let share = self.capacity.div_ceil(ADDRESS_SHARE);
         let (max, reason) = match limits.connections_per_address.min(share) {
@@ -129,35 +129,35 @@ impl HttpAdmission {
             }
             max => (max, HttpRejectionReason::AddressConnections),
         };
-        let connection = self.acquire(AdmissionCounterKey::ConnectionsOf(network), max, reason)?;
+        let connection = self.acquire(HttpLimitCounterKey::ConnectionsOf(network), max, reason)?;
         let unauthenticated = self.acquire(
-            AdmissionCounterKey::UnauthenticatedOf(network),
+            HttpLimitCounterKey::UnauthenticatedOf(network),
             limits.unauthenticated_per_address,
             HttpRejectionReason::AddressUnauthenticated,
         )?;
-        Some(HttpAddressPermit {
+        Some(AddressConnectionSlot {
             _connection: connection,
             unauthenticated: Some(unauthenticated),
         })
     }
 
-    pub(super) fn large_body(&self, client: IpAddr) -> Option<[AdmissionPermit; 2]> {
+    pub(super) fn large_body(&self, client: IpAddr) -> Option<[HttpLimitCounterGuard; 2]> {
         let (key, reason) = (
-            AdmissionCounterKey::LargeBodiesOf(ClientNetwork::of(client)),
+            HttpLimitCounterKey::LargeBodiesOf(ClientNetwork::of(client)),
             HttpRejectionReason::LargeBodies,
         );
         Some([
             self.acquire(key, MAX_LARGE_BODIES_PER_ADDRESS, reason)?,
-            self.acquire(AdmissionCounterKey::LargeBodies, MAX_LARGE_BODIES, reason)?,
+            self.acquire(HttpLimitCounterKey::LargeBodies, MAX_LARGE_BODIES, reason)?,
         ])
     }
 
     fn acquire(
         &self,
-        key: AdmissionCounterKey,
+        key: HttpLimitCounterKey,
         max: usize,
         reason: HttpRejectionReason,
-    ) -> Option<AdmissionPermit> {
+    ) -> Option<HttpLimitCounterGuard> {
         let mut counts = self.counts.0.lock();
         if counts.get(&key).copied().unwrap_or(0) >= max {
             self.count_rejection(reason);
@@ -165,13 +165,13 @@ impl HttpAdmission {
         }
         *counts.entry(key).or_default() += 1;
         let counts = self.counts.clone();
-        Some(AdmissionPermit { counts, key })
+        Some(HttpLimitCounterGuard { counts, key })
     }
 }
 
-// === impl AdmissionPermit ===
+// === impl HttpLimitCounterGuard ===
 
-impl Drop for AdmissionPermit {
+impl Drop for HttpLimitCounterGuard {
     fn drop(&mut self) {
         if let Entry::Occupied(mut count) = self.counts.0.lock().entry(self.key) {
             *count.get_mut() -= 1;
@@ -196,14 +196,14 @@ pub(super) mod tests {
 
     use super::*;
 
-    pub(crate) fn admission(capacity: usize) -> HttpAdmission {
+    pub(crate) fn admission(capacity: usize) -> HttpConnectionLimiter {
         let limits = ReloadableSettings::new(WebLimits {
             connections_per_address: 50,
             unauthenticated_per_address: 3,
             max_stanza_bytes: 1000,
             max_bytes_before_auth: 100,
         });
-        HttpAdmission::new(
+        HttpConnectionLimiter::new(
             limits,
             capacity,
             WebMetrics::register(&MetricRegistry::new()),
@@ -214,7 +214,10 @@ pub(super) mod tests {
         IpAddr::from([192, 0, 2, last])
     }
 
-    fn authenticated_connections(admission: &HttpAdmission, is_short_of_memory: bool) -> usize {
+    fn authenticated_connections(
+        admission: &HttpConnectionLimiter,
+        is_short_of_memory: bool,
+    ) -> usize {
         let permits = from_fn(|| {
             let mut permit = admission.address(address(1), is_short_of_memory)?;
             permit.unauthenticated = None;

@@ -36,7 +36,7 @@ use serde::{Deserialize, Serialize};
 use tokio_rustls::TlsAcceptor;
 
 pub use admission::WebLimits;
-use admission::{HttpAddressPermit, HttpAdmission};
+use admission::{AddressConnectionSlot, HttpConnectionLimiter};
 use connection::HttpsMarker;
 use forwarded::{ForwardingHeaders, RequestOrigin};
 pub use metrics::WebMetrics;
@@ -136,7 +136,7 @@ struct HttpHandlerContext {
     config: ReloadableSettings<HttpListenerConfig>,
     streams: Arc<dyn HttpStreamAcceptor>,
     limits: ReloadableSettings<WebLimits>,
-    admission: HttpAdmission,
+    admission: HttpConnectionLimiter,
     uploads: files::UploadTasks,
     bosh: bosh::BoshSessions,
     files: Option<web::Data<UploadManager>>,
@@ -159,7 +159,7 @@ pub fn serve(
     let clients = web::Data::new(HttpHandlerContext {
         config: ReloadableSettings::new(config.clone()),
         streams: sources.streams,
-        admission: HttpAdmission::new(limits.clone(), sources.connections, sources.metrics),
+        admission: HttpConnectionLimiter::new(limits.clone(), sources.connections, sources.metrics),
         limits,
         uploads: files::UploadTasks::default(),
         bosh,
@@ -172,7 +172,7 @@ pub fn serve(
     let mut server = Server::build()
         .disable_signals()
         .workers(threads)
-        // Let actix accept slightly more connections than the limit, so that `HttpAdmission` refuses and counts
+        // Let actix accept slightly more connections than the limit, so that `HttpConnectionLimiter` refuses and counts
         // the excess. Otherwise actix would leave them waiting in the backlog.
         .max_concurrent_connections(sources.connections.div_ceil(threads) + 1)
         .shutdown_timeout(STOP_SECONDS);
@@ -329,7 +329,7 @@ impl HttpHandlerContext {
         trusted.any(|range| range.contains(address.to_canonical()))
     }
 
-    fn admit_address(&self, client: IpAddr) -> Option<HttpAddressPermit> {
+    fn admit_address(&self, client: IpAddr) -> Option<AddressConnectionSlot> {
         let is_short_of_memory = self.streams.is_short_of_memory();
         self.admission.address(client, is_short_of_memory)
     }

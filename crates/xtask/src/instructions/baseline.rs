@@ -20,7 +20,7 @@ const MIN_TOLERANCE: u64 = 100;
 
 /// The instructions and allocations of one iteration of a benchmark case.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct BenchmarkCost {
+pub(super) struct InstructionAndAllocCounts {
     pub(super) instructions: u64,
     pub(super) allocations: u64,
 }
@@ -42,9 +42,9 @@ struct BaselineEntry {
     because: String,
 }
 
-// === impl BenchmarkCost ===
+// === impl InstructionAndAllocCounts ===
 
-impl BenchmarkCost {
+impl InstructionAndAllocCounts {
     /// Whether this cost is more than 10 % above `other`, in instructions or in allocations.
     fn exceeds(self, other: Self) -> bool {
         let noise = MIN_TOLERANCE.max(other.instructions / 10);
@@ -69,15 +69,18 @@ impl BenchmarkBaseline {
     }
 
     /// The recorded instruction and allocation counts of a benchmark case.
-    pub(super) fn cost(&self, case: &str) -> Option<BenchmarkCost> {
-        self.cases.get(case).map(|entry| BenchmarkCost {
+    pub(super) fn cost(&self, case: &str) -> Option<InstructionAndAllocCounts> {
+        self.cases.get(case).map(|entry| InstructionAndAllocCounts {
             instructions: entry.instructions,
             allocations: entry.allocations,
         })
     }
 
     /// Reports cases that regressed by more than a tenth, are not recorded, or no longer exist.
-    pub(super) fn compare(&self, costs: &BTreeMap<String, BenchmarkCost>) -> Vec<CheckViolation> {
+    pub(super) fn compare(
+        &self,
+        costs: &BTreeMap<String, InstructionAndAllocCounts>,
+    ) -> Vec<CheckViolation> {
         let mut findings = Vec::new();
         for (case, cost) in costs {
             match self.cost(case) {
@@ -97,8 +100,8 @@ impl BenchmarkBaseline {
     }
 
     /// The number of benchmark cases whose instruction or allocation count is more than 10 % below the baseline.
-    pub(super) fn improved(&self, costs: &BTreeMap<String, BenchmarkCost>) -> usize {
-        let improved = |(case, cost): &(&String, &BenchmarkCost)| {
+    pub(super) fn improved(&self, costs: &BTreeMap<String, InstructionAndAllocCounts>) -> usize {
+        let improved = |(case, cost): &(&String, &InstructionAndAllocCounts)| {
             self.cost(case).is_some_and(|before| before.exceeds(**cost))
         };
         costs.iter().filter(improved).count()
@@ -107,7 +110,7 @@ impl BenchmarkBaseline {
     /// Records the cases that changed by more than a tenth, and returns their number.
     pub(super) fn update(
         &mut self,
-        costs: &BTreeMap<String, BenchmarkCost>,
+        costs: &BTreeMap<String, InstructionAndAllocCounts>,
         reason: &str,
     ) -> usize {
         std::env::consts::ARCH.clone_into(&mut self.architecture);
@@ -158,8 +161,8 @@ impl BenchmarkBaseline {
 mod tests {
     use super::*;
 
-    fn costs(instructions: u64, allocations: u64) -> BTreeMap<String, BenchmarkCost> {
-        let cost = BenchmarkCost {
+    fn costs(instructions: u64, allocations: u64) -> BTreeMap<String, InstructionAndAllocCounts> {
+        let cost = InstructionAndAllocCounts {
             instructions,
             allocations,
         };

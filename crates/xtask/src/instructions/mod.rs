@@ -16,7 +16,7 @@ use std::thread;
 
 use crate::finding::{CheckReport, CheckViolation};
 use crate::repository::{GitRepository, RepositoryError};
-use baseline::{BenchmarkBaseline, BenchmarkCost};
+use baseline::{BenchmarkBaseline, InstructionAndAllocCounts};
 
 /// The file that records the baseline instruction and allocation counts of each benchmark case.
 const BASELINE: &str = "benches/instructions.toml";
@@ -89,7 +89,7 @@ pub(crate) fn record(
 }
 
 #[expect(clippy::print_stdout, reason = "the costs are for reading")]
-fn print_costs(costs: &BTreeMap<String, BenchmarkCost>, baseline: &BenchmarkBaseline) {
+fn print_costs(costs: &BTreeMap<String, InstructionAndAllocCounts>, baseline: &BenchmarkBaseline) {
     for (case, cost) in costs {
         let before = baseline.cost(case).map_or(String::new(), |before| {
             format!(
@@ -105,7 +105,7 @@ fn print_costs(costs: &BTreeMap<String, BenchmarkCost>, baseline: &BenchmarkBase
 }
 
 /// Builds and measures all cases, one per CPU at a time.
-fn count() -> Result<BTreeMap<String, BenchmarkCost>, InstructionCountError> {
+fn count() -> Result<BTreeMap<String, InstructionAndAllocCounts>, InstructionCountError> {
     let program = build()?;
     let listed = run(Command::new(&program), "rookery-instructions")?;
     let cases: Vec<&str> = listed.lines().collect();

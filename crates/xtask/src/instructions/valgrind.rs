@@ -4,15 +4,18 @@ use std::path::Path;
 use std::process::Command;
 
 use super::InstructionCountError;
-use super::baseline::BenchmarkCost;
+use super::baseline::InstructionAndAllocCounts;
 
 /// Each benchmark case runs with a short and a long iteration count. Subtracting the results cancels out its set-up.
 const SHORT_RUN_ITERATIONS: u64 = 50;
 const LONG_RUN_ITERATIONS: u64 = 250;
 
 /// Counts the instructions and allocations of one iteration of a benchmark case.
-pub(super) fn cost(program: &Path, case: &str) -> Result<BenchmarkCost, InstructionCountError> {
-    Ok(BenchmarkCost {
+pub(super) fn cost(
+    program: &Path,
+    case: &str,
+) -> Result<InstructionAndAllocCounts, InstructionCountError> {
+    Ok(InstructionAndAllocCounts {
         instructions: count_per_iteration(program, case, instructions)?,
         allocations: count_per_iteration(program, case, allocations)?,
     })

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use rookery_stanza::{BareJid, RowId};
+use rookery_stanza::{BareJid, StoredMessageId};
 
 use super::sessions::TrackedSession;
 use super::{Checker, StreamId};
@@ -108,7 +108,7 @@ impl Checker {
         &mut self,
         at: &BareJid,
         stream: StreamId,
-        (number, row): (u64, Option<RowId>),
+        (number, row): (u64, Option<StoredMessageId>),
         is_sent: bool,
     ) {
         // An unstored message is sent again, with its copies, when a session returns it.

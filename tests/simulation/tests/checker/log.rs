@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rookery_stanza::{BareJid, RowId};
+use rookery_stanza::{BareJid, StoredMessageId};
 use rookery_storage::message_log::NewMessageRow;
 use tokio::time::Instant;
 
@@ -69,7 +69,7 @@ impl Checker {
     pub(crate) fn appended(
         &mut self,
         appended: PendingRow,
-        row: RowId,
+        row: StoredMessageId,
         is_repeat: bool,
     ) -> Vec<Hazard> {
         let mut hazards = Vec::new();
@@ -120,7 +120,7 @@ impl Checker {
     }
 
     /// Records that the log has stored the confirmation of these rows. Returns whether an earlier attempt failed.
-    pub(crate) fn confirmed(&mut self, account: &BareJid, rows: &[RowId]) -> bool {
+    pub(crate) fn confirmed(&mut self, account: &BareJid, rows: &[StoredMessageId]) -> bool {
         self.log_event(|| format!("   the log has confirmed {rows:?} of {account}"));
         let rows = rows.iter().map(|row| (account.clone(), *row));
         let rows: Vec<_> = rows.collect();
@@ -130,7 +130,7 @@ impl Checker {
     }
 
     /// Records that the log has failed to store a confirmation.
-    pub(crate) fn not_confirmed(&mut self, account: &BareJid, rows: &[RowId]) {
+    pub(crate) fn not_confirmed(&mut self, account: &BareJid, rows: &[StoredMessageId]) {
         self.log_event(|| format!("   the log has failed to confirm {rows:?} of {account}"));
         let rows = rows.iter().map(|row| (account.clone(), *row));
         self.unpersisted.extend(rows.clone());

@@ -31,7 +31,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use rookery_delivery::{SenderCredit, SessionDelivery};
-use rookery_stanza::{BareJid, IqType, Jid, PresenceType, RowId, Stanza, StanzaType, ns};
+use rookery_stanza::{BareJid, IqType, Jid, PresenceType, Stanza, StanzaType, StoredMessageId, ns};
 use tokio::time::Instant;
 
 use carbons::CarbonRecipients;
@@ -111,21 +111,21 @@ pub(crate) struct Checker {
     seen: BTreeMap<StreamId, ReceiveRecord>,
     copied: BTreeMap<(BareJid, u64), CarbonRecipients>,
     /// The row id of each message in each log, and the reverse map.
-    ids: BTreeMap<(BareJid, u64), RowId>,
-    numbers: BTreeMap<(BareJid, RowId), u64>,
+    ids: BTreeMap<(BareJid, u64), StoredMessageId>,
+    numbers: BTreeMap<(BareJid, StoredMessageId), u64>,
     /// The sessions that a row was addressed or first delivered to. Other sessions may receive it late.
-    addressees: BTreeMap<(BareJid, RowId), Vec<StreamId>>,
+    addressees: BTreeMap<(BareJid, StoredMessageId), Vec<StreamId>>,
     /// Rows that arrived while a connected client could receive them, and so need no push notification.
-    attended: BTreeSet<(BareJid, RowId)>,
+    attended: BTreeSet<(BareJid, StoredMessageId)>,
     /// Messages that may arrive late: their read failed, or their append failed but may have taken effect.
     late: BTreeSet<(BareJid, u64)>,
     /// Rows whose confirmation the log has stored, and rows whose confirmation it has failed to store.
-    confirmed: BTreeSet<(BareJid, RowId)>,
-    unpersisted: BTreeSet<(BareJid, RowId)>,
+    confirmed: BTreeSet<(BareJid, StoredMessageId)>,
+    unpersisted: BTreeSet<(BareJid, StoredMessageId)>,
     /// Rows whose confirmation has failed at least once.
-    ever_unpersisted: BTreeSet<(BareJid, RowId)>,
+    ever_unpersisted: BTreeSet<(BareJid, StoredMessageId)>,
     /// The rows that the client at each full JID has confirmed.
-    client_has: BTreeSet<(Jid, RowId)>,
+    client_has: BTreeSet<(Jid, StoredMessageId)>,
     /// Messages that have triggered a push notification, and those for which that is no longer known.
     pushed: BTreeSet<(BareJid, u64)>,
     perhaps_pushed: BTreeSet<(BareJid, u64)>,
@@ -283,7 +283,7 @@ impl Checker {
     }
 
     /// Checks that messages and row ids correspond one to one in an account's log.
-    fn check_stable_id(&mut self, account: &BareJid, number: u64, row: RowId) {
+    fn check_stable_id(&mut self, account: &BareJid, number: u64, row: StoredMessageId) {
         let id = *self.ids.entry((account.clone(), number)).or_insert(row);
         self.require(id == row, || {
             format!("message {number} of {account} is {id} and {row}")
@@ -390,7 +390,7 @@ impl Checker {
     fn row_handed(
         &mut self,
         (account, to): (&BareJid, StreamId),
-        (number, row, is_delayed): (u64, RowId, bool),
+        (number, row, is_delayed): (u64, StoredMessageId, bool),
         disk: &Disk,
     ) {
         self.check_stable_id(account, number, row);
@@ -420,7 +420,7 @@ impl Checker {
     }
 
     /// Records that a session has confirmed these rows for its client.
-    pub(crate) fn client_confirms(&mut self, client: &Jid, rows: &[RowId]) {
+    pub(crate) fn client_confirms(&mut self, client: &Jid, rows: &[StoredMessageId]) {
         self.log_event(|| format!("   {client} has {rows:?}"));
         let rows = rows.iter().map(|row| (client.clone(), *row));
         self.client_has.extend(rows);

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use rookery_stanza::{BareJid, RowId};
+use rookery_stanza::{BareJid, StoredMessageId};
 
 use super::sessions::TrackedSession;
 use super::{Checker, StreamId};
@@ -14,31 +14,31 @@ pub(super) struct ReceiveRecord {
     messages: BTreeMap<StreamId, u64>,
     requests: BTreeMap<StreamId, u64>,
     /// The rows that were delivered to the session.
-    rows: BTreeSet<RowId>,
+    rows: BTreeSet<StoredMessageId>,
     /// The messages that the client has read.
     pub(super) read: BTreeSet<u64>,
     /// Carbon copies that were delivered to the session, and those that the client has read.
     pub(super) given_copies: BTreeSet<u64>,
     pub(super) copies: BTreeSet<(u64, bool)>,
     /// The highest row received without a delay, and the highest overall.
-    live: Option<RowId>,
-    highest: Option<RowId>,
+    live: Option<StoredMessageId>,
+    highest: Option<StoredMessageId>,
     /// The highest row received while the session took messages for the bare JID.
-    taken: Option<RowId>,
+    taken: Option<StoredMessageId>,
     /// Rows delivered while the session took no messages for the bare JID, and rows for which that is uncertain.
-    direct_only: BTreeSet<RowId>,
-    perhaps_direct: BTreeSet<RowId>,
+    direct_only: BTreeSet<StoredMessageId>,
+    perhaps_direct: BTreeSet<StoredMessageId>,
 }
 
 // === impl ReceiveRecord ===
 
 impl ReceiveRecord {
-    pub(super) fn record_row(&mut self, row: RowId) {
+    pub(super) fn record_row(&mut self, row: StoredMessageId) {
         self.rows.insert(row);
     }
 
     /// Records that the client reads a row. Returns the newer row that has overtaken it, if any.
-    fn overtaken_by(&mut self, row: RowId) -> Option<RowId> {
+    fn overtaken_by(&mut self, row: StoredMessageId) -> Option<StoredMessageId> {
         let is_direct_only = self.direct_only.contains(&row);
         let before = if is_direct_only {
             self.highest
@@ -63,7 +63,7 @@ impl Checker {
     pub(super) fn classify_row(
         &mut self,
         to: StreamId,
-        row: RowId,
+        row: StoredMessageId,
         (is_delayed, is_early): (bool, bool),
     ) {
         let takes = self.sessions.get(&to).and_then(TrackedSession::takes);
@@ -110,7 +110,7 @@ impl Checker {
     }
 
     /// Checks that undelayed rows arrive in log order.
-    pub(super) fn live(&mut self, stream: StreamId, row: RowId) {
+    pub(super) fn live(&mut self, stream: StreamId, row: StoredMessageId) {
         let seen = self.seen.entry(stream).or_default();
         let before = seen.live.replace(row);
         self.require(before.is_none_or(|before| before < row), || {
@@ -124,7 +124,7 @@ impl Checker {
         at: &BareJid,
         stream: StreamId,
         number: u64,
-        (row, is_delayed): (Option<RowId>, bool),
+        (row, is_delayed): (Option<StoredMessageId>, bool),
     ) {
         self.trace(number ^ stream.0 << 40);
         let Some(sent) = self.messages.get_mut(&number) else {
@@ -179,7 +179,12 @@ impl Checker {
     }
 
     /// Whether a row was addressed to this session, or to the next session that takes messages.
-    pub(super) fn is_addressee(&self, account: &BareJid, row: RowId, stream: StreamId) -> bool {
+    pub(super) fn is_addressee(
+        &self,
+        account: &BareJid,
+        row: StoredMessageId,
+        stream: StreamId,
+    ) -> bool {
         let addressees = self.addressees.get(&(account.clone(), row));
         addressees.is_none_or(|addressees| addressees.contains(&stream))
     }

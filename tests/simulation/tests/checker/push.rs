@@ -1,6 +1,6 @@
 //! Checks that owed messages trigger push notifications (XEP-0357).
 
-use rookery_stanza::{BareJid, RowId};
+use rookery_stanza::{BareJid, StoredMessageId};
 use tokio::time::Instant;
 
 use super::Checker;
@@ -41,7 +41,7 @@ impl Checker {
     }
 
     /// Records rows that a session has returned. They need no push if another connected client can receive them.
-    pub(super) fn rows_returned(&mut self, account: &BareJid, rows: &[RowId]) {
+    pub(super) fn rows_returned(&mut self, account: &BareJid, rows: &[StoredMessageId]) {
         if self.is_attended(account) {
             let rows = rows.iter().map(|row| (account.clone(), *row));
             self.attended.extend(rows);

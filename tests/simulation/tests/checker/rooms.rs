@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use rookery_stanza::{BareJid, Jid, PresenceType, RowId, Stanza, StanzaType};
+use rookery_stanza::{BareJid, Jid, PresenceType, Stanza, StanzaType, StoredMessageId};
 
 use super::{Checker, REMOTE_STREAM, StreamId};
 use crate::hazard::Hazard;
@@ -17,7 +17,7 @@ pub(super) struct TrackedOccupant {
     /// While the room has confirmed the join: the number of the last room message sent before that.
     inside_since: Option<u64>,
     was_removed: bool,
-    received: BTreeSet<RowId>,
+    received: BTreeSet<StoredMessageId>,
 }
 
 /// A message to a room.
@@ -107,7 +107,7 @@ impl Checker {
     pub(crate) fn check_room(
         &mut self,
         room: &BareJid,
-        archive: &[(RowId, u64)],
+        archive: &[(StoredMessageId, u64)],
         occupants: &BTreeSet<Jid>,
         living: &BTreeSet<StreamId>,
     ) {
@@ -152,7 +152,7 @@ impl Checker {
     }
 
     /// Finds a message in the archive that is duplicated or out of its sender's order.
-    fn find_misordered(&self, archive: &[(RowId, u64)]) -> Option<String> {
+    fn find_misordered(&self, archive: &[(StoredMessageId, u64)]) -> Option<String> {
         let mut last = BTreeMap::new();
         archive.iter().find_map(|(_, number)| {
             let message = self.room_messages.get(number).filter(|it| !it.is_refused)?;

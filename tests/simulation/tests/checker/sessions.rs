@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use rookery_stanza::{BareJid, Jid, RowId, Stanza};
+use rookery_stanza::{BareJid, Jid, Stanza, StoredMessageId};
 use rookery_storage::message_log::RetentionReason;
 
 use super::{Checker, StreamId};
@@ -123,7 +123,7 @@ impl Checker {
     }
 
     /// Records that a session ends and returns these rows.
-    pub(crate) fn ends(&mut self, stream: StreamId, rows: &[RowId]) -> Vec<Hazard> {
+    pub(crate) fn ends(&mut self, stream: StreamId, rows: &[StoredMessageId]) -> Vec<Hazard> {
         self.log_event(|| format!("   {stream:?} ends and returns {rows:?}"));
         self.may_end(stream);
         let Some(session) = self.sessions.remove(&stream) else {

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
 use rookery_routing::{
-    ClusterRoutingTable, CommandAnswer, MemberId, ProtocolVersionRange, RoutingCommand,
+    ClusterRoutingTable, MemberId, ProtocolVersionRange, RoutingCommand, RoutingCommandResult,
 };
 use tokio::sync::Notify;
 
@@ -36,13 +36,13 @@ impl ConsensusLog {
             versions: VERSIONS,
         });
         match answer {
-            CommandAnswer::Admitted(id) => id,
+            RoutingCommandResult::Admitted(id) => id,
             answer => panic!("{answer:?}"),
         }
     }
 
     /// Commits an entry. Returns its index and the answer for its proposer.
-    pub(super) fn add(&self, command: RoutingCommand) -> (usize, CommandAnswer) {
+    pub(super) fn add(&self, command: RoutingCommand) -> (usize, RoutingCommandResult) {
         let mut log = self.log.lock();
         log.push(command.clone());
         let index = log.len();

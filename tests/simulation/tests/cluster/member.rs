@@ -7,7 +7,9 @@ use futures_util::future::BoxFuture;
 use rookery_cluster::{AppliedRaftEntry, ProposeError, ReplicatedLog, RoutingTableView};
 use rookery_delivery::NodeId;
 use rookery_lifecycle::TaskScope;
-use rookery_routing::{ClusterRoutingTable, CommandAnswer, MemberId, RoutingCommand, RunId};
+use rookery_routing::{
+    ClusterRoutingTable, MemberId, NodeProcessId, RoutingCommand, RoutingCommandResult,
+};
 use tokio::sync::mpsc;
 
 use super::consensus::{ConsensusLog, VERSIONS, Watermark, address};
@@ -22,7 +24,7 @@ pub(super) struct Member {
     process: Arc<NodeProcess>,
     consensus: Arc<ConsensusLog>,
     node: usize,
-    pub(super) run: RunId,
+    pub(super) run: NodeProcessId,
     pub(super) table: Arc<ClusterRoutingTable>,
     applied: Watermark,
 }
@@ -43,7 +45,7 @@ impl Member {
             address: address(node),
             versions: VERSIONS,
         });
-        let CommandAnswer::Registered(run) = answer else {
+        let RoutingCommandResult::Registered(run) = answer else {
             panic!("{answer:?}");
         };
         let (table, applied) = (ClusterRoutingTable::new(), Watermark::default());
@@ -105,7 +107,7 @@ impl ReplicatedLog for Member {
     fn propose<'a>(
         &'a self,
         command: &'a RoutingCommand,
-    ) -> BoxFuture<'a, Result<CommandAnswer, ProposeError>> {
+    ) -> BoxFuture<'a, Result<RoutingCommandResult, ProposeError>> {
         async move {
             self.context.pause("proposal", self.node).await;
             self.process.until_reachable().await;
@@ -140,7 +142,7 @@ impl RoutingTableView for Member {
 
     fn address(&self, node: NodeId) -> Option<Arc<str>> {
         let members = self.table.members();
-        let run = RunId(u32::try_from(node.0).unwrap());
+        let run = NodeProcessId(u32::try_from(node.0).unwrap());
         let member = members.get(members.owner(run)?)?;
         Some(Arc::clone(&member.address))
     }

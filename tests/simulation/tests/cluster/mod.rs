@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use rookery_cluster::{
-    AppliedRaftEntry, ClusterSessionTransfer, ClusterView, ClusterViewParts, PeerForwarder,
+    AppliedRaftEntry, ClusterSessionTransfer, ClusterView, ClusterViewDependencies, PeerForwarder,
     PeerQueueLimits, ProposalQueue, ResourceConflictPolicy, SessionTransferService,
 };
 use rookery_delivery::{ClusterHandler, DomainServices, SessionId};
@@ -96,7 +96,7 @@ impl Cluster {
         self.network.connect(node, endpoint);
         let events = member.start(scope);
         let proposals = ProposalQueue::start(member.clone(), run, scope).unwrap();
-        let view = ClusterView::new(ClusterViewParts {
+        let view = ClusterView::new(ClusterViewDependencies {
             member: id,
             run,
             first_epoch: 0,

@@ -10,8 +10,8 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{FutureExt as _, StreamExt as _};
 use parking_lot::Mutex;
-use rookery_cluster::{PeerApi, PeerForwarder, ProgressReportStream, SessionTransferService};
-use rookery_routing::{MemberId, RunId};
+use rookery_cluster::{PeerAckStream, PeerApi, PeerForwarder, SessionTransferService};
+use rookery_routing::{MemberId, NodeProcessId};
 use rookery_wire::RpcCaller;
 use rookery_wire::forwarding::{Batch, Progress};
 use rookery_wire::sessions::{GiveRequest, GiveResponse, TakeRequest};
@@ -59,7 +59,7 @@ impl Network {
         context: &Arc<RunContext>,
         process: &Arc<NodeProcess>,
         node: usize,
-        run: RunId,
+        run: NodeProcessId,
     ) -> Arc<SimulatedPeers> {
         Arc::new(SimulatedPeers {
             context: Arc::clone(context),
@@ -125,7 +125,7 @@ impl SimulatedPeers {
     }
 
     /// Delays the progress reports that the receiver sends back.
-    fn answers(self, remote: Endpoint, answers: ProgressReportStream) -> ProgressReportStream {
+    fn answers(self, remote: Endpoint, answers: PeerAckStream) -> PeerAckStream {
         let answers = answers.then(move |answer: Result<Progress, Status>| {
             let (peers, remote) = (self.clone(), remote.clone());
             async move {
@@ -157,7 +157,7 @@ impl PeerApi for SimulatedPeers {
         &self,
         address: &str,
         messages: BoxStream<'static, Batch>,
-    ) -> BoxFuture<'static, Result<ProgressReportStream, Status>> {
+    ) -> BoxFuture<'static, Result<PeerAckStream, Status>> {
         let (peers, address) = (self.clone(), address.to_owned());
         async move {
             let remote = peers.reach(&address).await;

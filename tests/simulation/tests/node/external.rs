@@ -6,8 +6,8 @@ use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 use rookery_delivery::{
-    ClusterNodes, DomainService, RejectedStanza, RemoteOccupantPositions, ServiceInlet,
-    ServicePlacement, ServiceStanza, UnreachableReason,
+    ClusterNodes, DomainService, RejectedStanza, RemoteRoomDeduplicator, ServicePlacement,
+    ServiceStanza, ServiceStanzaSink, UnreachableReason,
 };
 use rookery_stanza::{BareJid, Jid};
 use tokio::sync::Notify;
@@ -25,10 +25,10 @@ pub(crate) struct ExternalLink {
     pub(crate) is_connected: AtomicBool,
     queue: Mutex<VecDeque<ServiceStanza>>,
     queued: Notify,
-    occupants: Mutex<RemoteOccupantPositions>,
+    occupants: Mutex<RemoteRoomDeduplicator>,
     /// The link has no stream, because the name of the remote domain is not resolved yet.
     is_connecting: AtomicBool,
-    pub(super) inlet: OnceLock<Arc<dyn ServiceInlet>>,
+    pub(super) inlet: OnceLock<Arc<dyn ServiceStanzaSink>>,
     pub(super) nodes: OnceLock<Arc<dyn ClusterNodes>>,
 }
 
@@ -58,7 +58,7 @@ impl ExternalLink {
 
     /// Writes the queued stanzas, once the name of the remote domain is resolved.
     #[expect(clippy::infinite_loop, reason = "it ends with the run")]
-    pub(super) async fn write(self: Arc<Self>, inlet: Arc<dyn ServiceInlet>) {
+    pub(super) async fn write(self: Arc<Self>, inlet: Arc<dyn ServiceStanzaSink>) {
         self.queued.notified().await;
         if !self.is_component {
             self.context.resolve(self.process.node, 4000).await;
@@ -131,7 +131,7 @@ impl DomainService for ExternalLink {
             .is_some_and(|it| it.home(&domain).is_some());
         if has_moved && self.is_connecting.load(Ordering::Relaxed) && !self.is_empty() {
             let unstarted = std::mem::take(&mut *self.queue.lock());
-            *self.occupants.lock() = RemoteOccupantPositions::default();
+            *self.occupants.lock() = RemoteRoomDeduplicator::default();
             self.inlet.get().unwrap().not_owner(unstarted.into());
         }
     }

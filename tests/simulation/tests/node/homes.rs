@@ -9,11 +9,11 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use rookery_delivery::{
-    BindRefused, BindRequest, BoundResource, CreditPermit, HomeOverloaded, SenderCredit,
+    BindRefused, BindRequest, BoundResource, FlowControlPermit, HomeOverloaded, SenderCredit,
     SessionDelivery, SessionId, SessionKey, TrafficLoad,
 };
 use rookery_stanza::payload::client_state::ClientState;
-use rookery_stanza::{BareJid, Jid, RowId, Stanza, StanzaType};
+use rookery_stanza::{BareJid, Jid, Stanza, StanzaType, StoredMessageId};
 use tokio::time::Instant;
 
 use super::NodeProcess;
@@ -39,9 +39,9 @@ pub(super) struct InstrumentedHomes {
 #[derive(Default)]
 struct MutantState {
     /// Each session's last batch, held back so that the next one overtakes it.
-    overtaken: Mutex<BTreeMap<SessionId, (Vec<Stanza>, CreditPermit)>>,
+    overtaken: Mutex<BTreeMap<SessionId, (Vec<Stanza>, FlowControlPermit)>>,
     /// Permits that are never released.
-    forgotten: Mutex<Vec<CreditPermit>>,
+    forgotten: Mutex<Vec<FlowControlPermit>>,
     /// The last request delivered to each session.
     requests: Mutex<BTreeMap<SessionId, SessionDelivery>>,
 }
@@ -85,7 +85,12 @@ impl InstrumentedHomes {
     }
 
     /// Applies the mutants that affect a client's outgoing stanzas.
-    fn mutate(&self, session: &SessionKey, batch: &mut Vec<Stanza>, permit: &mut CreditPermit) {
+    fn mutate(
+        &self,
+        session: &SessionKey,
+        batch: &mut Vec<Stanza>,
+        permit: &mut FlowControlPermit,
+    ) {
         let context = &self.context;
         let is_message = |stanza: &Stanza| matches!(stanza.kind, StanzaType::Message(_));
         let account = session.jid.bare();
@@ -106,7 +111,7 @@ impl InstrumentedHomes {
     }
 
     /// Applies `Mutant::Overtake`: holds back every other batch and sends it after the next one.
-    fn overtake(&self, session: &SessionKey, batch: &mut Vec<Stanza>, permit: &CreditPermit) {
+    fn overtake(&self, session: &SessionKey, batch: &mut Vec<Stanza>, permit: &FlowControlPermit) {
         if !self.context.has(Mutant::Overtake) {
             return;
         }
@@ -121,7 +126,7 @@ impl InstrumentedHomes {
 }
 
 /// Creates a permit that belongs to no client's credit.
-fn unowned_permit() -> CreditPermit {
+fn unowned_permit() -> FlowControlPermit {
     let load = TrafficLoad {
         stanzas: 1,
         bytes: 1,
@@ -182,7 +187,7 @@ impl rookery_delivery::AccountHomes for InstrumentedHomes {
             return Err(HomeOverloaded(undelivered));
         }
         let rows = undelivered.iter().filter_map(|one| one.custody.row());
-        let rows: Vec<RowId> = rows.collect();
+        let rows: Vec<StoredMessageId> = rows.collect();
         let hazards = self.context.checker().ends(StreamId(session.id.0), &rows);
         self.context.record_all(hazards);
         if self.context.has(Mutant::ForgetUndelivered) {
@@ -197,7 +202,7 @@ impl rookery_delivery::AccountHomes for InstrumentedHomes {
         &self,
         session: &SessionKey,
         mut batch: Vec<Stanza>,
-        mut permit: CreditPermit,
+        mut permit: FlowControlPermit,
     ) -> Result<(), HomeOverloaded<Vec<Stanza>>> {
         if self.process.is_dead() {
             return Ok(());
@@ -215,8 +220,8 @@ impl rookery_delivery::AccountHomes for InstrumentedHomes {
     fn confirmed(
         &self,
         session: &SessionKey,
-        rows: Vec<RowId>,
-    ) -> Result<(), HomeOverloaded<Vec<RowId>>> {
+        rows: Vec<StoredMessageId>,
+    ) -> Result<(), HomeOverloaded<Vec<StoredMessageId>>> {
         if self.process.is_dead() {
             return Ok(());
         }

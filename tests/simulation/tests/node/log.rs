@@ -11,12 +11,12 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use parking_lot::Mutex;
-use rookery_stanza::{BareJid, RowId};
+use rookery_stanza::{BareJid, StoredMessageId};
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
-    AppendOutcome, ArchiveFilter, ArchiveIdRange, MessageLog, MessageLogOpenOutcome,
-    MessageLogScan, MessageLogTail, MessageRetention, MessageRow, MessageRowSet, NewMessageRow,
-    RetentionOutcome, ScannedRows,
+    AppendOutcome, ArchiveFilter, ArchiveIdRange, ArchivedOrUndelivered, MessageLog,
+    MessageLogEndSummary, MessageLogOpenOutcome, MessageLogScan, MessageLogScanResult,
+    MessageRetention, MessageRow, NewMessageRow, RetentionOutcome,
 };
 use tokio::time::{Instant, sleep};
 
@@ -219,7 +219,7 @@ impl FaultyLog {
         let is_backwards = self.context.has(Mutant::AppendBackwards);
         if is_backwards {
             // Swap the ids too, or the log would refuse the rows.
-            let ids: Vec<RowId> = messages.iter().map(|row| row.id).collect();
+            let ids: Vec<StoredMessageId> = messages.iter().map(|row| row.id).collect();
             messages.reverse();
             if messages
                 .iter()
@@ -260,9 +260,9 @@ impl FaultyLog {
     async fn scan_owed(
         &self,
         account: &BareJid,
-        after: Option<RowId>,
+        after: Option<StoredMessageId>,
         limit: usize,
-    ) -> StoreReturn<ScannedRows> {
+    ) -> StoreReturn<MessageLogScanResult> {
         let context = &*self.context;
         if self.confirmed_at.lock().get(account) == Some(&Instant::now()) {
             context.record(Hazard::ReadWaitedForConfirmation);
@@ -289,7 +289,7 @@ impl FaultyLog {
             return Err(StoreFault::error());
         }
         self.mutate_page(&mut rows);
-        Ok(ScannedRows { rows, is_last })
+        Ok(MessageLogScanResult { rows, is_last })
     }
 
     fn mutate_page(&self, page: &mut Vec<MessageRow>) {
@@ -301,7 +301,7 @@ impl FaultyLog {
         }
         if self.context.has(Mutant::ChangeRowId) {
             for row in page {
-                row.id = RowId::from_halves(row.id.order(), row.id.salt() ^ 1);
+                row.id = StoredMessageId::from_halves(row.id.order(), row.id.salt() ^ 1);
             }
         }
     }
@@ -327,7 +327,7 @@ impl MessageLog for FaultyLog {
         opened
     }
 
-    async fn tail(&self, account: &BareJid) -> StoreReturn<MessageLogTail> {
+    async fn tail(&self, account: &BareJid) -> StoreReturn<MessageLogEndSummary> {
         self.disk.log().tail(account).await
     }
 
@@ -339,7 +339,7 @@ impl MessageLog for FaultyLog {
         true
     }
 
-    async fn confirm(&self, account: &BareJid, rows: Vec<RowId>) -> StoreReturn<()> {
+    async fn confirm(&self, account: &BareJid, rows: Vec<StoredMessageId>) -> StoreReturn<()> {
         let context = &*self.context;
         if context.has(Mutant::ConfirmHangs) {
             pending::<()>().await;
@@ -376,7 +376,7 @@ impl MessageLog for FaultyLog {
         scan: MessageLogScan,
         limit: usize,
         bytes: usize,
-    ) -> StoreReturn<ScannedRows> {
+    ) -> StoreReturn<MessageLogScanResult> {
         match scan {
             MessageLogScan::Owed { after } => self.scan_owed(account, after, limit).await,
             scan => self.disk.log().scan(account, scan, limit, bytes).await,
@@ -386,8 +386,8 @@ impl MessageLog for FaultyLog {
     async fn get(
         &self,
         account: &BareJid,
-        set: MessageRowSet,
-        ids: &[RowId],
+        set: ArchivedOrUndelivered,
+        ids: &[StoredMessageId],
         bytes: usize,
     ) -> StoreReturn<Vec<Option<MessageRow>>> {
         self.disk.log().get(account, set, ids, bytes).await
@@ -410,7 +410,12 @@ impl MessageLog for FaultyLog {
         self.disk.log().span(account).await
     }
 
-    async fn replace(&self, account: &BareJid, row: RowId, payload: Bytes) -> StoreReturn<bool> {
+    async fn replace(
+        &self,
+        account: &BareJid,
+        row: StoredMessageId,
+        payload: Bytes,
+    ) -> StoreReturn<bool> {
         self.disk.log().replace(account, row, payload).await
     }
 

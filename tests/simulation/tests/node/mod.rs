@@ -26,13 +26,13 @@ use actix_rt::Arbiter;
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use rookery_delivery::{
-    ClusterNodes, LocalSessions, SenderCredit, ServiceDirectory as _, ServiceInlet as _,
+    ClusterNodes, LocalSessions, SenderCredit, ServiceDirectory as _, ServiceStanzaSink as _,
     SessionRestorePeers, TrafficLoad,
 };
 use rookery_extension::{FeatureRegistry, VirtualHost, VirtualHosts};
 use rookery_lifecycle::{Clock, TaskScope};
 use rookery_session::{NodeSessions, SessionContext};
-use rookery_shards::{AccountRouter, AccountRouterDeps, SavedSessions};
+use rookery_shards::{AccountRouter, AccountRouterDeps, SessionSaver};
 use rookery_stanza::{BareJid, Stanza};
 use rookery_storage::memory::MemoryStore;
 use rookery_telemetry::MetricRegistry as Metrics;
@@ -94,7 +94,7 @@ pub(crate) struct Node {
     pub(crate) sessions: Arc<SessionContext>,
     /// The interface through which other nodes reach the node's sessions.
     local_sessions: Arc<dyn LocalSessions>,
-    saved: SavedSessions,
+    saved: SessionSaver,
     /// Held until the saved sessions are restored.
     expected: Cell<Option<OwnedRwLockWriteGuard<()>>>,
     metrics: Metrics,
@@ -180,7 +180,7 @@ impl Node {
         let peers = |joined: &ClusterHandle| -> Arc<dyn SessionRestorePeers> {
             Arc::new(joined.peer_sessions())
         };
-        let saved = SavedSessions::new(joined.as_ref().map(peers));
+        let saved = SessionSaver::new(joined.as_ref().map(peers));
         let sessions = sessions(context, &homes, &saved, (clock, &metrics));
         let local_sessions = Arc::new(InstrumentedSessions {
             homes: homes.clone(),
@@ -321,7 +321,8 @@ fn session_homes(
         return shards;
     };
     let view = Arc::clone(&joined.view);
-    let homes = rookery_cluster::ClusterHomes::new(view, shards, CONFLICT_POLICY, scope.clone());
+    let homes =
+        rookery_cluster::ClusterAccountHomes::new(view, shards, CONFLICT_POLICY, scope.clone());
     Arc::new(homes)
 }
 
@@ -329,7 +330,7 @@ fn session_homes(
 fn sessions(
     context: &Arc<RunContext>,
     homes: &InstrumentedHomes,
-    saved: &SavedSessions,
+    saved: &SessionSaver,
     (clock, metrics): (Clock, &Metrics),
 ) -> Arc<SessionContext> {
     let session_transfer = Arc::new(InstrumentedTransfer {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use rookery_delivery::{
     AccountHomes as _, BatchRejectReason, RejectedBatch, SessionCloseReason, SessionDelivery,
-    SessionKey, SessionPort, StanzaCustody,
+    SessionKey, SessionPort, StanzaRecoveryMode,
 };
 use rookery_stanza::payload::carbon::{CarbonDirection, CarbonPayload};
 use rookery_stanza::{MessageType, Stanza, StanzaType, ns};
@@ -88,7 +88,7 @@ impl InstrumentedPort {
         let copy = copy.into_message(&self.session.jid.bare(), kind);
         SessionDelivery {
             stanza: copy.with_to(self.session.jid.clone()),
-            custody: StanzaCustody::Copy(None),
+            custody: StanzaRecoveryMode::Copy(None),
             since: None,
         }
     }
@@ -110,7 +110,7 @@ impl InstrumentedPort {
                 if let Some(row) =
                     inspect::carbon(&one.stanza).and_then(|_| inspect::row_in(one.stanza.payload()))
                 {
-                    one.custody = StanzaCustody::Log(row);
+                    one.custody = StanzaRecoveryMode::Log(row);
                 }
             }
         }

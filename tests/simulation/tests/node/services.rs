@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use actix_rt::ArbiterHandle;
-use rookery_delivery::{ClusterNodes, DomainService, DomainServices, ServiceInlet};
-use rookery_homes::ServiceEnvironment;
+use rookery_delivery::{ClusterNodes, DomainService, DomainServices, ServiceStanzaSink};
+use rookery_homes::ServiceHomesDeps;
 use rookery_lifecycle::{Clock, TaskScope};
 use rookery_muc::MucService;
 use rookery_pubsub_service::PubsubService;
@@ -75,7 +75,7 @@ impl NodeServices {
     }
 
     pub(super) fn open(&self, router: &AccountRouter, running: ServiceRuntime) {
-        let inlet: Arc<dyn ServiceInlet> = Arc::new(router.clone());
+        let inlet: Arc<dyn ServiceStanzaSink> = Arc::new(router.clone());
         for socket in [&self.remote, &self.component] {
             socket.inlet.get_or_init(|| Arc::clone(&inlet));
             if let Some(nodes) = &running.nodes {
@@ -85,7 +85,7 @@ impl NodeServices {
             running.scope.spawn("socket", write).unwrap();
         }
         let (store, log) = (running.store, running.log);
-        let environment = ServiceEnvironment {
+        let environment = ServiceHomesDeps {
             entities: EntityStorage { store, log },
             arbiters: running.arbiters,
             inlet,

@@ -7,9 +7,9 @@ use rookery_stanza::BareJid;
 use rookery_storage::memory::MemoryStore;
 use rookery_storage::message_log::{MessageLog as _, MessageLogOpenOutcome};
 use rookery_storage::{
-    AccountRecord, AccountStore, CreateOutcome, RecordStore, RecordUpdate, RecordUpdateOutcome,
-    RosterStore, RosterUpdate, ScramCredentials, SearchTerm, StoreError, StoredAccountState,
-    StoredEntityKind, WriteFence,
+    AccountRecord, AccountStore, EntityCreateOutcome, RecordStore, RecordUpdate,
+    RecordUpdateOutcome, RosterStore, RosterUpdate, ScramCredentials, SearchTerm, StoreError,
+    StoredAccountState, StoredEntityKind, WriteFence,
 };
 
 use super::log::{StoreFault, pause};
@@ -129,7 +129,7 @@ impl AccountStore for FaultyStore {
     async fn create_entities(
         &self,
         entities: Vec<(BareJid, StoredEntityKind)>,
-    ) -> StoreReturn<Vec<CreateOutcome>> {
+    ) -> StoreReturn<Vec<EntityCreateOutcome>> {
         self.memory.create_entities(entities).await
     }
 

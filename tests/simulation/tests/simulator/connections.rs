@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use rookery_delivery::{BindParams, QueueBudget, SessionId};
+use rookery_delivery::{BindParams, SessionId, SessionQueueByteLimit};
 use rookery_session::stream_management::{ResumptionId, SmResumeRequest};
 use rookery_session::{ConnectionId as SessionLink, SessionActor, SessionBindRequest};
 use tokio::time::Instant;
@@ -195,7 +195,7 @@ impl Simulator {
         );
         let shared = &node.sessions;
         let queued = shared.metrics.shared.queued.clone();
-        let budget = Arc::new(QueueBudget::new(
+        let budget = Arc::new(SessionQueueByteLimit::new(
             shared.config.get().max_outgoing_bytes,
             queued,
         ));

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use rookery_delivery::{
     SessionCloseReason, SessionDelivery, SessionId, SessionKey, SessionRegistration,
 };
-use rookery_stanza::RowId;
+use rookery_stanza::StoredMessageId;
 use rookery_storage::StoreError;
 use rookery_storage::record::{RecordError, VersionedRecord};
 
@@ -32,7 +32,7 @@ pub fn decode_legacy_sessions(known: &[u8]) -> Result<Vec<SessionRegistration>, 
         Ok(SessionRegistration {
             key: SessionKey { jid, id },
             state: message.to_record().into(),
-            unconfirmed: unconfirmed.into_iter().map(RowId::from).collect(),
+            unconfirmed: unconfirmed.into_iter().map(StoredMessageId::from).collect(),
             confirmed: Vec::new(),
             is_suspended: false,
         })
@@ -45,7 +45,7 @@ pub fn decode_legacy_sessions(known: &[u8]) -> Result<Vec<SessionRegistration>, 
 impl Account {
     /// Serialises the state of a session, and returns it with the ids of the messages that its client has not
     /// confirmed.
-    pub fn serialize_session(&self, id: SessionId) -> Option<(Bytes, Vec<RowId>)> {
+    pub fn serialize_session(&self, id: SessionId) -> Option<(Bytes, Vec<StoredMessageId>)> {
         let session = self.sessions.get(id)?;
         let mut message = session::write(session, &self.feature_state, self.pushes);
         message.last_unavailable = self.last_unavailable;

@@ -2,7 +2,7 @@
 
 use prost::Message;
 use rookery_extension::{FeatureStateMap, SerializedSessionData};
-use rookery_stanza::RowId;
+use rookery_stanza::StoredMessageId;
 use rookery_storage::record::{RecordError, VersionedRecord};
 
 /// All sessions of an account in one record, as earlier server versions saved them when a single node stopped.
@@ -46,7 +46,7 @@ pub(super) struct HomeSessionRecord {
     pub(super) kept: Vec<FeatureStateRecord>,
     /// The messages that the client has not confirmed. Set only inside an [`LegacyAccountRecord`].
     #[prost(message, repeated, tag = "14")]
-    pub(super) unconfirmed: Vec<RowIdRecord>,
+    pub(super) unconfirmed: Vec<MessageLogIdRecord>,
     /// The session's backlog. Absent unless the session has yet to catch up with the message log.
     #[prost(message, optional, tag = "15")]
     pub(super) backlog: Option<BacklogRecord>,
@@ -61,7 +61,7 @@ pub(super) struct HomeSessionRecord {
     pub(super) pushes: u64,
     /// The id of the newest entry in the message log when the session was bound.
     #[prost(message, optional, tag = "19")]
-    pub(super) after: Option<RowIdRecord>,
+    pub(super) after: Option<MessageLogIdRecord>,
     /// When the account's last resource became unavailable, in unix milliseconds.
     #[prost(uint64, optional, tag = "20")]
     pub(super) last_unavailable: Option<u64>,
@@ -89,26 +89,26 @@ pub(super) struct BacklogRecord {
     /// Ids of the stored messages that wait for this session and that no client has received. Those that another
     /// client has received are in `had`.
     #[prost(message, repeated, tag = "2")]
-    pub(super) own: Vec<RowIdRecord>,
+    pub(super) own: Vec<MessageLogIdRecord>,
     #[prost(message, repeated, tag = "3")]
-    pub(super) had: Vec<RowIdRecord>,
+    pub(super) had: Vec<MessageLogIdRecord>,
     /// Messages that are not in the message log, in order. They are delivered after the stored messages before them.
     #[prost(message, repeated, tag = "4")]
-    pub(super) unlogged: Vec<UnloggedMessageRecord>,
+    pub(super) unlogged: Vec<UnstoredMessageRecord>,
 }
 
 /// An unstored message in a backlog, with the id of the stored message that follows it.
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct UnloggedMessageRecord {
+pub(super) struct UnstoredMessageRecord {
     #[prost(message, optional, tag = "1")]
-    pub(super) before: Option<RowIdRecord>,
+    pub(super) before: Option<MessageLogIdRecord>,
     #[prost(bytes = "vec", tag = "2")]
     pub(super) xml: Vec<u8>,
 }
 
 /// The id of an entry in the message log, as two 64-bit halves: its position in the order, and a salt.
 #[derive(Clone, Copy, PartialEq, Message)]
-pub(super) struct RowIdRecord {
+pub(super) struct MessageLogIdRecord {
     #[prost(uint64, tag = "1")]
     pub(super) order: u64,
     #[prost(fixed64, tag = "2")]
@@ -155,10 +155,10 @@ impl VersionedRecord for LegacyAccountRecord {
     }
 }
 
-// === impl RowIdRecord ===
+// === impl MessageLogIdRecord ===
 
-impl From<RowId> for RowIdRecord {
-    fn from(row: RowId) -> Self {
+impl From<StoredMessageId> for MessageLogIdRecord {
+    fn from(row: StoredMessageId) -> Self {
         Self {
             order: row.order(),
             salt: row.salt(),
@@ -166,8 +166,8 @@ impl From<RowId> for RowIdRecord {
     }
 }
 
-impl From<RowIdRecord> for RowId {
-    fn from(row: RowIdRecord) -> Self {
+impl From<MessageLogIdRecord> for StoredMessageId {
+    fn from(row: MessageLogIdRecord) -> Self {
         Self::from_halves(row.order, row.salt)
     }
 }
@@ -217,8 +217,8 @@ mod tests {
         \x0b\x11\x01\0\0\0\0\0\0\0\x1a\x0b\x08\x0c\x11\x01\0\0\0\0\0\0\0\x80\x01\x01\x8a\x01\x08\n\x01n\x10\x01\
         \x1a\x01r";
 
-    fn row(order: u64) -> RowIdRecord {
-        RowIdRecord { order, salt: 1 }
+    fn row(order: u64) -> MessageLogIdRecord {
+        MessageLogIdRecord { order, salt: 1 }
     }
 
     fn kept() -> FeatureStateRecord {

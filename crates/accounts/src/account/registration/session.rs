@@ -5,17 +5,17 @@ use std::borrow::Cow;
 use rookery_delivery::SessionKey;
 use rookery_extension::FeatureStateMap;
 use rookery_stanza::payload::client_state::ClientState;
-use rookery_stanza::{ClientId, Jid, RowId, Stanza};
+use rookery_stanza::{ClientId, Jid, Stanza, StoredMessageId};
 use rookery_storage::record::RecordError;
 
 use super::record::{
-    BacklogRecord, FeatureStateRecord, HomeSessionRecord, PendingQueryRecord, PresenceRecord,
-    RowIdRecord, UnloggedMessageRecord,
+    BacklogRecord, FeatureStateRecord, HomeSessionRecord, MessageLogIdRecord, PendingQueryRecord,
+    PresenceRecord, UnstoredMessageRecord,
 };
 use crate::account::backlog::SessionBacklog;
 use crate::account::durable;
 use crate::account::session::AccountSession;
-use crate::account::unlogged::UnloggedQueue;
+use crate::account::unlogged::UnstoredMessageQueue;
 
 /// Serialises the state of a session, such as its presence, which the client does not resend when the home moves.
 /// `of_account` is the account's feature state.
@@ -58,7 +58,7 @@ pub(super) fn write(
         backlog: session.backlog.as_deref().map(write_backlog),
         of_account: FeatureStateRecord::all(of_account),
         pushes,
-        after: session.after.map(RowIdRecord::from),
+        after: session.after.map(MessageLogIdRecord::from),
         last_unavailable: None,
     }
 }
@@ -75,7 +75,7 @@ pub(super) fn read(
     let shared = message.shared.iter().map(|jid| address(jid));
     session.directed_recipients = shared.collect::<Result<_, _>>()?;
     session.detached = message.detached;
-    session.after = message.after.map(RowId::from);
+    session.after = message.after.map(StoredMessageId::from);
     if message.inactive {
         session.client_state = ClientState::Inactive;
         session.attention.reports_state = true;
@@ -104,7 +104,7 @@ fn write_backlog(backlog: &SessionBacklog) -> BacklogRecord {
             .routed_rows
             .iter()
             .filter(move |(_, had)| **had == wanted);
-        own.map(|(row, _)| RowIdRecord::from(*row)).collect()
+        own.map(|(row, _)| MessageLogIdRecord::from(*row)).collect()
     };
     BacklogRecord {
         own: own(false),
@@ -113,9 +113,9 @@ fn write_backlog(backlog: &SessionBacklog) -> BacklogRecord {
     }
 }
 
-fn write_unlogged((before, message): &(Option<RowId>, Stanza)) -> UnloggedMessageRecord {
-    UnloggedMessageRecord {
-        before: before.map(RowIdRecord::from),
+fn write_unlogged((before, message): &(Option<StoredMessageId>, Stanza)) -> UnstoredMessageRecord {
+    UnstoredMessageRecord {
+        before: before.map(MessageLogIdRecord::from),
         xml: durable::write(message),
     }
 }
@@ -128,13 +128,18 @@ fn read_backlog(message: BacklogRecord) -> Result<SessionBacklog, RecordError> {
     let unlogged: Vec<_> = unlogged.collect::<Result<_, _>>()?;
     Ok(SessionBacklog {
         routed_rows: own.chain(had).collect(),
-        unlogged: UnloggedQueue::of(unlogged.into_iter()),
+        unlogged: UnstoredMessageQueue::of(unlogged.into_iter()),
         ..SessionBacklog::default()
     })
 }
 
-fn read_unlogged(message: UnloggedMessageRecord) -> Result<(Option<RowId>, Stanza), RecordError> {
-    Ok((message.before.map(RowId::from), stanza(message.xml)?))
+fn read_unlogged(
+    message: UnstoredMessageRecord,
+) -> Result<(Option<StoredMessageId>, Stanza), RecordError> {
+    Ok((
+        message.before.map(StoredMessageId::from),
+        stanza(message.xml)?,
+    ))
 }
 
 pub(super) fn address(jid: &str) -> Result<Jid, RecordError> {

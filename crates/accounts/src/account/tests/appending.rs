@@ -3,7 +3,7 @@
 use futures_util::FutureExt;
 use rookery_delivery::SessionDelivery;
 use rookery_stanza::payload::stanza_id::StanzaId;
-use rookery_stanza::{IngressId, ns};
+use rookery_stanza::{StanzaDedupId, ns};
 use rookery_storage::message_log::{
     ArchivePageQuery, ArchivePageResult, MessageLog, MessageLogPaging as _, MessageRow,
     RetentionReason,
@@ -455,7 +455,7 @@ fn a_duplicate_from_another_node_is_dropped_within_the_deduplication_window() {
         server.promised = promised;
         server.login(JULIET);
         let message = parse(&chat(JULIET, "1")).with_from(jid("nurse@capulet.example"));
-        let ingress = IngressId::of_content(7, 0);
+        let ingress = StanzaDedupId::of_content(7, 0);
         for heard in [1, 0, 1] {
             if server.ledger.accepted == 2 {
                 server.now += 600_000;

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use futures_util::FutureExt;
 use rookery_extension::{
     AccountData, AccountView, Feature, FeatureAction, FeatureRegistry, FeatureSpec,
-    FeatureStateUpdate, FilterVerdict, HostStanzaHandler, IqAnswer, IqContext, IqHandler,
-    IqHandlerScope, IqMethod, IqOutcome, IqRequest, IqToClient, PresenceEvent, SenderRelation,
+    FeatureStateUpdate, FilterVerdict, HostStanzaHandler, IqAnswer, IqAnswerWithActions, IqContext,
+    IqHandler, IqHandlerScope, IqMethod, IqRequest, IqToClient, PresenceEvent, SenderRelation,
     SessionData, SessionEventHandler, StanzaFilter, VirtualHost,
 };
 use rookery_stanza::{Condition, Jid, PresenceType, Stanza, StanzaError};
@@ -98,7 +98,7 @@ impl IqHandler for LocalpartBlocker {
             limit: 100,
         };
         let push = Element::new("shunned", NS).with_attribute("name", name.clone());
-        let outcome = IqOutcome {
+        let outcome = IqAnswerWithActions {
             answer: Ok(None),
             before: vec![
                 if name == "bye" {

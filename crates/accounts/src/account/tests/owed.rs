@@ -2,7 +2,7 @@
 
 use futures_util::FutureExt;
 use rookery_delivery::SessionDelivery;
-use rookery_stanza::RowId;
+use rookery_stanza::StoredMessageId;
 use rookery_storage::message_log::{ArchivePageQuery, ArchivePageResult, MessageLogPaging as _};
 
 use super::server::{TestServer, bare, write};
@@ -36,7 +36,7 @@ fn owed_count(server: &TestServer) -> usize {
 }
 
 /// The row ids of the logged deliveries.
-fn rows(deliveries: &[SessionDelivery]) -> Vec<RowId> {
+fn rows(deliveries: &[SessionDelivery]) -> Vec<StoredMessageId> {
     let rows = deliveries
         .iter()
         .filter_map(|delivery| delivery.custody.row());

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::prelude::*;
 use rookery_delivery::SessionDelivery;
-use rookery_stanza::{RowId, ns};
+use rookery_stanza::{StoredMessageId, ns};
 
 use super::server::{TestServer, write};
 
@@ -49,7 +49,7 @@ fn actions() -> impl Strategy<Value = Vec<MessageAction>> {
 }
 
 /// The body number and row id of an owed message. Asserts that its stanza id is the row id.
-fn row(delivery: &SessionDelivery) -> Option<(usize, RowId)> {
+fn row(delivery: &SessionDelivery) -> Option<(usize, StoredMessageId)> {
     let row = delivery.custody.row()?;
     let xml = write(&delivery.stanza);
     let (_, body) = xml.split_once("<body>")?;
@@ -61,12 +61,12 @@ struct DeliveryChecker {
     server: TestServer,
     sent: usize,
     /// The id of each delivered message.
-    ids: BTreeMap<usize, RowId>,
-    confirmed: BTreeSet<RowId>,
+    ids: BTreeMap<usize, StoredMessageId>,
+    confirmed: BTreeSet<StoredMessageId>,
     /// Each client's unconfirmed rows.
-    unconfirmed: BTreeMap<String, Vec<RowId>>,
+    unconfirmed: BTreeMap<String, Vec<StoredMessageId>>,
     /// The last row that each client received without a delay.
-    last: BTreeMap<String, RowId>,
+    last: BTreeMap<String, StoredMessageId>,
 }
 
 impl DeliveryChecker {

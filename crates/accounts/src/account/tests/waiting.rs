@@ -10,7 +10,7 @@ use rookery_extension::{
     WaitingMessageHandler,
 };
 use rookery_stanza::payload::client_state::ClientState;
-use rookery_stanza::{Jid, MessageType, RowId, Stanza, StanzaError};
+use rookery_stanza::{Jid, MessageType, Stanza, StanzaError, StoredMessageId};
 
 use super::server::TestServer;
 use crate::config::RouterConfig;
@@ -199,7 +199,7 @@ fn a_session_that_is_about_to_end_does_not_get_the_backlog() {
     assert_eq!(rows(&server.deliveries(CHAMBER)).len(), 1);
 }
 
-fn rows(deliveries: &[SessionDelivery]) -> Vec<RowId> {
+fn rows(deliveries: &[SessionDelivery]) -> Vec<StoredMessageId> {
     let rows = deliveries.iter().filter_map(|one| one.custody.row());
     rows.collect()
 }

@@ -6,8 +6,8 @@ use rookery_stanza::payload::archive::MamFin;
 use rookery_stanza::payload::result_set::ResultSetRequest;
 use rookery_stanza::{Stanza, ns};
 use rookery_storage::message_log::{
-    self, AppendOutcome, IngressId, MemoryMessageLog, MessageLog, MessageLogPaging as _,
-    RetentionReason,
+    self, AppendOutcome, MemoryMessageLog, MessageLog, MessageLogPaging as _, RetentionReason,
+    StanzaDedupId,
 };
 use rookery_storage_suite::{AppendDrafts as _, Draft};
 use tokio::runtime::{Builder, Runtime};
@@ -40,7 +40,7 @@ fn runtime() -> Runtime {
 /// Juliet's archive.
 struct TestArchive {
     log: MemoryMessageLog,
-    ids: Vec<RowId>,
+    ids: Vec<StoredMessageId>,
     runtime: Runtime,
 }
 
@@ -79,7 +79,7 @@ impl TestArchive {
         payload: String,
     ) {
         let message = Draft {
-            ingress: IngressId {
+            ingress: StanzaDedupId {
                 session: 1,
                 count: number,
             },
@@ -108,7 +108,7 @@ impl TestArchive {
     /// Drives a query by performing its log reads.
     fn results(&self, query: MamQuery) -> Result<ArchiveResults, StanzaError> {
         let asker = jid("juliet@capulet.lit/chamber");
-        let context = ArchiveQueryParties {
+        let context = ArchiveOwnerAndRequester {
             archive: &juliet(),
             requester: &asker,
         };
@@ -122,17 +122,17 @@ impl TestArchive {
         }
     }
 
-    async fn answer(&self, question: ArchiveRead) -> ArchiveReadResult {
+    async fn answer(&self, question: ArchiveStoreRead) -> ArchiveStoreReadResult {
         match question {
-            ArchiveRead::Rows(ids) => {
-                ArchiveReadResult::Rows(self.log.rows(&juliet(), ids).await.unwrap())
+            ArchiveStoreRead::Rows(ids) => {
+                ArchiveStoreReadResult::Rows(self.log.rows(&juliet(), ids).await.unwrap())
             }
-            ArchiveRead::Page(page) => {
-                ArchiveReadResult::Page(self.log.page(&juliet(), page).await.unwrap())
+            ArchiveStoreRead::Page(page) => {
+                ArchiveStoreReadResult::Page(self.log.page(&juliet(), page).await.unwrap())
             }
-            ArchiveRead::Count(filter, limit) => {
-                ArchiveReadResult::Count(self.log.count(&juliet(), filter, limit).await.unwrap())
-            }
+            ArchiveStoreRead::Count(filter, limit) => ArchiveStoreReadResult::Count(
+                self.log.count(&juliet(), filter, limit).await.unwrap(),
+            ),
         }
     }
 
@@ -537,7 +537,7 @@ fn unsupported_or_oversized_queries_are_refused() {
 #[test]
 fn querying_another_users_archive_is_forbidden_s8_1() {
     let asker = jid("romeo@montague.lit/orchard");
-    let context = ArchiveQueryParties {
+    let context = ArchiveOwnerAndRequester {
         archive: &juliet(),
         requester: &asker,
     };
@@ -548,13 +548,13 @@ fn querying_another_users_archive_is_forbidden_s8_1() {
 #[test]
 fn a_mismatched_log_result_is_an_internal_error() {
     let asker = jid("juliet@capulet.lit/chamber");
-    let context = ArchiveQueryParties {
+    let context = ArchiveOwnerAndRequester {
         archive: &juliet(),
         requester: &asker,
     };
     let (query, _) = ArchiveQuery::new(MamQuery::default(), context, &LIMITS).unwrap();
     let refused = query
-        .on_read_result(ArchiveReadResult::Count(1))
+        .on_read_result(ArchiveStoreReadResult::Count(1))
         .unwrap_err();
     assert_eq!(refused.condition, Condition::InternalServerError);
 }

@@ -8,12 +8,15 @@ use rookery_delivery::{
     BatchRejectReason, BindParams, BoundResource, ClientStanza, FederationNotice,
     HomeToSessionMessage, PeerMessage, ReturnedMessages, RoutedPayload, SessionCloseReason,
     SessionDelivery, SessionId, SessionKey, SessionRegistration, SessionToHomeMessage,
-    StanzaCustody, UnprocessedItems,
+    StanzaRecoveryMode, UnprocessedItems,
 };
-use rookery_stanza::payload::archive::{ArchiveBoundary, ArchiveExtent, ArchiveMetadata};
+use rookery_stanza::payload::archive::{
+    ArchiveMetadata, ArchivedMessageIdAndTime, FirstAndLastArchived,
+};
 use rookery_stanza::payload::client_state::ClientState;
 use rookery_stanza::{
-    BareJid, ClientId, IngressId, Jid, PayloadName, RowId, Stanza, StanzaError, StanzaType, ns,
+    BareJid, ClientId, Jid, PayloadName, Stanza, StanzaDedupId, StanzaError, StanzaType,
+    StoredMessageId, ns,
 };
 use rookery_wire::forwarding as wire;
 use rookery_xml::{Element, StreamNamespaces, XmlLimits};
@@ -130,8 +133,8 @@ fn decode_unprocessed(it: wire::Unprocessed) -> UnprocessedItems {
     }
 }
 
-fn ingress(id: wire::IngressId) -> IngressId {
-    IngressId {
+fn ingress(id: wire::IngressId) -> StanzaDedupId {
+    StanzaDedupId {
         session: id.session,
         count: id.count,
     }
@@ -210,12 +213,12 @@ fn deliveries(
         Ok(SessionDelivery {
             stanza: stanza(delivery.stanza)?,
             custody: match (delivery.row, delivery.copy) {
-                (Some(owed), _) => StanzaCustody::Log(row(owed)),
+                (Some(owed), _) => StanzaRecoveryMode::Log(row(owed)),
                 (None, true) => match delivery.copied.map(row) {
-                    Some(copied) if delivery.repeated => StanzaCustody::RepeatedCopy(copied),
-                    copied => StanzaCustody::Copy(copied),
+                    Some(copied) if delivery.repeated => StanzaRecoveryMode::RepeatedCopy(copied),
+                    copied => StanzaRecoveryMode::Copy(copied),
                 },
-                (None, false) => StanzaCustody::Session,
+                (None, false) => StanzaRecoveryMode::Session,
             },
             since: delivery.age.map(|age| instant_before(now, age)),
         })
@@ -293,17 +296,17 @@ fn client(bytes: &Bytes) -> Result<Option<ClientId>, PeerMessageDecodeError> {
     Ok(Some(ClientId::new(id)))
 }
 
-fn row(row: wire::RowId) -> RowId {
-    RowId::from_halves(row.order, row.salt)
+fn row(row: wire::RowId) -> StoredMessageId {
+    StoredMessageId::from_halves(row.order, row.salt)
 }
 
 fn archive(archive: wire::Archive) -> Result<ArchiveMetadata, PeerMessageDecodeError> {
-    let mark = |mark: wire::Mark| ArchiveBoundary {
+    let mark = |mark: wire::Mark| ArchivedMessageIdAndTime {
         id: mark.id.into(),
         timestamp: mark.timestamp,
     };
     let extent = match (archive.start, archive.end) {
-        (Some(start), Some(end)) => Some(ArchiveExtent {
+        (Some(start), Some(end)) => Some(FirstAndLastArchived {
             start: mark(start),
             end: mark(end),
         }),

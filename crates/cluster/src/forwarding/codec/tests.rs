@@ -9,14 +9,19 @@ use proptest::option;
 use proptest::prelude::*;
 use prost::Message;
 use rookery_delivery::{
-    BatchRejectReason, BindParams, BoundResource, ClientStanza, CreditPermit, FederationNotice,
-    HomeToSessionMessage, PeerEnvelope, PeerMessage, ReturnedMessages, RoutedPayload, SenderCredit,
-    SessionCloseReason, SessionDelivery, SessionId, SessionKey, SessionRegistration,
-    SessionToHomeMessage, SettledStanzaNumbers, StanzaCustody, TrafficLoad, UnprocessedItems,
+    AcknowledgeableStanzas, BatchRejectReason, BindParams, BoundResource, ClientStanza,
+    FederationNotice, FlowControlPermit, HomeToSessionMessage, PeerEnvelope, PeerMessage,
+    ReturnedMessages, RoutedPayload, SenderCredit, SessionCloseReason, SessionDelivery, SessionId,
+    SessionKey, SessionRegistration, SessionToHomeMessage, StanzaRecoveryMode, TrafficLoad,
+    UnprocessedItems,
 };
-use rookery_stanza::payload::archive::{ArchiveBoundary, ArchiveExtent, ArchiveMetadata};
+use rookery_stanza::payload::archive::{
+    ArchiveMetadata, ArchivedMessageIdAndTime, FirstAndLastArchived,
+};
 use rookery_stanza::payload::client_state::ClientState;
-use rookery_stanza::{BareJid, ClientId, Condition, IngressId, Jid, RowId, Stanza, StanzaError};
+use rookery_stanza::{
+    BareJid, ClientId, Condition, Jid, Stanza, StanzaDedupId, StanzaError, StoredMessageId,
+};
 use rookery_wire::forwarding as wire;
 use rookery_xml::Element;
 
@@ -80,20 +85,24 @@ fn stanzas() -> BoxedStrategy<Stanza> {
         .boxed()
 }
 
-fn rows() -> BoxedStrategy<RowId> {
+fn rows() -> BoxedStrategy<StoredMessageId> {
     any::<(u64, u64)>()
-        .prop_map(|(order, salt)| RowId::from_halves(order, salt))
+        .prop_map(|(order, salt)| StoredMessageId::from_halves(order, salt))
         .boxed()
 }
 
 /// Generates deliveries with ages of up to a million microseconds.
 fn deliveries(now: Instant) -> BoxedStrategy<Vec<SessionDelivery>> {
     let custodies = prop_oneof![
-        Just(StanzaCustody::Session),
-        Just(StanzaCustody::Copy(None)),
-        Just(StanzaCustody::Copy(Some(RowId::from_halves(1, 2)))),
-        Just(StanzaCustody::RepeatedCopy(RowId::from_halves(3, 4))),
-        rows().prop_map(StanzaCustody::Log),
+        Just(StanzaRecoveryMode::Session),
+        Just(StanzaRecoveryMode::Copy(None)),
+        Just(StanzaRecoveryMode::Copy(Some(
+            StoredMessageId::from_halves(1, 2)
+        ))),
+        Just(StanzaRecoveryMode::RepeatedCopy(
+            StoredMessageId::from_halves(3, 4)
+        )),
+        rows().prop_map(StanzaRecoveryMode::Log),
     ];
     let delivery = (stanzas(), custodies, option::of(0..1_000_000_u64));
     let delivery = delivery.prop_map(move |(stanza, custody, age)| SessionDelivery {
@@ -132,11 +141,11 @@ fn errors() -> BoxedStrategy<StanzaError> {
 }
 
 fn archives() -> BoxedStrategy<ArchiveMetadata> {
-    let mark = any::<i64>().prop_map(|timestamp| ArchiveBoundary {
+    let mark = any::<i64>().prop_map(|timestamp| ArchivedMessageIdAndTime {
         id: timestamp.to_string().into(),
         timestamp,
     });
-    let extent = (mark.clone(), mark).prop_map(|(start, end)| ArchiveExtent { start, end });
+    let extent = (mark.clone(), mark).prop_map(|(start, end)| FirstAndLastArchived { start, end });
     option::of(extent)
         .prop_map(|extent| ArchiveMetadata { extent })
         .boxed()
@@ -148,7 +157,7 @@ fn states() -> BoxedStrategy<ClientState> {
 
 fn submitted() -> impl Strategy<Value = ClientStanza> {
     let ingress = (any::<u64>(), 1..u64::MAX);
-    let ingress = ingress.prop_map(|(session, count)| IngressId { session, count });
+    let ingress = ingress.prop_map(|(session, count)| StanzaDedupId { session, count });
     (stanzas(), option::of(ingress)).prop_map(|(stanza, ingress)| ClientStanza { stanza, ingress })
 }
 
@@ -220,7 +229,7 @@ fn returned_messages() -> impl Strategy<Value = ReturnedMessages> {
 }
 
 fn peer_messages(now: Instant) -> BoxedStrategy<PeerMessage> {
-    let ingress = any::<(u64, u64)>().prop_map(|(session, count)| IngressId { session, count });
+    let ingress = any::<(u64, u64)>().prop_map(|(session, count)| StanzaDedupId { session, count });
     let accounts = || jids().prop_map(|jid| jid.bare());
     let to = || vec(jids(), 0..4);
     let contents = prop_oneof![
@@ -250,14 +259,14 @@ fn peer_messages(now: Instant) -> BoxedStrategy<PeerMessage> {
 }
 
 /// A permit for input that was read this many microseconds ago.
-fn permit(now: Instant, age: u64, is_awaited: bool) -> CreditPermit {
+fn permit(now: Instant, age: u64, is_awaited: bool) -> FlowControlPermit {
     let nothing = TrafficLoad {
         stanzas: 0,
         bytes: 0,
     };
     let permit = SenderCredit::new(nothing).take(nothing, before(now, age));
     if is_awaited {
-        permit.report_when_settled(&SettledStanzaNumbers::new(), 1..2)
+        permit.report_when_settled(&AcknowledgeableStanzas::new(), 1..2)
     } else {
         permit
     }
@@ -302,7 +311,7 @@ fn golden_bytes_are_written_and_read() {
         id: SessionId(5),
     };
     let account: BareJid = jid("a@b").bare();
-    let ingress = IngressId {
+    let ingress = StanzaDedupId {
         session: 1,
         count: 2,
     };
@@ -312,7 +321,7 @@ fn golden_bytes_are_written_and_read() {
     };
     let delivery = SessionDelivery {
         stanza: stanza("<presence/>"),
-        custody: StanzaCustody::Log(RowId::from_halves(3, 4)),
+        custody: StanzaRecoveryMode::Log(StoredMessageId::from_halves(3, 4)),
         since: Some(before(now, 9)),
     };
     let peer_messages: [(PeerMessage, &[u8]); 5] = [

@@ -5,13 +5,15 @@ use std::time::Instant;
 
 use bytes::{Bytes, BytesMut};
 use rookery_delivery::{
-    BatchRejectReason, ClientStanza, CreditPermit, HomeToSessionMessage, PeerEnvelope, PeerMessage,
-    RoutedPayload, SessionCloseReason, SessionDelivery, SessionKey, SessionRegistration,
-    SessionToHomeMessage, StanzaCustody, UnprocessedItems,
+    BatchRejectReason, ClientStanza, FlowControlPermit, HomeToSessionMessage, PeerEnvelope,
+    PeerMessage, RoutedPayload, SessionCloseReason, SessionDelivery, SessionKey,
+    SessionRegistration, SessionToHomeMessage, StanzaRecoveryMode, UnprocessedItems,
 };
-use rookery_stanza::payload::archive::{ArchiveBoundary, ArchiveMetadata};
+use rookery_stanza::payload::archive::{ArchiveMetadata, ArchivedMessageIdAndTime};
 use rookery_stanza::payload::client_state::ClientState;
-use rookery_stanza::{BareJid, IngressId, Jid, PayloadName, RowId, Stanza, StanzaType, ns};
+use rookery_stanza::{
+    BareJid, Jid, PayloadName, Stanza, StanzaDedupId, StanzaType, StoredMessageId, ns,
+};
 use rookery_telemetry::TraceSpan;
 use rookery_wire::forwarding as wire;
 use wire::from_session::Said as FromSessionEvent;
@@ -30,7 +32,7 @@ fn ingress_of(batch: &[ClientStanza]) -> Vec<wire::IngressId> {
     ids.map(Option::unwrap_or_default).collect()
 }
 
-fn encode_ingress(id: IngressId) -> wire::IngressId {
+fn encode_ingress(id: StanzaDedupId) -> wire::IngressId {
     wire::IngressId {
         session: id.session,
         count: id.count,
@@ -67,7 +69,7 @@ impl PeerMessageEncoder {
             unawaited: permit.is_some_and(|permit| !permit.is_awaited()),
             age: permit.map_or(0, |permit| self.age(permit.since())),
             traceparent: permit
-                .and_then(CreditPermit::span)
+                .and_then(FlowControlPermit::span)
                 .map(TraceSpan::traceparent)
                 .unwrap_or_default(),
             content: Some(self.content(&envelope.message)),
@@ -206,11 +208,11 @@ impl PeerMessageEncoder {
             row: delivery.custody.row().map(row),
             copy: delivery.custody.is_copy(),
             copied: match delivery.custody {
-                StanzaCustody::Copy(copied) => copied.map(row),
-                StanzaCustody::RepeatedCopy(copied) => Some(row(copied)),
-                StanzaCustody::Session | StanzaCustody::Log(_) => None,
+                StanzaRecoveryMode::Copy(copied) => copied.map(row),
+                StanzaRecoveryMode::RepeatedCopy(copied) => Some(row(copied)),
+                StanzaRecoveryMode::Session | StanzaRecoveryMode::Log(_) => None,
             },
-            repeated: matches!(delivery.custody, StanzaCustody::RepeatedCopy(_)),
+            repeated: matches!(delivery.custody, StanzaRecoveryMode::RepeatedCopy(_)),
             age: delivery.since.map(|since| self.age(since)),
         };
         wire::Deliveries {
@@ -291,7 +293,7 @@ fn copy_to_buffer(block: &mut BytesMut, bytes: &[u8]) -> Bytes {
     block.split().freeze()
 }
 
-fn row(row: RowId) -> wire::RowId {
+fn row(row: StoredMessageId) -> wire::RowId {
     wire::RowId {
         order: row.order(),
         salt: row.salt(),
@@ -299,7 +301,7 @@ fn row(row: RowId) -> wire::RowId {
 }
 
 fn archive(metadata: &ArchiveMetadata) -> wire::Archive {
-    let mark = |mark: &ArchiveBoundary| wire::Mark {
+    let mark = |mark: &ArchivedMessageIdAndTime| wire::Mark {
         id: mark.id.to_string(),
         timestamp: mark.timestamp,
     };

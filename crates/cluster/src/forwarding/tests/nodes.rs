@@ -11,7 +11,7 @@ use rookery_delivery::{
     ClusterHandler, NodeId, PeerEnvelope, PeerMessage, RoutedPayload, SessionKey,
 };
 use rookery_lifecycle::TaskScope;
-use rookery_routing::RunId;
+use rookery_routing::NodeProcessId;
 use rookery_stanza::{BareJid, Jid, MessageType, Stanza};
 use rookery_telemetry::MetricRegistry;
 use rookery_testkit::Wire;
@@ -165,7 +165,14 @@ impl ForwardingNode {
         let peers = PeerChannels::new(caller, PeerAddressResolver::for_tests(), &registry);
         let table = Arc::new(view.clone());
         let peers: Arc<dyn PeerApi> = Arc::new(peers);
-        let forwarder = PeerForwarder::new(settings, table, RunId(run), peers, &registry, &scope);
+        let forwarder = PeerForwarder::new(
+            settings,
+            table,
+            NodeProcessId(run),
+            peers,
+            &registry,
+            &scope,
+        );
         service.open(forwarder.clone());
         let (received, handed_in) = mpsc::channel(1 << 20);
         forwarder.open(Arc::new(RecordingHandler { received }));

@@ -21,7 +21,7 @@ use parking_lot::Mutex;
 
 use crate::metrics::ClusterMetrics;
 
-use super::{EncodedCommand, LogId, RaftEntry, RaftTypeConfig, StorageError, Vote};
+use super::{EncodedRoutingCommand, LogId, RaftEntry, RaftTypeConfig, StorageError, Vote};
 use record::RaftLogRecord;
 use writer::{RaftLogWrite, RaftLogWriter, RaftWriteCompletion};
 
@@ -223,7 +223,7 @@ impl RaftLogStorage<RaftTypeConfig> for RaftLog {
 /// Estimated size of an entry in bytes. Membership entries count as 0, because they are few and short.
 fn size(entry: &RaftEntry) -> usize {
     match &entry.payload {
-        EntryPayload::Normal(EncodedCommand(bytes)) => bytes.len(),
+        EntryPayload::Normal(EncodedRoutingCommand(bytes)) => bytes.len(),
         EntryPayload::Blank | EntryPayload::Membership(_) => 0,
     }
 }

@@ -65,7 +65,7 @@ pub(crate) fn read_all(
     let mut numbers = segment_numbers(directory).map_err(|source| io_error(directory, source))?;
     numbers.sort_unstable();
     let mut segments = Vec::with_capacity(numbers.len());
-    let mut continuity = EntryContinuityCheck::default();
+    let mut continuity = RaftLogGapCheck::default();
     for number in numbers {
         let mut segment = RaftLogSegment::new(directory, number);
         let bytes = fs::read(&segment.path).map_err(|source| io_error(&segment.path, source))?;
@@ -95,16 +95,16 @@ pub(crate) fn read_all(
 
 /// Checks that no entries are missing after the damaged end of a segment.
 #[derive(Debug, Default)]
-struct EntryContinuityCheck {
+struct RaftLogGapCheck {
     /// The index of the next entry.
     next: u64,
     /// Damage found since the last entry.
     damage: Option<RaftLogError>,
 }
 
-// === impl EntryContinuityCheck ===
+// === impl RaftLogGapCheck ===
 
-impl EntryContinuityCheck {
+impl RaftLogGapCheck {
     /// Processes the next record, and fails if entries are missing before it.
     fn check(&mut self, record: &RaftLogRecord) -> Result<(), RaftLogError> {
         match record {

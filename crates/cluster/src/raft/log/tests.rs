@@ -55,7 +55,7 @@ fn entries(indices: std::ops::Range<u64>) -> Vec<openraft::Entry<RaftTypeConfig>
 
 /// An entry with a payload of `bytes` bytes.
 fn long(index: u64, bytes: usize) -> openraft::Entry<RaftTypeConfig> {
-    let command = crate::raft::EncodedCommand(vec![0; bytes].into());
+    let command = crate::raft::EncodedRoutingCommand(vec![0; bytes].into());
     openraft::Entry {
         log_id: log_id(1, 1, index),
         payload: openraft::EntryPayload::Normal(command),

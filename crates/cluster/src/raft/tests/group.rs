@@ -135,7 +135,7 @@ fn member(id: u64, raft: Raft) -> RaftMember {
         table: Arc::new(ClusterRoutingTable::new()),
         metrics: ClusterMetrics::of(&registry),
         clock: Clock::system(),
-        pause: crate::leader_transfer::ProposalPause::default(),
+        pause: crate::leader_transfer::RaftProposalPause::default(),
         last_contact: Arc::<LastRaftContact>::default(),
         rebalancing: Arc::default(),
         leases: crate::lease::ClusterLeaseState::default(),

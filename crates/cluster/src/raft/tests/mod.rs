@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use openraft::RaftSnapshotBuilder;
 use openraft::storage::RaftStateMachine;
-use rookery_routing::{RoutingCommand, RunId};
+use rookery_routing::{NodeProcessId, RoutingCommand};
 use rookery_wire::raft::snapshot_chunk::Chunk;
 use rookery_wire::raft::{SnapshotChunk, SnapshotHeader, Vote};
 use tokio::time::{Instant, timeout};
@@ -18,7 +18,9 @@ use group::Group;
 
 /// A command without effect: this run never existed.
 fn nothing() -> bytes::Bytes {
-    RoutingCommand::Down(RunId(u32::MAX)).encode().into()
+    RoutingCommand::Down(NodeProcessId(u32::MAX))
+        .encode()
+        .into()
 }
 
 /// openraft sends no heartbeats while it waits for the disk, and many proposals synced one by one take long.

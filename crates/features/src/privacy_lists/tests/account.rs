@@ -5,8 +5,8 @@ use std::sync::Arc;
 use futures_util::FutureExt;
 use rookery_extension::{
     AccountSessionsView, AccountView, FeatureAction, FeatureRegistry, FeatureStateMap,
-    FilterVerdict, InstalledFeatures, IqAddressee, IqAnswer, IqContext, IqMethod, IqOutcome,
-    RosterView, SenderRelation, SessionView, VirtualHost,
+    FilterVerdict, InstalledFeatures, IqAddressee, IqAnswer, IqAnswerWithActions, IqContext,
+    IqMethod, RosterView, SenderRelation, SessionView, VirtualHost,
 };
 use rookery_lifecycle::ReloadableSettings;
 use rookery_stanza::{Condition, Jid, Stanza};
@@ -180,7 +180,7 @@ impl PrivacyAccount {
         let answer = self.features.answer(&payload, context).unwrap();
         let outcome = match answer {
             IqAnswer::Ordered(outcome) => outcome.now_or_never().unwrap(),
-            IqAnswer::Now(answer) => IqOutcome::from(answer),
+            IqAnswer::Now(answer) => IqAnswerWithActions::from(answer),
             answer => panic!("{answer:?}"),
         };
         for order in outcome.before.into_iter().chain(outcome.after) {

@@ -5,8 +5,8 @@ mod record;
 
 use std::time::Duration;
 
-use rookery_delivery::StanzaCustody;
-use rookery_stanza::{IqType, MessageType, RowId, Stanza, ns};
+use rookery_delivery::StanzaRecoveryMode;
+use rookery_stanza::{IqType, MessageType, Stanza, StoredMessageId, ns};
 use tokio::time::Instant;
 
 use super::*;
@@ -15,8 +15,8 @@ use super::*;
 fn delivery(number: u64, position: Option<u64>) -> SessionDelivery {
     let mut delivery =
         SessionDelivery::from(Stanza::message(MessageType::Chat).with_id(number.to_string()));
-    delivery.custody = position.map_or(StanzaCustody::Session, |order| {
-        StanzaCustody::Log(RowId::from_halves(order, 0))
+    delivery.custody = position.map_or(StanzaRecoveryMode::Session, |order| {
+        StanzaRecoveryMode::Log(StoredMessageId::from_halves(order, 0))
     });
     delivery
 }

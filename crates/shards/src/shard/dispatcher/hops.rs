@@ -3,12 +3,12 @@
 
 use std::sync::Arc;
 
-use rookery_delivery::{CreditPermit, ExceededLimit, RoutedPayload, RoutedStanzas};
+use rookery_delivery::{ExceededLimit, FlowControlPermit, RoutedPayload, RoutedStanzas};
 use rookery_stanza::{Condition, StanzaType};
 
 use super::StanzaDispatcher;
 use crate::metrics::{FullQueueLabel, MeasuredQueue, MessageLossReason, RoutingOutcome};
-use crate::shard::message::ShardBatch;
+use crate::shard::message::ShardStanzaBatch;
 use crate::shard::todo::ShardFollowUp;
 
 /// Maximum stanzas buffered for the accounts of another worker thread while that thread's mailbox is full.
@@ -33,7 +33,7 @@ impl StanzaDispatcher {
         &mut self,
         content: RoutedPayload,
         home: usize,
-        permit: Option<&CreditPermit>,
+        permit: Option<&FlowControlPermit>,
     ) {
         let routed = RoutedStanzas {
             content,
@@ -73,7 +73,7 @@ impl StanzaDispatcher {
             }
             let waiting = self.metrics.waiting.of(MeasuredQueue::Shard);
             waiting.add(1);
-            let hop = ShardBatch(std::mem::take(hop));
+            let hop = ShardStanzaBatch(std::mem::take(hop));
             let messages = hop.messages();
             self.metrics.in_flight.add(messages);
             if let Err(error) = shard.try_send(hop) {

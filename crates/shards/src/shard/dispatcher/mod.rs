@@ -7,9 +7,11 @@ mod services;
 use std::sync::Arc;
 
 use rookery_accounts::{AccountEffect, AccountEnv};
-use rookery_delivery::{CreditPermit, RoutedPayload, RoutedStanzas};
+use rookery_delivery::{FlowControlPermit, RoutedPayload, RoutedStanzas};
 use rookery_lifecycle::Clock;
-use rookery_stanza::{Condition, IngressId, Jid, PresenceType, Stanza, StanzaError, StanzaType};
+use rookery_stanza::{
+    Condition, Jid, PresenceType, Stanza, StanzaDedupId, StanzaError, StanzaType,
+};
 
 use super::message::FeatureReply;
 use super::tasks::ShardTasks;
@@ -44,12 +46,12 @@ impl StanzaDispatcher {
     }
 
     /// Performs an account's action that involves no session of this shard, such as routing or bouncing a stanza.
-    pub(super) fn send(&mut self, effect: AccountEffect, permit: Option<&CreditPermit>) {
+    pub(super) fn send(&mut self, effect: AccountEffect, permit: Option<&FlowControlPermit>) {
         match effect {
             AccountEffect::Route(stanza) => self.route(stanza, None, permit),
             AccountEffect::Forward(stanza, ingress) => self.route(stanza, Some(ingress), permit),
             AccountEffect::SendSessionPresence(stanza, session) => {
-                let ingress = IngressId {
+                let ingress = StanzaDedupId {
                     session: session.0,
                     count: 1,
                 };
@@ -110,7 +112,12 @@ impl StanzaDispatcher {
 
     /// Counts the routing outcome of a stanza, and records the latency of a message that was stored offline. Sessions
     /// record the latency of delivered messages.
-    fn settle(&self, kind: StanzaType, outcome: RoutingOutcome, permit: Option<&CreditPermit>) {
+    fn settle(
+        &self,
+        kind: StanzaType,
+        outcome: RoutingOutcome,
+        permit: Option<&FlowControlPermit>,
+    ) {
         self.metrics.settle(kind, outcome);
         if let (StanzaType::Message(_), RoutingOutcome::Offline, Some(permit)) =
             (kind, outcome, permit)
@@ -121,7 +128,12 @@ impl StanzaDispatcher {
     }
 
     /// Sends a stanza to the home of its recipient.
-    fn route(&mut self, stanza: Stanza, ingress: Option<IngressId>, permit: Option<&CreditPermit>) {
+    fn route(
+        &mut self,
+        stanza: Stanza,
+        ingress: Option<StanzaDedupId>,
+        permit: Option<&FlowControlPermit>,
+    ) {
         match &stanza.to {
             Some(to) if self.env.hosts.is_component(to.domain()) => {
                 self.send_to_service(stanza, ingress, permit);
@@ -138,7 +150,7 @@ impl StanzaDispatcher {
     pub(super) fn fan_out(
         &mut self,
         to: Vec<Jid>,
-        permit: Option<&CreditPermit>,
+        permit: Option<&FlowControlPermit>,
         content: impl Fn(Vec<Jid>) -> RoutedPayload,
     ) {
         let mut homes: Vec<Vec<Jid>> = vec![Vec::new(); self.tasks.shards.all().len()];
@@ -165,7 +177,7 @@ impl StanzaDispatcher {
         &mut self,
         stanza: &Stanza,
         error: &StanzaError,
-        permit: Option<&CreditPermit>,
+        permit: Option<&FlowControlPermit>,
     ) {
         if let Some(reply) = self.error_reply(stanza, error) {
             self.route(reply, None, permit);
@@ -193,7 +205,7 @@ impl StanzaDispatcher {
         &mut self,
         request: Stanza,
         future: futures_util::future::BoxFuture<'static, rookery_accounts::IqResult>,
-        permit: Option<&CreditPermit>,
+        permit: Option<&FlowControlPermit>,
     ) {
         let (shards, index) = self.tasks.address();
         let (asked, held) = (request.clone(), permit.cloned());

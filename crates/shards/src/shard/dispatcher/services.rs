@@ -3,8 +3,8 @@
 use std::time::Instant;
 
 use rookery_accounts::messages;
-use rookery_delivery::{CreditPermit, RoutedPayload, ServiceStanza, UnreachableReason};
-use rookery_stanza::{IngressId, PresenceType, Stanza};
+use rookery_delivery::{FlowControlPermit, RoutedPayload, ServiceStanza, UnreachableReason};
+use rookery_stanza::{PresenceType, Stanza, StanzaDedupId};
 
 use super::StanzaDispatcher;
 
@@ -13,8 +13,8 @@ impl StanzaDispatcher {
     pub(super) fn send_to_service(
         &mut self,
         stanza: Stanza,
-        ingress: Option<IngressId>,
-        permit: Option<&CreditPermit>,
+        ingress: Option<StanzaDedupId>,
+        permit: Option<&FlowControlPermit>,
     ) {
         let outward = ServiceStanza::new(stanza, ingress, permit.cloned());
         if let Err(untaken) = self.tasks.shards.send_to_service(outward, &self.metrics) {
@@ -45,7 +45,7 @@ impl StanzaDispatcher {
     pub(super) fn fan_out_to_services(
         &mut self,
         content: RoutedPayload,
-        permit: Option<&CreditPermit>,
+        permit: Option<&FlowControlPermit>,
     ) {
         let (stanza, to) = match content {
             RoutedPayload::One(stanza, ingress) => {

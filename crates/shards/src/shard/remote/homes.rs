@@ -2,16 +2,16 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use rookery_accounts::{AccountInput, InputCause, QueuedInput};
+use rookery_accounts::{AccountInput, InputOrigin, QueuedInput};
 use rookery_delivery::{
-    ClusterNodes, CreditPermit, InFlightCounter, NodeId, PeerEnvelope, PeerMessage,
+    ClusterNodes, FlowControlPermit, InFlightCounter, NodeId, PeerEnvelope, PeerMessage,
     ReturnedMessages, SessionId, SessionRegistration,
 };
 use rookery_homes::HomeOutbox;
 use rookery_stanza::{BareJid, Condition};
 
 use super::HomeRoutingProtocol;
-use super::{HeldInputs, HomeLocation, ShardClusterState};
+use super::{HomeLocation, InputsAwaitingHomeMove, ShardClusterState};
 use crate::metrics::{FullQueueLabel, StaleRouteAction};
 
 /// The home of an account on another node.
@@ -115,7 +115,7 @@ impl HomeRoutingProtocol<'_> {
         &mut self,
         account: &BareJid,
         input: AccountInput,
-        cause: InputCause,
+        cause: InputOrigin,
     ) {
         let config = self.local.env.config.get();
         let (inputs, bytes) = (config.waiting_stanzas, config.waiting_bytes);
@@ -188,7 +188,7 @@ impl HomeRoutingProtocol<'_> {
     }
 
     /// Resends an input that a former home has not acknowledged. It goes ahead of any held inputs, which are newer.
-    fn resend(&mut self, account: &BareJid, input: AccountInput, cause: InputCause) {
+    fn resend(&mut self, account: &BareJid, input: AccountInput, cause: InputOrigin) {
         let remote = self.local.remote.as_mut().filter(|_| input.is_of_session());
         match remote.and_then(|remote| remote.held_inputs.get_mut(account)) {
             Some(behind) => behind.waiting.push_redo((input, cause)),
@@ -252,7 +252,8 @@ impl HomeRoutingProtocol<'_> {
         let Some(remote) = &mut self.local.remote else {
             return;
         };
-        let is_over = |behind: &HeldInputs| behind.former.iter().all(InFlightCounter::is_drained);
+        let is_over =
+            |behind: &InputsAwaitingHomeMove| behind.former.iter().all(InFlightCounter::is_drained);
         let over = remote
             .held_inputs
             .iter()
@@ -272,8 +273,8 @@ impl HomeRoutingProtocol<'_> {
     pub(super) fn count_sent(
         &mut self,
         account: &BareJid,
-        permit: Option<CreditPermit>,
-    ) -> Option<CreditPermit> {
+        permit: Option<FlowControlPermit>,
+    ) -> Option<FlowControlPermit> {
         let (permit, remote) = (permit?, self.local.remote.as_ref());
         let home = remote.and_then(|remote| remote.homes.get(account));
         Some(match home {

@@ -3,12 +3,12 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
-use rookery_accounts::{AccountInput, InputCause, QueuedInput};
-use rookery_delivery::{CreditPermit, InputSource, SessionDelivery, SessionId};
+use rookery_accounts::{AccountInput, InputOrigin, QueuedInput};
+use rookery_delivery::{FlowControlPermit, InputSource, SessionDelivery, SessionId};
 use rookery_stanza::{BareJid, StanzaType};
 
 use super::super::sessions::ShardSessions;
-use super::super::slot::HomeSlot;
+use super::super::slot::LoadedAccountHome;
 use super::super::slots::HomeSlots;
 use super::HomeRoutingProtocol;
 use super::ShardClusterState;
@@ -16,7 +16,7 @@ use crate::metrics::{HomeMoveOutcome, RoutingOutcome};
 
 /// A session's unsent stanzas, with their senders' flow-control permits. The senders are not acknowledged until the
 /// account's next home has the stanzas.
-type UnsentDeliveries = (Vec<SessionDelivery>, Vec<CreditPermit>);
+type UnsentDeliveries = (Vec<SessionDelivery>, Vec<FlowControlPermit>);
 
 // === impl ShardClusterState ===
 
@@ -56,7 +56,7 @@ impl ShardClusterState {
     }
 
     /// Marks a home as leaving, because a newer home has opened the account's message log.
-    pub(in crate::shard) fn fenced(&mut self, slot: &mut HomeSlot, epoch: u64) {
+    pub(in crate::shard) fn fenced(&mut self, slot: &mut LoadedAccountHome, epoch: u64) {
         slot.shared().fenced_by = epoch;
         self.leaving.insert(slot.home.account.jid().clone());
     }
@@ -64,7 +64,7 @@ impl ShardClusterState {
     /// Answers a node that has asked for its unprocessed inputs after a home move, by sending the queued ones back.
     pub(in crate::shard) fn answer_recall(
         &mut self,
-        slot: &mut HomeSlot,
+        slot: &mut LoadedAccountHome,
         recall: InputSource,
         sessions: &mut ShardSessions,
     ) {
@@ -86,7 +86,7 @@ impl ShardClusterState {
         &mut self,
         account: &BareJid,
         input: &AccountInput,
-        cause: InputCause,
+        cause: InputOrigin,
         sessions: &mut ShardSessions,
     ) {
         if let AccountInput::Bind(bind) = input {
@@ -115,7 +115,7 @@ impl ShardClusterState {
                 self.returns.answer_recall(account, cause.source);
             } else if cause.source == InputSource::Here {
                 if let AccountInput::Sent { .. } = &input {
-                    cause.permit = cause.permit.map(CreditPermit::leave_route);
+                    cause.permit = cause.permit.map(FlowControlPermit::leave_route);
                 }
                 own.push_back((input, cause));
             } else {
@@ -130,7 +130,7 @@ impl ShardClusterState {
 
 impl HomeRoutingProtocol<'_> {
     /// Handles a node's request to get back its unprocessed messages for an account whose home has moved.
-    pub(super) fn recalled(&mut self, account: &BareJid, cause: InputCause) {
+    pub(super) fn recalled(&mut self, account: &BareJid, cause: InputOrigin) {
         let Some(remote) = &mut self.local.remote else {
             return;
         };
@@ -257,8 +257,8 @@ impl HomeRoutingProtocol<'_> {
         late.extend(self.register_again(account, &mut waiting, &here, &mut sessions));
         // Unsent deliveries to remote sessions are older than everything in the queue.
         let late = late.into_iter();
-        let late =
-            late.flat_map(|(batch, by)| self.deliveries_to_inputs(batch, CreditPermit::merge(by)));
+        let late = late
+            .flat_map(|(batch, by)| self.deliveries_to_inputs(batch, FlowControlPermit::merge(by)));
         let mut own: VecDeque<QueuedInput> = late.collect();
         if let Some(remote) = &mut self.local.remote {
             own.extend(remote.return_queue(account, waiting, &mut self.local.sessions));

@@ -1,14 +1,14 @@
 //! Local sessions whose homes are on other nodes, and sessions that move to or from this node.
 
-use rookery_accounts::{AccountHome, AccountInput, InputCause, QueuedInput};
+use rookery_accounts::{AccountHome, AccountInput, InputOrigin, QueuedInput};
 use rookery_delivery::{
-    CreditPermit, HomeToSessionMessage, InputSource, NodeId, PeerMessage, ReceivedSession,
+    FlowControlPermit, HomeToSessionMessage, InputSource, NodeId, PeerMessage, ReceivedSession,
     SessionDelivery, SessionId, SessionKey, SessionRegistration, SessionToHomeMessage,
-    StanzaCustody,
+    StanzaRecoveryMode,
 };
 use rookery_stanza::{BareJid, StanzaType};
 
-use super::super::sessions::{SessionPortEntry, ShardSessions};
+use super::super::sessions::{SessionDeliveryState, ShardSessions};
 use super::HomeRoutingProtocol;
 use super::homes::RemoteHome;
 use super::{HomeLocation, ShardClusterState};
@@ -149,7 +149,7 @@ impl HomeRoutingProtocol<'_> {
             .sessions
             .ports
             .get(&session)
-            .is_some_and(SessionPortEntry::is_local)
+            .is_some_and(SessionDeliveryState::is_local)
         {
             return Vec::new();
         }
@@ -179,11 +179,11 @@ impl HomeRoutingProtocol<'_> {
     pub(super) fn deliveries_to_inputs(
         &self,
         batch: Vec<SessionDelivery>,
-        permit: Option<CreditPermit>,
+        permit: Option<FlowControlPermit>,
     ) -> Vec<QueuedInput> {
         let is_sent = |delivery: &SessionDelivery| match delivery.custody {
-            StanzaCustody::Session => true,
-            StanzaCustody::Copy(_) | StanzaCustody::RepeatedCopy(_) => {
+            StanzaRecoveryMode::Session => true,
+            StanzaRecoveryMode::Copy(_) | StanzaRecoveryMode::RepeatedCopy(_) => {
                 self.local
                     .metrics
                     .stale
@@ -191,13 +191,13 @@ impl HomeRoutingProtocol<'_> {
                     .increment();
                 false
             }
-            StanzaCustody::Log(_) => false,
+            StanzaRecoveryMode::Log(_) => false,
         };
         let again = |delivery: SessionDelivery| {
             if let StanzaType::Message(_) = delivery.stanza.kind {
                 self.local.metrics.count_accepted();
             }
-            let cause = InputCause::from(permit.clone());
+            let cause = InputOrigin::from(permit.clone());
             (AccountInput::Received(delivery.stanza, None), cause)
         };
         batch.into_iter().filter(is_sent).map(again).collect()
@@ -239,7 +239,7 @@ impl HomeRoutingProtocol<'_> {
             (_, None) => {
                 let registered = AccountInput::Registered(vec![registration]);
                 self.local
-                    .submit_input(&account, registered, InputCause::default());
+                    .submit_input(&account, registered, InputOrigin::default());
             }
         }
     }

@@ -3,9 +3,9 @@
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
 
-use rookery_accounts::{AccountInput, InputCause, ResourceBind, messages};
+use rookery_accounts::{AccountInput, InputOrigin, ResourceBind, messages};
 use rookery_delivery::{
-    ClientStanza, CreditPermit, InputSource, NodeId, PeerEnvelope, PeerMessage, RoutedPayload,
+    ClientStanza, FlowControlPermit, InputSource, NodeId, PeerEnvelope, PeerMessage, RoutedPayload,
     SessionId, SessionKey, SessionToHomeMessage,
 };
 use rookery_stanza::{BareJid, Condition, Jid, StanzaType};
@@ -26,7 +26,7 @@ impl HomeRoutingProtocol<'_> {
         node: NodeId,
         account: &BareJid,
         input: AccountInput,
-        permit: Option<CreditPermit>,
+        permit: Option<FlowControlPermit>,
     ) {
         // The home needs only the session id, so the bare JID will do.
         let jid = account.to_jid();
@@ -90,7 +90,7 @@ impl HomeRoutingProtocol<'_> {
         node: NodeId,
         account: &BareJid,
         bind: ResourceBind,
-        permit: Option<CreditPermit>,
+        permit: Option<FlowControlPermit>,
     ) {
         let resource = bind.resource.as_ref().unwrap_or(&bind.random);
         let Ok(jid) = account.with_resource(resource) else {
@@ -121,7 +121,7 @@ impl HomeRoutingProtocol<'_> {
         node: NodeId,
         about: impl IntoIterator<Item = impl Borrow<BareJid>>,
         message: PeerMessage,
-        permit: Option<CreditPermit>,
+        permit: Option<FlowControlPermit>,
     ) {
         let permit = match &message {
             PeerMessage::FromSession(session, SessionToHomeMessage::Submit(_)) => {
@@ -204,7 +204,7 @@ impl HomeRoutingProtocol<'_> {
             number,
             items,
         } = envelope;
-        let cause = InputCause {
+        let cause = InputOrigin {
             permit,
             source: InputSource::Node {
                 node: from,
@@ -242,7 +242,7 @@ impl HomeRoutingProtocol<'_> {
     }
 
     /// Routes stanzas to accounts of this shard. A fan-out is sent once to each remote node.
-    pub(in crate::shard) fn route_stanzas(&mut self, content: RoutedPayload, cause: InputCause) {
+    pub(in crate::shard) fn route_stanzas(&mut self, content: RoutedPayload, cause: InputOrigin) {
         self.route_with_indices(content, cause, None);
     }
 
@@ -251,7 +251,7 @@ impl HomeRoutingProtocol<'_> {
     fn route_with_indices(
         &mut self,
         content: RoutedPayload,
-        cause: InputCause,
+        cause: InputOrigin,
         items: Option<&[u32]>,
     ) {
         match content {
@@ -276,7 +276,7 @@ impl HomeRoutingProtocol<'_> {
     fn fan_out(
         &mut self,
         to: Vec<Jid>,
-        cause: &InputCause,
+        cause: &InputOrigin,
         items: Option<&[u32]>,
         input: impl Fn(Jid) -> AccountInput,
         away: impl Fn(Vec<Jid>) -> RoutedPayload,
@@ -293,7 +293,7 @@ impl HomeRoutingProtocol<'_> {
                 _ => self.route_input(
                     &account,
                     input(to),
-                    InputCause {
+                    InputOrigin {
                         source: cause.source.item(at),
                         ..cause.clone()
                     },
@@ -312,7 +312,7 @@ impl HomeRoutingProtocol<'_> {
         &mut self,
         session: SessionKey,
         batch: impl IntoIterator<Item = ClientStanza>,
-        mut cause: InputCause,
+        mut cause: InputOrigin,
     ) {
         let account = session.jid.bare();
         if self.local.remote.is_some() && cause.source == InputSource::Here {
@@ -341,7 +341,7 @@ impl HomeRoutingProtocol<'_> {
             self.route_input(
                 &account,
                 input,
-                InputCause {
+                InputOrigin {
                     source: cause.source.item(at),
                     ..cause.clone()
                 },
@@ -354,7 +354,7 @@ impl HomeRoutingProtocol<'_> {
         &mut self,
         key: SessionKey,
         from_session: SessionToHomeMessage,
-        cause: InputCause,
+        cause: InputOrigin,
     ) {
         let account = key.jid.bare();
         match &from_session {

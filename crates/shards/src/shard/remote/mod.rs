@@ -28,12 +28,12 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Instant;
 
-use rookery_accounts::{AccountInput, IngressIdGenerator, InputCause, InputQueue};
+use rookery_accounts::{AccountInput, DeduplicationIdGenerator, InputOrigin, InputQueue};
 use rookery_delivery::{
-    ClusterNodes, CreditPermit, DomainServices, InFlightCounter, InputSource, NodeId, PeerMessage,
-    SessionCloseReason, SessionId,
+    ClusterNodes, DomainServices, FlowControlPermit, InFlightCounter, InputSource, NodeId,
+    PeerMessage, SessionCloseReason, SessionId,
 };
-use rookery_homes::PendingReturns;
+use rookery_homes::PendingMessageReturns;
 use rookery_lifecycle::Clock;
 use rookery_stanza::BareJid;
 
@@ -42,7 +42,7 @@ use super::slots::HomeSlots;
 use crate::metrics::RouterMetrics;
 
 use homes::RemoteHome;
-use releasing::ReleasedSession;
+use releasing::PendingResourceRelease;
 pub(super) use remote_session::RemoteSession;
 
 /// Routes the inputs of accounts to their homes, on this node or another, and moves homes between nodes.
@@ -59,18 +59,18 @@ pub(super) struct ShardClusterState {
     clock: Clock,
     metrics: RouterMetrics,
     /// Generates the deduplication ids of messages from local clients to remote homes.
-    ingress: IngressIdGenerator,
+    ingress: DeduplicationIdGenerator,
     /// The remote homes that were recently sent to, or that have sessions here.
     homes: HashMap<BareJid, RemoteHome>,
     /// Inputs of local sessions that are held back after a home move, so that they do not overtake earlier stanzas
     /// that are still passing through the former home.
-    held_inputs: BTreeMap<BareJid, HeldInputs>,
+    held_inputs: BTreeMap<BareJid, InputsAwaitingHomeMove>,
     /// Homes on this node that are moving to another node, or may have to.
     leaving: BTreeSet<BareJid>,
     /// New homes on this node that wait for the account's sessions to register.
     awaiting_registrations: BTreeSet<BareJid>,
     /// Unprocessed inputs whose home has moved. They are sent back to their nodes after the current actor message.
-    pub(super) returns: PendingReturns,
+    pub(super) returns: PendingMessageReturns,
     /// Accounts whose new homes have asked this node to list its sessions. They need an answer even if it has none.
     registration_requests: BTreeSet<BareJid>,
     /// Nodes that are down. Their late messages are ignored.
@@ -78,7 +78,7 @@ pub(super) struct ShardClusterState {
     /// When a node was last declared dead.
     pub(super) last_failover: Option<Instant>,
     /// Unbound sessions whose resources are not freed yet.
-    released: Vec<ReleasedSession>,
+    released: Vec<PendingResourceRelease>,
     /// Accounts whose sessions must be closed, but whose home is moving or does not know all its sessions yet.
     closing: Vec<(BareJid, SessionCloseReason)>,
     /// Sessions with a long queue and a remote home, and whether that home was informed.
@@ -88,7 +88,7 @@ pub(super) struct ShardClusterState {
 /// Inputs that an account's sessions sent after its home moved, held back so that they do not overtake earlier ones.
 /// The sessions' flow control bounds their number.
 #[derive(Debug, Default)]
-struct HeldInputs {
+struct InputsAwaitingHomeMove {
     /// Counts the sessions' earlier stanzas that are still in flight through each former home.
     former: Vec<InFlightCounter>,
     waiting: InputQueue,
@@ -123,12 +123,12 @@ impl ShardClusterState {
             services,
             clock,
             metrics,
-            ingress: IngressIdGenerator::new(ingress),
+            ingress: DeduplicationIdGenerator::new(ingress),
             homes: HashMap::new(),
             held_inputs: BTreeMap::new(),
             leaving: BTreeSet::new(),
             awaiting_registrations: BTreeSet::new(),
-            returns: PendingReturns::default(),
+            returns: PendingMessageReturns::default(),
             registration_requests: BTreeSet::new(),
             down_nodes: BTreeSet::new(),
             last_failover: None,
@@ -211,7 +211,7 @@ impl HomeRoutingProtocol<'_> {
         &mut self,
         account: &BareJid,
         input: AccountInput,
-        permit: Option<CreditPermit>,
+        permit: Option<FlowControlPermit>,
     ) {
         if self.local.remote.is_none() {
             return self.local.submit_input(account, input, permit.into());
@@ -224,7 +224,7 @@ impl HomeRoutingProtocol<'_> {
         &mut self,
         account: &BareJid,
         input: AccountInput,
-        cause: InputCause,
+        cause: InputOrigin,
     ) {
         if cause.source == InputSource::Here
             && input.is_of_session()
@@ -278,7 +278,7 @@ impl HomeRoutingProtocol<'_> {
             .unpersisted
             .extend(unnoted.map(|slot| slot.home.account.jid().clone()));
         for (account, reason) in closing {
-            self.close_account_anywhere(&account, reason, InputCause::default());
+            self.close_account_anywhere(&account, reason, InputOrigin::default());
         }
     }
 
@@ -287,7 +287,7 @@ impl HomeRoutingProtocol<'_> {
         &mut self,
         account: &BareJid,
         reason: SessionCloseReason,
-        cause: InputCause,
+        cause: InputOrigin,
     ) {
         match self.location(account, cause.source) {
             HomeLocation::OnNode(node) => {

@@ -6,7 +6,7 @@ use rookery_accounts::{AccountInput, QueuedInput};
 use rookery_delivery::{InputSource, NodeId, PeerMessage, SessionId, SessionRegistration};
 use rookery_stanza::BareJid;
 
-use super::super::slot::{HomeSlot, PendingRegistrations};
+use super::super::slot::{LoadedAccountHome, PendingRegistrations};
 use super::super::slots::HomeSlots;
 use super::HomeRoutingProtocol;
 use super::{HomeLocation, ShardClusterState};
@@ -53,7 +53,7 @@ impl ShardClusterState {
     }
 
     /// Makes a new home wait until all nodes have registered their sessions of the account.
-    pub(in crate::shard) fn await_registrations(&mut self, slot: &mut HomeSlot, now: u64) {
+    pub(in crate::shard) fn await_registrations(&mut self, slot: &mut LoadedAccountHome, now: u64) {
         let account = &slot.home.account.jid().clone();
         if account.local().is_none() {
             return;

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use rookery_delivery::{
-    CreditPermit, HomeToSessionMessage, InFlightCounter, SenderCredit, SessionId, SessionKey,
+    FlowControlPermit, HomeToSessionMessage, InFlightCounter, SenderCredit, SessionId, SessionKey,
     TrafficLoad,
 };
 use rookery_stanza::{BareJid, Jid, Stanza};
@@ -17,11 +17,11 @@ use crate::shard::slots::HomeSlots;
 const DEPARTURE_TIMEOUT: u64 = 3000;
 
 /// An unbound session whose resource is not freed yet.
-pub(super) struct ReleasedSession {
+pub(super) struct PendingResourceRelease {
     session: SessionKey,
     remote_port: Option<Arc<RemoteSession>>,
     /// The flow-control credit of the input that unbound the session.
-    permit: Option<CreditPermit>,
+    permit: Option<FlowControlPermit>,
     /// Counts the session's unavailable presence that is in flight to rooms.
     departures: InFlightCounter,
     /// When to stop waiting for the rooms to process the session's departure, in unix milliseconds.
@@ -35,7 +35,7 @@ impl ShardClusterState {
         account: &BareJid,
         id: SessionId,
         known: Option<(SessionKey, Option<Arc<RemoteSession>>)>,
-        permit: Option<&CreditPermit>,
+        permit: Option<&FlowControlPermit>,
     ) {
         let (session, remote_port) = if let Some(known) = known {
             known
@@ -50,7 +50,7 @@ impl ShardClusterState {
             (session, remote_port)
         };
         let permit = permit.cloned();
-        self.released.push(ReleasedSession {
+        self.released.push(PendingResourceRelease {
             session,
             remote_port,
             permit,
@@ -67,7 +67,7 @@ impl ShardClusterState {
         &self,
         presence: &Stanza,
         to: &mut Vec<Jid>,
-    ) -> Option<(Vec<Jid>, SessionId, CreditPermit)> {
+    ) -> Option<(Vec<Jid>, SessionId, FlowControlPermit)> {
         let released = self.released.last()?;
         if presence.from.as_ref() != Some(&released.session.jid) {
             return None;
@@ -85,7 +85,7 @@ impl ShardClusterState {
 
     /// Creates a permit that holds no flow-control credit, and serves only to observe when a stanza has been
     /// processed.
-    pub(super) fn empty_permit(&self) -> CreditPermit {
+    pub(super) fn empty_permit(&self) -> FlowControlPermit {
         let nothing = TrafficLoad::default();
         SenderCredit::new(nothing).take(nothing, self.clock.now().into_std())
     }
@@ -94,7 +94,7 @@ impl ShardClusterState {
     pub(in crate::shard) fn release(&mut self, slots: &mut HomeSlots, now: u64) {
         // The home may move after its last session has ended. So persist confirmations first, or the next home would
         // deliver those messages again.
-        let is_noted = |released: &mut ReleasedSession| {
+        let is_noted = |released: &mut PendingResourceRelease| {
             if !released.departures.is_drained() && now < released.until {
                 return false;
             }

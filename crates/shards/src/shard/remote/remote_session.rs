@@ -7,7 +7,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use rookery_delivery::{
-    BatchRejectReason, ClusterNodes, CreditPermit, HomeToSessionMessage, NodeId, PeerEnvelope,
+    BatchRejectReason, ClusterNodes, FlowControlPermit, HomeToSessionMessage, NodeId, PeerEnvelope,
     PeerMessage, RejectedBatch, SenderCredit, SessionCloseReason, SessionDelivery, SessionKey,
     SessionPort, TrafficLoad,
 };
@@ -65,7 +65,7 @@ impl RemoteSession {
     pub(in crate::shard) fn send_batch(
         &self,
         batch: Vec<SessionDelivery>,
-        mut permits: Vec<CreditPermit>,
+        mut permits: Vec<FlowControlPermit>,
     ) -> Result<(), RejectedBatch> {
         if self.queued() >= MAX_QUEUED_BYTES {
             let why = BatchRejectReason::Busy;
@@ -79,7 +79,7 @@ impl RemoteSession {
         permits.push(self.sent.take(load, now));
         let posted = self.post(
             HomeToSessionMessage::Deliver(batch),
-            CreditPermit::merge(permits),
+            FlowControlPermit::merge(permits),
         );
         match posted.map_err(|envelope| envelope.message) {
             // The session's node is down, which the cluster will report shortly.
@@ -95,7 +95,7 @@ impl RemoteSession {
     pub(in crate::shard) fn send(
         &self,
         to_session: HomeToSessionMessage,
-        permit: Option<CreditPermit>,
+        permit: Option<FlowControlPermit>,
     ) {
         if self.post(to_session, permit).is_err() {
             // The session's node is down, so the session has ended.
@@ -106,7 +106,7 @@ impl RemoteSession {
     fn post(
         &self,
         to_session: HomeToSessionMessage,
-        permit: Option<CreditPermit>,
+        permit: Option<FlowControlPermit>,
     ) -> Result<u64, Box<PeerEnvelope>> {
         let message = PeerMessage::ToSession(self.key.clone(), to_session);
         let envelope = PeerEnvelope {
@@ -117,13 +117,13 @@ impl RemoteSession {
     }
 
     /// Sends the session its state, and confirms that deliveries have stopped.
-    pub(in crate::shard) fn suspend(&self, state: Bytes, permit: Option<CreditPermit>) {
+    pub(in crate::shard) fn suspend(&self, state: Bytes, permit: Option<FlowControlPermit>) {
         self.send_state(state, None);
         self.send(HomeToSessionMessage::Suspended, permit);
     }
 
     /// Sends the session's state to its node, if it has changed.
-    pub(in crate::shard) fn send_state(&self, state: Bytes, permit: Option<CreditPermit>) {
+    pub(in crate::shard) fn send_state(&self, state: Bytes, permit: Option<FlowControlPermit>) {
         let mut to_session = self.state.lock();
         if *to_session != state {
             to_session.clone_from(&state);

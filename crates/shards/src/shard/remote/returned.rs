@@ -1,6 +1,6 @@
 //! Handles peer messages that came back because their node is down or is no longer the home.
 
-use rookery_accounts::{self as account, AccountInput, InputCause};
+use rookery_accounts::{self as account, AccountInput, InputOrigin};
 use rookery_delivery::{
     BatchRejectReason, ClientStanza, HomeToSessionMessage, PeerEnvelope, PeerMessage,
     RoutedPayload, SessionKey, SessionToHomeMessage,
@@ -15,7 +15,7 @@ impl HomeRoutingProtocol<'_> {
     pub(super) fn inputs_of(
         &mut self,
         envelope: PeerEnvelope,
-    ) -> Vec<(BareJid, AccountInput, InputCause)> {
+    ) -> Vec<(BareJid, AccountInput, InputOrigin)> {
         let is_counted = matches!(
             &envelope.message,
             PeerMessage::FromSession(_, SessionToHomeMessage::Submit(_))
@@ -24,7 +24,7 @@ impl HomeRoutingProtocol<'_> {
             Some(permit) if is_counted => Some(permit.leave_route()),
             permit => permit,
         };
-        let cause = InputCause::from(permit);
+        let cause = InputOrigin::from(permit);
         let all = |to: Vec<Jid>, input: &dyn Fn(Jid) -> AccountInput| {
             let input = |to: Jid| (to.bare(), input(to), cause.clone());
             to.into_iter().map(input).collect()

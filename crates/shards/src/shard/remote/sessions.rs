@@ -8,7 +8,7 @@ use rookery_delivery::{InputSource, NodeId, SessionId, SessionKey};
 use rookery_stanza::BareJid;
 
 use super::super::sessions::{BindReply, ShardSessions};
-use super::super::slot::HomeSlot;
+use super::super::slot::LoadedAccountHome;
 use super::ShardClusterState;
 use super::remote_session::RemoteSession;
 
@@ -58,7 +58,7 @@ impl ShardClusterState {
     /// The remote sessions of a local home that the routing table no longer lists, and that have therefore ended.
     pub(in crate::shard) fn former_sessions(
         &self,
-        slot: &HomeSlot,
+        slot: &LoadedAccountHome,
         sessions: &ShardSessions,
     ) -> Vec<SessionKey> {
         let (bound, _) = slot.home.account.session_ids();

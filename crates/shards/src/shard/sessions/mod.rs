@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use rookery_accounts::AccountInput;
 use rookery_delivery::{
-    BatchRejectReason, BindRefused, BoundResource, CreditPermit, HomeToSessionMessage,
+    BatchRejectReason, BindRefused, BoundResource, FlowControlPermit, HomeToSessionMessage,
     RejectedBatch, SessionCloseReason, SessionDelivery, SessionId, SessionKey,
 };
 use rookery_stanza::{BareJid, StanzaError};
@@ -19,7 +19,7 @@ use super::by_session::SessionIdMap;
 use super::todo::{FollowUpQueue, ShardFollowUp};
 use crate::metrics::{FullQueueLabel, RouterMetrics, SessionStateLabel};
 
-pub(super) use port::{BindReply, BindingSession, SessionPortEntry};
+pub(super) use port::{BindReply, BindingSession, SessionDeliveryState};
 
 /// Maximum deliveries queued for a session that is moving to another node.
 const MAX_SUSPENDED_DELIVERIES: usize = 10_000;
@@ -31,7 +31,7 @@ const UNBIND_TIMEOUT: Duration = Duration::from_secs(10);
 /// The sessions of one shard's accounts: those on this node, and remote ones whose home is on this node.
 pub(super) struct ShardSessions {
     metrics: RouterMetrics,
-    pub(super) ports: SessionIdMap<SessionPortEntry>,
+    pub(super) ports: SessionIdMap<SessionDeliveryState>,
     /// Sessions that wait for a resource.
     pub(super) binding: SessionIdMap<BindingSession>,
     /// Sessions that have a batch of deliveries waiting to be flushed.
@@ -49,7 +49,7 @@ pub(super) enum SessionFlushResult {
     Taken,
     /// The session could not accept the stanzas. The permit delays the acknowledgement to the senders of those that
     /// are not in the message log.
-    Refused(BareJid, RejectedBatch, Option<CreditPermit>),
+    Refused(BareJid, RejectedBatch, Option<FlowControlPermit>),
 }
 
 impl ShardSessions {
@@ -70,7 +70,7 @@ impl ShardSessions {
         account: &BareJid,
         session: SessionId,
         delivery: SessionDelivery,
-        permit: Option<&CreditPermit>,
+        permit: Option<&FlowControlPermit>,
         todo: &mut FollowUpQueue,
     ) {
         match self.ports.get_mut(&session) {
@@ -101,7 +101,7 @@ impl ShardSessions {
         account: Option<&BareJid>,
         session: SessionId,
         bound: Result<BoundResource, Box<StanzaError>>,
-        permit: Option<&CreditPermit>,
+        permit: Option<&FlowControlPermit>,
         todo: &mut FollowUpQueue,
     ) {
         let Some(binding) = self.binding.remove(&session) else {
@@ -138,10 +138,10 @@ impl ShardSessions {
                         None
                     }
                 };
-                let port = SessionPortEntry {
+                let port = SessionDeliveryState {
                     remote_port,
                     outgoing: early,
-                    ..SessionPortEntry::local(port, jid, state)
+                    ..SessionDeliveryState::local(port, jid, state)
                 };
                 self.ports.insert(session, port);
                 if !known.is_empty() {
@@ -162,7 +162,7 @@ impl ShardSessions {
     pub(super) fn flush(&mut self, session: SessionId) -> SessionFlushResult {
         let port = self.ports.get_mut(&session);
         let has_some =
-            |port: &&mut SessionPortEntry| !port.outgoing.is_empty() && !port.is_suspended;
+            |port: &&mut SessionDeliveryState| !port.outgoing.is_empty() && !port.is_suspended;
         let Some(port) = port.filter(has_some) else {
             return SessionFlushResult::Nothing;
         };
@@ -181,7 +181,7 @@ impl ShardSessions {
                 .of(FullQueueLabel::Session)
                 .increment();
         }
-        SessionFlushResult::Refused(port.jid.bare(), refused, CreditPermit::merge(permits))
+        SessionFlushResult::Refused(port.jid.bare(), refused, FlowControlPermit::merge(permits))
     }
 
     /// Asks a bound or binding session to close. A session with a full mailbox misses the request, so it is repeated
@@ -218,7 +218,7 @@ impl ShardSessions {
     }
 
     /// Removes and returns a session's entry, so that nothing more is delivered to it.
-    pub(super) fn remove(&mut self, session: SessionId) -> Option<SessionPortEntry> {
+    pub(super) fn remove(&mut self, session: SessionId) -> Option<SessionDeliveryState> {
         let port = self.ports.remove(&session)?;
         if port.is_local() {
             self.metrics.session(port.jid.domain(), port.state, -1);

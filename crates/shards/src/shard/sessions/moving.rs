@@ -4,16 +4,16 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use rookery_delivery::{
-    CreditPermit, ReceivedSession, SessionCloseReason, SessionDelivery, SessionId, SessionKey,
+    FlowControlPermit, ReceivedSession, SessionCloseReason, SessionDelivery, SessionId, SessionKey,
     SessionRegistration,
 };
-use rookery_stanza::{BareJid, RowId};
+use rookery_stanza::{BareJid, StoredMessageId};
 
 use super::ShardSessions;
-use super::port::{CachedHomeState, SessionPortEntry};
+use super::port::{CachedHomeState, SessionDeliveryState};
 use crate::metrics::{SessionStateLabel, StaleRouteAction};
 use crate::shard::remote::RemoteSession;
-use crate::shard::slot::HomeSlot;
+use crate::shard::slot::LoadedAccountHome;
 use crate::shard::todo::FollowUpQueue;
 
 /// How many recently confirmed messages are remembered for a session, so that the next home does not deliver them
@@ -23,7 +23,7 @@ const MAX_CONFIRMED_ROWS: usize = 200;
 impl ShardSessions {
     /// Records that a local session has asked to pause deliveries for a move to another node, or has cancelled that.
     pub(in crate::shard) fn wants_suspension(&mut self, session: SessionId, is_wanted: bool) {
-        if let Some(SessionPortEntry { suspension, .. }) = self.ports.get_mut(&session) {
+        if let Some(SessionDeliveryState { suspension, .. }) = self.ports.get_mut(&session) {
             suspension.unanswered += usize::from(is_wanted);
             suspension.is_requested = is_wanted;
         }
@@ -49,7 +49,7 @@ impl ShardSessions {
         &mut self,
         session: SessionId,
         state: Bytes,
-        permit: Option<&CreditPermit>,
+        permit: Option<&FlowControlPermit>,
     ) {
         let Some(port) = self.ports.get_mut(&session) else {
             return;
@@ -68,8 +68,8 @@ impl ShardSessions {
         &mut self,
         session: SessionId,
         state: Bytes,
-        unconfirmed: Vec<RowId>,
-        confirmed: &[RowId],
+        unconfirmed: Vec<StoredMessageId>,
+        confirmed: &[StoredMessageId],
     ) {
         if let Some(port) = self.ports.get_mut(&session) {
             let mut known = CachedHomeState {
@@ -85,10 +85,10 @@ impl ShardSessions {
     }
 
     /// Sends the changed state of a home's sessions to the nodes where they live.
-    pub(in crate::shard) fn send_states(&self, slot: &mut HomeSlot) {
+    pub(in crate::shard) fn send_states(&self, slot: &mut LoadedAccountHome) {
         let shared = slot.shared();
         shared.is_changed = false;
-        let permit = CreditPermit::merge(std::mem::take(&mut shared.changed));
+        let permit = FlowControlPermit::merge(std::mem::take(&mut shared.changed));
         for id in slot.home.account.session_ids().0 {
             if let Some(remote_port) = self
                 .ports
@@ -115,7 +115,11 @@ impl ShardSessions {
     }
 
     /// Records that the client of a local session has confirmed these stored messages.
-    pub(in crate::shard) fn record_confirmed(&mut self, session: SessionId, rows: &[RowId]) {
+    pub(in crate::shard) fn record_confirmed(
+        &mut self,
+        session: SessionId,
+        rows: &[StoredMessageId],
+    ) {
         let port = self.ports.get_mut(&session);
         if let Some(known) = port.and_then(|port| port.cached_state.as_mut()) {
             for row in rows {
@@ -168,7 +172,7 @@ impl ShardSessions {
         let outgoing = self.remove(key.id).map(|former| former.outgoing);
         let detached = SessionStateLabel::Detached;
         self.metrics.session(key.jid.domain(), detached, 1);
-        let mut port = SessionPortEntry::local(port, key.jid.clone(), detached);
+        let mut port = SessionDeliveryState::local(port, key.jid.clone(), detached);
         port.outgoing = outgoing.unwrap_or_default();
         self.ports.insert(key.id, port);
         self.unflushed.push(key.id);
@@ -199,7 +203,7 @@ impl ShardSessions {
         if self.closing.get(&key.id) == Some(&SessionCloseReason::SystemShutdown) {
             self.closing.remove(&key.id);
         }
-        let mut port = SessionPortEntry::remote(remote_port, key.jid.clone());
+        let mut port = SessionDeliveryState::remote(remote_port, key.jid.clone());
         port.outgoing = self
             .remove(key.id)
             .map(|it| it.outgoing)

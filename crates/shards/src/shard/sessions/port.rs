@@ -5,16 +5,18 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use rookery_accounts::UnconfirmedRows;
-use rookery_delivery::{BindRefused, BoundResource, CreditPermit, SessionDelivery, SessionPort};
-use rookery_stanza::{Jid, RowId};
+use rookery_accounts::UnconfirmedMessageIds;
+use rookery_delivery::{
+    BindRefused, BoundResource, FlowControlPermit, SessionDelivery, SessionPort,
+};
+use rookery_stanza::{Jid, StoredMessageId};
 use tokio::sync::{Semaphore, oneshot};
 
 use crate::metrics::SessionStateLabel;
 use crate::shard::remote::RemoteSession;
 
 /// A shard's handle and delivery state for a bound session.
-pub(in crate::shard) struct SessionPortEntry {
+pub(in crate::shard) struct SessionDeliveryState {
     pub(in crate::shard) port: Arc<dyn SessionPort>,
     pub(in crate::shard) jid: Jid,
     /// The handle of the session, if the session is on another node.
@@ -25,11 +27,11 @@ pub(in crate::shard) struct SessionPortEntry {
     pub(in crate::shard) outgoing: Vec<SessionDelivery>,
     /// The senders' flow-control permits for the IQ requests in `outgoing`. If the session is remote or moving, also
     /// the permits for the other stanzas that are not in the message log.
-    pub(in crate::shard) permits: Vec<CreditPermit>,
+    pub(in crate::shard) permits: Vec<FlowControlPermit>,
     /// Whether the session is moving to another node, and so gets no deliveries until it resumes.
     pub(in crate::shard) is_suspended: bool,
     /// A local session's requests to pause deliveries, so that it can move to another node.
-    pub(in crate::shard) suspension: SuspensionRequests,
+    pub(in crate::shard) suspension: DeliveryPauseRequests,
     /// The session's cached state, if the session is local and its home is remote.
     pub(in crate::shard) cached_state: Option<Box<CachedHomeState>>,
     /// Lets only one of the session's queries stream its results at a time. Created on first use.
@@ -39,7 +41,7 @@ pub(in crate::shard) struct SessionPortEntry {
 /// A session's requests to pause deliveries while it moves to another node. There can be several, because it may
 /// cancel a move and begin another before the home has answered.
 #[derive(Debug, Default)]
-pub(in crate::shard) struct SuspensionRequests {
+pub(in crate::shard) struct DeliveryPauseRequests {
     pub(in crate::shard) unanswered: usize,
     /// Whether the session still wants deliveries paused, that is, has not cancelled its latest move.
     pub(in crate::shard) is_requested: bool,
@@ -51,9 +53,9 @@ pub(in crate::shard) struct CachedHomeState {
     /// The serialised session state that the home last sent.
     pub(in crate::shard) state: Bytes,
     /// Stored messages that were delivered to the session and that its client has not confirmed.
-    pub(in crate::shard) unconfirmed: UnconfirmedRows,
+    pub(in crate::shard) unconfirmed: UnconfirmedMessageIds,
     /// Recently confirmed messages, kept because the home may crash or move before it has persisted the confirmations.
-    pub(in crate::shard) confirmed: VecDeque<RowId>,
+    pub(in crate::shard) confirmed: VecDeque<StoredMessageId>,
 }
 
 /// A session that waits for its resource.
@@ -89,9 +91,9 @@ impl BindingSession {
     }
 }
 
-// === impl SessionPortEntry ===
+// === impl SessionDeliveryState ===
 
-impl SessionPortEntry {
+impl SessionDeliveryState {
     /// Creates the entry for a session on this node.
     pub(in crate::shard) fn local(
         port: Arc<dyn SessionPort>,
@@ -106,7 +108,7 @@ impl SessionPortEntry {
             outgoing: Vec::new(),
             permits: Vec::new(),
             is_suspended: false,
-            suspension: SuspensionRequests::default(),
+            suspension: DeliveryPauseRequests::default(),
             cached_state: None,
             results: None,
         }
@@ -139,9 +141,9 @@ impl SessionPortEntry {
     }
 }
 
-impl fmt::Debug for SessionPortEntry {
+impl fmt::Debug for SessionDeliveryState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("SessionPortEntry")
+        f.debug_struct("SessionDeliveryState")
             .field("jid", &self.jid)
             .finish_non_exhaustive()
     }

@@ -14,8 +14,8 @@ use futures_util::future::BoxFuture;
 use rookery_accounts::RouterConfig;
 use rookery_delivery::{
     AccountHomes, BatchRejectReason, BindParams, BindRefused, BindRequest, BoundResource,
-    CreditPermit, DomainService, DomainServices, RejectedBatch, SenderCredit, SessionCloseReason,
-    SessionDelivery, SessionId, SessionKey, SessionPort, TrafficLoad,
+    DomainService, DomainServices, FlowControlPermit, RejectedBatch, SenderCredit,
+    SessionCloseReason, SessionDelivery, SessionId, SessionKey, SessionPort, TrafficLoad,
 };
 use rookery_extension::{
     Feature, FeatureRegistry, FeatureSpec, IqAnswer, IqContext, IqHandler, IqHandlerScope,
@@ -126,7 +126,7 @@ impl Feature for DeferredReply {
 pub(super) const UNARCHIVED_HOST: &str = "forgetful.example.com";
 
 /// Takes a permit for one stanza, timestamped now.
-pub(super) fn take_permit(credit: &Arc<SenderCredit>) -> CreditPermit {
+pub(super) fn take_permit(credit: &Arc<SenderCredit>) -> FlowControlPermit {
     credit.take(ONE_STANZA, tokio::time::Instant::now().into_std())
 }
 
@@ -322,7 +322,7 @@ impl TestShards {
         self.submit_with(client, stanzas, take_permit(&SenderCredit::new(ONE_STANZA)));
     }
 
-    pub(super) fn submit_with(&self, client: &Client, stanzas: &[&str], permit: CreditPermit) {
+    pub(super) fn submit_with(&self, client: &Client, stanzas: &[&str], permit: FlowControlPermit) {
         self.router
             .submit(&client.key, parse(stanzas), permit)
             .unwrap();

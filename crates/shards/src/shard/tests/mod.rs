@@ -19,7 +19,7 @@ use rookery_delivery::{
 use rookery_stanza::BareJid;
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
-    IngressId, MessageLog, MessageLogOpenOutcome, MessageLogPaging as _, RetentionReason,
+    MessageLog, MessageLogOpenOutcome, MessageLogPaging as _, RetentionReason, StanzaDedupId,
 };
 use rookery_storage_suite::{AppendDrafts as _, Draft};
 
@@ -28,7 +28,7 @@ use fixture::{Client, ONE_STANZA, TestShards, parse, run, take_permit};
 /// A log row for a message that an account is owed.
 fn owed_draft(account: &BareJid, xml: &str) -> Draft {
     Draft {
-        ingress: IngressId {
+        ingress: StanzaDedupId {
             session: 1,
             count: 1,
         },

@@ -6,7 +6,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use parking_lot::Mutex;
 use rookery_accounts::RouterConfig;
 use rookery_delivery::{
-    DomainService, RejectedStanza, SenderCredit, ServiceInlet, ServiceStanza, UnreachableReason,
+    DomainService, RejectedStanza, SenderCredit, ServiceStanza, ServiceStanzaSink,
+    UnreachableReason,
 };
 use tokio::sync::Notify;
 
@@ -67,7 +68,7 @@ impl FakeComponent {
 /// Submits stanzas from the component.
 fn send(shards: &TestShards, stanzas: &[&str]) {
     let stanzas = parse(stanzas).into_iter().map(|stanza| (stanza, None));
-    ServiceInlet::submit(
+    ServiceStanzaSink::submit(
         &shards.router,
         stanzas.collect(),
         take_permit(&SenderCredit::new(ONE_STANZA)),

@@ -4,9 +4,9 @@ use async_trait::async_trait;
 use rookery_stanza::BareJid;
 use rookery_storage::memory::MemoryStore;
 use rookery_storage::{
-    AccountRecord, AccountStore, CreateOutcome, RecordStore, RecordUpdate, RecordUpdateOutcome,
-    RosterStore, RosterUpdate, ScramCredentials, SearchTerm, StoreError, StoredAccountState,
-    StoredEntityKind, WriteFence,
+    AccountRecord, AccountStore, EntityCreateOutcome, RecordStore, RecordUpdate,
+    RecordUpdateOutcome, RosterStore, RosterUpdate, ScramCredentials, SearchTerm, StoreError,
+    StoredAccountState, StoredEntityKind, WriteFence,
 };
 use tokio::sync::watch;
 
@@ -43,7 +43,7 @@ impl AccountStore for SlowStore {
     async fn create_entities(
         &self,
         entities: Vec<(BareJid, StoredEntityKind)>,
-    ) -> Result<Vec<CreateOutcome>, StoreError> {
+    ) -> Result<Vec<EntityCreateOutcome>, StoreError> {
         self.memory.create_entities(entities).await
     }
 

@@ -8,28 +8,28 @@ fn each_part_has_1023_octets_at_most() {
     assert_eq!(jid(&format!("{good}@b/{good}")).local(), Some(&*good));
     assert_eq!(
         fault(&format!("{bad}@b")),
-        (JidPart::Local, JidFault::TooLong)
+        (JidPart::Local, JidPartProblem::TooLong)
     );
     assert_eq!(
         fault(&format!("b/{bad}")),
-        (JidPart::Resource, JidFault::TooLong)
+        (JidPart::Resource, JidPartProblem::TooLong)
     );
-    assert_eq!(fault(&bad), (JidPart::Domain, JidFault::TooLong));
+    assert_eq!(fault(&bad), (JidPart::Domain, JidPartProblem::TooLong));
     // Octets of UTF-8, not characters.
     let wide = "\u{e9}".repeat(512);
     assert_eq!(
         fault(&format!("{wide}@b")),
-        (JidPart::Local, JidFault::TooLong)
+        (JidPart::Local, JidPartProblem::TooLong)
     );
     assert_eq!(
         fault(&format!("b/{wide}")),
-        (JidPart::Resource, JidFault::TooLong)
+        (JidPart::Resource, JidPartProblem::TooLong)
     );
     // The limit also applies after preparation: Nodeprep and Resourceprep expand this string beyond it.
     let grows = format!("\u{ad}{}", "\u{3300}".repeat(300));
     assert_eq!(
         fault(&format!("{grows}@b")),
-        (JidPart::Local, JidFault::TooLong)
+        (JidPart::Local, JidPartProblem::TooLong)
     );
 }
 
@@ -39,34 +39,37 @@ fn domains_keep_the_limits_of_rfc_1034_s3_1() {
     assert!(Jid::parse(&label).is_ok());
     assert_eq!(
         fault(&format!("{label}a")),
-        (JidPart::Domain, JidFault::TooLong)
+        (JidPart::Domain, JidPartProblem::TooLong)
     );
     let longest = format!("{label}.{label}.{label}.{}", "a".repeat(61));
     assert_eq!(longest.len(), 253);
     assert!(Jid::parse(&longest).is_ok());
     assert_eq!(
         fault(&format!("{longest}a")),
-        (JidPart::Domain, JidFault::TooLong)
+        (JidPart::Domain, JidPartProblem::TooLong)
     );
     // The limit applies to the A-label: these 50 characters need more than 63 in Punycode.
     let unicode: String = ('\u{e0}'..)
         .filter(|c| c.is_alphabetic())
         .take(50)
         .collect();
-    assert_eq!(fault(&unicode), (JidPart::Domain, JidFault::NotAllowed));
+    assert_eq!(
+        fault(&unicode),
+        (JidPart::Domain, JidPartProblem::NotAllowed)
+    );
 }
 
 #[test]
 fn final_dot_of_a_domain_is_removed_by_rfc_7622_s3_2() {
     assert_eq!(jid("a@example.com./r"), jid("a@example.com/r"));
-    assert_eq!(fault("a@."), (JidPart::Domain, JidFault::Empty));
+    assert_eq!(fault("a@."), (JidPart::Domain, JidPartProblem::Empty));
     assert_eq!(
         fault("a@example.com.."),
-        (JidPart::Domain, JidFault::NotAllowed)
+        (JidPart::Domain, JidPartProblem::NotAllowed)
     );
     assert_eq!(
         fault(".example.com"),
-        (JidPart::Domain, JidFault::NotAllowed)
+        (JidPart::Domain, JidPartProblem::NotAllowed)
     );
 }
 
@@ -103,7 +106,7 @@ fn domains_have_letters_digits_and_hyphens_only() {
     ] {
         assert_eq!(
             fault(domain),
-            (JidPart::Domain, JidFault::NotAllowed),
+            (JidPart::Domain, JidPartProblem::NotAllowed),
             "{domain:?}"
         );
     }
@@ -124,7 +127,7 @@ fn ipv4_and_ipv6_literals_are_valid_domainparts() {
     ] {
         assert_eq!(
             fault(domain),
-            (JidPart::Domain, JidFault::NotAllowed),
+            (JidPart::Domain, JidPartProblem::NotAllowed),
             "{domain}"
         );
     }

@@ -10,7 +10,7 @@ fn jid(text: &str) -> Jid {
     Jid::parse(text).unwrap()
 }
 
-fn fault(text: &str) -> (JidPart, JidFault) {
+fn fault(text: &str) -> (JidPart, JidPartProblem) {
     let error = Jid::parse(text).unwrap_err();
     (error.part, error.fault)
 }
@@ -60,8 +60,8 @@ fn examples_9_to_11_of_rfc_7622_s3_5_compare_as_it_says() {
 
 #[test]
 fn non_jids_of_rfc_7622_s3_5_table_2_are_refused() {
-    use JidFault::{Empty, NotAllowed};
     use JidPart::{Domain, Local};
+    use JidPartProblem::{Empty, NotAllowed};
     let table = [
         ("\"juliet\"@example.com", (Local, NotAllowed)),
         ("foo bar@example.com", (Local, NotAllowed)),
@@ -84,7 +84,7 @@ fn non_jids_of_table_2_that_rfc_6122_allows_are_refused_when_enforced() {
     for (text, part) in table {
         let refused = JidError {
             part,
-            fault: JidFault::NotAllowed,
+            fault: JidPartProblem::NotAllowed,
         };
         let enforced = match part {
             JidPart::Local => enforce_localpart(text.split('@').next().unwrap()),
@@ -111,7 +111,7 @@ fn characters_of_rfc_7622_s3_3_1_are_refused_in_localparts_only() {
     ] {
         assert_eq!(
             fault(&format!("a{c}b@example.com")),
-            (JidPart::Local, JidFault::NotAllowed),
+            (JidPart::Local, JidPartProblem::NotAllowed),
             "{c:?}"
         );
         assert!(enforce_localpart(&format!("a{c}b")).is_err(), "{c:?}");
@@ -122,10 +122,13 @@ fn characters_of_rfc_7622_s3_3_1_are_refused_in_localparts_only() {
 #[test]
 fn parts_are_split_as_rfc_7622_s3_2_says() {
     assert_eq!(jid("a@b.example/c@d/e").resource(), Some("c@d/e"));
-    assert_eq!(fault("a@b@c"), (JidPart::Domain, JidFault::NotAllowed));
-    assert_eq!(fault("a@b/"), (JidPart::Resource, JidFault::Empty));
-    assert_eq!(fault(""), (JidPart::Domain, JidFault::Empty));
-    assert_eq!(fault("@"), (JidPart::Local, JidFault::Empty));
+    assert_eq!(
+        fault("a@b@c"),
+        (JidPart::Domain, JidPartProblem::NotAllowed)
+    );
+    assert_eq!(fault("a@b/"), (JidPart::Resource, JidPartProblem::Empty));
+    assert_eq!(fault(""), (JidPart::Domain, JidPartProblem::Empty));
+    assert_eq!(fault("@"), (JidPart::Local, JidPartProblem::Empty));
 }
 
 #[test]

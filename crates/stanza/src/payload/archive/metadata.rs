@@ -7,21 +7,21 @@ use rookery_xml::Element;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ArchiveMetadata {
     /// The first and last message; `None` if the archive is empty.
-    pub extent: Option<ArchiveExtent>,
+    pub extent: Option<FirstAndLastArchived>,
 }
 
 /// The first and last message of an archive.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ArchiveExtent {
+pub struct FirstAndLastArchived {
     /// The oldest message.
-    pub start: ArchiveBoundary,
+    pub start: ArchivedMessageIdAndTime,
     /// The newest message.
-    pub end: ArchiveBoundary,
+    pub end: ArchivedMessageIdAndTime,
 }
 
 /// The id and time of an archived message.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ArchiveBoundary {
+pub struct ArchivedMessageIdAndTime {
     /// The archive id of the message.
     pub id: Box<str>,
     /// When the message was received, in unix milliseconds.
@@ -51,7 +51,7 @@ impl ArchiveMetadata {
         let metadata = Element::new(Self::NAME, ns::ARCHIVE);
         match &self.extent {
             None => metadata,
-            Some(ArchiveExtent { start, end }) => metadata
+            Some(FirstAndLastArchived { start, end }) => metadata
                 .with_child(start.to_element("start"))
                 .with_child(end.to_element("end")),
         }
@@ -66,10 +66,10 @@ impl ArchiveMetadata {
             return Err(ArchiveMetadataError::OtherElement);
         }
         let extent = match (
-            ArchiveBoundary::of(element, "start")?,
-            ArchiveBoundary::of(element, "end")?,
+            ArchivedMessageIdAndTime::of(element, "start")?,
+            ArchivedMessageIdAndTime::of(element, "end")?,
         ) {
-            (Some(start), Some(end)) => Some(ArchiveExtent { start, end }),
+            (Some(start), Some(end)) => Some(FirstAndLastArchived { start, end }),
             (None, None) => None,
             (Some(_), None) | (None, Some(_)) => return Err(ArchiveMetadataError::OneEnd),
         };
@@ -77,7 +77,7 @@ impl ArchiveMetadata {
     }
 }
 
-impl ArchiveBoundary {
+impl ArchivedMessageIdAndTime {
     fn to_element(&self, name: &'static str) -> Element {
         Element::new(name, ns::ARCHIVE)
             .with_attribute("id", self.id.to_string())
@@ -108,12 +108,12 @@ mod tests {
     fn example_of_s5_reads_and_writes() {
         let xml = "<metadata xmlns='urn:xmpp:mam:2'><start id='YWxwaGEg' timestamp='2008-08-22T21:09:04Z'/>\
             <end id='b21lZ2Eg' timestamp='2020-04-20T14:34:21Z'/></metadata>";
-        let mark = |id: &str, timestamp| ArchiveBoundary {
+        let mark = |id: &str, timestamp| ArchivedMessageIdAndTime {
             id: id.into(),
             timestamp,
         };
         let metadata = ArchiveMetadata {
-            extent: Some(ArchiveExtent {
+            extent: Some(FirstAndLastArchived {
                 start: mark("YWxwaGEg", 1_219_439_344_000),
                 end: mark("b21lZ2Eg", 1_587_393_261_000),
             }),
@@ -159,9 +159,9 @@ mod tests {
     proptest! {
         #[test]
         fn metadata_round_trips(ids in ("[ -~]{0,20}", "[ -~]{0,20}"), times in (0_i64..4_000_000_000_000, 0_i64..4_000_000_000_000)) {
-            let start = ArchiveBoundary { id: ids.0.into(), timestamp: times.0 };
-            let end = ArchiveBoundary { id: ids.1.into(), timestamp: times.1 };
-            let metadata = ArchiveMetadata { extent: Some(ArchiveExtent { start, end }) };
+            let start = ArchivedMessageIdAndTime { id: ids.0.into(), timestamp: times.0 };
+            let end = ArchivedMessageIdAndTime { id: ids.1.into(), timestamp: times.1 };
+            let metadata = ArchiveMetadata { extent: Some(FirstAndLastArchived { start, end }) };
             prop_assert_eq!(ArchiveMetadata::parse(&metadata.to_element()), Ok(metadata));
         }
     }

@@ -5,7 +5,9 @@ mod preferences;
 mod query;
 mod result;
 
-pub use metadata::{ArchiveBoundary, ArchiveExtent, ArchiveMetadata, ArchiveMetadataError};
+pub use metadata::{
+    ArchiveMetadata, ArchiveMetadataError, ArchivedMessageIdAndTime, FirstAndLastArchived,
+};
 pub use preferences::{ArchivePolicy, MamPreferences, MamPreferencesError};
 pub use query::{MamQuery, MamQueryError, form};
 pub use result::{MamFin, MamFinError, MamResult, MamResultError};

@@ -6,12 +6,12 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use rookery_storage::message_log::RowId;
+use rookery_storage::message_log::StoredMessageId;
 use rusqlite::{Connection, OptionalExtension, Transaction, TransactionBehavior, params};
 
 use super::rows::{IndexRowChange, IndexRowWriter, NewIndexRow};
 use super::{checkpoint, signed, split_jid};
-use crate::log::entry::{MessageEntry, MessageLogEvent, RowsConfirmedEvent};
+use crate::log::entry::{MessageEntry, MessageLogEvent, MessagesDeliveredEvent};
 use crate::log::frame::RecordPosition;
 use crate::log::journal::JournalPosition;
 use crate::log::pace::IndexerPacer;
@@ -60,7 +60,7 @@ struct CachedIndexAccount {
 
 /// Changes to index rows that wait to be applied. Changes to a row that is new in this batch are merged in memory.
 #[derive(Debug, Default)]
-struct RowChangeBatch {
+struct IndexRowChangeBatch {
     steps: Vec<IndexRowChange>,
     /// For each row that this batch inserts: the position of that insert in `steps`, by account and message sort key.
     fresh: HashMap<(i64, u64), usize>,
@@ -96,9 +96,9 @@ impl IndexUpdater {
         &mut self,
         connection: &mut Connection,
         changes: &[Arc<JournalChange>],
-    ) -> rusqlite::Result<RowChangeBatch> {
+    ) -> rusqlite::Result<IndexRowChangeBatch> {
         let transaction = begin(connection)?;
-        let mut batch = RowChangeBatch::default();
+        let mut batch = IndexRowChangeBatch::default();
         for change in changes {
             self.pace();
             let JournalChange { place, event } = &**change;
@@ -144,7 +144,7 @@ impl IndexUpdater {
     fn write(
         &mut self,
         connection: &mut Connection,
-        RowChangeBatch { mut steps, .. }: RowChangeBatch,
+        IndexRowChangeBatch { mut steps, .. }: IndexRowChangeBatch,
         position: JournalPosition,
     ) -> rusqlite::Result<()> {
         steps.sort_by_key(IndexRowChange::row);
@@ -182,7 +182,7 @@ impl IndexUpdater {
     fn add_message(
         &mut self,
         connection: &Connection,
-        batch: &mut RowChangeBatch,
+        batch: &mut IndexRowChangeBatch,
         place: RecordPosition,
         message: &MessageEntry,
     ) -> rusqlite::Result<()> {
@@ -210,8 +210,8 @@ impl IndexUpdater {
     fn confirm(
         &mut self,
         connection: &Connection,
-        batch: &mut RowChangeBatch,
-        confirmed: &RowsConfirmedEvent,
+        batch: &mut IndexRowChangeBatch,
+        confirmed: &MessagesDeliveredEvent,
     ) -> rusqlite::Result<()> {
         let Some(CachedIndexAccount { number, .. }) =
             self.find_account(connection, &confirmed.account)?
@@ -352,16 +352,16 @@ impl IndexThrottle {
     }
 }
 
-// === impl RowChangeBatch ===
+// === impl IndexRowChangeBatch ===
 
-impl RowChangeBatch {
+impl IndexRowChangeBatch {
     fn add(&mut self, row: NewIndexRow) {
         let number = self.steps.len();
         self.fresh.insert((row.account, row.id.order()), number);
         self.steps.push(IndexRowChange::Add(row));
     }
 
-    fn fresh(&mut self, account: i64, id: RowId) -> Option<&mut NewIndexRow> {
+    fn fresh(&mut self, account: i64, id: StoredMessageId) -> Option<&mut NewIndexRow> {
         let number = self.fresh.get(&(account, id.order()))?;
         match self.steps.get_mut(*number) {
             Some(IndexRowChange::Add(row)) if row.id == id => Some(row),

@@ -5,14 +5,14 @@ use rusqlite::{Connection, TransactionBehavior};
 use super::{account, apply, position, rows};
 use crate::log::frame::RecordPosition;
 use crate::log::journal::JournalPosition;
-use crate::log::repair::LostMessage;
+use crate::log::repair::UnreadableMessage;
 
 /// Lists the indexed messages whose records start between `from` and offset `to` of the same segment.
 pub(crate) fn lost(
     connection: &Connection,
     from: RecordPosition,
     to: u32,
-) -> rusqlite::Result<Vec<LostMessage>> {
+) -> rusqlite::Result<Vec<UnreadableMessage>> {
     let sql = "SELECT host, local, ord, salt, archived, owed
         FROM rows JOIN accounts ON accounts.number = rows.account
         WHERE segment = ?1 AND offset >= ?2 AND offset < ?3 AND host IS NOT NULL
@@ -23,7 +23,7 @@ pub(crate) fn lost(
     while let Some(row) = found.next()? {
         let (host, local): (String, String) = (row.get(0)?, row.get(1)?);
         let account = account(&host, &local);
-        rows.push(LostMessage {
+        rows.push(UnreadableMessage {
             account: account.map_or(host, |account| account.as_str().to_owned()),
             id: super::query::id(row, 2)?,
             archived: row.get(4)?,

@@ -6,7 +6,8 @@ use std::collections::HashMap;
 
 use rookery_stanza::{BareJid, Jid};
 use rookery_storage::message_log::{
-    ArchiveFilter, ArchivePageQuery, IngressId, MAX_ORIGIN_SCAN, MessageIdDigest, PageStart, RowId,
+    ArchiveFilter, ArchivePageQuery, MAX_ORIGIN_SCAN, MessageIdDigest, PageStart, StanzaDedupId,
+    StoredMessageId,
 };
 use rusqlite::types::Value;
 use rusqlite::{Connection, OptionalExtension, Row, params_from_iter};
@@ -16,8 +17,8 @@ use crate::log::frame::RecordPosition;
 
 /// Index entry of a stored message: its id, the position of its record, and whether it is archived or awaits delivery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct RowLocation {
-    pub(crate) id: RowId,
+pub(crate) struct StoredMessageLocation {
+    pub(crate) id: StoredMessageId,
     pub(crate) place: RecordPosition,
     pub(crate) archived: bool,
     pub(crate) owed: bool,
@@ -31,7 +32,7 @@ pub(crate) struct IndexedAccount {
     /// The epoch (fencing token) of the account's current home.
     pub(crate) epoch: u64,
     /// The id of the last message that was ever appended for the account.
-    pub(crate) last: Option<RowId>,
+    pub(crate) last: Option<StoredMessageId>,
     /// Largest difference between a message id's timestamp and the message's receive time, in milliseconds. Ids run
     /// ahead when the clock is set back.
     max_id_lead: u64,
@@ -59,9 +60,9 @@ enum CorrespondentHash {
 
 const COLUMNS: &str = "ord, salt, segment, offset, archived, owed";
 
-// === impl RowLocation ===
+// === impl StoredMessageLocation ===
 
-impl RowLocation {
+impl StoredMessageLocation {
     fn read(row: &Row<'_>) -> rusqlite::Result<Self> {
         Ok(Self {
             id: id(row, 0)?,
@@ -82,9 +83,9 @@ impl RowLocation {
     }
 }
 
-pub(super) fn id(row: &Row<'_>, at: usize) -> rusqlite::Result<RowId> {
+pub(super) fn id(row: &Row<'_>, at: usize) -> rusqlite::Result<StoredMessageId> {
     let (order, salt): (i64, i64) = (row.get(at)?, row.get(at + 1)?);
-    Ok(RowId::from_halves(
+    Ok(StoredMessageId::from_halves(
         order.cast_unsigned(),
         salt.cast_unsigned(),
     ))
@@ -157,9 +158,9 @@ impl IndexedAccount {
     pub(crate) fn find_duplicate(
         &self,
         connection: &Connection,
-        ingress: IngressId,
+        ingress: StanzaDedupId,
         since: u64,
-    ) -> rusqlite::Result<Option<RowId>> {
+    ) -> rusqlite::Result<Option<StoredMessageId>> {
         let sql = "SELECT ord, salt FROM rows
             WHERE account = ?1 AND ord >= ?2 AND session = ?3 AND count = ?4";
         let mut statement = connection.prepare_cached(sql)?;
@@ -175,7 +176,7 @@ impl IndexedAccount {
         connection: &Connection,
         wanted: &ArchiveIndexQuery,
         limit: usize,
-    ) -> rusqlite::Result<Vec<RowLocation>> {
+    ) -> rusqlite::Result<Vec<StoredMessageLocation>> {
         let (conditions, mut values) = wanted.conditions(self);
         let direction = match wanted.end {
             PageStart::Oldest => "ASC",
@@ -185,7 +186,7 @@ impl IndexedAccount {
             format!("SELECT {COLUMNS} FROM rows {conditions} ORDER BY ord {direction} LIMIT ?");
         values.push(Value::Integer(limit_of(limit)));
         let mut statement = connection.prepare_cached(&sql)?;
-        let rows = statement.query_map(params_from_iter(values), RowLocation::read)?;
+        let rows = statement.query_map(params_from_iter(values), StoredMessageLocation::read)?;
         rows.collect()
     }
 
@@ -208,16 +209,19 @@ impl IndexedAccount {
     pub(crate) fn owed_rows(
         &self,
         connection: &Connection,
-        after: Option<RowId>,
+        after: Option<StoredMessageId>,
         limit: usize,
-    ) -> rusqlite::Result<Vec<RowLocation>> {
+    ) -> rusqlite::Result<Vec<StoredMessageLocation>> {
         let sql = format!(
             "SELECT {COLUMNS} FROM rows INDEXED BY rows_owed
             WHERE account = ?1 AND owed = 1 AND ord > ?2 ORDER BY ord LIMIT ?3"
         );
         let mut statement = connection.prepare_cached(&sql)?;
         let after = after.map_or(-1, |after| signed(after.order()));
-        let rows = statement.query_map((self.number, after, limit_of(limit)), RowLocation::read)?;
+        let rows = statement.query_map(
+            (self.number, after, limit_of(limit)),
+            StoredMessageLocation::read,
+        )?;
         rows.collect()
     }
 
@@ -225,11 +229,14 @@ impl IndexedAccount {
     pub(crate) fn by_id(
         &self,
         connection: &Connection,
-        id: RowId,
-    ) -> rusqlite::Result<Option<RowLocation>> {
+        id: StoredMessageId,
+    ) -> rusqlite::Result<Option<StoredMessageLocation>> {
         let sql = format!("SELECT {COLUMNS} FROM rows WHERE account = ?1 AND ord = ?2");
         let mut statement = connection.prepare_cached(&sql)?;
-        let found = statement.query_row((self.number, signed(id.order())), RowLocation::read);
+        let found = statement.query_row(
+            (self.number, signed(id.order())),
+            StoredMessageLocation::read,
+        );
         Ok(found.optional()?.filter(|found| found.id == id))
     }
 
@@ -241,7 +248,7 @@ impl IndexedAccount {
         with: &BareJid,
         origin: MessageIdDigest,
         limit: usize,
-    ) -> rusqlite::Result<Vec<RowLocation>> {
+    ) -> rusqlite::Result<Vec<StoredMessageLocation>> {
         // The SQL index `rows_by_bare` has all columns of the inner scan, so that scan does not read the table.
         let sql = format!(
             "SELECT {COLUMNS} FROM rows WHERE account = ?1 AND ord IN (
@@ -260,7 +267,7 @@ impl IndexedAccount {
             origin,
             limit_of(limit),
         );
-        let rows = statement.query_map(wanted, RowLocation::read)?;
+        let rows = statement.query_map(wanted, StoredMessageLocation::read)?;
         rows.collect()
     }
 }
@@ -319,12 +326,12 @@ impl ArchiveIndexQuery {
         if let Some((start, end)) = self.received {
             // Turn the time range into an id range, which SQLite can search efficiently. An id's timestamp is between
             // the message's receive time and `lead` milliseconds after it.
-            let order = |time: i64| RowId::order_at(time.cast_unsigned());
+            let order = |time: i64| StoredMessageId::order_at(time.cast_unsigned());
             after = after.max(signed(order(start)) - 1);
             let last = end.saturating_add(signed(of.max_id_lead)).saturating_add(1);
             before = before.min(signed(order(last)));
             received = "AND coalesce(received, ord / ?) BETWEEN ? AND ?";
-            times = vec![signed(RowId::order_at(1)), start, end];
+            times = vec![signed(StoredMessageId::order_at(1)), start, end];
         }
         let sql = format!(
             "{index} WHERE account = ? AND archived = 1 AND ord > ? AND ord < ? {with} {received}"

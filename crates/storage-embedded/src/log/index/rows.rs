@@ -2,11 +2,11 @@
 
 use std::collections::HashMap;
 
-use rookery_storage::message_log::RowId;
+use rookery_storage::message_log::StoredMessageId;
 use rusqlite::{CachedStatement, Connection, params};
 
 use super::{hash, signed};
-use crate::log::entry::{MessageEntry, MessageRowEntry};
+use crate::log::entry::{AccountMessageCopyProto, MessageEntry};
 use crate::log::frame::RecordPosition;
 
 /// A change to one index row.
@@ -15,7 +15,7 @@ pub(super) enum IndexRowChange {
     /// Inserts an index row, unless it exists.
     Add(NewIndexRow),
     /// Marks the message with this account number and id as delivered.
-    Confirm(i64, RowId),
+    Confirm(i64, StoredMessageId),
     /// Points an index row from this old record position to the rewritten record.
     Move(RecordPosition, NewIndexRow),
 }
@@ -24,7 +24,7 @@ pub(super) enum IndexRowChange {
 #[derive(Debug)]
 pub(super) struct NewIndexRow {
     pub(super) account: i64,
-    pub(super) id: RowId,
+    pub(super) id: StoredMessageId,
     session: u64,
     count: u64,
     received: u64,
@@ -124,7 +124,7 @@ impl<'a> IndexRowWriter<'a> {
         Ok(())
     }
 
-    fn confirm(&self, account: i64, id: RowId) -> rusqlite::Result<()> {
+    fn confirm(&self, account: i64, id: StoredMessageId) -> rusqlite::Result<()> {
         let sql =
             "UPDATE rows SET owed = 0 WHERE account = ?1 AND ord = ?2 AND salt = ?3 AND owed = 1";
         let mut statement = self.connection.prepare_cached(sql)?;
@@ -181,7 +181,7 @@ impl NewIndexRow {
         account: i64,
         place: RecordPosition,
         message: &MessageEntry,
-        row: &MessageRowEntry,
+        row: &AccountMessageCopyProto,
     ) -> Self {
         let (bare, resource) = match row.with.split_once('/') {
             Some((bare, resource)) => (bare, Some(resource)),

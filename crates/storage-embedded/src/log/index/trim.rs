@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use rookery_storage::message_log::{MessageRetention, RetentionOutcome, RowId};
+use rookery_storage::message_log::{MessageRetention, RetentionOutcome, StoredMessageId};
 use rusqlite::{Connection, OptionalExtension, TransactionBehavior, params};
 
 use super::query::IndexedAccount;
@@ -15,7 +15,7 @@ const COMPACTION_RATIO: i64 = 4;
 
 /// A batch of index rows that belong to erased message logs and are still to be deleted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct ErasedRows {
+pub(crate) struct IndexRowsToErase {
     /// Pairs of an account's SQL id and a message id sort key. The account's index rows below that key are deleted.
     ends: Vec<(i64, i64)>,
     /// Positions of the erased messages' records.
@@ -191,10 +191,10 @@ fn delete_rows(
     let mut statement = connection.prepare_cached(&sql)?;
     let mut gone = statement.query((range.account, range.below, limit))?;
     let mut segments: HashMap<u32, (i64, i64)> = HashMap::new();
-    let mut highest: Option<RowId> = None;
+    let mut highest: Option<StoredMessageId> = None;
     while let Some(row) = gone.next()? {
         let (order, salt): (i64, i64) = (row.get(0)?, row.get(1)?);
-        let id = RowId::from_halves(order.cast_unsigned(), salt.cast_unsigned());
+        let id = StoredMessageId::from_halves(order.cast_unsigned(), salt.cast_unsigned());
         highest = highest.max(Some(id));
         segments.entry(row.get(2)?).or_default().1 -= 1;
     }
@@ -216,13 +216,13 @@ pub(crate) fn erased(
     connection: &Connection,
     limit: usize,
     segments: usize,
-) -> rusqlite::Result<Option<ErasedRows>> {
+) -> rusqlite::Result<Option<IndexRowsToErase>> {
     let sql = "SELECT number FROM accounts WHERE host IS NULL LIMIT ?1";
     let mut accounts = connection.prepare_cached(sql)?;
     let accounts = accounts.query_map([signed(limit as u64)], |row| row.get(0))?;
     let sql = "SELECT ord, segment, offset FROM rows WHERE account = ?1 ORDER BY ord LIMIT ?2";
     let mut statement = connection.prepare_cached(sql)?;
-    let mut erased = ErasedRows::default();
+    let mut erased = IndexRowsToErase::default();
     let mut touched = BTreeSet::new();
     for account in accounts {
         let account = account?;
@@ -252,7 +252,7 @@ pub(crate) fn erased(
 /// Deletes these index rows, and each erased account that then has no rows left.
 pub(crate) fn delete_erased_rows(
     connection: &mut Connection,
-    erased: &ErasedRows,
+    erased: &IndexRowsToErase,
 ) -> rusqlite::Result<()> {
     let transaction = connection.transaction_with_behavior(TransactionBehavior::Immediate)?;
     let sql = "DELETE FROM accounts

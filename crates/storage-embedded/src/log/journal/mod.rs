@@ -18,7 +18,7 @@ pub(crate) use damage::{JournalPositionCheck, first_nonzero_byte};
 pub(crate) use records::JournalRecord;
 pub(crate) use segments::SegmentFiles;
 use unsynced::UnsyncedBytes;
-pub(crate) use unsynced::{PendingSegmentSync, SharedSegment};
+pub(crate) use unsynced::{PendingSegmentSync, SyncTrackedSegmentFile};
 
 /// Size of the test write that checks whether a failed disk works again.
 const PROBE_BYTES: usize = 16 << 10;
@@ -57,7 +57,7 @@ pub(crate) struct JournalWriter {
     segments: Arc<SegmentFiles>,
     /// Size at which the writer moves on to the next segment.
     segment_bytes: u32,
-    file: Arc<SharedSegment>,
+    file: Arc<SyncTrackedSegmentFile>,
     /// Whether the segment file was not preallocated, so that it grows with each write.
     grows: bool,
     /// End offset of the garbage that failed writes left in this segment. It is zeroed before the next segment starts,
@@ -112,7 +112,7 @@ impl JournalWriter {
         Self {
             segments,
             segment_bytes,
-            file: SharedSegment::new(file),
+            file: SyncTrackedSegmentFile::new(file),
             grows: true,
             dirty_end: 0,
             end,
@@ -130,7 +130,7 @@ impl JournalWriter {
     }
 
     /// The current segment.
-    pub(crate) fn file(&self) -> &Arc<SharedSegment> {
+    pub(crate) fn file(&self) -> &Arc<SyncTrackedSegmentFile> {
         &self.file
     }
 
@@ -189,7 +189,7 @@ impl JournalWriter {
         self.staged = self.end;
         self.dirty_end = 0;
         self.durable = 0;
-        self.file = SharedSegment::new(file);
+        self.file = SyncTrackedSegmentFile::new(file);
         self.synced = false;
         Ok(())
     }

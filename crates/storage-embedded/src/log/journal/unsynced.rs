@@ -21,7 +21,7 @@ const SYNC_GRACE_PERIOD: Duration = Duration::from_millis(250);
 /// A segment that several threads sync. The kernel reports a sync failure to only one of them; this type reports it
 /// to all.
 #[derive(Debug)]
-pub(crate) struct SharedSegment {
+pub(crate) struct SyncTrackedSegmentFile {
     file: Arc<dyn SegmentFile>,
     syncs: Mutex<SegmentSyncState>,
     /// Notified after each sync.
@@ -40,7 +40,7 @@ struct SegmentSyncState {
 /// Handle with which another thread can make sure that the writes made to a segment so far are on disk.
 #[derive(Clone, Debug)]
 pub(crate) struct PendingSegmentSync {
-    file: Arc<SharedSegment>,
+    file: Arc<SyncTrackedSegmentFile>,
     /// The segment's sync counter at the time of the writes. Once the counter is higher, the writes are on disk.
     count: u64,
 }
@@ -52,9 +52,9 @@ pub(super) struct UnsyncedBytes {
     bytes: Vec<u8>,
 }
 
-// === impl SharedSegment ===
+// === impl SyncTrackedSegmentFile ===
 
-impl SharedSegment {
+impl SyncTrackedSegmentFile {
     pub(crate) fn new(file: Arc<dyn SegmentFile>) -> Arc<Self> {
         Arc::new(Self {
             file,
@@ -173,7 +173,7 @@ mod tests {
     #[test]
     fn a_write_covered_by_a_later_sync_is_not_synced_again() {
         let segment = Arc::new(SyncCounter::default());
-        let file = SharedSegment::new(segment.clone());
+        let file = SyncTrackedSegmentFile::new(segment.clone());
         let syncs = || segment.0.load(Ordering::Relaxed);
         let written = file.pending_sync();
         file.sync().unwrap();

@@ -14,14 +14,14 @@ pub(crate) struct SegmentGapScan {
     /// How many records can be read.
     pub(crate) records: u64,
     /// The unreadable ranges, in order.
-    pub(crate) gaps: Vec<SegmentGap>,
+    pub(crate) gaps: Vec<UnreadableSegmentRange>,
     /// End of the message log; `None` if it has no segments.
     pub(crate) end: Option<JournalPosition>,
 }
 
 /// A part of a segment that cannot be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct SegmentGap {
+pub(crate) struct UnreadableSegmentRange {
     /// Position of the first unreadable record, with the checksum of its predecessor.
     pub(crate) at: JournalPosition,
     /// Offset of the next readable record.
@@ -112,9 +112,9 @@ pub(crate) fn read_all(segments: &SegmentFiles, number: u32) -> Result<Vec<u8>, 
     Ok(bytes)
 }
 
-// === impl SegmentGap ===
+// === impl UnreadableSegmentRange ===
 
-impl SegmentGap {
+impl UnreadableSegmentRange {
     /// Offset of the gap's first byte.
     pub(crate) fn from(&self) -> u64 {
         if self.preamble {
@@ -218,7 +218,7 @@ impl SegmentScanner<'_> {
     }
 
     fn record_gap(&mut self, to: u32, chain: u32) {
-        self.scan.gaps.push(SegmentGap {
+        self.scan.gaps.push(UnreadableSegmentRange {
             at: self.at,
             to,
             chain,

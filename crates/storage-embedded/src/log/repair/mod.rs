@@ -9,7 +9,7 @@ use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
 
-use rookery_storage::message_log::RowId;
+use rookery_storage::message_log::StoredMessageId;
 use rusqlite::Connection;
 
 use super::INDEX_FILE_NAME;
@@ -20,7 +20,7 @@ use super::journal::{JournalError, SegmentFiles};
 use super::recover::LogRecoveryError;
 use crate::lock::StoreLock;
 use crate::open::EmbeddedOpenError;
-use gaps::{SegmentGap, SegmentGapScan};
+use gaps::{SegmentGapScan, UnreadableSegmentRange};
 
 /// Result of checking or repairing a message log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -43,18 +43,18 @@ pub struct UnreadableLogRange {
     /// Length of the range in bytes.
     pub bytes: u64,
     /// The messages that were in this range, according to the index.
-    pub rows: Vec<LostMessage>,
+    pub rows: Vec<UnreadableMessage>,
     /// Whether `rows` may be incomplete: part of the range was never indexed, so its messages are unknown.
     pub uncertain: bool,
 }
 
 /// A stored message that cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LostMessage {
+pub struct UnreadableMessage {
     /// The account whose message log contained the message.
     pub account: String,
     /// The id under which the message was stored.
-    pub id: RowId,
+    pub id: StoredMessageId,
     /// Whether the message was in the archive.
     pub archived: bool,
     /// Whether the message was still awaiting delivery.
@@ -145,7 +145,7 @@ impl<'a> MessageLogRepair<'a> {
         found().map_err(|error| self.open_error(error))
     }
 
-    fn loss(&self, gap: &SegmentGap) -> Result<UnreadableLogRange, LogRecoveryError> {
+    fn loss(&self, gap: &UnreadableSegmentRange) -> Result<UnreadableLogRange, LogRecoveryError> {
         let indexed = index::position(&self.connection)?.map(|position| position.place);
         Ok(UnreadableLogRange {
             file: file_name(gap.at.place.segment),
@@ -237,7 +237,7 @@ impl fmt::Display for UnreadableLogRange {
                 "{file}: {bytes} bytes from byte {from} on cannot be read"
             )?,
         }
-        for LostMessage {
+        for UnreadableMessage {
             account,
             id,
             archived,

@@ -6,21 +6,21 @@ use rookery_stanza::BareJid;
 use super::{MemoryMessageLog, MemoryMessageRow};
 use crate::backup::{ExportMessageLogs, ImportMessageLogs, MessageLogExportPage, MessageRowBackup};
 use crate::error::StoreError;
-use crate::message_log::{MessageLog, PAGE_BYTES, RowId};
+use crate::message_log::{MessageLog, PAGE_BYTES, StoredMessageId};
 
 /// Messages per exported page. Small, so that tests need several pages.
 const ROWS_PER_PAGE: usize = 10;
 
 #[async_trait]
 impl ExportMessageLogs for MemoryMessageLog {
-    async fn last_row_id(&self, account: &BareJid) -> Result<Option<RowId>, StoreError> {
+    async fn last_row_id(&self, account: &BareJid) -> Result<Option<StoredMessageId>, StoreError> {
         Ok(self.tail(account).await?.last)
     }
 
     async fn export_page(
         &self,
         account: &BareJid,
-        after: Option<RowId>,
+        after: Option<StoredMessageId>,
     ) -> Result<MessageLogExportPage, StoreError> {
         self.query(account, |log| {
             let later = log.rows.iter().filter(|(id, _)| Some(**id) > after);
@@ -50,7 +50,7 @@ impl ImportMessageLogs for MemoryMessageLog {
         &self,
         account: &BareJid,
         rows: Vec<MessageRowBackup>,
-        end: Option<RowId>,
+        end: Option<StoredMessageId>,
     ) -> Result<(), StoreError> {
         let mut state = self.state()?;
         let log = state.logs.entry(account.clone()).or_default();

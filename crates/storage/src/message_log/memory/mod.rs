@@ -10,10 +10,10 @@ use parking_lot::{Mutex, MutexGuard};
 use rookery_stanza::BareJid;
 
 use super::{
-    AppendOutcome, ArchiveFilter, ArchiveIdRange, DEDUP_WINDOW_MS, IngressId, MAX_ORIGIN_SCAN,
-    MessageIdDigest, MessageLog, MessageLogOpenOutcome, MessageLogScan, MessageLogTail,
-    MessageRetention, MessageRow, MessageRowSet, NewMessageRow, PageStart, RetentionOutcome,
-    RetentionReason, RowId, ScannedRows,
+    AppendOutcome, ArchiveFilter, ArchiveIdRange, ArchivedOrUndelivered, DEDUP_WINDOW_MS,
+    MAX_ORIGIN_SCAN, MessageIdDigest, MessageLog, MessageLogEndSummary, MessageLogOpenOutcome,
+    MessageLogScan, MessageLogScanResult, MessageRetention, MessageRow, NewMessageRow, PageStart,
+    RetentionOutcome, RetentionReason, StanzaDedupId, StoredMessageId,
 };
 use crate::error::StoreError;
 
@@ -33,8 +33,8 @@ struct MemoryLogState {
 #[derive(Debug, Default)]
 struct MemoryAccountLog {
     epoch: u64,
-    last: Option<RowId>,
-    rows: BTreeMap<RowId, MemoryMessageRow>,
+    last: Option<StoredMessageId>,
+    rows: BTreeMap<StoredMessageId, MemoryMessageRow>,
 }
 
 /// A stored message, with flags for "archived" and "awaiting delivery". With neither flag it is unreadable, and serves
@@ -55,14 +55,14 @@ fn batch<'a, I: Iterator<Item = &'a MemoryMessageRow>>(
     rows: I,
     limit: usize,
     bytes: usize,
-) -> ScannedRows {
+) -> MessageLogScanResult {
     let (mut rest, mut rows, mut size) = (rows.peekable(), Vec::new(), 0);
     while let Some(kept) = rest.next_if(|_| rows.len() < limit && size < bytes) {
         size += kept.row.payload.len();
         rows.extend(kept.read());
     }
     let is_last = rest.peek().is_none();
-    ScannedRows { rows, is_last }
+    MessageLogScanResult { rows, is_last }
 }
 
 // === impl MemoryMessageLog ===
@@ -116,7 +116,7 @@ impl MessageLog for MemoryMessageLog {
         Ok(MessageLogOpenOutcome::Home(log.tail()))
     }
 
-    async fn tail(&self, account: &BareJid) -> Result<MessageLogTail, StoreError> {
+    async fn tail(&self, account: &BareJid) -> Result<MessageLogEndSummary, StoreError> {
         self.query(account, MemoryAccountLog::tail)
     }
 
@@ -129,7 +129,11 @@ impl MessageLog for MemoryMessageLog {
         true
     }
 
-    async fn confirm(&self, account: &BareJid, rows: Vec<RowId>) -> Result<(), StoreError> {
+    async fn confirm(
+        &self,
+        account: &BareJid,
+        rows: Vec<StoredMessageId>,
+    ) -> Result<(), StoreError> {
         let mut state = self.state()?;
         if let Some(log) = state.logs.get_mut(account) {
             for id in rows {
@@ -145,20 +149,20 @@ impl MessageLog for MemoryMessageLog {
         scan: MessageLogScan,
         limit: usize,
         bytes: usize,
-    ) -> Result<ScannedRows, StoreError> {
+    ) -> Result<MessageLogScanResult, StoreError> {
         self.query(account, |log| log.scan(scan, limit, bytes))
     }
 
     async fn get(
         &self,
         account: &BareJid,
-        set: MessageRowSet,
-        ids: &[RowId],
+        set: ArchivedOrUndelivered,
+        ids: &[StoredMessageId],
         _: usize,
     ) -> Result<Vec<Option<MessageRow>>, StoreError> {
         let is_in_set = |kept: &&MemoryMessageRow| match set {
-            MessageRowSet::Archived => kept.archived,
-            MessageRowSet::Owed => kept.owed,
+            ArchivedOrUndelivered::Archived => kept.archived,
+            ArchivedOrUndelivered::Owed => kept.owed,
         };
         self.query(account, |log| {
             let read = |id| log.rows.get(id).filter(is_in_set)?.read();
@@ -193,7 +197,7 @@ impl MessageLog for MemoryMessageLog {
     async fn replace(
         &self,
         account: &BareJid,
-        row: RowId,
+        row: StoredMessageId,
         payload: Bytes,
     ) -> Result<bool, StoreError> {
         let mut state = self.state()?;
@@ -281,24 +285,24 @@ impl MemoryAccountLog {
         AppendOutcome::Stored(id)
     }
 
-    fn tail(&self) -> MessageLogTail {
-        MessageLogTail {
+    fn tail(&self) -> MessageLogEndSummary {
+        MessageLogEndSummary {
             last: self.last,
             owed: self.rows.values().filter(|kept| kept.owed).count() as u64,
         }
     }
 
-    fn find_duplicate(&self, ingress: IngressId, now: u64) -> Option<RowId> {
+    fn find_duplicate(&self, ingress: StanzaDedupId, now: u64) -> Option<StoredMessageId> {
         let now = self.last.map_or(now, |last| now.max(last.time()));
-        let oldest = RowId::order_at(now.saturating_sub(DEDUP_WINDOW_MS));
+        let oldest = StoredMessageId::order_at(now.saturating_sub(DEDUP_WINDOW_MS));
         let rows = self.rows.values().map(|kept| &kept.row);
         rows.filter(|row| row.ingress == ingress && row.id.order() >= oldest)
             .map(|row| row.id)
             .next()
     }
 
-    fn owed(&self, after: Option<RowId>) -> impl Iterator<Item = &MemoryMessageRow> {
-        let after = after.map(RowId::order);
+    fn owed(&self, after: Option<StoredMessageId>) -> impl Iterator<Item = &MemoryMessageRow> {
+        let after = after.map(StoredMessageId::order);
         let owed = self.rows.values().filter(|kept| kept.owed);
         owed.filter(move |kept| after < Some(kept.row.id.order()))
     }
@@ -313,7 +317,7 @@ impl MemoryAccountLog {
         })
     }
 
-    fn scan(&self, scan: MessageLogScan, limit: usize, bytes: usize) -> ScannedRows {
+    fn scan(&self, scan: MessageLogScan, limit: usize, bytes: usize) -> MessageLogScanResult {
         match scan {
             MessageLogScan::Owed { after } => {
                 batch(self.owed(after), limit.min(MAX_ROWS_PER_READ), bytes)

@@ -25,7 +25,7 @@ use super::{StreamNegotiation, StreamTlsMode};
 use crate::{
     Bind2Options, BindOptions, ClientStreamConfig, LoginGrants, OfferedSaslMechanisms,
     Sasl2InlineFeatures, SaslReply, SaslRequest, SerializedSaslOffer, StartTlsPolicy, StreamEffect,
-    StreamEndReason, StreamInput, StreamNegotiationStage, StreamService, StreamTlsDetails,
+    StreamEndReason, StreamFeatureProvider, StreamInput, StreamNegotiationStage, StreamTlsDetails,
     write_features,
 };
 
@@ -47,7 +47,7 @@ struct TestService {
     streams: AtomicU32,
 }
 
-impl StreamService for TestService {
+impl StreamFeatureProvider for TestService {
     fn default_host(&self) -> &str {
         HOST
     }

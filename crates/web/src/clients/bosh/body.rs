@@ -10,7 +10,7 @@ use rookery_xml::{Element, StreamNamespaces, XmlLimits};
 use tokio::time::timeout;
 
 use super::super::HttpHandlerContext;
-use super::super::admission::AdmissionPermit;
+use super::super::admission::HttpLimitCounterGuard;
 use super::super::metrics::HttpRejectionReason;
 use super::super::translation::root_element;
 use super::other_node;
@@ -24,7 +24,7 @@ pub(super) struct BoshRequestBody {
     pub(super) bytes: Bytes,
     /// Counts a body larger than `stream.max_bytes_before_auth` against the per-address and total limits of large
     /// bodies.
-    _permits: Option<[AdmissionPermit; 2]>,
+    _permits: Option<[HttpLimitCounterGuard; 2]>,
 }
 
 /// Why a body was not read.

@@ -21,8 +21,8 @@ impl TestServer {
         }
         self.work(
             jid,
-            Some((input, InputCause::default())),
-            PendingSteps::new(),
+            Some((input, InputOrigin::default())),
+            StepsAwaitingStore::new(),
         );
         let home = &self.accounts[jid].account;
         if home.is_idle() && !home.is_stored() {
@@ -47,7 +47,7 @@ impl TestServer {
                 let kept = self.rules.features.load_account_data(&state.data).unwrap();
                 (Some((state, kept, tail)), owed_summary)
             }
-            Ok(_) => (None, OwedSummary::default()),
+            Ok(_) => (None, UnconfirmedMessageSummary::default()),
             Err(_) => return false,
         };
         self.accounts
@@ -61,7 +61,7 @@ impl TestServer {
         &mut self,
         jid: &BareJid,
         mut first: Option<QueuedInput>,
-        steps: PendingSteps,
+        steps: StepsAwaitingStore,
     ) {
         let home = self.accounts.get_mut(jid).unwrap();
         let mut turn = home
@@ -88,7 +88,9 @@ impl TestServer {
         }
         match self.accounts.get_mut(jid).unwrap().end(turn, first) {
             AccountNextAction::Write(steps) => self.write(jid, steps),
-            AccountNextAction::Open if self.load(jid) => self.work(jid, None, PendingSteps::new()),
+            AccountNextAction::Open if self.load(jid) => {
+                self.work(jid, None, StepsAwaitingStore::new());
+            }
             AccountNextAction::Open => self.not_loaded(jid),
             AccountNextAction::Wait | AccountNextAction::Leave | AccountNextAction::Idle => {}
         }
@@ -122,7 +124,7 @@ impl TestServer {
     }
 
     /// Performs the writes of these steps synchronously.
-    fn write(&mut self, jid: &BareJid, mut steps: PendingSteps) {
+    fn write(&mut self, jid: &BareJid, mut steps: StepsAwaitingStore) {
         let mut job = AccountStoreJob::new(jid.clone(), self.accounts[jid].account.epoch());
         let is_full = self.full.as_ref() == Some(jid);
         for (write, _) in steps.iter_mut().flat_map(|(step, _)| &mut step.writes) {
@@ -142,13 +144,14 @@ impl TestServer {
         while let Some((home, cx)) = self.home(jid)
             && let Some(done) = home.scheduler.take_done()
         {
-            let count =
-                |steps: &PendingSteps| steps.iter().map(|(step, _)| step.messages()).sum::<i64>();
+            let count = |steps: &StepsAwaitingStore| {
+                steps.iter().map(|(step, _)| step.messages()).sum::<i64>()
+            };
             let (messages, fenced) = (
                 count(&done.steps) + count(&done.unblocked),
                 done.answer.fenced,
             );
-            let JobContinuation {
+            let StoreJobContinuation {
                 steps,
                 mut turn,
                 has_panicked: is_broken,
@@ -270,7 +273,7 @@ impl TestServer {
         );
     }
 
-    fn route(&mut self, stanza: Stanza, ingress: Option<IngressId>) {
+    fn route(&mut self, stanza: Stanza, ingress: Option<StanzaDedupId>) {
         let to = stanza.to.as_ref().unwrap().bare();
         self.todo
             .push_back((to, AccountInput::Received(stanza, ingress)));
@@ -363,8 +366,11 @@ fn a_panic_of_the_state_machine_is_reported_and_contained() {
     let message = Stanza::message(rookery_stanza::MessageType::Chat).with_id("mistake");
     let input = AccountInput::Received(message.with_to(account.to_jid()), None);
     let (home, cx) = server.home(&account).unwrap();
-    let mut turn = home.scheduler.begin(PendingSteps::new(), false).unwrap();
-    let (cause, mut step) = (InputCause::default(), AccountStep::default());
+    let mut turn = home
+        .scheduler
+        .begin(StepsAwaitingStore::new(), false)
+        .unwrap();
+    let (cause, mut step) = (InputOrigin::default(), AccountStep::default());
     let handled = home.handle(&mut turn, input, &cause, &cx, &mut step);
     assert!(handled.is_err());
 }

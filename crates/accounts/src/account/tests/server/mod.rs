@@ -18,10 +18,12 @@ use rookery_extension::{
 use rookery_lifecycle::ReloadableSettings;
 use rookery_stanza::payload::archive::ArchiveMetadata;
 use rookery_stanza::payload::client_state::ClientState;
-use rookery_stanza::{BareJid, Condition, Jid, RowId, Stanza, StanzaError, StanzaType, ns};
+use rookery_stanza::{
+    BareJid, Condition, Jid, Stanza, StanzaError, StanzaType, StoredMessageId, ns,
+};
 use rookery_storage::memory::MemoryStore;
 use rookery_storage::message_log::{
-    IngressId, MemoryMessageLog, MessageLog, MessageLogPaging as _, MessageRow,
+    MemoryMessageLog, MessageLog, MessageLogPaging as _, MessageRow, StanzaDedupId,
 };
 use rookery_storage::{
     AccountStore, EntityOpenOutcome, EntityStorage, RecordStore, ScramCredentials, ScramKeys,
@@ -31,8 +33,8 @@ use rookery_xml::{Element, StreamNamespaces, XmlLimits};
 
 use super::super::{
     Account, AccountContext, AccountEffect, AccountEnv, AccountHome, AccountInput,
-    AccountNextAction, AccountStep, AccountStoreOperation, InputCause, JobContinuation,
-    OwedSummary, PendingSteps, QueuedInput, ResourceBind,
+    AccountNextAction, AccountStep, AccountStoreOperation, InputOrigin, QueuedInput, ResourceBind,
+    StepsAwaitingStore, StoreJobContinuation, UnconfirmedMessageSummary,
 };
 use crate::config::RouterConfig;
 use crate::job::{AccountStoreJob, open_account};
@@ -324,7 +326,7 @@ impl TestServer {
     }
 
     /// Confirms that the client has received these rows.
-    pub(super) fn confirm(&mut self, client: &str, rows: Vec<RowId>) {
+    pub(super) fn confirm(&mut self, client: &str, rows: Vec<StoredMessageId>) {
         let client = jid(client);
         let session = SessionId(self.clients[&client].session);
         self.input(&client.bare(), AccountInput::Confirmed { session, rows });
@@ -457,9 +459,9 @@ impl TestServer {
         let account = bare(account);
         let home = self.accounts.get_mut(&account).unwrap();
         for input in inputs {
-            home.queue.push_back((input, InputCause::default()));
+            home.queue.push_back((input, InputOrigin::default()));
         }
-        self.work(&account, None, PendingSteps::new());
+        self.work(&account, None, StepsAwaitingStore::new());
     }
 
     /// Passes an input to an account and processes all resulting inputs.
