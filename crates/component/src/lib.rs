@@ -9,7 +9,7 @@
 //! * `listener`, `connection`: the I/O.
 //!
 //! This crate knows neither accounts nor routing. It reaches the homes through the traits
-//! [`Service`](rookery_delivery::Service) and [`ServiceStanzaSink`].
+//! [`Service`](rookery_delivery::DomainService) and [`ServiceStanzaSink`].
 
 mod components;
 mod config;

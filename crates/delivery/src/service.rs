@@ -98,7 +98,7 @@ pub trait DomainService: Send + Sync + fmt::Debug {
     fn domains(&self) -> Vec<String>;
 
     /// Queues a stanza for one of the service's domains, in order, or rejects it. An accepted stanza is later reported
-    /// as [`written`](ServiceInlet::written) or [`returned`](ServiceInlet::returned).
+    /// as [`written`](ServiceStanzaSink::written) or [`returned`](ServiceStanzaSink::returned).
     fn deliver(&self, outward: ServiceStanza) -> Result<(), Box<RejectedStanza>>;
 
     /// Which node handles the stanzas for an address of these domains.

@@ -10,7 +10,7 @@
 //! * `policy`, `block_list`, `pubsub_block_lists`, `suspension`: which senders are refused.
 //! * `failure_log`: why streams fail. `check`: `rookery s2s check`.
 //!
-//! This crate knows neither accounts nor rooms: it is one [`Service`](rookery_delivery::Service) for all remote
+//! This crate knows neither accounts nor rooms: it is one [`Service`](rookery_delivery::DomainService) for all remote
 //! domains.
 
 mod admission;

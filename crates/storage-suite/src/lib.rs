@@ -21,7 +21,7 @@ use rookery_storage::{ScramCredentials, ScramKeys};
 /// Generates one `#[tokio::test]` for each account, roster and record test case.
 ///
 /// The argument is an async closure that creates an empty store. Its result must dereference to a
-/// [`AccountDataStore`](rookery_storage::Store), so it can also own resources such as a temporary directory.
+/// [`AccountDataStore`](rookery_storage::AccountDataStore), so it can also own resources such as a temporary directory.
 #[macro_export]
 macro_rules! store_suite {
     ($make:expr) => {

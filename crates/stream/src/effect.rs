@@ -25,7 +25,7 @@ pub enum StreamEffect {
     /// Handle this IQ request from an unauthenticated client, and report the reply with
     /// [`StreamInput::PreAuthReply`](crate::StreamInput::PreAuthReply). Reading pauses until then.
     ///
-    /// [`StreamFeatureProvider::answers_before_login`](crate::StreamService::answers_before_login) has accepted its namespace.
+    /// [`StreamFeatureProvider::answers_before_login`](crate::StreamFeatureProvider::answers_before_login) has accepted its namespace.
     BeforeLogin(PreAuthRequest),
     /// The client has authenticated as this account. The connection may now move to another thread.
     ///

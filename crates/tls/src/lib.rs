@@ -3,7 +3,7 @@
 //! * [`CertificateStore`] holds the certificates from [`TlsConfig`] and [`HostTlsConfig`], and reloads them ([`watch`]).
 //! * [`ClientTlsAcceptor`] creates a [`TlsSession`] with the current certificates for each connection.
 //! * [`TlsSession`] converts between ciphertext and plaintext. The owner of the socket does the I/O.
-//! * [`findings`] reports certificate problems that clients may hit.
+//! * [`certificate_warnings`] reports certificate problems that clients may hit.
 //! * [`clean_pem`] normalises PEM files for other libraries.
 //! * [`S2sTls`] secures server-to-server streams.
 //! * [`NodeTls`] provides mutual TLS between cluster nodes.

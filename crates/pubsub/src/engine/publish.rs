@@ -181,7 +181,7 @@ impl PubsubEngine<'_> {
     /// Starts a change to a PEP node on behalf of its account. This copies data into PEP that a client
     /// set through a legacy protocol.
     ///
-    /// A missing node is created with `settings`. Set the items with [`Change::replacing`].
+    /// A missing node is created with `settings`. Set the items with [`PubsubNodeChange::replacing`].
     ///
     /// # Errors
     /// The account has reached its node limit.

@@ -51,7 +51,7 @@ impl MessageToStore {
     }
 }
 
-/// A message that is ready to be appended. A [`MessageIdAssigner`](super::RowIdAssigner) has given it an id and the home's
+/// A message that is ready to be appended. A [`MessageIdAssigner`](super::MessageIdAssigner) has given it an id and the home's
 /// epoch (fencing token).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NewMessageRow {
