@@ -78,6 +78,16 @@ impl AccountRouter {
         }
     }
 
+    /// Like `session_at`, once no node may still restore saved sessions. `Unknown` if this node shuts down first.
+    async fn session_after_restore(&self, client: Jid) -> BindStatus {
+        tokio::select! {
+            biased;
+            _ = self.shards.restoring.read() => {}
+            _ = self.shards.stopping.wait() => return BindStatus::Unknown,
+        }
+        self.session_at(client).await
+    }
+
     /// Routes a stanza from a service to a shard or another service, or bounces it.
     fn route_inbound(
         &self,
@@ -276,8 +286,7 @@ impl ServiceStanzaSink for AccountRouter {
             for client in clients {
                 let mut session = router.session_at(client.clone()).await;
                 if session == BindStatus::Unbound {
-                    drop(router.shards.restoring.read().await);
-                    session = router.session_at(client).await;
+                    session = router.session_after_restore(client).await;
                 }
                 bound.push(session);
             }

@@ -115,3 +115,14 @@ fn a_resource_is_claimed_while_its_session_moves() {
         sim.drain(1);
     });
 }
+
+/// Seed 53000000033959: a room waited for the saved sessions of another node, and blocked its own node's shutdown.
+#[test]
+fn all_nodes_stop_again_just_after_a_restart() {
+    run_scenario(ALL, async |sim| {
+        traffic_during(sim, 3, |_| {}).await;
+        sim.restart_all();
+        sim.until_nodes_serve().await;
+        sim.restart_all_after(0);
+    });
+}

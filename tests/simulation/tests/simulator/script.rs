@@ -60,6 +60,13 @@ impl Simulator {
         }
     }
 
+    /// Runs until no stop, start or fault of a node is pending.
+    pub(crate) async fn until_nodes_serve(&mut self) {
+        while !self.planned.is_empty() {
+            self.run_for(1).await;
+        }
+    }
+
     /// Cuts the connection of a client, which resumes its stream on this node.
     pub(crate) fn resume_on(&mut self, client: usize, node: usize) {
         self.cut(client);
