@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use rookery_testkit::{Options, Server};
+use rookery_testkit::{Client, Options, Server, Trust};
 use tokio::time::Instant;
 
 const FAST_HASHING: &str = "\n[auth]\niterations = 4096\n";
@@ -342,6 +342,43 @@ fn an_unconfigured_server_prints_login_details_and_keeps_its_accounts() {
         "the same passwords"
     );
     again.end();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn development_accounts_are_contacts_and_share_a_room() {
+    let server = UnconfiguredServer::start();
+    let data = server.directory.path().join("rookery-data");
+    let trust = Trust::pem_file(&data.join("tls/ca.pem"), &[]).unwrap();
+    let mut printed = server.printed.iter();
+    let address = printed.find_map(|line| line.trim().strip_prefix("STARTTLS"));
+    let address = address.unwrap().trim().parse().unwrap();
+    let accounts = std::fs::read_to_string(data.join("development-accounts.txt")).unwrap();
+    let passwords = accounts.split_whitespace().skip(1).step_by(2);
+    let users = [("alice", "bob"), ("bob", "alice")];
+    for ((user, contact), password) in users.into_iter().zip(passwords) {
+        let login = Client::log_in(address, &trust, (user, "localhost"), password, "test");
+        let mut client = login.await.unwrap();
+        let mut get = async |payload: &str| {
+            let request = format!("<iq type='get' id='q'>{payload}</iq>");
+            client.ask("q", request).await.unwrap();
+            String::from_utf8(client.raw().to_vec()).unwrap()
+        };
+        let roster = get("<query xmlns='jabber:iq:roster'/>").await;
+        assert!(roster.contains(&format!("{contact}@localhost")), "{roster}");
+        assert!(roster.contains("subscription='both'"), "{roster}");
+        let items = "<items node='urn:xmpp:bookmarks:1'/>";
+        let pubsub = format!("<pubsub xmlns='http://jabber.org/protocol/pubsub'>{items}</pubsub>");
+        let bookmarks = get(&pubsub).await;
+        let room = "lobby@conference.localhost";
+        assert!(bookmarks.contains(room), "{bookmarks}");
+        let muc = "<x xmlns='http://jabber.org/protocol/muc'/>";
+        let join = format!("<presence to='{room}/{user}'>{muc}</presence>");
+        client.send(join).await.unwrap();
+        client.hear().await.unwrap();
+        let history = String::from_utf8_lossy(client.raw());
+        assert!(history.contains("your own Rookery server"), "{history}");
+    }
+    server.end();
 }
 
 #[tokio::test(flavor = "multi_thread")]
