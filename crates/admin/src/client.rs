@@ -9,7 +9,7 @@ use std::time::Duration;
 use crate::http::PATH_PREFIX;
 use crate::request::{Request, Response};
 
-/// Timeout of one request. The slowest is an import of many accounts.
+/// Timeout of one request. It must cover the slowest request, an import of many accounts.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A connection to the administration socket of a running server.
@@ -30,13 +30,13 @@ pub enum AdminClientError {
     PermissionDenied(PathBuf),
     /// The server has not answered in time.
     #[error(
-        "the server behind {} does not answer; check its log, and restart it if it hangs",
+        "the server does not answer on its administration socket {}; check the server's log, and restart the server if it hangs",
         .0.display()
     )]
     Timeout(PathBuf),
     /// The server closed the connection: it is stopping, or has too many clients.
     #[error(
-        "the server behind {} closed the connection without an answer; try again later",
+        "the server closed the connection to its administration socket {} without an answer; try again later",
         .0.display()
     )]
     Closed(PathBuf),
@@ -111,7 +111,7 @@ fn encode_request(request: &Request) -> serde_json::Result<Vec<u8>> {
     Ok([head.into_bytes(), body].concat())
 }
 
-/// Reads a response body. The status code is ignored, since the body has the same information.
+/// Reads a response body. The HTTP status code is ignored, because the body also says whether the request succeeded.
 fn read_response_body(stream: &mut impl BufRead) -> io::Result<Vec<u8>> {
     let mut length = 0;
     let mut line = String::new();

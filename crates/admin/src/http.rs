@@ -11,7 +11,7 @@ use crate::request::{Request, Response};
 /// The path prefix of all operations.
 pub const PATH_PREFIX: &str = "/admin/v1/";
 
-/// Maximum body size. It fits the largest import with passwords of the maximum length.
+/// Maximum size of a request body, in bytes. It fits the largest account import with passwords of the maximum length.
 pub const MAX_BODY_BYTES: usize = 4 << 20;
 
 /// An administration operation, identified by the name in its URL path.

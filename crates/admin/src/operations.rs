@@ -22,7 +22,7 @@ pub trait SessionControl: Send + Sync + fmt::Debug {
     /// Ends all sessions of an account, after its deletion or a password change.
     async fn end(&self, account: &BareJid);
 
-    /// Sends stanzas on behalf of a deleted account.
+    /// Sends stanzas on behalf of a deleted account, such as the cancellations of its presence subscriptions.
     async fn send(&self, stanzas: Vec<Stanza>);
 }
 
@@ -181,16 +181,16 @@ impl AdminOperations {
 
     async fn delete(&self, jid: &str) -> Result<(), AccountError> {
         let account = BareJid::parse(jid)?;
-        // End the sessions before deleting, while the account's home still knows which contacts need unavailable
-        // presence.
+        // End the sessions before deleting the account. Only then does the account's actor still know the contacts that
+        // must be sent unavailable presence.
         self.end_sessions(&account).await;
         let farewells = self.accounts.removal_notifications(&account).await?;
         let deleted = self.accounts.delete(jid).await;
         if let (Ok(_), Some(sessions)) = (&deleted, &self.sessions) {
             sessions.send(farewells).await;
         }
-        // End the sessions again, even if the account was already deleted: an earlier deletion may have been
-        // interrupted before all contacts were updated.
+        // End the sessions a second time, even if the account no longer existed. That call also updates the account's
+        // contacts, which an interrupted earlier deletion may have left unfinished.
         self.end_sessions(&account).await;
         deleted.map(drop)
     }

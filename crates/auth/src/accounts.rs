@@ -21,7 +21,8 @@ use crate::stored_keys::{self, InvalidScramKeys};
 
 /// Number of accounts per store write during an import.
 const IMPORT_BATCH: usize = 512;
-/// Number of passwords per hashing job. A job takes tens of milliseconds, and may delay a login that long.
+/// Number of passwords that an import hashes in one job. A job takes tens of milliseconds, and a login that needs a
+/// hashing thread may wait that long.
 const HASH_BATCH: usize = 8;
 /// Number of contacts updated concurrently when an account is removed.
 const CONCURRENT_CONTACT_WRITES: usize = 64;
@@ -43,12 +44,13 @@ pub struct AccountManager {
     lists: AccountRemovalSearchScope,
 }
 
-/// Where to find the lists from which a removed account must be deleted, such as the affiliation lists of rooms.
+/// Where to look for references to a removed account, such as the affiliation lists of rooms.
 #[derive(Clone, Debug, Default)]
 pub struct AccountRemovalSearchScope {
-    /// The normalised domains to search for lists that name an account, such as the domain of the rooms.
+    /// The normalised domains whose records may refer to a removed account, such as the domain of the rooms.
     pub domains: Vec<String>,
-    /// The kinds of store record to search for an account. They are indexed under [`removal::account_search_term`].
+    /// The record kinds that may refer to a removed account. Such records are found by
+    /// [`removal::account_search_term`].
     pub kinds: Vec<&'static str>,
 }
 
@@ -103,8 +105,8 @@ impl AccountManager {
     /// contact.
     pub const PRE_APPROVAL_KIND: &'static str = "approved_contact";
 
-    /// Builds the store write that indexes an account's subscription pre-approval of `contact`. If the account of
-    /// `contact` is deleted later, the index finds the pre-approvals to cancel.
+    /// Builds the store write that makes an account's subscription pre-approval of `contact` searchable. If the account
+    /// of `contact` is deleted later, a search finds the pre-approvals to cancel.
     pub fn pre_approval_record(contact: &BareJid) -> RecordWrite {
         RecordWrite::Put {
             kind: Self::PRE_APPROVAL_KIND,
@@ -137,7 +139,7 @@ impl AccountManager {
         }
     }
 
-    /// Sets the lists, such as room affiliations, from which a removed account must be deleted.
+    /// Sets where to look for references to a removed account, such as the affiliation lists of rooms.
     #[must_use]
     pub fn with_lists(self, lists: AccountRemovalSearchScope) -> Self {
         Self { lists, ..self }
@@ -206,8 +208,8 @@ impl AccountManager {
 
     /// Removes an account and all its data.
     ///
-    /// First stores a "contact removed" record for each of its contacts. Even after a crash, someone who registers the
-    /// same name later then inherits no presence subscriptions.
+    /// First stores a "contact removed" record for each of its contacts, which makes them drop their subscriptions. So
+    /// even after a crash, a new account with the same name inherits no presence subscriptions.
     pub async fn delete(&self, jid: &str) -> Result<BareJid, AccountError> {
         let account = BareJid::parse(jid)?;
         self.write_removal_records(&account).await?;
@@ -233,7 +235,7 @@ impl AccountManager {
             .collect())
     }
 
-    /// Stores a "contact removed" record for every local contact and list, such as a room's, that names the account.
+    /// Stores a "contact removed" record for every local contact or room that still refers to the removed account.
     async fn write_removal_records(&self, account: &BareJid) -> Result<(), StoreError> {
         let Some(state) = self.store.load_account(account, &[]).await? else {
             return Ok(());
@@ -285,7 +287,7 @@ impl AccountManager {
 
     /// Erases the messages that an earlier account of this name left behind because its deletion was interrupted.
     ///
-    /// Must run before the new account is created, because the new account can receive messages immediately.
+    /// Must run before the new account is created. Afterwards it could erase messages that the new account received.
     async fn erase_leftover_messages(&self, account: &BareJid) -> Result<(), StoreError> {
         if self.store.account_exists(account).await? {
             return Ok(());
@@ -321,7 +323,8 @@ impl AccountManager {
     /// Parses the JID of a new account (RFC 7622 §3.3, RFC 6120 §8.3.3.8), and checks that its host is served.
     pub fn parse_account_jid(&self, jid: &str) -> Result<BareJid, AccountError> {
         let (local, host) = jid.split_once('@').ok_or(AccountError::NoLocalpart)?;
-        // Check the raw localpart first: JID parsing may map disallowed characters to allowed ones.
+        // Check the raw localpart before parsing the JID, because parsing may map disallowed characters to allowed
+        // ones, and so hide them.
         let local = enforce_localpart(local)?;
         let account = BareJid::from_parts(Some(&local), host)?;
         if self.hosts.contains(account.domain()) {

@@ -1,4 +1,5 @@
-//! Decoy keys, which make unknown accounts indistinguishable from existing ones (RFC 6120 §6.5.10).
+//! Fake (decoy) SCRAM keys, which make a login to an unknown account look like one to an existing account
+//! (RFC 6120 §6.5.10).
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! One SASL exchange (RFC 4422 §3) without I/O, clock and randomness.
+//! State machine of one SASL exchange (RFC 4422 §3). It uses no I/O, clock or randomness.
 //!
 //! Each message of the client yields a [`SaslOutcome`]. Two outcomes ask the caller for work before the exchange can
 //! continue: answer [`SaslOutcome::FindKeys`] with [`SaslExchange::on_keys_found`], and [`SaslOutcome::Verify`] with
@@ -52,7 +52,7 @@ pub struct SaslExchange {
 
 #[derive(Debug)]
 enum SaslExchangeState {
-    /// Waiting for the client's first message. The client starts in all supported mechanisms (RFC 4422 §3).
+    /// Waiting for the client's first message. In all supported mechanisms, the client sends first (RFC 4422 §3).
     AwaitingFirstMessage,
     /// Waiting for the account's SCRAM keys from the store.
     AwaitingKeys(ClaimedIdentity, MechanismAwaitingKeys),
@@ -85,7 +85,7 @@ pub enum SaslOutcome {
     Challenge(Vec<u8>),
     /// Find the keys of an account, then call [`SaslExchange::on_keys_found`].
     FindKeys(ScramKeyRequest),
-    /// Look up the client's tokens and pass them to the exchange.
+    /// The caller must look up the client's FAST tokens and pass them to the exchange.
     FindTokens(ClaimedIdentity),
     /// Compare a password, which takes about a millisecond, then call [`SaslExchange::on_password_verified`].
     Verify(PasswordCheck),
@@ -95,10 +95,10 @@ pub enum SaslOutcome {
     Task {
         /// The SASL mechanism's final data for the client ("additional data with success", RFC 4422 §3.6).
         data: Option<Vec<u8>>,
-        /// The name of the task.
+        /// The name of the SCRAM upgrade task that the client must complete.
         task: &'static str,
     },
-    /// Send this task data to the client.
+    /// Send this element to the client in a SASL2 `<task-data/>` (XEP-0388).
     TaskData(Element),
     /// The exchange has failed.
     Failure(SaslFailure),
@@ -113,14 +113,15 @@ pub struct ScramKeyRequest {
     pub hash: Option<ScramHash>,
 }
 
-/// An account's SCRAM keys as loaded for a login. If the account does not exist, they are fakes that hide this.
+/// An account's SCRAM keys as loaded for a login. An account that does not exist gets fake keys, so that the client
+/// cannot tell it from a real one.
 #[derive(Debug)]
 pub struct ScramKeyLookup {
     /// The account's SCRAM keys, or decoy keys.
     pub keys: ScramKeys,
     /// The hash that the keys were derived with.
     pub hash: ScramHash,
-    /// Whether the account exists and has these keys. If not, they are decoys.
+    /// Whether the account exists and has these keys. If not, the keys are fakes (decoys).
     pub account_exists: bool,
 }
 

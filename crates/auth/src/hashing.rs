@@ -31,7 +31,7 @@ pub enum PasswordHashingError {
     Interrupted,
 }
 
-/// Counts a waiting job in the queue gauge until it is dropped.
+/// Guard that counts one waiting password hashing job in the queue length gauge, until the guard is dropped.
 struct QueuedHashingJob(Gauge);
 
 // === impl PasswordHashingPool ===

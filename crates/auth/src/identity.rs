@@ -5,7 +5,7 @@ use rookery_stream::SaslCondition;
 
 use crate::saslprep::{SaslprepMode, saslprep};
 
-/// The user name that a client claims in SASL, with the account at the stream's host that it names.
+/// The user name that a client claims in SASL, and the account that this name refers to on the stream's host.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClaimedIdentity {
     name: Box<str>,
@@ -15,10 +15,10 @@ pub struct ClaimedIdentity {
 // === impl ClaimedIdentity ===
 
 impl ClaimedIdentity {
-    /// Creates the claim to be the user `name` of `host`.
+    /// Creates the claimed identity for a client that logs in to `host` with the user name `name`.
     ///
-    /// The name is the localpart (RFC 6120 §6.3.7). It is prepared by SASLprep as a query (RFC 5802 §5.1), and then as
-    /// a localpart.
+    /// The name is the localpart (RFC 6120 §6.3.7). It is normalised first with SASLprep, in "query" mode
+    /// (RFC 5802 §5.1), and then by the rules for localparts.
     ///
     /// A name that is not a valid localpart is treated as an account that does not exist.
     pub fn user(name: &str, host: &str) -> Self {

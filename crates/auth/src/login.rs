@@ -32,9 +32,9 @@ struct SaslLoginState {
     exchange: Option<SaslExchange>,
     /// The client's SASL2 options (XEP-0388).
     sasl2_options: Option<Box<Sasl2Options>>,
-    /// Details of the account's keys, once they have been read.
+    /// The salt of the account's SCRAM keys, and which keys are outdated. Filled in once the keys have been read.
     stored_key_info: StoredKeyInfo,
-    /// Upgrade tasks to run after the exchange.
+    /// The SCRAM key upgrades (XEP-0480) that the client must complete after the SASL exchange.
     tasks: Option<UpgradeTasks>,
 }
 
@@ -50,11 +50,11 @@ pub(crate) struct StoredKeyInfo {
 /// Upgrade tasks that a client must complete after its exchange (XEP-0480).
 #[derive(Debug)]
 pub(crate) struct UpgradeTasks {
-    /// The result to send once all tasks are done.
+    /// The SASL success to send to the client once all upgrade tasks are done.
     pub(crate) success: SaslSuccess,
     /// The upgrade task in progress.
     pub(crate) current: ScramUpgradeTask,
-    /// The hashes that remain to be upgraded, in reverse order.
+    /// The SCRAM hashes whose keys remain to be upgraded. The next one is last.
     pub(crate) remaining: Vec<ScramHash>,
     /// Whether the client has started the current task.
     pub(crate) is_started: bool,
@@ -122,7 +122,7 @@ impl SaslLogin {
         }))
     }
 
-    /// The offer that was announced in the stream features.
+    /// The SASL mechanisms and channel bindings that were announced in the stream features.
     pub fn offer(&self) -> &SaslOffer {
         &self.0.context.offer
     }
@@ -156,8 +156,8 @@ impl SaslLogin {
         &self.0.stored_key_info
     }
 
-    /// Remembers the account's new salt after a SCRAM key upgrade (XEP-0480), so that it is not taken for a new
-    /// password.
+    /// Remembers the account's new salt after a SCRAM key upgrade (XEP-0480). Otherwise the changed salt would be
+    /// mistaken for a password change.
     pub(crate) fn update_salt(&mut self, salt: &[u8]) {
         self.0.stored_key_info.salt = Some(salt.to_vec());
     }
@@ -166,7 +166,7 @@ impl SaslLogin {
         self.0.stored_key_info = known;
     }
 
-    /// Removes the pending upgrade tasks. The caller puts them back if they are not finished.
+    /// Takes the pending SCRAM upgrade tasks out of the login. The caller puts them back if they are not finished.
     pub(crate) fn take_tasks(&mut self) -> Option<UpgradeTasks> {
         self.0.tasks.take()
     }

@@ -38,7 +38,7 @@ label! {
     pub(crate) enum LoginResult("result") {
         /// The client authenticated and has a session.
         Success = "success",
-        /// The client authenticated, but binding failed or it disconnected first.
+        /// The client authenticated, but got no session: resource binding failed, or the client disconnected before it.
         Unbound = "unbound",
         /// The credentials were wrong, or the client aborted.
         AuthFailed = "auth_failed",
@@ -62,7 +62,7 @@ label! {
         Invalidated = "invalidated",
         /// A token had expired, or the password had changed.
         Expired = "expired",
-        /// A token was used with a counter value that was already seen.
+        /// A FAST login was rejected as a replay: its counter value had been used before.
         Replayed = "replayed",
         /// A client and its tokens were evicted because the account has too many clients.
         Evicted = "evicted",
@@ -75,13 +75,14 @@ label! {
 #[derive(Clone, Copy, Debug)]
 pub struct MechanismLabel(pub Option<SaslMechanism>);
 
-/// Guard that counts an authenticated login: as a success if it gets a session, otherwise as unbound.
+/// Guard that counts an authenticated login in the metrics when dropped: as `success` if the client got a session,
+/// otherwise as `unbound`.
 #[derive(Debug)]
 #[must_use]
 pub struct LoginMetricGuard {
     /// The counter to increment on drop.
     counter_on_drop: Counter,
-    /// The success counter, which `record_success` swaps in.
+    /// The counter of successful logins. `record_success` makes it the one that is incremented on drop.
     success_counter: Counter,
 }
 

@@ -172,8 +172,8 @@ impl SaslOffer {
         self.encrypted
     }
 
-    /// The value of the SCRAM attribute `h`: a hash of the offer, with which a client detects that an attacker has
-    /// shortened the lists (XEP-0474 §"Server Sends Downgrade Protection Hash").
+    /// The value of the SCRAM attribute `h`: a hash of the offered mechanisms and channel bindings. It lets a client
+    /// detect that an attacker has removed some (XEP-0474 §"Server Sends Downgrade Protection Hash").
     pub fn downgrade_hash(&self, hash: ScramHash) -> String {
         const UNIT: &str = "\u{1E}";
         const GROUP: &str = "\u{1F}";

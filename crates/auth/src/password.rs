@@ -71,8 +71,8 @@ pub fn derive(
     })
 }
 
-/// Checks a prepared password against stored SCRAM keys. Blocks for about a millisecond, so do not call it on a
-/// worker thread.
+/// Checks a SASLprep-normalised password against stored SCRAM keys. Blocks for about a millisecond, so do not call it
+/// on a worker thread.
 pub fn verify(password: &str, hash: ScramHash, keys: &ScramKeys) -> bool {
     let found = scram_keys(hash, password, &keys.salt, keys.iterations);
     found.stored_key.ct_eq(&keys.stored_key).into()
@@ -94,7 +94,7 @@ pub(crate) fn prepare(
     }
 }
 
-/// Derives SCRAM's `StoredKey` and `ServerKey` from a prepared password (RFC 5802 §3).
+/// Derives SCRAM's `StoredKey` and `ServerKey` from a SASLprep-normalised password (RFC 5802 §3).
 fn scram_keys(hash: ScramHash, password: &str, salt: &[u8], iterations: u32) -> ScramKeys {
     let salted = hash::hi(hash, password.as_bytes(), salt, iterations);
     keys_from_salted_password(hash, &salted, salt, iterations)

@@ -59,7 +59,7 @@ impl Authenticator {
             FastLoginError::Rejected(FastTokenRejection::Expired) => SaslCondition::CredentialsExpired.into(),
             FastLoginError::Rejected(FastTokenRejection::Replayed) => SaslCondition::NotAuthorized.into(),
             FastLoginError::Store(error) => {
-                tracing::warn!(%account, %error, "token login failed: cannot update the client record");
+                tracing::warn!(%account, %error, "FAST token login failed: cannot save the token's use in the store; the client gets a temporary error");
                 LoginFailure::temporary(LoginResult::StoreError)
             }
         })?;
@@ -108,8 +108,8 @@ impl Authenticator {
         Ok(SaslOutcome::Task { data, task })
     }
 
-    /// Stores the keys from an upgrade task and continues (XEP-0480 §"Performing the upgrade"). Drops them if the
-    /// password has changed in the meantime.
+    /// Stores the SCRAM keys from an upgrade task and continues the login (XEP-0480 §"Performing the upgrade").
+    /// Discards the keys if the password has changed in the meantime.
     pub(crate) async fn store_upgraded_keys(
         &self,
         login: &mut SaslLogin,
@@ -173,7 +173,8 @@ fn check_from(login: &SaslLogin, account: &BareJid) -> Result<(), LoginFailure> 
     Ok(())
 }
 
-/// The SCRAM hashes whose stored keys are outdated and that the client offers to upgrade (XEP-0480), in reverse order.
+/// The SCRAM hashes whose stored keys are outdated and that the client offers to upgrade (XEP-0480). The hash to
+/// upgrade first comes last.
 ///
 /// Empty unless the client logged in with its password: a FAST token must not be enough to set new keys.
 fn requested_upgrades(login: &SaslLogin, mechanism: SaslMechanism) -> Vec<ScramHash> {

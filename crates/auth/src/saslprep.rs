@@ -5,7 +5,8 @@ use std::borrow::Cow;
 use stringprep::tables;
 use unicode_normalization::UnicodeNormalization as _;
 
-/// The use of a string, which decides whether code points unassigned in Unicode 3.2 are allowed (RFC 3454 §7).
+/// Whether a string will be stored or only compared. This decides whether SASLprep allows code points that are
+/// unassigned in Unicode 3.2 (RFC 3454 §7).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SaslprepMode {
     /// The string or its hash will be stored, so unassigned code points are prohibited.

@@ -1,4 +1,4 @@
-//! XEP-0480: SASL Upgrade Tasks, without I/O and randomness.
+//! SASL upgrade tasks (XEP-0480), in which a client supplies stronger SCRAM keys. Uses no I/O or randomness.
 //!
 //! Stored keys may have fewer iterations than are now configured, and an imported account may have only SHA-1 keys.
 //! Deriving new keys needs the password, so the client computes SCRAM's `SaltedPassword` and sends it.
@@ -14,7 +14,7 @@ use zeroize::Zeroizing;
 use crate::password::{self, SALT_BYTES};
 use crate::scram::hash;
 
-/// The hashes that have an upgrade task. SHA-1 has none, because it is the weakest.
+/// The SCRAM hashes to which an account's keys can be upgraded (XEP-0480). SHA-1 is left out as the weakest.
 pub(crate) const HASHES: [ScramHash; 2] = [ScramHash::Sha512, ScramHash::Sha256];
 
 /// An XEP-0480 upgrade task, in which the client derives new SCRAM keys for one hash.
@@ -79,7 +79,7 @@ pub(crate) fn name(hash: ScramHash) -> &'static str {
     }
 }
 
-/// The hashes for which there are no keys, or whose keys have fewer iterations than new ones would have.
+/// The SCRAM hashes for which the account has no keys, or keys with fewer iterations than are now configured.
 pub(crate) fn outdated(credentials: &ScramCredentials, iterations: u32) -> Vec<ScramHash> {
     let old = |hash: &ScramHash| credentials.keys(*hash).iterations < iterations;
     HASHES.into_iter().filter(old).collect()

@@ -6,8 +6,8 @@
 //! | 4 | checksum (CRC-32) over the previous block's checksum, the length, and the data |
 //! | | its records, compressed (DEFLATE, RFC 1951): each with its length in 4 bytes before it |
 //!
-//! The first block chains to the checksum of the first line, so missing or reordered blocks are detected. All numbers
-//! are big-endian.
+//! Each checksum covers the previous one, so missing or reordered blocks are detected. The first block's checksum
+//! covers that of the file's first line. All numbers are big-endian.
 
 use std::io::{self, ErrorKind, Read, Write};
 
@@ -22,7 +22,7 @@ use crate::error::BackupError;
 pub(crate) const FORMAT_WITHOUT_FILES: u32 = 1;
 /// The newest format version, which adds records for uploaded files.
 pub(crate) const FORMAT: u32 = 2;
-/// Text of the first line, before the format version.
+/// Start of a backup file's first line. The format version follows it.
 const MAGIC_PREFIX: &str = "rookery backup ";
 /// Maximum length of the first line.
 const MAX_FIRST_LINE_LEN: usize = 32;
@@ -47,7 +47,7 @@ pub(crate) struct BackupBlockReader<R> {
     from: R,
     records: Bytes,
     chain: u32,
-    /// Offsets of the current block and (`next`) the following one.
+    /// Byte offset of the current block in the backup; `next` is the offset of the following block.
     at: u64,
     next: u64,
 }
@@ -182,7 +182,7 @@ impl<R: Read> BackupBlockReader<R> {
         let mut header = &header[..];
         let (length, stated) = (header.get_u32(), header.get_u32());
         let mut compressed = Vec::new();
-        // Grow the buffer as data arrives, so that a corrupt length allocates nothing.
+        // Grow the buffer only as data arrives, so that a corrupt length field cannot cause a huge allocation.
         let read = (&mut self.from)
             .take(length.into())
             .read_to_end(&mut compressed);

@@ -17,8 +17,8 @@ use crate::summary::{BackupHostTotals, BackupSummary};
 
 /// Number of accounts listed per page.
 const ACCOUNTS_PER_PAGE: usize = 512;
-/// Maximum attempts to back up one account. If its password changes meanwhile, the account may have been deleted and
-/// recreated, so it is read again.
+/// Maximum attempts to back up one account. An attempt is repeated if the password changed meanwhile, because that
+/// could also mean that the account was deleted and recreated.
 const MAX_ATTEMPTS: usize = 8;
 
 /// The stores from which a backup is created.
@@ -99,8 +99,8 @@ impl<W: Write, P: FnMut(&BackupSummary)> BackupWriter<'_, W, P> {
 
     /// Writes an account, unless it has been deleted.
     ///
-    /// Reads the account before and after its messages and files. An unchanged password salt shows that the account
-    /// was not deleted and recreated in between; a new owner of the name must not get the old messages.
+    /// Reads the account twice: before and after its messages and files. An unchanged password salt shows that the
+    /// account was not deleted and recreated in between. A new owner of the name must not get the old messages.
     async fn account(&mut self, account: &BareJid) -> Result<(), BackupError> {
         for _ in 0..MAX_ATTEMPTS {
             let Some(before) = self.from.accounts.account(account).await? else {
@@ -167,8 +167,8 @@ impl<W: Write, P: FnMut(&BackupSummary)> BackupWriter<'_, W, P> {
         Ok(())
     }
 
-    /// Backs up an account's messages, up to the last one that exists at the start. Otherwise the backup of a busy
-    /// account might never finish.
+    /// Backs up the messages that an account has when this call starts. Later messages are left out, because the backup
+    /// of a busy account might otherwise never finish.
     async fn log(&mut self, account: &BareJid) -> Result<Option<StoredMessageId>, BackupError> {
         let logs = self.from.logs;
         let end = logs.last_row_id(account).await?;

@@ -8,7 +8,7 @@ use rookery_storage::StoreError;
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
     /// The input is not a backup.
-    #[error("this is not a backup of rookery")]
+    #[error("this file is not a backup made by `rookery backup create`")]
     NotABackup,
     /// A newer version created the backup.
     #[error(
@@ -21,7 +21,7 @@ pub enum BackupError {
         known: u32,
     },
     /// The backup is corrupt or truncated.
-    #[error("the backup is damaged at byte {at}: {what}; use another one")]
+    #[error("the backup is damaged at byte {at}: {what}; use another backup")]
     Damaged {
         /// Byte offset of the damaged block.
         at: u64,

@@ -154,8 +154,8 @@ impl<R: Read> BackupReader<R> {
         Ok(())
     }
 
-    /// Called at an account's record, which follows its messages and files. Checks that those belonged to this
-    /// account.
+    /// Checks that the preceding messages and files belong to this account. Called when the account's own record is
+    /// read, which follows them in the backup.
     fn close(&mut self, account: &BareJid) -> Result<(), BackupError> {
         let reading = self.current_account.take();
         if reading.is_some_and(|(reading, _)| reading != *account) {

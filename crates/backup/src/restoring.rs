@@ -51,7 +51,7 @@ pub struct RestoreSummary {
     pub messages: u64,
     /// Uploads restored, excluding those that already exist or have expired.
     pub files: u64,
-    /// Uploads skipped because the target has no file store.
+    /// Uploaded files that were skipped, because the restore has no upload directory or bucket to write them to.
     pub skipped_files: u64,
     /// Accounts skipped because they already exist.
     pub existing: u64,
@@ -180,7 +180,8 @@ impl BackupRestorer<'_> {
         Ok(())
     }
 
-    /// Removes the messages and files restored for an account, when a later record of the backup cancels them.
+    /// Removes the messages and files that were already restored for an account. Called when a later record of the
+    /// backup marks them as invalid.
     async fn discard(&mut self, account: &BareJid) -> Result<(), StoreError> {
         let current = self.begin(account).await?;
         if current.is_skipped {

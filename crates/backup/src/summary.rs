@@ -15,7 +15,7 @@ pub struct BackupSummary {
     pub hosts: BTreeMap<String, BackupHostTotals>,
     /// Number of messages that could not be read from the store, and are missing from the backup.
     pub missing: u64,
-    /// Messages and files of the account that is being read.
+    /// Message and file counts of the account in progress, which are not yet added to its host's totals.
     pub(crate) pending: BackupHostTotals,
     pub(crate) pending_missing: u64,
 }

@@ -55,7 +55,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         (Some(certificate), Some(key)) => Some(acceptor(&certificate, &key)?),
         _ => None,
     };
-    // If this fails, a connection fails later.
+    // Best effort: if the open-file limit cannot be raised, connections fail once this program runs out of descriptors.
     drop(rlimit::increase_nofile_limit(u64::MAX));
     let relay = Rc::new(Relay {
         tls,

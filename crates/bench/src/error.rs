@@ -17,16 +17,16 @@ pub enum BenchError {
     #[error("{0}: {1}")]
     File(String, io::Error),
     /// The trusted CA certificates cannot be loaded, or TLS cannot be set up with the options.
-    #[error("tls: {0}")]
+    #[error("cannot set up TLS: {0}")]
     Tls(String),
     /// The connection could not be made, or broke.
-    #[error("the connection failed: {0}")]
+    #[error("the connection to the server failed: {0}")]
     Connection(#[from] io::Error),
     /// The server closed the connection.
     #[error("the server closed the connection")]
     Closed,
     /// The server sent XML that is not allowed in a stream.
-    #[error("the server sent bad xml: {0}")]
+    #[error("the server sent invalid XML: {0}")]
     Xml(#[from] XmlError),
     /// The server did not answer in time.
     #[error("the server did not answer in time")]
@@ -35,7 +35,7 @@ pub enum BenchError {
     #[error("the server does not offer {0}")]
     NotOffered(&'static str),
     /// The server sent an unexpected response.
-    #[error("expected {0}, received {1}")]
+    #[error("unexpected response from the server: expected {0}, received {1}")]
     Unexpected(&'static str, String),
     /// Authentication failed.
     #[error(
@@ -43,7 +43,7 @@ pub enum BenchError {
          with the same options creates them)"
     )]
     Login(String, String),
-    /// The server's side of SCRAM is wrong (RFC 5802 §5).
+    /// The server sent an invalid SCRAM message or signature (RFC 5802 §5).
     #[error("SCRAM authentication failed: {0}")]
     Scram(&'static str),
     /// The server's CPU time or memory cannot be read from `/proc`.
@@ -52,8 +52,8 @@ pub enum BenchError {
     /// A task of the generator panicked or was cancelled.
     #[error("a task of the load generator failed: {0}")]
     Task(#[from] tokio::task::JoinError),
-    /// The report could not be made.
-    #[error("the report cannot be written: {0}")]
+    /// The benchmark report could not be serialised as JSON.
+    #[error("cannot write the benchmark report as JSON: {0}")]
     Report(#[from] serde_json::Error),
     /// The server lacks something that the scenario needs.
     #[error("{0}")]

@@ -28,7 +28,7 @@ pub(crate) struct BenchHarness {
     server: Option<ProcessTree>,
 }
 
-/// The measurement window.
+/// The period of a benchmark in which results are measured. It follows the warm-up.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct MeasurementWindow {
     pub(crate) from: Instant,
@@ -116,7 +116,7 @@ impl BenchHarness {
         Ok((sessions, latency))
     }
 
-    /// Creates the measurement window, which opens after a warm-up that starts now.
+    /// Starts the warm-up now, and returns the measurement period that follows it.
     pub(crate) fn window(&self) -> MeasurementWindow {
         let options = self.options();
         let from = Instant::now() + Duration::from_secs(options.warm_up);
@@ -129,7 +129,7 @@ impl BenchHarness {
         }
     }
 
-    /// Waits until the window ends, and returns the wall-clock and CPU time used in it.
+    /// Waits until the measurement period ends, and returns the wall-clock and CPU time used during that period.
     pub(crate) async fn measure(
         &self,
         window: MeasurementWindow,
@@ -175,7 +175,7 @@ impl BenchHarness {
     }
 }
 
-/// The start of a measurement.
+/// The wall-clock and CPU times at the start of a measurement.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct MeasurementStart {
     at: Instant,

@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use serde::Serialize;
 
-/// How many missing sequence numbers are tracked per sender and receiver; any beyond that count as lost.
+/// How many missing sequence numbers are tracked per sender and receiver. Further missing stanzas count as lost, even
+/// if they arrive later.
 const MAX_TRACKED_GAPS: usize = 1 << 16;
 
 /// Tracks the sequence numbers that one receiver gets from one sender, who numbers its stanzas from 0 without gaps.
@@ -82,7 +83,7 @@ impl SequenceTracker {
 // === impl DeliveryCounts ===
 
 impl DeliveryCounts {
-    /// Adds the counts of another sender and receiver.
+    /// Adds the delivery counts of another sender-receiver pair to these totals.
     pub(crate) fn add(&mut self, other: Self) {
         self.sent += other.sent;
         self.received += other.received;

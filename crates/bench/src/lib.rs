@@ -1,8 +1,8 @@
 //! A load generator for any XMPP server: `rookery bench`.
 //!
-//! Every measured stanza carries a sequence number, so a run also reports lost, duplicate and reordered
-//! stanzas. The generator shares no protocol logic with the server, so a bug in one cannot hide the
-//! same bug in the other. [`check`] uses the same client for `rookery check`.
+//! Every measured stanza carries a sequence number, so a benchmark also reports lost, duplicate and reordered stanzas.
+//! The load generator shares no protocol logic with the server, so the two cannot have a common bug that hides itself.
+//! [`check`] uses the same client for `rookery check`.
 
 mod accounts;
 pub mod check;
@@ -78,7 +78,7 @@ pub struct BenchOutcome {
 // === impl BenchOutcome ===
 
 impl BenchOutcome {
-    /// Whether nothing was lost, repeated, reordered or refused.
+    /// Whether no stanza was lost, duplicated, reordered or bounced.
     pub fn is_clean(&self) -> bool {
         self.clean
     }

@@ -49,7 +49,7 @@ impl ClientStreamManagement {
         }
     }
 
-    /// Handles a received element. Returns true if it is an ack or ack request, which the caller should skip.
+    /// Handles a received element. Returns true if it is an XEP-0198 ack or ack request, which the caller should skip.
     pub(crate) fn consume_ack(&mut self, element: &[u8]) -> bool {
         if has_name(element, b"<r") {
             let answer = format!("<a xmlns='urn:xmpp:sm:3' h='{}'/>", self.handled);

@@ -76,7 +76,7 @@ impl ProcessTree {
 
 impl ProcessStat {
     /// Parses a line of `/proc/PID/stat`. The process name in parentheses may contain anything, so fields are counted
-    /// from its end (proc(5)).
+    /// from the last closing parenthesis (proc(5)).
     fn parse(line: &str) -> Option<Self> {
         let (_, fields) = line.rsplit_once(") ")?;
         let fields: Vec<_> = fields.split(' ').collect();

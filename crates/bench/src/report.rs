@@ -21,7 +21,7 @@ pub struct BenchReport {
     pub options: BenchOptions,
     /// What is counted: `messages`, `logins`, …
     pub unit: &'static str,
-    /// How many operations of that unit completed in the measurement window.
+    /// How many operations (messages, logins, …) completed during the measurement.
     pub done: u64,
     /// The length of the measurement, in seconds.
     pub seconds: f64,
@@ -31,17 +31,18 @@ pub struct BenchReport {
     pub latency_ms: Option<LatencyPercentiles>,
     /// The distribution of each room's longest broadcast time, in milliseconds.
     pub pauses_ms: Option<LatencyPercentiles>,
-    /// How far the generator fell behind its sending schedule with `--rate`, in milliseconds.
+    /// How far the load generator fell behind its sending schedule with `--rate`, in milliseconds.
     pub generator_late_ms: Option<LatencyPercentiles>,
-    /// The server's CPU time in milliseconds per 1000 units.
+    /// The server's CPU time in milliseconds per 1000 operations (messages, logins, …).
     pub server_cpu_ms_per_1000: Option<f64>,
-    /// The generator's CPU time in milliseconds per 1000 units.
+    /// The load generator's CPU time in milliseconds per 1000 operations (messages, logins, …).
     pub generator_cpu_ms_per_1000: Option<f64>,
-    /// The server's resident memory, in the `idle` scenario.
+    /// The server's resident memory with idle sessions, as measured by the `idle` scenario.
     pub memory: Option<IdleSessionMemory>,
-    /// The server's resident memory, in the `away` scenario.
+    /// The server's resident memory with sessions that await resumption, as measured by the `away` scenario.
     pub away: Option<DetachedSessionMemory>,
-    /// Delivery counts of the whole benchmark, including the warm-up and the final wait, if stanzas are numbered.
+    /// Delivery counts of the whole benchmark, including the warm-up and the final wait for late stanzas. `None` if the
+    /// scenario does not number its stanzas.
     pub balance: Option<DeliveryCounts>,
 }
 
@@ -67,9 +68,9 @@ pub struct DetachedSessionMemory {
     pub connected: u64,
     /// Resident bytes after the clients dropped their connections.
     pub lost: u64,
-    /// Resident bytes with messages queued for the detached sessions.
+    /// Resident bytes with messages queued for the disconnected sessions that await resumption.
     pub full: u64,
-    /// Resident bytes per detached session.
+    /// Resident bytes per disconnected session that awaits resumption.
     pub per_session: u64,
     /// Resident bytes per queued message.
     pub per_message: u64,
@@ -148,7 +149,7 @@ impl BenchReport {
         self
     }
 
-    /// Whether nothing was lost, repeated, reordered or refused.
+    /// Whether no stanza was lost, duplicated, reordered or bounced.
     pub fn is_clean(&self) -> bool {
         self.balance.is_none_or(|balance| balance.is_clean())
     }

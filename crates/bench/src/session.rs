@@ -38,7 +38,7 @@ pub(crate) struct BenchSession {
     management: Option<Box<ClientStreamManagement>>,
     /// The WebSocket framing, if used.
     web: Option<Box<ClientWebSocket>>,
-    /// Unsent acks, already framed for the connection.
+    /// Stream management acks (XEP-0198) that wait to be sent, already encoded for this connection's transport.
     pending_acks: BytesMut,
     /// The SASL mechanism that was used.
     pub(crate) mechanism: &'static str,
@@ -145,7 +145,7 @@ impl BenchSession {
         Ok(())
     }
 
-    /// The length of the complete stanza at the start of the input, if any. Other frames are consumed.
+    /// The length of the complete stanza at the start of the input, if any. Input that is not a stanza is consumed.
     fn next_stanza_length(&mut self) -> Result<Option<usize>, BenchError> {
         while !self.input.is_empty() {
             match self.scanner.scan(&self.input)? {
@@ -219,8 +219,8 @@ impl BenchSession {
         self.expect("stream:features").await
     }
 
-    /// Identifies this connection to the byte-forwarding baseline (`examples/relay.rs`) by its account index. That
-    /// program speaks no XMPP, so the stream is treated as open.
+    /// Sends this connection's account index to the baseline program (`examples/relay.rs`), which only forwards bytes.
+    /// That program speaks no XMPP, so no stream header is exchanged and the stream counts as open.
     async fn greet_relay(&mut self, index: u32) -> Result<(), BenchError> {
         self.scanner.scan(header("").as_bytes())?;
         self.send(&format!("{index:07}\n")).await
@@ -292,7 +292,7 @@ impl BenchSession {
         self.transport.tls_version()
     }
 
-    /// Waits for `<success/>`, and returns the part with the additional data.
+    /// Waits for SASL `<success/>`, and returns the part of it that holds the mechanism's additional data.
     async fn expect_success(
         &mut self,
         user: &str,

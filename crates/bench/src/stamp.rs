@@ -1,4 +1,5 @@
-//! The stamp in each measured stanza: benchmark run id, sender, sequence number and send time.
+//! The text (*stamp*) that each measured stanza carries: id of the benchmark run, sender, sequence number and send
+//! time.
 
 use std::io::Write as _;
 

@@ -22,7 +22,7 @@ use tokio_rustls::client::TlsStream;
 use crate::error::BenchError;
 use crate::options::{BenchOptions, BenchTransportMode};
 
-/// The TLS client settings. Resumption is off, so that each login costs the same.
+/// The TLS client settings. TLS session resumption is off, so that every login performs a full handshake.
 #[derive(Clone)]
 pub(crate) struct BenchTlsConnector {
     connector: TlsConnector,

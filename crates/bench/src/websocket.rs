@@ -119,7 +119,7 @@ impl ClientWebSocket {
     }
 }
 
-/// Adds the namespace that a stanza would inherit from a TCP stream.
+/// Declares the stanza's namespace explicitly. Over WebSocket there is no enclosing stream element to inherit it from.
 fn standalone(element: &[u8]) -> String {
     let text = String::from_utf8_lossy(element).into_owned();
     for name in ["<message", "<iq", "<presence"] {

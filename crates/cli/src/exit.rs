@@ -85,7 +85,7 @@ impl From<CliExitCode> for ExitCode {
 
 impl CliError {
     /// Splits the error message into lines. Only configuration errors, start-up errors and `RefusedWithDetails` have
-    /// several. Other errors are not split, since a line break in them comes from untrusted data.
+    /// several lines. In other errors a line break can only come from untrusted data, so they are not split.
     pub(crate) fn lines(&self) -> Vec<String> {
         match self {
             Self::Config(_) | Self::Start(_) => {

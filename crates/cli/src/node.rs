@@ -13,7 +13,7 @@ use crate::overview::{self, NodeTableColumn};
 use crate::user::unexpected;
 use rookery_config::RookeryConfig;
 
-/// How often the remaining sessions are counted.
+/// How often the command polls the number of sessions that remain on a draining node.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Subcommand)]

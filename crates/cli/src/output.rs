@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use crate::exit::CliError;
 
-/// Prints one line. Line breaks inside it are escaped; a final one is optional.
+/// Prints one line to standard output. Line breaks inside the text are escaped; a trailing line break is optional.
 pub(crate) fn print(line: &str) -> Result<(), CliError> {
     write(&escape_line(line))
 }

@@ -13,7 +13,7 @@ use crate::overview::{self, NodeTableColumn};
 use crate::user::unexpected;
 use rookery_config::RookeryConfig;
 
-/// How often the sessions still to move are counted.
+/// How often the command polls the number of sessions that have yet to move to other nodes.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Clone, Copy, Debug, Args)]
@@ -29,7 +29,7 @@ pub(crate) struct RebalanceArgs {
     stop: bool,
 }
 
-/// Starts rebalancing and waits for it to finish. It continues if the command is interrupted.
+/// Starts rebalancing and waits for it to finish. The cluster continues to rebalance if this command is interrupted.
 #[expect(
     clippy::disallowed_methods,
     reason = "a command may block its own thread"

@@ -36,8 +36,8 @@ pub(crate) fn reform(confirmed: Option<&str>, config: &RookeryConfig) -> Result<
     ))
 }
 
-/// Fails if the running node reports a quorum. Succeeds if the node is stopped or still joining, since it cannot
-/// report one.
+/// Fails if the running node reports that its cluster still has a quorum. A node that is stopped or still joining
+/// cannot report on the quorum, so the check passes.
 fn check_quorum_is_lost(config: &RookeryConfig) -> Result<(), CliError> {
     let Some(mut server) = AdminClient::connect(&config.admin_socket())? else {
         return Ok(());

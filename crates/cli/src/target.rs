@@ -25,14 +25,14 @@ pub(crate) struct DirectStoreAccess {
     runtime: Runtime,
     operations: AdminOperations,
     stores: OpenedStores,
-    /// Whether other nodes may use the store.
+    /// Whether the store belongs to a cluster, whose other nodes may be using it.
     is_clustered: bool,
 }
 
 // === impl AdminTarget ===
 
 impl AdminTarget {
-    /// Finds the server of this configuration, or opens its store.
+    /// Connects to the running server of this configuration. If no server runs, opens its store directly.
     pub(crate) fn open(config: &RookeryConfig) -> Result<Self, CliError> {
         let socket = config.admin_socket();
         if let Some(client) = AdminClient::connect(&socket)? {
@@ -66,8 +66,8 @@ impl DirectStoreAccess {
         rookery_node::DataDirectory::switch_to_owner(&config.data_dir)?;
         let runtime = rookery_node::control_runtime(config)?;
         let mut config = config.clone();
-        // No server runs, so no logins compete for CPU. Two password hashers per CPU keep all CPUs busy until an
-        // import batch ends.
+        // No server runs, so no logins compete for CPU. Hash two passwords per CPU at a time, which keeps all CPUs busy
+        // to the end of each import batch.
         config.auth.hashers = 2 * std::thread::available_parallelism().map_or(1, usize::from);
         let directory = rookery_node::DataDirectory::prepare(&config.data_dir)?;
         if is_new && directory.is_owned_by_root() {

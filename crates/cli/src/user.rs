@@ -45,7 +45,8 @@ pub(crate) struct AccountArgs {
     /// from the first line of standard input
     #[arg(long, value_name = "PASSWORD")]
     password: Option<String>,
-    /// Catches a positional password, as other servers' commands take it, so that no error message echoes it.
+    /// Other servers' tools take the password as a positional argument. This hidden argument catches such a password,
+    /// so that clap does not print it in an "unexpected argument" error.
     #[arg(hide = true)]
     rest: Vec<String>,
 }

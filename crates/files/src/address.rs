@@ -1,5 +1,5 @@
-//! Upload URLs. With the server's secret, a URL resolves to a file's location. Without it, the URL reveals neither
-//! the owner nor which files belong to the same account.
+//! Upload URLs. The server decodes a URL to the file's location with its secret. Without that secret, a URL reveals
+//! neither the file's owner nor which files belong to the same account.
 
 use std::fmt;
 use std::sync::Arc;
@@ -23,10 +23,10 @@ const RESERVED: &AsciiSet = &NON_ALPHANUMERIC
 /// Length of the encoded expiry time, in bytes.
 const EXPIRY_BYTES: usize = 5;
 
-/// The largest expiry time that can be encoded; means that the file never expires.
+/// The largest expiry time that can be encoded. A file with this expiry time never expires.
 pub(crate) const NEVER_EXPIRES: u64 = (1 << (8 * EXPIRY_BYTES)) - 1;
 
-/// The cluster-wide key that signs upload URLs and hides their owners.
+/// The cluster-wide key that signs upload URLs and hides which account uploaded a file.
 #[derive(Clone)]
 pub(crate) struct UploadSecret(Arc<[u8]>);
 
@@ -79,7 +79,7 @@ impl UploadSecret {
         half.unwrap_or_default()
     }
 
-    /// The owner id of an account.
+    /// Computes the keyed hash that stands for an account in file paths.
     pub(crate) fn owner(&self, account: &BareJid) -> FileOwnerId {
         FileOwnerId(self.truncated_hash(&[b"owner", account.as_str().as_bytes()]))
     }
@@ -167,8 +167,8 @@ impl FileLocation {
 /// File name suffix of the empty file that marks an upload folder's account as deleted.
 pub(crate) const DELETED: &str = "deleted";
 
-/// The expiry time in a file's path. `None` unless the path has exactly the server's format, because the directory or
-/// bucket may hold unrelated files.
+/// Extracts the expiry time from a file's path. Returns `None` unless the path has exactly the format of an upload, so
+/// that unrelated files in the directory or bucket are never removed as expired.
 pub(crate) fn expiry(path: &str) -> Option<u64> {
     let (folder, file) = path.split_once('/')?;
     let (expires, rest) = file.split_once('-')?;
@@ -177,7 +177,7 @@ pub(crate) fn expiry(path: &str) -> Option<u64> {
     (time.to_string() == expires).then_some(time)
 }
 
-/// Whether a name is 16 bytes in lower-case hexadecimal, as the folder of an owner is.
+/// Whether a name has the form of an account's upload folder: 16 bytes in lower-case hexadecimal.
 pub(crate) fn is_id(name: &str) -> bool {
     HEXLOWER
         .decode(name.as_bytes())

@@ -1,4 +1,5 @@
-//! Copies uploads to and from a backup. A file keeps its name, so with the same secret its URL stays valid.
+//! Copies uploaded files to and from a backup. A restored file keeps its name, so its URL stays valid as long as the
+//! server's secret is the same.
 
 use std::fmt::Display;
 

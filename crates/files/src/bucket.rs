@@ -11,8 +11,8 @@ use crate::file_store::FileStoreOpenError;
 /// The sets of `AWS_*` variables that each provide credentials: an access key, a web identity (IRSA), an ECS task
 /// role, and EKS Pod Identity.
 ///
-/// One set must be complete. Otherwise the S3 library would fall back to the instance metadata service, which the
-/// operator has not chosen.
+/// All variables of one set must be present. Otherwise the S3 library would fall back to the instance metadata service,
+/// which the operator has not chosen.
 const IDENTITIES: [&[Key]; 4] = [
     &[Key::AccessKeyId, Key::SecretAccessKey],
     &[Key::WebIdentityTokenFile, Key::RoleArn],
@@ -34,8 +34,8 @@ pub(crate) fn client(bucket: &S3BucketConfig) -> Result<AmazonS3, FileStoreOpenE
     };
     let mut builder = builder
         .with_bucket_name(&bucket.name)
-        // A slow client can make a download take long, so rely on the read timeout. The library's default would limit
-        // the whole request to 30 s.
+        // A download by a slow client can take long, so make the total timeout very long and rely on the read timeout.
+        // The library's default would limit the whole request to 30 s.
         .with_config(Key::Client(ClientConfigKey::Timeout), "24h")
         .with_config(Key::Client(ClientConfigKey::ReadTimeout), "30s")
         // Limit retries, because users wait for these requests. The library's default retries for 3 minutes.
@@ -44,7 +44,7 @@ pub(crate) fn client(bucket: &S3BucketConfig) -> Result<AmazonS3, FileStoreOpenE
             retry_timeout: Duration::from_secs(10),
             ..RetryConfig::default()
         })
-        // Google Cloud Storage and Alibaba OSS lack `DeleteObjects`; every service has `DeleteObject`.
+        // Delete objects one by one: Google Cloud Storage and Alibaba OSS lack the bulk request `DeleteObjects`.
         .with_disable_bulk_delete(true);
     if !bucket.region.is_empty() {
         builder = builder.with_region(&bucket.region);

@@ -9,8 +9,8 @@ use tokio::fs;
 
 use crate::address::is_id;
 
-/// Maximum number of queued file deletions. At this limit, deleting an account fails while the file store is
-/// unavailable.
+/// Maximum number of deleted accounts whose files await removal. When the queue is this long, deleting another account
+/// fails until the upload directory or bucket is available again.
 const MAX_PENDING: usize = 10_000;
 
 /// A pending removal of all files of one deleted account.

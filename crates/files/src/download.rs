@@ -19,10 +19,10 @@ const READ_BYTES: usize = 256 << 10;
 
 type DownloadBody = BoxStream<'static, Result<Bytes, Error>>;
 
-/// A download that resumes after an error, provided that the last request made progress.
+/// A download from storage that resumes after an error, provided that the failed request delivered some data.
 ///
-/// S3 services close connections that a slow reader leaves idle, and `object_store` itself resumes only early in a
-/// download.
+/// S3 services close connections that a slow reader leaves idle. The `object_store` crate retries by itself only during
+/// the first part of a download.
 struct ResumableDownload {
     store: Arc<dyn ObjectStore>,
     path: Path,
@@ -99,7 +99,7 @@ impl ResumableDownload {
         Ok(None)
     }
 
-    /// Requests the remaining range. Stored files never change, so the pieces fit together.
+    /// Requests the rest of the file from storage. Stored files never change, so it continues the bytes already sent.
     async fn resume(&mut self, cause: Error) -> Result<(), Error> {
         if !std::mem::take(&mut self.has_progressed) {
             return Err(cause);

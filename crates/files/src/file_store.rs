@@ -31,7 +31,7 @@ const CONCURRENT_PARTS: usize = 2;
 /// file's content.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Removing many files stops after this many failures, because the storage as a whole is then probably failing.
+/// A bulk removal of files stops after this many failures, because the whole directory or bucket is probably failing.
 pub(crate) const MAX_FAILED_REMOVALS: usize = 20;
 
 /// Age at which partial files left by a killed process are removed.
@@ -78,7 +78,7 @@ pub enum FileTransferError {
     #[error("the file has already been uploaded")]
     Exists,
     /// The body's length differs from the slot's, or the upload was interrupted.
-    #[error("the file size differs from the requested slot")]
+    #[error("the size of the uploaded file differs from the size requested for its upload slot")]
     Length,
     /// The quota cannot be checked, because the storage is unavailable.
     #[error("the upload directory or bucket is unavailable")]
@@ -90,7 +90,7 @@ pub enum FileTransferError {
     #[error("the account has too many uploads in progress")]
     Busy,
     /// The requested range is outside the file.
-    #[error("the range is outside the file of {size} bytes")]
+    #[error("the requested byte range is outside the file, which has {size} bytes")]
     OutOfRange {
         /// The size of the file.
         size: u64,
@@ -133,7 +133,7 @@ pub(crate) struct UploadQuotaUsage {
     pub(crate) bytes_last_day: u64,
     /// Time of the oldest upload in the last 24 hours, in seconds since the Unix epoch.
     pub(crate) oldest_upload_last_day: Option<u64>,
-    /// Set if an account of this name was deleted. Upload slots that expire by this time were issued to the deleted
+    /// Set if an earlier account of this name was deleted. Upload slots that expire by this time belong to that earlier
     /// account, and are refused.
     pub(crate) deleted: Option<u64>,
 }
@@ -276,7 +276,7 @@ impl FileStore {
         Ok(files.iter().filter_map(place).collect())
     }
 
-    /// Invalidates the slots of a deleted account and removes its files.
+    /// Invalidates the upload slots of a deleted account and removes its files.
     pub(crate) async fn delete_account_files(
         &self,
         deletion: &AccountFilesDeletion,
@@ -288,7 +288,8 @@ impl FileStore {
         let files = self.store.list(Some(&Path::from(folder.as_str())));
         let files = files.try_filter(move |file| {
             let name = file.location.filename().unwrap_or_default();
-            // Skip files newer than the deletion: on a retry, they may belong to a new account of the same name.
+            // Skip files uploaded after the account was deleted. If this removal is a retry, such files may belong to a
+            // new account of the same name.
             std::future::ready(!name.ends_with(DELETED) && file.last_modified.timestamp() <= until)
         });
         let paths = files.map_ok(|file| file.location).boxed();
@@ -331,7 +332,7 @@ impl FileStore {
                 Ok(_) => removed += 1,
                 // Another node has already removed the file.
                 Err(object_store::Error::NotFound { .. }) => {}
-                // One locked object must not block the removal of the rest.
+                // Continue after a failure, so that one undeletable file does not block the removal of the others.
                 Err(error) => failures.push(error),
             }
         }

@@ -34,7 +34,7 @@ const SLOT_LIFETIME_SECONDS: u64 = 300;
 /// Interval between scans for expired files.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(60 * 60);
 
-/// How often pending deletions are retried.
+/// How often to retry removing the files of deleted accounts, after the directory or bucket has failed.
 const DELETION_RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Maximum number of running or waiting uploads per account on one node. Further uploads are refused.
@@ -58,7 +58,7 @@ pub struct UploadManager {
 /// Dependencies of [`UploadManager`].
 #[derive(Debug)]
 pub struct UploadDependencies<'a> {
-    /// The default upload directory. Pending deletions are always kept below it.
+    /// The default upload directory. The queue of pending file deletions is kept in it, even if uploads go elsewhere.
     pub default_directory: PathBuf,
     /// The cluster-wide key that signs upload URLs.
     pub secret: &'a [u8],
@@ -219,7 +219,8 @@ impl UploadManager {
 
     /// Stores the body of a PUT request to a slot.
     ///
-    /// Not cancel safe: dropping the future leaves uploaded parts in a bucket. To abort, end `bytes` with an error.
+    /// Not cancel safe: dropping the future leaves an unfinished multipart upload in the bucket. To abort cleanly, end
+    /// `bytes` with an error.
     ///
     /// # Errors
     /// Why the file was not stored.
@@ -237,7 +238,7 @@ impl UploadManager {
             }
             Err(FileTransferError::Quota) => return received, // `check_quota` has already counted this outcome.
             Err(FileTransferError::Store(error)) => {
-                tracing::error!(%error, "cannot store an uploaded file");
+                tracing::error!(%error, "upload failed: cannot write the file to the upload directory or bucket");
                 UploadOutcome::Failed
             }
             Err(_) => UploadOutcome::Refused,
@@ -268,7 +269,7 @@ impl UploadManager {
             return Err(FileTransferError::NotAllowed);
         }
         self.file_store.put(&place, claims.size, bytes).await?;
-        // Check again, because the account may have been deleted during the upload.
+        // Check again whether the account was deleted, because that may have happened during the upload.
         if is_for_deleted_account(self.file_store.usage(place.owner, now).await?) {
             self.file_store.remove_one(&place).await?;
             return Err(FileTransferError::NotAllowed);
@@ -276,7 +277,8 @@ impl UploadManager {
         Ok(())
     }
 
-    /// Waits for the account's other uploads. One upload at a time keeps the quota exact and bounds memory.
+    /// Waits until the account's other uploads have finished. Allowing one upload at a time keeps the quota exact and
+    /// bounds memory.
     async fn lock_uploads(
         &self,
         owner: FileOwnerId,
@@ -286,7 +288,7 @@ impl UploadManager {
             turns.retain(|_, turn| Arc::strong_count(turn) > 1);
             Arc::clone(turns.entry(owner).or_default())
         };
-        // Each upload holds one reference to the lock, and the map holds one more.
+        // The lock's reference count gives the number of uploads: each holds one reference, and the map one more.
         if Arc::strong_count(&turn) > MAX_UPLOADS_PER_ACCOUNT + 1 {
             return Err(FileTransferError::Busy);
         }
@@ -352,7 +354,8 @@ impl ExternalAccountData for UploadManager {
         let Err(error) = with_timeout(self.file_store.delete_account_files(&deletion)).await else {
             return Ok(());
         };
-        // An operator must be able to delete an abusive account while the bucket is down.
+        // Queue the removal instead of failing: an operator must be able to delete an abusive account while the bucket
+        // is down.
         self.pending.add(&deletion).await.map_err(|queue| {
             StoreError::Unavailable(format!(
                 "files: {error}; cannot queue their removal: {queue}"

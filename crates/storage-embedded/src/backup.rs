@@ -110,7 +110,7 @@ impl EmbeddedBackupSource {
     }
 }
 
-/// Whether the legacy offline message table still has rows (`legacy_messages.rs`).
+/// Whether offline messages of an earlier server version still await migration (`legacy_messages.rs`).
 fn has_legacy_messages(connection: &Connection) -> rusqlite::Result<bool> {
     let table = "SELECT 1 FROM sqlite_schema WHERE name = 'offline_messages'";
     let message = "SELECT 1 FROM offline_messages";

@@ -1,4 +1,5 @@
-//! `RecordStore` in SQL: the records of features, and the state that an account's home loads.
+//! `RecordStore` in SQL: reads and writes the records that features keep for an account, and loads them with the
+//! account's roster.
 
 use async_trait::async_trait;
 use rookery_stanza::BareJid;

@@ -1,4 +1,4 @@
-//! Mapping of SQLite failures to `StoreError`: temporary, or corrupt data.
+//! Converts SQLite failures to `StoreError`, classified as either temporary or caused by corrupt data.
 
 use rookery_storage::StoreError;
 use rusqlite::ErrorCode;

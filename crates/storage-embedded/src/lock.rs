@@ -51,7 +51,7 @@ fn lock_path(store: &Path) -> PathBuf {
     path.into()
 }
 
-/// Writes this process's id into the lock file. A full disk does not prevent taking the lock.
+/// Writes this process's id into the lock file. If that fails because the disk is full, the lock is still taken.
 fn write_process_id(file: &mut File) -> io::Result<()> {
     let signed = file
         .set_len(0)

@@ -14,8 +14,8 @@ use crate::lock::{StoreLock, StoreLockError};
 use crate::schema::{self, DetectedSchema};
 use crate::store::wal_path;
 
-/// Largest file that is checked page by page on open, which takes about a second. Damage in a larger file shows when
-/// it is read.
+/// Largest database file that is checked page by page on open; the check takes about a second at this size. In a larger
+/// file, damage is noticed only when the damaged page is read.
 const MAX_CHECKED_BYTES: u64 = 256 << 20;
 /// SQLite busy timeout. Short lock waits occur when the write-ahead log restarts.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -153,8 +153,8 @@ pub(crate) fn open_writer(
     schema::migrate(&mut connection, version).map_err(|(step, error)| {
         failed(&format!("migrating it to schema version {step}"), error)
     })?;
-    // If a sync failed in an earlier process, the write-ahead log that it left may be readable but not on disk. New
-    // writes would build on it, so checkpoint it into the database file first.
+    // If a sync failed in an earlier process, SQLite's write-ahead log may be readable from the page cache but not be
+    // on disk. New writes would depend on that log, so first checkpoint it into the database file.
     let emptied = connection.query_row("PRAGMA wal_checkpoint(TRUNCATE)", [], |_| Ok(()));
     match emptied {
         // Open the store even though the disk is full, because reads still work.
@@ -227,7 +227,7 @@ pub(crate) fn check(
         tracing::info!(
             path = %path.display(),
             bytes,
-            "skipping the startup integrity check: the file is too large"
+            "skipping the startup integrity check: the SQLite file is too large to check quickly"
         );
         return Ok(false);
     }

@@ -14,7 +14,7 @@ pub(crate) struct BlockingJobQueue<Job> {
     name: &'static str,
     limit: usize,
     shared: Arc<SharedJobQueue<Job>>,
-    /// Gauge of the queue length. Consumers decrement it.
+    /// Gauge of the queue length. The threads that take jobs decrement it.
     length_gauge: Gauge,
 }
 

@@ -32,7 +32,7 @@ pub(crate) fn read<T: Send + 'static>(
         let result = work(connection).map_err(|failure| {
             tracing::error!(
                 error = %failure,
-                "the store cannot read from its SQLite file; the operation fails"
+                "cannot read from the store's SQLite file; the request that needed the data fails"
             );
             failure.to_store_error()
         });

@@ -26,7 +26,7 @@ pub(crate) struct RosterVersionColumns {
     pub(crate) floor: i64,
 }
 
-/// A roster change in its stored encoding. It is encoded once in advance, because its transaction may be retried.
+/// A roster change, encoded for storage. Encoding happens before the transaction, so that a retry need not repeat it.
 enum EncodedRosterWrite {
     Put { jid: BareJid, record: Vec<u8> },
     RemoveUnlisted(BareJid),

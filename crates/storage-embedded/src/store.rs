@@ -181,7 +181,7 @@ impl StoreThread {
 
     /// Waits asynchronously until the thread has exited.
     pub(crate) async fn join(self) {
-        // The expected result is an error: the thread drops the sender when it exits.
+        // The receiver's error is expected and ignored: the thread signals its exit by dropping the sender.
         drop(self.ended.await);
         if self.handle.join().is_err() {
             tracing::error!("a thread of the store panicked; this is a bug");

@@ -15,10 +15,10 @@ use crate::lock::StoreLock;
 use crate::queue::{JobReceiver, JobWaitOutcome};
 use crate::store::EmbeddedBackendLabel;
 
-/// How often an idle writer retries after a failure.
+/// After a failed write, how often an idle writer tests whether the store works again.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
-/// Size of the test write that checks whether a failed store works again. It is as large as an ordinary write, so that
-/// it does not succeed where those would fail.
+/// Size of the test write that checks whether a failed store works again. The test is as large as an ordinary write, so
+/// that it cannot succeed while ordinary writes still fail.
 const PROBE_BYTES: i64 = 16 << 10;
 
 /// Result of the store's last write.
@@ -28,7 +28,7 @@ pub(crate) struct EmbeddedStoreHealth {
     metrics: StoreGauges<EmbeddedBackendLabel>,
 }
 
-/// A queued write. It may run several times, until a transaction that contains it commits.
+/// A queued SQLite write. It may run several times, because a failed transaction is rolled back and retried.
 pub(crate) trait SqliteWriteJob: Send {
     /// Runs the write inside a transaction.
     fn attempt(&mut self, connection: &Connection) -> Result<(), EmbeddedStoreError>;
@@ -160,7 +160,7 @@ impl SqliteWriter {
             connection.prepare_cached(sql)?.execute([PROBE_BYTES])
         });
         if self.transaction(std::slice::from_mut(&mut probe)).is_ok() {
-            tracing::info!("the store works again");
+            tracing::info!("the store is writable again");
         }
     }
 

@@ -82,8 +82,8 @@ impl RedisStore {
     ) -> Result<Vec<EntityCreateOutcome>, StoreError> {
         let mut created = Vec::with_capacity(entities.len());
         for some in entities.chunks(CONCURRENT_CREATES) {
-            // Add the account to its host's list before creating it. This is safe, because readers skip listed
-            // accounts that do not exist.
+            // Add the account to its host's account list before creating the account. If creation then fails, the
+            // entry is harmless: readers skip listed accounts that do not exist.
             let listed = some.iter().map(|(account, _)| {
                 directory::add(&self.dispatcher, PerDomainListKind::Accounts, account)
             });
@@ -159,8 +159,8 @@ impl RedisStore {
         if existed {
             self.delete_keys(account).await?;
         }
-        // Clean up the search index and the host's list even if the account does not exist: an earlier deletion may
-        // have been interrupted at this point.
+        // Clean up the search index and the host's account list even if the account does not exist: an earlier deletion
+        // may have been interrupted before this cleanup.
         terms::reconcile(&self.dispatcher, account, &[]).await?;
         directory::remove(&self.dispatcher, PerDomainListKind::Accounts, account).await?;
         // If the account was created again in the meantime, put it back on the host's list.

@@ -16,20 +16,20 @@ pub struct RedisAddress {
     pub tls: bool,
 }
 
-/// Why a server URL is invalid.
+/// Why a Redis URL is invalid. Each message is printed after the name of the setting, `store.redis.urls`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RedisAddressError {
     /// The scheme is neither `redis` nor `rediss`.
     #[error("must begin with redis:// or rediss://")]
     Scheme,
     /// The URL contains a user name or a password.
-    #[error("must not contain a user or a password; use user and password_file")]
+    #[error("must not contain a user or a password; use the settings user and password_file")]
     User,
     /// The URL has a path or a query.
     #[error("must end after the port; use the database setting for the database number")]
     Path,
     /// The host is missing or invalid.
-    #[error("must name a host")]
+    #[error("must name a host, as in redis://host:port")]
     Host,
     /// The port is invalid.
     #[error("must have a port between 1 and 65535")]

@@ -1,5 +1,5 @@
-//! `ClusterBootstrapStore` implementation: the shared values through which nodes form a cluster. Each value is one Redis key, and
-//! a set lists the names of those that expire (announcements).
+//! Implements `ClusterBootstrapStore`: the shared values through which nodes form a cluster. Each value is one Redis
+//! key. A Redis set lists the names of the values that expire (announcements).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,8 +13,8 @@ use crate::queue::FullQueuePolicy;
 use crate::reply;
 use crate::store::RedisStore;
 
-/// Key of the Redis set that lists the names passed to `ClusterBootstrapStore::announce`. Each name's value is in the expiring
-/// key `announced:NAME`.
+/// Key of the Redis set that lists the names passed to `ClusterBootstrapStore::announce`. Each name's value is in the
+/// expiring key `announced:NAME`.
 const ANNOUNCED: &str = "announced";
 
 #[async_trait]
@@ -26,7 +26,7 @@ impl ClusterBootstrapStore for RedisStore {
         put.arg(&key).arg(value).arg("NX");
         let mut get = cmd("GET");
         get.arg(&key);
-        // Safe to retry: the value is set only if the key is absent, and `GET` returns whichever value won.
+        // Safe to retry: the value is set only if the key is absent, and `GET` returns the value that was set first.
         let answers = self
             .dispatcher
             .write(&keys, vec![put, get], FullQueuePolicy::Reject)
@@ -109,7 +109,7 @@ impl ClusterBootstrapStore for RedisStore {
             }
         }
         if !removals.is_empty() {
-            // Remove expired announcements from the set. If this fails, the next reader tries again.
+            // Remove the names of expired values from the set. Ignore a failure, because the next reader tries again.
             drop(
                 self.dispatcher
                     .write(&keys, removals, FullQueuePolicy::Reject)

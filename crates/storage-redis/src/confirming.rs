@@ -3,14 +3,14 @@
 //!
 //! The dummy write is needed because `WAIT` and `WAITAOF` wait only for the last write of their own connection and
 //! everything before it. A batch may change nothing, for example on a retry that finds its data already written by
-//! another connection. The wait would then not cover that data, and returns at once if the connection has never
-//! written.
+//! another connection. Without the dummy write, the wait would not cover that data, and would return at once on a
+//! connection that has never written.
 
 use redis::{Pipeline, Value};
 
 use crate::config::{RedisConfig, RedisDurability};
 
-/// The conditions for acknowledging a write.
+/// The replication and disk sync that a Redis write needs before it is acknowledged.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct WriteAckRequirement {
     durability: RedisDurability,
@@ -31,8 +31,8 @@ impl WriteAckRequirement {
 
     /// Appends `WAIT` and `WAITAOF`, as configured, which block until this connection's last write is replicated.
     ///
-    /// `WAIT` comes first, so that the replica has synced the write to disk before `WAITAOF` asks. Otherwise the
-    /// replica reports an older offset, and its next report comes only a second later.
+    /// `WAIT` comes first, so that the replica has synced the write to disk before `WAITAOF` asks about it. Otherwise
+    /// the replica reports an older offset, and `WAITAOF` blocks until the replica's next report a second later.
     pub(crate) fn add_wait_commands(self, pipe: &mut Pipeline) {
         let Self {
             durability,

@@ -231,7 +231,7 @@ impl RedisStore {
         Ok(found)
     }
 
-    /// Fetches a search candidate, and returns it if it matches all search terms.
+    /// Fetches a record that the search index points to, and returns the record if it matches all search terms.
     async fn fetch_if_matching(
         &self,
         host: &str,

@@ -75,7 +75,7 @@ impl RedisConnector {
             dialer.read_password(key).await?;
         }
         if dialer.config.addresses().iter().any(|address| address.tls) {
-            // Only validates the certificates; does not connect.
+            // Build a client for a dummy address, only to validate the TLS files. No connection is made.
             let nowhere = RedisAddress {
                 host: "localhost".to_owned(),
                 port: 1,
@@ -150,7 +150,7 @@ impl RedisConnector {
         };
         connected.await.map_err(|failure: RedisFailure| {
             failure.map_text(|text| match &password {
-                // The server may echo the password in its error.
+                // Mask the password, because the server may echo it in its error.
                 Some(password) => format!("{address}: {}", text.replace(password, "...")),
                 None => format!("{address}: {text}"),
             })
@@ -335,8 +335,8 @@ pub(crate) async fn send(
 
 /// Builds the connection parameters for a server.
 fn info(to: ConnectionAddr) -> Result<ConnectionInfo, RedisOpenError> {
-    // Discard unsent data when a connection is dropped. It is resent on a new connection, followed by newer writes,
-    // and must not arrive after them.
+    // Make the kernel discard unsent data when a connection is dropped. The commands are resent on a new connection,
+    // and a late copy from the old connection could otherwise overwrite newer writes.
     let tcp = TcpSettings::default()
         .set_nodelay(true)
         .set_linger_time(Duration::ZERO);
@@ -376,7 +376,7 @@ fn ranges(
         let port = primary.next().map(|port| reply::int(&port)).transpose()?;
         let short = |number| u16::try_from(number).unwrap_or_default();
         let address = RedisAddress {
-            // A server that reports no host name for a slot refers to itself, so use the host that we connected to.
+            // An empty host name or `?` means the server that sent this reply, so use the host that we connected to.
             host: if host.is_empty() || host == "?" {
                 asked.host.clone()
             } else {

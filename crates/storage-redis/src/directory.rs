@@ -1,5 +1,5 @@
-//! Per-host lists of accounts and of message logs. Each list is partitioned, so that no single server holds all of
-//! it.
+//! For each XMPP host, the lists of its accounts and of its message logs. Each list is split into partitions, so that
+//! no single Redis server holds a whole list.
 
 use futures_util::future::try_join_all;
 use redis::cmd;
@@ -11,7 +11,7 @@ use crate::queue::FullQueuePolicy;
 use crate::reply;
 use crate::wire::RedisDispatcher;
 
-/// Selects one of the per-host lists.
+/// Selects one of the two lists kept for each XMPP host: its accounts, or its message logs.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum PerDomainListKind {
     /// The accounts of a host. May include accounts that do not exist.
@@ -31,7 +31,7 @@ impl PerDomainListKind {
     }
 }
 
-/// Adds an account to one of its host's lists.
+/// Adds an account to its XMPP host's list of accounts or of message logs.
 pub(crate) async fn add(
     wire: &RedisDispatcher,
     list: PerDomainListKind,
@@ -46,7 +46,7 @@ pub(crate) async fn add(
         .map(drop)
 }
 
-/// Removes an account from one of its host's lists.
+/// Removes an account from its XMPP host's list of accounts or of message logs.
 pub(crate) async fn remove(
     wire: &RedisDispatcher,
     list: PerDomainListKind,
@@ -61,7 +61,8 @@ pub(crate) async fn remove(
         .map(drop)
 }
 
-/// Reads up to `limit` accounts from one of a host's lists, sorted by localpart and starting after `after`.
+/// Reads up to `limit` entries of a host's list of accounts or of message logs. They are sorted by localpart and start
+/// after the localpart `after`.
 pub(crate) async fn page(
     wire: &RedisDispatcher,
     list: PerDomainListKind,
@@ -88,7 +89,7 @@ pub(crate) async fn page(
     locals.iter().map(|local| address(host, local)).collect()
 }
 
-/// Builds the JID of a list entry.
+/// Builds the JID for a localpart that was read from a host's list of accounts or of message logs.
 pub(crate) fn address(host: &str, local: &str) -> Result<BareJid, StoreError> {
     let text = if local.is_empty() {
         host.to_owned()

@@ -88,7 +88,7 @@ impl RedisHealth {
         let mut known = self.fault.lock();
         if *known != fault {
             if let Some(fault) = &fault {
-                tracing::error!(fault, "the store in Redis is not ready, nor is this node");
+                tracing::error!(fault, "Redis is unusable, so this node is marked not ready");
             } else {
                 tracing::info!("the store in Redis is ready");
             }
@@ -186,15 +186,15 @@ async fn query_health(
     }
     let info = reply::text(info).map_err(RedisFailure::Permanent)?;
     if preflight::role(&info) != Some("master") {
-        // A primary that is demoted to a replica may keep its clients connected.
+        // A primary that is demoted to a replica may keep its clients connected, so force a reconnect.
         return Err(RedisFailure::ConnectionLost(
             "the server is no longer a primary".to_owned(),
         ));
     }
     let mut findings = preflight::check_info(&info, config);
     match (wait, failure::first_error(answers.next().as_slice())) {
-        // Report a rejected `WAIT` or `WAITAOF` only if there is no other fault. An old Redis lacks the command, but
-        // is already reported as too old.
+        // Report a rejected `WAIT` or `WAITAOF` only if there is no other fault. A Redis that lacks the command is
+        // already reported as too old, and a second fault would add nothing.
         (Some(wait), Some(RedisFailure::Permanent(why))) if findings.faults.is_empty() => {
             findings.add_refused_command(wait, &why);
         }

@@ -29,7 +29,7 @@ impl RedisKeyBuilder {
         Self::tagged(prefix, &slot::tag(account.as_str()))
     }
 
-    /// The keys of one partition of a host's lists.
+    /// The Redis keys of one partition of a host's lists (accounts, message logs, search index).
     pub(crate) fn of_partition(prefix: &str, host: &str, part: u8) -> Self {
         // A bare JID has no slash, so these cannot collide with an account's keys.
         Self::tagged(prefix, &format!("{}/{part}", slot::tag(host)))
@@ -64,7 +64,7 @@ impl RedisKeyBuilder {
     }
 }
 
-/// The partition of a host's lists that holds the account with this localpart.
+/// Which partition of its host's lists (accounts, message logs, search index) holds the account with this localpart.
 pub(crate) fn partition_of(local: &str) -> u8 {
     let part = slot::of_tag(local) % u16::from(PARTITIONS);
     u8::try_from(part).unwrap_or_default()

@@ -29,7 +29,7 @@ const INITIAL_BACKOFF: Duration = Duration::from_millis(20);
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
 
 /// How many times `WAIT` is repeated for lagging replicas before reconnecting. The server may be a former primary that
-/// has not noticed a failover, and then only a reconnect helps.
+/// has not noticed a failover. Its replicas will then never catch up, and only a reconnect finds the new primary.
 const MAX_EXTRA_WAITS: usize = 2;
 
 /// Number of write connections per Redis server.
@@ -64,13 +64,13 @@ pub(crate) struct WriteConnection {
     pub(crate) mark: ReplicationProbeKey,
 }
 
-/// The Redis key of the dummy write (the *mark*) that ends each batch, so that `WAIT` has a write to wait for. It is
-/// chosen from a hash slot that this server owns.
+/// The Redis key of the dummy write (the *mark*) that ends each batch, so that `WAIT` has a write to wait for. The key
+/// is chosen from a hash slot that this server owns.
 #[derive(Debug, Default)]
 pub(crate) struct ReplicationProbeKey {
     /// The Redis key for the dummy write that ends each batch; `None` while the server owns no hash slot.
     key: Option<String>,
-    /// Number of keys that Redis has rejected because their hash slots moved. Used to pick the next candidate key.
+    /// How many keys for the dummy write Redis has rejected because their hash slots moved. Selects the next key.
     refused: usize,
 }
 
@@ -192,7 +192,8 @@ impl WriteConnection {
             |failure| tracing::debug!(?failure, target = ?self.target, "cannot open the Redis write connection"),
         )?;
         self.connected = true;
-        // After a failover this connection goes to a new primary. Reconnect reads too, so that they see the writes.
+        // After a failover this connection goes to a new primary. Reconnect the read connection too, or reads could
+        // stay on the old primary and miss the new writes.
         self.reads.request_reconnect();
         Ok(connection)
     }
@@ -211,8 +212,8 @@ impl WriteConnection {
             batch.pipe.cmd("ASKING");
             format!("{}mark", first.key_prefix)
         });
-        // Add the dummy write even if no `WAIT` follows. It reveals a primary that was demoted to a replica, because a
-        // replica rejects it.
+        // Add the dummy write even if no `WAIT` follows. Replicas reject writes, so the dummy write reveals a primary
+        // that was demoted to a replica.
         batch
             .pipe
             .add_command(self.dialer.scripts().mark.call(&[mark]));
@@ -273,7 +274,7 @@ impl WriteConnection {
 // === impl RedisWriteJob ===
 
 impl RedisWriteJob {
-    /// Fails a job whose deadline passed in the queue.
+    /// Fails a write request whose deadline passed while it waited in the queue.
     fn fail_expired(self) {
         let late = RedisFailure::Temporary("the write timed out in the Redis queue".to_owned());
         // The caller may have dropped the receiver.
@@ -338,7 +339,7 @@ impl WritePipelineBatch {
 
 impl SentWriteRequest {
     fn reply(self, answer: CommandReplies) {
-        // Sending fails if the caller has stopped waiting. That does not undo the write.
+        // Sending the reply fails if the caller has stopped waiting. The Redis write is not undone in that case.
         drop(self.caller.send(answer));
     }
 }

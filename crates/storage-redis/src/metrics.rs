@@ -50,7 +50,7 @@ impl RedisMetrics {
         self.rows.add(rows);
     }
 
-    /// Records the duration of an acknowledged batch.
+    /// Records how long a batch of writes took until it was acknowledged.
     pub(crate) fn committed(&self, duration: Duration) {
         self.commits.observe(duration);
     }

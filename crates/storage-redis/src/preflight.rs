@@ -110,8 +110,8 @@ impl RedisHealthReport {
         }
     }
 
-    /// Checks Redis's `appendfsync` setting, which must be `always` for the durability mode `waitaof`. With
-    /// `everysec`, each write waits up to a second, or in some Redis versions not at all.
+    /// Checks Redis's `appendfsync` setting, which must be `always` for the durability mode `waitaof`. With `everysec`,
+    /// each write waits up to a second for the disk; some Redis versions do not wait for the disk at all.
     pub(crate) fn check_fsync_policy(&mut self, policy: Option<&str>) {
         let needs = "store.redis.durability = \"waitaof\" needs appendfsync always";
         match policy {
@@ -139,14 +139,15 @@ impl RedisHealthReport {
         }
     }
 
-    /// Records that the server rejects the wait command that every write needs.
+    /// Records the fault that the server rejects `WAIT` or `WAITAOF`, which every write needs.
     pub(crate) fn add_refused_command(&mut self, command: &str, why: &StoreError) {
         self.add_fault(format!(
             "Redis refuses {command} ({why}); allow the command in the user's ACL, or choose another store.redis.durability"
         ));
     }
 
-    /// Checks usage against `maxmemory` (`most`; 0 is unlimited). Replication and AOF buffers do not count.
+    /// Checks the memory in use against Redis's `maxmemory` (`most`; 0 is unlimited). Replication and append-only file
+    /// buffers do not count.
     fn check_memory(&mut self, most: u64, not_counted: u64) {
         let taken = self.bytes.saturating_sub(not_counted);
         if most > 0 && taken > most {

@@ -101,8 +101,8 @@ impl FairWriteQueue {
         Ok(())
     }
 
-    /// Waits for requests that this write connection may send, and takes up to `most`. Returns none once the queue is
-    /// closed and drained.
+    /// Waits for write requests that this connection may send, and takes up to `most` of them. Returns an empty list
+    /// once the queue is closed and drained.
     pub(crate) async fn take(&self, lane: WriteConnectionIndex, most: usize) -> Vec<RedisWriteJob> {
         loop {
             let (jobs, is_closed, more) = {
@@ -165,8 +165,8 @@ impl FairWriteQueueState {
                 continue;
             };
             row.is_scheduled = false;
-            // Another connection is sending this account's requests, so skip the account to keep them in order. It is
-            // scheduled again when that connection has finished.
+            // Another connection is sending this account's requests, so skip the account to keep its requests in order.
+            // The account is scheduled again when that connection has finished.
             if row.connection.is_some_and(|other| other != lane) {
                 continue;
             }

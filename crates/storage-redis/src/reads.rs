@@ -23,7 +23,8 @@ pub(crate) struct ReadConnection {
 
 #[derive(Debug, Default)]
 struct ReadConnectionState {
-    /// The connection, with the value of `reconnect_requests` when it was opened. A higher value means it is outdated.
+    /// The connection, with the value that `reconnect_requests` had when it was opened. If the counter has risen since,
+    /// the connection must be replaced.
     connection: Option<(u64, MultiplexedConnection)>,
     failed: Option<(Instant, RedisFailure)>,
 }

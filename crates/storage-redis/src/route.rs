@@ -25,8 +25,8 @@ use crate::slot::SLOTS;
 /// Minimum interval between refreshes of the slot map.
 const SLOT_MAP_TTL: Duration = Duration::from_millis(200);
 
-/// Each write batch ends with a dummy write, whose key must be in a hash slot of the batch's server. This many hash
-/// tags are tried to find one: enough even if the server has a single slot.
+/// Each write batch ends with a dummy write, whose key must be in a hash slot of the batch's server. Up to this many
+/// hash tags are tried to find such a key, which is enough even if the server owns a single slot.
 const MAX_MARK_TAGS: usize = 200_000;
 
 /// Routes each hash slot to its Redis server: holds the known servers and the slot map.
@@ -107,7 +107,7 @@ impl SlotRouter {
         self.server(Some(address.clone()), || RedisConnectTarget::At(address))
     }
 
-    /// All servers that are known to have data.
+    /// Returns the connections to all Redis servers that are known to hold data.
     pub(crate) async fn all(
         self: &Arc<Self>,
     ) -> Result<Vec<Arc<RedisServerConnections>>, RedisFailure> {

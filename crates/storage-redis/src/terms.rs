@@ -1,9 +1,9 @@
 //! Search index for records. The account's keys hold the authoritative search terms; per-host lists point to the
 //! records.
 //!
-//! A list may be on another server than the account, so the two cannot change atomically. An entry is therefore added
-//! before its record and removed after it. Entries can be stale, and readers verify them. A second list holds all
-//! entries by account, so that none outlives its account even after a failed write.
+//! A list may be on another Redis server than the account, so the two cannot change atomically. An entry is therefore
+//! added before its record is written, and removed after the record. Entries can be stale, and readers verify them. A
+//! second list holds all entries by account, so that deleting an account finds them all, even after a failed write.
 
 use std::collections::BTreeSet;
 
@@ -150,28 +150,28 @@ pub(crate) async fn reconcile(
         return Ok(());
     }
     change(wire, account, &stale, "ZREM").await?;
-    // A concurrent update may have given a record these search terms again, so restore their entries.
+    // A concurrent update may have stored the just removed search terms again, so add the valid entries back.
     let true_ones = expected_entries(wire, account, &kinds).await?;
     add_entries(wire, account, &(&true_ones & &stale)).await
 }
 
-/// Like [`reconcile`], but reconciles only these entries, so that the cost does not depend on the account's other
-/// records.
+/// Like [`reconcile`], but corrects only these search index entries, so that the work does not grow with the number of
+/// the account's other records.
 pub(crate) async fn reconcile_entries(
     wire: &RedisDispatcher,
     account: &BareJid,
     entries: &BTreeSet<SearchIndexEntry>,
 ) -> Result<(), StoreError> {
     let current = current_among(wire, account, entries).await?;
-    // Add the valid search index entries again. A concurrent update may have removed them as stale, after this update
-    // added them but before it wrote their records.
+    // Add the valid search index entries again. They were first added before their records were written, and in that
+    // interval a concurrent update may have removed them as stale.
     add_entries(wire, account, &current).await?;
     let stale = entries - &current;
     if stale.is_empty() {
         return Ok(());
     }
     change(wire, account, &stale, "ZREM").await?;
-    // A concurrent update may have given a record these search terms again, so restore their entries.
+    // A concurrent update may have stored the just removed search terms again, so add those entries back.
     add_entries(wire, account, &current_among(wire, account, &stale).await?).await
 }
 
@@ -219,8 +219,8 @@ async fn change(
     for entry in entries {
         let by_account = command(part.key("entries"), entry.by_account(local));
         let by_text = command(part.of_kind("found", &entry.kind), entry.by_text(local));
-        // Cleanup finds entries through the per-account list. So add to that list first and remove from it last, or an
-        // interruption could leave a search entry that is never cleaned up.
+        // Cleanup finds search index entries through the per-account list. So add to that list first and remove from it
+        // last, or an interruption could leave an entry that cleanup never finds.
         if how == "ZADD" {
             commands.extend([by_account, by_text]);
         } else {
@@ -300,8 +300,8 @@ async fn find_in(
     part: u8,
 ) -> Result<Vec<(String, String)>, StoreError> {
     let keys = wire.partition_keys(host, part);
-    // Look up only the longest search term, which has the fewest candidates. The others are checked against the
-    // record.
+    // Look up only the longest search term, which should match the fewest records. The other terms are checked against
+    // each record that is found.
     let longest = terms.iter().max_by_key(|term| term.text.len());
     let mut command = cmd("ZRANGEBYLEX");
     command.arg(keys.of_kind("found", kind));

@@ -1,4 +1,4 @@
-//! TLS files, which are read again for each connection.
+//! Loads the CA file, client certificate and key for TLS to Redis. They are read again for each connection.
 
 use std::path::Path;
 

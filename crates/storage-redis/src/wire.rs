@@ -1,4 +1,4 @@
-//! Entry point for all Redis commands: routes them to a server, limits concurrency and retries.
+//! Entry point for all Redis commands. Routes each command to a server, limits concurrent reads, and retries failures.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -60,7 +60,7 @@ impl RedisDispatcher {
         RedisKeyBuilder::of(&self.dialer.config().prefix, account)
     }
 
-    /// The Redis keys of one partition of a host's lists.
+    /// The Redis keys of one partition of a host's lists (accounts, message logs, search index).
     pub(crate) fn partition_keys(&self, host: &str, part: u8) -> RedisKeyBuilder {
         RedisKeyBuilder::of_partition(&self.dialer.config().prefix, host, part)
     }

@@ -1,7 +1,7 @@
 //! Export and import traits that a store implements for backups.
 //!
-//! Export works while the server is using an account. Import targets only accounts that do not exist yet, so it
-//! cannot conflict with the server.
+//! Export works while the server is using an account. Import creates only accounts that do not exist yet, so it never
+//! writes to an account that the server is using.
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -78,7 +78,7 @@ pub trait ExportAccounts: Send + Sync {
 pub trait ExportMessageLogs: Send + Sync {
     /// The id of the last message ever appended to the account's message log, even if that message has been removed.
     ///
-    /// Call this before [`Self::export_page`], which may otherwise miss recent messages.
+    /// Call this before [`Self::export_page`]: only messages stored before this call are sure to be exported.
     async fn last_row_id(&self, account: &BareJid) -> Result<Option<StoredMessageId>, StoreError>;
 
     /// Exports the next page of archived or undelivered messages, starting after the id `after`.
@@ -106,10 +106,10 @@ pub trait ImportAccounts: Send + Sync {
 /// Restores message logs from a backup.
 #[async_trait]
 pub trait ImportMessageLogs: Send + Sync {
-    /// Imports messages with their original ids, in order. The account must not be in use: no home may have its
-    /// message log open.
+    /// Imports messages with their original ids, in order. The account must not be in use: no running node may have
+    /// its message log open.
     ///
-    /// `end` is the last id that the original log assigned. New messages get ids above it and above the imported ones.
+    /// `end` is the last id that the original log assigned. New messages get ids above `end` and all imported ids.
     async fn import_rows(
         &self,
         account: &BareJid,

@@ -24,8 +24,8 @@ pub trait ClusterBootstrapStore: fmt::Debug + Send + Sync {
     /// Deletes the write-once key `name` (a *claim*) if it has this value, so that it can be set again.
     async fn release_claim(&self, name: &str, value: &str) -> Result<(), StoreError>;
 
-    /// Publishes a value (an *announcement*) to all nodes under `name`. It expires after `lifetime`, by the store's
-    /// clock.
+    /// Publishes a value (an *announcement*) to all nodes under `name`. The value expires after `lifetime`, measured by
+    /// the store's clock.
     async fn announce(&self, name: &str, value: &str, lifetime: Duration)
     -> Result<(), StoreError>;
 

@@ -20,7 +20,8 @@ pub struct StoredClient {
     pub software: Option<String>,
     /// The name of the device, as the client gave it.
     pub device: Option<String>,
-    /// Whether the client has logged in with the account's password. Valid only while `salt` is the current salt.
+    /// Whether the client has logged in with the account's password. Ignored if the password has changed since, which
+    /// shows as a different `salt`.
     pub knows_password: bool,
     /// The current login token: the one with which the client has already logged in.
     pub current_token: Option<StoredFastToken>,
@@ -28,7 +29,7 @@ pub struct StoredClient {
     pub unused_token: Option<StoredFastToken>,
 }
 
-/// Stored form of a login token. It cannot be used to log in without the server's secret.
+/// Stored form of a FAST login token (XEP-0484). The token itself can be derived only with the server's secret.
 #[derive(Clone, PartialEq, Eq)]
 pub struct StoredFastToken {
     /// Seed from which the token is derived with the server's secret.
@@ -39,7 +40,7 @@ pub struct StoredFastToken {
     pub issued: u64,
     /// When the token expires, in seconds since the Unix epoch.
     pub expires: u64,
-    /// The highest replay counter that the client has sent with this token, if any.
+    /// The highest counter that the client has sent with this FAST token, if any. The counter detects replayed logins.
     pub replay_counter: u64,
 }
 

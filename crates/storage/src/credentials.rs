@@ -11,7 +11,7 @@ pub enum ScramHash {
     Sha512,
 }
 
-/// SCRAM keys for one hash. They can verify a client but not impersonate it.
+/// SCRAM keys for one hash function. They let the server verify a login, but are not enough to log in as the user.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct ScramKeys {
     /// The salt with which the password was hashed.
@@ -25,7 +25,7 @@ pub struct ScramKeys {
 }
 
 /// An account's SCRAM keys, one set per hash function. An account imported from another server may lack some sets
-/// until its client supplies them (XEP-0480).
+/// until a client supplies the missing keys in a SASL upgrade task (XEP-0480).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ScramCredentials {
     /// Keys for SCRAM-SHA-1.

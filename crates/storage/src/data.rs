@@ -21,7 +21,7 @@ pub struct AccountRecord {
     pub value: Vec<u8>,
 }
 
-/// A search term of a record. Searches cover all accounts of a host.
+/// A field and text under which an account's record can be found. Searches cover all accounts of a host.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SearchTerm {
     /// The searchable field, such as `nick`.
@@ -65,8 +65,8 @@ pub struct RecordUpdate {
     pub account: BareJid,
     /// The record changes, which are applied in this order.
     pub writes: Vec<RecordWrite>,
-    /// Quota for all of the account's records, in bytes, including their names. An update that shrinks them is always
-    /// allowed.
+    /// Quota for all of the account's records, in bytes, including their names. An update that reduces their total size
+    /// is always allowed.
     pub limit: u64,
 }
 
@@ -81,7 +81,7 @@ pub enum RecordUpdateOutcome {
     QuotaExceeded,
 }
 
-/// The stored state that an account's home keeps in memory.
+/// An account's roster and records, as loaded from the store for the account's actor to keep in memory.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StoredAccountState {
     /// The account's roster; empty if none was stored.
@@ -109,8 +109,8 @@ pub trait RecordStore: Send + Sync {
         name: Option<&str>,
     ) -> Result<Vec<AccountRecord>, StoreError>;
 
-    /// Applies an update to an account's records. It is rejected if a newer home has taken over the account, which the
-    /// fencing token `fence` reveals. A single-node store ignores `fence`.
+    /// Applies an update to an account's records. The update is rejected if the fencing token `fence` shows that a
+    /// newer actor has taken over the account. A single-node store ignores `fence`.
     async fn update_data(
         &self,
         update: RecordUpdate,

@@ -9,11 +9,11 @@ pub enum StoreError {
     /// Try again later: the operation was not attempted, because the storage backend's queue is full or closed.
     #[error("the store is unavailable: {0}")]
     Rejected(String),
-    /// A record cannot be read: damaged, or written by a newer version.
-    #[error("the record cannot be read: {0}")]
+    /// A stored record cannot be read, because it is damaged or a newer server version wrote it.
+    #[error("a record in the store cannot be read: {0}")]
     Corrupt(String),
-    /// The write was rejected, because a newer home has taken over the account, room or pubsub service. Nothing was
-    /// written.
-    #[error("write rejected: a newer home has taken over this account, room or pubsub service")]
+    /// The write was rejected, because a newer actor, usually on another node, has taken over the account, room or
+    /// pubsub service. Nothing was written.
+    #[error("write rejected: this account, room or pubsub service has a new owner in the cluster")]
     Fenced,
 }

@@ -1,8 +1,9 @@
-//! Opens an account, room or pubsub service (an *entity*) for its home, and locks out the entity's earlier homes.
+//! Opens an account, room or pubsub service (an *entity*) in the store for its *home*: the one actor in the cluster
+//! that may write the entity's data. Opening locks out the entity's earlier homes.
 //!
 //! Each new home of an entity has a higher *epoch* number, which its writes carry as a fencing token ([`WriteFence`]).
 //! Once a newer home has opened and read the entity, the store rejects writes from older homes, since the newer home
-//! would not see them.
+//! would not see those writes.
 
 use std::sync::Arc;
 
@@ -18,8 +19,8 @@ use crate::{
     StoreError, StoredAccountState, StoredEntityKind,
 };
 
-/// Fencing token of a write: the epoch (generation number) of the writing home. The store rejects the write if a newer
-/// home has taken over.
+/// Fencing token of a write: the epoch (generation number) of the actor that owns the account, room or pubsub service.
+/// The store rejects the write if a newer actor has taken over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WriteFence(u64);
 
@@ -28,27 +29,27 @@ pub struct WriteFence(u64);
 pub struct EntityStorage {
     /// Credentials, rosters and records.
     pub store: Arc<dyn AccountDataStore>,
-    /// The message logs, each of which also stores the epoch (fencing token) of its current home.
+    /// The message logs. Each also stores the epoch (fencing token) of the only actor that may write to it.
     pub log: Arc<dyn MessageLog>,
 }
 
-/// Result of opening an account, room or pubsub service for its home.
+/// Result of opening an account, room or pubsub service in the store, for the actor that takes it over.
 #[derive(Debug)]
 pub enum EntityOpenOutcome {
-    /// The entity exists: its roster and records, and a summary of its message log. Earlier homes can no longer
-    /// change them.
+    /// The account, room or pubsub service exists. Contains its roster, its records and a summary of its message log.
+    /// Actors that owned it earlier can no longer change this data.
     Found(StoredAccountState, MessageLogEndSummary),
     /// No account, room or pubsub service has this address. Nothing was written.
     Missing,
-    /// A newer home has already taken over the account, room or pubsub service.
+    /// A newer actor, usually on another node, has already taken over the account, room or pubsub service.
     Fenced {
-        /// The epoch (fencing token) of the newer home.
+        /// The epoch (fencing token) of the newer actor that has taken over.
         epoch: u64,
     },
 }
 
-/// Writes the records and messages of one account, room or pubsub service with its home's fencing token. Cheap to
-/// clone.
+/// Writes the records and messages of one account, room or pubsub service. Each write carries the fencing token of the
+/// owning actor. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct FencedEntityWriter(Arc<FencedEntityWriterState>);
 
@@ -58,24 +59,24 @@ struct FencedEntityWriterState {
     entity: BareJid,
     kind: StoredEntityKind,
     fence: WriteFence,
-    /// Assigns a message id and the epoch (fencing token) to each appended message. If a single node uses data that a
-    /// cluster wrote, it continues with the epoch stored there.
+    /// Assigns a message id and the epoch (fencing token) to each appended message. An unclustered server has no epoch
+    /// of its own: if a cluster wrote the message log earlier, the server adopts the epoch stored there.
     writer: Mutex<MessageIdAssigner>,
 }
 
 // === impl WriteFence ===
 
 impl WriteFence {
-    /// No fencing token: the write is not checked against newer homes. Used on a single node, and by writers other
-    /// than the data's home.
+    /// No fencing token: the store accepts the write whichever actor owns the data. Used on a single node, and by
+    /// writers other than the owning actor.
     pub const NONE: Self = Self(0);
 
-    /// The fencing token for writes by the home with this epoch. Epochs start at 1.
+    /// The fencing token for writes by the actor with this epoch (generation number). Epochs start at 1.
     pub fn at(epoch: u64) -> Self {
         Self(epoch)
     }
 
-    /// The epoch of the writing home; `None` if fencing is disabled ([`Self::NONE`]).
+    /// The epoch (generation number) of the writing actor; `None` if fencing is disabled ([`Self::NONE`]).
     pub fn epoch(self) -> Option<u64> {
         (self.0 > 0).then_some(self.0)
     }
@@ -84,7 +85,7 @@ impl WriteFence {
 // === impl EntityStorage ===
 
 impl EntityStorage {
-    /// Locks out earlier homes of `entity`, then reads its roster and its records of the given kinds.
+    /// Locks out the actors that owned `entity` earlier, then reads its roster and its records of the given kinds.
     ///
     /// # Errors
     /// The store fails.
@@ -108,8 +109,8 @@ impl EntityStorage {
         fence: WriteFence,
         kinds: &[&'static str],
     ) -> Result<EntityOpenOutcome, StoreError> {
-        // Read the message log even if the account turns out not to exist, so that both cases make the same store
-        // calls.
+        // Read the message log even if the account turns out not to exist, so that existing and missing accounts cause
+        // the same store calls.
         let tail = match fence.epoch() {
             None => self.log.tail(entity).await?,
             Some(epoch) => match self.log.open(entity, epoch).await? {
@@ -133,7 +134,7 @@ impl FencedEntityWriter {
     /// it does not exist yet.
     ///
     /// # Errors
-    /// The store fails, a newer home has taken over, or the address belongs to an entity of another kind.
+    /// The store fails, a newer actor has taken over, or the address belongs to an entity of another kind.
     pub async fn open(
         entities: EntityStorage,
         entity: BareJid,
@@ -169,7 +170,7 @@ impl FencedEntityWriter {
     /// Creates the account, room or pubsub service, which did not exist when this writer was opened.
     ///
     /// # Errors
-    /// The store fails, a newer home has taken over, or another writer has created the entity in the meantime.
+    /// The store fails, a newer actor has taken over, or another writer has created the entity in the meantime.
     pub async fn create(&self) -> Result<(), StoreError> {
         let tail = self.renew_fence().await?;
         self.0.writer.lock().continue_after(tail.last);
@@ -183,7 +184,7 @@ impl FencedEntityWriter {
     /// Deletes the account, room or pubsub service with its records and its message log.
     ///
     /// # Errors
-    /// The store fails, or a newer home has taken over.
+    /// The store fails, or a newer actor has taken over the account, room or pubsub service.
     pub async fn destroy(&self) -> Result<(), StoreError> {
         self.renew_fence().await?;
         let EntityStorage { store, log } = &self.0.entities;
@@ -195,7 +196,7 @@ impl FencedEntityWriter {
     /// Applies the record changes atomically, unless the records would then exceed `limit` bytes.
     ///
     /// # Errors
-    /// The store fails, or a newer home has taken over.
+    /// The store fails, or a newer actor has taken over the account, room or pubsub service.
     pub async fn update(
         &self,
         writes: Vec<RecordWrite>,
@@ -213,7 +214,7 @@ impl FencedEntityWriter {
     /// Appends messages to the message log. Returns the id of each stored message, and whether it was a duplicate.
     ///
     /// # Errors
-    /// The store fails, or a newer home has taken over. Any of the messages may have been appended.
+    /// The store fails, or a newer actor has taken over. Any of the messages may have been appended nonetheless.
     pub async fn append(
         &self,
         messages: Vec<MessageToStore>,
@@ -239,10 +240,10 @@ impl FencedEntityWriter {
             }
             match fenced {
                 None => return Ok(appended),
-                // No newer home exists: the store lost this home's epoch (fencing token) in a failover. Opening the
-                // message log again stores the epoch anew.
+                // The stored epoch (fencing token) is not above ours, so no other actor has taken over. Instead the
+                // store lost our epoch in a failover. Opening the message log again stores the epoch anew.
                 Some(epoch) if epoch <= own => {
-                    return Err(unavailable("the message log has lost this home's epoch"));
+                    return Err(unavailable("the message log has lost its fencing token"));
                 }
                 Some(_) if self.0.fence != WriteFence::NONE => return Err(StoreError::Fenced),
                 Some(epoch) => self.0.writer.lock().set_epoch(epoch),

@@ -1,4 +1,4 @@
-//! The list of all record kinds. It forces each new kind to be covered by the tests of backup, deletion and upgrade.
+//! Lists all kinds of account record, so that the tests of backup, deletion and upgrade must cover each new kind.
 //!
 //! A debug build of the embedded store refuses to write a kind that is not listed, and `crates/server/tests/all_data`
 //! fails until its fixture has a record of each listed kind.

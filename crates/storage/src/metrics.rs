@@ -66,7 +66,7 @@ label! {
     }
 }
 
-/// The gauges that a storage backend sets itself. [`MeteredStore`](crate::MeteredStore) counts its operations.
+/// The gauges that a storage backend sets itself. Operations are counted by [`MeteredStore`](crate::MeteredStore).
 ///
 /// The type parameter is a metric label whose only value is the name of the backend.
 #[derive(Clone, Debug)]

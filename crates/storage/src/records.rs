@@ -1,4 +1,4 @@
-//! Access to an account's records with a quota, and the stanza errors for its failures.
+//! Reads and writes an account's records within a quota, and converts failures to stanza errors.
 
 use std::sync::Arc;
 
@@ -33,7 +33,7 @@ struct StoredElementProto {
 /// Number of records read concurrently.
 const CONCURRENT_READS: usize = 16;
 
-/// Parser limits for stored XML. It has already passed the stream limits, so only depth is bounded.
+/// Parser limits for stored XML. Only the depth is limited: the other limits were checked when the XML was received.
 const STORED_XML_LIMITS: XmlLimits = XmlLimits {
     max_stanza_bytes: usize::MAX,
     max_depth: 1024,
@@ -97,7 +97,7 @@ impl AccountRecords {
         Ok(found.into_iter().flatten().collect())
     }
 
-    /// Builds an update with the account's quota, without applying it.
+    /// Builds a record update that carries the account's quota, without applying the update.
     pub fn update(&self, account: &BareJid, writes: Vec<RecordWrite>) -> RecordUpdate {
         RecordUpdate {
             account: account.clone(),

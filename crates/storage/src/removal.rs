@@ -16,8 +16,8 @@ pub trait ExternalAccountData: Send + Sync {
 
 /// Kind of the record that tells an account or room that another account was deleted.
 ///
-/// The record's name is the deleted account's JID. The recipient's home drops its references to that JID, and then
-/// removes the record.
+/// The record's name is the deleted account's JID. The actor of the notified account or room drops its references to
+/// that JID, and then removes the record.
 pub const REMOVED_CONTACT_KIND: &str = "removed_contact";
 
 /// The search term that finds the records that other accounts and rooms keep about `account`.

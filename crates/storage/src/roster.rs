@@ -58,7 +58,8 @@ pub struct RosterTombstone {
 pub struct Roster {
     /// The roster version (RFC 6121 §2.6), which rises with each change that clients can see.
     pub version: u64,
-    /// The oldest roster version for which a client can get only the changes. An older client gets the whole roster.
+    /// The oldest roster version from which a client can be sent just the changes. A client with an older roster
+    /// version gets the whole roster.
     pub floor: u64,
     /// Contacts and requests, in the order of their JIDs.
     pub items: Vec<RosterItem>,

@@ -1,6 +1,7 @@
 //! The nodes of a cluster as operators see them.
 //!
-//! `diagnosis` finds problems and checks operations from this snapshot alone; `operations.rs` calls it before acting.
+//! `diagnosis` finds problems and checks whether an operation is safe, using only a snapshot of the cluster.
+//! `operations.rs` runs those checks before it acts.
 
 mod diagnosis;
 mod operations;
@@ -13,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use operations::execute;
 
-/// Control of the server's cluster. Callers run the safety checks first.
+/// Drains, rebalances and removes cluster nodes. The methods do not check whether that is safe: callers must.
 #[async_trait]
 pub trait ClusterControl: Send + Sync + fmt::Debug {
     /// Takes a snapshot of the cluster. Nodes that do not respond within a second or two are marked as silent.

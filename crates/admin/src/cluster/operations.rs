@@ -1,4 +1,4 @@
-//! Cluster operations. Each is checked against a fresh snapshot of the cluster.
+//! Cluster operations, such as draining a node. Each is first checked for safety against a fresh cluster snapshot.
 
 use super::{Cluster, ClusterControl};
 use crate::request::{Request, Response};
@@ -49,7 +49,8 @@ pub(crate) async fn execute(nodes: &dyn ClusterControl, request: Request) -> Res
     }
 }
 
-/// Removes a node, transferring leadership first if it leads. If it is the only voter, another is promoted first.
+/// Removes a node from the cluster. If the node is the Raft leader, leadership is transferred first. If it is the only
+/// voter, another node is first promoted to voter.
 async fn remove(nodes: &dyn ClusterControl, cluster: &Cluster, node: u64) -> Result<(), String> {
     if cluster.leader == Some(node)
         && let Ok(successor) = cluster.successor(None)
@@ -59,7 +60,7 @@ async fn remove(nodes: &dyn ClusterControl, cluster: &Cluster, node: u64) -> Res
     nodes.remove(node).await
 }
 
-/// Drains a node, and transfers leadership if it leads. If it is the only voter, it stays leader.
+/// Drains a node. If the node is the Raft leader, also transfers leadership, unless there is no other voter.
 async fn drain(nodes: &dyn ClusterControl, cluster: &Cluster, node: u64) -> Result<(), String> {
     nodes.drain(node).await?;
     match cluster.successor(None) {
@@ -70,8 +71,8 @@ async fn drain(nodes: &dyn ClusterControl, cluster: &Cluster, node: u64) -> Resu
     }
 }
 
-/// Moves leadership from `node` to `successor`, or to any other node that is elected meanwhile.
-/// On a busy machine `node` may be re-elected, so this retries.
+/// Moves Raft leadership from `node` to `successor`; any other node that is elected meanwhile is accepted too. Retries,
+/// because on a busy machine `node` may be re-elected.
 async fn transfer_leadership(
     nodes: &dyn ClusterControl,
     mut successor: u64,

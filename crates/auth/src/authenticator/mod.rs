@@ -31,7 +31,7 @@ use crate::offer::{SaslOffer, TlsAuthCapabilities, TlsAuthDetails};
 use crate::sasl2::{begin_task, finish_task};
 use crate::upgrade;
 
-/// Hashes for verifying a PLAIN password. The first one for which the account has keys is used.
+/// The SCRAM hashes whose stored keys can verify a PLAIN password. The first for which the account has keys is used.
 const PLAIN_HASHES: [ScramHash; 3] = [ScramHash::Sha256, ScramHash::Sha512, ScramHash::Sha1];
 
 /// Authenticates clients with SASL. Clones are cheap and share state.
@@ -142,8 +142,8 @@ impl Authenticator {
     /// Returns the SASL mechanisms and channel bindings that `host`, a normalised domain, offers on a stream with
     /// these TLS capabilities.
     ///
-    /// Pass the same TLS details to [`begin`](Self::begin). Clients verify a hash of the offered mechanisms
-    /// (XEP-0474), so the login must compute the same offer.
+    /// Pass the same TLS details to [`begin`](Self::begin), so that the login uses exactly the announced mechanisms.
+    /// Clients verify a hash of that list (XEP-0474).
     pub fn offer(&self, host: &str, protection: Option<&TlsAuthCapabilities>) -> SaslOffer {
         let unknown = HostAuthConfig::default();
         SaslOffer::new(
@@ -217,7 +217,8 @@ impl Authenticator {
         }
     }
 
-    /// Returns a guard that counts this login in the metrics when it is dropped, as a success if it got a session.
+    /// Returns a guard that counts this login in the metrics when dropped. The login counts as a success only if the
+    /// client got a session.
     pub fn authenticated(&self, login: &SaslLogin, mechanism: SaslMechanism) -> LoginMetricGuard {
         self.inner.metrics.authenticated(login, mechanism)
     }
@@ -234,7 +235,7 @@ impl Authenticator {
                 wishes,
             } => {
                 let initial = initial.map(Zeroizing::new);
-                // A running exchange is discarded (RFC 6120 §6.4.2).
+                // A new `<auth/>` discards any SASL exchange in progress (RFC 6120 §6.4.2).
                 login.set_exchange(None);
                 login.set_stored_key_info(StoredKeyInfo::default());
                 drop(login.take_tasks());
@@ -303,8 +304,8 @@ impl Authenticator {
         }
     }
 
-    /// Loads an account's SCRAM keys, or returns decoy keys if it has none. The decoy is always computed, so that
-    /// timing does not reveal whether the account exists.
+    /// Loads an account's SCRAM keys, or returns fake (decoy) keys if it has none. The fake keys are always computed,
+    /// so that timing does not reveal whether the account exists.
     async fn look_up(
         &self,
         host: &str,
@@ -316,7 +317,7 @@ impl Authenticator {
             Some(account) => self.inner.store.credentials(account).await?,
             None => None,
         };
-        // An imported account may lack keys for this hash. It then fails like an unknown account.
+        // An imported account may lack keys for this hash. The login then fails as it would for an unknown account.
         let there = |hash: &ScramHash| {
             let keys = credentials.as_ref()?.keys(*hash);
             (!keys.is_missing()).then(|| (keys.clone(), *hash))
@@ -364,7 +365,7 @@ impl Authenticator {
             Ok(SaslOutcome::Failure(failure)) => {
                 LoginFailure::new(failure, LoginResult::AuthFailed)
             }
-            // The caller resolves lookups and password checks first, so reaching this arm is a bug.
+            // The caller completes key lookups and password checks before calling this, so reaching this arm is a bug.
             Ok(SaslOutcome::FindKeys(_) | SaslOutcome::FindTokens(_) | SaslOutcome::Verify(_)) => {
                 LoginFailure::internal()
             }
@@ -418,7 +419,7 @@ impl Authenticator {
         let was_blocked = failures.is_blocked(address, now);
         failures.count(address, now);
         if !was_blocked && failures.is_blocked(address, now) {
-            tracing::warn!(%address, "address temporarily blocked after too many failed logins");
+            tracing::warn!(%address, "IP address temporarily blocked after too many failed logins");
         }
         let networks = i64::try_from(failures.networks()).unwrap_or(i64::MAX);
         drop(failures);

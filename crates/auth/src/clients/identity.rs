@@ -1,4 +1,4 @@
-//! Derives a client's id, resource and tokens from its user agent id and the server secret.
+//! Derives a client's public id, XMPP resource and FAST tokens from its SASL2 user agent id and the server secret.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -49,7 +49,8 @@ impl ClientSecret {
         FastTokenSecret(Zeroizing::new(URL_SAFE_NO_PAD.encode(&*made)))
     }
 
-    /// Derives 256 pseudorandom bits with HMAC. The inputs are joined with NUL, so only `last` may contain one.
+    /// Derives 256 pseudorandom bits with HMAC. The inputs are joined with NUL bytes; to keep that unambiguous, only
+    /// the final input, `last`, may contain NUL.
     fn derive_bytes(&self, use_of: &str, names: &[&str], last: &[u8]) -> Vec<u8> {
         let mut text = [&[use_of], names].concat().join("\0").into_bytes();
         text.push(0);

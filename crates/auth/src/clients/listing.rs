@@ -33,7 +33,8 @@ pub enum RevokeClientAccessResult {
     Done,
     /// The account has no client with this id.
     Unknown,
-    /// The client knows the password, so the user must change that first (XEP-0494 §"Revoking access").
+    /// Access was not revoked, because the client could log in again with the password. The user must change the
+    /// password first (XEP-0494 §"Revoking access").
     KnowsPassword,
 }
 
@@ -55,7 +56,7 @@ impl ClientRegistry {
             let (Ok(id), Ok(client)) =
                 (datum.name.parse(), StoredClient::from_record(&datum.value))
             else {
-                tracing::warn!(%account, client = datum.name, "skipping an unreadable client record");
+                tracing::warn!(%account, client = datum.name, "the stored record of a client app is unreadable; it is left out of the account's list of clients");
                 continue;
             };
             let has_token = tokens::has_valid_token(&client, &salt, now);

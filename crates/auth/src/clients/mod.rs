@@ -1,7 +1,7 @@
 //! Registry of each account's clients (XEP-0494) and their FAST tokens (XEP-0484).
 //!
-//! A client is an installation with a user agent id (XEP-0388 §"Initiation"). Its record belongs to the account and is
-//! deleted with it. The record contains the password's salt, so a password change invalidates the client's tokens.
+//! A client is an installed app with a user agent id (XEP-0388 §"Initiation"). Its record is deleted with the account.
+//! The record contains the password's salt. A new password has a new salt, which invalidates the client's tokens.
 //!
 //! * `identity` derives ids, resources and tokens from the server secret;
 //! * `tokens` implements the token lifecycle, without I/O.
@@ -60,11 +60,11 @@ pub(crate) struct LockedClientRecord<'a> {
     id: ClientId,
     client: StoredClient,
     salt: Vec<u8>,
-    /// The client's two FAST tokens. A missing one is replaced by a fake, so that every login takes the same time.
+    /// The client's two FAST tokens. A missing token is replaced by a fake, so that timing does not reveal its absence.
     pub(crate) tokens: [TokenCandidate; 2],
 }
 
-/// A FAST token to check a login against: a real one, or a fake that hides that the client has none.
+/// A FAST token to check a login against. If the client has no token, this is a fake that hides the fact.
 pub(crate) struct TokenCandidate {
     /// The real or decoy token value.
     pub(crate) secret: FastTokenSecret,
@@ -82,7 +82,7 @@ pub(crate) struct ClientLogin<'a> {
     pub(crate) knows_password: bool,
     /// The client's SASL2 options.
     pub(crate) sasl2_options: &'a Sasl2Options,
-    /// The mechanism to issue a token for, if the client requested an offered one.
+    /// The SASL mechanism for which to issue a FAST token, if the client asked for one that the server offers.
     pub(crate) token: Option<&'a str>,
 }
 
@@ -169,7 +169,8 @@ impl ClientRegistry {
         })
     }
 
-    /// Records a login with the FAST token in `slot`. The client's record is stored before the client gets the reply.
+    /// Records a login with the FAST token that `slot` selects. The client's record is stored before the login reply is
+    /// sent.
     pub(crate) async fn record_token_login(
         &self,
         held: LockedClientRecord<'_>,
@@ -211,7 +212,7 @@ impl ClientRegistry {
         let written = self.write(&held.account, vec![put(held.id, &client)]).await;
         match written.map_err(FastLoginError::Store)? {
             RecordUpdateOutcome::Done => Ok(grants),
-            // The account is being removed, so a new token would be useless.
+            // The account is being removed, so a new FAST token would be useless.
             RecordUpdateOutcome::NoSuchAccount | RecordUpdateOutcome::QuotaExceeded => {
                 grants.token = None;
                 Ok(grants)
@@ -235,7 +236,7 @@ impl ClientRegistry {
         match self.store_client_record(&arrival, id, salt).await {
             Ok(token) => grants.token = token,
             Err(error) => {
-                tracing::warn!(account = %arrival.account, %error, "cannot store the client record; no token issued");
+                tracing::warn!(account = %arrival.account, %error, "cannot store the record of a client app; its login succeeds, but it gets no FAST token");
             }
         }
         grants
@@ -303,8 +304,8 @@ impl ClientRegistry {
         Ok(())
     }
 
-    /// Returns the store writes that delete an account's expired client records. At the account's limit of clients,
-    /// they also delete the least recently seen ones, to make room for a new client.
+    /// Returns the store writes that delete an account's expired client records. If the account has its maximum number
+    /// of clients, the writes also delete the least recently seen ones, to make room for a new client.
     async fn eviction_writes(
         &self,
         account: &BareJid,
@@ -318,7 +319,7 @@ impl ClientRegistry {
         let mut seen: Vec<(u64, String)> = records
             .into_iter()
             .map(|datum| {
-                // Treat an unreadable record as the oldest.
+                // Treat an unreadable client record as the oldest, so that it is deleted first.
                 let client = StoredClient::from_record(&datum.value).unwrap_or_default();
                 (client.last_seen, datum.name)
             })

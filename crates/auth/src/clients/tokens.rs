@@ -1,4 +1,4 @@
-//! XEP-0484: the tokens of one client, without I/O, clock and randomness.
+//! Issues, checks and rotates the FAST tokens (XEP-0484) of one client. Uses no I/O, clock or randomness.
 //!
 //! A client has two token slots: one for the token in use and one for the most recently issued token
 //! (§"Server-side handling of multiple active tokens").
@@ -11,7 +11,7 @@ use crate::config::FastConfig;
 /// Names one of the two FAST tokens that a client can have: the newly issued one, or the one in use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TokenSlot {
-    /// The most recently issued token. Checked first.
+    /// The most recently issued token, which the client has not used yet. A login is checked against it first.
     Fresh,
     /// The token that the client last used.
     Current,
@@ -82,7 +82,8 @@ pub(crate) fn validate_and_use(
         client.current_token = client.unused_token.take();
     }
     if used.invalidate {
-        // The client is logging out. Delete both FAST tokens, because it may never have received the newer one.
+        // The client is logging out. Delete both FAST tokens: the client may never have received the newer one, and so
+        // could not invalidate that one itself.
         client.current_token = None;
         client.unused_token = None;
     }

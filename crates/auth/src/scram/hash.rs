@@ -58,8 +58,8 @@ fn mac<M: Mac + KeyInit>(key: &[u8], text: &[u8]) -> Vec<u8> {
     mac.finalize().into_bytes().to_vec()
 }
 
-/// Counts a hash operation in tests, which check that a login to an unknown account hashes as much as a real one. Does
-/// nothing outside tests.
+/// Does nothing outside tests. In tests, counts a hash operation, to check that a login to an unknown account hashes as
+/// often as a login to an existing one.
 #[cfg(not(test))]
 mod work {
     pub(super) fn count() {}

@@ -30,10 +30,10 @@ pub enum ScramError {
     #[error("possible downgrade attack: channel binding was offered, but the client saw none")]
     Downgrade,
     /// A type of channel binding that this connection does not have (§6).
-    #[error("unsupported channel binding type")]
+    #[error("the client chose a channel binding type that this connection does not support")]
     UnsupportedBinding,
     /// The client's channel binding data belongs to a different TLS session (§6).
-    #[error("channel bindings don't match")]
+    #[error("SCRAM channel bindings don't match: client and server see different TLS sessions")]
     Mismatch,
     /// The nonce is not the one that the server sent (§5.1).
     #[error("the client's SCRAM nonce differs from the one that the server sent")]
@@ -58,7 +58,8 @@ impl ScramError {
         }
     }
 
-    /// Human-readable error text, for errors where it does not help password guessing.
+    /// Human-readable error text for the client. `None` for a syntax error or a wrong proof, so that the text gives no
+    /// help in guessing passwords.
     pub fn text(self) -> Option<&'static str> {
         match self {
             Self::Syntax | Self::Proof => None,

@@ -115,9 +115,10 @@ impl ScramServerFirst {
         self.binding
     }
 
-    /// Answers with `server-first-message`. `nonce` is the server's part: printable ASCII without commas,
-    /// never used before. `downgrade_hash` goes into the attribute `h` (XEP-0474). If the user is not `known`, the
-    /// keys are decoys and every proof fails.
+    /// Builds SCRAM's `server-first-message`.
+    ///
+    /// `nonce` is the server's part of the nonce: printable ASCII without commas, never used before. `downgrade_hash`
+    /// goes into the attribute `h` (XEP-0474). If the user is not `known`, the keys are fakes and every proof fails.
     pub fn answer(
         self,
         keys: ScramKeys,

@@ -169,7 +169,7 @@ impl BackupTotalsProto {
         }
     }
 
-    /// Reads the totals. The rest of a summary comes from the header.
+    /// Converts the backup's stored totals to a summary. The creation time and version come from the backup's header.
     pub(super) fn read(self) -> BackupSummary {
         let host = |host: HostTotalsProto| {
             let HostTotalsProto {

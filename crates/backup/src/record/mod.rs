@@ -30,7 +30,7 @@ pub(crate) enum BackupRecord {
     Rows {
         account: BareJid,
         rows: Vec<MessageRowBackup>,
-        /// Number of log entries in this range that could not be read from the store.
+        /// Number of messages that are missing from this batch, because they could not be read from the store.
         missing: u64,
     },
     /// Start of an uploaded file. `Chunk` records with `size` bytes in total follow, and later the `Account` record.
@@ -44,7 +44,7 @@ pub(crate) enum BackupRecord {
     /// An account's data, and the id of the last message that was ever appended to its message log.
     Account(Box<AccountBackup>, Option<StoredMessageId>),
     /// Tells a restore to discard the preceding messages and files of this account. The account was deleted, or its
-    /// password changed, while they were being backed up.
+    /// password changed, while the backup was reading it.
     Void(BareJid),
     /// The last record, with the totals.
     End(BackupSummary),

@@ -1,4 +1,4 @@
-//! Client-side checks of a running server, for `rookery check`, and the client that sets up a development server.
+//! Client-side checks of a running server, for `rookery check`. Also has the client that sets up a development server.
 
 mod login;
 mod nodes;

@@ -14,7 +14,7 @@ use crate::ledger::{DeliveryCounts, SequenceTracker};
 use crate::session::{BenchSession, quote};
 use crate::stamp::StanzaStamp;
 
-/// Messages that each side sends per round. A round ends when both have received all of them.
+/// Messages that each client sends per round. A round ends when both clients have received all of the other's messages.
 const MESSAGES_PER_ROUND: u64 = 10;
 
 /// Number of rounds in which the two clients exchange messages.
@@ -63,7 +63,8 @@ pub async fn exchange(
         NodeCheckClient::log_in(one, other, security, here).await?,
         NodeCheckClient::log_in(other, one, security, there).await?,
     ];
-    // Both clients stamp their messages from one harness, so that send times and the check's id are comparable.
+    // Both clients take their send timestamps and the check's id from one harness, so that each can interpret the
+    // other's messages.
     let clock = ends[0].harness.clone();
     for _ in 0..ROUNDS {
         for end in &mut ends {
@@ -170,7 +171,7 @@ impl NodeCheckClient {
         })
     }
 
-    /// The result for the direction from this side to `other`.
+    /// The delivery counts and latency of the messages that this client sent to `other`.
     fn flow(&self, other: &Self) -> MessageFlowResult {
         MessageFlowResult {
             from: self.node,

@@ -7,8 +7,8 @@ use tokio::time::timeout;
 use super::{CheckAccount, CheckTlsOptions};
 use crate::error::BenchError;
 
-/// Logs in, sends the stanzas in order, and logs out. Each IQ must have `id='script'`, and is answered before the next
-/// stanza is sent. Returns the error responses.
+/// Logs in, sends the stanzas in order, and logs out. Returns the error responses. Each IQ must have `id='script'`; the
+/// client waits for its response before sending the next stanza.
 ///
 /// # Errors
 /// When the login or the connection fails, or the server does not answer.

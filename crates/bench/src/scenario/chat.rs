@@ -15,8 +15,8 @@ use crate::report::BenchReport;
 use crate::session::BenchSession;
 use crate::stamp::{self, StanzaStamp};
 
-/// Latency counts from a message's scheduled send time only if the generator sends it later than this. A smaller delay
-/// is due to the timer, whose resolution is one millisecond.
+/// If the load generator sends a message more than this behind schedule, latency is measured from the scheduled time
+/// instead of the actual one. Smaller delays come from the timer, whose resolution is one millisecond.
 const TIMER_TOLERANCE: Duration = Duration::from_millis(2);
 
 /// How the sender of a chat pair paces its messages.
@@ -197,7 +197,7 @@ impl ChatPair {
         Ok(())
     }
 
-    /// Appends the next message, which counts as sent at `at`.
+    /// Appends the next message to the sender's output buffer, with `at` as its send time.
     fn append_message(&mut self, at: Instant) {
         let out = &mut self.sender.output;
         out.extend_from_slice(&self.head);

@@ -1,6 +1,6 @@
 //! Measures the memory of idle sessions that have fetched their roster and sent presence.
 //!
-//! Every second account logs in, so that half of each account's contacts are online.
+//! Only half of the accounts log in, alternating by number, so that half of each account's contacts are online.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Every account logs in once and stays.
+//! Login benchmark: every account logs in once and stays connected.
 
 use crate::error::BenchError;
 use crate::harness::BenchHarness;
@@ -10,7 +10,7 @@ pub(super) async fn run(
     command: &BenchCommand,
 ) -> Result<BenchReport, BenchError> {
     let users = command.options.users;
-    // A first round caches the SCRAM keys, so that the generator's key derivation is not measured.
+    // Log in once before measuring. That caches the SCRAM keys, so the client's key derivation is not measured.
     let (sessions, _) = harness.log_in(0..users).await?;
     harness.close_sessions(sessions).await?;
     let begun = harness.mark()?;

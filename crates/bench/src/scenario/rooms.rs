@@ -1,4 +1,5 @@
-//! Rooms (XEP-0045) in which one occupant sends a new message once all occupants have the last one.
+//! Room benchmark (XEP-0045): in each room, one occupant sends a new message as soon as all occupants have received
+//! the previous one.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,6 +1,6 @@
 //! Creates mutual subscriptions (RFC 6121 §3) between each benchmark account and those numbered next to it.
 //!
-//! It can be run again: accounts that have their contacts stay as they are.
+//! Repeating this scenario is safe: accounts that already have their contacts are not changed.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -59,8 +59,8 @@ async fn subscribe_to_neighbours(
     let options = harness.options();
     let users = options.users;
     let mut everybody = done.subscribe();
-    // Fetch the roster before sending initial presence. That presence triggers pending subscription requests
-    // (RFC 6121 §3.1.3), which `send_iq` would discard while it waits for the roster.
+    // Fetch the roster before sending initial presence. Initial presence makes the server deliver pending subscription
+    // requests (RFC 6121 §3.1.3), and `send_iq` would discard those while it waits for the roster.
     let roster = session.send_iq("roster", ROSTER).await?;
     session.output.extend_from_slice(b"<presence/>");
     let mut ready = is_ready(&mutual(&roster), options);

@@ -161,7 +161,7 @@ fn receiver_count(users: u32) -> u64 {
 // === impl SenderTotals ===
 
 impl SenderTotals {
-    /// How many messages to this receiver the server acknowledged. Only those must arrive.
+    /// How many of the messages sent to this receiver the server has acknowledged. Only those must be delivered.
     fn acknowledged_for(&self, index: u32, users: u32) -> u64 {
         let (rounds, rest) = (
             self.acknowledged / receiver_count(users),
@@ -196,7 +196,7 @@ impl ResumingClient {
     /// Sends initial presence, and resends it if the server has not acknowledged it (XEP-0198 §5).
     async fn send_initial_presence(&mut self) {
         if self.session.acknowledged() == 0 {
-            // A lost connection is detected by the next read.
+            // Ignore a failure to send: if the connection is lost, the next read detects that.
             drop(self.session.send("<presence/>").await);
         }
     }

@@ -29,7 +29,7 @@ use crate::output;
 use rookery_config::{self as config, RookeryConfig, StoreKind};
 use rookery_node::{DataDirectory, NodeError, OpenedStoreBackend, OpenedStores};
 
-/// The staging directory, inside `data_dir`.
+/// The directory inside `data_dir` that a full restore writes to, before its files replace the store.
 const STAGING_DIRECTORY: &str = "restoring";
 
 /// The error text for a full restore into a store that has accounts.
@@ -74,7 +74,7 @@ impl<'a> RestoreJob<'a> {
     }
 
     pub(super) fn execute(mut self) -> Result<(), CliError> {
-        // The server may keep running only for a partial restore into Redis, which just adds missing accounts.
+        // A restore needs a stopped server, except for a partial restore into Redis, which only adds missing accounts.
         let may_run = self.config.store.kind == StoreKind::Redis && self.scope != RestoreScope::All;
         if !may_run && AdminClient::connect(&self.config.admin_socket())?.is_some() {
             let what = "a server runs with this configuration: stop it first";
@@ -201,8 +201,8 @@ impl<'a> RestoreJob<'a> {
 
     /// Opens the upload store; `None` if no uploaded files are to be restored.
     ///
-    /// Upload links depend on the server's secret. A partial restore keeps the current secret, so it skips the files
-    /// unless the backup has the same one.
+    /// Upload URLs depend on the server's secret. A partial restore keeps the current secret, so it restores uploaded
+    /// files only if the backup has the same secret.
     fn open_uploads(&self, secret: &[u8; 32]) -> Result<Option<UploadManager>, CliError> {
         let directory = DataDirectory::prepare(&self.config.data_dir)?;
         if !self.has_uploads || (self.scope != RestoreScope::All && directory.secret()? != *secret)
@@ -341,8 +341,8 @@ fn sync(folder: &Path) -> io::Result<()> {
     File::open(folder)?.sync_all()
 }
 
-/// Replaces the empty store with the staged files. The database moves last, so that an interrupted move leaves no
-/// database rather than an incomplete store.
+/// Replaces the empty store with the restored files. The database file moves last, so that an interrupted move leaves
+/// no database rather than an incomplete store.
 fn move_files(from: &Path, to: &Path, store: &Path) -> io::Result<()> {
     for ending in ["", "-wal", "-shm"] {
         let mut earlier = store.as_os_str().to_owned();

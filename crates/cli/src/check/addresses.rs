@@ -59,7 +59,7 @@ pub(super) async fn look_up(name: &str) -> Result<Vec<SocketAddr>, CliError> {
     Ok(found.collect())
 }
 
-/// Resolves the names to node addresses. IPv4 is preferred, so a dual-stack node counts once.
+/// Resolves the names to node addresses. IPv4 is preferred, so that a node with both IPv4 and IPv6 is checked once.
 async fn resolve_nodes(names: &[String]) -> Result<Vec<SocketAddr>, CliError> {
     let mut nodes = Vec::new();
     for name in names {

@@ -53,8 +53,8 @@ pub(super) fn request_failure(error: &reqwest::Error) -> CliError {
     CliError::Failed(format!("{url}: {cause}"))
 }
 
-/// Checks the nodes' metrics for completeness, a single leader and lost messages. Returns a summary, or all problems
-/// found.
+/// Checks that the nodes export all metrics, have a single Raft leader, and have lost no messages. Returns a summary,
+/// or all problems found.
 fn evaluate(wanted: &[MetricInfo], pages: &[MetricsPage]) -> Result<String, String> {
     let mut faults: Vec<String> = pages
         .iter()
@@ -116,7 +116,8 @@ impl MetricsPage {
         (count > 0).then(|| format!("{node} lacks {count} metrics, such as {}", some.join(", ")))
     }
 
-    /// Whether this node should export the metric. Some need a cluster, a peer, or one kind of store.
+    /// Whether this node should export the metric. Some metrics exist only in a cluster, with a peer node, or with one
+    /// kind of store.
     fn should_have(&self, row: &MetricInfo) -> bool {
         let has_label = |name| row.labels.iter().any(|(label, _)| *label == name);
         let is_of_redis = row.labels.iter().any(|(_, values)| values == &["redis"]);

@@ -1,4 +1,4 @@
-//! The columns of a table of accounts, as its header names them.
+//! The columns of an imported account table, recognised by the names in its header line.
 
 use csv::StringRecord;
 
@@ -25,8 +25,8 @@ pub(super) enum ImportColumn {
     Other,
 }
 
-/// Names of columns, without blanks, hyphens and underscores. `server_host`, `serverkey` and `iterationcount` are those
-/// of ejabberd's tables, `storedkey` and `plainpassword` those of Openfire's.
+/// The column names that are recognised, with blanks, hyphens and underscores removed. `server_host`, `serverkey` and
+/// `iterationcount` come from ejabberd's tables; `storedkey` and `plainpassword` come from Openfire's.
 const NAMES: [(ImportColumn, &[&str]); 8] = [
     (
         ImportColumn::Jid,
@@ -77,8 +77,8 @@ impl ImportColumns {
         self.0.len()
     }
 
-    /// Whether the first column is a JID or localpart. Only then does a leading `#` mark a comment: in another
-    /// column it could begin a password.
+    /// Whether the first column is a JID or localpart. Only then does a leading `#` mark a comment line: if another
+    /// column comes first, the `#` could be the start of a password.
     pub(super) fn begin_with_address(&self) -> bool {
         matches!(self.0.first(), Some(ImportColumn::Jid | ImportColumn::User))
     }

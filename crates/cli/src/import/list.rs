@@ -16,7 +16,7 @@ pub(super) struct ImportParseOptions {
     pub(super) format: Option<ImportFormat>,
     /// Whether to keep or drop whitespace around passwords, as chosen with `--blanks`.
     pub(super) blanks: Option<PasswordWhitespace>,
-    /// The default host for entries without one, if only one host is served.
+    /// The host for entries that name only a user. Set only if the server has exactly one host.
     pub(super) only_host: Option<String>,
 }
 
@@ -27,35 +27,35 @@ pub(super) struct ListedAccount {
     pub(super) password: String,
 }
 
-/// The number and parse result of a line that is not a comment.
+/// A line number in the account list, with the result of parsing that line. Comment lines are left out.
 pub(super) type AccountListLine = (usize, Result<ListedAccount, ImportLineError>);
 
 /// Why a line is rejected. No message quotes the line, since any part of it may be a password.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum ImportLineError {
-    #[error("there is no password after the address")]
+    #[error("this line has an account's address, but no password after it")]
     NoPassword,
     #[error(
-        "the password is in quotes: use --format table if they are not part of it, --format lines if they are"
+        "the password is in quotes: use --format table to remove the quotes, or --format lines to keep them in the password"
     )]
     InQuotes,
     #[error(
-        "a separator is surrounded by blanks: between address and password, write either the separator or blanks"
+        "the field separator has blanks around it: separate address and password with either the separator alone or blanks alone"
     )]
     BetweenBlanks,
     #[error(
-        "there are blanks around the password: use --blanks drop if they are not part of it, --blanks keep if they are"
+        "there are blanks around the password: use --blanks drop to remove them, or --blanks keep to keep them in the password"
     )]
     Blanks,
     #[error(
-        "there are {0} fields, not {1}: put a password that has the separator in it in quotes, and name all \
+        "this line has {0} fields instead of {1}: quote any password that contains the separator, and name all \
          columns in a first line such as jid,password"
     )]
     Fields(usize, usize),
-    #[error("quotes must enclose a whole field, and be doubled within it")]
+    #[error("misplaced quote: quotes must enclose a whole field; write \"\" for a quote inside it")]
     Quotes,
     #[error(
-        "quotes must enclose a whole field, and be doubled within it; the next {0} lines were read as this field"
+        "misplaced quote: quotes must enclose a whole field, and a quote inside the field must be doubled; the next {0} lines were read as part of this field"
     )]
     OpenQuotes(usize),
     #[error("the password spans several lines")]
@@ -66,10 +66,10 @@ pub(super) enum ImportLineError {
     )]
     SpreadsheetArtifact,
     #[error(
-        "a line starting with # may be a row or a comment: put the addresses in the first column, or remove the line"
+        "cannot tell whether this line, which starts with #, is an account or a comment: put the addresses in the first column, or remove the line"
     )]
     CommentOrRow,
-    #[error("this line is above the header: if it is an account, move it below")]
+    #[error("this line is above the table's header: if it is an account, move it below the header")]
     AboveHeader,
 }
 
@@ -151,7 +151,7 @@ fn separator(line: &str) -> Option<char> {
 pub(super) mod tests {
     use super::*;
 
-    /// A line, and the address and password that it has.
+    /// A line number, with the address and password that were parsed from that line.
     pub(in crate::import) type ParsedLine = (usize, Result<(String, String), ImportLineError>);
 
     pub(in crate::import) fn said(text: &str, options: &ImportParseOptions) -> Vec<ParsedLine> {

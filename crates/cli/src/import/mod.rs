@@ -200,7 +200,8 @@ impl AccountImport {
                 return Ok(());
             }
             if self.existing > 0 {
-                // Some accounts existed already, so more may. Filter them out first, to avoid hashing their passwords.
+                // Earlier batches had accounts that already existed, so this one may too. Filter those out first,
+                // to avoid hashing their passwords.
                 batch = self.missing(batch)?;
             }
             self.create_batch(batch)?;
@@ -250,7 +251,7 @@ impl AccountImport {
         trouble
     }
 
-    /// Prints the totals, also after a failure.
+    /// Prints the totals of the import, even if the import has failed.
     fn finish(self, made_all: Result<(), CliError>) -> Result<(), CliError> {
         let Self {
             created: made,
@@ -288,7 +289,7 @@ impl AccountImport {
     }
 }
 
-/// Whether the reason is a server failure rather than a problem with the line.
+/// Whether an account was refused because the server failed, rather than because its line in the file is wrong.
 fn is_server_failure(reason: &str) -> bool {
     let store = StoreError::Unavailable(String::new()).to_string();
     let hashing = [

@@ -1,4 +1,5 @@
-//! Import progress: one updating line on a terminal, otherwise a periodic line.
+//! Shows the progress of an account import. A terminal gets one line that updates; other output gets a new line
+//! periodically.
 
 use std::io::{self, IsTerminal};
 use std::time::Duration;

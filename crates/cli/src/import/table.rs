@@ -147,7 +147,7 @@ impl AccountTable {
     }
 }
 
-/// Extracts the password from a field, unless it is ambiguous.
+/// Extracts the password from a table field. Fails if the intended password is ambiguous.
 pub(super) fn password(
     field: &str,
     blanks: Option<PasswordWhitespace>,

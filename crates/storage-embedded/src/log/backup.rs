@@ -29,7 +29,8 @@ use crate::queue::JobSubmitError;
 
 /// Maximum messages per exported page.
 const ROWS_PER_READ: usize = 1000;
-/// When this many changes are buffered, the exporter drops those that the server has indexed in the meantime.
+/// The exporter buffers the log changes that are not in the index. At this many, it drops the changes that the running
+/// server has indexed in the meantime.
 const MAX_BUFFERED_CHANGES: usize = 1 << 14;
 /// Maximum attempts of a backup read. It can fail merely because the running server writes at the same time.
 const MAX_ATTEMPTS: usize = 50;
@@ -42,7 +43,7 @@ pub(crate) struct MessageLogExporter {
     segments: Arc<SegmentFiles>,
     /// Buffer of the changes that were read from the segments but are not in the index.
     tail: Arc<UnindexedChanges>,
-    /// Start and end of the journal range that `tail` has buffered; `None` while there is no message log.
+    /// Start and end position of the log records that are buffered in `tail`; `None` while there is no message log.
     buffered_range: Option<(JournalPosition, JournalPosition)>,
 }
 
@@ -63,7 +64,7 @@ impl MessageLogExporter {
 
     /// Fails if reading stopped at a damaged record instead of the true end of the message log.
     ///
-    /// A write in progress on a running server also looks like damage, so this retries for a while before it fails.
+    /// A record that a running server is just writing also looks damaged, so the check is retried for a while.
     fn check_end(&mut self) -> Result<(), StoreError> {
         self.read_new_records()?;
         let Some((_, end)) = self.buffered_range else {
@@ -94,8 +95,8 @@ impl MessageLogExporter {
             };
             let end = self.buffer_records(from)?;
             self.buffered_range = Some((begin, end));
-            // Meanwhile the server may have indexed some records and then erased them. Reading can stop at such a
-            // record as if the log ended there. So repeat until we have read at least as far as the index reaches.
+            // Meanwhile the server may have indexed some records and then erased them. Reading can stop at an erased
+            // record as if the log ended there. So repeat until we have read at least up to the index's log position.
             let indexed = index::position(&self.connection).map_err(failure::of_sqlite)?;
             if indexed.is_none_or(|indexed| indexed.place <= end.place) {
                 return Ok(());
@@ -103,10 +104,10 @@ impl MessageLogExporter {
         }
     }
 
-    /// Returns the start of the buffered range and the position to resume reading at.
+    /// Returns the log position at which the buffered changes start, and the position at which to resume reading.
     ///
-    /// Normally reading resumes where it last stopped. It restarts at the end of the indexed records, with an empty
-    /// buffer, if the index has overtaken the reader or if that shrinks a full buffer.
+    /// Normally reading resumes where it last stopped. In two cases the buffer is emptied, and reading restarts after
+    /// the last indexed record: the index has overtaken the reader, or the buffer is full and partly indexed by now.
     fn resume_position(
         &mut self,
         indexed: Option<JournalPosition>,
@@ -136,7 +137,7 @@ impl MessageLogExporter {
         Ok(first.map(|first| (first, first)))
     }
 
-    /// Buffers the records from a position on, and returns where they end.
+    /// Reads the log records from position `from` on into the buffer of unindexed changes. Returns their end position.
     fn buffer_records(&self, from: JournalPosition) -> Result<JournalPosition, StoreError> {
         let mut records = self.segments.records(from);
         while let Some(record) = records.next().map_err(failure::of_journal)? {
@@ -307,7 +308,7 @@ impl ImportMessageLogs for EmbeddedMessageLog {
     }
 }
 
-/// Builds the journal entry for a message from a backup, which keeps its id.
+/// Builds the log record for a message from a backup. The message keeps its original id.
 fn entry(account: &BareJid, MessageRowBackup { row, origin }: MessageRowBackup) -> MessageEntry {
     let StanzaDedupId { session, count } = row.ingress;
     MessageEntry {

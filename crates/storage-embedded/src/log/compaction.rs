@@ -1,8 +1,8 @@
 //! Segment compaction: copies the messages that are still needed to the end of the message log, so that their segment
 //! can be removed.
 //!
-//! Events that record the opening or erasure of an account's log are copied too, so that a rebuilt index still sees
-//! them.
+//! Events that record the opening or erasure of an account's log are copied too. Otherwise an index that is rebuilt
+//! from the remaining segments would miss those events.
 
 use rookery_storage::StoreError;
 use rusqlite::Connection;
@@ -18,8 +18,8 @@ use super::index::{IndexedAccount, StoredMessageLocation};
 use super::journal::{JournalError, JournalPosition, JournalRecord, SegmentFiles};
 use super::write_queue::LogWriteQueue;
 
-/// Messages copied per compaction step. Small, because the writer thread looks up each one in the index, which delays
-/// new messages.
+/// Messages copied per compaction step. The number is small, because new messages wait while the writer thread looks up
+/// each copied message in the index.
 const MESSAGES_PER_STEP: usize = 256;
 
 /// Receives the writer's result for an event that compaction copies to the end of the message log.
@@ -54,8 +54,8 @@ pub(crate) fn queue_live_messages(
     Ok(Some(records.position()))
 }
 
-/// Decodes a message record, and drops the entries of accounts that no longer need it: the index does not point to
-/// this record for them. `None` if no account needs it.
+/// Decodes a message's record, and keeps only the accounts that still need it: those whose index entry points to this
+/// record. Returns `None` if no account needs the record.
 fn live_rows(
     connection: &Connection,
     record: JournalRecord,
@@ -75,7 +75,7 @@ fn live_rows(
     Ok(Some(message).filter(|message| !message.rows.is_empty()))
 }
 
-/// Looks up an account's copy of a message in the index; `None` unless it still points to the record at `place`.
+/// Looks up an account's copy of a message in the index; `None` unless the index entry points to the record at `place`.
 pub(crate) fn row_pointing_to(
     connection: &Connection,
     row: &AccountMessageCopyProto,

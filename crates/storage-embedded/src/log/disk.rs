@@ -7,7 +7,7 @@ use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// A directory of numbered segment files.
+/// The directory that holds the message log's numbered segment files.
 pub(crate) trait SegmentDirectory: Send + Sync + fmt::Debug {
     /// Lists the segment numbers in ascending order.
     fn list(&self) -> io::Result<Vec<u32>>;
@@ -31,7 +31,7 @@ pub(crate) trait SegmentDirectory: Send + Sync + fmt::Debug {
     fn remove(&self, number: u32) -> io::Result<()>;
 }
 
-/// A segment file.
+/// One of the numbered files (segments) in which the message log stores its records.
 pub(crate) trait SegmentFile: Send + Sync + fmt::Debug {
     /// Writes all bytes at an offset. They are durable after the next [`sync`](Self::sync).
     fn write_at(&self, bytes: &[u8], place: u64) -> io::Result<()>;

@@ -28,13 +28,13 @@ pub(crate) enum MessageLogEvent {
     /// Clients have confirmed stored messages, which therefore no longer await delivery.
     #[prost(message, tag = "2")]
     Confirmed(MessagesDeliveredEvent),
-    /// A home has taken over an account's message log. Records the home's epoch (fencing token).
+    /// An actor has taken over the account and opened its message log. Records that actor's epoch (fencing token).
     #[prost(message, tag = "3")]
     Opened(LogOpenedEvent),
     /// An account's message log was erased.
     #[prost(message, tag = "4")]
     Erased(LogErasedEvent),
-    /// Filler in place of a damaged or erased record.
+    /// A dummy record (filler) that takes the place of a damaged or erased record.
     #[prost(message, tag = "5")]
     Filler(ErasedRecordPadding),
 }
@@ -51,8 +51,8 @@ pub(crate) struct MessageEntry {
     pub(crate) payload: Bytes,
     #[prost(message, repeated, tag = "5")]
     pub(crate) rows: Vec<AccountMessageCopyProto>,
-    /// Set if this record rewrites an earlier one, for compaction or to replace its payload: the earlier record's
-    /// position. The index then updates its existing entries instead of adding new ones.
+    /// The position of the earlier record that this one supersedes, after compaction or a payload replacement. If set,
+    /// the index updates the message's existing entries instead of adding new ones.
     #[prost(message, optional, tag = "6")]
     pub(crate) supersedes: Option<RecordPositionProto>,
     /// Hash of the id that the sender gave the message.
@@ -78,8 +78,8 @@ pub(crate) struct AccountMessageCopyProto {
     pub(crate) routed: Vec<String>,
 }
 
-/// Protobuf form of a record's segment and offset. A rewritten record uses it to name its original, and only index
-/// entries that still point to the original are updated.
+/// Protobuf form of a log record's segment and offset. A rewritten record stores the position of the original, so that
+/// only index entries that still point to the original are updated.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(crate) struct RecordPositionProto {
     #[prost(uint32, tag = "1")]
@@ -110,13 +110,13 @@ pub(crate) struct LogOpenedEvent {
 pub(crate) struct LogErasedEvent {
     #[prost(string, tag = "1")]
     pub(crate) account: String,
-    /// Only the account's records before this position are erased. Set when compaction copies this event to the end
-    /// of the log, where it would otherwise also erase newer messages.
+    /// If set, only the account's records before this position are erased. Compaction sets it when copying this event
+    /// to the end of the log, where the event would otherwise erase newer messages too.
     #[prost(message, optional, tag = "2")]
     pub(crate) before: Option<RecordPositionProto>,
 }
 
-/// Filler record. Its fields reproduce the length and checksum of the record that it replaces.
+/// A dummy record (filler). Its fields reproduce the length and checksum of the log record that it overwrites.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct ErasedRecordPadding {
     #[prost(bytes = "bytes", tag = "1")]
@@ -152,7 +152,7 @@ impl MessageLogEvent {
             .unwrap_or(Self::Erased(LogErasedEvent::default()))
     }
 
-    /// Drops the payload, which the index does not need.
+    /// Drops the message's payload (the stanza), which the index does not need.
     pub(crate) fn without_payload(self) -> Self {
         match self {
             Self::Message(message) => Self::Message(MessageEntry {
@@ -179,7 +179,7 @@ impl MessageLogEvent {
 // === impl MessageEntry ===
 
 impl MessageEntry {
-    /// Builds the journal entry for a message that is being appended.
+    /// Builds the log record for a message that is being appended.
     pub(crate) fn of(row: NewMessageRow) -> Self {
         let (rows, message) = (vec![AccountMessageCopyProto::of(&row)], row.message);
         Self {

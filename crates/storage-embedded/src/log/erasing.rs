@@ -21,8 +21,8 @@ const ROWS_PER_STEP: usize = 2000;
 /// Maximum segments overwritten per erasure step; each segment needs a sync.
 const SEGMENTS_PER_STEP: usize = 32;
 
-/// Erases one batch of deleted messages. `durable` is the position up to which the index is known to survive a power
-/// loss.
+/// Erases one batch of deleted messages from the disk. `durable` is the log position up to which the index is known to
+/// survive a power loss.
 pub(crate) fn step(
     connection: &mut Connection,
     segments: &SegmentFiles,
@@ -31,8 +31,8 @@ pub(crate) fn step(
     let some =
         index::erased(connection, ROWS_PER_STEP, SEGMENTS_PER_STEP).map_err(failure::of_sqlite)?;
     let Some(some) = some else { return Ok(()) };
-    // Make the index durable first. Crash recovery then starts after these records, and never reads one that is half
-    // overwritten.
+    // Sync the index before overwriting records. Crash recovery replays the log from the end of the index, so it then
+    // starts after these records and never reads a half-overwritten one.
     if some.places.iter().max() >= durable.as_ref() {
         let position = index::position(connection).map_err(failure::of_sqlite)?;
         let moved = index::checkpoint(connection).map_err(failure::of_sqlite)?;
@@ -45,7 +45,7 @@ pub(crate) fn step(
     index::delete_erased_rows(connection, &some).map_err(failure::of_sqlite)
 }
 
-/// Overwrites the records of erased messages with fillers, unless another account still needs them.
+/// Overwrites the records of erased messages with fillers (dummy records), unless another account still needs them.
 fn overwrite(
     connection: &Connection,
     segments: &SegmentFiles,
@@ -55,7 +55,8 @@ fn overwrite(
     for place in &some.places {
         let is_needed = match segments.read(*place) {
             Ok(record) => is_needed(connection, record, *place)?,
-            // An interrupted erasure may have left the record half overwritten, so ask the index whether it is needed.
+            // An interrupted erasure may have left the record half overwritten and unreadable. So ask the index whether
+            // any account still needs the record.
             Err(JournalError::Damaged(_)) => {
                 let rows = index::lost(connection, *place, place.offset.saturating_add(1));
                 !rows.map_err(failure::of_sqlite)?.is_empty()

@@ -7,12 +7,12 @@ use rookery_storage::StoreError;
 use super::journal::JournalError;
 use crate::failure::EmbeddedStoreError;
 
-/// Converts an index error.
+/// Converts an error of the message log's SQLite index to a `StoreError`.
 pub(crate) fn of_sqlite(error: rusqlite::Error) -> StoreError {
     EmbeddedStoreError::Sqlite(error).to_store_error()
 }
 
-/// Converts a journal error.
+/// Converts an error in reading or writing the message log's segment files to a `StoreError`.
 pub(crate) fn of_journal(error: JournalError) -> StoreError {
     match error {
         JournalError::Damaged(_) | JournalError::Newer { .. } => {
@@ -22,7 +22,7 @@ pub(crate) fn of_journal(error: JournalError) -> StoreError {
     }
 }
 
-/// Converts an I/O error.
+/// Converts an I/O error to a `StoreError`.
 pub(crate) fn of_io(error: io::Error) -> StoreError {
     StoreError::Unavailable(match error.kind() {
         io::ErrorKind::StorageFull => "the disk is full".to_owned(),

@@ -1,4 +1,4 @@
-//! Filler records, which replace damaged or erased records in place.
+//! Fillers: dummy records that overwrite damaged or erased records of the message log in place.
 //!
 //! A filler has the same length and checksum as the original, so the checksum chain of later records stays valid.
 
@@ -11,8 +11,8 @@ use super::journal::SegmentFiles;
 /// The CRC-32 polynomial, in reflected (least significant bit first) form.
 const POLYNOMIAL: u32 = 0xedb8_8320;
 
-/// Encoded size of the smallest filler event, which has only the checksum correction (`patch`). No filler is exactly
-/// one byte longer.
+/// Encoded size of the smallest filler (dummy record), which holds only the four bytes that adjust its checksum
+/// (`patch`). A filler that is exactly one byte longer than this cannot be encoded.
 const MIN_EVENT_LEN: usize = 7;
 
 impl SegmentFiles {
@@ -29,8 +29,8 @@ impl SegmentFiles {
     }
 }
 
-/// Builds the body of a filler (dummy record) with the length and checksum in `header`, for the position `place`.
-/// `None` if that length is too short.
+/// Builds the body of a filler (dummy record) for the position `place`, with the length and checksum given in `header`.
+/// Returns `None` if that length is too short for a filler.
 pub(crate) fn body(header: RecordHeader, place: RecordPosition) -> Option<Vec<u8>> {
     let mut body = unpatched(header.length)?;
     let patched = body.len().checked_sub(4)?;
@@ -48,7 +48,8 @@ pub(crate) fn body(header: RecordHeader, place: RecordPosition) -> Option<Vec<u8
     header.belongs_to(&body, place).then_some(body)
 }
 
-/// Builds a filler body of this length. Its last four bytes are zeros, to be replaced by the checksum correction.
+/// Builds a filler (dummy record) body of this length. Its last four bytes are zeros, which the caller replaces to give
+/// the record the wanted checksum.
 fn unpatched(length: usize) -> Option<Vec<u8>> {
     if let Some(body) = event(length, Some(0)) {
         return Some(body);
@@ -60,7 +61,7 @@ fn unpatched(length: usize) -> Option<Vec<u8>> {
     Some([first, last].concat())
 }
 
-/// Encodes a filler event of exactly this length; `None` if no padding gives that length.
+/// Encodes a filler (dummy record) of exactly this length; `None` if no amount of padding gives that length.
 fn event(length: usize, patch: Option<u32>) -> Option<Vec<u8>> {
     let mut body = Vec::new();
     // One more byte of padding can also lengthen its varint prefix, and so overshoot `length`. In that case an extra

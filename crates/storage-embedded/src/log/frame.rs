@@ -1,4 +1,5 @@
-//! On-disk framing of records. The header proves that a record is intact, in its position, and in sequence.
+//! On-disk framing of the message log's records. A record's header shows that the record is intact, was written at this
+//! position, and follows the previous record.
 //!
 //! | bytes | of a record's header |
 //! |---|---|
@@ -14,7 +15,7 @@
 pub(crate) const HEADER_LEN: usize = 16;
 /// Maximum body length, enforced on both write and read.
 pub(crate) const MAX_BODY_LEN: usize = 64 << 20;
-/// Length of the preamble that starts each segment.
+/// Length in bytes of the preamble (file header) that starts each segment file.
 pub(crate) const PREAMBLE_LEN: u32 = 16;
 /// First bytes of a segment, followed by the format version.
 const MAGIC: &[u8] = b"RookLog";
@@ -92,7 +93,7 @@ impl RecordHeader {
     }
 }
 
-/// Builds a segment preamble: magic, version, segment number and the checksum of the previous record.
+/// Builds a segment's preamble (file header): magic, version, segment number and the checksum of the previous record.
 pub(crate) fn preamble(segment: u32, chain: u32) -> Vec<u8> {
     [
         MAGIC,
@@ -103,7 +104,7 @@ pub(crate) fn preamble(segment: u32, chain: u32) -> Vec<u8> {
     .concat()
 }
 
-/// The format version in a preamble; `None` if the magic is missing.
+/// The format version in a segment's preamble (file header); `None` if the magic bytes are missing.
 pub(crate) fn version(bytes: &[u8]) -> Option<u8> {
     bytes.strip_prefix(MAGIC)?.first().copied()
 }

@@ -50,7 +50,7 @@ pub(crate) enum LogWriteJob {
     },
 }
 
-/// A job's reply, held back until the job's commit group is durable.
+/// The reply to a write job, held back until all jobs that are committed with it are on disk.
 pub(crate) enum PendingJobReply {
     Appended(JobReplySender<Vec<AppendOutcome>>, Vec<AppendOutcome>),
     Opened(JobReplySender<MessageLogOpenOutcome>, MessageLogOpenOutcome),
@@ -63,7 +63,7 @@ pub(crate) enum PendingJobReply {
 pub(crate) struct CommitGroup {
     pub(crate) changes: Vec<JournalChange>,
     pub(crate) replies: Vec<PendingJobReply>,
-    /// The jobs' shares of the write queue's capacity, released after the write.
+    /// The write queue capacity that these jobs have reserved. It is released after they are written.
     pub(crate) permits: Vec<WriteQueuePermit>,
     /// Whether the group needs a sync, because a caller waits until its job is durable.
     pub(crate) needs_sync: bool,
@@ -75,7 +75,7 @@ pub(crate) struct CommitGroup {
 // === impl LogWriteJob ===
 
 impl LogWriteJob {
-    /// Whether the job reads the current index state, so that earlier jobs must be committed first.
+    /// Whether earlier jobs must be committed before this one, because this job reads the state that they change.
     pub(crate) fn needs_prior_commit(&self) -> bool {
         matches!(
             self,
@@ -87,7 +87,7 @@ impl LogWriteJob {
 // === impl CommitGroup ===
 
 impl CommitGroup {
-    /// Whether to wait briefly for more jobs to share the sync.
+    /// Whether the writer may briefly delay this commit, so that more jobs can share its disk sync.
     pub(crate) fn may_wait(&self) -> bool {
         self.needs_sync && !self.urgent
     }

@@ -30,7 +30,7 @@ struct LogHealthState {
     stalled: bool,
 }
 
-/// A failed write, with the reason for its metric label.
+/// A failed write to the message log, with the `reason` label under which the metrics count it.
 #[derive(Debug)]
 pub(crate) struct LogWriteError {
     reason: WriteFailureReason,
@@ -67,7 +67,7 @@ impl MessageLogHealth {
         if !state.stalled {
             tracing::error!(
                 seconds,
-                "the message log cannot write: the disk is not responding"
+                "the message log cannot write: the disk is not responding, so new messages wait"
             );
             self.metrics.up.of(MessageLogPartLabel::Log).set(0);
             state.stalled = true;
@@ -130,7 +130,7 @@ impl LogWriteError {
         }
     }
 
-    /// Wraps an index failure that blocks appends, because the buffer of unindexed changes is full.
+    /// Wraps an index write failure that has begun to block appends, because the buffer of unindexed changes is full.
     pub(crate) fn of_index(error: StoreError) -> Self {
         Self {
             reason: WriteFailureReason::Index,
@@ -138,7 +138,7 @@ impl LogWriteError {
         }
     }
 
-    /// Wraps a journal error if the disk caused it. Returns `None` otherwise, for example for an oversized record.
+    /// Wraps a segment file error if the disk caused it. Returns `None` otherwise, for example for an oversized record.
     pub(crate) fn of_journal(error: &JournalError) -> Option<Self> {
         match error {
             JournalError::Io(io) if io.kind() != io::ErrorKind::FileTooLarge => Some(Self {

@@ -17,17 +17,18 @@ use super::view::{self, AccountAppendState, AccountLogSnapshot};
 
 /// Maximum cached accounts.
 const MAX_CACHED_ACCOUNTS: usize = 1 << 16;
-/// To detect duplicates, an account's cache entry tracks each session that sent it a message. After this many new
-/// sessions it is reloaded, which drops those inactive for an hour.
+/// To detect duplicates, an account's cache entry tracks each session that sent the account a message. After this many
+/// new sessions, the entry is reloaded to drop the sessions that have been inactive for an hour.
 const MAX_NEW_SESSIONS: usize = 256;
 
-/// Cache of per-account write state, backed by the index.
+/// Caches what the writer needs to append to each account's message log. Entries are loaded from the index.
 #[derive(Debug)]
 pub(crate) struct AppendStateCache {
     tail: Arc<UnindexedChanges>,
     connection: Connection,
     entries: HashMap<BareJid, CachedAppendState>,
-    /// Accounts whose cache entry tracks too many sender sessions for deduplication. The next sweep evicts them.
+    /// Accounts whose cache entry tracks too many sender sessions for deduplication. The next eviction pass (`sweep`)
+    /// removes these entries.
     stale: Vec<BareJid>,
 }
 

@@ -21,8 +21,8 @@ use super::tail::{IndexBatch, UnindexedChanges};
 use super::write_queue::LogWriteQueue;
 use crate::lock::StoreLock;
 
-/// State of the indexer thread, the last thread of the message log to exit. The lock file must be released last, so
-/// it is the last field: fields drop in declaration order.
+/// State of the indexer thread, which exits after all other threads of the message log. The lock file is the last
+/// field, so that it is released last: fields drop in declaration order.
 pub(crate) struct MessageLogIndexer {
     pub(crate) connection: Connection,
     /// Target number of index pages written per transaction and checkpoint.
@@ -32,7 +32,7 @@ pub(crate) struct MessageLogIndexer {
     /// The log writer's queue. Compaction sends it the still-needed records of a segment, to be appended again.
     pub(crate) write_queue: Arc<LogWriteQueue>,
     pub(crate) metrics: MessageLogMetrics,
-    /// Interval between cleanup steps.
+    /// Interval between the steps that erase deleted messages and compact segments.
     pub(crate) cleanup_interval: Duration,
     pub(crate) cleanup: SegmentCleanupState,
     pub(crate) lock: StoreLock,
@@ -43,10 +43,10 @@ pub(crate) struct MessageLogIndexer {
 pub(crate) struct SegmentCleanupState {
     /// Next position to read in the segment under compaction.
     compaction_position: Option<JournalPosition>,
-    /// Before a segment is removed, its "log opened" and "log erased" events are copied to the end of the log. This
-    /// holds the writer's pending replies for those copies, by segment.
+    /// Before a segment is removed, its "log opened" and "log erased" events are copied to the end of the log. This map
+    /// holds, by segment, the channels on which the writer confirms those copies.
     carry_forward_replies: HashMap<u32, Vec<CompactionReplyReceiver>>,
-    /// The position up to which the index is known to survive a power loss.
+    /// The log position up to which the index is known to survive a power loss.
     durable: Option<RecordPosition>,
 }
 
@@ -85,7 +85,7 @@ impl MessageLogIndexer {
             }
             // Make durable what the maintenance tasks and the cleanup above changed in the index.
             if let Err(error) = index::checkpoint(&self.connection) {
-                tracing::warn!(%error, "cannot checkpoint the message log index; will retry");
+                tracing::warn!(%error, "cannot sync recent changes of the message log index to disk (SQLite checkpoint); will retry");
             }
         }
         drop(ending);
@@ -129,7 +129,7 @@ impl MessageLogIndexer {
     fn report_failure(&self, error: StoreError) -> bool {
         tracing::error!(
             %error,
-            "the index of the message log cannot be written; will retry, check the disk"
+            "the index of the message log cannot be written; retrying, but new messages are refused if this lasts: check the disk"
         );
         self.metrics.up.of(MessageLogPartLabel::Index).set(0);
         self.metrics.index_failures.increment();
@@ -142,12 +142,12 @@ impl MessageLogIndexer {
         let erased = erasing::step(&mut self.connection, &self.segments, durable);
         for done in [erased, self.reclaim_segments()] {
             if let Err(error) = done {
-                tracing::warn!(%error, "message log cleanup failed; will retry");
+                tracing::warn!(%error, "cannot erase deleted messages or reclaim disk space in the message log; will retry");
             }
         }
     }
 
-    /// Removes unreferenced segments and compacts one sparse segment.
+    /// Removes the segments that the index no longer refers to, and compacts one segment with few live messages.
     fn reclaim_segments(&mut self) -> Result<(), StoreError> {
         let position = index::position(&self.connection).map_err(failure::of_sqlite)?;
         let Some(end) = position.map(|position| position.place.segment) else {
@@ -173,7 +173,7 @@ impl MessageLogIndexer {
     }
 
     /// Whether a segment's "log opened" and "log erased" events have been durably copied to a later segment, so that
-    /// removing it cannot lose them. Starts copying them if not.
+    /// the segment can be removed. If they have not, starts copying them.
     fn is_carried_forward(&mut self, number: u32, oldest: u32) -> Result<bool, StoreError> {
         let keeping = &mut self.cleanup.carry_forward_replies;
         let Some(answers) = keeping.get_mut(&number) else {
@@ -206,7 +206,7 @@ impl MessageLogIndexer {
         Ok(done && !failed)
     }
 
-    /// Compacts a sparse segment by one step: copies the next batch of its records that are still needed.
+    /// Runs one compaction step on a segment with few live messages: copies the next batch of its still-needed records.
     fn compact(&mut self, sparse: Option<u32>) -> Result<(), StoreError> {
         let from = match (self.cleanup.compaction_position.take(), sparse) {
             (Some(from), _) => Some(from),
@@ -232,7 +232,7 @@ impl MessageLogIndexer {
     }
 
     fn remove(&mut self, segments: Vec<u32>) -> Result<(), StoreError> {
-        // The index must be durable before the segments are removed.
+        // Sync the index before removing the segments. Otherwise, after a power loss, it could still refer to them.
         let moved = index::checkpoint(&self.connection).map_err(failure::of_sqlite)?;
         if !moved.is_complete {
             return Ok(());

@@ -23,7 +23,7 @@ label! {
         Full = "full",
         /// The file system is read-only, or permission was denied.
         ReadOnly = "read_only",
-        /// The index cannot be written, and the buffer of unindexed changes is full.
+        /// Appends are blocked: the index cannot be written, so the buffer of unindexed changes has filled up.
         Index = "index",
         /// Any other I/O error.
         Other = "other",

@@ -76,8 +76,8 @@ const INDEX_FILE_NAME: &str = "messages.db";
 
 /// The message logs of all accounts, stored as segment files and an index in one directory.
 ///
-/// An append returns `Ok` after its group is synced. Once the append is queued, dropping the future does not cancel
-/// it.
+/// An append returns `Ok` after its messages are synced to disk. Once the append is queued, dropping the future does
+/// not cancel it.
 pub struct EmbeddedMessageLog {
     path: PathBuf,
     write_queue: Arc<LogWriteQueue>,
@@ -202,8 +202,8 @@ impl EmbeddedMessageLog {
             .unwrap_or_else(|_| Err(JobSubmitError::Closed.into()))
     }
 
-    /// Runs `work` on the indexer thread once the account's changes are indexed, or all changes if `account` is
-    /// `None`.
+    /// Runs `work` on the indexer thread after the account's pending changes are indexed. If `account` is `None`, waits
+    /// until the changes of all accounts are indexed.
     async fn run_on_indexer<T: Send + 'static>(
         &self,
         account: Option<&str>,

@@ -1,4 +1,5 @@
-//! Overlay of an account's unindexed changes, so that reads never wait for the indexer.
+//! An account's recent changes that are not in the index yet. Reads combine them with the index (an *overlay*), and so
+//! never wait for the indexer.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
@@ -18,10 +19,10 @@ use super::index::{JournalChange, StoredMessageLocation};
 pub(crate) struct UnindexedAccountChanges {
     /// Whether the account's message log was erased, which invalidates its rows in the index.
     pub(crate) erased: bool,
-    /// The epoch (fencing token) of a home that has taken over the account's log, if the index does not have it yet.
+    /// The epoch (fencing token) of the actor that last opened the account's log, if the index does not have it yet.
     pub(crate) epoch: Option<u64>,
     rows: BTreeMap<StoredMessageId, UnindexedMessage>,
-    /// Ids of indexed messages that a client has confirmed since the last indexing.
+    /// Ids of indexed messages whose delivery a client has confirmed since the index was last updated.
     confirmed: HashSet<StoredMessageId>,
     /// Indexed messages whose records were rewritten, as (old position, new position).
     moved: HashMap<StoredMessageId, Vec<(RecordPosition, RecordPosition)>>,
@@ -40,7 +41,8 @@ pub(crate) struct UnindexedMessage {
 // === impl UnindexedAccountChanges ===
 
 impl UnindexedAccountChanges {
-    /// Builds an account's overlay from `changes`, skipping those before `indexed`, which the index already contains.
+    /// Collects an account's unindexed changes from `changes`. Skips those before the log position `indexed`, which the
+    /// index already contains.
     pub(crate) fn of(
         account: &str,
         changes: &[Arc<JournalChange>],
@@ -111,7 +113,7 @@ impl UnindexedAccountChanges {
         self.rows.keys().next_back().copied()
     }
 
-    /// Ids of messages that a client has confirmed, but that the index may still list as undelivered.
+    /// Ids of messages whose delivery a client has confirmed, but that the index may still list as undelivered.
     pub(crate) fn confirmed(&self) -> &HashSet<StoredMessageId> {
         &self.confirmed
     }

@@ -17,7 +17,7 @@ const SLEEP_AFTER_SYNC: Duration = Duration::from_millis(4);
 /// The indexer reads the clock once per this many changes, to see whether it is time to sleep.
 const CHANGES_PER_CLOCK_CHECK: u32 = 16;
 
-/// Makes the indexer sleep periodically, unless a caller is waiting for it.
+/// Makes the indexer sleep periodically to leave CPU time to message traffic, unless a caller is waiting for the index.
 #[derive(Debug)]
 pub(crate) struct IndexerPacer {
     tail: Arc<UnindexedChanges>,
@@ -57,7 +57,7 @@ impl IndexerPacer {
         self.slice_started = Instant::now();
     }
 
-    /// Whether the backlog is so large that throttling should stop.
+    /// Whether so many changes wait to be indexed that the indexer should no longer be throttled.
     pub(crate) fn has_large_backlog(&self) -> bool {
         self.tail.has_large_backlog()
     }

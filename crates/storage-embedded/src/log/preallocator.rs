@@ -10,10 +10,10 @@ use super::journal::SegmentFiles;
 use crate::open::EmbeddedOpenError;
 use crate::store::StoreThread;
 
-/// When a segment that was not preallocated reaches this size, the next one is preallocated. A nearly idle server
-/// never gets that far, and so never preallocates.
+/// If the current segment was not preallocated, preallocation of the next one starts when the current one reaches this
+/// size. A nearly idle server never writes that much, and so never preallocates.
 const EARLY_PREALLOCATION_OFFSET: u32 = 256 << 10;
-/// Sleep after each chunk, to leave the disk to the writer's syncs.
+/// How long preallocation sleeps after each chunk of zeros, to leave the disk to the syncs of appended messages.
 const SLEEP_BETWEEN_CHUNKS: Duration = Duration::from_millis(10);
 
 /// Has a background thread preallocate the next segment when the current one is filling up.
@@ -50,8 +50,8 @@ impl SegmentPreallocator {
 
     /// Requests preallocation of the next segment once the current one is half full.
     ///
-    /// It does so earlier if the current one was not preallocated (`grows`). If the next segment is not ready in time,
-    /// the writer creates an empty file instead, which grows with each write.
+    /// Preallocation starts earlier if the current segment was not preallocated (`grows`). If the next segment is not
+    /// ready in time, the writer creates an empty file instead, which grows with each write.
     pub(crate) fn request_if_due(&mut self, end: RecordPosition, grows: bool) {
         let next = end.segment.saturating_add(1);
         let half = self.segment_bytes / 2;

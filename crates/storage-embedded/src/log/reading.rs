@@ -20,7 +20,7 @@ use super::tail::UnindexedChanges;
 use super::view::{self, AccountLogSnapshot};
 use crate::failure::EmbeddedStoreError;
 
-/// Maximum attempts of a read that fails because compaction has just removed a segment.
+/// Maximum attempts to read messages. A read is retried if compaction has just moved them and removed their segment.
 const MAX_ATTEMPTS: usize = 3;
 
 /// Reads the message log of one account.
@@ -142,7 +142,7 @@ impl AccountLogReader<'_> {
         Ok(self.view.count(filter, limit)?)
     }
 
-    /// Total size in bytes of the records of the messages that no client has confirmed.
+    /// Total size in bytes of the log records of the account's undelivered messages.
     pub(crate) fn owed_bytes(&self) -> Result<usize, LogReadError> {
         let owed = self.view.owed(None, usize::MAX)?.into_iter();
         let size = |found: StoredMessageLocation| match self.segments.size(found.place) {
@@ -179,8 +179,8 @@ impl AccountLogReader<'_> {
         Ok(rows)
     }
 
-    /// Reads an undelivered message. If its record is damaged, returns it with an empty payload instead of failing.
-    /// Delivery then drops it, and continues with the account's other messages.
+    /// Reads an undelivered message. If its record is damaged, returns the message with an empty payload instead of
+    /// failing. Delivery then drops this message, and continues with the account's other messages.
     fn owed_row(&self, found: StoredMessageLocation) -> Result<MessageRow, LogReadError> {
         let place = match self.row(found) {
             Err(LogReadError::Journal(JournalError::Damaged(place))) => place,
@@ -190,7 +190,7 @@ impl AccountLogReader<'_> {
             account = self.account,
             row = %found.id,
             ?place,
-            "the record of an undelivered message is damaged; the message will not be delivered"
+            "an undelivered message is damaged in the message log on disk; it will not be delivered"
         );
         let account = BareJid::parse(self.account).map_err(|_| JournalError::Damaged(place))?;
         let routed = found.owed.then(Vec::new);

@@ -32,14 +32,14 @@ pub(crate) enum LogRecoveryError {
     #[error(transparent)]
     Open(EmbeddedOpenError),
     /// The index refers to a segment that is not there.
-    #[error("the file {} is missing; without a backup, `rookery log repair` discards the messages that were in it", disk::file_name(*.0))]
+    #[error("the message log file {} is missing: restore from a backup; if you have none, run `rookery log repair`, which discards the messages that were in this file", disk::file_name(*.0))]
     MissingSegment(u32),
     /// The index is damaged, or belongs to another message log.
     #[error("{0}")]
     UnusableIndex(String),
 }
 
-/// Returns the up-to-date index and the journal, ready for writing.
+/// Brings the index up to date with the segment files. Returns the index and the writer that appends new records.
 pub(crate) fn recover(
     file: &Path,
     segments: &Arc<SegmentFiles>,
@@ -55,7 +55,7 @@ pub(crate) fn recover(
         Err(error) if error.is_fixed_by_rebuild() => {
             tracing::warn!(
                 reason = %error,
-                "the index of the message log cannot be used and will be rebuilt"
+                "the message log index is unusable and will be rebuilt from the log files; startup takes longer"
             );
             index::remove(file).map_err(JournalError::from)?;
             replay(index::open(file)?, segments, segment_bytes)?
@@ -76,7 +76,7 @@ fn check(
         return Ok(());
     };
     let (list, found) = (segments.list()?, IndexFileState::detect(connection, file)?);
-    // Only referenced segments must exist: the others may have been removed by compaction.
+    // Only the segments that the index refers to must exist: compaction may have removed the others.
     if let Some(missing) = index::missing_segments(connection, &list)?.first() {
         if found == IndexFileState::Original || list.is_empty() {
             return Err(LogRecoveryError::MissingSegment(*missing));
@@ -123,14 +123,14 @@ fn check(
     Ok(())
 }
 
-/// Logs that the end of the message log is missing, with the number of indexed messages that were in that part.
+/// Logs an error for a truncated message log, with the number of indexed messages that were in the missing part.
 fn log_missing_end(connection: &Connection, from: RecordPosition) {
     let lost = index::lost(connection, from, u32::MAX);
     tracing::error!(
         file = disk::file_name(from.segment),
         byte = from.offset,
         messages = lost.map_or(0, |rows| rows.len()),
-        "the end of the message log is missing: the messages in it are lost, unless a backup has them"
+        "the message log is truncated: its newest messages are lost; to get them back, restore a backup that has them"
     );
 }
 
@@ -180,7 +180,7 @@ fn replay(
     if replayed > 0 {
         tracing::info!(
             records = replayed,
-            "replayed the end of the message log into its index"
+            "startup recovery: added the most recent message log records to the index"
         );
     }
     let journal = JournalWriter::resume(Arc::clone(segments), segment_bytes, end)?;
@@ -241,7 +241,7 @@ impl LogRecoveryError {
             Self::Journal(JournalError::Damaged(place)) => EmbeddedOpenError::Corrupt {
                 path: path.with_file_name(disk::file_name(place.segment)),
                 finding: format!(
-                    "there is damage at byte {}, followed by acknowledged messages; without a backup, `rookery log repair` discards the unreadable records",
+                    "there is damage at byte {}, followed by acknowledged messages; if you have no backup to restore, run `rookery log repair`, which discards the unreadable records",
                     place.offset
                 ),
             },

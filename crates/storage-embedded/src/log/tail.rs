@@ -1,4 +1,4 @@
-//! Buffer of changes that the writer has written and the indexer has not yet applied. Reads consult it, so they never
+//! Buffer of the changes that are in the message log but not yet in its index. Reads consult the buffer, so they never
 //! wait for the indexer.
 
 use std::collections::HashMap;
@@ -14,18 +14,18 @@ use tokio::time::Instant;
 use super::index::JournalChange;
 use super::journal::{JournalPosition, PendingSegmentSync};
 
-/// Maximum buffered changes. At the limit the writer waits for the indexer.
+/// Maximum unindexed changes in the buffer. When the buffer is full, the log writer waits for the indexer.
 const MAX_BUFFERED_CHANGES: usize = 1 << 17;
-/// Number of buffered changes that starts indexing without delay.
+/// When this many changes are buffered, the indexer starts at once instead of waiting for the configured delay.
 const INDEXING_THRESHOLD: usize = 1 << 15;
 /// If a read finds this many unindexed changes for its account, it triggers indexing at once.
 const ACCOUNT_INDEXING_THRESHOLD: usize = 1 << 10;
-/// How often an idle indexer wakes up for cleanup.
+/// How often an idle indexer wakes up to erase deleted messages and compact segments.
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum number of maintenance tasks queued for the indexer.
 const MAX_TASKS: usize = 64;
 
-/// A maintenance task that runs on the indexer's connection.
+/// A maintenance task, such as a retention step, that runs on the indexer's SQLite connection.
 pub(crate) type IndexerTask = Box<dyn FnOnce(&mut Connection) + Send>;
 
 /// Buffer of the message log's changes that are not yet indexed, shared by the writer, the indexer and the readers.
@@ -114,12 +114,12 @@ impl UnindexedChanges {
         self.state.lock().changes.len()
     }
 
-    /// Whether the backlog is large enough to be indexed without delay.
+    /// Whether so many changes are buffered that the indexer should start at once.
     pub(crate) fn has_large_backlog(&self) -> bool {
         self.len() >= INDEXING_THRESHOLD
     }
 
-    /// Waits until the buffer has capacity for more changes. Fails if it is full and the index cannot be written.
+    /// Waits until the buffer has room for more changes. Fails if the buffer is full and the index cannot be written.
     pub(crate) fn wait_for_capacity(&self) -> Result<(), StoreError> {
         let mut state = self.state.lock();
         while state.changes.len() >= MAX_BUFFERED_CHANGES {
@@ -174,8 +174,8 @@ impl UnindexedChanges {
         }
     }
 
-    /// Queues a task to run once the account's changes are indexed, or all changes if `account` is `None`. Fails if
-    /// the task queue is full.
+    /// Queues a task to run after the account's changes are indexed, or after all changes if `account` is `None`. Fails
+    /// if the task queue is full.
     pub(crate) fn queue_task(
         &self,
         account: Option<&str>,
@@ -195,7 +195,7 @@ impl UnindexedChanges {
         Ok(())
     }
 
-    /// Waits for the next batch to index. Returns an empty batch after the idle interval.
+    /// Waits for the next batch of changes to index. Returns an empty batch if none is due within `IDLE_INTERVAL`.
     pub(crate) fn take(&self) -> IndexBatch {
         let mut state = self.state.lock();
         let idle = Instant::now() + IDLE_INTERVAL;
@@ -235,7 +235,8 @@ impl UnindexedChanges {
         }
     }
 
-    /// Pauses the indexer after a disk sync, to leave the disk to the writer. Skipped if the buffer is half full.
+    /// Pauses the indexer after a disk sync, to leave the disk to the log writer. Does not pause if the buffer of
+    /// unindexed changes is half full.
     pub(crate) fn sleep_after_sync(&self, time: Duration) {
         let mut state = self.state.lock();
         if !state.closed && state.changes.len() < MAX_BUFFERED_CHANGES / 2 {

@@ -73,7 +73,7 @@ impl AccountLogSnapshot<'_> {
         })
     }
 
-    /// Loads the writer's state for an append at time `now`.
+    /// Loads what the writer needs to append to this account's message log at time `now`.
     pub(crate) fn append_state(&self, now: u64) -> Result<AccountAppendState> {
         let since = self.dedup_window_start(now);
         let mut arrivals = self
@@ -122,7 +122,7 @@ impl AccountLogSnapshot<'_> {
         }
     }
 
-    /// Finds up to `limit` messages that no client has confirmed, oldest first, starting after the id `after`.
+    /// Finds up to `limit` undelivered messages, oldest first, starting after the id `after`.
     pub(crate) fn owed(
         &self,
         after: Option<StoredMessageId>,
@@ -141,7 +141,7 @@ impl AccountLogSnapshot<'_> {
         Ok(owed)
     }
 
-    /// Finds the archived messages of one page, starting at the oldest or newest as the query specifies.
+    /// Finds the archived messages of one page. The query selects oldest or newest first.
     pub(crate) fn page(&self, query: &ArchivePageQuery) -> Result<Vec<StoredMessageLocation>> {
         let limit = query.limit;
         let mut found =

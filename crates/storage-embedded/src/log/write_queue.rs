@@ -1,6 +1,6 @@
-//! Admission to the writer's queue, which is bounded by jobs and by bytes. Callers wait for room in order.
+//! The message log writer's queue, limited in jobs and in bytes. When it is full, callers wait in arrival order.
 //!
-//! First come, first served is fair between accounts and rooms, because each home has only a few jobs at a time.
+//! That order is fair between accounts and rooms, because the actor of each has only a few jobs queued at a time.
 //! Delivery confirmations have separate capacity.
 
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use super::group::LogWriteJob;
 use crate::queue::{BlockingJobQueue, JobReceiver, JobSubmitError};
 
-/// Queue capacity for delivery confirmations, in message ids, as a multiple of the queue's job limit.
+/// Sizes the queue capacity for delivery confirmations: it holds this many message ids per job of the job limit.
 const CONFIRMED_ROWS_PER_JOB: usize = 64;
 
 /// The writer's queue, with its limits on jobs and bytes.
@@ -33,7 +33,7 @@ struct WriteQueueCapacity {
     max_bytes: usize,
 }
 
-/// A job's share of the queue capacity; released on drop.
+/// The write queue capacity that one job has reserved. It is released on drop.
 #[derive(Debug)]
 pub(crate) struct WriteQueuePermit {
     _room: JobAndBytePermits,

@@ -29,20 +29,20 @@ use super::write_queue::WriteQueuePermit;
 use crate::config::EmbeddedDurability;
 use crate::queue::{JobReceiver, JobWaitOutcome};
 
-/// A message is stored first for its sender and then for its recipient. A commit with only senders' copies waits this
-/// long, so that one disk sync covers both.
+/// A message is stored first in its sender's log and then in its recipient's. A commit that has only senders' copies
+/// waits this long for the recipients' copies, so that one disk sync covers both.
 const GROUP_COMMIT_DELAY: Duration = Duration::from_millis(2);
 
-/// Minimum interval between commits under load. Without it, threads would wake each other every few messages on a fast
-/// disk.
+/// Minimum interval between commits under load. Without this interval, a fast disk would commit every few messages, and
+/// each commit costs thread wake-ups.
 const MIN_GROUP_INTERVAL: Duration = Duration::from_millis(2);
 /// The writer counts as under load when a commit has at least this many messages.
 const BUSY_GROUP_ROWS: u64 = 8;
 
-/// How often an idle writer retries a failed disk.
+/// After a failed write, how often an idle writer tests whether the disk works again.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Closes the indexer's buffer on drop, including after a panic.
+/// On drop, including after a panic, tells the indexer that the writer has stopped.
 struct LogWriterExitGuard(Arc<UnindexedChanges>);
 
 /// State of the writer thread.
@@ -102,14 +102,15 @@ impl MessageLogWriter {
         if let Err(error) = self.journal.sync() {
             tracing::error!(
                 %error,
-                "cannot sync the message log at shutdown; delivered messages may be delivered again"
+                "cannot sync the message log at shutdown; recent delivery confirmations may be lost, so clients may get those messages again"
             );
         }
     }
 
     /// Waits for the next job. While idle, tests whether a failed disk works again, and syncs any unsynced data.
     ///
-    /// The indexer's own sync of that data may have failed, and only the writer has the copy needed to write it again.
+    /// The indexer may have tried to sync that data and failed. The data must then be written again, and only the
+    /// writer has a copy of it.
     fn next(&mut self) -> Option<(LogWriteJob, WriteQueuePermit)> {
         loop {
             let is_well = self.health.check().is_ok();
@@ -164,7 +165,7 @@ impl MessageLogWriter {
                     group.permits = room;
                 }
                 if let Err(error) = self.relocate(group, message) {
-                    tracing::warn!(%error, "cannot move a message during log compaction; it stays in its old segment");
+                    tracing::warn!(%error, "message log compaction cannot copy a message; the message is kept, but the disk space of its segment is not freed yet");
                 }
             }
             LogWriteJob::AppendVerbatim { event, caller } => {
@@ -195,7 +196,7 @@ impl MessageLogWriter {
         }
     }
 
-    /// Checks new messages and adds the accepted ones to the commit group.
+    /// Adds new messages to the commit group, except for duplicates and those with an outdated fencing token or id.
     fn append(
         &mut self,
         group: &mut CommitGroup,
@@ -216,8 +217,8 @@ impl MessageLogWriter {
         Ok(appended)
     }
 
-    /// Decides whether to append a message: its epoch must be current, it must not be a duplicate, and its id must be
-    /// above the last one.
+    /// Decides whether to append a message. Its epoch (fencing token) must be current, it must not be a duplicate, and
+    /// its id must be above the account's last one.
     fn admit(
         &mut self,
         group: &CommitGroup,
@@ -305,8 +306,8 @@ impl MessageLogWriter {
         Ok(true)
     }
 
-    /// Copies a message to the end of the message log for compaction, for those accounts whose index entries still
-    /// point to the old record.
+    /// Copies a message's record to the end of the log, for compaction. The copy names only the accounts whose index
+    /// entries still point to the old record.
     fn relocate(
         &mut self,
         group: &mut CommitGroup,
@@ -380,7 +381,7 @@ impl MessageLogWriter {
         Ok(())
     }
 
-    /// Writes the group, syncs it if a caller requires that, and replies.
+    /// Writes a group of jobs to the message log, syncs it if a caller requires that, and replies to the callers.
     fn commit(&mut self, group: CommitGroup) {
         let CommitGroup {
             changes,

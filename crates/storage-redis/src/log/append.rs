@@ -22,7 +22,7 @@ use crate::reply;
 use crate::store::RedisStore;
 
 impl RedisStore {
-    /// Opens an account's message log for the home with this epoch, which locks out earlier homes.
+    /// Opens an account's message log for the actor with this epoch (fencing token), and locks out earlier actors.
     pub(super) async fn open_log(
         &self,
         account: &BareJid,
@@ -74,7 +74,7 @@ impl RedisStore {
         })
     }
 
-    /// Appends messages. Those of one account are sent as one request, in order.
+    /// Appends messages to their accounts' logs. The messages of one account are sent as one Redis request, in order.
     pub(super) async fn append_all(
         &self,
         rows: &[NewMessageRow],
@@ -127,8 +127,8 @@ impl RedisStore {
         Ok(results)
     }
 
-    /// Adds an account to its host's list of message logs. An append is acknowledged only after this, so that every
-    /// log with messages is listed.
+    /// Adds an account to its host's list of message logs. An append is acknowledged only after this step, so that
+    /// every log with messages is in the list.
     async fn list_log(&self, account: &BareJid, keys: &RedisKeyBuilder) -> Result<(), StoreError> {
         directory::add(&self.dispatcher, PerDomainListKind::Logs, account).await?;
         let mut command = redis::cmd("HSET");

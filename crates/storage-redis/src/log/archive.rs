@@ -1,4 +1,5 @@
-//! Archive queries: a Redis stream in time order, and an index by correspondent that is updated lazily on query.
+//! Archive queries. Each archive is a Redis stream in time order. An index by correspondent is brought up to date when
+//! a query needs it.
 
 use redis::{Cmd, Value, cmd};
 use rookery_stanza::{BareJid, Jid};
@@ -57,14 +58,14 @@ impl ArchiveStreamEntry {
 // === impl MessageSortKeyRange ===
 
 impl MessageSortKeyRange {
-    /// Converts the filter's time bounds to a range of message ids. Exact only if each id's timestamp is its message's
-    /// receive time.
+    /// Converts the filter's time bounds to a range of message ids. The range is exact only if the timestamp in each id
+    /// equals the time at which the message was received.
     pub(super) fn of(filter: &ArchiveFilter) -> Self {
         Self::with_lead(filter, 0)
     }
 
-    /// Converts the filter's time bounds to a range of message ids, and extends its end by `ahead` milliseconds. An
-    /// id's timestamp may exceed its message's receive time by that much.
+    /// Converts the filter's time bounds to a range of message ids, and extends the range by `ahead` milliseconds at
+    /// the newer end. The timestamp in an id may be that much later than the message's receive time.
     pub(super) fn with_lead(filter: &ArchiveFilter, ahead: u64) -> Self {
         let until = ArchiveFilter {
             end: filter.end.map(|end| end.saturating_add(ahead)),
@@ -76,8 +77,8 @@ impl MessageSortKeyRange {
         }
     }
 
-    /// The rest of the range after the message with sort key `order`. `end` is the side, oldest or newest, where
-    /// reading started.
+    /// The part of the range that is still unread after the message with sort key `order`. The `PageStart` argument
+    /// gives the reading direction.
     pub(super) fn beyond(self, order: u64, end: PageStart) -> Self {
         match end {
             PageStart::Oldest => Self {
@@ -107,8 +108,8 @@ impl MessageSortKeyRange {
         command
     }
 
-    /// Returns the command (`XRANGE` or `XREVRANGE`) and the two stream ids that read this range, oldest or newest
-    /// first as `end` says.
+    /// Returns the command and the two stream ids that read this range: `XRANGE` for oldest first, or `XREVRANGE` for
+    /// newest first.
     fn of_stream(self, end: PageStart) -> (&'static str, String, String) {
         let (from, to) = (place::stream_id(self.from), place::stream_id(self.to));
         match end {
@@ -117,7 +118,7 @@ impl MessageSortKeyRange {
         }
     }
 
-    /// The `ZRANGEBYLEX` bounds that select this range in the correspondent index, for the correspondent `with`.
+    /// The `ZRANGEBYLEX` bounds that select one correspondent's messages of this range in the per-correspondent index.
     pub(super) fn of_index(self, with: &BareJid) -> (String, String) {
         let digest = place::bare_jid_digest(with);
         // `g` sorts after every hex digit, so a bound that ends in `g` is above all entries that share its prefix.
@@ -129,7 +130,7 @@ impl MessageSortKeyRange {
 }
 
 impl RedisStore {
-    /// Reads the first archived messages that match a query, starting at the oldest or newest as it specifies.
+    /// Reads the first archived messages that match a query. The query selects oldest or newest first.
     pub(super) async fn scan_archive(
         &self,
         account: &BareJid,
@@ -165,8 +166,8 @@ impl RedisStore {
         Ok(MessageLogScanResult { rows, is_last })
     }
 
-    /// Reads the archived messages in an id range, oldest or newest first as `end` says. `with` restricts them to one
-    /// correspondent. Also returns whether the result is complete.
+    /// Reads up to `limit` archived messages in `range`, oldest or newest first, optionally for one correspondent only.
+    /// The returned flag is `true` if no more messages remain in `range`.
     pub(super) async fn read_range(
         &self,
         keys: &RedisKeyBuilder,
@@ -183,8 +184,8 @@ impl RedisStore {
         Ok((found, more == 0))
     }
 
-    /// Reads the messages exchanged with `with`, using the per-correspondent index, oldest or newest first as `end`
-    /// says. Also returns whether the result is complete.
+    /// Reads up to `limit` messages exchanged with one correspondent, oldest or newest first, using the
+    /// per-correspondent index. The returned flag is `true` if no more messages remain in `range`.
     async fn by_index(
         &self,
         keys: &RedisKeyBuilder,
@@ -211,8 +212,8 @@ impl RedisStore {
         Ok((found, complete && left == 0))
     }
 
-    /// Builds the script call that reads one page of an id range, oldest or newest first as `end` says. The page is
-    /// limited to `limit` messages, and in bytes.
+    /// Builds the script call that reads one page of archived messages in `range`, oldest or newest first. The page is
+    /// limited to `limit` messages and to about `PAGE_BYTES`.
     pub(super) fn range_command(
         &self,
         keys: &RedisKeyBuilder,
@@ -227,8 +228,8 @@ impl RedisStore {
         command
     }
 
-    /// Reads the archived messages whose ids have these sort keys, up to `bytes`. Also returns how many were left
-    /// unread.
+    /// Reads the archived messages whose ids have these sort keys, and stops after about `bytes` bytes. Also returns
+    /// how many messages were left unread.
     async fn read_by_orders(
         &self,
         keys: &RedisKeyBuilder,
@@ -292,8 +293,8 @@ impl RedisStore {
 
     /// Brings the correspondent index up to date, then queries it.
     ///
-    /// The index update does not wait for replicas. If a failover loses new index entries, it also loses the record of
-    /// how far indexing got, so those messages are indexed again.
+    /// The index update does not wait for replicas. That is safe: a failover that loses new index entries also loses
+    /// the record of how far indexing got, so those messages are indexed again.
     pub(super) async fn query_index(
         &self,
         keys: &RedisKeyBuilder,
@@ -359,8 +360,8 @@ impl RedisStore {
         are_archived.collect()
     }
 
-    /// Adds to each archived message whether it awaits delivery, and its new payload if that was replaced. Both are
-    /// stored outside the Redis stream.
+    /// Completes each archived message with the data that is stored outside the Redis stream: whether the message
+    /// awaits delivery, and its replacement payload, if any.
     async fn complete_rows(
         &self,
         keys: &RedisKeyBuilder,

@@ -48,8 +48,8 @@ impl ExportMessageLogs for RedisStore {
             .filter(|_| more > 0)
             .map(ArchiveStreamEntry::id);
         let mut rows = self.to_backup_rows(&keys, archived).await?;
-        // Read undelivered messages after archived ones, so that a message that leaves the archive in between is not
-        // missed.
+        // Read undelivered messages after archived ones. An undelivered message that leaves the archive between the two
+        // reads is then still found by the second.
         let owed = self.read_owed(account, after, ROWS_PER_READ).await?;
         let bytes: usize = owed.iter().map(|row| row.payload.len()).sum();
         let is_part = owed.len() >= ROWS_PER_READ || bytes >= PAGE_BYTES;
@@ -58,8 +58,8 @@ impl ExportMessageLogs for RedisStore {
         rows.extend(waiting.map(|row| MessageRowBackup { row, origin: None }));
         rows.sort_by_key(|copy| copy.row.id);
         rows.dedup_by_key(|copy| copy.row.id);
-        // The archived and the undelivered page may end at different ids. Cut at the lower one, or the next page would
-        // skip messages.
+        // The page of archived and the page of undelivered messages may end at different ids. Cut both at the lower id,
+        // or the next page would skip messages.
         let ends = [archived_to, owed_to].into_iter().flatten();
         if let Some(end) = ends.min() {
             rows.retain(|copy| copy.row.id <= end);
@@ -94,8 +94,8 @@ impl ImportMessageLogs for RedisStore {
         command.arg(include_str!("../scripts/backup_rows.lua"));
         command.arg(names.len()).arg(&names);
         command.arg(end.map(|end| end.to_string()).unwrap_or_default());
-        // Store the most by which an id's timestamp exceeds its message's receive time. Queries by time need that to
-        // widen their id range.
+        // Store how far, at most, the timestamp in a message's id is ahead of its receive time. Queries by time widen
+        // their id range by that amount.
         let ahead = rows.iter().map(|MessageRowBackup { row, .. }| row);
         let ahead = ahead.map(|row| row.id.time().saturating_sub(row.received));
         command.arg(ahead.max().unwrap_or_default());

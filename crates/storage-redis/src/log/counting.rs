@@ -25,8 +25,8 @@ impl RedisStore {
         if ahead == 0 {
             return self.count_in(&keys, filter, range, limit).await;
         }
-        // An id's timestamp can be up to `ahead` ms after the receive time. Ids well inside the time range certainly
-        // match, and are just counted. Those near its bounds must be checked one by one.
+        // The timestamp in an id can be up to `ahead` ms after the message's receive time. Messages well inside the
+        // time range certainly match, and are just counted. Those near the range's bounds are checked one by one.
         let start = filter.start.map(|start| start.saturating_add(ahead));
         let sure = MessageSortKeyRange::of(&ArchiveFilter {
             start,

@@ -56,8 +56,8 @@ impl RedisStore {
         Ok(MessageLogScanResult { rows, is_last })
     }
 
-    /// Reads up to `limit` undelivered messages in order, and stops early at `bytes`. Also returns how many it left
-    /// unread for that reason.
+    /// Reads up to `limit` undelivered messages in order, and stops early after about `bytes` bytes. Also returns how
+    /// many messages that size limit left unread.
     pub(super) async fn read_owed_page(
         &self,
         account: &BareJid,
@@ -67,8 +67,8 @@ impl RedisStore {
     ) -> Result<(Vec<MessageRow>, usize), StoreError> {
         let keys = self.dispatcher.keys(account);
         let mut command = self.owed_command(&keys);
-        // Start after every id with the same sort key (first half) as `after`. The suffix `g` does that, because it
-        // sorts after every hex digit.
+        // Skip every id that has the same sort key (first half of the id) as `after`. Appending `g` to the sort key
+        // does that, because `g` sorts after every hex digit.
         let from = after.map_or_else(
             || "-".to_owned(),
             |after| format!("({:016x}g", after.order()),
@@ -131,7 +131,7 @@ fn read_row(row: Value) -> Result<Option<MessageRow>, StoreError> {
     let [id, record, instead, archived] = reply::exactly(reply::list(row)?)?;
     let id = place::id(&reply::text(id)?)?;
     let Some(record) = reply::maybe_bytes(record)? else {
-        tracing::warn!(%id, "undelivered message is missing from the log in Redis and is skipped");
+        tracing::warn!(%id, "a message is listed as undelivered, but its content is missing in Redis; it will not be delivered");
         return Ok(None);
     };
     let (instead, archived) = (reply::maybe_bytes(instead)?, reply::int(&archived)? == 1);

@@ -27,7 +27,7 @@ pub(crate) fn order(place: &str) -> Result<u64, StoreError> {
     read().ok_or_else(|| StoreError::Corrupt(format!("{place:?} is not a valid stream id")))
 }
 
-/// Prefix of an index entry: a digest of the correspondent's bare JID.
+/// Prefix of an entry in the archive's per-correspondent index: a digest of the correspondent's bare JID.
 pub(crate) fn bare_jid_digest(with: &BareJid) -> String {
     digest::<8>(with.as_str())
 }
@@ -37,7 +37,8 @@ pub(crate) fn full_jid_digest(with: &Jid) -> String {
     digest::<4>(with.as_str())
 }
 
-/// Suffix of an index entry: the digest of the full JID, then that of the sender's message id.
+/// Suffix of an entry in the archive's per-correspondent index: the digest of the correspondent's full JID, then the
+/// digest of the message's `id` attribute.
 pub(crate) fn index_entry_suffix(with: &Jid, origin: Option<MessageIdDigest>) -> String {
     let origin = origin.map_or_else(|| "-".to_owned(), |origin| format!("{:08x}", origin.bits()));
     format!("{}{origin}", full_jid_digest(with))

@@ -9,8 +9,8 @@ use rookery_storage::message_log::{
 };
 use rookery_storage::record::{RecordError, VersionedRecord};
 
-/// Stored form of a message. It has no flags for "archived" and "awaiting delivery": those follow from which Redis
-/// keys contain it.
+/// Stored form of a message. It has no flags for "archived" and "awaiting delivery", because the Redis keys that hold
+/// the message show both.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct RedisMessageRow {
     pub(crate) salt: u64,

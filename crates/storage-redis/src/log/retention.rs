@@ -21,7 +21,7 @@ use crate::store::RedisStore;
 struct RetentionAction {
     /// The message's entry in the correspondent index, if the message is to be removed from the archive.
     unarchive: Option<String>,
-    /// Whether to stop delivery: the message has waited too long for a client.
+    /// Whether to stop trying to deliver the message, because no client has received it within the maximum age.
     stop_delivery: bool,
 }
 
@@ -176,7 +176,7 @@ impl RedisStore {
             .write(&keys, vec![command], FullQueuePolicy::Reject)
             .await?;
         directory::remove(&self.dispatcher, PerDomainListKind::Logs, account).await?;
-        // A concurrent append may have recreated the message log, which must then be listed again.
+        // A concurrent append may have recreated the message log. If so, add it back to its host's list of logs.
         let mut command = cmd("EXISTS");
         command.arg(keys.key("home"));
         let answer = reply::one(self.dispatcher.read(&keys, vec![command]).await?)?;

@@ -1,8 +1,8 @@
 //! Queries by receive time, which is the timestamp that clients see.
 //!
-//! Messages are ordered by id, and ids never decrease. If the clock is behind the last id (it was set back, or the
-//! account's home moved to a node with a slow clock), the time in an id is later than the receive time. The Redis hash
-//! `home` holds the largest difference in milliseconds, and time queries extend their range by that much.
+//! Messages are ordered by id, and ids never decrease. The clock can be behind the last id, if it was set back or the
+//! account moved to a node with a slow clock. The time in a new id is then later than the receive time. The account's
+//! Redis hash named `home` holds the largest difference in milliseconds, and time queries extend their range by it.
 
 use redis::cmd;
 use rookery_stanza::BareJid;
@@ -17,8 +17,8 @@ use crate::reply;
 use crate::store::RedisStore;
 
 impl RedisStore {
-    /// Reads the largest difference between a message id's timestamp and the message's receive time, in milliseconds.
-    /// Only time filters need it, so it is 0 if `filter` has no time bounds.
+    /// Reads how far, at most, the timestamp in a message's id is ahead of its receive time, in milliseconds. Returns 0
+    /// if `filter` has no time bounds, because only time filters need the value.
     pub(super) async fn max_id_lead(
         &self,
         keys: &RedisKeyBuilder,
@@ -34,8 +34,8 @@ impl RedisStore {
         )?)
     }
 
-    /// Reads one page of up to `limit` archived messages that match `filter`, oldest or newest first as `end` says.
-    /// Also returns whether the result is complete.
+    /// Reads one page of up to `limit` archived messages that match `filter`, oldest or newest first. The returned flag
+    /// is `true` if no more matching messages remain.
     pub(super) async fn read_matching(
         &self,
         keys: &RedisKeyBuilder,
@@ -140,7 +140,7 @@ impl RedisStore {
     }
 }
 
-/// The latest receive time at which a message is older than `age` at time `now`.
+/// Messages received at or before the returned time are older than `age` at time `now`.
 fn expiry_cutoff(now: u64, age: u64) -> Option<u64> {
     now.saturating_sub(age).checked_sub(1)
 }

@@ -405,7 +405,7 @@ impl MemoryAccount {
     }
 }
 
-/// Total size of the records, including their names.
+/// Total size of an account's records in bytes, including their names.
 fn size(data: &RecordsByKindAndName) -> u64 {
     let bytes =
         |((_, name), record): (&(&str, String), &StoredRecord)| name.len() + record.value.len();

@@ -1,9 +1,9 @@
 //! The message log: one ordered log per account. It holds the archive (XEP-0313), offline messages (XEP-0160), and
 //! messages that a disconnected client never acknowledged (XEP-0198).
 //!
-//! A stored message (a *row*) is retained while it is archived, *owed* (not yet delivered), or both. It stops being
-//! owed when a resource that it was routed to confirms it. A message that is neither is no longer readable, but its
-//! deduplication id (*ingress id*) is remembered for an hour after the append.
+//! A stored message (a *row*) is retained while it is archived, *owed* (not yet delivered), or both. A message counts
+//! as delivered when a resource that it was routed to confirms it. A message that is delivered and not archived cannot
+//! be read any more, but its deduplication id (*ingress id*) is remembered for an hour after the append.
 
 mod memory;
 mod query;
@@ -36,22 +36,22 @@ use crate::error::StoreError;
 /// How long a message's deduplication id is remembered after the append, in milliseconds.
 pub const DEDUP_WINDOW_MS: u64 = 60 * 60 * 1000;
 
-/// Payload bytes at which a page ends, even if more messages were requested. A page has at least one message, and
-/// exceeds this size by at most one payload.
+/// Size limit of one page of messages: the page ends once its payloads reach this many bytes. A page has at least one
+/// message, and exceeds this size by at most one payload.
 pub const PAGE_BYTES: usize = 1 << 20;
 
 /// Search limit for a retraction: only this many of the newest messages of a conversation are searched. An older
 /// message is not found, and stays in the archive.
 pub const MAX_ORIGIN_SCAN: usize = 10_000;
 
-/// Result of opening an account's message log for a home.
+/// Result of opening an account's message log for the actor that takes over the account.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MessageLogOpenOutcome {
-    /// The caller is the account's home from now on.
+    /// From now on, only the caller may write to the account's message log.
     Home(MessageLogEndSummary),
-    /// A newer home has already opened the message log, so the caller must not write to it.
+    /// A newer actor has taken over the account and opened its message log, so the caller must not write to the log.
     Fenced {
-        /// The epoch (fencing token) of the newer home.
+        /// The epoch (fencing token) of the newer actor that has taken over the account.
         epoch: u64,
     },
 }
@@ -61,23 +61,25 @@ pub enum MessageLogOpenOutcome {
 pub struct MessageLogEndSummary {
     /// The id of the last message that was ever appended, even if that message has been removed.
     pub last: Option<StoredMessageId>,
-    /// Number of stored messages that no client has confirmed.
+    /// Number of undelivered messages: those whose receipt no client has confirmed.
     pub owed: u64,
 }
 
 /// The storage trait for the message logs of all accounts, rooms and pubsub services.
 ///
-/// A backend only stores and scans. [`MessageIdAssigner`] generates the ids, and [`MessageLogPaging`] turns scans into pages.
+/// A backend only stores and scans. [`MessageIdAssigner`] generates the ids, and [`MessageLogPaging`] turns scans into
+/// pages.
 ///
 /// A message log is created by its first message or when it is opened, whether or not its owner exists. Appends to one
 /// log take effect in the order in which their futures are first polled. A read sees every append that completed
 /// before it began.
 #[async_trait]
 pub trait MessageLog: Send + Sync + fmt::Debug {
-    /// Makes the caller the account's home: from now on only appends with this epoch (fencing token) are accepted.
+    /// Makes the caller the only writer of the account's message log: from now on, only appends with this epoch
+    /// (fencing token) are accepted.
     ///
-    /// The change is durable, and the result reflects the moment of the change. A message log that was never opened
-    /// has epoch 0.
+    /// The new epoch is stored durably, and the result describes the log at that moment. A message log that was never
+    /// opened has epoch 0.
     async fn open(
         &self,
         account: &BareJid,
@@ -91,8 +93,8 @@ pub trait MessageLog: Send + Sync + fmt::Debug {
     /// Appends messages in order, and returns one result for each when all are durable. Waits while the backend's
     /// queue is full.
     ///
-    /// After an error any of the messages may have been appended. Their deduplication ids identify them when they are
-    /// sent again.
+    /// After an error, any of the messages may have been appended. Sending them again is safe, because duplicates are
+    /// recognised by their deduplication ids.
     async fn append(&self, rows: Vec<NewMessageRow>) -> Result<Vec<AppendOutcome>, StoreError>;
 
     /// Whether the backend writes messages of different accounts and rooms in a single commit. If so, callers should
@@ -111,7 +113,7 @@ pub trait MessageLog: Send + Sync + fmt::Debug {
 
     /// Reads the first stored messages that `scan` selects, at most `limit`.
     ///
-    /// It may return fewer, but at least one if there is one, and must stop soon after their payloads reach `bytes`.
+    /// May return fewer, but at least one if any message matches. Must stop soon after the payloads reach `bytes`.
     async fn scan(
         &self,
         account: &BareJid,
@@ -133,8 +135,8 @@ pub trait MessageLog: Send + Sync + fmt::Debug {
         bytes: usize,
     ) -> Result<Vec<Option<MessageRow>>, StoreError>;
 
-    /// Total size in bytes of the account's undelivered messages. It may be off by a few hundred bytes per message,
-    /// and takes time proportional to their number.
+    /// Total size in bytes of the account's undelivered messages. The result may be off by a few hundred bytes per
+    /// message. Takes time proportional to the number of those messages.
     async fn owed_bytes(&self, account: &BareJid) -> Result<u64, StoreError>;
 
     /// Counts the archived messages that match `filter`, up to `limit`.

@@ -33,7 +33,7 @@ pub enum PageStart {
 pub enum ArchivedOrUndelivered {
     /// The messages in the archive (XEP-0313).
     Archived,
-    /// The stored messages that no client has confirmed.
+    /// The undelivered messages: those whose receipt no client has confirmed.
     Owed,
 }
 
@@ -41,7 +41,7 @@ pub enum ArchivedOrUndelivered {
 /// need not be ids of existing messages.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MessageLogScan {
-    /// Messages that no client has confirmed, oldest first.
+    /// Undelivered messages (no client has confirmed receipt), oldest first.
     Owed {
         /// Only messages with a higher id than this.
         after: Option<StoredMessageId>,
@@ -98,7 +98,7 @@ pub struct ArchivePageQuery {
 pub enum ArchivePageResult {
     /// The requested page of archived messages.
     Page(ArchivedMessagePage),
-    /// This cursor (`after` or `before`) is not in the archive.
+    /// The paging cursor (`after` or `before`) names this message id, which is not in the archive.
     NoSuchRow(StoredMessageId),
 }
 
@@ -129,7 +129,7 @@ pub struct MessageRetention {
     pub max_archived_age: u64,
     /// Maximum number of archived messages.
     pub max_archived_rows: usize,
-    /// Maximum age of a stored message that no client has confirmed, in milliseconds.
+    /// Maximum age of an undelivered message, in milliseconds.
     pub max_owed_age: u64,
 }
 
@@ -138,7 +138,7 @@ pub struct MessageRetention {
 pub struct RetentionOutcome {
     /// Number of messages removed from the archive.
     pub removed: usize,
-    /// Number of undelivered messages that expired and were not archived, so they are lost.
+    /// Number of messages that expired before delivery and are not in the archive, so the recipient never sees them.
     pub lost: usize,
     /// Whether more messages are due for removal, so that another retention step is needed.
     pub has_more: bool,
@@ -157,18 +157,20 @@ impl MessageRetention {
         }
     }
 
-    /// Expiry cutoff for archived messages: those whose id has a lower sort key ([`StoredMessageId::order`]) have expired.
+    /// Expiry cutoff for the archive, as a message id sort key ([`StoredMessageId::order`]). Archived messages below
+    /// the cutoff have expired.
     pub fn oldest_archived(&self) -> u64 {
         StoredMessageId::order_at(self.now.saturating_sub(self.max_archived_age))
     }
 
-    /// Expiry cutoff for undelivered messages: those whose id has a lower sort key ([`StoredMessageId::order`]) have expired.
+    /// Expiry cutoff for delivery, as a message id sort key ([`StoredMessageId::order`]). Undelivered messages below
+    /// the cutoff have expired.
     pub fn oldest_owed(&self) -> u64 {
         StoredMessageId::order_at(self.now.saturating_sub(self.max_owed_age))
     }
 
-    /// Deduplication cutoff: messages whose id has a lower sort key ([`StoredMessageId::order`]) are no longer needed to detect
-    /// duplicates.
+    /// Deduplication cutoff, as a message id sort key ([`StoredMessageId::order`]). Messages below the cutoff are no
+    /// longer needed to detect duplicates.
     pub fn oldest_deduplicated(&self) -> u64 {
         StoredMessageId::order_at(self.now.saturating_sub(super::DEDUP_WINDOW_MS))
     }
@@ -188,8 +190,10 @@ impl ArchiveFilter {
         self.start.map_or(0, StoredMessageId::order_at)
     }
 
-    /// Converts the filter's end time to an exclusive upper bound for message id sort keys ([`StoredMessageId::order`]), at most
-    /// 2^63 - 1. Exact only if each id's timestamp is its message's receive time.
+    /// Converts the filter's end time to an exclusive upper bound for message id sort keys, at most 2^63 - 1.
+    ///
+    /// A sort key ([`StoredMessageId::order`]) contains a timestamp. The bound is exact only if those timestamps equal
+    /// the messages' receive times.
     pub fn end_order(&self) -> u64 {
         let above = |end: u64| StoredMessageId::order_at(end.saturating_add(1));
         self.end.map_or(i64::MAX.unsigned_abs(), above)

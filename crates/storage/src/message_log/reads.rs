@@ -52,7 +52,7 @@ pub trait MessageLogPaging: MessageLog {
         }))
     }
 
-    /// Reads one page of the messages that no client has confirmed, oldest first, starting after the id `after`.
+    /// Reads one page of undelivered messages, oldest first, starting after the id `after`.
     async fn read_owed(
         &self,
         account: &BareJid,
@@ -99,7 +99,7 @@ pub trait MessageLogPaging: MessageLog {
         get_page(self, account, ArchivedOrUndelivered::Archived, &ids).await
     }
 
-    /// Like [`Self::rows`], but reads messages that no client has confirmed instead of archived ones.
+    /// Like [`Self::rows`], but reads undelivered messages instead of archived ones.
     async fn owed_rows(
         &self,
         account: &BareJid,
@@ -196,7 +196,7 @@ async fn get_page<L: MessageLog + ?Sized>(
     Ok(rows)
 }
 
-/// The first of these ids that is not in the archive.
+/// Returns the first of these message ids that is not in the archive.
 async fn first_missing<L: MessageLog + ?Sized>(
     log: &L,
     account: &BareJid,

@@ -15,14 +15,14 @@ pub struct MessageIdDigest(u32);
 pub enum RetentionReason {
     /// The message is archived, and not awaiting delivery.
     Archive,
-    /// The message awaits delivery: one of these resources must confirm it. The list is empty if no resource was
-    /// available.
+    /// The message awaits delivery: one of these resources (the recipient's sessions) must confirm receipt. The list is
+    /// empty if no resource was available.
     Delivery(Vec<String>),
-    /// The message is archived, and also awaits confirmation by one of these resources.
+    /// The message is archived, and also awaits delivery: one of these resources must confirm receipt.
     Both(Vec<String>),
 }
 
-/// A message that a home wants to store in its message log.
+/// A message to be stored in the message log of an account, room or pubsub service. It has no log id yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MessageToStore {
     /// Deduplication id: a message that is sent again has the same one.
@@ -44,20 +44,21 @@ pub struct MessageToStore {
 impl MessageToStore {
     /// Whether this message duplicates the stored message `earlier`, which has the same deduplication id.
     ///
-    /// An id that was derived from the content counts only briefly: the same content sent much later is a new message.
+    /// A deduplication id that was derived from the message's content marks a duplicate only for a short time: the same
+    /// content sent much later is a new message.
     pub fn is_duplicate_of(&self, earlier: StoredMessageId) -> bool {
         let since = self.received.saturating_sub(earlier.time());
         self.ingress.is_duplicate_after(since)
     }
 }
 
-/// A message that is ready to be appended. A [`MessageIdAssigner`](super::MessageIdAssigner) has given it an id and the home's
-/// epoch (fencing token).
+/// A message that is ready to be appended. A [`MessageIdAssigner`](super::MessageIdAssigner) has given it an id and the
+/// writer's epoch (fencing token).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NewMessageRow {
     /// The account, room or pubsub service that owns the message log.
     pub account: BareJid,
-    /// The epoch (fencing token) of the home that appends the message.
+    /// The epoch (fencing token) of the actor that appends the message.
     pub epoch: u64,
     /// The id under which the message is stored.
     pub id: StoredMessageId,
@@ -73,13 +74,13 @@ pub enum AppendOutcome {
     /// The message is a duplicate of the one stored under this id within the last hour. Nothing was appended.
     Duplicate(StoredMessageId),
     /// Nothing was appended: the caller's epoch (fencing token) is not the one that the message log was last opened
-    /// with. Usually a newer home has taken over.
+    /// with. Usually a newer actor has taken over the account, room or pubsub service.
     Fenced {
         /// The epoch (fencing token) with which the message log was last opened.
         epoch: u64,
     },
-    /// Nothing was appended: ids must rise, but the log already has this id or a higher one. The home's view of the
-    /// log is out of date.
+    /// Nothing was appended: message ids must rise, but the log already has this id or a higher one. The caller's copy
+    /// of the log's last id is out of date.
     OutOfOrder {
         /// The last id in the message log.
         last: StoredMessageId,
@@ -158,7 +159,7 @@ impl MessageRow {
 // === impl RetentionReason ===
 
 impl RetentionReason {
-    /// Builds the reason from its two parts. `routed` lists the target resources if the message awaits delivery.
+    /// Builds the reason for retaining a message. `routed` lists the target resources if the message awaits delivery.
     /// Returns `None` if the message is neither archived nor awaiting delivery.
     pub fn of(archived: bool, routed: Option<Vec<String>>) -> Option<Self> {
         match (archived, routed) {

@@ -1,17 +1,17 @@
-//! Prepares messages for a message log: gives each an ascending id and the home's epoch (fencing token).
+//! Prepares messages for a message log: gives each an ascending id and the writer's epoch (fencing token).
 
 use rookery_stanza::BareJid;
 
 use super::{MessageToStore, NewMessageRow, StoredMessageId};
 use crate::WriteFence;
 
-/// Assigns ascending ids to the messages that a home appends. The home is the only writer of its message log, so it
-/// can generate the ids itself.
+/// Assigns ascending ids to the messages that are appended to one message log. Each log has only one writing actor, so
+/// that actor can generate the ids without asking the store.
 #[derive(Clone, Debug, Default)]
 pub struct MessageIdAssigner {
     epoch: u64,
-    /// The highest message id known so far, read from the log or generated here. New ids are above it, even if its
-    /// append failed.
+    /// The highest message id known so far, read from the log or generated here. New ids are always higher, even if the
+    /// message with this id could not be appended.
     last: Option<StoredMessageId>,
 }
 
@@ -39,7 +39,7 @@ impl MessageIdAssigner {
 
     /// Assigns the next id to a message. Messages must be appended in the order in which they got their ids.
     pub fn next_row(&mut self, account: BareJid, message: MessageToStore) -> NewMessageRow {
-        // The thread's generator is cryptographically secure, so the id cannot be guessed (XEP-0359 §6).
+        // The thread's random number generator is cryptographically secure, so the id cannot be guessed (XEP-0359 §6).
         let id = StoredMessageId::next(self.last, message.received, rand::random());
         self.last = Some(id);
         NewMessageRow {

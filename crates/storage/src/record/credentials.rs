@@ -1,4 +1,5 @@
-//! Stored (protobuf) form of an account's credentials, which also tells accounts from rooms and pubsub services.
+//! Stored (protobuf) form of an account's credentials. The same record says whether a JID is an account, a room or a
+//! pubsub service.
 
 use prost::{Enumeration, Message};
 use rookery_stanza::BareJid;
@@ -27,8 +28,8 @@ struct CredentialsProto {
     sha256: Option<ScramKeysProto>,
     #[prost(message, optional, tag = "3")]
     sha512: Option<ScramKeysProto>,
-    /// Account, room or pubsub service. Written only if there are no SCRAM keys, so that the record of an account
-    /// stays byte for byte what earlier versions wrote.
+    /// Whether the JID is an account, a room or a pubsub service. Written only if there are no SCRAM keys, so that an
+    /// account's record keeps exactly the bytes that earlier server versions wrote.
     #[prost(enumeration = "EntityKindProto", tag = "4")]
     kind: i32,
 }
@@ -104,7 +105,7 @@ impl VersionedRecord for ScramCredentials {
 // === impl StoredEntityKind ===
 
 impl StoredEntityKind {
-    /// Encodes the kind, and an account's credentials, for storage.
+    /// Encodes the kind of entity (account, room or pubsub service) for storage, with the credentials of an account.
     pub fn to_record(&self) -> Vec<u8> {
         let kind = match self {
             Self::Account(credentials) => return credentials.to_record(),

@@ -45,19 +45,19 @@ pub trait VersionedRecord: Sized {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RecordError {
     /// The bytes are not a valid protobuf message of this type.
-    #[error("damaged: {0}")]
+    #[error("the stored record is damaged: {0}")]
     Damaged(#[from] DecodeError),
     /// A field is missing or invalid.
-    #[error("damaged: {0}")]
+    #[error("the stored record is damaged: {0}")]
     Field(&'static str),
     /// A newer server version wrote the record.
     #[error(
-        "it has version {found} and this server reads up to {known}: a newer rookery wrote it, use that"
+        "it has version {found}, but this server reads record versions only up to {known}: a newer rookery wrote it, so upgrade this server"
     )]
     Newer {
         /// The version of the record.
         found: u32,
-        /// The newest version known here.
+        /// The newest record version that this server can read.
         known: u32,
     },
 }

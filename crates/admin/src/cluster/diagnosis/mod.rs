@@ -2,7 +2,8 @@
 
 use super::{Cluster, Node, State};
 
-/// A node that lacks more Raft entries than this is reported as lagging. An entry holds up to 512 changes.
+/// A node that is more than this many Raft log entries behind is reported as lagging. One entry holds up to 512 changes
+/// to the routing table.
 const MAX_LAG_ENTRIES: u64 = 1024;
 
 // === impl Cluster ===
@@ -32,8 +33,8 @@ impl Cluster {
             .count()
     }
 
-    /// How many serving voters can be lost without losing the majority; `None` if the serving voters are not a
-    /// majority.
+    /// How many more of the Raft voters that serve clients can fail before the rest are no longer a majority. `None` if
+    /// the serving voters are not a majority now.
     pub fn spare_voters(&self) -> Option<usize> {
         spare(self.voters().0, self.serving_voters())
     }
@@ -178,7 +179,7 @@ impl Cluster {
     /// Checks that a node is drained or down, so that it can be removed.
     ///
     /// # Errors
-    /// The node's state and remaining sessions.
+    /// The node is neither drained nor down. The error gives its state and its number of remaining sessions.
     pub fn check_drained(&self, id: u64) -> Result<(), String> {
         let node = self.require_node(id)?;
         let state = node.state;
@@ -201,7 +202,8 @@ impl Cluster {
         self.check_others_serve(node)?;
         let (mut voters, mut answering) = count(&self.nodes, Some(id));
         if voters == 0 {
-            // The only voter is being removed, as in a two-node cluster. Another node is promoted before it leaves.
+            // The only Raft voter is being removed, as in a two-node cluster. Another node is promoted to voter first,
+            // so one responding voter remains.
             (voters, answering) = (1, 1);
         }
         let spare = spare(voters, answering).ok_or_else(|| {
@@ -223,7 +225,7 @@ impl Cluster {
         Ok(consequence)
     }
 
-    /// Picks the next leader: `wanted`, or else the best candidate.
+    /// Picks the next Raft leader: the node `wanted` if one is given, or else the best candidate.
     ///
     /// # Errors
     /// Why there is no eligible node.

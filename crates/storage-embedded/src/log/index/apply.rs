@@ -58,11 +58,13 @@ struct CachedIndexAccount {
     lead: i64,
 }
 
-/// Changes to index rows that wait to be applied. Changes to a row that is new in this batch are merged in memory.
+/// Changes to index rows that wait to be applied. If a row is inserted and then changed in the same batch, the two
+/// steps are merged in memory.
 #[derive(Debug, Default)]
 struct IndexRowChangeBatch {
     steps: Vec<IndexRowChange>,
-    /// For each row that this batch inserts: the position of that insert in `steps`, by account and message sort key.
+    /// Finds the rows that this batch inserts: maps (account, message sort key) to the position of the insert in
+    /// `steps`.
     fresh: HashMap<(i64, u64), usize>,
 }
 
@@ -91,7 +93,8 @@ impl IndexUpdater {
         done
     }
 
-    /// Applies the changes to accounts (epoch, erasure) at once, and collects the changes to index rows in a batch.
+    /// Applies account-wide changes (a new fencing token, an erased log) to the index at once. Collects the changes to
+    /// single messages in a batch.
     fn collect_changes(
         &mut self,
         connection: &mut Connection,
@@ -190,8 +193,8 @@ impl IndexUpdater {
             let mut account = self.find_or_create_account(connection, &row.account)?;
             let lead = row.id().time().saturating_sub(message.received);
             if account.lead < signed(lead) {
-                // `lead` is the most by which a message id's timestamp exceeds the message's receive time. Queries by
-                // time widen their id range by it. Round it up, so that it rarely needs an update.
+                // `lead` is the furthest that a message id's timestamp has been ahead of its receive time. Queries by
+                // time widen their id range by `lead`. Round the value up, so that it rarely needs an update.
                 account.lead = signed(lead.checked_next_power_of_two().unwrap_or(lead));
                 let sql = "UPDATE accounts SET lead = ?2 WHERE number = ?1";
                 let mut update = connection.prepare_cached(sql)?;
@@ -286,8 +289,8 @@ pub(super) fn save_position(
     Ok(())
 }
 
-/// Saves the progress within a batch: accounts whose SQL id is less than `below` are indexed up to the log position
-/// `place`.
+/// Saves how far a batch of changes has been indexed: accounts whose SQL id is less than `below` are indexed up to the
+/// log position `place`.
 fn save_partial_position(
     connection: &Connection,
     place: RecordPosition,
@@ -312,7 +315,7 @@ impl IndexThrottle {
         }
     }
 
-    /// Number of changes for the next transaction; unlimited when the index is far behind.
+    /// How many changes the next index transaction may apply; unlimited when the index is far behind the log.
     fn changes(&self) -> usize {
         if self.pacer.has_large_backlog() {
             usize::MAX
@@ -321,7 +324,7 @@ impl IndexThrottle {
         }
     }
 
-    /// Checkpoints after a transaction of `changes` changes, and sizes the next transaction.
+    /// Runs a SQLite checkpoint after a transaction of `changes` changes, and chooses the size of the next transaction.
     fn checkpoint_and_resize(
         &mut self,
         connection: &Connection,
@@ -332,7 +335,7 @@ impl IndexThrottle {
             return Ok(());
         }
         // Work out how many pages this transaction wrote. If the write-ahead log did not grow, SQLite has restarted
-        // it, and all its pages are new.
+        // that log from the beginning, so all pages in it come from this transaction.
         let new = if pages > self.wal_pages {
             pages - self.wal_pages
         } else {
@@ -377,8 +380,8 @@ impl IndexRowChangeBatch {
         }
     }
 
-    /// Marks an erased account's messages as neither archived nor awaiting delivery. Otherwise they would reappear
-    /// when the index is rebuilt.
+    /// Marks an erased account's messages as neither archived nor awaiting delivery. Otherwise those messages would
+    /// become readable again when the index is rebuilt.
     fn clear_erased_rows(
         &mut self,
         connection: &Connection,

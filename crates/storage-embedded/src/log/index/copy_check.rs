@@ -1,4 +1,5 @@
-//! Startup check of the index. It is unusable if it is damaged, or if its files were copied from a running server.
+//! Startup check of the message log's index. An index is unusable if it is damaged, or if it is an inconsistent copy
+//! taken from a running server.
 
 use std::fs;
 use std::io;
@@ -14,7 +15,8 @@ use crate::open::{self, EmbeddedOpenError, IntegrityCheckDepth};
 /// Whether the index file is the original or a copy taken while it was in use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum IndexFileState {
-    /// The server closed this file or was killed, so SQLite guarantees its consistency.
+    /// The file was not copied while in use: the server closed it or was killed. SQLite guarantees that it is
+    /// consistent.
     Original,
     /// The file is a copy of an index that was in use.
     Copied,
@@ -42,8 +44,8 @@ impl IndexFileState {
         })
     }
 
-    /// Records in the index that this very file is in use, so that a copy of it can be recognised. Makes that record
-    /// durable before any other change.
+    /// Stores this file's identity in the index as "in use", so that a copy taken while the server runs can be
+    /// recognised. The mark is made durable before any other change.
     pub(crate) fn mark_in_use(connection: &Connection, path: &Path) -> rusqlite::Result<()> {
         let file = identity(path).unwrap_or_default();
         connection.execute("UPDATE state SET file = ?1", [file])?;

@@ -42,8 +42,8 @@ const VERSION: i32 = 2;
 /// SQLite page cache of the index's write connection, in KiB. A transaction that outgrows it writes pages to disk
 /// early, instead of all at commit.
 const CACHE_KIB: i64 = 8 << 10;
-/// SQLite's automatic checkpoint threshold, in pages. It matters only for a rebuild at startup: a running server
-/// checkpoints in small steps ([`checkpoint`]).
+/// Write-ahead log size, in pages, at which SQLite checkpoints automatically. This matters only while the index is
+/// rebuilt at startup: a running server checkpoints in small steps itself ([`checkpoint`]).
 const CHECKPOINT_PAGES: i64 = 16 << 10;
 
 /// Opens the index for writing, and creates it if it does not exist.
@@ -155,8 +155,8 @@ pub(crate) fn position(connection: &Connection) -> rusqlite::Result<Option<Journ
     statement.query_row([], position).optional()
 }
 
-/// The message log position up to which this account is indexed. It can differ between accounts, because a batch of
-/// changes is indexed a few accounts at a time.
+/// The message log position up to which this account is indexed. The position can differ between accounts, because a
+/// batch of changes is indexed a few accounts at a time.
 pub(crate) fn indexed_position(
     connection: &Connection,
     account: Option<i64>,

@@ -1,4 +1,4 @@
-//! Index queries. Their cost depends on the size of the result, not of the message log.
+//! Queries on the message log's index. Their running time depends on the size of the result, not on the log's size.
 //!
 //! SQLite has no statistics on the rows and would choose full scans, so each statement names the SQL index it needs.
 
@@ -29,7 +29,7 @@ pub(crate) struct StoredMessageLocation {
 pub(crate) struct IndexedAccount {
     /// The account's key in the `accounts` table; `None` if it has no message log.
     pub(crate) number: Option<i64>,
-    /// The epoch (fencing token) of the account's current home.
+    /// The epoch (fencing token) of the actor that last opened the account's message log.
     pub(crate) epoch: u64,
     /// The id of the last message that was ever appended for the account.
     pub(crate) last: Option<StoredMessageId>,
@@ -124,7 +124,7 @@ impl IndexedAccount {
         })
     }
 
-    /// Counts the account's stored messages that no client has confirmed.
+    /// Counts the account's undelivered messages.
     pub(crate) fn owed(&self, connection: &Connection) -> rusqlite::Result<u64> {
         let sql = "SELECT count(*) FROM rows INDEXED BY rows_owed WHERE account = ?1 AND owed = 1";
         if self.number.is_none() {
@@ -170,7 +170,7 @@ impl IndexedAccount {
         statement.query_row(wanted, |row| id(row, 0)).optional()
     }
 
-    /// Finds up to `limit` archived messages that match the query, starting at the oldest or newest as it specifies.
+    /// Finds up to `limit` archived messages that match the query. The query selects oldest or newest first.
     pub(crate) fn rows(
         &self,
         connection: &Connection,
@@ -205,7 +205,7 @@ impl IndexedAccount {
         Ok(usize::try_from(count).unwrap_or_default())
     }
 
-    /// Finds up to `limit` messages that no client has confirmed, oldest first, starting after the id `after`.
+    /// Finds up to `limit` undelivered messages, oldest first, starting after the id `after`.
     pub(crate) fn owed_rows(
         &self,
         connection: &Connection,

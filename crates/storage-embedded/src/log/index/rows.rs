@@ -1,4 +1,4 @@
-//! Changes to index rows: insert, confirm and relocate.
+//! Changes to rows of the message log's index: insert a message, mark it as delivered, or point to its moved record.
 
 use std::collections::HashMap;
 
@@ -16,7 +16,7 @@ pub(super) enum IndexRowChange {
     Add(NewIndexRow),
     /// Marks the message with this account number and id as delivered.
     Confirm(i64, StoredMessageId),
-    /// Points an index row from this old record position to the rewritten record.
+    /// Updates an index row that points to this old position, so that it points to the message's rewritten record.
     Move(RecordPosition, NewIndexRow),
 }
 
@@ -77,8 +77,8 @@ impl<'a> IndexRowWriter<'a> {
 
     /// Applies one change to the index.
     ///
-    /// A move can refer to a message that the index does not have. Normally retention has removed it, and the move is
-    /// ignored. During a rebuild the message is inserted, because compaction may have removed its original record.
+    /// The index may lack the message whose record has moved. Normally retention has removed the message, so the move
+    /// is ignored. During a rebuild the message is inserted, because compaction may have removed its original record.
     pub(super) fn change(
         &mut self,
         step: &IndexRowChange,

@@ -98,8 +98,8 @@ pub(crate) fn trim(
     Ok(trimmed)
 }
 
-/// The archive's retention cutoff: messages whose id has a lower sort key are too old, or exceed the maximum archive
-/// size in messages.
+/// The archive's retention cutoff, as a message id sort key. Messages below the cutoff are too old, or exceed the
+/// maximum number of archived messages.
 fn archive_end(
     connection: &Connection,
     account: i64,
@@ -143,7 +143,7 @@ fn clear_flags(
         .execute((range.account, range.below, limit))
 }
 
-/// Stops delivery of expired undelivered messages. Returns how many of them are not archived either, and thus lost.
+/// Stops delivery of expired undelivered messages. Returns how many of them are not in the archive, and so are lost.
 fn expire_owed(
     connection: &Connection,
     range: AccountRowRange,
@@ -300,7 +300,7 @@ pub(crate) fn delete_segment_counts(connection: &Connection, number: u32) -> rus
 // === impl RetentionRowFilter ===
 
 impl RetentionRowFilter {
-    /// The SQL table and condition for this selection, for a statement whose first parameter is the account.
+    /// The SQL table and condition that select these index rows. The statement's first parameter must be the account.
     fn rows(self) -> &'static str {
         match self {
             Self::All => "rows WHERE account = ?1",

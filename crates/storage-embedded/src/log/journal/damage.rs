@@ -1,7 +1,7 @@
 //! Distinguishes corruption from the end of the message log.
 //!
-//! Reading stops at the first invalid record. If a crash interrupted that record's write, it is the true end of the
-//! log. If the record had been synced before, it is corrupt, and acknowledged messages are lost.
+//! Reading stops at the first invalid record. If a crash interrupted that record's write, the log really ends there.
+//! If the record had already been synced, the log is corrupt, and acknowledged messages are lost.
 //!
 //! Later data tells the two cases apart. Each record stores how far its segment was synced when it was written, and a
 //! segment is started only when its predecessor is synced. A corrupt log must not be used as if it simply ended there.
@@ -13,10 +13,10 @@ use crate::log::frame::{HEADER_LEN, RecordHeader, RecordPosition};
 
 /// Bytes that are scanned for intact records after the apparent end of the message log, in each segment.
 const SCAN_WINDOW: usize = 8 << 20;
-/// A record header starts with at most this many zero bytes. So a search for records can skip a run of zeros, except
-/// for this many at its end.
+/// A record header starts with at most this many zero bytes. So a search for records can skip consecutive zeros, except
+/// for the last this many, which may begin a header.
 const LEADING_ZEROS: usize = 3;
-/// A record never ends with this many zero bytes, so that many zeros before a position mean that no record ends there.
+/// A record never ends with this many zero bytes. So if this many zeros precede a position, no record ends there.
 const TRAILING_ZEROS: usize = 8;
 
 /// Whether the message log reaches a given position, such as the one stored in the index.
@@ -31,7 +31,7 @@ pub(crate) enum JournalPositionCheck {
 }
 
 impl SegmentFiles {
-    /// Fails if there are acknowledged records after the apparent end of the message log.
+    /// Fails if later records or segments show that `end` is a damaged record, not the true end of the message log.
     pub(crate) fn check_end(&self, end: JournalPosition) -> Result<(), JournalError> {
         let RecordPosition { segment, offset } = end.place;
         let mut went_on = self.was_durable(segment, offset)?;
@@ -67,7 +67,7 @@ impl SegmentFiles {
         if end.place >= position.place {
             return Ok(JournalPositionCheck::Diverged);
         }
-        // Reading stopped before the position. Unwritten space is all zeros, so other bytes just before the position
+        // Reading stopped before the position. Unwritten space is all zeros. So non-zero bytes just before the position
         // show that the log does extend that far, and that reading stopped at a damaged record.
         let mut last = [0; TRAILING_ZEROS];
         let place = u64::from(offset).saturating_sub(TRAILING_ZEROS as u64);

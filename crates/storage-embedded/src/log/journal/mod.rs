@@ -1,4 +1,5 @@
-//! The journal: records on disk, appended in groups with one write and one sync each.
+//! The journal: the message log's records in segment files. Records are appended in groups, each with one write and
+//! one sync.
 //!
 //! A group never spans segments. The next segment is preallocated with zeros while the current one fills (`prepare`),
 //! so that syncs need no metadata update. A segment that was not preallocated grows with each group, and the writer
@@ -39,10 +40,10 @@ pub(crate) enum JournalError {
     #[error(transparent)]
     Io(#[from] io::Error),
     /// The record at this position is missing or corrupt.
-    #[error("the record at offset {} of segment {} is damaged", .0.offset, .0.segment)]
+    #[error("the record at offset {} of message log segment {} is damaged", .0.offset, .0.segment)]
     Damaged(RecordPosition),
     /// A newer server version wrote the segment.
-    #[error("segment {segment} has unsupported format version {version}: use a newer rookery")]
+    #[error("message log segment {segment} has unknown format {version}: use a newer rookery")]
     Newer {
         /// The number of the segment.
         segment: u32,
@@ -51,7 +52,7 @@ pub(crate) enum JournalError {
     },
 }
 
-/// The write side of the journal.
+/// Appends records to the message log's segment files.
 #[derive(Debug)]
 pub(crate) struct JournalWriter {
     segments: Arc<SegmentFiles>,
@@ -60,8 +61,8 @@ pub(crate) struct JournalWriter {
     file: Arc<SyncTrackedSegmentFile>,
     /// Whether the segment file was not preallocated, so that it grows with each write.
     grows: bool,
-    /// End offset of the garbage that failed writes left in this segment. It is zeroed before the next segment starts,
-    /// or a reader could take it for records and miss the next segment.
+    /// End offset of the garbage that failed writes left in this segment. The garbage is zeroed before the next segment
+    /// starts; otherwise a reader could take it for records and miss the next segment.
     dirty_end: u32,
     end: JournalPosition,
     /// Where the staged records (added, but not yet committed) end.
@@ -139,7 +140,7 @@ impl JournalWriter {
         self.group.len()
     }
 
-    /// Adds a record to the staged group and returns its position.
+    /// Buffers a record for the next commit, and returns the position that the record will have.
     pub(crate) fn stage(&mut self, body: &[u8]) -> Result<RecordPosition, JournalError> {
         if self.group.is_empty() && self.is_full() {
             self.next_segment()?;
@@ -159,7 +160,7 @@ impl JournalWriter {
         Ok(place)
     }
 
-    /// Whether to move on to the next segment.
+    /// Whether the writer should leave the current segment and start the next one.
     fn is_full(&self) -> bool {
         let next = self.end.place.segment.saturating_add(1);
         let prepared = self.segments.is_preallocated(next);
@@ -171,8 +172,8 @@ impl JournalWriter {
         self.grows
     }
 
-    /// Starts the next segment. First zeroes any garbage in the current one and syncs it, because crash recovery can
-    /// reach the next segment only by reading this one to its end.
+    /// Starts the next segment. First zeroes the leftovers of failed writes in the current segment and syncs it: crash
+    /// recovery reaches the next segment only by reading the current one to its end.
     fn next_segment(&mut self) -> io::Result<()> {
         self.zero_leftovers()?;
         self.sync()?;
@@ -207,8 +208,8 @@ impl JournalWriter {
         self.file.file().write_at(&vec![0; left], end)
     }
 
-    /// Writes the staged group of records. If that fails, nothing counts as appended, and the next group overwrites
-    /// it.
+    /// Writes the buffered records to the segment file. If that fails, no record counts as appended, and the next write
+    /// overwrites the partial data.
     pub(crate) fn write(&mut self) -> io::Result<()> {
         self.file.rewrite_after_failed_sync(&self.unsynced)?;
         if self.unsynced.is_full() {
@@ -227,9 +228,9 @@ impl JournalWriter {
     /// Syncs all written data.
     pub(crate) fn sync(&mut self) -> io::Result<()> {
         if !self.synced {
-            // After a failed sync, the kernel may have dropped the data, so it is written again from `unsynced`. That
-            // copy lacks the staged (uncommitted) records. So if any are staged, skip the rewrite: this sync then
-            // fails too.
+            // After a failed sync, the kernel may have dropped the data, so write it again from the copy in `unsynced`.
+            // That copy lacks records that are not committed yet. If there are any, skip the rewrite, so that the sync
+            // below fails too instead of reporting them as durable.
             if self.group.is_empty() {
                 self.file.rewrite_after_failed_sync(&self.unsynced)?;
             }
@@ -252,7 +253,7 @@ impl JournalWriter {
         self.file.sync()
     }
 
-    /// Commits the staged group of records, which advances the end of the message log.
+    /// Commits the buffered records, which advances the end of the message log past them.
     pub(crate) fn commit_staged(&mut self) {
         if !self.synced {
             self.unsynced.add(self.end.place.offset.into(), &self.group);
@@ -264,7 +265,7 @@ impl JournalWriter {
         self.group.clear();
     }
 
-    /// Discards the staged group of records after a failed write.
+    /// Discards the buffered, uncommitted records after a failed write.
     pub(crate) fn discard_staged(&mut self) {
         self.dirty_end = self.dirty_end.max(self.staged.place.offset);
         self.staged = self.end;

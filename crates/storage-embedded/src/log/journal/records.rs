@@ -1,4 +1,4 @@
-//! Sequential reading of records across segments, up to the first that is not intact.
+//! Reads the message log's records in order, across segments, and stops at the first record that is not intact.
 
 use std::io;
 use std::sync::Arc;

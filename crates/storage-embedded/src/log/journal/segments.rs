@@ -15,7 +15,8 @@ use crate::log::frame::{self, HEADER_LEN, PREAMBLE_LEN, RecordHeader, RecordPosi
 
 /// How many segments are kept open at most.
 const MAX_OPEN_SEGMENTS: usize = 256;
-/// Bytes preallocated per sync. Small, so that the syncs of appends are not delayed for long.
+/// Preallocation syncs the new segment after this many bytes. The amount is small, so that each sync only briefly
+/// delays the syncs of appended messages.
 const PREALLOCATION_SYNC_BYTES: u64 = 256 << 10;
 
 /// The set of segment files, shared by readers and the writer.
@@ -47,8 +48,8 @@ impl SegmentFiles {
 
     /// Syncs all records from the position `from` on. Fails if it finds a corrupt record before the end of the log.
     ///
-    /// The records in the last segment are written again first. A sync may have failed before the previous process
-    /// exited, and the kernel does not retry such pages on a later sync.
+    /// The records in the last segment are rewritten before the sync. A sync may have failed in the previous process,
+    /// and the kernel writes such pages to disk only if they are written again.
     pub(crate) fn make_durable(&self, from: JournalPosition) -> Result<(), JournalError> {
         let mut records = self.records(from);
         while records.next()?.is_some() {}
@@ -159,7 +160,7 @@ impl SegmentFiles {
         Ok(preamble)
     }
 
-    /// The position of a segment's first record; `None` if the segment was never started.
+    /// The position of a segment's first record; `None` if the writer has never started to use the segment.
     pub(crate) fn first_record_position(&self, number: u32) -> io::Result<Option<JournalPosition>> {
         let preamble = self.preamble(number)?;
         Ok(
@@ -222,7 +223,8 @@ impl SegmentFiles {
     pub(super) fn open_or_create(&self, number: u32) -> io::Result<Arc<dyn SegmentFile>> {
         let _naming = self.naming.lock();
         if self.list()?.contains(&number) {
-            // A preallocated segment gets its name by a rename, which a killed process may not have synced.
+            // A preallocated segment gets its name by a rename. Sync the directory, because the process may have been
+            // killed before that rename was durable.
             self.disk.sync_directory()?;
             return self.get(number);
         }

@@ -18,8 +18,8 @@ const MAX_UNSYNCED_BYTES: usize = 1 << 20;
 /// an extra sync of its own would delay appends.
 const SYNC_GRACE_PERIOD: Duration = Duration::from_millis(250);
 
-/// A segment that several threads sync. The kernel reports a sync failure to only one of them; this type reports it
-/// to all.
+/// A segment file that several threads sync. The kernel reports a sync failure to only one thread; this type reports
+/// the failure to all of them.
 #[derive(Debug)]
 pub(crate) struct SyncTrackedSegmentFile {
     file: Arc<dyn SegmentFile>,
@@ -31,7 +31,7 @@ pub(crate) struct SyncTrackedSegmentFile {
 /// Sync history of a segment.
 #[derive(Debug, Default)]
 struct SegmentSyncState {
-    /// A sync failed and its data has not been rewritten yet.
+    /// Whether a sync has failed, and the data that the kernel may have dropped has not been written again yet.
     failed: bool,
     /// Number of successful syncs.
     count: u64,
@@ -102,7 +102,7 @@ impl SyncTrackedSegmentFile {
 // === impl PendingSegmentSync ===
 
 impl PendingSegmentSync {
-    /// Waits briefly for another thread's sync to cover the pending writes, and otherwise syncs them.
+    /// Makes the pending writes durable. Waits briefly in case another thread syncs the segment, and else syncs it.
     pub(crate) fn sync(&self) -> io::Result<()> {
         let mut syncs = self.file.syncs.lock();
         let is_open = |syncs: &mut SegmentSyncState| syncs.count <= self.count && !syncs.failed;

@@ -26,16 +26,17 @@ pub(crate) struct UnreadableSegmentRange {
     pub(crate) at: JournalPosition,
     /// Offset of the next readable record.
     pub(crate) to: u32,
-    /// The previous-record checksum stored in the first readable record after the gap. A repair must reproduce it.
+    /// Each record stores the checksum of its predecessor. This is the value stored in the first readable record after
+    /// the gap, so the dummy record that repairs the gap must have this checksum.
     pub(crate) chain: u32,
     /// Whether the segment's preamble (file header) is unreadable too.
     pub(crate) preamble: bool,
-    /// End offset of the lost records. Greater than `to` if the rest of the segment is missing.
+    /// End offset of the records that cannot be recovered. Greater than `to` if the rest of the segment is missing.
     pub(crate) lost_end: u32,
 }
 
-/// An unreadable range at the end of a segment is extended to this length, so that a repair can put a filler (dummy
-/// record) in it.
+/// Minimum length of an unreadable range at the end of a segment. A shorter range is extended, so that a repair can fit
+/// a filler (dummy record) into it.
 const MIN_GAP_LEN: u32 = 64;
 
 /// State of the scan of one segment.
@@ -68,8 +69,8 @@ pub(crate) fn scan(
         let bytes = read_all(segments, *number)?;
         let next = begun.get(index + 1).copied();
         let went = match next {
-            // The next segment's header has the checksum of this segment's last record, but only if their numbers are
-            // consecutive. Otherwise compaction has removed segments in between.
+            // The next segment's header has the checksum of this segment's last record, but only if the two segment
+            // numbers are consecutive. If they are not, compaction has removed the segments in between.
             Some(next) if next == number.saturating_add(1) => {
                 let chain = segments
                     .first_record_position(next)?
@@ -132,7 +133,7 @@ impl UnreadableSegmentRange {
         }
     }
 
-    /// Writes a filler record over the gap in the segment's bytes.
+    /// Overwrites the unreadable range in the segment's bytes with a filler (dummy record).
     pub(crate) fn fill(&self, bytes: &mut Vec<u8>) -> Result<(), JournalError> {
         let RecordPosition { segment, offset } = self.at.place;
         if self.preamble {

@@ -72,8 +72,8 @@ pub fn check_log(path: &Path) -> Result<MessageLogReport, EmbeddedOpenError> {
 
 /// Repairs a message log by discarding unreadable records, so that a server can open it again.
 ///
-/// Each damaged file is kept with the suffix `.damaged`. After an interruption, the next repair finds the remaining
-/// gaps, but can no longer list the messages that were in them.
+/// Each damaged file is kept with the suffix `.damaged`. If a repair is interrupted, the next one finds the remaining
+/// unreadable ranges, but can no longer list the messages that were in them.
 ///
 /// # Errors
 /// A server is using the message log, or its files cannot be opened or written.

@@ -37,8 +37,8 @@ struct MemoryAccountLog {
     rows: BTreeMap<StoredMessageId, MemoryMessageRow>,
 }
 
-/// A stored message, with flags for "archived" and "awaiting delivery". With neither flag it is unreadable, and serves
-/// only to detect a duplicate of it.
+/// A stored message, with flags for "archived" and "awaiting delivery". With neither flag set, reads skip the message;
+/// it is kept only to recognise duplicates.
 #[derive(Clone, Debug)]
 struct MemoryMessageRow {
     row: MessageRow,
